@@ -1,5 +1,5 @@
-//! Keeps the snapshot files that clients are fetching open, even if newer snapshots replace them on disk. A file stays readable for a short
-//! time after its last chunk was sent, so that a client can resume after a broken connection, even before this node has noticed the
+//! Keeps a snapshot file open while clients fetch it, even if a newer snapshot replaces it on disk. The file stays open for a short
+//! time after its last chunk was sent. A client whose connection breaks can therefore resume, even before this node has noticed the
 //! break. The file uses disk space until it is closed.
 
 use std::sync::Arc;

@@ -31,7 +31,7 @@ pub struct Attempt {
 }
 
 impl Dial {
-    /// Creates the state. The first attempt is due at once or, with `yields`, after the peer has had time to dial.
+    /// Creates the state. The first attempt is due at once. If `yields` is set, the attempt is delayed so that the peer can dial first.
     pub fn new(now: Time, address: String, yields: bool, seed: u64) -> Dial {
         let (delay, random) = (Span::millis(limits::PEER_RETRY_MS_MIN), SplitMix64::new(seed));
         let yields = if yields { Span::millis(limits::PEER_YIELD_MS) } else { Span::ZERO };

@@ -11,7 +11,7 @@ pub fn demand(state: StateSize, kept: u64, unfinished: u64, log_bytes_min: u64) 
     Demand { state: state.bytes, snapshots: kept, unfinished, is_snapshot_near }
 }
 
-/// Whether a snapshot might fit into `left` free bytes. The file is smaller than the state, but at least half its size.
+/// Whether a snapshot might fit into `left` free bytes. A snapshot file takes between half and all of the state's size in memory.
 pub fn fits_snapshot(left: u64, state: StateSize) -> bool {
     left >= state.bytes / 2
 }

@@ -3,12 +3,12 @@
 //!
 //! ```text
 //!  this node dials:   Connecting --TCP answers, HELLO--> Asked --HELLO_REPLY--> Up
-//!  another one does:  Accepted --HELLO, answered--> Up; first Held while its recorded address is probed,
-//!                                                       and Doubted if it has refused this node lately
+//!  a peer dials:      Accepted --HELLO, answered--> Up; before Up, Held while the peer's recorded address is probed,
+//!                                                       and Doubted if the peer has refused this node recently
 //! ```
 //!
-//! When two nodes are not connected, the one with the higher id dials at once. The other dials a second later, because the first may not
-//! know about it. If both attempts succeed at the same time, the connection dialled by the higher id wins.
+//! When two nodes are not connected, the node with the higher id dials at once. The node with the lower id dials a second later, in case
+//! the other does not know about it. If both attempts succeed at the same time, the connection dialled by the higher id wins.
 
 mod copy_check;
 
@@ -38,7 +38,7 @@ pub struct Links<K> {
     members: Vec<Member>,
     /// The members in this node's settings, whose addresses may be more recent.
     configured: Vec<Member>,
-    /// Processes that were checked against their member's recorded address, or wait for that (C-77).
+    /// Processes that present a member's disk id, and were checked or wait to be checked by a probe of that member's recorded address (C-77).
     claims: Vec<Claim>,
 }
 
@@ -51,7 +51,7 @@ pub enum Target {
     /// A connected node, at the new address that it advertises. The cluster records a new address only after a member has reached the
     /// node there (C-37).
     Check(NodeId),
-    /// The process that answers at this member's recorded address, which has the original disk (C-77).
+    /// The process that answers at this member's recorded address. That process is taken to have the original data directory (C-77).
     Original(NodeId),
 }
 
@@ -73,7 +73,7 @@ struct Route<K> {
     dial: Dial,
     /// The admitted connection.
     connection: Option<K>,
-    /// The peer has refused this node recently, so a new connection first waits for another refusal.
+    /// The peer has refused this node recently, so its next connection is admitted only after a short wait for another refusal.
     is_doubted: bool,
     /// When the last attempt began.
     called: Time,
@@ -233,7 +233,7 @@ impl<K: Copy + Ord> Links<K> {
         self.greet(now, key, hello, replica)
     }
 
-    /// Answers a HELLO, or holds it once for a probe.
+    /// Answers a HELLO. If the peer's recorded address must be probed first, the answer is postponed, at most once.
     fn greet(&mut self, now: Time, key: K, hello: Hello, replica: &mut Replica) -> Answered<K> {
         let greeted = self.refuse_copy(&hello).and_then(|()| greet_node(&hello, replica));
         let Some(connection) = self.connections.get_mut(&key) else { return (None, LinkAction::Wait) };
@@ -407,7 +407,7 @@ impl<K: Copy + Ord> Links<K> {
         self.connections.remove(&key);
     }
 
-    /// The oldest incoming connection that has no reply yet, if their number has reached the limit (C-26).
+    /// The oldest incoming connection whose HELLO is not answered yet, if the number of such connections has reached the limit (C-26).
     pub fn handshake_to_evict(&self) -> Option<K> {
         let handshakes = || {
             self.connections.iter().filter(|(_, connection)| matches!(connection.stage, Stage::Accepted | Stage::Held))

@@ -68,7 +68,7 @@ impl LogWriter {
         self.wal.wants_idle().then(|| last_commit + Span::millis(limits::WAL_QUIET_MS))
     }
 
-    /// Writes an empty batch after an idle period, which proves to recovery that the previous batch was written completely (C-3).
+    /// Writes an empty batch after an idle period. The empty batch proves to recovery that the previous batch was written completely (C-3).
     pub fn confirm(&mut self) -> Result<(), WalError> {
         self.wal.idle().map(drop)
     }

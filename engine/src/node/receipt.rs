@@ -1,5 +1,5 @@
-//! Traces one explained request at a time through this node, from its arrival to its reply, to build the reply's receipt (a timing breakdown).
-//! While no request is traced, the cost is one `Option` check per batch, and the clock is not read.
+//! Builds a receipt (a timing breakdown) for a request that asks for one, by tracing the request from its arrival to its reply. One request
+//! is traced at a time. While no request is traced, the cost is one `Option` check per batch, and the clock is not read.
 
 use protocol::message::{Envelope, Message};
 use protocol::receipt::{MemberTimes, Receipt, Stage};
@@ -374,7 +374,7 @@ mod tests {
         assert!(open.is_none());
     }
 
-    /// A client may give many requests the same number; each has its own answer and its own credit.
+    /// A client may use one request id for many requests. Each of those requests has its own reply and its own credit.
     #[test]
     fn only_the_first_reply_with_the_traced_id_is_held() {
         let (mut trace, explained) = proposed();

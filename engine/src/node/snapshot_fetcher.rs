@@ -18,7 +18,7 @@ use crate::time::{Span, Time};
 /// The maximum number of outstanding chunk requests, which keep the link busy while the receiver writes.
 const CHUNKS_IN_FLIGHT_MAX: u64 = limits::SNAPSHOT_FETCH_BYTES_MAX / limits::SNAPSHOT_CHUNK_BYTES_MAX as u64;
 
-/// The bytes that a key takes in memory beyond those in a file, rounded up.
+/// How many more bytes a key takes in memory than in a snapshot file, rounded up.
 const KEY_OVERHEAD_BYTES: u64 = 64;
 
 /// A snapshot to fetch, and its source.
@@ -30,7 +30,7 @@ pub struct Wanted {
     hello: Hello,
     /// The offered snapshot. Its hash is known only after the sender has described the file.
     offer: Offer,
-    /// A snapshot that would need more bytes of memory than this is stored but not loaded.
+    /// The memory limit in bytes. A snapshot that would need more is stored but not loaded.
     memory_max: u64,
 }
 

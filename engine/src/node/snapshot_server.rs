@@ -71,8 +71,8 @@ impl SnapshotServer {
         *self.connection_count(connection.peer) -= 1;
     }
 
-    /// The time, possibly past, from which the connection's next frame may be answered. `is_flushed` means that all its output has been
-    /// sent. An error is the reason to close the connection.
+    /// The earliest time at which the connection's next frame may be answered, which may be in the past. `is_flushed` means that all the
+    /// connection's output has been sent. An error is the reason to close the connection.
     pub fn next(&self, now: Time, connection: &Connection, is_flushed: bool) -> Result<Time, &'static str> {
         let rate = if connection.peer.is_some() { &self.rate } else { &self.backup_rate };
         match is_flushed {

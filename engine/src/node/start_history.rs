@@ -1,17 +1,17 @@
-//! The start history on a node's disk (C-38): the disk's own recent starts, and the newest start of every other member. The history
-//! distinguishes the original data directory from a copy or a restored backup.
+//! The start history in a node's data directory (C-38). The history records this node's recent runs, one per process start, and the newest
+//! run of every other member. These records distinguish the original data directory from a copy or a restored backup.
 //!
 //! The file is human-readable text:
 //!
 //! ```text
 //! raftkv starts 1
-//! own 1797803235 6f3a52c11d08e9b4 0b1c7714c2aa9f03      the start count, and the random numbers of the recent starts
-//! node 2 9c01f6ae33d47b58 1797801725 c4e1a90b7d6632f8    another member's disk, and its newest start
+//! own 1797803235 6f3a52c11d08e9b4 0b1c7714c2aa9f03      the run counter, and a random number for each recent run
+//! node 2 9c01f6ae33d47b58 1797801725 c4e1a90b7d6632f8    another member's disk id, and its newest run
 //! end 5f1d22ab                                            CRC-32C of the lines above
 //! ```
 //!
-//! The count begins at the Unix time in seconds. If the file is lost, the new count is therefore far above any that other nodes have
-//! recorded, and no starts are compared.
+//! The run counter is initialised to the Unix time in seconds. If the file is lost, the new counter is therefore far above any value that
+//! other nodes have recorded, and they do not compare their records with the new history.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ use crate::replica::Seen;
 const NAME: &str = "starts";
 const UNFINISHED: &str = "starts.tmp";
 const HEAD: &str = "raftkv starts 1\n";
-/// The number of its own starts that a disk remembers. A node that fails right after starting may be restarted many times.
+/// How many of the node's own runs the history keeps. A node that fails right after starting may be restarted many times.
 const KEPT: usize = 256;
 /// The maximum size of a valid file.
 const BYTES_MAX: u64 = 64 * 1024;
@@ -47,7 +47,7 @@ impl Starts {
         Starts { disk: disk.clone(), dir: dir.to_owned(), own, seen }
     }
 
-    /// Durably records this process's start under the number `random`. Call this before contacting any peer. `seconds` is the Unix time.
+    /// Durably records the current run, identified by `random`. Call this before contacting any peer. `seconds` is the Unix time.
     pub fn begin(&mut self, random: u64, seconds: u64) -> Result<(), Failed> {
         self.own.starts = if self.own.starts == 0 { seconds.max(1) } else { self.own.starts + 1 };
         self.own.numbers.push(random);
@@ -56,17 +56,17 @@ impl Starts {
         self.write()
     }
 
-    /// This disk's own history, for HELLO.
+    /// This node's own start history, for HELLO.
     pub fn own(&self) -> &Life {
         &self.own
     }
 
-    /// The newest start of each other member.
+    /// The newest recorded run of each other member.
     pub fn seen(&self) -> &[Seen] {
         &self.seen
     }
 
-    /// Stores the other members' starts. If the write fails, a warning is logged and the next write includes them.
+    /// Stores the newest run of each other member. If the write fails, a warning is logged and the next write includes these records.
     pub fn remember(&mut self, seen: Vec<Seen>) {
         self.seen = seen;
         if let Err(error) = self.write() {
@@ -162,7 +162,7 @@ mod tests {
         assert!(!first.includes(last.now().expect("it has started")), "an old backup");
     }
 
-    /// Peers do not refuse a disk because this file is gone, or because an older version ran with the disk.
+    /// Peers must not refuse a node just because this file is gone, or because an older version has run on the data directory.
     #[test]
     fn a_lost_or_damaged_file_is_reset() {
         let disk = VirtualDisk::new();

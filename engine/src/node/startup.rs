@@ -28,13 +28,13 @@ pub struct Storage {
     pub store: Store,
     /// The recovered state for the replica.
     pub recovered: replica::Recovered,
-    /// The id of this disk.
+    /// The disk id, which identifies this data directory.
     pub incarnation: Incarnation,
     /// The start history. Call [`Starts::begin`] before the node contacts any peer.
     pub starts: Starts,
     /// The provisional cluster identity from the backup, if the node was restored and belongs to no cluster yet (C-42).
     pub beginning: Option<ClusterIdentity>,
-    /// Whether this start truncated a torn tail of the log.
+    /// Whether this recovery truncated a torn tail of the log.
     pub is_torn: bool,
 }
 

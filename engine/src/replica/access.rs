@@ -16,8 +16,8 @@ use crate::raft::Proposal;
 #[derive(Clone, Debug, Default)]
 pub struct KnownUsers {
     pub users: Arc<Users>,
-    /// The table includes changes that were in the log at startup and are not applied again yet (C-59). Those changes may never be
-    /// applied, so user ids from this table must not be written to the log.
+    /// The table includes changes that were in the log at startup and have not been applied since. Those changes may never be
+    /// applied, so user ids from this table must not be written to the log (C-59).
     pub are_foreseen: bool,
     generation: u64,
 }
@@ -53,8 +53,8 @@ impl PublishedUsers {
 }
 
 impl Replica {
-    /// Publishes the users at startup, including changes that are only in the log. Until a leader reports the commit index, the state is that
-    /// of the last snapshot, which may predate a restriction of the user `default`.
+    /// Publishes the user table at startup, including changes that are only in the log. Until a leader reports the commit index, the state
+    /// machine holds only the last snapshot, in which the user `default` may still have permissions that were revoked later.
     pub(super) fn predict_users(&mut self, logged: &[protocol::Entry]) {
         if let Some(users) = sabotage!(StartForgetsUsers, self.store.predict_users(logged), None) {
             self.known_users = self.published.users.set(Arc::new(users), true);
@@ -73,8 +73,9 @@ impl Replica {
         }
     }
 
-    /// Refuses a write from a user who has no permissions at all, before it uses log space. Only the log can show whether a write with a
-    /// sequence number repeats an executed one. If its session is gone or belongs to another user, the reply is "session expired".
+    /// Refuses a write from a user who has no permissions at all, before the write uses log space. A write in the user's own session is let
+    /// through, because it may repeat an executed write, which only the log can show. If the session is gone or belongs to another user, the
+    /// reply is "session expired".
     #[inline]
     pub(super) fn screen(&self, proposal: &Proposal) -> Option<WriteResult> {
         let Proposal { user, session, sequence, .. } = *proposal;
@@ -92,7 +93,8 @@ impl Replica {
         outcome.map(|outcome| WriteResult::Done(outcome, Index(0)))
     }
 
-    /// Whether the user may renew these leases. Many users share one renewal entry, so the leader checks this; a lease's user never changes.
+    /// Whether the user may renew these leases. One renewal entry carries the requests of many users, so the leader checks each request before
+    /// appending the entry. The early check is safe because a lease's user never changes.
     pub(super) fn may_renew_leases(&self, user: UserId, mut leases: Leases<'_>) -> bool {
         let (users, sessions) = (self.store.users(), self.store.sessions());
         let may_write = users.may_somewhere(user, Rights::WRITE) || !self.has_applied_its_term();

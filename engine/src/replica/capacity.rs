@@ -19,7 +19,7 @@ pub(super) struct OwnCapacity {
     state_bytes_max: u64,
     /// The size limit was reached, and too little has been removed since.
     is_state_full: bool,
-    /// The bytes that each view may pin. Set only while the state and its old versions have used up the overdraft budget.
+    /// The bytes of old versions that each read view may pin. Set only while the state and its old versions exceed [`Replica::memory_ceiling`].
     view_bytes_max: Option<u64>,
     refused: u64,
 }

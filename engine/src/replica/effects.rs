@@ -24,22 +24,24 @@ use crate::time::{Span, Time};
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub id: NodeId,
-    /// The id of this node's disk. It must already be durable in the meta files, because the first HELLO carries it (C-17).
+    /// The disk id, which identifies this node's data directory. The id must already be durable in the meta files, because the first HELLO
+    /// carries it (C-17).
     pub incarnation: Incarnation,
-    /// The member list from the settings, including this node. The incarnations are zero, or on a restored node the mark of its
-    /// backup (C-42). The list is used only until the node has a cluster identity.
+    /// The member list from the settings, including this node. Each `incarnation` is zero, except on a restored node, where it holds a mark
+    /// that identifies the backup (C-42). The list is used only until the node has a cluster identity.
     pub initial_members: Vec<Member>,
     /// The non-zero id that a new cluster gets if this node forms it. The id is random, except on a restored node, which uses the
     /// provisional id in its snapshot.
     pub cluster_if_formed: ClusterId,
     /// The node never forms a cluster, and waits until an existing cluster admits it (C-32).
     pub joins: bool,
-    /// The history of this node's disk. A node that names a former disk belongs to `cluster_if_formed` and to no other cluster (C-34).
+    /// The history of this node's data directory. If the history names a former, damaged directory, the node belongs to `cluster_if_formed`
+    /// and may join no other cluster (C-34).
     pub life: Life,
-    /// The newest start of each other member, as far as this disk knows (C-38).
+    /// The newest run of each other member, as recorded in this node's start history (C-38).
     pub seen: Vec<Seen>,
-    /// A voter's disk is considered lost once its node has been present with another disk for this long (C-33). With `None`, only an
-    /// operator can replace a disk.
+    /// How long a voter must be present with a new data directory before its old directory is considered lost and is replaced (C-33). With
+    /// `None`, only an operator can replace a directory.
     pub replace_lost_after: Option<Span>,
     /// A random number, new for every process. View ids include it, so a restarted node rejects the views of its earlier process (C-21).
     pub boot: u64,
@@ -57,7 +59,7 @@ pub struct Settings {
     pub snapshot_held_bytes_max: u64,
 }
 
-/// The newest start of another node's disk that this node has recorded.
+/// The newest run of another node that this node has recorded, with that node's disk id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seen {
     pub node: NodeId,
@@ -73,8 +75,8 @@ pub struct Recovered {
     /// The log and the hard state. Without a cluster identity the log is empty, and is used only if there is a snapshot.
     pub log: raft::Recovered,
     /// The snapshot that the state machine was restored from, which ends at the log's [`applied`](raft::Recovered::applied).
-    /// Without a cluster identity, this is the initial snapshot of a restored cluster, at its provisional position. That snapshot is omitted
-    /// once the cluster has chosen its id.
+    /// On a node that was restored from a backup and has no cluster identity yet, this is the initial snapshot, at its provisional position.
+    /// Once the cluster has chosen its id, the initial snapshot is no longer passed here.
     pub snapshot: Option<SnapshotFile>,
     /// The entries of the log that change users.
     pub user_changes: Vec<protocol::Entry>,
@@ -195,10 +197,10 @@ pub struct Change {
     pub is_rehearsal: bool,
 }
 
-/// One membership change. Each variant names the disk that it applies to (C-29).
+/// One membership change. Each variant names the disk id that it applies to (C-29).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberChange {
-    /// Adds a node as a learner, replacing its former disk if that disk is a member.
+    /// Adds a node as a learner. If the node is already a member with a different data directory, the new directory replaces that one.
     Admit {
         member: Member,
         /// Whether to promote the learner as soon as it has caught up.
@@ -243,7 +245,7 @@ pub enum Input {
     Tick,
     /// A peer's message, from an admitted connection.
     Peer(Envelope),
-    /// A peer's report of a start, from an admitted connection (C-38).
+    /// A peer's report that a leader has accepted a run of some node, from an admitted connection (C-38).
     StartReported { from: NodeId, report: StartReport },
     /// A peer connection is up: the peer's HELLO was admitted and ours was sent. A second connection replaces the first.
     Connected(Hello),
@@ -279,7 +281,7 @@ pub enum Input {
     },
     /// The bulk worker's answer to one of [`Effects::read_log`].
     LogRead(raft::LogRead),
-    /// The kinds of writes that the disk has free space for from now on (C-41).
+    /// Reports which kinds of writes the free disk space now allows (C-41).
     Capacity(Capacity),
     /// The result of [`Effects::take_snapshot`].
     SnapshotTaken(Result<SnapshotFile, NotTaken>),
@@ -348,7 +350,7 @@ pub struct Effects {
     pub append: Option<raft::Append>,
     /// Messages that may be sent at once.
     pub messages: Vec<Envelope>,
-    /// Reports of starts, each with its receiver. They may be sent at once.
+    /// Reports of accepted runs of nodes (C-38), each with its receiver. They may be sent at once.
     pub start_reports: Vec<(NodeId, StartReport)>,
     /// Replies, each with its io loop. The state that they refer to is already published.
     pub completions: Vec<(u16, Completion)>,
@@ -364,7 +366,7 @@ pub struct Effects {
     pub discarded: Option<Box<Restored>>,
     /// The new member list, including this node. The caller keeps a connection to each other member.
     pub members: Option<Vec<Member>>,
-    /// The newest start of each other member (C-38), to be written to disk. The write need not be immediate.
+    /// The newest run of each other member (C-38), to be written to the start history. The write need not be immediate.
     pub seen: Option<Vec<Seen>>,
     /// Peers whose connections the caller must close, and then report with [`Input::Disconnected`].
     pub disconnect: Vec<NodeId>,
@@ -393,13 +395,14 @@ pub struct Stop {
 pub enum Mark {
     /// The state differs from the majority's. The mark holds until the state is replaced (C-43).
     Diverged,
-    /// The cluster has removed this disk (C-35).
+    /// The cluster has removed this data directory from its members (C-35).
     Removed,
-    /// The cluster has replaced this disk, and the node continues with a new one (C-33).
+    /// The cluster has replaced this data directory, and the node continues with a new disk id (C-33).
     Replaced,
     /// The data directory is a copy, or was rolled back (C-38).
     Stale,
-    /// The log lacks acknowledged entries. If this start truncated a torn tail, the cause is damage (C-34); otherwise the directory is stale.
+    /// The log lacks acknowledged entries. If this run truncated a torn tail at startup, the cause is damage (C-34). Otherwise the directory
+    /// is stale.
     ShortLog,
     /// The directory is intact and holds a newer snapshot, which fits into memory only after a restart.
     Reload,
@@ -482,11 +485,11 @@ pub enum NotChanged {
     Forming,
     /// There is no such member.
     NoMember,
-    /// The member has a different disk than the request names.
+    /// The member has a different disk id than the request names.
     OtherDisk,
-    /// The member's current disk is still connected, so it cannot be replaced.
+    /// The member is still connected with its current data directory, so that directory cannot be replaced.
     IsHere,
-    /// This disk was removed permanently.
+    /// This data directory was removed from the cluster permanently.
     Removed,
     /// Another change is in progress, or the leader was only just elected.
     Busy,

@@ -14,7 +14,7 @@ use crate::time::Time;
 /// The result of an attempt to raise the feature level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Raised {
-    /// The log records the level. The entry need not be committed, because a node reads later entries only after reading that one.
+    /// The log has an entry that raises the level. That entry need not be committed, because every node reads it before any later entry.
     Recorded,
     /// The level cannot be raised yet. Retry after the next commit.
     NotYet,
@@ -44,8 +44,9 @@ impl Replica {
         }
     }
 
-    /// Checks that all connected members, except one that the change removes, support the new level (C-36). Disconnected old members cannot
-    /// elect a leader: every majority includes a node that has the change, refuses their version, and has the longer log.
+    /// Checks that all connected members, except one that the change removes, support the new level (C-36). Disconnected members that run
+    /// an older version cannot elect a leader. Every majority includes a node that has the change, and that node refuses their version and
+    /// has a longer log than they do.
     pub(super) fn check_versions(&self, current: &Configuration, next: &Configuration) -> Result<(), NotChanged> {
         // A restored state may already need a higher level: its keys must still expire, and its users must be able to write.
         let is_needed = next.level <= KEEP_LEASES_LEVEL && self.store.next_expiry().is_some()

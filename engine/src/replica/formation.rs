@@ -3,7 +3,7 @@
 //! The node with the lowest id creates the cluster identity once it is connected to all initial members, and all of them are uninitialised
 //! and have identical member lists. A node that has the identity resends it to each uninitialised member until that member is seen to
 //! have it. HELLO reports the cluster as soon as the identity is *being* stored, because a node that is about to belong to one cluster
-//! must not be counted as a founder of another.
+//! must not be counted as an initial member of another.
 
 mod rivals;
 mod starts;
@@ -49,7 +49,8 @@ pub(super) struct Formation {
     refusals: BTreeMap<NodeId, (Time, String)>,
     /// The refusal message from each peer that refuses this node.
     turned_away: BTreeMap<Option<NodeId>, String>,
-    /// Set, with an explanation, if this node has formed a second cluster while the original cluster still lists its former disk (C-40).
+    /// Set, with an explanation, if this node has formed a second cluster while the original cluster still lists the node's former data
+    /// directory (C-40).
     shadowed_by: Option<String>,
     rivals: Rivals,
     /// Members that were reached at addresses other than those in the configuration.
@@ -58,14 +59,14 @@ pub(super) struct Formation {
     waiting: Vec<Waiting>,
 }
 
-/// A node whose disk is not a member but could be admitted.
+/// A node that is not a member with its current data directory, but could be admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiting {
     /// The node id, disk id and addresses.
     pub member: Member,
-    /// Whether the disk holds a log of this cluster.
+    /// Whether the node's data directory holds a log of this cluster.
     pub has_data: bool,
-    /// The node's former disk, if the node reports that disk as lost (C-34).
+    /// The disk id of the node's former data directory, if the node reports that directory as lost (C-34).
     pub(super) former: Incarnation,
     /// When the node first asked to connect.
     pub(super) since: Time,
@@ -96,7 +97,8 @@ struct Connection {
     cluster: ClusterId,
     /// When to send or resend the cluster identity to the peer.
     identity_due: Time,
-    /// Whether this node's start was reported on this connection. The next flag: whether this node, as leader, recorded the peer's start (C-38).
+    /// Whether this node has reported its current run on this connection. `is_start_accepted` is whether this node, as leader, has recorded
+    /// the peer's current run (C-38).
     is_start_reported: bool,
     is_start_accepted: bool,
 }
@@ -172,7 +174,8 @@ impl Formation {
         self.links.values().filter(is_removed).map(|link| link.hello.node).collect()
     }
 
-    /// Lists connected disks that are no longer members as waiting for admission, because they will not send a new HELLO (C-33).
+    /// Lists connected nodes whose disk id is no longer a member's as waiting for admission. They are already connected, so they will not
+    /// send a new HELLO (C-33).
     fn note_connected_non_members(&mut self) {
         let is_non_member = |link: &&Connection| {
             let (node, incarnation) = (link.hello.node, link.hello.incarnation);
@@ -391,8 +394,8 @@ impl Formation {
         self.refusals.values().cloned().collect()
     }
 
-    /// Detects that this node has formed a second cluster: a member of another cluster dials this node's id, but expects another disk. That
-    /// disk was lost, and this node then formed its own cluster because its settings name no other member.
+    /// Detects that this node has formed a second cluster: a member of another cluster dials this node's id, but expects a different disk
+    /// id. This node lost that data directory, and then formed its own cluster because its settings name no other member.
     fn detect_second_cluster(&mut self, hello: &Hello) -> bool {
         let is_alone = self.identity().is_some() && self.configuration.members().count() == 1;
         let is_meant = |member: &Member| member.id == self.id && member.incarnation != self.incarnation;
@@ -416,7 +419,7 @@ impl Formation {
         self.shadowed_by.is_some()
     }
 
-    /// Lists the disk as waiting for admission. Returns false if its HELLO lacks a valid disk id or addresses.
+    /// Lists the node as waiting for admission. Returns false if its HELLO lacks a valid disk id or addresses.
     fn note_waiting(&mut self, now: Time, hello: &Hello) -> bool {
         let fits = |address: &str| address.contains(':') && address.len() <= ADDRESS_BYTES_MAX;
         let is_its =
@@ -468,7 +471,7 @@ impl Formation {
         self.supports_level(id, 1)
     }
 
-    /// Whether the member is connected with exactly this disk.
+    /// Whether the member is connected with exactly this disk id.
     pub(super) fn is_disk_connected(&self, member: &Member) -> bool {
         self.links.get(&member.id).is_some_and(|link| link.hello.incarnation == member.incarnation)
     }
@@ -483,7 +486,7 @@ impl Formation {
         self.links.get(&id).is_some_and(|link| link.hello.feature_level >= level)
     }
 
-    /// Each connected node with its disk.
+    /// Each connected node with its disk id.
     pub(super) fn connected_disks(&self) -> impl Iterator<Item = (NodeId, Incarnation)> + '_ {
         self.links.iter().map(|(node, link)| (*node, link.hello.incarnation))
     }
@@ -513,8 +516,8 @@ impl Formation {
         }
     }
 
-    /// Handles a cluster identity received by an uninitialised node. The identity is accepted only over a current connection, and only if it
-    /// names this node's current disk or the node was admitted later.
+    /// Handles a cluster identity received by an uninitialised node. The identity is accepted only over a current connection. The identity
+    /// must also list this node's current disk id, unless this node was admitted after the cluster was formed.
     pub(super) fn offered(
         &mut self,
         envelope: &Envelope,
@@ -553,7 +556,8 @@ impl Formation {
         Ok(identity.clone())
     }
 
-    /// Creates the cluster identity if this node has the lowest id and all founders are connected. `drawn` is the id for a restored cluster (C-42).
+    /// Creates the cluster identity if this node has the lowest id and all initial members are connected. `drawn` is the cluster id to use
+    /// for a restored cluster (C-42).
     pub(super) fn create(&mut self, drawn: Option<ClusterId>) -> Option<ClusterIdentity> {
         if self.joins
             || !matches!(self.stage, FormationStage::Uninitialised)
@@ -765,7 +769,7 @@ impl Formation {
 /// The incarnation in the initial member list of nodes that were not restored from a backup.
 pub(super) const NEW: Incarnation = Incarnation(0);
 
-/// The mark of the backup from which a node was restored. An initial member list carries the mark in place of the incarnations.
+/// The mark that identifies the backup from which a node was restored. An initial member list holds the mark in its `incarnation` fields.
 fn mark(initial_members: &[Member]) -> Incarnation {
     initial_members.first().map_or(NEW, |member| member.incarnation)
 }
@@ -774,18 +778,18 @@ fn peers(members: &[Member]) -> Vec<Peer<'_>> {
     members.iter().map(|member| (member.id, &*member.client_address, &*member.peer_address)).collect()
 }
 
-/// Whether both describe the same disk, at different addresses.
+/// Whether both members have the same disk id but different addresses.
 fn is_elsewhere(known: &Member, moved: &Member) -> bool {
     (known.id, known.incarnation) == (moved.id, moved.incarnation) && known != moved
 }
 
-/// Whether the identity is a valid configuration. Once stored, an invalid one would be trusted at every start.
+/// Whether the identity is a valid configuration. An invalid identity must not be stored, because every restart would trust it.
 fn is_sound(identity: &ClusterIdentity) -> bool {
     identity.members.windows(2).all(|pair| pair[0].id < pair[1].id)
         && identity.members.iter().all(|member| member.incarnation != Incarnation(0))
 }
 
-/// Whether the cluster identity lists this node with this disk.
+/// Whether the cluster identity lists this node with this disk id.
 pub(super) fn names(identity: &ClusterIdentity, id: NodeId, incarnation: Incarnation) -> bool {
     let same = |theirs| sabotage!(IncarnationIgnored, theirs == incarnation, true);
     identity.members.iter().any(|member| member.id == id && same(member.incarnation))

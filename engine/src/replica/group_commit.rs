@@ -1,17 +1,19 @@
 //! Group commit: decides when the leader proposes queued writes (D-23, D-42).
 //!
 //! Whatever its size, a group costs one sync on every node and one loop iteration on every thread that handles it. Writes therefore wait while
-//! a group is in flight. That rule alone splits clients with one outstanding write each into two or three cohorts, which wait for each other's
-//! commits indefinitely. So after a commit the leader *gathers*: it waits for the next writes of the clients that it has just answered.
+//! a group is in flight. With only that rule, clients that each keep one write outstanding split into two or three cohorts, which take turns
+//! to commit and never merge. So after a commit, the leader waits for the next writes of the clients that it has just answered. This wait
+//! is called a *gathering* ([`Gathering`]).
 //!
 //! ```text
 //! without   | A commits | B commits | A commits | B commits |
 //! with      | A+B commit |gather| A+B commit |gather| A+B commit |
 //! ```
 //!
-//! Gathering only delays writes that arrive independently of replies, or from distant clients. Each gathering is therefore evaluated, and
-//! after a few unprofitable ones, gathering is paused. A wait shorter than a commit always pays off. A longer wait pays off only if groups are
-//! costly on this machine, so it must beat the throughput measured during the last pause. This module affects timing only, not correctness.
+//! For writes that arrive independently of replies, or from distant clients, a gathering adds delay and gains nothing. The leader therefore
+//! evaluates each gathering, and after a few unprofitable ones it stops waiting for a number of commits (a *pause*). A wait shorter than a
+//! commit always pays off. A longer wait pays off only if groups are costly on this machine, so it counts as profitable only if the
+//! throughput is higher than during the last pause. This module affects timing only, not correctness.
 
 use std::collections::VecDeque;
 
@@ -21,24 +23,26 @@ use crate::limits;
 use crate::time::{Span, Time};
 
 const WAIT_MAX: Span = Span::micros(limits::PROPOSALS_WAIT_US);
-/// A gathering may last this multiple of the preceding commit's duration, or 1.5 times the last complete gathering if that is longer. The
-/// thread's timer rounds the wait up to milliseconds.
+/// The longest wait after a commit, as a multiple of that commit's duration. If all expected writes arrived during the previous wait, the
+/// limit is at least 1.5 times that wait. The thread's timer rounds the wait up to milliseconds.
 const COMMITS_WAITED: u64 = 2;
 /// One in this many answered clients is not waited for, so that the slowest clients do not delay the group.
 const STRAGGLERS: usize = 32;
-/// A gathering pays off only if writes arrive at least this many times faster than during the preceding commit.
+/// A wait after a commit pays off only if writes arrive at least this many times faster during the wait than during the commit.
 const BURST_FACTOR: u64 = 2;
-/// Writers are expected only if they were present at each of this many commits, because an occasional writer does not return.
+/// The number of recent commits that are remembered. The leader expects the smallest number of writers seen at any of them, because an
+/// occasional writer does not write again soon.
 const COMMITS_REMEMBERED: usize = 4;
-/// The trust score after a pause. Cohorts need a few gatherings to merge.
+/// The [`Trust`] score after a pause. The score allows a few unprofitable waits, because cohorts need a few waits to merge.
 const TRUST_MIN: u64 = 8;
 /// The maximum trust score, high enough that a single stall of the clients does not cause a pause.
 const TRUST_MAX: u64 = 32;
 /// The length of the first pause, in commits. Each further pause is twice as long.
 const PAUSE_MIN: u32 = 32;
-/// The length of the longest pause, in commits, chosen so that trials delay fewer than one group in a hundred.
+/// The length of the longest pause, in commits. With this length, the trial waits between pauses delay fewer than one group in a hundred.
 const PAUSE_MAX: u32 = 2048;
-/// The throughput is measured again after it has justified this many gatherings, because the load may have changed.
+/// How many waits may be judged profitable against one throughput measurement. The throughput is then measured again, because the load
+/// may have changed.
 const PACE_USES: u32 = 1024;
 
 /// The limits of a wait for more writes. Queued writes are proposed when either limit is reached.
@@ -53,7 +57,7 @@ pub struct Hold {
 /// A leader's uncommitted groups, and its statistics about client behaviour.
 #[derive(Debug, Default)]
 pub(super) struct GroupCommit {
-    /// The last index and the number of the writes proposed in this iteration of the event loop.
+    /// The writes proposed in this iteration of the event loop: the index of the last one, and their count.
     open: Option<(Index, usize)>,
     in_flight: VecDeque<Group>,
     /// Set only while no group is in flight.
@@ -62,7 +66,7 @@ pub(super) struct GroupCommit {
     writers: [usize; COMMITS_REMEMBERED],
     /// When the last group was seen committed.
     committed: Time,
-    /// How long the last gathering took if all expected writes arrived, otherwise zero.
+    /// How long the last wait after a commit took if all expected writes arrived, otherwise zero.
     returned_in: Span,
     trust: Trust,
 }
@@ -82,21 +86,21 @@ struct Gathering {
     commit: Span,
     /// Writes that arrived during that commit.
     early: usize,
-    /// The number of writes, including the early ones, that ends the gathering.
+    /// The wait ends when this many writes are queued, including the `early` ones.
     expected: usize,
 }
 
-/// A score that decides whether gathering is worth trying.
+/// A score that decides whether waiting for more writes after a commit is worth trying.
 #[derive(Debug)]
 struct Trust {
-    /// Rises by one with each profitable gathering, and falls by the loss of each unprofitable one. A pause begins at 0.
+    /// The score. A profitable wait adds one, and an unprofitable wait subtracts the time that it wasted, in commits. A pause begins at 0.
     left: u64,
     /// Commits until the pause is over.
     pause: u32,
     next_pause: u32,
-    /// The throughput without gathering, measured over the final commits of the last pause.
+    /// The throughput without waits after commits, measured over the final commits of the last pause.
     without: Throughput,
-    /// The number of gatherings that were profitable because they beat `without`.
+    /// The number of waits that counted as profitable because their throughput was higher than `without`.
     pace_uses: u32,
 }
 
@@ -111,9 +115,9 @@ struct Throughput {
 enum GatheringOutcome {
     /// The clients returned in less time than a commit takes.
     Quick,
-    /// The clients took longer, but the throughput was still higher than without gathering.
+    /// The clients took longer than a commit, but the throughput was still higher than without waiting.
     Faster,
-    /// The gathering wasted the time of this many commits.
+    /// The wait wasted the time of this many commits.
     Loss(u64),
 }
 
@@ -138,7 +142,7 @@ impl GroupCommit {
         (self.open, self.gathering) = (None, None);
     }
 
-    /// Begins and ends gatherings. `waiting` counts all writes that have arrived by now.
+    /// Begins and ends the wait after a commit. `waiting` counts all writes that have arrived by now.
     pub(super) fn update(&mut self, now: Time, commit: Index, waiting: usize) {
         let ended = self.gathering.take_if(|gathering| now >= gathering.until || waiting >= gathering.expected);
         if let Some(gathering) = ended.filter(|_| waiting > 0) {
@@ -188,7 +192,7 @@ impl GroupCommit {
 }
 
 impl Gathering {
-    /// Evaluates the gathering. It can pay off only if the writes arrived in time and in a burst, which shows that the replies triggered them.
+    /// Evaluates the wait. The wait can pay off only if the writes arrived in time and in a burst, which shows that the replies triggered them.
     fn outcome(&self, now: Time, waiting: usize, without: Throughput) -> GatheringOutcome {
         let (early, late, waited) =
             (self.early as u64, waiting.saturating_sub(self.early) as u64, now.since(self.begun));
@@ -219,7 +223,7 @@ impl Default for Trust {
 }
 
 impl Trust {
-    /// Counts a commit and returns whether gathering is allowed, which it is not during a pause.
+    /// Counts a commit, and returns whether the leader may wait for more writes after it. Returns false during a pause.
     fn allows(&mut self, commit: Throughput) -> bool {
         if self.pause == 0 {
             return true;

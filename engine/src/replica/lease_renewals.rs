@@ -1,5 +1,5 @@
-//! Batches lease renewals (C-44). The requests of a tenth of a second become one entry, so that thousands of leases cost at most ten
-//! syncs a second. Each request gets the result for its own leases.
+//! Batches lease renewals (C-44). The requests that arrive within a tenth of a second become one entry, so that thousands of leases cost at
+//! most ten syncs a second. Each request gets the result for its own leases.
 
 use std::collections::VecDeque;
 

@@ -19,11 +19,11 @@ pub(super) struct MembershipChanges {
     asked: Option<(EntryId, ReplyTo)>,
     /// A request to remove this node, the leader. The node first transfers leadership, and the new leader then removes it.
     leaves: Option<ReplyTo>,
-    /// How many more leadership transfers this node may attempt because it was started at new addresses.
+    /// How many more leadership transfers this node may attempt in order to get its new addresses recorded.
     pub(super) move_attempts: u32,
     /// The earliest time for the next such transfer. The other nodes need time to reach the new addresses.
     next_move_attempt: Time,
-    /// When the countdown of a replacement is logged next.
+    /// When to log the next countdown message for a data directory that is about to be replaced.
     next_countdown: Time,
     /// The server log already has a warning that `cluster-level = hold` blocks a change.
     has_warned_of_hold: bool,
@@ -80,8 +80,8 @@ impl Replica {
         effects.completions.append(&mut self.outbox.completions);
     }
 
-    /// Transfers leadership if this node has moved, because only a leader that has reached it at the new addresses may append them (C-37). The
-    /// addresses may be wrong, so the attempts are limited. Returns whether a transfer has begun.
+    /// Transfers leadership if this node has new addresses. A leader cannot record its own new addresses: another node must lead, and must
+    /// first reach this node there (C-37). The addresses may be wrong, so the attempts are limited. Returns whether a transfer has begun.
     fn hand_over_if_moved(&mut self, now: Time) -> bool {
         let MembershipChanges { move_attempts, next_move_attempt, .. } = self.membership_changes;
         if move_attempts == 0 || now < next_move_attempt || self.is_level_held || self.is_handing_over() {
@@ -100,7 +100,7 @@ impl Replica {
         has_begun
     }
 
-    /// Leader only: the new disks that wait to replace a voter's lost disk, each with the earliest time of replacement (C-33).
+    /// Leader only: the voters that wait with a new data directory to replace their lost one, each with the earliest time of replacement (C-33).
     pub(super) fn replacements(&self, now: Time) -> impl Iterator<Item = (&Waiting, Time)> {
         let delay = self.settings.replace_lost_after.filter(|_| self.raft().is_some_and(Raft::is_leader));
         self.formation.waits_now(now).filter_map(move |waiting| {
@@ -111,7 +111,7 @@ impl Replica {
         })
     }
 
-    /// Leader only: logs the countdown for a node with a new disk, once a minute.
+    /// Leader only: logs the countdown for a node with a new data directory, once a minute.
     pub(super) fn announce_replacement(&mut self, now: Time, node: NodeId) {
         let due = self.replacements(now).find(|(waiting, _)| waiting.member.id == node).map(|(_, due)| due);
         if let Some(due) = due.filter(|_| now >= self.membership_changes.next_countdown) {
@@ -137,7 +137,7 @@ impl Replica {
     }
 
     /// The next automatic change: promoting a learner that has caught up, recording the new addresses of a member that has moved, or
-    /// replacing a lost disk with the node's current disk.
+    /// replacing a node's lost data directory with its current one.
     fn change_due(&self, now: Time, raft: &Raft) -> Option<MemberChange> {
         let configuration = raft.configuration();
         let is_due = |learner: &&Learner| learner.is_to_vote && raft.has_caught_up(now, learner.member.id);
@@ -265,7 +265,7 @@ impl Replica {
     }
 }
 
-/// The note for `status` and the log while a new disk waits to replace a lost one.
+/// The note for `status` and the server log while a new data directory waits to replace a lost one.
 pub(super) fn countdown(node: NodeId, left: Span) -> String {
     format!(
         "node {node} has a new data directory, which replaces its former one in {} s; to keep the former one, mount its volume before then",
@@ -340,7 +340,7 @@ pub fn changed(current: &Configuration, change: &MemberChange) -> Result<Option<
     }
 }
 
-/// Removes a member and records its disk as removed. With `is_final`, the disk can never be admitted again.
+/// Removes a member and records its disk id as removed. With `is_final`, that disk id can never be admitted again.
 fn remove_member(configuration: &mut Configuration, node: NodeId, is_final: bool) {
     let Some(member) = configuration.member(node) else { return };
     let disk = RemovedDisk { node, incarnation: member.incarnation, is_final: false };
@@ -354,7 +354,7 @@ fn remove_member(configuration: &mut Configuration, node: NodeId, is_final: bool
     configuration.removed.drain(..surplus);
 }
 
-/// Marks all removed disks of `node` as final, so that they cannot be admitted again.
+/// Marks all removed disk ids of `node` as final, so that they cannot be admitted again.
 fn settle(configuration: &mut Configuration, node: NodeId) {
     configuration.removed.iter_mut().filter(|disk| disk.node == node).for_each(|disk| disk.is_final = true);
 }

@@ -231,7 +231,8 @@ impl Replica {
         hello
     }
 
-    /// The HELLO for a member that this node dials. It also lists the members, so that founders with empty disks can detect their cluster (C-40).
+    /// The HELLO for a member that this node dials. This HELLO also lists the members, so that initial members that restart with empty data
+    /// directories can detect that their cluster already exists (C-40).
     pub fn hello_to(&self, node: NodeId) -> Hello {
         let mut hello = self.hello();
         self.formation.address(&mut hello, node, self.raft().and_then(Raft::leader));
@@ -251,7 +252,8 @@ impl Replica {
         self.formation.configuration().names(node, incarnation)
     }
 
-    /// Whether a vote for another disk of the connecting node is still unsent. A connection with this disk would receive that vote (C-31).
+    /// Whether an unsent vote reply is meant for the connecting node's id but a different disk id. If the connection were admitted, the wrong
+    /// data directory would receive that vote (C-31).
     pub fn has_vote_for_other_disk(&self, hello: &Hello) -> bool {
         self.vote_replies.has_vote_for_other_disk(hello.node, hello.incarnation)
     }

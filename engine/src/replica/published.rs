@@ -75,11 +75,11 @@ pub(crate) struct Names {
     /// Whether the last membership change is committed.
     pub(crate) is_settled: bool,
     pub(crate) waiting: Vec<Waiting>,
-    /// The connected nodes with their disks, including this node.
+    /// The connected nodes with their disk ids, including this node.
     pub(crate) connected: Vec<(NodeId, Incarnation)>,
     /// The time and text of each refusal of a peer.
     pub(crate) refusals: Vec<(Time, String)>,
-    /// New disks that will replace lost ones, each with the time of replacement.
+    /// Nodes whose new data directory will replace a lost one, each with the time of replacement.
     pub(crate) replacements: Vec<(Waiting, Time)>,
     pub(crate) findings: Vec<Finding>,
     /// The reason why this node cannot become a working member, if any.
@@ -296,7 +296,8 @@ impl Published {
         self.paused.load(Ordering::Relaxed)
     }
 
-    /// Checks that the node is ready, so that the next node may be stopped: it has caught up, and has its vote if it is due to get one.
+    /// Checks that the node is ready, so that a rolling restart may stop the next node. A ready node has caught up, and is a voter if it is
+    /// meant to become one.
     pub fn ready(&self) -> Result<(), Finding> {
         self.caught_up()?;
         match self.awaits_vote.load(Ordering::Relaxed) {
@@ -330,8 +331,8 @@ impl Published {
         self.leader_commit().map_or(0, |index| index.0.saturating_sub(self.applied().0))
     }
 
-    /// The kinds of writes that the node accepts. Writes are restricted when its disk space or memory is low, and on a leader also when
-    /// that is true of a majority (C-41).
+    /// The kinds of writes that the node accepts. Writes are restricted when the node is low on disk space or memory. A leader also restricts
+    /// them when a majority of the nodes is low (C-41).
     pub fn capacity(&self) -> Capacity {
         match self.capacity.load(Ordering::Relaxed) {
             0 => Capacity::Enough,

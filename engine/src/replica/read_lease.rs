@@ -1,4 +1,6 @@
 //! The replica's part of the read lease (C-14, C-18): decides whether and with which peers to use it, and publishes it to the io threads.
+//!
+//! A read lease rests on *promises*: a follower promises the leader not to vote during a period called the *lease span*.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -12,19 +14,20 @@ use crate::time::Time;
 /// How a leader permits linearizable reads: the setting `reads`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadsBy {
-    /// Use read leases if the disk records a lease span (stored at formation, or with a promise or a read lease). Otherwise use round trips.
+    /// Use read leases if this node has stored a lease span, and round trips otherwise. A node stores the span when it forms a cluster, first
+    /// promises a leader to withhold its vote, or first holds a read lease.
     Auto,
-    /// Always use a round trip to a majority. The node also gives no promises to a leader.
+    /// Always use a round trip to a majority. As a follower, the node also never promises a leader to withhold its vote.
     Round,
     /// Use the read lease while it is valid, and a round trip otherwise.
     Lease,
 }
 
-/// Whether this process founded its cluster together with nodes that all support read leases.
+/// Whether this process formed its cluster, and all initial members support read leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Founded {
     No,
-    /// Not all founders have connected yet. Only the creator of the cluster identity is certain to have met them all.
+    /// Not all initial members have connected yet. Only the node that created the cluster identity is certain to have seen all their versions.
     Unsure,
     WithLeases,
 }
@@ -33,14 +36,15 @@ pub(super) enum Founded {
 #[derive(Debug, Default)]
 pub struct ReadLease {
     /// Until this time, the published state holds every entry that any node knows to be committed. Zero means no read lease.
-    /// SeqCst is needed because a revocation is ordered before a read through other machines, which no release/acquire pair expresses.
+    /// SeqCst is needed because a revocation may be ordered before a read only by messages that pass through other machines. No
+    /// release/acquire pair expresses that order.
     until: AtomicU64,
     /// Reads have arrived since the raft thread last checked. This is only a hint for renewals.
     is_wanted: AtomicBool,
 }
 
 impl ReadLease {
-    /// Whether reads that arrived before `now` was read may be answered from a state that is pinned after this call.
+    /// Whether the read lease is valid at `now`. If so, reads that arrived before `now` may be answered from a state pinned after this call.
     pub fn permits(&self, now: Time) -> bool {
         now.0 < self.until.load(Ordering::SeqCst)
     }
@@ -66,12 +70,12 @@ impl ReadLease {
 }
 
 impl Replica {
-    /// Applies the setting `reads`, which may change at any time. Promises already given remain valid.
+    /// Applies the setting `reads`, which may change at any time. The node still keeps any promise to withhold its vote that it has given.
     pub fn set_reads_by(&mut self, reads_by: ReadsBy) {
         self.reads_by = reads_by;
     }
 
-    /// Starts enabling read leases if this node is a founder. Called when the cluster identity has just been stored.
+    /// Starts enabling read leases if this node is an initial member. Called when the cluster identity has just been stored.
     pub(super) fn enable_founder_leases(&mut self, identity: &ClusterIdentity) {
         if formation::names(identity, self.settings.id, self.settings.incarnation) && self.may_promise() {
             self.founded = Founded::Unsure;
@@ -79,7 +83,7 @@ impl Replica {
         }
     }
 
-    /// Enables read leases on a founder's disk once all other founders are connected, unless one of them runs an older version.
+    /// Stores the lease span, which enables read leases, once all other initial members are connected. Gives up if a peer runs an older version.
     fn meet_founders(&mut self) {
         if self.has_older_peer() || !self.may_promise() {
             self.founded = Founded::No;
@@ -100,7 +104,8 @@ impl Replica {
         self.formation.connected_ids().any(|id| !self.formation.supports_level(id, READ_LEASE_LEVEL))
     }
 
-    /// Clears the lease span in a request for a promise that this node will not give, and in an older version's reply, which only echoes it.
+    /// Clears the lease span in a leader's request if this node will not promise to withhold its vote. Also clears the span in a reply from an
+    /// older version, which echoes the field without promising anything.
     pub(super) fn filter_promise(&self, envelope: &mut Envelope) {
         let keeps_promises =
             |id| sabotage!(OldVersionPromises, self.formation.supports_level(id, READ_LEASE_LEVEL), true);
@@ -138,14 +143,15 @@ impl Replica {
         self.published.read_lease.set(until);
     }
 
-    /// Whether this node uses read leases. Older versions cannot open a disk after its first promise, so none is requested while one is
-    /// connected (C-36).
+    /// Whether this node uses read leases. Older versions cannot open a data directory that has stored a lease span. A leader therefore does
+    /// not start using read leases while a node with an older version is connected (C-36).
     pub(super) fn uses_leases(&self) -> bool {
         let is_requested = self.reads_by == ReadsBy::Lease || self.founded == Founded::WithLeases;
         self.may_promise() && (self.has_lease_span() || is_requested && !self.has_older_peer())
     }
 
-    /// Whether this node may give promises. Older versions refuse a disk with a lease span, so a held level prevents the first promise (C-36).
+    /// Whether this node may promise a leader to withhold its vote. The first promise stores a lease span, and older versions refuse a data
+    /// directory that has one. `cluster-level = hold` therefore prevents the first promise (C-36).
     fn may_promise(&self) -> bool {
         self.reads_by != ReadsBy::Round && (!self.is_level_held || self.has_lease_span())
     }

@@ -18,21 +18,21 @@ pub enum Refusal {
     NotAMember(NodeId),
     /// The cluster is formed, and the peer has not been admitted yet (C-32).
     Waits(NodeId),
-    /// The peer's disk was removed from the cluster (C-35).
+    /// The peer's data directory was removed from the cluster (C-35).
     Removed(NodeId),
-    /// The peer's disk was replaced by another disk, which is now a voter (C-33).
+    /// The peer's data directory was replaced by another one, with which the node is now a voter (C-33).
     Replaced {
         node: NodeId,
-        /// The member's disk.
+        /// The member's current disk id.
         by: Incarnation,
     },
-    /// The peer's disk lacks a start that this node has recorded. Only a leader may declare the disk stale (C-38).
+    /// The peer's start history lacks a run that this node has recorded. Only a leader may declare the data directory stale (C-38).
     MissingStart(NodeId),
     /// Another process with the peer's disk id answers at the member's recorded address (C-77).
     Copy(NodeId),
     /// The peer's version does not support the cluster's feature level (C-36).
     OldVersion(NodeId),
-    /// The peer's disk lacks data that it acknowledged, because it was copied or restored from a backup (C-38).
+    /// The peer lacks data that it acknowledged, because its data directory was copied or restored from a backup (C-38).
     Outrun(NodeId),
     /// The peer's log lacks acknowledged entries, with no evidence of a copy. The end of the log may have been damaged (C-34).
     ShortLog(NodeId),
@@ -46,7 +46,7 @@ pub enum Refusal {
     OtherCluster { node: NodeId, theirs: ClusterId, own: NodeId, ours: ClusterId },
     /// The peer belongs to a cluster, and this node was restored to form a new one (C-42).
     NotRestored { node: NodeId, theirs: ClusterId, own: NodeId },
-    /// The cluster lists the peer's node id with a different disk.
+    /// The cluster lists the peer's node id with a different disk id.
     OtherIncarnation {
         node: NodeId,
         /// The peer's disk id.
@@ -71,7 +71,8 @@ pub enum Refusal {
     },
 }
 
-/// Marks a refusal that the refused node must store (C-38). Followers of older versions send the same reason code on weaker evidence.
+/// Text that marks a refusal as permanent, so that the refused node stores it (C-38). The reason code alone is not enough, because
+/// followers of older versions send the same code on weaker evidence.
 pub(super) const PERMANENT_REFUSAL: &str = "That directory is refused for good";
 
 impl Refusal {

@@ -21,8 +21,8 @@ use crate::limits::forwarding::WRITE_MS;
 use crate::time::{Span, Time};
 use queue::{Queue, Route};
 
-/// The pseudo io loop in the [`ReplyTo`] of a forwarded write. The connection slot holds the forwarding node, and the request id its
-/// number for the write.
+/// The pseudo io loop in the [`ReplyTo`] of a forwarded write. In that `ReplyTo`, the connection slot holds the id of the forwarding node,
+/// and the request id holds the number that the forwarding node gave the write.
 pub(super) const RELAY: u16 = u16::MAX;
 
 #[derive(Debug)]
@@ -84,8 +84,8 @@ impl Replica {
         }
     }
 
-    /// Handles a write that a peer has forwarded to the leader of `term`. A later term must refuse it, because the preceding write may
-    /// have been refused.
+    /// Handles a write that a peer has forwarded to the leader of `term`. This node refuses the write even if it leads a later term. The
+    /// peer's preceding write may have been refused between the two terms, and this write must not overtake it.
     pub(super) fn forwarded(&mut self, now: Time, from: NodeId, term: Term, number: u64, write: Write) {
         let reason = match Command::decode(&write.body) {
             _ if self.route() != Some(Route { leader: self.settings.id, term }) => Reason::NotLeader,
@@ -141,7 +141,8 @@ impl Replica {
     }
 }
 
-/// The reply to a forwarded write has no field for a revision, a lease or the fate of another write, so it cannot answer other commands.
+/// Whether the command may be forwarded. The reply to a forwarded write has no field for a revision, a lease or the outcome of another
+/// write, so commands that return one of these are excluded.
 fn may_be_forwarded(command: &Command<'_>) -> bool {
     use Command::*;
     command.operation().is_some()

@@ -1,4 +1,5 @@
-//! A leader offers a single-write session where that saves entries, and opens an ordinary one otherwise (C-53).
+//! Answers a client's request for a session. The leader offers a single-write session if that saves log entries, and otherwise opens an
+//! ordinary session (C-53).
 
 use protocol::command::{Command, SINGLE_WRITE_LEVEL};
 use protocol::format::Member;

@@ -206,8 +206,8 @@ impl Replica {
         }
     }
 
-    /// Schedules a retry with exponential backoff, even if only a client requested the snapshot, because status reports the failure until a
-    /// retry succeeds. Clients that wait for the next snapshot also get the error, so that they do not wait for the backoff.
+    /// Schedules a retry with exponential backoff. Even a snapshot that only a client requested is retried, because status reports the failure
+    /// until a retry succeeds. Clients that wait for the next snapshot also get the error, so that they do not wait for the backoff.
     fn snapshot_failed(&mut self, now: Time, mut askers: Vec<Waiter>, reason: Reason, text: &str) {
         self.outbox.warnings.push(format!("no snapshot could be taken: {text}"));
         let snapshots = &mut self.snapshots;

@@ -12,7 +12,7 @@ use super::{Phase, Refusal, Replica};
 use crate::exit;
 use crate::raft::Raft;
 
-/// The feature level from which nodes exit on [`Refusal::ShortLog`].
+/// The lowest feature level at which nodes exit on [`Refusal::ShortLog`].
 const SHORT_LOG_LEVEL: u32 = 3;
 
 impl Replica {
@@ -35,8 +35,8 @@ impl Replica {
         self.formation.is_recorded(hello)
     }
 
-    /// Leader only: whether the disk lacks entries that it acknowledged in this term. A low index in a HELLO from the known process proves
-    /// nothing, because the HELLO may have been sent before the acknowledgement.
+    /// Leader only: whether the peer lacks entries that it acknowledged in this term. If the peer has not restarted since it was recorded, a
+    /// low index in its HELLO proves nothing, because the HELLO may have been sent before the acknowledgement.
     fn has_forgotten(&self, hello: &Hello) -> bool {
         let Some(raft) = self.raft().filter(|_| self.is_member(hello.node, hello.incarnation)) else { return false };
         // A peer in a later term than this leader's may have legitimately replaced the entries that it acknowledged.
@@ -47,7 +47,7 @@ impl Replica {
         }
     }
 
-    /// Reports this node's start once a leader has accepted it, and acts on rollbacks that Raft has found.
+    /// Reports this node's current run once a leader has accepted it, and acts on rollbacks that Raft has found.
     pub(super) fn check_starts(&mut self, effects: &mut Effects) {
         let Phase::Member(raft) = &self.phase else { return };
         if raft.leader().is_some() {
@@ -67,7 +67,7 @@ impl Replica {
         }
     }
 
-    /// Handles a peer's report of a start that a leader has accepted.
+    /// Handles a peer's report that a leader has accepted a run of the peer or of another member.
     pub(super) fn start_reported(&mut self, from: NodeId, report: StartReport) {
         let StartReport { cluster, node, incarnation, start } = report;
         if cluster != self.formation.cluster() {
@@ -82,13 +82,13 @@ impl Replica {
         }
     }
 
-    /// Reports a refused process to the leader if the process lacks a recorded start.
+    /// Reports a refused peer to the leader if the peer's start history lacks the run that this node has recorded for it.
     pub(super) fn report_refused(&mut self, hello: &Hello) {
         let leader = self.raft().and_then(Raft::leader);
         self.outbox.start_reports.extend(leader.and_then(|leader| self.formation.report_missing_start(hello, leader)));
     }
 
-    /// Handles a peer's refusal of this node. A disk that is stale, replaced or removed must not vote, so the process exits.
+    /// Handles a peer's refusal of this node. If this node's data directory is stale, replaced or removed, the node must not vote, and exits.
     pub(super) fn stop_if_unfit(&mut self, reason: Reason, text: &str) {
         // A process at other addresses is a copy, which must not take the member's place as a new disk.
         let may_renew = !self.formation.has_moved();

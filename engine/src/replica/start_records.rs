@@ -1,5 +1,5 @@
-//! Records the newest start of each member's disk that a leader has accepted (C-38). A data directory that was copied, or restored from a
-//! backup, lacks everything that was acknowledged since, so it must not vote.
+//! Records, for each member, the newest run (process start) that a leader has accepted (C-38). A data directory that was copied, or restored
+//! from a backup, lacks everything that was acknowledged since the copy was made, so a node must not vote with it.
 
 use protocol::configuration::Configuration;
 use protocol::format::{Hello, Life, Start};
@@ -7,7 +7,7 @@ use protocol::NodeId;
 
 use super::effects::Seen;
 
-/// The start history of this disk, and the recorded starts of the other members.
+/// This node's start history, and the recorded runs of the other members.
 #[derive(Debug)]
 pub(super) struct StartRecords {
     pub(super) own: Life,
@@ -20,23 +20,23 @@ impl StartRecords {
         Self { own, seen, has_changed: false }
     }
 
-    /// The recorded start of the peer's disk, if the peer's history lacks it. Such a disk is a copy, or was restored from a backup.
+    /// The run recorded for the peer, if the peer's start history lacks that run. The peer's data directory is then a copy or a restored backup.
     pub(super) fn missing_start(&self, hello: &Hello) -> Option<Seen> {
         let missing = self.of(hello).filter(|seen| lacks(&hello.life, seen.start));
         sabotage!(OldDiskAccepted, missing, None)
     }
 
-    /// Whether the peer's disk is recorded with a different start than the peer's current one.
+    /// Whether the run recorded for the peer's disk id differs from the peer's current run.
     pub(super) fn is_another_start(&self, hello: &Hello) -> bool {
         self.of(hello).is_some_and(|known| hello.life.now().is_some_and(|now| now != known.start))
     }
 
-    /// Whether the peer's current start is the recorded one.
+    /// Whether the peer's current run is the recorded one.
     pub(super) fn is_recorded(&self, hello: &Hello) -> bool {
         self.of(hello).is_some_and(|known| hello.life.now() == Some(known.start))
     }
 
-    /// Records the start of a process that a leader has accepted. A recorded start that the process lacks is never overwritten.
+    /// Records the current run of a peer that a leader has accepted. If the peer's history lacks the run recorded earlier, that record is kept.
     pub(super) fn accept(&mut self, hello: &Hello, configuration: &Configuration) {
         if configuration.names(hello.node, hello.incarnation) && self.missing_start(hello).is_none() {
             let seen = hello.life.now().map(|start| Seen { node: hello.node, incarnation: hello.incarnation, start });
@@ -44,7 +44,7 @@ impl StartRecords {
         }
     }
 
-    /// Replaces a member's record. `None` means that the member's version does not count starts, so its next start is not checked.
+    /// Replaces a member's record. `None` means that the member's version keeps no start history, so its next run is not checked.
     pub(super) fn record(&mut self, node: NodeId, seen: Option<Seen>, configuration: &Configuration) {
         if seen == self.seen.iter().find(|seen| seen.node == node).copied() {
             return;
@@ -64,7 +64,7 @@ impl StartRecords {
     }
 }
 
-/// Whether a disk's history provably lacks `start`. A history of a single start was reset, and proves nothing.
+/// Whether a start history provably lacks the run `start`. A history with only one run has been reset, and proves nothing.
 pub(super) fn lacks(life: &Life, start: Start) -> bool {
     life.numbers.len() > 1 && !life.includes(start)
 }

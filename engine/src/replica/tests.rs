@@ -344,8 +344,8 @@ fn step_down_answers_unknown_c23() {
     assert_eq!(rig.take_done(), [write(1, unknown, true)]);
 }
 
-/// The contract's counterexample, seen from node A of five, which received the write. A and B hold an entry. C leads the next term, overwrites
-/// the entry on A and dies. B wins the following term and commits the entry, so "not executed" would have been the wrong reply.
+/// The counterexample of C-23, with five nodes. Node A received the write, and A and B hold its entry. C leads the next term, overwrites
+/// the entry on A and dies. B wins the following term and commits the entry, so "not executed" would have been the wrong reply from A.
 #[test]
 fn an_entry_that_was_overwritten_may_be_committed_all_the_same_c23() {
     let mut rig = Rig::led(5);

@@ -1,4 +1,5 @@
-//! Idle timeouts of the open client views (C-21). The state machine pins the data; this module only tracks the time.
+//! Idle timeouts of the read views that clients have open for paged scans (C-21). The state machine pins the data; this module only tracks
+//! the time.
 
 use protocol::request::ViewId;
 

@@ -1,7 +1,7 @@
 //! Tracks replies to vote requests that this node has not sent yet (C-31).
 //!
-//! A message is addressed to a node id, but a vote is granted to one disk, based on that disk's log. While a reply is unsent, no
-//! other disk of that node may take over the connection.
+//! A message is addressed to a node id, but a vote is granted based on the log in one particular data directory. While a reply is unsent, a
+//! process with the same node id and a different disk id must not take over the connection.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +50,7 @@ impl VoteReplies {
         });
     }
 
-    /// Whether a reply to another disk of `node` is still unsent.
+    /// Whether an unsent reply is meant for `node` with a disk id other than `disk`.
     pub(super) fn has_vote_for_other_disk(&self, node: NodeId, disk: Incarnation) -> bool {
         self.0.get(&node).is_some_and(|ballot| ballot.disk != disk)
     }

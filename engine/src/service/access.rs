@@ -1,7 +1,7 @@
 //! Logins (C-62), and the user of a connection.
 //!
-//! A write is authorised when it is applied, and a read by the state that it returns (C-59). Other requests are authorised on arrival,
-//! by the newest users that this node knows (C-61).
+//! A write is authorised when it is applied. A read is authorised against the user table of the state that it reads (C-59). Other requests
+//! are authorised on arrival, against the newest user table that this node knows (C-61).
 
 use std::fmt;
 
@@ -80,7 +80,7 @@ impl Service {
         (!is_unsure).then_some(user)
     }
 
-    /// Refuses a request that would be authorised by the users of a node which is still joining, and so believes that anything is allowed.
+    /// Refuses a request while this node is still joining and knows no restrictions. Its user table would then allow everything.
     pub fn check_knows_users(&mut self) -> Result<(), Refusal> {
         if !self.known_users().users.is_restricted() && self.published.is_joining() {
             let text = "this node is new, and does not know the cluster's users before it has caught up";
@@ -91,8 +91,8 @@ impl Service {
 
     /// Starts a login. The front end must take no more input from the connection until it gets [`Response::Login`].
     ///
-    /// The login first waits for a read permit, so that it sees the current users. It continues without one too, because an operator must
-    /// be able to log in to a node that has no majority.
+    /// The login first waits for a read permit, so that it sees the current users. If the permit is refused, the login continues anyway,
+    /// because an operator must be able to log in to a node that has no majority.
     pub fn log_in(
         &mut self,
         connection: &mut Connection,

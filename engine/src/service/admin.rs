@@ -10,7 +10,7 @@ use crate::audit::Audited;
 use crate::kv::{Executed, Outcome};
 use crate::replica::{Change, Completion, ConnectionId, NotChanged, NotLed, ReplyTo, Request, Standing, WriteResult};
 
-/// The connection id in the alias of an audited request. No real connection has it.
+/// The connection id in the substitute `ReplyTo` (the alias) of an audited request. No real connection has this id.
 const AUDITED: ConnectionId = ConnectionId { slot: u32::MAX, generation: 0 };
 
 impl Service {
@@ -72,7 +72,7 @@ impl Service {
             .then(|| Audited::begin(users.name_of(user), connection.caller.address, action))
     }
 
-    /// The address for a request's completion. An audited request gets an alias, because a client may use one tag for two requests.
+    /// The `ReplyTo` for a request's completion. An audited request gets a unique alias, because a client may use one tag for two requests.
     #[inline]
     pub(super) fn audited_reply_to(&mut self, connection: &Connection, tag: Tag, audited: Option<Audited>) -> ReplyTo {
         let reply_to = self.reply_to(connection.id, tag);
@@ -141,7 +141,7 @@ impl Service {
         Err(refusal)
     }
 
-    /// A new leader may not have applied the entry that revokes the caller's permission yet.
+    /// Refuses the request on a new leader that is still applying earlier entries, because one of them may revoke the caller's permission.
     fn check_caught_up(&mut self) -> Result<(), Refusal> {
         if self.published.standing() == Standing::CatchesUp && !self.known_users().users.are_initial() {
             return Err(Refusal::unavailable(Reason::NoLeader, None));

@@ -58,7 +58,7 @@ impl Service {
         Ok(())
     }
 
-    /// A key beyond the operator's limit must exist already. A follower that redirects the write leaves this check to the leader.
+    /// Checks that every key longer than the operator's limit already exists. A follower that redirects the write leaves this check to the leader.
     #[cold]
     fn check_long_keys(
         &self,

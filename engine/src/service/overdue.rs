@@ -1,7 +1,8 @@
 //! Keeps a linearizable read from returning a key whose time to live has passed (C-50).
 //!
-//! The read waits for an entry that names the key, which removes it, and then requests a new permit. It waits only once. If the entry
-//! fails, or the leader's clock is behind this node's estimate, the read returns whatever the store holds.
+//! The read submits an entry that names the key; applying that entry removes the expired key. The read waits for the entry, and then requests
+//! a new permit. A read waits only once. If the entry fails, or the leader's clock is behind this node's estimate, the read returns whatever
+//! the store holds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,7 @@ use crate::kv::Found;
 use crate::limits;
 use crate::replica::{ConnectionId, Request};
 
-/// The connection id in the `ReplyTo` of these entries. No real connection has it.
+/// The connection id in the `ReplyTo` of the entries that remove overdue keys. No real connection has this id.
 pub(super) const OVERDUE: ConnectionId = ConnectionId { slot: u32::MAX, generation: 1 };
 
 /// Reads that wait for the removal of keys.
@@ -26,7 +27,7 @@ pub(super) struct Overdue {
     /// The overdue keys that this iteration's reads have found. The reads share the entries that remove them.
     keys: BTreeSet<Bytes>,
     gathered: Vec<Read>,
-    /// Reads by the last entry that they wait for. Forwarded writes complete in order.
+    /// The waiting reads, keyed by the last entry that they wait for. The last entry is enough, because forwarded writes complete in order.
     waiting: BTreeMap<RequestId, Vec<Read>>,
 }
 
@@ -66,7 +67,8 @@ impl Service {
         self.overdue.gathered.push(Read { removes_overdue: false, ..read });
     }
 
-    /// Submits transactions without steps that name this iteration's keys. They do not raise the feature level, and older leaders refuse them.
+    /// Removes this iteration's overdue keys by submitting transactions that name the keys in conditions and have no steps. Such transactions
+    /// do not raise the feature level, and leaders of older versions refuse them.
     pub(super) fn remove_overdue(&mut self) {
         if self.overdue.keys.is_empty() {
             return;

@@ -1,7 +1,7 @@
 //! Walks over ranges of keys in steps of bounded work, and builds the pages of scans.
 //!
-//! A range that fits into one page needs no view. Otherwise a view is opened, and all pages show its revision (C-21). The view is opened
-//! after the scan has its read permit, so it shows the permitted state or a later one (C-18).
+//! A range that fits into one page is read directly. For a longer range a read view is opened, which pins one revision for all pages (C-21).
+//! The view is opened after the scan has its read permit, so the view shows the permitted state or a later one (C-18).
 
 use bytes::Bytes;
 use protocol::reply::{Item, KeyExpiry, Page, Reason};
@@ -173,7 +173,7 @@ mod tests {
 
     use super::*;
 
-    /// Offers so many keys with this value to a page. Returns how many it counted and how many it holds.
+    /// Offers the given number of keys, all with this value, to a page. Returns how many keys the page counted and how many it holds.
     fn fill(limit: u32, count_only: bool, keys: u64, value: &[u8]) -> (u64, usize) {
         let scan = Scan { view: None, from: b"", to: b"", limit, keys_only: false, count_only };
         let (scan, mut page) = (PendingScan::new(&scan, None, Bytes::copy_from_slice), PageBuilder::default());

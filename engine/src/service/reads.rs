@@ -1,4 +1,5 @@
-//! Reads up to their permit. One permit, from the read lease or from a ReadIndex round, covers all reads of an iteration (C-14, C-18).
+//! Handles reads from their arrival until they have a read permit. One permit, from the read lease or from a ReadIndex round, covers all
+//! reads of an event-loop iteration (C-14, C-18).
 
 use std::collections::BTreeMap;
 
@@ -89,7 +90,7 @@ pub(super) struct Reads {
 }
 
 impl Service {
-    /// Starts a read or a watch. One that needs no permit is returned at once, for [`Service::answer`].
+    /// Starts a read or a watch. A request that needs no permit is returned at once, for [`Service::answer`].
     #[inline]
     pub fn read(
         &mut self,
@@ -149,7 +150,7 @@ impl Service {
         Some(Permitted::ByLease(count))
     }
 
-    /// Refuses the reads whose own deadline has passed. Their shared permit is requested until the latest of their deadlines (C-26).
+    /// Refuses the reads whose own deadline has passed. The request for a shared permit stays open until the latest deadline of its reads (C-26).
     pub fn expire(&mut self) {
         if self.now < self.reads.next_deadline {
             return;
@@ -211,7 +212,8 @@ impl Service {
         })
     }
 
-    /// A read without a permit may see an old state, so it must also pass the newer users that this node has in its log (C-59).
+    /// Authorises a read that needs no permit. Such a read may see an old state, so it must also be allowed by the newer user table in this
+    /// node's log (C-59).
     fn check_unconfirmed(
         &mut self,
         connection: &mut Connection,

@@ -122,7 +122,7 @@ impl Rig {
         }
     }
 
-    /// Takes the responses so far, and checks that so many requests still hold a credit.
+    /// Takes the responses so far, and checks that exactly `in_flight` requests still hold a credit.
     fn responses(&mut self, in_flight: u32) -> Vec<(u64, Seen)> {
         assert_eq!((self.service.credits(), self.connection.in_flight()), (CREDITS - in_flight, in_flight));
         std::mem::take(&mut self.responses)

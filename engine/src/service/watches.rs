@@ -4,7 +4,7 @@
 //! A watch is *live* once it has received all changes known to the loop. A live watch costs nothing until its range changes. A watch
 //! that is new, or whose client reads too slowly, catches up from the history one batch at a time. If the history does not reach back
 //! far enough, the watch *reads* the range: it receives pages of keys, each at the newest revision, interleaved with changes to the keys
-//! already sent. This does not hold a view.
+//! already sent. No read view is held open for these pages.
 
 mod by_range;
 mod delivery;
@@ -290,7 +290,8 @@ impl Watch {
         }
     }
 
-    /// Moves a live watch to [`Stage::Behind`]. `known` is the end of the history, if any; a watch without a pending hit resumes there.
+    /// Moves a live watch to [`Stage::Behind`]. `known` is the newest revision in the history, if any. A watch with no pending [`Hit`] resumes
+    /// after that revision.
     fn fall_behind(&mut self, known: Option<Index>) {
         if let Stage::Live { hit } = self.stage {
             if let (None, Some(known)) = (hit, known) {

@@ -1,8 +1,9 @@
-//! Detects copies of a data directory by address (C-77). The process that answers at the member's recorded address has the original disk.
+//! Detects copies of a data directory by address (C-77). The process that answers at the member's recorded address has the original.
 //!
-//! A process opens a *claim* if no leader is known to have accepted it, if it advertises another address, or if another process with its disk
-//! is connected. The claimant is not admitted while the recorded address is probed. If another process answers there, the claimant is a copy
-//! or has exited: it cannot be the successor of a process that answered after the claimant connected.
+//! A connecting process is checked if no leader is known to have accepted it, if it advertises an address other than the recorded one, or
+//! if another process with the same disk id is connected. A [`Claim`] tracks the check, and the process is not admitted while the recorded
+//! address is probed. If a different process answers there, the checked process is a copy or has exited. The checked process cannot be a
+//! restart of the answering process, because the answering process was still running after the checked process had connected.
 
 use protocol::format::{Hello, HelloReply, Member, Refusal, Start};
 use protocol::reply::Reason;
@@ -14,7 +15,7 @@ use crate::node::greeting::refused_as;
 use crate::replica::{self, Replica};
 use crate::time::{Span, Time};
 
-/// A process that claims to have a member's disk.
+/// A process that presents a member's disk id, and the state of the check whether its data directory is a copy.
 #[derive(Debug)]
 pub(super) struct Claim {
     node: NodeId,
@@ -32,7 +33,7 @@ fn progress(hello: &Hello) -> Progress {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// The claim has waited for a probe since this time.
+    /// The process has waited for a probe since this time.
     Open(Time),
     /// At this time, no other process answered at the recorded address.
     Upheld(Time),
@@ -42,9 +43,9 @@ enum State {
 /// The result of a probe.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Probed {
-    /// A process with the member's disk answered. Older versions do not report a start.
+    /// A process with the member's disk id answered. Older versions do not report which run of the node they are ([`Start`]).
     Answered(Option<Start>, Progress),
-    /// The address refuses connections, or the node there has another disk.
+    /// The address refuses connections, or the node there has a different disk id.
     Vacant,
     Silent,
 }
@@ -58,7 +59,8 @@ impl<K: Copy + Ord> Links<K> {
         }
     }
 
-    /// The reason why this process must wait for a probe, if any. `is_at_recorded_address` means that this node has just reached it there.
+    /// The reason why the sender of `hello` must wait for a probe, if any. `is_at_recorded_address` means that this node has just reached the
+    /// sender at the member's recorded address.
     pub(super) fn is_unproven(
         &mut self,
         now: Time,
@@ -137,7 +139,7 @@ impl<K: Copy + Ord> Links<K> {
         LinkAction::Drop("the probe is complete")
     }
 
-    /// Decides the claims that were open when the probe began. Probing continues while any claim is open.
+    /// Applies a probe's result to each [`Claim`] that was already open when the probe began. Probing continues while any remains open.
     pub(super) fn judge_claims(&mut self, now: Time, node: NodeId, probed: Probed) {
         let Some(began) = self.route(Target::Original(node)).map(|route| route.called) else { return };
         for claim in self.claims.iter_mut().filter(|claim| claim.node == node) {

@@ -47,14 +47,14 @@ impl Rig {
         Rig { now: Time(0), replica, links, next: 0 }
     }
 
-    /// The HELLO of node `id` in start number `start` of its disk.
+    /// The HELLO of node `id` in its run number `start`.
     fn hello(&self, id: u32, start: u64) -> Hello {
         let life = Life { starts: start, numbers: (1..=start).collect(), ..Life::default() };
         let (node, incarnation) = (NodeId(id), member(id).incarnation);
         Hello { node, incarnation, life, initial_members: vec![member(id)], ..self.replica.hello() }
     }
 
-    /// A peer connects and sends this HELLO. If the answer is held, its wait for the probe times out.
+    /// A peer connects and sends this HELLO. If node 1 postpones its answer for a probe, the wait for that probe times out.
     fn accept(&mut self, hello: Hello) -> (Key, Answered<Key>) {
         match self.call_in(hello) {
             (key, _) if self.links.stage(key) == Some(Stage::Held) => {
@@ -121,7 +121,7 @@ fn the_higher_id_wins_simultaneous_connects() {
     assert_eq!(rig.links.of(NodeId(2)), Some(newest));
 }
 
-/// Another disk with a member's node id may wait for admission, but must not replace the member's connection (C-31).
+/// A process with a member's node id but a different disk id may wait for admission, but must not replace the member's connection (C-31).
 #[test]
 fn a_stray_disk_does_not_take_the_place_of_a_members() {
     let mut rig = Rig::new();
@@ -132,7 +132,7 @@ fn a_stray_disk_does_not_take_the_place_of_a_members() {
     assert_eq!(rig.links.of(NodeId(2)), Some(member));
 }
 
-/// Node 2 requests a vote and disconnects. Its former disk, whose log is shorter, connects before the reply is sent.
+/// Node 2 requests a vote and disconnects. Before the reply is sent, node 2 connects with its former data directory, whose log is shorter.
 #[test]
 fn a_vote_never_reaches_another_disk_of_the_candidate_c31() {
     let last = EntryId::default();
@@ -164,14 +164,14 @@ fn a_vote_never_reaches_another_disk_of_the_candidate_c31() {
     }
 }
 
-/// Node 2 in this start, at another address than the recorded one.
+/// The HELLO of node 2 in its run number `start`, advertising an address other than the recorded one.
 fn elsewhere(rig: &Rig, start: u64) -> Hello {
     Hello { initial_members: vec![Member { peer_address: "new:2".to_owned(), ..member(2) }], ..rig.hello(2, start) }
 }
 
 const ORIGINAL: Target = Target::Original(NodeId(2));
 
-/// A drill copy reaches a node that has just restarted before the original does.
+/// Node 1 has just restarted. A copy of node 2, started for a recovery drill, connects to it before the original node 2 does.
 #[test]
 fn the_original_is_the_process_at_the_recorded_address_c77() {
     let mut rig = Rig::new();
@@ -186,7 +186,7 @@ fn the_original_is_the_process_at_the_recorded_address_c77() {
     assert!(matches!(rig.dial(Target::Node(NodeId(2)), rig.hello(2, 3)).1 .1, LinkAction::Up { .. }));
 }
 
-/// The caller names the recorded address: it is the member after a restart, or a clone of its machine.
+/// The connecting process advertises the recorded address, so it is either the restarted member or a clone of the member's machine.
 #[test]
 fn a_process_that_no_leader_has_accepted_is_answered_after_the_probe_c77() {
     for (at_the_address, is_admitted) in [(4, true), (3, false)] {
@@ -213,7 +213,8 @@ fn a_hello_before_the_first_turn_waits_for_the_probe_too_c77() {
     assert!(rig.calls().contains(&ORIGINAL));
 }
 
-/// Both name the recorded address: a copy on a machine with the same settings, or a process that has died without closing its connection.
+/// Both processes advertise the recorded address. One of them is a copy on a machine with the same settings, or has died without closing
+/// its connection.
 #[test]
 fn of_two_processes_the_one_that_answers_stays_whoever_called_first_c77() {
     for (first, second) in [(3, 4), (4, 3)] {
@@ -234,7 +235,7 @@ fn of_two_processes_the_one_that_answers_stays_whoever_called_first_c77() {
     }
 }
 
-/// The process that answers may have exited since, and the later caller may be its successor.
+/// The process that answered the probe may have exited since, and the process that connected later may be the same node after a restart.
 #[test]
 fn a_probe_decides_nothing_about_a_process_that_called_after_it_began_c77() {
     let mut rig = Rig::new();

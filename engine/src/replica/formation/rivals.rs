@@ -1,7 +1,7 @@
-//! Prevents founders that start with empty data directories from forming a second cluster beside the one that they founded earlier (C-40).
+//! Prevents a cluster's initial members from forming a second cluster when they restart with empty data directories (C-40).
 //!
-//! A member that dials lists the members of its cluster in HELLO. The caller is a *rival* if that list has the ids and addresses of a
-//! majority of the founders, but with other disks.
+//! A member that dials another node lists the members of its cluster in HELLO. The dialling node is a *rival* if that list has the ids and
+//! addresses of a majority of this node's initial members, but with different disk ids.
 
 use protocol::format::{Hello, Member};
 use protocol::{ClusterId, NodeId};
@@ -10,7 +10,7 @@ use super::{mark, Formation, NEW};
 use crate::limits;
 use crate::time::{Span, Time};
 
-/// A founder's record of calls from an older cluster.
+/// An initial member's record of connection attempts from an older cluster.
 #[derive(Debug, Default)]
 pub(super) struct Rivals {
     /// The time until which formation is blocked, and the reason.
@@ -31,7 +31,8 @@ impl Rivals {
 }
 
 impl Formation {
-    /// Completes the HELLO for a member that this node dials. The list holds this node, that member, all others, and then the leader again.
+    /// Completes the member list in the HELLO for `to`, which this node dials. The order is: this node, `to`, all other members, and finally
+    /// the leader a second time.
     pub(in crate::replica) fn address(&self, hello: &mut Hello, to: NodeId, leader: Option<NodeId>) {
         let member = |id| self.members.iter().find(move |member| member.id == id);
         let Some(called) = member(to).filter(|_| self.identity().is_some()) else { return };
@@ -39,7 +40,7 @@ impl Formation {
         hello.initial_members.extend([called].into_iter().chain(others).chain(leader.and_then(member)).cloned());
     }
 
-    /// Records the time at which this process received its cluster identity, if it is a founder.
+    /// Records the time at which this process received its cluster identity, if this node is an initial member.
     pub(in crate::replica) fn note_founded(&mut self, now: Time) {
         let is_founder = self.configuration.names(self.id, self.incarnation);
         self.rivals.founded = is_founder.then_some(now);
@@ -80,8 +81,8 @@ impl Formation {
         self.rivals.claim.take_if(|(until, _)| *until <= now).is_some()
     }
 
-    /// Whether the caller is a rival. A founder is not, because it blocks formation anyway (C-17). Restored nodes have no rivals: they
-    /// replace a cluster on purpose.
+    /// Whether the dialling node is a rival. An initial member is never a rival, because an initial member that already has a cluster blocks
+    /// formation anyway (C-17). Restored nodes have no rivals: they replace a cluster on purpose.
     fn is_rival(&self, hello: &Hello) -> bool {
         let founders = &self.initial_members;
         let is_claimed = |founder: &&Member| {

@@ -1,4 +1,4 @@
-//! Decides which starts of connected peers are recorded, and which are reported to other nodes (C-38).
+//! Decides which runs of connected peers are recorded in the start history, and which are reported to other nodes (C-38).
 
 use protocol::format::Hello;
 use protocol::starts::{StartReport, START_REPORT_LEVEL};
@@ -9,12 +9,12 @@ use crate::replica::start_records::lacks;
 use crate::replica::Seen;
 
 impl Formation {
-    /// Whether the peer's disk is recorded with a different start than the peer's current one.
+    /// Whether the run recorded for the peer's disk id differs from the peer's current run.
     pub(in crate::replica) fn is_another_start(&self, hello: &Hello) -> bool {
         self.start_records.is_another_start(hello)
     }
 
-    /// Whether the peer's current start is the one recorded for its disk.
+    /// Whether the peer's current run is the one recorded for its disk id.
     pub(in crate::replica) fn is_recorded(&self, hello: &Hello) -> bool {
         self.start_records.is_recorded(hello)
     }
@@ -24,7 +24,7 @@ impl Formation {
         self.start_records.take_if_changed()
     }
 
-    /// Reports this process's start once per connection, after a leader has accepted it. A leader also records the starts of its peers.
+    /// Reports this node's current run once per connection, after a leader has accepted the run. A leader also records the runs of its peers.
     pub(in crate::replica) fn report_start(&mut self, leads: bool, reports: &mut Vec<(NodeId, StartReport)>) {
         let mut uninformed = Vec::new(); // allocates only after a new connection
         for (node, link) in self.links.iter_mut().filter(|(_, link)| link.cluster.0 != 0) {
@@ -42,7 +42,7 @@ impl Formation {
         }
     }
 
-    /// The report for the leader about a process that lacks a recorded start.
+    /// The report for the leader about a peer whose start history lacks the run that this node has recorded for it.
     pub(in crate::replica) fn report_missing_start(
         &self,
         hello: &Hello,
@@ -51,14 +51,15 @@ impl Formation {
         self.report(leader, self.start_records.missing_start(hello)?)
     }
 
-    /// Handles a peer's report that a leader has accepted the peer's own start.
+    /// Handles a peer's report that a leader has accepted the peer's current run.
     pub(in crate::replica) fn take_own_report(&mut self, seen: Seen) {
         if let Some(link) = self.links.get(&seen.node).filter(|link| link.hello.life.now() == Some(seen.start)) {
             self.start_records.accept(&link.hello, &self.configuration);
         }
     }
 
-    /// Handles a peer's report of another member's start. Returns true if that member's connected process lacks the start, and is now refused.
+    /// Handles a peer's report of another member's run. Returns true if that member is connected and its start history lacks the run. The
+    /// member is then refused from now on.
     pub(in crate::replica) fn take_evidence(&mut self, seen: Seen) -> bool {
         let hello = self.links.get(&seen.node).map(|link| &link.hello);
         let is_stale =

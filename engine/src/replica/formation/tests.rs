@@ -16,7 +16,7 @@ fn members(n: u32) -> Vec<Member> {
     (0..n).map(member).collect()
 }
 
-/// Node `id` with disk `disk`, of `n`.
+/// Node `id` of `n` nodes, with the disk id `disk`.
 fn node(id: u32, disk: u64, n: u32, identity: Option<&ClusterIdentity>) -> Formation {
     let settings = Settings {
         id: NodeId(id),
@@ -45,7 +45,7 @@ fn envelope(identity: &ClusterIdentity, from: u32, disk: u64, to: u32) -> Envelo
     }
 }
 
-/// The cluster identity of three nodes with disks 10, 11, 12.
+/// The cluster identity of three nodes with the disk ids 10, 11 and 12.
 fn format_of_three() -> ClusterIdentity {
     let mut lowest = node(0, 10, 3, None);
     connect(&mut lowest, &mut node(1, 11, 3, None));
@@ -360,7 +360,7 @@ fn sabotage_of_the_formation_is_noticed() {
     must_fail(nodes_that_have_lost_their_data_form_no_cluster_c34, Bug::DamagedFormsCluster);
 }
 
-/// The disk connected before the change, so it sends no new HELLO.
+/// The node connected before the membership change, so it sends no new HELLO.
 #[test]
 fn a_connected_disk_that_is_no_member_any_more_waits_to_be_one_c33() {
     let identity = format_of_three();

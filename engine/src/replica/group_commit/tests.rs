@@ -16,7 +16,7 @@ fn at(us: u64) -> Time {
 #[derive(Default)]
 struct Leader {
     group_commit: GroupCommit,
-    /// The extra time that each returning client needs, in sequence, beyond the usual 3 us.
+    /// The extra time, beyond the usual 3 us, that each client needs to send its next write. The clients run one after another.
     client_us: u64,
     /// The processor time that each group takes away from returning clients.
     shared_us: u64,
@@ -97,7 +97,7 @@ impl Leader {
     }
 }
 
-/// Without gathering, each of these clients waits for two commits: 10,000 writes in ten seconds.
+/// If the leader did not wait after commits, each write would take two commits, and a client would make 10,000 writes in ten seconds.
 #[test]
 fn clients_that_write_again_at_once_share_a_group() {
     for clients in [2, 3, 16, 64] {
@@ -109,7 +109,7 @@ fn clients_that_write_again_at_once_share_a_group() {
     }
 }
 
-/// The gatherings that merge the cohorts include only some of the clients, and are slower than separate cohorts.
+/// While the cohorts are still merging, each wait collects only some of the clients, and the throughput is lower than with separate cohorts.
 #[test]
 fn clients_that_are_a_commit_or_two_away_share_a_group_too() {
     for (clients, round_trip_us) in [(8, 500), (32, 500), (32, 1_030), (64, 1_030)] {
@@ -161,8 +161,8 @@ fn the_leader_follows_a_change_of_the_load() {
     }
 }
 
-/// The throughput of fifty clients in one process, as a percentage of that without gathering. The process needs `commits_percent` of a
-/// commit's time for them.
+/// The throughput of fifty clients in one process, as a percentage of their throughput if the leader never waits after a commit. To send
+/// one write per client, the process needs `commits_percent` percent of a commit's duration.
 fn slow_clients(leader: &mut Leader, commits_percent: u64, shared_us: u64) -> u64 {
     let mut without = Leader::without_gathering();
     let [with, without] = [leader, &mut without].map(|leader| {
@@ -181,7 +181,7 @@ fn slow_clients_are_waited_for_only_where_groups_take_their_processor() {
     }
 }
 
-/// Gathering continues at the same throughput, so only a new measurement shows that separate cohorts have become faster.
+/// After the load changes, the throughput with waits stays the same. Only a new measurement shows that not waiting has become faster.
 #[test]
 fn a_pace_is_measured_anew() {
     let mut leader = Leader::default();

@@ -12,7 +12,7 @@ use crate::random::SplitMix64;
 use crate::replica::members::changed;
 use crate::replica::{MemberChange, NotChanged};
 
-/// Short enough that no removed disk is forgotten.
+/// The length of a sequence of changes, short enough that no removed disk id is forgotten.
 const LENGTH: usize = limits::REMOVED_DISKS_KEPT;
 const SEQUENCES: u64 = 4_000;
 
@@ -24,7 +24,7 @@ struct Known {
     port: u64,
 }
 
-/// The members by node id, and the removed disks, each with whether its removal is final.
+/// The members by node id, and the removed disk ids, each with whether its removal is final.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Model {
     members: BTreeMap<u32, Known>,
@@ -82,7 +82,7 @@ impl Model {
         }
     }
 
-    /// Makes the removal of the node's former disks final.
+    /// Makes the removal of the node's former disk ids final.
     fn settle(&mut self, node: u32) {
         self.left.iter_mut().filter(|((id, _), _)| *id == node).for_each(|(_, is_final)| *is_final = true);
     }
@@ -96,7 +96,7 @@ impl Model {
         Self { members: voters.chain(learners).collect(), left: left.collect() }
     }
 
-    /// Votes by node and disk.
+    /// The voters, each as node id and disk id.
     fn votes(&self) -> Vec<(u32, u64)> {
         let voters = self.members.iter().filter(|(_, known)| known.votes);
         voters.map(|(id, known)| (*id, known.disk)).collect()

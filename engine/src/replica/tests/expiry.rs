@@ -80,7 +80,7 @@ fn the_keep_alives_of_a_tenth_of_a_second_are_one_entry_c44() {
     assert_eq!(rig.applied(), before.next());
 }
 
-/// An entry that no node can read would stop them all, at every start.
+/// An oversized entry, which no node can read, would stop all nodes, and would stop them again after every restart.
 #[test]
 fn more_keep_alives_than_an_entry_holds_are_several_entries_c44() {
     let mut rig = Rig::led(3);
@@ -163,7 +163,7 @@ fn a_new_leader_resumes_the_previous_log_time_c51() {
     assert_eq!(rig.replicas[2].store().keys(), 0);
 }
 
-/// The next leader continues from the last entry, so a crash prolongs a key by the time since that entry.
+/// The next leader resumes log time at the last entry, so a crash extends a key's TTL by the time since that entry.
 #[test]
 fn an_idle_leader_logs_the_time_after_a_tenth_of_the_nearest_deadline_c51() {
     for (ttl_ms, silence_ms) in [(5_000, 1_000), (120_000, 12_000), (1_000_000, 60_000)] {
@@ -260,7 +260,8 @@ fn all_nodes_record_changes_once_one_has_a_watcher_c45() {
     assert!(!history.goes_back_to(unwatched), "nothing is recorded without watchers");
 }
 
-/// The counterexample: a follower's io thread does not know the lease's user yet, and its raft thread then applies the user and the lease.
+/// A follower must not deny a renewal. Its io thread may resolve the client before the lease's user exists, and its raft thread may then
+/// apply both the user and the lease before it sees the request.
 #[test]
 fn only_the_leader_denies_a_keep_alive_c59() {
     let mut rig = Rig::led(3);

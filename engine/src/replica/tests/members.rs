@@ -5,7 +5,7 @@ use protocol::configuration::RemovedDisk;
 use super::*;
 use crate::replica::{Change, MemberChange, NotChanged, NotLed};
 
-/// The member record of node `id` with disk `disk`.
+/// The member record of node `id` with the disk id `disk`.
 fn member(id: u32, disk: u64) -> Member {
     Member {
         id: NodeId(id),
@@ -219,7 +219,7 @@ fn a_node_that_is_due_to_vote_is_ready_only_with_its_vote_c32() {
     }
 }
 
-/// The HELLO to node 0 from node 5 of a cluster that nodes 0 to 2 founded. `claimed` lists the founders that are still its members.
+/// The HELLO to node 0 from node 5, whose cluster was formed by nodes 0 to 2. `claimed` lists those of the three that are still members.
 fn rival(claimed: &[u32], has_leader: bool) -> Hello {
     let founders = claimed.iter().map(|id| member(*id, 500 + u64::from(*id)));
     let members = [member(5, 0)].into_iter().chain(founders).chain(has_leader.then(|| member(5, 505)));
@@ -397,7 +397,7 @@ fn the_first_change_waits_for_all_versions_c36() {
     assert!(refused.to_string().contains("older than this cluster allows"), "{refused}");
 }
 
-/// A node that lost its disk returns with wrong settings, and is unreachable at the addresses that it advertises.
+/// A node that lost its data directory returns with wrong settings, and is unreachable at the addresses that it advertises.
 #[test]
 fn a_new_disk_is_known_at_the_address_of_the_lost_one_c37() {
     let mut rig = Rig::unformed_with(3, |settings| settings.replace_lost_after = Some(Span::secs(5)));
@@ -421,7 +421,8 @@ fn a_new_disk_is_known_at_the_address_of_the_lost_one_c37() {
     assert_eq!(rig.replicas[1].published().client_address(NodeId(2)).as_deref(), Some("localhost:7400"));
 }
 
-/// The counterexample of C-33: the node starts without its volume, and the volume returns after its disk was replaced.
+/// The counterexample of C-33: the node starts without its volume, and the volume returns after the cluster has replaced the data
+/// directory on it.
 #[test]
 fn a_disk_that_comes_back_is_a_member_again_c33() {
     let mut rig = Rig::unformed_with(3, |settings| settings.replace_lost_after = Some(Span::secs(5)));
@@ -448,7 +449,7 @@ fn a_disk_that_comes_back_is_a_member_again_c33() {
     assert_eq!(rig.voters(2), [(0, 100), (1, 101), (2, 102)]);
 }
 
-/// A lost founder whose settings name only itself has formed another cluster.
+/// An initial member has lost its data directory. Its settings name no other node, so it has formed a second cluster.
 #[test]
 fn a_node_that_another_cluster_expects_serves_no_clients_c40() {
     let cluster = Rig::led(3);

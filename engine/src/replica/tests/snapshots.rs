@@ -90,7 +90,7 @@ fn a_snapshot_is_due_by_bytes_and_captures_what_belongs_to_its_revision_c22() {
     assert_eq!(rig.only_take().contents.position.id.index, Index(10), "what came meanwhile is worth the next");
 }
 
-/// The bytes between two snapshots follow from the setting alone, however many there were.
+/// The number of log bytes between two snapshots depends only on the setting, not on how many snapshots were taken before.
 #[test]
 fn snapshots_do_not_come_later_and_later_c22() {
     const DUE: u64 = 3_000;
@@ -231,7 +231,7 @@ fn a_retry_is_dropped_when_another_snapshot_replaces_it() {
     assert!(rig.takes.is_empty(), "nothing is owed");
 }
 
-/// After two abandoned snapshots, the third view stays open however much it pins, and writes are held back instead.
+/// After two abandoned snapshots, the third snapshot keeps its read view however many old versions it pins. Writes are held back instead.
 #[test]
 fn the_third_attempt_holds_writes_back_c21() {
     let mut rig = Rig::unformed_with(1, |settings| {

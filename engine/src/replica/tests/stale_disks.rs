@@ -10,14 +10,14 @@ fn life(numbers: &[u64]) -> Life {
     Life { starts: numbers.len() as u64, numbers: numbers.to_vec(), ..Life::default() }
 }
 
-/// Node 0 leads by the vote of node 1. Every disk has had the starts 1 and 2.
+/// A cluster in which node 0 was elected with the vote of node 1. Every start history holds the runs 1 and 2.
 fn cluster() -> Rig {
     let mut rig = Rig::unformed_with(3, |settings| settings.life = life(&[1, 2]));
     rig.lead();
     rig
 }
 
-/// A process with the disk of `node`, its whole log, and these starts.
+/// The HELLO of a process with the disk id and the whole log of `node`, and with the runs `numbers` in its start history.
 fn process(rig: &Rig, node: usize, numbers: &[u64]) -> Hello {
     let hello = rig.replicas[node].hello();
     Hello { life: Life { term: hello.life.term, durable: hello.life.durable, ..life(numbers) }, ..hello }
@@ -55,7 +55,7 @@ fn a_copy_that_no_leader_accepts_does_not_lock_the_original_out_c38() {
     assert_eq!(rig.replicas[1].admit(&process(&rig, 2, &[1, 2, 3])), Ok(()));
 }
 
-/// The leader was away while start 3 of a disk was accepted, and has admitted a copy that lacks it.
+/// The leader was away while run 3 of a node was accepted, and has admitted a copy of that node whose start history lacks run 3.
 #[test]
 fn a_leader_that_was_elected_without_a_process_decides_on_a_followers_evidence_c38() {
     for (suspect, witness, decides) in [(2, 1, true), (1, 2, false)] {

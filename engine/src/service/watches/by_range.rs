@@ -21,7 +21,7 @@ pub(super) struct ByRange {
 struct Group {
     /// The number of watches.
     watches: usize,
-    /// The watches that a hit is reported to: every live one, and those that fell behind since the last hit.
+    /// The watches that are notified when the range changes: all live watches, and those that have fallen behind since its last change.
     armed: BTreeSet<WatchId>,
     /// The indexes of the range's first and last change in the current block. Set only during [`ByRange::each_hit`].
     hit: Option<(usize, usize)>,
@@ -34,12 +34,12 @@ impl ByRange {
         !matches!(range.shape(), Shape::Other) || others() < limits::WATCHES_OF_ODD_RANGES_MAX
     }
 
-    /// Counts a new watch, which is not armed yet.
+    /// Counts a new watch. The watch is not notified of changes until [`ByRange::arm`] is called.
     pub(super) fn add(&mut self, range: &WatchedRange) {
         self.group(range).watches += 1;
     }
 
-    /// Reports hits to this watch from now on.
+    /// Notifies this watch of changes to its range from now on.
     pub(super) fn arm(&mut self, id: WatchId, range: &WatchedRange) {
         self.group(range).armed.insert(id);
     }

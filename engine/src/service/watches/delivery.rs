@@ -1,4 +1,4 @@
-//! Starts and ends watches, authorises each delivery, and confirms periodically that they are complete.
+//! Starts and ends watches, authorises each delivery, and confirms periodically that the watches have missed no change.
 
 use std::sync::Arc;
 
@@ -82,8 +82,8 @@ impl Service {
         }
     }
 
-    /// Ends a watch whose user has lost the permission. `pinned` is at least as new as every known change, so no change after the
-    /// revocation is delivered (C-59).
+    /// Returns whether the user may still read the watched range, and ends the watch if not. `pinned` is at least as new as every known
+    /// change, so no change after the revocation is delivered (C-59).
     pub(in crate::service) fn may_watch(
         &mut self,
         id: WatchId,
@@ -109,7 +109,7 @@ impl Service {
         }
     }
 
-    /// Makes a progress report due for every watch, or its end if the permit was refused.
+    /// Makes a progress report due for every watch. If the read permit was refused, every watch is due to end instead.
     pub(in crate::service) fn report_progress(&mut self, refusal: Option<Reason>) {
         self.progress.token = None;
         let answer = |id| Answer(refusal.map_or(Due::Progress(id), |reason| Due::Unwatched(id, reason)));
