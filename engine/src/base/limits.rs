@@ -8,8 +8,8 @@ pub mod tls;
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
 /// Longest value, in bytes: a value must fit in one frame and one pool buffer, and must not delay a heartbeat.
 pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
-/// Longest value that is parsed as a number, in bytes: enough for any 64-bit number and some leading zeroes. A batch of 128 increments
-/// must not make every node read 128 MiB to apply one entry.
+/// Longest value that is parsed as a number, in bytes: enough for any 64-bit number and some leading zeroes. Without this limit, a batch
+/// of 128 increments could make every node read 128 MiB to apply one entry.
 pub const NUMBER_BYTES_MAX: usize = 32;
 /// Commands up to this size are copied into an arena, so that a small command does not pin a read buffer (C-27).
 pub const COPIED_COMMAND_BYTES_MAX: usize = 4 * 1024;
@@ -28,13 +28,13 @@ pub const LOGIN_CONFIRMATION_MS: u64 = 300;
 pub const LOGINS_WAITING_MAX: usize = 1000;
 /// How long a login may stay queued for password hashing, in milliseconds. After that, the client is asked to retry.
 pub const LOGIN_WAIT_MS: u64 = 3_000;
-/// After a wrong password, every login from the same host as the same user needs a full password hash for this long, in milliseconds.
+/// How long after a wrong password every login for that user from that host needs a full password hash, in milliseconds.
 pub const LOGIN_SUSPECT_MS: u64 = 1_000;
 /// Longest request on a connection that has not completed a required login, in bytes.
 pub const UNAUTHENTICATED_REQUEST_BYTES_MAX: usize = 16 * 1024;
 /// How long a connection may stay open without completing a required login, in milliseconds.
 pub const UNAUTHENTICATED_TIMEOUT_MS: u64 = 5_000;
-/// Maximum number of unauthenticated connections that an io thread's sweep leaves open.
+/// Maximum number of unauthenticated connections per io thread. The periodic timeout check closes the oldest connections beyond it.
 pub const UNAUTHENTICATED_CONNECTIONS_MAX: usize = 1000;
 
 // kv
@@ -42,37 +42,41 @@ pub const UNAUTHENTICATED_CONNECTIONS_MAX: usize = 1000;
 /// Maximum number of threads that read the skip list at once: the io threads, the bulk worker and a few spare. After each entry, the
 /// writer scans every reader slot that was ever used.
 pub const READERS_MAX: usize = 64;
-/// Maximum number of open views, including those being closed (C-21). Each view may add one version per key to a lookup.
+/// Maximum number of open views, including those being closed (C-21). A view keeps one past revision readable, so each view may add one
+/// old version that a lookup of a key has to skip.
 pub const VIEWS_MAX: usize = 16;
 /// Bytes of old versions that one view may retain. A view that needs more is closed. All views together retain at most `VIEWS_MAX` times
-/// this amount, plus the data overwritten while such a view is being closed.
+/// this amount, plus the data that is overwritten while a view over the limit is being closed.
 pub const VIEW_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Maximum number of snapshot views, in addition to client views: one being read and one being closed.
 pub const SNAPSHOT_VIEWS_MAX: usize = 2;
-/// Bytes of old versions that a snapshot's view may retain, that is, of data overwritten while the snapshot is taken. A snapshot that
-/// needs more is abandoned. The third such snapshot in a row pauses writes instead (C-21).
+/// Bytes of old versions that a snapshot's view may retain. These are the values that are overwritten while the snapshot is taken. A
+/// snapshot that needs more is abandoned. After two abandoned snapshots in a row, the third pauses writes at this limit instead (C-21).
 pub const SNAPSHOT_VIEW_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// Nodes of a replaced skip list that are freed before other bulk work runs: about a millisecond.
+/// Number of nodes of a replaced skip list that are freed before other bulk work runs. Freeing them takes about a millisecond.
 pub const REPLACED_LIST_STEPS: usize = 4 * 1024;
-/// Old versions that are unlinked or freed after each entry: about ten microseconds. Each command in the entry adds four more steps, so
-/// that a backlog shrinks under load.
+/// Number of old versions that are unlinked or freed after each entry, which takes about ten microseconds. Each command in the entry
+/// raises the number by four, so that a backlog shrinks under load.
 pub const RECLAIM_STEPS: usize = 64;
-/// Old versions that are unlinked or freed per poll while no entries are applied: a few hundred microseconds, which bounds the delay for new work.
+/// Number of old versions that are unlinked or freed per poll while no entries are applied. This takes a few hundred microseconds, which
+/// is the longest that new work has to wait.
 pub const RECLAIM_IDLE_STEPS: usize = 1024;
-/// Interval between idle reclamation polls, in milliseconds. A view that retained a million versions is freed in a few seconds, using a
-/// tenth of the thread's time.
+/// Interval between idle reclamation polls, in milliseconds. At this rate, a million versions from a closed view are freed in a few
+/// seconds, using a tenth of the thread's time.
 pub const RECLAIM_IDLE_MS: u64 = 5;
 
 /// Maximum number of operations in a batch, fixed by the encoding. This bounds the work done for one entry.
 pub const BATCH_OPERATIONS_MAX: usize = 128;
-/// Maximum number of in-flight requests and stored results per session: enough to fill a high-latency link, 10 KiB at most.
+/// Maximum number of in-flight requests, and of stored results, per session. This is enough to fill a high-latency link, and the results
+/// use at most 10 KiB.
 pub const SESSION_WINDOW: usize = 256;
-/// A session is removed after being unused for this long, in milliseconds of log time. This is longer than any retry or partition that a
-/// client waits out.
+/// How long an unused session is kept, in milliseconds of log time. This is longer than a client keeps retrying a request or waits for a
+/// partition to heal.
 pub const SESSION_TTL_MS: u64 = 300_000;
 /// Maximum number of open sessions. With all their results they use 160 MiB.
 pub const SESSIONS_MAX: usize = 16 * 1024;
-/// Maximum number of single-write sessions (C-53), about 20 MiB. This constant and the next two are fixed by the feature level.
+/// Maximum number of single-write sessions (C-53). Together they use about 20 MiB. This constant and the next two can change only with a
+/// new feature level.
 pub const SINGLES_MAX: usize = 64 * 1024;
 /// Total bytes of transaction results stored by all single-write sessions.
 pub const SINGLES_RESULTS_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -87,28 +91,29 @@ pub const LEASE_PAGES_MAX: usize = 8;
 pub const LEASE_MS: std::ops::RangeInclusive<u64> = 2_000..=24 * 3_600_000;
 /// Maximum number of keys attached to a lease. All of them are removed at one revision (C-52).
 pub const KEYS_PER_LEASE_MAX: usize = 1024;
-/// Maximum number of expired keys that one entry removes (C-50): a few hundred microseconds.
+/// Maximum number of expired keys that one entry removes (C-50). Removing them takes a few hundred microseconds.
 pub const KEYS_EXPIRED_PER_ENTRY: usize = 1024;
 /// Bytes of transaction results that a session stores to answer duplicate requests. A lock needs a few dozen at most.
 pub const SESSION_RESULTS_BYTES_MAX: usize = 16 * 1024;
 /// How long a leader waits for more keys to expire before it removes expired keys, in milliseconds.
 pub const KEYS_EXPIRED_WAIT_MS: u64 = 10;
-/// The offset between log time and the wall clock is logged again when its error reaches this many milliseconds (C-72).
+/// Error at which the offset between log time and the wall clock is written to the Raft log again, in milliseconds (C-72).
 pub const CLOCK_OFFSET_ERROR_MS_MAX: u64 = 100;
-/// Maximum number of overdue keys that one entry lists on behalf of reads waiting for their removal (C-50). The longest list fits in any frame.
+/// Maximum number of expired keys that one entry names because reads are waiting for their removal (C-50). Even the longest such list fits
+/// in any frame.
 pub const OVERDUE_KEYS_PER_ENTRY: usize = 64;
 
-/// Bounds on the interval at which an idle leader logs the time, in milliseconds. The interval is a tenth of the time to the nearest
-/// deadline. The next leader resumes log time from the last entry (C-51).
+/// Bounds on the interval at which an idle leader appends an entry to record the log time, in milliseconds. The interval is a tenth of the
+/// time until the next key or lease expires. The entries are needed because a new leader resumes log time from the last entry (C-51).
 pub const LOG_TIME_SILENCE_MS: std::ops::RangeInclusive<u64> = 1_000..=60_000;
 
 /// How long a leader collects lease keep-alives for one entry, in milliseconds (C-44). Short compared with the shortest TTL.
 pub const LEASES_GATHERED_MS: u64 = 100;
-/// Maximum number of leases with a pending keep-alive while the log accepts no entries: half a megabyte.
+/// Maximum number of leases whose keep-alives are held back while the log accepts no entries. They use half a megabyte.
 pub const LEASES_GATHERED_MAX: usize = 64 * 1024;
 
-/// Bytes of recent changes that a node keeps for watches (C-46): a few seconds of writes, so that a client that loses its node can resume
-/// at another node.
+/// Bytes of recent changes that a node keeps for watches (C-46). This covers a few seconds of writes, so that a client whose node fails
+/// can resume its watches at another node.
 pub const WATCH_HISTORY_BYTES: usize = 64 * 1024 * 1024;
 /// Maximum number of watches per io thread. Each uses a few hundred bytes.
 pub const WATCHES_MAX: usize = 64 * 1024;
@@ -118,20 +123,21 @@ pub const WATCHES_PER_CONNECTION_MAX: usize = 1024;
 pub const WATCHES_OF_ODD_RANGES_MAX: usize = 1024;
 /// Total bytes of the keys that define the watched ranges of one io thread.
 pub const WATCHED_KEY_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// An event frame is closed at the end of the current revision once it holds this many bytes of changes. The value is small, so that each
-/// of thousands of lagging watches gets a frame several times a second.
+/// Bytes of changes at which an event frame is full. The frame still takes the rest of the current revision. The limit is small, so that
+/// even with thousands of lagging watches, each watch gets a frame several times a second.
 pub const WATCH_FRAME_BYTES: usize = 32 * 1024;
-/// Minimum bytes of changes in a shared frame for its checksum to be derived per watch. For smaller frames, recomputing is just as fast.
+/// Minimum bytes of changes for which watches that receive the same changes share one encoded frame. Each watch then derives its checksum
+/// from the shared frame. For smaller frames, computing the checksum from scratch is just as fast.
 pub const WATCH_REPEATED_BYTES_MIN: usize = 1024;
-/// Bytes of events that an io thread sends before it handles requests again: about a tenth of a millisecond. Postponed replies have a
-/// separate budget of the same size.
+/// Bytes of events that an io thread sends before it handles requests again. Sending them takes about a tenth of a millisecond. Postponed
+/// replies have a separate budget of the same size.
 pub const WATCH_BYTES_PER_TURN: usize = 256 * 1024;
-/// Maximum ratio of the time that an io thread with a watch backlog yields its core to the time that it runs.
+/// An io thread with a watch backlog yields its core to other threads for at most this many times as long as it runs itself.
 pub const WATCH_YIELDED_PER_KEPT: u64 = 4;
 /// Minimum charge of one socket write against [`WATCH_BYTES_PER_TURN`], in bytes, because even a short system call has a fixed cost.
 pub const WATCH_WRITE_BYTES_MIN: usize = 2 * 1024;
-/// The event budget of an iteration grows by this multiple of the bytes of changes received in it, so that a few watches on all keys keep
-/// up with any write rate.
+/// For each byte of changes that an io thread receives in an iteration, it may send this many additional bytes of events. A few watches on
+/// all keys can therefore keep up with any write rate.
 pub const WATCH_COPIES_PER_TURN: usize = 8;
 /// Capacity that each of an io thread's two event buffers keeps between uses, in bytes.
 pub const WATCH_BUFFER_BYTES_KEPT: usize = 2 * CLIENT_OUT_BYTES_MAX;
@@ -163,26 +169,29 @@ pub struct SizeLimits {
     pub max: u64,
 }
 
-/// Maximum number of members in a cluster. With more than nine, each write waits for more disks than the added fault tolerance is worth.
+/// Maximum number of members in a cluster. With more than nine, every write waits for more disks, and the added fault tolerance is not
+/// worth that delay.
 pub const MEMBERS_MAX: usize = 9;
 /// Highest node id: large enough for many node replacements, and small enough for bit sets.
 pub const NODE_ID_MAX: u32 = 1023;
-/// Node i of a local cluster serves clients at this port + 10 * i, and peers at the next one.
+/// Node i of a local cluster listens for clients on port `BASE_PORT + 10 * i`, and for peers on the port after that.
 pub const BASE_PORT: u16 = 7400;
 /// Maximum number of io threads. Each occupies a reader slot of the skip list.
 pub const IO_THREADS_MAX: u16 = 48;
 const _: () = assert!((IO_THREADS_MAX as usize) < READERS_MAX);
-/// Lower bound of the election timeout, in milliseconds. Lost connections reveal a crash much earlier (C-15), so the timeout only has to
-/// detect silence, and can tolerate a noisy machine that stalls a thread for hundreds of milliseconds.
+/// Lower bound of the election timeout, in milliseconds. Closed connections reveal a crashed leader much earlier (C-15), so the timeout
+/// only has to detect an unresponsive leader. The timeout can therefore be long enough to tolerate a busy machine that stalls a thread for
+/// hundreds of milliseconds.
 pub const ELECTION_TIMEOUT_MIN_MS: u64 = 1000;
 /// Longest configurable election timeout, in milliseconds. More than ten minutes is assumed to be a mistake.
 pub const ELECTION_TIMEOUT_MS_MAX: u64 = 600_000;
 /// Heartbeat interval, in milliseconds: ten heartbeats per election timeout.
 pub const HEARTBEAT_MS: u64 = 100;
-/// How long a follower promises not to vote, in milliseconds (C-14). The successor of a dead leader waits up to this long.
+/// How long a follower refuses to vote after it grants the leader a read lease, in milliseconds (C-14). If the leader dies, the election
+/// of its successor is delayed by at most this time.
 pub const READ_LEASE_SPAN_MS: u64 = 60;
-/// The percentage of a promised span that a leader relies on. The rest is a margin for clock drift, enough for one clock running 10 % fast
-/// and another 10 % slow.
+/// The percentage of [`READ_LEASE_SPAN_MS`] for which a leader relies on its read lease. The rest is a margin for clock drift, enough for
+/// one clock running 10 % fast and another 10 % slow.
 pub const READ_LEASE_RELIED_PERCENT: u64 = 80;
 /// Size of a log segment file. A segment must hold the largest batch.
 pub const SEGMENT_BYTES: SizeLimits = SizeLimits { min: 64 << 10, default: 16 << 20, max: 1 << 30 };
@@ -190,7 +199,8 @@ pub const SEGMENT_BYTES: SizeLimits = SizeLimits { min: 64 << 10, default: 16 <<
 pub const fn segment_bytes_min(key_bytes_max: usize, value_bytes_max: usize) -> u64 {
     key_bytes_max as u64 + value_bytes_max as u64 + SEGMENT_BYTES.min
 }
-/// Size of a segment that is created on demand because none was prepared. Zero-filling 64 MiB added 0.7 s to a cluster's first start.
+/// Size of a segment that is created on demand because none was prepared. The size is small because zero-filling a segment of 64 MiB
+/// delayed the first startup of a cluster by 0.7 s.
 pub const SEGMENT_URGENT_BYTES: u64 = 1 << 20;
 /// The setting for the longest key, which can only lower [`KEY_BYTES_MAX`].
 pub const KEY_BYTES: SizeLimits = SizeLimits { min: 1, default: KEY_BYTES_MAX as u64, max: KEY_BYTES_MAX as u64 };
@@ -198,7 +208,7 @@ pub const KEY_BYTES: SizeLimits = SizeLimits { min: 1, default: KEY_BYTES_MAX as
 pub const VALUE_BYTES: SizeLimits = SizeLimits { min: 1, default: VALUE_BYTES_MAX as u64, max: VALUE_BYTES_MAX as u64 };
 /// Default number of requests in progress per io thread (C-26).
 pub const CREDITS: u32 = 16 * 1024;
-/// Lowest configurable number of credits. Fewer would stall a pipeline and save nothing.
+/// Lowest configurable number of credits (requests in progress per io thread). Fewer would stall a pipeline and save nothing.
 pub const CREDITS_MIN: u32 = 16;
 /// Highest configurable number of credits. Each credit may pin a command in memory.
 pub const CREDITS_MAX: u32 = 1024 * 1024;
@@ -213,7 +223,7 @@ pub const STATE_BYTES: SizeLimits = SizeLimits { min: 1 << 20, default: 1 << 50,
 /// Maximum number of lines queued for the logging thread. Further lines are dropped and counted. The slots use 4 MiB, and a queue full of
 /// the longest lines uses 32 MiB.
 pub const LOG_LINES_QUEUED_MAX: usize = 8 * 1024;
-/// Longest line, including its names, that is stored inline in a queue slot, in bytes. Queueing a longer line allocates.
+/// Longest line that is stored inline in a queue slot, in bytes, including names such as the thread's. Queueing a longer line allocates.
 pub const LOG_SHORT_LINE_BYTES: usize = 480;
 /// The `nice` value of the logging thread. Under CPU contention it gets a third of the share of another thread.
 pub const LOG_NICENESS: i32 = 5;
@@ -257,7 +267,8 @@ pub const LOG_FIELD_WIDTH_MAX: usize = 128;
 
 /// Interval at which the cluster identity is resent to a connected member that is not known to have it, in milliseconds (C-17).
 pub const IDENTITY_RESEND_MS: u64 = 250;
-/// How long a member's disk must be missing before another disk replaces it, in milliseconds. Longer than a reboot of the machine.
+/// How long a member's data directory must be missing before a new data directory may replace it, in milliseconds. This is longer than a
+/// reboot of the machine takes.
 pub const REPLACE_LOST_DISK_MS: u64 = 300_000;
 /// Lowest configurable value for [`REPLACE_LOST_DISK_MS`].
 pub const REPLACE_LOST_DISK_MS_MIN: u64 = 1_000;
@@ -267,11 +278,12 @@ pub const REPLACE_LOST_DISK_MS_MAX: u64 = 30 * 24 * 3_600_000;
 pub const MOVE_ATTEMPTS_MAX: u32 = 3;
 /// Longest `host:port` of a member, in bytes. A host name has at most 253 bytes.
 pub const ADDRESS_BYTES_MAX: usize = 264;
-/// Number of removed disks that the cluster remembers and notifies of their removal if they return. Older ones wait for admission like new nodes.
+/// Number of disk ids of removed members that the cluster remembers. A node that returns with one of these ids is notified of its removal.
+/// A node whose id has been forgotten waits for admission like a new node.
 pub const REMOVED_DISKS_KEPT: usize = 32;
 /// How long a refused node is listed as waiting for admission, in milliseconds. Such a node retries about once a second.
 pub const WAITING_KEPT_MS: u64 = 10_000;
-/// A view is closed after it has not been read for this many milliseconds (C-21).
+/// How long a view may go unread before it is closed, in milliseconds (C-21).
 pub const VIEW_IDLE_MS: u64 = 30_000;
 /// A refused read permit is requested again after this many milliseconds, or as soon as there is a new leader.
 pub const READ_RETRY_MS: u64 = 100;
@@ -301,7 +313,8 @@ pub const RECOVERED_TAIL_BYTES: usize = 16 * 1024 * 1024;
 pub const PEER_INFLIGHT_MESSAGES_MAX: usize = 256;
 /// Maximum number of accepted peer connections that have not sent HELLO.
 pub const PEER_UNAUTHENTICATED_MAX: usize = 32;
-/// Peer connections accepted per iteration of the event loop: a few hundred microseconds, so that a flood of connections cannot delay a heartbeat.
+/// Peer connections accepted per iteration of the event loop. Accepting them takes a few hundred microseconds, so a flood of connections
+/// cannot delay a heartbeat.
 pub const PEER_ACCEPTS_PER_TURN: usize = 16;
 /// Delay before a failed `accept` is retried, in milliseconds. File descriptors may have been freed, and no event reports that.
 pub const ACCEPT_RETRY_MS: u64 = 250;
@@ -311,8 +324,8 @@ pub const NAMES_RETRY_MS: u64 = 500;
 pub const PEER_GREETING_MS: u64 = 3_000;
 /// A peer connection is closed if the peer's kernel acknowledges nothing for this many milliseconds (`TCP_USER_TIMEOUT`).
 pub const PEER_SILENCE_MS: u64 = 5_000;
-/// Idle time before a peer connection is probed, in seconds (`TCP_KEEPIDLE`). Followers exchange no messages before an election, and a
-/// firewall drops an idle connection after a few minutes, or after one minute if it is strict.
+/// Idle time before a peer connection is probed, in seconds (`TCP_KEEPIDLE`). A connection between two followers is idle until the next
+/// election, and a firewall drops an idle connection after a few minutes, or after one minute if the firewall is strict.
 pub const PEER_KEEPALIVE_S: u64 = 15;
 /// Interval between unanswered keep-alive probes to a peer, in seconds (`TCP_KEEPINTVL`).
 pub const PEER_KEEPALIVE_INTERVAL_S: u64 = 5;
@@ -323,24 +336,26 @@ pub const PEER_KEEPALIVE_PROBES: u32 = 3;
 pub const PEER_RETRY_MS_MIN: u64 = 10;
 /// Longest delay between connection attempts, in milliseconds.
 pub const PEER_RETRY_MS_MAX: u64 = 200;
-/// After a peer has refused this node, how long a new connection to that peer must stay open to count as established, in milliseconds.
-/// This covers several round trips on a high-latency link, in which another refusal would arrive.
+/// How long a new connection must stay open to count as established, if the peer has refused this node before, in milliseconds. This
+/// leaves time for another refusal to arrive: several round trips on a high-latency link.
 pub const PEER_DOUBT_MS: u64 = 1_000;
 /// How long a node waits for a peer with a higher id to dial before dialling the peer itself, in milliseconds.
 pub const PEER_YIELD_MS: u64 = 1_000;
-/// Interval between attempts to reach a node at an address that it advertises and the cluster has not recorded, in milliseconds.
+/// Interval between attempts to reach a node at its advertised address, if the cluster has not recorded that address, in milliseconds.
 pub const PEER_CHECK_MS: u64 = 30_000;
 /// Two connections between the same nodes count as simultaneous if they were opened within this many milliseconds. Only one of them is kept.
 pub const PEER_CROSSING_MS: u64 = 2_000;
-/// A process at a different address than its member's counts as moved once the recorded address has been silent for this many milliseconds (C-77).
+/// How long a member's recorded address must be unresponsive before the member counts as moved, in milliseconds (C-77). Applies when a
+/// process at another address identifies itself as that member.
 pub const PEER_MOVED_MS: u64 = 5_000;
-/// How long the reply to a HELLO waits for the probe of the caller's recorded address, in milliseconds (C-77).
+/// How long a node delays its reply to a HELLO while it probes the address recorded for the sender, in milliseconds (C-77).
 pub const PEER_HOLD_MS: u64 = 1_000;
 /// Time between two checks that the data directory and its log are still in place, in milliseconds (C-76).
 pub const DIRECTORY_CHECK_MS: u64 = 1_000;
 /// How long after its formation a new cluster still yields to an older cluster with the same addresses, in milliseconds (C-40).
 pub const NEW_CLUSTER_GRACE_MS: u64 = 60_000;
-/// A node that reports damaged data gets a new copy once its member has been silent for this many milliseconds.
+/// How long a member must be unresponsive before a node that reports the member's data as damaged gets a new copy, in milliseconds. The
+/// wait protects the real member if the report comes from a clone of it.
 pub const DAMAGED_SILENCE_MS: u64 = 3_000;
 /// Delay before reconnecting after a refusal, in milliseconds. An operator has to act first.
 pub const PEER_REFUSED_RETRY_MS: u64 = 1_000;
@@ -356,7 +371,7 @@ pub const COMPLAINTS_MAX: usize = 256;
 
 // --- snapshots between nodes, and on the disk (server/bulk_worker) ---
 
-/// Bytes of a snapshot file per SNAPSHOT_CHUNK: a few milliseconds of disk or network time.
+/// Bytes of a snapshot file per SNAPSHOT_CHUNK. A chunk takes a few milliseconds of disk or network time.
 pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 256 * 1024;
 /// The largest snapshot chunk frame, including headers.
 pub const SNAPSHOT_FRAME_BYTES_MAX: usize = SNAPSHOT_CHUNK_BYTES_MAX + 1024;
@@ -391,8 +406,8 @@ pub const RETIRED_POLL_MS: u64 = 20;
 /// reached only while a leader cannot commit its first entry.
 pub const RAFT_READS_WAITING_MAX: usize = 64 * 1024;
 
-/// Minimum bytes of entries between two snapshots, as a percentage of the size of the state. A snapshot then costs no more than the log
-/// has grown, so the disk writes at most twice as much as clients do.
+/// Minimum bytes of entries between two snapshots, as a percentage of the size of the state. A snapshot is then no larger than the entries
+/// since the previous snapshot, so the disk writes at most twice as many bytes as clients do.
 pub const SNAPSHOT_STATE_PERCENT: u64 = 100;
 /// Delay before retrying a snapshot for which no view was available, in milliseconds.
 pub const SNAPSHOT_VIEW_RETRY_MS: u64 = 100;
@@ -412,41 +427,42 @@ pub const SNAPSHOT_TRANSFER_TIMEOUT_MS: u64 = 60_000;
 pub const SNAPSHOTS_HELD_MAX: usize = 8;
 /// Initial delay after a failed snapshot fetch, in milliseconds. The delay doubles with each failure.
 pub const SNAPSHOT_RETRY_MS_MIN: u64 = 200;
-/// Longest delay after a failed snapshot fetch, in milliseconds. Once a partition heals, a quorum may need the fetching node. An attempt
-/// costs only a connection and a frame.
+/// Longest delay after a failed snapshot fetch, in milliseconds. The delay is short, because the fetching node may be needed for a quorum
+/// as soon as a partition heals, and an attempt costs only a connection and a frame.
 pub const SNAPSHOT_RETRY_MS_MAX: u64 = 2_000;
 
-/// Maximum bytes of commands in one batch from an io thread to the raft thread. Further writes wait in their sockets. Together with the
-/// raft thread's own limit, this bounds decoded but unlogged commands to three such batches per io thread.
+/// Maximum bytes of commands in one batch from an io thread to the raft thread. Further writes wait in their sockets. The raft thread has
+/// a limit too, so each io thread has at most three such batches of commands that are decoded but not yet in the log.
 pub const IO_BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum number of batches in flight from one thread to another. All but two are small ([`PROPOSALS_DEFERRED_BYTES_MAX`]).
 pub const LINK_BATCHES_MAX: usize = 16;
-/// Maximum number of requests without a credit (reading a page of a view, closing a view) in an io thread's batch. Further requests wait
-/// in their sockets.
+/// Maximum number of requests that need no credit in one batch from an io thread. Such requests read a page of a view or close a view.
+/// Further requests wait in their sockets.
 pub const IO_BATCH_UNCREDITED_MAX: usize = 4 * 1024;
 
 // --- raft thread and wal thread (server) ---
 
-/// How long the reply to an explained request waits for the timings of members that have not acknowledged it yet, in milliseconds: several
-/// syncs on a typical disk.
+/// How long the reply to a request that asks for timings waits for members that have not acknowledged its entry yet, in milliseconds.
+/// This covers several syncs on a typical disk.
 pub const RECEIPT_HELD_MS: u64 = 50;
 
-/// Number of empty entry vectors that Raft keeps for reuse: two rounds of one append plus one message to each follower in the largest cluster.
+/// Number of empty entry vectors that Raft keeps for reuse. This is enough for two rounds in the largest cluster, where a round needs one
+/// vector for the local append and one for each follower's message.
 pub const RAFT_SPARE_VECTORS_MAX: usize = 2 * MEMBERS_MAX;
 /// Largest capacity of a spare entry vector, in entries. 18 such vectors use a few MiB.
 pub const RAFT_SPARE_ENTRIES_MAX: usize = 2 * 1024;
 /// Recent entries that Raft keeps in memory for its followers, in bytes; the rest is read from the log by the bulk worker.
 pub const RAFT_TAIL_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Applied entries that all followers have are limited to [`RAFT_TAIL_BYTES_MAX`] divided by this number (256 KiB), so that their memory
-/// is still in the CPU cache when it is reused.
+/// Divisor of [`RAFT_TAIL_BYTES_MAX`] for entries that are applied and that all followers have. Raft keeps only 256 KiB of such entries,
+/// so that their memory is still in the CPU cache when it is reused.
 pub const RAFT_TAIL_SPARE_SHARE: usize = 256;
 /// Maximum bytes that a leader has appended and that are not yet committed or not yet durable locally. At this limit, reading from clients
 /// pauses (C-26).
 pub const RAFT_UNCOMMITTED_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Size at which no more appends join a group commit, in bytes. A long sync would look like a hung disk (C-13).
 pub const WAL_GROUP_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Bytes of new versions and results after which applied entries are published before more are applied: a few milliseconds. No memory is
-/// freed before publication, and an entry of a few bytes may copy the largest value.
+/// Bytes of new versions and results after which the applied entries are published before more are applied. Creating that much takes a few
+/// milliseconds. The limit is needed because no memory is freed before publication, and even a tiny entry may copy the largest value.
 pub const APPLIED_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Rounds of effect processing before sockets are polled again. Applying a long log must not make a leader go silent.
 pub const EFFECT_ROUNDS_MAX: usize = 8;
@@ -463,9 +479,10 @@ pub const RESERVE_STEP_BYTES: u64 = 256 << 20;
 pub const SPACE_POLL_MS: u64 = 500;
 /// Interval at which the log checks for free space after running out of it, in milliseconds.
 pub const NO_SPACE_RETRY_MS: u64 = 100;
-/// Time without appends after which the empty Batch is written, in milliseconds (C-3).
+/// Time without appends after which an empty Batch record is written to the log, in milliseconds (C-3).
 pub const WAL_QUIET_MS: u64 = 10;
-/// Longest time that writes wait for the group in flight, and then again for more writes after its commit, in microseconds.
+/// Longest time that new writes wait for the previous group of writes to commit, in microseconds. After that commit, they may wait as long
+/// again for more writes to join their group.
 pub const PROPOSALS_WAIT_US: u64 = 2_000;
 /// Waiting writes are proposed as soon as there are this many. A larger group gains little.
 pub const PROPOSALS_WAITING_MAX: usize = 512;
@@ -473,10 +490,11 @@ pub const PROPOSALS_WAITING_MAX: usize = 512;
 pub const PROPOSALS_WAITING_BYTES_MAX: usize = 256 * 1024;
 /// A batch of writes smaller than this, in bytes, does not wake the raft thread if the writes would only wait there.
 pub const PROPOSALS_DEFERRED_BYTES_MAX: usize = PROPOSALS_WAITING_BYTES_MAX / 4;
-/// Size of the writes that zero-fill a cached segment, in bytes. The page cache keeps the file in units of this size, and a sync is
-/// charged for whole units. Writing single pages would take 50 % longer.
+/// Size of the writes that zero-fill a segment through the page cache, in bytes. The cache then holds the file in units of this size, and
+/// a sync counts every dirty unit as written in full. Zero-filling one page at a time would take 50 % longer.
 pub const SEGMENT_FILL_BYTES: u64 = 16 << 10;
-/// Bytes that a sync writes in addition to the appended bytes: the fill units in which the append begins and ends.
+/// Bytes that a sync writes in addition to the appended bytes. An append begins in one unit of [`SEGMENT_FILL_BYTES`] and may end in
+/// another, and both units are written in full.
 pub const DISK_BYTES_PER_SYNC: u64 = 2 * SEGMENT_FILL_BYTES;
 
 // --- admin endpoints (server/admin) ---
@@ -491,20 +509,20 @@ pub const ADMIN_HEADERS_MAX: usize = 64;
 pub const ADMIN_READS_PER_TURN: usize = 16;
 /// Timeout for receiving a request head, counted from its first byte or from the start of the connection, in milliseconds.
 pub const ADMIN_HEAD_MS: u64 = 5_000;
-/// Timeout for sending a response, in milliseconds: a few hundred KiB over the slowest reasonable link.
+/// Timeout for sending a response, in milliseconds. This is enough to send a few hundred KiB over the slowest reasonable link.
 pub const ADMIN_ANSWER_MS: u64 = 10_000;
 /// How long an admin connection may be idle between requests, in milliseconds. Scrapes arrive two to four times a minute.
 pub const ADMIN_IDLE_MS: u64 = 65_000;
 /// How long the client has to close the connection after the last response, in milliseconds.
 pub const ADMIN_DRAIN_MS: u64 = 1_000;
-/// A node is ready if it is at most this many entries behind the leader's commit index: a fraction of a second of writes under load.
+/// A node is ready if it is at most this many entries behind the leader's commit index. Under load, that is a fraction of a second.
 pub const READY_BEHIND_ENTRIES_MAX: u64 = 10_000;
 /// Number of skip list searches that are interleaved: enough to hide memory latency, and few enough that their nodes fit in the L1 cache.
 pub const WARM_KEYS: usize = 16;
-/// Maximum size of the table in which the skip list's writer finds rewritten keys, in bytes: up to 327,680 keys.
+/// Maximum size of the skip list writer's cache of overwritten keys, in bytes. The cache then holds up to 327,680 keys.
 pub const SHORTCUT_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// How long a new commit index waits to be piggybacked on entries before it is sent to the followers alone, in microseconds. This is short
-/// compared with a follower read, and long compared with the gap between appends under load.
+/// How long a leader waits to piggyback a new commit index on entries before it sends the index in a separate message, in microseconds.
+/// This is short compared with the latency of a follower read, and long compared with the gap between appends under load.
 pub const COMMIT_NOTICE_US: u64 = 2_000;
 /// Longest sleep of the raft thread, in milliseconds.
 pub const RAFT_SLEEP_MS_MAX: u64 = 10_000;
@@ -522,12 +540,14 @@ pub const POOL_CLASS_BYTES: [usize; 4] = [16 * 1024, 64 * 1024, 256 * 1024, 1024
 /// Listen backlog of each port. When a leader dies, all its clients connect to the next leader at once. If the backlog is full, the first
 /// packet of a connection is dropped and retransmitted after a second.
 pub const CONNECTIONS_WAITING_MAX: i32 = 4 * 1024;
-/// Clients accepted per iteration of the event loop: a few milliseconds, so that connected clients are still served during a flood.
+/// Clients accepted per iteration of the event loop. Accepting them takes a few milliseconds, so connected clients are still served during
+/// a flood of new connections.
 pub const CLIENT_ACCEPTS_PER_TURN: usize = 256;
 /// Maximum number of connections per io thread. Further connections are closed at once.
 pub const CLIENT_CONNECTIONS_MAX: usize = 16 * 1024;
-/// File descriptors that clients may not use, in addition to two per io thread. They cover the log and its next segment, the meta files,
-/// peers, unauthenticated connections to the peer port, polls and wakers. The process exits if the log cannot open its next segment.
+/// File descriptors that are reserved for uses other than clients. Each io thread reserves two more. They cover the log and its next
+/// segment, the meta files, peers, unauthenticated connections to the peer port, polls and wakers. The reserve matters because the process
+/// exits if the log cannot open its next segment.
 pub const OPEN_FILES_KEPT: usize = 128 + ADMIN_CONNECTIONS_MAX;
 /// How long a stopping leader waits for another node to take over, in milliseconds. A handover usually takes a few round trips.
 pub const HANDOVER_MS_MAX: u64 = 2_000;
@@ -535,7 +555,7 @@ pub const HANDOVER_MS_MAX: u64 = 2_000;
 pub const OPEN_FILES_ASSUMED: usize = 1024;
 /// Timeout for a client to send HELLO or to complete a frame that it has started, in milliseconds. The connection is then closed.
 pub const CLIENT_TIMEOUT_MS: u64 = 30_000;
-/// A client that reads none of its replies for this many milliseconds is disconnected.
+/// How long a client may go without reading any of its pending replies before it is disconnected, in milliseconds.
 pub const CLIENT_SILENCE_MS: u64 = 30_000;
 /// Idle time before a client connection is probed, in seconds (`TCP_KEEPIDLE`). Otherwise a client that vanishes without closing (power
 /// loss, a firewall dropping the connection) would occupy a connection slot forever.
@@ -549,8 +569,8 @@ pub const CLIENT_OUT_BYTES_MAX: usize = 1024 * 1024;
 /// Memory for unsent replies at which all requests of an io thread wait, in bytes. The limit may be exceeded by one reply of the largest
 /// size. Clients that keep reading use only a small fraction of it.
 pub const IO_UNSENT_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// While [`IO_UNSENT_BYTES_MAX`] is reached, a client that reads none of its replies for this many milliseconds is disconnected, because
-/// it blocks the other clients.
+/// Replaces [`CLIENT_SILENCE_MS`] while unsent replies are at [`IO_UNSENT_BYTES_MAX`], in milliseconds. The timeout is shorter because a
+/// client that does not read its replies then blocks the other clients.
 pub const CLIENT_SILENCE_UNDER_PRESSURE_MS: u64 = 2_000;
 /// Capacity that an idle connection keeps for replies, in bytes.
 pub const CLIENT_OUT_BYTES_KEPT: usize = 16 * 1024;
@@ -559,24 +579,26 @@ pub const CLIENT_OUT_BYTES_KEPT: usize = 16 * 1024;
 pub const CLIENT_POSTPONED_PER_TURN: usize = 64;
 /// Reads from one client socket before the other connections are served.
 pub const CLIENT_READS_PER_TURN: usize = 4;
-/// Requests decoded from one connection before the other connections are served: half a millisecond of small requests. A connection that
-/// had to wait gets twice as many.
+/// Requests decoded from one connection before the other connections are served. Decoding that many small requests takes half a
+/// millisecond. The limit is doubled for a connection that had to wait.
 pub const CLIENT_FRAMES_PER_TURN: u32 = 512;
 /// Longest deadline of a request, and the default for a request without one, in milliseconds.
 pub const REQUEST_DEADLINE_MS_MAX: u64 = 60_000;
 /// Bytes of keys and values in one scan page. A single larger item is still returned.
 pub const PAGE_BYTES_MAX: usize = 256 * 1024;
-/// Keys covered by one page of a count-only scan: a few milliseconds.
+/// Keys covered by one page of a count-only scan. Counting them takes a few milliseconds.
 pub const PAGE_COUNTED_KEYS_MAX: u64 = 16 * 1024;
 /// Keys examined for one scan page, including keys that are newer than the view and so hidden. A page may therefore be empty and carry
 /// only the key at which to continue.
 pub const PAGE_VISITED_KEYS_MAX: u64 = 2 * PAGE_COUNTED_KEYS_MAX;
-/// Keys that an io thread examines for scans per iteration, plus those of the last page: a few tens of milliseconds at most. Further scans wait.
+/// Keys that an io thread examines for scans per iteration, which takes a few tens of milliseconds at most. The page that reaches the limit
+/// is completed, and further scans wait.
 pub const SCANNED_KEYS_PER_TURN: u64 = 64 * 1024;
 /// Size of an arena block for small commands, in bytes. A block holds a few hundred commands.
 pub const ARENA_BYTES: usize = 64 * 1024;
-/// Maximum number of blocks that an arena tracks for reuse: enough for Raft's in-memory entries, uncommitted entries and batches in
-/// flight, if all commands are small. Beyond this, the oldest blocks are untracked, and freed with their last reference.
+/// Maximum number of blocks that an arena tracks for reuse. This is enough for Raft's in-memory entries, uncommitted entries and batches in
+/// flight, even if all commands are small. At the limit, the arena stops tracking its oldest blocks, and each of those is freed when its
+/// last reference is dropped.
 pub const ARENA_BLOCKS_MAX: usize =
     (RAFT_TAIL_BYTES_MAX + RAFT_UNCOMMITTED_BYTES_MAX + 4 * IO_BATCH_BYTES_MAX) / ARENA_BYTES;
 /// Pre-faulted memory that is kept ready for growing heaps, in bytes: two spans of 2 MiB. At 100,000 new keys of 256 B per second, a span
@@ -591,20 +613,20 @@ pub const SWEEP_MS: u64 = 1_000;
 
 // --- snapshot files (kv/snapshot, snapshot) ---
 
-/// Maximum number of items or sessions per snapshot block. The view is pinned for this many keys at a time (C-21).
+/// Maximum number of items or sessions per snapshot block. The snapshot's view is pinned only while one block of keys is read (C-21).
 pub const SNAPSHOT_BLOCK_KEYS: usize = 256;
 /// Size at which a snapshot block is full, in bytes. The last record may exceed it by up to the largest value.
 pub const SNAPSHOT_BLOCK_BYTES: usize = 256 * 1024;
 /// Maximum size of the cluster identity in a snapshot header, in bytes: as much as a meta file holds.
 pub const SNAPSHOT_IDENTITY_BYTES_MAX: usize = 16 * 1024;
-/// A snapshot file being written is synced every time this many bytes were added. Log syncs wait for that sync, for a few milliseconds.
+/// Bytes written to a snapshot file between two syncs of the file. Each such sync delays log syncs by a few milliseconds.
 pub const SNAPSHOT_SYNC_BYTES: u64 = 1024 * 1024;
 /// Number of complete snapshots to keep. The log reaches back to the older one, so no data is lost if the newest is unreadable.
 pub const SNAPSHOTS_KEPT: usize = 2;
 /// Number of damaged snapshots that are kept for inspection. Older ones are deleted, because each may be as large as the state.
 pub const SNAPSHOTS_DAMAGED_KEPT: usize = 2;
 /// Revisions skipped between a backup and the first write of a cluster restored from it. This is more than the old cluster can have
-/// assigned since the backup (115 days at 100,000 writes per second), yet JSON numbers can hold thousands of restores.
+/// assigned since the backup (115 days at 100,000 writes per second). Even after thousands of restores, revisions fit in a JSON number.
 pub const RESTORE_REVISIONS_SKIPPED: u64 = 1_000_000_000_000;
 /// Additional revisions that a restore skips per millisecond since the backup's log time, so that a second restore of the same backup
 /// repeats no revision of the first (C-42). A year adds 3 * 10^12.

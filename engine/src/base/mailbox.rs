@@ -6,16 +6,16 @@
 //!          (never blocks)   <-- back -----             gives it back
 //! ```
 //!
-//! The sender fills one batch while at most two urgent batches are in flight. A sender that may not send keeps filling its batch. So the
-//! queue needs no other bound, a send cannot fail or block, and load makes batches bigger instead of queues longer.
+//! At most two urgent batches are in flight. While the link is full, the sender keeps filling its current batch. The queue therefore
+//! needs no other bound, a send cannot fail or block, and load makes batches bigger instead of making the queue longer.
 //!
 //! A thread that sleeps owns one [`Parking`], however many links it has. The thread sets its parked flag, checks all its links once more,
 //! and only then sleeps. A sender pushes first, and then wakes the thread only if the flag is set. Both sides have a `SeqCst` fence
-//! between their two steps, so at least one side sees the other's write. The same protocol wakes a sender that got [`Flush::Busy`] when a
-//! batch is returned.
+//! between their two steps, so at least one side sees the other's write. A sender that got [`Flush::Busy`] is woken by the same protocol
+//! when the consumer returns a batch.
 //!
 //! A consumer that will wake soon anyway, and does not need a link's batches before then, can call [`Receiver::defer_below`].
-//! [`Sender::flush_deferrable`] then lets it sleep. Deferrable batches are small, so more of them may be in flight.
+//! [`Sender::flush_deferrable`] then sends without waking the consumer. Deferrable batches are small, so more than two may be in flight.
 
 mod park;
 mod ring;
@@ -121,8 +121,9 @@ impl<B: Batch> Sender<B> {
         self.flush_deferrable(|_| None)
     }
 
-    /// Like [`Sender::flush`], but does not wake the consumer while the batches in flight weigh less than its threshold. A batch without a
-    /// `weight` is urgent. The batch that fills the link always wakes the consumer, so urgent data is never stuck after deferred batches.
+    /// Like [`Sender::flush`], but does not wake the consumer while the total weight of the batches in flight is below the consumer's
+    /// threshold. A batch is urgent if `weight` returns `None`. An urgent batch wakes the consumer, and so does the batch that fills the
+    /// link, so urgent data never has to wait for a link that is full of deferred batches.
     pub fn flush_deferrable(&mut self, weight: impl FnOnce(&B) -> Option<usize>) -> Flush {
         if self.filling.is_empty() {
             return Flush::Empty;
@@ -171,8 +172,8 @@ impl<B: Batch> Receiver<B> {
         Some(Taken { link: &self.link, batch: Some(batch) })
     }
 
-    /// Lets batches with a total weight below `threshold` arrive without ending the next sleep, which therefore needs a timeout. Call this
-    /// before [`Parking::may_sleep`].
+    /// Asks the sender not to wake this thread while the batches in flight weigh less than `threshold` in total. The next sleep therefore
+    /// needs a timeout. Call this before [`Parking::may_sleep`].
     pub fn defer_below(&self, threshold: usize) {
         self.link.threshold.store(threshold, Ordering::Relaxed);
     }

@@ -35,8 +35,8 @@ impl Store {
         Some(self.execute_once(revision, origin, |_, users| (change_users(users, revision, origin.user, change), None)))
     }
 
-    /// Whether the user may use the session. Every use renews a session, and a lease can hold locks. The check is needed because
-    /// unauthenticated clients have the same user id as sessions that were opened before access was restricted.
+    /// Whether the user may use the session. Using a session renews it, which can keep the locks of a lease held. Comparing user ids is not
+    /// enough, because a session that was opened before access was restricted has the same user id as every unauthenticated client.
     fn may_use_session(&self, Origin { session, user, .. }: Origin) -> bool {
         session == SessionId(0)
             || self.users.may_somewhere(user, Rights::WRITE)

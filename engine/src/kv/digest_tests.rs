@@ -17,7 +17,7 @@ enum Entry {
     Open,
     Close(usize),
     KeepAlive(usize),
-    /// A write with this distance to the last sequence of that session.
+    /// A write in a session: the session, the offset from that session's last sequence number, and the key.
     Once(usize, i64, u8),
     Ask(usize, i64),
     /// Log time passes, in seconds.

@@ -366,7 +366,7 @@ mod model {
         keys: BTreeMap<Vec<u8>, Held>,
         /// The time to live of each lease, and the last log time at which it can be renewed.
         leases: BTreeMap<SessionId, (u64, u64)>,
-        /// Taken from the entry being executed.
+        /// The revision of the entry being executed.
         revision: Index,
         now: u64,
     }
@@ -529,7 +529,7 @@ mod model {
         }
     }
 
-    /// One random log. Spans are multiples of 500 ms, or one off, so that entries often fall on a deadline or next to it.
+    /// One random log. Durations are within 1 ms of a multiple of 500 ms, so that entries often fall on a deadline or next to it.
     struct Run {
         random: SplitMix64,
         log: Log,

@@ -137,8 +137,8 @@ fn a_key_that_is_removed_and_created_again() {
     });
 }
 
-/// A pin that finds the view open reads all of its revision, though the view is closed and its versions are unlinked
-/// and freed at the same time.
+/// A reader that finds the view open reads the complete state at the view's revision, even though the writer concurrently closes the view
+/// and unlinks and frees its versions.
 #[test]
 fn a_view_that_is_closed_under_its_reader() {
     model(4, || {
@@ -235,7 +235,7 @@ fn a_list_that_is_replaced_and_freed_beside_a_reader() {
     });
 }
 
-/// A pin sees the old state at a view of the old list and the new state at a view of the new list, or finds the view closed.
+/// A reader of a view either finds the view closed, or sees the state of the list, old or new, on which the view was opened.
 #[test]
 fn views_of_a_list_that_is_replaced() {
     model(3, || {

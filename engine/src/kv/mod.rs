@@ -94,7 +94,8 @@ impl Store {
         Self::over(Builder::new().finish(Index(0)), Sessions::default(), Arc::default())
     }
 
-    /// Creates a store from a snapshot at startup. If the file's position is [`provisional`], the store starts at a later one.
+    /// Creates a store from a snapshot at startup. If the snapshot was restored from a backup and has a [`provisional`] position, the store
+    /// starts at the later position where the cluster's log begins.
     pub fn restore(restored: Restored) -> Self {
         let mut store = Self::over(restored.built, Sessions::restore(restored.sessions), restored.users);
         if restored.position.id.index > store.applied() {
@@ -309,7 +310,7 @@ impl Store {
     }
 
     /// Publishes all writes up to `applied` (C-19). Call this after every entry, including entries that write nothing.
-    /// Also frees a bounded number of old versions (C-20). The bound is more than one entry can create, so a backlog shrinks.
+    /// Also frees a bounded number of old versions (C-20). The bound exceeds the number that one entry can create, so a backlog shrinks.
     pub fn publish(&mut self, applied: Index) {
         self.list.users().put(&self.users);
         self.list.publish(applied.0);
@@ -320,7 +321,7 @@ impl Store {
         self.list.reclaim(crate::limits::RECLAIM_IDLE_STEPS);
     }
 
-    /// Whether old versions that no open view holds remain to be freed. If so, call [`Store::reclaim`] again later.
+    /// Whether some old versions still have to be freed, not counting those that open views hold. If so, call [`Store::reclaim`] again later.
     pub fn is_reclaiming(&self) -> bool {
         self.list.is_reclaiming()
     }

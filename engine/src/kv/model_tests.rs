@@ -73,7 +73,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Short and long keys, prefixes of each other, the empty one, with bytes above 127: order is bytewise.
+/// Returns a key that tests bytewise ordering. The keys include short and long keys, prefixes of other keys, the empty key and bytes above 127.
 fn name(number: u8) -> Vec<u8> {
     match number {
         0 => Vec::new(),

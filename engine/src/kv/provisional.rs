@@ -1,8 +1,9 @@
 //! The id and the first revision of a restored cluster (C-42).
 //!
-//! A restore cannot choose them at random, because each founding member is restored separately. The restored snapshot therefore holds a
-//! *provisional* id and position. The founder with the lowest node id draws the real id when the cluster forms. The position is derived
-//! from that id, so every node can compute the start of its log from the `ClusterIdentity` alone:
+//! The restore command cannot choose these values at random, because each initial member is restored separately and all must agree. The
+//! restored snapshot therefore holds a *provisional* id and position. When the cluster forms, the initial member with the lowest node id
+//! chooses the real id at random. The real position is derived from that id, so every node can compute the start of its log from the
+//! `ClusterIdentity` alone:
 //!
 //! ```text
 //! id XOR provisional id:  | 16 zero bits | 10 random bits, not all zero | 38 bits: ticks from the backup's log time to the formation |
@@ -15,10 +16,10 @@ use protocol::{Chain, ClusterId, EntryId, Index, LogTime, Position};
 use super::snapshot::fold;
 use crate::limits::RESTORE_REVISIONS_PER_MS;
 
-/// The feature level from which founders accept a randomly drawn cluster id.
+/// The lowest feature level at which the initial members accept a randomly chosen cluster id.
 pub const DRAWN_ID_LEVEL: u32 = 5;
 const TICK_MS: u64 = 10;
-/// Enough for 87 years.
+/// Width of the tick count in a cluster id. With ticks of 10 ms, this covers 87 years.
 const TICK_BITS: u32 = 38;
 const TICKS_MAX: u64 = (1 << TICK_BITS) - 1;
 const RANDOM_BITS: u32 = 10;
@@ -31,7 +32,7 @@ pub fn draw(provisional: ClusterId, log_time: LogTime, wall_clock: LogTime, rand
     sabotage!(RestoreRepeats, drawn.map_or(provisional, ClusterId), provisional)
 }
 
-/// Whether nodes that were restored for `provisional` can have formed `cluster`.
+/// Whether `cluster` can be the real id of a cluster whose nodes were restored with the id `provisional`.
 pub fn becomes(provisional: ClusterId, cluster: ClusterId) -> bool {
     (provisional.0 ^ cluster.0) >> (TICK_BITS + RANDOM_BITS) == 0
 }

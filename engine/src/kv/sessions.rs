@@ -4,8 +4,9 @@
 //! executed, or marked as never executed. A retry gets the original result. The session table is part of the state machine: only entries
 //! change it, and sessions expire by log time, so it is the same on every node that has applied the same entries.
 //!
-//! Results are stored in a ring that grows up to the window size; after that, writes do not allocate. A heap holds each session's
-//! earliest possible expiry time. A heap record is corrected only when its time comes, so using a session does not reorder the heap.
+//! Results are stored in a ring that grows up to the window size; after that, writes do not allocate. A priority queue holds each
+//! session's earliest possible expiry time. Using a session does not update the queue. When the queued time arrives, a session that has
+//! been used since is queued again with its new expiry time.
 
 mod leases;
 mod record;
@@ -435,7 +436,7 @@ impl Session {
         self.results.get(place(sequence)).filter(|kept| kept.sequence == sequence).map(|kept| kept.executed)
     }
 
-    /// Whether the sequence number is 0, or at least a window below the highest.
+    /// Whether the sequence number is 0, or so far below the highest number that it has left the window.
     fn has_forgotten(&self, sequence: Sequence) -> bool {
         let window = sabotage!(WindowOffByOne, WINDOW, WINDOW + 1);
         sequence.0 == 0 || self.highest.0.saturating_sub(sequence.0) >= window

@@ -13,7 +13,7 @@ const KEYS: u64 = 16;
 const ENTRIES: u64 = if cfg!(miri) { 200 } else { 60_000 };
 /// The number of entries between snapshot installations. Each snapshot is slightly newer than the list.
 const ENTRIES_PER_LIST: u64 = ENTRIES / 60;
-/// Pins that every reader must have had before the writer stops.
+/// Number of times that every reader must have pinned the store before the writer stops.
 const PINS: u64 = if cfg!(miri) { 10 } else { 2_000 };
 
 /// Entry r writes the value r to "left/k" and "right/k", or removes both, with k = r % KEYS.

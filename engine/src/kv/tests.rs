@@ -225,7 +225,7 @@ fn removed_keys_leave_nothing_behind() {
     assert_eq!(store.reader().pin().range(b"", None).count(), 0);
 }
 
-/// A view keeps one version per key that was overwritten, none of those written after it, and blocks no others.
+/// For each overwritten key, a view retains only the version that was current at its revision. All other old versions are freed.
 #[test]
 fn a_view_holds_exactly_what_it_needs() {
     let mut store = Store::new();

@@ -19,7 +19,7 @@ pub(super) use recent::RecentUsers;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Users {
     table: UserTable,
-    /// The users' part of the state's digest; 0 for the initial table, which earlier versions have too.
+    /// The users' part of the state's digest. The value is 0 for the initial table, so that the digest matches that of earlier versions.
     digest: u64,
     /// The rights that every client has on all keys. Most requests need no further check.
     public: Rights,
@@ -109,12 +109,12 @@ impl Users {
         self.public.intersects(rights) || self.rights(user, |_| true).intersects(rights)
     }
 
-    /// Whether the user has admin on all keys.
+    /// Whether the user has the admin right on all keys.
     pub fn is_admin(&self, user: UserId) -> bool {
         self.may(user, Rights::ADMIN, &[])
     }
 
-    /// Whether `user` is a client that has not logged in and has no permissions without a login.
+    /// Whether `user` is the anonymous user (a client that has not logged in) and has no permissions at all.
     #[inline]
     pub fn is_unauthenticated(&self, user: UserId) -> bool {
         user == UserId::ANONYMOUS && !self.may_somewhere(user, Rights::ALL)
@@ -135,7 +135,8 @@ impl Users {
         accounts.binary_search_by_key(&user, |account| account.user.id).ok().map(|place| &accounts[place])
     }
 
-    /// The user's own account, plus `default` if it has no password. Logging in therefore never removes a permission (C-60).
+    /// The accounts whose permissions the user has: the user's own, and `default` if `default` has no password. Logging in therefore never
+    /// removes a permission (C-60).
     fn accounts_of(&self, user: UserId) -> impl Iterator<Item = &Account> {
         let open = self.table.accounts.first().filter(|default| default.password.is_none() && user != UserId::DEFAULT);
         open.into_iter().chain(self.account(user))

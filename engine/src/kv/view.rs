@@ -5,8 +5,8 @@
 //! 1. *Open.* An old version that only views still need stays linked in its key's list and is recorded here.
 //! 2. *Closing.* The table marks the view as closed, so new pins do not find it. A pin that found it open may still be reading at
 //!    its revision, and must not lose a version midway. Everything that the view needs therefore stays *linked*, and the view keeps
-//!    collecting versions, until every reader slot is above the revision at which the view was closed. The reader of such a slot
-//!    has acquired a later revision, and therefore also sees that the view is closed.
+//!    collecting versions, until every reader slot is above the revision at which the view was closed. A reader with such a slot
+//!    has loaded a later revision with acquire ordering, and therefore also sees that the view is closed.
 //! 3. *Draining.* No reader uses the view. In bounded steps, its versions are passed to another view that needs them, or are
 //!    unlinked and retired like any other version. Its place in the table is then free.
 
@@ -45,13 +45,13 @@ pub struct ViewCounts {
     pub snapshots_abandoned: u64,
 }
 
-/// The open views, as other threads see them. View `serial` has place `serial % VIEWS`; no serial is used twice.
+/// The open views, as other threads see them. A view is stored at index `serial % VIEWS`. No serial number is used twice.
 pub(super) struct ViewTable {
     places: [Place; VIEWS],
 }
 
 struct Place {
-    /// 0 = closed.
+    /// The serial number of the open view, or 0 if the view is closed.
     serial: AtomicU64,
     boot: AtomicU64,
     revision: AtomicU64,
@@ -86,8 +86,8 @@ impl ViewTable {
         place.serial.store(view.serial, Ordering::Release);
     }
 
-    /// Marks the view as closed. Relaxed ordering suffices: readers that must see the store synchronise with the writer's next step,
-    /// which is the fence in a reclaim, or the release store of `applied` or of a new root.
+    /// Marks the view as closed. Relaxed ordering suffices, because every reader that must see this write synchronises with a later step of
+    /// the writer: the fence during reclamation, or the release store of `applied` or of a new root.
     fn close(&self, view: ViewId) {
         self.place(view.serial).serial.store(0, Ordering::Relaxed);
     }
@@ -188,7 +188,7 @@ impl<H> Views<H> {
         }
     }
 
-    /// The slot of the newest view that needs a version which was current during the revisions `from..until`.
+    /// The slot of the newest view that needs a given old version. That version was current during the revisions `from..until`.
     pub(super) fn needing(&self, from: u64, until: u64) -> Option<usize> {
         let needs = |view: &View<H>| view.state != State::Draining && (from..until).contains(&view.id.revision.0);
         let places = self.places.iter().enumerate();

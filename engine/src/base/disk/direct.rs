@@ -1,7 +1,7 @@
 //! Direct writes (O_DIRECT), which bypass the page cache, for log segments (D-1).
 //!
-//! A segment is read through its mapping while it is written. That is safe where the kernel drops the cached pages of a range after each
-//! direct write to it, as it does for ext4 and XFS. All other file systems are written through the cache.
+//! A segment is read through its mapping while it is written. That is safe only if the kernel drops the cached pages of a range after
+//! each direct write to the range, as it does on ext4 and XFS. On all other file systems, segments are written through the cache.
 #![forbid(unsafe_code)]
 
 use std::fs::File;

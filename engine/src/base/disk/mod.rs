@@ -1,7 +1,7 @@
 //! All file access: create, open, map, write, read, sync, rename, unlink. One handle type covers two backends: the operating system's
 //! files, and a virtual disk for tests and the simulator that can lose unsynced data.
 //!
-//! Written data is durable after [`File::sync`], a created, renamed or removed name after [`Disk::sync_dir`].
+//! Written data is durable after [`File::sync`]. Creating, renaming or removing a file is durable after [`Disk::sync_dir`].
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this is the only way to files")]
 
 use std::fmt;
@@ -291,7 +291,8 @@ impl Disk {
         File { inner, is_direct: false, counts: self.counts.clone(), reserve: self.reserve.clone() }
     }
 
-    /// Runs an operation that adds a directory entry. If the disk is full, retries after releasing blocks from the reserve, then its inode.
+    /// Runs an operation that adds a directory entry. If the disk is full, releases blocks from the reserve and retries. If the disk is
+    /// still full, deletes the reserve's file to free an inode and retries once more.
     fn make_name<T>(&self, make: impl Fn() -> io::Result<T>) -> io::Result<T> {
         let again = |made: io::Result<T>, release: fn(&Reserve) -> bool| match (made, &self.reserve) {
             (Err(error), Some(reserve)) if is_full(&error) && release(reserve) => make(),
@@ -346,8 +347,8 @@ impl File {
         self.is_direct
     }
 
-    /// Writes an append. A direct write overwrites the rest of the last page, so that part must lie within the file and hold only zeroes
-    /// or unneeded data. The data is not durable until [`File::sync`].
+    /// Writes the append that `pages` holds. A direct write also overwrites the rest of the last page, so that part must lie within the
+    /// file and hold only zeroes or unneeded data. The data is not durable until [`File::sync`].
     pub fn append(&mut self, pages: &mut Pages) -> io::Result<()> {
         if self.is_direct && pages.with_whole(|offset, whole| self.write_direct(offset, whole))? {
             return Ok(());
@@ -358,8 +359,8 @@ impl File {
     /// Writes zeroes at the start of a range of whole pages and returns the number of bytes written, at least one page. The data is not
     /// durable until [`File::sync`].
     ///
-    /// The page cache keeps a file in the units in which it was written, and a sync writes whole units. Cached writes are therefore small
-    /// ([`limits::SEGMENT_FILL_BYTES`]).
+    /// The page cache holds a file in units as large as the writes that created them, and a sync writes back every dirty unit in full.
+    /// Cached writes of zeroes are therefore kept small ([`limits::SEGMENT_FILL_BYTES`]).
     pub fn write_zeroes(&mut self, range: Range<u64>) -> io::Result<u64> {
         let zeroes = direct::zeroes()?;
         let zeroes = &zeroes[..(range.end - range.start).min(zeroes.len() as u64) as usize];
@@ -390,7 +391,8 @@ impl File {
         }
     }
 
-    /// Like [`File::allocate`] for a file that has blocks up to `from`, but fails unless the file system can allocate without writing.
+    /// Allocates blocks for `from..to`, in a file that already has blocks before `from`. Unlike [`File::allocate`], fails if the file
+    /// system cannot allocate blocks without writing to them.
     pub fn allocate_unwritten(&self, from: u64, to: u64) -> io::Result<()> {
         match &self.inner {
             FileInner::Real(file) => {

@@ -5,7 +5,8 @@ use super::PAGE_BYTES;
 
 const PAGE: usize = PAGE_BYTES as usize;
 
-/// A reusable buffer for one append to a file, preceded by the bytes that earlier appends left in its first page.
+/// A reusable buffer for one append to a file. If the append starts in the middle of a page, the buffer also holds the earlier bytes
+/// of that page.
 ///
 /// ```text
 /// memory   | unused | earlier bytes |  this append  | zeroes |
@@ -22,7 +23,7 @@ pub struct Pages {
 }
 
 impl Pages {
-    /// Begins an append of at most `bytes`, which the caller adds to the end of the vector.
+    /// Begins an append of at most `bytes` bytes. The caller pushes the data onto the end of the returned vector.
     ///
     /// `offset` must be the start of a page, or lie between the start and the end of the last append (to replace a failed append).
     pub fn begin(&mut self, offset: u64, bytes: usize) -> &mut Vec<u8> {

@@ -1,8 +1,8 @@
 //! Disk space that a node reserves in advance: a file that is shrunk step by step when the disk is full.
 //!
-//! [`Disk::with_reserve`](super::Disk::drawing_on) returns a handle that releases reserved space when creating, renaming or writing a file
-//! fails for lack of space. The blocks are really allocated (`posix_fallocate`), so no other process can use them. On copy-on-write file
-//! systems they also provide the space for overwrites.
+//! [`Disk::with_reserve`](super::Disk::with_reserve) returns a handle that releases reserved space when creating, renaming or writing a
+//! file fails for lack of space. The blocks are really allocated (`posix_fallocate`), so no other process can use them. On copy-on-write
+//! file systems they also provide the space for overwrites.
 
 use std::io;
 use std::path::PathBuf;
@@ -97,7 +97,7 @@ impl Reserve {
         self.shared.bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Locks the file, ignoring poisoning: the next call corrects the file and length that a panic leaves.
+    /// Locks the file and ignores poisoning. If a panic left the file and its recorded length inconsistent, the next call corrects them.
     fn lock(&self) -> MutexGuard<'_, Option<File>> {
         self.shared.file.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -159,7 +159,7 @@ mod tests {
         assert_eq!(again.bytes(), PIECE_BYTES / 2);
     }
 
-    /// If the reserve dropped its file, it could never create it again, because the name is taken.
+    /// If the reserve closed a file that it failed to delete, it could never create a new file, because the name would still exist.
     #[test]
     fn a_reserve_whose_file_cannot_be_removed_keeps_it() {
         let (space, _, reserve) = reserve(PIECE_BYTES);

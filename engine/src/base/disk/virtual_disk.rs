@@ -143,7 +143,7 @@ impl VirtualDisk {
         (state.fail_write, state.write_error) = (Some(nth), libc::ENOSPC);
     }
 
-    /// Limits the total growth of all files to `bytes` plus any space freed later. `None` removes the limit.
+    /// Sets the free space: the files may grow by `bytes` in total, plus any space that is freed later. `None` removes the limit.
     pub fn set_free_space(&self, bytes: Option<u64>) {
         let mut state = self.lock();
         state.capacity = bytes.map(|bytes| state.used() + bytes);
@@ -164,7 +164,7 @@ impl VirtualDisk {
     /// Corrupts the durable image of a file near `offset`: flips up to 64 bits, or fills a sector with zeroes or garbage. A process sees
     /// the damage either at once or only after the cached page is dropped. `seed` decides both choices.
     ///
-    /// Returns whether the file's last sync wrote the damaged page, or `None` if there is no durable byte at `offset`.
+    /// Returns whether the damaged page was written by the file's last sync. Returns `None` if there is no durable byte at `offset`.
     pub fn rot(&self, path: &Path, offset: u64, seed: u64) -> Option<bool> {
         let mut state = self.lock();
         state.inode_at(path)?.rot(offset as usize, &mut SplitMix64::new(seed))

@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// Minimum memory that is not available to the state, in bytes. It covers the budgets below, threads and allocator overhead.
+/// Minimum size of the reserve, in bytes. The reserve is the memory that the state may not use. It covers the budgets below, threads and
+/// allocator overhead.
 const RESERVE_BYTES_MIN: u64 = 48 << 20;
 /// The largest value of [`Budgets::front_end`].
 const FRONT_END_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -12,7 +13,7 @@ const FRONT_END_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub struct Budgets {
     /// The default of `state-bytes-max`.
     pub state: u64,
-    /// How far old versions retained by views, or a received snapshot, may exceed the size limit of the state.
+    /// Memory that may be used beyond the size limit of the state, for old versions that views retain or for a snapshot being received.
     pub overdraft: u64,
     /// The default of `pool-bytes`.
     pub pool: u64,
@@ -36,7 +37,8 @@ impl Budgets {
     /// The budgets when memory is not limited.
     pub const UNLIMITED: Budgets = Budgets::of_reserve(STATE_BYTES.max, u64::MAX, 1);
 
-    /// Computes the budgets for a process limited to `memory` bytes. The reserve is a quarter of that, but no more than all consumers can use.
+    /// Computes the budgets for a process limited to `memory` bytes. The reserve is a quarter of `memory`, or the combined worst case of all
+    /// consumers if that is less.
     pub fn within(memory: u64, shape: &Shape) -> Budgets {
         let most: u64 = holders(shape, &Budgets::UNLIMITED).iter().map(|holder| holder.bytes).sum();
         let reserve = (memory / 4).min(most).max(RESERVE_BYTES_MIN).min(memory / 4 * 3);
@@ -113,8 +115,8 @@ pub struct Holder {
 const SESSION_BYTES_MAX: u64 = 16 * 1024;
 /// Size of a single-write session, including its result and its entries in two trees.
 const SINGLE_BYTES: u64 = 384;
-/// Ratio of an entry's real memory use to its charged size (header and body). It also uses another half header and a slot in a queue that
-/// grows by doubling.
+/// Ratio of an entry's real memory use to the size that budgets count for it (header and body). Besides those, an entry uses memory the
+/// size of half a header, and a slot in a queue that grows by doubling.
 const ENTRY_OVERHEAD_FACTOR: u64 = 3;
 /// Worst-case ratio of capacity to length for a vector that grows by doubling.
 const VEC_GROWTH_FACTOR: u64 = 2;

@@ -8,7 +8,8 @@ pub const CHUNK_BYTES: usize = 64 * 1024;
 pub const HANDSHAKE_BYTES_MAX: usize = 16 * 1024;
 /// Handshake timeout, counted from accepting the connection, in milliseconds.
 pub const HANDSHAKE_MS: u64 = 5_000;
-/// Time for a refused client to read the reason, in milliseconds. Closing with unread input would reset the connection.
+/// How long a refused client has to read the reason before its connection is closed, in milliseconds. Closing at once, with the client's
+/// input unread, would reset the connection.
 pub const LINGER_MS: u64 = 500;
 /// Maximum number of handshakes in progress on all ports. Each kind of port has its own share, so that a flood of clients cannot block peers.
 pub const HANDSHAKES_MAX: usize = 1_000;
@@ -18,7 +19,8 @@ pub const PEER_HANDSHAKES_MAX: usize = 64;
 pub const ADMIN_HANDSHAKES_MAX: usize = 36;
 /// Maximum number of handshakes in progress on the client ports.
 pub const CLIENT_HANDSHAKES_MAX: usize = HANDSHAKES_MAX - PEER_HANDSHAKES_MAX - ADMIN_HANDSHAKES_MAX;
-/// Client handshakes allowed beyond the client limit. The surplus connections are closed and counted, as they are without TLS.
+/// Number of client handshakes that may run although the limit on client connections is reached. These surplus connections are then closed
+/// and counted, like surplus connections without TLS.
 pub const SURPLUS_HANDSHAKES_MAX: usize = 4;
 /// File descriptors reserved for TLS: handshakes that do not count as clients, and the polls, wakers and files of four threads.
 pub const OPEN_FILES_KEPT: usize = PEER_HANDSHAKES_MAX + ADMIN_HANDSHAKES_MAX + SURPLUS_HANDSHAKES_MAX + 16;
@@ -35,5 +37,5 @@ pub const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 pub const CA_CERTIFICATES_MAX: usize = 32;
 /// Longest certificate chain of a node, in bytes. The chain and the CA names together must fit in [`HANDSHAKE_BYTES_MAX`].
 pub const CHAIN_BYTES_MAX: usize = 10 * 1024;
-/// How long before a certificate expires `status` starts to warn, in seconds.
+/// How long before a certificate's expiry the `status` command starts to warn, in seconds.
 pub const EXPIRY_WARNING_S: i64 = 14 * 24 * 3600;

@@ -30,7 +30,8 @@ impl<T> Ring<T> {
         }
     }
 
-    /// Appends a value. Only the producer may call this. Panics if the ring is full, but a link never has more batches in flight than slots.
+    /// Appends a value. Only the producer may call this. Panics if the ring is full. A link avoids that by having at most `SLOTS` batches in
+    /// flight.
     pub(super) fn push(&self, value: T) {
         let pushed = self.pushed.load(Ordering::Relaxed);
         let popped = self.popped.load(Ordering::Acquire);

@@ -14,7 +14,7 @@ use super::pages::SPAN_BYTES;
 use super::system::{self, SYSTEM_PAGE_BYTES};
 use crate::limits;
 
-/// A heap requests pre-faulted spans only once it has this many spans, so that a small state stays small.
+/// Number of spans that a heap must have before it requests pre-faulted spans, so that a small state causes no extra memory use.
 pub(super) const ASKING_SPANS_MIN: usize = 4;
 
 /// Maximum number of pre-faulted spans in the supply.
@@ -41,7 +41,7 @@ pub struct SpansAhead {
 
 struct State {
     ready: Vec<Touched>,
-    /// Whether to refill. Nothing is mapped before the first request, and after a failed mapping nothing until the next request.
+    /// Whether the supply should be refilled. False until the first request, and again from a failed mapping until the next request.
     is_asked: bool,
     asked: SpansAhead,
 }

@@ -7,7 +7,8 @@ use std::ptr::NonNull;
 use super::heap::{Cache, Heap};
 use crate::limits::POOL_CLASS_BYTES;
 
-/// Number of small buffer sizes that a busy thread caches, three buffers of each. That is only 240 KiB, so the smallest pool can serve many threads.
+/// Number of buffer sizes that a busy thread caches, starting with the smallest. The thread keeps three buffers of each size, 240 KiB in
+/// total, so even the smallest pool can serve many threads.
 const CLASSES_KEPT: usize = 2;
 
 /// A pool of read buffers with a memory budget. Clones share the budget.
@@ -92,7 +93,7 @@ impl Buffers {
         Some(Buffer { block, capacity, len: 0, heap: self.cache.heap() })
     }
 
-    /// Returns a buffer for reuse by this thread. This is cheaper than dropping the buffer.
+    /// Gives a buffer back, so that this thread can reuse it. This is cheaper than dropping the buffer.
     pub fn give(&mut self, buffer: Buffer) {
         let class = POOL_CLASS_BYTES[..CLASSES_KEPT].iter().position(|bytes| *bytes == buffer.capacity);
         let Some(class) = class.filter(|_| buffer.heap.has(&self.cache)) else { return };

@@ -157,9 +157,9 @@ fn is_full(slot: *mut Magazine) -> bool {
     slot.addr() & FULL != 0
 }
 
-/// Swaps `given` into a slot that still holds `seen`. Release orders the previous owner's accesses to a magazine before those of its next
-/// owner, and acquire is the counterpart for the magazine taken. The caller must use the returned pointer rather than `seen`, because a
-/// new magazine may have been allocated at the address of a freed one.
+/// Swaps `given` into a slot that still holds `seen`. The release ordering makes this thread's accesses to `given` visible to the next
+/// owner. The acquire ordering makes the previous owner's accesses to the taken magazine visible to this thread. The caller must use the
+/// returned pointer rather than `seen`, because the magazine at `seen` may have been freed and a new one allocated at the same address.
 fn exchange(slot: &AtomicPtr<Magazine>, seen: *mut Magazine, given: *mut Magazine) -> Option<*mut Magazine> {
     slot.compare_exchange(seen, given, Ordering::AcqRel, Ordering::Relaxed).ok()
 }

@@ -1,8 +1,9 @@
 //! Allocation of raw blocks of any size from three levels: a [`Cache`] of magazines owned by one thread, the depot where caches exchange
 //! magazines, and the pages below.
 //!
-//! A cache is an owned handle rather than a thread-local. This way the compiler checks that one thread at a time uses it, it can move to
-//! another thread with the structure that it serves (a skip list that is freed elsewhere), it is dropped with its owner, and a test can hold several.
+//! A cache is an owned handle rather than a thread-local. The compiler therefore checks that only one thread at a time uses a cache. A
+//! cache can also move to another thread with its owner, such as a skip list that is freed there, and is dropped with that owner. A test
+//! can hold several caches.
 
 use std::fmt;
 use std::mem;
@@ -51,7 +52,7 @@ struct Shared {
     pages: Mutex<Pages>,
 }
 
-/// A cache's magazines for one class. The spare keeps demand that fluctuates by one block from reaching the depot.
+/// A cache's magazines for one class. With the spare magazine, alternately allocating and freeing one block never reaches the depot.
 #[derive(Default)]
 struct Bin {
     loaded: Option<Box<Magazine>>,

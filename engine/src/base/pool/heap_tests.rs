@@ -49,7 +49,7 @@ enum Step {
         bytes: usize,
         count: usize,
     },
-    /// Oldest or newest first.
+    /// Frees `count` blocks, starting with the oldest or with the newest.
     Give {
         cache: usize,
         count: usize,

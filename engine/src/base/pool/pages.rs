@@ -6,9 +6,11 @@
 //! ```
 //!
 //! A block's address identifies its span (by rounding down) and its slab (by its page). A slab with no blocks in use returns its pages to
-//! the span at once. A span without slabs is unmapped, except that one idle span is kept per eight in use, and at least one, so that
-//! fluctuating demand does not map and unmap repeatedly. Huge pages are advised from the second span on, so that a heap smaller than one
-//! span does not occupy 2 MiB. From its fifth span on, a skip list uses pre-faulted spans if the process-wide supply (`ahead`) has one ready.
+//! the span at once. A span without slabs is idle. The heap keeps one idle span per eight spans in use, and at least one, so that
+//! fluctuating demand does not map and unmap repeatedly. Other idle spans are unmapped.
+//!
+//! A heap uses normal pages for its first span, so that a small heap does not occupy 2 MiB, and requests huge pages after that. Once the
+//! heap of a skip list has four spans, it takes further spans from the process-wide supply of pre-faulted spans (`ahead`), if one is ready.
 //!
 //! Blocks above the largest class are separate mappings. A few freed ones are kept for reuse.
 //!
@@ -30,8 +32,8 @@ const PAGES: usize = SPAN_BYTES / PAGE_BYTES;
 /// Pages per slab of small blocks. Exactly 51 such slabs fill a span.
 const SMALL_SLAB_PAGES: usize = 5;
 const SLAB_PAGES_MAX: usize = 32;
-/// Limits the search for free pages before a new span is mapped. The search covers this many of the most recently opened spans, and as
-/// many again from where the last search stopped.
+/// Limits the search for free pages before a new span is mapped. The search first covers this many of the most recently opened spans. It
+/// then covers the same number of spans again, continuing where the previous search stopped.
 const SEARCHED_SPANS_MAX: usize = 8;
 /// One idle span is kept for this many spans in use.
 const SPANS_PER_IDLE: usize = 8;
@@ -536,7 +538,8 @@ unsafe fn extent(slab: NonNull<Slab>) -> (NonNull<u8>, usize) {
     }
 }
 
-/// Returns the fewest pages of which blocks of this size waste at most 1/32. Every class has such a number.
+/// Returns the smallest number of pages for a slab such that blocks of this size leave at most 1/32 of it unused. Every class has such a
+/// number.
 const fn slab_pages(block: usize) -> usize {
     let mut pages = if block <= PAGE_BYTES / 8 { SMALL_SLAB_PAGES } else { 1 };
     while pages * PAGE_BYTES < block || pages * PAGE_BYTES % block > pages * PAGE_BYTES / 32 {

@@ -96,7 +96,7 @@ fn mapped_memory_follows_allocated_memory() {
     assert_eq!((pool.allocated(), pool.mapped()), (0, 0));
 }
 
-/// With mixed sizes allocated and freed in any order at the budget, at most 1.5 times the budget is mapped.
+/// Buffers of mixed sizes are allocated and freed in any order while the budget is used up. At most 1.5 times the budget is mapped.
 #[test]
 fn mixed_sizes_scatter_within_bounds() {
     let pool = Pool::new(64 << 20);

@@ -17,7 +17,8 @@
 //! | 4 | number of transactions |
 //! | 12 + n each | in order of execution: sequence (8), bytes (4), results as in a reply |
 //!
-//! A single-write session (version 3) has the highest bit of its id set, and one result. One such record has no result: it stores the floor.
+//! A single-write session (version 3) has the highest bit of its id set, and one result. One record with that bit has no result. Its id is
+//! the `floor`: single writes at or below that id are refused unless their result is still stored (see `singles.rs`).
 
 use std::fmt;
 

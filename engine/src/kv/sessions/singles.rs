@@ -1,8 +1,9 @@
 //! Single-write sessions (C-53). The write opens its own session, so it needs only one entry and is still executed at most once.
 //!
 //! A single write is identified by a random sequence number and a session id. The id contains a revision that was committed before the
-//! write was first sent. The result is kept for [`limits::SESSION_TTL_MS`]. When a result is evicted, the *floor* rises to its id. A write
-//! at or below the floor that has no stored result may be a late retry, and is refused.
+//! write was first sent. The result is kept for [`limits::SESSION_TTL_MS`]. The table remembers the highest session id of any evicted
+//! result, called the `floor`. A write that has no stored result and an id at or below the `floor` is refused, because it may be a late
+//! retry of a write whose result was evicted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +21,8 @@ type Number = (SessionId, Sequence);
 /// The results of single writes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Singles {
-    /// `None` until the feature level is reached. Older versions refuse all single-write ids, and replaying their entries must too (C-49).
+    /// The highest id that is refused for new writes. While this is `None`, the feature level has not been reached and every id is refused.
+    /// Older versions refuse all single writes, and replaying their entries must give the same result (C-49).
     floor: Option<SessionId>,
     /// One immutable session per write, each with one result.
     kept: BTreeMap<Number, Arc<Session>>,
@@ -34,7 +36,7 @@ pub(super) struct Singles {
 }
 
 impl Singles {
-    /// Loads a snapshot record. A record without a result holds the floor.
+    /// Loads a snapshot record. The id of the record without a result becomes the `floor`.
     pub(super) fn restore(&mut self, session: Session) {
         if session.results.is_empty() {
             self.floor = Some(session.id);
@@ -65,7 +67,8 @@ impl Singles {
         self.floor.is_some()
     }
 
-    /// Whether more sessions may be offered. A quarter of the table is reserved for writes in flight, so that no result is evicted early.
+    /// Whether clients may be offered more single-write sessions. A quarter of the table is reserved for writes in flight, so that no result
+    /// is evicted early.
     pub(super) fn has_capacity(&self) -> bool {
         self.is_enabled()
             && self.kept.len() < limits::SINGLES_MAX / 4 * 3
@@ -99,7 +102,8 @@ impl Singles {
         (!is_new).then_some((Executed { outcome: Outcome::SessionExpired, revision }, None))
     }
 
-    /// Stores the result of a new write. Clients that do not request an offer can fill the table; the oldest results are then evicted.
+    /// Stores the result of a new write. Clients can fill the table by writing without asking for a session id first. The oldest results are
+    /// then evicted.
     pub(super) fn keep(&mut self, origin: Origin, executed: Executed, results: Option<Results>) {
         let kept = Kept { sequence: origin.sequence, executed };
         let empty = Session { user: origin.user, ..Session::new(origin.session, origin.log_time) };

@@ -54,8 +54,8 @@ impl Blocks {
         unsafe { self.cache.free(block, layout.size()) };
     }
 
-    /// Returns cached blocks to their spans each time the allocated size, `bytes`, has halved, and when it reaches zero. A single cached
-    /// block would otherwise keep a whole span mapped.
+    /// Returns cached blocks to their spans whenever the allocated size, `bytes`, has halved or has reached zero. Otherwise a single cached
+    /// block could keep a whole span mapped.
     pub(super) fn trim(&mut self, bytes: usize) {
         self.trim_at = self.trim_at.max(bytes / 2);
         if bytes <= self.trim_at {

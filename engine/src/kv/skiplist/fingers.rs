@@ -28,7 +28,8 @@ pub(super) struct Fingers {
     chunks: Vec<Owned>,
     /// The allocator for chunks. Like the nodes, they use huge pages once there are many.
     blocks: Blocks,
-    /// The last results of [`count_before`] that needed more than the prefix: one among chunks, and one within a chunk.
+    /// The most recent results of [`count_before`] for searches that the prefix alone did not decide. One is for the search among the chunks,
+    /// and the other for the search within a chunk.
     guesses: [Cell<usize>; 2],
 }
 
@@ -200,8 +201,8 @@ impl Fingers {
     }
 
     /// Calls `passed` with the last node before the wanted key, or else the head, on each level in `FINGER_HEIGHT..levels`. The search
-    /// goes backwards over the fingers. Each level needs four times the distance of the level below, but only a quarter as many nodes
-    /// reach that level.
+    /// scans the fingers backwards. Each additional level makes the scan four times as long, but is needed for only a quarter as many
+    /// nodes, so the average cost stays low.
     pub(super) fn passed<'a>(
         &self,
         head: NodeRef<'a>,
@@ -362,8 +363,9 @@ impl DerefMut for Owned {
     }
 }
 
-/// Counts the keys before the wanted key. The two sorted slices hold the first 24 bytes of each key, and a full key is read only if those
-/// are equal. The previous result is tried first, because keys with a common prefix often arrive in order, as in an import or when they expire.
+/// Counts the keys before the wanted key. The two sorted slices hold the first 24 bytes of each key, and a full key is read only if these
+/// bytes match the wanted key's. The previous result is tried first, because keys with a common prefix often arrive in order, for example
+/// during an import or when they expire.
 fn count_before<'a>(
     prefixes: &[u64],
     sequels: &[Sequel],

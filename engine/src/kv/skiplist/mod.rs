@@ -4,17 +4,18 @@
 //! R reads, for each key, the newest version at or below R. A removal is a version too (a tombstone). Nodes and versions that are linked
 //! but not yet published are skipped because of their revision (C-19).
 //!
-//! **Unlinking** (C-20). After publishing and a `fence(SeqCst)`, the writer reads all reader slots. Let m be the minimum of the slots and
-//! `applied`. Every pin reads at a revision R >= m: if the writer saw the pin's slot, R is at or above the slot's value. If it did not,
-//! the reader's fence came after the writer's, so R is at least the published revision. So a version that was superseded at r2 <= m is
-//! needed by no pin, only by views at a revision below r2. The version is either unlinked or attached to such a view (C-21). A tombstone
-//! at or below m that is its key's only version carries no information and is unlinked together with its node.
+//! **Unlinking** (C-20). Each reader announces a lower bound of its pinned revision in its slot. After publishing and a `fence(SeqCst)`,
+//! the writer reads all slots. Let m be the minimum of the slots and `applied`. Every pin reads at a revision R >= m. If the writer saw the
+//! pin's slot, R is at or above the slot's value. If the writer missed the slot, the reader's fence came after the writer's, so R is at
+//! least the published revision. So no pin needs a version that was superseded at a revision r2 <= m. Only a view at a revision below r2
+//! can need that version. The version is attached to such a view if there is one (C-21), and is unlinked otherwise. A tombstone at or
+//! below m that is its key's only version carries no information and is unlinked together with its node.
 //!
-//! **Freeing.** A node or version that was unlinked while `applied` was A is freed once every slot is above A, with the slots read after a
-//! later fence. A reader whose slot is above A acquired a revision above A, and with it the unlinking, before it began to walk the list. A
-//! reader whose slot was still idle has its fence after the writer's, and so sees the unlinking too. A walk starts at the head and loads
-//! each pointer afresh, so it cannot reach anything whose unlinking it is guaranteed to see. Everything that the walk does reach points
-//! only to nodes and versions that were linked when the pin began, or later.
+//! **Freeing.** Suppose that a node or version was unlinked while `applied` was A. The writer frees it once it has issued another fence
+//! and then found every slot idle or above A. A reader whose slot is above A loaded a revision above A with acquire ordering before it
+//! began to walk the list, so that reader sees the unlinking. A reader whose slot was still idle has its fence after the writer's, and so
+//! sees the unlinking too. A walk starts at the head and loads each pointer afresh, so it cannot reach anything whose unlinking it is
+//! guaranteed to see. Everything that the walk does reach points only to nodes and versions that were linked when the pin began, or later.
 //!
 //! **The writer's own walks** need not start at the head. Only the writer unlinks, so it may keep a pointer to a node until it unlinks
 //! that node. The writer keeps an index of the tall nodes (`fingers.rs`), a cache of rewritten nodes (`shortcuts.rs`), and the search
@@ -110,8 +111,8 @@ struct Place<'a> {
     node: Option<NodeRef<'a>>,
 }
 
-/// A record that `by` superseded the version below it. Both versions stay linked while the record is queued, because only the records of
-/// their own node unlink them, and those are processed in order.
+/// A queue record stating that version `by` superseded the version below it. Both versions stay linked while the record is queued: a
+/// node's versions are unlinked only when a record for that node is processed, and records are processed in order.
 struct Superseded {
     node: NonNull<Node>,
     by: NonNull<Version>,
@@ -394,8 +395,9 @@ impl Writer {
         Place { before, node: after.filter(|node| node.is(wanted)) }
     }
 
-    /// Finds the position of `wanted`, starting from `path`. Only nodes inserted since that search lie in between, and a batch inserts few.
-    /// Returns `None` if the position is further away, which means that the path belongs to another key.
+    /// Finds the position of `wanted`, starting from `path`. Only nodes that were inserted after the path was found can lie between the path
+    /// and the position, and a batch inserts few nodes. Returns `None` if the position is further away than that, which means that the path
+    /// belongs to another key.
     fn place_along<'a>(&self, head: NodeRef<'a>, wanted: &Wanted<'_>, path: SearchPath) -> Option<Place<'a>> {
         // SAFETY: the nodes are still linked (see `Walked`), and `head` guarantees that linked nodes are not freed during `'a`.
         let mut before = path.before.map(|node| unsafe { NodeRef::new(node) });
@@ -499,7 +501,7 @@ impl Writer {
         }
     }
 
-    /// Attaches `old` to a view that needs it, or else unlinks it. `old` must be directly below `by`, and `by` visible to all pins.
+    /// Attaches `old` to a view that needs it, or else unlinks it. `old` must be directly below `by`, and `by` must be visible to all pins.
     fn hold_or_unlink(&mut self, node: NodeRef<'_>, by: VersionRef<'_>, old: VersionRef<'_>, visible: u64) {
         assert!(by.older() == Some(old), "a version is unlinked from the one above it");
         let needing = sabotage!(ViewHoldsNothing, self.views.needing(old.revision(), by.revision()), None);

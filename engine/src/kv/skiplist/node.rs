@@ -12,9 +12,10 @@
 //! multiple of 8 up to 256 bytes, and by up to 1/16 above that (module `pool`).
 //!
 //! **Why references stay valid.** [`NodeRef`] and [`VersionRef`] point to memory that is not freed during their lifetime. The first
-//! reference of a walk is the list's head. It comes from an `unsafe` call whose caller guarantees exactly this property: the caller either
-//! is the writer and frees nothing meanwhile, or holds a pin. Every other reference is obtained by loading a pointer. Anything that is
-//! linked at the time of the load was not unlinked before the pin began (module `skiplist`, "Freeing"), so it lives as long as the pin.
+//! reference of a walk is the list's head. The head comes from an `unsafe` call whose caller guarantees that nothing linked is freed: the
+//! caller either is the writer and frees nothing meanwhile, or holds a pin. Every other reference is obtained by loading a pointer. A node
+//! or version that a reader reaches this way was not unlinked before the pin began (module `skiplist`, "Freeing"), so it lives as long as
+//! the pin.
 
 use std::alloc::Layout;
 use std::marker::PhantomData;
@@ -35,7 +36,7 @@ pub(super) struct Node {
     alive: Alive,
     /// The newest version. Null only in the list's head.
     newest: AtomicPtr<Version>,
-    /// [`Wanted::prefix`] of the key. It decides most comparisons, from a cache line that a search loads anyway.
+    /// [`Wanted::prefix`] of the key. The prefix decides most comparisons, and lies in a cache line that a search loads anyway.
     prefix: u64,
     key_bytes: u32,
     /// Number of pointers in the tower, at least 1.

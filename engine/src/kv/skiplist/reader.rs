@@ -100,7 +100,7 @@ impl Pinned<'_> {
         Index(self.state.revision)
     }
 
-    /// Returns the users at this revision. Their permissions decide who may read it (C-59).
+    /// Returns the user table at this revision. Its permissions decide who may read the keys at this revision (C-59).
     pub fn users(&self) -> &Users {
         &self.reader.users
     }

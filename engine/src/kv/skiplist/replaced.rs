@@ -25,8 +25,9 @@ impl ReplacedList {
         Self { shared, applied, whole: Some(whole), left: false }
     }
 
-    /// Frees a bounded part ([`limits::REPLACED_LIST_STEPS`]) of the list once every slot is above its last applied revision. `Err`
-    /// returns the remainder. Call this again on it, after a delay if [`ReplacedList::has_no_readers`] is still false.
+    /// Frees a bounded part ([`limits::REPLACED_LIST_STEPS`]) of the list, once no reader's slot is at or below the list's last applied
+    /// revision. Returns the rest of the list as `Err`. Call this method again on the rest, after a delay if
+    /// [`ReplacedList::has_no_readers`] is still false.
     #[expect(clippy::result_large_err, reason = "the list is returned for another attempt")]
     pub fn try_free(mut self) -> Result<(), Self> {
         self.left = self.left || self.every_reader_has_left();
@@ -51,9 +52,9 @@ impl ReplacedList {
         self.whole.as_ref().expect("taken when it is dropped").memory.bytes() as u64
     }
 
-    /// Checks that no reader can reach the old list. The new root was stored before this list was handed out. A slot above the old list's
-    /// applied revision was announced by a reader that had seen the new root. A slot that this check sees as idle, or as not even taken,
-    /// belongs to a reader whose fence comes after this one, and that reader then loads the new root.
+    /// Checks that no reader can reach the old list. The writer stored the new root before it handed out the old list. If a slot is above
+    /// the old list's applied revision, its reader has already seen the new root. If this check finds a slot idle or not yet taken, the next
+    /// reader to use that slot issues its fence after the fence in this check, and therefore loads the new root.
     fn every_reader_has_left(&self) -> bool {
         // Pairs with the fence in `Reader::pin`.
         fence(Ordering::SeqCst);

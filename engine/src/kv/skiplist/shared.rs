@@ -49,10 +49,10 @@ impl Shared {
 
     /// Returns the published list. The acquire load pairs with the release store that publishes a list, so its `applied` and its head are set.
     ///
-    /// The header lives as long as `self`, even if the list is replaced, because under C-19 a reader loads `root.applied` *before* its
-    /// slot protects anything. If a replaced list's header were freed with its nodes, this could happen: the reader loads the root and is
-    /// interrupted while its slot is idle. The writer replaces the root, finds every slot above the old revision, and frees the list. The
-    /// reader then loads `applied` from freed memory.
+    /// The list's header lives as long as `self`, even if the list is replaced. This is needed because a reader loads `root.applied`
+    /// *before* its slot protects anything (C-19). Suppose that a replaced list's header were freed with its nodes. A reader could load the
+    /// root and be interrupted while its slot is still idle. The writer would replace the root, find no slot at or below the old revision,
+    /// and free the list. The reader would then load `applied` from freed memory.
     pub(super) fn root(&self) -> &List {
         // SAFETY: the pointer comes from a Box that is freed only when `self` is dropped.
         unsafe { &*self.root.load(Ordering::Acquire) }

@@ -1,7 +1,8 @@
 //! Shortcuts: the writer's cache of the nodes that it has overwritten, indexed by key hash (D-44).
 //!
-//! Overwriting a key needs only its node and not its position in the list, so a hit saves the whole search. A miss proves nothing, and a
-//! full bucket evicts a node. Keys chosen to collide therefore cost only one bucket lookup more than a normal search. Readers do not use this cache.
+//! Overwriting a key needs only its node and not its position in the list, so a hit saves the whole search. After a miss, the writer
+//! searches the list as usual. A full bucket evicts a node instead of growing, so even keys that are chosen to collide cost only one bucket
+//! lookup more than a normal search. Readers do not use this cache.
 
 use std::mem;
 use std::ptr::NonNull;

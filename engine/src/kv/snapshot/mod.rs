@@ -5,8 +5,7 @@
 //! | offset | size | header |
 //! |---|---|---|
 //! | 0 | 8 | magic `RKVSNAP\n` |
-//! | 8 | 4 | format version: 4 with users or from feature level 4; else 3 with expiring keys or newer kinds of session data;
-//! else 2 with a configuration, 1 without |
+//! | 8 | 4 | format version (see below) |
 //! | 12 | 4 | bytes of the header, 88 + n + m |
 //! | 16 | 4 | CRC-32C of bytes 0-15 and of all header bytes after this field |
 //! | 20 | 4 | id of the node that took the snapshot |
@@ -18,6 +17,9 @@
 //! | 84 | 4 | bytes of the configuration; 0 in version 1 |
 //! | 88 | n | cluster identity, as on the wire, with the initial members |
 //! | 88 + n | m | configuration, as in log entries: the members at the position, if they have changed |
+//!
+//! The format version is 4 if the snapshot has users or the feature level is at least 4. Otherwise it is 3 if there are expiring keys or
+//! newer kinds of session data. Otherwise it is 2 if there is a configuration, and 1 if there is none.
 //!
 //! In every version, the first 20 bytes and the checksum keep their layout, and the header has at least 89 and at most 88 +
 //! [`limits::SNAPSHOT_IDENTITY_BYTES_MAX`] bytes. A later version can therefore be distinguished from damage.

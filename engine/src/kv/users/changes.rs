@@ -18,7 +18,7 @@ pub enum UsersRefusal {
     LastAdministrator = 1,
     /// The table would exceed a limit.
     TooMany = 2,
-    /// The revocation would change nothing, or a shorter prefix would still give the rights.
+    /// The revocation would change nothing, or the user would keep the rights through a grant on a shorter prefix.
     NotGranted = 3,
     /// `default` cannot be removed.
     BuiltIn = 4,
@@ -85,9 +85,9 @@ impl Users {
         predicted
     }
 
-    /// Whether the cluster is known to keep a usable administrator. An administrator without a password counts in two cases: it makes
-    /// this change itself and had no password `before`, which proves that its certificate works; or the change comes through the Unix
-    /// socket, which remains available for recovery.
+    /// Whether this table has an administrator who is known to be able to log in. An administrator without a password counts in two cases.
+    /// In the first, that administrator makes the change and had no password in `before` either, which proves that their certificate works.
+    /// In the second, the change comes through the Unix socket, which remains available for recovery.
     fn have_administrator(&self, before: &Users, by: UserId) -> bool {
         let has_certificate = before.account(by).is_some_and(|account| account.password.is_none());
         let can_log_in = |user: &User| user.has_password || by == UserId::LOCAL || user.id == by && has_certificate;

@@ -23,7 +23,7 @@ const LAST: Outcome = Outcome::UsersRefused(UsersRefusal::LastAdministrator);
 struct Log(Store);
 
 impl Log {
-    /// root administers, ann has `a/` and bob `b/`; `default` has nothing.
+    /// Creates a store in which root is an administrator, ann may use `a/`, bob may use `b/`, and `default` has no permissions.
     fn restricted() -> Log {
         let mut log = Log::default();
         for (name, rights, prefix) in [("root", Rights::ADMIN, ""), ("ann", BOTH, "a/"), ("bob", BOTH, "b/")] {
