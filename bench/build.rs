@@ -1,4 +1,5 @@
-//! Sets `cfg(frame_pointers)` for the flame graph if this build has them: `cargo install --git` does not read `.cargo/config.toml`.
+//! Sets `cfg(frame_pointers)` for the flame graph if this build has frame pointers. A build may lack them, because
+//! `cargo install --git` does not read `.cargo/config.toml`.
 
 fn main() {
     println!("cargo::rustc-check-cfg=cfg(frame_pointers)");

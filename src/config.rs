@@ -76,7 +76,7 @@ pub fn load(args: ServeArgs) -> Result<Config, ConfigError> {
     check(&MergedSettings::read(args)?)
 }
 
-/// Retries [`load`] until this machine's host names resolve, which they may not do at boot or in the first seconds of a pod.
+/// Retries [`load`] until this machine's host names resolve. Resolution may fail at boot or in the first seconds of a pod.
 /// `report` is called once for each distinct reason to wait.
 pub fn load_when_names_are_known(args: &ServeArgs, report: impl FnMut(&str)) -> Result<Config, ConfigError> {
     when_names_are_known(
@@ -191,7 +191,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     })
 }
 
-/// Like [`missing`], but also reports when the setting's variable is set and empty.
+/// Like [`missing`], but the error also says if the setting's environment variable is set but empty.
 fn absent(typed: &MergedSettings, key: &str, what: &str) -> ConfigError {
     match typed.is_empty(key) {
         true => missing(key, &format!("{} is set, but empty; it is {what}", source::variable(key))),
@@ -272,7 +272,8 @@ fn check_advertised(
     }
 }
 
-/// Checks the election timeout against the heartbeat interval and the longest request deadline. Returns the first two.
+/// Checks the election timeout against the heartbeat interval and the longest request deadline. Returns the election timeout and
+/// the heartbeat interval.
 fn timeouts(typed: &MergedSettings, warnings: &mut Vec<String>) -> Result<(Span, Span), ConfigError> {
     let (default_election, default_heartbeat) = (limits::ELECTION_TIMEOUT_MIN_MS, limits::HEARTBEAT_MS);
     let election = typed.settings.election_timeout.unwrap_or(Millis(default_election));

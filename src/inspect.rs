@@ -35,8 +35,9 @@ pub fn run(file: &Path, reads_all: bool, as_json: bool) -> u8 {
     exit
 }
 
-/// Formats the two dates between which the snapshot was taken. Log time lags by the cluster's downtime (C-25), and the
-/// modification time is later if the file is a copy.
+/// Formats two dates that bound the time at which the snapshot was taken. The lower bound is the timestamp of its last entry, which
+/// lags the wall clock by the cluster's downtime (C-25). The upper bound is the file's modification time, which is too late if the
+/// file is a copy.
 fn dates(report: &Report, file: &Path) -> String {
     let logged = i64::try_from(report.log_time().0).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
     let modified = file.metadata().ok().filter(|file| file.is_file()).and_then(|file| file.modified().ok());

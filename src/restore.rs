@@ -1,8 +1,8 @@
 //! Creates a data directory from a backup, and checks such a directory at startup. The restored node belongs to no cluster yet,
 //! but holds the initial state of the cluster that it will form (C-42).
 //!
-//! A marker file exists while the files are being written, and is removed last. A server refuses to start on a directory with
-//! the marker, and another restore starts over.
+//! A marker file exists while the files are being written, and is removed last. If the marker is present, a server refuses to start,
+//! and a new restore begins again from scratch.
 
 pub mod damaged;
 mod diverged;
@@ -70,7 +70,7 @@ pub struct NewNode {
 pub struct RestoredNode {
     /// A summary of the backup.
     pub source: Summary,
-    /// The provisional id of the cluster that the node will form. It is the same on all founding members.
+    /// The provisional id of the cluster that the node will form. The id is the same on all initial members.
     pub cluster: ClusterId,
 }
 
@@ -114,7 +114,7 @@ pub enum RestoreError {
     HasData(PathBuf),
     /// The node has diverged (C-43), but the backup is from another cluster.
     OtherCluster(ClusterId),
-    /// The node has diverged, but the backup is older than this snapshot of its own.
+    /// The node has diverged, but the backup is older than the node's own snapshot at this path.
     TooOld(PathBuf),
     /// A server or another restore is using the directory.
     InUse(PathBuf),

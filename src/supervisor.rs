@@ -14,7 +14,7 @@ use log::warn;
 
 /// The interval between progress checks while the node loads its data.
 const LOADING_CHECK: Duration = Duration::from_secs(5);
-/// The CPU time per check that counts as progress. A process blocked on a hung disk uses less.
+/// The CPU time that the process must use between two checks to count as making progress. A process blocked on a hung disk uses less.
 const LOADING_PROGRESS: Span = Span::millis(5);
 
 /// The connection to the supervisor, if there is one.

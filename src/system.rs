@@ -10,7 +10,7 @@ use engine::time::{Span, Time};
 use rustix::rand::{getrandom, GetRandomFlags};
 use rustix::time::{clock_gettime, ClockId};
 
-/// Returns the current time on the monotonic clock that includes suspend (C-14, C-25).
+/// Returns the current time on a monotonic clock that keeps running while the machine is suspended (C-14, C-25).
 pub fn now() -> Time {
     let at = clock_gettime(ClockId::Boottime);
     Time(at.tv_sec as u64 * 1_000_000_000 + at.tv_nsec as u64)
@@ -24,7 +24,7 @@ pub fn restart() -> io::Error {
     }
 }
 
-/// Returns milliseconds since the Unix epoch. Use this only for log time (C-25).
+/// Returns milliseconds since the Unix epoch. Use this only for log time, the timestamps of Raft entries (C-25).
 pub fn wall_clock_ms() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)

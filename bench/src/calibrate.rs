@@ -67,7 +67,8 @@ const CHECK_SECONDS: u64 = 60;
 const CHECK_RATE_MAX: f64 = 8000.0;
 /// Key size of `etcdctl check perf`: a 20-byte prefix and a number padded to 256 bytes.
 const CHECK_KEY_BYTES: usize = 276;
-/// redis-benchmark picks keys at random. After this many writes per key, almost every key exists.
+/// The number of writes per key that fill the store. redis-benchmark picks keys at random, so it needs several writes per key
+/// before almost every key exists.
 const DRAWS: u64 = 12;
 
 /// Runs the calibration and prints the report.
@@ -146,7 +147,8 @@ fn by_generator(running: &Running, load: &Load, timeout: Duration) -> io::Result
     Ok(RunResult { per_second: run.per_second(), client_cpu_us: run.driver_cpu_us() })
 }
 
-/// Runs redis-benchmark. The tool takes a request count instead of a duration, so `per_second` is the expected throughput.
+/// Runs redis-benchmark. The tool takes a request count instead of a duration, so the count is computed from the expected
+/// throughput, `per_second`.
 fn by_redis_benchmark(running: &Running, load: &Load, per_second: f64) -> io::Result<RunResult> {
     let count = ((per_second * load.duration.as_secs_f64()) as u64).max(load.keys);
     redis_benchmark(running, &Load { connections: 8, depth: 32, ..load.clone() }, "set", load.keys * DRAWS)?;

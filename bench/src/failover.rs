@@ -1,5 +1,5 @@
-//! `raftkv bench failover`: measures how long writes are unavailable when the leader is killed, is suspended or transfers leadership,
-//! and the time from a cluster's start to its first write. raftkv and etcd are measured in alternation with the same driver.
+//! `raftkv bench failover`: measures how long writes are unavailable when the leader is killed, is suspended or transfers leadership.
+//! Also measures the time from starting a cluster until its first write. Runs alternate between raftkv and etcd and use the same driver.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -253,7 +253,7 @@ fn under_load<T>(
 }
 
 impl Event {
-    /// Returns the goal for etcd's time divided by raftkv's. A transfer and a start with data have no goal.
+    /// Returns the goal for etcd's time divided by raftkv's. There is no goal for a leadership transfer or for a restart with data.
     fn goal(self) -> Option<f64> {
         match self {
             Event::Kill => Some(4.0),
@@ -280,7 +280,7 @@ fn ratio(first: &[f64], other: &[f64]) -> Figure {
     Figure::of(first.iter().zip(other).map(|(first, other)| other / first.max(1e-9)))
 }
 
-/// Returns the goal for the ratio of etcd to raftkv and whether the median meets it, or `None` for any other pair.
+/// Returns the goal for the ratio of etcd to raftkv, and whether the median meets the goal. Returns `None` for other pairs of stores.
 fn check_goal(event: Event, first: Peer, other: Peer, ratio: Figure) -> Option<(f64, bool)> {
     let goal = event.goal().filter(|_| (first, other) == (Peer::Raftkv, Peer::Etcd))?;
     Some((goal, ratio.median >= goal))

@@ -94,9 +94,9 @@ impl Target {
 const FILL: (u32, u32) = (8, 32);
 /// The default offset of a server's admin port from its client port.
 const ADMIN_ABOVE: u16 = 2;
-/// An unreachable cluster is reported after this time.
+/// How long a cluster may be unreachable before the benchmark reports an error.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The number of attempts to write the key set. With `FILL_PAUSE` between them, the attempts span an election.
+/// The maximum number of attempts to write the key set. With `FILL_PAUSE` between them, the attempts outlast an election.
 const FILLS_MAX: u32 = 7;
 const FILL_PAUSE: Duration = Duration::from_millis(500);
 

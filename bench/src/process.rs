@@ -28,7 +28,7 @@ pub struct Counted {
     cpu: Vec<Duration>,
     /// Resident bytes of each process.
     resident: Vec<u64>,
-    /// The device's flushes, including those of other processes. The same applies to `disk_bytes`.
+    /// The device's flush count. Like `disk_bytes`, it includes the I/O of other processes.
     flushes: u64,
     disk_bytes: u64,
     /// CPU time of this process.
@@ -44,9 +44,9 @@ pub struct Usage {
     pub cpu: Vec<Duration>,
     /// Resident bytes of each process at the end.
     pub resident: Vec<u64>,
-    /// Flushes of the servers' disk by the whole machine, or `None` if the disk is unknown.
+    /// Flushes of the servers' disk, counted over all processes on the machine. `None` if the disk is unknown.
     pub flushes: Option<u64>,
-    /// Bytes written to the servers' disk by the whole machine.
+    /// Bytes written to the servers' disk, counted over all processes on the machine.
     pub disk_bytes: Option<u64>,
     /// CPU time of this process, which runs the load generator.
     pub own_cpu: Duration,

@@ -41,7 +41,7 @@ impl Servers {
         Ok(servers)
     }
 
-    /// Claims `dir` and allocates addresses, without starting any node.
+    /// Prepares `dir` as a scratch directory and allocates addresses, without starting any node.
     pub(crate) fn prepare(dir: &Path, nodes: u32, flags: &[&str]) -> io::Result<Servers> {
         scratch::claim(dir)?;
         let free: Vec<String> = free_addresses(2 * nodes as usize)?.iter().map(SocketAddr::to_string).collect();
@@ -132,25 +132,27 @@ impl Servers {
     }
 }
 
-/// Whether a node rejected the request for now or did not finish it in time. Retrying does not help with other errors.
+/// Returns true if a node rejected the request temporarily or did not finish it in time. Retrying does not help with other errors.
 fn is_retryable(error: &client::Error) -> bool {
     matches!(error.status, Status::NotExecuted | Status::Unknown)
         && matches!(error.cause, Cause::Answered | Cause::Deadline)
 }
 
-/// The ports lie below the ephemeral range (from 32768). Otherwise an outgoing connection could occupy the port of a server that
-/// is being restarted.
+/// The lowest port for servers. All their ports lie below the ephemeral range, which starts at 32768. Otherwise an outgoing
+/// connection could occupy the port of a server that is being restarted.
 const FIRST_PORT: u16 = 12_000;
-/// Leaves space for a node's admin port, which is its client port + 2.
+/// The spacing of the allocated ports. The gap leaves space for a node's admin port, which is its client port + 2.
 const PORT_STRIDE: u16 = 4;
 const PORTS: u64 = 1_900;
-/// The number of most recent port reservations that a process keeps. This is more than its servers use at a time.
+/// How many port reservations a process keeps; the oldest are released first. Its servers never use this many ports at once.
 const RESERVED_MAX: usize = 96;
 
-/// UDP sockets that reserve the TCP ports of the same numbers against other benchmarks on this machine, even while a server is down.
+/// Port reservations. A benchmark uses a TCP port only if it can bind the UDP port with the same number. Holding these UDP sockets
+/// therefore keeps other benchmarks on this machine off the TCP ports, even while a server is down.
 static RESERVED: Mutex<VecDeque<UdpSocket>> = Mutex::new(VecDeque::new());
 
-/// Reserves `count` loopback addresses whose port and port + 2 are free and that no other benchmark has reserved.
+/// Reserves `count` loopback addresses. For each address, both its port and the port + 2 are free, and no other benchmark has
+/// reserved the address.
 pub(crate) fn free_addresses(count: usize) -> io::Result<Vec<SocketAddr>> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut random = Random::new(now.as_nanos() as u64 ^ u64::from(std::process::id()));

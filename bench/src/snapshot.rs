@@ -1,5 +1,5 @@
 //! `raftkv bench snapshot`: measures the effect of snapshots on write latency. An open loop runs at a fraction of the measured peak,
-//! with and without snapshots. The order within each pair alternates, so that drift in the machine's speed favours neither.
+//! in pairs of runs with and without snapshots. The order within a pair alternates, so that drift in the machine's speed favours neither run.
 
 use std::io;
 use std::path::PathBuf;

@@ -6,8 +6,9 @@ use crate::report::Run;
 pub(crate) const DISTURBED_PERCENT: f64 = 5.0;
 /// The minimum sample size. With fewer ticks, a single tick is more than 1 %.
 const TICKS_MIN: u64 = 100;
-/// Idle time counts towards the total for at most this many CPUs. Idle CPUs have no steal time and would dilute that of the busy
-/// ones. Ignoring idle time entirely would make the wake-ups of a light load, which has few busy ticks, look like a disturbance.
+/// Steal time is a percentage of the busy CPU time, or of the full time of this many CPUs if that is larger. Dividing by the time
+/// of all CPUs would hide a disturbance, because idle CPUs have no steal time. Dividing by busy time alone would make a light load
+/// look disturbed: it has few busy ticks, and its wake-ups cause some steal time.
 const PROCESSORS_MIN: u64 = 2;
 
 /// Clock ticks of all CPUs since boot.
@@ -25,7 +26,8 @@ impl Ticks {
         Ticks::of(&std::fs::read_to_string("/proc/stat").ok()?)
     }
 
-    /// Parses `/proc/stat`. Steal time is the eighth field. The two guest fields after it are already included in the first two.
+    /// Parses `/proc/stat`. Steal time is the eighth field. The two guest-time fields after it are skipped, because the user and
+    /// nice fields already include them.
     fn of(stat: &str) -> Option<Ticks> {
         let fields = stat.lines().next()?.strip_prefix("cpu ")?.split_whitespace().take(8);
         let fields: Vec<u64> = fields.map(|field| field.parse().ok()).collect::<Option<_>>()?;

@@ -14,7 +14,7 @@ use crate::machine;
 
 /// The size of each test file.
 const FILE_BYTES: u64 = 32 * 1024 * 1024;
-/// The write sizes used to prefill a file. The page cache keeps the file in folios of that size.
+/// The write sizes used to prefill a file. The size of these writes determines the size of the file's folios in the page cache.
 const SMALL_FILL: usize = 4 * 1024;
 const LARGE_FILL: usize = 1024 * 1024;
 const APPEND_BYTES: [usize; 2] = [512, 4096];

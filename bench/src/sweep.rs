@@ -102,7 +102,8 @@ pub(crate) fn run(
     Ok(swept)
 }
 
-/// Measures each rate, stopping at the first that is missed twice in a row. A single miss may be caused by one disk stall.
+/// Measures each rate in turn, and stops when the servers fail to sustain a rate twice in a row. A single failure may be caused by
+/// one disk stall.
 fn climb(
     rates: impl Iterator<Item = f64>,
     mut measure: impl FnMut(f64) -> io::Result<Report>,
@@ -169,7 +170,8 @@ mod tests {
     use crate::measured::Measured;
     use crate::process::Usage;
 
-    /// Sweeps 100, 200 and 300 /s over scripted one-second runs, each given as (succeeded, failed). Returns each step's successes.
+    /// Sweeps the rates 100, 200 and 300 per second. `script` gives the (succeeded, failed) counts of each one-second run. Returns the
+    /// number of successes at each rate.
     fn sweep(script: &[(u64, u64)]) -> Vec<u64> {
         let mut script = script.iter();
         let steps = climb([100.0, 200.0, 300.0].into_iter(), |rate| {

@@ -31,7 +31,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const READ_BYTES: usize = 256 * 1024;
 
 impl Watchers {
-    /// Runs `work` while `count` watchers watch all keys starting at `from`. Their connections are spread over the nodes, leader first.
+    /// Runs `work` while `count` watchers watch the key `from` and all later keys. Their connections are spread over the nodes,
+    /// beginning with the leader.
     pub(crate) fn during<T>(
         running: &Running,
         count: u32,

@@ -59,7 +59,8 @@ impl Mix {
         self.parts.iter().any(|(of, part)| *of == kind && *part > 0.0)
     }
 
-    /// Whether the key set must be written first. This includes updates, because creating a missing key costs a store more.
+    /// Whether the key set must be written before the load runs. Updates also need existing keys, because creating a key costs a
+    /// store more than overwriting one.
     pub fn needs_keys(&self) -> bool {
         [Kind::Update, Kind::Read, Kind::Scan, Kind::ReadThenUpdate].into_iter().any(|kind| self.asks(kind))
     }

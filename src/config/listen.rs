@@ -165,7 +165,7 @@ fn reachable(routes: impl Iterator<Item = Route>) -> Reachable {
     }
 }
 
-/// Returns the configured admin address. The default is loopback at the client port plus two, unless a member uses that port.
+/// Returns the admin address. The default is loopback at the client port plus two. If a member uses that port, there is no default.
 fn admin(
     typed: &MergedSettings,
     client: &ListenAt,

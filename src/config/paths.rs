@@ -8,8 +8,9 @@ use protocol::NodeId;
 use super::source::{MergedSettings, Origin};
 use super::ConfigError;
 
-/// Expands the path in setting `key`: replaces `{id}` and `~`, and strips a trailing newline. If the path with only `{id}` replaced
-/// `is_in_use`, that path is kept with a warning, so that a node never loses its existing data.
+/// Expands the path in setting `key`: replaces `{id}` and `~`, and strips a trailing newline. As an exception, if `is_in_use` returns
+/// true for the literal path (with only `{id}` replaced), the literal path is kept and a warning is added. A node therefore never
+/// loses its existing data.
 pub(super) fn path(
     typed: &MergedSettings,
     key: &str,

@@ -35,8 +35,8 @@ fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
     one.port() == other.port() && one.port() != 0 && (one.ip() == other.ip() || has_wildcard)
 }
 
-/// Warns if the owner of the data directory cannot read the TLS key, which a check run as root would not notice.
-/// That user's supplementary groups are not considered.
+/// Warns if the owner of the data directory cannot read the TLS key. Root can read any file, so `config check` run as root would
+/// otherwise miss this error. The owner's supplementary groups are not considered.
 pub(super) fn unreadable_key(config: &Config) -> Option<String> {
     let path = &config.tls.as_ref()?.files.key;
     let (key, data) = (path.metadata().ok()?, config.data.ancestors().find_map(|dir| dir.metadata().ok())?);

@@ -368,7 +368,8 @@ fn an_empty_pattern_is_refused() {
     assert!(error.starts_with("log-pattern (f:3) is empty"), "{error}");
 }
 
-/// As in the first seconds of a pod, each reason is reported once, and the node starts as soon as its name resolves.
+/// The node's name does not resolve at first, as in a new pod. Each reason for waiting is reported once, and the node starts as soon
+/// as its name resolves.
 #[test]
 fn a_node_waits_until_its_own_name_has_an_address() {
     let known = three(&[]).expect("valid");

@@ -34,14 +34,15 @@ pub enum TlsVersion {
     V13,
 }
 
-/// Returns the `tls` setting or its default. A CA alone does not enable TLS, because shells set RAFTKV_TLS_CA for client commands.
+/// Returns the `tls` setting or its default. A CA alone does not enable TLS, because RAFTKV_TLS_CA may be set in the user's shell
+/// for client commands.
 fn mode(settings: &Settings) -> Mode {
     let has_files = settings.tls_cert.is_some() || settings.tls_key.is_some();
     settings.tls.unwrap_or(if has_files { Mode::Require } else { Mode::Off })
 }
 
-/// Returns why the port is open to anyone who can reach it. Returns `None` if the port exposes nothing, or if TLS is required: the
-/// running node then demands a certificate for as long as the user `default` is unrestricted.
+/// Returns why the port is open to anyone who can reach it. Returns `None` if the port exposes nothing, or if TLS is required.
+/// Requiring TLS is enough, because the node then demands a client certificate while the user `default` is unrestricted.
 pub(super) fn why_unguarded(settings: &Settings, port: Port) -> Option<&'static str> {
     match (port, mode(settings)) {
         (Port::Probes, _) | (_, Mode::Require) => None,

@@ -19,7 +19,7 @@ use crate::background::Task;
 
 pub(super) struct Compressor {
     rotated: Rotated,
-    /// The latest run. Only one is active at a time, and it compresses all the files that it finds.
+    /// The thread of the latest compression run. Only one run is active at a time, and it compresses all the files that it finds.
     running: Option<JoinHandle<()>>,
     /// Whether a file was rotated since the latest run started.
     again: bool,

@@ -41,7 +41,7 @@ pub fn write_stderr(words: fmt::Arguments<'_>) {
 }
 
 /// Writes raw bytes to standard error using only `poll` and `write`, so it is async-signal-safe. Returns false on failure.
-/// Pass at most [`limits::FATAL_MESSAGE_BYTES_MAX`] bytes, or a pipe may accept some of them and then block.
+/// Pass at most [`limits::FATAL_MESSAGE_BYTES_MAX`] bytes. A pipe may accept only part of a longer message and then block.
 pub fn write_stderr_in_signal_handler(words: &[u8]) -> bool {
     let timeout = Timespec { tv_sec: 0, tv_nsec: STDERR_TIMEOUT.as_nanos() as i64 };
     let mut stderr = [PollFd::from_borrowed_fd(rustix::stdio::stderr(), PollFlags::OUT)];

@@ -45,7 +45,7 @@ struct Open {
     identity: (u64, u64),
     /// The file's length.
     bytes: u64,
-    /// The hour or day of the file's lines; `None` before the first line.
+    /// The hour or day in which the file's lines were logged; `None` before the first line.
     period: Option<u64>,
     /// Whether the file ends in the middle of a line.
     torn: bool,
@@ -280,7 +280,7 @@ impl Open {
 }
 
 impl Rotation {
-    /// Returns the number of the hour or day since the epoch that contains `at`, or `None` if rotation is not by time.
+    /// Returns the hour or day that contains `at`, counted from the Unix epoch. Returns `None` if rotation is not by time.
     fn period(self, at: u64) -> Option<u64> {
         match self {
             Rotation::Never | Rotation::Size(_) => None,

@@ -32,8 +32,9 @@ impl Filter {
         Filter { levels }.checked()
     }
 
-    /// Returns an `env_logger` builder for this filter. A bare name matches both a crate and our module of that name (`raft` for
-    /// `engine::raft`). A name such as `raft`, which is a prefix of all our logger names, matches only the module.
+    /// Returns an `env_logger` builder for this filter. A name without the `raftkv` prefix matches both the crate and our module of that
+    /// name. The exception is a name that is itself a prefix of `raftkv`, because it would match all our loggers. Such a name matches
+    /// only the module: `raft` selects `engine::raft`.
     pub(super) fn build(&self) -> env_logger::Builder {
         let mut builder = env_logger::Builder::new();
         builder.filter_level(LevelFilter::Off);

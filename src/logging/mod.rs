@@ -159,8 +159,8 @@ pub fn reopen() {
     }
 }
 
-/// Waits until all earlier lines are written, including the count of a repeated line. Returns false if the writer made no
-/// progress for `stall_timeout`, or after [`engine::limits::LOG_FLUSH_MS_MAX`].
+/// Waits until all earlier lines are written, including any pending count of repeats. Returns false if the writer makes no
+/// progress for `stall_timeout`, or if the whole wait exceeds [`engine::limits::LOG_FLUSH_MS_MAX`].
 pub fn flush(stall_timeout: Duration) -> bool {
     match FRONT.get().map(Front::route) {
         Some(Route::Queue(queue)) => queue.flush(stall_timeout),

@@ -48,7 +48,7 @@ pub(super) struct Queue {
     reopen_wanted: AtomicBool,
     /// The number of completed sweeps. In one sweep the writer drains the queue and writes all the lines that it found.
     sweeps: AtomicU64,
-    /// A progress counter, incremented each time the writer pops or finds the queue empty. It stops while the writer is stuck.
+    /// A progress counter, incremented each time the writer pops a line or finds the queue empty. A stuck writer leaves it unchanged.
     moved: AtomicU64,
 }
 

@@ -56,7 +56,7 @@ impl Rotated {
         Ok(files)
     }
 
-    /// Returns an unused name for the next rotated file, based on `period` or else on the next number.
+    /// Returns an unused name for the next rotated file. The suffix is `period` if given, and otherwise the next unused number.
     pub(super) fn free_name(&self, period: Option<String>) -> io::Result<PathBuf> {
         let taken = self.list()?;
         let suffix = match period {

@@ -51,7 +51,7 @@ struct Repeated {
 }
 
 impl Sinks {
-    /// Opens the sinks. A file that cannot be opened now is an error, whereas later failures are tolerated.
+    /// Opens the sinks. Fails if a file cannot be opened now. Later failures of a file are tolerated.
     pub(super) fn open(sinks: Vec<Sink>, pattern: Pattern, now: u64) -> io::Result<Sinks> {
         let open = |Sink { output, level, form }| {
             let place = match output {
@@ -66,8 +66,8 @@ impl Sinks {
         Ok(Sinks { sinks, pattern, repeated: Repeated::default(), text: Vec::new() })
     }
 
-    /// Buffers one line until the next [`Sinks::write`] at the latest. A line that repeats the previous line is only
-    /// counted.
+    /// Buffers one line, which is written no later than the next [`Sinks::write`]. A line that repeats the previous line is
+    /// counted instead of buffered.
     pub(super) fn line(&mut self, line: &Line<'_>) {
         COUNTERS.lines.fetch_add(1, Ordering::Relaxed);
         if self.repeated.is_repeat(line) {

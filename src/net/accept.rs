@@ -34,7 +34,7 @@ pub struct Listeners {
     sockets: Vec<Listener>,
     /// When to accept next: immediately after a readiness event, or later to retry after an error.
     due: Time,
-    /// Connections from the thread that accepts on behalf of this one; see [`Listeners::divert`].
+    /// Connections that another thread has accepted for this thread; see [`Listeners::divert`].
     link: Option<Receiver<Vec<(Stream, TransitGuard)>>>,
     /// Connections received from `link` but deferred to the next iteration.
     arrived: VecDeque<(Stream, TransitGuard)>,
@@ -85,8 +85,8 @@ impl Listeners {
         self.due = self.due.min(other.due);
     }
 
-    /// Splits off the TCP sockets for another thread. The connections which that thread sends over `link` are then accepted here
-    /// instead. Call this before [`Listeners::register`].
+    /// Removes and returns the TCP sockets, so that another thread can accept on them. That thread sends its connections back over
+    /// `link`, and `self` yields them as if it had accepted them. Call this before [`Listeners::register`].
     pub fn divert(&mut self, link: Receiver<Vec<(Stream, TransitGuard)>>) -> Listeners {
         self.link = Some(link);
         Listeners::of(self.sockets.extract_if(.., |listener| matches!(listener, Listener::Tcp(..))).collect())
@@ -116,7 +116,7 @@ impl Listeners {
     }
 
     /// Accepts up to `at_most` pending connections from each listener. An error usually means that too many files are open. No event
-    /// signals the end of that condition, so a retry is scheduled.
+    /// is raised when file descriptors become available again, so a retry is scheduled.
     pub fn accept(&mut self, now: Time, at_most: usize, mut take: impl FnMut(Stream)) -> io::Result<()> {
         if let Some(link) = &mut self.link {
             while let Some(mut batch) = link.take() {

@@ -42,7 +42,7 @@ impl Drop for LocalListener {
     }
 }
 
-/// Calls `act` with a path of the socket that fits the 108 bytes of a socket address.
+/// Calls `act` with a path to the socket. The path is short enough for the 108 bytes of a socket address.
 fn by_short_path<T>(directory: &Path, act: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
     let path = directory.join(NAME);
     if SockAddr::unix(&path).is_ok() {

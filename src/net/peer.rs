@@ -100,9 +100,9 @@ impl PeerConnection {
         self.fill_until(false)
     }
 
-    /// Like [`PeerConnection::fill`], but stops after a short read: the socket is then empty, and new bytes raise an event (epoll(7),
-    /// edge-triggered). An EOF that the poll has already reported raises no further event, so use [`PeerConnection::fill`] after
-    /// such a report.
+    /// Like [`PeerConnection::fill`], but stops after a short read. The socket is then empty, and new bytes will raise an event
+    /// (epoll(7), edge-triggered). If the poll has already reported an EOF, use [`PeerConnection::fill`] instead: this function
+    /// may stop before it reads the EOF, and no further event will come.
     pub fn fill_until_short_read(&mut self) -> io::Result<Turn> {
         self.fill_until(true)
     }
@@ -130,7 +130,7 @@ impl PeerConnection {
         Ok(Turn::More)
     }
 
-    /// Consumes and returns the next complete frame. `bytes_max` limits its size, and is small until HELLO has been received.
+    /// Consumes and returns the next complete frame. `bytes_max` limits the frame's size; callers pass a small limit until HELLO arrives.
     pub fn next_frame(&mut self, bytes_max: usize) -> Result<Option<Frame<'_>>, FrameError> {
         debug_assert!(bytes_max <= PEER_FRAME_BYTES_MAX);
         let Incoming { bytes, start, end } = &mut self.incoming;

@@ -33,7 +33,7 @@ pub struct Ready {
     pub readable: bool,
     /// Whether a write may succeed.
     pub writable: bool,
-    /// Whether the other side has closed the connection or an error occurred. No later event repeats this.
+    /// Whether the other side has closed the connection or an error occurred. The poll reports this only once.
     pub ends: bool,
 }
 
@@ -43,7 +43,7 @@ pub struct Sockets<C> {
     registry: Registry,
     pub listeners: Listeners,
     slots: Slab<(u32, C)>,
-    /// The generation of the newest connection. It wraps after four billion connections, by when no old key is left.
+    /// The generation of the newest connection. The counter wraps after four billion connections; by then, no old key is still in use.
     generation: u32,
 }
 

@@ -4,7 +4,8 @@ use std::sync::LazyLock;
 
 use engine::time::Span;
 
-/// Converts a limit in milliseconds to a timeout. Only builds with debug assertions divide it by `TEST_TIMEOUT_DIVISOR`.
+/// Converts a limit in milliseconds to a timeout. Builds with debug assertions divide the limit by `TEST_TIMEOUT_DIVISOR`; other
+/// builds never do.
 #[inline]
 pub fn timeout(limit_ms: u64) -> Span {
     static DIVISOR: LazyLock<u64> = LazyLock::new(|| {

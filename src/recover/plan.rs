@@ -1,7 +1,8 @@
 //! Chooses the most up-to-date surviving directory and lists its writes that may be uncommitted.
 //!
-//! The chosen log is the one whose last entry has the highest term, and then the highest index. It contains every committed entry
-//! found in any survivor: the leader of that term had all of them, and of two logs with the same last term one is a prefix of the other.
+//! The chosen log is the one whose last entry has the highest term, and then the highest index. This log contains every committed
+//! entry that any survivor has. The reason is that the leader of its last term had all those entries, and that if two logs have the
+//! same last term, the shorter log is a prefix of the longer.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -183,7 +184,7 @@ fn with_key(verb: &str, key: &[u8]) -> String {
 }
 
 impl Plan {
-    /// Returns true if a majority of voters survived. Nothing is lost then, and starting them resumes the cluster.
+    /// Returns true if a majority of voters survived. In that case nothing is lost, and the cluster resumes when those nodes are started.
     pub fn is_majority(&self) -> bool {
         self.present.len() > self.voters.len() / 2
     }

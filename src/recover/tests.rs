@@ -70,7 +70,7 @@ fn the_last_term_counts_before_the_length() {
     assert!(!plan.is_majority() && plan.to_string().contains("recover save /node-2"), "{plan}");
 }
 
-/// Each test directory lists only its own real disk id as a member, so the two do not recognise each other.
+/// Each directory's member list has the correct disk id only for its own node, so neither node counts the other as a member.
 #[test]
 fn a_node_with_another_disk_id_does_not_count_towards_the_majority() {
     let disk = disk();
@@ -113,7 +113,7 @@ fn the_whole_log_is_saved_or_a_part_of_it_and_the_directory_stays() {
     assert!(plan["certain_index"] == 2 && plan["uncertain_writes"] == 2, "{plan}");
 }
 
-/// A damaged log is usable up to the damage, even after a start has moved it aside.
+/// A damaged log is usable up to the damage, even after a restarted node has moved the log aside.
 #[test]
 fn what_is_before_the_damage_can_be_saved() {
     let disk = disk();

@@ -23,7 +23,8 @@ pub(super) const MOVED: &str = "REJOINS";
 const UNFINISHED: &str = "DAMAGED.tmp";
 /// The subdirectory that holds the old files.
 pub const ASIDE: &str = "damaged";
-/// The file that records the node's starts. It is moved too, so that the new disk id begins with an empty history.
+/// The file with the start history, which records each time the node was started. It is moved aside too, so that the new disk id
+/// begins with an empty history.
 const STARTS: &str = "starts";
 
 /// The identity that a node had before its data was damaged.
@@ -62,7 +63,8 @@ pub fn set_aside(disk: &Disk, dir: &Path, why: &str) -> Result<FormerIdentity, W
     Ok(former)
 }
 
-/// Marks the data as damaged, so that [`resume`] moves it aside at the next start at the latest. The caller holds the directory lock.
+/// Marks the data as damaged. [`resume`] moves marked data aside, no later than the node's next startup. The caller holds the
+/// directory lock.
 pub fn mark(disk: &Disk, dir: &Path, former: FormerIdentity, why: &str) -> Result<(), WalError> {
     let aside = dir.join(ASIDE);
     if disk.list(&aside).is_ok_and(|names| !names.is_empty()) {

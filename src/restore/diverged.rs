@@ -52,13 +52,13 @@ pub(super) fn refusal(dir: &Path) -> String {
     format!("the state of this node differs from that of the majority; see {} for details. {REMEDY}", marker.display())
 }
 
-/// Marks the directory as removed from its cluster, which prevents any further start. Returns `why`.
+/// Marks the directory as removed from its cluster, so that no node can start on it again. Returns `why`.
 pub fn mark_removed(disk: &Disk, dir: &Path, why: String) -> String {
     write_mark(disk, dir, REMOVED, &why);
     why
 }
 
-/// Marks the directory as a copy or rollback, which prevents any further start. Returns `why`.
+/// Marks the directory as copied or rolled back, so that no node can start on it again. Returns `why`.
 pub fn mark_stale(disk: &Disk, dir: &Path, why: String) -> String {
     if !write_mark(disk, dir, STALE, &why) {
         error!("the node must not be started with this data directory again");
@@ -66,8 +66,8 @@ pub fn mark_stale(disk: &Disk, dir: &Path, why: String) -> String {
     why
 }
 
-/// Replaces the node's snapshots with `backup`, which must be from the same cluster and no older than they are. The caller removes
-/// the marker afterwards, so an interrupted replacement can be repeated.
+/// Replaces the node's snapshots with `backup`. The backup must be from the same cluster and at least as new as those snapshots.
+/// The caller removes the marker only afterwards, so an interrupted replacement can be repeated.
 pub(super) fn replace_state(
     disk: &Disk,
     backup: &Backup,

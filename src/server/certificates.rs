@@ -36,7 +36,7 @@ pub(super) struct State {
     pub(super) reloads: u64,
     /// The error that prevents changed TLS files from being loaded.
     pub(super) failure: Option<FileError>,
-    /// A member that has not yet presented a new certificate, so former CAs are still trusted.
+    /// A member that has not yet presented a new certificate. Former CAs stay trusted while there is such a member.
     awaited: Option<NodeId>,
 }
 
@@ -88,7 +88,7 @@ impl Certificates {
         notes.into_iter().flatten().collect()
     }
 
-    /// Loads the TLS files if they have changed and are consistent. `named` replaces their paths.
+    /// Loads the TLS files if they have changed and are consistent. If `named` is given, its paths replace the current paths.
     pub(super) fn reload(&self, named: Option<&Files>) {
         let mut files = lock(&self.files);
         if let Some(named) = named {

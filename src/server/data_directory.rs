@@ -17,7 +17,7 @@ use crate::system;
 
 /// An opened data directory.
 pub(super) struct Opened {
-    /// Anchored at the data directory (C-76).
+    /// File access through an open descriptor of the data directory, so that a new directory at the same path is never touched (C-76).
     pub(super) disk: Disk,
     pub(super) storage: Storage,
     pub(super) space: Space,

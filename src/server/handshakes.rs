@@ -1,6 +1,6 @@
-//! The handshake threads (C-56). Each listening thread has its own, so that a flood on one port does not delay the others. A handshake
-//! thread accepts connections, distinguishes TLS from plaintext, and hands established connections to its owner. The thread for peers
-//! also dials. With `tls = off` there are no handshake threads.
+//! The handshake threads (C-56). Each listening thread has its own handshake thread, so that a flood on one port does not delay the
+//! other ports. A handshake thread accepts connections, distinguishes TLS from plaintext, and hands established connections to its
+//! owner, the listening thread. The handshake thread of the peer port also dials. With `tls = off` there are no handshake threads.
 
 use std::cmp::Reverse;
 use std::io::{self, ErrorKind, Write as _};
@@ -75,8 +75,9 @@ enum Stage {
     Refused,
 }
 
-/// If TLS is on, starts a handshake thread that takes over the TCP sockets of `listeners`, which then yield established connections.
-/// `owner` is the listeners' thread, and `port` the first of their ports. The new thread is never joined.
+/// If TLS is on, starts a handshake thread that takes over the TCP sockets of `listeners`. From then on, `listeners` yields the
+/// connections that the new thread has established. `owner` is the thread that uses `listeners`, and `port` is the first of their
+/// ports. The new thread is never joined.
 pub(super) fn spawn_for(
     owner: &Place<Poll>,
     port: Port,
@@ -150,14 +151,16 @@ impl HandshakeLoop {
         }
     }
 
-    /// Returns the connections that may be evicted, so that idle handshakes cannot block peers or probes. Clients wait in the backlog
-    /// instead: they arrive in large numbers after a failover, and would evict each other.
+    /// Returns the connections that may be evicted. Eviction keeps idle handshakes from blocking peers or probes. Connections on the
+    /// client port are never evicted, and new clients wait in the listen backlog instead. Clients arrive in large numbers after a
+    /// failover, and would evict each other.
     fn evictable(&self) -> impl Iterator<Item = (Key, &Pending)> {
         let all = (self.port != Port::Clients).then(|| self.pending.iter());
         all.into_iter().flatten().filter(|(_, pending)| !matches!(pending.stage, Stage::Dialling(_)))
     }
 
-    /// Picks the oldest connection of the largest group, by host and then by stage, so that a flood evicts its own connections.
+    /// Picks a connection to evict, so that a flood evicts its own connections. Prefers the host with the most connections, then the
+    /// handshake stage with the most connections, then the oldest connection.
     fn eviction_candidate(&self) -> Option<Key> {
         let host = |pending: &Pending| match pending.stream.remote() {
             Remote::At(address) => Some(address.ip()),

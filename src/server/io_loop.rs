@@ -33,7 +33,7 @@ pub(super) use threads::{spawn_all, IoThreads};
 
 /// The way in which an io thread gets its clients' sockets.
 enum Source {
-    /// Thread 0 accepts them, and gives each to the thread with the fewest connections. These are the mailboxes of threads 1, 2, ...
+    /// Thread 0 accepts the sockets, and gives each to the thread with the fewest connections. Holds the mailboxes of threads 1, 2, ...
     Accepts(Vec<Sender<Vec<Stream>>>),
     HandedOver(Receiver<Vec<Stream>>),
 }
@@ -183,8 +183,9 @@ impl IoLoop {
         })
     }
 
-    /// A thread with a backlog never sleeps, so the threads of a commit would wait for the end of its time slice at each wake-up. If a
-    /// busy neighbour keeps the core for long, this thread runs for its own share before it yields again.
+    /// Yields the CPU. An io thread with a backlog never sleeps. Without a yield, each thread that wakes up to work on a commit would
+    /// wait until the io thread's time slice ends. If another busy thread keeps the core for long after a yield, the io thread runs
+    /// for a proportional time before it yields again.
     fn yield_core(&mut self) {
         let start = system::now();
         if start >= self.next_yield {

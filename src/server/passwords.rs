@@ -24,9 +24,10 @@ pub(super) struct Passwords {
     published: Arc<Published>,
     /// The random key of the fast hash. The key never leaves the process.
     key: hmac::Key,
-    /// Fast hashes of verified passwords. They are keyed by the stored hash, so an old password is not recognised after a change.
+    /// Fast hashes of verified passwords. The map's key is the stored Argon2id hash, so an old password is not recognised after a change.
     recognised: Mutex<BTreeMap<PasswordHash, hmac::Tag>>,
-    /// Hosts that sent a wrong password for a user. They may not use `recognised` until the given time, which prevents fast guessing.
+    /// The hosts that sent a wrong password, each with the user concerned. Until the given time, logins for that user from that host
+    /// bypass `recognised` and need the slow hash. This prevents fast guessing.
     suspects: Mutex<BTreeMap<(Option<IpAddr>, UserId), Time>>,
     queue: Mutex<Queue>,
     has_work: Condvar,
@@ -83,7 +84,8 @@ impl Passwords {
         }
     }
 
-    /// Verifies a login. Returns the result if no slow hash is needed; otherwise `on_result` is called with it, on any thread.
+    /// Verifies a login. If no slow hash is needed, returns the result. Otherwise returns `None` and passes the result to `on_result`,
+    /// which may run on any thread.
     pub(super) fn verify(
         &self,
         now: Time,

@@ -65,13 +65,13 @@ pub(super) struct Peers {
     throttle: LogThrottle,
     process: Arc<Process>,
     recorder: Recorder,
-    /// Traces an explained request, partly from the peers' messages.
+    /// Collects the timings of a request that asked for a latency receipt. Some timings come from the peers' messages.
     pub(super) trace: Trace,
 }
 
 struct Connection {
     socket: PeerConnection,
-    /// The poll reported a hangup or an error, so the socket is read until that is reached.
+    /// The poll reported a hangup or an error, so the socket is read until a read returns EOF or the error.
     ends: bool,
 }
 
@@ -90,7 +90,7 @@ impl Socket for Connection {
 
 /// The reason why received data closes a peer connection.
 enum PeerError {
-    /// The peer refused this node as not being a member of its cluster.
+    /// The peer refused this node, because this node is not a member of the peer's cluster.
     Refused(Refusal),
     /// The data is malformed. The string describes the error.
     Malformed(String),
@@ -182,7 +182,7 @@ impl Peers {
         }
     }
 
-    /// Queues a start report, if its receiver is connected.
+    /// Queues a [`StartReport`], which reports a node's restart, if the receiver is connected.
     pub(super) fn report_start(&mut self, to: NodeId, report: &StartReport) {
         let Some(key) = self.links.of(to) else { return };
         let mut frame = Vec::new();
@@ -253,7 +253,7 @@ impl Peers {
         }
     }
 
-    /// Returns the reply that [`Trace`] has held back, once its receipt is complete.
+    /// Returns the reply that [`Trace`] has held back, once all timings for its latency receipt are known.
     pub(super) fn release_explained(&mut self, now: Time) -> Option<(ReplyTo, Completion, Option<OpenReceipt>)> {
         self.trace.release(now, self.links.all().map(|(node, key)| (node, key.is_some())))
     }

@@ -31,7 +31,7 @@ use crate::net::stream::{Origin, Remote, Stream};
 pub(super) struct Process {
     /// The settings with which the process was started.
     pub(super) config: Config,
-    /// Anchored at the data directory (C-76).
+    /// File access through an open descriptor of the data directory, so that a new directory at the same path is never touched (C-76).
     pub(super) disk: Disk,
     /// The version, commit and formats of this program.
     pub(super) build: Build,
@@ -102,7 +102,7 @@ impl Process {
         is_admitted
     }
 
-    /// Whether this client must be refused as long as the user `default` is unrestricted (C-60).
+    /// Returns true if this client may be served only after the user `default` has been restricted (C-60).
     pub(super) fn needs_restricted_default(&self, stream: &Stream) -> bool {
         let is_remote = matches!(stream.remote(), Remote::At(address) if !address.ip().to_canonical().is_loopback());
         is_remote && stream.origin() == Origin::Tls && !self.config.is_insecure

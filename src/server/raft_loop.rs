@@ -40,7 +40,7 @@ pub(super) struct Requests {
     /// The time of the iteration in which the first request was decoded.
     at: Option<Time>,
     requests: Vec<Request>,
-    /// The request in this batch that asked for a receipt, if any.
+    /// The request in this batch that asked for a receipt (a breakdown of its latency), if any.
     explained: Option<Explained>,
 }
 
@@ -90,7 +90,7 @@ pub(super) struct RaftLoop {
     has_begun_to_hand_over: bool,
     /// The cluster whose damaged files were set aside. They are kept until this node is a voter in that cluster again (C-34).
     set_aside: Option<ClusterId>,
-    /// Recovery truncated a torn tail of the log at this start.
+    /// Whether recovery truncated a torn tail of the log when this process started.
     is_torn: bool,
 }
 
@@ -105,8 +105,8 @@ impl Requests {
         self.explained.get_or_insert(explained);
     }
 
-    /// Returns the number of writes in the batch, counting large writes as several. Returns `None` if the batch must not be deferred,
-    /// because it has other requests, needs a receipt, or is too large.
+    /// Returns the number of writes in the batch, where a large write counts as several writes. Returns `None` if the batch must not be
+    /// deferred, because it has requests other than writes, needs a latency receipt, or is too large.
     pub(super) fn deferrable_writes(&self) -> Option<usize> {
         let bytes = |request: &Request| match request {
             Request::Propose { body, .. } => Some(body.len()),
@@ -180,7 +180,7 @@ impl RaftLoop {
         RaftLoop { set_aside, ..self }
     }
 
-    /// Sets whether recovery truncated a torn tail of the log at this start.
+    /// Sets whether recovery truncated a torn tail of the log when this process started.
     pub(super) fn with_torn_tail(self, is_torn: bool) -> RaftLoop {
         RaftLoop { is_torn, ..self }
     }
@@ -453,7 +453,8 @@ impl RaftLoop {
         self.process.gauges.set_peers(queued.map(|(node, queued)| PeerGauges { node, queued, matched: matched(node) }));
     }
 
-    /// Flushes the outgoing links. A busy link keeps filling its batch, and its consumer wakes this thread when it returns a batch.
+    /// Flushes the outgoing links. If a link's consumer is busy, the link keeps filling its current batch. The consumer wakes this
+    /// thread when it hands an emptied batch back.
     fn flush_links(&mut self) {
         self.links.appends.flush();
         self.links.jobs.flush();
@@ -464,8 +465,8 @@ impl RaftLoop {
     }
 }
 
-/// Passes a batch's requests to the replica up to the one that wants a receipt, and records that request's position in the log.
-/// The receipt reports latency, so this request and those before it are proposed without waiting for batching.
+/// Passes a batch's requests to the replica, up to and including the request that wants a receipt, and records that request's position
+/// in the log. The receipt reports latency, so all these requests are proposed immediately instead of being held for batching.
 fn begin_trace(now: Time, explained: Explained, requests: &mut Vec<Request>, replica: &mut Replica, trace: &mut Trace) {
     let follows = trace.begin(explained, system::now());
     for request in requests.drain(..explained.position) {

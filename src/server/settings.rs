@@ -28,15 +28,16 @@ pub struct Config {
     /// A human-readable name; may be empty.
     pub name: String,
     pub data: PathBuf,
-    /// The initial members, sorted by id, this node included; incarnations are not known yet (0).
+    /// The initial members, including this node, sorted by id. Their disk ids (`incarnation`) are not known yet and are 0.
     pub members: Vec<Member>,
     /// Addresses of an existing cluster to join. If empty, the node may form a new cluster.
     pub join: Vec<String>,
-    /// How long a member's disk must be absent before a new disk of the same node replaces it. `None` leaves this to the operator.
+    /// How long a member's old data directory must be absent before the same node with a new data directory replaces the member.
+    /// `None` leaves the replacement to the operator.
     pub replace_lost_after: Option<Span>,
-    /// The feature level does not rise while this node leads (C-36).
+    /// Whether the cluster's feature level is kept from rising while this node leads (C-36).
     pub is_level_held: bool,
-    /// How linearizable reads get their read permit (C-14).
+    /// How the leader confirms its leadership for linearizable reads (C-14).
     pub reads_by: ReadsBy,
     pub listen_client: ListenAt,
     pub listen_peer: ListenAt,
@@ -45,7 +46,7 @@ pub struct Config {
     pub redis: RedisConfig,
     /// The listen address for `/livez` and `/readyz` only; `None` disables it.
     pub listen_probes: Option<ListenAt>,
-    /// The network is trusted.
+    /// Whether `--insecure` is set, which declares the network trusted.
     pub is_insecure: bool,
     /// `None` if `tls` is `off`.
     pub tls: Option<TlsConfig>,
@@ -120,7 +121,7 @@ impl Config {
     }
 
     /// Builds the replica's settings. A restored node forms the cluster `formation`. Other nodes form a cluster with a random id and the
-    /// configured members, except that a node that lost the data of a `former` disk forms no cluster.
+    /// configured members. If `former` is given, the node has lost its earlier data and forms no cluster.
     pub(super) fn of_replica(
         &self,
         incarnation: Incarnation,
@@ -176,7 +177,8 @@ impl Config {
         }
     }
 
-    /// Returns the keys whose values differ. If a default is derived from another key, only that other key is listed.
+    /// Returns the keys of the settings that differ in `new`. If a default changed only because it is derived from another setting, only
+    /// that other setting is listed.
     pub(super) fn differences(&self, new: &Config) -> Vec<&'static str> {
         let admin = |config: &Config| config.listen_admin.as_ref().map(|admin| admin.at.name.clone());
         let probes = |config: &Config| config.listen_probes.as_ref().map(|at| at.name.clone());
@@ -307,7 +309,8 @@ impl Live {
         }
     }
 
-    /// Returns counters for `status`: the settings that affect clients, for comparison between nodes, and the settings that await a restart.
+    /// Returns two groups of counters for `status`. The first holds the settings that affect clients, so that nodes can be compared.
+    /// The second names the changed settings that await a restart.
     pub(super) fn counters(&self, started: &Config) -> Vec<(String, u64)> {
         let client_certs = started.tls.as_ref().map(|tls| tls.credentials.policy.requires_client_certs.into());
         let settings = [

@@ -13,7 +13,7 @@ const SLOW_SYNCS: u32 = 5;
 /// How long an idle node keeps reporting a slow disk, and the minimum interval between log warnings, in seconds.
 const MEMORY_S: u64 = 60;
 
-/// The latest run of slow syncs. Only the wal thread writes to it.
+/// The latest sequence of consecutive slow syncs. Only the wal thread updates it.
 #[derive(Debug, Default)]
 pub(super) struct SlowDisk {
     in_a_row: AtomicU32,

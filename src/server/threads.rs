@@ -10,7 +10,8 @@ use mio::{Poll, Waker};
 use super::stop::StopSwitch;
 use crate::net::sockets::WAKER;
 
-/// A thread's means of sleeping, being woken and being stopped. Created before the thread, so that links can be set up first.
+/// The handles with which a thread sleeps, is woken and is stopped. They are created before the thread starts, so that links to the
+/// thread can be set up first.
 pub(super) struct Place<W> {
     /// The poll or park in which the thread sleeps.
     pub(super) wait: W,

@@ -56,7 +56,7 @@ pub(super) struct WalLoop {
     slow_disk: Arc<SlowDisk>,
 }
 
-/// The remaining fields of an append whose data was added to the current group commit.
+/// An append whose data was added to the current group commit. Holds the fields that are still needed after the sync.
 struct InGroup {
     sequence: AppendSequence,
     waiting: Vec<Envelope>,
@@ -198,7 +198,8 @@ impl WalLoop {
         self.place.parking.awake();
     }
 
-    /// Handles an idle log: writes the empty Batch after a quiet period (C-3), and otherwise sleeps.
+    /// Handles an idle log. After a quiet period, writes an empty Batch record, which records that earlier writes were synced (C-3).
+    /// Otherwise sleeps.
     fn rest(&mut self, last_commit: Time, written: &mut WriteAmplification) {
         self.persisted.flush();
         let now = system::now();
@@ -236,7 +237,7 @@ fn micros(span: Span) -> u32 {
 }
 
 /// Compares the bytes written to the disk with the bytes appended. A page cache with large folios turns a small append into a
-/// megabyte of writes, and a change of kernel or file system can reintroduce that at any time.
+/// megabyte of writes. A change of kernel or file system can bring this problem back at any time.
 struct WriteAmplification {
     counted: WriteStats,
     checked_at: Time,

@@ -19,7 +19,7 @@ pub(super) struct Journal {
     file: File,
     sync: Sync,
     at: u64,
-    /// An aligned buffer for direct writes. It starts with the already written part of the page at `at`.
+    /// An aligned buffer for direct writes. The buffer starts with the bytes of the current page that precede the offset `at`.
     pages: Option<MmapMut>,
     /// The number of bytes made durable since the journal was created.
     pub(super) durable: u64,
@@ -71,7 +71,8 @@ impl Journal {
     }
 }
 
-/// Whether the servers would use direct I/O here: on ext4 and XFS, if a direct write of one page succeeds. Zeroes the first page.
+/// Returns true if the servers would use direct I/O for this file: the file system is ext4 or XFS, and a direct write of one
+/// page succeeds. That write zeroes the file's first page.
 fn takes_direct(file: &File) -> io::Result<bool> {
     let kind = i128::from(rustix::fs::fstatfs(file)?.f_type);
     if ![libc::EXT4_SUPER_MAGIC, libc::XFS_SUPER_MAGIC].map(i128::from).contains(&kind) {

@@ -41,7 +41,7 @@ struct Pending {
 struct Leader {
     poll: Poll,
     followers: Vec<Follower>,
-    /// Indexed by token minus the number of followers.
+    /// The client sockets. A client's index is its poll token minus the number of followers.
     clients: Vec<Option<Socket>>,
     unread: Vec<Token>,
     batch: Vec<u8>,
@@ -208,7 +208,8 @@ impl Socket {
         Ok(Socket { stream, out: Vec::new(), written: 0, rest: Vec::new() })
     }
 
-    /// Copies the unparsed input to `buffer` and reads once after it. Returns the valid length and whether the socket may have more data.
+    /// Copies the unparsed input to `buffer`, and appends the result of one socket read. Returns the number of valid bytes in
+    /// `buffer`, and whether the socket may have more data.
     fn receive(&mut self, buffer: &mut [u8]) -> io::Result<(usize, bool)> {
         let kept = self.rest.len();
         buffer[..kept].copy_from_slice(&self.rest);

@@ -1,8 +1,9 @@
 //! `raftkv bench compare`: compares raftkv with other stores. All are started locally and get the same load from the same generator,
 //! in alternation. Ratios are computed within each round, because the results of the same test drift over time.
 //!
-//! A round has one run of each store. In a run only that store is up: it starts on an empty directory, is filled with the configured
-//! keys, is measured and is stopped. Keys, history and dirty pages of earlier loads, and idle servers, would slow some stores more than others.
+//! A round has one run of each store. During a run, no other store is running. The store starts on an empty directory, is filled
+//! with the configured keys, is measured and is stopped. Otherwise idle servers, and the keys, history and dirty pages left by
+//! earlier loads, would slow some stores more than others.
 
 mod output;
 mod retry_budget;

@@ -12,15 +12,17 @@ pub(super) struct RetryBudget(pub(super) Duration);
 /// The reported run of one store in one round.
 pub(super) struct Kept {
     pub(super) run: Run,
-    /// The number of this store's runs that were disturbed and restarted the round.
+    /// How often the round was restarted because steal time disturbed this store's run.
     pub(super) repeats_caused: u32,
 }
 
 impl RetryBudget {
-    /// Runs each of `peers` stores once, restarting the round after a disturbed run while budget remains. `run` also returns its total duration.
+    /// Runs one round: calls `run` once for each of the `peers` stores. `run` returns the results and the total time that it took.
+    /// If steal time disturbs a run and budget remains, the round restarts.
     ///
-    /// A disturbed run also discards the earlier runs of the round, so that a ratio always compares adjacent runs. Steal time is the only
-    /// criterion. A store that wakes many threads sees more steal time, so reports name the stores whose runs were disturbed.
+    /// A restart also discards the earlier runs of the round, so that a ratio always compares adjacent runs. Runs are discarded for
+    /// no reason other than steal time. A store that wakes many threads sees more steal time, so reports name the stores whose runs
+    /// were disturbed.
     pub(super) fn round(
         &mut self,
         peers: usize,

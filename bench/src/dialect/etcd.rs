@@ -21,7 +21,7 @@ pub(crate) struct Etcd {
     calls: Vec<Call>,
     /// The connection's send window: the DATA bytes that the server still accepts.
     window: i64,
-    /// Frames waiting for the send window. `held_calls` has the total bytes and the DATA bytes of each waiting call.
+    /// Frames waiting for the send window. For each waiting call, `held_calls` stores its total size and the size of its DATA.
     held: VecDeque<u8>,
     held_calls: VecDeque<(usize, i64)>,
     /// Received DATA bytes that no WINDOW_UPDATE has acknowledged yet.
@@ -49,7 +49,7 @@ enum Message {
 }
 
 impl Dialect for Etcd {
-    /// Chosen so that key and value fit in one frame.
+    /// The largest value size, chosen so that a key and its value fit in one frame.
     const VALUE_BYTES_MAX: u32 = 12 * 1024;
 
     fn new() -> Self {
@@ -140,7 +140,8 @@ impl Etcd {
         stream
     }
 
-    /// Moves the call at `start` from `out` to the held queue if its `data` bytes exceed the send window or earlier calls are waiting.
+    /// Moves a call from `out` to the `held` queue if the call must wait: its `data` bytes exceed the send window, or earlier calls
+    /// are waiting. `start` is the call's offset in `out`.
     fn send_or_hold(&mut self, start: usize, data: i64, out: &mut Vec<u8>) {
         if self.held_calls.is_empty() && self.window >= data {
             self.window -= data;

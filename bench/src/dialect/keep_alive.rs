@@ -1,4 +1,4 @@
-//! Dialects in which every request is a lease keep-alive. The number of the request's key is the lease id.
+//! Dialects in which every request is a lease keep-alive. The key number in a request is used as the lease id.
 
 use std::collections::VecDeque;
 

@@ -23,7 +23,7 @@ pub(crate) struct WatchCounts {
 
 /// The client side of a watch protocol on one connection.
 pub(crate) trait Listener {
-    /// Creates the state of a new connection with `watches` watches, each on all keys starting at `from`.
+    /// Creates the state of a new connection with the given number of watches. Each watch covers the key `from` and all later keys.
     fn new(watches: u32, from: &'static [u8]) -> Self;
 
     /// Appends the first bytes to send.
@@ -42,9 +42,9 @@ pub(crate) struct RaftkvListener {
 }
 
 const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Offset of the part field in an events frame, after the request id and the revision.
+/// Offset of the `part` field in an events frame, after the request id and the revision.
 const PART_AT: usize = 16;
-/// Offset of the change count in an events frame, after the part field.
+/// Offset of the change count in an events frame, after the `part` field.
 const CHANGES_AT: usize = 20;
 
 impl Listener for RaftkvListener {

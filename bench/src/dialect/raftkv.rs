@@ -12,7 +12,7 @@ use crate::workload::Kind;
 
 /// The largest accepted frame, which holds a scan page or a value.
 const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// The id of requests whose replies are ignored. All other requests use their slot + 1.
+/// The id of requests whose replies are ignored. The id of any other request is its slot number plus one.
 const IGNORED: RequestId = RequestId(u64::MAX);
 
 /// The client state of one connection to raftkv.
@@ -104,7 +104,7 @@ impl Raftkv {
     }
 }
 
-/// Returns the view that a scan page pinned, so that the caller can close it immediately.
+/// Returns the id of the point-in-time view that the server opened for a scan, so that the caller can close the view immediately.
 fn opened_view(reply: &Reply<'_>) -> Option<ViewId> {
     match &reply.body {
         ReplyBody::Page(page) => page.view,

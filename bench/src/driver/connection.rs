@@ -88,7 +88,8 @@ pub(super) struct Connection<D> {
     /// The received part of an incomplete message.
     rest: Vec<u8>,
     pub(super) slots: Slots,
-    /// Set after a redirect, with the leader's address if known. The connection closes once all replies have arrived and reopens there.
+    /// Set after a redirect, with the leader's address if known. Once all replies have arrived, the driver closes the connection
+    /// and reconnects, to the leader if possible.
     pub(super) leaving: Option<Option<SocketAddr>>,
     /// The time of the connection attempt, on the driver's clock.
     pub(super) dialled: u64,
@@ -122,7 +123,8 @@ impl<D: Dialect> Connection<D> {
         self.leaving.is_none() && self.dialect.is_ready()
     }
 
-    /// Copies the unparsed input to `buffer` and reads once after it. Also returns the number of valid bytes in `buffer`.
+    /// Copies the unparsed input to `buffer`, and appends the result of one socket read. Returns the socket's state and the number
+    /// of valid bytes in `buffer`.
     pub(super) fn receive(&mut self, buffer: &mut Vec<u8>) -> (Filled, usize) {
         let kept = self.rest.len();
         if buffer.len() < 2 * kept {

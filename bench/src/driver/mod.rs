@@ -26,7 +26,7 @@ use timer::Timer;
 /// One thread's share of a load.
 #[derive(Clone, Debug)]
 pub(crate) struct Share {
-    /// The servers' addresses. Every connection tries the first one first.
+    /// The servers' addresses. Every connection begins with the first address.
     pub(crate) addresses: Vec<SocketAddr>,
     pub(crate) dialer: Dialer,
     pub(crate) connections: usize,
@@ -45,13 +45,15 @@ pub(crate) struct Share {
 
 /// Runs `share` and publishes the running count of successes in `completed`.
 ///
-/// A closed loop measures the requests answered between start and end, and an open loop those scheduled in that interval.
-/// Requests still in flight at the end are awaited; they count towards latency but not towards throughput.
+/// A closed loop measures the requests that are answered between `share.start` and `share.end`. An open loop measures the requests
+/// that are scheduled in that interval. The driver waits for requests that are still in flight at the end; they count towards
+/// latency but not towards throughput.
 pub(crate) fn drive<D: Dialect>(share: &Share, generator: Generator, completed: &AtomicU64) -> io::Result<Measured> {
     Driver::<D>::new(share, generator)?.run(completed)
 }
 
-/// The limit on requests in flight in an open loop. At the limit the server is far too slow for the rate, and due requests are held back.
+/// The limit on requests in flight in an open loop. Further requests are held back even if they are due. Only a server that is far
+/// too slow for the rate reaches this limit.
 const PENDING_MAX: usize = 100_000;
 /// How long an open loop waits for outstanding replies after the end.
 const GRACE: Duration = Duration::from_secs(1);
@@ -63,14 +65,14 @@ const READ_BYTES: usize = 256 * 1024;
 const EVENTS: usize = 1024;
 const TIMER: Token = Token(usize::MAX);
 
-/// A position in the connection table, which keeps its state across reconnects.
+/// An entry of the connection table: one connection, and the state that must survive when it reconnects.
 struct Line<D> {
     open: Option<Connection<D>>,
     /// The index of the address to connect to next.
     target: usize,
     /// The leader's address from a redirect.
     hint: Option<SocketAddr>,
-    /// Whether this line is listed in `dirty`.
+    /// Whether this `Line` is listed in `dirty`.
     is_dirty: bool,
 }
 
@@ -80,11 +82,11 @@ struct Driver<'a, D> {
     poll: Poll,
     timer: Timer,
     lines: Vec<Line<D>>,
-    /// Indexes of the lines that may have output to write.
+    /// Indexes of the connections that may have output to write.
     dirty: Vec<usize>,
-    /// Indexes of the lines whose sockets may have more data.
+    /// Indexes of the connections whose sockets may have more data.
     unread: VecDeque<usize>,
-    /// Lines to reopen, as (time of the next attempt, index).
+    /// Connections to reopen, as (time of the next attempt, index).
     closed: VecDeque<(u64, usize)>,
     measured: Measured,
     value: Vec<u8>,
@@ -94,7 +96,7 @@ struct Driver<'a, D> {
     now: u64,
     start: u64,
     end: u64,
-    /// In an open loop, the scheduled time of the next request. `next_line` is the line to send it on.
+    /// In an open loop, the scheduled time of the next request. `next_line` is the index of the connection that will send it.
     due: f64,
     next_line: usize,
     /// The number of requests in flight.
@@ -233,7 +235,7 @@ impl<'a, D: Dialect> Driver<'a, D> {
         }
     }
 
-    /// In a closed loop, submits a connection's first requests as soon as it accepts them.
+    /// In a closed loop, submits a connection's first requests as soon as the connection is ready for requests.
     fn begin(&mut self, connection: &mut Connection<D>) {
         if self.share.rate.is_none() && connection.takes_requests() && !connection.has_begun {
             connection.has_begun = true;
@@ -241,7 +243,7 @@ impl<'a, D: Dialect> Driver<'a, D> {
         }
     }
 
-    /// Schedules a line to be flushed.
+    /// Schedules the connection at `index` to be flushed.
     fn mark(&mut self, index: usize) {
         if !std::mem::replace(&mut self.lines[index].is_dirty, true) {
             self.dirty.push(index);

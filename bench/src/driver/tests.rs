@@ -51,7 +51,7 @@ impl Dialect for Echo {
     }
 }
 
-/// Sent in place of a slot to redirect the request in slot 0. The other server's port follows.
+/// A server sends this value instead of a slot number to redirect the request in slot 0. The other server's port follows.
 const REDIRECT: u32 = u32::MAX;
 
 /// Starts a server that runs `serve` for each connection.

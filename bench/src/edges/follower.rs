@@ -1,5 +1,5 @@
-//! The slow-follower case: one of three nodes is throttled to 10 %, then stopped, and then catches up under the same load. The
-//! leader's throughput and memory must not depend on that follower.
+//! The slow-follower case: one of three nodes is throttled to run 10 % of the time, is then stopped, and finally catches up, all
+//! under the same load. The leader's throughput and memory must not depend on that follower.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +17,7 @@ use crate::report::Report;
 use crate::servers::Servers;
 use crate::workload::{Kind, Mix};
 
-/// In every 100 ms the throttled node is suspended for this long and runs for the rest.
+/// How long the throttled node is suspended in every period of 100 ms.
 const SUSPENDED: Duration = Duration::from_millis(90);
 const RUNNING: Duration = Duration::from_millis(10);
 /// The time limit for a resumed node to catch up.
@@ -103,7 +103,7 @@ pub(super) fn commit_index(servers: &Servers, node: usize) -> io::Result<Index> 
     status.map(|status| status.commit_index).map_err(|error| io::Error::other(error.to_string()))
 }
 
-/// Polls `node` alone until it has applied `wanted`, and returns the time elapsed from `since`.
+/// Polls the status of `node` until the node has applied the index `wanted`. Returns the time elapsed from `since`.
 pub(super) fn until_applied(servers: &Servers, node: usize, wanted: Index, since: Instant) -> io::Result<Duration> {
     let endpoint = servers.endpoints()[node].clone();
     let mut client =

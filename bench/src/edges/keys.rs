@@ -16,7 +16,7 @@ use crate::workload::{Kind, Mix};
 /// The key and value sizes for which memory use is reported.
 const KEY_BYTES: u32 = 16;
 const VALUE_BYTES: u32 = 64;
-/// The goal for overhead per key, in bytes. It assumes millions of keys, so that the process's other memory is negligible.
+/// The goal for memory overhead per key, in bytes. The goal assumes millions of keys, which make the process's other memory negligible.
 const OVERHEAD_MAX: u32 = 120;
 /// Connections and pipeline depth for the fill. The pipeline is deep because only throughput matters.
 const FILL: (u32, u32) = (16, 256);

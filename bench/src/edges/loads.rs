@@ -1,4 +1,4 @@
-//! Edge cases that consist only of loads.
+//! Edge cases that only run loads and do nothing else to the cluster.
 
 use std::io;
 
@@ -54,7 +54,8 @@ fn loads(bench: &Bench<'_>, edge: Edge) -> Vec<Load> {
     }
 }
 
-/// (name, value size, (connections, depth), keys). Each load has at most a few megabytes in flight and stores at most tens of megabytes.
+/// The loads of the value-size case, as (name, value size, (connections, depth), keys). Each load has at most a few megabytes in
+/// flight and stores at most tens of megabytes.
 const SIZES: [(&str, u32, (u32, u32), u64); 5] = [
     ("16 B", 16, (64, 4), 10_000),
     ("1 KiB", 1 << 10, (64, 4), 10_000),

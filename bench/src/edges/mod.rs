@@ -163,7 +163,7 @@ impl Bench<'_> {
         self.measure_filled(load, cluster)
     }
 
-    /// Measures a load whose keys exist already. Fails if a node has exited, which the load alone might not reveal.
+    /// Measures a load whose keys exist already. Fails if a node has exited, because the load's results might not show the exit.
     fn measure_filled(&self, load: &Load, cluster: &Cluster) -> io::Result<Report> {
         eprintln!("{}", load.shape());
         let report = measure::<Raftkv>(load, &cluster.target, self.timeout)?;

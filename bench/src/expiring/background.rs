@@ -25,7 +25,7 @@ pub(super) struct Background<'a> {
 
 const CONNECTIONS_MAX: usize = 16;
 const VALUE_BYTES: u32 = 256;
-/// The minimum request timeout. A put that takes seconds should be reported as latency, not as a failure.
+/// The minimum request timeout. It is long so that a put that takes seconds is reported as high latency, not as a failure.
 const TIMEOUT_MIN: Duration = Duration::from_secs(60);
 
 impl<'a> Background<'a> {
@@ -40,7 +40,7 @@ impl<'a> Background<'a> {
     }
 
     /// Runs the load on the leader until `work` returns and at least one request has succeeded, then waits for the requests in flight.
-    /// Requests are counted from `start`, and CPU time from the time of the call.
+    /// Requests are counted from `start`, but CPU time is counted from the moment this function is called.
     pub(super) fn during<T>(&self, start: Instant, work: impl FnOnce() -> T) -> io::Result<(Run, T)> {
         let Background { running, drive, rate, .. } = *self;
         let (connections, timeout) = (self.numbers.len().min(CONNECTIONS_MAX), self.timeout.max(TIMEOUT_MIN));

@@ -1,4 +1,5 @@
-//! `raftkv bench expiry`: many keys expire in the same second. Measures the delay until the last key is removed, and put latency meanwhile.
+//! `raftkv bench expiry`: makes many keys expire in the same second. Measures the delay until the last key is removed, and the
+//! latency of puts during that delay.
 
 use std::io;
 use std::time::{Duration, Instant};

@@ -33,7 +33,8 @@ Examples:
   raftkv bench sessions --every 1    one keep-alive per lease per second
   raftkv bench sessions --peers raftkv --sessions 1000 -o json";
 
-/// Long enough that no lease expires while the others are granted or while puts are measured alone.
+/// The TTL of the leases. It is long enough that no lease expires while the other leases are being granted, or while puts are
+/// measured without keep-alives.
 const TTL: Duration = Duration::from_secs(24 * 3600);
 
 /// Runs the benchmark and prints the report.

@@ -1,4 +1,5 @@
-//! Benchmarks of key expiry and lease keep-alives. raftkv and etcd run in alternation, each run alone on a fresh cluster.
+//! Benchmarks of key expiry and lease keep-alives. Runs alternate between raftkv and etcd. Each run starts a fresh cluster, and
+//! no other store runs at the same time.
 
 mod background;
 pub(crate) mod expiry;

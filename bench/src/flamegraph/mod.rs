@@ -97,8 +97,8 @@ fn error_if_unreachable(reports: &[NodeReport]) -> Option<client::Error> {
     reports.iter().all(|report| report.status.is_err()).then(|| first.clone())
 }
 
-/// perf's unwinding method: frame pointers, or else DWARF, whose stack copies slow the node more. The node is assumed to be built
-/// like this program.
+/// The method by which perf unwinds stacks: frame pointers if this program was built with them, otherwise DWARF. DWARF copies the
+/// stack for each sample, which slows the node more. The node is assumed to be built the same way as this program.
 const CALLERS: &str = if cfg!(frame_pointers) { "fp" } else { "dwarf" };
 
 /// Runs `perf record` and returns the output of `perf script`.

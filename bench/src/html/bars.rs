@@ -1,5 +1,5 @@
-//! Grouped bar charts that also show the range of the runs. Each group has its own scale, so that small values stay readable next
-//! to a group of large ones. The bars are HTML elements, so the groups wrap to the width of the page.
+//! Grouped bar charts that also show the range of the runs. Each group has its own scale, so that a group of small values stays
+//! readable next to a group of large values. The bars are HTML elements, so the groups wrap to the width of the page.
 
 use std::fmt::Write as _;
 

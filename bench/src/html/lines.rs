@@ -21,7 +21,7 @@ pub(super) struct Line {
     pub(super) points: Vec<(f64, f64)>,
 }
 
-/// Chosen so that the chart's text is readable at the width of a phone screen.
+/// The chart's width, chosen so that its text is readable on a phone screen.
 const WIDTH: f64 = 440.0;
 const HEIGHT: f64 = 290.0;
 const LEFT: f64 = 52.0;

@@ -68,7 +68,7 @@ fn nines(percentile: f64) -> f64 {
     -(1.0 - percentile.min(99.9999) / 100.0).log10()
 }
 
-/// Rounds up to a round number whose leading digits are a single digit, 1.5 or 2.5.
+/// Rounds up to a power of ten multiplied by 1, 1.5, 2, 2.5, 3, 4, 5, 6 or 8.
 fn nice_above(figure: f64) -> f64 {
     let power = 10_f64.powf(figure.log10().floor());
     let steps = [1.0, 1.5, 2.0, 2.5, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0];

@@ -1,4 +1,4 @@
-//! A one-line summary of this machine's limits. Reports include it, because results mean little without it.
+//! A one-line summary of this machine's limits. Reports include the summary, because results depend heavily on the machine.
 
 use std::fmt;
 use std::io;

@@ -66,7 +66,7 @@ impl Peer {
         }
     }
 
-    /// Returns the name used in JSON output, where the baseline keeps the name that it was released with.
+    /// Returns the name used in JSON output. For compatibility, the baseline keeps its originally released name there.
     pub(crate) fn json_name(self) -> &'static str {
         match self {
             Peer::Baseline => "skeleton",
@@ -175,7 +175,7 @@ impl Running {
         }
     }
 
-    /// Waits until every raftkv or etcd node has reached the highest applied index among them, and returns that index.
+    /// Finds the highest applied index of any raftkv or etcd node, waits until every node has reached that index, and returns it.
     pub(crate) fn wait_for_catch_up(&self) -> io::Result<u64> {
         let applied = |address: &SocketAddr| match self.peer {
             Peer::Etcd => Position::of(*address).ok().map(|position| position.applied),

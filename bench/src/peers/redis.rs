@@ -31,7 +31,7 @@ pub(super) fn stored_keys(address: SocketAddr) -> io::Result<u64> {
     count.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, format!("unexpected reply to DBSIZE: `{line}`")))
 }
 
-/// Returns the number of I/O threads that redis.conf recommends: only the main thread on fewer than four cores.
+/// Returns the number of I/O threads that redis.conf recommends. With fewer than four cores, Redis uses only its main thread.
 fn io_threads(cores: usize) -> usize {
     match cores {
         0..4 => 1,

@@ -34,7 +34,7 @@ impl Running {
     }
 
     /// Writes keys that expire at `deadline`. etcd's lease TTLs are whole seconds, so its keys expire up to a second later. Returns the
-    /// latest requested deadline. Fails once `deadline` has passed.
+    /// latest expiry time that was requested for any key. Fails if `deadline` passes before all keys are written.
     pub(crate) fn write_expiring(&self, keys: u64, keys_per_lease: u64, deadline: Instant) -> io::Result<Instant> {
         let left = || {
             let left = deadline.checked_duration_since(Instant::now());

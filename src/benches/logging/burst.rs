@@ -1,4 +1,4 @@
-//! A server process that logs on command. The benchmark starts it by running itself again with [`ROLE`] set.
+//! A server process that logs on command. To start it, the benchmark runs its own binary with [`ROLE`] set.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
@@ -55,7 +55,7 @@ fn log_for(start: Instant, time: Duration) -> u64 {
     lines
 }
 
-/// Keeps two threads busy, as logging does with the calling thread and the writer thread.
+/// Keeps two threads spinning. This matches the CPU load of logging, which occupies the calling thread and the writer thread.
 fn compute_for(start: Instant, time: Duration) -> u64 {
     let compute = move || while start.elapsed() < time {};
     let other = std::thread::spawn(compute);
@@ -119,7 +119,7 @@ impl Server {
         status.counters.iter().find(|(counter, _)| counter == name).expect("a counter").1
     }
 
-    /// Puts keys sequentially while `more`, given the count so far, returns true. Returns the sorted latencies.
+    /// Puts keys one at a time until `more` returns false. `more` receives the number of puts so far. Returns the sorted latencies.
     pub fn puts(&mut self, mut more: impl FnMut(usize) -> bool) -> Vec<Duration> {
         let mut times = Vec::new();
         while more(times.len()) {

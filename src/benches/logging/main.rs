@@ -16,7 +16,7 @@ use support::Ports;
 
 /// Number of puts per background load in one round.
 const PUTS: usize = 1_000;
-/// Duration of a background load; longer than its puts take.
+/// The duration of a background load. It outlasts the puts that are measured during it.
 const BUSY: Duration = Duration::from_secs(3);
 
 /// The background loads, as named in the table's headings.

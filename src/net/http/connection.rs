@@ -103,8 +103,8 @@ impl Connection {
         }
     }
 
-    /// Reads until a request head is complete or invalid. The head's first byte starts its timeout. Returns `None` if the read budget
-    /// of this iteration is used up.
+    /// Reads until a request head is complete or invalid. The timeout for the head starts when its first byte arrives. Returns `None`
+    /// if the read budget of this iteration is used up.
     fn read_head(&mut self, now: Time) -> io::Result<Option<Parsed>> {
         for _ in 0..limits::ADMIN_READS_PER_TURN {
             let parsed = if self.input.is_empty() { Parsed::Incomplete } else { parse(&self.input) };

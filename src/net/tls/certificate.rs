@@ -24,8 +24,8 @@ impl Validity {
         date(self.not_after)
     }
 
-    /// Returns a warning during the last 14 days of validity. A short-lived certificate warns only in its last quarter, because
-    /// tools renew it after two thirds.
+    /// Returns a warning during the last 14 days of validity, or during the last quarter of the validity period if that is shorter.
+    /// Tools renew a certificate after two thirds of that period, so a short-lived certificate that is renewed on time causes no warning.
     pub fn warning(&self, now: i64) -> Option<String> {
         let ahead = EXPIRY_WARNING_S.min((self.not_after - self.not_before) / 4);
         let verb = if now > self.not_after { "expired" } else { "expires" };
@@ -39,7 +39,8 @@ pub fn date(seconds: i64) -> String {
     Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX).strftime("%Y-%m-%d %H:%M UTC").to_string()
 }
 
-/// Returns true if `wanted` is among the DNS names. A wildcard never matches, since it was issued for another purpose (C-57).
+/// Returns true if `wanted` is among the DNS names. A wildcard name never matches, because a wildcard certificate was issued for
+/// another purpose than identifying nodes (C-57).
 pub fn has_dns_name(der: &[u8], wanted: &str) -> bool {
     let is_wanted =
         |name: &GeneralName<'_>| matches!(name, GeneralName::DNSName(name) if name.eq_ignore_ascii_case(wanted));
@@ -63,9 +64,9 @@ pub fn names(der: &[u8]) -> Vec<String> {
 
 /// Returns the certificate's names that may identify a user, or `None` if the chain is empty.
 ///
-/// Path validation applies name constraints only to alternative names of the constrained kind, so a constrained issuer could put
-/// any user into the common name. This function therefore keeps only the names that every issuer's constraints allow. The issuers
-/// are the intermediates in `chain` and the `trusted` CAs that the chain refers to.
+/// Path validation checks a name constraint only against alternative names of the same kind, such as DNS names. The common name is
+/// not checked, so a constrained issuer could put any user name there. This function therefore keeps only the names that every
+/// issuer's constraints allow. The issuers are the intermediates in `chain` and the `trusted` CAs that the chain refers to.
 pub fn user_names<C: AsRef<[u8]>>(chain: &[C], trusted: &[C]) -> Option<Vec<String>> {
     let mut names = names(chain.first()?.as_ref());
     let chain: Vec<_> = chain.iter().filter_map(|der| parse(der.as_ref())).collect();

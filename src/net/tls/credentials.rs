@@ -1,7 +1,8 @@
 //! The certificates that a node presents and trusts on each port, including those retained during a CA rotation (C-58).
 //!
-//! Trusting the former CA is not enough, because a node that does not have the new files yet rejects the new certificate. Nodes
-//! therefore list their trusted CAs in each handshake, and each presents its newest certificate from a CA that the other trusts.
+//! During a rotation it is not enough to keep trusting the former CA, because a node that does not have the new files yet rejects
+//! certificates from the new CA. Nodes therefore list their trusted CAs in each handshake, and each node presents its newest
+//! certificate from a CA that the other node trusts.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -32,7 +33,7 @@ pub struct Credentials {
     pub material: Arc<Material>,
     /// The CAs and revocation lists of `material`, followed by those retained from earlier files.
     trust: Trust,
-    /// Revocation lists from newer files that failed validation as a set; see [`Credentials::with_newer_lists`].
+    /// Revocation lists from newer TLS files that are not yet consistent with each other; see [`Credentials::with_newer_lists`].
     newer_lists: Vec<Arc<Revocations>>,
     identities: Arc<Identities>,
     /// The client CAs that have name constraints.

@@ -107,8 +107,8 @@ impl Material {
     }
 }
 
-/// Returns only the intermediates that verification needs, dropping for example an expired cross-certificate. Of two
-/// alternatives, the one that expires later is kept.
+/// Returns only the intermediates that verification needs, dropping for example an expired cross-certificate. If either of two
+/// intermediates would complete the chain, the one that expires later is kept.
 fn needed<'a>(
     issuers: &[TrustedCa],
     own: &CertificateDer<'_>,

@@ -1,8 +1,8 @@
 //! Certificate revocation lists.
 //!
 //! The lists come from the operator's own file, are trusted like `tls-ca`, and can only reduce trust, so their signatures and dates
-//! are not checked. Every list is consulted. webpki uses only the first list with the issuer's name, which is not enough when
-//! two CAs share a name during a rotation.
+//! are not checked. This module consults every list. webpki would use only the first list with the issuer's name, which is not enough
+//! when two CAs share a name during a rotation.
 
 use std::collections::BTreeSet;
 
@@ -26,8 +26,8 @@ impl Revocations {
         })
     }
 
-    /// Returns true if this list replaces `old`. Without key identifiers the lists may come from two CAs with the same name, so this
-    /// list must then contain every serial number in `old`.
+    /// Returns true if this list replaces `old`. Lists without key identifiers may come from two different CAs with the same name.
+    /// In that case, this list replaces `old` only if it contains every serial number in `old`.
     pub fn supersedes(&self, old: &Revocations) -> bool {
         (&self.issuer, &self.issuer_key) == (&old.issuer, &old.issuer_key)
             && (self.issuer_key.is_some() || self.serials.is_superset(&old.serials))

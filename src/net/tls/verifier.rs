@@ -57,8 +57,8 @@ pub struct ClientVerifier {
     is_mandatory: bool,
 }
 
-/// Returns the name by which a node announces that it trusts a CA. Its common name is a hash of the CA's subject and key. The subject
-/// alone would be ambiguous, because a CA's successor often has the same name.
+/// Returns the distinguished name that a node sends in a handshake to announce that it trusts `ca`. The common name in it is a hash
+/// of the CA's subject and key. The subject alone would be ambiguous, because a CA's successor often has the same subject.
 pub fn hint(ca: &TrustedCa) -> DistinguishedName {
     /// The DER encoding of SET { SEQUENCE { commonName, UTF8String of 32 bytes } }, without the 32 bytes.
     const HEAD: [u8; 11] = [0x31, 41, 0x30, 39, 0x06, 3, 0x55, 4, 3, 0x0c, 32];

@@ -1,4 +1,5 @@
-//! Authentication for `/metrics` and `/status`. Once `default` is restricted, they need any user's certificate or password (C-63).
+//! Authentication for `/metrics` and `/status`. Once the user `default` is restricted, these pages need a certificate or a password.
+//! The credentials of any user are accepted (C-63).
 
 use std::sync::{Arc, OnceLock};
 

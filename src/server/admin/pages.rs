@@ -59,7 +59,8 @@ impl Pages {
     }
 }
 
-/// Refuses a request whose port or transport is not allowed. Probes are open to all; other pages need the same TLS as the client port (C-63).
+/// Refuses a request whose port or transport is not allowed. Anyone may request `/livez` and `/readyz`. The other pages have the same
+/// TLS requirements as the client port (C-63).
 fn refusal(path: &str, port: Port, origin: Origin<'_>, policy: Option<&Policy>) -> Option<Answer> {
     let (status, why) = match origin {
         _ if engine::sabotage!(ProbesNeedCertificate, matches!(path, "/livez" | "/readyz"), false) => return None,

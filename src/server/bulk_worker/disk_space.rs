@@ -16,7 +16,7 @@ use protocol::message::Capacity;
 use crate::background::Task;
 use crate::server::process::Process;
 
-/// Tracks free disk space, and reports changes of capacity to the raft thread.
+/// Tracks free disk space, and notifies the raft thread when the [`Capacity`] changes: the kinds of writes that still fit.
 pub(crate) struct SpaceMonitor {
     space: Space,
     process: Arc<Process>,

@@ -30,7 +30,7 @@ pub(crate) struct Fetch {
 /// Fetches snapshots over at most one connection at a time.
 pub(crate) struct Fetching {
     registry: Registry,
-    /// `None` if TLS is off. This thread may be slow, so it performs its own handshakes.
+    /// `None` if TLS is off. The bulk worker is allowed to be slow, so it performs TLS handshakes itself.
     certificates: Option<Arc<Certificates>>,
     link: Option<SenderConnection>,
     /// Throttles log lines, because a failed fetch is retried every two seconds.

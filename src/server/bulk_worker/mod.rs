@@ -43,7 +43,7 @@ use serving::{Requester, Serving};
 pub(super) enum Job {
     /// Read old entries (C-9).
     ReadLog(ReadLog),
-    /// Write a snapshot of the state that a view shows.
+    /// Write a snapshot from a point-in-time view of the state.
     Take(Box<TakeSnapshot>),
     /// Fetch another node's snapshot.
     Fetch(Box<Fetch>),
@@ -53,7 +53,7 @@ pub(super) enum Job {
     Free(Retired),
     /// Free a restored state that was never published.
     Drop(Box<Restored>),
-    /// Persist which process runs on each other member's disk (C-38).
+    /// Persist the latest known restart of each other member's data directory (C-38).
     Remember(Vec<Seen>),
     /// Remove the damaged files that were set aside, now that this node is a voter again (C-34).
     Forget,
@@ -251,7 +251,8 @@ impl BulkWorker {
     }
 }
 
-/// Records the results of snapshot tasks. This must precede sending them to the replica, because its replies quote the cause of a failure.
+/// Records the results of snapshot tasks. Call this before sending the results to the replica, because the replica's replies quote
+/// the recorded cause of a failure.
 fn record_results(background: &Background, inputs: &[Input]) {
     for input in inputs {
         match input {

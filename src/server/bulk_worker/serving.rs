@@ -32,7 +32,7 @@ pub(crate) struct Serving {
 pub(super) enum Requester {
     /// An admitted member.
     Node(NodeId),
-    /// An administrator. The published user table is used to check that the client keeps that right.
+    /// A client with administrator rights, and the published user table, which is used to check that the client still has those rights.
     Client(Caller, Arc<Published>),
 }
 

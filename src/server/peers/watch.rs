@@ -20,7 +20,7 @@ impl Watch {
         Self { recorder, append: None }
     }
 
-    /// Starts a sample if the queued message is an append with entries, and none of this term is being timed.
+    /// Starts a sample if the queued message is an append with entries, and no other append of this term is being timed.
     pub(super) fn sent(&mut self, envelope: &Envelope) {
         let Message::AppendEntries(append) = &envelope.message else { return };
         let is_watching = self.append.is_some_and(|(term, ..)| term == envelope.term);
