@@ -169,7 +169,7 @@ fn readyz_follows_the_leader() {
     wait_for(LONG, "ready again", || (get(&cluster, 0, "/readyz").1 == "ok\n").then_some(()));
 }
 
-/// A growing state needs its first spans before they are prefaulted. After that, most spans are ready in time.
+/// A growing state uses its first memory regions (spans) before they are prefaulted. Most later spans are prefaulted in time.
 #[test]
 fn a_growing_state_gets_prefaulted_memory() {
     let cluster = Cluster::start("admin-memory", 1);
@@ -187,7 +187,7 @@ fn a_growing_state_gets_prefaulted_memory() {
     assert!(spans("late") >= 1.0, "nothing is touched before somebody asks");
 }
 
-/// The metrics page lists exactly the exported metrics, each with advice on what to do.
+/// The documentation of the metrics lists exactly the exported metrics, each with advice on what to do.
 #[test]
 fn every_metric_is_documented() {
     let cluster = Cluster::start("admin-docs", 3);
@@ -284,7 +284,7 @@ fn requests_cut_anywhere_and_sent_together_are_answered_in_order() {
     assert!(slow.starts_with("HTTP/1.1 200 OK") && slow.contains("HTTP/1.1 404 Not Found"), "{slow}");
 }
 
-/// Incomplete request heads and excess connections affect only themselves, and a new client is still served.
+/// Incomplete request headers and excess connections do not affect other connections, and a new client is still served.
 #[test]
 fn slow_and_excess_connections_do_not_block_others() {
     let cluster = Cluster::start_with("admin-slow", 1, Setup::default().with_short_timeouts());

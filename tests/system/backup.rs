@@ -320,8 +320,8 @@ fn a_restored_snapshot_corrupted_before_the_first_start_is_refused_c42() {
     }
 }
 
-/// The node takes longer to write a snapshot than the request timeout allows. Each snapshot request times out, and the retry asks for
-/// a later state. The save must use the snapshot that was completed in between.
+/// The node takes longer to write a snapshot than the request timeout allows. Each snapshot request times out, and its retry asks for a
+/// later state. `snapshot save` must use the snapshot that was completed between two attempts.
 #[test]
 fn a_snapshot_slower_than_the_request_timeout_is_saved_under_load() {
     let flags = ["--snapshot-bytes-per-second", "64KiB"].map(str::to_owned).to_vec();

@@ -11,7 +11,7 @@ use support::wait_for;
 
 use crate::harness::{raftkv, Cluster, Setup};
 
-/// An election timeout that outlasts a stall: requests that meet an election count as failed.
+/// An election timeout longer than a stall of the machine. An election would make the requests in flight count as failed.
 const ELECTION_TIMEOUT: &str = "4s";
 
 /// Returns a command for the binary under test. The servers that it starts have election timeouts that outlast a stall.
@@ -153,7 +153,7 @@ fn a_comparison_takes_turns_and_writes_a_page() {
     assert!(!dir.path().join("files").exists(), "nothing is left behind");
 }
 
-/// Returns the comparison peers whose programs are installed.
+/// Returns the systems to compare with whose programs are installed.
 fn installed(peers: &[(&'static str, &str)]) -> Vec<&'static str> {
     let is_there = |program: &str| Command::new(program).arg("--version").output().is_ok();
     peers.iter().filter(|(_, program)| is_there(program)).map(|(peer, _)| *peer).collect()

@@ -223,7 +223,7 @@ fn another_nodes_data_directory_is_refused_by_name() {
     assert!(text(&refused.stderr).contains("node 1"), "it names whose data that is: {}", text(&refused.stderr));
 }
 
-/// C-17: the disk of one node is replaced. The others refuse the new incarnation by name and go on serving.
+/// C-17: one node's data directory is replaced. The other nodes refuse that node, report its disk id, and keep serving.
 #[test]
 fn a_replaced_disk_is_refused_until_a_membership_change() {
     let mut cluster = Cluster::start("replaced-disk", 3);
@@ -428,7 +428,7 @@ fn an_import_through_two_kills_of_the_leader_is_complete_on_each_node() {
     }
 }
 
-/// `-o json` everywhere: the verbs of a local cluster print one object each.
+/// With `-o json`, each command for a local cluster prints one JSON object.
 #[test]
 fn a_local_cluster_speaks_json() {
     let cluster = Cluster::prepare("dev-json", 3, Setup::default());

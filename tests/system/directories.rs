@@ -56,7 +56,7 @@ fn a_refused_copy_never_starts_again_and_the_original_does_c38() {
     load.finish().check(&cluster);
 }
 
-/// The copy has the same start records and entries as the original, so only the address distinguishes them.
+/// The copy has the same start history and log entries as the original, so only the address distinguishes them.
 #[test]
 fn a_drill_copy_exits_and_the_original_keeps_running_c77() {
     let mut cluster = Cluster::start_founders("drill", 3, 4);

@@ -131,7 +131,8 @@ fn addresses(cluster: &Cluster) -> Vec<String> {
     (0..cluster.size).map(|node| cluster.ports.client(node)).collect()
 }
 
-/// Increments one key in one session, a window at a time. About every fifth request is duplicated, to the same node or another.
+/// Increments one key in one session, with one window of requests in flight at a time. About every fifth request is duplicated, to the
+/// same node or another.
 struct Incrementer {
     addresses: Vec<String>,
     session: SessionId,
@@ -245,7 +246,7 @@ fn sum_of(cluster: &Cluster, key: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Up to 50,000 increments by four clients that send every fifth request twice or elsewhere as well, while leaders are killed.
+/// Four clients send up to 50,000 increments while leaders are killed. Every fifth request is duplicated, to the same node or another.
 #[test]
 fn increments_through_copies_and_kills_make_the_exact_sum_t92() {
     const CLIENTS: u64 = 4;
@@ -292,7 +293,7 @@ fn increments_through_copies_and_kills_make_the_exact_sum_t92() {
     assert!((1..3).all(|node| cluster.local_export(node) == first), "all nodes hold the same");
 }
 
-/// The reply is lost, the leader is killed, every node is restarted: the copy gets the first answer.
+/// A reply is lost, the leader is killed, and every node is restarted. A duplicate of the request still gets the original answer.
 #[test]
 fn a_copy_after_a_leader_change_and_a_restart_of_all_gets_the_first_answer_t93() {
     let mut cluster = Cluster::start("copies", 3);

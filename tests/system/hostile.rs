@@ -148,8 +148,8 @@ fn two_hundred_idle_and_slow_connections_cost_little_and_do_not_block_others() {
     assert!(grown < 64 * 1024, "200 silent connections cost {grown} KiB");
 }
 
-/// When a leader dies, all its clients connect to the next leader at once, while it is busy. The listen backlog must hold them all,
-/// because a client whose SYN is dropped retries only after a second.
+/// When a leader dies, all its clients connect at once to the next leader, which is busy. The listen backlog must hold them all,
+/// because a client whose SYN is dropped waits a second before it retries.
 #[test]
 fn a_burst_of_connections_to_a_busy_server_is_queued_and_served() {
     let cluster = Cluster::start("crowd", 1);
@@ -437,7 +437,7 @@ fn a_client_that_reads_late_gets_all_deferred_replies() {
     }
 }
 
-/// C-26: more requests than there are credits; all are answered, none is refused.
+/// C-26: a client sends more requests than may be in flight (the credit limit). All are answered, and none is refused.
 #[test]
 fn requests_beyond_the_credits_wait_and_are_answered_c26() {
     let setup = Setup { flags: vec!["--credits".to_owned(), "16".to_owned()], ..Setup::default() };
@@ -461,8 +461,8 @@ fn requests_beyond_the_credits_wait_and_are_answered_c26() {
     writer.join().expect("all was sent");
 }
 
-/// Expensive scans, and requests that need no credit, are limited per iteration. The rest wait in the socket and are answered
-/// eventually, and other clients are served in the meantime.
+/// Each iteration handles a limited number of expensive scans, and of requests that the credit limit does not cover. The rest wait in
+/// the socket and are answered eventually. Other clients are served in the meantime.
 #[test]
 fn work_beyond_one_iterations_limit_waits_and_is_answered_c26() {
     const KEYS: u64 = 2_000;
@@ -502,7 +502,8 @@ fn work_beyond_one_iterations_limit_waits_and_is_answered_c26() {
     writer.join().expect("all was sent");
 }
 
-/// Holding a reply back for its receipt does not hold back other replies, even if the client reused the request id.
+/// The reply to an `explain` request is held back until its timings are complete. Other replies are not held back with it, even if the
+/// client reused the request id.
 #[test]
 fn explained_requests_with_the_same_id_are_all_answered() {
     let cluster = Cluster::start("one-number", 1);
@@ -554,7 +555,7 @@ fn idle_connections_do_not_take_the_logs_files() {
     load.finish().check(&cluster);
 }
 
-/// An idle node that ran out of file descriptors accepts a waiting client once a descriptor is free, although no event reports that.
+/// An idle node that ran out of file descriptors accepts a waiting client once a descriptor is free, although no event wakes the node.
 #[test]
 fn a_client_that_could_not_be_accepted_is_accepted_later() {
     let cluster = Cluster::start("no-files", 1);

@@ -229,7 +229,7 @@ fn one_node_grows_to_seven_one_by_one_and_three_leave() {
     assert!(holds(&cluster, &ledger.acknowledged));
 }
 
-/// Starts one of three nodes, with settings in which the nodes below `moved` use the ports of slots 3 to 5.
+/// Starts one of three nodes. In its settings, each node whose id is less than `moved` has the ports reserved for node `id + 3`.
 fn start_moved(cluster: &mut Cluster, node: usize, moved: usize) {
     let place = |other: usize| {
         let slot = if other < moved { other + 3 } else { other };
@@ -267,7 +267,7 @@ fn all_nodes_move_while_the_cluster_is_written_to() {
     assert!(holds(&cluster, &ledger.acknowledged));
 }
 
-/// One node becomes leader before its own move is recorded, and a leader cannot verify its own address.
+/// All nodes move at once, so one becomes leader before its new address is recorded. A leader cannot verify its own address.
 #[test]
 fn all_nodes_move_at_once_c37() {
     let mut cluster = Cluster::start_founders("all-moved", 3, 6);

@@ -10,7 +10,7 @@ use support::wait_for;
 use crate::harness::{raftkv, Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(600);
-/// `ulimit -d` also counts the untouched stacks of threads, which a node allows for.
+/// Added to the memory limit, because `ulimit -d` also counts the untouched parts of the threads' stacks.
 const STACKS_MIB: u64 = 24;
 const FULL: i32 = 8;
 

@@ -69,7 +69,8 @@ fn each_job_is_finished_once_while_the_leader_is_killed() {
     assert_eq!(done, (0..JOBS).collect::<Vec<_>>());
 }
 
-/// A claim is delayed in transit, so its outcome is unknown. It arrives after the lease's thread has cleaned up after it.
+/// A request to claim a job is delayed in transit, so its outcome is unknown. The lease's thread cleans up the possible claim, and the
+/// request arrives only afterwards. The job must stay available.
 #[test]
 fn a_claim_that_arrives_late_holds_no_job() -> Result<(), client::Error> {
     let cluster = Cluster::start("late-claim", 1);

@@ -9,7 +9,8 @@ use crate::harness::{raftkv, Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// Repeatedly restarts a cluster of these programs under load: one node, one node twice in a row, all nodes, and all nodes at new addresses.
+/// Repeatedly restarts nodes under load: one node, one node twice in a row, all nodes, and all nodes at new addresses. `programs` has
+/// each node's binary.
 pub fn restart_again_and_again(name: &str, programs: [&str; 3], restarts: usize) {
     let (mut cluster, mut other_ports) = (Cluster::prepare(name, 3, Setup::default()), Ports::take());
     let start = |cluster: &mut Cluster, node: usize| {

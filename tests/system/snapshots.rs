@@ -106,7 +106,7 @@ fn check(ledger: &Ledger, cluster: &Cluster) {
     ledger.check(cluster);
 }
 
-/// The size of what has been received so far.
+/// Returns how many bytes of a snapshot the node has received so far.
 fn received(cluster: &Cluster, node: usize) -> Option<u64> {
     let dir = cluster.data(node);
     let part = names(&dir).into_iter().find(|name| name.ends_with(".receiving"))?;
@@ -281,8 +281,9 @@ fn bytes_in(dir: &Path) -> u64 {
     used.filter_map(|name| std::fs::metadata(dir.join(name)).ok()).map(|metadata| metadata.len()).sum()
 }
 
-/// Updates the same keys for many snapshot intervals. A node's disk usage is bounded by its state and settings, not by the total
-/// written. On a loaded machine an interval exceeds its setting, so the bound is expressed in measured intervals.
+/// Updates the same keys while many snapshots are taken. A node's disk usage is bounded by its state and settings, not by the total
+/// written. On a loaded machine the log grows by more than `--snapshot-log-bytes` between snapshots, so the bound uses the measured
+/// growth.
 #[test]
 fn under_constant_load_the_disk_does_not_fill_up() {
     let intervals = support::amount(40, 90);

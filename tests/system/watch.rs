@@ -65,7 +65,7 @@ fn options(prefix: &str, start: Start) -> WatchOptions {
     options
 }
 
-/// Spawns a thread that watches until it is complete up to the revision in `until`.
+/// Spawns a thread that watches until it has received all changes up to the revision in `until`.
 fn watch(mut watch: Watch, until: Arc<AtomicU64>) -> JoinHandle<Observed> {
     std::thread::spawn(move || {
         let (mut observed, mut is_resetting) = (Observed::default(), false);

@@ -1,6 +1,6 @@
-//! Simulated clients: the real client state machine, a random workload, and a check of every answer. Some requests are duplicated, to
-//! the same node or to another, without the state machine's knowledge, as a network or a proxy might do. Some operations are abandoned
-//! early, and one client may sleep until its session expires.
+//! Simulated clients: the real client state machine, a random workload, and a check of every answer. Some requests are duplicated, as
+//! a network or a proxy might do. The duplicate goes to the same node or to another, and the state machine does not know of it. Some
+//! operations are abandoned early, and one client may sleep until its session expires.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -67,7 +67,7 @@ type Sent = (Number, RequestId, Vec<u8>);
 const IN_FLIGHT_MAX: usize = 4;
 /// Maximum number of unanswered requests. A real client would fill its socket buffer if it kept sending to a node that does not read.
 const UNANSWERED_MAX: u32 = 10;
-/// Duration of the sleeping client's sleep. It exceeds the session TTL on every node's clock.
+/// How long the sleeping client sleeps. This exceeds the session TTL on every node's clock.
 const SLEEP: Span = Span(limits::SESSION_TTL_MS * 1_400_000);
 
 pub struct Client {
@@ -77,17 +77,17 @@ pub struct Client {
     random: Random,
     workload: Workload,
     leases: Leases,
-    /// Generates sequence numbers for single writes, if this client writes like the command-line tool (C-53).
+    /// Generates sequence numbers for writes without an open session (C-53). Set if this client writes like the command-line tool.
     singles: Option<Random>,
     watcher: Option<Watcher>,
     tenant: Option<Tenant>,
     operations: BTreeMap<Token, Operation>,
     tokens: u64,
-    /// Follow-up scan pages, each with the endpoint that holds its view.
+    /// The next pages of unfinished scans, each with the endpoint of the node that keeps the scan's consistent view of the store.
     next_pages: Vec<(Operation, EndpointId)>,
     /// Indeterminate writes whose outcome has yet to be queried.
     indeterminate: Vec<IndeterminateWrite>,
-    /// Executed requests, kept so that they can be resent much later. Holds slightly more than one session window.
+    /// Executed requests, kept so that they can be resent much later. Holds slightly more requests than a session retains answers for.
     executed: VecDeque<Sent>,
     /// Requests that the cluster reported as never executed. They are then delivered anyway, to test that guarantee.
     never: Vec<Sent>,
@@ -391,7 +391,8 @@ impl Client {
         self.close_session(now, wires);
     }
 
-    /// Notes a send attempt. If every attempt can be executed, each is recorded as a separate operation.
+    /// Notes a send attempt. If the cluster may execute a retry in addition to the earlier attempt, the retry is recorded as a separate
+    /// operation.
     fn attempt(&mut self, operation: &mut Operation, number: Option<Number>, oracle: &mut Oracle) {
         let again = std::mem::replace(&mut operation.sent, true);
         let renumbered = operation.number.is_some() && operation.number != number;
@@ -436,8 +437,8 @@ impl Client {
         operation.copied = operation.changes();
     }
 
-    /// Randomly resends an executed request that is about one session window old. Also sends the requests that the cluster reported as
-    /// never executed.
+    /// Randomly resends an executed request that is about as old as the oldest answer that its session retains. Also sends the requests
+    /// that the cluster reported as never executed.
     fn copy_late(&mut self, newest: Option<Number>, wires: &mut Vec<Wire>) {
         let Some(newest) = newest else { return };
         self.executed.retain(|(number, ..)| number.session == newest.session || number.session.is_single());

@@ -6,7 +6,7 @@ use crate::profile::Profile;
 use crate::random::Random;
 use crate::world::START;
 
-/// Minimum interval between stalls, so that no read lease spans two of them.
+/// Minimum interval between stalls, so that at most one stall occurs during a read lease.
 const PERIOD_MIN: Span = Span::millis(200);
 const MILLION: u128 = 1_000_000;
 
@@ -17,7 +17,7 @@ pub struct Clock {
     period: u64,
     /// Length of the first part of each period, during which the clock advances.
     runs: u64,
-    /// Offset into the period at the start of the run.
+    /// How far into its period the clock is when the simulation begins.
     phase: u64,
 }
 

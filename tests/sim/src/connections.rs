@@ -1,4 +1,4 @@
-//! A node's client connections: the shipped connection loop, over sockets in memory.
+//! A node's client connections: the production connection loop, over in-memory sockets.
 
 use std::sync::Arc;
 
@@ -17,11 +17,11 @@ use crate::oracle::{violated, Oracle};
 use crate::random::Random;
 use crate::redis::RedisClient;
 
-/// A generous bound, since the simulator's frames are small.
+/// The frame size limit. The simulator's frames are far smaller.
 pub const FRAME_BYTES_MAX: usize = 1 << 20;
 /// The chance, in 1,000, that a socket accepts only a few bytes in an iteration.
 const SLOW_SOCKETS: u64 = 20;
-/// The output budgets that a process draws from. With the small ones, reads and watches are often postponed.
+/// Limits on unsent output, from which each process picks one at random. The small limits often postpone reads and watches.
 const UNSENT_BYTES: [usize; 4] = [600, 5_000, 1 << 20, 1 << 20];
 
 pub struct Connections {
@@ -94,7 +94,7 @@ impl Connections {
         self.front.service().next_deadline()
     }
 
-    /// Checks the Redis client's replies, and lets it send its next commands if it `may_ask`.
+    /// Checks the Redis client's replies. If `may_ask` is set, the client may then send its next commands.
     pub fn run_redis_client(&mut self, now: Time, node: u32, may_ask: bool, oracle: &mut Oracle) {
         let Some((id, client)) = &mut self.redis else { return };
         client.check_replies(&std::mem::take(&mut self.host.socket(*id).output), node, oracle);
@@ -125,14 +125,14 @@ impl Connections {
         }
     }
 
-    /// Slots are reused as soon as they are free, to show that late completions do not reach the new connection.
+    /// Opens a connection. Slots are reused as soon as they are free, to test that late completions do not reach a slot's new connection.
     fn open(&mut self, protocol: Protocol, caller: Caller) -> ConnectionId {
         let id = self.host.connect().id;
         self.front.open(self.host.now, Accepted { id, protocol, caller, needs_restricted_default: false });
         id
     }
 
-    /// Lets the loop send, and collects the complete frames. Each of them travels alone.
+    /// Lets the connection loop write its output, and collects the complete frames. Each frame is delivered separately.
     fn write(&mut self, out: &mut Vec<Outgoing>) {
         let redis = self.redis.as_ref().map(|(id, _)| *id);
         let slow = self.random.chance(SLOW_SOCKETS).then(|| self.random.below(100) as usize);

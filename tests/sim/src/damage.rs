@@ -1,9 +1,9 @@
 //! Persistent disk damage: bit rot, misdirected writes, wiped disks and disks restored from a backup.
 //!
-//! In normal mode, no more disks are damaged than the cluster can tolerate, so the last good copy of any data is never lost. Two kinds
-//! of damage are undetectable: rot in a log's last write (C-3) and a stale disk. They are injected only while a majority of the other
-//! nodes holds all the lost entries and no vote is lost. With `--beyond`, any disk may be damaged. Even then at least one disk is not
-//! wiped, because otherwise no node would know that a cluster existed.
+//! In normal mode, no more disks are damaged than the cluster can tolerate, so the last good copy of any data is never lost. A node
+//! cannot detect two kinds of damage: rot in its log's last write (C-3) and a stale disk. These are injected only if no vote is lost
+//! and the other nodes that hold all the lost entries form a majority. With `--beyond`, any disk may be damaged. Even then at least
+//! one disk is not wiped, because otherwise no node would know that a cluster existed.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -26,17 +26,17 @@ use crate::world::{Event, World};
 pub struct Damage {
     /// Some data on the disk may differ from what was written, so the node may refuse to start.
     pub harmed: bool,
-    /// Files damaged since the last successful start. Damaged snapshots stay listed for as long as they exist.
+    /// Files damaged since the node last started successfully. Damaged snapshots stay listed for as long as they exist.
     files: BTreeSet<String>,
-    /// A single snapshot covers the start of the log, with no fallback. This holds after the log was restarted at a snapshot or another
-    /// snapshot was set aside, until the next snapshot is taken.
+    /// Only one snapshot holds the state that precedes the log, so there is no fallback. Set when the log is restarted at a snapshot or a
+    /// damaged snapshot is set aside. Cleared when the next snapshot is taken.
     pub is_covered_once: bool,
-    /// A start has written both meta files. Until then, the first start may have lost power between the two.
+    /// The node has started successfully, so both meta files exist. Before that, a power cut may have come between writing the two files.
     has_meta_twins: bool,
     /// A write was or will be misdirected. The disk may hold old bytes that look valid, so no further damage is injected into it.
     astray: bool,
-    /// The number of bytes written to the log when its last write was damaged. Until another Batch follows, recovery treats the damage as
-    /// a torn tail (C-3).
+    /// The number of bytes written to the log when its last write was damaged. Until another `Batch` record is written, recovery treats
+    /// the damage as a torn tail (C-3).
     uncovered: Option<u64>,
     pub out: Option<Out>,
     backup: Option<VirtualDisk>,
@@ -67,8 +67,8 @@ impl Damage {
         self.harmed || self.out.is_some()
     }
 
-    /// Whether the damage justifies a refusal to start. One damaged meta file does not, once both copies exist. Nor does one damaged
-    /// snapshot, while the previous snapshot and the log can replace it.
+    /// Whether the damage justifies the node's refusal to start. A node must tolerate one damaged meta file once both copies exist. It
+    /// must also tolerate one damaged snapshot, if the previous snapshot and the log can replace it.
     pub fn excuses_refusal(&self) -> bool {
         let harmed = |kind: &str| self.files.iter().filter(|file| file.starts_with(kind)).count();
         harmed("log-") > 0
@@ -76,8 +76,8 @@ impl Damage {
             || harmed("snapshot-") > usize::from(!self.is_covered_once)
     }
 
-    /// Notes a successful start, which implies a valid log and equal meta files. If the start set aside a damaged snapshot, or dropped a
-    /// damaged segment that a snapshot covers (C-34), only one snapshot remains until the next is taken.
+    /// Notes that the node has started, which implies a valid log and equal meta files. The node may have set aside a damaged snapshot, or
+    /// dropped a damaged segment that a snapshot covers (C-34). In both cases only one usable snapshot remains until the next is taken.
     pub fn started(&mut self, disk: &VirtualDisk) {
         let there = |file: &String| disk.files().iter().any(|(path, _)| path == &Path::new(DATA).join(file));
         self.is_covered_once |= self.files.iter().any(|file| file.starts_with("log-"));
@@ -225,7 +225,7 @@ impl World {
         node.joins = must_join || node.random.chance(500);
     }
 
-    /// Clears a node's damage once its new disk has become a voter.
+    /// Clears a node's damage once the node has become a voter with its new disk.
     pub fn note_replaced(&mut self, id: u32) {
         let node = &self.nodes[id as usize];
         let members = self.oracle.changed.as_ref();
@@ -272,12 +272,12 @@ impl World {
         damage.backup.is_some() && !damage.harmed && self.may_harm(id) && self.others_hold(id)
     }
 
-    /// Restarts a node from its backup, unless that is a fault that no cluster can tolerate.
+    /// Restarts a node from its backup. Does nothing if the rollback would be a fault that no cluster can tolerate.
     pub fn restore(&mut self, id: u32, back_after: Span) {
         self.roll_back(id, back_after, false);
     }
 
-    /// Like [`Self::restore`], but without recording a new start, as if a VM were reverted together with its memory (C-78).
+    /// Like [`Self::restore`], but the node records no restart, as if a VM were reverted together with its memory (C-78).
     pub fn revert(&mut self, id: u32) {
         if self.phase == Phase::Safety {
             self.roll_back(id, Span::millis(1), true);
@@ -314,7 +314,8 @@ impl World {
         }
     }
 
-    /// Whether all other nodes know of a start of this node that `life` lacks. They then refuse the disk, so it cannot vote twice (C-38).
+    /// Whether every other node knows of a restart of this node that is missing from the start history `life`. They all refuse a disk
+    /// with that history, so the node cannot vote twice (C-38).
     fn is_outrun(&self, id: u32, life: &Life) -> bool {
         let knows = |node: &crate::node::Node| {
             let seen = node.process.as_ref().map_or(&[][..], |process| process.starts.seen());
@@ -323,7 +324,7 @@ impl World {
         self.nodes.iter().filter(|node| node.id != id).all(knows)
     }
 
-    /// Checks before a start whether rot has destroyed the log's last write, which the node itself cannot detect.
+    /// Checks, before a node starts, whether rot has destroyed its log's last write. The node itself cannot detect this.
     pub fn examine(&mut self, id: u32) {
         if self.nodes[id as usize].damage.uncovered.take().is_none() {
             return;

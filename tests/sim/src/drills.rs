@@ -1,7 +1,8 @@
 //! Drills: a second process starts on a copy of a running node's disk, on another machine (C-77).
 //!
-//! The copy runs the real replica and the real connection logic. No node may admit it, and the original must keep running. A drill stops
-//! before the copy could be taken for a member that has moved: within five seconds, or when the original's process stops.
+//! The copy runs the real replica and the real connection logic. No node may admit the copy, and the original must keep running. A
+//! drill stops within five seconds, or when the original's process stops. After that, the other nodes could mistake the copy for the
+//! original at a new address.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ use crate::oracle::violated;
 use crate::random::Random;
 use crate::world::{Event, World};
 
-/// Duration of a drill. On every node's clock it is shorter than the time after which a silent address counts as abandoned.
+/// Duration of a drill. On every node's clock, the drill ends before a silent member's address counts as abandoned.
 const DURATION: Span = Span::secs(4);
 const TURN_EVERY: Span = Span::millis(5);
 

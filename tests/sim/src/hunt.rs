@@ -1,7 +1,7 @@
 //! The search for planted bugs (`sabotage.rs`), which shows that the simulator can detect bugs.
 //!
-//! A bug is *found* if, in each of several disjoint seed ranges, a fresh seed with the default profile violates an invariant, and the
-//! same seeds pass without the bug. No bug has a tailored seed list, profile or scenario.
+//! A bug counts as *found* if it makes a fresh seed violate an invariant in each of several disjoint seed ranges. The same seeds must
+//! pass without the bug. All runs use the default profile: no bug has a tailored seed list, profile or scenario.
 #![allow(clippy::disallowed_methods, reason = "the report is a file")]
 
 use std::fmt::Write as _;
@@ -117,7 +117,7 @@ pub struct Hunt {
 
 /// The result of searching one seed range.
 enum Catch {
-    /// A seed violated `invariant` after `seeds` attempts and `took` of CPU time. All attempted seeds pass without the bug.
+    /// A seed violated `invariant`. The search tried `seeds` seeds and used the CPU time `took`. All these seeds pass without the bug.
     Found {
         seed: u64,
         invariant: String,
@@ -258,7 +258,7 @@ pub fn arm_everywhere(bug: Bug) {
     in_client(bug).into_iter().for_each(client::sabotage::arm_everywhere);
 }
 
-/// Maps a bug to the client's separate list of bugs. The client does not depend on the engine.
+/// Returns the matching bug in the client crate, which has its own list of bugs because it does not depend on the engine.
 fn in_client(bug: Bug) -> Option<client::sabotage::Bug> {
     match bug {
         Bug::UncertainIsDefinite => Some(client::sabotage::Bug::UncertainIsDefinite),

@@ -19,10 +19,12 @@ use crate::tenant::Permissions;
 pub struct Model {
     keys: BTreeMap<Vec<u8>, Vec<(u64, Option<Stored>)>>,
     sessions: BTreeMap<u64, Session>,
-    /// Results of single writes by session and sequence number. `singles_by_time` orders them by log time (C-53).
+    /// Results of single writes (writes without an open session, C-53), by session id and sequence number. `singles_by_time` orders them
+    /// by log time.
     singles: BTreeMap<(u64, u64), Executed>,
     singles_by_time: BTreeSet<(u64, u64, u64)>,
-    /// The lowest revision that a new single write may name. `None` until the cluster reaches the required feature level.
+    /// The lowest revision that the session id of a new single write may contain. `None` until the cluster reaches the required feature
+    /// level.
     singles_from: Option<u64>,
     /// The expiry of each existing key that has a TTL or a lease.
     ends: BTreeMap<Vec<u8>, Expiry>,
@@ -70,13 +72,13 @@ impl Model {
         versions[..after].last()?.1.as_ref()
     }
 
-    /// Iterates over the keys from `from` on, as of `revision`.
+    /// Iterates over the keys at or after `from`, as they were at `revision`.
     pub fn range_at<'a>(&'a self, from: &'a [u8], revision: u64) -> impl Iterator<Item = (&'a Vec<u8>, &'a Stored)> {
         let keys = self.keys.range(from.to_vec()..).map(|(key, _)| key);
         keys.filter_map(move |key| Some((key, self.at(key, revision)?)))
     }
 
-    /// Iterates over the changes to keys in `from..to` as (key, revision), for revisions greater than `after` and up to `up_to`.
+    /// Iterates over the changes to keys in `from..to` with revisions in `after + 1..=up_to`. Each item is (key, revision).
     pub fn changed<'a>(
         &'a self,
         from: &'a [u8],

@@ -225,8 +225,9 @@ impl Nemesis {
         vec![deed]
     }
 
-    /// Draws a disk fault. Returns `None` if no disk may be damaged or if it is too early. Damage is delayed because a three-node cluster
-    /// with one lost disk needs both other nodes for every commit, so no log suffix would be overwritten after that.
+    /// Draws a disk fault. Returns `None` if no disk may be damaged or if it is too early in the run. A three-node cluster with one lost
+    /// disk needs both other nodes for every commit, so it never overwrites a log suffix. Damage is delayed so that the run tests such
+    /// overwrites first.
     fn harm(&mut self, fault: Fault, world: &World, back_after: Span) -> Option<Vec<FaultAction>> {
         let early = world.elapsed() < Span(self.profile.turmoil.0 / 100 * DAMAGE_AFTER_PERCENT);
         // Runs with membership changes replace lost disks, so they need no delay.

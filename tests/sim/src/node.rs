@@ -29,7 +29,7 @@ use crate::transfers::Bulk;
 
 pub const DATA: &str = "/data";
 pub const ELECTION_TIMEOUT_MIN: Span = Span::millis(500);
-/// Rate (per mille) of starts with a wrong address in the settings, in runs with membership changes.
+/// How often (per mille) a node starts with a wrong address in its settings, in runs with membership changes.
 const WRONG_SETTINGS: u64 = 100;
 /// The digest interval is small so that even short runs compare the nodes' states.
 const DIGEST_INTERVAL: u64 = 16;
@@ -42,7 +42,7 @@ pub struct Node {
     pub former: Option<(ClusterId, Incarnation)>,
     /// The peer address in the node's settings, if it differs from the address in the cluster's configuration.
     pub own_address: Option<String>,
-    /// The next process continues the disk's last start instead of recording a new one, like a VM reverted together with its memory.
+    /// The next process adds no record to the start history. It continues the last recorded run, like a VM reverted with its memory.
     pub resumes: bool,
     pub disk: VirtualDisk,
     pub process: Option<Process>,

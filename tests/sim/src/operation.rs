@@ -127,8 +127,8 @@ impl Operation {
         }
     }
 
-    /// Checks that a page holds the next keys of its view, which is the state at the reply's revision, and that it names the correct
-    /// resume key (C-21). Returns the operation for the next page.
+    /// Checks that a page holds the scan's next keys in the state at the reply's revision, and that it names the correct resume key
+    /// (C-21). Returns the operation for the next page.
     pub fn check_page(&self, node: u32, reply: &Reply<'_>, oracle: &Oracle) -> Option<Operation> {
         let (from, view) = match &self.ask {
             Ask::Page { from, view } => (&from[..], Some(*view)),

@@ -433,7 +433,8 @@ impl Oracle {
     }
 }
 
-/// Checks a newly committed entry against the members' addresses and the feature level, and records a new configuration.
+/// Checks that a newly committed configuration has the members' real addresses, and records it. For a newly committed command, checks
+/// that the cluster's feature level allows it.
 fn note_members(changed: &mut Option<Configuration>, admitted: &mut BTreeSet<(u32, Incarnation)>, entry: &Entry) {
     if entry.header.kind == EntryKind::Configuration {
         let configuration = Configuration::decode(&entry.body).expect("only sound ones are committed");

@@ -22,7 +22,7 @@ const ELECTION_TIMEOUTS: u64 = 20;
 const ONE_ENTRY_BYTES: usize = 100;
 /// How long clients keep issuing operations after all nodes are healed.
 const LAST_WRITES: Span = Span::secs(2);
-/// All nodes must have converged this long after they were healed.
+/// The time limit for all nodes to converge, counted from when they were healed.
 const CONVERGE_WITHIN: Span = Span::secs(60);
 /// Interval between checks of whether a phase is over.
 const PHASE_POLL_INTERVAL: Span = Span::millis(50);
@@ -42,7 +42,7 @@ pub struct Quorum {
     /// The nodes of the quorum, one bit per node.
     members: u64,
     since: Time,
-    /// The last time at which a node outside the quorum was the leader, or else `since`.
+    /// The last time at which a node outside the quorum was the leader. Equals `since` if none has been.
     free_since: Time,
     executed_before: u64,
     /// The index that all nodes of the quorum must apply. Set once a write has been answered.
@@ -70,7 +70,7 @@ impl World {
         }
     }
 
-    /// Whether the fault phase may stop: the run is short, has reached its coverage targets, or has used up its extension.
+    /// Whether the fault phase may stop: the run is short, has reached its coverage targets, or has been extended by the maximum time.
     pub fn has_enough_coverage(&self) -> bool {
         let is_late = self.elapsed() >= self.profile.turmoil + MORE_FAULTS_MAX;
         self.profile.is_short || is_late || (self.completed() >= COMPLETED_MIN && self.features().has_all())
@@ -231,7 +231,8 @@ impl World {
         led && same && idle && unsettled.is_none()
     }
 
-    /// Finds a running node whose disk was removed or has yet to replace a member's lost disk. Returns it with the rule that applies.
+    /// Finds a running node that was removed from the cluster, or whose new disk has not yet replaced its lost disk in the configuration.
+    /// Returns the node with the rule that applies.
     fn unsettled_disk(&self) -> Option<(u32, &'static str)> {
         let members = self.oracle.configuration().filter(|_| self.profile.changes)?;
         self.nodes.iter().find_map(|node| {

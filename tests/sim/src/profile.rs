@@ -74,7 +74,7 @@ pub struct Profile {
     /// Bytes of log entries between two snapshots.
     pub snapshot_log_bytes: u64,
     pub value_bytes: u64,
-    /// Bytes of old versions that a view may hold.
+    /// Maximum bytes of old versions that are kept for one scan's consistent view of the store.
     pub view_bytes: usize,
     pub tail_bytes: usize,
     pub uncommitted_bytes: usize,
@@ -103,7 +103,7 @@ pub struct Profile {
 const SLEEPER: Span = Span::secs(480);
 /// The timeout of a lease renewal in runs with frozen leaders.
 pub const KEEP_ALIVE_WAIT: Span = Span::secs(6);
-/// The longest clock stall that the read lease's margin covers when clocks also drift by 5 % (docs/concepts/guarantees.md).
+/// The longest clock stall that the read lease's safety margin tolerates when clocks also drift by 5 % (docs/concepts/guarantees.md).
 pub const STALL_WITHIN_MARGIN: Span = Span::millis(6);
 
 impl Profile {
@@ -316,7 +316,8 @@ impl Profile {
         .with_copies()
     }
 
-    /// Enables disk copies and VM reverts, except in runs with membership changes, where a node may not know the copied member's address.
+    /// Randomly enables disk copies and VM reverts. Runs with membership changes get neither, because in those runs a node may not know
+    /// the address of the member that was copied.
     fn with_copies(self) -> Self {
         let mut random = Random::of(self.seed, "drills");
         let may = self.nodes > 1 && !self.changes;
@@ -330,7 +331,7 @@ impl Profile {
         Self { redis: is_tcp && Random::of(self.seed, "redis").chance(750), ..self }
     }
 
-    /// Enables read leases for half of the seeds, mostly with clock errors that use up the whole margin.
+    /// Enables read leases for half of the seeds. Most of these seeds get clock errors as large as the read lease's safety margin allows.
     fn with_read_leases(self) -> Self {
         let mut random = Random::of(self.seed, "read leases");
         if random.chance(500) {

@@ -36,7 +36,7 @@ pub struct Watch {
     leads: BTreeMap<u32, (u64, Time)>,
     /// For each node, the start time of the log write in progress.
     writes: BTreeMap<u32, Time>,
-    /// The log time of the last committed entry, and the smallest lead of log time over true time so far, in milliseconds.
+    /// The log time of the last committed entry, and the smallest value of log time minus true time so far, in milliseconds.
     log_time: Option<(LogTime, i64)>,
     /// When each uncommitted entry was created, by index and term.
     created: std::collections::BTreeMap<(u64, u64), Span>,
@@ -91,7 +91,7 @@ impl World {
         }
     }
 
-    /// Checks that the disk at the other end of an accepted connection has every start that the node knows of (C-38).
+    /// Checks that the start history of an accepted peer contains the peer's latest restart that node `id` knows of (C-38).
     pub fn check_disk(&self, id: u32, connection: ConnectionNumber, peer: u32) {
         let (node, other) = (&self.nodes[id as usize], &self.nodes[peer as usize]);
         let (Some(process), Some(theirs)) = (&node.process, &other.process) else { return };
@@ -145,7 +145,8 @@ impl World {
         }
     }
 
-    /// Checks each node's read lease promises (C-14). A stale read needs a majority that breaks them, so one violation would go unnoticed.
+    /// Checks that each node keeps its promise not to vote during a read lease (C-14). A stale read occurs only if a majority break their
+    /// promises, so checking the reads would not reveal a single broken promise.
     pub fn check_lease_promise(&mut self, envelope: &Envelope) {
         let (node, disk) = (&self.nodes[envelope.from.0 as usize], (envelope.from, envelope.incarnation));
         let Some(process) = node.process.as_ref().filter(|_| self.profile.read_leases) else { return };
@@ -167,7 +168,7 @@ impl World {
         }
     }
 
-    /// Checks that any read that a node's read lease permits now would be correct, even if no client sends one (C-14, C-18).
+    /// Checks that every node with a valid read lease would answer a read correctly now, even if no client sends one (C-14, C-18).
     pub fn check_read_leases(&self) {
         // Outside the guaranteed fault model, only the answers to clients are checked.
         if !self.profile.read_leases || self.profile.beyond || self.profile.has_bad_clocks() {
@@ -226,8 +227,8 @@ impl World {
         }
     }
 
-    /// Checks that log time never decreases, and never advances between two entries by more than the fastest clock does (C-25). Deadlines
-    /// are in log time, so this implies that nothing expires early.
+    /// Checks that log time never decreases, and that between two entries it never advances more than the fastest clock does (C-25).
+    /// Deadlines are in log time, so the check also shows that nothing expires early.
     pub fn check_log_time(&mut self, id: u32, from: u64, to: u64) {
         for index in from + 1..=to {
             let header = self.oracle.committed(index).header;

@@ -33,7 +33,7 @@ impl<E> Queue<E> {
     }
 
     /// Schedules an event after all others at the same time, without drawing a random number. The event therefore never changes the order
-    /// of other events, and a schedule that omits the faults that had no effect replays the same run.
+    /// of other events. As a result, a fault that had no effect can be removed from a schedule without changing the run.
     pub fn last_after(&mut self, span: Span, event: E) {
         self.serial += 1;
         self.events.insert((self.now + span, u64::MAX, self.serial), event);

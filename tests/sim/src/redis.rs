@@ -1,5 +1,6 @@
-//! A Redis client at each node's plain port (C-65, C-67 to C-69, C-75). It pipelines SET and GET of two keys through the shipped front end.
-//! Each value is written only once, so the log identifies the revision of its write. Every reply is checked against that revision.
+//! A Redis client at each node's plain port (C-65, C-67 to C-69, C-75). The client sends pipelined SETs and GETs of two keys through
+//! the production front end. Each value is written only once, so the log shows the revision at which it was written. Every reply is
+//! checked against that revision.
 
 use std::collections::VecDeque;
 
@@ -22,11 +23,12 @@ pub struct RedisClient {
     commands: u64,
     /// The keys that this packet has set at revision `floor`. A SET of a different key may share that revision (C-75).
     set_at_floor: Vec<&'static str>,
-    /// The lowest revision that the next reply may reflect: that of the latest answer before the packet was sent, or of the previous reply.
+    /// The lowest revision that the next reply may reflect. Starts at the highest revision that any client had been answered with when the
+    /// packet was sent, and rises with each reply to the packet.
     floor: u64,
     next_packet: Time,
-    /// Whether no users existed when this client sent its first packet. A write accepted as `default` may then be applied after that user
-    /// was restricted.
+    /// Whether no users existed when this client sent its first packet. If so, a write that was accepted from the user `default` may be
+    /// applied after that user was restricted.
     predates_users: Option<bool>,
 }
 

@@ -28,7 +28,7 @@ pub const COMPLETED_MIN: u64 = 2_000;
 const COVERAGE_PERMILLE_MIN: u64 = 800;
 const COUNTED: &str = "2,000 operations in at least 120 s of faults";
 const ALL_FEATURES: &str = "all five of these";
-/// A run with at least this many seeds counts as long. It must hit every mark, and every feature must be common in it.
+/// A run with at least this many seeds counts as long. A long run must hit all [`MARKS`], and all [`Features`] must be common in it.
 const LONG_RUN: u64 = 1_000;
 
 /// Rare code paths (`mark!`) in the product and the simulator that a long run must hit.
@@ -378,8 +378,8 @@ thread_local! {
     static IS_IN_SEED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Catches a seed's panic without printing it. The failure line already has all the information, and a backtrace per seed would bury it.
-/// Other panics in the process are printed as usual.
+/// Catches a seed's panic without printing it. The failure line already has all the information, and would be hard to find among the
+/// backtraces of many seeds. Other panics in the process are printed as usual.
 fn catch_quietly<T>(seed: impl FnOnce() -> T) -> std::thread::Result<T> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {

@@ -87,8 +87,8 @@ impl Shrinking {
         }
     }
 
-    /// Redraws the faults for a smaller cluster, using this seed or one of the next. A crash of all nodes names every node in the
-    /// schedule, so no other shrinking step could remove a node.
+    /// Draws new faults for a smaller cluster, using this seed or one of the next. The other shrinking steps often cannot remove a node,
+    /// because a fault that crashes all nodes makes the schedule refer to every node.
     fn smaller_cluster(&mut self, scenario: &mut Scenario) {
         let is = &scenario.profile;
         let smaller = [3, 5].into_iter().filter(|nodes| *nodes < is.nodes);

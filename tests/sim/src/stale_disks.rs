@@ -1,4 +1,5 @@
-//! Checks the rules for stale disks: which node may record a start or stop a process, and that a rollback is detected (C-38, C-78).
+//! Checks the rules for stale disks: which node may record a peer's restart or make a peer exit, and that a rollback is detected
+//! (C-38, C-78).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,19 +13,21 @@ use crate::network::ConnectionNumber;
 use crate::oracle::violated;
 use crate::world::World;
 
-/// A leader notices a rollback with the first rejection of a later round. This many rejections may belong to earlier rounds or be duplicates.
+/// The number of rejections by which a leader must have noticed a follower's rollback. The leader notices at the first rejection in a
+/// later heartbeat round, but duplicates and rejections from earlier rounds may arrive first.
 const REJECTIONS_MAX: u32 = 100;
 
 #[derive(Default)]
 pub struct StaleDisks {
-    /// The starts that a leader has accepted, by node and number.
+    /// The restarts that a leader has accepted, by node and by number in that node's start history.
     accepted: BTreeSet<(u32, u64)>,
     /// For each follower and term, the number of rejections of entries that the follower had acknowledged before it was rolled back.
     rejections: BTreeMap<(u32, u64), u32>,
 }
 
 impl World {
-    /// Checks that a follower records only starts that a leader has accepted (C-38). `recorded` holds its records if they have changed.
+    /// Checks that a follower records a peer's restart only after a leader has accepted it (C-38). `recorded` holds the node's records, if
+    /// they have changed.
     pub fn check_recorded_starts(&mut self, id: u32, recorded: Option<&[Seen]>) {
         let process = self.nodes[id as usize].process.as_ref().expect("it runs");
         let (Some(raft), accepted) = (process.replica.raft(), &mut self.stale_disks.accepted) else { return };
@@ -37,7 +40,8 @@ impl World {
         }
     }
 
-    /// Checks that only a leader's refusal stops the sole process that runs on a member's disk (C-38).
+    /// Checks that a follower or candidate never refuses a running member's disk as stale. Such a refusal makes the member exit, so only a
+    /// leader may send it (C-38).
     pub fn check_refusal(&self, id: u32, connection: ConnectionNumber, reply: &HelloReply) {
         let HelloReply::Refused(refusal) = reply else { return };
         let Some(peer) = self.network.peer(id, connection).and_then(|peer| self.nodes.get(peer as usize)) else {

@@ -38,7 +38,7 @@ pub struct Tenant {
     nodes: u32,
     /// The node named by the latest redirect.
     leader: Option<u32>,
-    /// The current connection. It is the administrator's if its `life` is even, and the tenant's otherwise.
+    /// The current connection, which belongs to the administrator if its generation (`life`) is even, and to the tenant otherwise.
     connection: ConnectionId,
     is_open: bool,
     next: Time,
@@ -53,7 +53,7 @@ pub struct Permissions {
     setup: usize,
     added: u32,
     tenant: Option<(UserId, Rights)>,
-    /// The tenant's rights from each revision on. Before the first element, the tenant has all rights.
+    /// Each change of the tenant's rights, with the revision at which it takes effect. Before the first change, the tenant has all rights.
     history: Vec<(u64, Rights)>,
 }
 

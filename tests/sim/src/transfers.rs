@@ -304,7 +304,8 @@ impl World {
         }
     }
 
-    /// Schedules an iteration of the bulk worker for `time`, but at least one random step duration from now. An earlier iteration is kept.
+    /// Schedules an iteration of the bulk worker for `time`, but no sooner than one random step duration from now. Does nothing if an
+    /// earlier iteration is already scheduled.
     fn wake_bulk(&mut self, id: u32, time: Time) {
         let soon = self.queue.now() + Span(self.random.between(20_000, self.profile.bulk_step.0));
         let node = &mut self.nodes[id as usize];

@@ -1,5 +1,5 @@
-//! A watching client (C-45, C-46). Between two resets it must receive exactly the changes to its range, on whichever node it resumes.
-//! After a reset it must know the whole range.
+//! A watching client (C-45, C-46). In a *reset*, a node resends the whole watched range, and the client must then know all of it.
+//! Between two resets the client must receive exactly the changes to its range, even if it resumes on another node.
 
 use std::collections::BTreeMap;
 

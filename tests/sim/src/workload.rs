@@ -8,14 +8,14 @@ use crate::operation::PAGE;
 use crate::profile::Profile;
 use crate::random::Random;
 
-/// Number of keys that are only ever incremented by one. One further counter is incremented twice by each of its batches.
+/// Number of counters that are incremented by one at a time. One further counter is written only by batches that increment it twice.
 const COUNTERS: u64 = 2;
 /// The prefix of the counter keys.
 const COUNTER: &str = "count";
 
 pub struct Workload {
     random: Random,
-    /// Draws reads of expiring keys, in seeds that have such keys. They replace reads on which no later operation depends.
+    /// Draws reads of expiring keys, in seeds that have such keys. These reads replace ordinary reads that no later operation depends on.
     ending: Option<Random>,
     client: u32,
     keys: u64,
@@ -70,7 +70,8 @@ const COUNTING: &[Verb] =
     &[Increment, Increment, Increment, Increment, Increment, Increment, CountTwice, GetCounter, Update, Get];
 
 impl Workload {
-    /// Creates a workload. Without a session, outcomes can stay unknown forever, so it uses only operations that the search handles cheaply.
+    /// Creates a workload. A client without a session may never learn a write's outcome, so it gets only operations that are cheap for
+    /// the linearizability search.
     pub fn new(profile: &Profile, client: u32, has_session: bool) -> Self {
         Self {
             random: Random::of(profile.seed, &format!("workload {client}")),

@@ -96,7 +96,7 @@ pub enum Event {
     DrillTurn {
         life: u32,
     },
-    /// Reverts a machine to its backup, if the backup was taken during the running process.
+    /// Reverts a machine to its backup, if the node has not restarted since the backup was taken.
     Revert {
         node: u32,
     },
@@ -770,7 +770,7 @@ fn brief(message: &Message) -> String {
 /// Rate (per mille) of messages that are checked against the disk state after a simulated power cut.
 const PROMISES_ON_DISK: u64 = 2;
 
-/// Rate (per mille) of committing steps after which the node's state is compared with the log.
+/// How often (per mille) a node's state is compared with the log after a step that commits entries.
 const STATES_COMPARED: u64 = 10;
 
 /// Attributes any subsequent panic to this node.

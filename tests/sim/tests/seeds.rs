@@ -34,7 +34,8 @@ fn no_answer_is_wrong_beyond_the_tolerated_faults() {
     assert!(failures.is_empty(), "{} of {count} seeds failed; the first: {}", failures.len(), failures[0]);
 }
 
-/// Read leases need the bound on clock error and heartbeat rounds do not. The checks detect the stale read when the bound is broken.
+/// Read leases rely on a bound on clock error, but reads confirmed by a heartbeat round do not. When the clocks exceed the bound, the
+/// checks detect the stale read.
 #[test]
 fn clocks_beyond_the_margin_make_a_read_stale_c14() {
     let fails = |profile: Profile| runs::run(profile.clone()).err().map(|line| (profile, line));

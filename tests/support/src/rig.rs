@@ -1,5 +1,5 @@
-//! Two Redis connections, each on the shipped connection loop, with a store in place of the replica. Tests, fuzz targets and instruction
-//! counts use this.
+//! A test rig with two Redis connections. Each runs on the production connection loop, with a store in place of the replica. Tests,
+//! fuzz targets and instruction counts use the rig.
 
 use std::sync::Arc;
 
@@ -120,7 +120,7 @@ impl Rig {
         }
     }
 
-    /// A read permit overtakes the writes before it, as it does under a read lease.
+    /// Completes pending requests. If the last is a read, it completes before the writes that precede it, as it would under a read lease.
     fn complete(&mut self, who: usize) {
         let first =
             if matches!(self.requests.last(), Some(Request::Read { .. })) { self.requests.len() - 1 } else { 0 };

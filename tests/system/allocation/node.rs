@@ -1,5 +1,5 @@
-//! The threads of a warm node do not call the global allocator for an operation. The test binary runs the nodes, because its allocator
-//! counts by the kind of the calling thread.
+//! After warm-up, a node's threads do not call the global allocator for an operation. The nodes run from the test binary, because that
+//! binary's allocator counts calls by kind of thread.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -24,14 +24,16 @@ const NODES: usize = 3;
 /// The number of measured operations across all connections, and the number of warm-up operations before them.
 static OPERATIONS: LazyLock<u64> = LazyLock::new(|| amount(20_000, 200_000));
 static WARM_UP: LazyLock<u64> = LazyLock::new(|| amount(20_000, 40_000));
-/// The value for an initial fill that exceeds the in-memory log tail, so that arenas and queues reach their full size.
+/// The value written before the measurement. These writes overflow the in-memory log tail, so arenas and queues reach their full size.
 const FILLING: [u8; 3_900] = [7; 3_900];
 const FILL: u64 = RAFT_TAIL_BYTES_MAX as u64 / FILLING.len() as u64 * 6 / 5;
 
-/// The allowance for rare allocations. State digests, one every 4,096 entries, need a few. Reused vectors also grow when a batch is the
-/// largest so far. That happens later on a loaded machine, but there are only a few dozen vectors, and each doubles only a few times.
+/// The allowance for rare allocations. A state digest, computed every 4,096 entries, needs a few. A reused vector also grows when a
+/// batch is the largest so far, which on a loaded machine can happen after warm-up. There are only a few dozen such vectors, and each
+/// doubles only a few times.
 const RARE: u64 = 300;
-/// The log keeps one mark per 4 KiB, and allocates a chunk for every 512 marks. Creating a segment also allocates.
+/// Log bytes per allocation. The log records one position per 4 KiB, and allocates a chunk for every 512 positions. Creating a segment
+/// also allocates.
 const MARKED_BYTES: u64 = 512 * 4096;
 const SEGMENT_BYTES: u64 = 16 << 20;
 const SEGMENT_CALLS: u64 = 8;
@@ -96,7 +98,8 @@ impl Seen {
         }
     }
 
-    /// Asserts that the calls are within the allowance. Timing affects how many operations a message carries, but not how many calls it costs.
+    /// Asserts that the allocator calls are within the allowance. Timing affects how many operations a message carries, but not the number
+    /// of allocator calls per message.
     fn check(&self, name: &str, node: usize) {
         let segments = self.appended / SEGMENT_BYTES + 1;
         let most =

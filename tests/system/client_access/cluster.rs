@@ -1,4 +1,4 @@
-//! A real cluster from `dev --tls`, taken from open to restricted.
+//! A real cluster from `dev --tls`, which starts with open access and is then restricted to its users.
 
 use std::time::Duration;
 

@@ -27,7 +27,7 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// The nodes close stalled connections three times sooner.
+    /// Makes the nodes close stalled connections after a third of the usual time.
     pub fn with_short_timeouts(mut self) -> Setup {
         self.env.push(("TEST_TIMEOUT_DIVISOR".to_owned(), "3".to_owned()));
         self
@@ -90,12 +90,12 @@ impl Cluster {
         cluster
     }
 
-    /// Sets the flags that every node gets from its next start on.
+    /// Sets the flags that every node gets whenever it is started after this call.
     pub fn set_flags(&mut self, flags: &[&str]) {
         self.setup.flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
     }
 
-    /// [`Setup::with_short_timeouts`] for every node from its next start on.
+    /// Applies [`Setup::with_short_timeouts`] to every node that is started after this call.
     pub fn with_short_timeouts(mut self) -> Cluster {
         self.setup = self.setup.clone().with_short_timeouts();
         self
@@ -246,8 +246,8 @@ impl Cluster {
         wait_for(Duration::from_secs(20), "a leader", || self.leader())
     }
 
-    /// Waits until every node has applied all entries committed so far. A new leader's commit index may be stale (after a restart it is
-    /// the snapshot's last index), so this first performs a linearizable read, which waits until it is current (C-18).
+    /// Waits until every node has applied all entries committed so far. A new leader's commit index may be stale: after a restart it is
+    /// the snapshot's last index. The function therefore begins with a linearizable read, which waits for a current commit index (C-18).
     pub fn wait_caught_up(&self) {
         wait_for(Duration::from_secs(60), "a linearizable read", || {
             let code = self.cli(&["get", "no such key"]).status.code();

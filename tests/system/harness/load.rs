@@ -50,8 +50,8 @@ impl Load {
         Load::spawn(cluster, Access::default(), prefix, depth, count, u64::MAX)
     }
 
-    /// Starts a writer that leaves the processor to other tests: it runs at full speed only during [`Load::wait_for_more`], or with
-    /// `RAFTKV_AMOUNT=full`.
+    /// Starts a writer that leaves CPU time for other tests. It runs at full speed during [`Load::wait_for_more`], and is throttled at
+    /// other times unless `RAFTKV_AMOUNT=full` is set.
     pub fn paced(cluster: &Cluster, prefix: &str, depth: usize) -> Load {
         Load::paced_with(cluster, Access::default(), prefix, depth)
     }

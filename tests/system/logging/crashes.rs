@@ -171,8 +171,8 @@ impl Drop for Killed {
     }
 }
 
-/// The log file is first a FIFO. When it is full, the blocked write has stopped in the middle of a line. After the kill, the FIFO
-/// holds the partial line that a regular file could hold.
+/// The first process logs to a FIFO. Once the FIFO is full, the process blocks in the middle of a line and is killed. The FIFO then
+/// ends in a partial line, as a regular log file can after a kill.
 #[test]
 fn a_line_that_a_kill_cut_is_not_continued() {
     match role().as_deref() {

@@ -71,7 +71,7 @@ fn leaf(issuer: &Identity, arguments: &str, usages: &str) -> Identity {
     )
 }
 
-/// RSA in PKCS#1, an empty subject, critical names, no extended key usage.
+/// The certificate has an RSA key in PKCS#1 format, an empty subject, a critical subjectAltName, and no extended key usage.
 #[test]
 fn certificates_shaped_like_cert_manager_s_work() {
     let root = ca(None, P256, "/CN=selfsigned-ca");
@@ -83,7 +83,7 @@ fn certificates_shaped_like_cert_manager_s_work() {
     assert_works("tls-cert-manager", &node, "-traditional", &root.pem, &node);
 }
 
-/// P-256 in SEC1, an intermediate, one day, a private extension.
+/// The certificate has a P-256 key in SEC1 format and a private extension. An intermediate CA issues it, and it is valid for one day.
 #[test]
 fn certificates_shaped_like_step_ca_s_work() {
     let root = ca(None, P256, "/O=step/CN=Root");
@@ -93,7 +93,7 @@ fn certificates_shaped_like_step_ca_s_work() {
     assert_works("tls-step", &node, "-traditional", &root.pem, &node);
 }
 
-/// RSA in PKCS#8 below RSA-3072, no common name, only serverAuth.
+/// The certificate has an RSA key in PKCS#8 format, no common name, and serverAuth as its only usage. Its CA has an RSA-3072 key.
 #[test]
 fn certificates_shaped_like_mkcert_s_work() {
     let root = ca(None, "-newkey rsa:3072", "/O=mkcert/OU=me@host/CN=mkcert");

@@ -1,9 +1,10 @@
-//! Checks linearizability in linear time by taking the log as the claimed order and verifying each claim:
+//! Checks linearizability in linear time. The checker takes the log as the order of operations, and verifies these conditions:
 //!
 //! * Replaying the log on a model reproduces each answer at the index given in its reply.
 //! * An operation that completed before another began precedes it in the log. Two writes never share an index.
-//! * Every entry, except the leader's own, was requested: either by the operation that was answered with its index, or by an operation
-//!   with an unknown outcome, which appears at most once. An operation reported as not executed does not appear.
+//! * A client requested every entry, except those that the leader creates itself. The entry belongs either to the operation that was
+//!   answered with its index, or to an operation with an unknown outcome, which may appear in the log at most once. An operation
+//!   reported as not executed does not appear.
 //! * Keys and leases expire at exactly the entry that log time dictates (C-50, C-52). The limits of 1,024 keys per entry and per
 //!   lease are not modelled, because histories have fewer keys.
 //!
@@ -20,7 +21,7 @@ use super::history::{
 pub struct Log {
     /// The action of each entry, by index.
     pub entries: BTreeMap<u64, Action>,
-    /// The log time in milliseconds from each index on. It is 0 before the first index.
+    /// The log time in milliseconds, keyed by the first index at which it applies. Before the lowest index in the map, the log time is 0.
     pub times: BTreeMap<u64, u64>,
 }
 
@@ -43,9 +44,10 @@ pub fn check(history: &History, log: &Log) -> Result<(), String> {
     real_time(history, &owners)
 }
 
-/// Completes a history that passed [`check`] with information from the log. An operation with an unknown outcome is either answered after
-/// all others or marked as not executed, and a transaction gets its lost results. This only adds constraints: an order that explains
-/// the completed history also explains the original, even if the log or the model is wrong.
+/// Completes a history that passed [`check`] with information from the log. An operation with an unknown outcome is either marked as
+/// not executed, or given an answer that arrives after all other answers. A transaction gets its lost results. These changes add
+/// constraints and remove none. An order that explains the completed history therefore also explains the original, even if the log or
+/// the model is wrong.
 pub fn settled(history: &History, log: &Log) -> Result<History, String> {
     let mut owners = answered_entries(history, log)?;
     unanswered_entries(history, log, &mut owners)?;
@@ -87,8 +89,8 @@ fn answered_entries(history: &History, log: &Log) -> Result<BTreeMap<u64, usize>
     Ok(owners)
 }
 
-/// Assigns the remaining entries to operations with an unknown outcome. Equal actions are assigned in order of invocation: if any
-/// assignment respects real-time order, this one does.
+/// Assigns the remaining entries to operations with an unknown outcome. Equal actions are assigned in order of invocation. This
+/// assignment respects real-time order if any assignment does.
 fn unanswered_entries(history: &History, log: &Log, owners: &mut BTreeMap<u64, usize>) -> Result<(), String> {
     let mut unknown: BTreeMap<&Action, Vec<usize>> = BTreeMap::new();
     for (number, operation) in history.by_begin().into_iter().rev() {

@@ -207,8 +207,8 @@ impl History {
         self.operations.len() - 1
     }
 
-    /// Records the retry of an indeterminate operation whose attempts can each be executed. The order in which the attempts execute is
-    /// unknown, so the retry gets the start time of the original.
+    /// Records the retry of an indeterminate operation, when both the original and the retry may be executed. They may be executed in
+    /// either order, so the retry gets the start time of the original.
     pub fn asked_again(&mut self, operation: usize) {
         let again = Operation { end: Outcome::Unknown, ..self.operations[operation].clone() };
         self.operations.push(again);

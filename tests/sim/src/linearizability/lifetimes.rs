@@ -1,11 +1,11 @@
 //! The search of [`wgl`] for the part of a history that contains transactions and leases.
 //!
 //! The search has no clock. A key with a TTL may expire at any time, and so may a lease, together with all its keys. No other key
-//! vanishes, and an expiry is never undone. Each expiry is deferred until an operation can observe it. If an answer leaves open which
-//! expiries have happened, the search carries all consistent stores, so it never backtracks because of an expiry.
+//! vanishes, and an expiry is never undone. Each expiry is deferred until an operation can observe it. If an answer does not reveal
+//! which expiries have happened, the search keeps every store that fits the answer. It therefore never backtracks because of an expiry.
 //!
-//! Log indexes decide which order is tried first, but exclude no order. If they are correct and all operations were answered, the
-//! search never backtracks. Operations with an unknown outcome can make it exponential.
+//! Log indexes decide which order is tried first, but exclude no order. If the indexes are correct and all operations were answered,
+//! the search never backtracks. With operations whose outcome is unknown, the search can take exponential time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -192,7 +192,7 @@ impl Store {
         })
     }
 
-    /// Returns the unchanged store if the step at `position` may be the first to abort the transaction, and nothing otherwise.
+    /// Returns the unchanged store if the step at `position` may be the first that aborts the transaction. Otherwise returns no store.
     fn refused(&self, steps: &[Step], index: Option<u64>, position: usize, why: &Answer) -> Vec<Store> {
         let Some(step) = steps.get(position).filter(|step| step.action.writes()) else { return Vec::new() };
         let refuses = |store: &Store| match why {

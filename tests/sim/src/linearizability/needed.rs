@@ -1,5 +1,5 @@
-//! Prunes the search using the values that reads returned. While a read of a value has yet to be linearized, that value must either be
-//! in the store or have a remaining write. A search path on which it has neither can never succeed.
+//! Prunes the search using the values that reads returned. Until a read is linearized, its value must either be in the store or be
+//! written by an operation that is not linearized yet. A search path on which neither is true can never succeed.
 
 use std::collections::BTreeMap;
 
@@ -64,8 +64,8 @@ impl Needed {
         }
     }
 
-    /// Whether `value` still has a pending read but no remaining writer. `to_come` tests whether an answered operation has yet to be
-    /// linearized, and `left` whether a writer remains.
+    /// Whether a read of `value` has yet to be linearized, but no writer of `value` remains. `to_come` tests whether an answered operation
+    /// has yet to be linearized. `left` tests whether a writer remains.
     pub fn is_lost(
         &self,
         key: &Key,

@@ -4,12 +4,13 @@
 //! A history is linearizable if its parts over disjoint keys are (Herlihy and Wing). Each key is therefore searched separately, except
 //! that keys named by one batch are searched together. Pages are ignored; omitting reads never causes a false failure.
 //!
-//! An operation with an unknown outcome may be linearized at any time after its invocation, or never. If two paths reach the same state
-//! after the same answered operations, and one used a subset of the other's unknown operations, only that path is followed, because it
-//! can do everything the other can. Paths that lose a value which a later read returns are pruned as well ([`Needed`]).
+//! An operation with an unknown outcome (an *unknown operation*) may be linearized at any time after its invocation, or never. Two
+//! paths may reach the same state after the same answered operations. If the first used a subset of the second's unknown operations,
+//! the second is dropped, because the first can continue in all the same ways. A path is also dropped if it loses a value that a later
+//! read returns ([`Needed`]).
 //!
-//! All transactions and lease commands, with all keys connected to them, form one part. Its keys can vanish without an operation,
-//! which the shortcuts here do not allow for, so [`lifetimes`] searches that part.
+//! All transactions and lease commands, with all keys connected to them, form one part. Keys in that part can expire without an
+//! operation. The pruning in this module assumes that no key does, so [`lifetimes`] searches that part.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -251,7 +252,7 @@ struct Search<'a> {
     /// Operations with an unknown outcome, grouped by equal action.
     unknown: Vec<Unknown>,
     needed: Needed,
-    /// For each answered operation, the operations that were open when it completed, starting with itself.
+    /// For each answered operation, the operations that were in progress when it completed. Each list begins with the operation itself.
     open: Vec<Vec<usize>>,
     /// The visited search states, each with the sets of unknown operations that were used to reach it.
     visited: BTreeMap<Place, Vec<Rc<Used>>>,
@@ -278,7 +279,7 @@ struct Unknown {
 }
 
 impl Unknown {
-    /// Returns the earliest unused operation. It can do whatever the later ones can, so the group is used in order.
+    /// Returns the group's earliest unused operation. It can be linearized wherever a later one can, so the group is used in order.
     fn first_left(&self, used: &Used) -> Option<(Moment, usize)> {
         self.each.iter().find(|(_, number)| !used.contains(number)).copied()
     }
@@ -415,9 +416,9 @@ impl<'a> Search<'a> {
         path.push(Stage { place, left, unknown });
     }
 
-    /// Adds to `left` the successors for each answered operation that may come next in `state`. If a read-only operation matches the state
-    /// and reveals nothing new, it becomes the only successor and the function returns true. This is safe because any order that explains
-    /// the remaining operations still does so with that operation in front.
+    /// Adds to `left` a successor for each answered operation that may come next in `state`. If a read-only operation matches the state
+    /// and reveals nothing new about it, that operation gives the only successor and the function returns true. This is safe because any
+    /// valid order of the remaining operations stays valid when the read-only operation is moved to the front.
     fn answered_next(
         &mut self,
         place: &Place,
@@ -455,7 +456,7 @@ impl<'a> Search<'a> {
         })
     }
 
-    /// Whether a remaining read returns the held value and no remaining operation can write it again.
+    /// Whether a remaining read returns the value in `held`, and no remaining operation can write that value again.
     fn must_stay(&self, key: &Key, held: &Cell, place: &Place, used: &Used) -> bool {
         let left = |writer| match writer {
             Writer::Answered(position) => !place.is_linearized(position),
@@ -464,8 +465,8 @@ impl<'a> Search<'a> {
         self.needed.is_lost(key, &held.value, |position| !place.is_linearized(position), left)
     }
 
-    /// Linearizes one more unknown operation than before, trying each candidate, followed by an answered operation. Skips paths that reach
-    /// a known state with a superset of its unknown operations.
+    /// Extends each sequence of unknown operations in `stage` by one, trying every candidate, and then by an answered operation. Skips a
+    /// path if an earlier path reached the same state with a subset of its unknown operations.
     fn one_more_unknown(&mut self, stage: &mut Stage) {
         let mut reached: BTreeMap<State, Vec<Rc<Used>>> = BTreeMap::new();
         for (state, used) in std::mem::take(&mut stage.unknown) {
@@ -532,8 +533,9 @@ impl<'a> Search<'a> {
         self.needed.readers(key, value).iter().rev().all(|reader| place.is_linearized(*reader))
     }
 
-    /// Whether the search can continue after an unknown write. If the written value must stay until it is read, and none of its readers is
-    /// open yet, the next operation to complete precedes them all. That operation must then accept the value and leave it unchanged.
+    /// Whether the search can continue after a write with an unknown outcome. Suppose that the written value must stay until it is read,
+    /// and that none of its reads begins before the next operation completes. That operation precedes all those reads, so its answer must
+    /// fit the value and it must leave the value unchanged.
     fn can_continue(&self, action: &Action, state: &State, place: &Place, used: &Used) -> bool {
         let (Action::Put { key, value } | Action::Update { key, value }) = action else { return true };
         let first = &self.answered[place.next];

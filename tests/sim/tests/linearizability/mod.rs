@@ -218,7 +218,8 @@ fn the_search_agrees_with_brute_force_on_expiring_keys() {
     assert!(counts.iter().all(|count| *count >= 1_000), "both kinds are needed: {counts:?}");
 }
 
-/// The simulator relies on this bound, because its clients have up to 32 concurrent operations on six keys.
+/// The search needs at most ten steps per operation on a history that was completed from the log. The simulator relies on this bound,
+/// because its clients have up to 32 concurrent operations on six keys.
 #[test]
 fn a_settled_history_takes_few_steps_for_each_operation() {
     const OPERATIONS: usize = 2_000;

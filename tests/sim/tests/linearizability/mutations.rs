@@ -19,9 +19,9 @@ pub enum Kind {
 /// Returns mutations that no order can explain. Every value in `history` must be written by only one operation.
 ///
 /// * Drop a write whose value was read. The read then returns a value that was never written.
-/// * Swap the answers of two reads of a key, where the first read completed before the second began, and the first value's write
-///   completed before the second value's write began. The older value is then read after the newer one, so it would have to be
-///   written again.
+/// * Swap the answers of two reads of a key. The first read must have completed before the second began, and the same must hold for
+///   the writes of their values. After the swap, the older value is read after the newer value, which would need a second write of
+///   the older value.
 pub fn provably_illegal(seed: u64, history: &History) -> Vec<(History, Kind)> {
     let (mut swaps, mut drops) = (Vec::new(), Vec::new());
     let reads: Vec<(usize, &Key, &Value)> = history.operations.iter().enumerate().filter_map(read).collect();

@@ -29,7 +29,7 @@ fn three_and_one(model: &mut Model) -> World {
     world
 }
 
-/// Node 3 is a learner, all nodes have the whole log, and no follower has had a recent message from the leader.
+/// Node 3 is a learner, and all nodes have the whole log. No follower has received a message from the leader recently.
 fn learner(model: &mut Model) -> World {
     let mut world = led(model, Topology::ThreeAndOne, &[0, 1, 2]);
     starts::change(model, &mut world, 0, Change::Admit(3));
@@ -38,7 +38,8 @@ fn learner(model: &mut Model) -> World {
     world
 }
 
-/// The first half of Raft's 2015 membership bug. Node 0 has removed node 3 from four voters, in its own log only. Node 2 leads the next term.
+/// The first half of Raft's 2015 membership bug. Node 0 has appended an entry that removes node 3 from the four voters, and no other
+/// node has that entry. Node 2 leads the next term.
 fn half_removed(model: &mut Model) -> World {
     let mut world = led(model, Topology::Four, &[0, 1, 2, 3]);
     starts::change(model, &mut world, 0, Change::Remove(3));

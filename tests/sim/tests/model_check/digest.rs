@@ -1,8 +1,8 @@
 //! Digests of states. A digest covers only the data that can affect future behaviour, and can be computed with the nodes renamed.
 //!
-//! The digest is computed from the `Debug` output of a `Raft`, which lists every field. The omitted fields affect no decision in this
-//! model, so no behaviour is lost: see [`LEFT_OUT`]. Times are reduced to the outcomes of their comparisons, append sequence numbers to
-//! their position among the pending writes, and unordered lists to sets.
+//! The digest is computed from the `Debug` output of a `Raft`, which lists every field. The digest omits the fields in [`LEFT_OUT`].
+//! They affect no decision in this model, so no behaviour is lost. A time is reduced to the outcomes of comparisons with it. An append
+//! sequence number is reduced to its position among the pending writes, and an unordered list to a set.
 
 use std::fmt;
 
@@ -69,7 +69,8 @@ const UNORDERED: &[&str] = &["voters", "peers", "answers", "waiting"];
 #[derive(Clone, Copy)]
 pub struct Reading<'a> {
     pub now: Time,
-    /// The sequence numbers of the pending appends that change the disk. Any other append counts as the write before it.
+    /// The sequence numbers of the pending appends that change the disk. An append that changes nothing counts as part of the preceding
+    /// write.
     pub writes: &'a [u64],
     pub names: Names,
 }

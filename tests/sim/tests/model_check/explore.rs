@@ -1,8 +1,9 @@
 //! Exhaustive search of the state space.
 //!
-//! The set of sent messages only grows (see [`World`](super::world::World)). Given the same nodes and history, a state therefore
-//! *covers* another if it has all of the other's messages and at least as much of every budget left. Covered states are not expanded.
-//! Young clusters are expanded first, so that most paths to a state are known before the state itself is expanded.
+//! The set of sent messages only grows (see [`World`](super::world::World)). States with the same nodes and history form a *cluster*.
+//! Within a cluster, a state *covers* another if it has all of the other's messages and at least as much of every budget left. Covered
+//! states are not expanded. Clusters whose nodes have processed the fewest inputs (the *youngest*) are expanded first, so that most
+//! paths to a state are known before the state itself is expanded.
 
 use std::fmt;
 

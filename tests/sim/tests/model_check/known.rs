@@ -61,7 +61,7 @@ pub struct Known {
 /// An interned message.
 pub struct Sent {
     pub envelope: Envelope,
-    /// The message's class number under each renaming. The renamed message may never have been sent.
+    /// For each renaming of the nodes, a number that identifies the renamed message. That message may never have been sent.
     pub classes: Vec<MessageId>,
     pub from: usize,
     pub to: usize,
@@ -251,8 +251,9 @@ impl Interner {
 
 impl Known {
     /// Whether a message from `sender` can still affect this node, given that no term exceeds `last_term`. Durable terms never decrease,
-    /// so a node with a later durable term ignores replies for an earlier one, and a node that neither leads nor campaigns in its durable
-    /// term never will. A request that can only trigger a reply matters only if that reply would.
+    /// so a node will always ignore replies from before its durable term. A node that neither leads nor campaigns in its durable term will
+    /// never do so in that term, so it ignores that term's replies too. A request whose only effect is a reply matters only if the reply
+    /// can affect `sender`.
     pub fn may_be_affected(&self, envelope: &Envelope, sender: &Known, last_term: u64) -> bool {
         let (durable, term) = (self.disk_term, envelope.term.0);
         let in_durable = term == durable && self.term == durable;

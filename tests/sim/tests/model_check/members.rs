@@ -110,8 +110,8 @@ pub fn configurations(log: &[Entry]) -> impl DoubleEndedIterator<Item = (Index, 
 }
 
 impl Node {
-    /// Checks that the node uses the newest configuration in its log (C-28), that its committed configuration, which decides on removal
-    /// notices, matches the committed log (C-35), and that it campaigns only as a voter (C-30).
+    /// Checks that the node uses the newest configuration in its log (C-28), and that it campaigns only if it is a voter (C-30). Also
+    /// checks that its committed configuration matches the committed log, because removal notices depend on that configuration (C-35).
     pub fn check_members(&self) -> Result<(), String> {
         let newest = |end: Index| {
             let found = configurations(&self.log).rfind(|(index, _)| *index <= end);

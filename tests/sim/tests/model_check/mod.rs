@@ -1,14 +1,15 @@
 //! A model checker that runs three or four real `Raft` nodes through *every* order of events within given bounds.
 //!
-//! The events are: the delivery of any message that was ever sent (loss, duplication and reordering are unbounded), the completion of a
-//! node's oldest append, a crash with any prefix of the pending appends written followed by a restart from the durable state, timeouts,
-//! heartbeats, lost connections and proposals. After each event the checker verifies one leader per term, log matching, leader
-//! completeness, and that every committed entry is durable on a majority and never changes. [`changes`] adds membership changes.
+//! The events are message deliveries, completions of a node's oldest append, crashes, timeouts, heartbeats, lost connections and
+//! proposals. Any message that was ever sent may be delivered, so loss, duplication and reordering are unbounded. In a crash, any prefix
+//! of the pending appends is written, and the node restarts from its durable state. After each event the checker verifies one leader per
+//! term, log matching, leader completeness, and that every committed entry is durable on a majority and never changes. [`changes`] adds
+//! membership changes.
 //!
 //! These reductions shrink the state space without losing any behaviour:
 //!
 //! * A node's next state depends only on its current state and its input ([`known`]).
-//! * A state covers otherwise equal states that have fewer messages ([`explore`]).
+//! * A state is skipped if another state differs from it only by having more messages in flight ([`explore`]).
 //! * States are merged if they differ only in irrelevant fields, in times and numbers that compare equally, or in the names of nodes
 //!   that were symmetric at the start ([`digest`]).
 //! * An append that changes nothing on disk completes together with the append before it ([`node`]).
@@ -34,7 +35,7 @@ use explore::{explore, Explored, Violation};
 use members::Topology;
 use world::{Bounds, Budget, Model, World, ANY};
 
-/// Maximum number of states in one search, which takes about 3 GB.
+/// Maximum number of states in one search. That many states take about 3 GB of memory.
 const STATES_MAX: usize = 10_000_000;
 
 /// All renamings of three nodes.
@@ -94,7 +95,8 @@ fn committed(model: &mut Model) -> World {
     world
 }
 
-/// Paper figure 8: node 0 leads term 3 with an entry of term 1 that node 2 lacks; node 1 holds an entry of term 2 at its index.
+/// Figure 8 of the Raft paper. Node 0 leads term 3 and has an entry of term 1 that node 2 lacks. Node 1 has an entry of term 2 at the
+/// same index.
 fn figure_8(model: &mut Model) -> World {
     let mut world = led(model);
     starts::elect(model, &mut world, 1, &[1, 2]);

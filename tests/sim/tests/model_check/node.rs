@@ -19,8 +19,8 @@ use super::members::{configurations, Change, Topology};
 pub enum Step {
     /// The oldest pending append becomes durable.
     Persist,
-    /// The process crashes and restarts from its durable state. The first `written` pending writes survive, and if `meta` is set, so do
-    /// the term and vote of the next write (C-7).
+    /// The process crashes and restarts from its durable state. The first `written` pending writes survive. If `meta` is set, the term
+    /// and vote of the next write survive too (C-7).
     Crash {
         written: u8,
         meta: bool,
@@ -65,14 +65,15 @@ pub struct Node {
     pub disk: Disk,
 }
 
-/// A pending append that changes the disk, with the messages that are sent when it completes. Following appends that change nothing
-/// complete together with it.
+/// A pending append that changes the disk, with the messages that are sent when it completes. If the appends directly after it change
+/// nothing, they complete together with it.
 #[derive(Clone, Debug)]
 pub struct Write {
     pub sequence: AppendSequence,
     pub hard_state: Option<HardState>,
     pub entries: Vec<EntryId>,
-    /// The messages waiting for this write. Those that an earlier write already sends are omitted, since they stay in flight.
+    /// The messages that are sent when this write completes. A message that an earlier write sends is omitted, because a sent message
+    /// stays in flight forever.
     waiting: Vec<Envelope>,
 }
 

@@ -22,7 +22,7 @@ pub struct Bounds {
     pub term: u64,
     /// The highest index for a command. A leader's first entry and each membership change may exceed it by one.
     pub index: u64,
-    /// Maximum number of pending writes per node. An event that would add another is delayed or lost. If 0, writes complete instantly.
+    /// Maximum number of pending writes per node. An event that would exceed it is delayed or lost. If 0, writes complete instantly.
     pub writes: usize,
     pub left: Budget,
 }
@@ -187,8 +187,8 @@ impl Model {
         }
     }
 
-    /// Applies `event` to `before` and stores the result in `after`. Returns false if the event changes nothing but a budget or would
-    /// exceed the bound on writes; such an event can equally be delayed. The error describes a violated invariant.
+    /// Applies `event` to `before` and stores the result in `after`. Returns false if the event only uses up budget, or would exceed the
+    /// bound on pending writes. Skipping such an event is the same as delaying it. The error describes a violated invariant.
     pub fn take(&mut self, before: &World, event: Event, after: &mut World) -> Result<bool, String> {
         let (id, node_input) = match event {
             Event::Deliver(letter) => (self.known.letter(letter).to, NodeInput::Receives(letter)),
@@ -308,8 +308,8 @@ impl Model {
         Ok(())
     }
 
-    /// Checks an entry that `node` is the first to commit. It must be durable on a majority of the voters, and no later leader may lack it,
-    /// because an election quorum and the commit quorum overlap whichever configurations they use.
+    /// Checks an entry that `node` is the first to commit. The entry must be durable on a majority of the voters. Every later leader must
+    /// have it, because an election quorum overlaps the commit quorum even if they use different configurations.
     fn check_quorum(&self, world: &World, node: &Known, position: usize) -> Result<(), String> {
         let entry = node.log.get(position);
         let holds = |voter: &&usize| self.known.node(world.nodes[**voter]).disk.get(position) == entry;

@@ -12,7 +12,7 @@ use super::node::Node;
 pub struct Checker {
     /// The leader of each term.
     pub leaders: BTreeMap<Term, NodeId>,
-    /// The chain of every entry ever handed to a disk. A chain covers all earlier entries, so comparing chains checks log matching.
+    /// The chain hash of every entry ever handed to a disk. The hash covers all earlier entries, so comparing hashes checks log matching.
     chains: BTreeMap<EntryId, Chain>,
     /// The committed entries, each with the term of the first node that saw it committed.
     pub committed: Vec<(EntryId, Term)>,

@@ -35,7 +35,7 @@ fn one_vote_per_term_across_power_cuts_c07() {
     }
 }
 
-/// Entries of a new term are written in the same append as the term, so recovery never finds them without it.
+/// Entries of a new term are written in the same append as the term, so recovery never finds the entries without the term.
 #[test]
 fn the_term_is_written_with_its_entries_c07() {
     let mut net = Net::lone(3, Image::of_terms(&[1]));
@@ -49,7 +49,7 @@ fn the_term_is_written_with_its_entries_c07() {
     assert_eq!(net.node(0).pending[1].1.hard_state, None, "all others cost one sync");
 }
 
-/// Entries that do not continue the chain are rejected. The node stops if two logs have different chains at the same entry id.
+/// Entries that do not continue the hash chain are rejected. The node stops if two logs have different hashes for the same entry id.
 #[test]
 fn the_chain_is_verified_c08() {
     let log = Image::of_terms(&[1, 1, 1, 1]);
@@ -83,7 +83,8 @@ fn the_chain_is_verified_c08() {
     assert!(net.node(0).stop.as_ref().is_some_and(|stop| stop.contains("chains differ")));
 }
 
-/// The counterexample of C-10: (1,5) is being written, is overwritten by (2,5), and is appended again as (1,5) in term 3.
+/// The counterexample of C-10, with entries as (term, index). While (1,5) is being written, (2,5) overwrites it. In term 3, (1,5) is
+/// appended again.
 #[test]
 fn the_first_completion_moves_nothing_c10() {
     let (one, two, three) = (Image::of_terms(&[1; 5]), Image::of_terms(&[1, 1, 1, 1, 2]), Image::of_terms(&[1; 5]));
@@ -110,7 +111,8 @@ fn last_reply(mail: &[Envelope]) -> protocol::message::AppendReply {
     replies.expect("a reply")
 }
 
-/// The counterexample of C-11: the log has a durable divergent tail up to (10,t2), matches the t3 leader up to 5, and gets prev = 5.
+/// The counterexample of C-11. A follower's log matches the leader of term 3 up to index 5, and has a durable divergent tail that ends
+/// at index 10 in term 2. The follower receives an AppendEntries whose previous index is 5.
 #[test]
 fn a_divergent_tail_is_not_acknowledged_c11() {
     let leader = Image::of_terms(&[1, 1, 1, 1, 1, 3, 3, 3, 3, 3]);
@@ -143,8 +145,8 @@ fn appends(net: &mut Net, puppet: u32) -> Vec<protocol::message::AppendEntries> 
     appends.collect()
 }
 
-/// A peer that is being probed gets one AppendEntries with a consistency check per heartbeat interval. Other rounds reach it as flagged
-/// heartbeats, which do not raise its matched index and whose commit index is capped at the index it has acknowledged.
+/// A peer that is being probed gets one AppendEntries with a consistency check per heartbeat interval. All other messages to it are
+/// flagged as heartbeats. They do not raise its matched index, and their commit index is capped at the index that it has acknowledged.
 #[test]
 fn heartbeats_to_probing_peers_c12() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[1, 1, 1]), |_| {});
@@ -175,7 +177,7 @@ fn heartbeats_to_probing_peers_c12() {
     assert_eq!((marks.round.0, marks.matched, net.commit(0)), (5, Index(0), 0));
 }
 
-/// A full window delays entries but never a heartbeat round, so the peer's echoes keep the leader in office.
+/// A full window of unacknowledged appends delays entries but never a heartbeat, so the peer's replies keep the leader in office.
 #[test]
 fn a_full_window_never_holds_heartbeats_c12() {
     let mut net = Net::lone_leader(3, Image::default(), |settings| settings.tuning.inflight_messages_max = 2);
@@ -198,7 +200,7 @@ fn a_full_window_never_holds_heartbeats_c12() {
     }
 }
 
-/// A round is echoed at once; the entries that came with it are acknowledged when they are durable.
+/// A follower echoes a heartbeat round's number at once. It acknowledges the entries in the same message when they are durable.
 #[test]
 fn a_round_is_echoed_at_once_c12() {
     let log = Image::of_terms(&[1, 1, 1]);
@@ -251,7 +253,7 @@ fn rank_and_retries_c15() {
     }
 }
 
-/// A lost connection to the leader allows PreVotes and votes at once. Granting one postpones the node's own campaign.
+/// A node that loses its connection to the leader may grant PreVotes and votes at once. A grant postpones the node's own campaign.
 #[test]
 fn a_lost_connection_clears_the_leader_c15() {
     let mut net = Net::lone(3, Image::default());
@@ -275,7 +277,7 @@ fn a_lost_connection_clears_the_leader_c15() {
     assert_eq!(net.raft(0).campaigns(), 1);
 }
 
-/// The early campaign is cancelled if a message from the leader arrives first.
+/// A node that loses its connection to the leader plans an early campaign. A message from the leader cancels that campaign.
 #[test]
 fn a_leader_that_is_back_ends_the_attempt_c15() {
     let mut net = Net::lone(3, Image::default());
@@ -311,7 +313,7 @@ fn a_flapping_link_deposes_nobody_c15() {
     }
 }
 
-/// A cluster that boots elects by rank as soon as links to a quorum exist, and not before.
+/// After a cluster boots, its nodes campaign in rank order as soon as they are connected to a quorum, and not before.
 #[test]
 fn c15_boot() {
     for n in [1, 3, 5, 7] {
@@ -348,7 +350,7 @@ fn nothing_before_an_entry_of_the_own_term_is_committed_c29() {
     assert_eq!(net.commit(0), 3);
 }
 
-/// Log time follows elapsed time to within a tenth and never decreases, whatever the wall clocks of successive leaders show.
+/// Log time stays within 10 % of elapsed time and never decreases, whatever the wall clocks of successive leaders show.
 #[test]
 fn log_time_across_leaders_and_wall_clocks_c25() {
     const HOUR_MS: u64 = 3_600_000;
@@ -423,7 +425,7 @@ fn bytes_that_wait_for_the_own_disk_are_bounded_c26() {
     net.propose_bytes(0, body).expect("room again");
 }
 
-/// Each heartbeat's echo arrives after the next heartbeat was sent.
+/// Log time advances even if the reply to each heartbeat arrives after the next heartbeat was sent.
 #[test]
 fn log_time_advances_when_a_round_trip_takes_longer_than_a_heartbeat_c51() {
     let mut net = Net::cluster(3);

@@ -125,7 +125,8 @@ fn only_the_own_state_is_compared_c43() {
     assert!(stopped(&net).is_empty());
 }
 
-/// Versions without digests leave the fields 0, and read a follower's free space from a reply that has no digest index.
+/// Older versions without digests leave the digest fields at 0. They read a follower's free space from a reply, so a reply that
+/// carries the free space has no digest index.
 #[test]
 fn older_versions_are_left_alone_c43() {
     let has_digest = |message: &Message| match message {

@@ -64,7 +64,7 @@ fn split_votes_resolve_t20() {
     }
 }
 
-/// A node that is stuck in a higher term is freed by the leader's next message: the leader steps down once.
+/// A node is stuck in a higher term than the leader's. Its reply to the next message makes the leader step down once, which frees it.
 #[test]
 fn free_stuck_candidate_t21() {
     let mut stuck = Image::default();
@@ -167,7 +167,8 @@ fn partial_partition_t25() {
     }
 }
 
-/// Only node 0 is linked to all nodes, and its log is stale, so no leader can be elected and no term rises. One more link fixes that.
+/// Node 0 is the only node linked to all others. Its log is stale, so no leader can be elected and no term rises. One more link allows
+/// an election.
 #[test]
 fn constrained_election_t28() {
     let mut net = Net::with_logs(&[&[1], &[1, 2], &[1, 2], &[1, 2], &[1, 2]]);

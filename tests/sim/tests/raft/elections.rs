@@ -224,7 +224,8 @@ fn candidate_meets_equal_term_leader_t08() {
     }
 }
 
-/// Initial timeouts are uniform in [ET, 2 ET), the two earliest of five are rarely close, and each election draws a new timeout.
+/// Initial timeouts are uniform in [ET, 2 ET). Among five nodes, the two shortest timeouts are rarely close. Each election draws a new
+/// timeout.
 #[test]
 fn randomised_timeouts_t09() {
     let (mut buckets, mut close) = ([0_u32; 10], 0);

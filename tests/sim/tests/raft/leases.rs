@@ -1,4 +1,4 @@
-//! Tests for read leases and the followers' promises on which they rest (C-14).
+//! Tests for read leases. A read lease depends on *promises*: followers promise the leader not to vote for a given time (C-14).
 
 use engine::limits;
 use engine::raft::Input;
@@ -67,7 +67,7 @@ fn grants(net: &mut Net, term: u64) -> bool {
     net.mail(2).iter().any(|envelope| grants.contains(&envelope.message))
 }
 
-/// The rounds that have asked node 1 for a promise.
+/// Returns the heartbeat rounds in which the leader asked node 1 for a promise.
 fn asking_rounds(net: &Net) -> Vec<Round> {
     let sent = net.sent.iter().filter(|envelope| envelope.to.0 == 1);
     sent.filter_map(|envelope| match &envelope.message {

@@ -143,7 +143,8 @@ fn one_of_two_members_removes_nobody_alone_c29() {
     assert_eq!((net.leader(), net.commit(leader)), (Some(leader), net.last_index(leader).0));
 }
 
-/// Follower F lags and has the members {F, 1, 2a}, where 2a and 2b are disks of node 2. The cluster is {F, 1, 2b}, and 2b leads.
+/// Node 2's old disk 2a has been replaced by 2b, so the members are {F, 1, 2b}. Node 2 leads. Follower F lags, and its configuration
+/// is still {F, 1, 2a}.
 #[test]
 fn a_leader_is_followed_even_if_unknown_but_only_replies_of_members_count_c30() {
     let of_new_disk = |message| {

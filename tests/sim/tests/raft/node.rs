@@ -154,7 +154,8 @@ impl Image {
         Ok(())
     }
 
-    /// Returns the recovered state for a start. The newest `tail` entries are in memory, and `members` is the configuration at `applied`.
+    /// Returns the state that a starting node recovers. The newest `tail` entries are in memory, and `members` is the configuration at
+    /// `applied`.
     pub fn recovered(&self, applied: Option<Position>, tail: usize, members: &Arc<Configuration>) -> Recovered {
         let mut runs: Vec<TermRun> = Vec::new();
         for entry in &self.entries {
@@ -242,13 +243,13 @@ pub struct Node {
     pub handed: Image,
     pub pending: VecDeque<(Time, Append)>,
     pub disk_held: bool,
-    /// Number of newest entries that are in memory after a start.
+    /// How many of the newest entries are in memory after the node starts.
     pub tail: usize,
     pub log_reads: VecDeque<ReadLog>,
     pub log_reads_held: bool,
     /// The state machine: all entries that were applied or restored from a snapshot.
     pub applied: Vec<Entry>,
-    /// Number of entries in `applied` that came from a snapshot, at the last start or installation.
+    /// Number of entries in `applied` that came from a snapshot, when the node last started or installed one.
     pub restored: usize,
     /// The two newest durable snapshots, oldest first.
     pub snapshots: Vec<Snapshot>,
@@ -262,7 +263,7 @@ pub struct Node {
     pub fetches: Vec<(Time, FetchSnapshot)>,
     pub reads: Vec<ReadState>,
     pub stop: Option<String>,
-    /// Number of starts so far.
+    /// How often the node has started.
     pub lives: u64,
 }
 

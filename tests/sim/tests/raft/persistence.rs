@@ -18,7 +18,7 @@ fn marks(net: &mut Net, puppet: u32) -> Vec<(Round, Index)> {
     marks.collect()
 }
 
-/// A follower with a blocked disk acknowledges no entries, but its echoes keep the leader in office.
+/// A follower with a blocked disk acknowledges no entries, but its replies to heartbeats keep the leader in office.
 #[test]
 fn ack_gated_on_sync_t45() {
     let mut net = Net::cluster(3);
@@ -33,7 +33,7 @@ fn ack_gated_on_sync_t45() {
     assert_eq!(net.commit(0), 2);
 }
 
-/// The leader's own disk counts like any other: two followers commit without it, one does not.
+/// The leader's disk counts towards a quorum like any other. Two followers can commit an entry without it, but one follower cannot.
 #[test]
 fn leader_outside_its_own_quorum_t46() {
     let mut net = Net::cluster(3);
@@ -233,8 +233,8 @@ fn apply_before_local_durability_t50() {
     net.assert_converged();
 }
 
-/// A leader whose log makes no progress for an election timeout steps down, although its rounds are echoed. Another node takes over,
-/// and the hung node does not disrupt it (C-13; in etcd#13527, heartbeats kept a stuck leader in office).
+/// A leader whose log makes no progress for an election timeout steps down, although its heartbeats are answered. Another node takes
+/// over, and the hung node does not disrupt the new leader (C-13; in etcd#13527, heartbeats kept a stuck leader in office).
 #[test]
 fn a_leader_with_a_hung_disk_steps_down_t101() {
     let mut net = Net::cluster(3);
@@ -293,8 +293,8 @@ fn alone_nothing_is_acknowledged_before_the_sync_t102() {
     assert_eq!(net.commit(0), 3);
 }
 
-/// A leader with a slow disk stays in office if each write completes well within the timeout of the previous one, even though the
-/// oldest pending write is always much older than that.
+/// A leader with a slow disk stays in office if its writes complete well under an election timeout apart. This holds even though the
+/// oldest pending write has been waiting for much longer than an election timeout.
 #[test]
 fn a_slow_disk_is_not_a_hung_disk_c13() {
     let mut net = Net::cluster(3);

@@ -24,7 +24,7 @@ fn round(net: &Net, puppet: u32) -> u64 {
     newest.expect("sent one")
 }
 
-/// Only echoes of a round that began after a read arrived can confirm that read.
+/// A read is confirmed only by replies to a heartbeat round that began after the read arrived.
 #[test]
 fn quorum_round_started_after_the_read_t68() {
     let mut net = ready_leader();
@@ -56,7 +56,7 @@ fn contexts(net: &mut Net, puppet: u32) -> Vec<u64> {
     contexts.collect()
 }
 
-/// Each ReadIndex request of a follower has a new context. Replies to older requests are ignored, from whichever term or process.
+/// Each ReadIndex request of a follower has a new context. Replies to older requests are ignored, even across terms and restarts.
 #[test]
 fn context_never_reused_t69() {
     let mut net = Net::lone(3, Image::default());
@@ -271,7 +271,8 @@ fn single_node_reads_c18() {
     assert_eq!(net.answer(0, token).expect("answered").result, Ok(Index(1)));
 }
 
-/// A read needs three of four voters and has two. When one voter is removed, the same two are a majority of three and confirm it.
+/// A read needs confirmation from three of four voters, and two have confirmed it. After another voter is removed, those two are a
+/// majority of three.
 #[test]
 fn a_read_is_confirmed_by_the_members_that_are_left_c28() {
     let mut net = Net::lone_leader(4, Image::default(), |_| {});

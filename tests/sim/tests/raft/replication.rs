@@ -10,8 +10,8 @@ use protocol::{Index, NodeId, Term};
 use super::net::Net;
 use super::node::{entry_after, heartbeat, id, rejection, reply, Image, ET, HB};
 
-/// Figure 8: an entry of an older term on a majority is not committed by counting, and the entries before the own no-op
-/// are committed with it, in order (T-32).
+/// Figure 8: an entry of an older term is not committed just because a majority holds it. The entries before the leader's no-op are
+/// committed together with the no-op, in order (T-32).
 #[test]
 fn only_the_current_term_commits_by_counting_t31() {
     let mut net = Net::lone_leader(5, Image::of_terms(&[1, 2, 2]), |_| {});
@@ -460,7 +460,7 @@ fn a_read_that_no_longer_fits_is_not_sent_c09() {
 static HALF: [u8; 1_100_000] = [7; 1_100_000];
 
 /// The follower's log matches up to an entry that is too large to be read together with the next. The leader must keep the first
-/// entry's chain while it reads the second, or the follower waits forever.
+/// entry's chain hash while it reads the second entry. Otherwise the follower waits forever.
 #[test]
 fn a_chain_is_kept_while_the_next_entry_is_read_c09() {
     let mut net = Net::lone_leader(3, log_of(4, &HALF), |settings| settings.tuning.tail_bytes_max = 0);
@@ -573,7 +573,8 @@ fn a_commit_index_is_sent_with_entries_or_alone_after_a_delay() {
     assert_eq!(sent_commits(&mut net), [], "once");
 }
 
-/// A commit notification to one follower waits for a log read of its previous entry. The other followers are notified without delay.
+/// A commit notification to one follower is delayed while the leader reads the message's previous entry from the log. The other
+/// followers are notified without delay.
 #[test]
 fn a_delayed_commit_notice_to_one_follower_delays_no_other() {
     let notice = Span::micros(500);

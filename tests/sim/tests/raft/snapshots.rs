@@ -92,7 +92,8 @@ fn snapshot_to_an_empty_follower_t82() {
     assert_eq!(net.node(0).applied, theirs.entries);
 }
 
-/// A snapshot is not acknowledged before its Base is durable, even if earlier writes complete (C-10, C-11).
+/// A snapshot is not acknowledged until the `Base` record that restarts the log is durable, even if earlier writes complete
+/// (C-10, C-11).
 #[test]
 fn a_snapshot_is_acknowledged_when_its_base_is_durable_t82() {
     let theirs = Image::of_terms(&[1, 1, 1, 2, 2, 2, 2]);
@@ -189,7 +190,8 @@ fn a_tail_that_matches_stays_t82() {
     assert_eq!(net.node(0).applied, theirs.entries);
 }
 
-/// A follower that has committed more ignores the snapshot and acknowledges its commit index, with no other check in this term.
+/// A follower whose commit index is past the snapshot ignores the snapshot. It acknowledges its commit index, even if no consistency
+/// check has passed in this term.
 #[test]
 fn an_older_snapshot_is_ignored_and_answered_with_the_commit_index_t82() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
@@ -233,8 +235,8 @@ fn an_append_below_the_base_is_answered_with_the_commit_index_t82() {
 
 // --- T-81 ---
 
-/// Power is lost between any two steps of an installation: the file, the term and vote, the Base, and the entries. The node can always
-/// restart, has the snapshot once the file is durable, and keeps its vote.
+/// An installation writes the snapshot file, the term and vote, the `Base` record, and the entries. Power is lost between any two of
+/// these steps. The node can always restart, has the snapshot once the file is durable, and keeps its vote.
 #[test]
 fn crash_between_the_steps_of_one_persist_batch_t81() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2, 2]);
@@ -311,7 +313,7 @@ fn two_snapshots_at_once_t84() {
     assert_eq!((both.commit(0), base(&both, 0), both.node(0).stop.clone()), (7, 7, None));
 }
 
-/// Two snapshots arrive before the log has written the first. Only the second counts, and both Bases go into one write.
+/// Two snapshots arrive before the log has recorded the first. Only the second counts, and both `Base` records go into one write.
 #[test]
 fn two_files_in_one_batch_t84() {
     let theirs = Image::of_terms(&[1, 1, 1, 1, 1, 1, 1]);
@@ -670,7 +672,8 @@ fn a_read_that_an_installation_overtakes_is_dropped_c09() {
     assert_eq!((net.node(0).stop.clone(), net.node(0).applied.clone()), (None, theirs.entries));
 }
 
-/// The log's base may move between a reader's two checks of it. A read of the entries directly after the base is then repeated (C-9).
+/// A reader checks the log's base twice, and the base may move in between. The reader can then report "compacted" for the entries
+/// directly after the base, although they exist. The node repeats such a read (C-9).
 #[test]
 fn a_compacted_read_directly_after_the_base_is_repeated_c09() {
     let mut net = left_behind();
@@ -749,8 +752,8 @@ fn a_damaged_snapshot_is_not_offered_c05() {
     assert!(offered(&net).contains(&newest.end.id.index.0), "a new file of the same place");
 }
 
-/// If the log's base is at the only snapshot, the next snapshot triggers a compaction at that same base. Older files that were kept as
-/// a fallback can then be removed at once, not one snapshot later.
+/// If the log begins at the node's only snapshot, the next snapshot triggers a compaction that does not move the log's base. That
+/// compaction removes older files that were kept as a fallback, which would otherwise stay until one more snapshot is taken.
 #[test]
 fn a_log_is_cut_off_where_it_begins_c05() {
     let mut net = left_behind();

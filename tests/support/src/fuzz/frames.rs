@@ -15,7 +15,7 @@ use super::Input;
 const FRAME_BYTES_MAX: usize = 1 << 20;
 
 /// Decodes the input as requests and as replies. If the first byte is 0, the rest is the byte stream. Otherwise the first byte is a
-/// frame kind and the rest its payload, which gets a valid header, because a fuzzer cannot guess checksums.
+/// frame kind and the rest is the payload. The target then adds a valid header, because a fuzzer cannot guess checksums.
 pub fn client_frame(data: &[u8]) {
     each_frame(data, |frame| {
         let _ = Reply::decode(frame);
