@@ -1,6 +1,7 @@
-//! The keys that a command reads and writes, whichever of the four encodings it has.
+//! The keys that a command reads and writes, in one form for single operations, batches, transactions and programs.
 //!
-//! Permissions, size limits and quotas are all decided from [`Command::accesses`], so a new kind of write is described only here.
+//! Permissions, size limits and quotas are all checked against [`Command::accesses`], so this is the only place that must describe a new
+//! kind of write.
 
 use crate::command::{Command, Operation, Operations};
 use crate::program::{Instruction, Instructions, Op};
@@ -58,7 +59,7 @@ enum Source<'a> {
         then: Steps<'a>,
         otherwise: Steps<'a>,
     },
-    /// `target` is the new key of a rename that was just returned.
+    /// After the access to the old key of a rename, `target` holds the new key, whose access comes next.
     Program {
         instructions: Instructions<'a>,
         group: u32,
@@ -85,7 +86,7 @@ impl<'a> Command<'a> {
 }
 
 impl AccessKind {
-    /// Whether the result can reveal more than that the key exists.
+    /// Whether the result can reveal more about the key than its existence.
     #[inline]
     pub fn reads(self) -> bool {
         matches!(self, Self::Compare | Self::Read | Self::Add | Self::Copy)
@@ -203,7 +204,7 @@ mod tests {
         assert_eq!(list(&Command::OpenSession), []);
     }
 
-    /// Stored entries were authorised by `Op::reads` and `Op::writes`, and must replay with the same result.
+    /// Existing log entries were authorised with `Op::reads` and `Op::writes`. Replaying those entries must give the same results.
     #[test]
     fn a_program_needs_the_rights_of_its_operations() {
         let tests = [Op::Test(Test::Exists), Op::Stop, Op::Get(Property::Value), Op::Add(1), Op::AddFraction(b"1")];

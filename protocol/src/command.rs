@@ -68,7 +68,7 @@ pub enum Command<'a> {
     CloseSession,
     /// Renews the session named in the entry's header.
     KeepAlive,
-    /// Queries the outcome of a write. If the write has not been executed, the session refuses it from then on, so the answer stays true.
+    /// Queries the outcome of a write. If the write has not been executed yet, the session refuses any later attempt, so the answer stays true.
     QueryOutcome {
         /// The session of the write.
         session: SessionId,
@@ -82,8 +82,8 @@ pub enum Command<'a> {
         /// The time to live, in milliseconds of log time.
         ttl_ms: u64,
     },
-    /// Removes expired keys and leases, up to the limit for one entry. Only leaders write this command. If the entry's sequence
-    /// is not 0, it is the Unix time that corresponds to the entry's log time.
+    /// Removes expired keys and leases, of which one entry can remove a limited number. Only leaders write this command. The entry's
+    /// `sequence` field is either 0 or the Unix time that corresponds to the entry's log time.
     RemoveEnded,
     /// Renews the given leases.
     KeepLeases(Leases<'a>),
@@ -92,8 +92,8 @@ pub enum Command<'a> {
         /// The id of the lease.
         lease: SessionId,
     },
-    /// Requests the id of a single-write session, which needs no log entry. If the leader cannot offer such an id, it writes
-    /// [`Command::OpenSession`] instead.
+    /// Requests an id for a single-write session: a session that serves one write and is opened without a log entry. If the leader
+    /// cannot offer such an id, it writes [`Command::OpenSession`] instead.
     OfferSession,
     /// Changes a user or a user's permissions.
     ChangeUsers(UserChange<'a>),

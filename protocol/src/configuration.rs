@@ -35,8 +35,8 @@ pub struct RemovedDisk {
     pub node: NodeId,
     /// The disk id of the data directory.
     pub incarnation: Incarnation,
-    /// Whether the removal is permanent. If not, the directory was replaced while its node was offline, and it may rejoin until the
-    /// replacement becomes a voter.
+    /// Whether the removal is permanent. If `false`, the directory was replaced while its node was offline. The old directory may then
+    /// rejoin the cluster until the node has become a voter with the new directory.
     pub is_final: bool,
 }
 

@@ -21,8 +21,8 @@ pub struct HardState {
 pub struct Member {
     /// The member's node id.
     pub id: NodeId,
-    /// The disk id of the member's data directory. In an initial member list the disk id is not known yet: the field is then 0,
-    /// or identifies the snapshot from which the sender was restored.
+    /// The disk id of the member's data directory. In an initial member list, disk ids are not known yet. The field then holds 0 or,
+    /// if the sender of the list was restored from a snapshot, a number that identifies the snapshot.
     pub incarnation: Incarnation,
     /// `host:port` for clients.
     pub client_address: String,
@@ -51,23 +51,23 @@ pub enum Purpose {
     Snapshot = 3,
 }
 
-/// One start of a server process on a data directory.
+/// The record of one run of a server process on a data directory. A node adds a record to its start history each time it starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Start {
-    /// The position of this start among all starts on the data directory, counted from 1.
+    /// The position of this run among all runs on the data directory, counted from 1.
     pub count: u64,
-    /// A random number that identifies this start.
+    /// A random number that identifies this run.
     pub number: u64,
 }
 
-/// The history of a node's data directory, sent to other nodes in HELLO.
+/// The start history and log progress of a node's data directory, sent to other nodes in HELLO.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Life {
     /// The disk id of the node's previous data directory, which was damaged and is no longer used, or 0 if none is known.
     pub former: Incarnation,
-    /// The number of process starts on this data directory, or 0 if unknown.
+    /// How many times a server process has started on this data directory, or 0 if unknown.
     pub starts: u64,
-    /// The random numbers of the most recent starts, oldest first. Peers use them to detect copies of a data directory.
+    /// The random numbers that identify the most recent runs, oldest first. Peers use them to detect copies of a data directory.
     pub numbers: Vec<u64>,
     /// The newest term that the node knows.
     pub term: Term,
@@ -76,13 +76,13 @@ pub struct Life {
 }
 
 impl Life {
-    /// Returns the start of the process that sent this history.
+    /// Returns the record of the sender's current run.
     pub fn now(&self) -> Option<Start> {
         self.numbers.last().map(|&number| Start { count: self.starts, number })
     }
 
-    /// Returns whether the history includes `start`, or is too incomplete to rule it out. If not, this data directory is a copy or
-    /// was restored from a backup, and another copy has run since.
+    /// Returns `true` if the history includes the run `start`, or is too incomplete to rule that run out. `false` means that this data
+    /// directory is a copy or was restored from a backup, and that the run took place on another copy.
     pub fn includes(&self, start: Start) -> bool {
         let Some(back) = self.starts.checked_sub(start.count) else { return self.starts == 0 };
         let place = usize::try_from(back).ok().and_then(|back| self.numbers.len().checked_sub(back + 1));
@@ -107,8 +107,9 @@ pub struct Hello {
     pub node: NodeId,
     /// The sender's disk id. Only peers set this field.
     pub incarnation: Incarnation,
-    /// A list of members, sent only by peers. An uninitialised node sends its initial member list. A member sends itself. The member that
-    /// opened the connection appends the member that it wants to reach, then all other members, and finally the leader again, if known.
+    /// A list of members, sent only by peers. An uninitialised node sends its initial member list. A member lists itself first. If that
+    /// member opened the connection, it then lists the member that it wants to reach, all other members, and finally the leader a second
+    /// time, if the leader is known.
     pub initial_members: Vec<Member>,
     /// The history of the sender's data directory. Only peers set this field.
     pub life: Life,

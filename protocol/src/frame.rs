@@ -3,7 +3,7 @@
 //! | offset | size | field |
 //! |---|---|---|
 //! | 0 | 4 | length: bytes that follow this field, at least 12 |
-//! | 4 | 4 | checksum: CRC-32C of `covered` bytes from offset 8 on, continued from `length` as if that were the CRC so far |
+//! | 4 | 4 | checksum: CRC-32C of `covered` bytes starting at offset 8, with `length` as the initial CRC value |
 //! | 8 | 4 | covered: at least 8, at most length - 4 |
 //! | 12 | 1 | kind |
 //! | 13 | 1 | flags (0) |
@@ -141,8 +141,8 @@ pub fn split(bytes: &[u8], max: usize) -> Result<Option<(Frame<'_>, usize)>, Fra
     Ok(bytes.get(HEADER_BYTES..whole).map(|payload| (Frame { number: header[12], covered, payload }, whole)))
 }
 
-/// Appends a frame header and calls `payload` to write the payload. `payload_len` is the length of the whole payload. If the kind
-/// has a head ([`Kind::head_bytes`]), `payload` may write only the head, and the caller sends the rest separately.
+/// Appends a frame header and calls `payload` to write the payload. `payload_len` is the length of the whole payload. If the kind has
+/// a head ([`Kind::head_bytes`]), `payload` is allowed to stop after the head. The caller then sends the rest separately.
 pub(crate) fn write<B: Out>(kind: Kind, payload_len: usize, out: &mut B, payload: impl FnOnce(&mut B)) {
     write_numbered(kind as u8, kind.head_bytes().unwrap_or(payload_len), payload_len, out, payload);
 }

@@ -91,11 +91,11 @@ impl Index {
 }
 
 impl SessionId {
-    /// Marks the ids of single-write sessions; all others are log indexes.
+    /// The bit that marks the id of a single-write session. Ids without this bit are log indexes.
     const SINGLE: u64 = 1 << 63;
 
-    /// Returns the id that single-write sessions share if they start after `revision` is committed. A random sequence number distinguishes
-    /// these sessions.
+    /// Returns the id of a single-write session that starts after `revision` is committed. Several sessions can share this id, and are
+    /// distinguished by their random sequence numbers.
     pub fn single(revision: Index) -> Self {
         Self(Self::SINGLE | revision.0)
     }

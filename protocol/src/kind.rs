@@ -70,7 +70,7 @@ kinds! {
     Hello = 0x01, "HELLO";
     /// First frame of the side that accepts; same layout.
     HelloReply = 0x02, "HELLO_REPLY";
-    /// Instead of HELLO_REPLY; the connection is closed after it: [`crate::format::Refusal`].
+    /// Sent instead of HELLO_REPLY, after which the connection is closed: [`crate::format::Refusal`].
     Refusal = 0x03, "REFUSAL";
     /// A command for the log: [`crate::request::Request::Write`].
     Write = 0x10, "WRITE";

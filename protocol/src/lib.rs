@@ -70,6 +70,6 @@ pub const VERSION_MAX: u16 = 1;
 /// 2. Membership changes.
 /// 3. Key expiry, transactions and single-write sessions.
 /// 4. Read leases, users and the commands of the Redis port.
-/// 5. Nodes report accepted starts, forward programs with Unix times and choose a random id for a restored cluster. No log
-///    entry requires this level.
+/// 5. Nodes report which runs of a server process a leader has accepted ([`starts`]), forward programs with Unix times and choose a
+///    random id for a restored cluster. No log entry requires this level.
 pub const FEATURE_LEVEL: u32 = 5;

@@ -12,7 +12,7 @@ pub struct MemberChange<'a> {
     pub is_rehearsal: bool,
     /// The node to change.
     pub node: NodeId,
-    /// The node's disk id. A retry after an unknown outcome therefore cannot affect a newer data directory of the same node.
+    /// The node's disk id. Because the request names the disk id, a retry cannot affect a newer data directory of the same node.
     pub incarnation: Incarnation,
 }
 
@@ -20,7 +20,7 @@ pub struct MemberChange<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MemberAction<'a> {
-    /// Adds the node as a learner. If a member with the same node id and another disk id exists, the node replaces that member.
+    /// Adds the node as a learner. If a member has the same node id but a different disk id, the node replaces that member.
     Admit {
         /// Whether the node is promoted to voter as soon as it has caught up.
         is_to_vote: bool,

@@ -13,7 +13,7 @@ pub const APPEND_ENTRIES_HEAD_BYTES: usize = ENVELOPE_HEADER_BYTES + 72;
 
 /// The feature level that a node needs to receive [`Message::Watched`].
 pub const WATCHED_LEVEL: u32 = 3;
-/// The feature level from which nodes honour read leases. Older nodes echo the lease duration but do not withhold their votes.
+/// The lowest feature level at which nodes honour read leases. Older nodes echo the lease duration but still vote during the read lease.
 pub const READ_LEASE_LEVEL: u32 = 4;
 
 /// A peer message together with the fields that all peer messages share.
@@ -66,7 +66,7 @@ pub enum Message {
     AppendReply(AppendReply),
     /// A follower asks the leader for a read index, in order to serve a linearizable read.
     ReadIndex {
-        /// Chosen by the follower; unique for its process and never reused.
+        /// A request id chosen by the follower. The follower's process never uses the same id twice.
         context: u64,
     },
     /// Answer to [`Message::ReadIndex`].
@@ -84,11 +84,11 @@ pub enum Message {
     TimeoutNow,
     /// Sends the cluster identity to an uninitialised node that is one of the initial members. Not part of Raft.
     Format(ClusterIdentity),
-    /// Asks the receiver to record changes, so that the sender's watches can resume there. Not part of Raft.
+    /// Asks the receiver to record key changes, so that clients with watches on the sender can resume them on the receiver. Not part of Raft.
     Watched,
     /// Forwards a client's write to the leader of the envelope's term. Not part of Raft.
     Forward {
-        /// Chosen by the sender; unique among its writes.
+        /// An id chosen by the sender, unique among the writes that it forwards.
         number: u64,
         /// The write.
         write: Write,
@@ -130,7 +130,7 @@ pub struct AppendEntries {
     pub commit: Index,
     /// The index that `digest` refers to, or 0 if there is no digest.
     pub digest_index: Index,
-    /// The majority's digest of the state at `digest_index`, or a request for the receiver's digest.
+    /// The digest of the state at `digest_index` that a majority has reported, or a special value that requests the receiver's digest.
     pub digest: u64,
     /// Consecutive entries that follow `previous`.
     pub entries: Vec<Entry>,
@@ -157,8 +157,8 @@ pub struct AppendReply {
     pub sync_us: u32,
 }
 
-/// The writes that a node still has space for, from the least to the most restrictive level. A follower reports its level in
-/// [`AppendReply::digest`] when `digest_index` is 0, where older versions ignore it.
+/// The kinds of writes that a node still has space for. The variants are ordered from least to most restrictive. A follower reports its
+/// capacity in [`AppendReply::digest`] when `digest_index` is 0. Older versions ignore the field in that case.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Capacity {

@@ -14,7 +14,7 @@ pub const PASSWORD_BYTES_MAX: usize = 1024;
 
 const SALT_AT: usize = 8;
 const TAG_AT: usize = 24;
-/// New hashes use the lowest cost. The upper bound limits the work that one login causes on a server.
+/// The accepted range of memory costs. New hashes use the minimum. The maximum limits the work that one login causes on a server.
 const MEMORY_KIB: RangeInclusive<u32> = 19 * 1024..=64 * 1024;
 const PASSES: RangeInclusive<u32> = 2..=4;
 

@@ -171,7 +171,7 @@ impl Op<'_> {
         !matches!(self, Self::Test(_) | Self::Stop | Self::Get(_))
     }
 
-    /// Returns whether the operation can reveal more than the existence of its key, which every write reveals.
+    /// Returns whether the operation can reveal more about its key than whether the key exists. Every write reveals whether its key exists.
     pub fn reads(&self) -> bool {
         !matches!(
             self,

@@ -7,7 +7,7 @@ use crate::ids::NodeId;
 pub struct Receipt {
     /// The node that answered.
     pub node: NodeId,
-    /// The stages in order, each with its duration. Together they span the time from the wake-up that delivered the request to the reply.
+    /// The stages in order, each with its duration. The first begins when the server wakes up to read the request, and the last ends with the reply.
     pub stages: Vec<(Stage, u32)>,
     /// For a write: each member's timings, in the order in which the acknowledgements arrived. Members that did not acknowledge come last.
     pub members: Vec<MemberTimes>,
@@ -20,8 +20,8 @@ pub struct Receipt {
 pub struct MemberTimes {
     /// The member.
     pub node: NodeId,
-    /// The time from when the leader passed the entry to its log and its followers until this member acknowledged the entry as
-    /// durable, or `None` if no acknowledgement arrived in time.
+    /// How long this member took to acknowledge the entry as durable, or `None` if no acknowledgement arrived in time. The time counts
+    /// from the moment the leader passed the entry to its log and its followers.
     pub durable_us: Option<u32>,
     /// How long the append waited in the queue of the member's log.
     pub queue_us: u32,
@@ -32,7 +32,7 @@ pub struct MemberTimes {
 /// A stage of a request on the node that answers it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// From the wake-up that delivered the request until the request was decoded.
+    /// From the moment the server woke up to read the request until the request was decoded.
     Decode,
     /// Waiting for the Raft thread to pick up the request.
     Queue,
@@ -44,7 +44,7 @@ pub enum Stage {
     Apply,
     /// Waiting for the members' timings, up to a time limit. Only requests with the explain flag have this delay.
     Held,
-    /// For a read: waiting for the read permit, from when the Raft thread picked up the request until the state was known to be current.
+    /// For a read: from the moment the Raft thread picked up the request until the node's state was known to be current.
     Permission,
     /// Until the reply was encoded. For a read this includes the lookup.
     Reply,

@@ -24,7 +24,7 @@ pub enum Status {
     NotFound = 404,
     /// The key exists.
     Exists = 409,
-    /// The view has expired; start the scan again.
+    /// The scan's view (its pinned revision) has expired. Start the scan again.
     ViewExpired = 410,
     /// A condition was not met. The [`Reason`] specifies which.
     ConditionFailed = 412,
@@ -108,7 +108,7 @@ pub enum Reason {
     OwnsTooMany = 30,
     /// The results of the transaction would exceed the size limit of a reply.
     ResultsTooLarge = 31,
-    /// The node's log lacks entries that the node has acknowledged, and no other process with the same disk id is connected.
+    /// The node's log lacks entries that the node has acknowledged. No other process with the same disk id is connected.
     ShortLog = 32,
     /// The user lacks the permission.
     Denied = 33,
@@ -118,7 +118,7 @@ pub enum Reason {
     LastAdministrator = 35,
     /// The maximum number of users or permissions has been reached.
     TooManyUsers = 36,
-    /// The permission cannot be revoked: the user does not have it on this prefix, or has it on a shorter prefix.
+    /// The permission cannot be revoked, because the user either lacks it on this prefix or holds it through a grant on a shorter prefix.
     NotGranted = 37,
     /// The user `default` cannot be removed.
     BuiltIn = 38,
@@ -174,7 +174,8 @@ pub struct Reply<'a> {
     pub leader: Option<LeaderHint<'a>>,
     /// The data returned by the request.
     pub body: ReplyBody<'a>,
-    /// The encoded [receipt](crate::receipt) of an explained request, or the expiries of a page ([`KeyExpiry::of_page`]). Usually empty.
+    /// The encoded [receipt](crate::receipt) if the request had the explain flag, or the key expiries of a page ([`KeyExpiry::of_page`]).
+    /// Usually empty.
     pub trailer: &'a [u8],
 }
 
@@ -243,7 +244,8 @@ pub struct SessionTerms {
     pub id: SessionId,
     /// The idle time after which the session or lease expires, in milliseconds of log time.
     pub ttl_ms: u64,
-    /// The maximum number of requests in flight: sequence `s` may be sent only after `s - window` has its final answer.
+    /// The maximum number of requests in flight. The request with sequence number `s` may be sent only after request `s - window` has its
+    /// final answer.
     pub window: u32,
 }
 
@@ -323,7 +325,7 @@ pub struct Item<'a> {
 /// A page of a scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page<'a> {
-    /// The view to pass when requesting the next page, or `None` on the last page.
+    /// The view (pinned revision) to pass when requesting the next page, or `None` on the last page.
     pub view: Option<ViewId>,
     /// The number of keys that this page covers. This is also set for a `count_only` scan, which returns no items.
     pub count: u64,

@@ -74,9 +74,9 @@ pub enum Request<'a> {
     /// Watches a range of keys. The server sends [`crate::watch::Events`] until the connection closes or an ordinary reply
     /// terminates the watch.
     Watch(Watch<'a>),
-    /// Cancels the watch with this request id. The single reply follows any events that the watch has already produced.
+    /// Cancels the watch with this request id. The server sends one reply, after any events that the watch has already produced.
     Unwatch(RequestId),
-    /// Releases a view before the scan's last page.
+    /// Releases the view ([`ViewId`]) of a scan that stops before its last page.
     CloseView(ViewId),
     /// Reads the node's [`crate::reply::NodeStatus`].
     Status,
@@ -96,8 +96,8 @@ pub enum Request<'a> {
         /// Only leases with a higher id are returned.
         after: SessionId,
     },
-    /// Authenticates the connection. Later requests wait for the login and then run as this user. If the status is not 200, the
-    /// server closes the connection without executing them.
+    /// Authenticates the connection. Later requests wait for the login and then run as this user. If the login fails (any status but 200),
+    /// the server closes the connection without executing those requests.
     Login {
         /// The user's name.
         user: &'a str,

@@ -1,4 +1,4 @@
-//! Reports of process starts, which nodes use to detect copies of a data directory.
+//! Reports about the runs of a member's server process, which nodes use to detect copies of a data directory.
 //!
 //! The frame has no [`Kind`](crate::Kind), because adding a variant to that enum or to [`Message`](crate::message::Message) would break
 //! programs that match them exhaustively.
@@ -13,8 +13,10 @@ use crate::wire::Fields;
 pub const START_REPORT_LEVEL: u32 = 5;
 const PAYLOAD_BYTES: usize = 40;
 
-/// A process start on a member's data directory that a leader has accepted. Each node reports its own start to every peer. A node
-/// reports another member's start to the leader if a process with that member's disk id does not have the start in its history.
+/// A report that a leader has accepted a particular run of a member's server process.
+///
+/// Each node reports its own run to every peer. A node also reports another member's run to the leader if it meets a process that has
+/// that member's disk id but lacks the run in its start history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StartReport {
     /// The sender's cluster.
@@ -23,7 +25,7 @@ pub struct StartReport {
     pub node: NodeId,
     /// The member's disk id.
     pub incarnation: Incarnation,
-    /// The accepted start.
+    /// The run that the leader accepted.
     pub start: Start,
 }
 

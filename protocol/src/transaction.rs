@@ -49,7 +49,7 @@ pub struct Condition<'a> {
     pub is: Comparison,
 }
 
-/// A property of a key and the value to compare it with. For a missing key, all numbers are 0 and the value is unequal to every value.
+/// A property of a key and the operand to compare it with. For a missing key, all numeric properties are 0, and `Value` is unequal to any operand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CompareTarget<'a> {

@@ -45,7 +45,7 @@ pub struct User {
 pub struct UserList {
     /// The connection's user.
     pub caller: UserId,
-    /// The users, sorted by id. An administrator sees all users. Other callers see only the users whose permissions they have.
+    /// The users, sorted by id. An administrator sees all users. Any other caller sees only the users whose permissions apply to that caller.
     pub users: Vec<User>,
 }
 

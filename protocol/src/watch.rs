@@ -47,7 +47,7 @@ pub struct Events<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Part {
-    /// Changes. A frame without changes only reports that the watch is complete up to its revision.
+    /// Changes to keys. An empty frame reports that all changes up to the frame's revision have been sent.
     Changes = 1,
     /// The first current keys of the range. The client must discard its previous copy of the range.
     First = 2,

@@ -85,8 +85,8 @@ impl<'a> Fields<'a> {
         std::str::from_utf8(self.bytes(field)?).map_err(|_| DecodeError::Utf8(field))
     }
 
-    /// Reads an element count and checks that the remaining input has `element_bytes_min` bytes per element, which makes the count safe to
-    /// allocate for.
+    /// Reads an element count and checks that the remaining input has at least `element_bytes_min` bytes per element. The caller can
+    /// therefore safely allocate that many elements.
     pub(crate) fn count(&mut self, element_bytes_min: usize, field: &'static str) -> Result<usize, DecodeError> {
         let count = self.u32(field)?;
         match usize::try_from(count) {

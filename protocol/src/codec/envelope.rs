@@ -257,7 +257,7 @@ impl AppendEntries {
         Ok(append)
     }
 
-    /// Decodes consecutive entries after `previous`, with terms up to `term`.
+    /// Decodes the consecutive entries that follow `previous`. No entry may have a term above `term`.
     fn take_entries(
         &mut self,
         count: usize,
@@ -347,7 +347,7 @@ fn flag(fields: &mut Fields<'_>, field: &'static str) -> Result<bool, DecodeErro
     Ok(flag)
 }
 
-/// Reads the presence flag of `value`, which precedes the flag on the wire. An absent value must be all zeroes.
+/// Reads the flag that says whether `value` is present. On the wire, the flag follows the value. An absent value must be all zeroes.
 fn present<T: Default + PartialEq>(
     fields: &mut Fields<'_>,
     value: T,

@@ -15,7 +15,7 @@ use crate::wire::{bytes_len, put_bytes, put_count, Fields};
 const MAGIC: &[u8; 8] = b"RAFTKV\r\n";
 /// Bytes of a HELLO before its member list.
 const HELLO_FIXED_BYTES: usize = 40;
-/// The size of the optional `Life` at the end of a HELLO, without its start numbers.
+/// The size of the optional `Life` (the start history) at the end of a HELLO, without its list of random numbers.
 const LIFE_FIXED_BYTES: usize = 36;
 /// Bytes of a REFUSAL before its text.
 const REFUSAL_FIXED_BYTES: usize = 16;
@@ -39,7 +39,7 @@ impl Hello {
     pub const FRAME_BYTES_MAX: usize = 64 * 1024;
 
     /// Checks the bytes received so far on a new connection. Returns [`DecodeError::NotRaftkv`] as soon as they cannot be the start of
-    /// a HELLO or of its answer. Text protocols are detected because their first bytes form an excessive frame length.
+    /// a HELLO or of its answer. A text protocol is detected because its first bytes, read as a frame length, exceed the size limit.
     pub fn recognise(bytes: &[u8]) -> Result<(), DecodeError> {
         let length = bytes.get(..4).map(LittleEndian::read_u32);
         let length_fits = length.is_none_or(|length| (length as usize) <= Self::FRAME_BYTES_MAX - 4);

@@ -1,4 +1,4 @@
-//! Encoding of the FORWARD and FORWARD_REPLY payloads after the write's number.
+//! Encoding of FORWARD and FORWARD_REPLY payloads, except for their first field, the number that identifies the write.
 
 use bytes::{BufMut, Bytes};
 

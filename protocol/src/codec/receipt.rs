@@ -95,7 +95,7 @@ fn put_presence(out: &mut impl BufMut, is_there: bool) {
     out.put_slice(&[0, 0, 0]);
 }
 
-/// Reads the presence flag of `value`, which precedes the flag on the wire. An absent value must be 0.
+/// Reads the flag that says whether `value` is present. On the wire, the flag follows the value. An absent value must be 0.
 fn presence<T: Default + PartialEq>(
     fields: &mut Fields<'_>,
     value: T,

@@ -166,7 +166,7 @@ impl<'a> Request<'a> {
         frame.payload().get(..8).map(|id| RequestId(LittleEndian::read_u64(id)))
     }
 
-    /// Returns the request id from the first bytes of an oversized frame, for the error reply that precedes closing the connection.
+    /// Reads the request id from the first bytes of an oversized frame, so that an error reply can be sent before the connection is closed.
     /// These bytes are not verified. A wrong id is harmless, because the connection is closed anyway.
     pub fn id_of_prefix(bytes: &[u8]) -> Option<RequestId> {
         let id = bytes.get(HEADER_BYTES..HEADER_BYTES + 8)?;

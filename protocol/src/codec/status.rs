@@ -110,7 +110,7 @@ impl NodeStatus {
     }
 }
 
-/// An empty `Build` is encoded as zero bytes, which matches the status of nodes that predate these fields.
+/// An empty `Build` adds no bytes to the status, so the encoding matches that of older nodes, which lack these fields.
 impl Build {
     fn is_known(&self) -> bool {
         *self != Self::default()

@@ -16,7 +16,7 @@ const SET_PASSWORD: u8 = 3;
 const GRANT: u8 = 4;
 const REVOKE: u8 = 5;
 
-/// Bytes of a user with an empty name and no grants, and of a grant on all keys.
+/// The size of a user with an empty name and no grants. `GRANT_BYTES_MIN` is the size of a grant with an empty prefix.
 const USER_BYTES_MIN: usize = 13;
 const GRANT_BYTES_MIN: usize = 5;
 

@@ -87,7 +87,7 @@ fn a_truncated_frame_needs_more() {
     });
 }
 
-/// Returns the sample as an older sender would encode it: a status without `build`, or a HELLO without `life`.
+/// Returns the sample as an older sender would encode it: a status without its `build` field, or a HELLO without its `life` field.
 fn older(sample: &Sample) -> Option<(usize, Sample)> {
     let whole = sample.encode().len();
     let mut sample = sample.clone();

@@ -60,7 +60,7 @@ fn stamp(path: &Path) -> Option<Stamp> {
 }
 
 impl AccessArgs {
-    /// Reads the files and the password. Files that change are read again for the next connection.
+    /// Loads the credential files and the password. If a file changes later, it is read again for the next connection.
     pub(crate) fn load(&self) -> Result<Access, Report> {
         if let Some(access) = self.loaded.get() {
             return Ok(access.clone());

@@ -667,7 +667,8 @@ pub(crate) fn directory() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|path| existing_or_intended(&path, false))
 }
 
-/// Splits the addresses without validating them. Only the commands that use them do, so that a bad client variable cannot stop a node.
+/// Splits the addresses without validating them. Only commands that use the addresses validate them, so that an invalid
+/// `RAFTKV_ENDPOINTS` cannot prevent a node from starting.
 fn parse_endpoints(text: &str, is_variable: bool) -> Result<Endpoints, String> {
     let addresses = items(&plain(text)).into_iter().map(str::to_owned).collect();
     Ok(Endpoints { addresses, is_variable })

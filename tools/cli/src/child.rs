@@ -20,14 +20,14 @@ use crate::report::Report;
 use crate::signals::{self, Event, Signals};
 use guardian::Guardian;
 
-/// The time between SIGTERM and SIGKILL for a process group when its lock is lost or this process is killed.
+/// How long the command's process group has between SIGTERM and SIGKILL, after the lock is lost or raftkv itself is killed.
 pub(crate) const GRACE: Duration = Duration::from_secs(5);
 
 /// Starts one command at a time.
 pub(crate) struct Launcher<'a> {
     command: &'a [OsString],
     guardian: Guardian,
-    /// Whether this process inherited an ignored SIGCHLD. If so, the command inherits it too.
+    /// Whether SIGCHLD was ignored when this process started. If so, the command also starts with SIGCHLD ignored.
     ignores_children: bool,
 }
 
@@ -39,12 +39,12 @@ pub(crate) struct Job<'a> {
     /// The exit status of the command's own process.
     status: Option<ExitStatus>,
     pub(crate) input: Option<ChildStdin>,
-    /// The terminal, while the group is in its foreground.
+    /// The terminal, while the command's process group is in the foreground.
     terminal: Option<File>,
 }
 
 impl<'a> Launcher<'a> {
-    /// Creates a launcher. Call this before opening connections, because the forked guardian would keep them open.
+    /// Creates a launcher and forks the `Guardian` process. Call this before opening connections, because that process would keep them open.
     pub(crate) fn new(command: &'a [OsString]) -> Result<Self, Report> {
         let ignores_children = signals::is_ignored(SIGCHLD);
         // SAFETY: both calls take numbers and touch no memory. With SIGCHLD ignored, no exit status could be read; as a subreaper this
@@ -107,7 +107,7 @@ impl Job<'_> {
         self.status.is_some() && !signal_group(self.group, 0)
     }
 
-    /// Sends a signal followed by SIGCONT, so that a suspended group also acts on it.
+    /// Sends a signal followed by SIGCONT, so that the group acts on the signal even if it is suspended.
     pub(crate) fn interrupt(&self, signal: c_int) {
         self.signal(signal);
         self.signal(SIGCONT);

@@ -26,7 +26,8 @@ fn begins_form(word: &[u8]) -> bool {
     [&b"-"[..], b"@", b"text:", b"hex:", b"b64:"].iter().any(|form| word.starts_with(form))
 }
 
-/// Whether `word` has the syntax of a flag: only letters, digits, dots and dashes up to any `=`, as in `-o`, `-5` or `--output=..`.
+/// Whether `word` has the syntax of a flag, like `-o`, `-5` or `--output=..`. The part before any `=` must consist of letters, digits,
+/// dots and dashes.
 fn may_be_flag(word: &str) -> bool {
     let name = word.strip_prefix("--").unwrap_or(&word[1..]);
     let name = name.split_once('=').map_or(name, |(name, _)| name);

@@ -224,7 +224,7 @@ pub(crate) const MAN: &str = "\
 Examples:
   raftkv man ~/.local/share/man/man1    then: man raftkv, man raftkv-serve";
 
-/// Examples for subcommands that their parent command's help omits.
+/// Examples for subcommands that have no example in their parent command's help.
 const OF_SUBCOMMANDS: &str = "\
 Examples:
   raftkv bench calibrate             compare the load generator with other tools

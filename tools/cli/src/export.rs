@@ -55,7 +55,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ExportArgs
     Ok(ExitCode::from(exit::DONE))
 }
 
-/// Waits until the node has applied its initial commit index, or until `timeout` elapses, and returns its status.
+/// Reads the node's commit index, and waits at most `timeout` until the node has applied that index. Returns the node's status.
 pub(crate) fn caught_up(client: &mut Client, address: &str, timeout: Duration) -> Result<NodeStatus, Error> {
     let begun = Instant::now();
     let mut status = client.status_of(address)?;

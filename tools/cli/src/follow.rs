@@ -22,7 +22,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 const QUIET: Duration = Duration::from_secs(3);
 /// The initial and maximum delay before a failed command is run again.
 const RETRY: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
-/// The maximum time spent collecting the changes that arrived during a run. A gap of [`BACKLOG_GAP`] ends the collection earlier.
+/// The maximum time spent collecting the changes that arrived while the command ran. Collection ends earlier if no event arrives for [`BACKLOG_GAP`].
 const BACKLOG: Duration = Duration::from_secs(1);
 const BACKLOG_GAP: Duration = Duration::from_millis(20);
 /// The pause between attempts to reach a node.
@@ -165,7 +165,8 @@ fn run_each(events: &mut Events<'_>, command: &[OsString]) -> Result<ExitCode, R
     }
 }
 
-/// Runs the command with `lines` as its input. A stop signal is forwarded, and terminates this process after the command's group has exited.
+/// Runs the command with `lines` as its input. A stop signal is forwarded to the command's process group. Once the group has exited,
+/// the signal terminates this process too.
 fn run_once(launcher: &Launcher<'_>, lines: Vec<String>) -> Result<ExitStatus, Report> {
     let signals = Signals::block_for_child();
     let mut job = launcher.start(|command| command.stdin(Stdio::piped()))?;

@@ -21,7 +21,8 @@ use crate::{exit, output, text};
 
 /// The maximum number of records in flight.
 const DEPTH: usize = 256;
-/// The maximum bytes in flight; a single record may exceed it. The limit is needed because a record's timeout runs while it is queued.
+/// The maximum number of bytes in flight, although a single record may be larger. The limit keeps the queue short, because the time
+/// that a record spends queued counts towards its timeout.
 const DEPTH_BYTES: usize = 4 * 1024 * 1024;
 /// The number of chunks read ahead, each of at most [`CHUNK_BYTES`].
 const CHUNKS: usize = 4;
@@ -263,7 +264,7 @@ impl Import<'_> {
 }
 
 impl Tally {
-    /// Records a failure. The first one is reported, except that a possibly applied write takes precedence over unapplied ones.
+    /// Records a failure. The import reports its first failure, but prefers a write that may have been applied over writes that were not.
     fn fail(&mut self, sent: Sent, error: Error) {
         let is_reported =
             self.failed.as_ref().is_some_and(|(_, told)| told.effect != Effect::None || error.effect == Effect::None);

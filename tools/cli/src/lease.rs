@@ -1,4 +1,4 @@
-//! `raftkv lease`: opens, renews, closes and lists leases. The JSON output calls a lease "session", its released name.
+//! `raftkv lease`: opens, renews, closes and lists leases. The JSON output calls a lease "session", as earlier releases did.
 
 use std::process::ExitCode;
 use std::time::Duration;

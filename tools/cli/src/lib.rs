@@ -68,7 +68,7 @@ const LOCAL_NODES: u16 = 9;
 const LOCAL_BASE_PORT: u16 = 7400;
 /// The timeout for asking a local node which cluster it belongs to.
 const LOCAL_TIMEOUT: Duration = Duration::from_millis(500);
-/// The time after which a cluster that cannot be reached is reported as unreachable.
+/// How long all endpoints must be unreachable before a command fails.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Prints a usage error as JSON and returns the exit code.
@@ -76,8 +76,8 @@ pub fn usage_as_json(what: &str) -> ExitCode {
     Report::usage(what).show(Output::Json)
 }
 
-/// Reports why `bench` or `flamegraph` has no result, and returns the exit code. `effect` is reported if the error does not
-/// determine the effect.
+/// Reports why `bench` or `flamegraph` has no result, and returns the exit code. `effect` states whether the command may have changed
+/// any data, and is used only if `error` does not settle that question.
 pub fn not_measured(what: &str, error: &std::io::Error, effect: protocol::reply::Effect, as_json: bool) -> ExitCode {
     Report::not_measured(what, error, effect).show(if as_json { Output::Json } else { Output::Text })
 }
@@ -209,7 +209,8 @@ fn checked_endpoints(globals: &Globals) -> Result<Vec<String>, Report> {
     Ok(endpoints(globals))
 }
 
-/// Returns the endpoints for commands with several clients. Default endpoints that answer for a different cluster than the first are omitted.
+/// Returns the endpoints for commands with several clients. If the endpoints are the defaults, omits those that belong to a different
+/// cluster than the first endpoint that reports a cluster.
 fn endpoints_of_one_cluster(globals: &Globals) -> Result<Vec<String>, Report> {
     let mut endpoints = checked_endpoints(globals)?;
     if globals.endpoints.is_empty() {

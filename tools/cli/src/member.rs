@@ -19,9 +19,9 @@ use crate::{exit, output, table, text};
 
 /// The interval for polling a new member's progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The time without progress after which the command stops waiting for a new member. The leader continues to replicate to it.
+/// How long the command waits for a new member that makes no progress. After the command gives up, the leader keeps replicating to the member.
 const STUCK: Duration = Duration::from_secs(60);
-/// The JSON `result` of a removal. Scripts may compare it, so it keeps its released wording.
+/// The JSON `result` of a removal. The wording is unchanged from earlier releases, because scripts may depend on it.
 const REMOVED: &str = "is no member any more";
 
 pub(crate) fn run(
@@ -56,7 +56,7 @@ pub(crate) fn run(
     Ok(ExitCode::from(exit::DONE))
 }
 
-/// The combined view of all nodes.
+/// The state of the cluster, combined from the replies of all nodes.
 struct Cluster {
     rows: Vec<Row>,
     /// The member list from the leader, or else from the first node that answers.
@@ -213,7 +213,8 @@ fn admission(cluster: &Cluster, node: &WaitingNode) -> String {
     }
 }
 
-/// Runs `member add` or `member replace`. The waiting node becomes a member and, unless it is a learner, a voter once it has caught up.
+/// Runs `member add` or `member replace`. The waiting node becomes a member. Unless it is to remain a learner, it becomes a voter once it
+/// has caught up.
 fn admit(
     client: &mut Client,
     globals: &Globals,
@@ -274,7 +275,7 @@ fn admit(
     said(globals, id, if vote == Vote::Has { "is a member with a vote" } else { "is a member without a vote" }, &now)
 }
 
-/// Rejects a loopback address unless another member has one. On other machines, it would lead to the wrong process.
+/// Rejects a loopback address unless another member also uses loopback. On other machines, a loopback address would not reach this node.
 fn check_reachable(members: &Members, id: u32, [client, peer]: [&str; 2]) -> Result<(), Report> {
     let is_loopback = |address: &str| {
         Address::parse(address).is_ok_and(|address| match address.ip() {
@@ -358,7 +359,8 @@ fn said(globals: &Globals, id: u32, what: &str, cluster: &Cluster) -> Result<(),
     })
 }
 
-/// Prints a dry run: the voters and tolerated failures before and after. `votes` is whether the node votes afterwards; `None` means unchanged.
+/// Prints the result of a dry run: the voters and the number of tolerated failures, before and after the change. `votes` says whether
+/// the node votes after the change, and is `None` if the change does not affect its vote.
 fn print_dry_run(globals: &Globals, id: u32, what: &str, cluster: &Cluster, votes: Option<bool>) -> Result<(), Report> {
     let (before, mut after) = (cluster.voters(), cluster.voters());
     if let Some(votes) = votes {

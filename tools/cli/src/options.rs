@@ -5,7 +5,8 @@ use clap::{Arg, Args as _, Command};
 use crate::args::Globals;
 use crate::examples;
 
-/// The common options that apply to each command, by its path after `raftkv`. All options apply to a command that is not listed.
+/// The common options that apply to each command. A command is identified by its words after `raftkv`. All options apply to a command that
+/// is not listed.
 const APPLY: &[(&[&str], &[&str])] = &[
     (&["completion"], &[]),
     (&["man"], &[]),
@@ -82,8 +83,8 @@ fn fit_one(command: Command, path: &[&str], common: &[Arg]) -> Command {
     }))
 }
 
-/// Replaces the options for TLS and login by one line in the help of each command, so that its examples stay on the screen. The manual and
-/// the completions keep them.
+/// Replaces the options for TLS and login by one line in the help of each command, so that the examples stay on the screen. The man pages
+/// and shell completions still list these options.
 pub fn abridge(whole: Command) -> Command {
     let is_access = |option: &&Arg| option.get_help_heading() == Some(crate::access::HEADING);
     let access: Vec<Arg> = Globals::augment_args(Command::new("")).get_arguments().filter(is_access).cloned().collect();

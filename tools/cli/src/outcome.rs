@@ -20,7 +20,8 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, number: Number) -> Res
     Ok(ExitCode::from(code(&fate)))
 }
 
-/// Returns the exit code: success if the write was executed (even if refused), safe to retry if it never was, and otherwise unknown.
+/// Returns the exit code for a write's outcome: "success" if the write was executed, even with an error as its result, "safe to retry"
+/// if the write was never executed, and otherwise "outcome unknown".
 fn code(fate: &Fate) -> u8 {
     match fate {
         Fate::Executed(_) => exit::DONE,

@@ -71,7 +71,8 @@ impl Report {
         }
     }
 
-    /// Reports that no node returned its status. A denial is preferred over other errors, because it is more informative.
+    /// Reports that no node returned its status. If any node denied access, the report shows that denial, which is more informative than
+    /// other errors.
     pub(crate) fn of_no_answer(reports: &[NodeReport], subject: &str) -> Self {
         let errors = reports.iter().filter_map(|report| report.status.as_ref().err());
         Self::of(errors.min_by_key(|error| error.denial().is_none()).expect("someone was asked"), subject)
@@ -102,8 +103,8 @@ impl Report {
         }
     }
 
-    /// Reports a failed measurement. A benchmark may already have written its own keys. A missing program or a conflicting file is
-    /// detected before any load starts, so those errors have no effect.
+    /// Reports a failed measurement. In general, a benchmark may already have written its own keys. A missing program or a conflicting file
+    /// is detected before any load starts, so for those errors the report states that nothing was changed.
     pub(crate) fn not_measured(wanted: &str, error: &std::io::Error, effect: Effect) -> Self {
         use std::io::ErrorKind::{AlreadyExists, NotFound, PermissionDenied};
         let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
@@ -177,7 +178,7 @@ impl Report {
     }
 }
 
-/// Describes a denial without the client library's remedy, which does not mention command-line flags.
+/// Describes a denial. Omits the client library's suggested remedy, because that text does not mention command-line flags.
 pub(crate) fn no_access(error: &Error) -> String {
     let why = if error.message.is_empty() { error.reason.to_string() } else { error.message.clone() };
     format!("no access at {}: {why}", error.endpoint.as_deref().unwrap_or("the cluster"))

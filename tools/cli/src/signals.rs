@@ -90,7 +90,8 @@ impl Signals {
         }
     }
 
-    /// Waits up to `timeout` and returns whether a stop signal arrived. For use while no child runs: other signals have their usual effect.
+    /// Waits up to `timeout` and returns whether a stop signal arrived. Other signals have their usual effect, so use this only while no
+    /// child is running.
     pub(crate) fn is_stopped_within(&self, timeout: Duration) -> bool {
         match self.wait_for(timeout) {
             Some(Event::Stop(_)) => return true,

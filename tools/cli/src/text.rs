@@ -16,7 +16,8 @@ const EXCERPT_CHARS_MAX: usize = 80;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Key {
     pub(crate) bytes: Vec<u8>,
-    /// The exact bytes of the file or pipe, if a line ending or byte-order mark was stripped. A key with these bytes may also exist.
+    /// The exact bytes of the file or pipe, if a line ending or byte-order mark was stripped. The store may also hold a key with these
+    /// unstripped bytes.
     pub(crate) as_given: Option<Vec<u8>>,
 }
 

@@ -257,7 +257,8 @@ impl ParsedCondition {
         }
     }
 
-    /// Converts `<=` and `>=` to the protocol's strict comparisons by moving the bound. No revision, version or lease id reaches `u64::MAX`.
+    /// Converts `<=` and `>=` to the protocol's `<` and `>` by moving the bound by one. `>= 0` becomes `< u64::MAX`, which always holds,
+    /// because no revision, version or lease id reaches `u64::MAX`.
     fn or_equal(mut self) -> Result<Self, String> {
         use ParsedTarget::{CreateRevision, Owner, Revision, Value, Version};
         match (&mut self.fact, self.is) {

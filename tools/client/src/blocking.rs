@@ -32,7 +32,7 @@ const READ_BYTES: usize = 64 * 1024;
 const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 impl Connection {
-    /// Connects, sends `hello`, and logs in if the node accepts it. `timeout` applies to each step and to every later write.
+    /// Connects and sends `hello`, then logs in if the node accepts the HELLO. `timeout` applies to each step and to every later write.
     pub(crate) fn open(
         endpoint: &str,
         access: &Access,

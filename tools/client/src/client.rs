@@ -89,7 +89,7 @@ pub struct Scan<'a> {
     /// The first key of the next page.
     from: Vec<u8>,
     view: Option<ViewId>,
-    /// The node that holds the view. No other node can serve the remaining pages.
+    /// The node that holds the scan's view (its pinned revision). No other node can serve the remaining pages.
     holder: Option<EndpointId>,
     page: VecDeque<ScanItem>,
     /// The expiries of the keys in `page`, if requested.
@@ -421,8 +421,8 @@ impl Client {
         })
     }
 
-    /// Returns the status of every node: first the configured endpoints, then any other members that those nodes report. The nodes
-    /// of each round are queried in parallel.
+    /// Returns the status of every node. The configured endpoints are queried first, in parallel. Any other members that they report are
+    /// then queried in the same way.
     pub fn status_all(&mut self) -> Vec<NodeReport> {
         let mut reports = self.ask_status(&self.pipeline.settings().endpoints.clone(), Pipeline::endpoint);
         loop {

@@ -1,4 +1,4 @@
-//! A clock that keeps running during system suspend, because a lease also expires while its holder's machine sleeps.
+//! A clock that keeps running during system suspend. A lease holder needs such a clock, because its lease can expire while its machine sleeps.
 
 use std::time::Duration;
 

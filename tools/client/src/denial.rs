@@ -32,7 +32,7 @@ pub enum Denial {
     Permission,
     /// This process may not open the node's Unix socket.
     Socket,
-    /// The client uses a Unix socket, but the request had to go over TCP to another node, usually the leader, which denied it.
+    /// The client uses a Unix socket, but had to send the request over TCP to another node, usually the leader. That node denied access.
     BeyondSocket,
 }
 
@@ -73,7 +73,8 @@ pub(crate) struct Denied {
     /// The node's reason, if it gave one.
     pub(crate) reason: Reason,
     pub(crate) text: String,
-    /// Whether a transient failure would look the same. A client that has connected before ignores such a denial.
+    /// Whether the denial is only a guess, because a transient failure would look the same. A client that has connected before treats such
+    /// a denial as a transient failure.
     pub(crate) is_guess: bool,
 }
 
@@ -150,7 +151,7 @@ fn bare(name: &str) -> &str {
     name.split_once('(').map_or(name, |(_, inner)| inner.trim_matches(['"', ')']))
 }
 
-/// Checks the reply to LOGIN. An error that contains no [`Denied`] means that the node cannot verify logins right now.
+/// Checks the reply to LOGIN. If the returned error does not wrap a [`Denied`], the node is temporarily unable to verify logins.
 pub(crate) fn check_login(reply: &Reply<'_>) -> io::Result<()> {
     let reason = reply.header.reason;
     let text = || match reply.body {

@@ -43,8 +43,7 @@ pub struct Settings {
     pub sessions: bool,
     /// How long to wait for one connection.
     pub connect_timeout: Duration,
-    /// The timeout for an unreachable cluster: operations fail early once every known endpoint has been unreachable for this long.
-    /// With `None`, they wait until their deadline.
+    /// How long all known endpoints must be unreachable before operations fail early. With `None`, operations wait until their deadline.
     pub unreachable_patience: Option<Duration>,
     /// The seed for the random jitter of retry delays. Any value is valid.
     pub seed: u64,
@@ -124,8 +123,9 @@ pub struct Pipeline {
     /// The connection to each endpoint.
     links: BTreeMap<EndpointId, Link>,
     names: Names,
-    /// The cluster id that the configured endpoints have reported, or 0. A redirect address may lead to another cluster from this
-    /// client's network, as 127.0.0.1 does through a tunnel. Writes sent there would be lost.
+    /// The cluster id that the configured endpoints have reported, or 0. Addresses from redirects are checked against this id, because from
+    /// the client's network they may lead to another cluster. For example, a client that connects through a tunnel may be redirected to
+    /// 127.0.0.1. Writes sent to the wrong cluster would be lost.
     cluster: ClusterId,
     /// Whether the configured endpoints must also belong to the cluster that answered first.
     stays_in_cluster: bool,
@@ -153,12 +153,13 @@ struct Operation {
     explain: bool,
 }
 
-/// An upper bound on the frames that a server sends: a value, or a page with at least one item. Longer requests are not sent,
-/// because no server accepts more than one value with its key, regardless of its settings.
+/// The size limit for a frame in either direction. A server's largest frame holds one value, or one page with at least one item.
+/// Longer requests are not sent, because no server, whatever its settings, accepts a request much larger than one key and one value.
 const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The timeout of one read attempt when the node has received the request but does not reply.
 const READ_ATTEMPT: Span = Span(1_000_000_000);
-/// The node is asked to answer a read this long before the client's deadline, but at most an eighth of the remaining time earlier.
+/// How much earlier than the client's own deadline a node must answer a read, in milliseconds. The margin is capped at an eighth of the
+/// remaining time.
 const READ_ANSWER_MS: u32 = 50;
 const SPARE_MAX: usize = 1024;
 /// The poll token for completed DNS lookups. Endpoints use the low token values.
@@ -284,14 +285,14 @@ impl Pipeline {
         }
     }
 
-    /// Hints that the next write is probably the only one. That write then costs the cluster one commit instead of three and is still
-    /// executed only once. Further writes open a session as usual.
+    /// Hints that the next write is probably the only one. That write then needs one commit instead of three, because no entries are needed
+    /// to open and close a session. The write is still executed only once. Further writes open a session as usual.
     pub fn expect_single_write(&mut self) {
         self.machine.expect_single_write(random());
     }
 
-    /// Treats endpoints of other clusters as unreachable once a node has answered. Use this when the endpoints are guessed. By
-    /// default, the client continues with a new cluster at the same addresses, such as one restored from a backup.
+    /// Restricts the client to the cluster of the first node that answers, and treats endpoints of other clusters as unreachable. Use this
+    /// when the endpoints are guessed. By default, the client accepts a new cluster at the same addresses, such as one restored from a backup.
     pub fn stay_in_one_cluster(&mut self) {
         self.stays_in_cluster = true;
     }
@@ -343,7 +344,7 @@ impl Pipeline {
         Duration::from_nanos(left.saturating_add(999_999) / 1_000_000 * 1_000_000)
     }
 
-    /// Performs the state machine's actions. Returns an `Answered` completion, if any, for the caller that holds the reply.
+    /// Performs the state machine's actions. If one is an `Answered` completion, returns it, because only the caller has the matching reply.
     fn act(&mut self) -> Option<(Token, EndpointId, u32)> {
         let mut answered = None;
         while let Some(action) = self.machine.next_action() {
@@ -637,8 +638,8 @@ impl Pipeline {
         error
     }
 
-    /// Replaces the cause `Unreachable` if a node did answer an earlier attempt. That node's reason explains the failure, and "no node
-    /// could be reached" would be false.
+    /// Replaces the cause `Unreachable` with a node's refusal if that node answered an earlier attempt. The refusal explains the failure,
+    /// whereas "no node could be reached" would be false.
     fn with_last_refusal(&self, failure: Failure) -> Failure {
         let undecided = failure.endpoint.and_then(|endpoint| self.undecided.get(&endpoint));
         if let (Cause::Unreachable, Some(&reason)) = (failure.cause, undecided) {
@@ -696,7 +697,7 @@ impl Pipeline {
 }
 
 /// Closes the session, unless a write is in flight or has an unknown outcome that may still be queried. Does not wait for the
-/// reply, because a session that stays open expires anyway.
+/// reply: if the request is lost, the session expires anyway.
 impl Drop for Pipeline {
     fn drop(&mut self) {
         let Some((connection, request, session)) = self.machine.close_session() else { return };

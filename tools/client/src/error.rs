@@ -23,7 +23,7 @@ pub enum Cause {
     Incompatible,
     /// The request was not sent, because it exceeds the size that any node accepts.
     TooLong,
-    /// The node that held the scan's view is no longer reachable, and no other node can continue the scan.
+    /// The node that held the scan's view (its pinned revision) is no longer reachable, and no other node can continue the scan.
     ViewLost,
     /// No connection could be opened because TLS or the login failed: see [`Error::denial`].
     Denied,

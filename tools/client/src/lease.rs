@@ -40,7 +40,7 @@ struct State {
     is_lost: bool,
     /// Whether the handle was dropped, so that the thread should close the lease.
     is_closing: bool,
-    /// The keys of released locks and claims that could not be removed immediately.
+    /// The keys of released locks and released queue jobs that could not be removed immediately.
     left: Vec<ReleasedKey>,
     /// Whether the thread has work to do before the next renewal is due.
     has_work: bool,
@@ -53,11 +53,11 @@ struct ReleasedKey {
     created: Created,
 }
 
-/// Identifies one creation of a key, because another user of the same lease may create the same key again.
+/// Identifies when a key was created. Other code that shares the lease may create the same key again, and that newer key must not be removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Created {
     At(Index),
-    /// The key was created by this transaction if its conditions were met. The transaction may still be in flight.
+    /// The number of the transaction that created the key, provided that its conditions were met. The transaction may still be in flight.
     By(Number),
     Unknown,
 }
@@ -98,7 +98,7 @@ impl Lease {
         &self.access
     }
 
-    /// Schedules the removal of `key` if the failed transaction that should have created it may have taken effect, or still may.
+    /// Schedules the removal of `key` after the transaction to create it returned `error`. Does nothing if that transaction definitely had no effect.
     pub(crate) fn undo(&self, key: &[u8], error: &Error) {
         if error.effect != Effect::None {
             let created = if let More::Number(number) = error.more { Created::By(number) } else { Created::Unknown };
@@ -178,7 +178,8 @@ impl Shared {
 /// The interval at which a blocked call checks whether it should keep waiting.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Returns the part of the TTL that the client relies on. Log time runs up to 10% fast on older servers, and clock rates differ.
+/// Returns the part of the TTL that the client relies on. The margin is needed because clock rates differ between machines, and because
+/// log time runs up to 10% fast on older servers.
 fn safe_ttl(ttl: Duration) -> Duration {
     ttl * 9 / 10
 }

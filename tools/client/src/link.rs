@@ -57,7 +57,7 @@ pub(crate) struct Route {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Hello,
-    /// Waiting for the reply to LOGIN from a node of this cluster.
+    /// Waiting for the reply to LOGIN. Contains the cluster id that the node reported in HELLO.
     Login(ClusterId),
     Open,
 }
@@ -101,8 +101,8 @@ pub(crate) enum CloseReason {
 const READ_BYTES: usize = 64 * 1024;
 
 impl Link {
-    /// Starts connecting to the first usable address. Each attempt starts one address further along the list, because an address
-    /// that drops packets would otherwise use up every attempt's whole timeout.
+    /// Starts connecting to the first usable address. Each attempt starts one address further along the list. Otherwise, a first address
+    /// that drops packets would make every attempt time out.
     pub(crate) fn open(
         id: ConnectionId,
         mut route: Route,
@@ -166,7 +166,7 @@ impl Link {
         self.id
     }
 
-    /// The last request that may have arrived.
+    /// Returns the id of the last request that may have reached the node.
     pub(crate) fn sent(&self) -> RequestId {
         self.out.sent
     }

@@ -28,7 +28,7 @@ pub struct Lock<'s> {
     client: Client,
     key: Vec<u8>,
     token: Index,
-    /// Set when the key has been removed. The thread that watches the key exits when this is dropped.
+    /// Set when the key has been removed. The thread that watches the key exits when this `Arc` is dropped.
     is_removed: Arc<AtomicBool>,
 }
 

@@ -63,7 +63,8 @@ struct Answer<'a> {
 /// The initial delay before retrying an operation that was definitely refused. The delay doubles up to `RETRY_MAX`.
 const RETRY_MIN: Span = Span(2_000_000);
 const RETRY_MAX: Span = Span(100_000_000);
-/// The minimum time before the deadline for starting a retry. An attempt that times out is less informative than the previous refusal.
+/// A retry starts only if at least this much time remains before the deadline. A later retry might time out, and a timeout tells the
+/// caller less than the previous refusal does.
 const RETRY_MARGIN: Span = Span(50_000_000);
 /// The number of redirects that are followed without delay. More redirects mean that the nodes disagree about the leader.
 const QUICK_REDIRECTS: u32 = 3;
@@ -168,8 +169,8 @@ impl Machine {
     }
 
     /// Hints that the next write is probably the only one. Unless a session is already open, the write gets a single-write session, which
-    /// needs no extra log entries. Only `random` distinguishes the write from those of other clients, so all 64 bits must come from the
-    /// system's random source.
+    /// needs no extra log entries. Other clients may get the same session id, and `random` alone distinguishes their writes from this one.
+    /// All 64 bits must therefore come from the system's random source.
     pub fn expect_single_write(&mut self, random: u64) {
         self.single = Some(Sequence(random.max(1)));
     }
@@ -279,7 +280,8 @@ impl Machine {
         self.unnumbered = self.fail_pinned_to(unnumbered, connection.endpoint, cause);
     }
 
-    /// Fails the operations that are restricted to the closed `endpoint`, and returns the rest. Operations without an attempt yet record `cause`.
+    /// Fails the operations that are restricted to `endpoint`, whose connection has closed, and returns the rest. Remaining operations
+    /// that have not been sent yet keep `cause` for their error, in case they fail later.
     fn fail_pinned_to(
         &mut self,
         operations: VecDeque<Operation>,
@@ -371,7 +373,8 @@ impl Machine {
         }
     }
 
-    /// Records a node's reply to the session request on the writes that wait for the session, so that their errors report its reason.
+    /// Copies the reason from a node's reply to the session request into the writes that are waiting for a session. If those writes fail,
+    /// their errors report that reason.
     fn record_session_reply(&mut self, reason: Reason, endpoint: EndpointId) {
         for operation in
             self.unnumbered.iter_mut().filter(|operation| operation.attempts == 0 || reason == Reason::Denied)
@@ -558,8 +561,10 @@ impl Machine {
         self.alarm = self.sent.values().map(due).min().map_or(self.alarm, |next| self.alarm.min(next));
     }
 
-    /// Switches away from an endpoint after an attempt timed out. For an urgent attempt, this also closes the connection if it is otherwise
-    /// unused: followers keep reporting a frozen leader for a while, and a new connection detects its return sooner than a request would.
+    /// Switches away from an endpoint after an attempt timed out. For an urgent attempt, also closes the connection if no other attempt uses it.
+    ///
+    /// Followers keep redirecting to a frozen leader for a while. A connection attempt detects sooner than a request whether that leader is
+    /// responding again.
     fn abandon_silent_endpoint(&mut self, now: Time, connection: ConnectionId, is_urgent: bool) {
         let is_used = self.sent.values().any(|other| other.attempt.is_some_and(|(on, _)| on == connection));
         if is_urgent && !is_used {
@@ -649,13 +654,13 @@ impl Machine {
     }
 }
 
-/// Whether the planted bug is active that ignores possibly executed earlier attempts. Always `false` in normal builds.
+/// Whether a test has planted the bug that makes the client forget that an earlier attempt may have been executed. Always `false` in normal builds.
 #[cfg(not(all(feature = "sabotage", debug_assertions)))]
 const fn forgets() -> bool {
     false
 }
 
-/// Whether the planted bug is active that removes the timeout of keep-alive attempts. Always `false` in normal builds.
+/// Whether a test has planted the bug that removes the timeout of keep-alive attempts. Always `false` in normal builds.
 #[cfg(not(all(feature = "sabotage", debug_assertions)))]
 const fn keep_alive_waits() -> bool {
     false

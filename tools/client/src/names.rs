@@ -21,7 +21,7 @@ pub(crate) struct Names {
 #[derive(Debug)]
 struct Resolver {
     waker: Arc<Waker>,
-    /// Completed lookups. A channel's receiver would prevent the client from being `Sync`.
+    /// Completed lookups. This is not a channel, because a channel's receiver would prevent the client from being `Sync`.
     found: Arc<Mutex<VecDeque<Found>>>,
 }
 
@@ -68,7 +68,7 @@ impl Names {
         Ok(Known::Later)
     }
 
-    /// Cancels the connection's interest in its pending lookup.
+    /// Records that the connection no longer needs the result of its pending lookup.
     pub(crate) fn forget(&mut self, connection: ConnectionId) {
         if let Some(waiting) = self.under_way.get_mut(&connection.endpoint) {
             *waiting = waiting.filter(|waiting| *waiting != connection);

@@ -3,7 +3,7 @@
 //! | key | contents |
 //! |---|---|
 //! | `NAME/jobs/ID` | a job. The id starts with the revision at which the job was pushed, so the oldest job sorts first |
-//! | `NAME/claims/ID` | a worker's claim, owned by the worker's lease. If the worker dies, the job becomes free again |
+//! | `NAME/claims/ID` | a claim: marks the job as taken. The worker's lease owns this key, so the job becomes free again if the worker dies |
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "waiting needs a clock")]
 
 use std::collections::BTreeSet;
@@ -173,7 +173,7 @@ impl Job<'_> {
         self.token
     }
 
-    /// Removes the job from the queue. Returns `false` if the claim was lost with its lease, in which case another worker repeats the job.
+    /// Removes the job from the queue. Returns `false` if the worker's lease was lost, and its claim with it. Another worker then repeats the job.
     pub fn finish(mut self) -> Result<bool, Error> {
         let mut builder = TransactionBuilder::default();
         let is_held =

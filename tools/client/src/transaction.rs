@@ -31,7 +31,7 @@ impl Decision {
 
 impl Client {
     /// Executes a transaction atomically at one revision. If a required step is refused, nothing is applied, and the error contains the
-    /// step's position ([`More::Refused`](crate::More::Refused)), counted over both lists.
+    /// step's position ([`More::Refused`](crate::More::Refused)). Positions count through the first list of steps and continue in the second.
     pub fn transaction(&mut self, transaction: Transaction<'_>) -> Result<Decision, Error> {
         let request = Request::Write(Command::Transaction(transaction));
         let answer = self.call(request, Call::default(), |reply| match &reply.body {

@@ -78,7 +78,8 @@ pub enum Removal {
 pub struct Watch {
     endpoints: Vec<String>,
     access: Access,
-    /// The endpoint that last served the watch. While that endpoint is merely unreachable, denials from other endpoints are not final.
+    /// The endpoint that last served the watch. While that endpoint is unreachable it may still return, so a denial from another endpoint
+    /// is not reported as the watch's error.
     served_by: Option<String>,
     /// The index of the next endpoint to try.
     next: usize,
@@ -104,7 +105,7 @@ struct Link {
 
 const WATCH: RequestId = RequestId(1);
 const STATUS: RequestId = RequestId(2);
-/// The silence after which a connection is abandoned. A healthy node sends a frame every second.
+/// How long a node may be silent before its connection is abandoned. A healthy node sends a frame every second.
 const SILENCE: Duration = Duration::from_secs(5);
 const CONNECT: Duration = Duration::from_secs(1);
 /// The reconnect delay per failed connection.
@@ -180,8 +181,8 @@ impl Watch {
         }
     }
 
-    /// Tries each endpoint once. If that fails and an endpoint belongs to another cluster, usually a restored one, tries again and accepts
-    /// any cluster.
+    /// Tries each endpoint once, accepting only the cluster being watched. If all fail and some endpoint belongs to another cluster, usually
+    /// one restored from a backup, tries the endpoints again and accepts any cluster.
     fn connect(&mut self, until: Instant) -> Result<(), Error> {
         let first = self.connect_to(until, false);
         if first.is_ok() || !self.met_another {

@@ -119,7 +119,7 @@ fn settings(statuses: &[&NodeStatus]) -> Vec<Finding> {
     differences.chain(restarts.into_iter().map(restart)).collect()
 }
 
-/// Finds founding nodes that cannot form a cluster because their `peers` differ. Joining nodes list only themselves and are skipped.
+/// Finds initial members that cannot form a cluster because their `peers` settings differ. Joining nodes list only themselves and are skipped.
 fn differing_peers(statuses: &[&NodeStatus]) -> Option<Finding> {
     fn peers(status: &NodeStatus) -> Vec<Peer<'_>> {
         status.members.iter().map(|member| (member.id, &*member.client_address, &*member.peer_address)).collect()
@@ -175,7 +175,7 @@ fn leaderless(nodes: &[Node], statuses: &[&NodeStatus]) -> Option<Finding> {
     Some(Finding::new(Kind::NoLeader, text))
 }
 
-/// Reports the nodes without a status: denied, down, or unreachable from this client although other nodes are connected to them.
+/// Reports the nodes that returned no status. Such a node denied access, is down, or is reachable from other nodes but not from this client.
 fn silent(nodes: &[Node], statuses: &[&NodeStatus]) -> Vec<Finding> {
     let is_connected = |node: &&Node| {
         let mut members = statuses.iter().flat_map(|status| &status.members);

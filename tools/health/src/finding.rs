@@ -39,7 +39,7 @@ kinds! {
     Down = "down";
     /// A node answers the other nodes, but not this client.
     Unreachable = "unreachable";
-    /// The founding nodes of a cluster have different member lists.
+    /// The initial members of a new cluster have different member lists.
     PeersDiffer = "peers_differ";
     /// A node belongs to no cluster yet.
     NotFormed = "not_formed";
@@ -78,7 +78,7 @@ kinds! {
 }
 
 impl Kind {
-    /// Whether this kind is a warning. Warnings do not fail `raftkv status`, because they occur during a rolling change of a setting.
+    /// Whether this kind is a warning. Warnings do not make `raftkv status` fail, because they are normal while a setting is changed node by node.
     pub fn is_warning(self) -> bool {
         matches!(self, Kind::ReloadFailed | Kind::SettingDiffers | Kind::RestartNeeded)
     }
@@ -103,7 +103,7 @@ impl Kind {
         })
     }
 
-    /// Returns the name of the status counter whose bits mark the notes of this kind.
+    /// Returns the name of the status counter for this kind. Bit `i` of the counter is set if note `i` of the status has this kind.
     fn counter(self) -> String {
         format!("{COUNTER_PREFIX}{}", self.name())
     }
@@ -145,7 +145,8 @@ impl Finding {
         self.remedy.map_or_else(|| self.to_string(), |remedy| format!("{self}; {remedy}"))
     }
 
-    /// Adds a node's own findings to its status. Released clients understand only the notes, so the kinds are encoded as counters.
+    /// Adds a node's own findings to its status. The text of each finding becomes a note. The kinds are encoded separately as counters,
+    /// because older clients expect the notes to be plain text.
     pub fn report(findings: Vec<Finding>, status: &mut NodeStatus) {
         for &kind in Kind::ALL {
             let positions = findings.iter().zip(0..u64::BITS).filter(|(finding, _)| finding.kind == kind);

@@ -1,4 +1,4 @@
-//! Compares the `peers` settings of two founding nodes.
+//! Compares the `peers` settings of two initial members of a new cluster.
 
 use protocol::NodeId;
 

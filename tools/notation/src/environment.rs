@@ -5,8 +5,8 @@ use super::plain;
 /// The prefix of all raftkv variables.
 const PREFIX: &str = "RAFTKV_";
 
-/// Unsets every empty raftkv variable, such as `${HEARTBEAT:-}` produces in a compose file, and returns their names. Call this
-/// before parsing the command line and before spawning threads.
+/// Unsets every empty raftkv variable and returns their names. A compose file produces such variables with `${HEARTBEAT:-}`, for example.
+/// Call this before parsing the command line and before spawning threads.
 pub fn forget_empty_variables() -> Vec<String> {
     let is_empty = |value: &std::ffi::OsStr| value.to_str().is_some_and(|value| plain(value).is_empty());
     let empty = std::env::vars_os().filter(|(_, value)| is_empty(value));

@@ -7,7 +7,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, Command, Error};
 
-/// A value parser whose errors name the actual source, flag or variable. clap on its own names the flag in both cases.
+/// A value parser whose errors say whether the value came from a flag or an environment variable. clap alone names the flag in both cases.
 #[derive(Clone, Debug)]
 pub struct FlagReader<F> {
     read: F,

@@ -12,7 +12,7 @@ pub fn items(text: &str) -> Vec<&str> {
     text.split(is_separator).filter(|item| !item.is_empty()).collect()
 }
 
-/// Removes whitespace next to any of `signs`, so that it does not split an item there.
+/// Removes the whitespace around each character in `signs`, so that [`items`] does not split an item at that whitespace.
 pub(super) fn tight<'a>(text: &'a str, signs: &[char]) -> Cow<'a, str> {
     if !text.contains(char::is_whitespace) {
         return Cow::Borrowed(text);

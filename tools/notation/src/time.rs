@@ -40,7 +40,8 @@ impl fmt::Display for Millis {
 
 /// The longest duration that a client option accepts.
 const LONGEST: Duration = Duration::from_secs(3600);
-/// The largest number accepted without a unit in a variable. Larger ones are ambiguous, because a node's variables default to milliseconds.
+/// The largest number of seconds that a client's environment variable may give without a unit. A larger number might be meant as
+/// milliseconds, which is the default unit of a node's variables.
 const LONGEST_BARE: u64 = 60;
 
 /// Parses the duration of a client option, such as `5` or `250ms`. A number without a unit means seconds. `is_variable` is true if

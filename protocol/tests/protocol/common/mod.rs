@@ -74,7 +74,7 @@ pub enum OwnedRequest {
     GetEnd(Vec<u8>),
     /// Any other command, in encoded form.
     Command(Vec<u8>),
-    /// From, to, start, cluster, keys only.
+    /// The fields are the start and end of the range, the starting point, the cluster id and the keys-only flag.
     Watch(Vec<u8>, Vec<u8>, Start, u64, bool),
     Unwatch(u64),
     Leases(u64),
@@ -96,7 +96,7 @@ pub enum OwnedRequest {
     ResetLogLevel,
     Lead(Option<u32>),
     Members,
-    /// Action, dry run, vote, node, disk id, both addresses.
+    /// The fields are the action, the dry-run flag, whether the node is to vote, the node id, the disk id and both addresses.
     ChangeMembers(u8, bool, bool, u32, u64, [String; 2]),
 }
 

@@ -19,7 +19,7 @@ pub(crate) struct Issued {
 /// The kind of subject that a certificate is issued for.
 #[derive(Clone, Copy)]
 pub(crate) enum Holder<'a> {
-    /// A user. The certificate has no alternative names, so no user name can make it valid for a cluster or a host.
+    /// A user. The certificate has no subject alternative names, so it cannot pass as a node's certificate, whatever the user is called.
     User,
     /// A node, with its host names and the cluster name.
     Node(&'a [String]),

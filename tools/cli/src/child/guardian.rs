@@ -1,5 +1,5 @@
-//! A helper process that terminates the command's process group if raftkv is killed. The kernel signals only the command's own
-//! process, so its children would otherwise keep running alongside the next holder of the lock.
+//! A helper process that terminates the command's process group if raftkv is killed. When raftkv dies, the kernel signals only the
+//! command's own process. Without the helper, the command's children would keep running alongside the next holder of the lock.
 
 use std::io::{self, PipeReader, PipeWriter, Read as _, Write as _};
 use std::time::Duration;
@@ -10,7 +10,8 @@ use super::{signal_group, GRACE};
 
 const POLL: Duration = Duration::from_millis(50);
 
-/// A handle to the guardian, which reads process group ids from a pipe (0 for none) and terminates the last group when the pipe closes.
+/// A handle to the guardian process. The guardian reads process group ids from a pipe, where 0 means no group. When the pipe closes,
+/// the guardian terminates the group whose id it read last.
 pub(super) struct Guardian {
     pid: pid_t,
     pipe: Option<PipeWriter>,

@@ -61,7 +61,7 @@ impl Process {
     }
 }
 
-/// Returns a process's state and start time: fields 3 and 22 of `/proc/PID/stat`, located from the end of the parenthesised name.
+/// Returns a process's state and start time, which are fields 3 and 22 of `/proc/PID/stat`. Parsing starts after the parenthesised process name.
 fn stat(pid: u32) -> io::Result<(char, u64)> {
     parse_stat(&std::fs::read_to_string(format!("/proc/{pid}/stat"))?)
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "unexpected format of /proc/PID/stat"))

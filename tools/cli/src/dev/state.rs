@@ -86,7 +86,7 @@ impl State {
         (0..self.nodes).map(peer).collect::<Vec<_>>().join(",")
     }
 
-    /// Returns the node's most recent process, alive or not, unless `dev` has stopped it.
+    /// Returns the node's most recent process, even if it has died. Returns `None` if `raftkv dev` stopped that process.
     pub(super) fn noted(&self, node: u32) -> Option<Process> {
         self.processes.iter().copied().find(|process| process.id == node)
     }

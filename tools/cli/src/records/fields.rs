@@ -60,7 +60,7 @@ impl Fields {
     }
 }
 
-/// The fields of an object without etcdctl's list.
+/// The fields of an ordinary object, which does not contain etcdctl's `kvs` list.
 struct Plain(Vec<(String, Value)>);
 
 impl<'de> Deserialize<'de> for Plain {

@@ -47,7 +47,8 @@ impl Position {
         self.bytes_left.set(RECORD_BYTES_MAX);
     }
 
-    /// Returns the line to report for a syntax error. If the last byte opened a new object, this is the line where the preceding text ended.
+    /// Returns the line to report for a syntax error: the line of the last non-whitespace byte. If the last byte read is the `{` of a new
+    /// object, returns the line of the non-whitespace byte before it.
     pub(super) fn line_of_gap(&self) -> u64 {
         if self.last.get() == b'{' {
             self.line_before.get()

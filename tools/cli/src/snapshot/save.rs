@@ -36,7 +36,7 @@ pub type SnapshotCheck = Box<dyn FnMut(&[u8]) -> Result<bool, String>>;
 
 /// The time without a reply after which a connection is considered broken.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// The time without progress after which an interrupted download is no longer resumed.
+/// How long an interrupted download is retried without making progress.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(250);
 /// The maximum number of download attempts when the node keeps replacing the snapshot file.
@@ -143,8 +143,8 @@ fn copy(
     Err(failed(address, "newer snapshots kept replacing it during the download", exit::OTHER))
 }
 
-/// Returns the node's newest snapshot once it includes `revision`. Taking a snapshot may exceed the request timeout; a later request
-/// then finds it.
+/// Returns the node's newest snapshot once it includes `revision`, asking the node to take one if needed. If that request times out,
+/// the node still finishes the snapshot, and a later attempt finds it.
 fn newest_since(
     client: &mut Client,
     address: &str,

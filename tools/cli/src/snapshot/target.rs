@@ -86,7 +86,8 @@ impl Target {
         }
     }
 
-    /// Arranges for the partial file to be removed on a stop signal. If backup names contain dates, no later save would replace it.
+    /// Arranges for the partial file to be removed on a stop signal. A file left behind might never be overwritten, because backup names
+    /// often contain a date.
     pub(super) fn give_up_on_signals(&self) {
         if let Target::File { partial, .. } = self {
             let partial = partial.clone();

@@ -96,7 +96,7 @@ fn version(build: &Build) -> String {
     format!("version {} ({}; {})", build.version, build.commit, formats.join(", "))
 }
 
-/// Formats a revision with all its digits, up to 10^15. After a restore, revisions start at 10^12.
+/// Formats a revision, abbreviating it only if it is 10^15 or more. The threshold is high because revisions start at 10^12 after a restore.
 fn revision(number: u64) -> String {
     if number < 10_u64.pow(15) {
         number.to_string()

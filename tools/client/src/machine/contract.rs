@@ -56,7 +56,7 @@ pub struct Settings {
     pub connect_timeout: Span,
     /// How long one attempt of a read may take before another node is asked.
     pub read_attempt_timeout: Span,
-    /// The timeout for an unreachable cluster: operations fail early once every known endpoint has been unreachable for this long.
+    /// How long all known endpoints must be unreachable before operations fail early.
     pub unreachable_patience: Option<Span>,
     /// The seed for the random jitter of retry delays.
     pub seed: u64,

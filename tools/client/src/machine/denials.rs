@@ -39,7 +39,8 @@ impl Machine {
         (self.waiting, self.unnumbered) = (waiting, unnumbered);
     }
 
-    /// Returns the endpoint whose denial blocks `operation`: the endpoint that the operation needs or, if no node has answered, any denying endpoint.
+    /// Returns the endpoint whose denial blocks `operation`. If the operation needs a particular endpoint, only that endpoint counts.
+    /// Otherwise any endpoint that denied access counts, provided that no node has answered the operation.
     pub(super) fn denier(&self, operation: &Operation) -> Option<EndpointId> {
         let since = operation.submitted;
         let is_unanswered = matches!(operation.cause, Cause::Unreachable | Cause::ConnectionLost);

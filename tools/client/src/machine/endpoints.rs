@@ -8,8 +8,8 @@ const ENDPOINTS_MAX: usize = 64;
 /// The initial delay before reconnecting to an unreachable endpoint. The delay doubles up to `REDIAL_MAX`.
 const REDIAL_MIN: Span = Span(5_000_000);
 const REDIAL_MAX: Span = Span(500_000_000);
-/// How long the preferred endpoint may take to connect before other endpoints are tried in parallel. Its node may hang, or its address
-/// may be reachable only inside the cluster's network. The value is the connection attempt delay that RFC 8305 recommends.
+/// How long the preferred endpoint may take to connect before other endpoints are tried in parallel. The limit is needed because the node
+/// may hang, or its address may be reachable only inside the cluster's network. RFC 8305 recommends this value as the connection attempt delay.
 const HEAD_START: Span = Span(250_000_000);
 
 /// All endpoints of a client.
@@ -18,7 +18,7 @@ pub(super) struct Endpoints {
     all: Vec<Endpoint>,
     /// The endpoint for operations that do not specify one: the presumed leader.
     preferred: EndpointId,
-    /// The head start of the preferred endpoint, while that endpoint is connecting.
+    /// While the preferred endpoint is connecting, the state of its [`HEAD_START`] over the other endpoints.
     followed: Option<Followed>,
 }
 
@@ -33,13 +33,15 @@ struct Endpoint {
     failures: u32,
     /// The last attempt to connect did not succeed.
     is_unreached: bool,
-    /// Whether the node at this address redirected to this same address. Inside the cluster, the address then refers to a different node.
+    /// Whether the node at this address redirected the client to this same address. If so, the address means one node to the client and
+    /// another node inside the cluster.
     is_mistaken: bool,
     /// Whether a connection has ever opened. If so, operations keep waiting for this endpoint while it is unreachable.
     was_open: bool,
     /// The time of the last denial. Cleared when a connection opens.
     denied: Option<Time>,
-    /// The last time that the endpoint denied access, redirected to another node, or failed to connect without ever having connected.
+    /// The last time that the endpoint denied access or redirected to another node. For an endpoint that has never connected, a failed
+    /// connection attempt also counts.
     useless: Option<Time>,
 }
 
@@ -54,7 +56,7 @@ pub(super) enum Link {
     Down(Time),
 }
 
-/// The head start of the preferred endpoint.
+/// The period during which only the preferred endpoint is tried: see [`HEAD_START`].
 #[derive(Clone, Copy, Debug)]
 struct Followed {
     /// The endpoint that reported the preferred endpoint as leader, or else the preferred endpoint itself.
@@ -218,8 +220,8 @@ impl Endpoints {
         self.all.iter().all(|endpoint| endpoint.useless >= Some(since))
     }
 
-    /// Prefers the leader `named`, as reported by `by`. Returns `false` instead if that address is known not to reach the leader: the
-    /// last connection attempt failed or is hanging, or another node answers there.
+    /// Makes `named` the preferred endpoint, after `by` reported it as the leader. Returns `false` instead if `named` is known not to reach
+    /// the leader: the last connection attempt failed or is hanging, or a different node answers at that address.
     pub(super) fn follow(&mut self, now: Time, by: EndpointId, named: EndpointId) -> bool {
         self.of_mut(by).is_mistaken = named == by;
         self.of_mut(by).useless = Some(now);
@@ -249,8 +251,9 @@ impl Endpoints {
         }
     }
 
-    /// Prefers the next endpoint that may answer. The search starts after the preferred endpoint, or after the endpoint that redirected
-    /// to it, which would only repeat the redirect and so comes last. If no endpoint qualifies, picks the first that can be redialled.
+    /// Prefers the next endpoint that may answer. The search starts after the preferred endpoint. If a redirect led to the preferred
+    /// endpoint, the search starts after the redirecting endpoint instead. That endpoint thus comes last, because it would only repeat the
+    /// redirect. If no endpoint qualifies, picks the one that can be redialled soonest.
     pub(super) fn prefer_another(&mut self, now: Time) {
         let start = self.followed.take().map_or(self.preferred, |followed| followed.by);
         let count = self.all.len();

@@ -35,7 +35,7 @@ pub(super) struct Session {
     window: u64,
     /// The lowest sequence number whose write has not completed.
     first: u64,
-    /// For each assigned sequence number from `first` on, whether its write has completed.
+    /// Whether each write has completed, for the assigned sequence numbers starting at `first`.
     ended: VecDeque<bool>,
     last_use: Time,
 }

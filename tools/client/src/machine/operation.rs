@@ -28,7 +28,7 @@ pub(super) struct Operation {
     pub(super) attempts: u32,
     /// Attempts that got no answer in time.
     pub(super) timeouts: u32,
-    /// The operation opens, renews or closes a lease, so it must not wait for a silent node until its deadline.
+    /// Whether the operation opens, renews or closes a lease. Such an operation must try another node before its deadline if one node is silent.
     pub(super) is_urgent: bool,
     /// The number of redirects and refusals so far, which determines the backoff.
     pub(super) refusals: u32,
@@ -74,8 +74,8 @@ impl Operation {
         self.kind != Kind::Write || self.number.is_some()
     }
 
-    /// Returns the time at which an unanswered attempt is retried on another node. The timeout of a write doubles with each attempt:
-    /// on a busy cluster the write is slow rather than lost, and retries would add load.
+    /// Returns the time at which an unanswered attempt is retried on another node. The timeout of a write doubles with each attempt,
+    /// because on a busy cluster an unanswered write is usually just slow, and frequent retries would add load.
     pub(super) fn attempt_deadline(&self, since: Time, timeout: Span) -> Time {
         match (self.kind, self.number) {
             (Kind::Read, _) => since.plus(timeout),

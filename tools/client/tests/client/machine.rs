@@ -258,7 +258,7 @@ fn nodes_that_point_at_each_other_are_asked_ever_more_slowly_until_the_deadline(
     assert!(redirects < 200, "{redirects} redirects in five seconds");
 }
 
-/// For any deadline, the error reports the last node's reply, because no attempt starts that the deadline would cut short.
+/// Whatever the deadline, the error reports the last reply from a node, because no retry starts too close to the deadline to be answered.
 #[test]
 fn an_operation_that_is_refused_until_its_deadline_ends_with_the_last_answer() {
     for (kind, timeout) in (300..340).flat_map(|ms| [(Kind::Write, ms), (Kind::Read, ms)]) {
@@ -445,7 +445,7 @@ fn a_connection_that_does_not_open_is_given_up() {
     assert!(actions.contains(&Action::Disconnect(connection)), "{actions:?}");
 }
 
-/// A caller that is busy between two submissions has not polled its sockets, so the awaited reply may already have arrived.
+/// A caller that is busy between two submissions does not poll its sockets. A reply may be waiting there unread, so no timeout may fire yet.
 #[test]
 fn timeouts_fire_only_after_the_sockets_were_polled() {
     let mut rig = Rig::with(|settings| Settings { unreachable_patience: Some(Span(200 * MS)), ..settings });

@@ -106,7 +106,7 @@ fn client(endpoints: Vec<String>, timeout_ms: u64) -> Client {
     Client::new(Settings { timeout, ..Settings::new(endpoints) }).expect("a client")
 }
 
-/// The state machine's tests check, in virtual time, how quickly the leader is found.
+/// This test does not check how quickly the leader is found. The state machine's tests do that, in virtual time.
 #[test]
 fn a_leader_that_is_named_by_an_address_of_another_network_is_found_among_the_endpoints() {
     // An address with no listener, and a name that does not resolve.
