@@ -163,7 +163,7 @@ mod switch {
         LogTimeWithoutMajority, "log-time-without-majority", "log time advances while no majority makes progress (C-51)";
         IdleTimeNotLogged, "idle-time-not-logged", "an idle leader logs the time only once a minute (C-51)";
         FloorStays, "floor-stays", "a single write whose result was evicted is executed again (C-53)";
-        VoteReachesOtherDisk, "vote-reaches-other-disk", "a vote is sent to another disk of the candidate (C-31)";
+        VoteReachesOtherDisk, "vote-reaches-other-disk", "a vote reaches a candidate whose data directory was replaced after it asked (C-31)";
         UnreadWatchIsTold, "unread-watch-is-told", "changes pile up for a client that does not read (C-47)";
         OwnedKeyStays, "owned-key-stays", "one key of an expired lease is not removed (C-52)";
         OverdueSessionKept, "overdue-session-kept", "a session that was not renewed in time is kept alive (C-44)";
