@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::args::{parse_duration, parse_rate};
 use crate::load::{self, Load};
 use crate::report::Report;
 use crate::servers::Servers;
@@ -26,10 +27,10 @@ pub struct Args {
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..), value_name = "N")]
     pairs: u32,
     /// Duration of each run, in seconds
-    #[arg(long, default_value_t = 10.0, value_name = "SECONDS")]
+    #[arg(long, default_value_t = 10.0, value_parser = parse_duration, value_name = "SECONDS")]
     duration: f64,
     /// Write rate, as a percentage of the peak
-    #[arg(long, default_value_t = 30.0, value_name = "PERCENT")]
+    #[arg(long, default_value_t = 30.0, value_parser = parse_rate, value_name = "PERCENT")]
     load: f64,
     /// Directory for the servers' files; must be empty or created by a benchmark. Emptied first
     #[arg(long, default_value = "raftkv-bench-snapshot", value_name = "DIR")]
@@ -45,7 +46,7 @@ struct Run {
 pub fn run(args: &Args, in_json: bool) -> io::Result<()> {
     // Prevent automatic snapshots.
     let servers = Servers::start(&args.dir, args.nodes, &["--snapshot-log-bytes", "64GiB"])?;
-    let duration = Duration::try_from_secs_f64(args.duration).unwrap_or(Duration::from_secs(10));
+    let duration = Duration::from_secs_f64(args.duration);
     let filled = Load { keys: args.keys, value_bytes: args.value_bytes.into(), ..Load::updates() };
     load::preload(&filled, &servers.endpoints(), Duration::from_secs(60))?;
     let closed = Load { connections: 8, depth: 16, duration: duration / 2, ..filled };

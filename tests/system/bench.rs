@@ -395,6 +395,14 @@ fn a_peer_that_is_not_installed_is_named_with_its_package() {
 }
 
 #[test]
+fn a_snapshot_run_without_duration_or_load_is_refused() {
+    for flag in ["--duration=-1", "--duration=0", "--load=0", "--load=nan"] {
+        let output = Command::new(raftkv()).args(["bench", "snapshot", flag]).output().expect("it runs");
+        assert_eq!(output.status.code(), Some(2), "{flag}");
+    }
+}
+
+#[test]
 fn a_flamegraph_without_a_server_reports_unreachable() {
     let output = Command::new(raftkv())
         .args(["--endpoints", "127.0.0.1:1", "--timeout", "1s", "flamegraph", "--seconds", "1"])

@@ -21,7 +21,8 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, DecodeError> {
         _ => Cow::Borrowed(utf8(bytes)?),
     };
     let has_other_line_ends = text.contains('\r') && !text.contains('\n') || text.contains("\r\r\n");
-    Ok(if has_other_line_ends { Cow::Owned(text.replace("\r\r\n", "\n").replace('\r', "\n")) } else { text })
+    let normalised = || text.replace("\r\r\n", "\n").replace("\r\n", "\n").replace('\r', "\n");
+    Ok(if has_other_line_ends { Cow::Owned(normalised()) } else { text })
 }
 
 fn utf8(bytes: &[u8]) -> Result<&str, DecodeError> {
@@ -62,6 +63,7 @@ mod tests {
             as_utf16(TEXT, u16::to_be_bytes),
             TEXT.replace('\n', "\r").into_bytes(),
             TEXT.replace('\n', "\r\r\n").into_bytes(),
+            TEXT.replace('\n', "\r\n").replacen('\r', "\r\r", 1).into_bytes(),
         ] {
             assert_eq!(decode(&bytes).as_deref(), Ok(TEXT), "{bytes:?}");
         }
