@@ -292,7 +292,7 @@ fn timeouts(typed: &MergedSettings, warnings: &mut Vec<String>) -> Result<(Span,
     let deadline = Millis(limits::REQUEST_DEADLINE_MS_MAX);
     if election.0 * 2 > deadline.0 {
         warnings.push(format!(
-            "{} {election}: replacing an unresponsive leader can take twice as long, which is longer than any request waits ({deadline})",
+            "{} {election}: replacing an unresponsive leader can take twice this time, which exceeds the longest request deadline ({deadline})",
             typed.name("election-timeout"),
         ));
     }

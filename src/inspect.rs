@@ -42,7 +42,7 @@ fn dates(report: &Report, file: &Path) -> String {
     let logged = i64::try_from(report.log_time().0).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
     let modified = file.metadata().ok().filter(|file| file.is_file()).and_then(|file| file.modified().ok());
     let lines = [
-        ("last write  ", logged, ", or later by as long as the cluster was down"),
+        ("last write  ", logged, " (cluster time, which lags by any downtime)"),
         ("file date   ", modified.and_then(|time| time.try_into().ok()), ""),
     ];
     let line = |(name, time, note): (&str, Option<Timestamp>, &str)| {

@@ -95,8 +95,8 @@ impl RecoverError {
             RecoverError::Disk(_) | RecoverError::Log(WalError::Disk(_)) => {
                 "see the system's message; root can read every node's directory".to_owned()
             }
-            _ => "use the directories of the other nodes; without one, `raftkv snapshot restore` takes the newest \
-                  snapshot-* file in this directory, which lacks all later writes"
+            _ => "use the directories of the other nodes; if none is left, run `raftkv snapshot restore` on the \
+                  newest snapshot-* file in this directory; writes after that snapshot are lost"
                 .to_owned(),
         }
     }
@@ -147,7 +147,7 @@ impl fmt::Display for RecoverError {
                 write!(f, "the state can be saved only at revisions {first} to {last}")
             }
             RecoverError::Exists(file) => write!(f, "{} exists", file.display()),
-            RecoverError::Name(file) => write!(f, "{} is named like a file that a node writes", file.display()),
+            RecoverError::Name(file) => write!(f, "the name {} is reserved for a node's own files", file.display()),
             RecoverError::Log(error) => error.fmt(f),
             RecoverError::Snapshot(error) => error.fmt(f),
             RecoverError::Disk(failed) => failed.fmt(f),

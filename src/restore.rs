@@ -329,8 +329,8 @@ pub fn formation(dir: &Path, members: &[Member], beginning: &ClusterIdentity) ->
     let restored = &beginning.members;
     if ids(members) != ids(restored) {
         return Err(format!(
-            "{} was restored for a cluster of {}, and --peers names {}: start it with the --peers of the restore, or remove \
-             the directory and restore it with these",
+            "{} was restored for a cluster of {}, and --peers names {}: start it with the --peers used for the restore, \
+             or remove the directory and restore it again with the new --peers",
             dir.display(),
             names(restored),
             names(members)

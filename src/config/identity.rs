@@ -103,7 +103,7 @@ impl Identity {
         }
         let nodes = if others.len() == 1 { "node" } else { "nodes" };
         format!(
-            "start it: {command}\nthe cluster forms when {nodes} {} are restored from the same file with the same --peers, and run",
+            "start it: {command}\nthe cluster forms once you also restore and start {nodes} {}, with the same file and the same --peers",
             others.join(", ")
         )
     }

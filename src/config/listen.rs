@@ -100,7 +100,7 @@ fn resolve(
         }
         Some(_) if key == "peers" && are_elsewhere(others) => {
             warning = Some(format!(
-                "{setting}: this node's address is {host}, which for the other members means their own machine"
+                "{setting}: this node's address is {host}, a loopback address that other machines cannot reach"
             ));
         }
         _ => {}

@@ -203,12 +203,12 @@ fn hint(line: &str) -> String {
     match odd {
         Some(letter) => format!("; the line contains {letter}"),
         None if line.trim_start().starts_with("RAFTKV_") || line.trim_start().starts_with("export ") => {
-            "; variables are for the environment, a file of settings has lines such as `id = 0`".to_owned()
+            "; variables are for the environment; a file of settings has lines such as `id = 0`".to_owned()
         }
         None if line.trim_start().starts_with('{') => "; a file of settings has lines such as `id = 0`".to_owned(),
         None if line.starts_with("```") => "; remove the lines with ```".to_owned(),
         None if line.split_once(':').is_some_and(is_yaml) => {
-            "; write `=` instead of `:`, and text in quotes".to_owned()
+            "; write `=` instead of `:`, and put quotes around text values".to_owned()
         }
         None => String::new(),
     }

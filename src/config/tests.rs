@@ -121,7 +121,7 @@ fn an_error_names_the_file_the_line_and_the_valid_values() {
     assert!(error("id = 0\nname = “a”").contains("U+201C"));
     assert!(error("RAFTKV_DATA=d\n").contains("variables are for the environment"));
     assert!(error("{\"id\": 0}").ends_with("; a file of settings has lines such as `id = 0`"));
-    assert!(error("id: 0\n").ends_with("; write `=` instead of `:`, and text in quotes"));
+    assert!(error("id: 0\n").ends_with("; write `=` instead of `:`, and put quotes around text values"));
     assert!(error("```toml\nid = 0\n```\n").contains("remove the lines with ```"));
     assert!(error("id = ").starts_with("f:1: this is not TOML: "));
     let node = "id = 0\ndata = \"d\"\n";
@@ -137,7 +137,7 @@ fn an_error_names_the_file_the_line_and_the_valid_values() {
 fn a_long_election_timeout_is_warned_about() {
     assert!(three(&["--election-timeout", "30s"]).expect("allowed").warnings.is_empty());
     let warnings = three(&["--election-timeout", "31s"]).expect("allowed").warnings;
-    assert!(warnings[0].contains("longer than any request waits (60s)"), "{warnings:?}");
+    assert!(warnings[0].contains("exceeds the longest request deadline (60s)"), "{warnings:?}");
     assert!(refused(three(&["--election-timeout", "11m"])).contains("from 1ms to 600s"));
 }
 

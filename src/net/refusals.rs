@@ -97,7 +97,7 @@ impl Cause {
             (Cause::Tls, _) => "it used TLS, but this node has `tls = off`; give this node a certificate, or turn TLS off at the other end",
             (Cause::Plain, Port::Peers) => "it did not use TLS; all nodes need `tls = prefer` before one has `require`",
             (Cause::Plain, _) => "it did not use TLS, but this node has `tls = require`; turn TLS on in that client",
-            (Cause::Handshake, _) => "the TLS handshake failed; `raftkv log level debug` shows the cause of each",
+            (Cause::Handshake, _) => "the TLS handshake failed; `raftkv log level debug` shows why each one fails",
             (Cause::OtherProtocol, Port::Peers) => {
                 "it did not use raftkv's protocol; only nodes should connect here, so check what else uses this port"
             }

@@ -236,10 +236,11 @@ impl Plan {
         writeln!(f, "It has everything up to revision {last}.")?;
         if *writes > 0 {
             match certain {
-                Index(0) => writeln!(f, "It has no snapshot, so it is unknown which of its writes were committed. As")?,
-                certain => writeln!(f, "Certainly committed: up to {certain}, where its newest snapshot ends. As")?,
+                Index(0) => writeln!(f, "It has no snapshot, so it is unknown which of its writes were committed.")?,
+                certain => writeln!(f, "Writes up to {certain} are committed: its newest snapshot ends there.")?,
             }
-            writeln!(f, "a rule nearly all of the other {writes} were acknowledged, too. The newest are")?;
+            writeln!(f, "Writes that may be uncommitted: {writes}. Usually nearly all of them were")?;
+            writeln!(f, "acknowledged. The newest are:")?;
             for (index, what) in newest {
                 writeln!(f, "  {index:>10}  {what}")?;
             }
@@ -274,11 +275,15 @@ impl fmt::Display for Plan {
             } else {
                 ""
             };
-            return write!(f, "\nNothing is lost: a majority of nodes {voters} is here ({present}). Start it.{others}");
+            return write!(
+                f,
+                "\nNothing is lost: these directories hold a majority of the voters.\n\
+                 Voters: {voters}. Found here: {present}.\nStart the nodes that were found.{others}"
+            );
         }
         writeln!(f, "\nUse {}.", word(&self.choice))?;
         if self.rows.len() > 1 {
-            writeln!(f, "It has every committed write that any of these has.")?;
+            writeln!(f, "This directory has every committed write that the other directories have.")?;
         }
         self.uncertain(f)?;
         writeln!(

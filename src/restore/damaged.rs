@@ -83,7 +83,7 @@ pub fn mark(disk: &Disk, dir: &Path, former: FormerIdentity, why: &str) -> Resul
     };
     marked()?;
     warn!(
-        "{why}. The old files go to {}, and are removed when this node votes again; it asks its cluster for a new copy",
+        "{why}. This node asks its cluster for a new copy. The old files are kept in {} until this node votes again",
         aside.display()
     );
     Ok(())

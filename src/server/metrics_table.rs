@@ -104,7 +104,7 @@ pub(super) const TABLE: &[Row] = &[
     .in_status("state_comparisons_undecided"),
     gauge(
         "uncommitted_full",
-        "1 = the limit on uncommitted bytes is reached; reading from clients is paused.",
+        "1 = reading from clients is paused: too many uncommitted bytes, a full forward queue, or a blocking snapshot.",
         |process, _| is(process.published.paused()),
     ),
     gauge("peer_connected", "1 = there is a connection to this peer.", |process, _| {

@@ -133,7 +133,7 @@ impl Stream {
 
 /// Calls `visit` with each field's number and value. For a length-delimited field, the value is its length.
 pub(super) fn each_field(mut message: &[u8], mut visit: impl FnMut(u64, u64)) -> Result<(), ProtocolError> {
-    let malformed = || ProtocolError("a message that makes no sense".into());
+    let malformed = || ProtocolError("a malformed gRPC message".into());
     while !message.is_empty() {
         let (tag, value) = varint(&mut message).zip(varint(&mut message)).ok_or_else(malformed)?;
         visit(tag >> 3, value);

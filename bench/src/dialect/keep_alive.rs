@@ -79,7 +79,7 @@ impl Dialect for EtcdKeepAlive {
         };
         let mut is_alive = false;
         each_field(message, |field, value| is_alive |= field == TTL && value > 0)?;
-        let slot = self.slots.pop_front().ok_or_else(|| ProtocolError("an answer to nothing that was asked".into()))?;
+        let slot = self.slots.pop_front().ok_or_else(|| ProtocolError("a reply that matches no request".into()))?;
         let answer = if is_alive { Answer::Done } else { Answer::Failed("the lease is gone".to_owned()) };
         Ok(Step::Answered { bytes, slot, answer })
     }

@@ -80,7 +80,7 @@ impl Dialect for Raftkv {
                     Frames::CloseView(view).encode(&header, out);
                 }
                 let slot =
-                    u32::try_from(id - 1).map_err(|_| ProtocolError("an answer to nothing that was asked".into()))?;
+                    u32::try_from(id - 1).map_err(|_| ProtocolError("a reply that matches no request".into()))?;
                 Ok(Step::Answered { bytes, slot, answer: answer(&reply) })
             }
         }

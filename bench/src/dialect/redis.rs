@@ -46,7 +46,7 @@ impl Dialect for Redis {
             Some(b'-') => Answer::Failed(text()),
             Some(b'$') if line == b"$-1" => Answer::Missing,
             Some(b'$') => {
-                let length: usize = text().parse().map_err(|_| ProtocolError("a length that is no number".into()))?;
+                let length: usize = text().parse().map_err(|_| ProtocolError("a length that is not a number".into()))?;
                 bytes = bytes.saturating_add(length).saturating_add(2);
                 if input.len() < bytes {
                     return Ok(Step::More);
@@ -55,7 +55,7 @@ impl Dialect for Redis {
             }
             _ => return Err(ProtocolError("it does not speak RESP".into())),
         };
-        let slot = self.asked.pop_front().ok_or_else(|| ProtocolError("an answer to nothing that was asked".into()))?;
+        let slot = self.asked.pop_front().ok_or_else(|| ProtocolError("a reply that matches no request".into()))?;
         Ok(Step::Answered { bytes, slot, answer })
     }
 

@@ -273,7 +273,7 @@ impl<'a, D: Dialect> Driver<'a, D> {
 
     fn answered(&mut self, connection: &mut Connection<D>, slot: u32, answer: Answer) {
         let Some(waiting) = connection.slots.free(slot) else {
-            return self.measured.failed("an answer to nothing that was asked".to_owned());
+            return self.measured.failed("a reply that matches no request".to_owned());
         };
         self.pending -= 1;
         self.answered_at = self.now;
@@ -417,7 +417,7 @@ impl<'a, D: Dialect> Driver<'a, D> {
         if let (Some(rate), Some(_)) = (self.share.rate, self.share.end) {
             let left = (self.end as f64 - self.due.max(self.start as f64)).max(0.0);
             let unsent = (left * rate / 1e9) as u64;
-            self.measured.failed_times("due and never sent: more than is taken".to_owned(), unsent);
+            self.measured.failed_times("due and never sent: the rate is too high".to_owned(), unsent);
         }
     }
 }

@@ -70,7 +70,7 @@ impl Starts {
     pub fn remember(&mut self, seen: Vec<Seen>) {
         self.seen = seen;
         if let Err(error) = self.write() {
-            warn!("cannot record the starts of the other nodes: {error}");
+            warn!("cannot store the start history of the other nodes: {error}");
         }
     }
 

@@ -277,7 +277,7 @@ pub(super) fn countdown(node: NodeId, left: Span) -> String {
 fn describe(change: &MemberChange) -> String {
     match change {
         MemberChange::Admit { member: Member { id, incarnation, .. }, .. } => format!(
-            "replacing the data directory of node {id} by disk {:016x}: it gets a copy of the data, then its vote",
+            "replacing the data directory of node {id} by disk {:016x}: the node receives a copy of the data, and then becomes a voter",
             incarnation.0
         ),
         MemberChange::Promote { node, .. } => format!("node {node} has caught up, and gets its vote"),

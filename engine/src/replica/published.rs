@@ -419,7 +419,7 @@ impl Published {
             find(Kind::NoLeader, &format!("no leader for {:.1} s", now.since(Time(since)).as_millis() as f64 / 1e3));
         }
         if self.paused() {
-            find(Kind::Paused, "too many bytes are waiting for a majority: client requests are paused");
+            find(Kind::Paused, "client requests are paused until a backlog of writes has cleared");
         }
         if self.is_state_full() {
             find(Kind::StateFull, "the state has reached state-bytes-max");

@@ -136,13 +136,13 @@ impl fmt::Display for Refusal {
             Refusal::Replaced { node, by } => write!(
                 f,
                 "refused node {node}: the cluster has replaced this data directory by a new one, disk {:016x}. The member's current \
-                 data was written to that one; if a volume was mounted late, it lies beneath the mount point",
+                 data is in the new directory; if a volume was mounted late, it lies beneath the mount point",
                 by.0
             ),
             Refusal::MissingStart(node) => write!(
                 f,
-                "refused node {node} for now: its data directory lacks a start that the cluster has accepted, so it may be a copy or \
-                 a backup. A leader that was elected without its vote will decide"
+                "refused node {node} for now: its data directory has no record of one of the node's earlier runs, so it may be a \
+                 copy or a backup. A leader elected without that node's vote will decide whether to admit it"
             ),
             Refusal::Copy(node) => write!(
                 f,

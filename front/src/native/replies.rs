@@ -155,7 +155,7 @@ pub fn write_body(executed: Executed) -> ReplyBody<'static> {
         (Outcome::SessionOffered, _) => session(SessionId::single(executed.revision), limits::SESSION_TTL_MS, 1),
         (Outcome::LeaseOpened { ttl_ms }, _) => session(id, ttl_ms, window),
         (Outcome::Denied, _) => ReplyBody::Message(
-            "the user lacks a permission for one of the keys or for administration, or the session belongs to another user",
+            "the user lacks a permission that the request needs (on a key, or admin), or the session belongs to another user",
         ),
         (_, Detail::Held(held)) => ReplyBody::Decided(TransactionResult { held, results: None }),
         (_, Detail::Number(number)) => ReplyBody::Number(number),
@@ -267,10 +267,10 @@ fn member_change(out: &mut Vec<u8>, request: RequestId, result: Result<(), NotCh
             &why
         }
         Err(NotChanged::LevelHeld) => {
-            "older versions would refuse the data after this change, and the leader has `cluster-level = hold`: set it to `auto`"
+            "the leader has `cluster-level = hold`, and older versions would refuse the data after this change: set it to `auto`"
         }
         Err(NotChanged::NoQuorum) => {
-            "no majority of the resulting voters is connected and up to date: bring back the missing members, or add \
+            "after this change, no majority of the voters would be connected and up to date: bring back the missing members, or add \
              a member first"
         }
         Err(NotChanged::Taken(node)) => {

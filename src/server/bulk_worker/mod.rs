@@ -221,8 +221,8 @@ impl BulkWorker {
             self.directory_due = now + Span::millis(limits::DIRECTORY_CHECK_MS);
             if let Some(path) = self.process.disk.displaced() {
                 let text = format!(
-                    "{} was removed, replaced or hidden by a mount while this node used it. Its copy of the last second's writes may \
-                     be lost; start the node again",
+                    "{} was removed, replaced or hidden by a mount while this node used it. This node's copy of the last \
+                     second's writes may be lost; start the node again",
                     path.display()
                 );
                 raft_loop::end(&Stop { exit_code: exit::TRY_AGAIN, text, mark: None });

@@ -43,7 +43,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ExportArgs
             exit: exit::PROBLEMS,
             effect: Effect::None,
             what: format!("exported {keys} as of revision {revision}, but writes may be missing: {why}"),
-            hint: "once a majority is running again, `raftkv export` is complete; `raftkv status` shows which nodes are up"
+            hint: "for a complete export, run `raftkv export` once a majority is running again; `raftkv status` shows which nodes are up"
                 .to_owned(),
             leader: None,
         });

@@ -214,7 +214,7 @@ fn lost(name: &[u8]) -> Report {
     Report {
         name: "LOCK_LOST".to_owned(),
         exit: exit::UNKNOWN,
-        hint: "work done since then is safe only where RAFTKV_LOCK_TOKEN was checked; the key was removed, or its \
+        hint: "work done after the loss is safe only where RAFTKV_LOCK_TOKEN was checked; the key was removed, or its \
                lease was closed or not renewed in time; `raftkv status` shows the cluster's health"
             .to_owned(),
         ..Report::local(

@@ -123,7 +123,7 @@ fn failed_condition(client: &mut Client, conditions: &[ParsedCondition]) -> Stri
             )
         }
         None => {
-            "a condition in \"if\" does not hold; the keys have changed or cannot be read, so it cannot be identified"
+            "a condition in \"if\" does not hold; which one is unknown, as the keys have changed or cannot be read"
                 .to_owned()
         }
     }

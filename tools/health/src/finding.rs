@@ -53,7 +53,7 @@ kinds! {
     CatchingUp = "catching_up";
     /// A node is stopping.
     Stopping = "stopping";
-    /// Client requests are paused, because too many entries are uncommitted.
+    /// Client requests are paused: too many bytes are uncommitted, the queue of writes to forward is full, or a snapshot blocks writes.
     Paused = "paused";
     /// The state has reached `state-bytes-max`.
     StateFull = "state_full";
@@ -97,7 +97,7 @@ impl Kind {
         Some(match self {
             Kind::Down => "start each node, or check its server log",
             Kind::NotConnected => "check the network and the peer addresses",
-            Kind::Paused => "a slow disk or follower is the usual cause",
+            Kind::Paused => "look for a slow disk, follower or leader, or a snapshot in progress",
             Kind::StateFull => "remove keys, or give all nodes more memory",
             _ => return None,
         })

@@ -73,7 +73,7 @@ impl<K: Copy + Ord> Links<K> {
             Some(known) => {
                 let connected = known.life.now().filter(|connected| *connected != start)?;
                 self.open_claim(now, node, connected, progress(known));
-                "another process with this disk id is connected: this one is admitted when that process has exited"
+                "another process with this disk id is connected: the new process is admitted once the other has exited"
             }
             None => {
                 let said = hello.initial_members.iter().find(|member| member.id == node)?;

@@ -53,15 +53,15 @@ impl Formation {
         }
         let address = hello.initial_members.iter().find(|member| member.id == hello.node);
         let caller = format!(
-            "node {} of cluster {:016x}, at {}, has most of this node's `peers` as members with other data directories",
+            "node {} of cluster {:016x}, at {}, already has most nodes in this node's `peers` as members, but with other data directories",
             hello.node,
             hello.cluster.0,
             address.map_or("an unknown address", |member| &member.peer_address).escape_debug()
         );
         if self.identity().is_none() {
             let why = format!(
-                "no new cluster is formed: {caller}. Mount the volumes of these nodes, or wait until that cluster replaces them; \
-                 for a new cluster, stop that node"
+                "no new cluster is formed: {caller}. Mount the original volumes of these nodes, or wait until that cluster \
+                 admits their new data directories. To form a new cluster instead, stop that cluster's node"
             );
             self.rivals.claim = Some((now + Span::millis(limits::WAITING_KEPT_MS), why));
             return true;
