@@ -150,7 +150,8 @@ impl Service {
         Some(Permitted::ByLease(count))
     }
 
-    /// Refuses the reads whose own deadline has passed. The request for a shared permit stays open until the latest deadline of its reads (C-26).
+    /// Refuses the reads whose deadline has passed. Several reads may be waiting for the same confirmation that the local state is up to
+    /// date (a read permit). The request for that permit stays open until the last of their deadlines (C-26).
     pub fn expire(&mut self) {
         if self.now < self.reads.next_deadline {
             return;

@@ -30,7 +30,7 @@ pub struct Bounds {
 /// The remaining budget for each kind of event.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Budget {
-    /// Timeouts and silences.
+    /// Steps in which a long time passes at a node: `Step::Timeout`, `Step::TimeoutOnHungDisk` and `Step::Silence`.
     pub timeouts: u8,
     pub heartbeats: u8,
     pub crashes: u8,
