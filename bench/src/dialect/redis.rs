@@ -46,7 +46,8 @@ impl Dialect for Redis {
             Some(b'-') => Answer::Failed(text()),
             Some(b'$') if line == b"$-1" => Answer::Missing,
             Some(b'$') => {
-                let length: usize = text().parse().map_err(|_| ProtocolError("a length that is not a number".into()))?;
+                let length: usize =
+                    text().parse().map_err(|_| ProtocolError("a length that is not a number".into()))?;
                 bytes = bytes.saturating_add(length).saturating_add(2);
                 if input.len() < bytes {
                     return Ok(Step::More);

@@ -663,7 +663,9 @@ impl Formation {
         let names_nobody = !self.joins && matches!(&self.initial_members[..], [only] if only.id == self.id);
         if names_nobody && self.members.len() > 1 {
             let id = self.id;
-            let text = format!("if node {id} lost its data, its settings would form another cluster: start it with --join from now on");
+            let text = format!(
+                "if node {id} lost its data, its settings would form another cluster: start it with --join from now on"
+            );
             find(Kind::UnsafeSettings, &text);
         }
         if self.start_records.own.former != NEW && self.identity().is_none() {

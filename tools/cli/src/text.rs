@@ -56,8 +56,9 @@ pub(crate) fn parse(typed: &str) -> Result<Vec<u8>, String> {
         return read.map(|_| bytes).map_err(|error| format!("standard input cannot be read: {error}"));
     }
     if let Some(path) = typed.strip_prefix('@') {
-        return read_file(path)
-            .map_err(|error| format!("the file `{path}` cannot be read: {error}; use `text:{typed}` for literal text"));
+        return read_file(path).map_err(|error| {
+            format!("the file `{path}` cannot be read: {error}; use `text:{typed}` for literal text")
+        });
     }
     parse_line(typed)
 }

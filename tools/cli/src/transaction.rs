@@ -122,10 +122,8 @@ fn failed_condition(client: &mut Client, conditions: &[ParsedCondition]) -> Stri
                 text::name(&conditions[position].key)
             )
         }
-        None => {
-            "a condition in \"if\" does not hold; which one is unknown, as the keys have changed or cannot be read"
-                .to_owned()
-        }
+        None => "a condition in \"if\" does not hold; which one is unknown, as the keys have changed or cannot be read"
+            .to_owned(),
     }
 }
 
