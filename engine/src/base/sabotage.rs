@@ -202,9 +202,9 @@ mod switch {
         // pipelines, programs and forwarded writes
         ReadOvertakesWrite, "read-overtakes-write", "a pipelined read does not wait for earlier writes on its connection (C-65)";
         PermitOutlivesPacket, "permit-outlives-packet", "a leadership check made for earlier reads is reused for reads that arrive later (C-65)";
-        ProgramTestHolds, "program-test-holds", "the conditions of a Redis command are always treated as true (C-66)";
-        UnknownIsLoading, "unknown-is-loading", "a Redis write with an unknown outcome gets LOADING, which makes clients retry it (C-67)";
-        LeaderNotAwaited, "leader-not-awaited", "while there is no leader, a Redis write is refused at once instead of waiting for one (C-68)";
+        ProgramTestHolds, "program-test-holds", "the conditions of a program are always treated as true (C-66)";
+        UnknownIsLoading, "unknown-is-loading", "a forwarded write with an unknown outcome gets LOADING, which makes clients retry it (C-67)";
+        LeaderNotAwaited, "leader-not-awaited", "while there is no leader, a forwarded write is refused at once instead of waiting for one (C-68)";
         PipelineIsLoading, "pipeline-is-loading", "a pipelined command gets LOADING, which makes clients resend the whole pipeline (C-68)";
         ForwardedTwice, "forwarded-twice", "a follower forwards a write again although the first attempt may have been executed (C-69)";
         SelectIgnored, "select-ignored", "SELECT is ignored, so every command uses database 0 (C-70)";

@@ -172,7 +172,7 @@ impl GroupCommit {
         }
     }
 
-    /// The wait that applies to `waiting` queued writes, or `None` if they should be proposed now.
+    /// Returns how long to delay the queued writes, or `None` to propose them now. `waiting` is their number.
     #[inline]
     pub(super) fn hold(&self, now: Time, waiting: usize) -> Option<Hold> {
         let enough = self.gathering.map_or(limits::PROPOSALS_WAITING_MAX, |gathering| gathering.expected);

@@ -317,7 +317,7 @@ impl Watch {
         Next::Wait
     }
 
-    /// Sends the changes to keys that were already sent, then the next page of the range.
+    /// Sends any changes that affect keys which the client has already received, and then the next page of the range.
     fn read(
         &mut self,
         id: WatchId,

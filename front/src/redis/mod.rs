@@ -195,6 +195,8 @@ struct Context<'a> {
     out: &'a mut Vec<u8>,
     /// The transport may hold bytes that are not in the read buffer yet.
     has_unread: bool,
+    /// The commands taken in this turn, which [`Shared::commands`] does not include yet.
+    commands: u32,
 }
 
 /// Input that has been answered or submitted.
@@ -280,26 +282,28 @@ impl FrontEnd {
         if turn.output.unsent().len() >= unsent_max {
             return Step::Paused;
         }
-        let (mut bytes, mut commands, pinned) = (turn.input.untaken(), 0, &turn.reader.pin());
+        let (mut bytes, pinned) = (turn.input.untaken(), &turn.reader.pin());
         if client.permit == Permit::Granted && client.choices.database == 0 {
             let mut rest = bytes;
             pinned.warm(std::iter::from_fn(|| resp::take_get(&mut rest)).take(turn.requests_left as usize));
         }
         let (out, has_unread) = (turn.output.out(), turn.has_unread);
         let out_max = out.len() + CLIENT_OUT_BYTES_MAX;
-        let mut context = Context { service: turn.service, pinned, connection: turn.connection, out, has_unread };
+        let mut context =
+            Context { service: turn.service, pinned, connection: turn.connection, out, has_unread, commands: 0 };
         let step = loop {
-            if commands >= turn.requests_left || context.out.len() >= out_max {
+            if context.commands >= turn.requests_left || context.out.len() >= out_max {
                 break Step::Again;
             }
             match self.take_command(client, bytes, &mut context) {
                 Ok(taken) => {
                     bytes = &bytes[taken.bytes..];
-                    commands += taken.commands;
+                    context.commands += taken.commands;
                 }
                 Err(step) => break step,
             }
         };
+        let commands = context.commands;
         turn.input.take(turn.input.untaken().len() - bytes.len());
         turn.requests_left = turn.requests_left.saturating_sub(commands);
         turn.recorder.add(Counter::Requests, commands.into());

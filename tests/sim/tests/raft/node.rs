@@ -131,7 +131,7 @@ impl Image {
         }
     }
 
-    /// Compacts the log as a durable append requests.
+    /// Performs the log compaction that an append asks for, once that append is durable.
     pub fn compact(&mut self, append: &Append) {
         if let Some(to) = append.compact.filter(|to| to.id.index > self.base.id.index) {
             assert_eq!(self.position(to.id.index), Some((to.id, to.chain)), "the log is cut off at one of its entries");
