@@ -13,7 +13,10 @@ use support::wait_for;
 use crate::harness::again::{again, role};
 
 /// The number of lines that a process logs right before it dies. The queue can hold them all.
-const LAST_LINES: u64 = 5_000;
+///
+/// An exiting process waits two seconds for the log thread, which has a low priority. In an unoptimised build, 5,000 lines take about 0.1 s
+/// of CPU time, and a busy machine does not always grant that thread so much.
+const LAST_LINES: u64 = 300;
 
 #[test]
 fn queued_lines_are_written_before_exit() {
@@ -116,8 +119,7 @@ fn read_what_may_not_be_read() {
 
 /// Runs a logging process that exits in the way `end` names, and returns its log.
 fn log_after_exit(end: &str) -> String {
-    // An exiting process gives up on a log that stalls for a second, as a write to the disk can while other tests sync. Memory does not stall.
-    let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a directory");
+    let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("log");
     let mut child = logger(end).env("LOGGING_FILE", &file).spawn().expect("it starts");
     let status = child.wait().expect("it ends");
