@@ -45,7 +45,7 @@ impl Applying<'_> {
     ) -> Result<(), (u16, Refusal)> {
         let checked = self.dry_run(steps.clone(), results);
         let count = checked.map_or_else(|_refused| sabotage!(BatchHalfApplied, 0, _refused.0.into()), |()| usize::MAX);
-        for (_position, step) in steps.take(count).enumerate() {
+        for (_position, step) in (0..count).zip(steps) {
             sabotage!(HalfVisibleEntry: { self.revision = Index(self.revision.0 + u64::from(_position == 1)) });
             // The refusal of an optional step is already among the results.
             let _ = self.take(&step);
