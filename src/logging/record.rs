@@ -22,7 +22,6 @@ pub(super) struct Line<'a> {
     pub(super) logger: &'a str,
     pub(super) module: &'a str,
     pub(super) file: &'a str,
-    /// Line number in `file`.
     pub(super) line: u32,
     pub(super) message: &'a str,
 }

@@ -15,7 +15,6 @@ pub enum Port {
     Probes,
     /// The port for standalone and Sentinel Redis clients.
     Redis,
-    /// The port for Redis Cluster clients.
     RedisCluster,
 }
 

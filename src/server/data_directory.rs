@@ -15,7 +15,6 @@ use crate::restore;
 use crate::restore::damaged::{self, FormerIdentity};
 use crate::system;
 
-/// An opened data directory.
 pub(super) struct Opened {
     /// File access through an open descriptor of the data directory, so that a new directory at the same path is never touched (C-76).
     pub(super) disk: Disk,

@@ -48,7 +48,6 @@ pub(super) struct Process {
     pub(super) pool: Pool,
     /// `None` if TLS is off.
     pub(super) certificates: Option<Arc<Certificates>>,
-    /// The start time of the process.
     pub(super) started: Time,
     /// Maximum number of connected clients, over all io threads.
     pub(super) clients_max: usize,

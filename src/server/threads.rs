@@ -17,7 +17,6 @@ pub(super) struct Place<W> {
     pub(super) wait: W,
     /// Wakes the thread.
     pub(super) parking: Arc<Parking>,
-    /// Stops the thread.
     pub(super) stop: StopSwitch,
 }
 

@@ -43,12 +43,10 @@ pub(super) enum Cause {
     OwnerEnded,
 }
 
-/// One change of [`Changes`].
 #[derive(Clone, Copy, Debug)]
 pub struct RecordedChange<'a> {
     /// The revision of the entry that made the change.
     pub revision: Index,
-    /// The changed key.
     pub key: &'a [u8],
     /// The change in wire format.
     pub encoded: &'a [u8],
@@ -94,7 +92,6 @@ impl Changes {
         size_of::<Self>() + self.encoded.capacity() + self.marks.capacity() * size_of::<Mark>()
     }
 
-    /// The number of changes.
     pub fn len(&self) -> usize {
         self.marks.len()
     }

@@ -304,7 +304,6 @@ impl Store {
         self.sessions.capture()
     }
 
-    /// The session table.
     pub fn sessions(&self) -> &Sessions {
         &self.sessions
     }

@@ -47,7 +47,6 @@ pub(super) struct Decimal {
 pub struct Found<'a> {
     /// The value, revisions and version.
     pub versioned: Versioned<'a>,
-    /// The key's expiry.
     pub ends: Expiry,
 }
 

@@ -37,7 +37,6 @@ pub enum Outcome {
     BatchRefused {
         /// The position of the refused operation, from 0.
         position: u8,
-        /// The reason for the refusal.
         why: Refusal,
     },
     /// The transaction was executed.
@@ -49,7 +48,6 @@ pub enum Outcome {
     TransactionRefused {
         /// The position of the refused step, counted over both lists.
         position: u16,
-        /// The reason for the refusal.
         why: Refusal,
     },
     /// Refused: the user lacks a permission (C-61).
@@ -67,7 +65,6 @@ pub enum Outcome {
     SessionOpened,
     /// Nothing was written. The client may use this revision in the session id of a single write (C-53).
     SessionOffered,
-    /// The session is closed.
     SessionClosed,
     /// The session was renewed; nothing else changed.
     SessionKept,
@@ -112,7 +109,6 @@ pub enum Refusal {
 /// The result of a command. Retries get the result of the first execution (C-24).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Executed {
-    /// The command's outcome.
     pub outcome: Outcome,
     /// The revision of the entry that executed the command.
     pub revision: Index,

@@ -17,9 +17,7 @@ pub struct Contents {
     pub identity: ClusterIdentity,
     /// The members at this position, or `None` if they are still the initial members in `identity`.
     pub configuration: Option<Arc<Configuration>>,
-    /// The session table.
     pub sessions: Vec<Arc<Session>>,
-    /// The user table.
     pub users: Arc<Users>,
     /// Whether the state has expiring keys, or sessions with data that earlier versions cannot read.
     pub has_expiry: bool,
@@ -33,9 +31,7 @@ pub struct Restored {
     pub identity: ClusterIdentity,
     /// The members at this position, or `None` if they are still the initial members in `identity`.
     pub configuration: Option<Arc<Configuration>>,
-    /// The session table.
     pub sessions: Vec<Session>,
-    /// The user table.
     pub users: Arc<Users>,
     /// The keys as of `position`.
     pub built: Built,

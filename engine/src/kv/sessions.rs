@@ -67,15 +67,12 @@ pub struct Sessions {
 /// Session statistics for the node's status. Unlike the sessions, they are local to this process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SessionCounts {
-    /// Sessions that are open.
     pub open: u64,
-    /// Sessions that have expired.
     pub expired: u64,
     /// Retried requests that were answered with their original result.
     pub repeated: u64,
 }
 
-/// One session.
 #[derive(Clone, Debug)]
 pub struct Session {
     id: SessionId,

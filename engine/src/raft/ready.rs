@@ -70,9 +70,7 @@ impl Default for Tuning {
 /// A run of consecutive entries with the same term. The run extends to the start of the next run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TermRun {
-    /// The term of the entries.
     pub term: Term,
-    /// The index of the first entry.
     pub first: Index,
 }
 
@@ -180,7 +178,6 @@ impl Proposal {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProposeError {
     NotLeader {
-        /// The leader, if known.
         leader: Option<NodeId>,
     },
     /// Too many proposed bytes are uncommitted or not yet durable on this node (C-26), or a leadership transfer is in progress (C-39). Try
@@ -192,7 +189,6 @@ pub enum ProposeError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeRefused {
     NotLeader {
-        /// The leader, if known.
         leader: Option<NodeId>,
     },
     /// Another change is in progress, or the leader has committed nothing in its term yet, or it is not accepting entries right now.

@@ -36,7 +36,6 @@ struct Fetch {
 }
 
 impl Snapshots {
-    /// The offer for the newest snapshot.
     pub(super) fn newest(&self) -> Option<SnapshotOffer> {
         self.newest
     }

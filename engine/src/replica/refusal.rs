@@ -89,7 +89,6 @@ impl Refusal {
         }
     }
 
-    /// The refused node.
     pub fn node(&self) -> NodeId {
         match *self {
             Refusal::OwnNumber(node)

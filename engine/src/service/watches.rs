@@ -25,7 +25,6 @@ use crate::replica::{ConnectionId, History};
 use by_range::ByRange;
 pub(super) use delivery::Progress;
 
-/// The identifier of a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WatchId {
     connection: ConnectionId,

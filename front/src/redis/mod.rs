@@ -66,7 +66,6 @@ pub enum Mode {
 /// A node's settings for Redis clients.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Settings {
-    /// The id of this node.
     pub id: NodeId,
     /// How long a command waits for a leader (C-68).
     pub leader_wait: Span,

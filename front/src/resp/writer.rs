@@ -1,6 +1,5 @@
 //! Encodes replies in the RESP version that the connection has chosen.
 
-/// The version of RESP.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Version {
     /// RESP2, used until HELLO selects another version.
@@ -13,7 +12,6 @@ pub enum Version {
 /// Appends replies to a connection's output.
 #[derive(Debug)]
 pub struct Writer<'a> {
-    /// The output.
     pub bytes: &'a mut Vec<u8>,
     /// The version of the next reply.
     pub version: Version,
@@ -38,12 +36,10 @@ impl<'a> Writer<'a> {
         self.raw(b"\r\n")
     }
 
-    /// Writes an integer.
     pub fn integer(&mut self, number: i64) -> &mut Self {
         self.raw(if number < 0 { b":-" } else { b":" }).digits(number.unsigned_abs())
     }
 
-    /// Writes a bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: impl AsRef<[u8]>) -> &mut Self {
         self.head(b'$', bytes.as_ref().len()).raw(bytes.as_ref()).raw(b"\r\n")
@@ -57,12 +53,10 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Writes a null value.
     pub fn null(&mut self) -> &mut Self {
         self.raw(if self.version == Version::Two { b"$-1\r\n" } else { b"_\r\n" })
     }
 
-    /// Writes a null array.
     pub fn null_array(&mut self) -> &mut Self {
         self.raw(if self.version == Version::Two { b"*-1\r\n" } else { b"_\r\n" })
     }

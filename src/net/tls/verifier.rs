@@ -48,7 +48,6 @@ pub struct NodeVerifier {
     hints: Vec<DistinguishedName>,
 }
 
-/// Verifies client certificates.
 #[derive(Debug)]
 pub struct ClientVerifier {
     trust: Trust,

@@ -20,7 +20,6 @@ pub(super) const ASKING_SPANS_MIN: usize = 4;
 /// Maximum number of pre-faulted spans in the supply.
 const READY_MAX: usize = limits::PREFAULTED_BYTES_MAX / SPAN_BYTES;
 
-/// The process's supply.
 pub(super) static SUPPLY: Supply = Supply::new();
 
 /// A supply of pre-faulted spans, with hit and miss counts.

@@ -94,7 +94,6 @@ pub(super) struct Pages {
     search_from: usize,
     /// Spans whose pages are all free.
     idle: Vec<NonNull<Span>>,
-    /// Total number of spans.
     spans: usize,
     /// Freed large blocks that are kept for reuse, with their lengths.
     large: Vec<(NonNull<u8>, usize)>,

@@ -98,7 +98,6 @@ struct Walked {
 /// The lowest levels of the search path to a key.
 #[derive(Clone, Copy)]
 struct SearchPath {
-    /// The fingerprint of the key.
     fingerprint: Fingerprint,
     /// The last node before the key on each of the lowest levels.
     before: [NonNull<Node>; FINGER_HEIGHT],

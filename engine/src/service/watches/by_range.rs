@@ -19,7 +19,6 @@ pub(super) struct ByRange {
 /// The watches of one range.
 #[derive(Debug, Default)]
 struct Group {
-    /// The number of watches.
     watches: usize,
     /// The watches that are notified when the range changes: all live watches, and those that have fallen behind since its last change.
     armed: BTreeSet<WatchId>,
