@@ -19,7 +19,6 @@ use crate::report::Run;
 use crate::scratch;
 use crate::workload::{Kind, Mix};
 
-/// Flags of `raftkv bench calibrate`.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
     /// Stores to measure, separated by commas: redis (redis-benchmark), etcd (etcdctl check perf, which takes a minute)
@@ -81,11 +80,7 @@ pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<(
         }
     }
     scratch::remove(&args.dir)?;
-    if in_json {
-        println!("{}", as_json(&all));
-    } else {
-        print!("{}", as_text(&all));
-    }
+    crate::print_report(in_json, || as_json(&all), || as_text(&all));
     Ok(())
 }
 
@@ -118,7 +113,7 @@ fn run_rounds(peer: Peer, version: &str, load: Load, args: &Args, timeout: Durat
         for place in if round % 2 == 0 { [0, 1] } else { [1, 0] } {
             let name = ["this generator", tool][place];
             eprintln!("{} {}: {name}, {} of {}", peer.name(), load.shape(), round + 1, args.repeats);
-            let running = start(peer, &args.dir)?;
+            let running = peer.start_alone(&args.dir)?;
             pair[place] = Some(match (place, peer) {
                 (0, _) => by_generator(&running, &load, timeout)?,
                 (_, Peer::Redis) => {
@@ -131,12 +126,6 @@ fn run_rounds(peer: Peer, version: &str, load: Load, args: &Args, timeout: Durat
         pairs.extend(pair[0].zip(pair[1]).map(|(ours, theirs)| [ours, theirs]));
     }
     Ok(Calibrated { load, version: version.to_owned(), tool, pairs })
-}
-
-fn start(peer: Peer, dir: &Path) -> io::Result<Running> {
-    scratch::claim(dir)?;
-    scratch::settle(dir)?;
-    peer.start(dir)
 }
 
 fn by_generator(running: &Running, load: &Load, timeout: Duration) -> io::Result<RunResult> {
@@ -200,14 +189,7 @@ fn by_etcdctl(running: &Running) -> io::Result<RunResult> {
 
 /// Parses the number before `writes/s` in etcdctl's output.
 fn writes_in(output: &str) -> Option<f64> {
-    output
-        .split("writes/s")
-        .next()
-        .filter(|before| before.len() < output.len())?
-        .split_whitespace()
-        .last()?
-        .parse()
-        .ok()
+    output.split_once("writes/s")?.0.split_whitespace().last()?.parse().ok()
 }
 
 fn not_understood(tool: &str, output: &str) -> io::Error {
@@ -240,12 +222,12 @@ fn as_text(all: &[Calibrated]) -> String {
         "requests per second, with this generator and with the store's own tool; client CPU in us per request\n",
     );
     for calibrated in all {
-        let [ours, theirs, ratio] = calibrated.figures().map(|figure| (figure.short(0), figure.short(2)));
+        let [ours, theirs, ratio] = calibrated.figures();
         let [own_cpu, tool_cpu] = calibrated.client_cpu_us();
         text += &format!("{}, {}\n", calibrated.version, calibrated.load);
-        text += &format!("  {:<20} {:>28}   CPU {own_cpu:.1}\n", "this generator", ours.0);
-        text += &format!("  {:<20} {:>28}   CPU {tool_cpu:.1}\n", calibrated.tool, theirs.0);
-        text += &format!("  {:<20} {:>28}\n", "ratio per round", ratio.1);
+        text += &format!("  {:<20} {:>28}   CPU {own_cpu:.1}\n", "this generator", ours.short(0));
+        text += &format!("  {:<20} {:>28}   CPU {tool_cpu:.1}\n", calibrated.tool, theirs.short(0));
+        text += &format!("  {:<20} {:>28}\n", "ratio per round", ratio.short(2));
     }
     if all.iter().any(|calibrated| calibrated.tool.starts_with("etcdctl")) {
         text += &format!("etcdctl sends at most {CHECK_RATE_MAX:.0} requests per second\n");
@@ -254,9 +236,8 @@ fn as_text(all: &[Calibrated]) -> String {
 }
 
 fn as_json(all: &[Calibrated]) -> Value {
-    let figure = |figure: Figure| json!({ "median": figure.median, "min": figure.min, "max": figure.max });
     let tools = all.iter().map(|calibrated| {
-        let [ours, theirs, ratio] = calibrated.figures().map(figure);
+        let [ours, theirs, ratio] = calibrated.figures().map(Figure::json);
         let [own_cpu, tool_cpu] = calibrated.client_cpu_us();
         json!({
             "version": calibrated.version,

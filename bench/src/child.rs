@@ -5,17 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command};
 
 use rustix::process;
-
-/// A signal that a benchmark sends to a child process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Signal {
-    /// SIGKILL: the process exits immediately.
-    Kill,
-    /// SIGSTOP: the process is suspended and keeps its memory and connections.
-    Stop,
-    /// SIGCONT: the process resumes.
-    Continue,
-}
+pub(crate) use rustix::process::Signal;
 
 /// Child processes, which are killed on drop.
 #[derive(Debug, Default)]
@@ -42,12 +32,7 @@ impl Children {
 
     /// Sends a signal to a child. The child must not have been reaped, so that its pid cannot belong to another process.
     pub(crate) fn signal(&self, number: usize, signal: Signal) -> io::Result<()> {
-        let number_of = match signal {
-            Signal::Kill => process::Signal::KILL,
-            Signal::Stop => process::Signal::STOP,
-            Signal::Continue => process::Signal::CONT,
-        };
-        Ok(process::kill_process(process::Pid::from_child(&self.0[number]), number_of)?)
+        Ok(process::kill_process(process::Pid::from_child(&self.0[number]), signal)?)
     }
 
     pub(crate) fn pids(&self) -> Vec<u32> {
@@ -72,7 +57,7 @@ impl Drop for Children {
 
 /// Makes the kernel kill the command's process when this thread exits, so that a killed benchmark leaves no processes running.
 pub(crate) fn tied_to_this_process(command: &mut Command) -> &mut Command {
-    let end_with_parent = || Ok(process::set_parent_process_death_signal(Some(process::Signal::KILL))?);
+    let end_with_parent = || Ok(process::set_parent_process_death_signal(Some(Signal::KILL))?);
     // SAFETY: the closure makes one system call, allocates nothing and takes no lock.
     unsafe { command.pre_exec(end_with_parent) }
 }

@@ -22,7 +22,6 @@ use crate::peers::Peer;
 use crate::scratch;
 use crate::workload::{Fresh, Generator, Kind, Mix};
 
-/// Flags of `raftkv bench failover`.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
     /// Stores to measure, separated by commas: raftkv, etcd
@@ -92,11 +91,7 @@ pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<(
         all.push(run_rounds(*event, args, timeout)?);
     }
     scratch::remove(&args.dir)?;
-    if in_json {
-        println!("{}", as_json(&all, &versions, args.goals));
-    } else {
-        print!("{}", as_text(&all, &versions, args));
-    }
+    crate::print_report(in_json, || as_json(&all, &versions, args.goals), || as_text(&all, &versions, args));
     Ok(())
 }
 
@@ -132,24 +127,19 @@ fn trigger(event: Event, peer: Peer, cluster: &mut Cluster, args: &Args) -> io::
     let mix = Mix::reads(f64::from(args.read_percent) / 100.0);
     match event {
         Event::Kill => {
-            let leader = cluster.caught_up_leader()?;
-            let (leader, took) = under_load(cluster, leader, args, mix, |_| fail(cluster, Signal::Kill))?;
+            let (leader, took) = under_load(cluster, args, mix, |_| fail(cluster, Signal::KILL))?;
             cluster.kill(leader)?;
             cluster.start_node(leader)?;
             Ok(took)
         }
         Event::Stop => {
-            let leader = cluster.caught_up_leader()?;
-            let (leader, took) = under_load(cluster, leader, args, mix, |_| fail(cluster, Signal::Stop))?;
-            cluster.signal(leader, Signal::Continue)?;
+            let (leader, took) = under_load(cluster, args, mix, |_| fail(cluster, Signal::STOP))?;
+            cluster.signal(leader, Signal::CONT)?;
             Ok(took)
         }
         Event::Transfer => {
-            let leader = cluster.caught_up_leader()?;
             let writes = Mix::only(Kind::Update); // successful reads would hide the pause
-            under_load(cluster, leader, args, writes, |answered| {
-                transfer(cluster, cluster.caught_up_leader()?, answered)
-            })
+            under_load(cluster, args, writes, |answered| transfer(cluster, cluster.caught_up_leader()?, answered))
         }
         Event::StartEmpty => {
             *cluster = Cluster::prepare(peer, &args.dir)?;
@@ -182,7 +172,7 @@ fn transfer(cluster: &Cluster, leader: usize, answered: &AtomicU64) -> io::Resul
     std::thread::scope(|scope| {
         let transfer = scope.spawn(|| cluster.transfer(leader));
         let longest = longest_pause(answered, Instant::now() + WATCHED);
-        transfer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        crate::join(transfer)?;
         Ok(longest)
     })
 }
@@ -213,11 +203,11 @@ fn longest_between(first: (u64, Instant), samples: impl Iterator<Item = (u64, In
 /// Runs `event` while the cluster is under load. `event` receives the counter of successful requests.
 fn under_load<T>(
     cluster: &Cluster,
-    leader: usize,
     args: &Args,
     mix: Mix,
     event: impl FnOnce(&AtomicU64) -> io::Result<T>,
 ) -> io::Result<T> {
+    let leader = cluster.caught_up_leader()?;
     let (drive, answered) = (cluster.drive(), AtomicU64::new(0));
     let mut addresses = cluster.addresses()?;
     addresses.swap(0, leader);
@@ -244,7 +234,7 @@ fn under_load<T>(
         }
         let before = answered.load(Ordering::Relaxed);
         let took = event(&answered);
-        load.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        crate::join(load)?;
         match before {
             0 => Err(io::Error::other("no request succeeded before the leader change")),
             _ => took,
@@ -315,14 +305,13 @@ fn as_text(all: &[Measured], versions: &[String], args: &Args) -> String {
 }
 
 fn as_json(all: &[Measured], versions: &[String], with_goals: bool) -> Value {
-    let figure = |figure: Figure| json!({ "median": figure.median, "min": figure.min, "max": figure.max });
     let events = all.iter().map(|Measured { event, peers }| {
         let measured = peers.iter().zip(versions).map(|((peer, times), version)| {
-            json!({ "peer": peer.name(), "version": version, "ms": times, "figure": figure(Figure::of(times.iter().copied())) })
+            json!({ "peer": peer.name(), "version": version, "ms": times, "figure": Figure::of(times.iter().copied()).json() })
         });
         let ratios = peers.iter().skip(1).map(|(peer, times)| {
             let ratio = ratio(&peers[0].1, times);
-            let mut object = json!({ "of": peer.name(), "over": peers[0].0.name(), "ms": figure(ratio) });
+            let mut object = json!({ "of": peer.name(), "over": peers[0].0.name(), "ms": ratio.json() });
             if with_goals {
                 let check_goal = check_goal(*event, peers[0].0, *peer, ratio);
                 object["goal"] = check_goal.map(|(goal, _)| goal).into();

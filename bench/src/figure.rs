@@ -30,6 +30,10 @@ impl Figure {
         }
     }
 
+    pub(crate) fn json(self) -> serde_json::Value {
+        serde_json::json!({ "median": self.median, "min": self.min, "max": self.max })
+    }
+
     /// Like [`Self::text`], without the padding.
     pub(crate) fn short(&self, digits: usize) -> String {
         self.text(digits).trim_start().to_owned()

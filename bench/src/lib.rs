@@ -192,6 +192,20 @@ fn print(report: &str) -> io::Result<()> {
     }
 }
 
+/// Prints a report as one line of JSON or as text.
+fn print_report(in_json: bool, json: impl FnOnce() -> serde_json::Value, text: impl FnOnce() -> String) {
+    if in_json {
+        println!("{}", json());
+    } else {
+        print!("{}", text());
+    }
+}
+
+/// Waits for a thread and returns its result. If the thread panicked, the panic continues in the caller.
+fn join<T>(thread: std::thread::ScopedJoinHandle<'_, T>) -> T {
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
 /// Fails if no request in the report succeeded.
 fn answered(report: &Report) -> io::Result<()> {
     if report.completed() > 0 {
@@ -204,7 +218,7 @@ fn answered(report: &Report) -> io::Result<()> {
 
 /// Runs a benchmark and prints its report.
 pub fn run(args: BenchArgs, environment: &Environment) -> ExitCode {
-    let Environment { endpoints, access, timeout, json, .. } = environment;
+    let Environment { timeout, json, .. } = environment;
     let ended = |measured| environment.ended(measured);
     if let Some(Err(error)) = args.workload.page().map(html::check_writable) {
         return ended(Err(error));
@@ -225,7 +239,7 @@ pub fn run(args: BenchArgs, environment: &Environment) -> ExitCode {
         }
         Workload::Calibrate(args) => ended(calibrate::run(&args, *json, *timeout)),
         Workload::Sweep(args) => ended(
-            sweep::run(&args.args, endpoints, access, *timeout, *json)
+            sweep::run(&args.args, environment)
                 .and_then(|swept| args.write("raftkv under rising load", |page| page.sweep(&swept))),
         ),
         Workload::Edges(args) => ended(edges::run(&args, *json, *timeout)),

@@ -198,7 +198,7 @@ pub(crate) fn fill_once<D: Dialect>(load: &Load, target: &Target, timeout: Durat
             progress.show_count(start.elapsed(), completed.load(Ordering::Relaxed), load.keys);
         }
         progress.clear();
-        filling.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        crate::join(filling)
     })?;
     if measured.completed() == load.keys {
         return Ok(Run { elapsed: start.elapsed(), measured, used: target.monitored.used_since(&before) });
@@ -253,7 +253,7 @@ pub(crate) fn measure_once<D: Dialect>(load: &Load, target: &Target, timeout: Du
         }
         used = watch(load, target, start, &completed);
         for thread in running {
-            measured.add(&thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?);
+            measured.add(&crate::join(thread)?);
         }
         io::Result::Ok(())
     })?;

@@ -66,9 +66,7 @@ impl Measured {
         self.writes.add(&other.writes).expect("histograms of the same shape add up");
         self.missing += other.missing;
         self.late += other.late;
-        for (why, count) in &other.failed {
-            *self.failed.entry(why.clone()).or_default() += count;
-        }
+        other.failed.iter().for_each(|(why, count)| self.failed_times(why.clone(), *count));
     }
 
     /// The number of successful requests.

@@ -35,10 +35,7 @@ pub(crate) fn first_write<D: Dialect>(
             })
         };
         let asking: Vec<_> = addresses.iter().copied().map(ask).collect();
-        let join = |asked: std::thread::ScopedJoinHandle<'_, Option<Instant>>| {
-            asked.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        };
-        asking.into_iter().filter_map(join).min()
+        asking.into_iter().filter_map(crate::join).min()
     });
     let first = first.ok_or_else(|| {
         io::Error::new(io::ErrorKind::TimedOut, format!("no write was acknowledged within {} s", timeout.as_secs()))

@@ -7,7 +7,6 @@ use std::time::Duration;
 use crate::load::{self, Load};
 use crate::servers::Servers;
 
-/// Flags of `raftkv bench restart`.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
     /// Number of keys in the store

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 /// The marker file that identifies a benchmark's directory.
@@ -44,6 +45,13 @@ pub(crate) fn remove(dir: &Path) -> io::Result<()> {
         Err(error) if error.kind() == ErrorKind::InvalidInput => Ok(()),
         removed => removed,
     }
+}
+
+/// Writes `bytes` zeroes to the start of a file, `piece` bytes at a time, and syncs the file.
+pub(crate) fn fill_with_zeroes(file: &fs::File, bytes: u64, piece: usize) -> io::Result<()> {
+    let zeroes = vec![0; piece];
+    (0..bytes).step_by(piece).try_for_each(|offset| file.write_all_at(&zeroes, offset))?;
+    file.sync_all()
 }
 
 #[cfg(test)]

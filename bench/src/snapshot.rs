@@ -11,7 +11,6 @@ use crate::load::{self, Load};
 use crate::report::Report;
 use crate::servers::Servers;
 
-/// Flags of `raftkv bench snapshot`.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
     /// Number of nodes
@@ -72,7 +71,7 @@ fn measure(servers: &Servers, load: &Load, with_snapshots: bool) -> io::Result<R
         let report: io::Result<Report> = load::run_filled(load, &servers.endpoints(), Duration::from_secs(30));
         end.store(true, Ordering::Relaxed);
         let snapshots = match taker {
-            Some(taker) => taker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?,
+            Some(taker) => crate::join(taker)?,
             None => 0,
         };
         Ok(Run { p999_us: report?.percentile_us(99.9), snapshots })

@@ -19,7 +19,6 @@ const SMALL_FILL: usize = 4 * 1024;
 const LARGE_FILL: usize = 1024 * 1024;
 const APPEND_BYTES: [usize; 2] = [512, 4096];
 
-/// Flags of `raftkv bench storage`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
     /// Directory on the disk to measure; files of 32 MiB are written there and removed.
@@ -83,11 +82,7 @@ pub fn run(args: &Args, in_json: bool) -> io::Result<()> {
             case.round(args.appends)?;
         }
     }
-    if in_json {
-        println!("{}", json(&cases, args));
-    } else {
-        print!("{}", table(&cases, args));
-    }
+    crate::print_report(in_json, || json(&cases, args), || table(&cases, args));
     Ok(())
 }
 
@@ -211,11 +206,7 @@ fn histogram() -> Histogram<u64> {
 /// Creates a zero-filled file with writes of `piece` bytes, and syncs it.
 fn fill(path: &Path, piece: usize) -> io::Result<File> {
     let file = OpenOptions::new().read(true).write(true).create_new(true).open(path)?;
-    let zeroes = vec![0u8; piece];
-    for offset in (0..FILE_BYTES).step_by(piece) {
-        file.write_all_at(&zeroes, offset)?;
-    }
-    file.sync_all()?;
+    crate::scratch::fill_with_zeroes(&file, FILE_BYTES, piece)?;
     Ok(file)
 }
 

@@ -3,7 +3,6 @@
 
 use std::io;
 use std::path::Path;
-use std::time::Duration;
 
 use clap::ValueEnum;
 use serde_json::{json, Value};
@@ -14,8 +13,8 @@ use crate::limits::summary;
 use crate::load::{fill, leader_first_with, measure, Load};
 use crate::report::{Report, Run};
 use crate::workload::{Kind, Mix};
+use crate::Environment;
 
-/// Flags of `raftkv bench sweep`.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
     /// Kind of request
@@ -72,20 +71,15 @@ fn keeps_up(step: &Report) -> bool {
 }
 
 /// Runs the sweep and prints the report.
-pub(crate) fn run(
-    args: &Args,
-    endpoints: &[String],
-    access: &client::Access,
-    timeout: Duration,
-    in_json: bool,
-) -> io::Result<SweepResult> {
+pub(crate) fn run(args: &Args, environment: &Environment) -> io::Result<SweepResult> {
+    let timeout = environment.timeout;
     let (name, mix) = match args.what {
         Operation::Put => ("put", Mix::only(Kind::Create)),
         Operation::Update => ("update", Mix::only(Kind::Update)),
         Operation::Get => ("get", Mix::only(Kind::Read)),
     };
     let load = Load { connections: args.connections, depth: args.depth, ..args.shape.load(name, mix) };
-    let target = leader_first_with(endpoints, access, timeout)?;
+    let target = leader_first_with(&environment.endpoints, &environment.access, timeout)?;
     if load.mix.needs_keys() {
         fill::<Raftkv>(&load, &target, timeout)?;
     }
@@ -94,11 +88,7 @@ pub(crate) fn run(
     let rates = args.parts.iter().map(|part| peak.per_second() * part / 100.0);
     let steps = climb(rates, |rate| measure::<Raftkv>(&Load { rate: Some(rate), ..load.clone() }, &target, timeout))?;
     let swept = SweepResult { peak, steps };
-    if in_json {
-        println!("{}", as_json(&swept));
-    } else {
-        print!("{}{}", as_text(&swept), summary::foot(Path::new(".")));
-    }
+    crate::print_report(environment.json, || as_json(&swept), || as_text(&swept) + &summary::foot(Path::new(".")));
     Ok(swept)
 }
 
@@ -166,6 +156,8 @@ fn as_json(swept: &SweepResult) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::measured::Measured;
     use crate::process::Usage;

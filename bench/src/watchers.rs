@@ -61,7 +61,7 @@ impl Watchers {
             };
             watchers.stops.store(true, Ordering::Relaxed);
             for listener in listeners {
-                listener.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+                crate::join(listener)?;
             }
             done
         })

@@ -15,7 +15,6 @@ use crate::peers::{Peer, Running};
 use crate::scratch;
 use crate::watchers::Watchers;
 
-/// Flags of `raftkv bench watch`.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
     /// Stores to measure, separated by commas: raftkv, etcd
@@ -95,11 +94,7 @@ pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<(
     }
     drop(running);
     scratch::remove(&args.dir)?;
-    if in_json {
-        println!("{}", as_json(&all, &versions));
-    } else {
-        print!("{}", as_text(&all, &versions, args));
-    }
+    crate::print_report(in_json, || as_json(&all, &versions), || as_text(&all, &versions, args));
     Ok(())
 }
 
@@ -172,23 +167,22 @@ fn as_text(all: &[Measured], versions: &[String], args: &Args) -> String {
 }
 
 fn as_json(all: &[Measured], versions: &[String]) -> Value {
-    let figure = |figure: Figure| json!({ "median": figure.median, "min": figure.min, "max": figure.max });
     let measured = all.iter().map(|measured| {
         let peers = measured.peers.iter().zip(versions).map(|((peer, rounds), version)| {
             json!({
                 "peer": peer.name(),
                 "version": version,
-                "told_per_second": figure(Measured::figure(rounds, |round| round.delivered)),
-                "in_time_percent": figure(Measured::figure(rounds, |round| round.in_time_percent)),
+                "told_per_second": Measured::figure(rounds, |round| round.delivered).json(),
+                "in_time_percent": Measured::figure(rounds, |round| round.in_time_percent).json(),
                 "told": rounds.iter().map(|round| round.changes).sum::<u64>(),
                 "written": rounds.iter().map(|round| round.writes).sum::<u64>(),
                 "failed": rounds.iter().map(|round| round.failed).sum::<u64>(),
-                "written_per_second": figure(Measured::figure(rounds, |round| round.written)),
-                "p99_ms": figure(Measured::figure(rounds, |round| round.p99_ms)),
+                "written_per_second": Measured::figure(rounds, |round| round.written).json(),
+                "p99_ms": Measured::figure(rounds, |round| round.p99_ms).json(),
             })
         });
         let ratios = measured.peers.iter().skip(1).filter_map(|(peer, rounds)| {
-            let ratio = figure(measured.ratio(rounds)?);
+            let ratio = measured.ratio(rounds)?.json();
             Some(json!({ "of": measured.peers[0].0.name(), "over": peer.name(), "told": ratio }))
         });
         let (peers, ratios) = (peers.collect::<Vec<_>>(), ratios.collect::<Vec<_>>());

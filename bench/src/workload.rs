@@ -143,7 +143,7 @@ enum Source {
     /// Cycles through the listed keys until `stops` is set.
     Cycle { keys: Arc<[u64]>, next: usize, stops: Arc<AtomicBool> },
     /// Writes every key of the set once.
-    Fill { next: u64, end: u64 },
+    Fill(std::ops::Range<u64>),
     /// Draws requests from a mix.
     Mix { mix: Mix, picker: Picker, fresh: Fresh },
 }
@@ -172,8 +172,7 @@ impl Fresh {
 impl Generator {
     /// Creates a generator that writes each key in the range once.
     pub(crate) fn fill(keys: std::ops::Range<u64>, value_bytes: ValueBytes) -> Generator {
-        let source = Source::Fill { next: keys.start, end: keys.end };
-        Generator { source, random: Random::new(keys.start), value_bytes }
+        Generator { random: Random::new(keys.start), source: Source::Fill(keys), value_bytes }
     }
 
     /// Creates a generator that updates `keys` in a cycle until `stops` is set.
@@ -199,11 +198,7 @@ impl Generator {
                 *next = (*next + 1) % keys.len();
                 (Kind::Update, keys[*next])
             }
-            Source::Fill { next, end } if next == end => return None,
-            Source::Fill { next, .. } => {
-                *next += 1;
-                (Kind::Update, *next - 1)
-            }
+            Source::Fill(keys) => (Kind::Update, keys.next()?),
             Source::Mix { mix, picker, fresh } => match mix.choose(&mut self.random) {
                 // An earlier run may have written keys after the set, so use an update, which creates or replaces.
                 Kind::Create if matches!(fresh, Fresh::Counted(_)) => (Kind::Update, fresh.next()),

@@ -28,14 +28,8 @@ pub(super) struct Journal {
 impl Journal {
     /// Creates the file, fills it with zeroes and syncs it.
     pub(super) fn new(path: &Path, sync: Sync) -> io::Result<Journal> {
-        let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(true);
-        let file = options.open(path)?;
-        let zeroes = [0; PIECE_BYTES];
-        for offset in (0..FILE_BYTES).step_by(PIECE_BYTES) {
-            file.write_all_at(&zeroes, offset)?;
-        }
-        file.sync_all()?;
+        let file = File::create(path)?;
+        crate::scratch::fill_with_zeroes(&file, FILE_BYTES, PIECE_BYTES)?;
         let reopen = |flags| OpenOptions::new().write(true).custom_flags(flags).open(path);
         let (file, pages) = match sync {
             Sync::Dsync => (reopen(libc::O_DSYNC)?, None),

@@ -20,7 +20,6 @@ use crate::peers::Peer;
 use crate::report::{Report, Run};
 use crate::{scratch, stolen};
 
-/// Flags of `raftkv bench compare`.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
     /// Stores to compare with, separated by commas; `raftkv` is always measured
@@ -105,11 +104,7 @@ pub(crate) struct Side {
 /// Runs the comparison and prints the report.
 pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<Vec<Comparison>> {
     let compared = compare(args, timeout)?;
-    if in_json {
-        println!("{}", output::as_json(&compared, args.goals));
-    } else {
-        print!("{}", output::as_text(&compared, args.goals));
-    }
+    crate::print_report(in_json, || output::as_json(&compared, args.goals), || output::as_text(&compared, args.goals));
     Ok(compared)
 }
 
@@ -171,9 +166,7 @@ fn run_rounds(
 impl Side {
     /// Starts the store, fills it with exactly the load's keys, and measures one run.
     fn run(&mut self, dir: &Path, timeout: Duration) -> io::Result<Run> {
-        scratch::claim(dir)?;
-        scratch::settle(dir)?;
-        let running = self.peer.start(dir)?;
+        let running = self.peer.start_alone(dir)?;
         let load = &self.report.load;
         running.fill(load, timeout)?;
         self.stored_keys = running.stored_keys()?;

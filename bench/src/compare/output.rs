@@ -88,7 +88,6 @@ pub(super) fn as_json(compared: &[Comparison], with_goals: bool) -> Value {
 }
 
 fn load_json(Comparison { load, sides, left_out }: &Comparison) -> Value {
-    let figure = |figure: Figure| json!({ "median": figure.median, "min": figure.min, "max": figure.max });
     let reports = sides.iter().map(|Side { peer, version, report, stored_keys, repeats_caused }| {
         let mut object = report.as_json();
         object["peer"] = peer.json_name().into();
@@ -101,10 +100,10 @@ fn load_json(Comparison { load, sides, left_out }: &Comparison) -> Value {
         let ratios = others.iter().map(|Side { peer, report: theirs, .. }| {
             json!({
                 "against": peer.json_name(),
-                "per_second": figure(ratio(ours, theirs, Run::per_second)),
-                "p50": figure(ratio(ours, theirs, |run| run.measured.percentile_us(50.0))),
-                "p99": figure(ratio(ours, theirs, |run| run.measured.percentile_us(99.0))),
-                "server_cpu_us_per_op": figure(ratio(ours, theirs, |run| run.server_cpu_us().unwrap_or(0.0))),
+                "per_second": ratio(ours, theirs, Run::per_second).json(),
+                "p50": ratio(ours, theirs, |run| run.measured.percentile_us(50.0)).json(),
+                "p99": ratio(ours, theirs, |run| run.measured.percentile_us(99.0)).json(),
+                "server_cpu_us_per_op": ratio(ours, theirs, |run| run.server_cpu_us().unwrap_or(0.0)).json(),
             })
         });
         ratios.collect::<Vec<_>>()

@@ -22,12 +22,6 @@ impl Dialect for Baseline {
         Self
     }
 
-    fn greet(&mut self, _: &mut Vec<u8>) {}
-
-    fn is_ready(&self) -> bool {
-        true
-    }
-
     fn ask(&mut self, slot: u32, request: &Request<'_>, out: &mut Vec<u8>) {
         let record = request.key.len() + request.value.len();
         let length = u32::try_from(HEAD_BYTES - 4 + record).expect("keys and values have bounds");

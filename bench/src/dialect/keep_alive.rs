@@ -61,10 +61,6 @@ impl Dialect for EtcdKeepAlive {
         self.stream.open("/etcdserverpb.Lease/LeaseKeepAlive", out);
     }
 
-    fn is_ready(&self) -> bool {
-        true
-    }
-
     fn ask(&mut self, slot: u32, request: &Request<'_>, out: &mut Vec<u8>) {
         self.slots.push_back(slot);
         self.stream.send(&Message::default().number(1, number_of_key(request.key)), out);

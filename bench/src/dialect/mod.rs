@@ -68,8 +68,8 @@ pub(crate) trait Dialect {
 
     fn new() -> Self;
 
-    /// Appends the handshake.
-    fn greet(&mut self, out: &mut Vec<u8>);
+    /// Appends the handshake, if the protocol has one.
+    fn greet(&mut self, _out: &mut Vec<u8>) {}
 
     /// Appends the handshake and, if the protocol supports it, the login from `access`.
     fn greet_as(&mut self, _access: &client::Access, out: &mut Vec<u8>) {
@@ -77,7 +77,9 @@ pub(crate) trait Dialect {
     }
 
     /// Whether requests may be sent yet.
-    fn is_ready(&self) -> bool;
+    fn is_ready(&self) -> bool {
+        true
+    }
 
     /// Appends a request. `slot` must be free, and identifies the reply.
     fn ask(&mut self, slot: u32, request: &Request<'_>, out: &mut Vec<u8>);

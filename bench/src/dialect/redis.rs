@@ -18,12 +18,6 @@ impl Dialect for Redis {
         Self { asked: VecDeque::new() }
     }
 
-    fn greet(&mut self, _: &mut Vec<u8>) {}
-
-    fn is_ready(&self) -> bool {
-        true
-    }
-
     fn ask(&mut self, slot: u32, request: &Request<'_>, out: &mut Vec<u8>) {
         self.asked.push_back(slot);
         let Request { kind, key, value, .. } = *request;

@@ -113,7 +113,7 @@ impl<'a, D: Dialect> Driver<'a, D> {
         let poll = Poll::new()?;
         let timer = Timer::new(TIMER, poll.registry())?;
         let began = Instant::now();
-        let since = |at: Instant| u64::try_from(at.saturating_duration_since(began).as_nanos()).unwrap_or(u64::MAX);
+        let since = |at: Instant| nanos(at.saturating_duration_since(began));
         let line = |_| Line { open: None, target: 0, hint: None, is_dirty: false };
         Ok(Self {
             share,
@@ -176,7 +176,7 @@ impl<'a, D: Dialect> Driver<'a, D> {
     }
 
     fn tick(&mut self) {
-        self.now = u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        self.now = nanos(self.began.elapsed());
     }
 
     fn has_ended(&self) -> bool {

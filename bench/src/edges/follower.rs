@@ -34,16 +34,16 @@ pub(super) fn run(bench: &Bench<'_>, found: &mut EdgeResult) -> io::Result<()> {
     found.rows.push(bench.measure(&load("update, all run"), &cluster)?);
     let before = resident(servers.pid(leader)).unwrap_or(0);
     found.rows.push(throttled(servers, follower, || bench.measure_filled(&load("update, one at a tenth"), &cluster))?);
-    servers.signal(follower, Signal::Stop)?;
+    servers.signal(follower, Signal::STOP)?;
     let at_stop = commit_index(servers, leader)?;
     found.rows.push(bench.measure_filled(&load("update, one stopped"), &cluster)?);
     let missed = commit_index(servers, leader)?;
     let since = Instant::now();
-    servers.signal(follower, Signal::Continue)?;
+    servers.signal(follower, Signal::CONT)?;
     let (row, caught_up) = std::thread::scope(|scope| {
         let watcher = scope.spawn(|| until_applied(servers, follower, missed, since));
         let row = bench.measure_filled(&load("update, it catches up"), &cluster);
-        (row, watcher.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+        (row, crate::join(watcher))
     });
     found.rows.push(row?);
     record_catch_up(found, (at_stop, missed), caught_up?, &cluster, before)
@@ -55,16 +55,16 @@ fn throttled(servers: &Servers, node: usize, measure: impl FnOnce() -> io::Resul
     std::thread::scope(|scope| {
         let throttle = scope.spawn(|| {
             while !end.load(Ordering::Relaxed) {
-                servers.signal(node, Signal::Stop)?;
+                servers.signal(node, Signal::STOP)?;
                 std::thread::sleep(SUSPENDED);
-                servers.signal(node, Signal::Continue)?;
+                servers.signal(node, Signal::CONT)?;
                 std::thread::sleep(RUNNING);
             }
             io::Result::Ok(())
         });
         let report = measure();
         end.store(true, Ordering::Relaxed);
-        throttle.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        crate::join(throttle)?;
         report
     })
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use super::follower::{commit_index, until_applied};
-use super::found::{EdgeResult, Measurement};
+use super::found::EdgeResult;
 use super::{Bench, Cluster};
 use crate::dialect::Raftkv;
 use crate::load::{fill_once, resolve, Load};
@@ -71,7 +71,7 @@ fn record_memory(found: &mut EdgeResult, cluster: &Cluster, empty: u64, bench: &
         full as f64 / 1e6,
     );
     found.record("resident_bytes_per_key", per_key, text);
-    found.measurements.push(Measurement { name: "overhead_bytes_per_key", value: overhead, text: String::new() });
+    found.record("overhead_bytes_per_key", overhead, String::new());
 }
 
 /// Times the restart of a killed follower, and then of all three nodes.

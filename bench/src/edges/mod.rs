@@ -23,7 +23,6 @@ use crate::servers::Servers;
 use crate::workload::Mix;
 use found::{as_json, as_text, EdgeResult};
 
-/// Flags of `raftkv bench edges`.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
     /// Edge cases to run, separated by commas [default: all]
@@ -111,11 +110,7 @@ pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<(
         all.push(found);
     }
     scratch::remove(&args.dir)?;
-    if in_json {
-        println!("{}", as_json(&all));
-    } else {
-        print!("{}", as_text(&all));
-    }
+    crate::print_report(in_json, || as_json(&all), || as_text(&all));
     Ok(())
 }
 

@@ -29,7 +29,7 @@ pub(super) fn run(bench: &Bench<'_>, found: &mut EdgeResult) -> io::Result<()> {
         let taker = scope.spawn(|| take_until(&cluster.servers, &end));
         let row = bench.measure_filled(&load("update, snapshots"), &cluster);
         end.store(true, Ordering::Relaxed);
-        (row, taker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+        (row, crate::join(taker))
     });
     found.rows.push(row?);
     let taken = taken?;

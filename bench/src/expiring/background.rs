@@ -67,7 +67,7 @@ impl<'a> Background<'a> {
                 std::thread::sleep(Duration::from_millis(1));
             }
             stops.store(true, Ordering::Relaxed);
-            (load.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)), done)
+            (crate::join(load), done)
         });
         Ok((
             Run { elapsed: start.elapsed(), measured: measured?, used: running.target.monitored.used_since(&before) },

@@ -10,7 +10,6 @@ use crate::peers::setup::EXPIRING;
 use crate::peers::{Peer, Running};
 use crate::watchers::Watchers;
 
-/// Flags of `raftkv bench expiry`.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
     /// Number of keys that expire

@@ -8,7 +8,6 @@ use super::{Phase, Rounds};
 use crate::args::parse_duration;
 use crate::peers::Peer;
 
-/// Flags of `raftkv bench sessions`.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
     /// Number of leases to keep alive

@@ -92,9 +92,7 @@ impl Rounds {
 
     /// Starts a fresh cluster and writes the keys for the background puts.
     fn start(&self, peer: Peer, timeout: Duration) -> io::Result<Running> {
-        scratch::claim(&self.dir)?;
-        scratch::settle(&self.dir)?;
-        let running = peer.start(&self.dir)?;
+        let running = peer.start_alone(&self.dir)?;
         running.fill(&Load { keys: PUT_KEYS, ..Load::updates() }, timeout)?;
         Ok(running)
     }
@@ -149,8 +147,7 @@ fn as_json(sides: &[Side], versions: &[String]) -> Value {
         let mut peer = json!({ "peer": side.peer.name(), "version": version });
         for (phase, Phase { name, rows, .. }) in side.rounds[0].iter().enumerate() {
             for (place, row) in rows.iter().enumerate() {
-                let Figure { median, min, max, .. } = side.figure(phase, place);
-                peer[*name][row.name] = json!({ "median": median, "min": min, "max": max });
+                peer[*name][row.name] = side.figure(phase, place).json();
             }
         }
         peer

@@ -17,7 +17,6 @@ use crate::process::Monitored;
 use crate::Environment;
 use stacks::Stacks;
 
-/// Flags of `raftkv flamegraph`.
 #[derive(clap::Args, Clone, Debug)]
 pub struct FlamegraphArgs {
     /// Id of the node, which must run on this machine [default: the leader]

@@ -4,6 +4,7 @@
 use std::fmt::Write as _;
 
 use super::stacks::{Node, Place, Stacks};
+use crate::html::escaped;
 
 const WIDTH: f64 = 1200.0;
 const ROW: f64 = 18.0;
@@ -109,10 +110,6 @@ fn colour(name: &str, place: Place) -> String {
         Place::Kernel => (205, 20, 52, 72),
     };
     format!("hsl({} {saturation}% {}%)", hue + hash % spread, light + (hash >> 8) % 7)
-}
-
-fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
 const STYLE: &str = "\

@@ -5,11 +5,10 @@ use std::fmt::Write as _;
 use super::bars::{self, Bar, Group};
 use super::lines::Line;
 use super::scale::grouped;
-use super::{escaped, percentile_plot, scale, stages, Page};
+use super::{escaped, percentile_plot, percentile_points, stages, Page};
 use crate::compare::{ratio, Comparison, Side};
 use crate::figure::Figure;
 use crate::load::Load;
-use crate::measured::percentile_us;
 use crate::peers::Peer;
 use crate::report::{Report, Run};
 
@@ -169,8 +168,7 @@ fn load(compared @ Comparison { load, sides, left_out }: &Comparison) -> String 
         let _ = writeln!(out, "<p>{} is left out: {why}.</p>", peer.name());
     }
     let line = |side: &Side| {
-        let latencies = side.report.merged().latencies();
-        let points = scale::PERCENTILES.iter().map(|at| (*at, percentile_us(&latencies, *at))).collect();
+        let points = percentile_points(&side.report.merged());
         Line { name: side.peer.name().to_owned(), colour: side.peer as usize, points }
     };
     out += "<div class=\"sides\">";

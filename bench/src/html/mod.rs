@@ -11,7 +11,7 @@ use std::io;
 use std::path::Path;
 
 use crate::machine;
-use crate::measured::percentile_us;
+use crate::measured::{percentile_us, Measured};
 use crate::report::{Report, Run};
 use crate::sweep::SweepResult;
 use lines::{Line, Lines};
@@ -40,7 +40,7 @@ impl Page {
         let line = |(number, run): (usize, &Run)| Line {
             name: if report.runs.len() == 1 { String::new() } else { format!("run {}", number + 1) },
             colour: number,
-            points: percentile_points(run),
+            points: percentile_points(&run.measured),
         };
         self.body += "<div class=\"sides\">";
         self.body += &percentile_plot("Latency", report.runs.iter().enumerate().map(line).collect());
@@ -101,8 +101,8 @@ fn not_written(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{} cannot be written: {error}", path.display()))
 }
 
-fn percentile_points(run: &Run) -> Vec<(f64, f64)> {
-    let latencies = run.measured.latencies();
+fn percentile_points(measured: &Measured) -> Vec<(f64, f64)> {
+    let latencies = measured.latencies();
     scale::PERCENTILES.iter().map(|at| (*at, percentile_us(&latencies, *at))).collect()
 }
 

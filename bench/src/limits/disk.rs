@@ -44,7 +44,7 @@ pub(super) fn appends(dir: &Path, duration: Duration, bytes: usize, writers: usi
     std::thread::scope(|scope| {
         let running: Vec<_> = files.iter().map(|file| scope.spawn(move || append(file, bytes, duration))).collect();
         for thread in running {
-            let one = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+            let one = crate::join(thread)?;
             latencies.add(&one).expect("histograms of the same shape add up");
         }
         io::Result::Ok(())
@@ -65,7 +65,7 @@ pub(super) fn appends(dir: &Path, duration: Duration, bytes: usize, writers: usi
             "pwrite {bytes} B + fdatasync, {}",
             if writers == 1 { "alone".to_owned() } else { format!("{writers} at once") }
         ),
-        latencies: Some(latencies),
+        latencies,
         note,
         numbers: json!({
             "append_bytes": bytes, "writers": writers, "disk_bytes_per_sync": disk_bytes, "flushes_per_sync": flushes,
@@ -96,17 +96,13 @@ fn sequential(dir: &Path, duration: Duration, bytes: usize) -> io::Result<Limit>
     let per_second = latencies.len() as f64 * bytes as f64 / begin.elapsed().as_secs_f64();
     let numbers: Value = json!({ "append_bytes": bytes, "bytes_per_second": per_second });
     let (name, note) = (format!("pwrite {} KiB + fdatasync", bytes / 1024), format!("{:.0} MB/s", per_second / 1e6));
-    Ok(Limit { name, latencies: Some(latencies), note, numbers })
+    Ok(Limit { name, latencies, note, numbers })
 }
 
 /// Creates a zero-filled file and syncs it.
 fn filled(path: &Path) -> io::Result<File> {
     let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)?;
-    let zeroes = [0; PIECE_BYTES];
-    for offset in (0..FILE_BYTES).step_by(PIECE_BYTES) {
-        file.write_all_at(&zeroes, offset)?;
-    }
-    file.sync_all()?;
+    crate::scratch::fill_with_zeroes(&file, FILE_BYTES, PIECE_BYTES)?;
     Ok(file)
 }
 

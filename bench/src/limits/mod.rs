@@ -22,7 +22,6 @@ use crate::measured::percentile_us;
 use crate::report::{Report, Run};
 use crate::workload::{Kind, Mix};
 
-/// Flags of `raftkv bench limits`.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
     /// Directory on the disk to measure; the benchmark's files are removed afterwards
@@ -45,8 +44,8 @@ pub(crate) struct Args {
 /// The result of measuring one limit.
 pub(crate) struct Limit {
     pub(crate) name: String,
-    /// Latencies in nanoseconds, if they were recorded.
-    pub(crate) latencies: Option<Histogram<u64>>,
+    /// Latencies in nanoseconds.
+    pub(crate) latencies: Histogram<u64>,
     /// Additional results for the text report.
     pub(crate) note: String,
     /// Additional results for the JSON report.
@@ -61,11 +60,11 @@ pub(crate) fn run(args: &Args, in_json: bool) -> io::Result<()> {
     let removed = std::fs::remove_dir_all(&dir);
     let (limits, baseline) = measured?;
     removed?;
-    if in_json {
-        println!("{}", as_json(&args.dir, &limits, &baseline));
-    } else {
-        print!("{}", as_text(&args.dir, &limits, &baseline, args.sync));
-    }
+    crate::print_report(
+        in_json,
+        || as_json(&args.dir, &limits, &baseline),
+        || as_text(&args.dir, &limits, &baseline, args.sync),
+    );
     Ok(())
 }
 
@@ -95,10 +94,8 @@ fn as_text(dir: &Path, limits: &[Limit], baseline: &[Report], sync: Sync) -> Str
         format!("{}\n\n{:<52} {:>9} {:>9} {:>9}\n", machine::description(dir), "", "p50 us", "p99 us", "p99.9 us");
     for limit in limits {
         text += &format!("{:<52}", limit.name);
-        if let Some(latencies) = &limit.latencies {
-            for at in [50.0, 99.0, 99.9] {
-                text += &format!(" {:>9.1}", percentile_us(latencies, at));
-            }
+        for at in [50.0, 99.0, 99.9] {
+            text += &format!(" {:>9.1}", percentile_us(&limit.latencies, at));
         }
         text += &format!("  {}\n", limit.note);
     }
@@ -120,7 +117,7 @@ fn as_text(dir: &Path, limits: &[Limit], baseline: &[Report], sync: Sync) -> Str
 
 fn as_json(dir: &Path, limits: &[Limit], baseline: &[Report]) -> Value {
     let limits = limits.iter().map(|limit| {
-        let latency = limit.latencies.as_ref().map(crate::report::latency_json);
+        let latency = crate::report::latency_json(&limit.latencies);
         json!({ "name": limit.name, "latency_us": latency, "numbers": limit.numbers })
     });
     json!({

@@ -49,10 +49,7 @@ fn measure(dir: &Path) -> io::Result<LimitsSummary> {
     std::fs::create_dir(&dir)?;
     let sync = disk::appends(&dir, DURATION, APPEND_BYTES, 1);
     std::fs::remove_dir_all(&dir)?;
-    let figures = |limit: &Limit| {
-        let at = |percentile| limit.latencies.as_ref().map_or(0.0, |latencies| percentile_us(latencies, percentile));
-        [at(50.0), at(99.0)]
-    };
+    let figures = |limit: &Limit| [50.0, 99.0].map(|at| percentile_us(&limit.latencies, at));
     Ok(LimitsSummary {
         sync: figures(&sync?),
         round_trip: figures(&wake::round_trip(DURATION)?),

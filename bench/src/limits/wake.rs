@@ -35,10 +35,10 @@ pub(super) fn round_trip(duration: Duration) -> io::Result<Limit> {
             latencies.saturating_record(begin.elapsed().as_nanos() as u64);
         }
         drop(near);
-        echo.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        crate::join(echo)
     })?;
     let name = format!("loopback round trip, {MESSAGE_BYTES} B, epoll on both sides");
-    Ok(Limit { name, latencies: Some(latencies), note: String::new(), numbers: json!({ "bytes": MESSAGE_BYTES }) })
+    Ok(Limit { name, latencies, note: String::new(), numbers: json!({ "bytes": MESSAGE_BYTES }) })
 }
 
 /// Measures the time from a wake call until the other thread's poll returns.
@@ -78,7 +78,7 @@ pub(super) fn wake(duration: Duration) -> io::Result<Limit> {
         io::Result::Ok(())
     })?;
     let name = "eventfd wake of another thread's epoll".to_owned();
-    Ok(Limit { name, latencies: Some(latencies), note: String::new(), numbers: json!({}) })
+    Ok(Limit { name, latencies, note: String::new(), numbers: json!({}) })
 }
 
 /// One end of a connection.

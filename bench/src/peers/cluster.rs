@@ -92,7 +92,7 @@ impl Cluster {
     pub(crate) fn addresses(&self) -> io::Result<Vec<SocketAddr>> {
         match self {
             Cluster::Raftkv(servers) => servers.endpoints().iter().map(|endpoint| resolve(endpoint)).collect(),
-            Cluster::Etcd(nodes) => Ok(nodes.clients().to_vec()),
+            Cluster::Etcd(nodes) => Ok(nodes.clients.clone()),
         }
     }
 
@@ -153,7 +153,7 @@ impl Cluster {
 
     fn position(&self, node: usize) -> io::Result<Position> {
         match self {
-            Cluster::Etcd(nodes) => Position::of(nodes.clients()[node]),
+            Cluster::Etcd(nodes) => Position::of(nodes.clients[node]),
             Cluster::Raftkv(servers) => Position::of_raftkv(&servers.endpoints()[node]),
         }
     }

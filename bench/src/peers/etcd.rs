@@ -28,7 +28,8 @@ pub(super) fn version() -> io::Result<String> {
 /// The nodes of an etcd cluster, with their files under one directory. They are killed on drop.
 pub(crate) struct Nodes {
     dir: PathBuf,
-    clients: Vec<SocketAddr>,
+    /// The client address of each node.
+    pub(super) clients: Vec<SocketAddr>,
     peers: Vec<SocketAddr>,
     pub(super) children: Children,
 }
@@ -61,11 +62,6 @@ impl Nodes {
     pub(super) fn prepare(dir: &Path, nodes: usize) -> io::Result<Nodes> {
         let (dir, children) = (dir.to_owned(), Children::default());
         Ok(Nodes { dir, clients: free_addresses(nodes)?, peers: free_addresses(nodes)?, children })
-    }
-
-    /// Returns the client address of each node.
-    pub(super) fn clients(&self) -> &[SocketAddr] {
-        &self.clients
     }
 
     /// Transfers leadership from `leader` to the next node.

@@ -19,6 +19,7 @@ use crate::child::{tied_to_this_process, Children};
 use crate::dialect::{self, Dialect};
 use crate::load::{fill, leader_first, measure_once, Load, Target};
 use crate::report::Run;
+use crate::scratch;
 use crate::servers::Servers;
 use crate::workload::Kind;
 use cluster::Position;
@@ -112,6 +113,13 @@ impl Peer {
             "etcd before 3.5 needs about twice the processor time for a linearizable read: compare with a newer one";
         let minor: u32 = version.strip_prefix("etcd 3.")?.split('.').next()?.parse().ok()?;
         (self == Peer::Etcd && minor < 5).then_some(READS)
+    }
+
+    /// Like [`Self::start`], after emptying the scratch directory `dir` and waiting for its writeback.
+    pub(crate) fn start_alone(self, dir: &Path) -> io::Result<Running> {
+        scratch::claim(dir)?;
+        scratch::settle(dir)?;
+        self.start(dir)
     }
 
     /// Starts the store on an empty directory and waits until it serves requests.

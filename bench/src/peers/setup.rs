@@ -76,7 +76,7 @@ fn in_parallel<C, T: Send>(
         let threads: Vec<_> = (0..count.min(CALLERS)).map(|first| scope.spawn(move || share(first))).collect();
         let mut results = Vec::new();
         for thread in threads {
-            results.extend(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?);
+            results.extend(crate::join(thread)?);
         }
         Ok(results)
     })
