@@ -44,19 +44,13 @@ enum Command {
     #[command(before_help = FLAMEGRAPH_EXAMPLES)]
     Flamegraph(bench::flamegraph::FlamegraphArgs),
     /// Back up and restore a cluster; inspect and verify snapshot files
-    #[command(before_help = SNAPSHOT_EXAMPLES, subcommand_required = true, arg_required_else_help = true)]
-    Snapshot(SnapshotArgs),
+    #[command(subcommand, before_help = SNAPSHOT_EXAMPLES)]
+    Snapshot(SnapshotVerb),
     /// Recover data from the surviving nodes after a majority is permanently lost
     #[command(subcommand, before_help = RECOVER_EXAMPLES)]
     Recover(RecoverVerb),
     #[command(flatten)]
     Client(cli::ClientCommand),
-}
-
-#[derive(clap::Args)]
-struct SnapshotArgs {
-    #[command(subcommand)]
-    verb: SnapshotVerb,
 }
 
 #[derive(Subcommand)]
@@ -249,11 +243,11 @@ fn main() -> ExitCode {
         },
         Command::Bench(args) => measure(&globals, |environment| bench::run(args, environment)),
         Command::Flamegraph(args) => measure(&globals, |environment| bench::flamegraph::run(&args, environment)),
-        Command::Snapshot(mut args) => {
-            if let SnapshotVerb::Restore { node, .. } = &mut args.verb {
+        Command::Snapshot(mut verb) => {
+            if let SnapshotVerb::Restore { node, .. } = &mut verb {
                 node.note_variables(last_command(&matches), &empty);
             }
-            run_snapshot(&args.verb, &globals)
+            run_snapshot(&verb, &globals)
         }
         Command::Recover(verb) => recover(&verb, &globals),
         Command::Client(command) => {
@@ -430,11 +424,7 @@ fn refuse(exit: i32, name: &str, why: &str, as_json: bool) -> ExitCode {
     } else {
         logging::write_stderr(format_args!("{why}"));
     }
-    exit_code(exit)
-}
-
-fn exit_code(code: i32) -> ExitCode {
-    ExitCode::from(u8::try_from(code).expect("exit codes of the server fit a byte"))
+    ExitCode::from(u8::try_from(exit).expect("exit codes of the server fit a byte"))
 }
 
 #[cfg(test)]

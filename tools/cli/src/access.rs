@@ -67,7 +67,7 @@ impl AccessArgs {
         }
         let stamps = self.stamps();
         let login = self.login()?;
-        let mut access = self.with_login(login.as_ref())?;
+        let mut access = self.assemble(self.tls()?, login.as_ref());
         if !stamps.is_empty() {
             // The closure only reads the flags, so a panic cannot leave them half changed.
             let (flags, last) = (AssertUnwindSafe(self.clone()), Mutex::new((stamps, access.clone())));
@@ -81,10 +81,6 @@ impl AccessArgs {
             });
         }
         Ok(self.loaded.get_or_init(|| access).clone())
-    }
-
-    fn with_login(&self, login: Option<&Login>) -> Result<Access, Report> {
-        Ok(self.assemble(self.tls()?, login))
     }
 
     fn assemble(&self, tls: Option<Tls>, login: Option<&Login>) -> Access {
@@ -124,7 +120,7 @@ impl AccessArgs {
     /// Returns settings without a login, ignoring the environment variables.
     pub(crate) fn anonymous(ca: Option<PathBuf>) -> Result<Self, Report> {
         let flags = Self::default().trusting(ca);
-        Ok(Self { loaded: flags.with_login(None)?.into(), ..flags })
+        Ok(Self { loaded: flags.assemble(flags.tls()?, None).into(), ..flags })
     }
 
     /// Returns the same credentials for a cluster with the given CA, or without TLS for `None`.

@@ -107,10 +107,8 @@ pub enum ClientCommand {
     /// Create a key; fails if it already exists
     #[command(before_help = examples::PUT)]
     Put {
-        /// Key
         #[arg(help = KEY, allow_negative_numbers = true)]
         key: String,
-        /// Value
         #[arg(help = VALUE, allow_negative_numbers = true)]
         value: String,
         /// The key's TTL or lease
@@ -120,10 +118,8 @@ pub enum ClientCommand {
     /// Create or replace a key
     #[command(before_help = examples::UPDATE)]
     Update {
-        /// Key
         #[arg(help = KEY, allow_negative_numbers = true)]
         key: String,
-        /// Value
         #[arg(help = VALUE, allow_negative_numbers = true)]
         value: String,
         /// The key's TTL or lease
@@ -133,14 +129,12 @@ pub enum ClientCommand {
     /// Show a key's value
     #[command(before_help = examples::GET)]
     Get {
-        /// Key
         #[arg(help = KEY, allow_negative_numbers = true)]
         key: String,
     },
     /// Remove a key
     #[command(before_help = examples::REMOVE)]
     Remove {
-        /// Key
         #[arg(help = KEY, allow_negative_numbers = true)]
         key: String,
         /// Remove the key only if it is at this revision (see `get -o json`)
@@ -150,7 +144,6 @@ pub enum ClientCommand {
     /// Show or change a key's time to live
     #[command(before_help = examples::TTL)]
     Ttl {
-        /// Key
         #[arg(help = KEY, allow_negative_numbers = true)]
         key: String,
         /// New time to live: 30s, 5m, 2h; `none` = never expire
@@ -160,12 +153,10 @@ pub enum ClientCommand {
     /// Set a key if its revision is the expected one
     #[command(before_help = examples::CAS)]
     Cas {
-        /// Key
         #[arg(help = KEY, allow_negative_numbers = true)]
         key: String,
         /// Expected revision (see `get -o json`); 0 = the key must not exist
         revision: u64,
-        /// Value
         #[arg(help = VALUE, allow_negative_numbers = true)]
         value: String,
     },
@@ -201,8 +192,8 @@ pub enum ClientCommand {
     #[command(before_help = examples::ELECT)]
     Elect(ElectArgs),
     /// Manage leases; a key attached to a lease expires with it
-    #[command(alias = "session", before_help = examples::LEASE)]
-    Lease(LeaseArgs),
+    #[command(subcommand, alias = "session", before_help = examples::LEASE)]
+    Lease(LeaseVerb),
     /// Look up the result of a write whose outcome is unknown
     #[command(before_help = examples::OUTCOME)]
     Outcome {
@@ -211,8 +202,8 @@ pub enum ClientCommand {
         number: Number,
     },
     /// Send one request and show the time spent in each stage
-    #[command(before_help = examples::EXPLAIN)]
-    Explain(ExplainArgs),
+    #[command(subcommand, before_help = examples::EXPLAIN)]
+    Explain(ExplainVerb),
     /// List keys in bytewise order, as of a single revision
     #[command(before_help = examples::SCAN)]
     Scan(ScanArgs),
@@ -239,8 +230,8 @@ pub enum ClientCommand {
     #[command(before_help = examples::VERIFY)]
     Verify,
     /// Show or change the cluster's members, or transfer leadership
-    #[command(before_help = examples::MEMBER)]
-    Member(MemberArgs),
+    #[command(subcommand, before_help = examples::MEMBER)]
+    Member(MemberVerb),
     /// Show or change users and their permissions
     #[command(subcommand, before_help = examples::USER)]
     User(UserVerb),
@@ -248,8 +239,8 @@ pub enum ClientCommand {
     #[command(before_help = examples::CERTIFICATE)]
     Certificate(CertificateArgs),
     /// Show or change the nodes' log levels
-    #[command(before_help = examples::LOG)]
-    Log(LogArgs),
+    #[command(subcommand, before_help = examples::LOG)]
+    Log(LogVerb),
     /// Run a local cluster for development
     #[command(before_help = examples::DEV)]
     Dev(DevArgs),
@@ -287,7 +278,6 @@ pub enum TtlArg {
     For(u64),
 }
 
-/// Arguments of `watch`.
 #[derive(Args, Clone, Debug)]
 pub struct WatchArgs {
     /// Only keys with this prefix
@@ -307,7 +297,6 @@ pub struct WatchArgs {
     pub command: Vec<OsString>,
 }
 
-/// Arguments of `lock`.
 #[derive(Args, Clone, Debug)]
 pub struct LockArgs {
     /// Name of the lock; the holder and each waiter create a key with this prefix
@@ -326,7 +315,6 @@ pub struct LockArgs {
     pub command: Vec<OsString>,
 }
 
-/// Arguments of `elect`.
 #[derive(Args, Clone, Debug)]
 pub struct ElectArgs {
     /// Name of the election
@@ -345,15 +333,6 @@ pub struct ElectArgs {
     pub command: Vec<OsString>,
 }
 
-/// Arguments of `lease`.
-#[derive(Args, Clone, Debug)]
-pub struct LeaseArgs {
-    /// The subcommand
-    #[command(subcommand)]
-    pub verb: LeaseVerb,
-}
-
-/// Subcommands of `lease`.
 #[derive(Subcommand, Clone, Debug, PartialEq, Eq)]
 pub enum LeaseVerb {
     /// Open a lease and print its id
@@ -382,48 +361,33 @@ pub enum LeaseVerb {
     List,
 }
 
-/// Arguments of `explain`.
-#[derive(Args, Clone, Debug)]
-pub struct ExplainArgs {
-    /// The subcommand
-    #[command(subcommand)]
-    pub verb: ExplainVerb,
-}
-
-/// Subcommands of `explain`.
 #[derive(Subcommand, Clone, Debug)]
 pub enum ExplainVerb {
     /// Create a key; fails if it already exists
     #[command(before_help = examples::EXPLAIN)]
     Put {
-        /// Key
         #[arg(help = KEY, allow_negative_numbers = true)]
         key: String,
-        /// Value
         #[arg(help = VALUE, allow_negative_numbers = true)]
         value: String,
     },
     /// Create or replace a key
     #[command(before_help = examples::EXPLAIN)]
     Update {
-        /// Key
         #[arg(help = KEY, allow_negative_numbers = true)]
         key: String,
-        /// Value
         #[arg(help = VALUE, allow_negative_numbers = true)]
         value: String,
     },
     /// Read a key
     #[command(before_help = examples::EXPLAIN)]
     Get {
-        /// Key
         #[arg(help = KEY, allow_negative_numbers = true)]
         key: String,
     },
     /// Remove a key
     #[command(before_help = examples::EXPLAIN)]
     Remove {
-        /// Key
         #[arg(help = KEY, allow_negative_numbers = true)]
         key: String,
     },
@@ -443,7 +407,6 @@ impl ExplainVerb {
     }
 }
 
-/// Arguments of `scan`.
 #[derive(Args, Clone, Debug)]
 pub struct ScanArgs {
     /// Only keys with this prefix
@@ -466,7 +429,6 @@ pub struct ScanArgs {
     pub count: bool,
 }
 
-/// Arguments of `import`.
 #[derive(Args, Clone, Debug)]
 pub struct ImportArgs {
     /// File of JSON objects {"key":..,"value":..}, or the output of Consul, etcdctl or `raftkv scan`; `-` or omitted = standard input
@@ -476,7 +438,6 @@ pub struct ImportArgs {
     pub create: bool,
 }
 
-/// Arguments of `export`.
 #[derive(Args, Clone, Debug)]
 pub struct ExportArgs {
     /// Only keys with this prefix
@@ -487,23 +448,6 @@ pub struct ExportArgs {
     pub local: bool,
 }
 
-/// Arguments of `log`.
-#[derive(Args, Clone, Debug)]
-pub struct LogArgs {
-    /// The subcommand
-    #[command(subcommand)]
-    pub verb: LogVerb,
-}
-
-/// Arguments of `member`.
-#[derive(Args, Clone, Debug)]
-pub struct MemberArgs {
-    /// The subcommand
-    #[command(subcommand)]
-    pub verb: MemberVerb,
-}
-
-/// Subcommands of `member`.
 #[derive(Subcommand, Clone, Debug, PartialEq, Eq)]
 pub enum MemberVerb {
     /// Show all members, and how many failures the cluster tolerates
@@ -531,34 +475,13 @@ pub enum MemberVerb {
     },
     /// Remove a member; its process exits and its data is kept
     #[command(before_help = examples::MEMBER)]
-    Remove {
-        /// Node id
-        #[arg(value_parser = clap::value_parser!(u32).range(0..=1023))]
-        node: u32,
-        /// Check the change without making it
-        #[arg(long)]
-        dry_run: bool,
-    },
+    Remove(MemberChangeArgs),
     /// Admit a member's new data directory in place of a lost one
     #[command(before_help = examples::MEMBER)]
-    Replace {
-        /// Node id
-        #[arg(value_parser = clap::value_parser!(u32).range(0..=1023))]
-        node: u32,
-        /// Check the change without making it
-        #[arg(long)]
-        dry_run: bool,
-    },
+    Replace(MemberChangeArgs),
     /// Promote a learner to a voter
     #[command(before_help = examples::MEMBER)]
-    Promote {
-        /// Node id
-        #[arg(value_parser = clap::value_parser!(u32).range(0..=1023))]
-        node: u32,
-        /// Check the change without making it
-        #[arg(long)]
-        dry_run: bool,
-    },
+    Promote(MemberChangeArgs),
     /// Change a member's addresses
     #[command(before_help = examples::MEMBER)]
     Move {
@@ -577,7 +500,17 @@ pub enum MemberVerb {
     },
 }
 
-/// Subcommands of `log`.
+/// Arguments of `member remove`, `member replace` and `member promote`.
+#[derive(Args, Clone, Debug, PartialEq, Eq)]
+pub struct MemberChangeArgs {
+    /// Node id
+    #[arg(value_parser = clap::value_parser!(u32).range(0..=1023))]
+    pub node: u32,
+    /// Check the change without making it
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
 #[derive(Subcommand, Clone, Debug, PartialEq, Eq)]
 pub enum LogVerb {
     /// Show the log levels, or change them until the node restarts or reloads a changed `log` setting on SIGHUP
@@ -594,7 +527,6 @@ pub enum LogVerb {
     },
 }
 
-/// Arguments of `dev`.
 #[derive(Args, Clone, Debug)]
 pub struct DevArgs {
     /// The subcommand; without one, a cluster runs in the foreground
@@ -614,7 +546,6 @@ pub struct DevArgs {
     pub tls: bool,
 }
 
-/// Subcommands of `dev`.
 #[derive(Subcommand, Clone, Debug, PartialEq, Eq)]
 pub enum DevVerb {
     /// Start a cluster in the background and wait until it is ready

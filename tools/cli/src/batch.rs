@@ -10,10 +10,10 @@ use protocol::reply::{Reason, Status};
 use protocol::Index;
 use serde_json::json;
 
-use crate::args::{Globals, Output};
+use crate::args::Globals;
 use crate::records::{self, Fields, Form, Input};
 use crate::report::Report;
-use crate::{exit, output, text};
+use crate::{output, text};
 
 /// A parsed input line that owns its key and value.
 struct Line {
@@ -46,18 +46,9 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, file: Option<&Path>) -
     assert!(has_capacity, "they were counted when they were read");
     let Some(batch) = builder.batch() else { return Err(Report::usage("the input contains no operations")) };
     let written = client.batch(batch).map_err(|error| refused(&error, &lines))?;
-    match globals.output {
-        Output::Text => {
-            let operations = text::counted(lines.len() as u64, "operation");
-            output::applied(&format!("applied {operations} (revision {})", written.revision))?;
-        }
-        Output::Json => {
-            let object =
-                json!({ "ok": true, "did": "applied", "operations": lines.len(), "revision": written.revision.0 });
-            output::applied(&object.to_string())?;
-        }
-    }
-    Ok(ExitCode::from(exit::DONE))
+    let operations = text::counted(lines.len() as u64, "operation");
+    let object = json!({ "ok": true, "did": "applied", "operations": lines.len(), "revision": written.revision.0 });
+    output::done(globals, &format!("applied {operations} (revision {})", written.revision), &object)
 }
 
 /// Reports a refused batch, naming the line that caused the refusal.
@@ -69,9 +60,7 @@ fn refused(error: &client::Error, lines: &[Line]) -> Report {
     let Some(line) = line else {
         let report = Report::of(error, "batch");
         return match (error.status, error.reason) {
-            (Status::TooLarge, reason) if reason != Reason::KeyTooLarge => {
-                Report { hint: HINT_TOO_LARGE.to_owned(), ..report }
-            }
+            (Status::TooLarge, reason) if reason != Reason::KeyTooLarge => report.with_hint(HINT_TOO_LARGE),
             _ => report,
         };
     };

@@ -10,9 +10,9 @@ use std::process::ExitCode;
 use clap::{value_parser, Args, Subcommand};
 use serde_json::json;
 
-use crate::args::{directory, Globals, Output};
+use crate::args::{directory, Globals};
 use crate::report::Report;
-use crate::{examples, exit, output};
+use crate::{examples, output};
 use files::{Existing, Pair};
 use issue::{Holder, Issued};
 
@@ -23,7 +23,6 @@ pub(crate) const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 pub(crate) const CA_DAYS: u32 = 3650;
 const DAYS_MAX: i64 = 36_500;
 
-/// Arguments of `certificate`.
 #[derive(Args, Clone, Debug)]
 pub struct CertificateArgs {
     #[command(subcommand)]
@@ -132,14 +131,9 @@ fn print_result(
     next: &str,
 ) -> Result<ExitCode, Report> {
     let (certificate, key, expires) = (pair.certificate.to_string_lossy(), pair.key.to_string_lossy(), &issued.expires);
-    output::applied(&match globals.output {
-        Output::Text => format!("created {certificate} and {key}\n  for    {holder}\n  until  {expires}\n{next}"),
-        Output::Json => {
-            json!({ "ok": true, "certificate": certificate, "key": key, "hosts": names, "expires": expires })
-                .to_string()
-        }
-    })?;
-    Ok(ExitCode::from(exit::DONE))
+    let text = format!("created {certificate} and {key}\n  for    {holder}\n  until  {expires}\n{next}");
+    let object = json!({ "ok": true, "certificate": certificate, "key": key, "hosts": names, "expires": expires });
+    output::done(globals, &text, &object)
 }
 
 /// Parses an IP address, a DNS name, or a wildcard DNS name (`*.example.com`).

@@ -51,14 +51,8 @@ pub(crate) fn run(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Re
 
 /// Prints the result: `text`, or a JSON object with `fields`.
 fn done(globals: &Globals, text: &str, mut fields: Value) -> Result<ExitCode, Report> {
-    match globals.output {
-        Output::Text => output::applied(text)?,
-        Output::Json => {
-            fields["ok"] = Value::from(true);
-            output::applied(&fields.to_string())?;
-        }
-    }
-    Ok(ExitCode::from(exit::DONE))
+    fields["ok"] = Value::from(true);
+    output::done(globals, text, &fields)
 }
 
 fn failed(what: &str, error: &std::io::Error) -> Report {
@@ -69,9 +63,8 @@ fn failed(what: &str, error: &std::io::Error) -> Report {
 fn existing(arguments: &DevArgs) -> Result<Locked, Report> {
     let found = State::open(&arguments.dir).map_err(|error| failed("the cluster's state cannot be read", &error))?;
     found.ok_or_else(|| {
-        let mut report = Report::usage(format!("there is no cluster in {}", arguments.dir.display()));
-        report.hint = "`raftkv dev start` creates one; --dir selects the directory".to_owned();
-        report
+        let report = Report::usage(format!("there is no cluster in {}", arguments.dir.display()));
+        report.with_hint("`raftkv dev start` creates one; --dir selects the directory")
     })
 }
 
@@ -92,9 +85,8 @@ fn open_or_make(arguments: &DevArgs) -> Result<Locked, Report> {
         || arguments.base_port.is_some_and(|port| port != made.base_port);
     if differs {
         let (nodes, port, dir) = (self::nodes(made.nodes as usize), made.base_port, arguments.dir.display());
-        let mut report = Report::usage(format!("the cluster in {dir} was created with {nodes} and base port {port}"));
-        report.hint = "omit --nodes and --base-port, choose another --dir, or run `raftkv dev wipe`".to_owned();
-        return Err(report);
+        let report = Report::usage(format!("the cluster in {dir} was created with {nodes} and base port {port}"));
+        return Err(report.with_hint("omit --nodes and --base-port, choose another --dir, or run `raftkv dev wipe`"));
     }
     if arguments.tls && tls::ca(locked.dir()).is_none() {
         if (0..made.nodes).any(|node| made.running(node).is_some()) {
@@ -124,11 +116,9 @@ fn start_missing(locked: &mut Locked, outlives: Outlives) -> Result<Vec<(u32, Ch
         let first = locked.state().client_port(*node);
         for port in first..first + 5 {
             if TcpListener::bind(("127.0.0.1", port)).is_err() {
-                let mut report = Report::local(format!("port {port} for node {node} is already in use"), Effect::None);
-                report.exit = BUSY;
-                report.hint = "stop the process that uses it (see `ss -ltnp`), or choose another --base-port and --dir"
-                    .to_owned();
-                return Err(report);
+                let what = format!("port {port} for node {node} is already in use");
+                let hint = "stop the process that uses it (see `ss -ltnp`), or choose another --base-port and --dir";
+                return Err(Report::new("LOCAL", BUSY, what, hint));
             }
         }
     }
@@ -209,17 +199,15 @@ fn foreground(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report
     let ran = state.nodes as usize - children.len();
     // Release the lock, so that other terminals can kill and restart nodes.
     drop(locked);
-    let ready = wait_until_ready(globals, &state, &arguments.dir);
-    let leader = match ready {
+    let leader = match wait_until_ready(globals, &state, &arguments.dir) {
         Ok(leader) => leader,
         Err(report) => {
             stop_and_reap(arguments, &mut children)?;
             return Err(report);
         }
     };
-    let ports: Vec<String> = state.endpoints();
     output::line(&format!("raftkv: {}, ready in {:.2} s", nodes(state.nodes as usize), began.elapsed().as_secs_f64()))?;
-    output::line(&format!("  clients  {}", ports.join("  ")))?;
+    output::line(&format!("  clients  {}", state.endpoints().join("  ")))?;
     output::line(&format!("  leader   node {leader}"))?;
     output::line(&format!(
         "  admin    {}://127.0.0.1:{}/metrics, /status, /livez, /readyz",

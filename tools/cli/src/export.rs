@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use client::{Client, Error, ScanOptions};
-use protocol::reply::{Effect, NodeStatus};
+use protocol::reply::NodeStatus;
 use protocol::request::ReadMode;
 use serde_json::json;
 
@@ -38,15 +38,9 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ExportArgs
     let Some(status) = before else { return Ok(ExitCode::from(exit::DONE)) };
     if let Some(why) = why_incomplete(&status, revision) {
         let keys = text::counted(count, "key");
-        return Err(Report {
-            name: "UNCERTAIN".to_owned(),
-            exit: exit::PROBLEMS,
-            effect: Effect::None,
-            what: format!("exported {keys} as of revision {revision}, but writes may be missing: {why}"),
-            hint: "for a complete export, run `raftkv export` once a majority is running again; `raftkv status` shows which nodes are up"
-                .to_owned(),
-            leader: None,
-        });
+        let what = format!("exported {keys} as of revision {revision}, but writes may be missing: {why}");
+        let hint = "for a complete export, run `raftkv export` once a majority is running again; `raftkv status` shows which nodes are up";
+        return Err(Report::new("UNCERTAIN", exit::PROBLEMS, what, hint));
     }
     match globals.output {
         Output::Text => eprintln!("keys in this node's local state: {count}; applied index {revision}"),

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use client::{Client, Effect, Error, OpenLease, Reason, SessionId};
+use client::{Client, Error, OpenLease, Reason, SessionId};
 use notation::Millis;
 use serde_json::json;
 
@@ -16,15 +16,9 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &LeaseVerb) -> R
     let (id, did, text) = match verb {
         LeaseVerb::Open { ttl } => {
             let terms = client.open_lease(Duration::from_millis(*ttl)).map_err(failed)?;
-            let text = match globals.output {
-                // Only the id is printed, for `$(raftkv lease open)`.
-                Output::Text => terms.id.to_string(),
-                Output::Json => {
-                    json!({ "ok": true, "did": "opened", "session": terms.id.0, "ttl_ms": terms.ttl_ms }).to_string()
-                }
-            };
-            output::applied(&text)?;
-            return Ok(ExitCode::from(exit::DONE));
+            let object = json!({ "ok": true, "did": "opened", "session": terms.id.0, "ttl_ms": terms.ttl_ms });
+            // The text is only the id, for `$(raftkv lease open)`.
+            return output::done(globals, &terms.id.to_string(), &object);
         }
         LeaseVerb::List => {
             output::line(&list(&client.leases().map_err(failed)?, globals.output))?;
@@ -39,11 +33,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &LeaseVerb) -> R
             (*session, "closed", format!("lease {session} closed; its keys were removed"))
         }
     };
-    output::applied(&match globals.output {
-        Output::Text => text,
-        Output::Json => json!({ "ok": true, "did": did, "session": id }).to_string(),
-    })?;
-    Ok(ExitCode::from(exit::DONE))
+    output::done(globals, &text, &json!({ "ok": true, "did": did, "session": id }))
 }
 
 fn list(leases: &[OpenLease], output: Output) -> String {
@@ -69,12 +59,8 @@ fn missing(session: u64, error: &Error) -> Report {
     if error.reason != Reason::SessionExpired {
         return Report::of(error, "lease");
     }
-    Report {
-        name: "SESSION_EXPIRED".to_owned(),
-        exit: exit::NOT_FOUND,
-        hint: "`raftkv lease open` opens a new lease".to_owned(),
-        ..Report::local(format!("lease {session} has expired, was closed, or never existed"), Effect::None)
-    }
+    let what = format!("lease {session} has expired, was closed, or never existed");
+    Report::new("SESSION_EXPIRED", exit::NOT_FOUND, what, "`raftkv lease open` opens a new lease")
 }
 
 /// Parses a key's time to live, in milliseconds.

@@ -111,7 +111,7 @@ pub fn save_snapshot(arguments: &SaveArgs, globals: &Globals, check: fn() -> Sna
 
 /// Reports that a command on local files failed without effect, and returns the exit code.
 pub fn refuse(name: &str, exit: u8, what: String, hint: String, globals: &Globals) -> ExitCode {
-    Report { name: name.to_owned(), exit, hint, ..Report::local(what, Effect::None) }.show(globals.output)
+    Report::new(name, exit, what, &hint).show(globals.output)
 }
 
 fn dispatch(command: ClientCommand, globals: &Globals, whole: fn() -> clap::Command) -> Result<ExitCode, Report> {
@@ -148,7 +148,7 @@ fn dispatch(command: ClientCommand, globals: &Globals, whole: fn() -> clap::Comm
 /// Runs a command that needs one client.
 fn ask(client: &mut Client, command: ClientCommand, globals: &Globals) -> Result<ExitCode, Report> {
     match command {
-        ClientCommand::Explain(arguments) => explain::run(client, globals, &arguments.verb),
+        ClientCommand::Explain(verb) => explain::run(client, globals, &verb),
         ClientCommand::Put { key, value, lasts } => {
             verbs::write(client, globals, Verb::Put, &key, Some(&value), lasts.lasts())
         }
@@ -163,7 +163,7 @@ fn ask(client: &mut Client, command: ClientCommand, globals: &Globals) -> Result
         }
         ClientCommand::Ttl { key, ttl } => ttl::ttl(client, globals, &key, ttl),
         ClientCommand::Transaction { file } => transaction::run(client, globals, file.as_deref()),
-        ClientCommand::Lease(arguments) => lease::run(client, globals, &arguments.verb),
+        ClientCommand::Lease(verb) => lease::run(client, globals, &verb),
         ClientCommand::Get { key } => verbs::get(client, globals, &key),
         ClientCommand::Cas { key, revision, value } => verbs::cas(client, globals, &key, revision, &value),
         ClientCommand::Increment { key, by } => verbs::increment(client, globals, &key, by),
@@ -176,8 +176,8 @@ fn ask(client: &mut Client, command: ClientCommand, globals: &Globals) -> Result
         ClientCommand::Status { watch: None, .. } => status::run(client, globals, globals.endpoints.is_empty()),
         ClientCommand::Status { watch: Some(interval), .. } => watch::run(globals, interval),
         ClientCommand::Verify => verify::run(client, globals, globals.endpoints.is_empty()),
-        ClientCommand::Log(arguments) => log_level::run(client, globals, &arguments.verb, globals.endpoints.is_empty()),
-        ClientCommand::Member(arguments) => member::run(client, globals, &arguments.verb, globals.endpoints.is_empty()),
+        ClientCommand::Log(verb) => log_level::run(client, globals, &verb, globals.endpoints.is_empty()),
+        ClientCommand::Member(verb) => member::run(client, globals, &verb, globals.endpoints.is_empty()),
         ClientCommand::User(verb) => user::run(client, globals, &verb),
         ClientCommand::Dev(_)
         | ClientCommand::Certificate(_)

@@ -26,24 +26,16 @@ pub(crate) fn lock(globals: &Globals, arguments: &LockArgs) -> Result<ExitCode, 
     let launcher = Launcher::new(&arguments.command)?;
     match wanted.hold(&settings, &access, &signals, |lock| run(&signals, lock, &launcher, arguments.kill_after))? {
         Ok(code) => Ok(code),
-        Err(GaveUp::Stopped) => Err(Report {
-            name: "STOPPED".to_owned(),
-            exit: exit::NOT_APPLIED,
-            hint: "run it again to continue waiting".to_owned(),
-            ..Report::local(
-                format!("`{}` was still held when a stop signal arrived; the command was not run", text::name(&name)),
-                Effect::None,
-            )
-        }),
+        Err(GaveUp::Stopped) => {
+            let what =
+                format!("`{}` was still held when a stop signal arrived; the command was not run", text::name(&name));
+            Err(Report::new("STOPPED", exit::NOT_APPLIED, what, "run it again to continue waiting"))
+        }
         Err(GaveUp::TimeIsUp) => {
             let has = connect(globals).ok().and_then(|mut client| client::holder(&mut client, &name).ok().flatten());
             let has = has.map(|(who, _)| format!(" by {}", text::show(&who))).unwrap_or_default();
-            Err(Report {
-                name: "LOCKED".to_owned(),
-                exit: exit::CONFLICT,
-                hint: "the command was not run; use a longer --wait".to_owned(),
-                ..Report::local(format!("the lock `{}` is held{has}", text::name(&name)), Effect::None)
-            })
+            let what = format!("the lock `{}` is held{has}", text::name(&name));
+            Err(Report::new("LOCKED", exit::CONFLICT, what, "the command was not run; use a longer --wait"))
         }
     }
 }
@@ -155,12 +147,8 @@ fn show_leader(globals: &Globals, name: &[u8]) -> Result<ExitCode, Report> {
     let mut client = connect(globals)?;
     let leader = client::holder(&mut client, name).map_err(|error| Report::of(&error, &text::name(name)))?;
     let Some((value, token)) = leader else {
-        return Err(Report {
-            name: "NOT_FOUND".to_owned(),
-            exit: exit::NOT_FOUND,
-            hint: "`raftkv elect NAME VALUE` campaigns for it".to_owned(),
-            ..Report::local(format!("the election `{}` has no leader", text::name(name)), Effect::None)
-        });
+        let what = format!("the election `{}` has no leader", text::name(name));
+        return Err(Report::new("NOT_FOUND", exit::NOT_FOUND, what, "`raftkv elect NAME VALUE` campaigns for it"));
     };
     output::line(&match globals.output {
         Output::Text => text::show(&value),

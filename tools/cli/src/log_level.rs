@@ -2,8 +2,7 @@
 
 use std::process::ExitCode;
 
-use client::{Cause, Client, Error};
-use protocol::reply::Effect;
+use client::{Cause, Client};
 use protocol::request::LogLevel;
 use serde_json::json;
 
@@ -56,39 +55,25 @@ fn ask(client: &mut Client, row: &Row, wanted: LogLevel<'_>) -> Result<Option<St
     }
     match client.log_level(&row.address, wanted) {
         Ok(filter) => Ok(Some(filter)),
-        Err(error) if matches!(error.cause, Cause::Answered | Cause::TooLong) => Err(of(&error)),
+        Err(error) if matches!(error.cause, Cause::Answered | Cause::TooLong) => Err(Report::of(&error, "log level")),
         Err(_) => Ok(None),
     }
 }
 
 /// Returns all nodes, or the selected one. Fails if no node answers or the selected node is unknown.
 fn rows(client: &mut Client, wanted: Option<u32>, only_known: bool) -> Result<Vec<Row>, Report> {
-    let reports = client.status_all();
-    let mut rows = status::rows(&reports, only_known);
-    if rows.iter().all(|row| row.status.is_none()) {
-        return Err(Report::of_no_answer(&reports, "log level"));
-    }
+    let mut rows = status::rows(&status::ask_all(client, "log level")?, only_known);
     let Some(wanted) = wanted else { return Ok(rows) };
     rows.retain(|row| row.id == Some(wanted));
     if rows.is_empty() {
-        let hint = "`raftkv status` lists the nodes".to_owned();
-        return Err(Report { hint, ..Report::usage(format!("there is no node {wanted}")) });
+        return Err(Report::usage(format!("there is no node {wanted}")).with_hint("`raftkv status` lists the nodes"));
     }
     Ok(rows)
 }
 
-fn of(error: &Error) -> Report {
-    Report::of(error, "log level")
-}
-
 fn not_all(silent: &[String]) -> Report {
     let (nodes, verb) = if silent.len() == 1 { ("node", "does") } else { ("nodes", "do") };
-    Report {
-        name: "UNREACHABLE".to_owned(),
-        exit: exit::NOT_APPLIED,
-        effect: Effect::None,
-        what: format!("{nodes} {} {verb} not answer; the other nodes' levels are shown above", silent.join(", ")),
-        hint: "`raftkv status` shows which nodes are up; run the command again when all are back".to_owned(),
-        leader: None,
-    }
+    let what = format!("{nodes} {} {verb} not answer; the other nodes' levels are shown above", silent.join(", "));
+    let hint = "`raftkv status` shows which nodes are up; run the command again when all are back";
+    Report::new("UNREACHABLE", exit::NOT_APPLIED, what, hint)
 }

@@ -7,11 +7,11 @@ use client::{Address, Client};
 use health::{Kind, Voters};
 use protocol::format::Member;
 use protocol::members::{MemberAction, MemberChange, MemberState, Members, Vote, WaitingNode};
-use protocol::reply::{Effect, Role};
+use protocol::reply::Role;
 use protocol::NodeId;
 use serde_json::{json, Value};
 
-use crate::args::{Globals, MemberVerb, Output};
+use crate::args::{Globals, MemberChangeArgs, MemberVerb, Output};
 use crate::progress::Progress;
 use crate::report::Report;
 use crate::status::{self, Row};
@@ -41,11 +41,11 @@ pub(crate) fn run(
             })?;
         }
         MemberVerb::Add { node, learner, dry_run } => admit(client, globals, *node, !learner, *dry_run, false)?,
-        MemberVerb::Replace { node, dry_run } => admit(client, globals, *node, true, *dry_run, true)?,
-        MemberVerb::Remove { node, dry_run } => {
+        MemberVerb::Replace(MemberChangeArgs { node, dry_run }) => admit(client, globals, *node, true, *dry_run, true)?,
+        MemberVerb::Remove(MemberChangeArgs { node, dry_run }) => {
             change(client, globals, *node, MemberAction::Remove, *dry_run, REMOVED)?;
         }
-        MemberVerb::Promote { node, dry_run } => {
+        MemberVerb::Promote(MemberChangeArgs { node, dry_run }) => {
             change(client, globals, *node, MemberAction::Promote, *dry_run, "has a vote")?;
         }
         MemberVerb::Move { node, client: at, peer, dry_run } => {
@@ -64,10 +64,7 @@ struct Cluster {
 }
 
 fn poll(client: &mut Client, only_known: bool) -> Result<Cluster, Report> {
-    let reports = client.status_all();
-    if reports.iter().all(|report| report.status.is_err()) {
-        return Err(Report::of_no_answer(&reports, "member"));
-    }
+    let reports = status::ask_all(client, "member")?;
     let rows = status::rows(&reports, only_known);
     let mut members = Members::default();
     for report in &reports {
@@ -240,7 +237,7 @@ fn admit(
                 "a new node needs an unused id; `raftkv member list` shows the ids in use".to_owned(),
             ),
         };
-        return Err(refused("IS_A_MEMBER", exit::CONFLICT, what, hint));
+        return Err(Report::new("IS_A_MEMBER", exit::CONFLICT, what, &hint));
     }
     let Some(WaitingNode { member, .. }) = waiting else {
         let what = match cluster.state(id) {
@@ -249,16 +246,15 @@ fn admit(
         };
         let peers: Vec<&str> = cluster.members.members.iter().map(|state| state.member.peer_address.as_str()).collect();
         if cluster.state(id).is_some_and(|state| state.is_connected) {
-            let hint =
-                "it runs with the data directory that the cluster knows, so there is nothing to replace".to_owned();
-            return Err(refused("NO_SUCH_NODE", exit::NOT_FOUND, what, hint));
+            let hint = "it runs with the data directory that the cluster knows, so there is nothing to replace";
+            return Err(Report::new("NO_SUCH_NODE", exit::NOT_FOUND, what, hint));
         }
         let hint = format!(
             "start it with an empty data directory, then try again: raftkv serve --id {id} --data DIR --join {} --listen-client \
              HOST:PORT --listen-peer HOST:PORT",
             peers.join(",")
         );
-        return Err(refused("NO_SUCH_NODE", exit::NOT_FOUND, what, hint));
+        return Err(Report::new("NO_SUCH_NODE", exit::NOT_FOUND, what, &hint));
     };
     check_reachable(&cluster.members, id, [&member.client_address, &member.peer_address])?;
     let member = member.clone();
@@ -290,7 +286,7 @@ fn check_reachable(members: &Members, id: u32, [client, peer]: [&str; 2]) -> Res
         }
         let what = format!("node {id} would advertise {address}, which other machines cannot reach");
         let hint = format!("set its `{setting}` to an address of its machine, and start it again");
-        Err(refused("LOOPBACK_ADDRESS", exit::CONFLICT, what, hint))
+        Err(Report::new("LOOPBACK_ADDRESS", exit::CONFLICT, what, &hint))
     };
     check("advertise-client", client, |member| &member.client_address)?;
     check("advertise-peer", peer, |member| &member.peer_address)
@@ -330,8 +326,8 @@ fn change(
 ) -> Result<(), Report> {
     let cluster = poll(client, false)?;
     let Some(state) = cluster.state(id) else {
-        let hint = "`raftkv member list` shows the members".to_owned();
-        return Err(refused("NO_SUCH_NODE", exit::NOT_FOUND, format!("node {id} is not a member"), hint));
+        let hint = "`raftkv member list` shows the members";
+        return Err(Report::new("NO_SUCH_NODE", exit::NOT_FOUND, format!("node {id} is not a member"), hint));
     };
     if let MemberAction::Move { client_address, peer_address } = action {
         check_reachable(&cluster.members, id, [client_address, peer_address])?;
@@ -380,10 +376,6 @@ fn print_dry_run(globals: &Globals, id: u32, what: &str, cluster: &Cluster, vote
         .to_string(),
         Output::Text => format!("node {id} {what}\nnow:  {}\nthen: {}", line(&before), line(&after)),
     })
-}
-
-fn refused(name: &str, exit: u8, what: String, hint: String) -> Report {
-    Report { name: name.to_owned(), exit, effect: Effect::None, what, hint, leader: None }
 }
 
 fn vote(vote: Vote) -> &'static str {

@@ -2,8 +2,10 @@
 
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind, IsTerminal, Write};
+use std::process::ExitCode;
 
 use protocol::reply::Effect;
+use serde_json::Value;
 
 use crate::args::{Globals, Output};
 use crate::report::Report;
@@ -42,6 +44,15 @@ pub(crate) fn line(text: &str) -> Result<(), Report> {
 /// does not repeat it.
 pub(crate) fn applied(text: &str) -> Result<(), Report> {
     or_report(try_line(text), |error| Report::result_not_printed(text, error))
+}
+
+/// Ends a command whose write was applied: prints `text`, or `object` with `-o json`, and returns the exit code.
+pub(crate) fn done(globals: &Globals, text: &str, object: &Value) -> Result<ExitCode, Report> {
+    match globals.output {
+        Output::Text => applied(text)?,
+        Output::Json => applied(&object.to_string())?,
+    }
+    Ok(ExitCode::from(crate::exit::DONE))
 }
 
 /// Writes one line and returns any I/O error to the caller.

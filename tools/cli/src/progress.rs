@@ -21,12 +21,20 @@ impl Progress {
 
     /// Shows the number of records and bytes processed, at most once per [`PROGRESS_EVERY`].
     pub(crate) fn show(&mut self, records: u64, bytes: impl FnOnce() -> u64) {
-        let due = self.shown.is_none_or(|shown| shown.elapsed() >= PROGRESS_EVERY);
-        if !self.is_shown || !due {
-            return;
+        let size = self.size;
+        self.update(|took| bar(records, bytes(), size, took));
+    }
+
+    /// Shows the text that `line` builds from the elapsed time, at most once per [`PROGRESS_EVERY`].
+    pub(crate) fn update(&mut self, line: impl FnOnce(Duration) -> String) {
+        if self.is_shown && self.shown.is_none_or(|shown| shown.elapsed() >= PROGRESS_EVERY) {
+            self.say(&line(self.elapsed()));
         }
-        self.shown = Some(Instant::now());
-        eprint!("\r{}\x1b[K", bar(records, bytes(), self.size, self.started.elapsed()));
+    }
+
+    /// Restarts the clock.
+    pub(crate) fn restart(&mut self) {
+        self.started = Instant::now();
     }
 
     /// Replaces the progress output with `line`.

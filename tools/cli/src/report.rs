@@ -24,16 +24,22 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// Reports an invalid command line.
-    pub(crate) fn usage(what: impl Into<String>) -> Self {
+    /// Reports a failure that had no effect.
+    pub(crate) fn new(name: &str, exit: u8, what: impl Into<String>, hint: &str) -> Self {
         Self {
-            name: "USAGE".to_owned(),
-            exit: exit::USAGE,
+            name: name.to_owned(),
+            exit,
             effect: Effect::None,
             what: what.into(),
-            hint: "`raftkv --help` shows the commands, `raftkv COMMAND --help` shows a command's arguments".to_owned(),
+            hint: hint.to_owned(),
             leader: None,
         }
+    }
+
+    /// Reports an invalid command line.
+    pub(crate) fn usage(what: impl Into<String>) -> Self {
+        let hint = "`raftkv --help` shows the commands, `raftkv COMMAND --help` shows a command's arguments";
+        Self::new("USAGE", exit::USAGE, what, hint)
     }
 
     /// Reports a failure on this machine.
@@ -44,8 +50,7 @@ impl Report {
                 "the error is on this machine, not in the cluster: check the keys with `raftkv get` or `raftkv scan` before retrying"
             }
         };
-        let hint = hint.to_owned();
-        Self { name: "LOCAL".to_owned(), exit: exit::OTHER, effect, what: what.into(), hint, leader: None }
+        Self { effect, ..Self::new("LOCAL", exit::OTHER, what, hint) }
     }
 
     /// Reports that a write was applied but its result could not be printed.
@@ -64,11 +69,7 @@ impl Report {
 
     /// Access was denied, and nothing was applied.
     pub(crate) fn denied(denial: Denial, what: String) -> Self {
-        Self {
-            name: access::name(denial).to_owned(),
-            exit: exit::DENIED,
-            ..Self::usage(what).with_hint(access::hint(denial))
-        }
+        Self::new(access::name(denial), exit::DENIED, what, access::hint(denial))
     }
 
     /// Reports that no node returned its status. If any node denied access, the report shows that denial, which is more informative than
@@ -111,11 +112,9 @@ impl Report {
         let report = match inner {
             Some(inner) => Self::of(inner, "bench"),
             None if error.kind() == std::io::ErrorKind::InvalidInput => return Self::usage(error.to_string()),
-            None if matches!(error.kind(), NotFound | PermissionDenied | AlreadyExists) => Self {
-                name: "NOT_MEASURED".to_owned(),
-                hint: "fix the cause and run it again".to_owned(),
-                ..Self::local(error.to_string(), Effect::None)
-            },
+            None if matches!(error.kind(), NotFound | PermissionDenied | AlreadyExists) => {
+                Self::new("NOT_MEASURED", exit::OTHER, error.to_string(), "fix the cause and run it again")
+            }
             None => {
                 let hint = match effect {
                     Effect::None => "`raftkv status` shows the cluster's health",
@@ -123,8 +122,7 @@ impl Report {
                         "`raftkv status` shows the cluster's health; a benchmark that starts its own servers needs free space on this machine"
                     }
                 };
-                let name = "NOT_MEASURED".to_owned();
-                Self { name, hint: hint.to_owned(), ..Self::local(error.to_string(), effect) }
+                Self { effect, ..Self::new("NOT_MEASURED", exit::OTHER, error.to_string(), hint) }
             }
         };
         Self { what: format!("{wanted}: {}", report.what), ..report }

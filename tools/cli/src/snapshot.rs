@@ -9,14 +9,13 @@ use client::{Client, NodeReport};
 use protocol::reply::Effect;
 use serde_json::json;
 
-use crate::args::{Globals, Output};
+use crate::args::Globals;
 use crate::report::Report;
 use crate::{exit, output};
 
 pub(crate) use save::save;
 pub use save::{SaveArgs, SnapshotCheck};
 
-/// Arguments of `snapshot take`.
 #[derive(clap::Args, Clone, Debug)]
 pub struct TakeArgs {
     /// Id of the node to take the snapshot [default: the leader, or the endpoint if only one is given]
@@ -33,18 +32,13 @@ pub(crate) fn take(client: &mut Client, globals: &Globals, arguments: &TakeArgs)
     let taken = client.take_snapshot(address.as_deref()).map_err(|error| not_taken(&error))?;
     let (node, index, bytes) = (taken.node, taken.last.index, taken.bytes);
     let file = format!("snapshot-{:016x}", index.0);
-    match globals.output {
-        Output::Text => output::applied(&format!(
-            "node {node} took a snapshot of everything up to revision {index}: {bytes} bytes, {file} in its data directory"
-        ))?,
-        Output::Json => {
-            let object = json!({
-                "ok": true, "node": node.0, "index": index.0, "term": taken.last.term.0, "bytes": bytes, "file": file,
-            });
-            output::applied(&object.to_string())?;
-        }
-    }
-    Ok(ExitCode::from(exit::DONE))
+    let text = format!(
+        "node {node} took a snapshot of everything up to revision {index}: {bytes} bytes, {file} in its data directory"
+    );
+    let object = json!({
+        "ok": true, "node": node.0, "index": index.0, "term": taken.last.term.0, "bytes": bytes, "file": file,
+    });
+    output::done(globals, &text, &object)
 }
 
 /// Reports a failed snapshot request. If the outcome is unknown, the snapshot may still complete; a retry is safe because it changes no keys.
@@ -54,7 +48,7 @@ fn not_taken(error: &client::Error) -> Report {
         return report;
     }
     let hint = "the snapshot may still be in progress; a large state needs a longer --timeout; it is safe to retry";
-    Report { hint: hint.to_owned(), ..report }
+    report.with_hint(hint)
 }
 
 /// Returns the leader's address, if the leader is among the nodes that answered.

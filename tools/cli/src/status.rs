@@ -54,16 +54,22 @@ pub(crate) fn run_local(client: &mut Client, globals: &Globals) -> Result<ExitCo
 
 /// Polls all nodes. Fails if no node answers.
 pub(crate) fn poll(client: &mut Client, globals: &Globals, only_known: bool) -> Result<StatusOutput, Report> {
-    let reports = client.status_all();
-    if reports.iter().all(|report| report.status.is_err()) {
-        return Err(Report::of_no_answer(&reports, "status"));
-    }
+    let reports = ask_all(client, "status")?;
     let rows = rows(&reports, only_known);
     let text = match globals.output {
         Output::Json => as_json(&rows).to_string(),
         Output::Text => view::text(&rows, output::is_coloured()),
     };
     Ok(StatusOutput { text, is_healthy: health::judge(&rows).iter().all(|finding| finding.kind.is_warning()) })
+}
+
+/// Asks every node for its status. If no node answers, fails with a report about `subject`.
+pub(crate) fn ask_all(client: &mut Client, subject: &str) -> Result<Vec<NodeReport>, Report> {
+    let reports = client.status_all();
+    if reports.iter().all(|report| report.status.is_err()) {
+        return Err(Report::of_no_answer(&reports, subject));
+    }
+    Ok(reports)
 }
 
 /// Returns the nodes sorted by id. `only_known` omits addresses that neither answer nor appear in a member list.

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use client::{
-    Action, Client, CompareTarget, Comparison, Condition, Effect, Expiry, More, Operation, SessionId, Step, StepResult,
+    Action, Client, CompareTarget, Comparison, Condition, Expiry, More, Operation, SessionId, Step, StepResult,
     TransactionBuilder, Ttl,
 };
 use protocol::Index;
@@ -77,15 +77,9 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, file: Option<&Path>) -
         Report { what: format!("nothing was applied: step {number} of \"{list}\": {}", report.what), ..report }
     })?;
     if !decision.held && whole.otherwise.is_empty() {
-        return Err(Report {
-            name: "CONDITION_FAILED".to_owned(),
-            exit: exit::CONFLICT,
-            hint: "read the keys again, or add \"else\" steps for this case".to_owned(),
-            ..Report::local(
-                format!("nothing was applied: {}", failed_condition(client, &whole.conditions)),
-                Effect::None,
-            )
-        });
+        let what = format!("nothing was applied: {}", failed_condition(client, &whole.conditions));
+        let hint = "read the keys again, or add \"else\" steps for this case";
+        return Err(Report::new("CONDITION_FAILED", exit::CONFLICT, what, hint));
     }
     let list = if decision.held { &whole.then } else { &whole.otherwise };
     let results: Option<Vec<StepResult<'_>>> = decision.results().map(Iterator::collect);

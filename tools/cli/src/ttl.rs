@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use client::{
     Action, Client, Condition, Decision, Error, Expiry, KeyExpiry, More, Operation, Reason, SessionId, Status, Step,
-    StepResult, TransactionBuilder, Ttl,
+    StepResult, TransactionBuilder, Ttl, Written,
 };
 use protocol::reply::{Effect, RefusedOperation};
 use protocol::Index;
@@ -26,12 +26,12 @@ impl ExpiryArgs {
     }
 }
 
-/// Applies one operation with an expiry, as a one-step transaction. Returns whether the key was created, and the revision.
-pub(crate) fn change(client: &mut Client, operation: Operation<'_>, lasts: Ttl) -> Result<(bool, Index), Error> {
+/// Applies one operation with an expiry, as a one-step transaction.
+pub(crate) fn change(client: &mut Client, operation: Operation<'_>, lasts: Ttl) -> Result<Written, Error> {
     let step = Step { action: Action::Change(operation), lasts, may_be_refused: false };
     let decision = steps(client, &[], &[step], &[])?;
     let created = matches!(decision.results().and_then(|mut results| results.next()), Some(StepResult::Created));
-    Ok((created, decision.revision))
+    Ok(Written { created, revision: decision.revision })
 }
 
 fn steps(
@@ -60,17 +60,8 @@ pub(crate) fn remove_unchanged(client: &mut Client, key: &[u8], revision: Index)
         Some(StepResult::Found { versioned, .. }) => versioned.revision,
         _ => Index(0),
     };
-    Err(Error {
-        status: Status::ConditionFailed,
-        reason: Reason::RevisionMismatch,
-        effect: Effect::None,
-        cause: client::Cause::Answered,
-        leader: None,
-        endpoint: None,
-        message: String::new(),
-        attempts: 1,
-        more: More::Refused(RefusedOperation { position: 0, revision: found }),
-    })
+    let more = More::Refused(RefusedOperation { position: 0, revision: found });
+    Err(Error { status: Status::ConditionFailed, reason: Reason::RevisionMismatch, more, ..no_key() })
 }
 
 /// Shows or changes a key's time to live.
@@ -85,20 +76,13 @@ pub(crate) fn ttl(client: &mut Client, globals: &Globals, key: &str, ttl: Option
             TtlArg::Never => ("never expires".to_owned(), Value::Null),
             TtlArg::For(ms) => (format!("ends in {}", status::span(ms)), json!(ms)),
         };
-        let line = match globals.output {
-            Output::Text => format!("{} {words} (revision {})", text::show(&key), decision.revision),
-            Output::Json => json!({
-                "ok": true, "did": "updated", "key": json::from_bytes(&key), "ttl_ms": ttl_ms, "revision": decision.revision.0,
-            })
-            .to_string(),
-        };
-        output::applied(&line)?;
-        return Ok(ExitCode::from(exit::DONE));
+        let line = format!("{} {words} (revision {})", text::show(&key), decision.revision);
+        let object = json!({
+            "ok": true, "did": "updated", "key": json::from_bytes(&key), "ttl_ms": ttl_ms, "revision": decision.revision.0,
+        });
+        return output::done(globals, &line, &object);
     }
-    let Some(end) = client.expiry_of(&key).map_err(failed)? else {
-        let missing = Error { status: Status::NotFound, ..no_key() };
-        return Err(Report::of(&missing, &text::name(&key)));
-    };
+    let end = client.expiry_of(&key).and_then(|end| end.ok_or_else(no_key)).map_err(failed)?;
     output::line(&match globals.output {
         Output::Text => words(&end),
         Output::Json => {

@@ -11,11 +11,10 @@ use notation::items;
 use protocol::users::{is_name, NAME_BYTES_MAX};
 use serde_json::json;
 
-use crate::args::{Globals, Output};
+use crate::args::Globals;
 use crate::report::Report;
 use crate::{examples, exit, output, password, text};
 
-/// Subcommands of `user`.
 #[derive(Subcommand, Clone, Debug)]
 pub enum UserVerb {
     /// Create a user, without permissions
@@ -112,13 +111,9 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &UserVerb) -> Re
     let revision = written.map_err(|error| refused(&error, name))?.revision;
     // The change has been applied even if the notes cannot be fetched.
     let notes = client.users().map(|list| view::notes(&list, Some(name))).unwrap_or_default();
-    output::applied(&match globals.output {
-        Output::Text => view::noted(&format!("{did} {what} {name} (revision {revision})"), &notes),
-        Output::Json => {
-            json!({ "ok": true, "did": did, "user": name, "revision": revision.0, "notes": notes }).to_string()
-        }
-    })?;
-    Ok(ExitCode::from(exit::DONE))
+    let text = view::noted(&format!("{did} {what} {name} (revision {revision})"), &notes);
+    let object = json!({ "ok": true, "did": did, "user": name, "revision": revision.0, "notes": notes });
+    output::done(globals, &text, &object)
 }
 
 impl Credentials {

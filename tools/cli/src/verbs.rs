@@ -30,13 +30,11 @@ pub(crate) fn write(
 ) -> Result<ExitCode, Report> {
     let (Key { bytes: key, as_given }, value) =
         text::parse_both(key, value.unwrap_or_default()).map_err(Report::usage)?;
-    let lasting = |client: &mut Client, operation| {
-        let (created, revision) = ttl::change(client, operation, lasts)?;
-        Ok(Written { created, revision })
-    };
     let written = match verb {
-        Verb::Put if lasts != Ttl::AsBefore => lasting(client, Operation::Put { key: &key, value: &value }),
-        Verb::Update if lasts != Ttl::AsBefore => lasting(client, Operation::Update { key: &key, value: &value }),
+        Verb::Put if lasts != Ttl::AsBefore => ttl::change(client, Operation::Put { key: &key, value: &value }, lasts),
+        Verb::Update if lasts != Ttl::AsBefore => {
+            ttl::change(client, Operation::Update { key: &key, value: &value }, lasts)
+        }
         Verb::Put => client.put(&key, &value),
         Verb::Update => client.update(&key, &value),
         Verb::Remove => client.remove(&key),
@@ -88,31 +86,18 @@ pub(crate) fn cas(
 pub(crate) fn increment(client: &mut Client, globals: &Globals, key: &str, by: i64) -> Result<ExitCode, Report> {
     let key = text::parse_key(key).map_err(Report::usage)?.bytes;
     let (sum, written) = client.increment(&key, by).map_err(|error| Report::of(&error, &text::name(&key)))?;
-    match globals.output {
-        Output::Text => output::applied(&sum.to_string())?,
-        Output::Json => {
-            let revision = written.revision.0;
-            // `sum_text` is for JSON readers, such as jq, that lose precision above 2^53.
-            let object = json!({
-                "ok": true, "did": "incremented", "key": json::from_bytes(&key), "sum": sum, "sum_text": sum.to_string(),
-                "revision": revision,
-            });
-            output::applied(&object.to_string())?;
-        }
-    }
-    Ok(ExitCode::from(exit::DONE))
+    let revision = written.revision.0;
+    // `sum_text` is for JSON readers, such as jq, that lose precision above 2^53.
+    let object = json!({
+        "ok": true, "did": "incremented", "key": json::from_bytes(&key), "sum": sum, "sum_text": sum.to_string(),
+        "revision": revision,
+    });
+    output::done(globals, &sum.to_string(), &object)
 }
 
 fn show_written(globals: &Globals, did: &str, key: &[u8], written: Written) -> Result<ExitCode, Report> {
-    match globals.output {
-        Output::Text => output::applied(&format!("{did} {} (revision {})", text::show(key), written.revision))?,
-        Output::Json => {
-            let object =
-                json!({ "ok": true, "did": did, "key": json::from_bytes(key), "revision": written.revision.0 });
-            output::applied(&object.to_string())?;
-        }
-    }
-    Ok(ExitCode::from(exit::DONE))
+    let object = json!({ "ok": true, "did": did, "key": json::from_bytes(key), "revision": written.revision.0 });
+    output::done(globals, &format!("{did} {} (revision {})", text::show(key), written.revision), &object)
 }
 
 pub(crate) fn get(client: &mut Client, globals: &Globals, key: &str) -> Result<ExitCode, Report> {
@@ -125,15 +110,9 @@ pub(crate) fn get(client: &mut Client, globals: &Globals, key: &str) -> Result<E
         }
     }
     let Some(entry) = entry else {
-        let report = Report {
-            name: "NOT_FOUND".to_owned(),
-            exit: exit::NOT_FOUND,
-            effect: protocol::reply::Effect::None,
-            what: format!("there is no key `{}`", text::name(&key)),
-            hint: "`raftkv scan` lists keys".to_owned(),
-            leader: None,
-        };
-        return Err(report);
+        let what = format!("there is no key `{}`", text::name(&key));
+        let hint = "`raftkv scan` lists keys";
+        return Err(Report::new("NOT_FOUND", exit::NOT_FOUND, what, hint));
     };
     match globals.output {
         Output::Text => {

@@ -84,7 +84,7 @@ impl Input {
 pub(super) fn unpacked<'a>(mut input: impl Read + 'a) -> Result<Box<dyn Read + 'a>, Fault> {
     let mut head = Vec::new();
     let read = (&mut input).take(MAGIC_BYTES).read_to_end(&mut head);
-    read.map_err(|error| Fault::new(1, format!("the input cannot be read: {error}")))?;
+    read.map_err(|error| Fault::unread(&error))?;
     if let Some((_, what, program)) = OTHERS.iter().find(|(sign, ..)| head.starts_with(sign)) {
         return Err(Fault::new(1, format!("the input is {what}; use `{program} FILE | raftkv ...`")));
     }

@@ -8,17 +8,17 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use client::{Access, Cause, Client, FetchError, ScanOptions, SnapshotFetch, SnapshotFile};
-use protocol::reply::{Effect, NodeStatus, Reason, Role};
+use protocol::reply::{NodeStatus, Reason, Role};
 use protocol::snapshot::GoneReason;
 use protocol::Index;
 use serde_json::json;
 
 use super::target::Target;
 use crate::args::{Globals, Output};
+use crate::progress::Progress;
 use crate::report::Report;
 use crate::{exit, export, output};
 
-/// Arguments of `snapshot save`.
 #[derive(clap::Args, Clone, Debug)]
 pub struct SaveArgs {
     /// File to write; an existing file is replaced only when the new one is complete; - = standard output
@@ -52,7 +52,7 @@ pub(crate) fn save(
     let before = if arguments.local { Some(local(client, globals, &address)?) } else { None };
     let mut target = Target::open(&arguments.file)?;
     target.give_up_on_signals();
-    let mut progress = Progress::new();
+    let mut progress = Progress::new(None);
     let revision = match &before {
         Some(status) => Ok(status.applied_index),
         None => read_index(client, &address).map_err(|report| match report.exit {
@@ -160,7 +160,8 @@ fn newest_since(
             Err(error) => return Err(not_fetched(address, &error)),
         }
         drop(fetch);
-        progress.taking(address);
+        progress.say(&format!("the node at {address} is writing a snapshot ..."));
+        progress.restart();
         match client.take_snapshot(Some(address)) {
             Ok(_) => {}
             Err(error) if error.cause == Cause::Deadline || error.reason == Reason::Deadline => {}
@@ -198,7 +199,7 @@ fn pull(
                 target.write(&bytes)?;
                 offset += bytes.len() as u64;
                 moved = Instant::now();
-                progress.show(offset, file.bytes);
+                progress.update(|took| bar(offset, file.bytes, took));
                 if is_whole {
                     return Ok(Pulled::Complete);
                 }
@@ -251,21 +252,15 @@ fn print_result(
 /// Reports that the saved file is valid but may lack acknowledged writes.
 fn uncertain(arguments: &SaveArgs, address: &str, file: &SnapshotFile, why: &str) -> Report {
     let (index, path) = (file.index, arguments.file.display());
-    Report {
-        name: "UNCERTAIN".to_owned(),
-        exit: exit::PROBLEMS,
-        effect: Effect::None,
-        what: format!("saved up to revision {index} from {address} in {path}, and later writes may be missing: {why}"),
-        hint: "if the other nodes can run again, start them and save without --local; if they are lost, this file is all that can be saved from this node"
-            .to_owned(),
-        leader: None,
-    }
+    let what = format!("saved up to revision {index} from {address} in {path}, and later writes may be missing: {why}");
+    let hint = "if the other nodes can run again, start them and save without --local; if they are lost, this file is all that can be saved from this node";
+    Report::new("UNCERTAIN", exit::PROBLEMS, what, hint)
 }
 
 fn failed(address: &str, why: &str, exit: u8) -> Report {
-    let report = Report::local(format!("the snapshot of the node at {address} was not saved: {why}"), Effect::None);
-    let hint = "try again, or choose another node with --node N; `raftkv status` lists the nodes".to_owned();
-    Report { name: "NOT_SAVED".to_owned(), exit, hint, ..report }
+    let what = format!("the snapshot of the node at {address} was not saved: {why}");
+    let hint = "try again, or choose another node with --node N; `raftkv status` lists the nodes";
+    Report::new("NOT_SAVED", exit, what, hint)
 }
 
 fn damaged(address: &str, why: &str) -> Report {
@@ -287,44 +282,6 @@ fn not_fetched(address: &str, error: &FetchError) -> Report {
         FetchError::Gone { reason: GoneReason::Busy, .. } => report(exit::LIMIT),
         FetchError::Broken(_) | FetchError::Refused(_) | FetchError::Gone { .. } => report(exit::NOT_APPLIED),
         _ => report(exit::OTHER),
-    }
-}
-
-/// A progress line, shown only on a terminal that supports control sequences.
-struct Progress {
-    started: Instant,
-    shown: Option<Instant>,
-    is_shown: bool,
-}
-
-impl Progress {
-    fn new() -> Self {
-        Self { started: Instant::now(), shown: None, is_shown: output::is_screen(&std::io::stderr()) }
-    }
-
-    fn taking(&mut self, address: &str) {
-        self.line(|| format!("the node at {address} is writing a snapshot ..."));
-        self.started = Instant::now();
-    }
-
-    fn show(&mut self, bytes: u64, of: u64) {
-        let took = self.started.elapsed();
-        if self.shown.is_none_or(|shown| shown.elapsed() >= Duration::from_millis(100)) {
-            self.line(|| bar(bytes, of, took));
-        }
-    }
-
-    fn line(&mut self, text: impl FnOnce() -> String) {
-        if self.is_shown {
-            self.shown = Some(Instant::now());
-            eprint!("\r{}\x1b[K", text());
-        }
-    }
-
-    fn clear(&self) {
-        if self.shown.is_some() {
-            eprint!("\r\x1b[K");
-        }
     }
 }
 
