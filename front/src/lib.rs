@@ -5,10 +5,17 @@
 //! the server, the simulator and the tests run the same code.
 #![forbid(unsafe_code)]
 
+// A dev-dependency on `tests/support` would link a second copy of this crate, whose `Host` is another trait. The unit tests therefore
+// compile the in-memory host themselves, and that file calls this crate `front`.
+#[cfg(test)]
+extern crate self as front;
+
 pub mod buffers;
 mod connections;
 mod host;
-pub mod memory;
+#[cfg(test)]
+#[path = "../../tests/support/src/memory.rs"]
+mod memory;
 pub mod native;
 mod protocols;
 pub mod redis;

@@ -276,22 +276,3 @@ impl Connections {
         Some(client)
     }
 }
-
-impl Settings {
-    /// The settings of a single io thread without memory limits and timeouts, for a [`MemoryHost`](crate::memory::MemoryHost).
-    pub fn unlimited(credits: u32) -> Settings {
-        const YEAR: Span = Span::secs(365 * 24 * 60 * 60);
-        let redis = redis::Settings { leader_wait: Span::millis(redis::limits::LEADER_WAIT_MS), ..Default::default() };
-        Settings {
-            node: NodeId(0),
-            io_loop: 0,
-            credits,
-            budgets: Budgets::UNLIMITED,
-            input_timeout: YEAR,
-            login_timeout: YEAR,
-            redis: Arc::new(redis::Shared::new(redis, Time(0), 0)),
-            seed: 0,
-            wall_clock: || 0,
-        }
-    }
-}

@@ -14,7 +14,7 @@ use protocol::watch::{Events, Watch};
 use protocol::{split, Index, RequestId, SessionId, UserId};
 
 use super::*;
-use crate::memory::MemoryHost;
+use crate::memory::{unlimited, MemoryHost};
 use crate::protocols::Pressure;
 
 const PUT: Wire<'_> = Wire::Write(Command::Put { key: b"key", value: b"" });
@@ -28,7 +28,7 @@ struct Rig {
 
 impl Rig {
     fn new() -> Rig {
-        Rig::with(Settings::unlimited(limits::CREDITS), 1 << 24)
+        Rig::with(unlimited(limits::CREDITS), 1 << 24)
     }
 
     fn with(settings: Settings, pool_bytes: usize) -> Rig {
@@ -146,7 +146,7 @@ fn frames_that_are_cut_anywhere_arrive_and_the_buffer_goes_back() {
 
 #[test]
 fn without_a_buffer_the_socket_is_not_read() {
-    let mut rig = Rig::with(Settings::unlimited(1), 0);
+    let mut rig = Rig::with(unlimited(1), 0);
     let id = rig.client();
     assert!(!rig.host.socket(id).input.is_empty() && !rig.front.is_busy());
     assert_eq!(rig.front.sleep_max(|| Time(0)), Some(Span::millis(limits::PAUSED_POLL_MS)));
@@ -164,7 +164,7 @@ fn a_deep_pipeline_does_not_delay_other_connections() {
 
 #[test]
 fn a_connection_without_a_credit_continues_when_one_returns_c26() {
-    let mut rig = Rig::with(Settings::unlimited(1), 1 << 24);
+    let mut rig = Rig::with(unlimited(1), 1 << 24);
     let id = rig.client();
     rig.send(id, &frames(PUT, 2));
     let [Request::Propose { reply_to, .. }] = rig.turn()[..] else { panic!("one write is proposed") };
@@ -232,7 +232,7 @@ fn local_reads_of_a_slow_client_hold_no_credits_c26() {
 
 #[test]
 fn a_partial_frame_times_out_and_an_idle_connection_does_not() {
-    let mut rig = Rig::with(Settings { input_timeout: Span::secs(30), ..Settings::unlimited(1) }, 1 << 24);
+    let mut rig = Rig::with(Settings { input_timeout: Span::secs(30), ..unlimited(1) }, 1 << 24);
     let ids = [rig.client(), rig.client()];
     rig.send(ids[0], &frames(PUT, 1)[..20]);
     for (seconds, closed) in [(0, [false, false]), (29, [false, false]), (30, [true, false])] {
@@ -244,7 +244,7 @@ fn a_partial_frame_times_out_and_an_idle_connection_does_not() {
 
 #[test]
 fn unsent_output_counts_against_the_budget_until_it_is_sent_or_dropped_c26() {
-    let mut settings = Settings::unlimited(8);
+    let mut settings = unlimited(8);
     settings.budgets.unsent = 150_000;
     let mut rig = Rig::with(settings, 1 << 24);
     let ids = [rig.watcher(1), rig.watcher(1)];

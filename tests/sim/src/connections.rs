@@ -8,10 +8,10 @@ use engine::pool::Pool;
 use engine::replica::{Completion, ConnectionId, Published, Request};
 use engine::service::Caller;
 use engine::time::Time;
-use front::memory::MemoryHost;
-use front::{redis, Accepted, Protocol, Settings};
+use front::{redis, Accepted, Protocol};
 use protocol::format::Hello;
 use protocol::{split, Kind};
+use support::memory::{unlimited, MemoryHost};
 
 use crate::oracle::{violated, Oracle};
 use crate::random::Random;
@@ -46,7 +46,7 @@ impl Connections {
         mut random: Random,
         redis: Option<RedisClient>,
     ) -> Self {
-        let mut settings = Settings::unlimited(credits);
+        let mut settings = unlimited(credits);
         settings.budgets.unsent = random.pick(&UNSENT_BYTES);
         let front = front::Connections::new(
             settings,

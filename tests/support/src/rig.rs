@@ -10,7 +10,6 @@ use engine::pool::Pool;
 use engine::replica::{Completion, Published, Request};
 use engine::service::{Caller, SizeLimits};
 use engine::time::{Span, Time};
-use front::memory::MemoryHost;
 use front::redis::Mode;
 use front::{Accepted, Connections, Protocol, Settings};
 use protocol::command::Command;
@@ -18,6 +17,7 @@ use protocol::forward::{ForwardResult, Write};
 use protocol::reply::Reason;
 use protocol::LogTime;
 
+use crate::memory::{unlimited, MemoryHost};
 use crate::resp;
 
 /// A wall clock that is far from log time, which starts at 0.
@@ -57,7 +57,7 @@ impl Rig {
 
     pub fn with_credits(credits: u32) -> Rig {
         let (store, mut host, pool) = (Store::new(), MemoryHost::default(), Pool::new(1 << 24));
-        let settings = Settings { wall_clock: || WALL_CLOCK_MS, ..Settings::unlimited(credits) };
+        let settings = Settings { wall_clock: || WALL_CLOCK_MS, ..unlimited(credits) };
         let published = Arc::new(Published::new(Time(0)));
         let loops = std::array::from_fn(|_| {
             let mut front = Connections::new(

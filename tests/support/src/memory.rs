@@ -1,17 +1,38 @@
 //! A [`Host`] whose sockets are byte queues, for the simulator and for tests. There is no server process behind this host, so it has no
 //! status, server log or passwords.
+//!
+//! The unit tests of `front` compile this file as a module of their own, so it must use nothing else from this crate.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read};
+use std::sync::Arc;
 
+use engine::limits::memory::Budgets;
 use engine::replica::ConnectionId;
 use engine::service::{Login, Verification};
-use engine::time::Time;
+use engine::time::{Span, Time};
+use front::{redis, Closed, Host, Received, Settings};
 use protocol::members::Members;
 use protocol::reply::NodeStatus;
 use protocol::request::LogLevel;
+use protocol::NodeId;
 
-use crate::{Closed, Host, Received};
+/// The settings of a single io thread without memory limits and timeouts.
+pub fn unlimited(credits: u32) -> Settings {
+    const YEAR: Span = Span::secs(365 * 24 * 60 * 60);
+    let redis = redis::Settings { leader_wait: Span::millis(redis::limits::LEADER_WAIT_MS), ..Default::default() };
+    Settings {
+        node: NodeId(0),
+        io_loop: 0,
+        credits,
+        budgets: Budgets::UNLIMITED,
+        input_timeout: YEAR,
+        login_timeout: YEAR,
+        redis: Arc::new(redis::Shared::new(redis, Time(0), 0)),
+        seed: 0,
+        wall_clock: || 0,
+    }
+}
 
 #[derive(Debug, Default)]
 pub struct MemoryHost {
