@@ -5,13 +5,14 @@
 //! have it. HELLO reports the cluster as soon as the identity is *being* stored, because a node that is about to belong to one cluster
 //! must not be counted as an initial member of another.
 
+mod findings;
 mod rivals;
 mod starts;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use health::{peers_difference, Finding, Kind, Peer};
+use health::{peers_difference, Peer};
 use protocol::configuration::{Configuration, MEMBERS_LEVEL};
 use protocol::format::{ClusterIdentity, Hello, Member, Purpose};
 use protocol::message::{Envelope, Message};
@@ -633,92 +634,6 @@ impl Formation {
         link.cluster == ClusterId(0) && certain.names(link.hello.node, link.hello.incarnation)
     }
 
-    /// The findings about formation: missing members, unsafe settings and refusals.
-    pub(super) fn findings(&self) -> Vec<Finding> {
-        let missing: Vec<NodeId> = self
-            .members()
-            .iter()
-            .map(|member| member.id)
-            .filter(|id| *id != self.id && !self.links.contains_key(id))
-            .collect();
-        let mut findings = Vec::new();
-        let mut find = |kind, text: &str| findings.push(Finding::new(kind, text));
-        match (self.identity(), missing.is_empty()) {
-            // Waiting will not help, and the obstacle is reported below.
-            (None, _) if self.obstacle().is_some() => {}
-            (None, _) if self.joins => {
-                find(Kind::NotFormed, "waiting for a member of the cluster: no --join address answers")
-            }
-            (None, false) => find(
-                Kind::NotFormed,
-                &format!("waiting for {} of {}: {}", missing.len(), self.members().len(), nodes(&missing)),
-            ),
-            (None, true) => find(
-                Kind::NotFormed,
-                &format!("all nodes are connected: waiting for node {} to form the cluster", self.lowest()),
-            ),
-            (Some(_), false) => find(Kind::NotConnected, &format!("not connected: {}", nodes(&missing))),
-            (Some(_), true) => {}
-        }
-        let names_nobody = !self.joins && matches!(&self.initial_members[..], [only] if only.id == self.id);
-        if names_nobody && self.members.len() > 1 {
-            let id = self.id;
-            let text = format!(
-                "if node {id} lost its data, its settings would form another cluster: start it with --join from now on"
-            );
-            find(Kind::UnsafeSettings, &text);
-        }
-        if self.start_records.own.former != NEW && self.identity().is_none() {
-            find(
-                Kind::Replacement,
-                "its data was damaged or outdated, and is set aside: the cluster's leader will send it a new copy",
-            );
-        }
-        let refusals = self.shadowed_by.as_ref().or(self.rivals.reason()).into_iter().chain(self.turned_away.values());
-        refusals.for_each(|text| find(Kind::Refused, text));
-        findings
-    }
-
-    /// Warnings about differences between the `peers` setting and the stored member list, which takes precedence.
-    pub(super) fn flag_warnings(&self) -> Vec<String> {
-        if self.identity().is_none() || self.joins {
-            return Vec::new();
-        }
-        let mut warnings = Vec::new();
-        for flag in &self.initial_members {
-            match self.members.iter().find(|member| member.id == flag.id) {
-                None => {
-                    warnings.push(format!("--peers names node {}, which the cluster does not know: ignored", flag.id))
-                }
-                Some(member)
-                    if member.id == self.id
-                        && is_elsewhere(member, &Member { incarnation: member.incarnation, ..flag.clone() }) =>
-                {
-                    warnings.push(format!(
-                        "this node is at {}/{} now, and the cluster knows it at {}/{}: the cluster records the new addresses once a member has reached them",
-                        flag.client_address, flag.peer_address, member.client_address, member.peer_address
-                    ));
-                }
-                Some(member)
-                    if (&member.client_address, &member.peer_address) != (&flag.client_address, &flag.peer_address) =>
-                {
-                    warnings.push(format!(
-                        "--peers puts node {} at {}/{}, the cluster knows it at {}/{}: the cluster's addresses are used",
-                        flag.id, flag.client_address, flag.peer_address, member.client_address, member.peer_address
-                    ));
-                }
-                Some(_) => {}
-            }
-        }
-        let unnamed = |member: &&Member| !self.initial_members.iter().any(|flag| flag.id == member.id);
-        if !self.initial_members.is_empty() {
-            for member in self.members.iter().filter(unnamed) {
-                warnings.push(format!("--peers leaves out node {}, which belongs to the cluster", member.id));
-            }
-        }
-        warnings
-    }
-
     fn identity_message(&self, to: NodeId) -> Envelope {
         let identity = self.identity().expect("only a Format's holder gives it").clone();
         self.envelope(to, Message::Format(identity))
@@ -795,12 +710,6 @@ fn is_sound(identity: &ClusterIdentity) -> bool {
 pub(super) fn names(identity: &ClusterIdentity, id: NodeId, incarnation: Incarnation) -> bool {
     let same = |theirs| sabotage!(IncarnationIgnored, theirs == incarnation, true);
     identity.members.iter().any(|member| member.id == id && same(member.incarnation))
-}
-
-/// Formats node ids as "node 4" or "nodes 4, 5, 6".
-fn nodes(ids: &[NodeId]) -> String {
-    let list: Vec<String> = ids.iter().map(NodeId::to_string).collect();
-    format!("node{} {}", if ids.len() == 1 { "" } else { "s" }, list.join(", "))
 }
 
 #[cfg(test)]
