@@ -8,7 +8,7 @@ use protocol::message::Capacity;
 use protocol::reply::Reason;
 use protocol::{EntryId, EntryKind, Index, SessionId, Term, UserId};
 
-use super::effects::{Completion, ReplyTo, WriteResult};
+use super::effects::{ReplyTo, WriteResult};
 use super::{Phase, Replica};
 use crate::kv::Outcome;
 use crate::limits;
@@ -72,16 +72,14 @@ impl Replica {
     ) {
         // This precedes the permission check, because a follower's io threads may have resolved the user with an outdated table.
         if let Some(result) = self.renewal_refusal() {
-            return self.answer_renewal(&RenewalRequest { reply_to, deadline, leases: 0 }, result);
+            return self.answer_write(reply_to, result);
         }
         if !self.may_renew_leases(user, leases) {
-            let result = WriteResult::Done(Outcome::Denied, Index(0));
-            return self.answer_renewal(&RenewalRequest { reply_to, deadline, leases: 0 }, result);
+            return self.answer_write(reply_to, WriteResult::Done(Outcome::Denied, Index(0)));
         }
         let before = self.lease_renewals.leases.len();
         if before >= limits::LEASES_GATHERED_MAX {
-            let result = WriteResult::NotExecuted { reason: Reason::Overload, leader: None };
-            return self.answer_renewal(&RenewalRequest { reply_to, deadline, leases: 0 }, result);
+            return self.answer_write(reply_to, WriteResult::NotExecuted { reason: Reason::Overload, leader: None });
         }
         if self.lease_renewals.gathered.is_empty() {
             self.lease_renewals.due = now + Span::millis(limits::LEASES_GATHERED_MS);
@@ -153,7 +151,7 @@ impl Replica {
             let own = leases.by_ref().take(asker.leases);
             if asker.deadline <= now {
                 own.for_each(drop);
-                self.answer_renewal(&asker, WriteResult::NotExecuted { reason: Reason::Overload, leader: None });
+                self.answer_write(asker.reply_to, WriteResult::NotExecuted { reason: Reason::Overload, leader: None });
             } else {
                 self.lease_renewals.leases.extend(own);
                 self.lease_renewals.gathered.push(asker);
@@ -169,7 +167,7 @@ impl Replica {
         let askers = std::mem::take(&mut self.lease_renewals.gathered);
         self.lease_renewals.leases.clear();
         self.lease_renewals.due = Time::NEVER;
-        askers.iter().for_each(|asker| self.answer_renewal(asker, result));
+        askers.iter().for_each(|asker| self.answer_write(asker.reply_to, result));
     }
 
     /// Answers the renewals that waited for the applied entry `id`. For a renewal entry, `kept` has one byte per lease, 0 if the lease is gone.
@@ -188,7 +186,7 @@ impl Replica {
                 }
                 None => WriteResult::NotExecuted { reason: Reason::Replaced, leader: None },
             };
-            self.answer_renewal(asker, result);
+            self.answer_write(asker.reply_to, result);
         }
     }
 
@@ -200,12 +198,7 @@ impl Replica {
         while let Some(place) = self.lease_renewals.in_flight.iter().position(|(id, _)| is_lost(id)) {
             let (_, askers) = self.lease_renewals.in_flight.remove(place).expect("just found");
             let result = WriteResult::Unknown { reason: Reason::LeaderChanged };
-            askers.iter().for_each(|asker| self.answer_renewal(asker, result));
+            askers.iter().for_each(|asker| self.answer_write(asker.reply_to, result));
         }
-    }
-
-    fn answer_renewal(&mut self, asker: &RenewalRequest, result: WriteResult) {
-        let reply_to = asker.reply_to;
-        self.outbox.completions.push((reply_to.io_loop, Completion::Write { reply_to, result, credit: true }));
     }
 }

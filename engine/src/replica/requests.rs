@@ -200,8 +200,7 @@ impl Replica {
             return self.propose_dated(now, write);
         }
         if let Some(result) = self.screen(&write.proposal) {
-            let reply_to = write.reply_to;
-            self.outbox.completions.push((reply_to.io_loop, Completion::Write { reply_to, result, credit: true }));
+            self.answer_write(write.reply_to, result);
             return None;
         }
         // Pausing this node's io loops does not stop the clients of other nodes (C-21).
@@ -249,7 +248,11 @@ impl Replica {
     }
 
     fn not_executed(&mut self, reply_to: ReplyTo, reason: Reason, leader: Option<NodeId>) {
-        let result = WriteResult::NotExecuted { reason, leader };
+        self.answer_write(reply_to, WriteResult::NotExecuted { reason, leader });
+    }
+
+    /// Sends the result of a write, and returns its credit.
+    pub(super) fn answer_write(&mut self, reply_to: ReplyTo, result: WriteResult) {
         self.outbox.completions.push((reply_to.io_loop, Completion::Write { reply_to, result, credit: true }));
     }
 

@@ -6,7 +6,7 @@ use protocol::format::Member;
 use protocol::message::Capacity;
 use protocol::EntryKind;
 
-use super::effects::{Completion, WriteResult};
+use super::effects::WriteResult;
 use super::waiting::Waiting;
 use super::Replica;
 use crate::kv::Outcome;
@@ -26,9 +26,7 @@ impl Replica {
     pub(super) fn offer_session(&mut self, now: Time, write: Waiting) -> Option<Waiting> {
         match self.choose_offer(now) {
             Offer::Single => {
-                let (reply_to, result) =
-                    (write.reply_to, WriteResult::Done(Outcome::SessionOffered, self.store.applied()));
-                self.outbox.completions.push((reply_to.io_loop, Completion::Write { reply_to, result, credit: true }));
+                self.answer_write(write.reply_to, WriteResult::Done(Outcome::SessionOffered, self.store.applied()));
                 None
             }
             Offer::NotYet => Some(write),
