@@ -144,6 +144,15 @@ impl<'s> Applying<'s> {
         Ok(outcome)
     }
 
+    /// Changes the time to live of an existing key, and keeps its value.
+    pub(super) fn set_ttl(&mut self, key: &[u8], lasts: Ttl) -> Result<Outcome, Refusal> {
+        let log_time = self.log_time;
+        self.write(key, |found| {
+            let found = found.ok_or(Refusal::NotFound)?;
+            Ok((Outcome::Updated, Write::with_ttl(Written::Same, lasts, log_time, Some(&found))))
+        })
+    }
+
     /// Passes the key's current state to `decide` and applies the write that it returns.
     #[inline(always)]
     pub(super) fn write<'w, R>(

@@ -51,7 +51,7 @@ impl Executed {
 
 impl Outcome {
     /// Converts the outcome of a single operation to a step result. Returns `None` for other outcomes.
-    fn as_result(self) -> Option<StepResult<'static>> {
+    pub(super) fn as_result(self) -> Option<StepResult<'static>> {
         Some(match self {
             Self::Created => StepResult::Created,
             Self::Updated => StepResult::Updated,
@@ -190,13 +190,7 @@ impl Applying<'_> {
                 let created = self.edit(key, Op::Replace(&value))? == Outcome::Created;
                 Ok(Outcome::Number { sum: value.len() as i64, created })
             }
-            Op::Expire(ms) => {
-                let log_time = self.log_time;
-                self.write(key, |found| {
-                    let found = found.ok_or(Refusal::NotFound)?;
-                    Ok((Outcome::Updated, Write::with_ttl(Written::Same, lasts(ms), log_time, Some(&found))))
-                })
-            }
+            Op::Expire(ms) => self.set_ttl(key, lasts(ms)),
             Op::Extend(ms) => {
                 let left = self.list.found(key).and_then(|found| time_left(&found, self.log_time));
                 self.edit(key, Op::Expire(left.ok_or(Refusal::NotFound)?.cast_unsigned().saturating_add(ms)))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use protocol::command::Batch;
-use protocol::transaction::{Action, CompareTarget, Condition, Step, StepResult, Transaction, Ttl, RESULTS_BYTES_MAX};
+use protocol::transaction::{Action, CompareTarget, Condition, Step, StepResult, Transaction, RESULTS_BYTES_MAX};
 use protocol::{Index, SessionId};
 
 use super::operations::{decide, owner, Applying, Draft, Found, Write, Written};
@@ -107,7 +107,7 @@ impl Applying<'_> {
                     drafts.insert(key, Draft::after(found.as_ref(), &write, self.revision, same));
                     result_of(outcome)
                 }
-                Some(Err(why)) if step.may_be_refused => refused(why),
+                Some(Err(why)) if step.may_be_refused => result_of(why.into()),
                 Some(Err(why)) => return Err((position, why)),
             };
             let Some(results) = &mut results else { continue };
@@ -161,35 +161,12 @@ impl Applying<'_> {
     fn take(&mut self, step: &Step<'_>) -> Result<Outcome, Refusal> {
         match step.action {
             Action::Change(operation) => self.change(&operation, step.lasts),
-            Action::Keep { key } => {
-                let (lasts, log_time): (Ttl, _) = (step.lasts, self.log_time);
-                self.write(key, |found| {
-                    let found = found.ok_or(Refusal::NotFound)?;
-                    Ok((Outcome::Updated, Write::with_ttl(Written::Same, lasts, log_time, Some(&found))))
-                })
-            }
+            Action::Keep { key } => self.set_ttl(key, step.lasts),
             _ => Ok(Outcome::Updated),
         }
     }
 }
 
 fn result_of(outcome: Outcome) -> StepResult<'static> {
-    match outcome {
-        Outcome::Created => StepResult::Created,
-        Outcome::Removed => StepResult::Removed,
-        Outcome::Number { sum, created } => StepResult::Number { sum, created },
-        _ => StepResult::Updated,
-    }
-}
-
-fn refused(why: Refusal) -> StepResult<'static> {
-    match why {
-        Refusal::Exists => StepResult::Exists,
-        Refusal::Mismatch(revision) => StepResult::Mismatch(revision),
-        Refusal::NotANumber => StepResult::NotANumber,
-        Refusal::Overflow => StepResult::Overflow,
-        Refusal::NotFound | Refusal::OwnerEnded | Refusal::OwnsTooMany | Refusal::ResultsTooLarge => {
-            StepResult::Missing
-        }
-    }
+    outcome.as_result().expect("a step is a single operation")
 }

@@ -24,7 +24,7 @@ use std::fmt;
 
 use protocol::{Index, LogTime, Sequence, SessionId, UserId};
 
-use super::{Kept, Lease, Session, StepResults, WINDOW};
+use super::{Kept, Lease, Session, WINDOW};
 use crate::kv::digest;
 use crate::kv::outcome::{Executed, Outcome, Refusal};
 use crate::kv::UsersRefusal;
@@ -92,16 +92,7 @@ impl Session {
         let wrong = |what| SessionError { what };
         let (head, mut rest) = bytes.split_at_checked(HEAD_BYTES).ok_or(wrong("truncated header"))?;
         let count = u32::from_le_bytes(head[24..28].try_into().expect("four bytes")) as usize;
-        let mut session = Session {
-            id: SessionId(u64_at(head, 0)),
-            user: UserId::ANONYMOUS,
-            last_use: LogTime(u64_at(head, 8)),
-            highest: Sequence(0),
-            results: Vec::new(),
-            digest: 0,
-            lease: None,
-            step_results: StepResults::default(),
-        };
+        let mut session = Session::new(SessionId(u64_at(head, 0)), LogTime(u64_at(head, 8)));
         let kept = count.checked_mul(RESULT_BYTES).and_then(|bytes| rest.split_at_checked(bytes));
         let (kept, more) = kept.filter(|_| session.id.0 != 0).ok_or(wrong("bad id or length"))?;
         rest = kept;
