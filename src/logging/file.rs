@@ -15,11 +15,10 @@ use super::compress::Compressor;
 use super::fatal::write_stderr;
 use super::options::Rotation;
 use super::rotated::Rotated;
-use super::sinks::lines;
+use super::sinks::{lines, NANOS_PER_MS};
 use super::{BACKGROUND, COUNTERS};
 use crate::background::Task;
 
-const NANOS_PER_MS: u64 = 1_000_000;
 const NANOS_PER_HOUR: u64 = 3_600_000 * NANOS_PER_MS;
 
 pub(super) struct LogFile {

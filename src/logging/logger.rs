@@ -3,7 +3,7 @@
 use std::cell::{OnceCell, RefCell};
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use log::{LevelFilter, Log, Metadata, Record};
 
@@ -12,6 +12,7 @@ use super::queue::Queue;
 use super::record::{self, Line};
 use super::sinks::Sinks;
 use super::{Filter, FilterError, COUNTERS};
+use crate::system::lock;
 
 /// The path that lines take to the sinks.
 pub(super) enum Route {
@@ -56,7 +57,7 @@ impl Front {
     }
 
     pub(super) fn filter(&self) -> Filter {
-        self.filters().current.clone()
+        lock(&self.filters).current.clone()
     }
 
     /// Sets the maximum level of the `log` crate, so that its macros skip disabled levels.
@@ -69,37 +70,29 @@ impl Front {
         &self,
         change: impl FnOnce(&Filter) -> Result<Filter, FilterError>,
     ) -> Result<Filter, FilterError> {
-        let _changing = self.changing();
+        let _changing = lock(&self.changing);
         let changed = change(&self.filter())?;
         self.install(changed.clone());
         Ok(changed)
     }
 
     pub(super) fn reset(&self) -> Filter {
-        let _changing = self.changing();
-        let filter = self.filters().at_start.clone();
+        let _changing = lock(&self.changing);
+        let filter = lock(&self.filters).at_start.clone();
         self.install(filter.clone());
         filter
     }
 
     pub(super) fn set(&self, filter: Filter) {
-        let _changing = self.changing();
-        self.filters().at_start = filter.clone();
+        let _changing = lock(&self.changing);
+        lock(&self.filters).at_start = filter.clone();
         self.install(filter);
     }
 
     fn install(&self, filter: Filter) {
-        self.filters().current = filter;
+        lock(&self.filters).current = filter;
         self.generation.fetch_add(1, Ordering::Release);
         self.apply_level();
-    }
-
-    fn changing(&self) -> MutexGuard<'_, ()> {
-        self.changing.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn filters(&self) -> MutexGuard<'_, Filters> {
-        self.filters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -199,7 +192,7 @@ struct Direct(&'static Mutex<Sinks>);
 impl Write for Direct {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if let Some(decoded) = Line::decode(line) {
-            let mut sinks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut sinks = lock(self.0);
             sinks.line(&decoded);
             sinks.tick(decoded.at);
             sinks.write();

@@ -36,6 +36,7 @@ use std::sync::{LazyLock, Mutex, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::background::Background;
+use crate::system::lock;
 pub use fatal::{
     exit_on_fatal_signals, exit_on_panic, exit_process, exit_process_immediately, flush_in_signal_handler,
     write_stderr, write_stderr_in_signal_handler, write_stderr_untruncated,
@@ -154,7 +155,7 @@ pub fn reset_filter() -> Filter {
 pub fn reopen() {
     match FRONT.get().map(Front::route) {
         Some(Route::Queue(queue)) => queue.ask_to_reopen(),
-        Some(Route::Direct(sinks)) => sinks.lock().unwrap_or_else(|held| held.into_inner()).reopen(now()),
+        Some(Route::Direct(sinks)) => lock(sinks).reopen(now()),
         None => {}
     }
 }

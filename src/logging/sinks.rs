@@ -12,7 +12,7 @@ use super::pattern::{self, Pattern};
 use super::record::Line;
 use super::COUNTERS;
 
-const NANOS_PER_MS: u64 = 1_000_000;
+pub(super) const NANOS_PER_MS: u64 = 1_000_000;
 
 pub(super) struct Sinks {
     sinks: Vec<OpenSink>,

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
+
+use crate::system::lock;
 
 /// Connection counts, without entries for zero. Locked whenever a connection opens or closes.
 type Counts = Arc<Mutex<BTreeMap<IpAddr, u32>>>;
@@ -31,7 +33,7 @@ impl Hosts {
     /// Counts a new connection. Returns `None` if its address has reached the limit.
     pub fn admit(&self, address: IpAddr) -> Option<HostGuard> {
         let address = address.to_canonical();
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = lock(&self.counts);
         let count = counts.entry(address).or_default();
         if *count == self.bound {
             return None;
@@ -43,7 +45,7 @@ impl Hosts {
 
 impl Drop for HostGuard {
     fn drop(&mut self) {
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = lock(&self.counts);
         match counts.get_mut(&self.address) {
             Some(count) if *count > 1 => *count -= 1,
             _ => drop(counts.remove(&self.address)),

@@ -107,13 +107,7 @@ impl AdminLoop {
             Time(0) => Some(Duration::ZERO),
             deadline => Some(Duration::from(deadline.since(system::now())).max(Duration::from_millis(1))),
         };
-        if let Err(error) = self.place.wait.poll(events, timeout) {
-            if error.kind() != io::ErrorKind::Interrupted {
-                panic!("the admin thread cannot poll: {error}");
-            }
-            events.clear();
-        }
-        self.place.parking.awake();
+        self.place.poll(events, timeout, "the admin thread");
     }
 
     fn note_ready(&mut self, key: Key) {

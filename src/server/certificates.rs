@@ -3,7 +3,7 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use engine::limits;
@@ -17,7 +17,7 @@ use super::settings::TlsConfig;
 use crate::logging::throttle::LogThrottle;
 use crate::net::stream::Stream;
 use crate::net::tls::{Contents, Credentials, FileError, Files, Mode};
-use crate::system;
+use crate::system::{self, lock};
 
 /// The credentials in use, shared by all threads that perform TLS handshakes.
 pub(super) struct Certificates {
@@ -170,8 +170,4 @@ fn handshake(credentials: &Credentials, address: SocketAddr) -> io::Result<Strea
         }
     }
     Err(ErrorKind::TimedOut.into())
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

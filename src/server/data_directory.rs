@@ -46,14 +46,14 @@ pub(super) fn open(config: &Config) -> Result<Opened, StartError> {
     let mut former = damaged::resume(&space.for_log(), dir)
         .map_err(|error| StartError { exit_code: error.exit_code(), text: error.to_string() })?;
     let open = || startup::open(&space.for_log(), &space.for_snapshots(), dir, options.clone());
-    let opened = open().or_else(|error| {
+    let unopened = |error: StorageError| StartError { exit_code: error.exit_code(), text: error.to_string() };
+    let storage = open().or_else(|error| {
         if !error.is_loss() {
-            return Err(StartError { exit_code: error.exit_code(), text: error.to_string() });
+            return Err(unopened(error));
         }
         former = Some(set_damaged_data_aside(&space.for_log(), config, &error)?);
-        open().map_err(|error| StartError { exit_code: error.exit_code(), text: error.to_string() })
-    });
-    let storage = opened?;
+        open().map_err(unopened)
+    })?;
     let beginning = storage.beginning.as_ref();
     let formation = beginning.map(|beginning| restore::formation(dir, &config.members, beginning));
     Ok(Opened { formation: formation.transpose().map_err(refused)?, disk, storage, space, former })

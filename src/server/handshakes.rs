@@ -132,11 +132,7 @@ impl HandshakeLoop {
             Time::NEVER => None,
             next => Some(next.since(now).into()),
         };
-        if let Err(error) = self.place.wait.poll(events, timeout) {
-            assert!(error.kind() == ErrorKind::Interrupted, "a handshake thread cannot poll: {error}");
-            events.clear();
-        }
-        self.place.parking.awake();
+        self.place.poll(events, timeout, "a handshake thread");
     }
 
     /// The maximum number of connections that are in a handshake or queued for the owner.

@@ -108,12 +108,7 @@ impl IoLoop {
     }
 
     fn poll(&mut self, events: &mut Events, timeout: Option<Duration>) {
-        match self.place.wait.poll(events, timeout) {
-            Ok(()) => {}
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => events.clear(),
-            Err(error) => panic!("an io thread cannot poll: {error}"),
-        }
-        self.place.parking.awake();
+        self.place.poll(events, timeout, "an io thread");
         for event in events.iter().filter(|event| event.token() != WAKER) {
             let Some(Ready { key, readable, writable, ends }) = self.host.sockets.ready(event) else { continue };
             if readable {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
 use engine::audit::Audited;
 use engine::limits;
@@ -17,7 +17,7 @@ use ring::hmac;
 
 use super::process::Process;
 use crate::net::stream::{Origin, Remote, Stream};
-use crate::system;
+use crate::system::{self, lock};
 
 /// State shared by the passwords thread and the threads that request verifications.
 pub(super) struct Passwords {
@@ -181,10 +181,6 @@ impl Queue {
         self.len -= 1;
         next
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -260,13 +260,7 @@ impl RaftLoop {
             let deadline = timers.into_iter().fold(self.replica.next_deadline(), Time::min);
             Duration::from(deadline.since(now)).min(Duration::from_millis(limits::RAFT_SLEEP_MS_MAX))
         };
-        if let Err(error) = self.place.wait.poll(events, Some(timeout)) {
-            if error.kind() != std::io::ErrorKind::Interrupted {
-                panic!("the raft thread cannot poll: {error}");
-            }
-            events.clear();
-        }
-        self.place.parking.awake();
+        self.place.poll(events, Some(timeout), "the raft thread");
     }
 
     fn may_sleep(&self) -> bool {

@@ -3,9 +3,10 @@
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use engine::mailbox::{link, Batch, Parking, Receiver, Sender, ThreadPark, Wake};
-use mio::{Poll, Waker};
+use mio::{Events, Poll, Waker};
 
 use super::stop::StopSwitch;
 use crate::net::sockets::WAKER;
@@ -44,6 +45,15 @@ impl Place<Poll> {
         let poll = Poll::new()?;
         let waker = Waker::new(poll.registry(), WAKER)?;
         Ok(Place::new(poll, Parking::new(Arc::new(PollWaker(waker)))))
+    }
+
+    /// Waits for events, then marks the thread as awake. A signal ends the wait without events. `who` names the thread if it panics.
+    pub(super) fn poll(&mut self, events: &mut Events, timeout: Option<Duration>, who: &str) {
+        if let Err(error) = self.wait.poll(events, timeout) {
+            assert!(error.kind() == io::ErrorKind::Interrupted, "{who} cannot poll: {error}");
+            events.clear();
+        }
+        self.parking.awake();
     }
 }
 
@@ -89,7 +99,7 @@ pub(super) fn end(group: Vec<Running>) {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Instant;
 
     use super::*;
 

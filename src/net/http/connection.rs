@@ -48,13 +48,6 @@ pub enum Turn {
     Over,
 }
 
-/// The result of one socket read.
-enum Filled {
-    Some,
-    Nothing,
-    End,
-}
-
 impl Socket for Connection {
     fn stream(&mut self) -> &mut Stream {
         &mut self.stream
@@ -113,28 +106,25 @@ impl Connection {
             }
             let is_first = self.input.is_empty();
             match self.fill()? {
-                Filled::Some if is_first && !self.input.is_empty() => {
+                Received::More(_) | Received::All(_) if is_first && !self.input.is_empty() => {
                     self.deadline = now + timeout(limits::ADMIN_HEAD_MS)
                 }
-                Filled::Some => {}
-                Filled::Nothing => return Ok(Some(Parsed::Incomplete)),
-                Filled::End => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Received::More(_) | Received::All(_) => {}
+                Received::Nothing => return Ok(Some(Parsed::Incomplete)),
+                Received::End => return Err(io::ErrorKind::UnexpectedEof.into()),
             }
         }
         Ok(None)
     }
 
-    fn fill(&mut self) -> io::Result<Filled> {
+    fn fill(&mut self) -> io::Result<Received> {
         let mut bytes = [0; 1024];
         let capacity = limits::ADMIN_HEAD_BYTES_MAX.saturating_sub(self.input.len()).clamp(1, bytes.len());
-        Ok(match self.stream.receive(&mut bytes[..capacity])? {
-            Received::More(read) | Received::All(read) => {
-                self.input.extend_from_slice(&bytes[..read]);
-                Filled::Some
-            }
-            Received::Nothing => Filled::Nothing,
-            Received::End => Filled::End,
-        })
+        let received = self.stream.receive(&mut bytes[..capacity])?;
+        if let Received::More(read) | Received::All(read) = received {
+            self.input.extend_from_slice(&bytes[..read]);
+        }
+        Ok(received)
     }
 
     fn begin_answer(&mut self, now: Time, answer: &Answer, is_head: bool, is_last: bool) {
