@@ -139,8 +139,7 @@ fn write(out: &mut Vec<u8>, request: RequestId, result: &WriteResult, published:
                 Reason::LeaderChanged => "the leader changed while the request was in flight; it may have taken effect",
                 _ => "the deadline passed before a majority had confirmed the request; it may have taken effect",
             };
-            let plain = Plain { reason, effect: Effect::Unknown, text, ..Plain::of(Status::Unknown) };
-            plain.encode(out, request);
+            unknown(out, request, reason, text);
         }
     }
 }
@@ -196,6 +195,11 @@ fn not_executed(out: &mut Vec<u8>, request: RequestId, reason: Reason, leader: O
     Plain { reason, leader: hint, text, ..Plain::of(status) }.encode(out, request);
 }
 
+/// Encodes the reply to a request that may have taken effect.
+fn unknown(out: &mut Vec<u8>, request: RequestId, reason: Reason, text: &str) {
+    Plain { reason, effect: Effect::Unknown, text, ..Plain::of(Status::Unknown) }.encode(out, request);
+}
+
 pub(super) fn plain(out: &mut Vec<u8>, request: RequestId, status: Status, reason: Reason, text: &str) {
     Plain { reason, text, ..Plain::of(status) }.encode(out, request);
 }
@@ -228,9 +232,7 @@ fn leader_transfer(out: &mut Vec<u8>, request: RequestId, result: Result<NodeId,
         Err(NotLed::Busy) => "another leadership transfer is in progress",
         Err(NotLed::TooSlow) => {
             let text = "the member did not take over in time; it may still become the leader";
-            let plain =
-                Plain { reason: Reason::CannotLead, effect: Effect::Unknown, text, ..Plain::of(Status::Unknown) };
-            return plain.encode(out, request);
+            return unknown(out, request, Reason::CannotLead, text);
         }
     };
     plain(out, request, Status::NotExecuted, Reason::CannotLead, text);
@@ -251,8 +253,7 @@ fn member_change(out: &mut Vec<u8>, request: RequestId, result: Result<(), NotCh
         }
         Err(NotChanged::Unknown) => {
             let text = "the leader changed during the request; the membership change may have been made";
-            let (reason, effect) = (Reason::LeaderChanged, Effect::Unknown);
-            return Plain { reason, effect, text, ..Plain::of(Status::Unknown) }.encode(out, request);
+            return unknown(out, request, Reason::LeaderChanged, text);
         }
         Err(NotChanged::NoMember) => "the cluster has no such member",
         Err(NotChanged::IsHere) => {
