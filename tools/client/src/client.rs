@@ -147,7 +147,7 @@ impl Scan<'_> {
         }
         let page = page.map_err(|error| if is_first { error } else { error.of_next_page() })?;
         self.revision = Some(page.revision);
-        (self.view, self.holder) = (page.view, Some(page.endpoint));
+        (self.view, self.holder) = (page.view, Some(self.client.pipeline.last_answered()));
         self.page = page.items.into();
         self.expiries = self.expiries.take().and(page.expiries).map(VecDeque::from);
         self.from = page.resume;
@@ -218,8 +218,8 @@ impl Call {
 }
 
 /// One page of a scan, owned.
+#[derive(Default)]
 struct OwnedPage {
-    endpoint: EndpointId,
     revision: Index,
     view: Option<ViewId>,
     count: u64,
@@ -349,7 +349,7 @@ impl Client {
             if page.view.is_none() {
                 return Ok((count, page.revision));
             }
-            (view, from, call.only) = (page.view, page.resume, Some(page.endpoint));
+            (view, from, call.only) = (page.view, page.resume, Some(self.pipeline.last_answered()));
         }
     }
 
@@ -377,8 +377,8 @@ impl Client {
     /// Transfers leadership to `member`, or to the most suitable member if `None`, and returns the new leader. The cluster stays
     /// available, but writes are delayed by a few round trips.
     pub fn lead(&mut self, member: Option<NodeId>) -> Result<NodeId, Error> {
-        let call = Call { repeatable: true, ..Call::default() };
-        let leader = self.call(Request::Lead(member), call, |reply| reply.leader.map(|leader| leader.node))?;
+        let leader =
+            self.call(Request::Lead(member), Call::repeatable(), |reply| reply.leader.map(|leader| leader.node))?;
         leader.ok_or_else(|| Error::unexpected("the reply does not name the leader"))
     }
 
@@ -395,8 +395,7 @@ impl Client {
 
     /// Changes the cluster's members. The change includes the node's disk id, so it is safe to retry.
     pub fn change_members(&mut self, change: MemberChange<'_>) -> Result<(), Error> {
-        let call = Call { repeatable: true, ..Call::default() };
-        self.call(Request::ChangeMembers(change), call, |_| ())
+        self.call(Request::ChangeMembers(change), Call::repeatable(), |_| ())
     }
 
     /// Executes a write or a single-key read and returns its timing breakdown. If `address` is given, only that node is used.
@@ -475,9 +474,8 @@ impl Client {
     }
 
     fn fetch_page(&mut self, scan: Request<'_>, call: Call) -> Result<OwnedPage, Error> {
-        let result = self.call(scan, call, |reply| match &reply.body {
+        self.call(scan, call, |reply| match &reply.body {
             ReplyBody::Page(page) => OwnedPage {
-                endpoint: EndpointId(0),
                 revision: reply.header.revision,
                 view: page.view,
                 count: page.count,
@@ -491,18 +489,8 @@ impl Client {
                     .flatten(),
                 resume: page.resume.to_vec(),
             },
-            _ => OwnedPage {
-                endpoint: EndpointId(0),
-                revision: reply.header.revision,
-                view: None,
-                count: 0,
-                items: Vec::new(),
-                expiries: None,
-                resume: Vec::new(),
-            },
-        });
-        let endpoint = self.pipeline.last_answered();
-        result.map(|page| OwnedPage { endpoint, ..page })
+            _ => OwnedPage { revision: reply.header.revision, ..OwnedPage::default() },
+        })
     }
 
     /// Submits one operation and waits until it completes. The state machine enforces the deadline.

@@ -27,7 +27,7 @@ use crate::machine::{
     self, Action, ConnectionId, EndpointId, Failure, Input, Kind, Machine, Number, OperationResult, Own, Span, Time,
     Token,
 };
-use crate::names::{Known, Names};
+use crate::names::Names;
 
 /// The settings of a client.
 #[derive(Clone, Debug)]
@@ -344,9 +344,8 @@ impl Pipeline {
         Duration::from_nanos(left.saturating_add(999_999) / 1_000_000 * 1_000_000)
     }
 
-    /// Performs the state machine's actions. If one is an `Answered` completion, returns it, because only the caller has the matching reply.
-    fn act(&mut self) -> Option<(Token, EndpointId, u32)> {
-        let mut answered = None;
+    /// Performs the state machine's actions.
+    fn act(&mut self) {
         while let Some(action) = self.machine.next_action() {
             match action {
                 Action::Connect(connection) => self.connect(connection),
@@ -362,13 +361,11 @@ impl Pipeline {
                 Action::SendOwn { connection, request, own, deadline_ms } => {
                     self.send_own(connection, request, own, deadline_ms);
                 }
-                Action::Done { token, end: OperationResult::Answered { endpoint, attempts } } => {
-                    answered = Some((token, endpoint, attempts));
-                }
+                // `take_reply` takes these completions, because only it has the matching reply.
+                Action::Done { end: OperationResult::Answered { .. }, .. } => {}
                 Action::Done { token, end: OperationResult::Failed(failure) } => self.failed.push((token, failure)),
             }
         }
-        answered
     }
 
     fn connect(&mut self, connection: ConnectionId) {
@@ -379,8 +376,8 @@ impl Pipeline {
             return self.keep(connection, link);
         }
         match self.names.look_up(connection, address, self.poll.registry(), NAMES) {
-            Ok(Known::Now(address)) => self.open(connection, Ok(vec![address])),
-            Ok(Known::Later) => {}
+            Ok(Some(address)) => self.open(connection, Ok(vec![address])),
+            Ok(None) => {}
             Err(error) => self.open(connection, Err(error)),
         }
     }
@@ -578,7 +575,8 @@ impl Pipeline {
                 },
             },
         );
-        let Some((token, endpoint, attempts)) = self.take_answered() else { return 0 };
+        // Other actions stay queued, because they may use the connection that is being read.
+        let Some((token, endpoint, attempts)) = self.machine.take_answered() else { return 0 };
         self.last_answered = endpoint;
         self.forget(token);
         let good = (header.status as u16) < 300;
@@ -586,12 +584,6 @@ impl Pipeline {
             if good { Ok(reply) } else { Err(self.beyond_socket(self.answer_error(&reply, endpoint, attempts))) };
         done(Completion { token, result });
         1
-    }
-
-    /// Takes the completion caused by the last reply, if any. Other actions stay queued, because they may use the connection that
-    /// is being read.
-    fn take_answered(&mut self) -> Option<(Token, EndpointId, u32)> {
-        self.machine.take_answered()
     }
 
     fn forget(&mut self, token: Token) {

@@ -87,36 +87,18 @@ impl Error {
 
     /// Creates the error for a reply that does not match its request.
     pub(crate) fn unexpected(what: &str) -> Self {
-        let message = what.to_owned();
-        Self {
-            status: Status::Internal,
-            cause: Cause::Answered,
-            message,
-            ..Self::cannot_wait(&std::io::Error::other(""))
-        }
+        Self::new(Status::Internal, Effect::Unknown, Cause::Answered, what.to_owned())
     }
 
     /// Creates the error for a member address at which a different node answers.
     pub(crate) fn wrong_node(address: &str) -> Self {
-        Self {
-            status: Status::NotExecuted,
-            effect: Effect::None,
-            cause: Cause::Unreachable,
-            endpoint: Some(address.to_owned()),
-            message: String::new(),
-            ..Self::cannot_wait(&std::io::Error::other(""))
-        }
+        Self::unreachable(address, String::new())
     }
 
     /// Creates the error for a request that is too large to send.
     pub(crate) fn too_long(bytes: usize, most: usize) -> Self {
-        Self {
-            status: Status::TooLarge,
-            effect: Effect::None,
-            cause: Cause::TooLong,
-            message: format!("the request has {bytes} bytes, and no node accepts more than {most}"),
-            ..Self::cannot_wait(&std::io::Error::other(""))
-        }
+        let message = format!("the request has {bytes} bytes, and no node accepts more than {most}");
+        Self::new(Status::TooLarge, Effect::None, Cause::TooLong, message)
     }
 
     /// Adjusts the error for a later page of a scan. If the node is gone, the cause becomes `ViewLost`, because no other node can continue.
@@ -129,17 +111,20 @@ impl Error {
 
     /// Creates the error for a failure to poll the sockets. The operation may still be in flight.
     pub(crate) fn cannot_wait(error: &std::io::Error) -> Self {
-        Self {
-            status: Status::Unknown,
-            reason: Reason::None,
-            effect: Effect::Unknown,
-            cause: Cause::ConnectionLost,
-            leader: None,
-            endpoint: None,
-            message: format!("this process cannot wait for its sockets: {error}"),
-            attempts: 0,
-            more: More::Nothing,
-        }
+        let message = format!("this process cannot wait for its sockets: {error}");
+        Self::new(Status::Unknown, Effect::Unknown, Cause::ConnectionLost, message)
+    }
+
+    /// Creates the error for a node that could not be reached at `address`.
+    pub(crate) fn unreachable(address: &str, message: String) -> Self {
+        let error = Self::new(Status::NotExecuted, Effect::None, Cause::Unreachable, message);
+        Self { endpoint: Some(address.to_owned()), ..error }
+    }
+
+    /// Creates an error that has no reason and names no node.
+    pub(crate) fn new(status: Status, effect: Effect, cause: Cause, message: String) -> Self {
+        let (reason, more) = (Reason::None, More::Nothing);
+        Self { status, reason, effect, cause, leader: None, endpoint: None, message, attempts: 0, more }
     }
 }
 

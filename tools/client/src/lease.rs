@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use protocol::command::Operation;
 use protocol::reply::{Effect, Fate, Reason, Status};
-use protocol::transaction::{CompareTarget, Comparison, Condition, Step, TransactionBuilder};
+use protocol::transaction::{CompareTarget, Comparison, Condition, Step};
 use protocol::{Index, SessionId};
 
 use crate::access::Access;
@@ -238,11 +238,8 @@ fn release(client: &mut Client, lease: SessionId, ReleasedKey { key, created }: 
         },
         Created::Unknown => CompareTarget::Owner(lease),
     };
-    let mut builder = TransactionBuilder::default();
     let is_own = Condition { key, fact, is: Comparison::Equal };
-    let is_built = builder.condition(is_own) && builder.then(Step::change(Operation::Remove { key }));
-    assert!(is_built, "it has one condition and one step");
-    client.transaction(builder.transaction()).map(drop)
+    client.apply_if(&[is_own], &[Step::change(Operation::Remove { key })]).map(drop)
 }
 
 /// Returns the error for a lease that was lost during an operation.
@@ -251,7 +248,6 @@ pub(crate) fn lost() -> Error {
         status: Status::NotExecuted,
         reason: Reason::SessionExpired,
         effect: Effect::None,
-        cause: crate::error::Cause::Answered,
         ..Error::unexpected("the lease has expired or was closed")
     }
 }

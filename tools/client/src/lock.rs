@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use protocol::command::Operation;
 use protocol::reply::{Effect, Status};
-use protocol::transaction::{CompareTarget, Comparison, Condition, Step, TransactionBuilder, Ttl};
+use protocol::transaction::{CompareTarget, Comparison, Condition, Step, Ttl};
 use protocol::watch::Start;
 use protocol::Index;
 
@@ -87,11 +87,9 @@ impl<'s> Lock<'s> {
 
     /// Changes the value that other clients see, keeping the token. Returns `false` and writes nothing if the lock was lost.
     pub fn proclaim(&mut self, value: &[u8]) -> Result<bool, Error> {
-        let (key, mut builder) = (&self.key[..], TransactionBuilder::default());
+        let key = &self.key[..];
         let is_held = Condition { key, fact: CompareTarget::CreateRevision(self.token), is: Comparison::Equal };
-        let is_built = builder.condition(is_held) && builder.then(Step::change(Operation::Update { key, value }));
-        assert!(is_built, "it has one condition and one step");
-        Ok(self.client.transaction(builder.transaction())?.held)
+        Ok(self.client.apply_if(&[is_held], &[Step::change(Operation::Update { key, value })])?.held)
     }
 
     fn wait(
@@ -238,11 +236,8 @@ fn holders(client: &mut Client, name: &[u8]) -> Result<(Vec<ScanItem>, Index), E
 
 /// Creates the lease's key for a lock and returns the key's create revision.
 fn queue_up(client: &mut Client, lease: &Lease, key: &[u8], value: &[u8]) -> Result<Index, Error> {
-    let mut builder = TransactionBuilder::default();
     let own = Step::change(Operation::Put { key, value }).with_ttl(Ttl::With(lease.id()));
-    let is_built = builder.condition(Condition::missing(key)) && builder.then(own);
-    assert!(is_built, "it has one condition and one step");
-    let decision = client.transaction(builder.transaction())?;
+    let decision = client.apply_if(&[Condition::missing(key)], &[own])?;
     // A retry returns the original result, so an existing key must come from another user of the same lease.
     if decision.held {
         Ok(decision.revision)
@@ -256,7 +251,6 @@ fn taken() -> Error {
     Error {
         status: Status::Exists,
         effect: Effect::None,
-        cause: crate::error::Cause::Answered,
         ..Error::unexpected("this lease already holds the lock or is waiting for it")
     }
 }

@@ -27,31 +27,23 @@ struct Resolver {
 
 type Found = (EndpointId, io::Result<Vec<SocketAddr>>);
 
-/// The immediate result of starting a lookup.
-#[derive(Debug)]
-pub(crate) enum Known {
-    /// The address is numeric and needs no lookup.
-    Now(SocketAddr),
-    /// [`Names::next`] will return the result after an event for the waker's token.
-    Later,
-}
-
 impl Names {
-    /// Starts resolving `address` for a new connection.
+    /// Starts resolving `address` for a new connection. A numeric address is returned at once. Otherwise [`Names::next`] returns the
+    /// result after an event for `token`.
     pub(crate) fn look_up(
         &mut self,
         connection: ConnectionId,
         address: &str,
         registry: &Registry,
         token: mio::Token,
-    ) -> io::Result<Known> {
+    ) -> io::Result<Option<SocketAddr>> {
         if let Ok(numeric) = address.parse() {
-            return Ok(Known::Now(numeric));
+            return Ok(Some(numeric));
         }
         let endpoint = connection.endpoint;
         if let Some(waiting) = self.under_way.get_mut(&endpoint) {
             *waiting = Some(connection);
-            return Ok(Known::Later);
+            return Ok(None);
         }
         let link = match &mut self.link {
             Some(link) => link,
@@ -65,7 +57,7 @@ impl Names {
             let _ = waker.wake();
         })?;
         self.under_way.insert(endpoint, Some(connection));
-        Ok(Known::Later)
+        Ok(None)
     }
 
     /// Records that the connection no longer needs the result of its pending lookup.

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use protocol::command::Operation;
-use protocol::transaction::{CompareTarget, Comparison, Condition, Step, TransactionBuilder, Ttl};
+use protocol::transaction::{CompareTarget, Comparison, Condition, Step, Ttl};
 use protocol::watch::Start;
 use protocol::Index;
 
@@ -97,12 +97,9 @@ impl Queue {
             return Ok(None);
         }
         let Some(job) = self.client.get(key)? else { return Ok(None) };
-        let mut builder = TransactionBuilder::default();
-        let is_built = builder.condition(Condition::unchanged(key, job.revision))
-            && builder.condition(Condition::missing(claim))
-            && builder.then(Step::change(Operation::Put { key: claim, value: b"" }).with_ttl(Ttl::With(lease.id())));
-        assert!(is_built, "it has two conditions and one step");
-        let decision = self.client.transaction(builder.transaction()).inspect_err(|error| lease.undo(claim, error))?;
+        let is_free = [Condition::unchanged(key, job.revision), Condition::missing(claim)];
+        let own = Step::change(Operation::Put { key: claim, value: b"" }).with_ttl(Ttl::With(lease.id()));
+        let decision = self.client.apply_if(&is_free, &[own]).inspect_err(|error| lease.undo(claim, error))?;
         Ok(decision.held.then_some((decision.revision, job.value)))
     }
 
@@ -175,14 +172,10 @@ impl Job<'_> {
 
     /// Removes the job from the queue. Returns `false` if the worker's lease was lost, and its claim with it. Another worker then repeats the job.
     pub fn finish(mut self) -> Result<bool, Error> {
-        let mut builder = TransactionBuilder::default();
         let is_held =
             Condition { key: &self.claim, fact: CompareTarget::CreateRevision(self.token), is: Comparison::Equal };
-        let is_built = builder.condition(is_held)
-            && builder.then(Step::change(Operation::Remove { key: &self.key }).or_not())
-            && builder.then(Step::change(Operation::Remove { key: &self.claim }));
-        assert!(is_built, "it has one condition and two steps");
-        let decision = self.client.transaction(builder.transaction())?;
+        let remove = |key| Step::change(Operation::Remove { key });
+        let decision = self.client.apply_if(&[is_held], &[remove(&self.key[..]).or_not(), remove(&self.claim[..])])?;
         self.claim.clear();
         Ok(decision.held)
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use protocol::command::{Command, Leases};
 use protocol::reply::{KeyExpiry, OpenLease, Reply, ReplyBody, SessionTerms, Status};
 use protocol::request::Request;
-use protocol::transaction::{Results, Transaction};
+use protocol::transaction::{Condition, Results, Step, Transaction, TransactionBuilder};
 use protocol::{Index, SessionId};
 
 use crate::client::{Call, Client};
@@ -47,6 +47,15 @@ impl Client {
             _ => None,
         })?;
         answer.ok_or_else(|| Error::unexpected("the transaction got an unexpected reply"))
+    }
+
+    /// Applies a few `steps` atomically if all `conditions` hold.
+    pub(crate) fn apply_if(&mut self, conditions: &[Condition<'_>], steps: &[Step<'_>]) -> Result<Decision, Error> {
+        let mut builder = TransactionBuilder::default();
+        let fits = conditions.iter().all(|condition| builder.condition(*condition))
+            && steps.iter().all(|step| builder.then(*step));
+        assert!(fits, "there are few conditions and steps");
+        self.transaction(builder.transaction())
     }
 
     /// Returns the expiry of a key, or `None` if the key does not exist.

@@ -18,7 +18,7 @@ use crate::address::socket_path;
 use crate::blocking::Connection;
 use crate::client::{owned, Entry};
 use crate::denial::{Denial, Denied};
-use crate::error::{Cause, Error, More};
+use crate::error::{Cause, Error};
 
 /// The range and options of a watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -174,13 +174,6 @@ impl Watch {
         self.position
     }
 
-    fn start(&self) -> Start {
-        match (self.position, self.options.start) {
-            (Some(position), _) => Start::After(position),
-            (None, start) => start,
-        }
-    }
-
     /// Tries each endpoint once, accepting only the cluster being watched. If all fail and some endpoint belongs to another cluster, usually
     /// one restored from a backup, tries the endpoints again and accepts any cluster.
     fn connect(&mut self, until: Instant) -> Result<(), Error> {
@@ -205,7 +198,7 @@ impl Watch {
                     return Ok(());
                 }
                 Err(error) => {
-                    let failed = unreachable(&address, &error);
+                    let failed = Error::unreachable(&address, error.to_string());
                     match Denied::within(&error).filter(|denied| !denied.is_guess || self.served_by.is_none()) {
                         Some(denied) => denial = Some(failed.denied(denied)),
                         None => {
@@ -237,7 +230,8 @@ impl Watch {
         self.cluster = theirs.cluster;
         let WatchOptions { from, to, keys_only, .. } = &self.options;
         let cluster = if self.position.is_some() { self.cluster } else { ClusterId(0) };
-        let watch = watch::Watch { from, to, start: self.start(), cluster, keys_only: *keys_only };
+        let start = self.position.map_or(self.options.start, Start::After);
+        let watch = watch::Watch { from, to, start, cluster, keys_only: *keys_only };
         let mut out = Vec::new();
         let header = |request| RequestHeader { request, deadline_ms: 5_000, ..RequestHeader::default() };
         Request::Watch(watch).encode(&header(WATCH), &mut out);
@@ -340,31 +334,11 @@ fn event(change: &Change<'_>) -> Event {
     Event::Removed { key, revision: change.what.revision(), why }
 }
 
-fn unreachable(address: &str, error: &io::Error) -> Error {
-    Error {
-        status: Status::NotExecuted,
-        effect: Effect::None,
-        cause: Cause::Unreachable,
-        endpoint: Some(address.to_owned()),
-        message: error.to_string(),
-        ..Error::cannot_wait(error)
-    }
-}
-
 fn refused(reply: &Reply<'_>, address: &str) -> Error {
     let message = if let ReplyBody::Message(text) = reply.body { text.to_owned() } else { String::new() };
     let (status, reason) = (reply.header.status, reply.header.reason);
     // Report a refusal without a reason as unsupported. A server that predates watches reports an unknown kind instead.
     let reason = if reason == Reason::None { Reason::Unsupported } else { reason };
-    Error {
-        status,
-        reason,
-        effect: Effect::None,
-        cause: Cause::Answered,
-        leader: None,
-        endpoint: Some(address.to_owned()),
-        message,
-        attempts: 1,
-        more: More::Nothing,
-    }
+    let error = Error::new(status, Effect::None, Cause::Answered, message);
+    Error { reason, endpoint: Some(address.to_owned()), attempts: 1, ..error }
 }
