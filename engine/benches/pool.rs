@@ -21,7 +21,6 @@ use rustix::time::{clock_gettime, ClockId};
 
 const BLOCKS: usize = 4_000_000;
 const BATCH: usize = 64;
-/// The maximum number of batches in flight.
 const IN_FLIGHT: usize = 64;
 const ROUNDS: usize = 5;
 const SIZES: [usize; 8] = [40, 48, 104, 296, 40, 104, 552, 1064];

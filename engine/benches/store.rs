@@ -147,7 +147,6 @@ fn write(settings: &Settings, store: &mut Store, numbers: &[u64], value: &[u8], 
     store.publish(revision);
 }
 
-/// The keys of a batch.
 fn keys(settings: &Settings, numbers: &[u64]) -> [[u8; 16]; BATCH as usize] {
     std::array::from_fn(|position| {
         let number = numbers.get(position).copied().unwrap_or_default().to_be_bytes();

@@ -166,8 +166,8 @@ fn adjust(reserve: &Reserve, wanted: u64, free: u64, left: u64) -> io::Result<u6
     }
 }
 
-/// The capacity of a log that has `bytes` available and requires `needs` bytes. To avoid flapping, the capacity returns to a higher level
-/// only when `bytes` is 25% above that level's threshold.
+/// The kinds of write that the log can accept with `bytes` available, given that it needs `needs` bytes. To avoid flapping, a restriction
+/// is lifted only when `bytes` is 25% above the threshold that imposed it.
 fn capacity(before: Capacity, bytes: u64, needs: u64) -> Capacity {
     let at = |bytes: u64| match bytes {
         _ if bytes < needs / 4 => Capacity::None,

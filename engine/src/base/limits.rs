@@ -28,7 +28,7 @@ pub const LOGIN_CONFIRMATION_MS: u64 = 300;
 pub const LOGINS_WAITING_MAX: usize = 1000;
 /// How long a login may stay queued for password hashing, in milliseconds. After that, the client is asked to retry.
 pub const LOGIN_WAIT_MS: u64 = 3_000;
-/// How long after a wrong password every login for that user from that host needs a full password hash, in milliseconds.
+/// How long the password cache is bypassed after a wrong password, in milliseconds. Applies only to that user's logins from that host.
 pub const LOGIN_SUSPECT_MS: u64 = 1_000;
 /// Longest request on a connection that has not completed a required login, in bytes.
 pub const UNAUTHENTICATED_REQUEST_BYTES_MAX: usize = 16 * 1024;
@@ -42,16 +42,16 @@ pub const UNAUTHENTICATED_CONNECTIONS_MAX: usize = 1000;
 /// Maximum number of threads that read the skip list at once: the io threads, the bulk worker and a few spare. After each entry, the
 /// writer scans every reader slot that was ever used.
 pub const READERS_MAX: usize = 64;
-/// Maximum number of open views, including those being closed (C-21). A view keeps one past revision readable, so each view may add one
-/// old version that a lookup of a key has to skip.
+/// Maximum number of open views, including those being closed (C-21). A view keeps one past revision readable. Each view can therefore
+/// retain one old version of every key, which slows down lookups.
 pub const VIEWS_MAX: usize = 16;
 /// Bytes of old versions that one view may retain. A view that needs more is closed. All views together retain at most `VIEWS_MAX` times
 /// this amount, plus the data that is overwritten while a view over the limit is being closed.
 pub const VIEW_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Maximum number of snapshot views, in addition to client views: one being read and one being closed.
 pub const SNAPSHOT_VIEWS_MAX: usize = 2;
-/// Bytes of old versions that a snapshot's view may retain. These are the values that are overwritten while the snapshot is taken. A
-/// snapshot that needs more is abandoned. After two abandoned snapshots in a row, the third pauses writes at this limit instead (C-21).
+/// Bytes of old versions (values overwritten while a snapshot is taken) that the snapshot may retain. Above this limit the snapshot is
+/// abandoned. If two snapshots in a row were abandoned, the third pauses writes instead (C-21).
 pub const SNAPSHOT_VIEW_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Number of nodes of a replaced skip list that are freed before other bulk work runs. Freeing them takes about a millisecond.
 pub const REPLACED_LIST_STEPS: usize = 4 * 1024;
@@ -93,18 +93,18 @@ pub const LEASE_MS: std::ops::RangeInclusive<u64> = 2_000..=24 * 3_600_000;
 pub const KEYS_PER_LEASE_MAX: usize = 1024;
 /// Maximum number of expired keys that one entry removes (C-50). Removing them takes a few hundred microseconds.
 pub const KEYS_EXPIRED_PER_ENTRY: usize = 1024;
-/// Bytes of transaction results that a session stores to answer duplicate requests. A lock needs a few dozen at most.
+/// Bytes of transaction results that a session stores to answer retries. A lock operation needs a few dozen bytes at most.
 pub const SESSION_RESULTS_BYTES_MAX: usize = 16 * 1024;
 /// How long a leader waits for more keys to expire before it removes expired keys, in milliseconds.
 pub const KEYS_EXPIRED_WAIT_MS: u64 = 10;
-/// Error at which the offset between log time and the wall clock is written to the Raft log again, in milliseconds (C-72).
+/// The Raft log records the offset between log time and the wall clock. A drift of this many milliseconds causes a new record (C-72).
 pub const CLOCK_OFFSET_ERROR_MS_MAX: u64 = 100;
-/// Maximum number of expired keys that one entry names because reads are waiting for their removal (C-50). Even the longest such list fits
-/// in any frame.
+/// Maximum number of keys that one expiry entry lists explicitly, which is done for expired keys that block a read (C-50). Even with the
+/// longest keys, the list fits in any frame.
 pub const OVERDUE_KEYS_PER_ENTRY: usize = 64;
 
-/// Bounds on the interval at which an idle leader appends an entry to record the log time, in milliseconds. The interval is a tenth of the
-/// time until the next key or lease expires. The entries are needed because a new leader resumes log time from the last entry (C-51).
+/// Bounds on the interval between entries that only record the log time, in milliseconds. An idle leader appends them because its
+/// successor resumes log time from the last entry (C-51). The interval is a tenth of the time until the next key or lease expires.
 pub const LOG_TIME_SILENCE_MS: std::ops::RangeInclusive<u64> = 1_000..=60_000;
 
 /// How long a leader collects lease keep-alives for one entry, in milliseconds (C-44). Short compared with the shortest TTL.
@@ -119,20 +119,20 @@ pub const WATCH_HISTORY_BYTES: usize = 64 * 1024 * 1024;
 pub const WATCHES_MAX: usize = 64 * 1024;
 /// Maximum number of watches per connection.
 pub const WATCHES_PER_CONNECTION_MAX: usize = 1024;
-/// Maximum number of watches per io thread whose range is neither a single key nor a prefix. Every change is compared with all of them.
+/// Maximum number of watches per io thread on ranges other than a single key or a prefix. Every change is compared with each such range.
 pub const WATCHES_OF_ODD_RANGES_MAX: usize = 1024;
 /// Total bytes of the keys that define the watched ranges of one io thread.
 pub const WATCHED_KEY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes of changes at which an event frame is full. The frame still takes the rest of the current revision. The limit is small, so that
 /// even with thousands of lagging watches, each watch gets a frame several times a second.
 pub const WATCH_FRAME_BYTES: usize = 32 * 1024;
-/// Minimum bytes of changes for which watches that receive the same changes share one encoded frame. Each watch then derives its checksum
-/// from the shared frame. For smaller frames, computing the checksum from scratch is just as fast.
+/// Watches that receive the same changes share one encoded frame if the changes have at least this many bytes. Each watch's checksum is
+/// then derived from that of the shared frame. For smaller frames, computing the checksum from scratch is just as fast.
 pub const WATCH_REPEATED_BYTES_MIN: usize = 1024;
-/// Bytes of events that an io thread sends before it handles requests again. Sending them takes about a tenth of a millisecond. Postponed
-/// replies have a separate budget of the same size.
+/// Bytes of events that an io thread sends before it handles requests again, which takes about a tenth of a millisecond. Replies that
+/// were postponed because of unread output have a separate budget of the same size.
 pub const WATCH_BYTES_PER_TURN: usize = 256 * 1024;
-/// An io thread with a watch backlog yields its core to other threads for at most this many times as long as it runs itself.
+/// Maximum ratio of yielded time to running time for an io thread with a backlog of watch events.
 pub const WATCH_YIELDED_PER_KEPT: u64 = 4;
 /// Minimum charge of one socket write against [`WATCH_BYTES_PER_TURN`], in bytes, because even a short system call has a fixed cost.
 pub const WATCH_WRITE_BYTES_MIN: usize = 2 * 1024;
@@ -146,8 +146,8 @@ pub const WATCH_PROGRESS_MS: u64 = 1_000;
 /// How long a node keeps serving watches without contact to a majority, in milliseconds (C-45).
 pub const WATCH_SILENCE_MS: u64 = 3_000;
 
-/// Entries between two state digests that the nodes compare (C-43). A comparison costs only space in messages. Each node keeps enough
-/// digests for a follower that is hundreds of thousands of entries behind.
+/// Number of entries between two comparisons of the nodes' state digests (C-43). A comparison only adds a few bytes to messages. Each
+/// node keeps enough digests to check a follower that is hundreds of thousands of entries behind.
 pub const DIGEST_INTERVAL: u64 = 4096;
 /// Number of state digests that a node keeps for comparison.
 pub const DIGESTS_KEPT: usize = 64;
@@ -161,11 +161,9 @@ const _: () = assert!(VALUE_BYTES_MAX < 1 << 32);
 /// The bounds and the default of a size setting.
 #[derive(Clone, Copy, Debug)]
 pub struct SizeLimits {
-    /// Smallest allowed value.
     pub min: u64,
     /// The value used if the setting is absent.
     pub default: u64,
-    /// Largest allowed value.
     pub max: u64,
 }
 
@@ -179,9 +177,8 @@ pub const BASE_PORT: u16 = 7400;
 /// Maximum number of io threads. Each occupies a reader slot of the skip list.
 pub const IO_THREADS_MAX: u16 = 48;
 const _: () = assert!((IO_THREADS_MAX as usize) < READERS_MAX);
-/// Lower bound of the election timeout, in milliseconds. Closed connections reveal a crashed leader much earlier (C-15), so the timeout
-/// only has to detect an unresponsive leader. The timeout can therefore be long enough to tolerate a busy machine that stalls a thread for
-/// hundreds of milliseconds.
+/// Lower bound of the election timeout, in milliseconds. A crashed leader is detected much earlier, because its connections close (C-15).
+/// The timeout is needed only for an unresponsive leader, so it can be long enough to tolerate thread stalls of hundreds of milliseconds.
 pub const ELECTION_TIMEOUT_MIN_MS: u64 = 1000;
 /// Longest configurable election timeout, in milliseconds. More than ten minutes is assumed to be a mistake.
 pub const ELECTION_TIMEOUT_MS_MAX: u64 = 600_000;
@@ -210,7 +207,7 @@ pub const VALUE_BYTES: SizeLimits = SizeLimits { min: 1, default: VALUE_BYTES_MA
 pub const CREDITS: u32 = 16 * 1024;
 /// Lowest configurable number of credits (requests in progress per io thread). Fewer would stall a pipeline and save nothing.
 pub const CREDITS_MIN: u32 = 16;
-/// Highest configurable number of credits. Each credit may pin a command in memory.
+/// Highest configurable number of credits. Each request in progress may hold a command in memory.
 pub const CREDITS_MAX: u32 = 1024 * 1024;
 /// Memory for client read buffers, shared by all io threads.
 pub const POOL_BYTES: SizeLimits = SizeLimits { min: 8 << 20, default: 64 << 20, max: 64 << 30 };
@@ -223,7 +220,7 @@ pub const STATE_BYTES: SizeLimits = SizeLimits { min: 1 << 20, default: 1 << 50,
 /// Maximum number of lines queued for the logging thread. Further lines are dropped and counted. The slots use 4 MiB, and a queue full of
 /// the longest lines uses 32 MiB.
 pub const LOG_LINES_QUEUED_MAX: usize = 8 * 1024;
-/// Longest line that is stored inline in a queue slot, in bytes, including names such as the thread's. Queueing a longer line allocates.
+/// Longest line that is stored inline in a queue slot, in bytes, including the thread name and other names. Longer lines allocate.
 pub const LOG_SHORT_LINE_BYTES: usize = 480;
 /// The `nice` value of the logging thread. Under CPU contention it gets a third of the share of another thread.
 pub const LOG_NICENESS: i32 = 5;
@@ -274,12 +271,12 @@ pub const REPLACE_LOST_DISK_MS: u64 = 300_000;
 pub const REPLACE_LOST_DISK_MS_MIN: u64 = 1_000;
 /// Highest configurable value for [`REPLACE_LOST_DISK_MS`], apart from `never`.
 pub const REPLACE_LOST_DISK_MS_MAX: u64 = 30 * 24 * 3_600_000;
-/// How many times a process gives up leadership so that another node can record its new addresses (C-37).
+/// Maximum number of leadership transfers by a node whose addresses have changed. Only another leader can record the new addresses (C-37).
 pub const MOVE_ATTEMPTS_MAX: u32 = 3;
 /// Longest `host:port` of a member, in bytes. A host name has at most 253 bytes.
 pub const ADDRESS_BYTES_MAX: usize = 264;
-/// Number of disk ids of removed members that the cluster remembers. A node that returns with one of these ids is notified of its removal.
-/// A node whose id has been forgotten waits for admission like a new node.
+/// Number of removed members whose disk ids the cluster remembers. If such a member reconnects, it is notified of its removal. A member
+/// that the cluster has forgotten waits for admission like a new node.
 pub const REMOVED_DISKS_KEPT: usize = 32;
 /// How long a refused node is listed as waiting for admission, in milliseconds. Such a node retries about once a second.
 pub const WAITING_KEPT_MS: u64 = 10_000;
@@ -336,8 +333,8 @@ pub const PEER_KEEPALIVE_PROBES: u32 = 3;
 pub const PEER_RETRY_MS_MIN: u64 = 10;
 /// Longest delay between connection attempts, in milliseconds.
 pub const PEER_RETRY_MS_MAX: u64 = 200;
-/// How long a new connection must stay open to count as established, if the peer has refused this node before, in milliseconds. This
-/// leaves time for another refusal to arrive: several round trips on a high-latency link.
+/// How long a node waits for another refusal when it reconnects to a peer that has refused it, in milliseconds. After that, the connection
+/// counts as established. The wait covers several round trips on a high-latency link.
 pub const PEER_DOUBT_MS: u64 = 1_000;
 /// How long a node waits for a peer with a higher id to dial before dialling the peer itself, in milliseconds.
 pub const PEER_YIELD_MS: u64 = 1_000;
@@ -345,17 +342,17 @@ pub const PEER_YIELD_MS: u64 = 1_000;
 pub const PEER_CHECK_MS: u64 = 30_000;
 /// Two connections between the same nodes count as simultaneous if they were opened within this many milliseconds. Only one of them is kept.
 pub const PEER_CROSSING_MS: u64 = 2_000;
-/// How long a member's recorded address must be unresponsive before the member counts as moved, in milliseconds (C-77). Applies when a
-/// process at another address identifies itself as that member.
+/// If a member connects from a new address, its recorded address must be unresponsive for this many milliseconds before the member counts
+/// as moved (C-77).
 pub const PEER_MOVED_MS: u64 = 5_000;
 /// How long a node delays its reply to a HELLO while it probes the address recorded for the sender, in milliseconds (C-77).
 pub const PEER_HOLD_MS: u64 = 1_000;
 /// Time between two checks that the data directory and its log are still in place, in milliseconds (C-76).
 pub const DIRECTORY_CHECK_MS: u64 = 1_000;
-/// How long after its formation a new cluster still yields to an older cluster with the same addresses, in milliseconds (C-40).
+/// A cluster younger than this many milliseconds stops serving if it discovers an older cluster with the same addresses (C-40).
 pub const NEW_CLUSTER_GRACE_MS: u64 = 60_000;
-/// How long a member must be unresponsive before a node that reports the member's data as damaged gets a new copy, in milliseconds. The
-/// wait protects the real member if the report comes from a clone of it.
+/// How long a member that reports its data as damaged must be absent from Raft before its data is replaced, in milliseconds. If the report
+/// came from a clone of the member, the real member responds within this time and is not replaced.
 pub const DAMAGED_SILENCE_MS: u64 = 3_000;
 /// Delay before reconnecting after a refusal, in milliseconds. An operator has to act first.
 pub const PEER_REFUSED_RETRY_MS: u64 = 1_000;
@@ -381,7 +378,7 @@ pub const SNAPSHOT_FETCH_BYTES_MAX: u64 = 4 * SNAPSHOT_CHUNK_BYTES_MAX as u64;
 pub const SNAPSHOTS_SERVED_MAX: usize = 4;
 /// Maximum number of clients that download a snapshot at once. The limit is separate from that for peers, so a backup never makes a follower wait.
 pub const BACKUPS_SERVED_MAX: usize = 2;
-/// Maximum number of backup connections that an io thread hands over at once.
+/// Maximum number of backup connections that an io thread queues for the bulk worker. Further backup connections are closed.
 pub const BACKUPS_WAITING_MAX: usize = 2 * BACKUPS_SERVED_MAX;
 /// How long a partly downloaded snapshot stays readable after the client's connection closes, in milliseconds. The client can resume the
 /// download even if newer snapshots have replaced the file.
@@ -406,24 +403,24 @@ pub const RETIRED_POLL_MS: u64 = 20;
 /// reached only while a leader cannot commit its first entry.
 pub const RAFT_READS_WAITING_MAX: usize = 64 * 1024;
 
-/// Minimum bytes of entries between two snapshots, as a percentage of the size of the state. A snapshot is then no larger than the entries
-/// since the previous snapshot, so the disk writes at most twice as many bytes as clients do.
+/// Minimum bytes of entries between two snapshots, as a percentage of the size of the state. At 100 %, snapshots write no more bytes than
+/// the log does, so they at most double the disk traffic.
 pub const SNAPSHOT_STATE_PERCENT: u64 = 100;
 /// Delay before retrying a snapshot for which no view was available, in milliseconds.
 pub const SNAPSHOT_VIEW_RETRY_MS: u64 = 100;
-/// Maximum number of clients waiting for a snapshot. Further clients are refused, because each holds a credit that other requests need.
+/// Maximum number of clients waiting for a snapshot. Further clients are refused, because each uses up one of the [`CREDITS`].
 pub const SNAPSHOT_ASKERS_MAX: usize = 64;
 /// Delay before retrying a snapshot that could not be written, in milliseconds.
 pub const SNAPSHOT_RETAKE_MS: u64 = 10_000;
-/// How many times [`SNAPSHOT_RETAKE_MS`] doubles while no snapshot is requested. The longest delay is eleven minutes.
+/// Maximum number of times that [`SNAPSHOT_RETAKE_MS`] doubles for automatic retries. The longest delay is eleven minutes.
 pub const SNAPSHOT_RETAKE_DOUBLED_MAX: u32 = 6;
 /// On a nearly full disk, the log size that triggers a snapshot is divided by this number.
 pub const SNAPSHOT_SHORT_SHARE: u64 = 8;
 /// How long a leader keeps entries for a follower that neither acknowledges new entries nor fetches snapshot bytes, in milliseconds. Long
 /// enough for a restart or for loading a large snapshot.
 pub const SNAPSHOT_TRANSFER_TIMEOUT_MS: u64 = 60_000;
-/// Number of local snapshot positions that are remembered as points for log compaction. After this many snapshots, compaction stops
-/// waiting for a slow follower, so the log grows to at most this many snapshot intervals.
+/// Number of recent snapshot positions that a node remembers as points for log compaction. A slow follower can delay compaction by at most
+/// this many snapshots, which bounds the size of the log.
 pub const SNAPSHOTS_HELD_MAX: usize = 8;
 /// Initial delay after a failed snapshot fetch, in milliseconds. The delay doubles with each failure.
 pub const SNAPSHOT_RETRY_MS_MIN: u64 = 200;
@@ -431,19 +428,19 @@ pub const SNAPSHOT_RETRY_MS_MIN: u64 = 200;
 /// as soon as a partition heals, and an attempt costs only a connection and a frame.
 pub const SNAPSHOT_RETRY_MS_MAX: u64 = 2_000;
 
-/// Maximum bytes of commands in one batch from an io thread to the raft thread. Further writes wait in their sockets. The raft thread has
-/// a limit too, so each io thread has at most three such batches of commands that are decoded but not yet in the log.
+/// Maximum bytes of commands in one batch from an io thread to the raft thread. Further writes wait in their sockets. Together with the
+/// raft thread's own limit, this bounds the commands that are decoded but not yet in the log to three full batches per io thread.
 pub const IO_BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum number of batches in flight from one thread to another. All but two are small ([`PROPOSALS_DEFERRED_BYTES_MAX`]).
 pub const LINK_BATCHES_MAX: usize = 16;
-/// Maximum number of requests that need no credit in one batch from an io thread. Such requests read a page of a view or close a view.
-/// Further requests wait in their sockets.
+/// Maximum number of view requests (read a page, close the view) in one batch from an io thread. They need this limit because they do not
+/// count against [`CREDITS`]. Further requests wait in their sockets.
 pub const IO_BATCH_UNCREDITED_MAX: usize = 4 * 1024;
 
 // --- raft thread and wal thread (server) ---
 
-/// How long the reply to a request that asks for timings waits for members that have not acknowledged its entry yet, in milliseconds.
-/// This covers several syncs on a typical disk.
+/// How long a reply with timings is delayed to include members that have not acknowledged the entry yet, in milliseconds. This covers
+/// several syncs on a typical disk.
 pub const RECEIPT_HELD_MS: u64 = 50;
 
 /// Number of empty entry vectors that Raft keeps for reuse. This is enough for two rounds in the largest cluster, where a round needs one
@@ -453,18 +450,18 @@ pub const RAFT_SPARE_VECTORS_MAX: usize = 2 * MEMBERS_MAX;
 pub const RAFT_SPARE_ENTRIES_MAX: usize = 2 * 1024;
 /// Recent entries that Raft keeps in memory for its followers, in bytes; the rest is read from the log by the bulk worker.
 pub const RAFT_TAIL_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Divisor of [`RAFT_TAIL_BYTES_MAX`] for entries that are applied and that all followers have. Raft keeps only 256 KiB of such entries,
-/// so that their memory is still in the CPU cache when it is reused.
+/// Once entries are applied and on all followers, Raft keeps only [`RAFT_TAIL_BYTES_MAX`] divided by this number (256 KiB) of them. Their
+/// memory is then reused while it is still in the CPU cache.
 pub const RAFT_TAIL_SPARE_SHARE: usize = 256;
 /// Maximum bytes that a leader has appended and that are not yet committed or not yet durable locally. At this limit, reading from clients
 /// pauses (C-26).
 pub const RAFT_UNCOMMITTED_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Size at which no more appends join a group commit, in bytes. A long sync would look like a hung disk (C-13).
 pub const WAL_GROUP_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Bytes of new versions and results after which the applied entries are published before more are applied. Creating that much takes a few
-/// milliseconds. The limit is needed because no memory is freed before publication, and even a tiny entry may copy the largest value.
+/// Applying entries pauses to publish them once they have created this many bytes of versions and results, which takes a few milliseconds.
+/// This bounds memory use: nothing is freed before publication, and even a tiny entry may copy the largest value.
 pub const APPLIED_BYTES_MAX: u64 = 8 * 1024 * 1024;
-/// Rounds of effect processing before sockets are polled again. Applying a long log must not make a leader go silent.
+/// Rounds of processing the replica's effects before sockets are polled again, so that applying a long log does not stop heartbeats.
 pub const EFFECT_ROUNDS_MAX: usize = 8;
 /// Disk space reserved for the log. It covers the writes in flight when the disk fills up ([`RAFT_UNCOMMITTED_BYTES_MAX`] plus one batch
 /// per io thread) and about 100,000 deletions.
@@ -479,19 +476,19 @@ pub const RESERVE_STEP_BYTES: u64 = 256 << 20;
 pub const SPACE_POLL_MS: u64 = 500;
 /// Interval at which the log checks for free space after running out of it, in milliseconds.
 pub const NO_SPACE_RETRY_MS: u64 = 100;
-/// Time without appends after which an empty Batch record is written to the log, in milliseconds (C-3).
+/// Idle time after which the log writes an empty Batch record, in milliseconds. The record proves that the last write was synced (C-3).
 pub const WAL_QUIET_MS: u64 = 10;
-/// Longest time that new writes wait for the previous group of writes to commit, in microseconds. After that commit, they may wait as long
-/// again for more writes to join their group.
+/// Longest time that new writes wait for the previous group of writes to commit, in microseconds. The same limit applies to the wait for
+/// more writes after that commit.
 pub const PROPOSALS_WAIT_US: u64 = 2_000;
 /// Waiting writes are proposed as soon as there are this many. A larger group gains little.
 pub const PROPOSALS_WAITING_MAX: usize = 512;
 /// Waiting writes are proposed as soon as their commands have this many bytes. See [`PROPOSALS_WAITING_MAX`].
 pub const PROPOSALS_WAITING_BYTES_MAX: usize = 256 * 1024;
-/// A batch of writes smaller than this, in bytes, does not wake the raft thread if the writes would only wait there.
+/// A batch of writes smaller than this many bytes does not wake the raft thread while that thread is delaying proposals anyway.
 pub const PROPOSALS_DEFERRED_BYTES_MAX: usize = PROPOSALS_WAITING_BYTES_MAX / 4;
-/// Size of the writes that zero-fill a segment through the page cache, in bytes. The cache then holds the file in units of this size, and
-/// a sync counts every dirty unit as written in full. Zero-filling one page at a time would take 50 % longer.
+/// Size of the writes that zero-fill a segment through the page cache, in bytes. The kernel then caches the file in units of this size,
+/// and accounts a whole unit as written when any part of it is synced. Zero-filling one page at a time would take 50 % longer.
 pub const SEGMENT_FILL_BYTES: u64 = 16 << 10;
 /// Bytes that a sync writes in addition to the appended bytes. An append begins in one unit of [`SEGMENT_FILL_BYTES`] and may end in
 /// another, and both units are written in full.
@@ -531,8 +528,8 @@ pub const RAFT_SILENT_MS: u64 = 3 * RAFT_SLEEP_MS_MAX;
 
 // --- buffers and connections of clients (pool, net) ---
 
-/// Read buffer sizes, in bytes. They fit, in order: one socket read; a deep pipeline of small requests; an intermediate size; the largest
-/// request plus the start of the next.
+/// Read buffer sizes, in bytes. The first holds one socket read, and the second a deep pipeline of small requests. The third is an
+/// intermediate size. The last holds the largest request plus the start of the next.
 pub const POOL_CLASS_BYTES: [usize; 4] = [16 * 1024, 64 * 1024, 256 * 1024, 1024 * 1024 + 64 * 1024];
 
 // --- clients (net/connection.rs, server/io_loop) ---
@@ -545,9 +542,9 @@ pub const CONNECTIONS_WAITING_MAX: i32 = 4 * 1024;
 pub const CLIENT_ACCEPTS_PER_TURN: usize = 256;
 /// Maximum number of connections per io thread. Further connections are closed at once.
 pub const CLIENT_CONNECTIONS_MAX: usize = 16 * 1024;
-/// File descriptors that are reserved for uses other than clients. Each io thread reserves two more. They cover the log and its next
-/// segment, the meta files, peers, unauthenticated connections to the peer port, polls and wakers. The reserve matters because the process
-/// exits if the log cannot open its next segment.
+/// File descriptors that clients may not use, plus two per io thread. They cover the log and its next segment, the meta files, peers,
+/// unauthenticated connections to the peer port, polls and wakers. Without this reserve, clients could leave the log unable to open its
+/// next segment, and the process would exit.
 pub const OPEN_FILES_KEPT: usize = 128 + ADMIN_CONNECTIONS_MAX;
 /// How long a stopping leader waits for another node to take over, in milliseconds. A handover usually takes a few round trips.
 pub const HANDOVER_MS_MAX: u64 = 2_000;
@@ -569,13 +566,13 @@ pub const CLIENT_OUT_BYTES_MAX: usize = 1024 * 1024;
 /// Memory for unsent replies at which all requests of an io thread wait, in bytes. The limit may be exceeded by one reply of the largest
 /// size. Clients that keep reading use only a small fraction of it.
 pub const IO_UNSENT_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// Replaces [`CLIENT_SILENCE_MS`] while unsent replies are at [`IO_UNSENT_BYTES_MAX`], in milliseconds. The timeout is shorter because a
-/// client that does not read its replies then blocks the other clients.
+/// The timeout that replaces [`CLIENT_SILENCE_MS`] while [`IO_UNSENT_BYTES_MAX`] is reached, in milliseconds. In that state, a client that
+/// does not read its replies blocks all other clients, so it is disconnected sooner.
 pub const CLIENT_SILENCE_UNDER_PRESSURE_MS: u64 = 2_000;
 /// Capacity that an idle connection keeps for replies, in bytes.
 pub const CLIENT_OUT_BYTES_KEPT: usize = 16 * 1024;
-/// Postponed reads of one connection that are answered before other connections are served, unless the replies reach
-/// `CLIENT_OUT_BYTES_MAX` bytes first.
+/// Reads are postponed while a connection has too much unsent output. At most this many of them are answered before other connections are
+/// served, and fewer if the replies reach `CLIENT_OUT_BYTES_MAX` bytes.
 pub const CLIENT_POSTPONED_PER_TURN: usize = 64;
 /// Reads from one client socket before the other connections are served.
 pub const CLIENT_READS_PER_TURN: usize = 4;
@@ -588,8 +585,8 @@ pub const REQUEST_DEADLINE_MS_MAX: u64 = 60_000;
 pub const PAGE_BYTES_MAX: usize = 256 * 1024;
 /// Keys covered by one page of a count-only scan. Counting them takes a few milliseconds.
 pub const PAGE_COUNTED_KEYS_MAX: u64 = 16 * 1024;
-/// Keys examined for one scan page, including keys that are newer than the view and so hidden. A page may therefore be empty and carry
-/// only the key at which to continue.
+/// Keys examined for one scan page, including keys that are skipped because they were created after the scan's revision. A page may
+/// therefore be empty and carry only the key at which to continue.
 pub const PAGE_VISITED_KEYS_MAX: u64 = 2 * PAGE_COUNTED_KEYS_MAX;
 /// Keys that an io thread examines for scans per iteration, which takes a few tens of milliseconds at most. The page that reaches the limit
 /// is completed, and further scans wait.
@@ -606,7 +603,7 @@ pub const ARENA_BLOCKS_MAX: usize =
 pub const PREFAULTED_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// How long a stopping server waits for pending replies to its clients, in milliseconds.
 pub const STOP_TIMEOUT_MS: u64 = 500;
-/// Interval at which a loop with paused connections polls for resources that are returned without a wake-up, in milliseconds.
+/// Interval at which an event loop with paused connections checks for freed resources, in milliseconds. Freeing them sends no wake-up.
 pub const PAUSED_POLL_MS: u64 = 5;
 /// Interval between checks of the connections for timeouts, in milliseconds.
 pub const SWEEP_MS: u64 = 1_000;
@@ -628,6 +625,6 @@ pub const SNAPSHOTS_DAMAGED_KEPT: usize = 2;
 /// Revisions skipped between a backup and the first write of a cluster restored from it. This is more than the old cluster can have
 /// assigned since the backup (115 days at 100,000 writes per second). Even after thousands of restores, revisions fit in a JSON number.
 pub const RESTORE_REVISIONS_SKIPPED: u64 = 1_000_000_000_000;
-/// Additional revisions that a restore skips per millisecond since the backup's log time, so that a second restore of the same backup
-/// repeats no revision of the first (C-42). A year adds 3 * 10^12.
+/// Additional revisions that a restore skips for each millisecond of the backup's age. Two restores of the same backup therefore never
+/// assign the same revision (C-42). A year adds 3 * 10^12.
 pub const RESTORE_REVISIONS_PER_MS: u64 = 100;

@@ -80,7 +80,7 @@ pub struct Sender<B: Batch> {
     filling: B,
     /// The weights of the batches that have not been returned, oldest first. An urgent batch has `None`.
     in_flight: VecDeque<Option<usize>>,
-    /// Returned batches. The most recent is filled next, so that only a few of them grow.
+    /// Returned batches. The most recently returned batch is reused first, so that only a few batches grow large.
     free: Vec<B>,
 }
 
@@ -121,9 +121,9 @@ impl<B: Batch> Sender<B> {
         self.flush_deferrable(|_| None)
     }
 
-    /// Like [`Sender::flush`], but does not wake the consumer while the total weight of the batches in flight is below the consumer's
-    /// threshold. A batch is urgent if `weight` returns `None`. An urgent batch wakes the consumer, and so does the batch that fills the
-    /// link, so urgent data never has to wait for a link that is full of deferred batches.
+    /// Like [`Sender::flush`], but lets the consumer sleep while the total `weight` of the batches in flight is below its threshold. If
+    /// `weight` returns `None`, the batch is urgent and always wakes the consumer. A batch that fills the link also wakes the consumer,
+    /// because a full link would block later urgent batches.
     pub fn flush_deferrable(&mut self, weight: impl FnOnce(&B) -> Option<usize>) -> Flush {
         if self.filling.is_empty() {
             return Flush::Empty;

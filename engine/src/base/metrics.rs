@@ -161,8 +161,8 @@ impl Measure {
 /// A histogram for export. Its buckets are coarser than the internal ones, and its counts are exact at the bounds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CoarseHistogram {
-    /// Ascending bounds, each with the number of values at or below it. Times are truncated to whole microseconds, so a time bound is a
-    /// power of two and counts the values strictly below it.
+    /// Ascending bounds, each with the number of values at or below it. A time bound is a power of two and excludes values equal to it,
+    /// because recorded times are rounded down to whole microseconds.
     pub buckets: Vec<(u64, u64)>,
     pub count: u64,
     pub sum: u64,
@@ -222,7 +222,7 @@ impl Shard {
     }
 }
 
-/// A thread's handle for recording metrics. Not `Clone`, because a plain load and store suffice only with one writer per shard.
+/// A thread's handle for recording metrics. Not `Clone`: updates are a plain load and store, so each shard must have a single writer.
 pub struct Recorder {
     shard: Arc<Shard>,
 }
@@ -237,7 +237,7 @@ impl Recorder {
         raise(&self.shard.counters[counter as usize], n);
     }
 
-    /// Adds a value to a histogram. A recorder from [`Metrics::recorder_of`] accepts only per-peer measures, and any other recorder only the rest.
+    /// Adds a value to a histogram. Per-peer measures need a recorder from [`Metrics::recorder_of`], which accepts no other measures.
     pub fn measure(&mut self, measure: Measure, value: u64) {
         let histogram = &self.shard.histograms[measure as usize];
         raise(&histogram.buckets[bucket(value)], 1);

@@ -35,8 +35,8 @@ impl Store {
         Some(self.execute_once(revision, origin, |_, users| (change_users(users, revision, origin.user, change), None)))
     }
 
-    /// Whether the user may use the session. Using a session renews it, which can keep the locks of a lease held. Comparing user ids is not
-    /// enough, because a session that was opened before access was restricted has the same user id as every unauthenticated client.
+    /// Whether the user has the permissions to use the session. Any use renews a session, and so could keep a lease's locks held. The owner
+    /// check alone would not stop unauthenticated clients: they have the same user id as sessions opened before access was restricted.
     fn may_use_session(&self, Origin { session, user, .. }: Origin) -> bool {
         session == SessionId(0)
             || self.users.may_somewhere(user, Rights::WRITE)

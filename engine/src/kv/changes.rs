@@ -96,7 +96,6 @@ impl Changes {
         self.marks.len()
     }
 
-    /// Whether the list has no changes.
     pub fn is_empty(&self) -> bool {
         self.marks.is_empty()
     }

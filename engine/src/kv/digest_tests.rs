@@ -17,7 +17,7 @@ enum Entry {
     Open,
     Close(usize),
     KeepAlive(usize),
-    /// A write in a session: the session, the offset from that session's last sequence number, and the key.
+    /// A write in a session. The fields are the session, the sequence number relative to the session's last one, and the key.
     Once(usize, i64, u8),
     Ask(usize, i64),
     /// Log time passes, in seconds.
@@ -260,7 +260,7 @@ fn removed_state_leaves_no_trace_in_the_digest_c43() {
     assert_eq!(store.digest(), 0);
 }
 
-/// Other versions rely on these numbers. Changing them requires a new definition number (docs/internals/peer-protocol.md).
+/// Other releases compute the same digests. Changing these values requires a new definition number (docs/internals/peer-protocol.md).
 #[test]
 fn the_definition_is_fixed_c43() {
     let mut store = Store::new();

@@ -97,7 +97,7 @@ impl Expiries {
         self.key_bytes as u64
     }
 
-    /// Whether there are no deadlines and no leases. Earlier versions support neither.
+    /// Whether there are no deadlines and no leases, so that releases without expiry support can read the state.
     pub(super) fn is_empty(&self) -> bool {
         self.deadlines.is_empty() && self.owned.is_empty()
     }

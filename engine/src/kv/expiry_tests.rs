@@ -75,7 +75,7 @@ fn a_key_expires_by_an_entry_and_never_early_c50() {
     assert_eq!((log.keys().len(), log.store.keys(), log.store.next_expiry()), (0, 0, None));
 }
 
-/// The key has expired but no entry has removed it yet. The next entry must treat it as missing throughout.
+/// The key has expired but has not been removed yet. Every command must treat the key as missing.
 #[test]
 fn a_command_finds_no_key_whose_time_has_passed_c50() {
     let put = Command::Put { key: b"k", value: b"new" };
@@ -190,7 +190,7 @@ fn using_a_lease_keeps_its_keys_c52() {
     assert_eq!(log.keys(), [b"lock"]);
 }
 
-/// Two holders of a lock must not have equal tokens.
+/// The create revision is a lock's fencing token, so each new holder must get a different one.
 #[test]
 fn a_new_lease_resets_the_create_revision_c52() {
     let mut log = Log::default();

@@ -235,7 +235,7 @@ fn a_list_that_is_replaced_and_freed_beside_a_reader() {
     });
 }
 
-/// A reader of a view either finds the view closed, or sees the state of the list, old or new, on which the view was opened.
+/// A reader either finds its view closed, or reads from the list on which the view was opened, whether that is the old or the new list.
 #[test]
 fn views_of_a_list_that_is_replaced() {
     model(3, || {

@@ -94,8 +94,8 @@ impl Store {
         Self::over(Builder::new().finish(Index(0)), Sessions::default(), Arc::default())
     }
 
-    /// Creates a store from a snapshot at startup. If the snapshot was restored from a backup and has a [`provisional`] position, the store
-    /// starts at the later position where the cluster's log begins.
+    /// Creates a store from a snapshot at startup. A snapshot restored from a backup has a [`provisional`] position that precedes the start of
+    /// the cluster's log. In that case, the store's revision advances to the start of the log.
     pub fn restore(restored: Restored) -> Self {
         let mut store = Self::over(restored.built, Sessions::restore(restored.sessions), restored.users);
         if restored.position.id.index > store.applied() {
@@ -234,7 +234,6 @@ impl Store {
         [first, self.sessions.first_lease_expiry()].into_iter().flatten().min()
     }
 
-    /// Statistics about the keys that expire at a deadline.
     pub fn deadlines(&self) -> Deadlines {
         self.expiries.summary()
     }
@@ -308,8 +307,8 @@ impl Store {
         &self.sessions
     }
 
-    /// Publishes all writes up to `applied` (C-19). Call this after every entry, including entries that write nothing.
-    /// Also frees a bounded number of old versions (C-20). The bound exceeds the number that one entry can create, so a backlog shrinks.
+    /// Publishes all writes up to `applied` (C-19). Call this after every entry, including entries that write nothing. Also frees a bounded
+    /// number of old versions (C-20). Each call can free more versions than the entry created, so any backlog shrinks.
     pub fn publish(&mut self, applied: Index) {
         self.list.users().put(&self.users);
         self.list.publish(applied.0);
@@ -397,7 +396,6 @@ impl Store {
         self.list.close_view(view)
     }
 
-    /// Statistics about views.
     pub fn views(&self) -> ViewCounts {
         self.list.view_counts()
     }
@@ -410,7 +408,7 @@ impl Store {
         store
     }
 
-    /// Runs `execute` to change keys or users, unless the write's session already has a result for the write.
+    /// Runs `execute` to change keys or users. For a retried write, returns the result stored in its session instead.
     #[inline]
     fn execute_once(
         &mut self,

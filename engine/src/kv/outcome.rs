@@ -5,7 +5,6 @@ use protocol::Index;
 
 use super::UsersRefusal;
 
-/// The outcome of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Outcome {
     /// The key was created (put, update, compare-and-set).
@@ -63,7 +62,7 @@ pub enum Outcome {
     Ended,
     /// The session is open; its id is the revision.
     SessionOpened,
-    /// Nothing was written. The client may use this revision in the session id of a single write (C-53).
+    /// Nothing was written. The client may build the id of a single-write session from this revision (C-53).
     SessionOffered,
     SessionClosed,
     /// The session was renewed; nothing else changed.
@@ -88,15 +87,10 @@ impl Outcome {
 /// The reason why an operation was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Refusal {
-    /// See [`Outcome::Exists`].
     Exists,
-    /// See [`Outcome::NotFound`].
     NotFound,
-    /// See [`Outcome::Mismatch`].
     Mismatch(Index),
-    /// See [`Outcome::NotANumber`].
     NotANumber,
-    /// See [`Outcome::Overflow`].
     Overflow,
     /// The lease that should own the key no longer exists, or the id is not a lease.
     OwnerEnded,
@@ -130,7 +124,6 @@ pub enum Fate {
 /// The state machine's reply to an entry's command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Reply {
-    /// The command's result.
     Executed(Executed),
     /// The answer to an outcome query.
     Fate(Fate),

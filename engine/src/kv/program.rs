@@ -34,7 +34,7 @@ pub fn property(property: Property, found: Option<Found<'_>>, log_time: LogTime)
 }
 
 impl Executed {
-    /// The result to send back for a committed, forwarded write that has no list of step results.
+    /// Converts this to the result of a forwarded write. Used for committed writes that have no list of step results.
     pub fn result(self) -> ForwardResult {
         match (self.outcome, self.outcome.as_result()) {
             (_, Some(result)) => ForwardResult::One(result),
@@ -67,7 +67,7 @@ impl Outcome {
     }
 }
 
-/// The results collected so far. A single outcome is not encoded, so that SET, INCR and DEL do not allocate.
+/// The results collected so far. Encoding starts only at the second result, so that SET, INCR and DEL do not allocate.
 #[derive(Default)]
 struct Reported {
     only: Option<Outcome>,
@@ -138,7 +138,7 @@ impl Applying<'_> {
         }
     }
 
-    /// Whether the values that the program returns and copies stay within their limits, whatever the results of its tests.
+    /// Whether the program stays within the limits on returned and copied bytes, whichever of its instructions run.
     fn is_bounded(&self, program: &Program<'_>) -> bool {
         let reads = |op: Op<'_>| matches!(op, Op::Get(Property::Value) | Op::AddFraction(_));
         let copies = |op: Op<'_>| matches!(op, Op::Append(..) | Op::Expire(_) | Op::Extend(_) | Op::Rename(_));

@@ -145,7 +145,7 @@ impl Sessions {
         self.digest.wrapping_add(self.singles.digest())
     }
 
-    /// Approximate memory use in bytes. Single writes are excluded: they have their own limit and never make the state full.
+    /// Approximate memory use in bytes. Single-write sessions have their own limit and do not count towards the size of the state.
     pub fn bytes(&self) -> u64 {
         (self.open.len() * size_of::<Session>() + self.places * size_of::<Kept>() + self.result_bytes) as u64
     }
@@ -169,7 +169,6 @@ impl Sessions {
             && self.owner(origin.session, origin.sequence).is_some_and(|owner| owner != origin.user)
     }
 
-    /// Statistics for the node's status.
     pub fn counts(&self) -> SessionCounts {
         SessionCounts { open: self.open.len() as u64, ..self.counts }
     }
@@ -311,8 +310,8 @@ impl Sessions {
         result
     }
 
-    /// Looks up the outcome of a request, for the query in the entry at `revision`. A request that has not arrived yet is refused from
-    /// now on (C-24). The query does not renew the session.
+    /// Answers the query in the entry at `revision` with the outcome of an earlier request. If that request has not arrived yet, it is marked
+    /// so that it never executes (C-24). The query does not renew the session.
     pub(super) fn query(&mut self, asked: Origin, revision: Index) -> Fate {
         let Origin { session: id, sequence, .. } = asked;
         if id.is_single() {
@@ -388,7 +387,7 @@ impl Session {
         (self.id, if self.id.is_single() { self.highest } else { Sequence(0) })
     }
 
-    /// Stores the result of a sequence number that is not below the window. Returns the number of slots by which the ring grew.
+    /// Stores the result of a sequence number within or above the window. Returns the number of slots by which the ring grew.
     pub(super) fn keep(&mut self, sequence: Sequence, executed: Executed) -> usize {
         let (place, before) = (place(sequence), self.results.len());
         if self.results.len() <= place {
@@ -491,8 +490,8 @@ impl Kept {
         Self { sequence: Sequence(0), executed: Executed { outcome: Outcome::Never, revision: Index(0) } };
 }
 
-/// Whether user `with` may use a session of `owner`. Any user may use a session that was opened without a login, so a client keeps its
-/// locks when it logs in (C-60).
+/// Whether the user `with` may use a session opened by `owner`. Sessions opened without a login are open to all users, so that a client
+/// keeps its locks when it logs in (C-60).
 fn is_shared(owner: UserId, with: UserId) -> bool {
     owner == with || owner == UserId::ANONYMOUS || with == UserId::LOCAL
 }

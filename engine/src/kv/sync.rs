@@ -5,15 +5,13 @@ mod real {
     pub(in crate::kv) use std::sync::atomic::{fence, AtomicBool, AtomicPtr, AtomicU64, AtomicUsize, Ordering};
     pub(in crate::kv) use std::sync::Arc;
 
-    /// Maximum number of readers.
     pub(in crate::kv) const READERS: usize = crate::limits::READERS_MAX;
-    /// Maximum number of client views.
     pub(in crate::kv) const CLIENT_VIEWS: usize = crate::limits::VIEWS_MAX;
     /// Maximum number of views, including snapshot views.
     pub(in crate::kv) const VIEWS: usize = CLIENT_VIEWS + crate::limits::SNAPSHOT_VIEWS_MAX;
     /// Levels of the skip list. A quarter of each level's nodes also appear on the next level, so 16 levels are enough for 4^16 keys.
     pub(in crate::kv) const LEVELS: usize = 16;
-    /// Nodes taller than this, one in sixteen, get a search finger.
+    /// Nodes taller than this (one in sixteen) are added to the writer's search index (`Fingers`).
     pub(in crate::kv) const FINGER_HEIGHT: usize = 2;
 
     /// A use-after-free check under loom. In normal builds it is a zero-sized no-op.

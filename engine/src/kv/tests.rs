@@ -290,7 +290,7 @@ fn node_bytes(store: &mut Store, key: &[u8]) -> u64 {
     }
 }
 
-/// The versions of a view that closes go to another view that needs them.
+/// When a view closes, its old versions are passed to another view that still needs them.
 #[test]
 fn views_inherit_from_each_other() {
     let mut store = Store::new();

@@ -61,7 +61,6 @@ impl Users {
         self.table.revision
     }
 
-    /// A hash of the table.
     pub fn digest(&self) -> u64 {
         self.digest
     }
@@ -77,7 +76,6 @@ impl Users {
         !self.public.contains(Rights::WRITE)
     }
 
-    /// Looks up a user by name.
     pub fn named(&self, name: &str) -> Option<&Account> {
         self.table.accounts.iter().find(|account| account.user.name == name)
     }
@@ -135,8 +133,8 @@ impl Users {
         accounts.binary_search_by_key(&user, |account| account.user.id).ok().map(|place| &accounts[place])
     }
 
-    /// The accounts whose permissions the user has: the user's own, and `default` if `default` has no password. Logging in therefore never
-    /// removes a permission (C-60).
+    /// The accounts that give the user permissions: the user's own account, plus the `default` account if it has no password. A client
+    /// therefore never loses a permission by logging in (C-60).
     fn accounts_of(&self, user: UserId) -> impl Iterator<Item = &Account> {
         let open = self.table.accounts.first().filter(|default| default.password.is_none() && user != UserId::DEFAULT);
         open.into_iter().chain(self.account(user))

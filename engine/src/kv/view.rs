@@ -32,7 +32,6 @@ pub(super) enum Purpose {
     BlockingSnapshot,
 }
 
-/// Statistics about views.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ViewCounts {
     /// The number of open views, including snapshot views.

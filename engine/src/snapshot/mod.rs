@@ -154,8 +154,8 @@ impl Snapshots {
         self.kept.iter().map(|kept| kept.summary)
     }
 
-    /// Marks the snapshot at `index` as suspect, because it was found damaged or unreadable. [`Snapshots::prune`] no longer counts it as a good
-    /// snapshot. The file stays until there are enough good snapshots, because the file may be intact after all, and may be the only copy.
+    /// Marks the snapshot at `index` as suspect after a read error or failed check, so that [`Snapshots::prune`] does not count it as good.
+    /// The file is kept until there are enough good snapshots, because the error may be transient and the file may be the only copy.
     pub fn mark_suspect(&mut self, index: Index) {
         let is_suspect = self.kept.iter_mut().rfind(|kept| kept.summary.position.id.index == index);
         if let Some(kept) = is_suspect {

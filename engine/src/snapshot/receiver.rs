@@ -17,7 +17,7 @@ use super::{Progress, SnapshotError, Snapshots, Summary, PREFIX, RECEIVING};
 pub struct Offer {
     /// The last entry that the snapshot includes.
     pub last: EntryId,
-    /// The chain value of that entry.
+    /// The hash of the log up to and including that entry.
     pub chain: Chain,
     /// The size of the file in bytes.
     pub bytes: u64,

@@ -31,7 +31,7 @@ pub struct Backup {
 /// The starting point of a restored cluster. It is identical on all nodes that are restored from the same file with the same members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestorePoint {
-    /// The identity of the new cluster. The members' incarnations are not known yet, so each is set to the hash of the source file.
+    /// The identity of the new cluster. The members' disk ids are not known yet, so the hash of the source file is used as a placeholder.
     pub identity: ClusterIdentity,
     /// The position after which the new log begins.
     pub position: Position,
@@ -128,8 +128,8 @@ impl Backup {
     }
 }
 
-/// Whether a snapshot with this cluster identity was written by a restore, rather than taken by a member. A restore gives all members the
-/// same placeholder incarnation, and derives the cluster id from the member list.
+/// Whether a snapshot with this cluster identity was written by a restore, rather than taken by a member. In a restored identity, all
+/// members have the same placeholder disk id, and the cluster id is derived from the member list.
 pub fn is_restore_point(identity: &ClusterIdentity) -> bool {
     let mark = identity.members.first().map(|member| member.incarnation);
     identity.members.iter().all(|member| Some(member.incarnation) == mark)

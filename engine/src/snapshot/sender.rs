@@ -12,9 +12,8 @@ use super::error::READ;
 use super::reader::SnapshotReader;
 use super::{SnapshotError, Snapshots, Summary};
 
-/// Detects snapshots that a member keeps fetching from the first byte. An interrupted transfer resumes where it stopped. A member therefore
-/// starts over only if it found the data damaged, or if it could not store the data (its disk is full or failing). To distinguish the two
-/// causes, this node verifies its file before it treats the file as damaged.
+/// Detects a member that keeps fetching a snapshot from the first byte. Interrupted transfers resume, so starting over means that either
+/// this node's file is damaged, or the member's disk is full or failing. This node verifies its file to find out which.
 #[derive(Debug, Default)]
 pub struct Rechecks {
     /// For each member, the snapshot that it last started to fetch, and the number of attempts. Only members can fetch, so the list is short.

@@ -1,5 +1,5 @@
-//! The meta files, which store term, vote, cluster identity and node identity (C-7). The two copies are written one after the other, so if one
-//! is unreadable, the other holds all state that was ever sent to a peer.
+//! The meta files, which store term, vote, cluster identity and node identity (C-7). Both copies are written, one after the other, before any
+//! message depends on the new state. If one copy is unreadable, the other therefore holds everything that peers have seen.
 //!
 //! | offset | size | field |
 //! |---|---|---|

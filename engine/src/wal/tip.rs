@@ -1,4 +1,4 @@
-//! The shape of the log after the records so far: its base, its terms and its last entry.
+//! A summary of the log, updated with each record: its base (the position before its first entry), its terms and its last entry.
 #![forbid(unsafe_code)]
 
 use protocol::{Chain, EntryHeader, Index, Position, Term};
@@ -8,7 +8,7 @@ use protocol::{Chain, EntryHeader, Index, Position, Term};
 pub(super) struct Tip {
     /// The position before the first entry.
     pub(super) base: Position,
-    /// False while only the base's index is known. That happens when the oldest segment starts by overwriting entries of deleted segments.
+    /// False if only the base's index is known, because the oldest segment begins by overwriting entries whose segments have been deleted.
     pub(super) base_known: bool,
     /// The first index of each term, in ascending order.
     pub(super) runs: Vec<(Term, Index)>,

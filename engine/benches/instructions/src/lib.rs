@@ -37,7 +37,6 @@ const CLUSTER: ClusterId = ClusterId(1);
 /// Runs an operation for the given number of iterations. May be called only once.
 pub type Run = Box<dyn FnMut(u64)>;
 
-/// A benchmark case.
 #[derive(Clone, Copy)]
 pub struct Case {
     /// The name used in `counts.txt`.
@@ -48,7 +47,6 @@ pub struct Case {
     pub times: [u64; 2],
 }
 
-/// All benchmark cases.
 pub const CASES: [Case; 17] = [
     Case { name: "decode-request", ready: decode_request, times: [1_000, 3_000] },
     Case { name: "encode-reply", ready: encode_reply, times: [1_000, 5_000] },
@@ -107,7 +105,7 @@ fn encode_reply() -> Run {
     })
 }
 
-/// Encodes and decodes an entry header, and verifies its chain value.
+/// Encodes and decodes an entry header, and verifies the hash that chains it to the previous entry.
 fn entry_header() -> Run {
     let mut chain = Chain::origin(CLUSTER);
     Box::new(move |times| {

@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use rustix::fs::{fstat, open, stat, statat, AtFlags, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
-/// An open directory. Also tracks its vital files: the files that `is_vital` selects, which no other process may remove or replace.
+/// An open directory. Also tracks the files that `is_vital` selects, to detect when another process removes or replaces them.
 #[derive(Debug)]
 pub(super) struct Anchor {
     path: PathBuf,

@@ -23,8 +23,8 @@ pub(super) fn uncache(file: &File) {
     }
 }
 
-/// Starts writeback. The call passes no wait flag, so it leaves the error of an earlier write for the next sync to report (C-6). Any
-/// systemd system call set that allows `fdatasync` also allows this call.
+/// Starts writeback without waiting for it. A waiting call would consume the error of an earlier write, which the next sync must report
+/// (C-6). Any systemd system call set that allows `fdatasync` also allows this call.
 pub(super) fn start_writeback(file: &File) -> bool {
     // SAFETY: a call on a descriptor that `file` keeps open; it touches no memory of this process.
     unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) == 0 }

@@ -60,7 +60,7 @@ pub(super) mod tests {
         is_fit
     }
 
-    /// An offset inside a sector simulates a disk whose sectors are larger than a page.
+    /// The test writes at an unaligned offset, to provoke the error that a disk with sectors larger than a page would return.
     #[test]
     fn a_refused_direct_write_falls_back_to_the_cache() {
         let dir = tempfile::tempdir().unwrap();

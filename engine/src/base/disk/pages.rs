@@ -41,7 +41,6 @@ impl Pages {
         &mut self.memory
     }
 
-    /// Returns the append's offset in the file.
     pub fn offset(&self) -> u64 {
         self.offset
     }
@@ -72,7 +71,7 @@ mod tests {
     use super::*;
     use crate::random::SplitMix64;
 
-    /// Appends grow, so that the vector reallocates. One in eight fails and is replaced, and one in 32 starts a new file.
+    /// The appends get larger, so that the buffer reallocates. One append in eight fails and is replaced, and one in 32 starts a new file.
     #[test]
     fn whole_pages_hold_what_the_file_holds() {
         for seed in 0..50 {

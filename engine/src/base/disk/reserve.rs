@@ -44,7 +44,6 @@ impl Reserve {
         Ok(Reserve { shared: Arc::new(shared) })
     }
 
-    /// Returns the number of reserved bytes.
     pub fn bytes(&self) -> u64 {
         self.shared.bytes.load(Ordering::Relaxed)
     }
@@ -159,7 +158,7 @@ mod tests {
         assert_eq!(again.bytes(), PIECE_BYTES / 2);
     }
 
-    /// If the reserve closed a file that it failed to delete, it could never create a new file, because the name would still exist.
+    /// After a failed deletion, the reserve must keep its file open. Creating a new file would fail, because the name still exists.
     #[test]
     fn a_reserve_whose_file_cannot_be_removed_keeps_it() {
         let (space, _, reserve) = reserve(PIECE_BYTES);

@@ -36,7 +36,6 @@ pub(super) struct Handle {
     _opened: Arc<()>,
 }
 
-/// A locked directory.
 #[derive(Debug)]
 pub(super) struct Lock {
     disk: VirtualDisk,

@@ -1,4 +1,4 @@
-//! Limits for forwarded writes and for programs. Most forwarded writes are programs.
+//! Limits for forwarded writes and for programs (commands that consist of instructions on keys). Most forwarded writes are programs.
 
 use super::VALUE_BYTES_MAX;
 

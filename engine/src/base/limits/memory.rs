@@ -115,8 +115,8 @@ pub struct Holder {
 const SESSION_BYTES_MAX: u64 = 16 * 1024;
 /// Size of a single-write session, including its result and its entries in two trees.
 const SINGLE_BYTES: u64 = 384;
-/// Ratio of an entry's real memory use to the size that budgets count for it (header and body). Besides those, an entry uses memory the
-/// size of half a header, and a slot in a queue that grows by doubling.
+/// Ratio of an entry's real memory use to its counted size (header and body). The difference is an overhead of half a header's size, plus
+/// the entry's slot in a queue that grows by doubling.
 const ENTRY_OVERHEAD_FACTOR: u64 = 3;
 /// Worst-case ratio of capacity to length for a vector that grows by doubling.
 const VEC_GROWTH_FACTOR: u64 = 2;

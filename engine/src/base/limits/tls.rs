@@ -19,13 +19,13 @@ pub const PEER_HANDSHAKES_MAX: usize = 64;
 pub const ADMIN_HANDSHAKES_MAX: usize = 36;
 /// Maximum number of handshakes in progress on the client ports.
 pub const CLIENT_HANDSHAKES_MAX: usize = HANDSHAKES_MAX - PEER_HANDSHAKES_MAX - ADMIN_HANDSHAKES_MAX;
-/// Number of client handshakes that may run although the limit on client connections is reached. These surplus connections are then closed
-/// and counted, like surplus connections without TLS.
+/// Number of handshakes allowed beyond the limit on client connections. After the handshake, each surplus connection is closed and
+/// counted, as it would be without TLS.
 pub const SURPLUS_HANDSHAKES_MAX: usize = 4;
 /// File descriptors reserved for TLS: handshakes that do not count as clients, and the polls, wakers and files of four threads.
 pub const OPEN_FILES_KEPT: usize = PEER_HANDSHAKES_MAX + ADMIN_HANDSHAKES_MAX + SURPLUS_HANDSHAKES_MAX + 16;
-/// Connections that a handshake thread accepts per iteration. This is less than any port's share, so that each connection is read before
-/// it can be evicted.
+/// Connections that a handshake thread accepts per iteration. This is below every port's handshake limit, so a new connection is read at
+/// least once before newer connections can evict it.
 pub const ACCEPTS_PER_TURN: usize = 16;
 /// Polling interval while a port's share of handshakes is used up, in milliseconds. Other threads free slots without a wake-up.
 pub const CAPACITY_POLL_MS: u64 = 10;

@@ -19,7 +19,6 @@ pub struct Parking {
 }
 
 impl Parking {
-    /// Creates the parking state for the thread that `wake` wakes.
     pub fn new(wake: Arc<dyn Wake>) -> Arc<Self> {
         Arc::new(Self { parked: AtomicBool::new(false), wake })
     }

@@ -14,7 +14,7 @@ use super::pages::SPAN_BYTES;
 use super::system::{self, SYSTEM_PAGE_BYTES};
 use crate::limits;
 
-/// Number of spans that a heap must have before it requests pre-faulted spans, so that a small state causes no extra memory use.
+/// A heap requests pre-faulted spans only once it has this many spans, so that a small state uses no extra memory.
 pub(super) const ASKING_SPANS_MIN: usize = 4;
 
 /// Maximum number of pre-faulted spans in the supply.
@@ -40,7 +40,7 @@ pub struct SpansAhead {
 
 struct State {
     ready: Vec<Touched>,
-    /// Whether the supply should be refilled. False until the first request, and again from a failed mapping until the next request.
+    /// Whether the supply should be refilled. Set by each request, and cleared when mapping a span fails.
     is_asked: bool,
     asked: SpansAhead,
 }

@@ -7,8 +7,8 @@ use std::ptr::NonNull;
 use super::heap::{Cache, Heap};
 use crate::limits::POOL_CLASS_BYTES;
 
-/// Number of buffer sizes that a busy thread caches, starting with the smallest. The thread keeps three buffers of each size, 240 KiB in
-/// total, so even the smallest pool can serve many threads.
+/// A busy thread caches buffers of this many of the smallest sizes. Three buffers of each size take 240 KiB in total, so even the smallest
+/// pool can serve many threads.
 const CLASSES_KEPT: usize = 2;
 
 /// A pool of read buffers with a memory budget. Clones share the budget.

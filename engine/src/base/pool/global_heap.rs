@@ -31,7 +31,6 @@ impl Heap {
         Self
     }
 
-    /// Creates a cache for one more thread.
     pub fn cache(&self) -> Cache {
         Cache
     }

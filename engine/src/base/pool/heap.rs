@@ -52,7 +52,7 @@ struct Shared {
     pages: Mutex<Pages>,
 }
 
-/// A cache's magazines for one class. With the spare magazine, alternately allocating and freeing one block never reaches the depot.
+/// A cache's magazines for one class. The spare magazine avoids a depot access on every call when allocations and frees alternate.
 #[derive(Default)]
 struct Bin {
     loaded: Option<Box<Magazine>>,
@@ -71,7 +71,6 @@ impl Heap {
         Cache { shared: Arc::clone(&self.shared), bins: (0..CLASSES).map(|_| Bin::default()).collect() }
     }
 
-    /// Returns the heap's memory use by level.
     pub fn levels(&self) -> Levels {
         self.shared.levels()
     }
@@ -138,7 +137,6 @@ impl Cache {
         self.bins.iter().enumerate().map(|(class, bin)| blocks(bin) * class_bytes(class)).sum()
     }
 
-    /// Returns the heap's memory use by level.
     pub fn levels(&self) -> Levels {
         self.shared.levels()
     }

@@ -32,8 +32,8 @@ const PAGES: usize = SPAN_BYTES / PAGE_BYTES;
 /// Pages per slab of small blocks. Exactly 51 such slabs fill a span.
 const SMALL_SLAB_PAGES: usize = 5;
 const SLAB_PAGES_MAX: usize = 32;
-/// Limits the search for free pages before a new span is mapped. The search first covers this many of the most recently opened spans. It
-/// then covers the same number of spans again, continuing where the previous search stopped.
+/// Number of spans searched for free pages in each of two passes, before a new span is mapped. The first pass covers the most recently
+/// opened spans. The second goes round-robin through all open spans, and resumes where the previous search stopped.
 const SEARCHED_SPANS_MAX: usize = 8;
 /// One idle span is kept for this many spans in use.
 const SPANS_PER_IDLE: usize = 8;
@@ -537,8 +537,7 @@ unsafe fn extent(slab: NonNull<Slab>) -> (NonNull<u8>, usize) {
     }
 }
 
-/// Returns the smallest number of pages for a slab such that blocks of this size leave at most 1/32 of it unused. Every class has such a
-/// number.
+/// Returns the fewest pages for which a slab of blocks of this size wastes at most 1/32 of its space. A solution exists for every class.
 const fn slab_pages(block: usize) -> usize {
     let mut pages = if block <= PAGE_BYTES / 8 { SMALL_SLAB_PAGES } else { 1 };
     while pages * PAGE_BYTES < block || pages * PAGE_BYTES % block > pages * PAGE_BYTES / 32 {

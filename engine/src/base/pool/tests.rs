@@ -80,7 +80,7 @@ fn a_thread_that_waits_keeps_nothing_from_the_others() {
     assert_eq!((pool.used(), pool.allocated()), (0, 0), "and then it was not");
 }
 
-/// Allocates the whole budget in each size in turn. Idle memory of one size is unmapped for the next, and all of it at the end.
+/// Uses up the budget with each buffer size in turn. Idle memory must be unmapped when the size changes, and completely at the end.
 #[test]
 fn mapped_memory_follows_allocated_memory() {
     let pool = Pool::new(64 << 20);

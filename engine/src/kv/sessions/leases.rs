@@ -10,14 +10,14 @@ use protocol::{LogTime, SessionId, UserId};
 use super::{is_shared, Origin, Session, Sessions};
 use crate::limits;
 
-/// The part of a session that makes it a lease.
+/// The additional state of a session that is a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::kv) struct Lease {
     ttl_ms: u32,
 }
 
 impl Lease {
-    /// Creates a lease with the nearest allowed time to live.
+    /// Creates a lease. The time to live is clamped to the allowed range.
     pub(in crate::kv) fn new(ttl_ms: u64) -> Lease {
         let ttl_ms = ttl_ms.clamp(*limits::LEASE_MS.start(), *limits::LEASE_MS.end());
         Lease { ttl_ms: ttl_ms.try_into().expect("a lease lasts a day at most") }

@@ -151,7 +151,7 @@ impl Session {
 }
 
 impl Kept {
-    /// The result's contribution to the state digest. The record's two numbers share one word, because at least one of them is 0.
+    /// The result's contribution to the state digest. `number` and `found` are combined in one word, because at least one of them is 0.
     pub(super) fn hash(&self) -> u64 {
         let (code, number, found) = self.outcome();
         digest::hash([self.sequence.0, self.executed.revision.0, u32::from_le_bytes(code).into(), number | found])

@@ -21,8 +21,8 @@ type Number = (SessionId, Sequence);
 /// The results of single writes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Singles {
-    /// The highest id that is refused for new writes. While this is `None`, the feature level has not been reached and every id is refused.
-    /// Older versions refuse all single writes, and replaying their entries must give the same result (C-49).
+    /// New writes with an id at or below this are refused. `None` until the cluster reaches the required feature level, and until then all
+    /// single writes are refused. Older releases refuse them too, and all releases must apply an entry in the same way (C-49).
     floor: Option<SessionId>,
     /// One immutable session per write, each with one result.
     kept: BTreeMap<Number, Arc<Session>>,
@@ -67,8 +67,8 @@ impl Singles {
         self.floor.is_some()
     }
 
-    /// Whether clients may be offered more single-write sessions. A quarter of the table is reserved for writes in flight, so that no result
-    /// is evicted early.
+    /// Whether clients may be offered more single-write sessions. Offers stop when the table is three quarters full, so that the writes still
+    /// in flight fit without evicting unexpired results.
     pub(super) fn has_capacity(&self) -> bool {
         self.is_enabled()
             && self.kept.len() < limits::SINGLES_MAX / 4 * 3
@@ -102,8 +102,8 @@ impl Singles {
         (!is_new).then_some((Executed { outcome: Outcome::SessionExpired, revision }, None))
     }
 
-    /// Stores the result of a new write. Clients can fill the table by writing without asking for a session id first. The oldest results are
-    /// then evicted.
+    /// Stores the result of a new write, and evicts the oldest results if the table is full. The table can fill up if clients write without
+    /// first asking for a session id.
     pub(super) fn keep(&mut self, origin: Origin, executed: Executed, results: Option<Results>) {
         let kept = Kept { sequence: origin.sequence, executed };
         let empty = Session { user: origin.user, ..Session::new(origin.session, origin.log_time) };
@@ -117,7 +117,7 @@ impl Singles {
         }
     }
 
-    /// Looks up the outcome of a write. A write that has not arrived yet is refused from now on (C-24).
+    /// Looks up the outcome of a write. If the write has not arrived yet, it is marked so that it never executes (C-24).
     pub(super) fn query(&mut self, origin: Origin, revision: Index) -> Fate {
         match self.known(origin, revision).map(|(executed, _)| executed) {
             Some(Executed { outcome: Outcome::SessionExpired, .. }) => Fate::SessionExpired,

@@ -104,12 +104,11 @@ impl Builder {
         Ok(())
     }
 
-    /// Returns the number of keys appended so far.
     pub fn keys(&self) -> u64 {
         self.keys
     }
 
-    /// Finishes the list as the state after the entry at `applied`. Panics if a value is newer, so code that reads a file must check that first.
+    /// Finishes the list as the state at revision `applied`. Panics if a value has a higher revision, so validate data from files first.
     pub fn finish(mut self, applied: Index) -> Built {
         assert!(self.newest <= applied, "a value of revision {} in a list of {applied}", self.newest);
         let own = mem::replace(&mut self.own, Unpublished(None));
@@ -144,7 +143,7 @@ impl Built {
         self.own.as_ref().memory.bytes() as u64
     }
 
-    /// Splits this into the list to publish, the memory that it was allocated from, and the fingers for its writer.
+    /// Returns the list to publish, its allocator, and the writer's search index (`Fingers`).
     pub(super) fn into_parts(mut self) -> (NonNull<List>, Memory, Fingers) {
         let whole = self.own.0.take().expect("the list is taken only once");
         (whole.list_pointer(), whole.memory, self.fingers)

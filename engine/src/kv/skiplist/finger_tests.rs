@@ -142,8 +142,8 @@ fn changes_find_their_keys_whatever_was_warmed() {
     rig.check();
 }
 
-/// A duplicate command is not executed, and a batch is not warmed, so a cached path may be offered to a different key. The writer must not
-/// walk the list all the way from that path to the key.
+/// A cached search path may be used for the wrong key, because retries are skipped and batch commands are not prefetched. The writer must
+/// then discard the path rather than walk a long way from it to the key.
 #[test]
 fn a_path_to_another_key_is_abandoned() {
     let mut rig = Rig::new();

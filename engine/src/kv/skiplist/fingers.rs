@@ -28,16 +28,16 @@ pub(super) struct Fingers {
     chunks: Vec<Owned>,
     /// The allocator for chunks. Like the nodes, they use huge pages once there are many.
     blocks: Blocks,
-    /// The most recent results of [`count_before`] for searches that the prefix alone did not decide. One is for the search among the chunks,
-    /// and the other for the search within a chunk.
+    /// The last results of [`count_before`] among keys with equal prefixes, which the next search tries first. One guess is for the search
+    /// among the chunks, and the other for the search within a chunk.
     guesses: [Cell<usize>; 2],
 }
 
 // SAFETY: only the owner of the list reads the fingers, and nothing in them is bound to a thread.
 unsafe impl Send for Fingers {}
 
-/// Bytes 8 to 23 of a key, padded with zeroes. They order keys with equal prefixes, such as `sessions/...`, without reading their nodes.
-/// They are stored apart from the prefixes, so that searches for other keys do not load them.
+/// Bytes 8 to 23 of a key, padded with zeroes. When the first eight bytes are equal (as in `sessions/...`), these bytes order the keys
+/// without a read of their nodes. They are kept in a separate array, so that other searches do not load them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Sequel([u8; 16]);
 
@@ -200,9 +200,9 @@ impl Fingers {
         unsafe { self.blocks.give(chunk.cast(), Layout::new::<Chunk>()) };
     }
 
-    /// Calls `passed` with the last node before the wanted key, or else the head, on each level in `FINGER_HEIGHT..levels`. The search
-    /// scans the fingers backwards. Each additional level makes the scan four times as long, but is needed for only a quarter as many
-    /// nodes, so the average cost stays low.
+    /// For each level in `FINGER_HEIGHT..levels`, calls `passed` with the last node before the wanted key, or with the head if there is none.
+    /// The nodes are found by scanning the fingers backwards. Each additional level makes the scan four times as long, but only a quarter as
+    /// many nodes are that tall, so the average cost stays low.
     pub(super) fn passed<'a>(
         &self,
         head: NodeRef<'a>,
@@ -230,7 +230,7 @@ impl Fingers {
         (level..levels).for_each(|level| passed(level, head));
     }
 
-    /// Returns the position after all fingers before the wanted key. This is never the start of a chunk, except in the first chunk.
+    /// Returns the position just after the last finger that precedes the wanted key. Only in the first chunk can this be index 0.
     fn place(&self, wanted: &Wanted<'_>) -> Place {
         let chunks = self.count_chunks_before(wanted);
         let chunk = chunks.saturating_sub(1);
@@ -306,7 +306,7 @@ impl Chunk {
         self.len -= 1;
     }
 
-    /// Moves the fingers from index `kept` on into `rest`, which must be empty.
+    /// Moves the fingers at index `kept` and above into `rest`, which must be empty.
     fn split_off(&mut self, kept: usize, rest: &mut Self) {
         rest.append_from(self, kept);
         self.len = kept;

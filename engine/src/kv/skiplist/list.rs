@@ -39,8 +39,8 @@ impl List {
     /// Returns the head node, where a walk begins.
     ///
     /// # Safety
-    /// Nothing that is linked now or later may be freed during `'a`. Either the caller is the writer and frees nothing meanwhile, or it
-    /// has held a pin since before this call and keeps that pin during `'a`.
+    /// No node or version that is linked now or later may be freed during `'a`. The writer ensures this by freeing nothing during `'a`. A
+    /// reader must take a pin before this call and hold it throughout `'a`.
     pub(super) unsafe fn head<'a>(&self) -> NodeRef<'a> {
         // SAFETY: the head is freed only with the list, and the caller guarantees that the list stays alive.
         unsafe { NodeRef::new(self.head) }

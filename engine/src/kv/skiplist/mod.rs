@@ -87,8 +87,8 @@ pub(super) struct Writer {
     cause: Cause,
 }
 
-/// The search paths that [`Writer::warm`] found, for the changes that follow in the same order. All nodes in them are linked, because
-/// unlinking any node discards all paths.
+/// The search paths that [`Writer::warm`] found, in the order of the expected changes. Unlinking any node discards all paths, so they
+/// contain only linked nodes.
 struct Walked {
     paths: [SearchPath; LANES],
     /// The indices in `paths` of the paths that have not been used yet.
@@ -394,9 +394,9 @@ impl Writer {
         Place { before, node: after.filter(|node| node.is(wanted)) }
     }
 
-    /// Finds the position of `wanted`, starting from `path`. Only nodes that were inserted after the path was found can lie between the path
-    /// and the position, and a batch inserts few nodes. Returns `None` if the position is further away than that, which means that the path
-    /// belongs to another key.
+    /// Finds the position of `wanted`, starting from `path`. If the path was computed for this key, the position is only a few steps away,
+    /// because only nodes inserted by the current batch can lie in between. Otherwise the search gives up after those few steps and returns
+    /// `None`.
     fn place_along<'a>(&self, head: NodeRef<'a>, wanted: &Wanted<'_>, path: SearchPath) -> Option<Place<'a>> {
         // SAFETY: the nodes are still linked (see `Walked`), and `head` guarantees that linked nodes are not freed during `'a`.
         let mut before = path.before.map(|node| unsafe { NodeRef::new(node) });

@@ -239,8 +239,8 @@ impl<'a> NodeRef<'a> {
         prefetch_version(header.newest.load(Ordering::Relaxed));
     }
 
-    /// Sets the next node on `level`. Writer only. The release store pairs with [`NodeRef::next`]. Release is needed for unlinking too,
-    /// because a reader that loads this pointer may not have loaded any other pointer to `next`.
+    /// Sets the next node on `level`. Writer only. The release store pairs with [`NodeRef::next`]. Unlinking needs release ordering too,
+    /// because this pointer may be the first through which a reader reaches `next`.
     pub(super) fn set_next(self, level: usize, next: Option<NodeRef<'_>>) {
         self.tower(level).store(raw(next.map(|next| next.node)), Ordering::Release);
     }

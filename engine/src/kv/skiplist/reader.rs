@@ -95,7 +95,7 @@ pub struct Pinned<'a> {
 }
 
 impl Pinned<'_> {
-    /// Returns the pinned revision. The read permit check of C-18 is `applied() >= read index`, and must use this same pin.
+    /// Returns the pinned revision. A linearizable read must check `applied() >= read index` on the same pin that it reads from (C-18).
     pub fn applied(&self) -> Index {
         Index(self.state.revision)
     }
@@ -188,7 +188,6 @@ impl<'a> Range<'a> {
         Range { most: nodes, ..self }
     }
 
-    /// Returns the number of nodes visited.
     pub fn looked(&self) -> u64 {
         self.looked
     }

@@ -25,9 +25,8 @@ impl ReplacedList {
         Self { shared, applied, whole: Some(whole), left: false }
     }
 
-    /// Frees a bounded part ([`limits::REPLACED_LIST_STEPS`]) of the list, once no reader's slot is at or below the list's last applied
-    /// revision. Returns the rest of the list as `Err`. Call this method again on the rest, after a delay if
-    /// [`ReplacedList::has_no_readers`] is still false.
+    /// Frees up to [`limits::REPLACED_LIST_STEPS`] nodes, provided that all readers have left the list. If any part remains, returns it as
+    /// `Err`, and the caller must call this method again. Wait before the next call if [`ReplacedList::has_no_readers`] is still false.
     #[expect(clippy::result_large_err, reason = "the list is returned for another attempt")]
     pub fn try_free(mut self) -> Result<(), Self> {
         self.left = self.left || self.every_reader_has_left();
@@ -63,7 +62,7 @@ impl ReplacedList {
 }
 
 impl Drop for ReplacedList {
-    /// Defers freeing: the header must outlive the readers (`Shared::root`), and the remaining nodes must outlive their pins.
+    /// Hands the list to `Shared` to be freed later. Readers may still load its header (`Shared::root`) or have its remaining nodes pinned.
     fn drop(&mut self) {
         if let Some(whole) = self.whole.take() {
             self.shared.retire(whole);

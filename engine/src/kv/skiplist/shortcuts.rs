@@ -14,7 +14,7 @@ use crate::limits;
 const WAYS: usize = 5;
 const BUCKETS_MAX: usize = limits::SHORTCUT_BYTES_MAX / size_of::<Bucket>();
 const _: () = assert!(BUCKETS_MAX.is_power_of_two());
-/// Average nodes per bucket at which the table doubles. At that load, one node in a hundred finds its bucket full.
+/// The table doubles when buckets hold this many nodes on average. At that load, one insertion in a hundred finds its bucket full.
 const LOAD_MAX: usize = 2;
 
 /// The shortcut table. Invariant: each node is linked, and appears once, in the bucket of its key's tag.
@@ -92,7 +92,7 @@ impl Shortcuts {
         }
     }
 
-    /// Inserts the node at the front of its bucket. The other entries shift into the first gap, or evict the oldest.
+    /// Inserts the node at the front of its bucket, shifting the other entries back. If the bucket is full, its oldest entry is evicted.
     fn push(&mut self, mut tag: Tag, node: NonNull<Node>) {
         let (place, mut node) = (self.place(tag), Some(node));
         let bucket = &mut self.buckets[place];

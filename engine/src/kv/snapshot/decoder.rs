@@ -78,7 +78,6 @@ pub enum Piece<'a> {
 pub struct Items<'a>(&'a [u8]);
 
 impl Decoder {
-    /// Creates a decoder positioned at the start of a file.
     pub fn new() -> Self {
         Self::default()
     }

@@ -196,7 +196,7 @@ fn a_later_version_is_reported_with_its_number() {
     assert_eq!(decode(&bytes).expect_err("another version").reason, Reason::Version(5));
 }
 
-/// Earlier releases read the files that they understand, and refuse a file whose membership they would get wrong (C-36).
+/// A membership change raises the format version, so that older releases refuse the file instead of assuming the initial members (C-36).
 #[test]
 fn members_that_have_changed_make_it_another_version_c36() {
     let first = header();

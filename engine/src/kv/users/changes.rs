@@ -70,8 +70,8 @@ impl Users {
         Ok(users)
     }
 
-    /// Predicts the table after these entries are applied, or returns `None` if they do not change it. The session table is not
-    /// consulted, so the prediction includes changes that their session will refuse.
+    /// Predicts the table after these entries are applied, or returns `None` if they do not change it. The prediction ignores the session
+    /// table, so it may include a change that will be refused, for example because its session has expired.
     pub(in crate::kv) fn predict<'e>(&self, entries: impl Iterator<Item = &'e Entry>) -> Option<Users> {
         let (mut predicted, mut numbers) = (None, BTreeSet::new());
         for Entry { header: EntryHeader { id, session, sequence, user, .. }, body } in entries {
@@ -85,9 +85,9 @@ impl Users {
         predicted
     }
 
-    /// Whether this table has an administrator who is known to be able to log in. An administrator without a password counts in two cases.
-    /// In the first, that administrator makes the change and had no password in `before` either, which proves that their certificate works.
-    /// In the second, the change comes through the Unix socket, which remains available for recovery.
+    /// Whether this table has an administrator who is known to be able to log in. Normally that requires a password, with two exceptions.
+    /// If `by` had no password in `before`, then `by` logged in with a certificate and can do so again. If the change comes through the Unix
+    /// socket, any administrator counts, because the socket remains available for recovery.
     fn have_administrator(&self, before: &Users, by: UserId) -> bool {
         let has_certificate = before.account(by).is_some_and(|account| account.password.is_none());
         let can_log_in = |user: &User| user.has_password || by == UserId::LOCAL || user.id == by && has_certificate;

@@ -32,7 +32,7 @@ impl RecentUsers {
         self.revision.load(Ordering::Relaxed) == users.revision().0
     }
 
-    /// The user table at a published revision. Returns `None` if the users have changed twice since; a newer revision is then available.
+    /// The user table at a published revision. Returns `None` if two newer tables have replaced it. The caller can then use a newer revision.
     #[cold]
     pub(in crate::kv) fn at(&self, revision: Index) -> Option<Arc<Users>> {
         let tables = self.tables.lock().unwrap_or_else(PoisonError::into_inner);

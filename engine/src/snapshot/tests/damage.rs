@@ -82,7 +82,7 @@ fn a_file_of_another_length_is_refused() {
     assert!(matches!(error, SnapshotError::Damaged { damaged, .. } if damaged == trailing));
 }
 
-/// C-5: the log reaches back to the older of two good snapshots, and a snapshot that was found damaged does not count as one of them.
+/// C-5: two good snapshots are kept, and the log reaches back to the older one. A snapshot that was found damaged does not count as good.
 #[test]
 fn a_suspect_snapshot_does_not_displace_the_previous_good_one_c05() {
     let (mut rig, [first, second], _) = two();

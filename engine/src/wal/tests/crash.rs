@@ -261,9 +261,9 @@ fn each_call_that_found_no_space_is_made_again_c41() {
     assert!(refused.iter().all(|refused| *refused > 10), "{refused:?}");
 }
 
-/// Counterexample: a copy-on-write file system has no space for the first record of the first segment. The retry creates a file of the same
-/// name. If the log counted the two attempts as two segments, compaction would delete the "older" segment. Both are the same file, so all
-/// entries after the snapshot would be lost.
+/// Counterexample: a copy-on-write file system has no space for the first record of the first segment, and the retry creates a file with
+/// the same name. If the log listed that file as two segments, compaction would delete it as the older segment, and all entries after the
+/// snapshot would be lost.
 #[test]
 fn a_first_segment_that_is_made_again_is_the_only_one_c41() {
     for nth in 1.. {
@@ -286,8 +286,8 @@ fn a_first_segment_that_is_made_again_is_the_only_one_c41() {
     }
 }
 
-/// A file system that reports a full disk only on sync has lost the written data. That is fatal for the log (C-6), but harmless for a segment
-/// being prepared.
+/// If a full disk is reported only by the sync, the written data is already lost. That is fatal for the log (C-6), but harmless for a segment
+/// that is still being prepared.
 #[test]
 fn a_sync_that_finds_no_space_is_a_failed_sync_c41() {
     let mut rig = Rig::new();

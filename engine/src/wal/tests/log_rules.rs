@@ -39,7 +39,7 @@ fn leftovers_in_the_same_place_do_not_replay_c4() {
     rig.reopen();
 }
 
-/// C-4: recovery continues the log in a new segment, whose first Batch records the cut and is durable before `open` returns.
+/// C-4: recovery continues the log in a new segment. Its first Batch records where the old segment ends, and is durable before `open` returns.
 #[test]
 fn recovery_continues_in_a_new_segment_c4() {
     let mut rig = Rig::new();
@@ -54,7 +54,7 @@ fn recovery_continues_in_a_new_segment_c4() {
     assert_eq!(rig.end(), FilePosition { segment: cut.segment + 2, offset: RECORDS_AT + BATCH_BYTES });
 }
 
-/// T-100: an unused segment that was prepared in an old file full of valid records contributes no entries.
+/// T-100: if a prepared segment reuses an old file, recovery ignores the valid records that are left in that file.
 #[test]
 fn a_stale_recycled_segment_gives_nothing_t100() {
     let mut rig = Rig::new();
@@ -330,7 +330,7 @@ fn compacted_terms_take_no_memory() {
     rig.append(302, &[1; 50]);
 }
 
-/// redisraft#43: a log that begins after the newest snapshot is refused, whatever the gap held. A compacted log without a snapshot is refused too.
+/// redisraft#43: recovery fails if entries are missing between the newest snapshot and the log, or if a compacted log has no snapshot.
 #[test]
 fn a_log_gap_at_restart_is_refused_t88() {
     let mut rig = Rig::new();
@@ -369,8 +369,8 @@ fn the_log_reaches_back_to_the_older_of_two_snapshots_c5() {
     }
 }
 
-/// If recovery cannot verify the entries before the newest snapshot, it must still keep them (C-5): the older snapshot needs them if the newest
-/// is damaged. The next compaction deletes them, even if it does not move the base.
+/// Recovery must keep the entries before the newest snapshot even if it cannot verify them (C-5). They are needed if the node has to fall
+/// back to the older snapshot. The next compaction deletes them, even if the start of the log stays the same.
 #[test]
 fn recovery_keeps_the_entries_that_the_older_snapshot_needs_c5() {
     let mut rig = Rig::new();
@@ -590,7 +590,7 @@ fn the_entry_after_the_base_is_readable_during_compaction_c9() {
     );
 }
 
-/// C-9: while the log restarts, a read of a covered entry returns that entry or `Compacted`, and never `Mismatch`.
+/// C-9: while a snapshot replaces the log, a read of an entry that the snapshot covers returns the entry or `Compacted`, never `Mismatch`.
 #[test]
 fn a_read_during_a_log_restart_never_mismatches_c9() {
     let mut rig = Rig::new();
@@ -619,8 +619,8 @@ fn a_read_during_a_log_restart_never_mismatches_c9() {
     );
 }
 
-/// Runs `write`, which sets target positions, while another thread reads at the current target. Each result must satisfy `is_good`, unless the
-/// target changed during the read.
+/// Runs `write` while another thread keeps reading at the position that `write` last passed to its callback. Each result must satisfy
+/// `is_good`, unless that position changed during the read.
 fn with_concurrent_reader<R, G, W>(read: R, is_good: G, write: W)
 where
     R: Fn(&Position) -> ReadResult + Send + 'static,

@@ -22,8 +22,8 @@ fn used_bytes(rig: &Rig, name: &str) -> u64 {
     u32::from_le_bytes(bytes[12..16].try_into().unwrap()).into()
 }
 
-/// C-7: one file is damaged. If each update went to only one of the two files, the intact file could still hold term 4, and the node could
-/// vote twice in term 5.
+/// C-7: the vote survives damage to either file. If updates alternated between the files, the intact file could still hold term 4, and the
+/// node could vote twice in term 5.
 #[test]
 fn either_file_may_rot_at_any_byte() {
     let rig = rig_that_voted();

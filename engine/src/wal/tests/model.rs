@@ -168,7 +168,7 @@ fn a_segment_prepared_by_another_thread_costs_the_log_one_sync_more() {
     rig.reopen();
 }
 
-/// The next segment is filled 1.5 times as fast as the log grows, so that no sync waits long for zeroes and the segment is ready in time.
+/// The next segment is zero-filled 1.5 times as fast as the log grows: fast enough to be ready in time, and slow enough not to delay syncs.
 #[test]
 fn the_next_segment_is_filled_at_the_pace_of_the_log() {
     let mut rig = Rig::new();
@@ -224,7 +224,7 @@ fn each_full_segment_is_uncached_by_the_next_step() {
     rig.reopen();
 }
 
-/// If preparation has fallen behind, the writer uses the part that is filled, extended to at least 1 MiB.
+/// If the next segment is needed before it is fully zero-filled, the writer uses only the filled part, extended to at least 1 MiB.
 #[test]
 fn a_log_that_overtakes_its_next_segment_finishes_it() {
     let mut rig = Rig::new();

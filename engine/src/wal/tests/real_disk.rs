@@ -90,8 +90,8 @@ fn a_full_disk_is_distinguished_from_other_errors() {
     assert!(!error(libc::EIO).is_no_space());
 }
 
-/// A segment's zeroes are written in small chunks. A small append must dirty only one or two of those chunks in the page cache, and not a large
-/// folio. The test checks that the kernel writes about that many bytes per sync.
+/// Segments are zero-filled in small chunks, so that the page cache does not use large folios for them. The test checks that syncing a small
+/// append writes only about one or two such chunks.
 #[test]
 fn an_append_writes_about_a_piece_of_the_fill() {
     let dir = tempfile::tempdir().unwrap();
@@ -143,8 +143,8 @@ fn direct_and_cached_writes_make_the_same_files_c1() {
     assert!(direct.len() > 10 && direct == cached, "{} and {} segments", direct.len(), cached.len());
 }
 
-/// The reader's page faults load the segment's last page, and the zeroes after it, into the page cache. Direct writes bypass that cache, but the
-/// reader must still see them.
+/// A reader at the end of the log brings the last page, and the zeroes after it, into the page cache. The reader must still see later
+/// entries, although direct writes bypass that cache.
 #[test]
 fn a_reader_at_the_end_of_the_log_sees_every_direct_write_c9() {
     let (dir, entries) = (tempfile::tempdir().unwrap(), entries_of_all_sizes(1_500));

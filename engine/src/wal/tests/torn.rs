@@ -101,7 +101,7 @@ fn torn_tail_each_subset_of_sectors_t95() {
     assert_eq!(seen[3], 1, "all sectors are needed for all entries");
 }
 
-/// Below the largest `synced_to`, any damaged byte makes recovery fail, both in the last segment and in earlier ones.
+/// Damage to data that a Batch records as synced (`synced_to`) makes recovery fail, both in the last segment and in earlier ones.
 #[test]
 fn damage_below_the_watermark_is_refused_t95() {
     let mut rig = Rig::new();

@@ -105,7 +105,7 @@ impl Inode {
         Some(self.last_synced.contains(&page))
     }
 
-    /// Picks a dirty page and a different page of the file to which it will be misdirected.
+    /// Picks the two pages of a misdirected write: a dirty page, and the wrong page to which its data will be written.
     pub(super) fn draw_misdirection(&self, random: &mut SplitMix64) -> Option<(usize, usize)> {
         let pages = self.size.div_ceil(PAGE) as u64;
         let page = *self.dirty.iter().nth(random.below(self.dirty.len().max(1) as u64) as usize)?;
