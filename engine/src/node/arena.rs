@@ -38,7 +38,7 @@ impl Arena {
         kept
     }
 
-    /// Releases surplus free blocks. The number kept is the number of blocks started since the last call, plus one. Call this about once a second.
+    /// Releases surplus free blocks, keeping as many as were started since the last call, plus one. Call this about once a second.
     pub fn settle(&mut self) {
         let most = std::mem::take(&mut self.begun) + 1;
         let mut free = 0;

@@ -18,7 +18,6 @@ pub struct Dial {
     has_failed: bool,
     /// An extra delay that lets the peer dial first.
     yields: Span,
-    /// The random number generator for jitter.
     random: SplitMix64,
 }
 

@@ -38,7 +38,7 @@ pub struct Links<K> {
     members: Vec<Member>,
     /// The members in this node's settings, whose addresses may be more recent.
     configured: Vec<Member>,
-    /// Processes that present a member's disk id, and were checked or wait to be checked by a probe of that member's recorded address (C-77).
+    /// The checks, pending or finished, of whether a connecting process runs on a copy of a member's data directory (C-77).
     claims: Vec<Claim>,
 }
 
@@ -73,7 +73,7 @@ struct Route<K> {
     dial: Dial,
     /// The admitted connection.
     connection: Option<K>,
-    /// The peer has refused this node recently, so its next connection is admitted only after a short wait for another refusal.
+    /// The peer has refused this node recently. Before admitting the peer's next connection, this node waits briefly in case it is refused again.
     is_doubted: bool,
     /// When the last attempt began.
     called: Time,
@@ -86,7 +86,6 @@ struct Connection {
     is_dialled: bool,
     /// The handshake deadline or, once the connection is up, the time at which it came up.
     at: Time,
-    /// The peer's HELLO.
     hello: Option<Hello>,
 }
 
@@ -331,7 +330,7 @@ impl<K: Copy + Ord> Links<K> {
         LinkAction::Drop("the probe is complete")
     }
 
-    /// Admits a connection in [`Stage::Doubted`], because its next frame is not a refusal or has not arrived in time.
+    /// Admits a connection in [`Stage::Doubted`]. Call this when the peer sends a frame other than a refusal, or sends nothing in time.
     pub fn trusted(&mut self, now: Time, key: K, replica: &mut Replica) -> LinkAction<K> {
         let hello = self.connections.get_mut(&key).and_then(|connection| connection.hello.take());
         hello.map_or(LinkAction::Wait, |hello| self.up(now, key, hello, replica))

@@ -23,12 +23,12 @@ pub struct Explained {
     pub decoded: Time,
 }
 
-/// The kind of a traced request, which determines the completion that answers it.
+/// The kind of a traced request, used to recognise its reply among the replica's completions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum What {
     /// A write, answered by its own completion.
     Write,
-    /// A read, answered by the read permit with this token on its io loop.
+    /// A read. The token identifies its read permit within its io loop.
     Read(u64),
 }
 
@@ -374,7 +374,7 @@ mod tests {
         assert!(open.is_none());
     }
 
-    /// A client may use one request id for many requests. Each of those requests has its own reply and its own credit.
+    /// A client may reuse a request id, and each request with that id must still get its own reply and return its own credit.
     #[test]
     fn only_the_first_reply_with_the_traced_id_is_held() {
         let (mut trace, explained) = proposed();

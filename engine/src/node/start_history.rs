@@ -10,8 +10,8 @@
 //! end 5f1d22ab                                            CRC-32C of the lines above
 //! ```
 //!
-//! The run counter is initialised to the Unix time in seconds. If the file is lost, the new counter is therefore far above any value that
-//! other nodes have recorded, and they do not compare their records with the new history.
+//! The run counter starts at the Unix time in seconds. If the file is lost, the new counter is therefore far above the values that other
+//! nodes have recorded. Those nodes then skip the comparison, and do not mistake the directory for a copy.
 
 use std::io;
 use std::path::{Path, PathBuf};

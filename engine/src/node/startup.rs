@@ -46,9 +46,9 @@ pub enum StorageError {
     SnapshotsDamaged(WalError),
     /// A snapshot could not be opened.
     Snapshot(SnapshotError),
-    /// There is a snapshot, and the meta files say that the node belongs to no cluster.
+    /// There is a snapshot, although the meta files say that the node belongs to no cluster.
     StraySnapshot(Summary),
-    /// The node in this directory was restored from a backup, and has no snapshot.
+    /// The node in this directory was restored from a backup, but its snapshot is missing.
     NotRestored(PathBuf),
 }
 

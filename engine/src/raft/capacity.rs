@@ -1,5 +1,5 @@
-//! Capacity for new entries (C-41): which writes a node's free disk space and memory still allow. Followers report their capacity. A leader
-//! accepts only writes that a majority can store, and steps down if enough other nodes to form a majority have more capacity than it has.
+//! A node's *capacity* is the kinds of writes that its free disk space and memory still allow (C-41). Followers report theirs to the leader,
+//! which accepts only writes that a majority can store. The leader steps down if a majority of the voters has more capacity than it has.
 
 use std::cmp::Reverse;
 
@@ -15,7 +15,7 @@ pub(super) struct Capacities {
     pub(super) own: Capacity,
     /// The capacity of a majority, as of the last `ready`.
     pub(super) majority: Capacity,
-    /// The time since which enough other voters to form a majority have had more capacity than this node. `None` if too few have more.
+    /// Since when a majority of the voters has had more capacity than this node, or `None` if that is not the case.
     others_have_more: Option<Time>,
 }
 
@@ -30,8 +30,8 @@ impl Raft {
         self.capacities.own = capacity;
     }
 
-    /// The capacity for proposals on this node. A leader is limited by both its own capacity and that of a majority. A leader that is about to
-    /// step down for lack of capacity draws on its reserve until then, to keep the effect on clients small.
+    /// The capacity for proposals on this node. On a leader, this is the lower of its own capacity and the majority's. As an exception, a leader
+    /// that is about to step down for lack of capacity uses its reserved space until then, so that clients see fewer refusals.
     pub fn capacity(&self) -> Capacity {
         let Capacities { own, majority, others_have_more, .. } = self.capacities;
         match self.is_leader() {
@@ -53,9 +53,8 @@ impl Raft {
         self.capacities = Capacities { own, majority, others_have_more };
     }
 
-    /// Leader: whether to step down because other voters have reported more capacity for two election timeouts. Without the delay, this node
-    /// would step down whenever all nodes regain capacity and it is the last to notice. Those voters form a majority without this node, so the
-    /// next leader has a quorum.
+    /// Leader: whether to step down because a majority of the voters has had more capacity than this node for two election timeouts. Those
+    /// voters give the next leader a quorum. The delay avoids a needless election when all nodes regain capacity and this node notices last.
     pub(super) fn should_yield(&self, now: Time) -> bool {
         let timeout = self.settings.tuning.election_timeout_min.times(2);
         let is_due = self.capacities.others_have_more.is_some_and(|since| now.since(since) >= timeout);

@@ -1,8 +1,8 @@
 //! Divergence detection (C-43). The leader asks the voters for the digest of their state at one index. The digest of the majority counts as
 //! correct, and a node with a different digest stops.
 //!
-//! The exchange is piggybacked on replication messages. A digest field includes the version of the digest definition. A node ignores
-//! versions that it does not know, and releases without digests leave the fields 0:
+//! The exchange is piggybacked on replication messages. Each digest carries the version of the algorithm that computed it, and a node
+//! ignores versions that it does not know. Releases that predate digests send 0 in these fields:
 //!
 //! ```text
 //!  leader    AppendEntries  index, request    to voters that have not answered, until a majority agrees
@@ -33,7 +33,7 @@ pub struct Digest(u64);
 /// This node's recent digests, and the results of comparing them with the majority's.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Digests {
-    /// This node's digests at the most recent digest indexes, oldest first. All nodes compute digests at the same indexes.
+    /// This node's most recent digests, oldest first. All nodes compute digests at the same log indexes.
     own: VecDeque<(Index, Digest)>,
     /// The majority's digest, at an index that this node may not have applied yet.
     agreed: Option<(Index, Digest)>,

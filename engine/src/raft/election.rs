@@ -8,7 +8,7 @@ use super::progress::Progress;
 use super::{quorum, Campaign, Follower, Leader, Raft, Role};
 use crate::time::{Span, Time};
 
-/// C-15: the delay between the early PreVotes of consecutive ranks, and the random jitter that separates nodes of equal rank.
+/// C-15: the delay per rank before an early PreVote (see [`Raft::start_early`]). `RANK_SPREAD` adds jitter to separate nodes of equal rank.
 const RANK_STEP: Span = Span::millis(15);
 const RANK_SPREAD: Span = Span::millis(5);
 /// C-15: a failed early PreVote is retried after a random delay in this range, at most `RETRIES` times.
@@ -16,8 +16,8 @@ const RETRY: (Span, Span) = (Span::millis(50), Span::millis(100));
 const RETRIES: u32 = 3;
 /// C-15: a node that grants a PreVote delays its own by at least this much.
 const GRANT_POSTPONES: Span = Span::millis(50);
-/// C-15: the extra delay of an early PreVote after this node's promise not to vote (C-14) has expired. The other nodes made the same promise
-/// for the leader's read lease, and theirs may expire slightly later.
+/// C-15: how long an early PreVote waits after the read lease stops blocking this node's vote (C-14). The other nodes may be blocked for
+/// slightly longer, and would refuse the PreVote.
 const PROMISES_SPREAD: Span = Span::millis(2);
 
 /// The timers of a node that is not the leader.
@@ -63,9 +63,8 @@ impl Raft {
         self.timers.election = now + delay + self.random.span(min, min.times(2));
     }
 
-    /// Picks a random timeout for the leader's next message. The range is narrower than the range used after a lost campaign. The lower bound
-    /// ensures that leader stickiness has expired when the first node campaigns. The range is still wide enough that two nodes rarely campaign
-    /// at the same time.
+    /// Picks how long to wait for the leader's next message: 1 to 1.5 times the minimum election timeout. The lower bound ensures that leader
+    /// stickiness has expired when the first node campaigns. The range is narrower than after a lost campaign, but ties are still rare.
     fn draw_leader_timeout(&mut self, now: Time) {
         let min = self.settings.tuning.election_timeout_min;
         self.timers.election = now + self.random.span(min, min.times(3).half());
@@ -188,8 +187,8 @@ impl Raft {
         }
     }
 
-    /// Handles a PreVote reply. `term` is the envelope's term, which in a grant echoes the requested term. PreVote replies and vote replies are
-    /// different message kinds, so neither can be counted as the other (T-15).
+    /// Handles a PreVote reply. `term` comes from the envelope; if the PreVote is granted, it is the term that this node asked for. PreVote
+    /// replies and vote replies are different message kinds, so neither can be counted as the other (T-15).
     pub(super) fn pre_vote_answered(&mut self, now: Time, from: NodeId, term: Term, granted: bool) {
         let asked = self.hard_state.term.next();
         sabotage!(PreVoteCountsAsVote: {

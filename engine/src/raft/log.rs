@@ -115,7 +115,7 @@ impl Log {
         self.tail.get(usize::try_from(position).ok()?)
     }
 
-    /// The chain value at `index`, if it is known without reading the disk.
+    /// The value of the log's hash chain at `index`, if it is known without reading the disk.
     pub(super) fn chain_at(&self, index: Index) -> Option<Chain> {
         if index == self.base.id.index {
             return Some(self.base.chain);
@@ -216,8 +216,8 @@ impl Log {
         std::mem::take(&mut self.restarted).then_some(self.base)
     }
 
-    /// Adds all entries that are not in an append yet to `entries`, and records append `sequence` as in flight. The append also covers a
-    /// pending restart of the log.
+    /// Adds the entries that are not in any append yet to `entries`, and records append `sequence` as in flight. If [`Log::restart`] has set a
+    /// new base, this append also makes that base durable.
     pub(super) fn hand_over(&mut self, sequence: AppendSequence, now: Time, entries: &mut Vec<Entry>) {
         let first = self.handed.next();
         let skip = usize::try_from(first.0.saturating_sub(self.tail_first().0)).expect("a tail fits memory");
@@ -231,8 +231,8 @@ impl Log {
         self.handed < self.last.id.index
     }
 
-    /// Records that append `sequence` and all earlier ones have completed. An index is durable only when the *last* append that writes it has
-    /// completed, so entries that an append in flight overwrites do not count (C-10).
+    /// Records that append `sequence` and all earlier ones have completed. An index that a later append is still overwriting does not become
+    /// durable until that append completes too (C-10).
     pub(super) fn persisted(&mut self, sequence: AppendSequence, now: Time) {
         self.completed = now;
         while self.in_flight.front().is_some_and(|append| append.sequence <= sequence) {
@@ -245,8 +245,8 @@ impl Log {
         self.durable = durable;
     }
 
-    /// The time since which appends have been in flight and none has completed. Each completion resets the time, so a disk that is merely slow
-    /// does not count as hung (C-13).
+    /// When the log began waiting for the disk, or `None` if no append is in flight. Each completed append resets the time, so a disk that is
+    /// merely slow does not count as hung (C-13).
     pub(super) fn waiting_since(&self) -> Option<Time> {
         self.in_flight.front().map(|append| append.since.max(self.completed))
     }

@@ -121,8 +121,8 @@ impl Raft {
         next.voters.iter().filter(is_here).count() >= quorum::majority(next.voters.len())
     }
 
-    /// Leader: whether it is still waiting for a connected voter's first acknowledgement in this term, and that voter has not timed out. If so,
-    /// the leader will soon know whether the voter is up to date.
+    /// Leader: whether a connected voter has neither acknowledged anything in this term nor timed out. If so, the leader will soon know
+    /// whether that voter is up to date.
     pub fn awaits_first_replies(&self, now: Time) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let timeout = self.settings.tuning.election_timeout_min;
@@ -220,7 +220,7 @@ impl Raft {
         self.configuration().voters.iter().map(|member| member.id).filter(|id| *id != own).collect()
     }
 
-    /// Whether replies from this node count. They count only if the configuration lists the node with this id and this incarnation (C-30).
+    /// Whether replies from `from` count. The configuration must list both its node id and its disk id, `incarnation` (C-30).
     pub(super) fn counts(&self, from: NodeId, incarnation: Incarnation) -> bool {
         sabotage!(StrangersCount, self.configuration().names(from, incarnation), true)
     }

@@ -73,13 +73,11 @@ pub struct Raft {
     hard_state: HardState,
     /// The hard state most recently passed to the log writer in an append.
     handed_hard_state: HardState,
-    /// The hard state on disk.
     durable_hard_state: HardState,
     hard_states_in_flight: VecDeque<(AppendSequence, HardState)>,
     sequence: AppendSequence,
     log: Log,
     commit: Index,
-    /// The last index that the state machine has applied.
     applied: Index,
     /// The last index that `ready` has returned for applying.
     delivered: Index,
@@ -89,7 +87,7 @@ pub struct Raft {
     snapshots: Snapshots,
     capacities: Capacities,
     digests: Digests,
-    /// The id most recently given to a ReadIndex request, called its context (T-69).
+    /// The id of the latest ReadIndex request. Such an id is called a *context* (T-69).
     context: u64,
     /// Queue time and sync time of the last completed append, in microseconds.
     disk_us: (u32, u32),
@@ -336,7 +334,7 @@ impl Raft {
 
     /// Clears `ready` and fills it with the work that follows from the inputs so far.
     ///
-    /// `now` must be read after those inputs were received, because read lease promises are timed from it (C-14).
+    /// Read the clock for `now` after receiving those inputs, because a follower's promise not to vote is timed from `now` (read lease, C-14).
     pub fn ready(&mut self, now: Time, ready: &mut Ready) {
         self.derive(now, ready, Raft::deliver);
     }
@@ -471,7 +469,6 @@ impl Raft {
         self.commit
     }
 
-    /// The last index that the state machine has applied.
     pub fn applied_index(&self) -> Index {
         self.applied
     }
@@ -717,9 +714,9 @@ impl Raft {
     }
 }
 
-/// Raises the stored term to `last`, the term of the last log entry, if the stored term is lower. The stored term is lower if a snapshot file
-/// became durable before the snapshot's term did. The node can safely start in the higher term, because it has sent no message in that term.
-/// The node records a vote for itself, so it grants no vote in that term. No candidate needs the vote, because the term already had a leader.
+/// Raises the stored term to `last`, the term of the last log entry. This is needed after a crash between syncing a snapshot and syncing its
+/// term. The higher term is safe, because the node has sent no message in it. The node also records a vote for itself, which prevents it
+/// from voting for another node in that term. That blocks no election, because the term already had a leader.
 fn raised(hard_state: HardState, last: Term, own: NodeId) -> HardState {
     if hard_state.term >= last {
         return hard_state;

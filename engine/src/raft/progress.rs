@@ -11,7 +11,7 @@ use crate::time::{Span, Time};
 #[derive(Clone, Debug)]
 pub(super) struct Progress {
     pub(super) id: NodeId,
-    /// The incarnation of the follower's data directory that this progress refers to.
+    /// The follower's disk id. The progress is valid only for that data directory.
     pub(super) incarnation: Incarnation,
     /// The follower counts towards a majority.
     pub(super) votes: bool,
@@ -53,8 +53,8 @@ pub(super) struct Progress {
 /// How the leader replicates to a follower. The states are named as in etcd.
 #[derive(Clone, Debug)]
 pub(super) enum State {
-    /// The leader does not know up to which index the logs match. The leader sends one AppendEntries at a time for the follower's
-    /// consistency check, and repeats it with each heartbeat (C-12).
+    /// The leader is searching for the index up to which the logs match. It keeps one AppendEntries outstanding, and repeats that message
+    /// with each heartbeat (C-12).
     Probe {
         /// The round in which the outstanding probe was last sent, or `None` if no probe is outstanding.
         outstanding: Option<Round>,
@@ -154,8 +154,8 @@ impl Progress {
         self.lacks_commit(commit) && self.commit_notice_at <= now
     }
 
-    /// Updates the timer for sending the commit index in a message of its own. Call this after sending. That message cannot be sent while its
-    /// previous entry is still being read from the log, and is then retried with the next heartbeat.
+    /// Stops the commit notice timer once the follower has been sent `commit`. Call this after sending. A notice that was due but not sent,
+    /// because the entry before `next` is still being read from disk, is retried after a heartbeat interval.
     pub(super) fn end_commit_notice(&mut self, now: Time, commit: Index, heartbeat: Span) {
         if !self.lacks_commit(commit) {
             self.commit_notice_at = Time::NEVER;
@@ -178,8 +178,8 @@ impl Progress {
         self.fetched.clear();
     }
 
-    /// Stores old entries read from the log. Discards them if they start after `next`, which happens if `next` has moved back since the read was
-    /// requested. Such entries cannot be sent, because a message must have no gap between its previous entry and its first entry.
+    /// Stores old entries read from the log. If `next` has moved back in the meantime and the entries start after it, they are discarded,
+    /// because sending them would leave a gap.
     pub(super) fn fetched(&mut self, entries: Vec<Entry>) {
         self.fetching = false;
         let serves = entries.first().is_some_and(|first| first.header.id.index <= self.next);

@@ -15,12 +15,12 @@ use super::{quorum, Raft, Role};
 use crate::limits;
 use crate::time::{Span, Time};
 
-/// The maximum number of times per span that the leader requests promises. The leader remembers this number of requests, because a promise
-/// made for any older request has already expired.
+/// How many times per lease span the leader may ask followers to renew their promise not to vote. The leader remembers only this many
+/// requests, because the promises for older requests have already expired.
 const RENEWALS_PER_SPAN: usize = 3;
 
-/// A leader's requests for read lease promises. The promises are stored in each follower's [`Progress`](super::progress::Progress), so they are
-/// dropped when the follower is removed.
+/// The leader's requests that followers promise not to vote. Each promise is stored in the follower's
+/// [`Progress`](super::progress::Progress), so it is dropped when the follower is removed.
 #[derive(Clone, Debug)]
 pub(super) struct ReadLease {
     /// The latest rounds that requested promises, newest first, each with its start time.
@@ -38,7 +38,7 @@ impl ReadLease {
     pub(super) const NONE: ReadLease =
         ReadLease { asked: [None; RENEWALS_PER_SPAN], is_wanted: false, next_check: Time::NEVER, is_renounced: false };
 
-    /// Returns true if round `next` must begin now, to ask for promises.
+    /// Whether round `next` must begin now in order to renew the read lease.
     pub(super) fn renew_if_due(&mut self, now: Time, next: Round, span: Span) -> bool {
         let interval = Span(span.0 / RENEWALS_PER_SPAN as u64);
         let age = self.asked[0].map(|(_, begun)| now.since(begun));
@@ -53,13 +53,13 @@ impl ReadLease {
         is_due
     }
 
-    /// Whether the messages of this round ask for a promise.
+    /// Whether the messages of this round ask followers to promise not to vote.
     pub(super) fn asks_in(&self, round: Round) -> bool {
         self.asked[0].is_some_and(|(asked, _)| asked == round)
     }
 
-    /// The time until which the leader may rely on the promise in `reply`. The follower made the promise after the echoed round had begun, and
-    /// therefore after all earlier rounds had begun. The time is counted from the start of the latest of those rounds that requested a promise.
+    /// Until when the leader may rely on the follower's promise not to vote. The time is counted from the start of the latest round, at or before
+    /// `reply.round`, that asked for a promise. This is safe because the follower made its promise after that round had begun.
     pub(super) fn reliable_until(&self, reply: &AppendReply, span: Span) -> Option<Time> {
         let is_echoed = |round: Round| sabotage!(LeaseByUnechoedRound, round <= reply.round, true);
         let (_, begun) = self.asked.iter().flatten().find(|(round, _)| is_echoed(*round))?;
@@ -91,8 +91,8 @@ impl Raft {
         quorum::committed_with(Some(Time::NEVER), voters.map(|peer| peer.promised_until))
     }
 
-    /// Puts the span into the hard state. A follower makes promises only once the span is durable. Does nothing during a campaign, because a
-    /// candidate must have no unsynced change to its hard state when it wins.
+    /// Stores the read lease's duration in the hard state. A follower takes part in read leases only once that value is durable. Does nothing
+    /// during a campaign, because a candidate's hard state must be fully synced when it wins.
     pub fn store_lease_span(&mut self) {
         if matches!(self.role, Role::Follower(_) | Role::Leader(_)) {
             self.hard_state.lease_span_us = self.hard_state.lease_span_us.max(self.lease_span().as_micros());
@@ -104,7 +104,7 @@ impl Raft {
         matches!(&self.role, Role::Leader(leader) if leader.read_lease.is_renounced)
     }
 
-    /// The span that this node requests as a leader, and the longest that it promises as a follower.
+    /// The read lease's duration. As leader, this node requests that duration; as follower, it grants at most that duration.
     pub(super) fn lease_span(&self) -> Span {
         Span::millis(limits::READ_LEASE_SPAN_MS).min(self.settings.tuning.election_timeout_min.half())
     }
@@ -120,7 +120,7 @@ impl Raft {
         span_us
     }
 
-    /// Whether a promise forbids this node to vote for another.
+    /// Whether this node has promised a leader not to vote, and the promise is still in force.
     pub(super) fn has_promised(&self, now: Time) -> bool {
         sabotage!(VoteDespitePromise, now < self.timers.promised_until, false)
     }

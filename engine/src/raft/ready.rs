@@ -19,11 +19,10 @@ use crate::time::Span;
 pub struct Settings {
     pub id: NodeId,
     pub cluster: ClusterId,
-    /// The incarnation of this node's data directory.
+    /// The disk id, which identifies this node's data directory.
     pub incarnation: Incarnation,
     /// The random seed for timeouts and read contexts. Each process must use a different seed.
     pub seed: u64,
-    /// Timeouts and limits.
     pub tuning: Tuning,
 }
 
@@ -128,7 +127,6 @@ pub enum Input {
     Disconnected(NodeId),
     /// An append and all earlier appends are durable. Completions arrive in sequence order.
     Persisted {
-        /// The append that has completed.
         sequence: AppendSequence,
         /// How long the append was queued, in microseconds.
         queue_us: u32,
@@ -191,7 +189,7 @@ pub enum ChangeRefused {
     NotLeader {
         leader: Option<NodeId>,
     },
-    /// Another change is in progress, or the leader has committed nothing in its term yet, or it is not accepting entries right now.
+    /// The leader cannot make a change now: another is in progress, no entry of this term is committed yet, or proposals are blocked.
     Busy,
 }
 
@@ -237,7 +235,7 @@ pub struct Append {
     pub hard_state: Option<HardState>,
     /// The cluster identity. Set only during cluster formation.
     pub identity: Option<ClusterIdentity>,
-    /// If set, the whole log is discarded before `entries` are written, and continues after this position. A durable snapshot ends here (C-5).
+    /// If set, the existing log is discarded and `entries` follow this position. A durable snapshot ends at this position (C-5).
     pub base: Option<Position>,
     /// Consecutive entries. Existing entries at or after the index of the first new entry are replaced (C-1).
     pub entries: Vec<Entry>,
@@ -319,7 +317,6 @@ pub struct LogRead {
     pub term: Term,
     /// The first index given in the request.
     pub from: Index,
-    /// The entries, or the reason why there are none.
     pub result: LogReadResult,
 }
 

@@ -164,8 +164,8 @@ impl Raft {
         progress.need_snapshot(now, newest);
     }
 
-    /// Builds a checked AppendEntries: one whose previous entry the follower verifies, unlike a heartbeat. Returns `None` and requests a log
-    /// read if the required entries are not in memory.
+    /// Builds an AppendEntries that carries Raft's consistency check, which heartbeats omit. Returns `None` and requests a log read if the
+    /// required entries are not in memory.
     fn checked(&mut self, progress: &mut Progress, with_entries: bool) -> Option<AppendEntries> {
         let previous = self.log.id_at(progress.next.previous()).expect("next is at most one past the end");
         let sent = progress.sent.filter(|(id, _)| *id == previous).map(|(_, chain)| chain);
@@ -324,7 +324,7 @@ impl Raft {
         self.commit_up_to(on_majority);
     }
 
-    /// Leader: whether the next commit must wait for a follower's reply, so that a sync of the leader's own log would not advance the commit index.
+    /// Leader: whether too few followers have acknowledged new entries, so that syncing the leader's own log would not commit anything.
     pub fn waits_for_followers(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let last = self.log.last().index;
@@ -512,7 +512,7 @@ impl Raft {
     }
 }
 
-/// The result of a follower's processing of an AppendEntries that is not a heartbeat.
+/// The result of handling a non-heartbeat AppendEntries on a follower.
 enum Accepted {
     /// The log matches the leader's up to this index.
     Matched(Index),

@@ -7,8 +7,8 @@ use super::progress::Progress;
 use super::{Raft, Role};
 
 impl Progress {
-    /// Whether the reply proves that the follower has lost an entry that it acknowledged. A rejection from before the acknowledgement can arrive
-    /// late and proves nothing, so the reply must echo a round that began after the acknowledgement.
+    /// Whether the reply proves that the follower has lost an entry that it acknowledged. The reply must belong to a round that began after the
+    /// acknowledgement. Otherwise it could be an old rejection that arrived late.
     pub(super) fn is_rollback(&self, reply: &AppendReply) -> bool {
         let lacks = reply.reject.is_some_and(|reject| reject.rejected <= self.matched);
         sabotage!(RollbackIgnored, lacks && reply.round > self.matched_in, false)

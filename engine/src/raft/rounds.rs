@@ -16,11 +16,11 @@ use crate::time::{Span, Time};
 pub(super) enum Reader {
     /// A request from this node's own clients, with its token.
     Local(u64),
-    /// A request from a follower, with the follower's context.
+    /// A request from a follower, with the id that the follower gave it.
     Peer(NodeId, u64),
 }
 
-/// A leader's reads. Each waits for the confirmation of a round that *began after it arrived* (C-18).
+/// A leader's pending reads. Each waits until a majority confirms a round that *began after the read arrived* (C-18).
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reads {
     /// Reads that have arrived since the last round began.
@@ -40,11 +40,11 @@ pub(super) struct Forwarded {
     count: usize,
 }
 
-/// A batch of reads that arrived together. Every request for the batch was sent after the reads arrived, so the reply to any of the requests
-/// is valid. Replies to older requests must be accepted: if a round trip takes longer than the retry timeout, every reply arrives after a retry.
+/// A batch of reads for which a follower has requested a read index, possibly several times. A reply to any of these requests is valid,
+/// since all were sent after the reads arrived. Accepting only the latest would starve reads if the round trip exceeded the retry timeout.
 #[derive(Clone, Debug)]
 pub(super) struct Asked {
-    /// The context of each request sent for this batch. Contexts are never reused.
+    /// The id of each request sent for this batch. Ids are never reused.
     contexts: Vec<u64>,
     /// When the last request was sent.
     at: Time,
@@ -93,7 +93,7 @@ impl Raft {
         self.reads_done.push(ReadState { token, result: Err(ReadRefused { leader }) });
     }
 
-    /// Refuses all pending reads. A change of leader takes precedence even over an answer that is about to be given (T-70).
+    /// Refuses all pending reads after a change of leader, including those that were about to be answered (T-70).
     pub(super) fn refuse_all_reads(&mut self) {
         let tokens: Vec<u64> = match &mut self.role {
             Role::Leader(Leader { reads, .. }) => {
@@ -118,8 +118,8 @@ impl Raft {
         }
     }
 
-    /// Handles the leader's ReadIndex reply. Contexts are unique within this process and are dropped at each change of leader or term, so a
-    /// stale reply matches no read (T-69).
+    /// Handles the leader's ReadIndex reply. A stale reply matches no read, because the request id `context` is unique within this process,
+    /// and pending ids are forgotten at each change of leader or term (T-69).
     pub(super) fn read_index_answered(&mut self, from: NodeId, context: u64, index: Option<Index>) {
         let Role::Follower(follower) = &mut self.role else { return };
         if follower.leader != Some(from) {

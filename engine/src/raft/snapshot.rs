@@ -54,8 +54,8 @@ impl Snapshots {
     /// snapshots, the newest that ends at or below `floor` is chosen. If all end above `floor` and the list of snapshots is full, the oldest is
     /// chosen, and compaction stops waiting for lagging followers.
     ///
-    /// The result may equal `base`, and there can still be segments to delete. If recovery could not verify the entries before the snapshot, the
-    /// base is at that snapshot although the older segments are still on disk.
+    /// The result may equal `base` and still free segments. This happens when recovery could not verify the entries before a snapshot: it then
+    /// moved the base to that snapshot, but left the older segments on disk.
     fn compaction_point(&self, base: Index, floor: Index) -> Option<Position> {
         let newest = sabotage!(CompactedToNewest, 1, 0);
         let older = self.ends.iter().take(self.ends.len().saturating_sub(newest));
@@ -78,8 +78,8 @@ impl Raft {
         }
     }
 
-    /// Records that the snapshot ending at `last` is damaged. If it is the newest snapshot, then until another snapshot is taken the node offers
-    /// no snapshot, and does not compact the log up to the previous snapshot.
+    /// Records that the snapshot ending at `last` is damaged. If it is the newest one, the node stops offering snapshots and postpones
+    /// compacting the log up to the previous snapshot. Both resume once a new snapshot is taken.
     pub fn snapshot_damaged(&mut self, last: Index) {
         let snapshots = &mut self.snapshots;
         if snapshots.newest.take_if(|newest| newest.last.index == last).is_some() {

@@ -80,8 +80,8 @@ impl Raft {
         }
     }
 
-    /// Handles TIMEOUT_NOW. The leader may have abandoned the transfer since, so the rest of the input batch is processed before the campaign
-    /// starts ([`Raft::campaign_after_timeout_now`]).
+    /// Records a TIMEOUT_NOW. The campaign starts only after the rest of the input batch ([`Raft::campaign_after_timeout_now`]), because a
+    /// later message in the batch may show that the leader has abandoned the transfer.
     pub(super) fn timeout_now_received(&mut self, from: NodeId) {
         if let Role::Follower(follower) = &mut self.role {
             follower.has_timeout_now = follower.leader == Some(from);

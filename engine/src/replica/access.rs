@@ -35,7 +35,7 @@ impl PublishedUsers {
         self.known.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Brings a copy up to date. Costs a comparison while nothing changes.
+    /// Updates the caller's copy of the user table. Costs only one comparison if the table has not changed.
     #[inline]
     pub fn refresh(&self, copy: &mut KnownUsers) {
         if self.generation.load(Ordering::Relaxed) != copy.generation {
@@ -53,8 +53,8 @@ impl PublishedUsers {
 }
 
 impl Replica {
-    /// Publishes the user table at startup, including changes that are only in the log. Until a leader reports the commit index, the state
-    /// machine holds only the last snapshot, in which the user `default` may still have permissions that were revoked later.
+    /// Publishes the user table at startup, including changes that are logged but not applied yet. The state machine alone is not enough: until
+    /// a leader reports the commit index it holds only the last snapshot, where the user `default` may have permissions that were since revoked.
     pub(super) fn predict_users(&mut self, logged: &[protocol::Entry]) {
         if let Some(users) = sabotage!(StartForgetsUsers, self.store.predict_users(logged), None) {
             self.known_users = self.published.users.set(Arc::new(users), true);
@@ -74,8 +74,8 @@ impl Replica {
     }
 
     /// Refuses a write from a user who has no permissions at all, before the write uses log space. A write in the user's own session is let
-    /// through, because it may repeat an executed write, which only the log can show. If the session is gone or belongs to another user, the
-    /// reply is "session expired".
+    /// through: it may be a retry of an executed write, and that is detected only when its entry is applied. If the session is gone or belongs
+    /// to another user, the reply is "session expired".
     #[inline]
     pub(super) fn screen(&self, proposal: &Proposal) -> Option<WriteResult> {
         let Proposal { user, session, sequence, .. } = *proposal;

@@ -49,7 +49,7 @@ impl OwnCapacity {
         self.is_state_full
     }
 
-    /// The bytes of old versions that a view may pin, given the available memory.
+    /// The bytes of old key versions that a read view may keep in memory, given the available memory.
     pub(super) fn view_bytes_max(&self) -> u64 {
         self.view_bytes_max.unwrap_or(u64::MAX)
     }
@@ -77,7 +77,7 @@ impl Replica {
         self.capacity.state_bytes_max = bytes;
     }
 
-    /// The maximum bytes for the state together with its old versions, or together with a received snapshot.
+    /// The memory limit in bytes for the state plus its old key versions. The same limit applies to the state plus a received snapshot.
     pub(super) fn memory_ceiling(&self) -> u64 {
         let budgets = &self.settings.budgets;
         self.capacity.state_bytes_max.max(budgets.state).saturating_add(budgets.overdraft)
@@ -124,7 +124,7 @@ fn fits(capacity: Capacity, command: &Command<'_>, store: &Store) -> bool {
     }
 }
 
-/// The bytes of keys and values that an access adds to the state, without their overhead, or `None` if that cannot be told in advance.
+/// The bytes of keys and values that `access` adds to the state, excluding overhead, or `None` if the amount is not known in advance.
 fn growth(access: &Access<'_>, store: &Store) -> Option<i64> {
     let bytes = |bytes: &[u8]| i64::try_from(bytes.len()).expect("a key and a value fit memory");
     let (key, value) = (bytes(access.key), bytes(access.value));

@@ -1,7 +1,7 @@
 //! The offset between log time and the wall clock, used to convert to and from Unix times (C-72).
 //!
-//! Each entry that logs the time carries the offset. The offset is not part of the state, because the log holds only relative times. A node
-//! that lacks the offset after a restart executes entries identically, and reports estimates until the leader logs the offset again.
+//! Each entry that logs the time carries the offset. The state machine does not need the offset, because commands in the log use relative
+//! times. A node that has lost it in a restart therefore executes entries identically, but reports estimated times until it is logged again.
 
 use bytes::Bytes;
 use protocol::command::Command;
@@ -53,7 +53,7 @@ impl Clock {
         self.by_logged_offset(now, term, log_time).unwrap_or(self.wall(now).0)
     }
 
-    /// Leader only: whether the log has an offset and a new one should be logged.
+    /// Leader only: whether the offset should be logged again. Always false until a first offset has been applied.
     pub(super) fn is_due(&self, now: Time, term: Term, log_time: LogTime) -> bool {
         self.applied.is_some() && (self.is_wanted || self.by_logged_offset(now, term, log_time).is_none())
     }
@@ -67,7 +67,7 @@ impl Clock {
 }
 
 impl Replica {
-    /// Like [`Replica::propose`], for a [`Command::DatedProgram`]. A write that has to wait keeps its Unix times.
+    /// Like [`Replica::propose`], for a [`Command::DatedProgram`]. A write that has to wait is returned with its Unix times unconverted.
     #[cold]
     pub(super) fn propose_dated(&mut self, now: Time, write: Waiting) -> Option<Waiting> {
         let leading = self.raft().and_then(|raft| Some((raft.term(), raft.log_time(now)?)));

@@ -11,7 +11,7 @@ use crate::raft::{Digest, Raft};
 const _: () = assert!(limits::DIGEST_INTERVAL.is_power_of_two());
 
 impl Replica {
-    /// Sets the number of entries between two digest comparisons, which must be a power of two. Allows comparisons in a short log.
+    /// Sets the number of entries between two digest comparisons, which must be a power of two. With a small value, even a short log has some.
     pub fn set_digest_interval(&mut self, interval: u64) {
         assert!(interval.is_power_of_two(), "an interval of {interval}");
         self.digest_interval = interval;
@@ -54,7 +54,7 @@ impl PublishedDigests {
         newest.into_iter().chain(kept.filter(|_| kept != newest))
     }
 
-    /// The last index at which this node's state is known to match a majority, or 0 if there has been none since startup.
+    /// The last index at which this node's state is known to match a majority's, or 0 if no comparison has matched since startup.
     pub fn equal(&self) -> Index {
         Index(self.equal.load(Ordering::Relaxed))
     }

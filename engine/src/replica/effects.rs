@@ -35,19 +35,17 @@ pub struct Settings {
     pub cluster_if_formed: ClusterId,
     /// The node never forms a cluster, and waits until an existing cluster admits it (C-32).
     pub joins: bool,
-    /// The history of this node's data directory. If the history names a former, damaged directory, the node belongs to `cluster_if_formed`
-    /// and may join no other cluster (C-34).
+    /// The history of this node's data directory. If the directory replaces a damaged one, the node still belongs to its old cluster,
+    /// `cluster_if_formed`, and may join no other (C-34).
     pub life: Life,
     /// The newest run of each other member, as recorded in this node's start history (C-38).
     pub seen: Vec<Seen>,
-    /// How long a voter must be present with a new data directory before its old directory is considered lost and is replaced (C-33). With
+    /// How long a voter must run with a new data directory before the cluster gives up the old one and admits the new one (C-33). With
     /// `None`, only an operator can replace a directory.
     pub replace_lost_after: Option<Span>,
     /// A random number, new for every process. View ids include it, so a restarted node rejects the views of its earlier process (C-21).
     pub boot: u64,
-    /// The seed for Raft's random numbers.
     pub seed: u64,
-    /// Raft's timeouts and limits.
     pub tuning: Tuning,
     /// The memory budgets. Raft's budgets are in `tuning`.
     pub budgets: Budgets,
@@ -55,11 +53,11 @@ pub struct Settings {
     pub snapshot_log_bytes_min: u64,
     /// The minimum log size between two snapshots, as a percentage of the state size. The larger of the two minimums applies.
     pub snapshot_state_percent: u64,
-    /// The bytes of old versions that a blocking snapshot (one that is never abandoned) may pin before writes are held back (C-21).
+    /// The bytes of old key versions that a snapshot may keep in memory before writes pause. Applies to snapshots that cannot be abandoned (C-21).
     pub snapshot_held_bytes_max: u64,
 }
 
-/// The newest run of another node that this node has recorded, with that node's disk id.
+/// Another node's disk id, and its latest process start that this node has recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seen {
     pub node: NodeId,
@@ -72,11 +70,11 @@ pub struct Seen {
 pub struct Recovered {
     /// The cluster identity, if the node belongs to a cluster.
     pub identity: Option<ClusterIdentity>,
-    /// The log and the hard state. Without a cluster identity the log is empty, and is used only if there is a snapshot.
+    /// The log and the hard state. A node without a cluster identity has an empty log, and ignores this field unless it has a snapshot.
     pub log: raft::Recovered,
     /// The snapshot that the state machine was restored from, which ends at the log's [`applied`](raft::Recovered::applied).
-    /// On a node that was restored from a backup and has no cluster identity yet, this is the initial snapshot, at its provisional position.
-    /// Once the cluster has chosen its id, the initial snapshot is no longer passed here.
+    /// A node that was restored from a backup passes the backup's snapshot here, at a provisional position, but only until its new cluster
+    /// has chosen an id.
     pub snapshot: Option<SnapshotFile>,
     /// The entries of the log that change users.
     pub user_changes: Vec<protocol::Entry>,
@@ -110,13 +108,12 @@ pub struct ReplyTo {
     pub request: RequestId,
 }
 
-/// A request from an io loop. Every request holds one of its loop's credits from decoding until the reply (C-26).
+/// A request from an io loop. Each holds one of the loop's flow-control credits from when it is decoded until it is answered (C-26).
 #[derive(Clone, Debug)]
 pub enum Request {
     /// A write.
     Propose {
         reply_to: ReplyTo,
-        /// The encoded command.
         body: Bytes,
         /// CRC-32C of `body`, computed by the io thread (C-8).
         body_checksum: u32,
@@ -124,7 +121,6 @@ pub enum Request {
         session: SessionId,
         /// Sequence within the session, or 0.
         sequence: Sequence,
-        /// The requesting user.
         user: UserId,
         /// When the client stops waiting; never [`Time::NEVER`].
         deadline: Time,
@@ -138,9 +134,8 @@ pub enum Request {
         /// The time at which the write stops waiting for a leader.
         deadline: Time,
     },
-    /// Requests one read permit for all linearizable reads of an io-loop iteration (C-18).
+    /// Requests a read permit, which confirms that the local state is up to date. One permit covers all linearizable reads of an iteration (C-18).
     Read {
-        /// The requesting io loop.
         io_loop: u16,
         /// Echoed in [`Completion::Read`]. Unique among the loop's pending read and view requests.
         token: u64,
@@ -149,7 +144,6 @@ pub enum Request {
     },
     /// Opens a view for a paged scan immediately. The scan already has its read permit, or needs none.
     OpenView {
-        /// The requesting io loop.
         io_loop: u16,
         /// Echoed in [`Completion::View`].
         token: u64,
@@ -173,14 +167,12 @@ pub enum Request {
         reply_to: ReplyTo,
         /// Only leases with a higher id are listed.
         after: SessionId,
-        /// The requesting user.
         user: UserId,
     },
     /// Changes the cluster membership.
     Change { reply_to: ReplyTo, change: Change },
     /// Reports that an io loop has gained its first watch or lost its last one.
     Watch {
-        /// The reporting io loop.
         io_loop: u16,
         /// Whether the loop has watches.
         is_on: bool,
@@ -245,7 +237,7 @@ pub enum Input {
     Tick,
     /// A peer's message, from an admitted connection.
     Peer(Envelope),
-    /// A peer's report that a leader has accepted a run of some node, from an admitted connection (C-38).
+    /// A peer reports that a leader has accepted a node's process start. Delivered only from admitted connections (C-38).
     StartReported { from: NodeId, report: StartReport },
     /// A peer connection is up: the peer's HELLO was admitted and ours was sent. A second connection replaces the first.
     Connected(Hello),
@@ -269,7 +261,6 @@ pub enum Input {
     },
     /// This node has reached a connected peer at the address that the peer advertises (C-37).
     Reached(Hello),
-    /// A request from an io loop.
     Request(Request),
     /// An append is durable; its `waiting` envelopes may be sent now. Completions come in order.
     Persisted {
@@ -290,8 +281,8 @@ pub enum Input {
     SnapshotFetched(Result<(Box<Restored>, u64), String>),
     /// The snapshot of [`Effects::fetch_snapshot`] is durable on this node, but does not fit into memory beside the current state.
     SnapshotStored,
-    /// This node's snapshot file is unreadable, or a check after a member's repeated fetches found it damaged. The snapshot is no longer
-    /// offered, and a new one is taken. Ignored unless it is the newest snapshot.
+    /// This node's snapshot file could not be read, or failed the check that runs when a member fetches it repeatedly. The replica stops
+    /// offering the snapshot and takes a new one. Ignored for any snapshot but the newest.
     SnapshotDamaged {
         /// The last index that the snapshot covers.
         last: Index,
@@ -350,7 +341,7 @@ pub struct Effects {
     pub append: Option<raft::Append>,
     /// Messages that may be sent at once.
     pub messages: Vec<Envelope>,
-    /// Reports of accepted runs of nodes (C-38), each with its receiver. They may be sent at once.
+    /// Reports that a leader has accepted a node's process start (C-38), each with its recipient. They may be sent at once.
     pub start_reports: Vec<(NodeId, StartReport)>,
     /// Replies, each with its io loop. The state that they refer to is already published.
     pub completions: Vec<(u16, Completion)>,
@@ -393,7 +384,7 @@ pub struct Stop {
 /// The reason why a process cannot continue with its data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mark {
-    /// The state differs from the majority's. The mark holds until the state is replaced (C-43).
+    /// The state differs from the majority's. The directory stays unusable until its state is replaced (C-43).
     Diverged,
     /// The cluster has removed this data directory from its members (C-35).
     Removed,
@@ -401,8 +392,8 @@ pub enum Mark {
     Replaced,
     /// The data directory is a copy, or was rolled back (C-38).
     Stale,
-    /// The log lacks acknowledged entries. If this run truncated a torn tail at startup, the cause is damage (C-34). Otherwise the directory
-    /// is stale.
+    /// The log lacks acknowledged entries. The directory counts as damaged if a torn tail was truncated at this startup (C-34), and as stale
+    /// otherwise.
     ShortLog,
     /// The directory is intact and holds a newer snapshot, which fits into memory only after a restart.
     Reload,
@@ -434,7 +425,7 @@ pub enum Completion {
     Changes(Arc<Changes>),
     /// The retained history of key changes, sent in reply to [`Request::Watch`] and after a snapshot is installed.
     History(Box<History>),
-    /// Returns this many credits, from requests that were already answered at their deadline (C-26).
+    /// Returns the given number of credits, for requests that timed out and were answered earlier (C-26).
     Credit(u32),
     /// The result of a [`Request::Read`]. The io loop holds the credits of reads, and returns them when it replies.
     Read {
@@ -537,7 +528,7 @@ pub enum NotLed {
 pub enum WriteResult {
     /// The write was committed, and the state machine executed or refused it at this revision. A repeated write gets the original result.
     Done(Outcome, Index),
-    /// The outcome of another request, queried at this revision.
+    /// The answer to a query about an earlier write's outcome, as of this revision.
     Fate(Fate, Index),
     /// The write was not executed and never will be.
     NotExecuted {

@@ -44,9 +44,9 @@ impl Replica {
         }
     }
 
-    /// Checks that all connected members, except one that the change removes, support the new level (C-36). Disconnected members that run
-    /// an older version cannot elect a leader. Every majority includes a node that has the change, and that node refuses their version and
-    /// has a longer log than they do.
+    /// Checks that all connected members support the new level, ignoring a member that the change removes (C-36). Disconnected members need no
+    /// check, because one that runs an older version cannot win an election. It would need the vote of a node that has the change, and such a
+    /// node refuses older versions and has a longer log.
     pub(super) fn check_versions(&self, current: &Configuration, next: &Configuration) -> Result<(), NotChanged> {
         // A restored state may already need a higher level: its keys must still expire, and its users must be able to write.
         let is_needed = next.level <= KEEP_LEASES_LEVEL && self.store.next_expiry().is_some()

@@ -1,9 +1,8 @@
 //! Cluster formation (C-17): decides which peers belong to the cluster, and ensures that a cluster is formed only once.
 //!
-//! The node with the lowest id creates the cluster identity once it is connected to all initial members, and all of them are uninitialised
-//! and have identical member lists. A node that has the identity resends it to each uninitialised member until that member is seen to
-//! have it. HELLO reports the cluster as soon as the identity is *being* stored, because a node that is about to belong to one cluster
-//! must not be counted as an initial member of another.
+//! The node with the lowest id creates the cluster identity once all initial members are connected, uninitialised, and agree on the member
+//! list. A node that has the identity resends it to each uninitialised member until that member is seen to have it. A node reports its
+//! cluster in HELLO even before the identity is durable. Otherwise a peer could count it as an initial member of a second cluster.
 
 mod findings;
 mod rivals;
@@ -50,8 +49,7 @@ pub(super) struct Formation {
     refusals: BTreeMap<NodeId, (Time, String)>,
     /// The refusal message from each peer that refuses this node.
     turned_away: BTreeMap<Option<NodeId>, String>,
-    /// Set, with an explanation, if this node has formed a second cluster while the original cluster still lists the node's former data
-    /// directory (C-40).
+    /// The message for the operator if this node has formed a second cluster by mistake, while the original cluster still lists it (C-40).
     shadowed_by: Option<String>,
     rivals: Rivals,
     /// Members that were reached at addresses other than those in the configuration.
@@ -98,13 +96,12 @@ struct Connection {
     cluster: ClusterId,
     /// When to send or resend the cluster identity to the peer.
     identity_due: Time,
-    /// Whether this node has reported its current run on this connection. `is_start_accepted` is whether this node, as leader, has recorded
-    /// the peer's current run (C-38).
+    /// Whether this node has reported its own process start on this connection. `is_start_accepted` says whether this node, as leader, has
+    /// recorded the peer's process start (C-38).
     is_start_reported: bool,
     is_start_accepted: bool,
 }
 
-/// The classification of a message's sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sender {
     /// A known member of this node's cluster.
@@ -175,8 +172,8 @@ impl Formation {
         self.links.values().filter(is_removed).map(|link| link.hello.node).collect()
     }
 
-    /// Lists connected nodes whose disk id is no longer a member's as waiting for admission. They are already connected, so they will not
-    /// send a new HELLO (C-33).
+    /// Adds connected nodes to the admission waiting list if their disk id has left the configuration. A HELLO normally does this, but a node
+    /// that is already connected sends none (C-33).
     fn note_connected_non_members(&mut self) {
         let is_non_member = |link: &&Connection| {
             let (node, incarnation) = (link.hello.node, link.hello.incarnation);
@@ -277,7 +274,7 @@ impl Formation {
         }
     }
 
-    /// Admits members, and also nodes of this cluster that are not in this node's configuration, because this node may be behind (C-30).
+    /// Admits a peer of this node's cluster. The peer need not be in this node's configuration, because that may be out of date (C-30).
     fn admit_to_cluster(&self, identity: &ClusterIdentity, hello: &Hello) -> Result<(), Refusal> {
         let Hello { node, incarnation, cluster, .. } = *hello;
         let member = self.configuration.member(node);
@@ -395,8 +392,8 @@ impl Formation {
         self.refusals.values().cloned().collect()
     }
 
-    /// Detects that this node has formed a second cluster: a member of another cluster dials this node's id, but expects a different disk
-    /// id. This node lost that data directory, and then formed its own cluster because its settings name no other member.
+    /// Detects that this node has lost its data directory and then formed a one-node cluster, because its settings name no other member. The
+    /// evidence is a HELLO from another cluster that lists this node's id with a different disk id.
     fn detect_second_cluster(&mut self, hello: &Hello) -> bool {
         let is_alone = self.identity().is_some() && self.configuration.members().count() == 1;
         let is_meant = |member: &Member| member.id == self.id && member.incarnation != self.incarnation;
@@ -644,7 +641,7 @@ impl Formation {
         Envelope { cluster: self.cluster(), incarnation: self.incarnation, from: self.id, to, term: Term(0), message }
     }
 
-    /// Checks that an uninitialised peer has the same member list, including backup marks. Only such nodes may form a cluster.
+    /// Checks that an uninitialised peer has the same member list and, if restored, the same backup. Nodes that differ may not form a cluster.
     fn compare_lists(&self, hello: &Hello) -> Result<(), Refusal> {
         let mut members = hello.initial_members.clone();
         members.sort();

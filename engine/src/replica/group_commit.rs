@@ -1,19 +1,19 @@
 //! Group commit: decides when the leader proposes queued writes (D-23, D-42).
 //!
-//! Whatever its size, a group costs one sync on every node and one loop iteration on every thread that handles it. Writes therefore wait while
-//! a group is in flight. With only that rule, clients that each keep one write outstanding split into two or three cohorts, which take turns
-//! to commit and never merge. So after a commit, the leader waits for the next writes of the clients that it has just answered. This wait
-//! is called a *gathering* ([`Gathering`]).
+//! Each group of writes, whatever its size, costs one sync on every node and one loop iteration on every thread that handles it. New writes
+//! therefore wait while a group is in flight. That rule alone splits clients with one outstanding write each into two or three cohorts,
+//! which take turns and never merge. To merge them, the leader also waits after a commit for the clients that it has just answered to write
+//! again. This wait is a [`Gathering`].
 //!
 //! ```text
 //! without   | A commits | B commits | A commits | B commits |
 //! with      | A+B commit |gather| A+B commit |gather| A+B commit |
 //! ```
 //!
-//! For writes that arrive independently of replies, or from distant clients, a gathering adds delay and gains nothing. The leader therefore
-//! evaluates each gathering, and after a few unprofitable ones it stops waiting for a number of commits (a *pause*). A wait shorter than a
-//! commit always pays off. A longer wait pays off only if groups are costly on this machine, so it counts as profitable only if the
-//! throughput is higher than during the last pause. This module affects timing only, not correctness.
+//! The wait only adds delay if writes arrive independently of replies, or come from distant clients. The leader therefore evaluates each
+//! wait, and after a few unprofitable ones it stops waiting for a number of commits (a *pause*). A wait that is shorter than a commit always
+//! counts as profitable. A longer wait helps only where groups are costly, so it counts only if throughput is higher than during the last
+//! pause. This module affects timing only, not correctness.
 
 use std::collections::VecDeque;
 
@@ -23,25 +23,25 @@ use crate::limits;
 use crate::time::{Span, Time};
 
 const WAIT_MAX: Span = Span::micros(limits::PROPOSALS_WAIT_US);
-/// The longest wait after a commit, as a multiple of that commit's duration. If all expected writes arrived during the previous wait, the
-/// limit is at least 1.5 times that wait. The thread's timer rounds the wait up to milliseconds.
+/// The limit on waiting for more writes after a commit, as a multiple of that commit's duration. If the previous wait collected all expected
+/// writes, the limit is raised to at least 1.5 times that wait's duration. The thread's timer rounds up to milliseconds.
 const COMMITS_WAITED: u64 = 2;
-/// One in this many answered clients is not waited for, so that the slowest clients do not delay the group.
+/// The leader does not wait for the slowest `1 / STRAGGLERS` of the expected writes, so that slow clients do not delay the group.
 const STRAGGLERS: usize = 32;
 /// A wait after a commit pays off only if writes arrive at least this many times faster during the wait than during the commit.
 const BURST_FACTOR: u64 = 2;
-/// The number of recent commits that are remembered. The leader expects the smallest number of writers seen at any of them, because an
-/// occasional writer does not write again soon.
+/// The number of recent commits used to predict how many clients will write next. The prediction is the smallest count among them, so
+/// that the leader does not wait for clients that write only occasionally.
 const COMMITS_REMEMBERED: usize = 4;
-/// The [`Trust`] score after a pause. The score allows a few unprofitable waits, because cohorts need a few waits to merge.
+/// The initial [`Trust`] score, also used after a pause. It tolerates a few unprofitable waits, since clients need a few to fall into step.
 const TRUST_MIN: u64 = 8;
 /// The maximum trust score, high enough that a single stall of the clients does not cause a pause.
 const TRUST_MAX: u64 = 32;
-/// The length of the first pause, in commits. Each further pause is twice as long.
+/// For how many commits the leader stops waiting for more writes after waiting first proves unprofitable. Each further pause doubles.
 const PAUSE_MIN: u32 = 32;
-/// The length of the longest pause, in commits. With this length, the trial waits between pauses delay fewer than one group in a hundred.
+/// The longest pause, in commits. Waiting is tried again after each pause, and at this length those trials delay under 1 % of the groups.
 const PAUSE_MAX: u32 = 2048;
-/// How many waits may be judged profitable against one throughput measurement. The throughput is then measured again, because the load
+/// After this many waits have beaten the baseline throughput (measured without waiting), the baseline is measured again, because the load
 /// may have changed.
 const PACE_USES: u32 = 1024;
 
@@ -66,7 +66,7 @@ pub(super) struct GroupCommit {
     writers: [usize; COMMITS_REMEMBERED],
     /// When the last group was seen committed.
     committed: Time,
-    /// How long the last wait after a commit took if all expected writes arrived, otherwise zero.
+    /// The duration of the last wait for more writes, or zero if that wait ended before all expected writes arrived.
     returned_in: Span,
     trust: Trust,
 }
@@ -113,7 +113,7 @@ struct Throughput {
 
 #[derive(Clone, Copy, Debug)]
 enum GatheringOutcome {
-    /// The clients returned in less time than a commit takes.
+    /// The clients sent their next writes in less time than a commit takes.
     Quick,
     /// The clients took longer than a commit, but the throughput was still higher than without waiting.
     Faster,
@@ -192,7 +192,7 @@ impl GroupCommit {
 }
 
 impl Gathering {
-    /// Evaluates the wait. The wait can pay off only if the writes arrived in time and in a burst, which shows that the replies triggered them.
+    /// Decides whether the wait paid off. The writes must have arrived in time and in a burst, since a burst shows that the replies caused them.
     fn outcome(&self, now: Time, waiting: usize, without: Throughput) -> GatheringOutcome {
         let (early, late, waited) =
             (self.early as u64, waiting.saturating_sub(self.early) as u64, now.since(self.begun));

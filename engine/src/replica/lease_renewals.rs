@@ -190,8 +190,8 @@ impl Replica {
         }
     }
 
-    /// Answers "unknown" for renewals that may or may not have been applied: entries above `commit` from a term that this node no longer
-    /// leads, and entries up to `covered`, which an installed snapshot has replaced.
+    /// Answers "unknown" for renewals that may or may not have been applied. That is the case if the entry is above `commit` and this node no
+    /// longer leads its term, or if the entry is at or below `covered`, the end of an installed snapshot.
     pub(super) fn abandon_renewals(&mut self, leads: Option<Term>, commit: Index, covered: Index) {
         let is_lost =
             |id: &EntryId| id.index <= covered || id.index > commit && leads.is_none_or(|term| term != id.term);

@@ -80,8 +80,8 @@ impl Replica {
         effects.completions.append(&mut self.outbox.completions);
     }
 
-    /// Transfers leadership if this node has new addresses. A leader cannot record its own new addresses: another node must lead, and must
-    /// first reach this node there (C-37). The addresses may be wrong, so the attempts are limited. Returns whether a transfer has begun.
+    /// Transfers leadership if this node's addresses have changed, because only another leader can verify and record them (C-37). The number
+    /// of attempts is limited, in case the addresses are wrong. Returns whether a transfer has begun.
     fn hand_over_if_moved(&mut self, now: Time) -> bool {
         let MembershipChanges { move_attempts, next_move_attempt, .. } = self.membership_changes;
         if move_attempts == 0 || now < next_move_attempt || self.is_level_held || self.is_handing_over() {
@@ -100,7 +100,7 @@ impl Replica {
         has_begun
     }
 
-    /// Leader only: the voters that wait with a new data directory to replace their lost one, each with the earliest time of replacement (C-33).
+    /// Leader only: the voters that have returned with a new data directory, each with the earliest time at which it replaces the lost one (C-33).
     pub(super) fn replacements(&self, now: Time) -> impl Iterator<Item = (&Waiting, Time)> {
         let delay = self.settings.replace_lost_after.filter(|_| self.raft().is_some_and(Raft::is_leader));
         self.formation.waits_now(now).filter_map(move |waiting| {

@@ -98,7 +98,7 @@ use watch_history::WatchState;
 /// The sequence number of the append that stores the cluster identity. Raft's own appends start above it.
 const IDENTITY_SEQUENCE: raft::AppendSequence = raft::AppendSequence(0);
 
-/// One node's Raft instance, state machine and pending requests. See the module documentation.
+/// One node's Raft instance, state machine and pending requests.
 pub struct Replica {
     settings: Settings,
     formation: Formation,
@@ -252,8 +252,8 @@ impl Replica {
         self.formation.configuration().names(node, incarnation)
     }
 
-    /// Whether an unsent vote reply is meant for the connecting node's id but a different disk id. If the connection were admitted, the wrong
-    /// data directory would receive that vote (C-31).
+    /// Whether this node has an unsent vote reply for the connecting node's id, but for a different disk id. Admitting the connection would
+    /// deliver the vote to a process with a different log (C-31).
     pub fn has_vote_for_other_disk(&self, hello: &Hello) -> bool {
         self.vote_replies.has_vote_for_other_disk(hello.node, hello.incarnation)
     }

@@ -44,7 +44,7 @@ pub(super) enum Release {
     Credit(u16),
 }
 
-/// The relation between a committed entry and the write that waited for its index.
+/// Whether a committed entry is the write that was proposed at its index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Committed {
     /// The entry is the write's own.

@@ -1,4 +1,4 @@
-//! The replica state that any thread may read. Numbers are atomics; membership details are behind a lock that is held only to clone or swap an `Arc`.
+//! The replica state that any thread may read. Numbers are atomics. A lock guards the membership details, and is held only to clone or swap an `Arc`.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, TryLockError};
@@ -21,9 +21,8 @@ use crate::kv::Deadlines;
 use crate::limits;
 use crate::time::{Span, Time};
 
-/// Replica state that the raft thread stores and all other threads load. Each value is valid on its own, but two values may be from different
-/// moments, so they are used only for status, redirects and metrics. The correctness of *reads* rests on the state machine's own
-/// publication (C-19).
+/// Replica state that the raft thread stores and all other threads load. Two values may be from different moments, so use them only for
+/// status, redirects and metrics. Client reads do not depend on them, because the state machine publishes its data separately (C-19).
 #[derive(Debug)]
 pub struct Published {
     role: AtomicU8,
@@ -70,7 +69,7 @@ pub struct Published {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Names {
     pub(crate) members: Vec<Member>,
-    /// The source of the votes in [`Published::membership`]. Empty without a cluster.
+    /// The configuration, from which [`Published::membership`] reports each member's voting status. Empty without a cluster.
     pub(crate) configuration: Arc<Configuration>,
     /// Whether the last membership change is committed.
     pub(crate) is_settled: bool,
@@ -185,7 +184,7 @@ impl Published {
         }
     }
 
-    /// The node's [`Standing`]. Load it before pinning the state, so that the pinned state is at least as recent.
+    /// The node's [`Standing`]. Call this before pinning the store for a read, so that the store is at least as recent as the result.
     pub fn standing(&self) -> Standing {
         match self.standing.load(Ordering::Acquire) {
             standing if standing == Standing::Leads as u8 => Standing::Leads,
@@ -290,8 +289,8 @@ impl Published {
         self.refused_messages.load(Ordering::Relaxed)
     }
 
-    /// Whether writes are blocked, as at the limit of uncommitted bytes, so that io loops should stop reading from clients (C-26). Without
-    /// this flag they would stop a little later, when the parked requests have used up their credits.
+    /// Whether io loops should stop reading from clients because writes are blocked, for example by the limit on uncommitted bytes (C-26).
+    /// Without this flag the loops would stop a little later, when they run out of credits.
     pub fn paused(&self) -> bool {
         self.paused.load(Ordering::Relaxed)
     }
@@ -364,7 +363,7 @@ impl Published {
         names.members.iter().map(status).collect()
     }
 
-    /// The members with their votes, and the nodes that wait for admission. Replication progress, which only the leader knows, is omitted.
+    /// The members with their voting status, and the nodes that wait for admission. Omits replication progress, which only the leader knows.
     pub fn membership(&self, now: Time) -> Members {
         let names = self.names();
         let state = |member: &Member| {

@@ -14,8 +14,8 @@ use crate::time::Time;
 /// How a leader permits linearizable reads: the setting `reads`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadsBy {
-    /// Use read leases if this node has stored a lease span, and round trips otherwise. A node stores the span when it forms a cluster, first
-    /// promises a leader to withhold its vote, or first holds a read lease.
+    /// Use read leases if this node's data directory has them enabled, and round trips otherwise. They are enabled when the node forms a
+    /// cluster, or first takes part in a read lease as follower or leader.
     Auto,
     /// Always use a round trip to a majority. As a follower, the node also never promises a leader to withhold its vote.
     Round,
@@ -27,7 +27,7 @@ pub enum ReadsBy {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Founded {
     No,
-    /// Not all initial members have connected yet. Only the node that created the cluster identity is certain to have seen all their versions.
+    /// Some initial members have not connected yet, so their versions are unknown. Only the node that formed the cluster is sure to know them all.
     Unsure,
     WithLeases,
 }
@@ -36,8 +36,8 @@ pub(super) enum Founded {
 #[derive(Debug, Default)]
 pub struct ReadLease {
     /// Until this time, the published state holds every entry that any node knows to be committed. Zero means no read lease.
-    /// SeqCst is needed because a revocation may be ordered before a read only by messages that pass through other machines. No
-    /// release/acquire pair expresses that order.
+    /// Accesses use SeqCst. A revocation may precede a read only through messages via other machines, and release/acquire ordering cannot
+    /// express that.
     until: AtomicU64,
     /// Reads have arrived since the raft thread last checked. This is only a hint for renewals.
     is_wanted: AtomicBool,
@@ -104,8 +104,8 @@ impl Replica {
         self.formation.connected_ids().any(|id| !self.formation.supports_level(id, READ_LEASE_LEVEL))
     }
 
-    /// Clears the lease span in a leader's request if this node will not promise to withhold its vote. Also clears the span in a reply from an
-    /// older version, which echoes the field without promising anything.
+    /// Zeroes the read lease duration in an incoming message where it must not count: in a leader's request that this node will not grant,
+    /// and in a reply from an older version, which echoes the field but does not withhold its vote.
     pub(super) fn filter_promise(&self, envelope: &mut Envelope) {
         let keeps_promises =
             |id| sabotage!(OldVersionPromises, self.formation.supports_level(id, READ_LEASE_LEVEL), true);
@@ -132,8 +132,8 @@ impl Replica {
         }
     }
 
-    /// Publishes the read lease to the io threads. This must happen before `effects` are sent, because they may hold a vote, TIMEOUT_NOW, a
-    /// new configuration, or a commit index that a follower applies sooner than this node.
+    /// Publishes the read lease to the io threads. Call this before sending `effects`, because they can invalidate the read lease: they may hold
+    /// a vote, TIMEOUT_NOW, a new configuration, or a commit index that a follower could apply before this node does.
     pub(super) fn publish_read_lease(&self, effects: &Effects) {
         let serves = self.uses_leases() && effects.stop.is_none() && !self.formation.is_shadow();
         let until = self.raft().filter(|_| serves).and_then(|raft| {
@@ -143,15 +143,15 @@ impl Replica {
         self.published.read_lease.set(until);
     }
 
-    /// Whether this node uses read leases. Older versions cannot open a data directory that has stored a lease span. A leader therefore does
-    /// not start using read leases while a node with an older version is connected (C-36).
+    /// Whether this node uses read leases. A leader does not start using them while a node with an older version is connected, because their
+    /// first use makes the data directory unreadable for older versions (C-36).
     pub(super) fn uses_leases(&self) -> bool {
         let is_requested = self.reads_by == ReadsBy::Lease || self.founded == Founded::WithLeases;
         self.may_promise() && (self.has_lease_span() || is_requested && !self.has_older_peer())
     }
 
-    /// Whether this node may promise a leader to withhold its vote. The first promise stores a lease span, and older versions refuse a data
-    /// directory that has one. `cluster-level = hold` therefore prevents the first promise (C-36).
+    /// Whether this node may take part in a read lease by withholding its vote. Doing so for the first time makes the data directory unreadable
+    /// for older versions, so `cluster-level = hold` forbids it unless the node has taken part before (C-36).
     fn may_promise(&self) -> bool {
         self.reads_by != ReadsBy::Round && (!self.is_level_held || self.has_lease_span())
     }

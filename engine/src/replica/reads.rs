@@ -1,4 +1,4 @@
-//! Pending read permits (C-18). Each is requested from Raft, granted with a read index, and released once that index is applied.
+//! Pending read permits (C-18). A permit lets linearizable reads proceed, and is issued once Raft's read index for them has been applied.
 //!
 //! A read has no side effects, so a refused request is retried until its deadline.
 
@@ -86,7 +86,7 @@ impl Reads {
         self.granted += usize::from(index.is_some());
     }
 
-    /// Removes and collects the granted requests whose read index is at most `applied`, which must be published.
+    /// Removes and collects the granted requests whose read index is at most `applied`. The state at `applied` must already be published.
     pub(super) fn take_ready(&mut self, applied: Index, ready: &mut Vec<(Reader, Index)>) {
         if self.granted == 0 {
             return;

@@ -1,4 +1,4 @@
-//! Frees old versions while no entries are applied (C-20). An idle store would otherwise keep the versions that a closed view had pinned.
+//! Frees old key versions while no entries are applied (C-20). Otherwise an idle store would keep them after their read view has closed.
 
 use protocol::Index;
 

@@ -20,13 +20,13 @@ pub enum Refusal {
     Waits(NodeId),
     /// The peer's data directory was removed from the cluster (C-35).
     Removed(NodeId),
-    /// The peer's data directory was replaced by another one, with which the node is now a voter (C-33).
+    /// The peer's data directory has been replaced, and its node id now votes with the new directory (C-33).
     Replaced {
         node: NodeId,
         /// The member's current disk id.
         by: Incarnation,
     },
-    /// The peer's start history lacks a run that this node has recorded. Only a leader may declare the data directory stale (C-38).
+    /// The peer's start history lacks a process start that this node has recorded. Its directory may be stale, which only a leader decides (C-38).
     MissingStart(NodeId),
     /// Another process with the peer's disk id answers at the member's recorded address (C-77).
     Copy(NodeId),

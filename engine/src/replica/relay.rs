@@ -1,4 +1,4 @@
-//! The relay for forwarded writes, whose clients cannot be redirected. This node queues the writes and sends them to the leader (C-68, C-69).
+//! Forwards writes to the leader for clients that cannot be redirected. The writes are queued on this node (C-68, C-69).
 //!
 //! ```text
 //! Request::Relay --> queue --FORWARD, or a call--> the leader's ordinary write path, for the pseudo io loop RELAY
@@ -21,8 +21,8 @@ use crate::limits::forwarding::WRITE_MS;
 use crate::time::{Span, Time};
 use queue::{Queue, Route};
 
-/// The pseudo io loop in the [`ReplyTo`] of a forwarded write. In that `ReplyTo`, the connection slot holds the id of the forwarding node,
-/// and the request id holds the number that the forwarding node gave the write.
+/// The io loop number that marks a [`ReplyTo`] as belonging to a forwarded write. Its connection slot then holds the forwarding node's id,
+/// and its request id holds that node's number for the write.
 pub(super) const RELAY: u16 = u16::MAX;
 
 #[derive(Debug)]
@@ -84,8 +84,8 @@ impl Replica {
         }
     }
 
-    /// Handles a write that a peer has forwarded to the leader of `term`. This node refuses the write even if it leads a later term. The
-    /// peer's preceding write may have been refused between the two terms, and this write must not overtake it.
+    /// Handles a write that a peer has forwarded. The write is refused unless this node leads exactly `term`. Accepting it in a later term
+    /// could reorder writes, because the peer's previous write may have been refused between the two terms.
     pub(super) fn forwarded(&mut self, now: Time, from: NodeId, term: Term, number: u64, write: Write) {
         let reason = match Command::decode(&write.body) {
             _ if self.route() != Some(Route { leader: self.settings.id, term }) => Reason::NotLeader,

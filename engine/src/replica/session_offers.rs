@@ -1,5 +1,5 @@
-//! Answers a client's request for a session. The leader offers a single-write session if that saves log entries, and otherwise opens an
-//! ordinary session (C-53).
+//! Answers a client's request for a session (C-53). Where possible, the leader saves log entries by offering a session that is good for a
+//! single write. Otherwise it opens an ordinary session.
 
 use protocol::command::{Command, SINGLE_WRITE_LEVEL};
 use protocol::format::Member;
@@ -16,7 +16,7 @@ use crate::time::Time;
 /// The leader's choice in reply to [`Command::OfferSession`].
 enum Offer {
     Single,
-    /// The first entry of the term, or the one that raises the feature level, is not applied yet.
+    /// The leader must first apply its term's first entry, or the entry that raises the feature level.
     NotYet,
     Ordinary,
 }

@@ -1,5 +1,5 @@
-//! Detects stale data directories, which lack data that they acknowledged: copies, backups and rollbacks (C-38, C-78). Only a leader declares
-//! a directory stale based on its history. `node/links/copy_check.rs` detects copies by address.
+//! Detects stale data directories: copies, restored backups and rollbacks that lack acknowledged data (C-38, C-78). Only a leader may declare
+//! a directory stale because of its start history. `node/links/copy_check.rs` detects copies by address.
 
 use protocol::format::Hello;
 use protocol::reply::Reason;
@@ -16,7 +16,7 @@ use crate::raft::Raft;
 const SHORT_LOG_LEVEL: u32 = 3;
 
 impl Replica {
-    /// Whether a peer with this HELLO may connect (C-17). The answer to this node's own HELLO is checked too.
+    /// Whether a peer with this HELLO may connect (C-17). Also used for a peer's reply to this node's HELLO.
     pub fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
         let leads = sabotage!(FollowerEndsCopy, self.raft().is_some_and(Raft::is_leader), true);
         match self.formation.admit(hello) {
@@ -35,8 +35,8 @@ impl Replica {
         self.formation.is_recorded(hello)
     }
 
-    /// Leader only: whether the peer lacks entries that it acknowledged in this term. If the peer has not restarted since it was recorded, a
-    /// low index in its HELLO proves nothing, because the HELLO may have been sent before the acknowledgement.
+    /// Leader only: whether the peer has lost entries that it acknowledged in this term. A low index in its HELLO counts as proof only if the
+    /// peer has restarted. Otherwise the HELLO may simply be older than the acknowledgement.
     fn has_forgotten(&self, hello: &Hello) -> bool {
         let Some(raft) = self.raft().filter(|_| self.is_member(hello.node, hello.incarnation)) else { return false };
         // A peer in a later term than this leader's may have legitimately replaced the entries that it acknowledged.
@@ -47,7 +47,7 @@ impl Replica {
         }
     }
 
-    /// Reports this node's current run once a leader has accepted it, and acts on rollbacks that Raft has found.
+    /// Reports this node's process start to its peers once a leader has accepted it, and acts on log rollbacks that Raft has found.
     pub(super) fn check_starts(&mut self, effects: &mut Effects) {
         let Phase::Member(raft) = &self.phase else { return };
         if raft.leader().is_some() {
@@ -67,7 +67,7 @@ impl Replica {
         }
     }
 
-    /// Handles a peer's report that a leader has accepted a run of the peer or of another member.
+    /// Handles a peer's report that a leader has accepted a process start, either the peer's own or another member's.
     pub(super) fn start_reported(&mut self, from: NodeId, report: StartReport) {
         let StartReport { cluster, node, incarnation, start } = report;
         if cluster != self.formation.cluster() {
@@ -82,7 +82,7 @@ impl Replica {
         }
     }
 
-    /// Reports a refused peer to the leader if the peer's start history lacks the run that this node has recorded for it.
+    /// Reports a refused peer to the leader if the peer's start history lacks a process start that this node has recorded.
     pub(super) fn report_refused(&mut self, hello: &Hello) {
         let leader = self.raft().and_then(Raft::leader);
         self.outbox.start_reports.extend(leader.and_then(|leader| self.formation.report_missing_start(hello, leader)));

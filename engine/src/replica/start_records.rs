@@ -1,5 +1,5 @@
-//! Records, for each member, the newest run (process start) that a leader has accepted (C-38). A data directory that was copied, or restored
-//! from a backup, lacks everything that was acknowledged since the copy was made, so a node must not vote with it.
+//! Records each member's latest *run* (process start) that a leader has accepted, in order to detect copied or restored data directories
+//! (C-38). A node must not vote with such a directory, because it lacks everything acknowledged since the copy was made.
 
 use protocol::configuration::Configuration;
 use protocol::format::{Hello, Life, Start};
@@ -20,7 +20,7 @@ impl StartRecords {
         Self { own, seen, has_changed: false }
     }
 
-    /// The run recorded for the peer, if the peer's start history lacks that run. The peer's data directory is then a copy or a restored backup.
+    /// The peer's recorded process start, if it is missing from the peer's own history. The peer then runs on a copy or a restored backup.
     pub(super) fn missing_start(&self, hello: &Hello) -> Option<Seen> {
         let missing = self.of(hello).filter(|seen| lacks(&hello.life, seen.start));
         sabotage!(OldDiskAccepted, missing, None)
@@ -36,7 +36,7 @@ impl StartRecords {
         self.of(hello).is_some_and(|known| hello.life.now() == Some(known.start))
     }
 
-    /// Records the current run of a peer that a leader has accepted. If the peer's history lacks the run recorded earlier, that record is kept.
+    /// Records a peer's process start after a leader has accepted it. Keeps the old record instead if the peer's history lacks that record.
     pub(super) fn accept(&mut self, hello: &Hello, configuration: &Configuration) {
         if configuration.names(hello.node, hello.incarnation) && self.missing_start(hello).is_none() {
             let seen = hello.life.now().map(|start| Seen { node: hello.node, incarnation: hello.incarnation, start });
@@ -44,7 +44,7 @@ impl StartRecords {
         }
     }
 
-    /// Replaces a member's record. `None` means that the member's version keeps no start history, so its next run is not checked.
+    /// Replaces a member's record. Pass `None` if the member's software keeps no start history; its next start is then not checked.
     pub(super) fn record(&mut self, node: NodeId, seen: Option<Seen>, configuration: &Configuration) {
         if seen == self.seen.iter().find(|seen| seen.node == node).copied() {
             return;
@@ -64,7 +64,7 @@ impl StartRecords {
     }
 }
 
-/// Whether a start history provably lacks the run `start`. A history with only one run has been reset, and proves nothing.
+/// Whether a start history provably lacks `start`. A history with a single record has been reset, and proves nothing.
 pub(super) fn lacks(life: &Life, start: Start) -> bool {
     life.numbers.len() > 1 && !life.includes(start)
 }

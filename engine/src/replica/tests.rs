@@ -27,7 +27,7 @@ struct Rig {
     replicas: Vec<Replica>,
     /// Nodes that are cut off: nothing reaches or leaves them.
     cut: BTreeSet<usize>,
-    /// Nodes whose appends are not written, and those appends.
+    /// Nodes whose disk is stalled, so that their appends are held instead of written.
     disk_held: BTreeSet<usize>,
     unwritten: Vec<(usize, raft::Append)>,
     done: Vec<Completion>,
@@ -344,8 +344,8 @@ fn step_down_answers_unknown_c23() {
     assert_eq!(rig.take_done(), [write(1, unknown, true)]);
 }
 
-/// The counterexample of C-23, with five nodes. Node A received the write, and A and B hold its entry. C leads the next term, overwrites
-/// the entry on A and dies. B wins the following term and commits the entry, so "not executed" would have been the wrong reply from A.
+/// The counterexample of C-23, with five nodes. A accepts a write and replicates it to B. C leads the next term, overwrites the entry on A,
+/// and crashes. B wins the following term and commits the entry, so A must not have answered "not executed".
 #[test]
 fn an_entry_that_was_overwritten_may_be_committed_all_the_same_c23() {
     let mut rig = Rig::led(5);

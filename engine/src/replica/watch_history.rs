@@ -1,6 +1,6 @@
 //! Recent key changes, retained so that a watcher that loses its node can resume at another node (C-45, C-46).
-//! A node starts recording at its first watch, and asks the other nodes to record too. All nodes record once the cluster has a lease or a key
-//! with a deadline, because a client that waits for a lock watches from a revision that it read earlier.
+//! A node starts recording when it gets its first watch, and asks the other nodes to record too. All nodes also record once the cluster has a
+//! lease or an expiring key. Locks need this: a client that waits for a lock starts its watch at a revision that is already in the past.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -25,7 +25,7 @@ pub struct Login {
     pub password: Box<[u8]>,
 }
 
-/// The part of a [`Login`] that comes back to [`Service::finish_login`].
+/// The part of a [`Login`] that is passed to [`Service::finish_login`] after the password has been verified.
 #[derive(Clone, Copy, Debug)]
 pub struct PendingLogin {
     pub connection: ConnectionId,
@@ -68,7 +68,7 @@ impl Service {
         }
     }
 
-    /// The user for the connection's writes, or `None` if this node has to apply more of its log before it can tell.
+    /// The user for the connection's writes, or `None` if this node must apply more of its log before it can identify the user.
     #[inline]
     pub fn writer(&mut self, connection: &mut Connection) -> Option<UserId> {
         let known = self.known_users();
@@ -80,7 +80,7 @@ impl Service {
         (!is_unsure).then_some(user)
     }
 
-    /// Refuses a request while this node is still joining and knows no restrictions. Its user table would then allow everything.
+    /// Refuses a request while this node is still joining and its user table has no restrictions, since that table would allow everything.
     pub fn check_knows_users(&mut self) -> Result<(), Refusal> {
         if !self.known_users().users.is_restricted() && self.published.is_joining() {
             let text = "this node is new, and does not know the cluster's users before it has caught up";

@@ -10,7 +10,7 @@ use crate::audit::Audited;
 use crate::kv::{Executed, Outcome};
 use crate::replica::{Change, Completion, ConnectionId, NotChanged, NotLed, ReplyTo, Request, Standing, WriteResult};
 
-/// The connection id in the substitute `ReplyTo` (the alias) of an audited request. No real connection has this id.
+/// The connection id that marks a `ReplyTo` as an alias for an audited request. No real connection has this id.
 const AUDITED: ConnectionId = ConnectionId { slot: u32::MAX, generation: 0 };
 
 impl Service {
@@ -82,7 +82,7 @@ impl Service {
         self.reply_to(AUDITED, alias)
     }
 
-    /// Writes the audit line of a completed request, even if its connection is closed, and replaces its alias. Redirects are not audited.
+    /// Writes the audit line of a completed request, even if its connection is closed, and restores its real `ReplyTo`. Redirects are not audited.
     #[cold]
     pub(super) fn audit(&mut self, completion: &mut Completion) {
         let applied = self.published.applied();
@@ -114,7 +114,7 @@ impl Service {
         }
     }
 
-    /// Authorises a request that the replica carries out, and takes its credit.
+    /// Authorises a request that the replica carries out, and reserves a credit for it.
     fn begin_admin(
         &mut self,
         connection: &mut Connection,

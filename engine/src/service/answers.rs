@@ -1,6 +1,7 @@
 //! Turns the replica's completions into responses.
 //!
-//! This takes two steps, so that the front end can pin the store once for a whole batch, prefetch its keys, and find each connection.
+//! Completions are collected first and answered later, so that the front end can pin the store and prefetch keys once for a whole batch,
+//! and look up each answer's connection.
 
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ pub struct Answer(pub(super) Due);
 
 #[derive(Debug)]
 pub(super) enum Due {
-    /// The replica has finished the request, and its credit is back.
+    /// The replica has finished the request and returned its credit.
     Finished(ReplyTo, Finished),
     /// The read has its permit, and may see any state from this index on.
     Read(Read, Index),
@@ -103,14 +104,14 @@ impl Service {
         self.receipt = Some((reply_to, receipt));
     }
 
-    /// Swaps the answers that are due for the empty vector `due`. Each must go to [`Service::answer`] or [`Service::discard`].
+    /// Moves the ready answers into `due`, which must be empty. Pass each to [`Service::answer`] or [`Service::discard`].
     pub fn take_due(&mut self, due: &mut Vec<Answer>) {
         if !self.due.is_empty() {
             std::mem::swap(&mut self.due, due);
         }
     }
 
-    /// Responds with an answer. `pinned` must have been pinned after the answer became due.
+    /// Sends an answer to the client. `pinned` must have been pinned after the answer became ready.
     ///
     /// Reads and watches are postponed unless the connection `has_capacity` for more output. Scans also wait for the scan budget.
     pub fn answer(
@@ -173,7 +174,7 @@ impl Service {
         }
     }
 
-    /// Takes the connection's oldest postponed answer, unless that is a scan and this iteration's scan budget is used up.
+    /// Takes the connection's oldest postponed answer. Returns `None` if that answer is a scan and this iteration's scan budget is used up.
     pub fn next_postponed(&self, connection: &mut Connection) -> Option<Answer> {
         let must_wait =
             matches!(&connection.postponed.front()?.0, Due::Read(read, _) if read.is_scan() && !self.may_scan());

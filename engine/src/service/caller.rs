@@ -14,7 +14,7 @@ pub struct Caller {
     /// The names in the client's verified certificate. The first name that matches a user is used.
     names: Vec<String>,
     is_local: bool,
-    /// The user who logged in with a password; takes precedence over the certificate. The id distinguishes a later user of the same name.
+    /// The user who logged in with a password, which overrides the certificate. The id detects that the user was deleted and recreated.
     login: Option<(UserId, String)>,
     /// The cached user, with the digest of the user table in which it was resolved.
     resolved: Option<(u64, UserId)>,

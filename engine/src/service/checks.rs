@@ -1,4 +1,4 @@
-//! Validates requests before anything is done.
+//! Validates requests before they are executed.
 
 use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
@@ -12,7 +12,7 @@ use crate::kv::Reader;
 use crate::limits;
 use crate::replica::Standing;
 
-/// The operator's limits for new data. A stored key can be read, changed and removed however long it is.
+/// The operator's size limits for new data. An existing key can be read, changed and removed even if it exceeds them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SizeLimits {
     pub key_bytes_max: usize,

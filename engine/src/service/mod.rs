@@ -48,10 +48,10 @@ pub use reads::{Permitted, Query};
 pub use response::{Events, Refusal, Respond, Response};
 pub use writes::{Route, Write};
 
-/// A front end's name for a request. The service only hands it back with the response.
+/// A request id chosen by the front end. The service only returns it with the response.
 pub type Tag = RequestId;
 
-/// The parameters that all kinds of request have.
+/// The parameters common to all requests.
 #[derive(Clone, Copy, Debug)]
 pub struct Call {
     pub tag: Tag,
@@ -112,7 +112,7 @@ struct Batch {
     /// Bytes of commands since [`Service::batch_sent`].
     bytes: usize,
     bytes_max: usize,
-    /// Requests without a credit since [`Service::batch_sent`].
+    /// The number of requests added since [`Service::batch_sent`] that hold no credit.
     uncredited: usize,
 }
 

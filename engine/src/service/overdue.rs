@@ -48,7 +48,7 @@ pub fn is_overdue(found: Option<Found<'_>>, log_time: impl FnOnce() -> LogTime) 
 }
 
 impl Service {
-    /// Like [`Service::permit`], but first has these overdue keys removed.
+    /// Like [`Service::permit`], but first waits for the removal of these expired keys.
     pub fn permit_without<'k>(
         &mut self,
         connection: &mut Connection,
@@ -67,8 +67,8 @@ impl Service {
         self.overdue.gathered.push(Read { removes_overdue: false, ..read });
     }
 
-    /// Removes this iteration's overdue keys by submitting transactions that name the keys in conditions and have no steps. Such transactions
-    /// do not raise the feature level, and leaders of older versions refuse them.
+    /// Removes the expired keys that this iteration's reads have found, by submitting transactions that only test those keys. This form avoids
+    /// raising the feature level. A leader that runs an older version refuses such transactions.
     pub(super) fn remove_overdue(&mut self) {
         if self.overdue.keys.is_empty() {
             return;

@@ -1,7 +1,7 @@
 //! Walks over ranges of keys in steps of bounded work, and builds the pages of scans.
 //!
 //! A range that fits into one page is read directly. For a longer range a read view is opened, which pins one revision for all pages (C-21).
-//! The view is opened after the scan has its read permit, so the view shows the permitted state or a later one (C-18).
+//! The view is opened after the scan has its read permit, so the view is recent enough for a linearizable read (C-18).
 
 use bytes::Bytes;
 use protocol::reply::{Item, KeyExpiry, Page, Reason};
@@ -17,13 +17,13 @@ use crate::replica::Request;
 /// The result of [`walk`].
 #[derive(Clone, Copy, Debug)]
 pub struct Walked<'a> {
-    /// The key with which the next step starts, or `None` at the end of the range.
+    /// The key at which the next step starts, or `None` at the end of the range.
     pub resume: Option<&'a [u8]>,
     /// The number of visited nodes, including those of removed keys.
     pub visited: u64,
 }
 
-/// Passes the keys of `range` to `accept`, until it rejects one or `visited_max` nodes were visited.
+/// Passes the keys of `range` to `accept`, until `accept` rejects a key or `visited_max` nodes have been visited.
 #[inline]
 pub fn walk<'a>(range: Range<'a>, visited_max: u64, mut accept: impl FnMut(Item<'a>, Expiry) -> bool) -> Walked<'a> {
     let mut range = range.at_most(visited_max);
@@ -37,7 +37,7 @@ pub fn walk<'a>(range: Range<'a>, visited_max: u64, mut accept: impl FnMut(Item<
     Walked { resume, visited: range.looked() }
 }
 
-/// Converts the end of a range to the store's notation. In requests, an empty end means that there is none.
+/// Converts a request's range end to the store's notation. In a request, an empty end means that the range is unbounded.
 #[inline]
 pub fn upper_bound(to: &[u8]) -> Option<&[u8]> {
     (!to.is_empty()).then_some(to)

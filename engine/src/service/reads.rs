@@ -1,5 +1,5 @@
-//! Handles reads from their arrival until they have a read permit. One permit, from the read lease or from a ReadIndex round, covers all
-//! reads of an event-loop iteration (C-14, C-18).
+//! Handles reads until they have a *read permit*, which confirms that the local state is up to date. The permit comes from the read lease or
+//! from a ReadIndex round, and covers all reads of an event-loop iteration (C-14, C-18).
 
 use std::collections::BTreeMap;
 
@@ -123,9 +123,9 @@ impl Service {
         self.reads.collect(read);
     }
 
-    /// Makes this iteration's reads due if the read lease is valid. Call this after decoding all input and before [`Service::end_turn`].
+    /// Grants this iteration's reads their permit if the read lease is valid. Call this after decoding all input and before [`Service::end_turn`].
     ///
-    /// `clock` must read the clock again, because the thread may have stalled between the start of the iteration and a request's arrival.
+    /// `clock` must return a fresh reading. The iteration's start time is not safe, because the thread may have stalled before a request arrived.
     pub fn permit_by_lease(&mut self, clock: impl FnOnce() -> Time) -> Option<Permitted> {
         let count = self.reads.collected.len();
         if count == 0 {
@@ -150,8 +150,8 @@ impl Service {
         Some(Permitted::ByLease(count))
     }
 
-    /// Refuses the reads whose deadline has passed. Several reads may be waiting for the same confirmation that the local state is up to
-    /// date (a read permit). The request for that permit stays open until the last of their deadlines (C-26).
+    /// Refuses the reads whose deadline has passed. Reads share a request for a read permit, and that request stays open until the latest of
+    /// their deadlines (C-26).
     pub fn expire(&mut self) {
         if self.now < self.reads.next_deadline {
             return;
@@ -244,7 +244,7 @@ impl Reads {
         !self.collected.is_empty()
     }
 
-    /// Makes the reads that wait for the permit with this token due.
+    /// Queues the answers for the reads that wait for the permit with this token.
     pub(super) fn complete(
         &mut self,
         token: u64,

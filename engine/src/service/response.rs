@@ -31,7 +31,7 @@ pub enum Response<'a> {
     },
     /// The result of a write with [`Route::Forward`](super::Route::Forward).
     Forwarded(ForwardResult),
-    /// Any state that is pinned from now on may be shown to the client.
+    /// The read permit was granted. A linearizable read may use any state that the front end pins from now on.
     Permit,
     Value {
         found: Option<Versioned<'a>>,
@@ -67,7 +67,7 @@ pub enum Response<'a> {
 /// A batch of changes for one watch.
 #[derive(Clone, Copy, Debug)]
 pub struct Events<'a> {
-    /// The revision up to which the watch is complete with this batch.
+    /// With this batch, the watch has received all changes up to and including this revision.
     pub revision: Index,
     pub part: Part,
     pub count: usize,
@@ -77,7 +77,7 @@ pub struct Events<'a> {
     pub serial: Option<u64>,
 }
 
-/// The cause for which a request was not executed.
+/// The reason why a request was not executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// The request is malformed, too large or not permitted. Repeating it does not help.

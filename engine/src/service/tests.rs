@@ -1,4 +1,4 @@
-//! One connection's requests, with the test in place of both the front end and the replica.
+//! Tests of one connection's requests. Each test acts as both the front end and the replica.
 
 mod access;
 

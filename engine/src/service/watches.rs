@@ -3,8 +3,8 @@
 //!
 //! A watch is *live* once it has received all changes known to the loop. A live watch costs nothing until its range changes. A watch
 //! that is new, or whose client reads too slowly, catches up from the history one batch at a time. If the history does not reach back
-//! far enough, the watch *reads* the range: it receives pages of keys, each at the newest revision, interleaved with changes to the keys
-//! already sent. No read view is held open for these pages.
+//! far enough, the watch receives the range's current keys instead. They are sent in pages, each at the newest revision, interleaved with
+//! changes to the keys already sent. No read view is held open for these pages.
 
 mod by_range;
 mod delivery;
@@ -195,7 +195,7 @@ impl Watches {
         self.waiting.remove(&id);
     }
 
-    /// Installs the history received from the replica. All watches are appended to `due`, so that each finds its position in it.
+    /// Installs the history received from the replica. All watches are appended to `due`, so that each can resume from the new history.
     pub(super) fn take_history(&mut self, history: History, due: &mut Vec<WatchId>) {
         if self.watches.is_empty() {
             return; // the last watch was closed in the meantime
@@ -289,8 +289,7 @@ impl Watch {
         }
     }
 
-    /// Moves a live watch to [`Stage::Behind`]. `known` is the newest revision in the history, if any. A watch with no pending [`Hit`] resumes
-    /// after that revision.
+    /// Moves a live watch to [`Stage::Behind`]. Unless it has a pending [`Hit`], the watch resumes after `known`, the history's newest revision.
     fn fall_behind(&mut self, known: Option<Index>) {
         if let Stage::Live { hit } = self.stage {
             if let (None, Some(known)) = (hit, known) {

@@ -1,9 +1,9 @@
-//! Detects copies of a data directory by address (C-77). The process that answers at the member's recorded address has the original.
+//! Detects copies of a data directory (C-77). The original is the one whose process answers at the address in the cluster's configuration.
 //!
-//! A connecting process is checked if no leader is known to have accepted it, if it advertises an address other than the recorded one, or
-//! if another process with the same disk id is connected. A [`Claim`] tracks the check, and the process is not admitted while the recorded
-//! address is probed. If a different process answers there, the checked process is a copy or has exited. The checked process cannot be a
-//! restart of the answering process, because the answering process was still running after the checked process had connected.
+//! This node probes that recorded address before admitting a process that no leader is known to have accepted, that advertises a different
+//! address, or that has the same disk id as a connected process. A [`Claim`] tracks the check. If a different process answers the probe,
+//! the connecting process is a copy or has exited. A restart cannot explain the difference: the old process exits before the new one starts,
+//! but the probe was answered after the connection was made.
 
 use protocol::format::{Hello, HelloReply, Member, Refusal, Start};
 use protocol::reply::Reason;
@@ -15,7 +15,7 @@ use crate::node::greeting::refused_as;
 use crate::replica::{self, Replica};
 use crate::time::{Span, Time};
 
-/// A process that presents a member's disk id, and the state of the check whether its data directory is a copy.
+/// The check of whether one process runs on a member's original data directory or on a copy.
 #[derive(Debug)]
 pub(super) struct Claim {
     node: NodeId,
@@ -43,7 +43,7 @@ enum State {
 /// The result of a probe.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Probed {
-    /// A process with the member's disk id answered. Older versions do not report which run of the node they are ([`Start`]).
+    /// A process with the member's disk id answered. [`Start`] identifies the process, and is missing if it runs an older version.
     Answered(Option<Start>, Progress),
     /// The address refuses connections, or the node there has a different disk id.
     Vacant,
@@ -101,7 +101,7 @@ impl<K: Copy + Ord> Links<K> {
         Some(why)
     }
 
-    /// Records that the target's host refused the connection. No other failure proves that no process listens at the address.
+    /// Records that the target's host refused the connection. A refusal is the only failure that proves that no process listens there.
     pub fn connection_refused(&mut self, now: Time, target: Target) {
         if let Target::Original(node) = target {
             self.judge_claims(now, node, Probed::Vacant);

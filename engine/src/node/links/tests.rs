@@ -47,14 +47,14 @@ impl Rig {
         Rig { now: Time(0), replica, links, next: 0 }
     }
 
-    /// The HELLO of node `id` in its run number `start`.
+    /// The HELLO that node `id` sends after it has been started `start` times.
     fn hello(&self, id: u32, start: u64) -> Hello {
         let life = Life { starts: start, numbers: (1..=start).collect(), ..Life::default() };
         let (node, incarnation) = (NodeId(id), member(id).incarnation);
         Hello { node, incarnation, life, initial_members: vec![member(id)], ..self.replica.hello() }
     }
 
-    /// A peer connects and sends this HELLO. If node 1 postpones its answer for a probe, the wait for that probe times out.
+    /// A peer connects and sends this HELLO. If node 1 waits for a probe before answering, this helper lets the wait time out.
     fn accept(&mut self, hello: Hello) -> (Key, Answered<Key>) {
         match self.call_in(hello) {
             (key, _) if self.links.stage(key) == Some(Stage::Held) => {
@@ -164,7 +164,7 @@ fn a_vote_never_reaches_another_disk_of_the_candidate_c31() {
     }
 }
 
-/// The HELLO of node 2 in its run number `start`, advertising an address other than the recorded one.
+/// Like `Rig::hello` for node 2, but advertises an address other than the one in the configuration.
 fn elsewhere(rig: &Rig, start: u64) -> Hello {
     Hello { initial_members: vec![Member { peer_address: "new:2".to_owned(), ..member(2) }], ..rig.hello(2, start) }
 }
@@ -270,7 +270,7 @@ fn a_process_has_moved_once_the_recorded_address_refuses_or_stays_silent_c77() {
     assert!(matches!(rig.accept(elsewhere(&rig, 4)).1 .1, LinkAction::Up { .. }), "another disk is there");
 }
 
-/// This node has missed the member's move, and the former machine runs again with an outdated directory.
+/// A member has moved to a new machine without this node's knowledge. The old machine is running again, with an outdated data directory.
 #[test]
 fn a_process_ahead_of_the_one_at_the_recorded_address_is_not_stopped_c77() {
     let mut rig = Rig::new();

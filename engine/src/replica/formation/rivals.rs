@@ -1,7 +1,7 @@
 //! Prevents a cluster's initial members from forming a second cluster when they restart with empty data directories (C-40).
 //!
-//! A member that dials another node lists the members of its cluster in HELLO. The dialling node is a *rival* if that list has the ids and
-//! addresses of a majority of this node's initial members, but with different disk ids.
+//! A member that dials another node lists its cluster's members in HELLO. The dialling node is a *rival* if its list shows that most of this
+//! node's initial members already belong to its cluster: they have the same ids and addresses there, but different disk ids.
 
 use protocol::format::{Hello, Member};
 use protocol::{ClusterId, NodeId};
@@ -46,7 +46,7 @@ impl Formation {
         self.rivals.founded = is_founder.then_some(now);
     }
 
-    /// Checks the HELLO of a node that has dialled. Returns true if the caller is a rival that blocks formation or stops this node from serving.
+    /// Checks whether a dialling node belongs to an older cluster of the same nodes. Returns true if this node must then not form or serve one.
     pub(in crate::replica) fn note_caller(&mut self, now: Time, hello: &Hello) -> bool {
         if !sabotage!(FoundersIgnoreRival, self.is_rival(hello), false) {
             return false;
@@ -76,13 +76,13 @@ impl Formation {
         self.is_shadow()
     }
 
-    /// Forgets a rival that has stopped calling. Returns whether one was forgotten.
+    /// Unblocks formation once the older cluster has stopped dialling this node. Returns whether formation was unblocked.
     pub(in crate::replica) fn forget_rival(&mut self, now: Time) -> bool {
         self.rivals.claim.take_if(|(until, _)| *until <= now).is_some()
     }
 
-    /// Whether the dialling node is a rival. An initial member is never a rival, because an initial member that already has a cluster blocks
-    /// formation anyway (C-17). Restored nodes have no rivals: they replace a cluster on purpose.
+    /// Whether the dialling node belongs to an older cluster of the same nodes. Initial members are exempt, because one that has a cluster blocks
+    /// formation anyway (C-17). Always false on a node restored from a backup, which replaces a cluster on purpose.
     fn is_rival(&self, hello: &Hello) -> bool {
         let founders = &self.initial_members;
         let is_claimed = |founder: &&Member| {

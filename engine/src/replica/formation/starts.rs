@@ -1,4 +1,4 @@
-//! Decides which runs of connected peers are recorded in the start history, and which are reported to other nodes (C-38).
+//! Decides which runs (process starts) of connected peers are recorded in the start history, and which are reported to other nodes (C-38).
 
 use protocol::format::Hello;
 use protocol::starts::{StartReport, START_REPORT_LEVEL};
@@ -24,7 +24,7 @@ impl Formation {
         self.start_records.take_if_changed()
     }
 
-    /// Reports this node's current run once per connection, after a leader has accepted the run. A leader also records the runs of its peers.
+    /// Once a leader has accepted this node's process start, reports it once on each connection. A leader also records its peers' starts.
     pub(in crate::replica) fn report_start(&mut self, leads: bool, reports: &mut Vec<(NodeId, StartReport)>) {
         let mut uninformed = Vec::new(); // allocates only after a new connection
         for (node, link) in self.links.iter_mut().filter(|(_, link)| link.cluster.0 != 0) {
@@ -42,7 +42,7 @@ impl Formation {
         }
     }
 
-    /// The report for the leader about a peer whose start history lacks the run that this node has recorded for it.
+    /// Builds the report to the leader that a peer's start history lacks a process start that this node has recorded.
     pub(in crate::replica) fn report_missing_start(
         &self,
         hello: &Hello,
@@ -51,15 +51,15 @@ impl Formation {
         self.report(leader, self.start_records.missing_start(hello)?)
     }
 
-    /// Handles a peer's report that a leader has accepted the peer's current run.
+    /// Handles a peer's report that a leader has accepted the peer's current process.
     pub(in crate::replica) fn take_own_report(&mut self, seen: Seen) {
         if let Some(link) = self.links.get(&seen.node).filter(|link| link.hello.life.now() == Some(seen.start)) {
             self.start_records.accept(&link.hello, &self.configuration);
         }
     }
 
-    /// Handles a peer's report of another member's run. Returns true if that member is connected and its start history lacks the run. The
-    /// member is then refused from now on.
+    /// Handles a peer's report that a third member was started. Returns true if that member is connected and its own history lacks the
+    /// reported start. The member is then refused from now on.
     pub(in crate::replica) fn take_evidence(&mut self, seen: Seen) -> bool {
         let hello = self.links.get(&seen.node).map(|link| &link.hello);
         let is_stale =

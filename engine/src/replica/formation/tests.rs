@@ -259,7 +259,7 @@ fn refusals_are_shown_until_the_peer_connects() {
     assert_eq!((notes(&zero), zero.refusals()), (vec!["waiting for 1 of 3: node 2".to_owned()], Vec::new()));
 }
 
-/// Node `id` of three, restored for `cluster` from the backup with this mark. Mark 0 gives a new node.
+/// Node `id` of three, restored for `cluster` from the backup that `mark` identifies. With `mark` 0, the node is new instead.
 fn restored(id: u32, mark: u64, cluster: u64) -> Formation {
     let initial_members = members(3).into_iter().map(|member| Member { incarnation: Incarnation(mark), ..member });
     let settings = Settings {

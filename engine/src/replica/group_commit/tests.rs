@@ -18,7 +18,7 @@ struct Leader {
     group_commit: GroupCommit,
     /// The extra time, beyond the usual 3 us, that each client needs to send its next write. The clients run one after another.
     client_us: u64,
-    /// The processor time that each group takes away from returning clients.
+    /// The processor time that each group costs on a core shared with the clients, which delays their next writes.
     shared_us: u64,
     now_us: u64,
     last: u64,
@@ -109,7 +109,7 @@ fn clients_that_write_again_at_once_share_a_group() {
     }
 }
 
-/// While the cohorts are still merging, each wait collects only some of the clients, and the throughput is lower than with separate cohorts.
+/// The first waits collect only some of the clients and lower the throughput. The leader must keep waiting until all clients share a group.
 #[test]
 fn clients_that_are_a_commit_or_two_away_share_a_group_too() {
     for (clients, round_trip_us) in [(8, 500), (32, 500), (32, 1_030), (64, 1_030)] {
@@ -161,8 +161,8 @@ fn the_leader_follows_a_change_of_the_load() {
     }
 }
 
-/// The throughput of fifty clients in one process, as a percentage of their throughput if the leader never waits after a commit. To send
-/// one write per client, the process needs `commits_percent` percent of a commit's duration.
+/// Runs fifty clients in one process, and returns their throughput as a percentage of the throughput without waits after commits. Sending
+/// one write for every client takes the process `commits_percent` percent of a commit's duration.
 fn slow_clients(leader: &mut Leader, commits_percent: u64, shared_us: u64) -> u64 {
     let mut without = Leader::without_gathering();
     let [with, without] = [leader, &mut without].map(|leader| {
@@ -181,7 +181,7 @@ fn slow_clients_are_waited_for_only_where_groups_take_their_processor() {
     }
 }
 
-/// After the load changes, the throughput with waits stays the same. Only a new measurement shows that not waiting has become faster.
+/// The load changes so that not waiting becomes faster, while the throughput with waits is unchanged. The leader must measure again to notice.
 #[test]
 fn a_pace_is_measured_anew() {
     let mut leader = Leader::default();

@@ -260,8 +260,8 @@ fn all_nodes_record_changes_once_one_has_a_watcher_c45() {
     assert!(!history.goes_back_to(unwatched), "nothing is recorded without watchers");
 }
 
-/// A follower must not deny a renewal. Its io thread may resolve the client before the lease's user exists, and its raft thread may then
-/// apply both the user and the lease before it sees the request.
+/// A follower must redirect a renewal instead of denying it. Its io thread may have identified the client with an outdated user table, while
+/// its raft thread already knows both the new user and that user's lease.
 #[test]
 fn only_the_leader_denies_a_keep_alive_c59() {
     let mut rig = Rig::led(3);

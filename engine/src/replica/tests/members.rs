@@ -170,7 +170,7 @@ fn a_lost_disk_is_replaced_when_it_was_missed_for_long_enough_c33() {
     assert!(configuration.has_removed(NodeId(2), Incarnation(102)), "the old disk is told when it comes back");
 }
 
-/// The node was down for long, and boots without its volume.
+/// The node has been down for a long time, and then boots without its data volume.
 #[test]
 fn the_time_to_mount_a_volume_begins_when_the_empty_disk_appears_c33() {
     let mut rig = Rig::unformed_with(3, |settings| settings.replace_lost_after = Some(Span::secs(5)));
@@ -219,7 +219,7 @@ fn a_node_that_is_due_to_vote_is_ready_only_with_its_vote_c32() {
     }
 }
 
-/// The HELLO to node 0 from node 5, whose cluster was formed by nodes 0 to 2. `claimed` lists those of the three that are still members.
+/// A HELLO from node 5 to node 0. Node 5 belongs to an older cluster, which still lists the nodes in `claimed` (out of 0 to 2) as members.
 fn rival(claimed: &[u32], has_leader: bool) -> Hello {
     let founders = claimed.iter().map(|id| member(*id, 500 + u64::from(*id)));
     let members = [member(5, 0)].into_iter().chain(founders).chain(has_leader.then(|| member(5, 505)));
@@ -348,7 +348,7 @@ fn a_change_that_leaves_no_majority_is_refused() {
     assert_eq!(rig.change(0, remove(2)), done(Ok(())), "the one that does not");
 }
 
-/// The request to remove a leader is retried at once at its successor, which has received replies from only a bare majority.
+/// A client retries the old leader's removal at once at the new leader. So far, only a bare majority has replied to the new leader.
 #[test]
 fn a_new_leader_answers_busy_until_its_voters_have_replied() {
     let mut rig = Rig::led(3);
@@ -421,8 +421,8 @@ fn a_new_disk_is_known_at_the_address_of_the_lost_one_c37() {
     assert_eq!(rig.replicas[1].published().client_address(NodeId(2)).as_deref(), Some("localhost:7400"));
 }
 
-/// The counterexample of C-33: the node starts without its volume, and the volume returns after the cluster has replaced the data
-/// directory on it.
+/// The counterexample of C-33: a node starts without its data volume, and the cluster replaces its data directory. The original volume is
+/// then mounted again.
 #[test]
 fn a_disk_that_comes_back_is_a_member_again_c33() {
     let mut rig = Rig::unformed_with(3, |settings| settings.replace_lost_after = Some(Span::secs(5)));

@@ -100,7 +100,7 @@ fn a_blocking_snapshot_holds_forwarded_writes_back_c69() {
     assert_eq!(rig.settled(), [relayed(StepResult::Removed)]);
 }
 
-/// The raft thread evaluates a group before it computes effects, so forwarded writes must be counted by then (D-42).
+/// The raft thread decides whether to propose a group before it calls `effects`, so forwarded writes must already be counted (D-42).
 #[test]
 fn forwarded_writes_take_part_in_group_commit() {
     let mut rig = Rig::unformed_with(1, |_| {});

@@ -8,7 +8,7 @@ use super::*;
 use crate::kv::{Builder, Restored};
 use crate::limits;
 
-/// A cluster of `n`, led by node 0, that takes a snapshot after this many bytes of entries.
+/// A cluster of `n` nodes, led by node 0, that takes a snapshot after `snapshot_log_bytes_min` bytes of entries.
 fn led_with(n: u32, snapshot_log_bytes_min: u64) -> Rig {
     let mut rig = Rig::unformed_with(n, |settings| settings.snapshot_log_bytes_min = snapshot_log_bytes_min);
     rig.lead();
@@ -47,7 +47,7 @@ fn answer(request: u64, result: Result<SnapshotFile, Reason>) -> Completion {
     Completion::Snapshot { reply_to: reply_to(request), result }
 }
 
-/// The state that writes `1..=last` left, as a verified snapshot.
+/// A verified snapshot of the state after the writes `1..=last`.
 fn restored(rig: &Rig, position: Position, last: u64) -> Box<Restored> {
     let mut builder = Builder::new();
     for request in 1..=last {
@@ -113,7 +113,7 @@ fn snapshots_do_not_come_later_and_later_c22() {
     assert!(taken >= 190, "{taken}");
 }
 
-/// After a power loss, the snapshot would be the only local copy of entries that were applied but not synced (C-5).
+/// A snapshot must wait for the log sync. Otherwise a power loss could leave it as the only local copy of applied entries (C-5).
 #[test]
 fn a_snapshot_waits_for_the_own_log_c05() {
     let takes = |rig: &Rig| rig.takes.iter().filter(|(node, _)| *node == 0).count();
@@ -256,7 +256,7 @@ fn the_third_attempt_holds_writes_back_c21() {
     assert!(!published.paused(), "the next one is an ordinary one again");
 }
 
-/// A follower cannot hold writes back, because they come from the leader, and its clients must not wait.
+/// A follower's writes come from the leader, so it cannot pause them for a snapshot. It must not pause its own clients either.
 #[test]
 fn a_blocking_snapshot_on_a_follower_holds_no_client_back_c21() {
     let mut rig = Rig::unformed_with(3, |settings| {

@@ -17,7 +17,7 @@ fn cluster() -> Rig {
     rig
 }
 
-/// The HELLO of a process with the disk id and the whole log of `node`, and with the runs `numbers` in its start history.
+/// The HELLO of a process that has the disk id and the whole log of `node`. Its start history consists of `numbers`.
 fn process(rig: &Rig, node: usize, numbers: &[u64]) -> Hello {
     let hello = rig.replicas[node].hello();
     Hello { life: Life { term: hello.life.term, durable: hello.life.durable, ..life(numbers) }, ..hello }
@@ -55,7 +55,7 @@ fn a_copy_that_no_leader_accepts_does_not_lock_the_original_out_c38() {
     assert_eq!(rig.replicas[1].admit(&process(&rig, 2, &[1, 2, 3])), Ok(()));
 }
 
-/// The leader was away while run 3 of a node was accepted, and has admitted a copy of that node whose start history lacks run 3.
+/// A node's third start was accepted while the current leader was away. That leader has since admitted a copy made before the third start.
 #[test]
 fn a_leader_that_was_elected_without_a_process_decides_on_a_followers_evidence_c38() {
     for (suspect, witness, decides) in [(2, 1, true), (1, 2, false)] {

@@ -20,7 +20,7 @@ pub(super) struct ByRange {
 #[derive(Debug, Default)]
 struct Group {
     watches: usize,
-    /// The watches that are notified when the range changes: all live watches, and those that have fallen behind since its last change.
+    /// The watches to notify when the range changes: all live watches, and those that fell behind after the range last changed.
     armed: BTreeSet<WatchId>,
     /// The indexes of the range's first and last change in the current block. Set only during [`ByRange::each_hit`].
     hit: Option<(usize, usize)>,
@@ -63,8 +63,8 @@ impl ByRange {
         }
     }
 
-    /// Calls `report` once for each armed watch whose range has changes, with the indexes of the first and last change. The watch stays
-    /// armed if `report` returns true.
+    /// Calls `report` for each subscribed watch ([`ByRange::arm`]) whose range has changes, with the indexes of the first and last change. The
+    /// watch stays subscribed if `report` returns true.
     pub(super) fn each_hit(&mut self, changes: &Changes, mut report: impl FnMut(WatchId, usize, usize) -> bool) {
         let mut firsts = Vec::new();
         for place in 0..changes.len() {

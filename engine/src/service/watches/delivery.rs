@@ -14,7 +14,7 @@ use crate::service::answers::Due;
 use crate::service::{Answer, Connection, Refusal, Respond, Response, Service, Tag};
 use crate::time::{Span, Time};
 
-/// The periodic read permit that proves that this node has not missed any committed change.
+/// The state of a periodic check, made with a read permit, that this node has not missed any committed change.
 #[derive(Debug, Default)]
 pub(in crate::service) struct Progress {
     /// The token of the permit in flight.
@@ -82,8 +82,8 @@ impl Service {
         }
     }
 
-    /// Returns whether the user may still read the watched range, and ends the watch if not. `pinned` is at least as new as every known
-    /// change, so no change after the revocation is delivered (C-59).
+    /// Returns whether the user may still read the watched range, and ends the watch if not. The permissions in `pinned` are at least as new as
+    /// any change to deliver, so a change made after a revocation is never delivered (C-59).
     pub(in crate::service) fn may_watch(
         &mut self,
         id: WatchId,
@@ -109,7 +109,7 @@ impl Service {
         }
     }
 
-    /// Makes a progress report due for every watch. If the read permit was refused, every watch is due to end instead.
+    /// Queues a progress report for every watch. If the read permit was refused, queues the end of every watch instead.
     pub(in crate::service) fn report_progress(&mut self, refusal: Option<Reason>) {
         self.progress.token = None;
         let answer = |id| Answer(refusal.map_or(Due::Progress(id), |reason| Due::Unwatched(id, reason)));
