@@ -169,7 +169,7 @@ fn readyz_follows_the_leader() {
     wait_for(LONG, "ready again", || (get(&cluster, 0, "/readyz").1 == "ok\n").then_some(()));
 }
 
-/// A growing state uses its first memory regions (spans) before they are prefaulted. Most later spans are prefaulted in time.
+/// The store's first memory regions are used before they can be prefaulted. As the store grows, most later regions are prefaulted in time.
 #[test]
 fn a_growing_state_gets_prefaulted_memory() {
     let cluster = Cluster::start("admin-memory", 1);

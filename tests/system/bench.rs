@@ -11,7 +11,7 @@ use support::wait_for;
 
 use crate::harness::{raftkv, Cluster, Setup};
 
-/// An election timeout longer than a stall of the machine. An election would make the requests in flight count as failed.
+/// A timeout long enough that a stalled machine causes no election, which would make the requests in flight fail.
 const ELECTION_TIMEOUT: &str = "4s";
 
 /// Returns a command for the binary under test. The servers that it starts have election timeouts that outlast a stall.
@@ -153,7 +153,7 @@ fn a_comparison_takes_turns_and_writes_a_page() {
     assert!(!dir.path().join("files").exists(), "nothing is left behind");
 }
 
-/// Returns the systems to compare with whose programs are installed.
+/// Returns those of the other databases in `peers` that are installed.
 fn installed(peers: &[(&'static str, &str)]) -> Vec<&'static str> {
     let is_there = |program: &str| Command::new(program).arg("--version").output().is_ok();
     peers.iter().filter(|(_, program)| is_there(program)).map(|(peer, _)| *peer).collect()
@@ -307,7 +307,7 @@ fn fail_over_and_starts_are_timed_at_every_peer() {
     assert!(stopped > 500.0, "{report}");
 }
 
-/// Runs a benchmark once on raftkv, and on etcd if it is installed. Returns the report and the number of peers expected in it.
+/// Runs a benchmark once on raftkv, and on etcd if it is installed. Returns the report and the number of systems that were run.
 fn beside_etcd(arguments: &str) -> (Value, usize) {
     let peers = [&["raftkv"][..], &installed(&[("etcd", "etcd")])].concat();
     (own_report(&format!("{arguments} --peers {} --repeats 1 --timeout 60s", peers.join(","))), peers.len())

@@ -380,8 +380,8 @@ fn an_import_does_not_wait_for_more_input() {
     assert!(text(&output.stdout).starts_with("imported 2 keys"), "{}", text(&output.stdout));
 }
 
-/// A generated stand-in for `tools/real-input`: package-like keys and many-line values, imported while the leader is killed
-/// twice and restarted; afterwards each node's own state equals the input, byte for byte.
+/// Imports generated data like that of `tools/real-input`: package names as keys, and multi-line values. The leader is killed and restarted
+/// twice during the import. Afterwards each node's state equals the input, byte for byte.
 #[test]
 fn an_import_through_two_kills_of_the_leader_is_complete_on_each_node() {
     let mut cluster = Cluster::start("import", 3);
@@ -402,7 +402,7 @@ fn an_import_through_two_kills_of_the_leader_is_complete_on_each_node() {
         .spawn()
         .expect("the import starts");
     let mut input = import.stdin.take().expect("a pipe");
-    // A third is much more than the pipe holds, so the import is at work when the leader is killed.
+    // A third of the input is much more than the pipe holds, so the import is still running when the leader is killed.
     for (part, third) in records.chunks(records.len() / 3).enumerate() {
         let leader = cluster.wait_for_leader();
         input.write_all(third.iter().map(line).collect::<String>().as_bytes()).expect("the import reads");
@@ -501,7 +501,7 @@ fn an_operator_chooses_the_leader_under_load() {
     load.finish().check(&cluster);
 }
 
-/// The command line guesses nine local ports, and another cluster may listen at some of them.
+/// Without configured endpoints, the client tries nine local ports. Another cluster may listen at some of them.
 #[test]
 fn a_client_that_guesses_endpoints_stays_with_the_cluster_that_answered_first() {
     let (mut own, other) = (Cluster::start("guessed", 1), Cluster::start("neighbour", 1));

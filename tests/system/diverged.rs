@@ -70,7 +70,7 @@ fn sabotage_a_node_that_differs_stops_and_comes_back_with_a_good_state() {
     cluster.start_as(1, command);
     cluster.wait_caught_up();
     assert!(done(&cluster.cli(&["verify"])).starts_with("all states are equal at index "));
-    // It votes and counts again.
+    // The node votes and counts towards the quorum again.
     cluster.kill(0);
     done(&cluster.cli(&["put", "more", "x", "--timeout", "20s"]));
     assert!(cluster.is_running(1) && cluster.is_running(2));

@@ -153,7 +153,7 @@ fn attach(cluster: &Cluster, node: usize) -> Child {
             "-p",
             &cluster.pid(node).to_string(),
         ])
-        // Each sync waits 5 ms. On a fast disk it would win the race against a reply that does not wait for it.
+        // Delay each sync by 5 ms. On a fast disk, a sync could finish first even if the reply did not wait for it.
         .args(["-e", "inject=fdatasync:delay_enter=5000"])
         .arg("-o")
         .arg(cluster.dir.join(format!("trace-{node}")))

@@ -25,7 +25,6 @@ struct Wire {
     buffer: Vec<u8>,
 }
 
-/// An owned copy of a reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct OwnedReply {
     request: u64,

@@ -139,7 +139,7 @@ fn two_hundred_idle_and_slow_connections_cost_little_and_do_not_block_others() {
         (0..200).map(|_| TcpStream::connect(&address).expect("the server takes connections")).collect();
     for (number, byte) in b"RAFTKV".iter().enumerate() {
         for connection in &mut connections {
-            // A byte at a time of something that is not a frame; the server may have closed it by now.
+            // Send garbage one byte at a time. The server may have closed the connection by now.
             let _ = connection.write_all(&[*byte]);
         }
         assert!(cluster.cli(&["update", "during", &number.to_string()]).status.success(), "others are served");
@@ -461,8 +461,8 @@ fn requests_beyond_the_credits_wait_and_are_answered_c26() {
     writer.join().expect("all was sent");
 }
 
-/// Each iteration handles a limited number of expensive scans, and of requests that the credit limit does not cover. The rest wait in
-/// the socket and are answered eventually. Other clients are served in the meantime.
+/// The server limits how many expensive scans and `CloseView` requests it handles per iteration. The rest wait in the socket and are answered
+/// eventually. Other clients are served in the meantime.
 #[test]
 fn work_beyond_one_iterations_limit_waits_and_is_answered_c26() {
     const KEYS: u64 = 2_000;
@@ -603,7 +603,7 @@ fn set_files_max(pid: libc::pid_t, files: u64) -> u64 {
     old.rlim_cur
 }
 
-/// A child that does not outlive its test.
+/// A child process that is killed on drop.
 struct Killed(std::process::Child);
 
 impl Drop for Killed {
@@ -613,8 +613,8 @@ impl Drop for Killed {
     }
 }
 
-/// Partial frames occupy the whole pool, and each needs a larger buffer to continue. Connections that wait for a buffer must time out
-/// too, or no client would ever be served again.
+/// Partial frames occupy the whole buffer pool, and each needs a larger buffer to continue. A connection must time out even while it waits
+/// for a buffer, or no client would ever be served again.
 #[test]
 fn connections_that_starve_each_other_of_buffers_are_closed() {
     let flags = ["--pool-bytes", "8MiB"].map(str::to_owned).to_vec();
@@ -688,7 +688,7 @@ fn replication_continues_while_the_client_pools_are_exhausted_c27() {
     assert!(followers.iter().all(|&follower| cluster.local_export(follower) == cluster.local_export(leader)));
 }
 
-/// All reads of one iteration share a read permit, but each keeps its own deadline (C-26).
+/// All reads of one iteration share a single leadership check, but each keeps its own deadline (C-26).
 #[test]
 fn a_short_deadline_beside_a_long_one_is_kept_c26() {
     let mut cluster = Cluster::prepare("read-deadlines", 3, Setup::default());

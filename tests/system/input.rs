@@ -80,7 +80,7 @@ fn every_command_accepts_the_output_of_the_others() {
         assert_eq!(done(&cluster.cli(&["scan", key, "--limit", "1", "--keys-only"])), format!("{key}\n"));
         assert_eq!(done(&cluster.cli(&["scan", "--from", key, "--limit", "1", "--keys-only"])), format!("{key}\n"));
     }
-    // Everything that shows keys with their values can be imported.
+    // Every output format that shows keys with their values can be imported.
     let export = done(&cluster.cli(&["export"]));
     for shown in [rows, done(&cluster.cli(&["scan", "-o", "json"])), export.clone()] {
         for key in keys.lines() {

@@ -155,7 +155,7 @@ fn wait_until_whole(cluster: &Cluster, node: usize, damage: &str) {
     });
 }
 
-/// No later record shows that the last batch was synced, so recovery mistakes its damage for a torn tail. The leader detects the loss.
+/// Damage to the log's last batch looks like a torn write, because no later record shows that it was synced. The leader detects the loss.
 #[test]
 fn damage_of_the_last_acknowledged_entry_heals_c34() {
     const VALUE: &str = "the last value in the log";

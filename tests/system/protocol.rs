@@ -150,7 +150,7 @@ impl Sessions {
         next(&mut self.0, outcome)
     }
 
-    /// Whether the request was executed. If not, the query marks it as never executed.
+    /// Asks whether the request was executed. If it was not, the query also prevents it from being executed later.
     fn was_executed(&mut self, session: u64, sequence: u64) -> bool {
         let asked = Command::QueryOutcome { session: SessionId(session), sequence: Sequence(sequence) };
         self.0.write_all(&encoded(3, &Request::Write(asked))).expect("open");

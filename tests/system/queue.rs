@@ -69,8 +69,8 @@ fn each_job_is_finished_once_while_the_leader_is_killed() {
     assert_eq!(done, (0..JOBS).collect::<Vec<_>>());
 }
 
-/// A request to claim a job is delayed in transit, so its outcome is unknown. The lease's thread cleans up the possible claim, and the
-/// request arrives only afterwards. The job must stay available.
+/// A request to claim a job is delayed, so its outcome is unknown. The lease's background thread releases any job that may have been claimed.
+/// The request reaches the server only after that, and the job must stay available.
 #[test]
 fn a_claim_that_arrives_late_holds_no_job() -> Result<(), client::Error> {
     let cluster = Cluster::start("late-claim", 1);

@@ -265,7 +265,7 @@ fn one_corrupt_snapshot_is_tolerated_and_two_are_refused() {
     assert!(text(&refused.stderr).contains("damaged"), "it says why: {}", text(&refused.stderr));
 }
 
-/// A child that does not outlive its test.
+/// A child process that is killed on drop.
 struct Killed(Child);
 
 impl Drop for Killed {
@@ -296,8 +296,8 @@ fn under_constant_load_the_disk_does_not_fill_up() {
         }
         (0..3).all(|node| counter(&cluster, node, "snapshots_taken") >= intervals).then_some(())
     });
-    // A leader keeps eight intervals for a slow follower (`SNAPSHOTS_HELD_MAX`), plus the current interval. Three snapshots
-    // and the segments at both ends of the log add less than five more.
+    // An interval is the log growth between two snapshots. A leader keeps eight for a slow follower (`SNAPSHOTS_HELD_MAX`), plus the current
+    // one. Three snapshots and the segments at both ends of the log add less than five intervals.
     for (node, largest) in largest.iter().enumerate() {
         let interval = counter(&cluster, node, "bytes_appended") / counter(&cluster, node, "snapshots_taken");
         assert!(*largest < 20 * interval, "node {node} kept {largest} bytes; a snapshot was taken each {interval}");

@@ -50,8 +50,8 @@ fn a_cluster_is_upgraded_and_taken_back_under_load() {
         for node in 0..3 {
             load.wait_for_more(200, LONG);
             replace(&mut cluster, node, program, level);
-            // The command line of either version can write to any mix of servers, and a held feature level allows a downgrade.
-            // Skip this after the last upgrade, so that the membership change below is what raises the level.
+            // Either version's client can write to any mix of servers. While the feature level is not raised, a downgrade is possible. Skip
+            // this after the last upgrade, so that the membership change below raises the level.
             for client in [crate::harness::raftkv(), &first].into_iter().filter(|_| level == "hold" || node < 2) {
                 let said = Command::new(client)
                     .args(["--endpoints", &cluster.endpoints(), "increment", "sum"])

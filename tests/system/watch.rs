@@ -123,7 +123,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).expect("the keys and values of these tests are text")
 }
 
-/// A command that failed is run again with all keys, because it would otherwise never receive the changes it missed.
+/// If the command run by `watch` fails, it is run again with all keys. Otherwise it would never receive the changes that it missed.
 #[test]
 fn a_watch_command_is_rerun_until_it_succeeds() {
     let cluster = Cluster::start("follow", 1);
@@ -156,7 +156,7 @@ fn a_watcher_that_falls_too_far_behind_receives_the_whole_range_c46() {
         observed.take(event, &mut is_resetting);
     }
     assert_eq!((observed.resets, observed.events), (1, 1));
-    // More than the node keeps and the sockets hold.
+    // Write more changes than the node retains and the sockets can buffer.
     client.remove(b"big/gone").expect("it is removed");
     let value = vec![b'v'; 1 << 20];
     for number in 0..100_u32 {

@@ -29,7 +29,8 @@ impl World {
             disk.set_free_space(None);
             holders.extend(self.holds_after_boot(id, disk, &entry).then_some(id));
         }
-        // A leader counts with its active configuration, which may be an uncommitted change. Majorities of the two configurations overlap.
+        // A leader counts its quorum in its active configuration, which may be uncommitted. A majority there overlaps every committed
+        // majority.
         let committed = self.oracle.configuration().expect("something is committed");
         let raft = self.nodes[seen_by as usize].process.as_ref().and_then(|process| process.replica.raft());
         let in_force = raft.map(|raft| (**raft.configuration()).clone());

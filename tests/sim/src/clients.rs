@@ -77,7 +77,7 @@ pub struct Client {
     random: Random,
     workload: Workload,
     leases: Leases,
-    /// Generates sequence numbers for writes without an open session (C-53). Set if this client writes like the command-line tool.
+    /// Generates sequence numbers for writes without an open session (C-53). `Some` if this client imitates the command-line tool.
     singles: Option<Random>,
     watcher: Option<Watcher>,
     tenant: Option<Tenant>,
@@ -89,7 +89,7 @@ pub struct Client {
     indeterminate: Vec<IndeterminateWrite>,
     /// Executed requests, kept so that they can be resent much later. Holds slightly more requests than a session retains answers for.
     executed: VecDeque<Sent>,
-    /// Requests that the cluster reported as never executed. They are then delivered anyway, to test that guarantee.
+    /// Requests that the cluster promised never to execute. The client sends them again later, to test that promise.
     never: Vec<Sent>,
     /// For each open connection, the last request id sent and the number of unanswered requests.
     sent: BTreeMap<ConnectionId, (RequestId, u32)>,
@@ -233,8 +233,8 @@ impl Client {
             };
             Operation::new(Ask::Keys(action), oracle.floor(), kind)
         };
-        // Clients stay with a leader as long as it answers, but a stale read lease is only visible next to answers from other nodes.
-        // Only short runs send reads to random nodes: reads that wait for a dead node would keep long runs from their coverage targets.
+        // Clients normally stay with one leader, but a stale read is detected only by comparison with other nodes' answers. Short runs
+        // therefore send reads to random nodes. Long runs do not, because waiting for dead nodes would make them miss their coverage targets.
         let may_roam = self.profile.read_leases
             && self.profile.is_short
             && mode == ClientMode::Normal
@@ -631,7 +631,8 @@ impl Client {
                 oracle.answered(node, revision.0, indeterminate.floor, true);
                 let header = ReplyHeader { request: RequestId(0), status, reason, effect, revision };
                 let late = Reply { header, leader: None, body: front::native::write_body(executed), trailer: &[] };
-                // Other writes were just checked against the log. Recording their answers would make the search try each at every earlier position.
+                // Other writes were just checked against the log. Their answers are not recorded, or the search would try each at every
+                // earlier position.
                 if matches!(
                     indeterminate.action,
                     Asked::CompareAndSet { .. } | Asked::Increment { .. } | Asked::Batch(_)

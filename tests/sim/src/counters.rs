@@ -19,7 +19,6 @@ struct Counter {
     executed: i64,
     /// Sum of the increments whose outcome is unknown.
     unknown: i64,
-    /// Number of executed increments.
     times: u64,
 }
 
@@ -40,7 +39,7 @@ impl Counters {
         counted(action).into_iter().for_each(|(key, by)| self.of.entry(key).or_default().unknown -= by);
     }
 
-    /// Returns the number of executed increments.
+    /// Returns how many increments were executed.
     pub fn times(&self) -> u64 {
         self.of.values().map(|counter| counter.times).sum()
     }

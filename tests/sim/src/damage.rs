@@ -21,7 +21,6 @@ use crate::oracle::{violated, Memory};
 use crate::phases::Phase;
 use crate::world::{Event, World};
 
-/// The damage done to a node's disk.
 #[derive(Default)]
 pub struct Damage {
     /// Some data on the disk may differ from what was written, so the node may refuse to start.
@@ -33,7 +32,7 @@ pub struct Damage {
     pub is_covered_once: bool,
     /// The node has started successfully, so both meta files exist. Before that, a power cut may have come between writing the two files.
     has_meta_twins: bool,
-    /// A write was or will be misdirected. The disk may hold old bytes that look valid, so no further damage is injected into it.
+    /// A write went, or will go, to the wrong offset. Stale bytes may then look valid, so this disk gets no further damage.
     astray: bool,
     /// The number of bytes written to the log when its last write was damaged. Until another `Batch` record is written, recovery treats
     /// the damage as a torn tail (C-3).
@@ -62,7 +61,7 @@ pub enum Out {
 }
 
 impl Damage {
-    /// Whether the disk counts against the cluster's fault tolerance.
+    /// Whether the disk counts as one of the failures that the cluster must tolerate.
     pub fn is_harmed(&self) -> bool {
         self.harmed || self.out.is_some()
     }
@@ -76,8 +75,8 @@ impl Damage {
             || harmed("snapshot-") > usize::from(!self.is_covered_once)
     }
 
-    /// Notes that the node has started, which implies a valid log and equal meta files. The node may have set aside a damaged snapshot, or
-    /// dropped a damaged segment that a snapshot covers (C-34). In both cases only one usable snapshot remains until the next is taken.
+    /// Records a successful startup, after which the log is valid and the meta files are equal. If recovery set aside a damaged snapshot or
+    /// dropped a damaged log segment (C-34), the node has no fallback snapshot until it takes the next one.
     pub fn started(&mut self, disk: &VirtualDisk) {
         let there = |file: &String| disk.files().iter().any(|(path, _)| path == &Path::new(DATA).join(file));
         self.is_covered_once |= self.files.iter().any(|file| file.starts_with("log-"));
@@ -216,7 +215,7 @@ impl World {
         self.crash(id, true, back_after);
         self.replace_disk(id);
         self.oracle.replaced(id);
-        // If none of its configured peers knows the cluster, the node must join, or it would form a second cluster with them (C-17, C-40).
+        // If no configured peer knows the cluster, start in join mode. Otherwise these nodes would form a second cluster (C-17, C-40).
         let founders = &self.nodes[..self.profile.founders as usize];
         let knows = |node: &crate::node::Node| node.id != id && node.damage.out != Some(Out::Wiped);
         let must_join = id >= self.profile.founders || !founders.iter().any(knows);
@@ -245,7 +244,8 @@ impl World {
                 if former.is_none() {
                     self.nodes[id as usize].damage.lost = Some(lost);
                 } else {
-                    // Models a start that found its data damaged and set it aside. The cluster then sends the node a new copy at once (C-34).
+                    // Models a node that found its data damaged at startup and set it aside. The cluster then sends it a new copy at once
+                    // (C-34).
                     engine::mark!("simulation: damage set aside");
                     self.nodes[id as usize].former = former;
                 }
@@ -272,7 +272,7 @@ impl World {
         damage.backup.is_some() && !damage.harmed && self.may_harm(id) && self.others_hold(id)
     }
 
-    /// Restarts a node from its backup. Does nothing if the rollback would be a fault that no cluster can tolerate.
+    /// Restarts a node from its backup, unless the node could then vote twice in a term or the disk may not be damaged now.
     pub fn restore(&mut self, id: u32, back_after: Span) {
         self.roll_back(id, back_after, false);
     }
@@ -314,8 +314,8 @@ impl World {
         }
     }
 
-    /// Whether every other node knows of a restart of this node that is missing from the start history `life`. They all refuse a disk
-    /// with that history, so the node cannot vote twice (C-38).
+    /// Whether `life`, a backup's list of this node's restarts, lacks a restart known to each other node. If so, they all refuse the backup
+    /// as stale, and the node cannot vote twice (C-38).
     fn is_outrun(&self, id: u32, life: &Life) -> bool {
         let knows = |node: &crate::node::Node| {
             let seen = node.process.as_ref().map_or(&[][..], |process| process.starts.seen());

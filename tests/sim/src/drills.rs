@@ -15,7 +15,7 @@ use crate::oracle::violated;
 use crate::random::Random;
 use crate::world::{Event, World};
 
-/// Duration of a drill. On every node's clock, the drill ends before a silent member's address counts as abandoned.
+/// How long the copy runs. This is too short, on any node's clock, for peers to decide that the original has left its address.
 const DURATION: Span = Span::secs(4);
 const TURN_EVERY: Span = Span::millis(5);
 

@@ -98,7 +98,6 @@ impl Leases {
         Self { random: Random::of(seed, &format!("leases {client}")), open: Vec::new() }
     }
 
-    /// Draws the next command.
     pub fn draw(&mut self) -> ExpiryCommand {
         let lease = (!self.open.is_empty()).then(|| self.random.pick(&self.open));
         match (self.random.below(10), lease) {

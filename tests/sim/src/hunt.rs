@@ -252,7 +252,7 @@ fn median_and_worst(mut numbers: Vec<u64>) -> String {
     }
 }
 
-/// Arms a bug in the whole process.
+/// Enables a planted bug in all threads.
 pub fn arm_everywhere(bug: Bug) {
     sabotage::arm_everywhere(bug);
     in_client(bug).into_iter().for_each(client::sabotage::arm_everywhere);
@@ -267,7 +267,7 @@ fn in_client(bug: Bug) -> Option<client::sabotage::Bug> {
     }
 }
 
-/// Calls `run` with a bug armed in this thread.
+/// Calls `run` with a planted bug enabled in this thread.
 pub fn with<T>(bug: Bug, run: impl FnOnce() -> T) -> T {
     sabotage::arm(Some(bug));
     client::sabotage::arm(in_client(bug));

@@ -23,8 +23,8 @@ pub struct Model {
     /// by log time.
     singles: BTreeMap<(u64, u64), Executed>,
     singles_by_time: BTreeSet<(u64, u64, u64)>,
-    /// The lowest revision that the session id of a new single write may contain. `None` until the cluster reaches the required feature
-    /// level.
+    /// A new single write is refused as expired if the revision in its session id is lower than this. `None` until the cluster's feature
+    /// level allows single writes.
     singles_from: Option<u64>,
     /// The expiry of each existing key that has a TTL or a lease.
     ends: BTreeMap<Vec<u8>, Expiry>,
@@ -224,7 +224,7 @@ impl Model {
         Reply::Executed(Executed { outcome, revision })
     }
 
-    /// Returns the stored result of a single write, or calls `first` to compute it if the write is new.
+    /// Returns the stored result of a write without an open session, or calls `first` to execute the write if it is new.
     fn single(
         &mut self,
         session: SessionId,

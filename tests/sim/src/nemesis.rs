@@ -201,7 +201,7 @@ impl Nemesis {
             Fault::Drill => {
                 let drill =
                     FaultAction::Drill { node, has_own_address: self.random.chance(500), seed: self.random.next() };
-                // A node that is not connected to the original may be reached by the copy first.
+                // The copy may connect to a node before the original does.
                 let other = (node + 1 + self.random.below(u64::from(nodes) - 1) as u32) % nodes;
                 return match self.random.chance(500) {
                     true => vec![drill, FaultAction::Crash { node: other, power: false, back_after }],
@@ -225,9 +225,8 @@ impl Nemesis {
         vec![deed]
     }
 
-    /// Draws a disk fault. Returns `None` if no disk may be damaged or if it is too early in the run. A three-node cluster with one lost
-    /// disk needs both other nodes for every commit, so it never overwrites a log suffix. Damage is delayed so that the run tests such
-    /// overwrites first.
+    /// Draws a disk fault. Returns `None` if no disk may be damaged or if it is too early in the run. Early damage would reduce coverage:
+    /// with one disk lost, a three-node cluster needs both other nodes for every commit, so no log suffix is ever overwritten.
     fn harm(&mut self, fault: Fault, world: &World, back_after: Span) -> Option<Vec<FaultAction>> {
         let early = world.elapsed() < Span(self.profile.turmoil.0 / 100 * DAMAGE_AFTER_PERCENT);
         // Runs with membership changes replace lost disks, so they need no delay.
@@ -273,7 +272,7 @@ impl Nemesis {
         Some(FaultAction::Rot { node, file: file.to_owned(), offset, seed: self.random.next() })
     }
 
-    /// Picks the node to hit. Half of the time this is the leader, where most bugs show.
+    /// Picks the node for a fault. Half of the time this is the leader, because faults there reveal the most bugs.
     fn victim(&mut self, world: &World) -> u32 {
         let leads = |node: &&crate::node::Node| {
             node.process.as_ref().and_then(|process| process.replica.raft()).is_some_and(|raft| raft.is_leader())

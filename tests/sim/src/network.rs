@@ -18,7 +18,7 @@ pub type ConnectionNumber = u64;
 /// How long bytes may stay unacknowledged before the kernel closes the connection.
 const USER_TIMEOUT: Span = Span::secs(2);
 
-/// Maximum extra delay of a straggling message.
+/// Maximum extra delay of the few messages that are chosen to arrive very late.
 const STRAGGLER: Span = Span::secs(2);
 
 pub struct Network {
@@ -177,7 +177,6 @@ impl Network {
         }
     }
 
-    /// Returns the blocked links, as (from, to).
     pub fn blocked(&self) -> &BTreeSet<(NodeNumber, NodeNumber)> {
         &self.blocked
     }

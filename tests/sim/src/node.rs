@@ -42,7 +42,7 @@ pub struct Node {
     pub former: Option<(ClusterId, Incarnation)>,
     /// The peer address in the node's settings, if it differs from the address in the cluster's configuration.
     pub own_address: Option<String>,
-    /// The next process adds no record to the start history. It continues the last recorded run, like a VM reverted with its memory.
+    /// If set, the next process does not record that the node has restarted. This models a VM that is reverted together with its memory.
     pub resumes: bool,
     pub disk: VirtualDisk,
     pub process: Option<Process>,
@@ -70,10 +70,10 @@ pub struct Process {
     pub replica: Replica,
     /// The state of the wal thread.
     pub writer: LogWriter,
-    /// The segment preparer, which the bulk worker runs.
+    /// Creates the next log segment in advance. The background (bulk) worker runs it.
     pub preparer: Preparer,
     pub log_reader: LogReader,
-    /// The base of the log at the time it was opened.
+    /// The position just before the log's first entry, at the time the log was opened.
     pub log_base: Position,
     pub connections: Connections,
     pub bulk: Bulk,

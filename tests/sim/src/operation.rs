@@ -33,7 +33,6 @@ pub struct Operation {
     pub copied: bool,
 }
 
-/// The request of an operation.
 pub enum Ask {
     /// A plain read or write.
     Keys(Action),
@@ -63,7 +62,7 @@ impl Operation {
     pub fn action(&self) -> Option<Action> {
         match &self.ask {
             Ask::Keys(action) => Some(action.clone()),
-            // A later page shows the revision of its view, which is stored in `floor`.
+            // A later page shows the revision at which its scan began, which is stored in `floor`.
             Ask::Page { from, .. } => Some(Action::Page {
                 from: from[..].into(),
                 to: Some(EXPIRING_PREFIX.into()),
@@ -163,7 +162,7 @@ impl Operation {
             );
         }
         let (view, from) = next_view.zip(next)?;
-        // The next page reflects the view's revision, not the time of its request.
+        // The next page shows the revision at which the scan began, not the state at the time of its request.
         Some(Operation::new(Ask::Page { from, view }, revision.0, Kind::Read))
     }
 }

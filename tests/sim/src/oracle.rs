@@ -128,8 +128,8 @@ impl Oracle {
                 );
             }
         }
-        // A snapshot that was fetched but not installed before the process stopped replaces a log that conflicts at the snapshot's index
-        // (C-5). The later entries of that log were never committed.
+        // The process may have stopped after fetching a snapshot but before installing it. Recovery then discards a log that conflicts with
+        // the snapshot (C-5). That log's entries after the snapshot's index were never committed.
         let is_replaced = seen.log.get(base.index.0).is_some_and(|entry| entry.header.id != base);
         if log.end() - 1 < seen.durable && applied.0 < seen.durable && !is_replaced {
             let text = format!("durable up to {}, found up to {}", seen.durable, log.end() - 1);

@@ -22,7 +22,7 @@ pub enum Arrived {
 }
 
 impl World {
-    /// Returns the node with this number in the network. A drill's copy has the number after the last node.
+    /// Returns the node with this number in the network. The number after the last node is the process that runs on a copied disk.
     fn machine(&mut self, id: u32) -> Option<&mut Node> {
         self.nodes.get_mut(id as usize).or(self.drills.copy_mut())
     }

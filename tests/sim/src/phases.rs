@@ -70,14 +70,14 @@ impl World {
         }
     }
 
-    /// Whether the fault phase may stop: the run is short, has reached its coverage targets, or has been extended by the maximum time.
+    /// Whether the fault phase may stop: always in a short run, and otherwise once the coverage targets or the time limit are reached.
     pub fn has_enough_coverage(&self) -> bool {
         let is_late = self.elapsed() >= self.profile.turmoil + MORE_FAULTS_MAX;
         self.profile.is_short || is_late || (self.completed() >= COMPLETED_MIN && self.features().has_all())
     }
 
     pub fn features(&self) -> Features {
-        // A build that does not count marks cannot tell whether they were hit, so its runs do not wait for them.
+        // A build without `mark!` counters cannot tell which rare code paths were hit, so its runs do not wait for them.
         let has_hit = |mark: &str| !marks::ARE_COUNTED || marks::hits(mark) > 0;
         Features {
             leader_change: self.oracle.leaders() > 1,
@@ -173,7 +173,7 @@ impl World {
         if led_from_outside && late > ELECTION_TIMEOUT_MIN.times(ELECTION_TIMEOUTS) {
             return true;
         }
-        // The quorum's own time to elect a leader starts when such a leader has gone.
+        // The quorum's time limit for an election starts when no node outside the quorum leads any more.
         if led_from_outside {
             quorum.free_since = self.queue.now();
             self.phase = Phase::Liveness(quorum);
@@ -203,7 +203,7 @@ impl World {
         let log_end = |node: &crate::node::Node| {
             let process = node.process.as_ref()?;
             let raft = process.replica.raft()?;
-            // C-26: every credit is eventually returned.
+            // C-26: every request eventually returns its credit (its slot among the requests in flight).
             let settled = process.connections.has_all_credits();
             let (last, applied) = (raft.last().index, process.replica.store().applied());
             (settled && last == applied && applied == raft.commit_index()).then_some(last)

@@ -34,7 +34,7 @@ pub struct Profile {
     pub sync: Span,
     /// Rate of syncs that take fifty times as long.
     pub slow_sync: u64,
-    /// Mean time between faults of the nemesis.
+    /// Mean time between two injected faults.
     pub fault_every: Span,
     pub kills: bool,
     pub power_cuts: bool,
@@ -68,7 +68,7 @@ pub struct Profile {
     pub clock_stall: Span,
     /// Leaders serve reads under a read lease (C-14).
     pub read_leases: bool,
-    /// Maximum duration of one step of the bulk worker. A slow worker falls behind the writes.
+    /// Maximum duration of one step of the background (bulk) worker. A slow worker falls behind the writes.
     pub bulk_step: Span,
     pub segment_bytes: u64,
     /// Bytes of log entries between two snapshots.
@@ -324,8 +324,8 @@ impl Profile {
         Self { drills: may && random.chance(400), reverts: may && random.chance(150), ..self }
     }
 
-    /// Enables Redis clients only on a TCP-like network. Unlike Raft messages, forwarded frames must arrive once and in order, or else
-    /// their connection must close.
+    /// Enables Redis clients only if the network never loses, duplicates or reorders messages. Raft tolerates those faults, but forwarding of
+    /// Redis commands relies on TCP's guarantees.
     fn with_redis(self) -> Self {
         let is_tcp = !self.reorder && self.loss == 0 && self.duplicates == 0 && self.stragglers == 0;
         Self { redis: is_tcp && Random::of(self.seed, "redis").chance(750), ..self }

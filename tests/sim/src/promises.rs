@@ -1,6 +1,6 @@
-//! Guarantees that are checked at their source, so that a violation is caught before it has visible effects. Messages report only
-//! durable state (I-7, I-23). No node leads without a quorum or on a hung disk (I-20, C-13). Log time follows true time (C-25).
-//! A stale disk is never accepted as the member's disk (C-38).
+//! Checks that catch a violation when it happens, before clients can see it. Messages report only durable state (I-7, I-23). No node leads
+//! without a quorum or on a hung disk (I-20, C-13). Log time follows true time (C-25). Peers never accept a node whose disk was rolled back
+//! to before a restart that they know of (C-38).
 
 use std::collections::BTreeMap;
 
@@ -91,7 +91,7 @@ impl World {
         }
     }
 
-    /// Checks that the start history of an accepted peer contains the peer's latest restart that node `id` knows of (C-38).
+    /// Checks that node `id` has not accepted a peer with a stale disk: the peer must remember its latest restart known to `id` (C-38).
     pub fn check_disk(&self, id: u32, connection: ConnectionNumber, peer: u32) {
         let (node, other) = (&self.nodes[id as usize], &self.nodes[peer as usize]);
         let (Some(process), Some(theirs)) = (&node.process, &other.process) else { return };
@@ -145,8 +145,8 @@ impl World {
         }
     }
 
-    /// Checks that each node keeps its promise not to vote during a read lease (C-14). A stale read occurs only if a majority break their
-    /// promises, so checking the reads would not reveal a single broken promise.
+    /// Checks that each node keeps its promise not to vote during a read lease (C-14). Checking reads is not enough, because a read is stale
+    /// only if a majority break their promises.
     pub fn check_lease_promise(&mut self, envelope: &Envelope) {
         let (node, disk) = (&self.nodes[envelope.from.0 as usize], (envelope.from, envelope.incarnation));
         let Some(process) = node.process.as_ref().filter(|_| self.profile.read_leases) else { return };

@@ -19,7 +19,6 @@ impl Random {
         self.0.draw()
     }
 
-    /// Returns a number in `0..bound`.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.0.below(bound.max(1))
     }

@@ -48,7 +48,7 @@ impl Recorder {
     /// Checks the answers against the log, and then searches independently for an order that explains them.
     pub fn check(&self, log: &Log) {
         let settled = by_index::check(&self.history, log).and_then(|()| by_index::settled(&self.history, log));
-        // Transactions connect all expiring keys, and the search cannot handle hundreds of unknown outcomes, so resolve those from the log.
+        // Transactions force one search over all expiring keys. Hundreds of unknown outcomes would be too slow, so resolve them from the log.
         let mut ending = settled.unwrap_or_else(|text| violated("linearizable by log index", u32::MAX, text));
         ending.operations.retain(|operation| concerns_expiry(&operation.action));
         let mut plain = self.history.clone();
@@ -77,7 +77,7 @@ pub fn executed(entry: &Entry, answered: kv::Reply) -> Option<Action> {
     match Command::decode(&entry.body).expect("only commands are committed") {
         Command::KeepLeases(leases) => Some(Action::Renew(leases.map(|lease| lease.0).collect())),
         Command::RemoveEnded => Some(Action::Expire),
-        // Tenants check their own answers.
+        // The client in `tenant.rs` checks its own answers.
         Command::Update { key: TENANT_KEY, .. } => None,
         command => asked(&command),
     }

@@ -23,8 +23,8 @@ pub struct RedisClient {
     commands: u64,
     /// The keys that this packet has set at revision `floor`. A SET of a different key may share that revision (C-75).
     set_at_floor: Vec<&'static str>,
-    /// The lowest revision that the next reply may reflect. Starts at the highest revision that any client had been answered with when the
-    /// packet was sent, and rises with each reply to the packet.
+    /// The lowest revision that the next reply may reflect. Sending a packet sets it to the highest revision answered to any client so far.
+    /// Each reply to the packet can raise it.
     floor: u64,
     next_packet: Time,
     /// Whether no users existed when this client sent its first packet. If so, a write that was accepted from the user `default` may be

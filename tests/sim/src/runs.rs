@@ -24,7 +24,7 @@ const SKIPPED_SEEDS_MAX: usize = 1_000_000;
 /// Coverage targets for one seed: the minimum length of its fault phase, and the minimum number of operations completed in it.
 const SAFETY_MIN: Span = Span::secs(120);
 pub const COMPLETED_MIN: u64 = 2_000;
-/// Minimum share (per mille) of a long run's seeds that must meet the coverage targets. The same share must have all [`Features`].
+/// Minimum share (per mille) of seeds that must meet the coverage targets in a long run. As many seeds must show all [`Features`].
 const COVERAGE_PERMILLE_MIN: u64 = 800;
 const COUNTED: &str = "2,000 operations in at least 120 s of faults";
 const ALL_FEATURES: &str = "all five of these";
@@ -211,7 +211,6 @@ pub fn run_scheduled(
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
     pub first: u64,
-    /// Maximum number of seeds.
     pub seeds: Option<u64>,
     /// No new seed is started after this time.
     pub end: Option<Instant>,
@@ -247,7 +246,7 @@ pub fn run_all(plan: Plan) -> Totals {
     totals
 }
 
-/// The planted bug that is armed in all threads.
+/// The planted bug that is enabled in all threads.
 pub static ARMED: OnceLock<String> = OnceLock::new();
 /// Seeds are skipped unless their profiles have these parameter values.
 pub static ONLY: OnceLock<Vec<(String, u64)>> = OnceLock::new();
@@ -374,7 +373,6 @@ impl fmt::Display for Totals {
 thread_local! {
     /// File and line of this thread's last panic.
     static LAST_PANIC: Cell<Option<String>> = const { Cell::new(None) };
-    /// Whether this thread runs a seed.
     static IS_IN_SEED: Cell<bool> = const { Cell::new(false) };
 }
 

@@ -13,13 +13,13 @@ use crate::network::ConnectionNumber;
 use crate::oracle::violated;
 use crate::world::World;
 
-/// The number of rejections by which a leader must have noticed a follower's rollback. The leader notices at the first rejection in a
-/// later heartbeat round, but duplicates and rejections from earlier rounds may arrive first.
+/// How many appends a rolled-back follower may reject before its leader must have noticed the rollback. The leader notices at the first
+/// rejection in a later heartbeat round, but duplicates and rejections from earlier rounds may arrive first.
 const REJECTIONS_MAX: u32 = 100;
 
 #[derive(Default)]
 pub struct StaleDisks {
-    /// The restarts that a leader has accepted, by node and by number in that node's start history.
+    /// The restarts that a leader has accepted, as (node, that node's restart number).
     accepted: BTreeSet<(u32, u64)>,
     /// For each follower and term, the number of rejections of entries that the follower had acknowledged before it was rolled back.
     rejections: BTreeMap<(u32, u64), u32>,

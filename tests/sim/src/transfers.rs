@@ -1,4 +1,4 @@
-//! Simulated bulk workers: the production snapshot code, driven by events instead of threads and sockets.
+//! Simulated bulk workers, which write and transfer snapshots. They run the production code, driven by events instead of threads and sockets.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -29,7 +29,6 @@ const CUTS: u64 = 20;
 /// The id of a connection over which one node fetches another's snapshot. Ids are never reused.
 pub type TransferNumber = u64;
 
-/// A node's bulk worker.
 pub struct Bulk {
     worker: SnapshotWorker,
     /// The connection over which this node fetches a snapshot, and the frames received on it.

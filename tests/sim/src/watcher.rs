@@ -193,7 +193,7 @@ impl Watcher {
 
     fn check_changes(&self, events: &Events<'_>, model: &Model) {
         let revisions = || events.changes.iter().map(|change| change.what.revision().0);
-        // A watch that starts from now has no known first revision. A reset may finish with changes to keys that it has already sent.
+        // A watch that starts from now has no known first revision. A resend of the whole range may end with changes to keys already sent.
         let after = match (self.position, &self.known) {
             (Some(position), _) => position,
             (None, None) => revisions().next().map_or(events.revision.0, |first| first - 1),

@@ -89,7 +89,6 @@ impl Workload {
         }
     }
 
-    /// Draws the next action.
     pub fn draw(&mut self) -> Action {
         self.drawn += 1;
         let verb = self.random.pick(self.verbs);
@@ -106,7 +105,7 @@ impl Workload {
             Verb::Scan => {
                 Action::Page { from: Key::from(""), to: Some(EXPIRING_PREFIX.into()), limit: PAGE as usize, view: None }
             }
-            // A batch uses one fixed pair of keys, so that batches do not connect all keys into one search.
+            // A batch uses one fixed pair of keys. Otherwise the linearizability check would have to search all keys together.
             Verb::Batch => {
                 let verbs = [Put, Update, Update, Update, Remove, CompareAndSet, Increment];
                 let count = 1 + self.random.below(3);

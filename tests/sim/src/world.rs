@@ -92,7 +92,7 @@ pub enum Event {
         from: u32,
         connection: ConnectionNumber,
     },
-    /// Runs one iteration of a drill's copy of a node.
+    /// Runs one iteration of the process that was started on a copy of a node's disk.
     DrillTurn {
         life: u32,
     },
@@ -530,7 +530,7 @@ impl World {
                 break;
             }
         }
-        // Returned credits allow more requests to be read.
+        // Completed requests have returned their credits, so more requests can be read.
         let process = self.nodes[id as usize].process.as_mut().expect("it runs");
         if process.connections.wants_turn() {
             self.wake(id, now + Span(1_000));
@@ -616,7 +616,8 @@ impl World {
             Ok(()) => {}
             Err(error) if error.is_no_space() && node.disk_is_full => {
                 engine::mark!("simulation: no space for the log");
-                // C-41: the group waits and more appends join it. Meanwhile, segments covered by snapshots are removed. Sometimes space is freed.
+                // C-41: the disk is full, so the appends wait and more join them. Segments covered by snapshots are removed. Sometimes space
+                // is freed.
                 let joined = process.writer.shorten().and_then(|()| process.join_group());
                 match joined {
                     Err(WalError::Disk(_)) if node.disk_fails => return self.crash(id, false, Span::millis(100)),

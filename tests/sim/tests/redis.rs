@@ -149,7 +149,7 @@ fn a_pipeline_waits_once_c68() {
     }
 }
 
-/// redis-py sends a pipeline in pieces of whole commands.
+/// A pause between two commands may fall inside a pipeline, because redis-py sends a pipeline in several writes of whole commands.
 #[test]
 fn a_client_may_stall_within_its_pipeline_c68() {
     for (executed, rest) in

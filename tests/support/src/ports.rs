@@ -12,8 +12,8 @@ pub struct Ports {
     _lock: File,
 }
 
-/// Checks whether a port can be bound. A child process that another test is spawning may briefly inherit the probe's socket. The probe
-/// does not call `listen`, because an inherited listening socket would keep a server from binding the port.
+/// Checks whether a port can be bound, without calling `listen`. Another test's child process may briefly inherit the socket, and an
+/// inherited listening socket would keep a server from binding the port.
 fn is_free(port: u16) -> bool {
     let probe = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
     probe.set_reuse_address(true).expect("an option");

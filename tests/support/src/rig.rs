@@ -29,9 +29,9 @@ pub struct Rig {
     pub log_time: LogTime,
     /// If set, every write gets this result and is not executed.
     pub result: Option<ForwardResult>,
-    /// If set, every read permit is refused for this reason.
+    /// If set, every request to serve a read is refused for this reason.
     pub refusal: Option<Reason>,
-    /// More input is on its way after each packet.
+    /// If set, the server sees more unread input after each packet.
     pub has_unread: bool,
     /// The last packet made the server close its connection.
     pub is_closed: bool,
@@ -141,7 +141,6 @@ impl Rig {
     }
 }
 
-/// Shorthands for tests.
 impl Rig {
     #[track_caller]
     pub fn check(&mut self, commands: &str, expected: &str) {

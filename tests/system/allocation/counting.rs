@@ -131,7 +131,7 @@ fn count(calls: Calls) {
     }
 }
 
-/// Derives the kind from the thread's name. The name is reread until it matches a hot thread, because a thread allocates before it is named.
+/// Derives the kind from the thread's name. A new thread allocates before it is named, so the name is reread until it matches [`HOT`].
 fn kind() -> Kind {
     KIND.try_with(|kind| {
         if kind.get().is_none() {

@@ -52,7 +52,7 @@ fn operations_cost_no_allocation() {
         run_all(&mut connections, 0, *WARM_UP, request);
         count(name, &cluster, &mut probe, || run_all(&mut connections, *WARM_UP, *OPERATIONS, request));
     }
-    // Writes at every node, so that two thirds are forwarded. Reads at the leader, as above: a follower allocates for each read index.
+    // Writes go to every node, so two thirds are forwarded. Reads go only to the leader, because a follower allocates for each read index.
     let mut all: Vec<_> = (0..NODES).map(|node| Resp::connect(cluster.cluster.ports.redis(node))).collect();
     let leader = all.iter_mut().position(|node| node.ask("ROLE").starts_with("[master")).expect("a leader");
     let writes = ["SET k v", "SET j v", "SET k v NX", "INCR n", "MSET a 1 b 2", "DEL a"];
@@ -81,7 +81,6 @@ fn count(name: &str, cluster: &Counted, probe: &mut Client, work: impl FnOnce())
     (0..NODES).for_each(|node| seen(node).check(name, node));
 }
 
-/// A node's counters at one moment.
 #[derive(Clone, Copy)]
 struct Seen {
     /// By kind, in the order of [`HOT`].
@@ -163,7 +162,7 @@ impl Counted {
         let mut cluster = Cluster::prepare("allocation", NODES, Setup::default());
         let start = |node: usize| {
             let redis = format!("--listen-redis=127.0.0.1:{}", cluster.ports.redis(node));
-            // Neither a snapshot nor an election is to happen meanwhile.
+            // Prevent snapshots and elections during the measurement.
             let calm = ["--snapshot-log-bytes=1GiB", "--election-timeout=20s"];
             cluster.set_flags(&[&redis, "--redis-leader-wait=20s", "--log=warn", calm[0], calm[1]]);
             let path = cluster.dir.join(format!("counts-{node}"));

@@ -133,7 +133,7 @@ fn recipes_and_watches_carry_the_access_until_it_is_revoked() {
     let (access, settings) =
         (shell.app1(shell.tls()), Settings { timeout: LONG, ..Settings::new(vec![ports.client(0)]) });
     let [first, second] = [(); 2].map(|()| Lease::open_with(settings.clone(), access.clone(), LONG).expect("opened"));
-    // Long enough to begin a watch, whose denial would be an error.
+    // Wait long enough for a watch to begin. A denied watch would be an error.
     let moment = Duration::from_millis(300);
     let mut election = Election::with_access(settings.clone(), access.clone(), b"app1/e").expect("made");
     let _leads = election.campaign(&first, b"1", LONG).expect("asked").expect("won");

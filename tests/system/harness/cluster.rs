@@ -228,7 +228,7 @@ impl Cluster {
 
     pub fn leader(&self) -> Option<usize> {
         if self.client_flags.is_empty() {
-            // Tests poll this, and a process costs twenty times as much as the library.
+            // Use the library, because tests poll this and starting a process costs twenty times as much.
             let endpoints = (0..self.size).map(|node| self.ports.client(node)).collect();
             let settings = Settings { timeout: Duration::from_secs(1), ..Settings::new(endpoints) };
             let reports = Client::new(settings).expect("a client").status_all();

@@ -160,7 +160,7 @@ impl Ledger {
         }
         for node in 1..cluster.size {
             let other = cluster.local_export(node);
-            // Times to live differ by the moment of the export.
+            // The remaining TTLs depend on when each node was exported.
             if parse_export(&other) != state {
                 std::fs::write(cluster.dir.join("export-0"), &first).expect("a file");
                 std::fs::write(cluster.dir.join(format!("export-{node}")), &other).expect("a file");

@@ -193,7 +193,8 @@ fn a_line_that_a_kill_cut_is_not_continued() {
     let full = wait_for(Duration::from_secs(30), "the pipe is full", || {
         let (held, size) = (bytes_in(&pipe), capacity(&pipe));
         if held < size && !is_writable(&pipe) {
-            // A short write left part of a page that the next write does not fit into, so the writer may have stopped between lines. Start over.
+            // After a short write, the next write may not fit into the rest of the page. The writer may then block between lines, so start
+            // over.
             pipe.read_exact(&mut vec![0; held]).expect("as much as it holds");
         }
         (held == size).then_some(held)

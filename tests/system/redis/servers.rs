@@ -157,7 +157,7 @@ fn commands_wait_for_a_leader_and_then_return_loading_c68() {
 fn a_pipeline_that_has_given_up_is_served_once_there_is_a_leader_c68() {
     let mut cluster = leaderless("redis-endless");
     let mut client = Resp::connect(cluster.ports.redis(0));
-    // The next command has always begun, so the pipeline never ends.
+    // Each write ends in the middle of a command, so the pipeline never ends.
     let mut ask = |bytes: &[u8]| {
         client.0.get_mut().write_all(bytes).expect("it is open");
         client.reply().expect("a reply")
@@ -203,7 +203,7 @@ fn a_forwarded_write_has_its_users_permissions_c69() {
     app.check("AUTH app wrong; GET secret; INFO; HELLO 3", "-WRONGPASS...; -NOAUTH...; -NOAUTH...; -NOAUTH...");
     let mut app = Resp::connect(port);
     app.check("HELLO 3 AUTH app app-password; MSET app/k v drop/k v; SCAN 0 MATCH app/*", "{...}; +OK; [0 [app/k]]");
-    // C-75: a write to a denied key neither joins nor starts a series.
+    // C-75: a write to a denied key never shares a revision with the writes next to it.
     app.check(
         "SET app/a 1; SET drop/a 1; SET secret x; SET app/b 2; MGET app/a app/b",
         "+OK; +OK; -NOPERM...; +OK; [1 2]",

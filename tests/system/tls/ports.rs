@@ -102,8 +102,8 @@ fn clients_may_have_an_ca_of_their_own_and_be_revoked_while_the_node_runs() {
     read_frame(&mut open).expect("open connections continue");
 }
 
-/// The first requests arrive with the end of the handshake. The last requests have already been read from the socket when they have to
-/// wait for the limit on requests in flight (`--credits`).
+/// The first requests arrive with the end of the handshake. The limit on requests in flight (`--credits`) delays the last requests after they
+/// were read from the socket, so no socket event announces them.
 #[test]
 fn requests_that_share_a_record_and_wait_for_credits_are_all_answered_c55() {
     let ca = Identity::ca();

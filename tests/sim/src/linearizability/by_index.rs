@@ -21,7 +21,7 @@ use super::history::{
 pub struct Log {
     /// The action of each entry, by index.
     pub entries: BTreeMap<u64, Action>,
-    /// The log time in milliseconds, keyed by the first index at which it applies. Before the lowest index in the map, the log time is 0.
+    /// Maps an index to the log time, in milliseconds, of that entry and later ones. Entries before the first key have log time 0.
     pub times: BTreeMap<u64, u64>,
 }
 
@@ -99,7 +99,7 @@ fn unanswered_entries(history: &History, log: &Log, owners: &mut BTreeMap<u64, u
         }
     }
     for (index, action) in &log.entries {
-        // Nodes write empty transactions on behalf of reads of overdue keys (C-50).
+        // A read of a key past its deadline makes the node write an empty transaction (C-50).
         let has_no_steps =
             matches!(action, Action::Transaction { then, otherwise, .. } if then.is_empty() && otherwise.is_empty());
         if owners.contains_key(index) || has_no_steps || matches!(action, Action::Renew(_) | Action::Expire) {
@@ -134,7 +134,7 @@ fn real_time(history: &History, owners: &BTreeMap<u64, usize>) -> Result<(), Str
         while let Some((_, ended, before)) = ends.next_if(|(at, ..)| *at < operation.begin) {
             floor = floor.max(Some((ended, before)));
         }
-        // A page of an existing view reflects the view's revision, not the time of the request.
+        // A later page of a scan shows the revision at which the scan began, not the state at the time of the request.
         let bound = !matches!(operation.action, Action::Page { view: Some(_), .. });
         if let (true, Some(position), Some((floor, before))) = (bound, position, floor) {
             if position < floor {

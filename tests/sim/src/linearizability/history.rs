@@ -18,7 +18,6 @@ pub type Moment = u64;
 /// A lease id, which is the index of the entry that opened the lease.
 pub type Lease = u64;
 
-/// The operations of all clients.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     /// The operations in the order in which they were recorded. A retry is appended later but has the start time of the original.
@@ -35,7 +34,6 @@ pub struct Operation {
     pub end: Outcome,
 }
 
-/// The outcome of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The operation was executed once, between its invocation and `at`.
@@ -51,7 +49,6 @@ pub enum Outcome {
     NotExecuted,
 }
 
-/// The request of an operation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Action {
     /// Creates a key. Refused if the key exists.
@@ -151,7 +148,6 @@ pub enum Ttl {
     With(Lease),
 }
 
-/// The reply to an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     Created,
@@ -167,7 +163,7 @@ pub enum Answer {
     Number(i64),
     Found(Found),
     Opened(Lease),
-    /// The lease is not open. A renewal also gets this answer if the lease is overdue but its keys have not been removed yet.
+    /// The lease is not open. A renewal also gets this answer if the lease's TTL has run out but its keys have not been removed yet.
     Ended,
     /// A transaction was executed.
     TransactionResult {
@@ -176,7 +172,7 @@ pub enum Answer {
         /// One result per step of the executed branch. `None` if the reply was to a duplicate and the results were no longer available.
         results: Option<Vec<Answer>>,
     },
-    /// The step at `position` was refused, so the batch or transaction had no effect. Positions in `otherwise` continue after `then`.
+    /// The step at `position` was refused, so the batch or transaction had no effect. Steps are numbered through `then`, then `otherwise`.
     Refused {
         position: usize,
         answer: Box<Answer>,
@@ -227,7 +223,6 @@ impl History {
         self.operations[operation].end = Outcome::Answered { at: self.events, index, answer };
     }
 
-    /// Records that the operation was reported as not executed.
     pub fn not_executed(&mut self, operation: usize) {
         self.operations[operation].end = Outcome::NotExecuted;
     }

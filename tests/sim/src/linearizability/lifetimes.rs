@@ -1,4 +1,4 @@
-//! The search of [`wgl`] for the part of a history that contains transactions and leases.
+//! A variant of the [`wgl`] search for histories with transactions and leases.
 //!
 //! The search has no clock. A key with a TTL may expire at any time, and so may a lease, together with all its keys. No other key
 //! vanishes, and an expiry is never undone. Each expiry is deferred until an operation can observe it. If an answer does not reveal
@@ -15,7 +15,7 @@ use super::wgl::{self, SearchResult, State};
 /// The refusals of a write that depend only on its key.
 const REFUSALS: [Answer; 3] = [Answer::Exists, Answer::NotFound, Answer::Mismatch];
 
-/// Searches one part, depth first. A step is one operation tried on one store.
+/// Searches one independent part of a history, depth first. Trying one operation on one store counts as a step.
 pub fn search(part: &[&Operation], steps_max: usize) -> SearchResult {
     let mut part = part.to_vec();
     part.sort_by_key(|operation| {

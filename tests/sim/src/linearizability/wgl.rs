@@ -19,7 +19,6 @@ use super::history::{Action, Answer, History, Key, Moment, Operation, Outcome, V
 use super::lifetimes;
 use super::needed::{Needed, Writer};
 
-/// The result of a search.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SearchResult {
     Linearizable,
@@ -87,8 +86,8 @@ fn read(state: &State, key: &Key, answer: &Answer) -> Option<State> {
     }
 }
 
-/// Returns the refusal that a write would get, or `None` if it would succeed. `Some(None)` means that it may be refused, because the
-/// key's revision is unknown.
+/// Predicts a write's result: `None` if it succeeds, `Some(Some(answer))` if it is refused, and `Some(None)` if that depends on a revision
+/// that is unknown.
 fn refusal(state: &State, action: &Action) -> Option<Option<Answer>> {
     let held = state.get(action.keys()[0]);
     let refused = match action {
@@ -333,7 +332,7 @@ struct Stage {
     place: Place,
     /// The untried successors, taken from the end.
     left: Vec<(Place, Rc<Used>)>,
-    /// The states reached by linearizing n unknown operations in a row. When `left` is empty, n is increased by one.
+    /// The states reached by linearizing n operations with an unknown outcome in a row. Whenever `left` runs out, n grows by one.
     unknown: Vec<(Rc<State>, Rc<Used>)>,
 }
 
@@ -465,8 +464,8 @@ impl<'a> Search<'a> {
         self.needed.is_lost(key, &held.value, |position| !place.is_linearized(position), left)
     }
 
-    /// Extends each sequence of unknown operations in `stage` by one, trying every candidate, and then by an answered operation. Skips a
-    /// path if an earlier path reached the same state with a subset of its unknown operations.
+    /// Tries one more unknown operation after each state in `stage.unknown`, followed by an answered operation. Skips a path if an earlier
+    /// path reached the same state using a subset of this path's unknown operations.
     fn one_more_unknown(&mut self, stage: &mut Stage) {
         let mut reached: BTreeMap<State, Vec<Rc<Used>>> = BTreeMap::new();
         for (state, used) in std::mem::take(&mut stage.unknown) {
@@ -533,9 +532,9 @@ impl<'a> Search<'a> {
         self.needed.readers(key, value).iter().rev().all(|reader| place.is_linearized(*reader))
     }
 
-    /// Whether the search can continue after a write with an unknown outcome. Suppose that the written value must stay until it is read,
-    /// and that none of its reads begins before the next operation completes. That operation precedes all those reads, so its answer must
-    /// fit the value and it must leave the value unchanged.
+    /// Whether the search can continue after a write with an unknown outcome. The written value may have to stay until it is read. If the
+    /// next operation completes before any such read begins, that operation sees the value. Its answer must then match the value, and it must
+    /// not overwrite the value.
     fn can_continue(&self, action: &Action, state: &State, place: &Place, used: &Used) -> bool {
         let (Action::Put { key, value } | Action::Update { key, value }) = action else { return true };
         let first = &self.answered[place.next];

@@ -115,7 +115,6 @@ enum Client {
     Executed(usize, u64, Answer),
 }
 
-/// Generates the history for a seed.
 pub fn generate(seed: u64, shape: &Shape) -> Generated {
     let mut random = Random::new(seed);
     let mut clients: Vec<Client> = (0..shape.clients).map(|_| Client::Idle).collect();
@@ -269,7 +268,6 @@ impl Random {
         self.0.draw()
     }
 
-    /// Returns a number in `0..bound`.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.0.below(bound)
     }

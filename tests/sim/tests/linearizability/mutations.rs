@@ -7,7 +7,6 @@ use super::generate::Random;
 /// Number of mutations of each kind that are tried on one history.
 const TRIED: usize = 6;
 
-/// The kind of mutation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Two reads were given each other's answers.

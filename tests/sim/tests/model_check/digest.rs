@@ -19,7 +19,7 @@ pub type Names = [usize; DISKS_MAX];
 /// The identity renaming.
 pub const OWN_NAMES: Names = [0, 1, 2, 3];
 
-/// The smallest time step. Step sizes differ so much that, within the bounds, small steps never add up to a larger one.
+/// The smallest time step. Each step size is so much larger than the last that small steps never add up to a large one in a search.
 pub const NOTICE: Span = Span(1);
 pub const HEARTBEAT: Span = Span::micros(1);
 /// The shortest election timeout.
@@ -88,7 +88,7 @@ pub fn text(what: &dyn fmt::Debug) -> String {
     format!("{what:?}")
 }
 
-/// Combines two digests in order. Results may be added together: a sum of digests is the digest of a set.
+/// Combines two digests, depending on their order. To digest an unordered set, add the results instead.
 pub fn fold(before: Digest, next: Digest) -> Digest {
     const ODD: [u128; 2] = [0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835, 0xC2B2_AE3D_27D4_EB4F_1656_67B1_9E37_79F9];
     let mut mixed = (before.rotate_left(29) ^ next).wrapping_mul(ODD[0]);
@@ -149,7 +149,7 @@ impl Text<'_> {
         fold(4, class(self, number).into())
     }
 
-    /// Digests a pending append. If all its entries have been overwritten, it is ignored, because its completion has no effect.
+    /// Digests a pending append. An append whose entries have all been overwritten is ignored, because its completion has no effect.
     fn in_flight(&mut self) -> Digest {
         self.take(b" { sequence: ");
         let sequence = self.value();

@@ -19,7 +19,7 @@ pub struct Explored {
     /// Number of states found. `kept` counts those that no other state covers.
     pub found: usize,
     pub kept: usize,
-    /// Number of distinct combinations of nodes and history. The states of one such cluster differ only in messages and budgets.
+    /// Number of clusters. A cluster is a group of states with the same nodes and history, which differ only in messages and budgets.
     pub clusters: usize,
     /// Number of events that changed the state, whether or not the result was new.
     pub events: usize,
@@ -78,7 +78,7 @@ struct State {
     /// The world's messages under the cluster's canonical renaming.
     letters: MessageSet,
     origin: Option<(u32, Event)>,
-    /// Another state of the same cluster covers this state.
+    /// Another state has the same nodes and history, all of this state's messages, and at least its budgets. This state is not expanded.
     covered: bool,
 }
 
@@ -86,7 +86,8 @@ struct Search {
     states: Vec<State>,
     /// For each cluster, the states that no other state covers.
     clusters: Map<Digest, Vec<u32>>,
-    /// States waiting to be expanded, indexed by age. None is younger than `youngest`.
+    /// States waiting to be expanded, indexed by how many inputs their nodes have processed. `youngest` is the lowest index that may be in
+    /// use.
     waiting: Vec<Vec<u32>>,
     youngest: usize,
 }

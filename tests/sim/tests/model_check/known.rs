@@ -18,7 +18,7 @@ use super::letters::{MessageId, MessageSet, MESSAGES_MAX};
 use super::members::{Change, Topology};
 use super::node::{Node, Step};
 
-/// The number of an interned entry. Entries are distinguished by id and chain.
+/// The number of an interned entry. Entries are distinguished by id and chain hash.
 pub type Held = u16;
 
 /// An input to a node.
@@ -120,12 +120,10 @@ impl Interner {
         &self.names
     }
 
-    /// The node with this number.
     pub fn node(&self, number: u32) -> &Known {
         &self.nodes[number as usize]
     }
 
-    /// The message with this number.
     pub fn letter(&self, letter: MessageId) -> &Sent {
         &self.letters[usize::from(letter)]
     }
@@ -250,10 +248,9 @@ impl Interner {
 }
 
 impl Known {
-    /// Whether a message from `sender` can still affect this node, given that no term exceeds `last_term`. Durable terms never decrease,
-    /// so a node will always ignore replies from before its durable term. A node that neither leads nor campaigns in its durable term will
-    /// never do so in that term, so it ignores that term's replies too. A request whose only effect is a reply matters only if the reply
-    /// can affect `sender`.
+    /// Whether a message from `sender` can still affect this node, given that no term exceeds `last_term`. A reply cannot if its term is
+    /// below the node's durable term, which never decreases. Nor can a reply in the durable term, unless the node leads or campaigns: it
+    /// cannot begin either again in that term. A request whose only effect is a reply matters only if the reply can affect `sender`.
     pub fn may_be_affected(&self, envelope: &Envelope, sender: &Known, last_term: u64) -> bool {
         let (durable, term) = (self.disk_term, envelope.term.0);
         let in_durable = term == durable && self.term == durable;

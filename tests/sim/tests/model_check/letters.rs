@@ -1,4 +1,4 @@
-//! Sets of messages.
+//! Bit sets of interned messages.
 
 /// The number of an interned message.
 pub type MessageId = u16;

@@ -16,12 +16,10 @@ pub const DISKS_MAX: usize = 4;
 /// The disks of a search. Disk `i` belongs to node `i`, except for the last disk of [`Topology::Replaced`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Topology {
-    /// Three voters.
     #[default]
     Three,
     /// Three voters, and node 3, which is not a member yet.
     ThreeAndOne,
-    /// Four voters.
     Four,
     /// Three voters, and disk 3, which is a second disk of node 2. Writes are instant, so every reply is sent as soon as its request arrives.
     Replaced,

@@ -51,7 +51,7 @@ fn search(start: Start, bounds: Bounds, commit_notice: Span) -> Result<Explored,
     let world = start(&mut model);
     let digests: Vec<_> = model.digests(&world).collect();
     let alike = ALL_NAMES.iter().zip(&digests).filter(|(_, digest)| **digest == digests[0]);
-    // A configuration entry has node ids in its body, and hence in the chain. Nodes cannot be renamed in searches with such entries.
+    // A configuration entry contains node ids, which affect the chain hash. Nodes cannot be renamed in searches with such entries.
     let changes = model.known.topology != Topology::Three || bounds.left.changes > 0;
     let names: Vec<Names> = alike.map(|(names, _)| *names).take(if changes { 1 } else { ALL_NAMES.len() }).collect();
     let mut model = Model::new(bounds, commit_notice, &names);

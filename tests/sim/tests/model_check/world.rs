@@ -20,7 +20,7 @@ pub const ANY: u8 = u8::MAX;
 pub struct Bounds {
     /// The highest term for which a node may campaign.
     pub term: u64,
-    /// The highest index for a command. A leader's first entry and each membership change may exceed it by one.
+    /// The highest index at which a command may be proposed. A leader's no-op and each membership change may each go one index further.
     pub index: u64,
     /// Maximum number of pending writes per node. An event that would exceed it is delayed or lost. If 0, writes complete instantly.
     pub writes: usize,
@@ -35,7 +35,6 @@ pub struct Budget {
     pub heartbeats: u8,
     pub crashes: u8,
     pub reconnects: u8,
-    /// Membership changes.
     pub changes: u8,
 }
 
@@ -107,7 +106,6 @@ impl Model {
         self.history(world).committed.len()
     }
 
-    /// Iterates over the nodes of a world.
     fn nodes<'a>(&'a self, world: &'a World) -> impl Iterator<Item = &'a Known> {
         world.nodes.iter().take(self.known.topology.disks()).map(|node| self.known.node(*node))
     }

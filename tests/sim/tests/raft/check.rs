@@ -89,7 +89,7 @@ impl Checker {
             let applied = || node.applied.get(usize::try_from(index - 1).expect("small"));
             let entry = node.handed.at(Index(index)).or_else(applied).expect("committed entries are here").header.id;
             self.committed.push((entry, term));
-            // The first node to see a commit is the leader, which counts with its active configuration.
+            // The first node to see a commit is the leader, which counts its quorum in its active configuration.
             let configuration = raft.configuration();
             let counts = |node: &&Node| configuration.is_voter(node.settings.id) && node.holds(entry);
             let holders = all.iter().filter(counts).count();

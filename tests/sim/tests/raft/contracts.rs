@@ -123,7 +123,7 @@ fn a_divergent_tail_is_not_acknowledged_c11() {
     assert_eq!(net.commit(0), 5);
 }
 
-/// Entries verified against one leader do not count for the next: the matched index restarts at 0 in each term.
+/// Entries that matched one leader's log may not match the next leader's, so the matched index restarts at 0 in each term.
 #[test]
 fn matched_starts_anew_in_each_term_c11() {
     let log = Image::of_terms(&[1, 1, 2, 2]);
@@ -241,7 +241,8 @@ fn attempts(n: u32, span: u64) -> Vec<Vec<u64>> {
     attempts.split_off(1)
 }
 
-/// Nodes that lose the leader's connection campaign in rank order, retry three times after 50 to 100 ms, and then use the normal timeout.
+/// Nodes disconnected from the leader campaign one by one in a fixed order (rank). Each retries three times after 50 to 100 ms, and then uses
+/// the normal timeout.
 #[test]
 fn rank_and_retries_c15() {
     for (rank, times) in (0..).zip(attempts(7, 999)) {
@@ -313,7 +314,7 @@ fn a_flapping_link_deposes_nobody_c15() {
     }
 }
 
-/// After a cluster boots, its nodes campaign in rank order as soon as they are connected to a quorum, and not before.
+/// After a cluster boots, its nodes campaign in a fixed order (rank) as soon as they are connected to a quorum, and not before.
 #[test]
 fn c15_boot() {
     for n in [1, 3, 5, 7] {

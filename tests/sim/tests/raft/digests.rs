@@ -91,7 +91,7 @@ fn without_a_majority_nobody_is_stopped_c43() {
     keep(&mut net, 1, 128, 8);
     net.run(engine::time::Span::secs(PAST_COMPARISON_TIMEOUT_SECS));
     assert_eq!((stopped(&net), warnings(&mut net, 0).len()), (vec![], 1));
-    // The third decides.
+    // The third node's digest breaks the tie.
     net.restart(2);
     keep(&mut net, 2, 128, 8);
     net.run(HB.times(4));
@@ -120,13 +120,12 @@ fn only_the_own_state_is_compared_c43() {
     keep(&mut net, 0, 64, 7);
     keep(&mut net, 1, 64, 7);
     net.run(HB.times(4));
-    // Its first digest is for an index after the decided one, because its state came from a snapshot.
+    // This node's state came from a snapshot, so its first digest is for an index after the one that was compared.
     keep(&mut net, 2, 128, 8);
     assert!(stopped(&net).is_empty());
 }
 
-/// Older versions without digests leave the digest fields at 0. They read a follower's free space from a reply, so a reply that
-/// carries the free space has no digest index.
+/// Versions without state digests send 0 in the digest fields. For their sake, a reply that reports free space carries no digest index.
 #[test]
 fn older_versions_are_left_alone_c43() {
     let has_digest = |message: &Message| match message {

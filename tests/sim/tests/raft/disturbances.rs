@@ -1,4 +1,4 @@
-//! T-18 to T-30: PreVote, CheckQuorum, stickiness, partial partitions.
+//! T-18 to T-30: PreVote, CheckQuorum, refusing votes while a leader is alive (stickiness), and partial partitions.
 
 use engine::raft::Role;
 use engine::time::Span;
@@ -64,7 +64,7 @@ fn split_votes_resolve_t20() {
     }
 }
 
-/// A node is stuck in a higher term than the leader's. Its reply to the next message makes the leader step down once, which frees it.
+/// A node is stuck in a higher term than the leader's. Its next reply makes the leader step down once, and the node can then rejoin.
 #[test]
 fn free_stuck_candidate_t21() {
     let mut stuck = Image::default();

@@ -38,7 +38,7 @@ fn leased(n: u32) -> Net {
     net
 }
 
-/// Makes puppet 1, the leader of term 1, ask node 0 for a promise. Returns the duration that the reply promises.
+/// Sends node 0 a request not to vote, from node 1 as leader of term 1. Returns for how long the reply promises not to vote.
 fn ask(net: &mut Net, round: u64, lease_span_us: u64) -> Span {
     let Message::AppendEntries(append) = heartbeat(round, 0) else { unreachable!("it is one") };
     net.send(1, 0, 1, Message::AppendEntries(AppendEntries { lease_span_us, ..append }));
@@ -49,7 +49,7 @@ fn ask(net: &mut Net, round: u64, lease_span_us: u64) -> Span {
     }
 }
 
-/// Returns a net of puppets in which node 0 has just made a promise and then lost its connection to the leader.
+/// Returns a net with scripted peers, in which node 0 has just promised not to vote and then lost its connection to the leader.
 fn promised() -> Net {
     let mut net = Net::lone(3, Image::of_terms(&[1]));
     ask(&mut net, 1, SPAN.as_micros());
@@ -58,7 +58,7 @@ fn promised() -> Net {
     net
 }
 
-/// Whether node 0 grants puppet 2 a PreVote or a vote for `term`.
+/// Whether node 0 grants node 2 a PreVote or a vote for `term`.
 fn grants(net: &mut Net, term: u64) -> bool {
     net.send(2, 0, term, Message::PreVote { last: id(1, 1) });
     net.send(2, 0, term, Message::RequestVote { last: id(1, 1), transfer: false });
@@ -67,7 +67,7 @@ fn grants(net: &mut Net, term: u64) -> bool {
     net.mail(2).iter().any(|envelope| grants.contains(&envelope.message))
 }
 
-/// Returns the heartbeat rounds in which the leader asked node 1 for a promise.
+/// Returns the heartbeat rounds in which the leader asked node 1 to promise not to vote.
 fn asking_rounds(net: &Net) -> Vec<Round> {
     let sent = net.sent.iter().filter(|envelope| envelope.to.0 == 1);
     sent.filter_map(|envelope| match &envelope.message {
@@ -77,7 +77,7 @@ fn asking_rounds(net: &Net) -> Vec<Round> {
     .collect()
 }
 
-/// Makes puppet 1 answer the leader's first request for a promise.
+/// Answers, on behalf of node 1, the leader's first request for a promise not to vote.
 fn echo(net: &mut Net, matched: u64, lease_span_us: u64) {
     let (round, matched) = (asking_rounds(net)[0], Index(matched));
     let reply = AppendReply { round, matched, lease_span_us, ..AppendReply::default() };

@@ -33,7 +33,7 @@ pub struct Net {
     /// Directed links whose messages are held in `waiting`.
     pub held: BTreeSet<(u32, u32)>,
     pub waiting: Vec<Envelope>,
-    /// The messages sent to each puppet.
+    /// The messages sent to each puppet (a node that the test scripts).
     pub mail: BTreeMap<u32, Vec<Envelope>>,
     /// All sent messages, for tests to inspect.
     pub sent: Vec<Envelope>,
@@ -48,7 +48,6 @@ fn pair(a: u32, b: u32) -> (u32, u32) {
     (a.min(b), a.max(b))
 }
 
-/// Wraps a message in an envelope, as an input for the core.
 pub fn message_input(from: u32, to: u32, term: u64, message: Message) -> Input {
     let incarnation = Incarnation(u64::from(from) + 100);
     let (from, to) = (NodeId(from), NodeId(to));
@@ -92,7 +91,7 @@ impl Net {
         net
     }
 
-    /// Creates one real node (node 0) with the given disk. All other nodes are puppets.
+    /// Creates one real node (node 0) with the given disk. All other nodes are puppets, whose messages the test sends.
     pub fn lone(n: u32, image: Image) -> Self {
         Self::lone_tuned(n, image, |_| {})
     }
@@ -221,12 +220,12 @@ impl Net {
         self.turn(id);
     }
 
-    /// Sends a message on behalf of a puppet.
+    /// Sends a message on behalf of a scripted node.
     pub fn send(&mut self, from: u32, to: u32, term: u64, message: Message) {
         self.input(to, message_input(from, to, term, message));
     }
 
-    /// Takes the messages that a puppet has received since the last call.
+    /// Takes the messages that a scripted node has received since the last call.
     pub fn mail(&mut self, puppet: u32) -> Vec<Envelope> {
         self.mail.remove(&puppet).unwrap_or_default()
     }
@@ -383,7 +382,7 @@ impl Net {
         true
     }
 
-    /// Stops holding a node's disk and completes all its pending writes.
+    /// Unblocks a node's disk and completes all its pending writes.
     pub fn release_disk(&mut self, id: u32) {
         self.node_mut(id).disk_held = false;
         while self.persist(id) {}

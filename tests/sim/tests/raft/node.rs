@@ -96,7 +96,7 @@ impl Image {
         self.entries.get(usize::try_from(index.0.checked_sub(self.base.id.index.0 + 1)?).ok()?)
     }
 
-    /// Returns the id and chain of the entry at `index`, which may be the base.
+    /// Returns the id and chain hash of the entry at `index`, which may be the position just before the first entry.
     pub fn position(&self, index: Index) -> Option<(EntryId, Chain)> {
         if index == self.base.id.index {
             return Some((self.base.id, self.base.chain));
@@ -104,13 +104,13 @@ impl Image {
         self.at(index).map(|entry| (entry.header.id, entry.header.chain))
     }
 
-    /// Returns the id and chain of the entry before `index`.
+    /// Returns the id and chain hash of the entry before `index`.
     pub fn before(&self, index: Index) -> (EntryId, Chain) {
         self.position(index.previous()).expect("the log, or its base, goes up to there")
     }
 
-    /// Applies the first `records` records of an append (a Base counts as one), as recovery would. The first entry replaces the log from
-    /// its index on (C-1).
+    /// Applies the first `records` records of an append, as recovery would. A `Base` record, which restarts the log, counts as one. The first
+    /// entry overwrites any entries at or after its index (C-1).
     pub fn write(&mut self, append: &Append, mut records: usize) {
         if let Some(hard_state) = append.hard_state {
             assert!(hard_state.term >= self.hard_state.term, "terms on disk do not fall");
@@ -218,7 +218,6 @@ pub fn entry_after(last: EntryId, chain: Chain, term: Term, body: &'static [u8])
     Entry::after(&previous, term, EntryKind::Command, body)
 }
 
-/// A snapshot fetch in progress.
 #[derive(Clone, Debug)]
 pub struct Fetch {
     /// The time at which the fetch completes.
@@ -233,7 +232,7 @@ pub struct Node {
     pub settings: Settings,
     /// The initial members of the cluster.
     pub members: Arc<Configuration>,
-    /// `None` if the node has crashed or is a puppet.
+    /// `None` if the node has crashed, or if the test scripts its messages.
     pub raft: Option<Raft>,
     pub puppet: bool,
     /// The offset of this node's clock from the net's clock.
@@ -374,7 +373,6 @@ impl Node {
     }
 }
 
-/// Returns a configuration with the given voters.
 pub fn members(voters: impl IntoIterator<Item = u32>) -> Arc<Configuration> {
     Arc::new(Configuration { voters: voters.into_iter().map(member).collect(), ..Configuration::default() })
 }

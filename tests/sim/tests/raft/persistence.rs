@@ -8,7 +8,7 @@ use protocol::{Index, NodeId, Round};
 use super::net::{message_input, Net};
 use super::node::{id, reply, Image, ET, HB};
 
-/// Takes a puppet's replies and returns the round and matched index of each.
+/// Takes the replies sent to a scripted node, and returns the heartbeat round and matched index of each.
 fn marks(net: &mut Net, puppet: u32) -> Vec<(Round, Index)> {
     let mail = net.mail(puppet);
     let marks = mail.iter().filter_map(|envelope| match &envelope.message {
@@ -69,7 +69,7 @@ fn append_aba_race_t47() {
     assert_eq!(marks(&mut net, 1), vec![]);
 }
 
-/// Runs the overwrite race at every depth, with the write split in two. The net checks that entries counted as durable are on disk.
+/// Overwrites a pending write at each possible index, with the write split in two. Entries counted as durable must be on disk.
 #[test]
 fn overwrites_at_every_depth_t47() {
     for keep in 0..6_usize {
@@ -251,7 +251,7 @@ fn a_leader_with_a_hung_disk_steps_down_t101() {
     net.assert_converged();
 }
 
-/// A follower whose disk hangs echoes every round, so the leader keeps its quorum.
+/// A follower whose disk hangs still answers every heartbeat, so the leader keeps its quorum.
 #[test]
 fn a_follower_with_a_hung_disk_echoes_rounds_c13() {
     let mut net = Net::cluster(3);

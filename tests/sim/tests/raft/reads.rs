@@ -15,7 +15,7 @@ fn ready_leader() -> Net {
     net
 }
 
-/// Returns the last round that was sent to a puppet.
+/// Returns the last heartbeat round that was sent to a scripted node.
 fn round(net: &Net, puppet: u32) -> u64 {
     let newest = net.sent.iter().rev().find_map(|envelope| match &envelope.message {
         Message::AppendEntries(append) if envelope.to == NodeId(puppet) => Some(append.round.0),
@@ -104,7 +104,7 @@ fn context_never_reused_t69() {
     assert!(seen.len() > 400);
 }
 
-/// Echoes from an earlier term confirm no read in this term, even if their round numbers are higher.
+/// Heartbeat replies from an earlier term confirm no read in this term, even if their round numbers are higher.
 #[test]
 fn rounds_of_an_earlier_term_do_not_confirm_t69() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[1, 1, 1]), |_| {});
@@ -209,7 +209,7 @@ fn no_read_before_an_entry_of_the_own_term_is_committed_t67() {
     assert!(net.mail(2).iter().any(|envelope| envelope.message == answer));
 }
 
-/// A lost round delays a read by at most one heartbeat interval. A lost ReadIndex request or reply delays it by two.
+/// A lost heartbeat delays a read by at most one heartbeat interval. A lost ReadIndex request or reply delays it by two intervals.
 #[test]
 fn a_lost_round_delays_a_read_by_a_heartbeat_c18() {
     let mut net = Net::cluster(3);

@@ -26,8 +26,8 @@ fn only_the_current_term_commits_by_counting_t31() {
     assert_eq!(net.commit(0), 4);
 }
 
-/// Figure 8 with real nodes: an old entry on a majority may be replaced (d), but not once a later entry of the leader's own term is on
-/// a majority (e).
+/// Figure 8 of the Raft paper, with real nodes. An old entry that a majority holds may still be replaced (case d). Once a majority also holds
+/// a later entry of the leader's own term, the old entry is safe (case e).
 #[test]
 fn t31_figure_8() {
     let d: [&[u64]; 5] = [&[1, 2, 4], &[1, 2], &[1, 2], &[1], &[1, 3]];
@@ -363,7 +363,7 @@ fn a_repeated_refusal_starts_no_second_probe_t33() {
     assert_eq!(appends_to(&net, 1).last(), Some(&4));
 }
 
-/// Entries that are not in memory are read from the log in pieces, together with the chain of the preceding entry.
+/// Entries that are not in memory are read from the log in pieces, together with the chain hash of the preceding entry.
 #[test]
 fn a_lagging_follower_gets_old_entries_from_the_log_c09() {
     let mut net = Net::with(&vec![Image::default(); 3], |settings| {

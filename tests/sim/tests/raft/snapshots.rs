@@ -45,7 +45,7 @@ fn offers(mail: &[Envelope]) -> Vec<u64> {
     offers.collect()
 }
 
-/// Takes a puppet's replies and returns the matched index of each.
+/// Takes the replies sent to a scripted node, and returns the matched index of each.
 fn marks(net: &mut Net, puppet: u32) -> Vec<u64> {
     let mail = net.mail(puppet);
     let marks = mail.iter().filter_map(|envelope| match &envelope.message {
@@ -55,7 +55,7 @@ fn marks(net: &mut Net, puppet: u32) -> Vec<u64> {
     marks.collect()
 }
 
-/// Creates a follower with the log `own`, and gives puppet 1 a snapshot of the first `end` entries of `theirs`.
+/// Creates a follower with the log `own`, and gives the scripted node 1 a snapshot of the first `end` entries of `theirs`.
 fn follower(own: Image, theirs: &Image, end: usize) -> (Net, Snapshot) {
     let mut net = Net::lone(3, own);
     let snapshot = Snapshot::of(&theirs.entries[..end]);
@@ -647,8 +647,8 @@ fn a_cluster_restarts_from_its_snapshots_c05() {
     net.assert_converged();
 }
 
-/// A log read whose entries are removed meanwhile gets the answer "compacted" (C-9). This is a valid result, both in a read for a peer
-/// and, after an installation, in a read for the node's own state machine.
+/// A log read returns "compacted" if its entries are removed while it runs (C-9). The node tolerates this when it reads for a peer. After
+/// installing a snapshot, it also tolerates this when it reads entries to apply.
 #[test]
 fn a_read_that_an_installation_overtakes_is_dropped_c09() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
@@ -672,8 +672,8 @@ fn a_read_that_an_installation_overtakes_is_dropped_c09() {
     assert_eq!((net.node(0).stop.clone(), net.node(0).applied.clone()), (None, theirs.entries));
 }
 
-/// A reader checks the log's base twice, and the base may move in between. The reader can then report "compacted" for the entries
-/// directly after the base, although they exist. The node repeats such a read (C-9).
+/// If compaction races with a log read, the read can wrongly report the log's first entries as compacted. The node then repeats the read
+/// (C-9).
 #[test]
 fn a_compacted_read_directly_after_the_base_is_repeated_c09() {
     let mut net = left_behind();
@@ -708,8 +708,8 @@ fn a_snapshot_is_fetched_when_its_term_is_durable_t81() {
     assert_eq!(net.node(0).fetches.len(), 1);
 }
 
-/// A crash between writing a snapshot file and the hard state can leave a log with a later term than the hard state. That term had a
-/// leader, so the node adopts it and grants no vote in it. The node sends nothing until this is durable.
+/// A crash between writing a snapshot file and the hard state can leave a log with a later term than the hard state. The node adopts that
+/// term, and grants no vote in it because the term already had a leader. The node sends nothing until the term is durable.
 #[test]
 fn a_log_of_a_later_term_raises_the_term_t81() {
     let mut own = Image::of_terms(&[1, 2]);
@@ -723,7 +723,7 @@ fn a_log_of_a_later_term_raises_the_term_t81() {
     assert_eq!(net.node(0).durable.hard_state.term, Term(2));
 }
 
-/// If the log holds the snapshot's last entry with a different chain, then the log or the snapshot is corrupt (C-8).
+/// If the log holds the snapshot's last entry with a different chain hash, then the log or the snapshot is corrupt (C-8).
 #[test]
 fn a_snapshot_whose_chain_differs_stops_the_node_t82() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
@@ -752,8 +752,8 @@ fn a_damaged_snapshot_is_not_offered_c05() {
     assert!(offered(&net).contains(&newest.end.id.index.0), "a new file of the same place");
 }
 
-/// If the log begins at the node's only snapshot, the next snapshot triggers a compaction that does not move the log's base. That
-/// compaction removes older files that were kept as a fallback, which would otherwise stay until one more snapshot is taken.
+/// If the log begins at the node's only snapshot, the next snapshot still triggers a compaction, although no entries can be dropped. The
+/// compaction deletes old fallback files one snapshot earlier than would otherwise happen.
 #[test]
 fn a_log_is_cut_off_where_it_begins_c05() {
     let mut net = left_behind();
@@ -770,7 +770,7 @@ fn a_log_is_cut_off_where_it_begins_c05() {
     assert_eq!(net.node(2).cuts, [begins, begins, begins + 1], "once more there, and then at the next");
 }
 
-/// A compacted log still knows the term of its base, but not of earlier entries.
+/// A compacted log still knows the term of the last entry that it dropped, but not of earlier entries.
 #[test]
 fn a_log_that_is_cut_off_answers_for_its_base() {
     let mut net = left_behind();

@@ -25,7 +25,6 @@ impl<'a> Input<'a> {
         first
     }
 
-    /// Returns a number in `0..bound`.
     fn below(&mut self, bound: u8) -> u8 {
         self.byte() % bound
     }

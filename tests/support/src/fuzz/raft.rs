@@ -17,7 +17,7 @@ const CLUSTER: ClusterId = ClusterId(5);
 
 /// Drives one node with arbitrary messages, timers, completions and proposals. The node may stop with an error, but must not panic.
 pub fn raft_step(data: &[u8]) {
-    // Half of the inputs delay commit notices. The length decides, so that no input byte is consumed and the corpus keeps its meaning.
+    // Half of the inputs delay commit notices. The input's length selects this, because consuming a byte would invalidate the corpus.
     let commit_notice = if data.len() & 1 == 0 { Span::ZERO } else { Span::millis(5) };
     let mut input = Input(data);
     let mut node = Node {

@@ -63,7 +63,7 @@ pub fn redis_commands(data: &[u8]) {
     if replies.len() > 1 {
         replies.iter_mut().for_each(to_pipeline_error);
     }
-    // A series takes one revision for several commands (C-75), and these commands show or compare revisions.
+    // Pipelined writes can share one revision (C-75), and these commands show or compare revisions.
     let shows_revisions =
         [&b"kv."[..], b"info"].iter().any(|name| packet.windows(name.len()).any(|bytes| bytes == *name));
     if together.store.applied() != single.store.applied() && shows_revisions {
