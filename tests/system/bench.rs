@@ -153,7 +153,7 @@ fn a_comparison_takes_turns_and_writes_a_page() {
     assert!(!dir.path().join("files").exists(), "nothing is left behind");
 }
 
-/// Returns those of the other databases in `peers` that are installed.
+/// Returns the names of the databases in `peers` that are installed.
 fn installed(peers: &[(&'static str, &str)]) -> Vec<&'static str> {
     let is_there = |program: &str| Command::new(program).arg("--version").output().is_ok();
     peers.iter().filter(|(_, program)| is_there(program)).map(|(peer, _)| *peer).collect()

@@ -29,8 +29,7 @@ impl World {
             disk.set_free_space(None);
             holders.extend(self.holds_after_boot(id, disk, &entry).then_some(id));
         }
-        // A leader counts its quorum in its active configuration, which may be uncommitted. A majority there overlaps every committed
-        // majority.
+        // A leader uses its newest configuration, which may be uncommitted. Its majorities overlap those of the committed configuration.
         let committed = self.oracle.configuration().expect("something is committed");
         let raft = self.nodes[seen_by as usize].process.as_ref().and_then(|process| process.replica.raft());
         let in_force = raft.map(|raft| (**raft.configuration()).clone());

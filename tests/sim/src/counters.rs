@@ -39,7 +39,6 @@ impl Counters {
         counted(action).into_iter().for_each(|(key, by)| self.of.entry(key).or_default().unknown -= by);
     }
 
-    /// Returns how many increments were executed.
     pub fn times(&self) -> u64 {
         self.of.values().map(|counter| counter.times).sum()
     }

@@ -272,7 +272,7 @@ impl World {
         damage.backup.is_some() && !damage.harmed && self.may_harm(id) && self.others_hold(id)
     }
 
-    /// Restarts a node from its backup, unless the node could then vote twice in a term or the disk may not be damaged now.
+    /// Restarts a node from its backup, unless the rollback could lose a committed entry or let the node vote twice in a term.
     pub fn restore(&mut self, id: u32, back_after: Span) {
         self.roll_back(id, back_after, false);
     }

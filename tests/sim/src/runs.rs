@@ -24,7 +24,7 @@ const SKIPPED_SEEDS_MAX: usize = 1_000_000;
 /// Coverage targets for one seed: the minimum length of its fault phase, and the minimum number of operations completed in it.
 const SAFETY_MIN: Span = Span::secs(120);
 pub const COMPLETED_MIN: u64 = 2_000;
-/// Minimum share (per mille) of seeds that must meet the coverage targets in a long run. As many seeds must show all [`Features`].
+/// Minimum share (per mille) of seeds that must meet the coverage targets in a long run. The same share must have all [`Features`].
 const COVERAGE_PERMILLE_MIN: u64 = 800;
 const COUNTED: &str = "2,000 operations in at least 120 s of faults";
 const ALL_FEATURES: &str = "all five of these";

@@ -172,7 +172,7 @@ pub enum Answer {
         /// One result per step of the executed branch. `None` if the reply was to a duplicate and the results were no longer available.
         results: Option<Vec<Answer>>,
     },
-    /// The step at `position` was refused, so the batch or transaction had no effect. Steps are numbered through `then`, then `otherwise`.
+    /// The step at `position` was refused, so the batch or transaction had no effect. `otherwise` is numbered after the steps of `then`.
     Refused {
         position: usize,
         answer: Box<Answer>,
