@@ -32,7 +32,7 @@ pub struct Background {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Whether the last attempt failed. Written only while `why` is locked.
+    /// Whether the last attempt failed. Writers of this flag must hold the lock on `why`.
     is_failing: AtomicBool,
     failures: AtomicU64,
     why: Mutex<String>,

@@ -191,7 +191,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     })
 }
 
-/// Like [`missing`], but the error also says if the setting's environment variable is set but empty.
+/// Like [`missing`], but if the setting's environment variable is set and empty, the error mentions that.
 fn absent(typed: &MergedSettings, key: &str, what: &str) -> ConfigError {
     match typed.is_empty(key) {
         true => missing(key, &format!("{} is set, but empty; it is {what}", source::variable(key))),

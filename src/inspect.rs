@@ -35,9 +35,8 @@ pub fn run(file: &Path, reads_all: bool, as_json: bool) -> u8 {
     exit
 }
 
-/// Formats two dates that bound the time at which the snapshot was taken. The lower bound is the timestamp of its last entry, which
-/// lags the wall clock by the cluster's downtime (C-25). The upper bound is the file's modification time, which is too late if the
-/// file is a copy.
+/// Formats the earliest and latest dates at which the snapshot can have been taken. The earliest is its last entry's timestamp, from a clock
+/// that stops while the cluster is down (C-25). The latest is the file's modification time, which for a copy is the time of copying.
 fn dates(report: &Report, file: &Path) -> String {
     let logged = i64::try_from(report.log_time().0).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
     let modified = file.metadata().ok().filter(|file| file.is_file()).and_then(|file| file.modified().ok());

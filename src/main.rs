@@ -262,8 +262,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Returns the addresses of the cluster that this machine's node belongs to. They are read from the settings file `named`, or by
-/// default from the settings file of the Debian package.
+/// Returns the client addresses of the local node's cluster, from the settings file `named` or else from the Debian package's settings file.
 fn own_cluster(named: Option<&Path>, globals: &cli::Globals) -> Result<Option<Vec<String>>, config::ConfigError> {
     match named {
         Some(file) if !globals.has_endpoints_flag() => return config::endpoints(file).map(Some),
@@ -276,8 +275,8 @@ fn own_cluster(named: Option<&Path>, globals: &cli::Globals) -> Result<Option<Ve
     Ok(config::endpoints(Path::new(PACKAGE_SETTINGS)).ok().filter(|_| !is_local_cluster_there()))
 }
 
-/// Parses the command line. If clap fails on an unknown flag or on invalid UTF-8, the offending argument may be a key or a value.
-/// Parsing is then retried with such arguments escaped.
+/// Parses the command line. A key or value may look like an unknown flag or contain invalid UTF-8. If clap reports either error, parsing is
+/// retried with such arguments escaped.
 fn parse(words: &[OsString]) -> Result<(Line, ArgMatches), clap::Error> {
     let parse = |words: &[OsString]| {
         let matches = cli::abridge(cli::fit(Line::command())).try_get_matches_from(words)?;

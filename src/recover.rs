@@ -48,7 +48,6 @@ pub enum RecoverError {
     },
     /// The output file's name could be mistaken for one of a node's own files.
     Name(PathBuf),
-    /// The output file already exists.
     Exists(PathBuf),
     /// An error in the meta files or the log.
     Log(WalError),

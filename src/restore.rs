@@ -1,5 +1,5 @@
-//! Creates a data directory from a backup, and checks such a directory at startup. The restored node belongs to no cluster yet,
-//! but holds the initial state of the cluster that it will form (C-42).
+//! Creates a data directory from a backup, and checks such a directory at startup. Restored nodes form a new cluster when they start, with
+//! the backup as its initial state (C-42).
 //!
 //! A marker file exists while the files are being written, and is removed last. If the marker is present, a server refuses to start,
 //! and a new restore begins again from scratch.
@@ -75,7 +75,7 @@ pub struct RestoredNode {
 }
 
 impl RestoredNode {
-    /// Returns true if the restore only replaced the state of a diverged node, which stays in the backup's cluster.
+    /// Returns true if the restore repaired a diverged node by replacing its state. Such a node stays in its cluster.
     pub fn is_replaced_state(&self) -> bool {
         self.cluster == self.source.cluster
     }
@@ -129,7 +129,7 @@ pub fn restore(
     random: impl Fn() -> io::Result<u64>,
 ) -> Result<RestoredNode, RestoreError> {
     if let Source::File(path) = &source {
-        // The leftovers of an interrupted restore are removed, so the backup must not be mistaken for one.
+        // A restore deletes leftover node files in the data directory, so refuse a backup that looks like such a file.
         let place = |path: &Path| std::fs::canonicalize(path).ok();
         let is_inside = place(path).is_some_and(|file| file.parent() == place(&node.data).as_deref());
         if is_inside && path.file_name().is_some_and(|name| begins_with(Path::new(name), &NODE_FILES)) {
@@ -242,7 +242,7 @@ fn first_existing(dir: &Path) -> PathBuf {
     named.map(Path::to_owned).find(|place| place.exists()).unwrap_or_else(|| ".".into())
 }
 
-/// Changes the owner of the new files and directories to the owner of `place`, the existing directory in which they were created.
+/// Gives the new files and directories the same owner as `place`, the existing directory in which they were created.
 /// Otherwise a restore run as root would create files that the server's user cannot open.
 fn give_to_owner_of(place: &Path, dir: &Path) -> io::Result<()> {
     let owner = std::fs::metadata(place)?;
@@ -317,9 +317,9 @@ pub fn refuse_unfinished(disk: &Disk, dir: &Path) -> Result<(), String> {
     Err(format!("the restore of {} from a backup was interrupted: run `raftkv snapshot restore` again", dir.display()))
 }
 
-/// Returns the identity of the cluster that a restored node forms at startup. `beginning` comes from the node's snapshot, and
-/// `members` from its settings. The member list given to the restore takes precedence, except that a single-node cluster
-/// takes its addresses from the settings.
+/// Returns the identity of the cluster that a restored node forms at startup. `beginning` holds the members given to the restore, and
+/// `members` those in the current settings. Both must have the same ids. If the addresses differ, a single-node cluster uses the addresses
+/// in `members`, and a larger cluster uses those in `beginning`.
 pub fn formation(dir: &Path, members: &[Member], beginning: &ClusterIdentity) -> Result<ClusterIdentity, String> {
     let ids = |members: &[Member]| members.iter().map(|member| member.id).collect::<Vec<_>>();
     let names = |members: &[Member]| {

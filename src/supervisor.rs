@@ -68,7 +68,7 @@ impl Supervisor {
         })
     }
 
-    /// Extends the start timeout if loading has progressed. Also pings the watchdog, which is already active if the process restarted itself.
+    /// Extends the start timeout if loading has progressed. Also pings the watchdog, because after a re-exec the watchdog is active during loading.
     fn extend_start(&self, used: &mut Span, now_used: Span) {
         if now_used.0.saturating_sub(std::mem::replace(used, now_used).0) >= LOADING_PROGRESS.0 {
             notify(self.socket.as_ref(), "EXTEND_TIMEOUT_USEC=90000000\nWATCHDOG=1");

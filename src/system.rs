@@ -1,4 +1,4 @@
-//! Kernel services for the server's threads: clocks, entropy and signals. The pure layers receive these values as arguments.
+//! Kernel services for the server's threads: clocks, entropy and signals. The deterministic code in `engine` takes these values as arguments.
 #![allow(clippy::disallowed_types, reason = "this is where clocks are")]
 
 use std::io;
@@ -30,7 +30,7 @@ pub fn restart() -> io::Error {
     }
 }
 
-/// Returns milliseconds since the Unix epoch. Use this only for log time, the timestamps of Raft entries (C-25).
+/// Returns milliseconds since the Unix epoch, for dates and for the timestamps of Raft entries (C-25). Timeouts use [`now`] instead.
 pub fn wall_clock_ms() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
@@ -127,8 +127,8 @@ impl Signals {
     }
 }
 
-/// Makes SIGTERM and SIGINT exit the process immediately, and SIGHUP do nothing, until [`Signals::block`] is called. Without a
-/// handler, the kernel would not deliver these signals to PID 1 of a container.
+/// Installs handlers that apply until [`Signals::block`] is called: SIGTERM and SIGINT exit the process immediately, and SIGHUP is ignored.
+/// The handlers are needed because the kernel does not apply default signal actions to PID 1 of a container.
 pub fn exit_on_signals() {
     extern "C" fn handler(signal: libc::c_int) {
         if signal != libc::SIGHUP {

@@ -91,7 +91,7 @@ impl Output {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(n) => *sent += n,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    // A slow reader may never catch up, so the sent bytes are dropped here. This moves fewer bytes than were sent.
+                    // A slow reader may never empty the buffer, so drop the sent bytes once they are more than half of it. That keeps the copy cheap.
                     if *sent > bytes.len() / 2 {
                         bytes.drain(..*sent);
                         *sent = 0;

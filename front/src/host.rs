@@ -44,10 +44,10 @@ pub trait Host {
 /// The result of one read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Received {
-    /// This many bytes were read, which with TLS may be 0. More may be available without a further event, so read again.
+    /// This many bytes were read. With TLS the count may be 0. Read again, because more bytes may be available without a further event.
     More(usize),
-    /// This many bytes were read, and the socket is now empty. New bytes raise a new event. An end of stream that an earlier event has already
-    /// reported raises no new event.
+    /// This many bytes were read, and the socket is now empty. New bytes will raise an event. If an earlier event reported end of stream,
+    /// the caller must still read again, because that event is not repeated.
     All(usize),
     /// The socket is empty.
     Nothing,

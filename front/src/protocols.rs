@@ -1,4 +1,4 @@
-//! The contract between the connection loop and a front end, and the dispatch to each of them.
+//! The interface between the connection loop and the protocol front ends, and the code that dispatches calls to the right front end.
 
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ pub(crate) enum Step {
     Needs(usize),
     /// The connection waits for a response. Handling that response returns [`After::Read`], which resumes the connection.
     Waits,
-    /// The connection waits for a credit, or for capacity in the batch or in its output.
+    /// The connection waits until another request may be in flight, or until the request batch or its output buffer has capacity.
     Paused,
     /// The connection has had its share of this iteration.
     Again,
@@ -70,7 +70,7 @@ pub(crate) enum Step {
     Backup,
 }
 
-/// The consequence of a response for its connection.
+/// The action that the loop takes on a connection after a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum After {
     Nothing,
@@ -95,7 +95,7 @@ impl Protocol {
     /// The message for a client whose address has too many connections.
     pub fn too_many_connections(self) -> Option<&'static [u8]> {
         match self {
-            // Released clients take a refused HELLO for a different version, and would not try again.
+            // Released clients treat a refused HELLO as a version mismatch, and would not retry.
             Protocol::Native => None,
             Protocol::Redis(_) => {
                 Some(b"-ERR max number of clients reached for this address (clients-per-address)\r\n")
@@ -166,7 +166,7 @@ impl FrontEnds {
         }
     }
 
-    /// Returns a function that tells a connection about a new leader, if there is one.
+    /// If the leader has changed, returns a function that announces the new leader to a connection.
     pub(crate) fn leader_change(&mut self, published: &Published) -> Option<impl Fn(&State, &mut Vec<u8>) + use<>> {
         let switch = self.redis.switch(published)?;
         Some(move |state: &State, out: &mut Vec<u8>| {

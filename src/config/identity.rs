@@ -52,7 +52,7 @@ pub struct Identity {
     pub members: Vec<Member>,
 }
 
-/// Reads and validates only the identity of the node being restored. `has_diverged` inspects its data directory.
+/// Reads and validates the identity settings for a restore, and ignores all others. `has_diverged` inspects the node's data directory.
 pub fn identity(args: IdentityArgs, has_diverged: fn(&Path) -> bool) -> Result<Identity, ConfigError> {
     let IdentityArgs { data, id, peers, config, variables, empty } = args;
     let settings = Settings { data, id, peers, ..Settings::default() };

@@ -165,7 +165,7 @@ fn reachable(routes: impl Iterator<Item = Route>) -> Reachable {
     }
 }
 
-/// Returns the admin address. The default is loopback at the client port plus two. If a member uses that port, there is no default.
+/// Returns the admin address. By default this is loopback, with the client port number plus 2. If a member uses that port, the default is off.
 fn admin(
     typed: &MergedSettings,
     client: &ListenAt,

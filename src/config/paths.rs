@@ -8,9 +8,8 @@ use protocol::NodeId;
 use super::source::{MergedSettings, Origin};
 use super::ConfigError;
 
-/// Expands the path in setting `key`: replaces `{id}` and `~`, and strips a trailing newline. As an exception, if `is_in_use` returns
-/// true for the literal path (with only `{id}` replaced), the literal path is kept and a warning is added. A node therefore never
-/// loses its existing data.
+/// Expands the path in setting `key`: replaces `{id}` and `~`, and strips a trailing newline. If `is_in_use` finds that the path is already in
+/// use with just `{id}` replaced, that path is kept and a warning is added. Expansion therefore never moves a node away from its existing data.
 pub(super) fn path(
     typed: &MergedSettings,
     key: &str,

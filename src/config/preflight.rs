@@ -1,4 +1,4 @@
-//! Checks that let `config check` predict errors which a server would otherwise find only at startup.
+//! Extra checks for `config check`, which find errors that would otherwise appear when the server starts.
 
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;

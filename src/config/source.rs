@@ -60,9 +60,7 @@ impl ServeArgs {
 /// The source of a setting's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// A command-line flag.
     Flag,
-    /// An environment variable.
     Variable,
     /// A line of the configuration file.
     File {

@@ -34,15 +34,15 @@ pub enum TlsVersion {
     V13,
 }
 
-/// Returns the `tls` setting or its default. A CA alone does not enable TLS, because RAFTKV_TLS_CA may be set in the user's shell
-/// for client commands.
+/// Returns the `tls` setting. The default is `require` if a certificate or key is set, and `off` otherwise. A CA alone does not enable TLS,
+/// because the user's shell may set RAFTKV_TLS_CA for client commands.
 fn mode(settings: &Settings) -> Mode {
     let has_files = settings.tls_cert.is_some() || settings.tls_key.is_some();
     settings.tls.unwrap_or(if has_files { Mode::Require } else { Mode::Off })
 }
 
-/// Returns why the port is open to anyone who can reach it. Returns `None` if the port exposes nothing, or if TLS is required.
-/// Requiring TLS is enough, because the node then demands a client certificate while the user `default` is unrestricted.
+/// Returns why the port is unprotected, or `None` if it exposes nothing or requires TLS. A port that requires TLS counts as protected,
+/// because remote clients then need a certificate for as long as the user `default` has all permissions.
 pub(super) fn why_unguarded(settings: &Settings, port: Port) -> Option<&'static str> {
     match (port, mode(settings)) {
         (Port::Probes, _) | (_, Mode::Require) => None,

@@ -1,7 +1,7 @@
 //! Compresses rotated files in a separate thread, because a large file takes a second and must not delay logging.
 //!
-//! The compressed file gets its final name only when it is complete and synced. The original is removed only after the rename
-//! is synced too. Work interrupted by a crash or power failure is redone.
+//! The compressed file is completed and synced before it is renamed to its final name. The original is removed after that rename has been
+//! synced. If a crash or power failure interrupts a compression, the compression is repeated.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader};

@@ -11,7 +11,7 @@ use rustix::event::{poll, PollFd, PollFlags, Timespec};
 use super::logger::{Front, Route};
 use super::FRONT;
 
-/// How long an exiting process waits for a stalled log. A busy disk or CPU can stall the log for several hundred milliseconds.
+/// How long an exiting process waits for a stalled server log. A busy disk or CPU can stall logging for several hundred milliseconds.
 const LOG_STALL: Duration = Duration::from_secs(1);
 /// How long a direct write waits for standard error to become writable.
 const STDERR_TIMEOUT: Duration = Duration::from_millis(200);
@@ -122,9 +122,9 @@ pub fn exit_on_fatal_signals() {
     }
 }
 
-/// Flushes the log, using only async-signal-safe calls. After a real fault, the handler restores the previous action and returns,
-/// so the fault recurs and reaches that action (Rust's own handler reports stack overflows). A signal sent by a process is
-/// raised again with the default action, which terminates this process.
+/// Flushes the log, using only async-signal-safe calls. After a real fault, the handler restores the previous signal action and returns.
+/// The fault then recurs and triggers that action, such as Rust's stack overflow report. If the signal was sent by a process instead,
+/// the handler raises it again with the default action, which terminates this process.
 extern "C" fn on_fatal_signal(signal: libc::c_int, about: *mut libc::siginfo_t, _context: *mut libc::c_void) {
     flush_in_signal_handler();
     let before = FATAL.iter().position(|fatal| *fatal == signal).and_then(|number| BEFORE[number].get());

@@ -32,9 +32,9 @@ impl Filter {
         Filter { levels }.checked()
     }
 
-    /// Returns an `env_logger` builder for this filter. A name without the `raftkv` prefix matches both the crate and our module of that
-    /// name. The exception is a name that is itself a prefix of `raftkv`, because it would match all our loggers. Such a name matches
-    /// only the module: `raft` selects `engine::raft`.
+    /// Returns an `env_logger` builder for this filter. A directive for `NAME` normally applies to both `NAME` and `raftkv::NAME`. If `NAME` is
+    /// a prefix of the word `raftkv`, such as `raft`, the directive applies to `raftkv::NAME` alone. Names match by prefix, so a plain `raft`
+    /// would select all of raftkv's loggers.
     pub(super) fn build(&self) -> env_logger::Builder {
         let mut builder = env_logger::Builder::new();
         builder.filter_level(LevelFilter::Off);

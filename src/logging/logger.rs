@@ -117,8 +117,8 @@ impl Front {
         }
     }
 
-    /// Rebuilds this thread's logger if the filter has changed. To avoid blocking, the old logger is kept for one more line
-    /// if another thread holds the filter lock, or if this thread logs while it is formatting another message.
+    /// Rebuilds this thread's logger if the filter has changed. The rebuild is put off until the next line if another thread holds the filter
+    /// lock, or if this call is nested in the formatting of another message. Logging therefore never blocks.
     fn renew(&'static self, own: &RefCell<(u64, Option<env_logger::Logger>)>) {
         let generation = self.generation.load(Ordering::Acquire);
         if own.borrow().0 == generation {

@@ -129,8 +129,7 @@ pub fn filter() -> Filter {
     FRONT.get().map(Front::filter).unwrap_or_default()
 }
 
-/// Merges the directives in `text` into the current filter and returns the result. Directives for other logger names are
-/// kept.
+/// Merges the directives in `text` into the current filter and returns the result. Loggers that `text` does not name keep their levels.
 pub fn change_filter(text: &str) -> Result<Filter, FilterError> {
     let change: Filter = text.parse()?;
     match FRONT.get() {
@@ -160,7 +159,7 @@ pub fn reopen() {
     }
 }
 
-/// Waits until all earlier lines are written, including any pending count of repeats. Returns false if the writer makes no
+/// Waits until all earlier lines are written, including any pending report of repeated lines. Returns false if the writer makes no
 /// progress for `stall_timeout`, or if the whole wait exceeds [`engine::limits::LOG_FLUSH_MS_MAX`].
 pub fn flush(stall_timeout: Duration) -> bool {
     match FRONT.get().map(Front::route) {

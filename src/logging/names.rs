@@ -7,7 +7,7 @@ use super::record::prefix;
 /// The common prefix of our logger names.
 pub(super) const OWN: &str = "raftkv";
 
-/// A buffer for a logger name that differs from its module path. It lives on the stack, because logging must not allocate.
+/// A buffer for building a logger name from a module path. The buffer lives on the stack, because logging must not allocate.
 pub(super) struct NameBuffer([u8; LOG_NAME_BYTES_MAX]);
 
 impl NameBuffer {

@@ -37,7 +37,6 @@ pub enum Output {
     File {
         /// The path of the active file. Rotated files are kept in the same directory.
         path: PathBuf,
-        /// When the file is rotated.
         rotation: Rotation,
         /// The number of rotated files to keep. Older files are removed.
         keep: usize,

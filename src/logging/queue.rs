@@ -154,12 +154,12 @@ impl Queue {
         self.reopen_wanted.swap(false, Ordering::SeqCst)
     }
 
-    /// Takes the pending flush request. The writer calls this before a sweep, which must then write everything that it finds.
+    /// Takes the pending flush request. The writer calls this before draining the queue. If it returns true, the writer must write out every line.
     pub(super) fn take_flush(&self) -> bool {
         self.flush_wanted.swap(false, Ordering::SeqCst)
     }
 
-    /// Records a completed sweep.
+    /// Records that the writer has drained the queue and written the lines.
     pub(super) fn swept(&self) {
         self.sweeps.fetch_add(1, Ordering::SeqCst);
     }

@@ -225,8 +225,8 @@ fn rotated_files_are_compressed_including_those_of_an_earlier_process() {
     assert!(unpacked("log.000042.gz").starts_with("22:00:00 INFO line 00\n"));
 }
 
-/// Recreates the files that a power failure can leave after each step of a compression. Each unsynced name or content may or may not
-/// have reached the disk. After a restart, there must be one complete copy.
+/// Recreates every set of files that a power failure can leave during a compression: each unsynced rename or write may or may not
+/// have reached the disk. After a restart, one complete copy of the log file must exist.
 #[test]
 fn a_power_failure_at_any_step_of_a_compression_costs_no_line() {
     let text = "kept through a power failure\n".repeat(1_000);

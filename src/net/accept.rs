@@ -85,8 +85,8 @@ impl Listeners {
         self.due = self.due.min(other.due);
     }
 
-    /// Removes and returns the TCP sockets, so that another thread can accept on them. That thread sends its connections back over
-    /// `link`, and `self` yields them as if it had accepted them. Call this before [`Listeners::register`].
+    /// Removes and returns the TCP sockets, so that another thread can accept on them. That thread sends the accepted connections over
+    /// `link`, and `self` returns them like its own connections. Call this before [`Listeners::register`].
     pub fn divert(&mut self, link: Receiver<Vec<(Stream, TransitGuard)>>) -> Listeners {
         self.link = Some(link);
         Listeners::of(self.sockets.extract_if(.., |listener| matches!(listener, Listener::Tcp(..))).collect())
@@ -115,8 +115,8 @@ impl Listeners {
         self.due
     }
 
-    /// Accepts up to `at_most` pending connections from each listener. An error usually means that too many files are open. No event
-    /// is raised when file descriptors become available again, so a retry is scheduled.
+    /// Accepts up to `at_most` pending connections from each listener. After an error, a retry is scheduled: the usual cause is too many open
+    /// files, and no event reports that descriptors are free again.
     pub fn accept(&mut self, now: Time, at_most: usize, mut take: impl FnMut(Stream)) -> io::Result<()> {
         if let Some(link) = &mut self.link {
             while let Some(mut batch) = link.take() {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use crate::system::lock;
 
-/// Connection counts, without entries for zero. Locked whenever a connection opens or closes.
+/// The number of open connections per address. An address is removed when its count reaches zero. Each open and close takes the lock.
 type Counts = Arc<Mutex<BTreeMap<IpAddr, u32>>>;
 
 /// The per-address connection limit, shared by all threads that accept clients.

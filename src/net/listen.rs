@@ -67,7 +67,7 @@ pub fn listen(kind: Port, at: &ListenAt) -> Result<Listeners, StartError> {
                 let text = format!("cannot listen for {audience} on {address}: the port is taken by another process");
                 return refused(exit::BUSY, text);
             }
-            // IPv6 may be switched off, a name may have addresses of several machines, and a link-local one may lack its zone.
+            // Skip this address. IPv6 may be disabled, the address may belong to another machine, or a link-local address may lack its zone.
             Some(libc::EADDRNOTAVAIL | libc::EAFNOSUPPORT | libc::EINVAL) => absent = Some(text),
             Some(libc::EACCES | libc::EPERM) => return refused(exit::REFUSED, text),
             _ => return refused(exit::IO, text),

@@ -61,7 +61,7 @@ struct Outgoing {
     first_sent: usize,
     /// Total bytes not yet sent.
     queued: usize,
-    /// An upper bound on the queued bytes that are results of forwarded writes. They do not count against the limit for Raft messages.
+    /// An upper bound on how many queued bytes are replies to forwarded writes. These bytes do not count against the queue limit.
     forward_result_bytes: usize,
 }
 
@@ -100,9 +100,9 @@ impl PeerConnection {
         self.fill_until(false)
     }
 
-    /// Like [`PeerConnection::fill`], but stops after a short read. The socket is then empty, and new bytes will raise an event
-    /// (epoll(7), edge-triggered). If the poll has already reported an EOF, use [`PeerConnection::fill`] instead: this function
-    /// may stop before it reads the EOF, and no further event will come.
+    /// Like [`PeerConnection::fill`], but stops after a short read, which shows that the socket is empty. New bytes will then raise an event
+    /// (epoll(7), edge-triggered). Use [`PeerConnection::fill`] if the poll has reported an EOF. That event is not repeated, and this function
+    /// could stop before reading the EOF.
     pub fn fill_until_short_read(&mut self) -> io::Result<Turn> {
         self.fill_until(true)
     }

@@ -25,7 +25,8 @@ pub enum PortProtocol {
     Frames,
     /// A text protocol, whose first byte never looks like a TLS record.
     Text {
-        /// The reply to a plain connection under `tls = require`. With `None`, the connection is accepted and each request is checked.
+        /// The reply to a plaintext connection under `tls = require`. `None` means that the connection is accepted, and its requests are
+        /// allowed or refused one by one.
         refusal: Option<&'static str>,
     },
 }

@@ -15,7 +15,7 @@ use super::stream::Stream;
 
 /// The token shared by all listeners.
 const LISTENERS: Token = Token(0);
-/// The token of a thread's waker, in every poll that has one.
+/// The token of the thread's waker, if the poll has a waker.
 pub const WAKER: Token = Token(1);
 /// The connection in slot `n` has `Token(n + FIRST)`.
 const FIRST: usize = 2;

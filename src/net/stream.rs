@@ -15,8 +15,8 @@ use super::tls::Session;
 /// A connected or connecting stream.
 ///
 /// After a partial or blocked write, the next write must start with the unwritten bytes, because TLS may have encrypted them already.
-/// Bytes count as written only when the socket has accepted all their ciphertext, so the caller's unsent bytes include any pending
-/// TLS output (C-55).
+/// A byte is reported as written once the socket has accepted its ciphertext. A caller with nothing left to write therefore knows that no
+/// encrypted data is still buffered (C-55).
 #[derive(Debug)]
 pub struct Stream {
     transport: Transport,

@@ -1,8 +1,8 @@
 //! Chooses the most up-to-date surviving directory and lists its writes that may be uncommitted.
 //!
-//! The chosen log is the one whose last entry has the highest term, and then the highest index. This log contains every committed
-//! entry that any survivor has. The reason is that the leader of its last term had all those entries, and that if two logs have the
-//! same last term, the shorter log is a prefix of the longer.
+//! The chosen log is the one whose last entry has the highest term, and then the highest index. This log contains every committed entry that
+//! any survivor has. If the survivor's last term is lower, the leader that wrote the chosen log's last entry had all those entries. If the
+//! last terms are equal, the survivor's log is a prefix of the chosen log.
 
 use std::fmt;
 use std::path::{Path, PathBuf};

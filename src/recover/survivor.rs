@@ -47,7 +47,7 @@ impl Survivor {
         let newest = Newest::find(disk, dir, identity.cluster)?;
         let position = newest.found.as_ref().and_then(|backup| backup.position_in(identity.cluster));
         let log = match (frozen.log(position), newest.damaged.into_iter().next()) {
-            // The log starts where the damaged snapshot ends.
+            // The log does not reach back to a readable snapshot, so the damaged snapshot is the real cause.
             (Err(WalError::Uncovered { .. }), Some(damaged)) => return Err(damaged.into()),
             (log, _) => log?.ok_or_else(empty)?,
         };

@@ -70,7 +70,7 @@ fn the_last_term_counts_before_the_length() {
     assert!(!plan.is_majority() && plan.to_string().contains("recover save /node-2"), "{plan}");
 }
 
-/// Each directory's member list has the correct disk id only for its own node, so neither node counts the other as a member.
+/// Each directory's member list has a wrong disk id for the other node, so only the chosen directory counts as a surviving voter.
 #[test]
 fn a_node_with_another_disk_id_does_not_count_towards_the_majority() {
     let disk = disk();

@@ -23,8 +23,7 @@ pub(super) const MOVED: &str = "REJOINS";
 const UNFINISHED: &str = "DAMAGED.tmp";
 /// The subdirectory that holds the old files.
 pub const ASIDE: &str = "damaged";
-/// The file with the start history, which records each time the node was started. It is moved aside too, so that the new disk id
-/// begins with an empty history.
+/// The file that records each time the node was started. This file is moved aside too, because the history belongs to the old disk id.
 const STARTS: &str = "starts";
 
 /// The identity that a node had before its data was damaged.

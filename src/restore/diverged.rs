@@ -80,7 +80,7 @@ pub(super) fn replace_state(
     let identity = directory.meta().identity.clone().filter(|identity| identity.cluster == source.cluster);
     let identity = identity.ok_or(RestoreError::OtherCluster(source.cluster))?;
     let own = snapshots(disk, dir)?;
-    // The log may start right after the newest snapshot. Indexes in names have a fixed width, so names sort by index.
+    // Refuse a backup older than the newest snapshot, because the log may not reach further back. Snapshot names sort by index.
     let name = dir.join(format!("{SNAPSHOTS}{:016x}", source.position.id.index.0));
     if let Some(newer) = own.iter().find(|own| own.extension().is_none() && **own > name) {
         return Err(RestoreError::TooOld(newer.clone()));

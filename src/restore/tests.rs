@@ -334,8 +334,8 @@ fn a_start_forms_what_was_restored_and_refuses_other_nodes_c42() {
     assert_eq!(own.members[0].incarnation, alone.members[0].incarnation);
 }
 
-/// Root restores into or below a directory owned by the server's user. If the test lacks the privilege to change owners, all files
-/// belong to the user who runs the test.
+/// Simulates root restoring into or below a directory owned by the server's user. When the test runs without the privilege to change
+/// owners, it passes trivially.
 #[test]
 fn restored_files_get_the_owner_of_their_directory() {
     let virtual_disk = VirtualDisk::new();

@@ -1,5 +1,5 @@
 //! The admin thread serves `/metrics`, `/livez`, `/readyz` and `/status` over HTTP on a separate port. It reads values that the
-//! other threads publish. They never wait for it, so load on the admin port affects only this thread.
+//! other threads publish. No thread ever waits for the admin thread, so load on the admin port does not affect the others.
 
 mod logins;
 mod metrics;

@@ -1,5 +1,5 @@
-//! The certificates thread reloads the TLS files when they change, and stops trusting former CAs (C-58). It may block on files,
-//! name servers and other nodes.
+//! The certificates thread reloads the TLS files when they change. After a CA rotation, it also ends the trust in the old CAs (C-58). The
+//! thread may block on files, name servers and other nodes.
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -110,8 +110,8 @@ impl Certificates {
         }
     }
 
-    /// Stops trusting former CAs once every member has a new certificate. Open connections do not reveal a new certificate, so this
-    /// performs a fresh handshake with each member.
+    /// Stops trusting the old CAs once every member has a certificate from a current CA. This needs a fresh handshake with each member,
+    /// because an open connection still shows the certificate that it was opened with.
     fn retire_former(&self, process: &Process) {
         let credentials = self.credentials();
         // A node that waits to join does not know the members yet.

@@ -16,7 +16,7 @@ use crate::restore::damaged::{self, FormerIdentity};
 use crate::system;
 
 pub(super) struct Opened {
-    /// File access through an open descriptor of the data directory, so that a new directory at the same path is never touched (C-76).
+    /// Accesses files through an open descriptor of the data directory. If another directory takes over the path, it is never touched (C-76).
     pub(super) disk: Disk,
     pub(super) storage: Storage,
     pub(super) space: Space,
@@ -59,7 +59,7 @@ pub(super) fn open(config: &Config) -> Result<Opened, StartError> {
     Ok(Opened { formation: formation.transpose().map_err(refused)?, disk, storage, space, former })
 }
 
-/// Sets damaged data aside after acknowledged writes were lost, so that the node can recover from its peers. A node without peers
+/// Moves damaged data aside when acknowledged writes were lost, so that the node can fetch a new copy from its peers. A node without peers
 /// keeps its files and refuses to start.
 fn set_damaged_data_aside(disk: &Disk, config: &Config, why: &StorageError) -> Result<FormerIdentity, StartError> {
     let refused = |what: &str| StartError { exit_code: exit::REFUSED, text: format!("{why}. {what}") };
@@ -73,8 +73,8 @@ fn set_damaged_data_aside(disk: &Disk, config: &Config, why: &StorageError) -> R
         .map_err(|error| refused(&format!("The data cannot be set aside: {error}")))
 }
 
-/// Restarts the node with a new disk id, because of `why` (C-33, C-34). Data can only be set aside at startup, so this marks the
-/// directory and restarts the process. Returns only on failure, with the exit code and message.
+/// Restarts the node with empty data and a new disk id, because of `why` (C-33, C-34). Marks the data as damaged and re-executes the process,
+/// which moves the data aside at startup. Returns only on failure, with the exit code and message.
 pub(super) fn restart_with_new_disk(process: &Process, former: FormerIdentity, why: &str) -> Stop {
     match damaged::mark(&process.disk, &process.config.data, former, why) {
         Ok(()) => restart(why),

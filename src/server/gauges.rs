@@ -14,7 +14,7 @@ pub(super) struct Gauges {
     /// When the raft thread last began an iteration.
     raft_turned: AtomicU64,
     peers: [PeerCells; limits::MEMBERS_MAX],
-    /// Free credits, by io thread.
+    /// For each io thread, the number of further requests that it may have in flight.
     credits: Box<[AtomicU64]>,
     /// Open client connections, by io thread. Thread io-0 uses these counts to assign new connections.
     pub(super) clients: Box<[AtomicUsize]>,
@@ -95,7 +95,7 @@ impl Gauges {
         self.credits[usize::from(io_loop)].store(free.into(), Ordering::Relaxed);
     }
 
-    /// Free credits, by io thread.
+    /// Returns, for each io thread, the number of further requests that it may have in flight.
     pub(super) fn credits(&self) -> impl Iterator<Item = u64> + '_ {
         self.credits.iter().map(|free| free.load(Ordering::Relaxed))
     }

@@ -75,9 +75,9 @@ enum Stage {
     Refused,
 }
 
-/// If TLS is on, starts a handshake thread that takes over the TCP sockets of `listeners`. From then on, `listeners` yields the
-/// connections that the new thread has established. `owner` is the thread that uses `listeners`, and `port` is the first of their
-/// ports. The new thread is never joined.
+/// If TLS is on, starts a handshake thread that takes over the TCP sockets of `listeners`. Afterwards `listeners` returns the connections
+/// whose handshake is complete. `owner` is the thread that uses `listeners`, and `port` is the first port in `listeners`. The new thread is
+/// never joined.
 pub(super) fn spawn_for(
     owner: &Place<Poll>,
     port: Port,
@@ -135,7 +135,7 @@ impl HandshakeLoop {
         self.place.poll(events, timeout, "a handshake thread");
     }
 
-    /// The maximum number of connections that are in a handshake or queued for the owner.
+    /// The maximum number of connections that are in a handshake or queued for the listening thread.
     fn share(&self) -> usize {
         match self.port {
             Port::Peers => bounds::PEER_HANDSHAKES_MAX,
@@ -147,16 +147,15 @@ impl HandshakeLoop {
         }
     }
 
-    /// Returns the connections that may be evicted. Eviction keeps idle handshakes from blocking peers or probes. Connections on the
-    /// client port are never evicted, and new clients wait in the listen backlog instead. Clients arrive in large numbers after a
-    /// failover, and would evict each other.
+    /// Returns the connections that may be evicted, so that idle handshakes cannot block peers or probes. Nothing is evicted on the client
+    /// port, because the many clients that reconnect after a failover would evict each other. New clients wait in the listen backlog instead.
     fn evictable(&self) -> impl Iterator<Item = (Key, &Pending)> {
         let all = (self.port != Port::Clients).then(|| self.pending.iter());
         all.into_iter().flatten().filter(|(_, pending)| !matches!(pending.stage, Stage::Dialling(_)))
     }
 
-    /// Picks a connection to evict, so that a flood evicts its own connections. Prefers the host with the most connections, then the
-    /// handshake stage with the most connections, then the oldest connection.
+    /// Picks a connection to evict, in a way that makes a flood displace its own connections. Picks the host with the most connections first,
+    /// then the handshake stage with the most connections, then the oldest connection.
     fn eviction_candidate(&self) -> Option<Key> {
         let host = |pending: &Pending| match pending.stream.remote() {
             Remote::At(address) => Some(address.ip()),

@@ -92,7 +92,7 @@ impl IoLoop {
         self.finish(&mut events);
     }
 
-    /// Reads once more, so that requests which waited during a leader transfer are redirected. Then sends responses for a short while.
+    /// Reads once more before stopping, to redirect the requests that arrived during the leadership transfer. Then sends responses for a short while.
     fn finish(&mut self, events: &mut Events) {
         let end = system::now() + Span::millis(limits::STOP_TIMEOUT_MS);
         self.read(system::now());
@@ -178,9 +178,8 @@ impl IoLoop {
         })
     }
 
-    /// Yields the CPU. An io thread with a backlog never sleeps. Without a yield, each thread that wakes up to work on a commit would
-    /// wait until the io thread's time slice ends. If another busy thread keeps the core for long after a yield, the io thread runs
-    /// for a proportional time before it yields again.
+    /// Yields the CPU, because an io thread with a backlog never sleeps, and the threads that commit writes would otherwise wait for the end of
+    /// its time slice. The next yield is delayed in proportion to how long this yield took, so that another busy thread cannot starve the io thread.
     fn yield_core(&mut self) {
         let start = system::now();
         if start >= self.next_yield {

@@ -16,7 +16,7 @@ use crate::net::refusals::Refusals;
 pub(super) struct Row {
     /// The name in `/metrics`, without the prefix `raftkv_` and without the suffix `_total` of counters.
     pub(super) name: &'static str,
-    /// The name among the counters of a status, if the metric appears there.
+    /// The metric's name in the output of `status`, if it appears there.
     pub(super) in_status: Option<&'static str>,
     pub(super) kind: Kind,
     pub(super) help: &'static str,

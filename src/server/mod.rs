@@ -125,7 +125,7 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     let for_clients = listen_clients(&config)?;
     let for_peers = listen(Port::Peers, &config.listen_peer)?;
     let for_admin = listen_http(&config)?;
-    // Record the start only after binding: a node that cannot listen is restarted again and again.
+    // Record this run after binding. A node that cannot listen is restarted repeatedly, and those attempts should not be recorded.
     starts.begin(system::random().map_err(cannot_start)?, system::wall_clock_ms() / 1000).map_err(|failed| {
         StartError { exit_code: exit::IO, text: format!("cannot record this start in the data directory: {failed}") }
     })?;
@@ -196,8 +196,8 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     Ok(Server { threads, loaded: process.config.clone(), process, supervisor, handed_over })
 }
 
-/// Starts the thread that prefaults memory. This happens early, because loading a snapshot grows the state. The thread is optional and is
-/// never joined.
+/// Starts the thread that prefaults memory. Call this before loading a snapshot, which allocates much memory. The server also works without
+/// the thread, which is never joined.
 #[cfg(not(feature = "global-memory"))]
 fn spawn_prefault_thread() {
     let thread = std::thread::Builder::new().name("memory".to_owned()).spawn(|| engine::pool::keep_spans_ahead());
@@ -266,7 +266,7 @@ fn cannot_start(error: io::Error) -> StartError {
     StartError { exit_code: exit::IO, text: format!("cannot start: {error}") }
 }
 
-/// Enables the planted bug that `RAFTKV_SABOTAGE` names. Debug builds only.
+/// Enables the deliberate bug that `RAFTKV_SABOTAGE` names, to check that tests detect it. Debug builds only.
 #[cfg(debug_assertions)]
 fn arm_sabotage() {
     use engine::sabotage::{arm_everywhere, Bug};

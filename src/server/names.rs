@@ -45,7 +45,7 @@ pub(super) struct Names {
 }
 
 impl Names {
-    /// Starts the thread. It is never joined: a pending lookup is repeated after a restart.
+    /// Starts the thread. Shutdown does not wait for the thread, because an unfinished lookup can safely be abandoned.
     pub(super) fn spawn(self) -> io::Result<()> {
         spawn("names", self.place.stop.clone(), move || self.run()).map(drop)
     }

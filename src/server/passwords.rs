@@ -26,8 +26,8 @@ pub(super) struct Passwords {
     key: hmac::Key,
     /// Fast hashes of verified passwords. The map's key is the stored Argon2id hash, so an old password is not recognised after a change.
     recognised: Mutex<BTreeMap<PasswordHash, hmac::Tag>>,
-    /// The hosts that sent a wrong password, each with the user concerned. Until the given time, logins for that user from that host
-    /// bypass `recognised` and need the slow hash. This prevents fast guessing.
+    /// Hosts that recently sent a wrong password, by host and user. Until the stored time, that host's logins as that user need the slow hash.
+    /// Otherwise an attacker could test guesses quickly against `recognised`.
     suspects: Mutex<BTreeMap<(Option<IpAddr>, UserId), Time>>,
     queue: Mutex<Queue>,
     has_work: Condvar,
@@ -46,7 +46,7 @@ struct Waiting {
     on_result: Box<dyn FnOnce(Verification) + Send>,
 }
 
-/// Pending logins. Hosts are served round-robin, so a host that guesses passwords delays another host by only one hash.
+/// Pending logins. Hosts are served round-robin, so a host that floods the queue delays another host's login by at most one hash.
 #[derive(Default)]
 struct Queue {
     hosts: VecDeque<(Option<IpAddr>, VecDeque<Waiting>)>,
@@ -109,7 +109,7 @@ impl Passwords {
         let queue = self.has_work.wait_while(lock(&self.queue), |queue| queue.len == 0);
         let next = queue.unwrap_or_else(PoisonError::into_inner).pop();
         let Some(Waiting { attempt, deadline, on_result }) = next else { return };
-        // After a failover, many queued logins have the same password.
+        // Try the fast hash again, because after a failover many queued logins have the same password.
         let now = system::now();
         let result = self.recognise(now, &attempt).or((deadline < now).then_some(Verification::Busy));
         on_result(result.unwrap_or_else(|| self.hash(&attempt)));

@@ -65,7 +65,7 @@ pub(super) struct Peers {
     throttle: LogThrottle,
     process: Arc<Process>,
     recorder: Recorder,
-    /// Collects the timings of a request that asked for a latency receipt. Some timings come from the peers' messages.
+    /// Collects the timings of a request that asked for a breakdown of its latency. Some timings come from the peers' messages.
     pub(super) trace: Trace,
 }
 
@@ -253,7 +253,7 @@ impl Peers {
         }
     }
 
-    /// Returns the reply that [`Trace`] has held back, once all timings for its latency receipt are known.
+    /// Returns the reply to a request that asked for a breakdown of its latency, once [`Trace`] has collected all the timings.
     pub(super) fn release_explained(&mut self, now: Time) -> Option<(ReplyTo, Completion, Option<OpenReceipt>)> {
         self.trace.release(now, self.links.all().map(|(node, key)| (node, key.is_some())))
     }

@@ -31,7 +31,7 @@ use crate::net::stream::{Origin, Remote, Stream};
 pub(super) struct Process {
     /// The settings with which the process was started.
     pub(super) config: Config,
-    /// File access through an open descriptor of the data directory, so that a new directory at the same path is never touched (C-76).
+    /// Accesses files through an open descriptor of the data directory. If another directory takes over the path, it is never touched (C-76).
     pub(super) disk: Disk,
     /// The version, commit and formats of this program.
     pub(super) build: Build,
@@ -101,7 +101,7 @@ impl Process {
         is_admitted
     }
 
-    /// Returns true if this client may be served only after the user `default` has been restricted (C-60).
+    /// Returns true if this client must be refused while the user `default` has all permissions (C-60).
     pub(super) fn needs_restricted_default(&self, stream: &Stream) -> bool {
         let is_remote = matches!(stream.remote(), Remote::At(address) if !address.ip().to_canonical().is_loopback());
         is_remote && stream.origin() == Origin::Tls && !self.config.is_insecure

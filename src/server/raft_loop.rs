@@ -48,7 +48,7 @@ pub(super) struct Requests {
 #[derive(Default)]
 pub(super) struct Completions {
     pub(super) completions: Vec<Completion>,
-    /// The receipt for one of the completions, if any.
+    /// The latency breakdown for one of the completions, if its request asked for a breakdown.
     pub(super) receipt: Option<OpenReceipt>,
 }
 
@@ -85,10 +85,11 @@ pub(super) struct RaftLoop {
     /// The arrival time of the oldest write that is held for batching.
     waiting_since: Option<Time>,
     watchdog: Watchdog,
-    /// Notified once during shutdown, when this node is not the leader or no other node can take over.
+    /// Notifies the main thread during shutdown, once this node has given up leadership or no other node can take over.
     handed_over: Option<mpsc::Sender<()>>,
     has_begun_to_hand_over: bool,
-    /// The cluster whose damaged files were set aside. They are kept until this node is a voter in that cluster again (C-34).
+    /// The cluster that this node belonged to when its damaged files were moved aside. The files are kept until the node is a voter there
+    /// again (C-34).
     set_aside: Option<ClusterId>,
     /// Whether recovery truncated a torn tail of the log when this process started.
     is_torn: bool,
@@ -100,13 +101,13 @@ impl Requests {
         &mut self.requests
     }
 
-    /// Marks a request for a receipt. Only the first such request of a batch gets one.
+    /// Marks a request to get a breakdown of its latency. Only the first request marked in a batch gets the breakdown.
     pub(super) fn explain(&mut self, explained: Explained) {
         self.explained.get_or_insert(explained);
     }
 
-    /// Returns the number of writes in the batch, where a large write counts as several writes. Returns `None` if the batch must not be
-    /// deferred, because it has requests other than writes, needs a latency receipt, or is too large.
+    /// Returns the number of writes in the batch, counting a large write as several. Returns `None` if the batch must wake the raft thread at
+    /// once: it has requests other than writes, a request asks for a latency breakdown, or the batch is too large.
     pub(super) fn deferrable_writes(&self) -> Option<usize> {
         let bytes = |request: &Request| match request {
             Request::Propose { body, .. } => Some(body.len()),
@@ -213,7 +214,7 @@ impl RaftLoop {
             self.take_found(now);
             self.peers.timers(now, &mut self.replica, self.links.names.batch());
             self.replica.step(now, Input::Tick);
-            // Read the clock again: a promise must not start before the arrival of the message that requested it (C-14).
+            // Read the clock again. A follower's promise not to vote, on which read leases rely, must run from after the message arrived (C-14).
             let now = system::now();
             busy = self.dispatch(now, &mut effects, &mut seen);
             if self.process.gauges.is_stopping() {
@@ -247,7 +248,7 @@ impl RaftLoop {
     fn sleep(&mut self, events: &mut Events, busy: bool) {
         let now = system::now();
         let hold = self.replica.hold(now);
-        // Each io thread may defer the wakeup for its batches, as long as together they hold fewer writes than the hold still needs.
+        // While writes are held for batching, an io thread need not wake this thread until it has its share of the writes still missing.
         let share = hold.map_or(0, |hold| hold.missing.div_ceil(self.links.io.len()));
         self.links.io.iter().for_each(|io| io.requests.defer_below(share));
         let waits_for_followers = hold.is_some() && self.replica.raft().is_some_and(Raft::waits_for_followers);
@@ -430,7 +431,7 @@ impl RaftLoop {
         self.links.appends.flush();
     }
 
-    /// Sends the reply that was held back until its receipt was complete.
+    /// Sends the reply that was held back until its latency breakdown was complete.
     fn release_explained(&mut self) {
         let Some((reply_to, completion, receipt)) = self.peers.release_explained(system::now()) else { return };
         let batch = self.links.io[usize::from(reply_to.io_loop)].completions.batch();
@@ -447,8 +448,8 @@ impl RaftLoop {
         self.process.gauges.set_peers(queued.map(|(node, queued)| PeerGauges { node, queued, matched: matched(node) }));
     }
 
-    /// Flushes the outgoing links. If a link's consumer is busy, the link keeps filling its current batch. The consumer wakes this
-    /// thread when it hands an emptied batch back.
+    /// Flushes the links to other threads. If a receiving thread is still busy with the previous batch, the current batch keeps growing.
+    /// The receiving thread wakes this thread when it is ready for more.
     fn flush_links(&mut self) {
         self.links.appends.flush();
         self.links.jobs.flush();
@@ -459,8 +460,8 @@ impl RaftLoop {
     }
 }
 
-/// Passes a batch's requests to the replica, up to and including the request that wants a receipt, and records that request's position
-/// in the log. The receipt reports latency, so all these requests are proposed immediately instead of being held for batching.
+/// Passes a batch's requests to the replica, ending with the request that asked for a latency breakdown, and records that request's log
+/// position. These requests are proposed immediately, because holding them for batching would add to the measured latency.
 fn begin_trace(now: Time, explained: Explained, requests: &mut Vec<Request>, replica: &mut Replica, trace: &mut Trace) {
     let follows = trace.begin(explained, system::now());
     for request in requests.drain(..explained.position) {

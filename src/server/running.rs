@@ -20,7 +20,7 @@ pub(super) struct Server {
     pub(super) loaded: Config,
     pub(super) process: Arc<Process>,
     pub(super) supervisor: Supervisor,
-    /// Receives a message from the raft thread when no leadership transfer is pending any more.
+    /// The raft thread signals here when the leadership transfer at shutdown is finished or unnecessary.
     pub(super) handed_over: mpsc::Receiver<()>,
 }
 

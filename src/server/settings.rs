@@ -32,10 +32,10 @@ pub struct Config {
     pub members: Vec<Member>,
     /// Addresses of an existing cluster to join. If empty, the node may form a new cluster.
     pub join: Vec<String>,
-    /// How long a member's old data directory must be absent before the same node with a new data directory replaces the member.
-    /// `None` leaves the replacement to the operator.
+    /// If a member returns with a new data directory, how long its old directory must have been offline before the new directory takes its
+    /// place in the cluster. `None` leaves the replacement to the operator.
     pub replace_lost_after: Option<Span>,
-    /// Whether the cluster's feature level is kept from rising while this node leads (C-36).
+    /// Whether this node, as leader, refuses to raise the cluster's feature level, which enables newer features (C-36).
     pub is_level_held: bool,
     /// How the leader confirms its leadership for linearizable reads (C-14).
     pub reads_by: ReadsBy,
@@ -120,8 +120,8 @@ impl Config {
             .map(String::as_str)
     }
 
-    /// Builds the replica's settings. A restored node forms the cluster `formation`. Other nodes form a cluster with a random id and the
-    /// configured members. If `former` is given, the node has lost its earlier data and forms no cluster.
+    /// Builds the replica's settings, including the cluster that the node would create. That cluster is `formation` for a restored node, and
+    /// otherwise has a random id and the configured members. A node that has lost its data (`former`) creates no new cluster.
     pub(super) fn of_replica(
         &self,
         incarnation: Incarnation,
@@ -177,8 +177,8 @@ impl Config {
         }
     }
 
-    /// Returns the keys of the settings that differ in `new`. If a default changed only because it is derived from another setting, only
-    /// that other setting is listed.
+    /// Returns the keys of the settings that differ in `new`. A setting is omitted if it changed just because its default depends on another
+    /// changed setting.
     pub(super) fn differences(&self, new: &Config) -> Vec<&'static str> {
         let admin = |config: &Config| config.listen_admin.as_ref().map(|admin| admin.at.name.clone());
         let probes = |config: &Config| config.listen_probes.as_ref().map(|at| at.name.clone());

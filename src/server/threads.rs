@@ -88,7 +88,7 @@ impl Running {
     }
 }
 
-/// Stops a group of threads. All are asked before any is joined, because each may need time to answer its requests in flight.
+/// Stops a group of threads. All are signalled before the first is joined, so that they finish their requests in flight in parallel.
 pub(super) fn end(group: Vec<Running>) {
     group.iter().for_each(|running| running.stop.ask());
     for Running { thread, .. } in group {

@@ -1,7 +1,7 @@
-//! Output that can be far larger than the requests that cause it: watch events, and answers that were postponed because too much output was unread.
+//! Output that can be far larger than its requests: watch events, and answers that were postponed until clients read their earlier output.
 //!
-//! The backlog is sent after an iteration's other responses and only up to a budget, so that writers do not wait for watchers. A watch
-//! that has to wait gets more changes in its next batch.
+//! Each iteration sends the other responses first, and then a limited number of backlog bytes, so that writers do not wait for watchers.
+//! A delayed watch receives more changes in its next batch.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::{Client, Connections};
 use crate::protocols::Pressure;
 use crate::Host;
 
-/// The watches and connections that have output to produce. The changes are not queued here, but stay in the history until they are sent (C-47).
+/// The watches and connections that have output to produce. The changes themselves stay in the store's history until they are sent (C-47).
 #[derive(Default)]
 pub(super) struct Backlog {
     /// Watches with changes to deliver. There are at most [`limits::WATCHES_MAX`] between iterations.
@@ -24,8 +24,8 @@ pub(super) struct Backlog {
     postponed: VecDeque<ConnectionId>,
     /// The bytes of the changes that arrived in this iteration.
     changed_bytes: usize,
-    /// A shared buffer in which one connection's output is assembled before it is sent. A connection's own buffer is freed whenever it is empty,
-    /// so assembling the output there would map new pages for each write.
+    /// A reused buffer in which one connection's output is assembled before it is sent. The connection's own buffer is not used for this,
+    /// because that buffer is freed when it is empty, and each write would have to map new pages.
     staged: Vec<u8>,
 }
 
@@ -61,7 +61,7 @@ impl Connections {
         let changed_bytes = std::mem::take(&mut self.backlog.changed_bytes);
         let budget = limits::WATCH_BYTES_PER_TURN + limits::WATCH_COPIES_PER_TURN * changed_bytes;
         let mut sent = 0;
-        // The queue exceeds its bound only by watches that ended while they were in it.
+        // The queue can exceed its bound only because it still lists watches that have ended.
         while sent < budget || self.backlog.watches.len() > limits::WATCHES_MAX {
             let Some(id) = self.backlog.watches.front().map(Answer::connection) else { break };
             self.stage_events(id, host);
@@ -76,7 +76,7 @@ impl Connections {
         }
     }
 
-    /// Stages one batch for each of this connection's watches at the front of the queue.
+    /// Encodes one batch of events into `staged` for each of this connection's watches at the front of the queue.
     fn stage_events(&mut self, id: ConnectionId, host: &dyn Host) {
         let (Backlog { watches, staged, .. }, pinned) = (&mut self.backlog, self.reader.pin());
         while staged.len() < limits::WATCH_BYTES_PER_TURN && watches.front().map(Answer::connection) == Some(id) {

@@ -113,15 +113,15 @@ impl Client {
         self.is_closing && !self.has_unfinished()
     }
 
-    /// Whether the connection's postponed answers are blocked only because other clients have not read their output. No event on this
-    /// connection's socket will resume the answers.
+    /// Whether the connection has postponed answers although all its output is sent. Such answers wait for other clients to read their
+    /// output, so no event on this connection's socket will resume them.
     pub(super) fn waits_for_others(&self) -> bool {
         self.connection.has_postponed() && self.output.unsent().is_empty()
     }
 }
 
 impl Pressure {
-    /// Whether more output may be produced for a connection with `unsent` bytes still to send. Postponed answers must be sent first.
+    /// Whether a connection with `unsent` bytes still to send may produce more output. Always false while it has postponed answers.
     #[inline]
     pub(crate) fn allows(self, connection: &Connection, unsent: usize) -> bool {
         self != Pressure::Full && !connection.has_postponed() && unsent < limits::CLIENT_OUT_BYTES_MAX

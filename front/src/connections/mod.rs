@@ -64,7 +64,7 @@ pub struct Accepted {
     pub id: ConnectionId,
     pub protocol: Protocol,
     pub caller: Caller,
-    /// The client is on another machine and has no certificate. Such a client is refused as long as the user `default` has all permissions (C-60).
+    /// The client is on another machine and has no certificate, so it must be refused if the user `default` still has all permissions (C-60).
     pub needs_restricted_default: bool,
 }
 
@@ -78,13 +78,13 @@ pub struct Connections {
     clients: Clients,
     /// Connections that may have input, each at most once.
     readable: Vec<ConnectionId>,
-    /// Connections that wait for a credit, a buffer or capacity, each at most once.
+    /// Connections that wait for a request credit, an input buffer or output capacity. Each is listed at most once.
     paused: VecDeque<ConnectionId>,
     /// Something that paused connections wait for has become available.
     may_resume: bool,
     unsent: Unsent,
     backlog: Backlog,
-    /// The answers that are being encoded. This is empty between calls, and only keeps its capacity.
+    /// A scratch list of the answers being encoded. The list is empty between calls, and is kept to reuse its allocation.
     due: Vec<Answer>,
     next_sweep: Time,
 }
@@ -174,7 +174,7 @@ impl Connections {
         self.service.end_turn();
     }
 
-    /// Appends the batch for the replica to `requests`. Returns the request, if any, whose client gets a receipt (a breakdown of its latency).
+    /// Appends the batch for the replica to `requests`. If a request in the batch asked for a breakdown of its latency, returns that request.
     pub fn take_requests(&mut self, requests: &mut Vec<Request>, host: &dyn Host) -> Option<Explained> {
         self.service.take_requests(requests, || host.now())
     }
@@ -185,7 +185,7 @@ impl Connections {
         self.service.batch_sent();
     }
 
-    /// The second half of an iteration.
+    /// Runs the second half of an iteration, which sends the responses.
     pub fn write(&mut self, now: Time, host: &mut dyn Host) {
         self.service.set_time(now);
         self.service.expire();
@@ -212,7 +212,7 @@ impl Connections {
 
     /// The longest time that the host may sleep if the loop is not busy, or `None` if there is no limit.
     pub fn sleep_max(&self, clock: impl FnOnce() -> Time) -> Option<Span> {
-        // Paused connections are polled, because buffers return and uncommitted bytes fall without an event.
+        // Paused connections are polled, because no event reports that a buffer was freed or that fewer bytes are uncommitted.
         let interval = Span::millis(if self.paused.is_empty() { limits::SWEEP_MS } else { limits::PAUSED_POLL_MS });
         match self.service.next_deadline() {
             Time::NEVER => (!self.clients.is_empty()).then_some(interval),

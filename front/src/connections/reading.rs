@@ -140,7 +140,7 @@ impl Connections {
         };
         let step = self.front_ends.take(&mut client.state, &mut turn);
         *requests_left = turn.requests_left;
-        // A connection that waits for this node is not late.
+        // The input deadline does not apply while the connection is waiting for this node.
         if client.input.untaken().len() < untaken || matches!(step, Step::Waits | Step::Again) {
             client.input_deadline = Time::NEVER;
         }

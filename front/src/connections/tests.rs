@@ -39,7 +39,7 @@ impl Rig {
         Rig { front, host: MemoryHost::default(), store, pool }
     }
 
-    /// Connects a client, and completes its handshake if the pool allows it.
+    /// Connects a client, and completes its handshake if the pool has a free read buffer.
     fn client(&mut self) -> ConnectionId {
         let (id, mut hello) = (self.host.connect().id, Vec::new());
         let accepted =

@@ -16,7 +16,7 @@ impl Connections {
             return;
         }
         self.next_sweep = now + Span::millis(limits::SWEEP_MS);
-        // A client that does not read gets less time while it holds the others up.
+        // While the output budget is used up, a client that does not read blocks other clients, so its timeout is shorter.
         let output_cutoff = match self.unsent.pressure() {
             Pressure::Full => now + Span::millis(limits::CLIENT_SILENCE_MS - limits::CLIENT_SILENCE_UNDER_PRESSURE_MS),
             _ => now,

@@ -20,7 +20,7 @@ pub(super) struct Unsent {
 }
 
 impl Connections {
-    /// Delivers the result of a password check that finished later, after [`Host::verify`] had returned `None`.
+    /// Delivers the result of a password check for which [`Host::verify`] returned `None`.
     pub fn finish_login(&mut self, login: PendingLogin, result: Verification, host: &dyn Host) {
         let Some(client) = self.clients.get_mut(login.connection) else { return };
         let mut after = After::Nothing;
@@ -40,7 +40,7 @@ impl Connections {
         }
     }
 
-    /// Encodes the answers that are due, all from one pinned state of the store.
+    /// Encodes the answers that are due, all from the same consistent view of the store.
     pub(super) fn encode_answers(&mut self, host: &dyn Host) {
         let Connections { service, front_ends, clients, unsent, readable, due, .. } = self;
         service.take_due(due);

@@ -28,8 +28,8 @@ const SESSION_AT: usize = frame::HEADER_BYTES + 8;
 pub(crate) struct FrontEnd {
     node: NodeId,
     published: Arc<Published>,
-    /// The serial number of the last batch of events that several watches share, and the batch's encoded frame. The frame is cached only when
-    /// the batch is sent a second time (C-47).
+    /// The serial number and encoded frame of the last event batch that went to several watches. The frame is not cached until the batch
+    /// is sent to a second watch (C-47).
     shared_events: (Option<u64>, RepeatedEvents),
 }
 
@@ -150,7 +150,7 @@ impl FrontEnd {
         let refusal = match turn.service.check_logged_in(turn.connection) {
             Ok(()) => Refusal::invalid(error.reason(), error.to_string()),
             Err(refusal) if bytes.get(SESSION_AT..SESSION_AT + 8) == Some(&[0; 8]) => refusal,
-            // A write in a session may be the copy of one that was executed, and a denial would pass for its result (C-59).
+            // A write in a session may be a retry of an executed write. The client would mistake a denial for that write's result (C-59).
             Err(_) => Refusal::not_now(Reason::SessionExpired, "this cluster needs a login"),
         };
         self.refuse(turn.output.out(), Request::id_of_prefix(bytes).unwrap_or_default(), &refusal);

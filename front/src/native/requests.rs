@@ -33,7 +33,7 @@ impl FrontEnd {
         let (id, refusal) = match decoded {
             Ok(incoming) => match context.start(&incoming) {
                 Ok(None) => return Ok(()),
-                // Answering at once lets the output limit stop a deep pipeline of local reads before it takes many credits.
+                // Answer local reads at once, so that the output limit stops a deep pipeline of them before it uses many credits.
                 Ok(Some(answer)) => {
                     let Context { service, connection, reader, host, out, .. } = context;
                     let respond = &mut |tag, response: Response<'_>| self.encode(tag, response, *host, out);

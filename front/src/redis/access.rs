@@ -29,7 +29,7 @@ pub(super) fn auth(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Don
 }
 
 impl Call<'_, '_> {
-    /// Halts until the password is verified, so that later commands in the same packet run as the new user (C-62).
+    /// Suspends the command until the password is verified, so that later commands in the same packet run as the new user (C-62).
     pub(super) fn log_in(&mut self, name: &[u8], password: &[u8]) -> Done {
         let name = std::str::from_utf8(name).ok().filter(|name| is_name(name));
         let Context { service, connection, .. } = self.turn;
@@ -74,9 +74,9 @@ impl Call<'_, '_> {
             .or_else(|halt| ["auth", "hello", "quit", "reset"].contains(&command.name).then_some(()).ok_or(halt))
     }
 
-    /// Returns the user to record in the connection's log entries. A node that has just started must first catch up with the log, which it does
-    /// by obtaining a read permit. A lagging node may also not yet know the user that a client certificate names. The node therefore catches up
-    /// once before it treats such a connection as the user `default`.
+    /// Returns the user to record in the connection's log entries. A lagging or just restarted node may not know that user yet, for example
+    /// the user named by a client certificate. Before falling back to the user `default`, the node therefore catches up with the log once,
+    /// by obtaining a read permit.
     #[inline]
     pub(super) fn writer(&mut self) -> Done<UserId> {
         let connection = &mut *self.turn.connection;
@@ -90,7 +90,7 @@ impl Call<'_, '_> {
         Ok(self.reader().1)
     }
 
-    /// Refuses the scratch program unless the user may read all of its keys.
+    /// Refuses the compiled command unless the user may read all of its keys.
     pub(super) fn check_reads(&mut self) -> Done {
         let users = self.turn.pinned.users();
         let user = self.turn.connection.caller.user(users);
@@ -112,7 +112,7 @@ impl Call<'_, '_> {
         )))
     }
 
-    /// Returns the users in the pinned state, and the id of the connection's user.
+    /// Returns the user table from the current view of the store, and the id of the connection's user.
     fn reader(&mut self) -> (&Users, UserId) {
         let users = self.turn.pinned.users();
         (users, self.turn.connection.caller.user(users))

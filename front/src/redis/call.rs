@@ -1,4 +1,4 @@
-//! A single attempt to run a command: the order of its checks, when it must wait, and how its program is evaluated or proposed.
+//! One attempt to run a command: its checks, its waits, and the evaluation or proposal of the program that it compiles to.
 
 use protocol::command::Command;
 use protocol::program::{Instruction, Op, Property, When, INSTRUCTIONS_MAX};
@@ -19,7 +19,8 @@ use engine::service::{self, is_overdue, Route, Tag, Write};
 /// A session id and a sequence number. Both are zero for a write outside a session.
 pub(super) type Numbered = (SessionId, Sequence);
 
-/// The context in which a command runs. A command that halts with a [`Step`] is run again, so it must not change anything before halting.
+/// The context in which a command runs. A command that halts (returns early) with a [`Step`] is run again later from its beginning, so it
+/// must not change anything before halting.
 pub(super) struct Call<'c, 't> {
     pub(super) shared: &'c Shared,
     pub(super) scratch: &'c mut Scratch,
@@ -57,13 +58,13 @@ impl Call<'_, '_> {
             self.turn.out.truncate(before);
         }
         if self.client.transaction.is_none() {
-            // Every other command has waited for the writes before it.
+            // If writes are in flight, this command is a write too, because any other command waits for earlier writes to complete.
             self.client.pipeline.add(self.commands, !self.client.writes.is_empty());
         }
     }
 
-    /// Refuses the malformed command at the start of `bytes`. A command that is merely too long is skipped, and the connection stays open.
-    /// A client sends the whole command before it reads, so it would never see the error if the connection were closed.
+    /// Refuses the malformed command at the start of `bytes`. A command that is merely too long is skipped instead of closing the connection.
+    /// Clients send a whole command before they read, so closing would keep them from seeing the error.
     pub(super) fn refuse_stream(&mut self, malformed: Malformed, bytes: &[u8]) -> Result<Taken, Step> {
         if self.after_writes().is_err() {
             return Err(Step::Waits);
@@ -105,7 +106,7 @@ impl Call<'_, '_> {
         Ok(())
     }
 
-    /// Halts until the connection has a read permit.
+    /// Suspends the command until the connection has a read permit, which makes local reads linearizable.
     pub(super) fn permitted(&mut self) -> Done {
         engine::sabotage!(ReadOvertakesWrite, self.after_writes(), Done::Ok(()))?;
         if self.client.permit == Permit::Granted {
@@ -121,8 +122,8 @@ impl Call<'_, '_> {
         Err(Halt::Step(Step::Waits))
     }
 
-    /// Creates the tag and deadline for a service request. The default tag suffices, because a connection's writes complete in order and
-    /// all other requests block the connection.
+    /// Creates the tag and deadline for a service request. Responses can be matched without distinct tags, because a connection's writes
+    /// complete in order, and any other request blocks the connection until it is answered.
     fn service_call(&self) -> service::Call {
         service::Call::new(Tag::default(), self.turn.service.now() + self.shared.settings.leader_wait)
     }
@@ -138,7 +139,7 @@ impl Call<'_, '_> {
         }
     }
 
-    /// Compiles a command into the scratch program.
+    /// Compiles a command into `scratch.program`.
     pub(super) fn compile(&mut self, name: &'static str, compile: Compile, arguments: Arguments<'_>) -> Done<Shape> {
         let mut compiler = Compiler::new(name, self);
         let shape = compile(&mut compiler, arguments)?;
@@ -146,7 +147,7 @@ impl Call<'_, '_> {
         Ok(shape)
     }
 
-    /// Evaluates the scratch program locally if it only reads, and proposes it otherwise. `shape` is left intact if the command halts.
+    /// Evaluates the compiled command locally if it only reads, and proposes it otherwise. `shape` is unchanged if the command halts.
     pub(super) fn execute(&mut self, shape: &mut Shape) -> Done {
         if self.only_reads() {
             self.read(shape)
@@ -252,7 +253,7 @@ impl Call<'_, '_> {
         }
     }
 
-    /// Halts until the connection's writes are answered (C-65).
+    /// Suspends the command until the connection's writes are answered (C-65).
     pub(super) fn after_writes(&mut self) -> Done {
         self.client.drains = !self.client.writes.is_empty();
         if self.client.drains {
@@ -270,8 +271,8 @@ impl Call<'_, '_> {
         }
     }
 
-    /// Halts if the scratch program names keys whose expiry time has passed, until a log entry has removed those keys (C-50). A command halts
-    /// here at most once.
+    /// If the compiled command names expired keys that are still stored, suspends the command until a log entry has removed those keys (C-50).
+    /// A command waits here at most once.
     pub(super) fn without_overdue_keys(&mut self) -> Done {
         let call = self.service_call();
         let Context { service, pinned, connection, .. } = self.turn;

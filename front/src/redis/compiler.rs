@@ -40,7 +40,7 @@ pub(super) struct Compiler<'c> {
     program: &'c mut ProgramBuilder,
     /// The key of the following instructions, with its prefix.
     key: &'c mut Vec<u8>,
-    /// An earlier instruction already contains `key`, so later instructions omit it.
+    /// An earlier instruction already contains `key`, so later instructions omit the key.
     is_named: bool,
     /// The error text, if a limit was exceeded.
     fault: Option<&'static str>,
@@ -104,7 +104,7 @@ impl<'c> Compiler<'c> {
         if value.is_some_and(|value| value.len() > self.sizes.value_bytes_max) {
             self.fault = Some("ERR the value is longer than value-bytes-max; not executed");
         }
-        // A script repeats its arguments for each of its keys.
+        // A script repeats its arguments for each of its keys, so its program can be much larger than the command.
         if self.program.bytes() > 2 * crate::redis::limits::COMMAND_BYTES_MAX {
             self.fault = Some("ERR the command names too many keys; not executed, split it");
         }
@@ -121,8 +121,8 @@ impl<'c> Compiler<'c> {
         self.report(When::Always, Op::Rename(&to));
     }
 
-    /// Parses a time argument into the form that instructions use: milliseconds after the entry's log time, or a Unix time flagged with
-    /// `UNIX_TIME`. Returns 0 if the argument is not positive.
+    /// Parses a time argument for an instruction. The result is in milliseconds: either relative to the log entry's timestamp, or a Unix time
+    /// with the `UNIX_TIME` flag set. Returns 0 if the argument is not positive.
     pub(super) fn time(&self, text: &[u8], unit: Unit) -> Done<u64> {
         let factor = if matches!(unit, Unit::Seconds | Unit::UnixSeconds) { 1000 } else { 1 };
         let ms = integer(text)?.checked_mul(factor).ok_or_else(|| self.invalid_time())?;
@@ -136,7 +136,7 @@ impl<'c> Compiler<'c> {
         }
     }
 
-    /// Returns Unix time minus log time, in milliseconds. Uses the offset recorded in the Raft log if it is current, and this node's clock otherwise.
+    /// Returns Unix time minus log time (the clock that timestamps log entries), in milliseconds. See [`current_offset`].
     pub(super) fn clock_offset(&self) -> i64 {
         let estimate = (self.wall_clock)().wrapping_sub(self.published.log_time(self.now).0).cast_signed();
         current_offset(self.published.clock_offset(), estimate)
@@ -212,8 +212,8 @@ impl Keyword {
     }
 }
 
-/// Returns the clock offset recorded in the Raft log, or `estimate` if the recorded offset is outdated. The offset can become outdated because
-/// a leader renews it only while some key has a deadline.
+/// Returns the clock offset recorded in the Raft log, unless it differs from this node's `estimate` by a second or more. In that case returns
+/// `estimate`. The recorded offset can be outdated, because the leader stops updating it when no key has a TTL.
 fn current_offset(logged: Option<i64>, estimate: i64) -> i64 {
     const OUTDATED_MS: u64 = 1_000;
     logged.filter(|logged| logged.abs_diff(estimate) < OUTDATED_MS).unwrap_or(estimate)

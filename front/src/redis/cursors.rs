@@ -17,8 +17,8 @@ pub(super) struct Cursors {
 #[derive(Debug)]
 struct Cursor {
     key: Box<[u8]>,
-    /// The cursor passed to the SCAN that returned this cursor, or 0. The previous cursor stays valid until this cursor is used, so that a
-    /// client can retry after a lost reply.
+    /// The scan's previous cursor, or 0 if there is none. The previous cursor stays valid until the client uses this cursor, so that the
+    /// client can repeat a SCAN whose reply was lost.
     previous: u64,
 }
 

@@ -15,7 +15,7 @@ pub(super) type Done<T = ()> = Result<T, Halt>;
 
 #[derive(Clone, Debug)]
 pub(super) enum Halt {
-    /// The command is not consumed, and the connection continues with this step.
+    /// The command stays in the read buffer to be run again. The step tells the connection loop what to do meanwhile.
     Step(Step),
     /// An error of this command alone. Inside MULTI it is one of the results of EXEC.
     Failed(Cow<'static, str>),
@@ -39,8 +39,8 @@ impl Halt {
         Halt::Refused(text.into())
     }
 
-    /// Writes the error. Libraries retry a whole pipeline after LOADING, so that prefix is used only if the command `is_alone` in its
-    /// pipeline (C-68).
+    /// Writes the error. The LOADING prefix makes client libraries resend their whole pipeline, so it is used only if the pipeline has no other
+    /// command (`is_alone`, C-68).
     pub(super) fn write(&self, is_alone: bool, out: &mut Writer<'_>) {
         match self {
             Halt::Failed(text) | Halt::Refused(text) => _ = out.error(text),

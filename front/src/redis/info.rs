@@ -32,7 +32,7 @@ pub(super) fn info(call: &mut Call<'_, '_>, wanted: Arguments<'_>) -> Done {
     let Deadlines { keys: expiring, mean } = published.deadlines();
     let mean_ttl = mean.0.saturating_sub(published.log_time(call.turn.service.now()).0);
     let role = if call.takes_writes() { "master" } else { "slave" };
-    // Lines are separated by spaces here.
+    // Each space in these strings becomes a line break in the reply.
     let sections = [
         ("Server", server),
         ("Clients", format!("connected_clients:{clients} blocked_clients:0")),

@@ -6,9 +6,9 @@
 //!                                 writes:  Service::submit_as --> evaluated when applied --> result --> shape --> reply
 //! ```
 //!
-//! Only writes are ever in flight, together with any reads that share their log entry (see `series`). Every other command stays in the read
-//! buffer until it can be answered, and blocks the commands after it. Replies therefore stay in order and a read never sees later writes,
-//! without copying commands or queueing replies (C-65).
+//! A write is submitted without waiting for earlier replies, and so is a read that shares a write's log entry (see `series`). Any other command
+//! stays in the read buffer until it can be answered, and blocks the commands after it. Replies therefore stay in order, and a read never sees
+//! later writes. No command has to be copied, and no reply queued (C-65).
 
 mod access;
 mod call;
@@ -87,7 +87,7 @@ pub struct Shared {
     cursors: Mutex<cursors::Cursors>,
     scripts: scripts::Loaded,
     client_list: Mutex<client_list::ClientList>,
-    /// The number of commands processed, updated once per connection and iteration of the event loop.
+    /// The number of commands processed. Each connection adds its count once per iteration of the event loop.
     commands: AtomicU64,
 }
 
@@ -134,10 +134,10 @@ pub(crate) struct Client {
     drains: bool,
     /// A write was submitted since input last arrived.
     has_written: bool,
-    /// Since input last arrived, a SET found no following command to share its log entry with. Later SETs then do not look ahead, because the
-    /// look-ahead would parse many commands twice.
+    /// A SET in the current input could not share its log entry with the next command. Until more input arrives, later SETs skip the search
+    /// for such a command, which would parse many commands twice.
     has_lone_set: bool,
-    /// A write may have enlarged a value since the last read permit, so sizes in the pinned state are unreliable.
+    /// One of this connection's writes may have enlarged a value since the last read permit, so value sizes read locally may be too small.
     has_large_write: bool,
     /// The command at the front of the read buffer has already waited for its expired keys to be removed.
     has_awaited_removal: bool,
@@ -164,8 +164,8 @@ struct Choices {
     reads_anywhere: bool,
 }
 
-/// A connection's read permit: confirmation that reading the local state is linearizable (C-18). A permit covers the commands that had
-/// arrived when it was requested, but none after the connection's next write.
+/// A connection's read permit: confirmation that reading the local state is linearizable (C-18). The permit is valid for the commands that
+/// arrived before it was requested. The connection's next write invalidates the permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Permit {
     None,
@@ -178,7 +178,7 @@ enum Permit {
 #[derive(Debug)]
 struct Awaited {
     shape: Shape,
-    /// The number of commands that receive this reply. Greater than 1 for a series of SETs.
+    /// The number of commands that receive this reply. Greater than 1 if several SETs share the log entry.
     commands: u32,
     is_muted: bool,
     /// The database that a transaction selects if it is executed.
@@ -188,20 +188,20 @@ struct Awaited {
 /// The parts of a [`Turn`] that commands use while they borrow the input.
 struct Context<'a> {
     service: &'a mut Service,
-    /// The store, pinned after the connection's last response.
+    /// A consistent view of the store, taken after the connection's last response.
     pinned: &'a Pinned<'a>,
     connection: &'a mut Connection,
     out: &'a mut Vec<u8>,
     /// The transport may hold bytes that are not in the read buffer yet.
     has_unread: bool,
-    /// The commands taken in this turn, which [`Shared::commands`] does not include yet.
+    /// The number of commands processed in this iteration and not yet added to [`Shared::commands`].
     commands: u32,
 }
 
 /// Input that has been answered or submitted.
 struct Taken {
     bytes: usize,
-    /// The number of commands, which is more than one for a series (C-75).
+    /// The number of commands. Greater than 1 if several commands share a log entry (C-75).
     commands: u32,
 }
 
@@ -222,7 +222,6 @@ impl Shared {
 }
 
 impl FrontEnd {
-    /// Creates a front end without connections.
     pub(crate) fn new(shared: Arc<Shared>, seed: u64, wall_clock: fn() -> u64) -> FrontEnd {
         let scratch = Scratch {
             program: ProgramBuilder::default(),
@@ -272,7 +271,7 @@ impl FrontEnd {
         if turn.input.untaken().is_empty() {
             return Step::Needs(1);
         }
-        // Many clients send a whole pipeline before they read. Only half of the thread's output budget is available for that.
+        // Many clients send a whole pipeline before they read. They get the high limit until half of the thread's output budget is used.
         let unsent_max = match turn.pressure {
             Pressure::Low => limits::OUT_BYTES_MAX,
             Pressure::High => CLIENT_OUT_BYTES_MAX,
@@ -349,7 +348,7 @@ impl FrontEnd {
 }
 
 impl Client {
-    /// Called when more input arrives after [`Step::Needs`]. Drops the read permit, which does not cover the new commands.
+    /// Called when more input arrives after [`Step::Needs`]. Drops the read permit, because the new commands arrived after it was requested.
     pub(crate) fn received(&mut self) {
         (self.has_written, self.has_lone_set) = (false, false);
         self.permit = engine::sabotage!(PermitOutlivesPacket, Permit::None, self.permit);
@@ -384,7 +383,7 @@ impl Client {
         }
     }
 
-    /// Records a refusal, which also applies to the commands that have already arrived (C-68).
+    /// Records that a request was refused. The commands that have already arrived will be refused for the same reason (C-68).
     fn refuse(&mut self, reason: Reason) {
         self.permit = Permit::Refused(reason);
         if matches!(reason, Reason::NoLeader | Reason::Deadline) {

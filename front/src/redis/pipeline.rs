@@ -1,8 +1,9 @@
-//! Pipelines while there is no leader (C-68). A pipeline waits only once, and LOADING is sent only for a command that is alone in its pipeline.
+//! Handles pipelines while there is no leader (C-68). A pipeline waits for a leader at most once.
 //!
-//! Libraries react to LOADING by resending the whole pipeline, including writes that were executed before or after the refused command.
-//! RESP does not mark the end of a pipeline, so a pipeline is assumed to end when all received commands are answered. That assumption is wrong
-//! if a client stalls in the middle of a pipeline. Therefore, once a connection has pipelined a write, none of its later commands counts as alone.
+//! Client libraries react to a LOADING error by resending the whole pipeline, which would repeat any executed writes. LOADING is therefore
+//! sent only if the pipeline has a single command. RESP does not mark the end of a pipeline, so a pipeline is assumed to end when all received
+//! commands are answered. A client that stalls in mid-pipeline breaks that assumption. So once a connection has pipelined a write, it never
+//! gets LOADING again.
 
 /// A summary of the commands that a connection has sent since it was last idle.
 #[derive(Clone, Copy, Debug, Default)]
@@ -31,8 +32,8 @@ impl Pipeline {
         self.has_given_up = true;
     }
 
-    /// Whether the next command is refused without waiting for a leader. A long pipeline fills the read buffer several times. If the node waited
-    /// again each time, the client would time out and resend the pipeline.
+    /// Whether the next command is refused without waiting for a leader. A long pipeline is read in several parts. If each part waited for
+    /// a leader, the client would time out and resend the pipeline.
     pub(super) fn has_given_up(&mut self, knows_leader: impl FnOnce() -> bool) -> bool {
         self.has_given_up = self.has_given_up && !knows_leader();
         self.has_given_up

@@ -19,7 +19,7 @@ use forms::{Form, KNOWN};
 /// A SHA-1 in lower-case hexadecimal digits.
 type Sha = [u8; 40];
 
-/// The scripts that clients have sent to this node, by the SHA-1 of their exact text. Clients resend a script that the node has dropped.
+/// The scripts that clients have sent to this node, by the SHA-1 of their exact text. If a script is evicted, clients send it again.
 #[derive(Debug, Default)]
 pub(super) struct Loaded {
     known: Mutex<BTreeMap<Sha, Form>>,

@@ -1,9 +1,9 @@
 //! A series is a run of commands that arrived together on one connection and share one log entry (C-75).
 //!
 //! The client sent the commands without waiting for a reply, so they may take effect atomically, as in MULTI. Unconditional SETs share an entry
-//! because an entry header is often larger than the SET itself. A read between writes joins the series, since the read would otherwise wait for
-//! a sync and then for a read permit. After a read has joined, writes other than SET may join too. No key is written twice in a series, so
-//! watches see every value.
+//! because an entry header is often larger than the SET itself. A read between two writes joins the series, which saves it from waiting for
+//! the first write's sync and then for a read permit. A series that contains a read also accepts writes other than SET. A series never writes
+//! a key twice, so watches see every value.
 
 use protocol::message::Capacity;
 use protocol::program::{Instruction, Op, ProgramBuilder, Property, Test, When};
@@ -21,7 +21,7 @@ use crate::resp::{Arguments, Bounds, Parsed, Parser};
 pub(super) struct Series {
     program: ProgramBuilder,
     commands: usize,
-    /// One part per command, but only if the series contains a read. A series without reads holds only SETs, which all share the first SET's result.
+    /// The reply format of each command. Empty if the series has no read: it then holds only SETs, which all get the first SET's result.
     parts: Vec<Part>,
     /// Checksums of the written keys. A collision is harmless: it only cuts the series short.
     written: Vec<u32>,
@@ -43,7 +43,7 @@ impl Series {
 }
 
 impl Call<'_, '_> {
-    /// Like [`Call::execute`], but also consumes the following commands if they can form a series with the scratch program.
+    /// Like [`Call::execute`], but also consumes the following commands if they can share the compiled command's log entry.
     pub(super) fn execute_series(&mut self, shape: &mut Shape) -> Done {
         self.scratch.series.clear();
         let (window, mut taken) = (&self.following[..self.following.len().min(SERIES_BYTES_MAX)], 0);
@@ -75,8 +75,8 @@ impl Call<'_, '_> {
         Ok(())
     }
 
-    /// Whether a series may start. No series starts while the node is short of space. A series is refused as a whole, so one SET of a new key would
-    /// also fail the SETs that need no additional space (C-41).
+    /// Whether a series may start. None starts while the node is short of space, because a series succeeds or fails as a whole: one SET that
+    /// needs more space would also fail the SETs that need none (C-41).
     fn may_begin_series(&self, is_read: bool) -> bool {
         !self.following.is_empty()
             && (is_read || !self.client.has_lone_set)
@@ -99,7 +99,7 @@ impl Call<'_, '_> {
         self.join(&shape, is_read, &bytes[len..]).then_some(len)
     }
 
-    /// Adds the scratch program to the series, if it fits. `rest` is the input after the program's command.
+    /// Adds the compiled command to the series, if it fits. `rest` is the input after that command.
     #[inline]
     fn join(&mut self, shape: &Shape, is_read: bool, rest: &[u8]) -> bool {
         let bytes_max = SERIES_BYTES_MAX.min(self.program_bytes_max());
@@ -172,8 +172,8 @@ fn is_plain_set(instruction: &Instruction<'_>) -> bool {
     matches!(instruction, Instruction { op: Op::Set(..), when: When::Always, .. })
 }
 
-/// Whether `op` needs a log entry of its own. Some operations compare or report revisions, which must be done separately for each command.
-/// The other operations listed here write values of unknown size.
+/// Whether `op` needs a log entry of its own. Operations that compare or return a revision do, because all commands in one entry share
+/// a revision. So do operations that write a value of unknown size.
 fn needs_own_entry(op: Op<'_>) -> bool {
     matches!(
         op,

@@ -61,8 +61,8 @@ pub(super) struct Part {
 impl Shape {
     pub(super) fn write_result(&self, result: &ForwardResult, is_alone: bool, out: &mut Writer<'_>) {
         if let (Self::Series(parts), ForwardResult::NotExecuted(_) | ForwardResult::Unknown(_)) = (self, result) {
-            // A read has no effect, so it is safe to retry. The values of a series exceed their limit only if another client
-            // enlarged them meanwhile.
+            // A read has no effect, so it is safe to retry. So is a series whose results were too large: it was not executed, and
+            // failed only because another client enlarged the values meanwhile.
             let is_too_large = *result == ForwardResult::NotExecuted(Reason::ResultsTooLarge);
             return parts.iter().for_each(|part| match part.is_read || is_too_large {
                 true => Halt::Unavailable("the log entry shared with other commands failed").write(false, out),
@@ -81,8 +81,8 @@ impl Shape {
         }
     }
 
-    /// Writes exactly one reply per command, even if the results do not match the shape. A mismatch is possible because an exactly-once session
-    /// may return the saved results of a different command.
+    /// Writes exactly one reply per command, even if the results do not match the shape. They may not match if a client reuses a session's
+    /// sequence number, because the session then returns the saved results of a different command.
     pub(super) fn write<'r>(&self, results: &mut impl Iterator<Item = StepResult<'r>>, out: &mut Writer<'_>) {
         let mut next = || results.next().unwrap_or(StepResult::Missing);
         match self {

@@ -108,7 +108,7 @@ fn forget(call: &mut Call<'_, '_>, kind: Kind, name: &[u8]) -> i64 {
     call.client.subscriptions.len() as i64
 }
 
-/// Whether `name` is a failover channel. The channels of Sentinel's events begin with `+` or `-`. The other names are accepted because
+/// Whether `name` is a failover channel. Sentinel's own channels begin with `+` or `-`. A few other names also count, because
 /// node-redis, Lettuce and StackExchange.Redis subscribe to them automatically.
 fn is_about_failover(name: &[u8]) -> bool {
     let is_known = matches!(

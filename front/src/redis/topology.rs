@@ -60,13 +60,13 @@ impl Call<'_, '_> {
         }
     }
 
-    /// Whether INFO and HELLO report this node as a master. On the plain (non-cluster) port every node is reported as a master, because that port
-    /// accepts writes and some clients refuse to write to a replica.
+    /// Whether INFO and HELLO report this node as a master. On the plain (non-cluster) port, followers are reported as masters too. They accept
+    /// and forward writes there, and some clients would refuse to write to a replica.
     pub(super) fn takes_writes(&self) -> bool {
         self.client.mode == Mode::Plain || self.turn.service.published().leader() == Some(self.shared.settings.id)
     }
 
-    /// Fails with MOVED if the leader must run the scratch program. While no leader is reachable, the command is handled as on the plain port.
+    /// Fails with MOVED if the compiled command must run on the leader. If no leader is reachable, the command runs as on the non-cluster port.
     #[inline]
     pub(super) fn check_route(&self) -> Done {
         // Some clients retry a whole pipeline after MOVED, so once a packet has submitted a write, the rest of it runs on this node.

@@ -43,7 +43,7 @@ impl Call<'_, '_> {
         PREFIXES[usize::from(engine::sabotage!(SelectIgnored, database, 0u8))].as_bytes()
     }
 
-    /// Queues the scratch program, or the error that EXEC will return in its place.
+    /// Queues the compiled command. If compiling failed, queues the error, which EXEC will return as that command's result.
     pub(super) fn queue(&mut self, compiled: Done<Shape>) -> Done {
         self.check_held()?;
         let shape = match compiled {
@@ -126,7 +126,7 @@ pub(super) fn watch(call: &mut Call<'_, '_>, keys: Arguments<'_>) -> Done {
     done
 }
 
-/// Makes the next transaction conditional on the current revisions of the scratch program's keys.
+/// Makes the next transaction conditional on the current revisions of the keys in the compiled command.
 fn note_revisions(call: &mut Call<'_, '_>) -> Done {
     call.permitted()?;
     call.check_reads()?;

@@ -184,7 +184,7 @@ pub(super) fn randomkey(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Done {
     Ok(())
 }
 
-/// FLUSHDB. Removes the keys in batches of one log entry each, so that no entry delays heartbeats, however large the database is.
+/// FLUSHDB. Removes a bounded number of keys per log entry, so that flushing a large database does not delay heartbeats.
 pub(super) fn flushdb(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
     if arguments.len() > 1 || !arguments.all(|word| matches!(Keyword::of(word).bytes(), b"sync" | b"async")) {
         return Err(errors::SYNTAX);

@@ -33,7 +33,7 @@ pub struct Bounds {
 pub enum Parsed<'a> {
     /// A complete command and its length in bytes. An empty command gets no reply.
     Command(Arguments<'a>, usize),
-    /// An incomplete command that needs at least this many bytes in total. The number exceeds the bytes received and is within the limit.
+    /// An incomplete command that needs at least this many bytes in total. The number is more than was received, and at most the command size limit.
     Needs(usize),
 }
 

@@ -18,7 +18,6 @@ pub struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// Creates a writer that appends to `bytes`.
     pub fn new(bytes: &'a mut Vec<u8>, version: Version) -> Self {
         Self { bytes, version }
     }

@@ -29,8 +29,8 @@ pub fn again(role: &str) -> Command {
     command
 }
 
-/// Runs a server that reads commands from standard input. A command keeps one thread logging, or two threads spinning, for
-/// a given number of milliseconds. Logging for 0 ms produces one burst.
+/// Runs a server that reads commands from standard input. The command `log` keeps one thread logging for a given number of milliseconds, and
+/// `compute` keeps two threads spinning. With a duration of 0, `log` writes one burst of [`LINES`] lines.
 pub fn serve() {
     std::thread::spawn(|| {
         for line in std::io::stdin().lines().map_while(Result::ok) {

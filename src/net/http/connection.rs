@@ -19,7 +19,7 @@ pub struct Connection {
     /// The response being sent.
     output: Vec<u8>,
     sent: usize,
-    /// The connection is closed at this time unless it has moved on to another stage.
+    /// The time at which the current stage times out and the connection is closed.
     deadline: Time,
 }
 
@@ -65,8 +65,8 @@ impl Connection {
         self.deadline
     }
 
-    /// Processes at most one request, as far as the socket allows. `answer` receives the request and its stream. If it returns `None`,
-    /// the same request is passed again on the next call.
+    /// Processes at most one request, without blocking. `answer` receives the request and the stream. If `answer` returns `None`, it receives
+    /// the same request again on the next call.
     pub fn turn(&mut self, now: Time, answer: impl FnOnce(&Request, &Stream) -> Option<Answer>) -> Turn {
         self.try_turn(now, answer).unwrap_or(Turn::Over)
     }

@@ -15,7 +15,6 @@ pub use connection::{Connection, Turn};
 pub enum Parsed {
     /// The request head is not complete yet.
     Incomplete,
-    /// A valid request.
     Request(Request),
     /// An invalid or unsupported request. Respond with this status, then close.
     Refused(Status),

@@ -24,8 +24,8 @@ impl Validity {
         date(self.not_after)
     }
 
-    /// Returns a warning during the last 14 days of validity, or during the last quarter of the validity period if that is shorter.
-    /// Tools renew a certificate after two thirds of that period, so a short-lived certificate that is renewed on time causes no warning.
+    /// Returns a warning if the certificate expires soon: within 14 days or a quarter of its lifetime, whichever is shorter. Renewal tools act
+    /// when a third of the lifetime is left, so a short-lived certificate that is renewed on time causes no warning.
     pub fn warning(&self, now: i64) -> Option<String> {
         let ahead = EXPIRY_WARNING_S.min((self.not_after - self.not_before) / 4);
         let verb = if now > self.not_after { "expired" } else { "expires" };
@@ -39,8 +39,8 @@ pub fn date(seconds: i64) -> String {
     Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX).strftime("%Y-%m-%d %H:%M UTC").to_string()
 }
 
-/// Returns true if `wanted` is among the DNS names. A wildcard name never matches, because a wildcard certificate was issued for
-/// another purpose than identifying nodes (C-57).
+/// Returns true if `wanted` is among the DNS names. Wildcards never match, because wildcard certificates are not issued to identify
+/// nodes (C-57).
 pub fn has_dns_name(der: &[u8], wanted: &str) -> bool {
     let is_wanted =
         |name: &GeneralName<'_>| matches!(name, GeneralName::DNSName(name) if name.eq_ignore_ascii_case(wanted));
@@ -64,9 +64,9 @@ pub fn names(der: &[u8]) -> Vec<String> {
 
 /// Returns the certificate's names that may identify a user, or `None` if the chain is empty.
 ///
-/// Path validation checks a name constraint only against alternative names of the same kind, such as DNS names. The common name is
-/// not checked, so a constrained issuer could put any user name there. This function therefore keeps only the names that every
-/// issuer's constraints allow. The issuers are the intermediates in `chain` and the `trusted` CAs that the chain refers to.
+/// A CA may have name constraints, but path validation does not apply them to the common name or to other kinds of alternative name. A CA
+/// limited to one DNS domain could therefore issue a certificate for any user. This function prevents that by dropping each name that
+/// an issuer's constraints do not allow. The issuers are the intermediates in `chain` and the `trusted` CAs that the chain refers to.
 pub fn user_names<C: AsRef<[u8]>>(chain: &[C], trusted: &[C]) -> Option<Vec<String>> {
     let mut names = names(chain.first()?.as_ref());
     let chain: Vec<_> = chain.iter().filter_map(|der| parse(der.as_ref())).collect();

@@ -1,8 +1,8 @@
 //! The certificates that a node presents and trusts on each port, including those retained during a CA rotation (C-58).
 //!
-//! During a rotation it is not enough to keep trusting the former CA, because a node that does not have the new files yet rejects
-//! certificates from the new CA. Nodes therefore list their trusted CAs in each handshake, and each node presents its newest
-//! certificate from a CA that the other node trusts.
+//! During a rotation, a node that has not received the new files rejects certificates from the new CA. An updated node must therefore keep
+//! its old certificate, besides trusting the old CA. In each handshake both nodes list the CAs that they trust, and each presents its newest
+//! certificate from a CA on the other's list.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub struct Credentials {
     pub material: Arc<Material>,
     /// The CAs and revocation lists of `material`, followed by those retained from earlier files.
     trust: Trust,
-    /// Revocation lists from newer TLS files that are not yet consistent with each other; see [`Credentials::with_newer_lists`].
+    /// Revocation lists that apply already, although the other changed TLS files cannot be loaded yet; see [`Credentials::with_newer_lists`].
     newer_lists: Vec<Arc<Revocations>>,
     identities: Arc<Identities>,
     /// The client CAs that have name constraints.
@@ -73,8 +73,8 @@ impl Credentials {
         self.trusting(self.material.trust.clone(), self.newer_lists.clone())
     }
 
-    /// Returns credentials that also apply the revocation lists in `file`. The lists only reduce trust, so they can take effect before
-    /// the other files are consistent. Returns `None` if the lists are unchanged or unreadable.
+    /// Returns credentials that also apply the revocation lists in `file`. A list can never add trust, so it is safe to apply while the other
+    /// TLS files are still being replaced. Returns `None` if the lists are unchanged or unreadable.
     pub fn with_newer_lists(&self, file: Option<&Path>) -> Option<Credentials> {
         let lists =
             file.map(|path| read_revocations(&PemFile::read("tls-crl", path)?)).transpose().ok()?.unwrap_or_default();
@@ -86,7 +86,7 @@ impl Credentials {
         self.trust.ca_certs.len() - self.material.trust.ca_certs.len()
     }
 
-    /// Returns true if a node's chain verifies without the former CAs.
+    /// Returns true if a node's chain verifies against the CAs in the current files, without the CAs kept from earlier files.
     pub fn is_current(&self, chain: &[CertificateDer<'_>]) -> bool {
         let ca_certs = &self.material.trust.ca_certs;
         chain.split_first().is_some_and(|(own, rest)| verify_issued(ca_certs, own, rest, UnixTime::now()).is_ok())

@@ -6,7 +6,7 @@ use rustls::{CertificateError, Error, InvalidMessage};
 
 use super::certificate::date;
 
-/// Explains why a connection failed; in the text, "it" is the other side. Each cause has a fixed text, so that repeats can be counted.
+/// Explains why a connection failed. The word "it" in a message means the other side. Each cause has a fixed text, so that repeats can be counted.
 pub fn explain(error: &io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
         Some(Error::InvalidCertificate(error)) => format!("its certificate {}", describe_certificate_error(error)),

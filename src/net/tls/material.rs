@@ -107,8 +107,8 @@ impl Material {
     }
 }
 
-/// Returns only the intermediates that verification needs, dropping for example an expired cross-certificate. If either of two
-/// intermediates would complete the chain, the one that expires later is kept.
+/// Returns the intermediates that verification needs, and drops the rest, such as an expired cross-certificate. If two intermediates
+/// are interchangeable, keeps the intermediate that expires later.
 fn needed<'a>(
     issuers: &[TrustedCa],
     own: &CertificateDer<'_>,

@@ -1,8 +1,8 @@
 //! Certificate revocation lists.
 //!
-//! The lists come from the operator's own file, are trusted like `tls-ca`, and can only reduce trust, so their signatures and dates
-//! are not checked. This module consults every list. webpki would use only the first list with the issuer's name, which is not enough
-//! when two CAs share a name during a rotation.
+//! Signatures and dates of the lists are not checked: the operator supplies the file, as with `tls-ca`, and a list can never add trust.
+//! This module checks a certificate against every list. webpki is not used, because it consults just the first list with the issuer's name,
+//! and two CAs may share a name during a rotation.
 
 use std::collections::BTreeSet;
 

@@ -150,7 +150,7 @@ impl Session {
         if self.pending.is_closed {
             return Ok(Received::End);
         }
-        // Read enough to complete a record, but so little that at most one record's worth is left over.
+        // Read at least enough to complete a record. Read little more than fits in `into`, so that at most one record is left to buffer.
         let wanted = into.len().clamp(RECORD_BYTES_MAX - self.partial.len(), CHUNK_BYTES);
         let (read, n) = self.read(wanted, into)?;
         let has_more = engine::sabotage!(DecryptedIsForgotten, !self.pending.plaintext.is_empty(), false)

@@ -56,8 +56,8 @@ pub struct ClientVerifier {
     is_mandatory: bool,
 }
 
-/// Returns the distinguished name that a node sends in a handshake to announce that it trusts `ca`. The common name in it is a hash
-/// of the CA's subject and key. The subject alone would be ambiguous, because a CA's successor often has the same subject.
+/// Returns the distinguished name by which a node announces in a handshake that it trusts `ca`. The name contains a hash of the CA's subject
+/// and key. The subject alone would be ambiguous, because a replacement CA often has the same subject.
 pub fn hint(ca: &TrustedCa) -> DistinguishedName {
     /// The DER encoding of SET { SEQUENCE { commonName, UTF8String of 32 bytes } }, without the 32 bytes.
     const HEAD: [u8; 11] = [0x31, 41, 0x30, 39, 0x06, 3, 0x55, 4, 3, 0x0c, 32];
@@ -108,7 +108,7 @@ impl PartialEq for TrustedCa {
 }
 
 impl Trust {
-    /// Removes revoked CAs. An intermediate that is trusted directly appears in no chain, so its revocation must be checked here.
+    /// Removes revoked CAs. Chain verification does not check trust anchors, so a directly trusted intermediate must be checked here.
     fn without_revoked(self) -> Trust {
         let unrevoked = self.ca_certs.iter().filter(|ca| self.refuse_revoked(&ca.certificate, &[]).is_ok());
         Trust { ca_certs: unrevoked.cloned().collect(), ..self }

@@ -1,5 +1,5 @@
-//! Authentication for `/metrics` and `/status`. Once the user `default` is restricted, these pages need a certificate or a password.
-//! The credentials of any user are accepted (C-63).
+//! Authentication for `/metrics` and `/status`. These pages are open while the user `default` has all permissions. Otherwise they need the
+//! certificate or password of a user, and any user will do (C-63).
 
 use std::sync::{Arc, OnceLock};
 
@@ -15,7 +15,7 @@ use crate::net::stream::Stream;
 use crate::server::passwords::{caller_of, Attempt};
 use crate::server::process::Process;
 
-/// Admin requests that wait for the passwords thread. Probes are still answered in the meantime.
+/// Admin requests that wait for a password check. `/livez` and `/readyz` are still answered in the meantime.
 pub(super) struct Logins {
     waiting: Vec<(Key, Arc<OnceLock<Verification>>)>,
     parking: Arc<Parking>,

@@ -22,7 +22,7 @@ pub(super) struct Pages {
 }
 
 impl Pages {
-    /// Answers a request. `admit` authenticates the user, for pages that need one. Both return `None` while a password check is pending.
+    /// Answers a request, or returns `None` while a password check is pending. `admit` authenticates the user if the page requires a login.
     pub(super) fn answer(
         &self,
         now: Time,
@@ -79,7 +79,7 @@ fn probe_answer(probe_answer: Result<(), String>) -> Answer {
     }
 }
 
-/// Checks that the raft thread, which never sleeps for long, is not hung. Panics need no check, because any panic exits the process.
+/// Checks that the raft thread has run recently. That thread never sleeps for long, so a long gap means a hang. A panic would exit the process.
 fn live(gauges: &Gauges, now: Time) -> Result<(), String> {
     let silent = now.since(gauges.raft_turned());
     if silent > Span::millis(limits::RAFT_SILENT_MS) {

@@ -16,7 +16,7 @@ use protocol::message::Capacity;
 use crate::background::Task;
 use crate::server::process::Process;
 
-/// Tracks free disk space, and notifies the raft thread when the [`Capacity`] changes: the kinds of writes that still fit.
+/// Tracks free disk space, and notifies the raft thread when the kinds of writes that still fit ([`Capacity`]) change.
 pub(crate) struct SpaceMonitor {
     space: Space,
     process: Arc<Process>,

@@ -32,7 +32,7 @@ pub(crate) struct Serving {
 pub(super) enum Requester {
     /// An admitted member.
     Node(NodeId),
-    /// A client with administrator rights, and the published user table, which is used to check that the client still has those rights.
+    /// A client with administrator rights. The published state holds the user table, against which those rights are checked again.
     Client(Caller, Arc<Published>),
 }
 
@@ -115,7 +115,7 @@ impl Requester {
     /// Authorises a client. Called for every request (C-59).
     fn check(&mut self) -> Result<(), &'static str> {
         let Requester::Client(caller, published) = self else { return Ok(()) };
-        // A new node stores the leader's snapshot before it has loaded the users from that snapshot.
+        // A node that is catching up may hold the leader's snapshot without having loaded its users, so it cannot check permissions yet.
         let (is_catching_up, users) =
             (published.needs_snapshot() || published.is_joining(), published.users.known().users);
         if is_catching_up && !users.is_restricted() {

@@ -130,7 +130,7 @@ impl Rig {
         self.sender.shared.snapshots.newest().expect("one was taken")
     }
 
-    /// Fetches over one connection. Returns the result, or `None` if it stopped after receiving at least `bytes_max` bytes.
+    /// Fetches over one connection and returns the result. Stops early and returns `None` once `bytes_max` bytes have arrived.
     fn fetch(&mut self, offer: &FetchSnapshot, bytes_max: u64) -> Option<Fetched> {
         let mut events = Events::with_capacity(8);
         let address = self.listener.local_addr().expect("bound");
@@ -305,8 +305,8 @@ fn a_replaced_state_is_freed_once_its_readers_have_left() {
     assert!((0..1000).any(|_| rig.receiver.step(now) == Time::NEVER), "it is never freed");
 }
 
-/// A client, which sends node id 0, saves the snapshot of node 0. Newer snapshots are taken. The client's connection breaks, and it
-/// reconnects before the sender has noticed.
+/// A client starts to download a snapshot from node 0, and newer snapshots then replace that file. The client reconnects while the sender
+/// still holds its old connection. Clients send 0 as their node id, and must not be mistaken for node 0.
 #[test]
 fn a_client_resumes_a_replaced_file_and_is_not_mistaken_for_a_member() {
     let mut rig = Rig::new();

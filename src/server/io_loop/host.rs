@@ -113,7 +113,7 @@ impl Host for IoHost {
         match how {
             Closed::OtherProtocol(bytes) => refusals.wrong_protocol(system::now(), Cause::of(bytes), &mut stream),
             Closed::Peer => refusals.closed(system::now(), Port::Clients, Cause::OtherPort, &stream),
-            // Each waiting download holds a buffer, so those that the bulk worker cannot keep up with are closed.
+            // Each waiting download holds a buffer, so new downloads are closed when too many wait for the bulk worker.
             Closed::Backup { caller, received, unsent } if self.backups.batch().len() < limits::BACKUPS_WAITING_MAX => {
                 self.backups.batch().push((PeerConnection::taken_over(stream, received, unsent), caller));
             }

@@ -101,14 +101,14 @@ fn renew_if_positive(program: &mut Compiler<'_>, arguments: Arguments<'_>) -> Do
     Ok(Shape::Flag(1))
 }
 
-/// Adds to an existing deadline, or replaces it.
+/// Extends a lock, either by adding to its remaining TTL or by replacing the TTL.
 fn extend(program: &mut Compiler<'_>, mut arguments: Arguments<'_>) -> Done<Shape> {
     let [token, ms] = take(&mut arguments)?;
     let time = program.time(ms, Unit::Millis)?;
     let op = match (integer(ms)?, arguments.next()) {
         (0.., Some(b"0")) => Op::Extend(time),
         (1.., _) => expire(time),
-        // The versions of this script treat such a time differently.
+        // Versions of this script disagree on the meaning of a time that is not positive.
         _ => return Err(Halt::failed("ERR a lock can only be extended by a positive time")),
     };
     program.test(Test::ValueIs(token)).quiet(Held, Op::Test(Test::Expires)).report(Held, op);
