@@ -80,7 +80,6 @@ enum Ycsb {
 }
 
 impl LoadArgs {
-    /// Builds the load that these flags describe.
     pub(crate) fn load(&self, name: &str, mix: Mix) -> Load {
         let connections = self.connections;
         Load { connections, depth: self.depth, rate: self.rate, ..self.shape.load(name, mix) }
@@ -105,7 +104,6 @@ impl ShapeArgs {
 }
 
 impl MixArgs {
-    /// Builds the load that these flags describe.
     pub(crate) fn load(&self) -> Load {
         let Some(ycsb) = self.ycsb else {
             return self.load.load(&format!("mix, {:.0} % reads", self.read * 100.0), Mix::reads(self.read));

@@ -66,11 +66,9 @@ const CHECK_SECONDS: u64 = 60;
 const CHECK_RATE_MAX: f64 = 8000.0;
 /// Key size of `etcdctl check perf`: a 20-byte prefix and a number padded to 256 bytes.
 const CHECK_KEY_BYTES: usize = 276;
-/// The number of writes per key that fill the store. redis-benchmark picks keys at random, so it needs several writes per key
-/// before almost every key exists.
+/// How many writes per key are sent to fill the store. redis-benchmark picks keys at random, so one write per key would miss many keys.
 const DRAWS: u64 = 12;
 
-/// Runs the calibration and prints the report.
 pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<()> {
     let mut all = Vec::new();
     for peer in &args.with {

@@ -81,7 +81,6 @@ const POLL_INTERVAL: Duration = Duration::from_micros(100);
 /// The timeout of the load's requests.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Measures all selected events and prints the report.
 pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<()> {
     let versions = args.peers.iter().map(|peer| peer.version()).collect::<io::Result<Vec<String>>>()?;
     scratch::claim(&args.dir)?;

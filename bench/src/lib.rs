@@ -216,7 +216,6 @@ fn answered(report: &Report) -> io::Result<()> {
     Err(io::Error::other(format!("no request succeeded, and {} failed{why}", report.failures())))
 }
 
-/// Runs a benchmark and prints its report.
 pub fn run(args: BenchArgs, environment: &Environment) -> ExitCode {
     let Environment { timeout, json, .. } = environment;
     let ended = |measured| environment.ended(measured);

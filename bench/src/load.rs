@@ -153,7 +153,7 @@ pub(crate) fn leader_first_with(endpoints: &[String], access: &Access, timeout: 
         addresses.push(resolve(address)?);
     }
     let admin = addresses[0].port().checked_add(ADMIN_ABOVE).map(|port| SocketAddr::new(addresses[0].ip(), port));
-    // The stages come from /metrics, which is read without TLS.
+    // Stage timings come from /metrics, which is read without TLS.
     let admin = admin.filter(|_| access.tls().is_none());
     let dialer = Dialer::new(access, statuses.iter().map(|(address, _)| address.as_str()));
     Ok(Target { dialer, monitored: Monitored::listening(&addresses).with_stages_of(admin), addresses })
@@ -227,7 +227,6 @@ pub(crate) fn measure<D: Dialect>(load: &Load, target: &Target, timeout: Duratio
     Ok(Report { load: load.clone(), runs: runs? })
 }
 
-/// Measures one run of the load.
 pub(crate) fn measure_once<D: Dialect>(load: &Load, target: &Target, timeout: Duration) -> io::Result<Run> {
     raise_file_limit();
     let stamp = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
@@ -258,14 +257,13 @@ pub(crate) fn measure_once<D: Dialect>(load: &Load, target: &Target, timeout: Du
         io::Result::Ok(())
     })?;
     if load.rate.is_none() && measured.completed_in_time() == 0 {
-        // A stall covered the whole run. Extend the run, because a throughput of 0 would make ratios and fractions of it meaningless.
+        // The servers stalled for the whole run. Extend the run to the last reply, because a throughput of 0 is useless for ratios.
         measured.extend_to_last_answer();
         return Ok(Run { elapsed: start.elapsed(), measured, used });
     }
     Ok(Run { elapsed: load.duration, measured, used })
 }
 
-/// Computes one thread's share of the load.
 fn share(load: &Load, target: &Target, timeout: Duration, start: Instant, (thread, threads): (usize, usize)) -> Share {
     let connections = load.connections as usize;
     let own = connections / threads + usize::from(thread < connections % threads);

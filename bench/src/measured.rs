@@ -60,7 +60,6 @@ impl Measured {
         }
     }
 
-    /// Merges `other` into these results.
     pub fn add(&mut self, other: &Measured) {
         self.reads.add(&other.reads).expect("histograms of the same shape add up");
         self.writes.add(&other.writes).expect("histograms of the same shape add up");

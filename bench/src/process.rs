@@ -80,7 +80,6 @@ impl Monitored {
         &self.pids
     }
 
-    /// Reads the current counters.
     pub fn count(&self) -> Counted {
         let (flushes, disk_bytes) = self.device.and_then(disk).unwrap_or_default();
         Counted {
@@ -94,7 +93,6 @@ impl Monitored {
         }
     }
 
-    /// Returns the usage since the reading `before`.
     pub fn used_since(&self, before: &Counted) -> Usage {
         let now = self.count();
         let known = |count: u64, before: u64| self.device.map(|_| count.saturating_sub(before));
@@ -161,7 +159,6 @@ fn device_of(pid: u32) -> Option<(u32, u32)> {
     files.find(|file| file.is_file()).map(|file| numbers(file.dev()))
 }
 
-/// The device that a directory is on.
 pub(crate) fn device_of_directory(dir: &Path) -> io::Result<(u32, u32)> {
     Ok(numbers(fs::metadata(dir)?.dev()))
 }

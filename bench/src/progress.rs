@@ -55,7 +55,6 @@ impl Progress {
         self.is_shown
     }
 
-    /// Erases the progress line.
     pub(crate) fn clear(&mut self) {
         if self.is_shown && self.shown.is_some() {
             let _ = write!(std::io::stderr(), "\r\x1b[K");

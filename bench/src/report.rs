@@ -29,7 +29,6 @@ pub struct Run {
     pub used: Usage,
 }
 
-/// A load and the results of its runs.
 #[derive(Clone, Debug)]
 pub struct Report {
     pub load: Load,
@@ -80,7 +79,6 @@ impl Report {
         self.runs.iter().map(|run| run.measured.completed()).sum()
     }
 
-    /// The number of failed requests in all runs.
     pub fn failures(&self) -> u64 {
         self.runs.iter().map(|run| run.measured.failures()).sum()
     }

@@ -144,7 +144,7 @@ const FIRST_PORT: u16 = 12_000;
 /// The spacing of the allocated ports. The gap leaves space for a node's admin port, which is its client port + 2.
 const PORT_STRIDE: u16 = 4;
 const PORTS: u64 = 1_900;
-/// How many port reservations a process keeps; the oldest are released first. Its servers never use this many ports at once.
+/// How many port reservations a process keeps before it releases the oldest. The limit exceeds the number of ports in use at any time.
 const RESERVED_MAX: usize = 96;
 
 /// Port reservations. A benchmark uses a TCP port only if it can bind the UDP port with the same number. Holding these UDP sockets

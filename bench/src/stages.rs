@@ -31,7 +31,6 @@ pub struct Stages {
     sums: BTreeMap<&'static str, (f64, f64)>,
 }
 
-/// The summary of one stage.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Stage {
     /// The name shown in reports.
@@ -66,7 +65,6 @@ impl Stages {
         stages
     }
 
-    /// Returns the difference from the earlier reading `before`.
     pub(crate) fn since(&self, before: &Stages) -> Stages {
         let mut sums = self.sums.clone();
         for (stage, (times, seconds)) in &mut sums {

@@ -4,11 +4,11 @@ use crate::report::Run;
 
 /// A run counts as disturbed if steal time exceeds this percentage. Thread wake-ups alone cause 1 to 2 %.
 pub(crate) const DISTURBED_PERCENT: f64 = 5.0;
-/// The minimum sample size. With fewer ticks, a single tick is more than 1 %.
+/// The fewest clock ticks from which a percentage is computed. With fewer ticks, a single tick would be more than 1 %.
 const TICKS_MIN: u64 = 100;
-/// Steal time is a percentage of the busy CPU time, or of the full time of this many CPUs if that is larger. Dividing by the time
-/// of all CPUs would hide a disturbance, because idle CPUs have no steal time. Dividing by busy time alone would make a light load
-/// look disturbed: it has few busy ticks, and its wake-ups cause some steal time.
+/// The steal percentage is steal time divided by busy CPU time, but the divisor is at least the elapsed time of this many CPUs. Without
+/// that minimum, a light load would look disturbed: it has little busy time, and its wake-ups cause some steal time. Dividing by the time
+/// of all CPUs instead would hide disturbances, because idle CPUs have no steal time.
 const PROCESSORS_MIN: u64 = 2;
 
 /// Clock ticks of all CPUs since boot.
@@ -70,7 +70,6 @@ pub(crate) mod tests {
     use crate::measured::Measured;
     use crate::process::Usage;
 
-    /// Builds a run with the given steal time.
     pub(crate) fn run(stolen_percent: Option<f64>) -> Run {
         let used = Usage { stolen_percent, ..Usage::default() };
         Run { elapsed: Duration::from_secs(1), measured: Measured::default(), used }

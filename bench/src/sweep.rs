@@ -49,14 +49,13 @@ enum Operation {
     Get,
 }
 
-/// The results of a sweep.
 pub(crate) struct SweepResult {
     pub(crate) peak: Report,
     /// One report per rate, in rising order.
     pub(crate) steps: Vec<Report>,
 }
 
-/// A step is saturated if its throughput is below this fraction of the target rate.
+/// The servers sustain a rate if their throughput is at least this fraction of that rate.
 const KEEPS_UP: f64 = 0.95;
 
 impl SweepResult {
@@ -70,7 +69,6 @@ fn keeps_up(step: &Report) -> bool {
     step.failures() == 0 && step.per_second() >= KEEPS_UP * step.load.rate.unwrap_or(0.0)
 }
 
-/// Runs the sweep and prints the report.
 pub(crate) fn run(args: &Args, environment: &Environment) -> io::Result<SweepResult> {
     let timeout = environment.timeout;
     let (name, mix) = match args.what {

@@ -35,7 +35,6 @@ pub struct Mix {
 }
 
 impl Mix {
-    /// Creates a mix of a single kind.
     pub fn only(kind: Kind) -> Mix {
         Mix::of(&[(kind, 1.0)])
     }
@@ -151,7 +150,7 @@ enum Source {
 /// A source of numbers for new keys.
 #[derive(Clone, Debug)]
 pub(crate) enum Fresh {
-    /// Consecutive numbers after the key set. All threads share the counter, so that reads can find the newest keys.
+    /// Consecutive numbers above those of the preloaded keys. All threads share the counter, so that reads can find the newest keys.
     Counted(Arc<AtomicU64>),
     /// Pseudo-random numbers that differ from those of other runs.
     Scattered { run: u64, next: u64, step: u64 },
@@ -200,7 +199,7 @@ impl Generator {
             }
             Source::Fill(keys) => (Kind::Update, keys.next()?),
             Source::Mix { mix, picker, fresh } => match mix.choose(&mut self.random) {
-                // An earlier run may have written keys after the set, so use an update, which creates or replaces.
+                // An earlier run may have created this key already. Use an update, which succeeds whether or not the key exists.
                 Kind::Create if matches!(fresh, Fresh::Counted(_)) => (Kind::Update, fresh.next()),
                 Kind::Create => (Kind::Create, fresh.next()),
                 kind => (kind, picker.next(&mut self.random, fresh)),

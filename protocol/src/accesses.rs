@@ -1,7 +1,7 @@
 //! The keys that a command reads and writes, in one form for single operations, batches, transactions and programs.
 //!
-//! Permissions, size limits and quotas are all checked against [`Command::accesses`], so this is the only place that must describe a new
-//! kind of write.
+//! The checks of permissions, size limits and quotas all use [`Command::accesses`]. A new kind of write is covered by all three checks once
+//! it is described here.
 
 use crate::command::{Command, Operation, Operations};
 use crate::program::{Instruction, Instructions, Op};
@@ -59,7 +59,7 @@ enum Source<'a> {
         then: Steps<'a>,
         otherwise: Steps<'a>,
     },
-    /// After the access to the old key of a rename, `target` holds the new key, whose access comes next.
+    /// A rename accesses two keys. After the iterator has returned the old key, `target` holds the new key to return next.
     Program {
         instructions: Instructions<'a>,
         group: u32,
@@ -204,7 +204,8 @@ mod tests {
         assert_eq!(list(&Command::OpenSession), []);
     }
 
-    /// Existing log entries were authorised with `Op::reads` and `Op::writes`. Replaying those entries must give the same results.
+    /// `accesses` must agree with `Op::reads` and `Op::writes`. Those methods authorised existing log entries, which must replay with the
+    /// same results.
     #[test]
     fn a_program_needs_the_rights_of_its_operations() {
         let tests = [Op::Test(Test::Exists), Op::Stop, Op::Get(Property::Value), Op::Add(1), Op::AddFraction(b"1")];

@@ -7,7 +7,7 @@ use crate::program::{Program, PROGRAM_LEVEL};
 use crate::transaction::Transaction;
 use crate::users::{UserChange, USERS_LEVEL};
 
-/// The maximum number of operations in a batch. This bounds how long one entry can delay the next.
+/// The maximum number of operations in a batch. The limit bounds the time to apply one entry, during which later entries wait.
 pub const BATCH_OPERATIONS_MAX: usize = 128;
 
 /// The maximum size in bytes of a batch operation before its key: the kind, both lengths and a number.
@@ -82,8 +82,8 @@ pub enum Command<'a> {
         /// The time to live, in milliseconds of log time.
         ttl_ms: u64,
     },
-    /// Removes expired keys and leases, of which one entry can remove a limited number. Only leaders write this command. The entry's
-    /// `sequence` field is either 0 or the Unix time that corresponds to the entry's log time.
+    /// Removes a limited number of expired keys and leases. Only leaders write this command. If the entry's `sequence` field is not 0, the
+    /// field holds the Unix time that corresponds to the entry's log time.
     RemoveEnded,
     /// Renews the given leases.
     KeepLeases(Leases<'a>),
@@ -167,7 +167,7 @@ pub struct Operations<'a> {
 
 /// The feature level that leases need.
 pub const KEEP_LEASES_LEVEL: u32 = 3;
-/// The feature level that single-write sessions need.
+/// The feature level that single-write sessions ([`Command::OfferSession`]) need.
 pub const SINGLE_WRITE_LEVEL: u32 = 3;
 /// The maximum number of leases that one command can renew.
 pub const LEASES_KEPT_MAX: usize = 1024;

@@ -35,8 +35,8 @@ pub struct RemovedDisk {
     pub node: NodeId,
     /// The disk id of the data directory.
     pub incarnation: Incarnation,
-    /// Whether the removal is permanent. If `false`, the directory was replaced while its node was offline. The old directory may then
-    /// rejoin the cluster until the node has become a voter with the new directory.
+    /// Whether the removal is permanent. `false` means that the directory was replaced while its node was offline. In that case the old
+    /// directory may still rejoin the cluster, but only until its replacement becomes a voter.
     pub is_final: bool,
 }
 

@@ -21,8 +21,8 @@ pub struct HardState {
 pub struct Member {
     /// The member's node id.
     pub id: NodeId,
-    /// The disk id of the member's data directory. In an initial member list, disk ids are not known yet. The field then holds 0 or,
-    /// if the sender of the list was restored from a snapshot, a number that identifies the snapshot.
+    /// The disk id of the member's data directory. An initial member list has no disk ids yet, so the field is normally 0 there. A node
+    /// that was restored from a snapshot puts a number that identifies the snapshot in the field instead.
     pub incarnation: Incarnation,
     /// `host:port` for clients.
     pub client_address: String,
@@ -81,8 +81,8 @@ impl Life {
         self.numbers.last().map(|&number| Start { count: self.starts, number })
     }
 
-    /// Returns `true` if the history includes the run `start`, or is too incomplete to rule that run out. `false` means that this data
-    /// directory is a copy or was restored from a backup, and that the run took place on another copy.
+    /// Returns whether the run `start` may have used this data directory: the history either lists the run or is too incomplete to rule it
+    /// out. `false` means that the run used another copy of the directory, so this directory was copied or restored from a backup.
     pub fn includes(&self, start: Start) -> bool {
         let Some(back) = self.starts.checked_sub(start.count) else { return self.starts == 0 };
         let place = usize::try_from(back).ok().and_then(|back| self.numbers.len().checked_sub(back + 1));
@@ -107,9 +107,9 @@ pub struct Hello {
     pub node: NodeId,
     /// The sender's disk id. Only peers set this field.
     pub incarnation: Incarnation,
-    /// A list of members, sent only by peers. An uninitialised node sends its initial member list. A member lists itself first. If that
-    /// member opened the connection, it then lists the member that it wants to reach, all other members, and finally the leader a second
-    /// time, if the leader is known.
+    /// A list of members, sent only by peers. An uninitialised node sends its initial member list. A member that accepts a connection sends
+    /// only itself. A member that opens a connection sends, in order: itself, the member that it wants to reach, all other members, and the
+    /// leader (again, and only if known).
     pub initial_members: Vec<Member>,
     /// The history of the sender's data directory. Only peers set this field.
     pub life: Life,

@@ -27,7 +27,7 @@ pub const LENGTH_MIN: u32 = (HEADER_BYTES - LENGTH_BYTES) as u32;
 const LENGTH_BYTES: usize = 4;
 /// The offset of the first byte that the checksum covers.
 const COVERED_FROM: usize = 8;
-/// Covered bytes of a frame without payload: `covered`, kind, flags, reserved.
+/// The number of checksummed bytes in a frame without payload: the fields `covered`, kind, flags and reserved.
 const COVERED_MIN: u32 = (HEADER_BYTES - COVERED_FROM) as u32;
 
 /// Returns the size of the largest frame between a client and a server, given the key and value size limits. The size allows for

@@ -27,8 +27,8 @@ pub struct Envelope {
     pub from: NodeId,
     /// Receiver.
     pub to: NodeId,
-    /// The sender's term when the message was made. A PreVote carries the term that its sender *would* campaign in, and
-    /// a granting PreVoteReply echoes that term; neither raises anyone's term.
+    /// The sender's term when the message was created. A PreVote instead carries the term that its sender would campaign in, and a
+    /// PreVoteReply that grants the vote echoes that term. Neither of these two messages raises the receiver's term.
     pub term: Term,
     /// The message itself.
     pub message: Message,
@@ -84,7 +84,7 @@ pub enum Message {
     TimeoutNow,
     /// Sends the cluster identity to an uninitialised node that is one of the initial members. Not part of Raft.
     Format(ClusterIdentity),
-    /// Asks the receiver to record key changes, so that clients with watches on the sender can resume them on the receiver. Not part of Raft.
+    /// Asks the receiver to keep a history of key changes, so that the sender's watch clients can fail over to the receiver. Not part of Raft.
     Watched,
     /// Forwards a client's write to the leader of the envelope's term. Not part of Raft.
     Forward {
@@ -116,7 +116,7 @@ pub struct SnapshotOffer {
 /// The AppendEntries message of section 5.3 of the Raft paper, extended with rounds, chain hashes, read leases and state digests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppendEntries {
-    /// The leader's round in which this was sent.
+    /// The number of the leader's AppendEntries round that this message belongs to.
     pub round: Round,
     /// The requested duration of the read lease in microseconds, or 0 for none. The receiver must not vote during this time.
     pub lease_span_us: u64,
@@ -130,13 +130,13 @@ pub struct AppendEntries {
     pub commit: Index,
     /// The index that `digest` refers to, or 0 if there is no digest.
     pub digest_index: Index,
-    /// The digest of the state at `digest_index` that a majority has reported, or a special value that requests the receiver's digest.
+    /// The state digest that a majority reported for `digest_index`. A special value asks the receiver for its own digest instead.
     pub digest: u64,
     /// Consecutive entries that follow `previous`.
     pub entries: Vec<Entry>,
 }
 
-/// A follower's progress. The round and the matched index advance independently, and the follower replies when either increases.
+/// A follower's progress report. The follower sends a report whenever `round` or `matched` increases. The two advance independently.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AppendReply {
     /// The highest round that the follower has received in the envelope's term.

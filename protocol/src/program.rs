@@ -127,8 +127,7 @@ impl<'a> Program<'a> {
         Instructions { rest: self.encoded, key: &[] }
     }
 
-    /// Converts a dated program for execution at `unix_ms`. Absolute times become relative, and a write whose expiry time has passed
-    /// becomes a removal.
+    /// Converts the program's absolute expiry times to TTLs, counted from `unix_ms`. A write whose expiry time has already passed becomes a removal.
     pub fn as_of(&self, unix_ms: u64) -> ProgramBuilder {
         let (mut relative, mut last_key) = (ProgramBuilder::default(), &[][..]);
         for instruction in self.instructions() {
@@ -171,7 +170,7 @@ impl Op<'_> {
         !matches!(self, Self::Test(_) | Self::Stop | Self::Get(_))
     }
 
-    /// Returns whether the operation can reveal more about its key than whether the key exists. Every write reveals whether its key exists.
+    /// Returns whether the operation can reveal more than its key's existence. Existence does not count, because every write reveals it.
     pub fn reads(&self) -> bool {
         !matches!(
             self,

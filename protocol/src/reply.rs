@@ -86,7 +86,7 @@ pub enum Reason {
     SessionExpired = 19,
     /// The sequence number is so old that the session no longer stores its result. This attempt was not applied.
     Forgotten = 20,
-    /// The request's outcome was queried before the request arrived, so the request was not executed and never will be.
+    /// A query for this write's outcome arrived before the write itself. The write was therefore not executed and never will be.
     Never = 21,
     /// The key's revision is not the expected one.
     RevisionMismatch = 22,
@@ -265,7 +265,8 @@ pub enum Fate {
     Executed(Answer),
     /// The write was not executed and never will be: an attempt that arrives later is refused.
     Never,
-    /// The outcome is unknown: the session no longer stores the result, or the sequence number is too far ahead to be marked as not executed.
+    /// The outcome is unknown. Either the session no longer stores the result, or the sequence number is more than a window ahead, so the
+    /// session cannot block a late attempt.
     Forgotten,
     /// The outcome is unknown, because the session has expired, was closed or never existed. The session will execute no further writes.
     SessionExpired,

@@ -15,8 +15,8 @@ const PAYLOAD_BYTES: usize = 40;
 
 /// A report that a leader has accepted a particular run of a member's server process.
 ///
-/// Each node reports its own run to every peer. A node also reports another member's run to the leader if it meets a process that has
-/// that member's disk id but lacks the run in its start history.
+/// Each node reports its own run to every peer. A node also reports another member's run to the leader when it detects a copy of that
+/// member's data directory: a process with the same disk id whose start history lacks the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StartReport {
     /// The sender's cluster.

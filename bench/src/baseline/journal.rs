@@ -10,7 +10,8 @@ use rustix::fs::{fcntl_getfl, fcntl_setfl, OFlags};
 
 use super::Sync;
 
-/// The file size. The file is prefilled one page at a time, like the servers' segments, so that a small append dirties only one page.
+/// The file size. Like the servers' log segments, the file is prefilled with page-sized writes. The page cache then holds it in single
+/// pages, so a small append dirties only one page.
 const FILE_BYTES: u64 = 64 * 1024 * 1024;
 const PIECE_BYTES: usize = 4096;
 

@@ -1,9 +1,9 @@
-//! `raftkv bench compare`: compares raftkv with other stores. All are started locally and get the same load from the same generator,
-//! in alternation. Ratios are computed within each round, because the results of the same test drift over time.
+//! `raftkv bench compare`: compares raftkv with other stores. The stores run locally, in turn, under the same load from the same generator.
+//! The machine's speed drifts over time, so each ratio compares two runs of the same round.
 //!
-//! A round has one run of each store. During a run, no other store is running. The store starts on an empty directory, is filled
-//! with the configured keys, is measured and is stopped. Otherwise idle servers, and the keys, history and dirty pages left by
-//! earlier loads, would slow some stores more than others.
+//! A round has one run of each store. For each run, the store starts on an empty directory, is filled with keys, is measured and is
+//! stopped. This isolation keeps the comparison fair: idle servers and leftovers of earlier loads (keys, history, dirty pages) would slow
+//! some stores more than others.
 
 mod output;
 mod retry_budget;
@@ -101,7 +101,6 @@ pub(crate) struct Side {
     pub(crate) repeats_caused: u32,
 }
 
-/// Runs the comparison and prints the report.
 pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<Vec<Comparison>> {
     let compared = compare(args, timeout)?;
     crate::print_report(in_json, || output::as_json(&compared, args.goals), || output::as_text(&compared, args.goals));

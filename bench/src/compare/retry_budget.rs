@@ -20,9 +20,8 @@ impl RetryBudget {
     /// Runs one round: calls `run` once for each of the `peers` stores. `run` returns the results and the total time that it took.
     /// If steal time disturbs a run and budget remains, the round restarts.
     ///
-    /// A restart also discards the earlier runs of the round, so that a ratio always compares adjacent runs. Runs are discarded for
-    /// no reason other than steal time. A store that wakes many threads sees more steal time, so reports name the stores whose runs
-    /// were disturbed.
+    /// A restart also discards the earlier runs of the round, so that a ratio always compares adjacent runs. Only steal time causes a
+    /// restart. A store can raise steal time itself by waking many threads, so reports name the stores whose runs were disturbed.
     pub(super) fn round(
         &mut self,
         peers: usize,

@@ -28,7 +28,6 @@ pub(crate) struct Etcd {
     taken: u32,
 }
 
-/// A call in flight.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Call {
     /// The stream id, or 0 if the slot is free.
@@ -223,7 +222,7 @@ fn has_keys(message: &[u8]) -> bool {
         [HEADER, length, rest @ ..] if *length < 128 => rest.get(usize::from(*length)..),
         _ => Some(message),
     };
-    // A message that is cut off inside its header spans several frames, so it has more than a header.
+    // If `message` ends inside its header, the response spans several frames and is therefore large enough to contain keys.
     after.is_none_or(|after| after.first() == Some(&KEYS))
 }
 

@@ -36,7 +36,6 @@ pub(super) mod setting {
     pub(in super::super) const INITIAL_WINDOW_SIZE: u16 = 4;
 }
 
-/// A received frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Frame<'a> {
     pub(super) kind: u8,

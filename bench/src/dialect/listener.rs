@@ -82,7 +82,7 @@ impl Listener for RaftkvListener {
         if self.begun.len() < self.watches as usize && self.begun.insert(RequestId(u64::from_le_bytes(*request))) {
             counts.begun += 1;
         }
-        // Keys sent during a reset do not count as changes.
+        // Count only changes, not the existing keys that the server sends when a watch is reset.
         if payload[PART_AT] == Part::Changes as u8 {
             counts.changes += u64::from(u32::from_le_bytes(*changes));
         }

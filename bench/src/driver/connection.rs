@@ -14,11 +14,11 @@ use crate::workload::RequestSpec;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InFlightRequest {
     pub(super) ask: RequestSpec,
-    /// The scheduled time, in nanoseconds on the driver's clock. In a closed loop this is the send time.
+    /// When the request was scheduled to be sent, in nanoseconds on the driver's clock. In a closed loop this is the actual send time.
     pub(super) due: u64,
     /// The time at which the request was encoded.
     pub(super) sent: u64,
-    /// Whether this is the update of a read-then-update pair, which counts as one operation.
+    /// Whether this request is the update in a read-then-update pair. The pair counts as one operation.
     pub(super) second: bool,
 }
 

@@ -185,7 +185,7 @@ impl<'a, D: Dialect> Driver<'a, D> {
                 let is_silent = self.now > self.answered_at + nanos(self.share.timeout + GRACE);
                 self.exhausted && self.pending == 0 || is_silent
             }
-            // The request timeout bounds both waits.
+            // Wait for pending requests and handshakes. The request timeout limits both waits.
             (Some(_), None) => self.now >= self.end && self.pending == 0 && !self.is_greeting(),
             (Some(_), Some(_)) => self.now >= self.end && (self.pending == 0 || self.now >= self.end + nanos(GRACE)),
         }
@@ -365,7 +365,7 @@ impl<'a, D: Dialect> Driver<'a, D> {
                 self.lose(index, &error.to_string());
             }
         }
-        // Keep the lines that were marked during the loop.
+        // Keep the connections that were marked dirty during the loop.
         dirty.append(&mut self.dirty);
         self.dirty = dirty;
     }

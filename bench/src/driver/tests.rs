@@ -93,7 +93,7 @@ fn share(addresses: Vec<SocketAddr>) -> Share {
     }
 }
 
-/// Builds an open loop with a warm-up, so that the number of measured requests does not depend on how soon the driver starts.
+/// Builds an open-loop load. The warm-up absorbs the driver's startup delay, which would otherwise change the number of measured requests.
 fn open_loop(rate: f64, duration: Duration) -> Share {
     let start = Instant::now() + Duration::from_millis(500);
     Share { rate: Some(rate), start, end: Some(start + duration), ..share(Vec::new()) }
@@ -138,7 +138,7 @@ fn an_open_loop_adds_a_stall_to_the_latency_of_all_due_requests() {
     let measured = run(&Share { addresses: vec![address], ..open });
     let all = measured.completed() + measured.failures();
     assert!((999..=1000).contains(&all), "{all}");
-    // Four in ten were due during the stall, and waited for half of it on average.
+    // 40 % of the requests were due during the stall. On average, they waited for half of the stall.
     assert!(measured.percentile_us(90.0) > 200_000.0, "{}", measured.percentile_us(90.0));
     assert!(measured.percentile_us(75.0) > 80_000.0, "{}", measured.percentile_us(75.0));
 }
@@ -170,7 +170,7 @@ fn late_replies_count_for_latency_but_not_throughput() {
     let measured = run(&Share { addresses: vec![address], ..open });
     assert!(measured.completed() >= 299 && measured.failures() == 0, "{measured:?}");
     assert_eq!(measured.completed_in_time(), 0);
-    // Half of them were due before the middle.
+    // Half of the requests were due in the first half of the run, so they waited for at least the second half.
     assert!(measured.percentile_us(50.0) > 140_000.0, "{}", measured.percentile_us(50.0));
 }
 

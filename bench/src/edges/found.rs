@@ -10,7 +10,6 @@ use crate::limits::summary;
 use crate::machine;
 use crate::report::{Report, Run};
 
-/// The results of one edge case.
 pub(super) struct EdgeResult {
     pub(super) edge: Edge,
     /// One report per load.

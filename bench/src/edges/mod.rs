@@ -89,7 +89,6 @@ struct Bench<'a> {
     files: u64,
 }
 
-/// The cluster of one edge case.
 struct Cluster {
     servers: Servers,
     target: Target,

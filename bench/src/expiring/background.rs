@@ -25,7 +25,7 @@ pub(super) struct Background<'a> {
 
 const CONNECTIONS_MAX: usize = 16;
 const VALUE_BYTES: u32 = 256;
-/// The minimum request timeout. It is long so that a put that takes seconds is reported as high latency, not as a failure.
+/// The minimum request timeout. A long timeout lets a very slow put count as high latency instead of as a failure.
 const TIMEOUT_MIN: Duration = Duration::from_secs(60);
 
 impl<'a> Background<'a> {

@@ -39,7 +39,6 @@ const TTL_MAX: Duration = Duration::from_secs(3600);
 /// How long to wait for the next removal once the deadline has passed.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs the benchmark and prints the report.
 pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<()> {
     let mut ttl = Duration::from_secs(args.ttl);
     args.rounds.run(&format!("{} keys expire", args.keys), in_json, |peer| {

@@ -32,11 +32,9 @@ Examples:
   raftkv bench sessions --every 1    one keep-alive per lease per second
   raftkv bench sessions --peers raftkv --sessions 1000 -o json";
 
-/// The TTL of the leases. It is long enough that no lease expires while the other leases are being granted, or while puts are
-/// measured without keep-alives.
+/// A TTL long enough that no lease expires during the phases without keep-alives: granting the leases, and measuring puts alone.
 const TTL: Duration = Duration::from_secs(24 * 3600);
 
-/// Runs the benchmark and prints the report.
 pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<()> {
     args.rounds.run(&format!("{} leases", args.leases), in_json, |peer| round(args, peer, timeout))
 }

@@ -15,7 +15,6 @@ const NARROWEST: f64 = 0.15;
 /// The approximate width of a character.
 const LETTER: f64 = 6.6;
 
-/// Renders the flame graph as SVG.
 pub(super) fn svg(title: &str, stacks: &Stacks) -> String {
     let height = TOP + ROW * stacks.root.depth() as f64 + MARGIN;
     let mut out = format!(

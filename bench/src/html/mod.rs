@@ -34,7 +34,6 @@ impl Page {
         Page { title: title.to_owned(), body }
     }
 
-    /// Adds the report of one load.
     pub(crate) fn report(mut self, report: &Report) -> Page {
         let _ = writeln!(self.body, "<section><h2>{}</h2>", escaped(&report.load.to_string()));
         let line = |(number, run): (usize, &Run)| Line {

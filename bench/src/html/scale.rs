@@ -10,7 +10,7 @@ pub(super) enum Scale {
     Percentile,
 }
 
-/// The percentiles of a latency curve. The last one stands in for the maximum.
+/// The percentiles of a latency curve. The curve ends at the last percentile instead of at the maximum latency.
 pub(super) const PERCENTILES: [f64; 13] =
     [0.0, 25.0, 50.0, 75.0, 90.0, 95.0, 98.0, 99.0, 99.5, 99.9, 99.95, 99.99, 99.999];
 

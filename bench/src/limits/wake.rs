@@ -1,4 +1,4 @@
-//! The latency of reaching another thread, over a loopback connection and by waking its poll.
+//! Measures two ways of signalling another thread: a message over a loopback connection, and a wake-up of the thread's poll.
 
 use std::io::{self, Read, Write};
 use std::net::TcpListener;

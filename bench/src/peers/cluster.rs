@@ -160,7 +160,6 @@ impl Cluster {
 }
 
 impl Position {
-    /// Queries a raftkv node.
     pub(super) fn of_raftkv(endpoint: &str) -> io::Result<Position> {
         let mut client =
             Client::new(Settings { timeout: Duration::from_secs(1), ..Settings::new(vec![endpoint.to_owned()]) })?;

@@ -101,7 +101,6 @@ fn node(dir: &Path, number: usize, client: SocketAddr, peer: SocketAddr, cluster
 }
 
 impl Position {
-    /// Queries the etcd node at `address`.
     pub(super) fn of(address: SocketAddr) -> io::Result<Position> {
         ask(address, "maintenance/status", "{}", STATUS_TIMEOUT).map(|answer| position_in(&answer))
     }

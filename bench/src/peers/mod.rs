@@ -205,7 +205,6 @@ impl Running {
         ))
     }
 
-    /// Measures one run of the load.
     pub(crate) fn measure(&self, load: &Load, timeout: Duration) -> io::Result<Run> {
         match self.peer {
             // The raftkv driver follows redirects to the leader.

@@ -16,7 +16,7 @@ pub(super) const SESSION_BYTES: usize = 20;
 pub(super) const REFUSED_BYTES: usize = 12;
 /// The size of an encoded `Detail::Held`.
 const HELD_BYTES: usize = 8;
-/// The size of a `Fate` before its `Answer`.
+/// The size of a `Fate` (the outcome of a write), without its `Answer`.
 const FATE_BYTES: usize = 4;
 /// The size of an `Answer` before its `Detail`.
 const ANSWER_BYTES: usize = 16;

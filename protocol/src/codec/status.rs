@@ -15,7 +15,7 @@ const MEMBER_BYTES_MIN: usize = 4 + 1 + 4 + 4;
 const NOTE_BYTES_MIN: usize = 4;
 /// Bytes of a counter with an empty name.
 const COUNTER_BYTES_MIN: usize = 4 + 8;
-/// Bytes of a format with an empty name.
+/// The size of an entry in `Build::formats` whose name is empty.
 const FORMAT_BYTES_MIN: usize = 4 + 4;
 
 impl Role {

@@ -1,4 +1,4 @@
-//! The committed test vectors: the encoder reproduces each byte for byte, the decoder accepts each. After a deliberate
+//! Checks the committed test vectors: the encoder must reproduce each vector exactly, and the decoder must accept it. After a deliberate
 //! format change, `RAFTKV_WRITE_VECTORS=1 cargo test -p raftkv-protocol --test protocol vectors::` regenerates them.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "the vectors are files")]
 

@@ -73,7 +73,7 @@ impl AccessArgs {
             let (flags, last) = (AssertUnwindSafe(self.clone()), Mutex::new((stamps, access.clone())));
             access = access.renewed_by(move || {
                 let (mut last, stamps) = (last.lock().unwrap_or_else(PoisonError::into_inner), flags.stamps());
-                // Files may not match while they are being replaced, so the last valid credentials stay in use.
+                // During a renewal, the certificate and key files may briefly not match. Keep the last valid credentials if loading fails.
                 if let Some(Ok(renewed)) = (stamps != last.0).then(|| flags.reread(login.as_ref(), &last.1)) {
                     *last = (stamps, renewed);
                 }
@@ -102,7 +102,7 @@ impl AccessArgs {
         Ok(self.assemble(tls, login.as_ref()))
     }
 
-    /// One stamp for each regular file that holds credentials.
+    /// Returns the [`Stamp`] of each regular file that holds credentials.
     fn stamps(&self) -> Vec<Stamp> {
         self.tls_files().chain(self.password_file.clone()).filter_map(|path| stamp(&path)).collect()
     }

@@ -70,7 +70,6 @@ impl Globals {
         self.endpoints.iter().flat_map(|endpoints| endpoints.addresses.clone()).collect()
     }
 
-    /// Validates the given addresses.
     pub(crate) fn check_endpoints(&self) -> Result<(), String> {
         for Endpoints { addresses, is_variable } in &self.endpoints {
             let name = if *is_variable { "RAFTKV_ENDPOINTS: " } else { "" };
@@ -85,7 +84,6 @@ impl Globals {
         Ok(())
     }
 
-    /// Returns the time limit for one operation.
     pub fn timeout(&self) -> Duration {
         self.timeout.unwrap_or(TIMEOUT)
     }

@@ -69,7 +69,6 @@ fn refused(error: &client::Error, lines: &[Line]) -> Report {
     report
 }
 
-/// Parses the operations of a batch.
 fn parse(input: impl Read) -> Result<Vec<Line>, String> {
     let mut lines = Vec::new();
     let mut take = |fields: Fields| {

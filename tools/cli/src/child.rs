@@ -137,7 +137,7 @@ impl Job<'_> {
     fn suspended(&mut self, signal: c_int) {
         match signal {
             SIGTTIN | SIGTTOU if self.lend_terminal() => self.signal(SIGCONT),
-            // The shell must see its job suspended. Its SIGCONT is passed on like any other signal.
+            // Suspend this process too, so that the shell sees the job as stopped. The shell's SIGCONT is later forwarded to the command.
             SIGTTIN | SIGTTOU | SIGTSTP => {
                 self.take_terminal_back();
                 signals::deliver(signal);

@@ -13,7 +13,7 @@ pub fn as_text(words: &[OsString]) -> Option<Vec<OsString>> {
     let end = words.iter().position(|word| word == "--").unwrap_or(words.len());
     let spelt_out = |(position, word): (usize, &OsString)| match word.to_str() {
         Some(text) => (position < end && text.starts_with('-') && !may_be_flag(text)).then(|| format!("text:{text}")),
-        // Escaping would change the meaning of a file name or a flag's value.
+        // Do not escape a flag or a word in a notation such as `@file`, because that would change its meaning.
         None => (!begins_form(word.as_bytes())).then(|| text::show(word.as_bytes())),
     };
     let spelt: Vec<Option<String>> = words.iter().enumerate().map(spelt_out).collect();

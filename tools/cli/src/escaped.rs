@@ -1,5 +1,5 @@
-//! Encodes multi-line text on one line in the quoting of bash and zsh: `$'port = 80\nname = "x"\n'`. The text has the same meaning
-//! whether a shell expands it or a script passes it on literally.
+//! Encodes multi-line text on one line in the quoting of bash and zsh: `$'port = 80\nname = "x"\n'`. raftkv also decodes this notation
+//! itself, so the result is the same whether a shell expands the text or a script passes it on literally.
 
 use std::fmt::Write as _;
 

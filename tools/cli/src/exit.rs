@@ -2,7 +2,6 @@
 
 use protocol::reply::{Reason, Status};
 
-/// Success.
 pub(crate) const DONE: u8 = 0;
 /// Any failure that has no more specific code.
 pub(crate) const OTHER: u8 = 1;

@@ -51,8 +51,8 @@ struct Sent {
     value_bytes: usize,
 }
 
-/// The records in flight. Their keys are distinct, because a record that is retried or sent to another node could otherwise
-/// overwrite a later record for the same key.
+/// The records in flight, at most one per key. If two records for a key were in flight, the earlier record could be retried or sent to
+/// another node, and then overwrite the later record.
 #[derive(Debug, Default)]
 struct InFlight {
     sent: BTreeMap<u64, Sent>,
@@ -80,7 +80,6 @@ impl InFlight {
     }
 }
 
-/// A running import.
 struct Import<'a> {
     client: &'a mut Client,
     /// Whether existing keys are left unchanged (`--create`).
@@ -182,7 +181,7 @@ impl Import<'_> {
         let (key, value) = (pair.key.as_slice(), pair.value.as_slice());
         let operation = if self.creates { Operation::Put { key, value } } else { Operation::Update { key, value } };
         let mut builder = TransactionBuilder::default();
-        // A key that was about to expire is still written, and replaces any existing value.
+        // A TTL of 0 becomes 1 ms, so that a key that was about to expire still replaces any existing value.
         let expiry = pair.ttl_ms.map(|ms| Ttl::For(ms.max(1))).or(pair.was_owned.then_some(Ttl::Forever));
         let command = match expiry {
             Some(expiry) => {
@@ -257,7 +256,7 @@ impl Import<'_> {
         let there = self.tally.there("nothing");
         let mut report = Report::usage(format!("{}; {there}", fault?));
         report.hint = format!("{HINT_FORM}; fix the line, then {again}");
-        // The exit code and name indicate invalid input, but the effect must show that part of it was written.
+        // The report is a usage error, but it must still state that earlier records were written.
         report.effect = if self.tally.done == 0 { Effect::None } else { Effect::Applied };
         Some(report)
     }

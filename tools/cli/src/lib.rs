@@ -76,8 +76,8 @@ pub fn usage_as_json(what: &str) -> ExitCode {
     Report::usage(what).show(Output::Json)
 }
 
-/// Reports why `bench` or `flamegraph` has no result, and returns the exit code. `effect` states whether the command may have changed
-/// any data, and is used only if `error` does not settle that question.
+/// Reports why `bench` or `flamegraph` has no result, and returns the exit code. The report states whether any data may have changed. If
+/// `error` does not show this, the report uses `effect`.
 pub fn not_measured(what: &str, error: &std::io::Error, effect: protocol::reply::Effect, as_json: bool) -> ExitCode {
     Report::not_measured(what, error, effect).show(if as_json { Output::Json } else { Output::Text })
 }
@@ -209,8 +209,8 @@ fn checked_endpoints(globals: &Globals) -> Result<Vec<String>, Report> {
     Ok(endpoints(globals))
 }
 
-/// Returns the endpoints for commands with several clients. If the endpoints are the defaults, omits those that belong to a different
-/// cluster than the first endpoint that reports a cluster.
+/// Returns the endpoints for commands that create several clients. The default endpoints may reach several clusters. In that case, only the
+/// endpoints of the first cluster found are kept.
 fn endpoints_of_one_cluster(globals: &Globals) -> Result<Vec<String>, Report> {
     let mut endpoints = checked_endpoints(globals)?;
     if globals.endpoints.is_empty() {

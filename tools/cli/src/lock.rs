@@ -74,7 +74,6 @@ fn lead(globals: &Globals, signals: &Signals, lock: &Lock<'_>, name: &[u8]) -> R
     Ok(ExitCode::from(exit::DONE))
 }
 
-/// The parameters for acquiring a lock.
 struct LockRequest<'a> {
     name: &'a [u8],
     value: &'a [u8],
@@ -131,7 +130,7 @@ impl LockRequest<'_> {
         }
     }
 
-    /// Reports a failure to acquire the lock. The command was not run, so a retry is safe even if a lease operation's outcome is unknown.
+    /// Reports a failure to acquire the lock. A retry is always safe, because the user's command was not run.
     fn not_held(&self, error: &client::Error) -> Report {
         let report = Report::of(error, &text::name(self.name));
         let what = format!("`{}` was not acquired, and nothing was run: {}", text::name(self.name), report.what);

@@ -43,7 +43,7 @@ const APPLY: &[(&[&str], &[&str])] = &[
 const ENDPOINTS: &str = "endpoints";
 const TIMEOUT: &str = "timeout";
 const OUTPUT: &str = "output";
-/// The options of a command that writes no keys, and is therefore never redirected by a follower.
+/// The common options for commands that write no keys. Followers never redirect such commands, so `--no-redirect` is omitted.
 const READ_ONLY: &[&str] = &[ENDPOINTS, TIMEOUT, OUTPUT];
 
 /// Hides the common options that do not apply from each command's help.

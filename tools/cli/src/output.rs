@@ -35,7 +35,6 @@ pub(crate) fn note(globals: &Globals, text: &str) {
     let _ = writeln!(io::stderr(), "{line}");
 }
 
-/// Writes one line.
 pub(crate) fn line(text: &str) -> Result<(), Report> {
     check(try_line(text))
 }

@@ -45,7 +45,6 @@ impl Progress {
         }
     }
 
-    /// Returns the time since the bar was created.
     pub(crate) fn elapsed(&self) -> Duration {
         self.started.elapsed()
     }

@@ -104,8 +104,8 @@ impl Report {
         }
     }
 
-    /// Reports a failed measurement. In general, a benchmark may already have written its own keys. A missing program or a conflicting file
-    /// is detected before any load starts, so for those errors the report states that nothing was changed.
+    /// Reports a failed measurement. The benchmark may already have written keys, unless the error is a missing program or a conflicting
+    /// file. Those two errors occur before any load starts, so their report states that nothing was changed.
     pub(crate) fn not_measured(wanted: &str, error: &std::io::Error, effect: Effect) -> Self {
         use std::io::ErrorKind::{AlreadyExists, NotFound, PermissionDenied};
         let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());

@@ -27,7 +27,7 @@ pub(crate) fn range(prefix: &[u8], from: Option<Vec<u8>>, to: Option<Vec<u8>>) -
     (from, to)
 }
 
-/// Explains an empty result for a prefix that was typed like a pattern.
+/// Prints a note that a prefix is not a pattern, if the user ended the prefix with `*`. Called when a scan finds no keys.
 pub(crate) fn note_pattern(globals: &Globals, typed: Option<&str>) {
     if let (Some(meant), Output::Text) = (typed.and_then(|typed| typed.strip_suffix('*')), globals.output) {
         eprintln!("note: no key has this prefix. A prefix is not a pattern and needs no `*`: try '{meant}'");

@@ -63,7 +63,7 @@ pub fn suggest<'a>(error: &mut Error, whole: &Command, mut typed: impl Iterator<
         return;
     }
     let meant = SYNONYMS.iter().find(|(_, words)| words.contains(&word.to_lowercase().as_str()));
-    // After a command, as in `raftkv log list`, the word has a different meaning.
+    // Suggest only for the first word. After a command, as in `raftkv log list`, the word has a different meaning.
     let is_first = typed.find(|part| *part == word.as_str() || whole.find_subcommand(part).is_some());
     if let (ErrorKind::InvalidSubcommand, Some((meant, _))) = (error.kind(), meant) {
         if is_first.is_some_and(|part| part == word.as_str()) {

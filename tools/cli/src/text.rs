@@ -36,7 +36,7 @@ pub(crate) fn parse_key(typed: &str) -> Result<Key, String> {
 fn saved_line(given: &[u8]) -> Option<String> {
     let (text, may_lack_end) = match given {
         [0xef, 0xbb, 0xbf, text @ ..] => (std::str::from_utf8(text).ok()?.into(), true),
-        // A binary number may start with these bytes, but is unlikely to end with a line ending as well.
+        // A binary number may happen to start with a UTF-16 byte-order mark, so require a line ending too.
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => (decode(given).ok()?, false),
         _ => (std::str::from_utf8(given).ok()?.into(), false),
     };

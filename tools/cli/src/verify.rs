@@ -15,7 +15,7 @@ use crate::{exit, output, table};
 
 /// The version of the JSON output. Incremented when a field is removed or changes its meaning, but not when one is added.
 const SCHEMA: u32 = 1;
-/// The pause before polling again. Under load, the nodes may not yet have a digest for a common index.
+/// The pause before polling again. Under load, several polls may be needed until all nodes have reported a digest for the same index.
 const PAUSE: Duration = Duration::from_millis(10);
 /// The prefix of the status counters that carry digests. The name ends with an index, and the value is the digest at that index.
 const DIGEST: &str = "state_digest_at_";

@@ -45,8 +45,8 @@ struct Login {
     password: Vec<u8>,
 }
 
-/// Extra time added to the connect timeout once the node has answered HELLO. A node verifies only a few passwords at a time, and
-/// after a failover all clients log in at once.
+/// Extra time for the login, added to the connect timeout once the node has answered HELLO. Logins can queue up: after a failover all
+/// clients log in at once, and a node verifies only a few passwords at a time.
 pub(crate) const LOGIN_EXTRA_TIME: Duration = Duration::from_secs(3);
 /// The request id that is reserved for LOGIN.
 const LOGIN: RequestId = RequestId(u64::MAX);

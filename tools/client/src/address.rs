@@ -37,7 +37,7 @@ impl<'a> Address<'a> {
             _ if host == "*" => wrong(&format!("; 0.0.0.0:{port} and [::]:{port} stand for every address")),
             // An IPv6 address may have a zone suffix, which the system's resolver parses.
             Some(Some(inner)) if is_ipv6(inner) => Ok(Address { host: inner, port }),
-            // The resolver would treat this as a host name, or read a part with a leading 0 as octal.
+            // Reject a malformed IPv4 address. The resolver would look it up as a host name, or read a part with a leading 0 as octal.
             None if is_number(host) && host.matches('.').count() >= 3 && host.parse::<Ipv4Addr>().is_err() => {
                 wrong(&format!(": `{host}` is not an IP address"))
             }

@@ -114,7 +114,7 @@ pub struct Pipeline {
     access: Access,
     /// The most recent denial from each endpoint.
     denials: BTreeMap<EndpointId, Denied>,
-    /// For each endpoint that could neither accept nor reject the last login, the reason that it gave.
+    /// The endpoints that were temporarily unable to verify the last login, each with the reason that it gave.
     undecided: BTreeMap<EndpointId, Reason>,
     machine: Machine,
     poll: Poll,
@@ -123,9 +123,9 @@ pub struct Pipeline {
     /// The connection to each endpoint.
     links: BTreeMap<EndpointId, Link>,
     names: Names,
-    /// The cluster id that the configured endpoints have reported, or 0. Addresses from redirects are checked against this id, because from
-    /// the client's network they may lead to another cluster. For example, a client that connects through a tunnel may be redirected to
-    /// 127.0.0.1. Writes sent to the wrong cluster would be lost.
+    /// The cluster id that the configured endpoints have reported, or 0. A node reached through a redirect must report the same id, so that
+    /// writes never go to another cluster. For example, a redirect to 127.0.0.1 may lead to a different cluster if the client uses a
+    /// tunnel.
     cluster: ClusterId,
     /// Whether the configured endpoints must also belong to the cluster that answered first.
     stays_in_cluster: bool,
@@ -361,7 +361,7 @@ impl Pipeline {
                 Action::SendOwn { connection, request, own, deadline_ms } => {
                     self.send_own(connection, request, own, deadline_ms);
                 }
-                // `take_reply` takes these completions, because only it has the matching reply.
+                // `take_reply` handles these completions, because it has the matching reply.
                 Action::Done { end: OperationResult::Answered { .. }, .. } => {}
                 Action::Done { token, end: OperationResult::Failed(failure) } => self.failed.push((token, failure)),
             }
@@ -630,8 +630,7 @@ impl Pipeline {
         error
     }
 
-    /// Replaces the cause `Unreachable` with a node's refusal if that node answered an earlier attempt. The refusal explains the failure,
-    /// whereas "no node could be reached" would be false.
+    /// If a node refused an earlier attempt, reports that refusal instead of the cause `Unreachable`. "No node could be reached" would be false.
     fn with_last_refusal(&self, failure: Failure) -> Failure {
         let undecided = failure.endpoint.and_then(|endpoint| self.undecided.get(&endpoint));
         if let (Cause::Unreachable, Some(&reason)) = (failure.cause, undecided) {

@@ -57,7 +57,7 @@ struct ReleasedKey {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Created {
     At(Index),
-    /// The number of the transaction that created the key, provided that its conditions were met. The transaction may still be in flight.
+    /// The key was created, if at all, by the transaction with this number. That transaction may still be in flight.
     By(Number),
     Unknown,
 }

@@ -153,7 +153,7 @@ impl Drop for Lock<'_> {
 
 /// Watches the key of a held lock until the key is removed or recreated, or the lock is dropped. A failed watch does not count as losing the lock.
 fn guard(mut watch: Watch, token: Index, is_removed: &Weak<AtomicBool>) {
-    // This delay saves a connection for locks that are held only briefly. The watch still starts at its original revision.
+    // Wait first, so that a briefly held lock needs no watch connection. The watch starts at its original revision and misses nothing.
     std::thread::sleep(POLL_INTERVAL);
     let mut is_known = true;
     while is_removed.strong_count() > 0 {
@@ -238,7 +238,7 @@ fn holders(client: &mut Client, name: &[u8]) -> Result<(Vec<ScanItem>, Index), E
 fn queue_up(client: &mut Client, lease: &Lease, key: &[u8], value: &[u8]) -> Result<Index, Error> {
     let own = Step::change(Operation::Put { key, value }).with_ttl(Ttl::With(lease.id()));
     let decision = client.apply_if(&[Condition::missing(key)], &[own])?;
-    // A retry returns the original result, so an existing key must come from another user of the same lease.
+    // A retry returns the original result, so this call did not create the existing key. Other code that shares the lease did.
     if decision.held {
         Ok(decision.revision)
     } else {

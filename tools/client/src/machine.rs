@@ -63,8 +63,8 @@ struct Answer<'a> {
 /// The initial delay before retrying an operation that was definitely refused. The delay doubles up to `RETRY_MAX`.
 const RETRY_MIN: Span = Span(2_000_000);
 const RETRY_MAX: Span = Span(100_000_000);
-/// A retry starts only if at least this much time remains before the deadline. A later retry might time out, and a timeout tells the
-/// caller less than the previous refusal does.
+/// The minimum time before the deadline at which a retry may start. A later retry might time out, and the caller would then get a timeout
+/// instead of the more informative error from the previous attempt.
 const RETRY_MARGIN: Span = Span(50_000_000);
 /// The number of redirects that are followed without delay. More redirects mean that the nodes disagree about the leader.
 const QUICK_REDIRECTS: u32 = 3;
@@ -280,8 +280,8 @@ impl Machine {
         self.unnumbered = self.fail_pinned_to(unnumbered, connection.endpoint, cause);
     }
 
-    /// Fails the operations that are restricted to `endpoint`, whose connection has closed, and returns the rest. Remaining operations
-    /// that have not been sent yet keep `cause` for their error, in case they fail later.
+    /// Handles the closed connection to `endpoint`: fails the operations that may use no other endpoint, and returns the rest. Returned
+    /// operations that were never sent record `cause`, which is reported if they fail later.
     fn fail_pinned_to(
         &mut self,
         operations: VecDeque<Operation>,
@@ -331,7 +331,7 @@ impl Machine {
             Status::NotExecuted if reason == Reason::Never => {
                 self.answered(now, operation, connection.endpoint, answer)
             }
-            // The session stores a denial as the result for this number, so the denial also covers earlier attempts.
+            // The session stores "denied" as the result of this sequence number, so no earlier attempt can have been applied either.
             Status::BadRequest
                 if reason == Reason::Denied
                     && (operation.number.is_some() || matches!(operation.origin, Origin::Own(_))) =>
@@ -500,7 +500,7 @@ impl Machine {
         };
         let (status, effect) = match operation.uncertain {
             true => (Status::Unknown, Effect::Unknown),
-            // The request for the session that this write was waiting for was denied.
+            // This write was waiting for a session, and the node denied the request to open one.
             false if operation.reason == Reason::Denied => (Status::BadRequest, Effect::None),
             false => (Status::NotExecuted, Effect::None),
         };
@@ -563,8 +563,8 @@ impl Machine {
 
     /// Switches away from an endpoint after an attempt timed out. For an urgent attempt, also closes the connection if no other attempt uses it.
     ///
-    /// Followers keep redirecting to a frozen leader for a while. A connection attempt detects sooner than a request whether that leader is
-    /// responding again.
+    /// Closing helps because followers keep redirecting to a hung leader for a while. The client then probes that leader with a new
+    /// connection, which shows sooner than a request whether the leader has recovered.
     fn abandon_silent_endpoint(&mut self, now: Time, connection: ConnectionId, is_urgent: bool) {
         let is_used = self.sent.values().any(|other| other.attempt.is_some_and(|(on, _)| on == connection));
         if is_urgent && !is_used {

@@ -47,7 +47,7 @@ impl Tls {
             .expect("ring has cipher suites for the default versions")
             .with_root_certificates(roots)
             .with_no_client_auth();
-        // A resumed TLS session exchanges no certificates, so it would keep the identity of the clone that started it.
+        // Clones of `Tls` may have different certificates. A resumed session sends none, so it could keep another clone's identity.
         config.resumption = rustls::client::Resumption::disabled();
         Ok(Self { config: Arc::new(config), server_name: None })
     }
@@ -102,7 +102,7 @@ fn private_key(text: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
     pem::sections(text, "private key").map(|mut keys| keys.remove(0))
 }
 
-// The configuration never changes once it is shared. rustls hides that behind trait objects.
+// These impls are correct because the shared configuration is immutable. The compiler cannot infer them through rustls' trait objects.
 impl UnwindSafe for Tls {}
 impl RefUnwindSafe for Tls {}
 

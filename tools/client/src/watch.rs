@@ -78,8 +78,8 @@ pub enum Removal {
 pub struct Watch {
     endpoints: Vec<String>,
     access: Access,
-    /// The endpoint that last served the watch. While that endpoint is unreachable it may still return, so a denial from another endpoint
-    /// is not reported as the watch's error.
+    /// The endpoint that last served the watch. While this endpoint is merely unreachable, the watch keeps waiting for it, and does not
+    /// fail when another endpoint denies access.
     served_by: Option<String>,
     /// The index of the next endpoint to try.
     next: usize,
@@ -190,7 +190,7 @@ impl Watch {
         for _ in 0..self.endpoints.len() {
             let address = self.endpoints[self.next % self.endpoints.len()].clone();
             let timeout = CONNECT.min(until.saturating_duration_since(Instant::now())).max(Duration::from_millis(10));
-            // Use the full connect timeout: a handshake that every call cuts short would never complete.
+            // TLS and logins get the full connect timeout. Otherwise a caller with short timeouts would abort every handshake.
             let timeout = if self.access.tls().is_some() || self.access.user().is_some() { CONNECT } else { timeout };
             match self.open(&address, timeout, may_change) {
                 Ok(link) => {
@@ -303,7 +303,7 @@ impl Watch {
     fn take_events(&mut self, events: &Events<'_>) {
         self.failures = 0;
         if events.part == Part::First {
-            // Until the reset is complete, a lost connection must restart it.
+            // If the connection is lost before all keys have arrived, the watch must request them again.
             (self.position, self.options.start) = (None, Start::State);
             self.events.push_back(Event::Reset);
         }

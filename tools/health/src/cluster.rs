@@ -79,7 +79,7 @@ fn is_explained(own: &Finding, status: &NodeStatus, nodes: &[Node], known: &[Fin
         nodes.iter().any(|node| node.id == Some(member.id.0) && !node.has_cluster() && node.denied.is_none())
     };
     match own.kind {
-        // A replacement needs a majority.
+        // Drop the advice to replace a member, because a replacement needs a majority.
         _ if has(Kind::MajorityLost) && own.text.contains("member replace") => true,
         Kind::NoLeader => has(Kind::NoLeader),
         Kind::NotConnected => {

@@ -71,7 +71,7 @@ kinds! {
     Other = "other";
     /// The settings file was changed, and could not be loaded.
     ReloadFailed = "reload_failed";
-    /// A setting that clients notice differs between nodes.
+    /// A setting that affects clients differs between nodes.
     SettingDiffers = "setting_differs";
     /// A changed setting takes effect at the next start.
     RestartNeeded = "restart_needed";
@@ -140,7 +140,6 @@ impl Finding {
         Finding { nodes: vec![node.0], ..self }
     }
 
-    /// Formats the finding together with its remedy.
     pub fn with_remedy(&self) -> String {
         self.remedy.map_or_else(|| self.to_string(), |remedy| format!("{self}; {remedy}"))
     }

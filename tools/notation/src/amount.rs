@@ -142,7 +142,7 @@ impl Number<'_> {
         if fraction.is_empty() {
             return Ok(whole);
         }
-        // No scale is large enough to turn a fraction with more digits into a whole number.
+        // A fraction with more than 18 digits is never a whole number of the smallest unit.
         let (number, parts) = match (fraction.parse::<u128>(), 10u128.checked_pow(fraction.len() as u32)) {
             (Ok(number), Some(parts)) if fraction.len() <= 18 => (number * u128::from(scale), parts),
             _ => return Err(TOO_FINE),

@@ -75,7 +75,7 @@ pub fn existing_or_intended(path: &Path, is_variable: bool) -> Result<PathBuf, S
     intended_path(text, std::env::var_os("HOME").as_deref(), is_variable).map(|intended| intended.path)
 }
 
-/// Finds text between `begin` and `end`: a command substitution in `$(..)` or backticks, or a variable that Kubernetes did not expand.
+/// Finds a part of `path` enclosed in `begin` and `end`, such as an unexpanded command substitution or Kubernetes variable.
 fn enclosed<'a>(path: &'a str, begin: &str, end: char) -> Option<&'a str> {
     let start = path.find(begin)?;
     let length = path[start + begin.len()..].find(end)?;

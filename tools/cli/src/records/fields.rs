@@ -130,7 +130,7 @@ fn fault(error: &serde_json::Error, place: &Position, begins: &[u8]) -> Fault {
     }
 }
 
-/// Explains the character at which parsing failed, if it is a known mistake.
+/// Returns a hint if parsing failed at a commonly mistyped character, such as a single or typographic quote.
 fn hint(error: &serde_json::Error, begins: &[u8]) -> String {
     let line = begins.split(|byte| *byte == b'\n').nth(error.line().saturating_sub(1));
     let rest = line.and_then(|line| line.get(error.column().checked_sub(1)?..)).unwrap_or_default();

@@ -29,7 +29,7 @@ pub(super) struct Position {
     line_before: Cell<u64>,
     /// The line of the last non-whitespace byte.
     line_non_blank: Cell<u64>,
-    /// The remaining size allowance of the current record.
+    /// How many more bytes the current record may have.
     bytes_left: Cell<u64>,
 }
 

@@ -205,7 +205,7 @@ fn pull(
                 }
             }
             Err(FetchError::Gone { reason: GoneReason::NotHere, .. }) => return Ok(Pulled::Gone),
-            // The node also reports `Busy` while it still counts this client's broken connections as other clients.
+            // `Busy` is retried too, because the node may still count this client's broken connections as active transfers.
             Err(FetchError::Broken(_) | FetchError::Gone { reason: GoneReason::Busy, .. })
                 if moved.elapsed() < RESUME_TIMEOUT =>
             {

@@ -86,8 +86,7 @@ impl Target {
         }
     }
 
-    /// Arranges for the partial file to be removed on a stop signal. A file left behind might never be overwritten, because backup names
-    /// often contain a date.
+    /// Removes the partial file if a stop signal arrives. Backup names often contain a date, so a later backup might never overwrite the file.
     pub(super) fn give_up_on_signals(&self) {
         if let Target::File { partial, .. } = self {
             let partial = partial.clone();

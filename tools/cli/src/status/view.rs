@@ -115,7 +115,6 @@ fn short(number: u64) -> String {
     format!("{:.2}{unit}", number as f64 / size)
 }
 
-/// Formats a duration for display.
 pub(crate) fn uptime(ms: u64) -> String {
     match ms / 1000 {
         seconds if seconds < 60 => format!("{}.{} s", seconds, ms % 1000 / 100),

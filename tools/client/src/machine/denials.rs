@@ -39,8 +39,8 @@ impl Machine {
         (self.waiting, self.unnumbered) = (waiting, unnumbered);
     }
 
-    /// Returns the endpoint whose denial blocks `operation`. If the operation needs a particular endpoint, only that endpoint counts.
-    /// Otherwise any endpoint that denied access counts, provided that no node has answered the operation.
+    /// Returns the endpoint that blocks `operation` by denying access. An operation that needs a particular endpoint can be blocked only by
+    /// that endpoint. Other operations can be blocked by any endpoint, unless a node has already answered them.
     pub(super) fn denier(&self, operation: &Operation) -> Option<EndpointId> {
         let since = operation.submitted;
         let is_unanswered = matches!(operation.cause, Cause::Unreachable | Cause::ConnectionLost);

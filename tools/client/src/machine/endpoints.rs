@@ -18,7 +18,7 @@ pub(super) struct Endpoints {
     all: Vec<Endpoint>,
     /// The endpoint for operations that do not specify one: the presumed leader.
     preferred: EndpointId,
-    /// While the preferred endpoint is connecting, the state of its [`HEAD_START`] over the other endpoints.
+    /// Set while the preferred endpoint is connecting and the other endpoints wait for it: see [`HEAD_START`].
     followed: Option<Followed>,
 }
 
@@ -81,7 +81,7 @@ impl Endpoint {
         }
     }
 
-    /// Returns whether the endpoint is connecting and has either used up its head start or failed on the previous attempt.
+    /// Returns whether the endpoint is connecting but unlikely to succeed: it has exceeded [`HEAD_START`], or its previous attempt failed.
     fn is_doubtful(&self, now: Time) -> bool {
         matches!(self.link, Link::Connecting(since) if self.is_unreached || now >= since.plus(HEAD_START))
     }
@@ -144,7 +144,7 @@ impl Endpoints {
         (0..self.all.len()).map(id).filter_map(since).collect()
     }
 
-    /// Returns the next time at which an endpoint may be redialled or the head start runs out. Connect timeouts are not included.
+    /// Returns the next time at which an endpoint may be redialled or [`HEAD_START`] elapses. Connect timeouts are not included.
     pub(super) fn next_deadline(&self, now: Time) -> Option<Time> {
         let redial = self.all.iter().filter_map(|endpoint| match endpoint.link {
             Link::Down(until) if until > now => Some(until),
@@ -168,7 +168,7 @@ impl Endpoints {
         let at = self.of_mut(endpoint);
         (at.link, at.failures, at.is_unreached) = (Link::Open, 0, false);
         (at.was_open, at.denied, at.useless) = (true, None, None);
-        // The first handshake to complete wins, except that a reported leader keeps its head start.
+        // Prefer the first endpoint to connect, unless the client is still connecting to the leader named in a redirect.
         let is_named = self.followed.is_some_and(|followed| followed.by != self.preferred);
         let wins = !is_named && matches!(self.link(self.preferred), Link::Connecting(_));
         if endpoint == self.preferred || wins {
@@ -244,16 +244,16 @@ impl Endpoints {
         matches!(self.link(endpoint), Link::Down(until) if until <= now)
     }
 
-    /// Prefers another endpoint if the head start has run out. The pending connection may still open.
+    /// Prefers another endpoint if the preferred endpoint has not connected within [`HEAD_START`]. The pending connection may still open.
     pub(super) fn expire(&mut self, now: Time) {
         if self.followed.is_some_and(|followed| followed.until <= now) {
             self.prefer_another(now);
         }
     }
 
-    /// Prefers the next endpoint that may answer. The search starts after the preferred endpoint. If a redirect led to the preferred
-    /// endpoint, the search starts after the redirecting endpoint instead. That endpoint thus comes last, because it would only repeat the
-    /// redirect. If no endpoint qualifies, picks the one that can be redialled soonest.
+    /// Moves the preference to the next endpoint that may answer or, if there is none, to the endpoint that can be redialled soonest. The
+    /// search normally starts after the preferred endpoint. After a redirect, it starts after the node that sent the redirect. That node is
+    /// thus tried last, because it would probably redirect again.
     pub(super) fn prefer_another(&mut self, now: Time) {
         let start = self.followed.take().map_or(self.preferred, |followed| followed.by);
         let count = self.all.len();

@@ -81,7 +81,7 @@ impl Operation {
             (Kind::Read, _) => since.plus(timeout),
             (Kind::Repeatable, None) if matches!(self.origin, Origin::Own(_)) => since.plus(timeout),
             (Kind::Repeatable | Kind::Write, None) if !self.is_urgent => Time(u64::MAX),
-            // Redirects to a frozen leader must not lengthen an urgent operation's timeout.
+            // Count only timeouts here, so that repeated redirects to a hung leader do not lengthen an urgent operation's timeout.
             _ if self.is_urgent => since.plus(Span(doubled(timeout, self.timeouts, ATTEMPT_MAX))),
             _ => since.plus(Span(doubled(timeout, self.attempts - 1, ATTEMPT_MAX))),
         }

@@ -8,7 +8,7 @@ fn is_thread_safe<T: Send + Sync + Unpin>() {}
 
 fn has_all<T: Send + Sync + Unpin + UnwindSafe + RefUnwindSafe>() {}
 
-/// The compiler checks this.
+/// This test passes if it compiles.
 #[test]
 fn public_types_keep_their_auto_traits() {
     macro_rules! check {

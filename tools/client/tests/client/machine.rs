@@ -356,7 +356,7 @@ fn reads_and_repeatable_writes_are_asked_again() {
     }
 }
 
-/// An update whose first attempt was lost and that could not be repeated in time may have been executed.
+/// The first attempt of an update gets no reply, and no retry succeeds before the deadline. The update may have been executed.
 #[test]
 fn a_repeated_write_that_is_refused_in_the_end_stays_unknown() {
     let mut rig = Rig::new();
@@ -372,7 +372,7 @@ fn a_repeated_write_that_is_refused_in_the_end_stays_unknown() {
     assert_eq!((end.status, end.effect), (Status::Unknown, Effect::Unknown));
 }
 
-/// "Not executed" for the last attempt does not settle an earlier attempt with an unknown outcome.
+/// If an earlier attempt has an unknown outcome, the write's outcome stays unknown even if the last attempt was not executed.
 #[test]
 fn a_refused_attempt_does_not_make_an_uncertain_write_certain() {
     let refusals = [(Status::NotExecuted, Reason::Deadline), (Status::Redirect, Reason::NotLeader)];
@@ -459,7 +459,7 @@ fn timeouts_fire_only_after_the_sockets_were_polled() {
     assert_eq!(actions.len(), 4);
 }
 
-/// For a long-lived client, an outage during an idle period does not count against the next operation.
+/// An outage while the client was idle does not count towards the unreachable timeout of its next operation.
 #[test]
 fn the_unreachable_timeout_restarts_after_an_idle_period() {
     let mut rig = Rig::with(|settings| Settings { unreachable_patience: Some(Span(200 * MS)), ..settings });
