@@ -66,6 +66,27 @@ impl<'a> Fields<'a> {
         }
     }
 
+    /// Reads the output of [`put_flag`].
+    pub(crate) fn flag(&mut self, width: usize, field: &'static str) -> Result<bool, DecodeError> {
+        let flag = self.boolean(field)?;
+        self.zeroes(width - 1, field)?;
+        Ok(flag)
+    }
+
+    /// Reads the flag that says whether `value` is present. On the wire, the flag follows the value. An absent value must be all zeroes.
+    pub(crate) fn present<T: Default + PartialEq>(
+        &mut self,
+        value: T,
+        width: usize,
+        field: &'static str,
+    ) -> Result<Option<T>, DecodeError> {
+        match self.flag(width, field)? {
+            true => Ok(Some(value)),
+            false if value == T::default() => Ok(None),
+            false => Err(DecodeError::Reserved(field)),
+        }
+    }
+
     /// Reads `count` bytes that must be zero.
     pub(crate) fn zeroes(&mut self, count: usize, field: &'static str) -> Result<(), DecodeError> {
         let bytes = self.take(count, field)?;
@@ -95,6 +116,21 @@ impl<'a> Fields<'a> {
         }
     }
 
+    /// Reads the output of [`put_list`]. `element_bytes_min` bounds the allocation, as in [`Fields::count`].
+    pub(crate) fn list<T>(
+        &mut self,
+        element_bytes_min: usize,
+        field: &'static str,
+        mut decode: impl FnMut(&mut Self) -> Result<T, DecodeError>,
+    ) -> Result<Vec<T>, DecodeError> {
+        let count = self.count(element_bytes_min, field)?;
+        let mut elements = Vec::with_capacity(count);
+        for _ in 0..count {
+            elements.push(decode(self)?);
+        }
+        Ok(elements)
+    }
+
     /// Fails if any input is left.
     pub(crate) fn end(&self) -> Result<(), DecodeError> {
         if self.rest.is_empty() {
@@ -103,6 +139,34 @@ impl<'a> Fields<'a> {
             Err(DecodeError::Trailing(self.rest.len()))
         }
     }
+}
+
+/// Takes the next element from `rest`, which was validated earlier. `proof` says where, and is the panic message.
+#[inline]
+pub(crate) fn next_checked<'a, T>(
+    rest: &mut &'a [u8],
+    decode: impl FnOnce(&mut Fields<'a>) -> Result<T, DecodeError>,
+    proof: &str,
+) -> Option<T> {
+    if rest.is_empty() {
+        return None;
+    }
+    let mut fields = Fields::new(rest);
+    let element = decode(&mut fields).expect(proof);
+    *rest = fields.rest();
+    Some(element)
+}
+
+/// Appends a boolean, padded with reserved bytes to `width` bytes.
+pub(crate) fn put_flag(out: &mut impl BufMut, flag: bool, width: usize) {
+    out.put_u8(u8::from(flag));
+    out.put_bytes(0, width - 1);
+}
+
+/// Appends the number of elements, and then each element.
+pub(crate) fn put_list<B: BufMut, T>(out: &mut B, elements: &[T], mut put: impl FnMut(&mut B, &T)) {
+    put_count(out, elements.len());
+    elements.iter().for_each(|element| put(out, element));
 }
 
 /// Appends `bytes` or `text`.

@@ -23,7 +23,7 @@ use crate::ids::{Sequence, SessionId};
 use crate::program::{Op, Program, Property};
 use crate::transaction::Transaction;
 use crate::users::UserChange;
-use crate::wire::{put_count, Fields};
+use crate::wire::{next_checked, put_count, Fields};
 
 /// The size of the header that starts every command.
 const COMMAND_HEADER_BYTES: usize = 12;
@@ -279,13 +279,10 @@ impl<'a> Iterator for Operations<'a> {
     type Item = Operation<'a>;
 
     fn next(&mut self) -> Option<Operation<'a>> {
-        if self.first.is_some() || self.rest.is_empty() {
+        if self.first.is_some() {
             return self.first.take();
         }
-        let mut fields = Fields::new(self.rest);
-        let operation = Operation::decode_next(&mut fields).expect("a batch is checked when it is made");
-        self.rest = fields.rest();
-        Some(operation)
+        next_checked(&mut self.rest, Operation::decode_next, "a batch is checked when it is made")
     }
 }
 

@@ -2,11 +2,11 @@
 
 use bytes::BufMut;
 
-use super::format::{member, members, members_len, put_member, put_members, MEMBER_BYTES_MIN};
+use super::format::{member, member_len, members, members_len, put_member, MEMBER_BYTES_MIN};
 use crate::configuration::{Configuration, Learner, RemovedDisk};
 use crate::error::DecodeError;
 use crate::ids::{Incarnation, NodeId};
-use crate::wire::{put_count, Fields};
+use crate::wire::{put_list, Fields};
 
 /// The size of a learner's fields in addition to its `Member`.
 const LEARNER_BYTES: usize = 4;
@@ -17,7 +17,7 @@ const IS_FINAL: u8 = 1;
 impl Configuration {
     /// Returns the number of bytes that [`Configuration::encode`] appends.
     pub fn encoded_len(&self) -> usize {
-        let learner = |learner: &Learner| LEARNER_BYTES + members_len(std::slice::from_ref(&learner.member)) - 4;
+        let learner = |learner: &Learner| LEARNER_BYTES + member_len(&learner.member);
         let learners = 4 + self.learners.iter().map(learner).sum::<usize>();
         4 + members_len(&self.voters) + learners + 4 + self.removed.len() * REMOVED_BYTES
     }
@@ -25,20 +25,18 @@ impl Configuration {
     /// Appends the configuration, without a frame header.
     pub fn encode(&self, out: &mut impl BufMut) {
         out.put_u32_le(self.level);
-        put_members(out, &self.voters);
-        put_count(out, self.learners.len());
-        for learner in &self.learners {
+        put_list(out, &self.voters, put_member);
+        put_list(out, &self.learners, |out, learner| {
             out.put_u8(if learner.is_to_vote { IS_TO_VOTE } else { 0 });
             out.put_slice(&[0, 0, 0]);
             put_member(out, &learner.member);
-        }
-        put_count(out, self.removed.len());
-        for disk in &self.removed {
+        });
+        put_list(out, &self.removed, |out, disk| {
             out.put_u32_le(disk.node.0);
             out.put_u64_le(disk.incarnation.0);
             out.put_u8(if disk.is_final { IS_FINAL } else { 0 });
             out.put_slice(&[0, 0, 0]);
-        }
+        });
     }
 
     /// Decodes a configuration. Trailing bytes are an error.
@@ -46,21 +44,17 @@ impl Configuration {
         let mut fields = Fields::new(bytes);
         let level = fields.u32("feature level")?;
         let voters = members(&mut fields)?;
-        let count = fields.count(LEARNER_BYTES + MEMBER_BYTES_MIN, "learners")?;
-        let mut learners = Vec::with_capacity(count);
-        for _ in 0..count {
+        let learners = fields.list(LEARNER_BYTES + MEMBER_BYTES_MIN, "learners", |fields| {
             let is_to_vote = fields.flags(IS_TO_VOTE, "learner flags")? & IS_TO_VOTE != 0;
             fields.zeroes(3, "learner reserved")?;
-            learners.push(Learner { member: member(&mut fields)?, is_to_vote });
-        }
-        let count = fields.count(REMOVED_BYTES, "removed disks")?;
-        let mut removed = Vec::with_capacity(count);
-        for _ in 0..count {
+            Ok(Learner { member: member(fields)?, is_to_vote })
+        })?;
+        let removed = fields.list(REMOVED_BYTES, "removed disks", |fields| {
             let (node, incarnation) = (NodeId(fields.u32("removed node")?), Incarnation(fields.u64("removed disk")?));
             let is_final = fields.flags(IS_FINAL, "removed disk flags")? & IS_FINAL != 0;
             fields.zeroes(3, "removed disk reserved")?;
-            removed.push(RemovedDisk { node, incarnation, is_final });
-        }
+            Ok(RemovedDisk { node, incarnation, is_final })
+        })?;
         fields.end()?;
         Ok(Self { level, voters, learners, removed })
     }

@@ -14,10 +14,12 @@ use crate::message::{
     AppendEntries, AppendReply, Envelope, Message, RejectHint, SnapshotOffer, APPEND_ENTRIES_HEAD_BYTES,
     ENVELOPE_HEADER_BYTES,
 };
-use crate::wire::{put_count, Fields};
+use crate::wire::{put_count, put_flag, Fields};
 use crate::{VERSION_MAX, VERSION_MIN};
 
 const HEARTBEAT: u8 = 1;
+/// The size of a boolean with its padding.
+const FLAG_BYTES: usize = 8;
 
 impl Envelope {
     /// Returns the size of the whole frame, including the entries and their bodies.
@@ -122,10 +124,10 @@ impl Message {
     fn encode_head(&self, out: &mut impl BufMut) {
         match self {
             Self::PreVote { last } => put_entry_id(out, *last),
-            Self::PreVoteReply { granted } | Self::RequestVoteReply { granted } => put_flag(out, *granted),
+            Self::PreVoteReply { granted } | Self::RequestVoteReply { granted } => put_flag(out, *granted, FLAG_BYTES),
             Self::RequestVote { last, transfer } => {
                 put_entry_id(out, *last);
-                put_flag(out, *transfer);
+                put_flag(out, *transfer, FLAG_BYTES);
             }
             Self::AppendEntries(append) => append.encode_head(out),
             Self::AppendReply(reply) => reply.encode(out),
@@ -133,7 +135,7 @@ impl Message {
             Self::ReadIndexReply { context, index } => {
                 out.put_u64_le(*context);
                 out.put_u64_le(index.unwrap_or_default().0);
-                put_flag(out, index.is_some());
+                put_flag(out, index.is_some(), FLAG_BYTES);
             }
             Self::InstallSnapshot(offer) => {
                 put_entry_id(out, offer.last);
@@ -162,16 +164,18 @@ impl Message {
     ) -> Result<Self, DecodeError> {
         Ok(match kind {
             Kind::PreVote => Self::PreVote { last: entry_id(fields)? },
-            Kind::PreVoteReply => Self::PreVoteReply { granted: flag(fields, "granted")? },
-            Kind::RequestVote => Self::RequestVote { last: entry_id(fields)?, transfer: flag(fields, "transfer")? },
-            Kind::RequestVoteReply => Self::RequestVoteReply { granted: flag(fields, "granted")? },
+            Kind::PreVoteReply => Self::PreVoteReply { granted: fields.flag(FLAG_BYTES, "granted")? },
+            Kind::RequestVote => {
+                Self::RequestVote { last: entry_id(fields)?, transfer: fields.flag(FLAG_BYTES, "transfer")? }
+            }
+            Kind::RequestVoteReply => Self::RequestVoteReply { granted: fields.flag(FLAG_BYTES, "granted")? },
             Kind::AppendEntries => Self::AppendEntries(AppendEntries::decode(term, fields, spare, keep)?),
             Kind::AppendReply => Self::AppendReply(AppendReply::decode(fields)?),
             Kind::ReadIndex => Self::ReadIndex { context: fields.u64("context")? },
             Kind::ReadIndexReply => {
                 let context = fields.u64("context")?;
                 let index = Index(fields.u64("read index")?);
-                Self::ReadIndexReply { context, index: present(fields, index, "read index known")? }
+                Self::ReadIndexReply { context, index: fields.present(index, FLAG_BYTES, "read index known")? }
             }
             Kind::InstallSnapshot => Self::InstallSnapshot(SnapshotOffer::decode(term, fields)?),
             Kind::TimeoutNow => Self::TimeoutNow,
@@ -306,7 +310,7 @@ impl AppendReply {
         let hint = self.reject.unwrap_or_default();
         out.put_u64_le(hint.rejected.0);
         put_entry_id(out, hint.hint);
-        put_flag(out, self.reject.is_some());
+        put_flag(out, self.reject.is_some(), FLAG_BYTES);
     }
 
     fn decode(fields: &mut Fields<'_>) -> Result<Self, DecodeError> {
@@ -320,42 +324,17 @@ impl AppendReply {
             sync_us: fields.u32("sync time")?,
             reject: {
                 let hint = RejectHint { rejected: Index(fields.u64("rejected")?), hint: entry_id(fields)? };
-                present(fields, hint, "rejected flag")?
+                fields.present(hint, FLAG_BYTES, "rejected flag")?
             },
         })
     }
 }
 
-fn put_entry_id(out: &mut impl BufMut, id: EntryId) {
+pub(super) fn put_entry_id(out: &mut impl BufMut, id: EntryId) {
     out.put_u64_le(id.term.0);
     out.put_u64_le(id.index.0);
 }
 
-fn entry_id(fields: &mut Fields<'_>) -> Result<EntryId, DecodeError> {
+pub(super) fn entry_id(fields: &mut Fields<'_>) -> Result<EntryId, DecodeError> {
     Ok(EntryId { term: Term(fields.u64("term")?), index: Index(fields.u64("index")?) })
-}
-
-/// Appends a boolean and seven reserved bytes.
-fn put_flag(out: &mut impl BufMut, flag: bool) {
-    out.put_u8(u8::from(flag));
-    out.put_bytes(0, 7);
-}
-
-fn flag(fields: &mut Fields<'_>, field: &'static str) -> Result<bool, DecodeError> {
-    let flag = fields.boolean(field)?;
-    fields.zeroes(7, field)?;
-    Ok(flag)
-}
-
-/// Reads the flag that says whether `value` is present. On the wire, the flag follows the value. An absent value must be all zeroes.
-fn present<T: Default + PartialEq>(
-    fields: &mut Fields<'_>,
-    value: T,
-    field: &'static str,
-) -> Result<Option<T>, DecodeError> {
-    match flag(fields, field)? {
-        true => Ok(Some(value)),
-        false if value == T::default() => Ok(None),
-        false => Err(DecodeError::Reserved(field)),
-    }
 }

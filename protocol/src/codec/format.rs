@@ -9,7 +9,7 @@ use crate::frame::{self, Frame, Out, HEADER_BYTES};
 use crate::ids::{ClusterId, Incarnation, Index, NodeId, Term};
 use crate::kind::{Group, Kind};
 use crate::reply::Reason;
-use crate::wire::{bytes_len, put_bytes, put_count, Fields};
+use crate::wire::{bytes_len, put_bytes, put_list, Fields};
 
 /// The first bytes of every HELLO, HELLO_REPLY and REFUSAL payload. The CRLF detects transports that convert line endings.
 const MAGIC: &[u8; 8] = b"RAFTKV\r\n";
@@ -87,14 +87,13 @@ impl Hello {
             out.put_u32_le(self.node.0);
             out.put_u64_le(self.cluster.0);
             out.put_u64_le(self.incarnation.0);
-            put_members(out, &self.initial_members);
+            put_list(out, &self.initial_members, put_member);
             if self.purpose != Purpose::Client {
                 out.put_u64_le(self.life.former.0);
                 out.put_u64_le(self.life.term.0);
                 out.put_u64_le(self.life.durable.0);
                 out.put_u64_le(self.life.starts);
-                put_count(out, self.life.numbers.len());
-                self.life.numbers.iter().for_each(|number| out.put_u64_le(*number));
+                put_list(out, &self.life.numbers, |out, number| out.put_u64_le(*number));
             }
         });
     }
@@ -194,7 +193,7 @@ impl ClusterIdentity {
     /// Appends the cluster id, the number of members and the members, without a frame header. FORMAT messages and meta files use this encoding.
     pub fn encode(&self, out: &mut impl BufMut) {
         out.put_u64_le(self.cluster.0);
-        put_members(out, &self.members);
+        put_list(out, &self.members, put_member);
     }
 
     /// Decodes a cluster identity. Trailing bytes are an error.
@@ -216,13 +215,11 @@ fn magic(fields: &mut Fields<'_>) -> Result<(), DecodeError> {
 }
 
 pub(super) fn members_len(members: &[Member]) -> usize {
-    let addresses = |member: &Member| member.client_address.len() + member.peer_address.len();
-    4 + members.iter().map(|member| MEMBER_BYTES_MIN + addresses(member)).sum::<usize>()
+    4 + members.iter().map(member_len).sum::<usize>()
 }
 
-pub(super) fn put_members(out: &mut impl BufMut, members: &[Member]) {
-    put_count(out, members.len());
-    members.iter().for_each(|member| put_member(out, member));
+pub(super) fn member_len(member: &Member) -> usize {
+    MEMBER_BYTES_MIN + member.client_address.len() + member.peer_address.len()
 }
 
 pub(super) fn put_member(out: &mut impl BufMut, member: &Member) {
@@ -233,16 +230,14 @@ pub(super) fn put_member(out: &mut impl BufMut, member: &Member) {
 }
 
 pub(super) fn members(fields: &mut Fields<'_>) -> Result<Vec<Member>, DecodeError> {
-    let count = fields.count(MEMBER_BYTES_MIN, "members")?;
-    (0..count).map(|_| member(fields)).collect()
+    fields.list(MEMBER_BYTES_MIN, "members", member)
 }
 
 fn life(fields: &mut Fields<'_>) -> Result<Life, DecodeError> {
     let former = Incarnation(fields.u64("former incarnation")?);
     let (term, durable) = (Term(fields.u64("term")?), Index(fields.u64("durable")?));
     let starts = fields.u64("starts")?;
-    let count = fields.count(8, "start numbers")?;
-    let numbers = (0..count).map(|_| fields.u64("start number")).collect::<Result<_, _>>()?;
+    let numbers = fields.list(8, "start numbers", |fields| fields.u64("start number"))?;
     Ok(Life { former, starts, numbers, term, durable })
 }
 

@@ -2,12 +2,11 @@
 
 use bytes::BufMut;
 
-use super::format::{member, members_len, put_member, MEMBER_BYTES_MIN};
+use super::format::{member, member_len, put_member, MEMBER_BYTES_MIN};
 use crate::error::DecodeError;
-use crate::format::Member;
 use crate::ids::{Incarnation, Index, NodeId};
 use crate::members::{MemberAction, MemberChange, MemberState, Members, Vote, WaitingNode};
-use crate::wire::{bytes_len, put_bytes, put_count, Fields};
+use crate::wire::{bytes_len, put_bytes, put_list, Fields};
 
 /// Bytes of a change with two empty addresses.
 const CHANGE_BYTES_MIN: usize = 16 + 8;
@@ -84,9 +83,8 @@ impl<'a> MemberChange<'a> {
 
 impl Members {
     pub(super) fn encoded_len(&self) -> usize {
-        let of = |member: &Member| members_len(std::slice::from_ref(member)) - 4;
-        let members: usize = self.members.iter().map(|state| STATE_BYTES + of(&state.member)).sum();
-        let waiting: usize = self.waiting.iter().map(|node| WAITING_BYTES + of(&node.member)).sum();
+        let members: usize = self.members.iter().map(|state| STATE_BYTES + member_len(&state.member)).sum();
+        let waiting: usize = self.waiting.iter().map(|node| WAITING_BYTES + member_len(&node.member)).sum();
         12 + 4 + members + 4 + waiting
     }
 
@@ -94,36 +92,31 @@ impl Members {
         out.put_u8(self.is_settled.into());
         out.put_slice(&[0, 0, 0]);
         out.put_u64_le(self.commit.0);
-        put_count(out, self.members.len());
-        for MemberState { member, vote, is_connected, matched } in &self.members {
+        put_list(out, &self.members, |out, MemberState { member, vote, is_connected, matched }| {
             let flags = [(*is_connected, IS_CONNECTED), (matched.is_some(), HAS_MATCHED)];
             out.put_u8(*vote as u8);
             out.put_u8(flags.iter().filter(|(set, _)| *set).map(|(_, bit)| bit).sum());
             out.put_slice(&[0, 0]);
             out.put_u64_le(matched.unwrap_or_default().0);
             put_member(out, member);
-        }
-        put_count(out, self.waiting.len());
-        for WaitingNode { member, has_data } in &self.waiting {
+        });
+        put_list(out, &self.waiting, |out, WaitingNode { member, has_data }| {
             out.put_u8((*has_data).into());
             out.put_slice(&[0, 0, 0]);
             put_member(out, member);
-        }
+        });
     }
 
     pub(super) fn decode(fields: &mut Fields<'_>) -> Result<Self, DecodeError> {
         let is_settled = fields.boolean("members are settled")?;
         fields.zeroes(3, "members reserved")?;
         let commit = Index(fields.u64("commit index")?);
-        let count = fields.count(STATE_BYTES + MEMBER_BYTES_MIN, "members")?;
-        let members = (0..count).map(|_| MemberState::decode(fields)).collect::<Result<_, _>>()?;
-        let count = fields.count(WAITING_BYTES + MEMBER_BYTES_MIN, "waiting nodes")?;
-        let waiting = (0..count).map(|_| {
+        let members = fields.list(STATE_BYTES + MEMBER_BYTES_MIN, "members", MemberState::decode)?;
+        let waiting = fields.list(WAITING_BYTES + MEMBER_BYTES_MIN, "waiting nodes", |fields| {
             let has_data = fields.boolean("node has data")?;
             fields.zeroes(3, "waiting node reserved")?;
             Ok(WaitingNode { member: member(fields)?, has_data })
-        });
-        let waiting = waiting.collect::<Result<_, DecodeError>>()?;
+        })?;
         let newer = fields.rest().len();
         fields.take(newer, "fields of a newer version")?;
         Ok(Self { is_settled, commit, members, waiting })

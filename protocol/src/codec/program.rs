@@ -13,7 +13,7 @@ use byteorder::{ByteOrder, LittleEndian};
 
 use crate::error::DecodeError;
 use crate::program::{Instruction, Instructions, Op, Program, Property, Test, When, INSTRUCTIONS_MAX};
-use crate::wire::Fields;
+use crate::wire::{next_checked, Fields};
 
 const HEAD_BYTES: usize = 16;
 const REPORTS: u8 = 4;
@@ -126,12 +126,7 @@ impl<'a> Iterator for Instructions<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<Instruction<'a>> {
-        if self.rest.is_empty() {
-            return None;
-        }
-        let mut fields = Fields::new(self.rest);
-        let instruction = Instruction::decode(&mut fields).expect("a program is checked when it is made");
-        self.rest = fields.rest();
+        let instruction = next_checked(&mut self.rest, Instruction::decode, "a program is checked when it is made")?;
         if !instruction.key.is_empty() {
             self.key = instruction.key;
         }

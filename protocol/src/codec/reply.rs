@@ -17,7 +17,7 @@ use crate::reply::{
 use crate::request::ViewId;
 use crate::transaction::{Expiry, TransactionResult};
 use crate::users::UserList;
-use crate::wire::{bytes_len, put_bytes, put_count, Fields};
+use crate::wire::{bytes_len, put_bytes, put_list, Fields};
 
 /// Bytes of the reply header.
 const REPLY_HEADER_BYTES: usize = 24;
@@ -261,10 +261,7 @@ impl<'a> ReplyBody<'a> {
             Self::Decided(decided) => decided.encode(out),
             Self::KeyEnd(end) => end.encode(out),
             Self::Users(users) => users.encode(out),
-            Self::Leases(leases) => {
-                put_count(out, leases.len());
-                leases.iter().for_each(|lease| lease.encode(out));
-            }
+            Self::Leases(leases) => put_list(out, leases, |out, lease| lease.encode(out)),
         }
     }
 
@@ -282,10 +279,7 @@ impl<'a> ReplyBody<'a> {
             FATE => Fate::decode(fields).map(Self::Fate),
             DECIDED => TransactionResult::decode(fields).map(Self::Decided),
             KEY_END => KeyExpiry::decode(fields).map(Self::KeyEnd),
-            LEASES => {
-                let count = fields.count(LEASE_BYTES, "leases")?;
-                (0..count).map(|_| OpenLease::decode(fields)).collect::<Result<_, _>>().map(Self::Leases)
-            }
+            LEASES => fields.list(LEASE_BYTES, "leases", OpenLease::decode).map(Self::Leases),
             USERS => UserList::decode(fields).map(Self::Users),
             MEMBERS => Members::decode(fields).map(|members| Self::Members(Box::new(members))),
             other => Err(DecodeError::Value { field: "body kind", value: other.into() }),
@@ -398,11 +392,10 @@ impl<'a> Page<'a> {
         out.put_slice(&[0, 0, 0]);
         ViewId::encode_option(self.view.as_ref(), out);
         out.put_u64_le(self.count);
-        put_count(out, self.items.len());
-        for item in &self.items {
+        put_list(out, &self.items, |out, item| {
             put_bytes(out, item.key);
             item.versioned.encode(out);
-        }
+        });
         put_bytes(out, self.resume);
     }
 
@@ -411,11 +404,9 @@ impl<'a> Page<'a> {
         fields.zeroes(3, "page reserved")?;
         let view = ViewId::decode_option(flags & HAS_VIEW != 0, fields)?;
         let count = fields.u64("key count")?;
-        let items_len = fields.count(ITEM_BYTES_MIN, "items")?;
-        let mut items = Vec::with_capacity(items_len);
-        for _ in 0..items_len {
-            items.push(Item { key: fields.bytes("key")?, versioned: Versioned::decode(fields)? });
-        }
+        let items = fields.list(ITEM_BYTES_MIN, "items", |fields| {
+            Ok(Item { key: fields.bytes("key")?, versioned: Versioned::decode(fields)? })
+        })?;
         Ok(Self { view, count, items, resume: fields.bytes("resume")? })
     }
 }

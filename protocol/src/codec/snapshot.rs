@@ -2,10 +2,11 @@
 
 use bytes::BufMut;
 
-use crate::entry::{Chain, EntryId};
+use super::envelope::{entry_id, put_entry_id};
+use crate::entry::Chain;
 use crate::error::DecodeError;
 use crate::frame::{self, Frame, Out, HEADER_BYTES};
-use crate::ids::{Index, Term};
+use crate::ids::Index;
 use crate::kind::Kind;
 use crate::snapshot::{Chunk, Fetch, Gone, GoneReason, Transfer, CHUNK_HEAD_BYTES};
 use crate::wire::{bytes_len, put_bytes, Fields};
@@ -76,8 +77,7 @@ impl<'a> Transfer<'a> {
 
 impl Fetch {
     fn encode(&self, out: &mut impl BufMut) {
-        out.put_u64_le(self.last.term.0);
-        out.put_u64_le(self.last.index.0);
+        put_entry_id(out, self.last);
         out.put_u64_le(self.chain.0);
         out.put_u64_le(self.offset);
         out.put_u32_le(self.bytes_max);
@@ -86,7 +86,7 @@ impl Fetch {
 
     fn decode(fields: &mut Fields<'_>) -> Result<Self, DecodeError> {
         let fetch = Self {
-            last: EntryId { term: Term(fields.u64("term")?), index: Index(fields.u64("index")?) },
+            last: entry_id(fields)?,
             chain: Chain(fields.u64("chain")?),
             offset: fields.u64("offset")?,
             bytes_max: fields.u32("bytes max")?,

@@ -5,7 +5,7 @@ use bytes::BufMut;
 use crate::error::DecodeError;
 use crate::ids::{ClusterId, Index, NodeId, Term};
 use crate::reply::{Build, MemberStatus, NodeStatus, Role};
-use crate::wire::{bytes_len, put_bytes, put_count, Fields};
+use crate::wire::{bytes_len, put_bytes, put_list, Fields};
 
 /// Bytes before the name: id, role, leader known, reserved, leader, five indexes and times, cluster, keys.
 const STATUS_FIXED_BYTES: usize = 4 + 1 + 1 + 2 + 4 + 7 * 8;
@@ -59,22 +59,17 @@ impl NodeStatus {
         out.put_u64_le(self.uptime_ms);
         out.put_u64_le(self.keys);
         put_bytes(out, self.name.as_bytes());
-        put_count(out, self.members.len());
-        for member in &self.members {
+        put_list(out, &self.members, |out, member| {
             out.put_u32_le(member.id.0);
             out.put_u8(u8::from(member.connected));
             put_bytes(out, member.client_address.as_bytes());
             put_bytes(out, member.peer_address.as_bytes());
-        }
-        put_count(out, self.notes.len());
-        for note in &self.notes {
-            put_bytes(out, note.as_bytes());
-        }
-        put_count(out, self.counters.len());
-        for (name, count) in &self.counters {
+        });
+        put_list(out, &self.notes, |out, note| put_bytes(out, note.as_bytes()));
+        put_list(out, &self.counters, |out, (name, count)| {
             put_bytes(out, name.as_bytes());
             out.put_u64_le(*count);
-        }
+        });
         self.build.encode(out);
     }
 
@@ -99,9 +94,9 @@ impl NodeStatus {
             uptime_ms: fields.u64("uptime")?,
             keys: fields.u64("keys")?,
             name: fields.text("name")?.to_owned(),
-            members: members(fields)?,
-            notes: notes(fields)?,
-            counters: counters(fields)?,
+            members: fields.list(MEMBER_BYTES_MIN, "members", member)?,
+            notes: fields.list(NOTE_BYTES_MIN, "notes", |fields| fields.text("note").map(str::to_owned))?,
+            counters: fields.list(COUNTER_BYTES_MIN, "counters", counter)?,
             build: Build::decode(fields)?,
         };
         let newer = fields.rest().len();
@@ -131,11 +126,10 @@ impl Build {
         }
         put_bytes(out, self.version.as_bytes());
         put_bytes(out, self.commit.as_bytes());
-        put_count(out, self.formats.len());
-        for (name, version) in &self.formats {
+        put_list(out, &self.formats, |out, (name, version)| {
             put_bytes(out, name.as_bytes());
             out.put_u32_le(*version);
-        }
+        });
     }
 
     fn decode(fields: &mut Fields<'_>) -> Result<Self, DecodeError> {
@@ -143,32 +137,21 @@ impl Build {
             return Ok(Self::default());
         }
         let (version, commit) = (fields.text("version")?.to_owned(), fields.text("commit")?.to_owned());
-        let count = fields.count(FORMAT_BYTES_MIN, "formats")?;
-        let format = |_| Ok((fields.text("format name")?.to_owned(), fields.u32("format version")?));
-        Ok(Self { version, commit, formats: (0..count).map(format).collect::<Result<_, DecodeError>>()? })
+        let format =
+            |fields: &mut Fields<'_>| Ok((fields.text("format name")?.to_owned(), fields.u32("format version")?));
+        Ok(Self { version, commit, formats: fields.list(FORMAT_BYTES_MIN, "formats", format)? })
     }
 }
 
-fn members(fields: &mut Fields<'_>) -> Result<Vec<MemberStatus>, DecodeError> {
-    let count = fields.count(MEMBER_BYTES_MIN, "members")?;
-    let mut members = Vec::with_capacity(count);
-    for _ in 0..count {
-        members.push(MemberStatus {
-            id: NodeId(fields.u32("member id")?),
-            connected: fields.boolean("member connected")?,
-            client_address: fields.text("member client address")?.to_owned(),
-            peer_address: fields.text("member peer address")?.to_owned(),
-        });
-    }
-    Ok(members)
+fn member(fields: &mut Fields<'_>) -> Result<MemberStatus, DecodeError> {
+    Ok(MemberStatus {
+        id: NodeId(fields.u32("member id")?),
+        connected: fields.boolean("member connected")?,
+        client_address: fields.text("member client address")?.to_owned(),
+        peer_address: fields.text("member peer address")?.to_owned(),
+    })
 }
 
-fn notes(fields: &mut Fields<'_>) -> Result<Vec<String>, DecodeError> {
-    let count = fields.count(NOTE_BYTES_MIN, "notes")?;
-    (0..count).map(|_| fields.text("note").map(str::to_owned)).collect()
-}
-
-fn counters(fields: &mut Fields<'_>) -> Result<Vec<(String, u64)>, DecodeError> {
-    let count = fields.count(COUNTER_BYTES_MIN, "counters")?;
-    (0..count).map(|_| Ok((fields.text("counter name")?.to_owned(), fields.u64("counter")?))).collect()
+fn counter(fields: &mut Fields<'_>) -> Result<(String, u64), DecodeError> {
+    Ok((fields.text("counter name")?.to_owned(), fields.u64("counter")?))
 }

@@ -42,7 +42,7 @@ use crate::transaction::{
     Action, CompareTarget, Comparison, Condition, Conditions, Counts, Expiry, Results, Step, StepResult, Steps,
     Transaction, TransactionResult, Ttl, RESULTS_BYTES_MAX, STEPS_MAX,
 };
-use crate::wire::{bytes_len, put_bytes, put_count, Fields};
+use crate::wire::{bytes_len, next_checked, put_bytes, put_count, Fields};
 
 /// Bytes of a transaction before its conditions.
 const HEAD_BYTES: usize = 8;
@@ -253,13 +253,7 @@ impl<'a> Iterator for Conditions<'a> {
     type Item = Condition<'a>;
 
     fn next(&mut self) -> Option<Condition<'a>> {
-        if self.rest.is_empty() {
-            return None;
-        }
-        let mut fields = Fields::new(self.rest);
-        let condition = Condition::decode(&mut fields).expect(CHECKED);
-        self.rest = fields.rest();
-        Some(condition)
+        next_checked(&mut self.rest, Condition::decode, CHECKED)
     }
 }
 
@@ -267,13 +261,7 @@ impl<'a> Iterator for Steps<'a> {
     type Item = Step<'a>;
 
     fn next(&mut self) -> Option<Step<'a>> {
-        if self.rest.is_empty() {
-            return None;
-        }
-        let mut fields = Fields::new(self.rest);
-        let step = Step::decode(&mut fields).expect(CHECKED);
-        self.rest = fields.rest();
-        Some(step)
+        next_checked(&mut self.rest, Step::decode, CHECKED)
     }
 }
 
@@ -344,13 +332,7 @@ impl<'a> Iterator for Results<'a> {
     type Item = StepResult<'a>;
 
     fn next(&mut self) -> Option<StepResult<'a>> {
-        if self.encoded.is_empty() {
-            return None;
-        }
-        let mut fields = Fields::new(self.encoded);
-        let result = StepResult::decode(&mut fields).expect("results are checked when they are read");
-        self.encoded = fields.rest();
-        Some(result)
+        next_checked(&mut self.encoded, StepResult::decode, "results are checked when they are read")
     }
 }
 

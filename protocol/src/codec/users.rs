@@ -8,7 +8,7 @@ use crate::password::{PasswordHash, PASSWORD_HASH_BYTES};
 use crate::users::{
     is_name, Account, Grant, Rights, User, UserAction, UserChange, UserList, UserTable, DEFAULT_NAME, PREFIX_BYTES_MAX,
 };
-use crate::wire::{bytes_len, put_bytes, put_count, Fields};
+use crate::wire::{bytes_len, put_bytes, put_list, Fields};
 
 const ADD: u8 = 1;
 const REMOVE: u8 = 2;
@@ -73,19 +73,17 @@ impl User {
         out.put_u32_le(self.id.0);
         out.put_u8(self.has_password.into());
         put_bytes(out, self.name.as_bytes());
-        put_count(out, self.grants.len());
-        for grant in &self.grants {
+        put_list(out, &self.grants, |out, grant| {
             out.put_u8(grant.rights.0);
             put_bytes(out, &grant.prefix);
-        }
+        });
     }
 
     fn decode(fields: &mut Fields<'_>) -> Result<Self, DecodeError> {
         let (id, has_password) = (UserId(fields.u32("user")?), fields.boolean("has a password")?);
         let name = name(fields)?.to_owned();
-        let count = fields.count(GRANT_BYTES_MIN, "grants")?;
-        let grants = (0..count).map(|_| Ok(Grant { rights: rights(fields)?, prefix: prefix(fields)?.to_vec() }));
-        Ok(Self { id, name, has_password, grants: grants.collect::<Result<_, _>>()? })
+        let grant = |fields: &mut Fields<'_>| Ok(Grant { rights: rights(fields)?, prefix: prefix(fields)?.to_vec() });
+        Ok(Self { id, name, has_password, grants: fields.list(GRANT_BYTES_MIN, "grants", grant)? })
     }
 }
 
@@ -96,14 +94,12 @@ impl UserList {
 
     pub(super) fn encode(&self, out: &mut impl BufMut) {
         out.put_u32_le(self.caller.0);
-        put_count(out, self.users.len());
-        self.users.iter().for_each(|user| user.encode(out));
+        put_list(out, &self.users, |out, user| user.encode(out));
     }
 
     pub(super) fn decode(fields: &mut Fields<'_>) -> Result<Self, DecodeError> {
         let caller = UserId(fields.u32("caller")?);
-        let count = fields.count(USER_BYTES_MIN, "users")?;
-        Ok(Self { caller, users: (0..count).map(|_| User::decode(fields)).collect::<Result<_, _>>()? })
+        Ok(Self { caller, users: fields.list(USER_BYTES_MIN, "users", User::decode)? })
     }
 }
 
@@ -112,11 +108,10 @@ impl UserTable {
     pub fn encode(&self, out: &mut impl BufMut) {
         out.put_u64_le(self.revision.0);
         out.put_u32_le(self.next.0);
-        put_count(out, self.accounts.len());
-        for Account { user, password } in &self.accounts {
+        put_list(out, &self.accounts, |out, Account { user, password }| {
             user.encode(out);
             put_bytes(out, password.as_ref().map_or(&[], |hash| hash.as_bytes()));
-        }
+        });
     }
 
     /// Reads a whole table, and checks its order.

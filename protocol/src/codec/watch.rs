@@ -120,9 +120,8 @@ impl<'a> Events<'a> {
 
     /// Appends the events as a frame.
     pub fn encode(&self, out: &mut impl Out) {
-        let changes = |out: &mut Vec<u8>| self.changes.iter().for_each(|change| change.encode(out));
         let mut encoded = Vec::new();
-        changes(&mut encoded);
+        self.changes.iter().for_each(|change| change.encode(&mut encoded));
         Self::encode_changes(self.request, self.revision, self.part, self.changes.len(), &encoded, out);
     }
 
@@ -154,8 +153,7 @@ impl<'a> Events<'a> {
         let (request, revision) = (RequestId(fields.u64("request id")?), Index(fields.u64("revision")?));
         let part = Part::from_wire(fields.u8("part of a watch")?)?;
         fields.zeroes(3, "events reserved")?;
-        let count = fields.count(CHANGE_FIXED_BYTES + 12, "changes")?;
-        let changes = (0..count).map(|_| Change::decode(&mut fields)).collect::<Result<_, _>>()?;
+        let changes = fields.list(CHANGE_FIXED_BYTES + 12, "changes", Change::decode)?;
         fields.end()?;
         Ok(Self { request, revision, part, changes })
     }
