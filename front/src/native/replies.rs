@@ -38,21 +38,10 @@ impl FrontEnd {
                 body(out, request, revision, ReplyBody::KeyEnd(expiry))
             }
             Response::Transaction { held, revision, results } => {
-                let header = ReplyHeader {
-                    request,
-                    status: Status::Ok,
-                    reason: Reason::None,
-                    effect: Effect::Applied,
-                    revision,
-                };
+                let header = ReplyHeader { effect: Effect::Applied, ..ok_header(request, revision) };
                 let results = Some(Results::decode(results).expect("the state machine has encoded them"));
-                Reply {
-                    header,
-                    leader: None,
-                    body: ReplyBody::Decided(TransactionResult { held, results }),
-                    trailer: &[],
-                }
-                .encode(out);
+                let body = ReplyBody::Decided(TransactionResult { held, results });
+                Reply { header, leader: None, body, trailer: &[] }.encode(out);
             }
             Response::Page { page, expiries, revision } => {
                 let mut trailer = Vec::new();
@@ -293,8 +282,11 @@ pub(super) fn body(out: &mut Vec<u8>, request: RequestId, revision: Index, body:
 }
 
 fn with_trailer(out: &mut Vec<u8>, request: RequestId, revision: Index, body: ReplyBody<'_>, trailer: &[u8]) {
-    let header = ReplyHeader { request, status: Status::Ok, reason: Reason::None, effect: Effect::None, revision };
-    Reply { header, leader: None, body, trailer }.encode(out);
+    Reply { header: ok_header(request, revision), leader: None, body, trailer }.encode(out);
+}
+
+fn ok_header(request: RequestId, revision: Index) -> ReplyHeader {
+    ReplyHeader { request, status: Status::Ok, reason: Reason::None, effect: Effect::None, revision }
 }
 
 impl<'a> Plain<'a> {

@@ -12,8 +12,9 @@ use crate::resp::Arguments;
 use engine::kv::Users;
 
 /// The state of the login attempt made by the command at the front of the read buffer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Login {
+    #[default]
     None,
     Asked,
     Ended(Result<(), Reason>),
@@ -44,10 +45,6 @@ impl Call<'_, '_> {
                 Err(Halt::Step(Step::Waits))
             }
         }
-    }
-
-    pub(super) fn log_out(&mut self) {
-        self.turn.connection.caller.set_login(None);
     }
 
     #[inline]

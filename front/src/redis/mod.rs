@@ -55,9 +55,10 @@ use pipeline::Pipeline;
 use shape::Shape;
 
 /// The method by which a port directs its clients to the leader (C-69).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
     /// Writes are forwarded to the leader, and the Sentinel commands report its address.
+    #[default]
     Plain,
     /// Followers answer MOVED.
     Cluster,
@@ -117,7 +118,7 @@ struct Scratch {
 }
 
 /// The state of one connection.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Client {
     id: u64,
     mode: Mode,
@@ -166,8 +167,9 @@ struct Choices {
 
 /// A connection's read permit: confirmation that reading the local state is linearizable (C-18). The permit is valid for the commands that
 /// arrived before it was requested. The connection's next write invalidates the permit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Permit {
+    #[default]
     None,
     Asked,
     Granted,
@@ -237,28 +239,7 @@ impl FrontEnd {
     /// Registers a new connection from `address` and returns its state.
     pub(crate) fn open(&self, now: Time, mode: Mode, address: Option<SocketAddr>) -> Client {
         let address = address.map(|address| address.to_string()).unwrap_or_default();
-        Client {
-            id: locked(&self.shared.client_list).add(now, address),
-            mode,
-            parser: Parser::default(),
-            skipper: None,
-            choices: Choices::default(),
-            permit: Permit::None,
-            login: access::Login::None,
-            pipeline: Pipeline::default(),
-            writes: VecDeque::new(),
-            drains: false,
-            has_written: false,
-            has_lone_set: false,
-            has_large_write: false,
-            has_awaited_removal: false,
-            has_caught_up: false,
-            transaction: None,
-            watched: ProgramBuilder::default(),
-            walk: None,
-            subscriptions: Vec::new(),
-            held: 0,
-        }
+        Client { id: locked(&self.shared.client_list).add(now, address), mode, ..Client::default() }
     }
 
     /// Unregisters a closed connection.
