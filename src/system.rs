@@ -4,7 +4,6 @@
 use std::io;
 use std::mem::MaybeUninit;
 use std::os::unix::process::CommandExt as _;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use engine::limits;
 use engine::time::{Span, Time};
@@ -15,11 +14,6 @@ use rustix::time::{clock_gettime, ClockId};
 pub fn now() -> Time {
     let at = clock_gettime(ClockId::Boottime);
     Time(at.tv_sec as u64 * 1_000_000_000 + at.tv_nsec as u64)
-}
-
-/// Locks a mutex and ignores poisoning, because a panic exits the process.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Re-executes the program with the same command line and pid. Returns only on failure.

@@ -3,7 +3,6 @@
 use clap::Command;
 
 use super::settings::Settings;
-use super::source::variable;
 use crate::server::RELOADABLE;
 
 /// The documentation of one setting.
@@ -13,8 +12,6 @@ pub(super) struct Description {
     pub(super) help: String,
     /// The default: a literal value or a description.
     pub(super) default: Option<String>,
-    /// The value's placeholder in `--help`.
-    pub(super) form: String,
 }
 
 /// Example values for the settings that have no literal default.
@@ -58,9 +55,8 @@ pub(super) fn descriptions() -> Vec<Description> {
             Some((help, default)) => (help.to_owned(), Some(default.trim_end_matches(']').to_owned())),
             None => (help, None),
         };
-        let form = argument.get_value_names().and_then(|names| names.first()).map(ToString::to_string);
         let key = argument.get_long().expect("every setting has a long flag").to_owned();
-        Description { key, help, default, form: form.unwrap_or_default() }
+        Description { key, help, default }
     };
     command.get_arguments().map(describe).collect()
 }
@@ -80,7 +76,7 @@ impl Description {
         self.default.as_deref().filter(|default| !default.contains(' '))
     }
 
-    fn is_reloadable(&self) -> bool {
+    pub(super) fn is_reloadable(&self) -> bool {
         RELOADABLE.contains(&self.key.as_str())
     }
 }
@@ -121,23 +117,6 @@ fn example(description: &Description) -> &str {
     example
         .or(description.default_value())
         .expect("a setting without a default value has an example; add it to EXAMPLES")
-}
-
-/// Returns the table in docs/reference/settings.md.
-#[cfg_attr(not(test), allow(dead_code, reason = "the page is checked in; a test keeps it equal to this"))]
-pub(super) fn markdown() -> String {
-    let mut text = "| key | value | default | SIGHUP | description |\n|---|---|---|---|---|\n".to_owned();
-    for description in descriptions() {
-        let reloads = if description.is_reloadable() { "reloads" } else { "restart" };
-        let default = description.default.as_deref().unwrap_or("none");
-        let Description { key, form, help, .. } = &description;
-        text.push_str(&format!("| `{key}` | `{form}` | {default} | {reloads} | {help} |\n"));
-    }
-    text.push_str(&format!(
-        "\nEvery key is also a flag and a variable: `heartbeat` is `--heartbeat` and `{}`.\n",
-        variable("heartbeat")
-    ));
-    text
 }
 
 fn wrap(text: &str, width: usize) -> Vec<String> {

@@ -171,7 +171,7 @@ fn the_page_of_settings_is_up_to_date() {
     let (begin, end) = ("<!-- settings -->\n", "<!-- end of settings -->");
     let (before, rest) = page.split_once(begin).expect("a mark");
     let (table, after) = rest.split_once(end).expect("a mark");
-    let wanted = template::markdown();
+    let wanted = table_of_settings();
     if std::env::var_os("RAFTKV_BLESS").is_some() {
         std::fs::write(&path, format!("{before}{begin}{wanted}{end}{after}")).expect("written");
     } else {
@@ -387,4 +387,22 @@ fn a_node_waits_until_its_own_name_has_an_address() {
         when_names_are_known(|| Err(ConfigError::Refused("no".to_owned())), |_| {}, || panic!("it does not wait"));
     assert_eq!(refused.expect_err("at once").exit_code(), exit::REFUSED);
     assert_eq!(ConfigError::NotYet(String::new()).exit_code(), 75);
+}
+
+/// Returns the table in docs/reference/settings.md.
+fn table_of_settings() -> String {
+    let mut text = "| key | value | default | SIGHUP | description |\n|---|---|---|---|---|\n".to_owned();
+    let command = Settings::augment_args(clap::Command::new("serve"));
+    for (description, argument) in template::descriptions().into_iter().zip(command.get_arguments()) {
+        let form = &argument.get_value_names().expect("every setting has a placeholder")[0];
+        let reloads = if description.is_reloadable() { "reloads" } else { "restart" };
+        let default = description.default.as_deref().unwrap_or("none");
+        let template::Description { key, help, .. } = &description;
+        text.push_str(&format!("| `{key}` | `{form}` | {default} | {reloads} | {help} |\n"));
+    }
+    text.push_str(&format!(
+        "\nEvery key is also a flag and a variable: `heartbeat` is `--heartbeat` and `{}`.\n",
+        source::variable("heartbeat")
+    ));
+    text
 }

@@ -7,12 +7,12 @@ use std::sync::{Arc, Mutex};
 
 use log::{LevelFilter, Log, Metadata, Record};
 
+use super::lock;
 use super::names::NameBuffer;
 use super::queue::Queue;
 use super::record::{self, Line};
 use super::sinks::Sinks;
 use super::{Filter, FilterError, COUNTERS};
-use crate::system::lock;
 
 /// The path that lines take to the sinks.
 pub(super) enum Route {

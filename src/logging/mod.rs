@@ -32,11 +32,10 @@ mod writer;
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{LazyLock, Mutex, OnceLock};
+use std::sync::{LazyLock, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::background::Background;
-use crate::system::lock;
 pub use fatal::{
     exit_on_fatal_signals, exit_on_panic, exit_process, exit_process_immediately, flush_in_signal_handler,
     write_stderr, write_stderr_in_signal_handler, write_stderr_untruncated,
@@ -179,6 +178,11 @@ pub fn flush(stall_timeout: Duration) -> bool {
 fn now() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
+}
+
+/// Locks a mutex and ignores poisoning, because the panic hook exits the process.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

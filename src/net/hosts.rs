@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
-use crate::system::lock;
+use crate::logging::lock;
 
 /// The number of open connections per address. An address is removed when its count reaches zero. Each open and close takes the lock.
 type Counts = Arc<Mutex<BTreeMap<IpAddr, u32>>>;

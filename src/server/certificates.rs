@@ -14,10 +14,11 @@ use protocol::{ClusterId, NodeId};
 
 use super::process::Process;
 use super::settings::TlsConfig;
+use crate::logging::lock;
 use crate::logging::throttle::LogThrottle;
 use crate::net::stream::Stream;
 use crate::net::tls::{Contents, Credentials, FileError, Files, Mode};
-use crate::system::{self, lock};
+use crate::system;
 
 /// The credentials in use, shared by all threads that perform TLS handshakes.
 pub(super) struct Certificates {

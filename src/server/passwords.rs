@@ -16,8 +16,9 @@ use protocol::UserId;
 use ring::hmac;
 
 use super::process::Process;
+use crate::logging::lock;
 use crate::net::stream::{Origin, Remote, Stream};
-use crate::system::{self, lock};
+use crate::system;
 
 /// State shared by the passwords thread and the threads that request verifications.
 pub(super) struct Passwords {

@@ -238,7 +238,10 @@ pub enum Input {
     /// A peer's message, from an admitted connection.
     Peer(Envelope),
     /// A peer reports that a leader has accepted a node's process start. Delivered only from admitted connections (C-38).
-    StartReported { from: NodeId, report: StartReport },
+    StartReported {
+        from: NodeId,
+        report: StartReport,
+    },
     /// A peer connection is up: the peer's HELLO was admitted and ours was sent. A second connection replaces the first.
     Connected(Hello),
     /// The connection to the peer has closed.
@@ -570,38 +573,6 @@ impl Settings {
             incarnation: self.incarnation,
             tuning: self.tuning,
             seed: self.seed,
-        }
-    }
-
-    /// Settings with small limits and short timers.
-    #[cfg(test)]
-    pub(crate) fn for_tests() -> Self {
-        Self {
-            id: NodeId(0),
-            incarnation: Incarnation(1),
-            initial_members: Vec::new(),
-            cluster_if_formed: ClusterId(1),
-            joins: false,
-            life: Life::default(),
-            seen: Vec::new(),
-            replace_lost_after: None,
-            boot: 1,
-            seed: 1,
-            tuning: Tuning {
-                election_timeout_min: Span::millis(300),
-                heartbeat: Span::millis(50),
-                commit_notice: Span::ZERO,
-                append_bytes_max: 1 << 16,
-                inflight_bytes_max: 1 << 18,
-                inflight_messages_max: 16,
-                tail_bytes_max: 1 << 20,
-                uncommitted_bytes_max: 4096,
-                ..Tuning::default()
-            },
-            budgets: Budgets::UNLIMITED,
-            snapshot_log_bytes_min: u64::MAX,
-            snapshot_state_percent: 0,
-            snapshot_held_bytes_max: 1 << 20,
         }
     }
 }

@@ -10,7 +10,9 @@ use protocol::{Entry, EntryHeader, EntryId, EntryKind, Index, NodeId, RequestId,
 
 use super::*;
 use crate::kv::{Outcome, Retired};
+use crate::limits::memory::Budgets;
 use crate::limits::{VIEWS_MAX, VIEW_IDLE_MS};
+use crate::raft::Tuning;
 use crate::time::Span;
 
 mod changes;
@@ -575,4 +577,37 @@ fn a_non_founder_waits_for_its_admission_in_the_log_c32() {
         assert_eq!((effects.stop.take(), effects.messages.len()), (None, 0));
     }
     assert_eq!(replica.raft().expect("it is of the cluster").campaigns(), 0);
+}
+
+impl Settings {
+    /// Settings with small limits and short timers.
+    pub(crate) fn for_tests() -> Self {
+        Self {
+            id: NodeId(0),
+            incarnation: Incarnation(1),
+            initial_members: Vec::new(),
+            cluster_if_formed: ClusterId(1),
+            joins: false,
+            life: Default::default(),
+            seen: Vec::new(),
+            replace_lost_after: None,
+            boot: 1,
+            seed: 1,
+            tuning: Tuning {
+                election_timeout_min: Span::millis(300),
+                heartbeat: Span::millis(50),
+                commit_notice: Span::ZERO,
+                append_bytes_max: 1 << 16,
+                inflight_bytes_max: 1 << 18,
+                inflight_messages_max: 16,
+                tail_bytes_max: 1 << 20,
+                uncommitted_bytes_max: 4096,
+                ..Tuning::default()
+            },
+            budgets: Budgets::UNLIMITED,
+            snapshot_log_bytes_min: u64::MAX,
+            snapshot_state_percent: 0,
+            snapshot_held_bytes_max: 1 << 20,
+        }
+    }
 }

@@ -107,11 +107,6 @@ impl SnapshotSender {
         self.summary
     }
 
-    /// The size of the file in bytes.
-    pub fn total_bytes(&self) -> u64 {
-        self.summary.bytes
-    }
-
     /// Reads up to `max` bytes at `offset`. The result is shorter only at the end of the file. The receiver verifies the bytes, so they are not
     /// checked here.
     pub fn read_at(&self, offset: u64, max: usize) -> Result<Vec<u8>, SnapshotError> {

@@ -365,11 +365,6 @@ impl Wal {
         self.preparer.clone()
     }
 
-    /// Prepares the next segment on this thread, unless it is ready.
-    pub fn prepare_next(&mut self) -> Result<(), WalError> {
-        self.preparer.prepare()
-    }
-
     /// A handle that reads old entries on another thread.
     pub fn reader(&self) -> LogReader {
         LogReader { view: self.view.clone() }

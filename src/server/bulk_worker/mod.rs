@@ -141,11 +141,7 @@ impl BulkWorker {
         } else {
             Duration::ZERO
         };
-        if let Err(error) = self.place.wait.poll(events, Some(timeout)) {
-            assert!(error.kind() == std::io::ErrorKind::Interrupted, "the bulk worker cannot poll: {error}");
-            events.clear();
-        }
-        self.place.parking.awake();
+        self.place.poll(events, Some(timeout), "the bulk worker");
     }
 
     fn may_sleep(&self) -> bool {

@@ -67,14 +67,14 @@ fn a_snapshot_is_received_in_chunks_of_any_size() {
         let (_, restored) = snapshots.load_newest(Some(CLUSTER)).expect("good").expect("one");
         assert_eq!(state_of(restored), state);
     }
-    assert_eq!(serving.read_at(serving.total_bytes(), 100).expect("nothing is there"), Vec::<u8>::new());
+    assert_eq!(serving.read_at(serving.summary().bytes, 100).expect("nothing is there"), Vec::<u8>::new());
     assert_eq!(serving.read_at(u64::MAX, 100).expect("nothing is there"), Vec::<u8>::new());
 }
 
 #[test]
 fn an_interrupted_transfer_resumes() {
     let (_, serving, to, mut snapshots) = pair();
-    let half = serving.total_bytes() / 2;
+    let half = serving.summary().bytes / 2;
     let mut receiving = SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, offer(&serving.summary())).expect("new");
     while receiving.wants() < half {
         receiving.push(receiving.wants(), &serving.read_at(receiving.wants(), 50_000).unwrap()).expect("it is good");
@@ -92,7 +92,7 @@ fn an_interrupted_transfer_resumes() {
 fn a_garbled_part_is_received_again_from_there() {
     let (_, serving, to, mut snapshots) = pair();
     let mut receiving = SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, offer(&serving.summary())).expect("new");
-    let some = serving.total_bytes() as usize - 1_000;
+    let some = serving.summary().bytes as usize - 1_000;
     receiving.push(0, &serving.read_at(0, some).unwrap()).expect("it is good");
     drop(receiving);
     let part = dir().join(&names(&to.disk)[0]);

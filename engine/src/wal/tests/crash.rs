@@ -51,7 +51,7 @@ impl Scenario {
         self.rig.open()?;
         self.group(None, 4, 4, &[0, 40, 40])?;
         self.rig.wal().idle()?;
-        self.rig.wal().prepare_next()?;
+        self.rig.wal().preparer().prepare()?;
         self.group(None, 7, 4, &[800; 30])
     }
 

@@ -62,7 +62,7 @@ fn a_stale_recycled_segment_gives_nothing_t100() {
         rig.append(1, b"old");
     }
     let old = rig.disk.contents(&Rig::segment_path(1)).unwrap();
-    rig.wal().prepare_next().unwrap();
+    rig.wal().preparer().prepare().unwrap();
     let prepared = Rig::segment_path(rig.end().segment + 1);
     let own_header = rig.disk.contents(&prepared).unwrap();
     rig.disk.overwrite(&prepared, 0, &old);

@@ -63,7 +63,7 @@ fn run(steps: &[Step]) {
             Step::Idle => {
                 rig.wal().idle().unwrap();
             }
-            Step::Prepare => rig.wal().prepare_next().unwrap(),
+            Step::Prepare => rig.wal().preparer().prepare().unwrap(),
             Step::PrepareSome => rig.wal().preparer().step().unwrap(),
             Step::Restart => {
                 rig.entries = durable.clone();
@@ -247,7 +247,7 @@ fn an_entry_larger_than_a_segment_gets_a_segment_of_its_size() {
     let mut rig = Rig::new();
     rig.append(1, &vec![1; 3 * SEGMENT as usize]);
     rig.append(1, b"small");
-    rig.wal().prepare_next().unwrap();
+    rig.wal().preparer().prepare().unwrap();
     rig.append(1, &vec![2; 7 * SEGMENT as usize]);
     rig.reopen();
 }
