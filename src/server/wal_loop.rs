@@ -49,7 +49,7 @@ pub(super) struct WalLoop {
     appends: Receiver<Vec<Queued>>,
     persisted: Sender<Vec<Persisted>>,
     place: Place<Arc<ThreadPark>>,
-    /// Wakes the bulk worker when the next segment must be prepared.
+    /// Wakes the bulk worker when a segment must be prepared or recycled.
     bulk_worker: Arc<Parking>,
     recorder: Recorder,
     background: Background,
@@ -140,12 +140,6 @@ impl WalLoop {
         }
     }
 
-    fn shorten(&mut self) {
-        if let Err(error) = self.writer.shorten() {
-            self.is_full_or_fail(&error);
-        }
-    }
-
     /// Commits the group, returns its appends to the raft thread, and returns the completion time. If the disk is full, returns `None`
     /// and leaves the group unchanged.
     fn commit(&mut self, group: &mut Vec<InGroup>) -> Option<Time> {
@@ -172,7 +166,7 @@ impl WalLoop {
         }
         self.persisted
             .flush_deferrable(|batch| batch.iter().all(|persisted| persisted.waiting.is_empty()).then_some(0));
-        self.shorten();
+        self.writer.shorten().unwrap_or_else(|error| fail(&error));
         Some(end)
     }
 
@@ -190,7 +184,9 @@ impl WalLoop {
     /// Removes segments that snapshots cover, then sleeps before the write is retried.
     fn wait_for_space(&mut self) {
         self.persisted.flush();
-        self.shorten();
+        if let Err(error) = self.writer.free_space() {
+            self.is_full_or_fail(&error);
+        }
         let stop = &self.place.stop;
         if self.place.parking.may_sleep(|| !stop.is_asked()) {
             self.place.wait.sleep(Some(Duration::from_millis(limits::NO_SPACE_RETRY_MS)));

@@ -115,7 +115,7 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("raftkv-bench-limits-test-{}", std::process::id()));
         std::fs::create_dir_all(&dir).expect("a directory");
         let limit = appends(&dir, Duration::from_millis(50), 512, 2).expect("it can be measured");
-        let latencies = limit.latencies.expect("latencies");
+        let latencies = limit.latencies;
         assert!(!latencies.is_empty() && latencies.min() > 100, "{} of {}", limit.name, latencies.len());
         let bandwidth = sequential(&dir, Duration::from_millis(50), 64 * 1024).expect("it can be measured");
         assert!(bandwidth.numbers["bytes_per_second"].as_f64() > Some(0.0));

@@ -131,7 +131,7 @@ mod tests {
     fn round_trips_and_wakes_are_measured() {
         for measure in [round_trip, wake] {
             let limit = measure(Duration::from_millis(50)).expect("it can be measured");
-            let latencies = limit.latencies.expect("latencies");
+            let latencies = limit.latencies;
             assert!(!latencies.is_empty() && latencies.min() > 100, "{}: {}", limit.name, latencies.len());
         }
     }

@@ -191,7 +191,7 @@ mod switch {
         CompactedToNewest, "compacted-to-newest", "the log is compacted up to the newest snapshot, so the previous snapshot is useless as a fallback (C-5)";
         ConflictSurvivesInstall, "conflict-survives-install", "a follower keeps a log that conflicts with the snapshot that it has installed (C-5)";
         ConflictSurvivesStart, "conflict-survives-start", "a log that conflicts with the snapshot is kept at startup (C-5)";
-        ReplaySkipsCovered, "replay-skips-covered", "replay skips entries that the snapshot covers, so stale entries that they had overwritten reappear (C-5)";
+        ReplaySkipsCovered, "replay-skips-covered", "replay skips entries that the snapshot covers, so entries that a later leader had replaced reappear (C-5)";
         // TLS
         FirstByteMeansTls, "first-byte-means-tls", "a plaintext HELLO is mistaken for TLS if its first byte happens to be 0x16 (C-54)";
         DecryptedIsForgotten, "decrypted-is-forgotten", "a connection waits for its socket although decrypted bytes are still unread (C-55)";
@@ -222,6 +222,8 @@ mod switch {
         RetriedSync, "retried-sync", "a failed sync is retried and its success is trusted (C-6)";
         NoDirectorySync, "no-directory-sync", "the directory is not synced after a new log segment is created (C-2)";
         EntriesBeforeMeta, "entries-before-meta", "entries are written to the log before their term is stored on disk (C-7)";
+        SaltReused, "salt-reused", "all segments get the same salt, so the old records in a recycled file look valid (C-2)";
+        SpareNameNotSynced, "spare-name-not-synced", "the directory is not synced after an obsolete segment is renamed or deleted (C-5)";
         TornBodyAccepted, "torn-body-accepted", "the checksum of a log record's body is not verified (C-2)";
         DamageIsCut, "damage-is-cut", "a corrupt record in the synced part of the log is truncated as if it were an unfinished write (C-3)";
         OverwrittenIsRead, "overwritten-is-read", "a read of old entries from disk returns entries that were later overwritten (C-9)";

@@ -1,5 +1,5 @@
 //! The log writer. Queued appends form a group that costs one sync, and messages that depend on the sync are sent after it (C-10). Log files
-//! covered by durable snapshots are then removed (C-5). On a full disk the writer waits (C-41); on any other error the process exits (C-6).
+//! covered by durable snapshots are then released (C-5). On a full disk the writer waits (C-41); on any other error the process exits (C-6).
 
 use protocol::{Entry, Position};
 
@@ -51,8 +51,7 @@ impl LogWriter {
         Ok(synced)
     }
 
-    /// Removes at most one log file that a durable snapshot covers, so that the next group does not wait long. Call this after a
-    /// commit, and while the next commit waits for disk space.
+    /// Compacts the log and releases the segments that a durable snapshot covers, without any I/O. Call this after a commit.
     pub fn shorten(&mut self) -> Result<(), WalError> {
         if self.restarts {
             return Ok(());
@@ -60,7 +59,14 @@ impl LogWriter {
         if let Some(base) = self.compact.take() {
             self.wal.compact(base)?;
         }
-        self.wal.remove_oldest().map(drop)
+        self.wal.release_covered();
+        Ok(())
+    }
+
+    /// Deletes every log file that is no longer needed. Call this while a commit waits for disk space.
+    pub fn free_space(&mut self) -> Result<(), WalError> {
+        self.shorten()?;
+        self.wal.free_space()
     }
 
     /// When [`LogWriter::confirm`] is due, if nothing is committed meanwhile.

@@ -38,6 +38,8 @@ pub(super) struct Mark {
 pub(super) struct Marks {
     chunks: Vec<OnceLock<Box<[Slot]>>>,
     len: AtomicUsize,
+    /// The position of the newest mark that does not continue a run. All later marks have ascending indexes.
+    last_run: AtomicUsize,
 }
 
 /// A stored mark: the entry index, and the byte offset combined with the flags [`BASE_BIT`] and [`CONTINUES_BIT`].
@@ -48,7 +50,7 @@ impl Marks {
     pub(super) fn new(segment_bytes: u64) -> Marks {
         let most = ((segment_bytes - RECORDS_AT) / BASE_BYTES) as usize + 1; // no record that gets a mark is smaller
         let chunks = std::iter::repeat_with(OnceLock::new).take(most.div_ceil(CHUNK)).collect();
-        Marks { chunks, len: AtomicUsize::new(0) }
+        Marks { chunks, len: AtomicUsize::new(0), last_run: AtomicUsize::new(0) }
     }
 
     /// Writer only: records the entry at `offset`. `previous` is the index of the last recorded entry.
@@ -65,10 +67,21 @@ impl Marks {
         self.push(Mark { index, offset, is_base: true, continues: false });
     }
 
-    /// The marks, newest first.
-    pub(super) fn newest_first(&self) -> impl Iterator<Item = Mark> + '_ {
-        let len = self.len.load(Ordering::Acquire); // pairs with `push`
-        (0..len).rev().map(|at| self.at(at))
+    /// The marks that matter for finding the entry at `index`, newest first. Marks that only continue the newest run beyond `index` are
+    /// skipped by a binary search, so that a lookup in a long log does not visit every later mark.
+    pub(super) fn newest_first(&self, index: Index) -> impl Iterator<Item = Mark> + '_ {
+        // Pairs with `push`. `last_run` may belong to a mark beyond `end`, in which case nothing is skipped.
+        let mut end = self.len.load(Ordering::Acquire);
+        let mut kept = self.last_run.load(Ordering::Relaxed) + 1;
+        while kept < end {
+            let middle = kept + (end - kept) / 2;
+            if self.at(middle).index <= index {
+                kept = middle + 1;
+            } else {
+                end = middle;
+            }
+        }
+        (0..end).rev().map(|at| self.at(at))
     }
 
     /// The oldest mark.
@@ -102,6 +115,29 @@ impl Marks {
         index.store(mark.index.0, Ordering::Relaxed);
         let flags = u64::from(mark.is_base) * BASE_BIT + u64::from(mark.continues) * CONTINUES_BIT;
         offset.store(mark.offset + flags, Ordering::Relaxed);
+        if !mark.continues {
+            self.last_run.store(len, Ordering::Relaxed); // ordered by the store of `len`
+        }
         self.len.store(len + 1, Ordering::Release); // pairs with the readers' loads
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lookup_skips_the_later_marks_of_the_newest_run_but_not_its_beginning() {
+        let marks = Marks::new(1 << 20);
+        let mut previous = None;
+        for (position, index) in (1..=50).chain(20..=100).enumerate() {
+            marks.note_entry(
+                previous.replace(Index(index)),
+                Index(index),
+                RECORDS_AT + position as u64 * SPACING_BYTES,
+            );
+        }
+        let first_two = |index| marks.newest_first(Index(index)).take(2).map(|mark| mark.index.0).collect::<Vec<_>>();
+        assert_eq!([200, 60, 20, 5].map(first_two), [[100, 99], [60, 59], [20, 50], [20, 50]]);
     }
 }

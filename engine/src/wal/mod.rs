@@ -6,6 +6,7 @@
 //!   LOCK                      held while a server runs
 //!   meta-a, meta-b            term, vote, cluster and node identity; written one after the other
 //!   log-0000000000000001 ...  segments
+//!   log-spare-*.tmp           former segments, whose files will be reused
 //! ```
 
 use std::path::{Path, PathBuf};
@@ -28,6 +29,7 @@ mod prepare;
 mod reader;
 mod record;
 mod recovery;
+mod recycle;
 mod segment;
 #[cfg(test)]
 mod tests;
@@ -41,6 +43,7 @@ pub use prepare::Preparer;
 pub use reader::{LogReader, ReadResult};
 pub use record::VERSION as LOG_VERSION;
 
+use index::Mark;
 use meta::MetaFiles;
 use reader::View;
 use record::Owner;
@@ -328,7 +331,7 @@ impl Wal {
     }
 
     /// Compacts the log so that it begins after `base`. A durable snapshot must end at or after `base`. Readers no longer find the compacted
-    /// entries, and [`Wal::remove_oldest`] can delete their segments.
+    /// entries, and [`Wal::release_covered`] can release their segments.
     pub fn compact(&mut self, base: Position) -> Result<(), WalError> {
         self.refuse_if_poisoned()?;
         let last = self.writer.as_ref().map_or(Index(0), Writer::last);
@@ -347,12 +350,24 @@ impl Wal {
         Ok(())
     }
 
-    /// Deletes the oldest segment if all its entries are compacted (C-5), with one unlink and one directory sync. Returns true if a segment
-    /// was deleted.
-    pub fn remove_oldest(&mut self) -> Result<bool, WalError> {
+    /// Hands the segments whose entries are all compacted to the [`Preparer`], which recycles or deletes their files (C-5). Does no I/O.
+    pub fn release_covered(&mut self) {
+        let cut = self.view.cut();
+        // A log that was never compacted must stay complete, because there may be no snapshot.
+        let covers = |next: Mark| cut > Index(0) && next.index <= if next.is_base { cut } else { cut.next() };
+        while self.view.mark_after_oldest().is_some_and(covers) {
+            let oldest = self.view.remove_oldest().expect("it has a successor");
+            self.preparer.recycler().release(oldest, self.view.segment_count());
+        }
+    }
+
+    /// Deletes the files of all released segments and all spare files on this thread. Call this while a commit waits for disk space.
+    pub fn free_space(&mut self) -> Result<(), WalError> {
         self.refuse_if_poisoned()?;
-        let removed = self.remove_oldest_segment();
-        self.poison_on_error(removed)
+        let recycler = self.preparer.recycler();
+        recycler.set_disk_short(true);
+        let freed = std::iter::repeat_with(|| recycler.step()).find(|step| !matches!(step, Ok(true)));
+        self.poison_on_error(freed.transpose().map(drop))
     }
 
     /// The contents of the meta files.
@@ -360,7 +375,7 @@ impl Wal {
         self.meta.meta()
     }
 
-    /// A handle for preparing the next segment on another thread. If no thread does, the writer prepares the segment when it needs it.
+    /// A handle for preparing the next segment and recycling old ones on another thread. If no thread does, the writer prepares the segment when it needs it.
     pub fn preparer(&self) -> Preparer {
         self.preparer.clone()
     }
@@ -377,6 +392,7 @@ impl Wal {
 
     fn recover(&mut self, options: &Options) -> Result<Recovered, WalError> {
         segment::remove_unfinished(&self.disk, &self.dir)?;
+        self.preparer.recycler().adopt_spares()?;
         let mut segments = recovery::open_segments(&self.disk, &self.dir)?;
         let meta = self.meta.meta().clone();
         let Some(owner) = owner(&meta) else {
@@ -514,20 +530,6 @@ impl Wal {
         })?;
         self.writer = Some(writer);
         Ok(())
-    }
-
-    fn remove_oldest_segment(&mut self) -> Result<bool, WalError> {
-        let index = self.view.cut();
-        let Some((oldest, next)) = self.view.oldest() else { return Ok(false) };
-        // A log that was never compacted must stay complete, because there may be no snapshot.
-        let covered =
-            index > Index(0) && next.is_some_and(|mark| mark.index <= if mark.is_base { index } else { index.next() });
-        if covered {
-            crate::mark!("wal: segment removed");
-            self.remove_file(&oldest.path)?; // if the disk is too full for this, the segment and all later ones stay
-            self.view.remove_oldest();
-        }
-        Ok(covered)
     }
 
     fn remove_file(&self, path: &Path) -> Result<(), WalError> {

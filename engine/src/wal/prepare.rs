@@ -1,8 +1,9 @@
 //! Preparation of the next segment ahead of time (C-2). The bulk worker normally does this, and the writer does it if the worker is too late.
 //!
-//! The next segment is filled with zeroes in small steps, 1.5 times as fast as the log fills its current segment, so that no sync of the log
-//! waits long for the zeroes. Because the blocks are already written, later syncs need not update the file's extents. When group commits are
-//! large, the zeroes cost more than they save, so the blocks are allocated but not written (D-2).
+//! The file of an obsolete segment is reused if there is one (`recycle.rs`). A new file is filled with zeroes in small steps, 1.5 times as fast as
+//! the log fills its current segment, so that no sync of the log waits long for the zeroes. Because the blocks are already written, later
+//! syncs need not update the file's extents. When group commits are large, the zeroes cost more than they save, so the blocks are allocated
+//! but not written (D-2).
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,10 +14,11 @@ use crate::limits;
 use crate::random::SplitMix64;
 
 use super::record::{Owner, SegmentHeader, BATCH_BYTES, RECORDS_AT};
+use super::recycle::Recycler;
 use super::segment::{Active, Unfinished, SYNC_NEW};
 use super::{Options, WalError, Writes};
 
-/// Prepares the next segment, from any thread.
+/// Prepares the next segment and recycles obsolete ones, from any thread.
 #[derive(Clone, Debug)]
 pub struct Preparer {
     shared: Arc<Shared>,
@@ -28,6 +30,7 @@ struct Shared {
     dir: PathBuf,
     segment_bytes: u64,
     writes: Writes,
+    recycler: Recycler,
     /// All preparation runs under this lock, so a writer that needs the unfinished segment waits for the current step.
     next: Mutex<Next>,
     /// How many bytes of the next segment should be filled, and how many are. Both are hints, read without the lock.
@@ -69,6 +72,7 @@ impl Preparer {
     pub(super) fn new(disk: &Disk, dir: PathBuf, options: &Options, salts: SplitMix64) -> Preparer {
         let next = Mutex::new(Next { owner: None, sequence: 0, salts, unfinished: None, ready: None, full: None });
         let shared = Shared {
+            recycler: Recycler::new(disk, &dir, options.segment_bytes),
             disk: disk.clone(),
             dir,
             segment_bytes: options.segment_bytes,
@@ -82,18 +86,30 @@ impl Preparer {
         Preparer { shared: Arc::new(shared) }
     }
 
-    /// Whether preparation lags behind the log. If so, call [`Preparer::step`] on a thread that may block on the disk.
+    /// Whether there is work to do. If so, call [`Preparer::step`] on a thread that may block on the disk.
     pub fn needed(&self) -> bool {
+        self.lags() || self.shared.recycler.needed()
+    }
+
+    pub(super) fn recycler(&self) -> &Recycler {
+        &self.shared.recycler
+    }
+
+    /// Whether the preparation of the next segment lags behind the log.
+    fn lags(&self) -> bool {
         let Shared { wanted, filled, given_up, .. } = &*self.shared;
         // These are only hints. `step` checks again under the lock.
         filled.load(Ordering::Relaxed) < wanted.load(Ordering::Relaxed) && !given_up.load(Ordering::Relaxed)
     }
 
-    /// Drops the last full segment from the page cache, if there is one, and performs one step of preparation.
+    /// Drops the last full segment from the page cache, recycles one obsolete segment, and performs one step of preparation.
     ///
-    /// If the disk is full, [`Preparer::needed`] returns false until [`Preparer::try_again`] is called or the writer has created a segment
-    /// itself. After any other error the process must exit (C-6).
+    /// If the disk is full, preparation pauses until [`Preparer::try_again`] is called or the writer has created a segment itself. After any
+    /// other error the process must exit (C-6).
     pub fn step(&self) -> Result<(), WalError> {
+        if self.shared.recycler.needed() && self.shared.recycler.step()? && !self.lags() {
+            return Ok(());
+        }
         let mut next = self.lock();
         if let Some(full) = next.full.take() {
             drop(next); // the writer may need the next segment meanwhile
@@ -112,6 +128,11 @@ impl Preparer {
         self.shared.given_up.store(false, Ordering::Relaxed);
     }
 
+    /// Sets whether the disk is short of space. No spare files are kept while it is.
+    pub fn set_disk_short(&self, is_short: bool) {
+        self.shared.recycler.set_disk_short(is_short);
+    }
+
     fn prepare_step(&self, next: &mut Next) -> Result<(), WalError> {
         if next.owner.is_none() || next.ready.is_some() {
             self.note_filled(READY);
@@ -124,9 +145,12 @@ impl Preparer {
         let behind = self.shared.wanted.load(Ordering::Relaxed).saturating_sub(unfinished.filled());
         let step = behind.max(self.step_bytes()).min(STEP_BYTES_MAX).next_multiple_of(PAGE_BYTES);
         let are_groups_large = self.shared.group_bytes.load(Ordering::Relaxed) >= self.step_bytes() / 2;
-        if let Err(error) =
-            if are_groups_large { unfinished.allocate(step.max(8 * self.step_bytes())) } else { unfinished.fill(step) }
-        {
+        let advanced = match are_groups_large {
+            _ if unfinished.is_filled() => Ok(()),
+            true => unfinished.allocate(step.max(8 * self.step_bytes())),
+            false => unfinished.fill(step),
+        };
+        if let Err(error) = advanced {
             keep_if_usable(next, unfinished, &error);
             return Err(error);
         }
@@ -214,15 +238,24 @@ impl Preparer {
     fn begin(&self, next: &mut Next, item_bytes: u64, bytes_min: u64) -> Result<Unfinished, WalError> {
         let needed = (RECORDS_AT + BATCH_BYTES + item_bytes).next_multiple_of(PAGE_BYTES);
         let owner = next.owner.expect("segments are made for a formed cluster");
-        let header =
-            SegmentHeader { sequence: next.sequence, salt: next.salts.draw(), bytes: bytes_min.max(needed), owner };
-        Unfinished::begin(&self.shared.disk, &self.shared.dir, header, self.shared.writes)
+        let salt = sabotage!(SaltReused, next.salts.draw(), 1);
+        let header = SegmentHeader { sequence: next.sequence, salt, bytes: bytes_min.max(needed), owner };
+        let Shared { disk, dir, segment_bytes, writes, recycler, .. } = &*self.shared;
+        if needed <= *segment_bytes && recycler.move_spare_to(&Unfinished::path(dir))? && *writes == Writes::Direct {
+            if let Some(unfinished) = Unfinished::reuse(disk, dir, SegmentHeader { bytes: *segment_bytes, ..header })? {
+                crate::mark!("wal: segment recycled");
+                return Ok(unfinished);
+            }
+        }
+        Unfinished::begin(disk, dir, header, *writes)
     }
 
     /// Completes and opens the segment. If the disk is full, the next attempt resumes where this one stopped.
     fn finish(&self, next: &mut Next, mut unfinished: Unfinished) -> Result<Active, WalError> {
         match unfinished.complete(&self.shared.disk, &self.shared.dir) {
-            Ok(()) => unfinished.open(),
+            Ok(()) => unfinished.open().inspect(|active| {
+                self.shared.recycler.set_reusable(self.shared.writes == Writes::Direct && active.file.can_be_reused());
+            }),
             Err(error) => {
                 keep_if_usable(next, unfinished, &error);
                 Err(error)

@@ -66,11 +66,18 @@ impl View {
         self.segments.write().expect("no panic holds it").pop_front()
     }
 
-    /// The oldest segment, and the first mark in any later segment. Later segments without marks are skipped.
-    pub(super) fn oldest(&self) -> Option<(Arc<Segment>, Option<Mark>)> {
-        let segments = self.segments.read().expect("no panic holds it");
-        let next = segments.iter().skip(1).find_map(|segment| segment.marks.first());
-        Some((segments.front()?.clone(), next))
+    /// The first mark in any segment after the oldest.
+    pub(super) fn mark_after_oldest(&self) -> Option<Mark> {
+        self.segments.read().expect("no panic holds it").iter().skip(1).find_map(|segment| segment.marks.first())
+    }
+
+    pub(super) fn segment_count(&self) -> usize {
+        self.segments.read().expect("no panic holds it").len()
+    }
+
+    #[cfg(test)]
+    pub(super) fn oldest(&self) -> Option<Arc<Segment>> {
+        self.segments.read().expect("no panic holds it").front().cloned()
     }
 
     #[cfg(test)]
@@ -128,7 +135,7 @@ impl View {
         let segments = self.segments.read().expect("no panic holds it");
         let mut bound = Index(u64::MAX);
         for segment in segments.iter().rev() {
-            for mark in segment.marks.newest_first() {
+            for mark in segment.marks.newest_first(index) {
                 if mark.is_base {
                     return None;
                 }

@@ -1,6 +1,6 @@
 //! The on-disk format of a segment. This module works on byte slices and does no I/O.
 //!
-//! A segment is a page with its header, then records, each at a multiple of 8 bytes. The header is never rewritten.
+//! A segment is a page with its header, then records, each at a multiple of 8 bytes. The header changes only if the file is recycled.
 //!
 //! | offset | size | segment header |
 //! |---|---|---|
@@ -221,6 +221,18 @@ pub fn read_entry_header(segment: &[u8], salt: u64, offset: u64) -> Result<(Entr
     let header =
         EntryHeader::decode(header).map_err(|_| NotARecord("an entry header that this version cannot read"))?;
     Ok((header, offset + entry_bytes(header.body_len as usize)))
+}
+
+/// Whether a valid record header is at `offset`. An entry's body may still be incomplete.
+pub fn has_header(segment: &[u8], salt: u64, offset: u64) -> bool {
+    let rest = usize::try_from(offset).ok().and_then(|at| segment.get(at..)).unwrap_or(&[]);
+    let bytes = match rest.first_chunk::<4>() {
+        Some(ENTRY_MAGIC) => ENTRY_PREFIX_BYTES,
+        Some(BATCH_MAGIC) => BATCH_BYTES,
+        Some(BASE_MAGIC) => BASE_BYTES,
+        _ => return false,
+    };
+    sealed(rest, bytes, salt, offset).is_ok()
 }
 
 /// Finds the first valid Batch at or after offset `from`, and returns it with its offset (C-3).

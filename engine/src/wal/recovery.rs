@@ -283,9 +283,7 @@ impl Replay<'_> {
                 format!("{reason}, below offset {} of segment {}", synced_to.offset, synced_to.segment),
             )),
             _ => {
-                // Check two pages, because the first may have been lost entirely.
-                let following = segment.bytes().iter().skip(offset as usize);
-                self.is_torn = following.take(2 * PAGE_BYTES as usize).any(|byte| *byte != 0);
+                self.is_torn = is_written_from(segment, offset);
                 if self.is_torn {
                     crate::mark!("wal: torn end cut");
                 }
@@ -434,6 +432,15 @@ impl Replay<'_> {
         (self.tip.base, self.tip.base_known) = (snapshot, true);
         self.tail.drop_below(first);
     }
+}
+
+/// Whether the log wrote anything at or after `offset` of its last segment. A recycled file is full of older bytes, so those prove nothing.
+/// The evidence is a record with this segment's salt, or a byte in the rest of the page, which every complete write leaves zeroed.
+fn is_written_from(segment: &Segment, offset: u64) -> bool {
+    let (bytes, salt) = (segment.bytes(), segment.salt());
+    let rest_of_page = bytes.get(offset as usize..offset.next_multiple_of(PAGE_BYTES) as usize).unwrap_or_default();
+    rest_of_page.iter().any(|byte| *byte != 0)
+        || (offset..bytes.len() as u64).step_by(8).any(|at| record::has_header(bytes, salt, at))
 }
 
 /// The largest `synced_to` of the valid Batches at or after offset `from`.

@@ -49,7 +49,7 @@ pub(super) fn is_segment(name: &Path) -> bool {
     digits.is_some_and(|digits| digits.len() == 16 && digits.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// A segment being prepared: a file under a temporary name that is being filled with blocks that read as zeroes.
+/// A segment being prepared: a file under a temporary name, which is either recycled or being filled with blocks that read as zeroes.
 ///
 /// The file gets its final name only once it is durable, so a file with a segment's name and an invalid header is damaged.
 #[derive(Debug)]
@@ -70,13 +70,25 @@ impl Unfinished {
         header: SegmentHeader,
         writes: Writes,
     ) -> Result<Unfinished, WalError> {
-        let path = dir.join(UNFINISHED_NAME);
+        let path = Unfinished::path(dir);
         remove_unfinished(disk, dir)?;
         let mut file = disk.create(&path).map_err(WalError::io("create", &path))?;
         if writes == Writes::Direct {
             file.prefer_direct();
         }
         Ok(Unfinished { file, path, header, filled: 0, is_allocated: false })
+    }
+
+    pub(super) fn path(dir: &Path) -> PathBuf {
+        dir.join(UNFINISHED_NAME)
+    }
+
+    /// Starts from the spare file at [`Unfinished::path`], whose old records stay in place. They are invalid under the new header's salt (C-2).
+    /// Returns `None` if the file is unsuitable; [`Unfinished::begin`] then deletes it.
+    pub(super) fn reuse(disk: &Disk, dir: &Path, header: SegmentHeader) -> Result<Option<Unfinished>, WalError> {
+        let path = Unfinished::path(dir);
+        let file = disk.open_to_reuse(&path, header.bytes).map_err(WalError::io("open", &path))?;
+        Ok(file.map(|file| Unfinished { file, path, header, filled: header.bytes, is_allocated: true }))
     }
 
     /// The bytes filled so far.
@@ -181,7 +193,7 @@ fn read_once(file: &File, path: &Path) -> Result<(), WalError> {
 
 /// Removes the file left by an interrupted preparation, if any.
 pub(super) fn remove_unfinished(disk: &Disk, dir: &Path) -> Result<(), WalError> {
-    let unfinished = dir.join(UNFINISHED_NAME);
+    let unfinished = Unfinished::path(dir);
     match disk.unlink(&unfinished) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         result => result.map_err(WalError::io("remove", &unfinished)),

@@ -45,6 +45,9 @@ impl SpaceMonitor {
             if found.free > 0 {
                 self.preparer.try_again();
             }
+            // Spare log files go before writes have to be refused.
+            let is_tight = found.free.saturating_add(found.reserved) / 5 * 4 < found.enough();
+            self.preparer.set_disk_short(is_tight || found.capacity != Capacity::Enough);
             if found.capacity != self.reported {
                 self.report(found, shared);
             }

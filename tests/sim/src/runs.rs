@@ -71,6 +71,7 @@ const MARKS: &[&str] = &[
     "simulation: session expired with a retry under way",
     "simulation: sync failed",
     "simulation: transfer cut",
+    "wal: segment recycled",
     "wal: segment removed",
     "wal: segment rolled",
     "wal: torn end cut",

@@ -10,7 +10,7 @@ use engine::replica::{Change, Input, Mark, MemberChange, Stop};
 use engine::time::{Span, Time};
 use engine::wal::WalError;
 use protocol::format::Member;
-use protocol::message::{AppendEntries, Envelope, Message};
+use protocol::message::{AppendEntries, Capacity, Envelope, Message};
 use protocol::NodeId;
 
 use crate::checks::whole_log;
@@ -393,6 +393,7 @@ impl World {
     pub fn report_free_space(&mut self, id: u32) {
         if let Some(process) = self.nodes[id as usize].process.as_ref() {
             process.preparer.try_again();
+            process.preparer.set_disk_short(self.nodes[id as usize].capacity != Capacity::Enough);
         }
         self.input(id, Input::Capacity(self.nodes[id as usize].capacity));
     }
@@ -618,7 +619,7 @@ impl World {
                 engine::mark!("simulation: no space for the log");
                 // C-41: the disk is full, so the appends wait and more join them. Segments covered by snapshots are removed. Sometimes space
                 // is freed.
-                let joined = process.writer.shorten().and_then(|()| process.join_group());
+                let joined = process.writer.free_space().and_then(|()| process.join_group());
                 match joined {
                     Err(WalError::Disk(_)) if node.disk_fails => return self.crash(id, false, Span::millis(100)),
                     Err(error) if !error.is_no_space() => violated("a full disk harms no log", id, error),

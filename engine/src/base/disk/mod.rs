@@ -7,6 +7,7 @@
 use std::fmt;
 use std::io;
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::Arc;
@@ -220,6 +221,18 @@ impl Disk {
         Ok(self.file(inner))
     }
 
+    /// Opens an existing file to overwrite it with direct writes, and drops its cached pages. Returns `None` if the file does not have a
+    /// length of `bytes`, cannot be written directly, or has a second name, such as a hard link in a backup.
+    pub fn open_to_reuse(&self, path: &Path, bytes: u64) -> io::Result<Option<File>> {
+        let mut file = self.open(path)?;
+        file.uncache();
+        file.is_direct = match &file.inner {
+            FileInner::Real(file) => file.metadata()?.nlink() == 1 && direct::begin(file),
+            FileInner::Virtual(_) => true,
+        };
+        Ok((file.is_direct && file.size()? == bytes).then_some(file))
+    }
+
     /// Opens a file for reading only; it must exist.
     pub fn open_to_read(&self, path: &Path) -> io::Result<File> {
         let inner = match &self.inner {
@@ -345,6 +358,12 @@ impl File {
     /// Returns whether writes bypass the page cache.
     pub fn is_direct(&self) -> bool {
         self.is_direct
+    }
+
+    /// Returns whether [`Disk::open_to_reuse`] works for files like this one. Overwriting part of a page through the cache would first read
+    /// that page from the disk.
+    pub fn can_be_reused(&self) -> bool {
+        self.is_direct || matches!(self.inner, FileInner::Virtual(_))
     }
 
     /// Writes the append that `pages` holds. A direct write also overwrites the rest of the last page, so that part must lie within the

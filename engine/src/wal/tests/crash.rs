@@ -280,7 +280,7 @@ fn a_first_segment_that_is_made_again_is_the_only_one_c41() {
         rig.append(1, b"behind it");
         let header = rig.entries[0].header;
         rig.wal().compact(header.position()).unwrap();
-        assert!(!rig.wal().remove_oldest().unwrap(), "write {nth}");
+        assert!(!rig.remove_oldest(), "write {nth}");
         let recovered = rig.open().unwrap();
         assert_eq!(recovered.last, rig.entries[1].header.position());
     }

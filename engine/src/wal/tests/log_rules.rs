@@ -154,7 +154,7 @@ fn overwritten_entries_stay_gone_when_a_snapshot_covers_the_overwrite_c5() {
     // Delete the oldest segments one at a time. Recovery must find the same log after each step.
     loop {
         let removed_before = rig.disk.operations();
-        let Some((oldest, Some(next))) = rig.wal().view.oldest() else { break };
+        let (Some(oldest), Some(next)) = (rig.wal().view.oldest(), rig.wal().view.mark_after_oldest()) else { break };
         if next.index > Index(501) {
             break;
         }
@@ -182,14 +182,14 @@ fn overwritten_entries_stay_gone_when_a_snapshot_covers_the_overwrite_c5() {
 #[test]
 fn segments_are_deleted_when_a_snapshot_covers_them_c5() {
     let (mut rig, snapshot) = rig_of_c5();
-    assert!(!rig.wal().remove_oldest().unwrap(), "without a snapshot");
+    assert!(!rig.remove_oldest(), "without a snapshot");
     rig.wal().compact(snapshot).unwrap();
     let reader = rig.wal().reader();
     let mut removed = 0;
     loop {
         let read = reader.read(Index(2), 100, rig.entries[0].header.id, None).unwrap();
         assert_eq!(read, ReadResult::Compacted, "whether its file is still there or not");
-        if !rig.wal().remove_oldest().unwrap() {
+        if !rig.remove_oldest() {
             break;
         }
         removed += 1;
@@ -272,7 +272,7 @@ fn empty_segments_are_deleted_with_earlier_ones_c5() {
     // Recovery must find the same log after each step. After some steps the oldest segment is empty.
     let (mut removed, mut began_empty) = (0, 0);
     loop {
-        let removes = rig.wal().remove_oldest().unwrap();
+        let removes = rig.remove_oldest();
         rig.disk.power_cut(1);
         let recovered = rig.open().unwrap();
         assert_eq!(recovered.last, header_of(&rig, 240).position());
@@ -285,10 +285,10 @@ fn empty_segments_are_deleted_with_earlier_ones_c5() {
             break;
         }
         removed += 1;
-        let oldest = rig.wal().view.oldest().unwrap().0;
+        let oldest = rig.wal().view.oldest().unwrap();
         began_empty += usize::from(oldest.marks.first().is_none());
     }
-    let oldest = rig.wal().view.oldest().unwrap().0.header.sequence;
+    let oldest = rig.wal().view.oldest().unwrap().header.sequence;
     assert!(
         oldest >= after_empty_starts && began_empty >= 2 && removed > 4,
         "{oldest} {after_empty_starts} {began_empty} {removed}"
@@ -314,7 +314,7 @@ fn compacted_terms_take_no_memory() {
         let base = base_at(&rig, (term as usize).saturating_sub(9).max(1));
         rig.wal().compact(base).unwrap();
         rig.options.snapshot = Some(base);
-        rig.wal().remove_oldest().unwrap();
+        rig.remove_oldest();
         let runs = rig.wal().writer.as_ref().unwrap().runs();
         assert!(runs <= 10, "{runs} terms are remembered after {term}");
     }
@@ -340,7 +340,7 @@ fn a_log_gap_at_restart_is_refused_t88() {
     }
     let (snapshot, later) = (base_at(&rig, 20), base_at(&rig, 120));
     rig.wal().compact(later).unwrap();
-    while rig.wal().remove_oldest().unwrap() {}
+    while rig.remove_oldest() {}
     for refused in [Some(snapshot), None] {
         rig.options.snapshot = refused;
         let error = rig.open().unwrap_err();
@@ -358,7 +358,7 @@ fn the_log_reaches_back_to_the_older_of_two_snapshots_c5() {
     let (mut rig, newer) = rig_of_c5();
     let older = base_at(&rig, 430);
     rig.wal().compact(older).unwrap();
-    while rig.wal().remove_oldest().unwrap() {}
+    while rig.remove_oldest() {}
     for snapshot in [newer, older] {
         rig.options.snapshot = Some(snapshot);
         let recovered = rig.open().unwrap();
@@ -386,19 +386,19 @@ fn recovery_keeps_the_entries_that_the_older_snapshot_needs_c5() {
     }
     let (older, newer) = (base_at(&rig, 210), base_at(&rig, 450));
     rig.wal().compact(older).unwrap();
-    while rig.wal().remove_oldest().unwrap() {}
+    while rig.remove_oldest() {}
     for start in 0..3 {
         rig.options.snapshot = Some(newer);
         assert_eq!(rig.open().unwrap().base.id, newer.id, "what is before cannot be verified");
-        assert!(!rig.wal().remove_oldest().unwrap(), "start {start}");
+        assert!(!rig.remove_oldest(), "start {start}");
         rig.options.snapshot = Some(older);
         assert_eq!(rig.open().unwrap().last.id.index, Index(500), "the older one reaches the log");
-        assert!(!rig.wal().remove_oldest().unwrap(), "start {start}");
+        assert!(!rig.remove_oldest(), "start {start}");
     }
     rig.options.snapshot = Some(newer);
     rig.open().unwrap();
     rig.wal().compact(newer).unwrap();
-    assert!(rig.wal().remove_oldest().unwrap(), "there is a third one by now");
+    assert!(rig.remove_oldest(), "there is a third one by now");
 }
 
 #[test]
@@ -583,8 +583,8 @@ fn the_entry_after_the_base_is_readable_during_compaction_c9() {
                 let base = header.position();
                 aim(base);
                 rig.wal().compact(base).unwrap();
-                while rig.wal().remove_oldest().unwrap() {}
-                assert!(round < 10 || rig.wal().view.oldest().unwrap().0.header.sequence > 3);
+                while rig.remove_oldest() {}
+                assert!(round < 10 || rig.wal().view.oldest().unwrap().header.sequence > 3);
             }
         },
     );

@@ -16,6 +16,7 @@ mod meta_rules;
 mod model;
 mod preparation;
 mod real_disk;
+mod recycling;
 mod torn;
 
 const CLUSTER: ClusterId = ClusterId(77);
@@ -101,6 +102,12 @@ impl Rig {
     fn append(&mut self, term: u64, body: &[u8]) {
         self.push(self.entries.len() as u64, term, body);
         self.wal().commit().unwrap();
+    }
+
+    /// Takes the oldest segment out of the log if compaction covers it. Returns false if there was nothing to do.
+    fn remove_oldest(&mut self) -> bool {
+        self.wal().release_covered();
+        self.wal().preparer.recycler().step().unwrap()
     }
 
     fn check(&mut self, recovered: &Recovered) {

@@ -1,0 +1,202 @@
+//! Reuse of the files of obsolete segments.
+
+use super::*;
+
+/// All entries have the same size, so the records of a file's earlier use lie exactly where new records would.
+const BODY: [u8; 920] = [7; 920];
+
+impl Rig {
+    /// Appends 50 entries, and does the bulk worker's part after each commit.
+    fn write(&mut self, acknowledged: &mut usize) -> Result<(), WalError> {
+        for _ in 0..50 {
+            let entry = self.next(self.entries.len() as u64, 1, &BODY);
+            self.wal().push(None, None, &[entry])?;
+            self.wal().commit()?;
+            *acknowledged = self.entries.len();
+            self.wal().release_covered();
+            while self.wal().preparer.needed() {
+                self.wal().preparer.step()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes and takes a snapshot. As on a real node, the log is compacted up to the previous snapshot.
+    fn cycle(&mut self, acknowledged: &mut usize) -> Result<(), WalError> {
+        self.write(acknowledged)?;
+        let previous = self.options.snapshot.replace(self.entries.last().unwrap().header.position());
+        previous.map_or(Ok(()), |previous| self.wal().compact(previous))
+    }
+
+    fn after_cycles(cycles: usize) -> Rig {
+        let mut rig = Rig::new();
+        (0..cycles).for_each(|_| rig.cycle(&mut 0).unwrap());
+        rig
+    }
+
+    fn spares(&self) -> usize {
+        self.disk.files().iter().filter(|(path, _)| path.to_string_lossy().contains("log-spare-")).count()
+    }
+
+    /// Releases and retires all segments that compaction covers, and returns the number of spare files.
+    fn retire_all(&mut self) -> usize {
+        while self.remove_oldest() {}
+        self.spares()
+    }
+}
+
+/// Crashes at every disk operation of two cycles that recycle files. Returns the first violation.
+fn crash_everywhere() -> Result<(), String> {
+    let begin = Rig::after_cycles(3).disk.operations();
+    let end = Rig::after_cycles(5).disk.operations();
+    for operation in begin + 1..=end {
+        let mut rig = Rig::after_cycles(3);
+        let mut acknowledged = rig.entries.len();
+        rig.disk.crash_at(operation);
+        assert!((0..2).try_for_each(|_| rig.cycle(&mut acknowledged)).is_err());
+        rig.wal = None;
+        for seed in 0..4 {
+            let disk = rig.disk.duplicate();
+            // Seed 0 is a kill -9, which keeps the page cache.
+            let _unsynced_pages = (seed > 0).then(|| disk.power_cut(operation * 10 + seed));
+            check_restart(&rig, disk, acknowledged)
+                .map_err(|why| format!("operation {operation}, seed {seed}: {why}"))?;
+        }
+    }
+    Ok(())
+}
+
+/// Recovers the log of `crashed` from `disk`, writes on, and recovers again after a second power cut.
+fn check_restart(crashed: &Rig, disk: VirtualDisk, mut acknowledged: usize) -> Result<(), String> {
+    let mut rig =
+        Rig { options: crashed.options.clone(), entries: crashed.entries.clone(), starts: 50, ..Rig::on(disk) };
+    for goes_on in [true, false] {
+        let recovered = rig.open().map_err(|error| error.to_string())?;
+        let (base, last) = (recovered.base.id.index.0 as usize, recovered.last.id.index.0 as usize);
+        if last < acknowledged || rig.entries.get(base..last) != Some(&recovered.tail) {
+            return Err(format!("entries {base} to {last} were found, and {acknowledged} were acknowledged"));
+        }
+        if goes_on {
+            rig.entries.truncate(last);
+            rig.write(&mut acknowledged).map_err(|error| error.to_string())?;
+            rig.disk.power_cut(7);
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_crash_at_each_operation_of_recycling_loses_nothing_c2() {
+    assert_eq!(crash_everywhere(), Ok(()));
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn the_crashes_find_the_planted_bugs_of_recycling_c2() {
+    use crate::sabotage::{arm, Bug};
+    for bug in [Bug::SaltReused, Bug::SpareNameNotSynced] {
+        arm(Some(bug));
+        let found = crash_everywhere();
+        arm(None);
+        assert!(found.is_err(), "{bug:?}");
+    }
+}
+
+#[test]
+fn a_steady_log_writes_no_zeroes_and_keeps_its_number_of_files() {
+    let mut rig = Rig::after_cycles(6);
+    let (files, before) = (rig.disk.files().len(), rig.wal().disk.counters());
+    (0..10).for_each(|_| rig.cycle(&mut 0).unwrap());
+    assert!(rig.disk.files().len() <= files + 1, "{:?}", rig.disk.files());
+    let writes = rig.wal().disk.counters().writes - before.writes;
+    let segments = rig.end().segment - Rig::after_cycles(6).end().segment;
+    assert_eq!(writes, 500 + segments, "one write for each commit, and one for each header");
+}
+
+#[test]
+fn compaction_costs_the_writer_no_disk_operation() {
+    let mut rig = Rig::after_cycles(2);
+    let operations = rig.disk.operations();
+    rig.wal().release_covered();
+    assert_eq!(rig.disk.operations(), operations);
+    assert!(rig.retire_all() > 0);
+}
+
+#[test]
+fn a_file_that_a_reader_still_maps_is_not_reused_c2() {
+    let mut rig = Rig::new();
+    let held = rig.wal().view.newest().unwrap();
+    rig.cycle(&mut 0).unwrap();
+    let bytes = held.bytes().to_vec();
+    (0..3).for_each(|_| rig.cycle(&mut 0).unwrap());
+    assert!(held.bytes() == bytes && rig.disk.contents(&held.path).is_none());
+}
+
+#[test]
+fn spare_files_survive_a_restart_and_go_when_space_is_short_c41() {
+    let mut rig = Rig::after_cycles(2);
+    let spares = rig.retire_all();
+    rig.disk.set_free_space(Some(0));
+    rig.open().unwrap();
+    assert!(spares > 1 && rig.spares() == spares - 1, "the start's new segment is made from one");
+    rig.wal().preparer.set_disk_short(true);
+    assert_eq!(rig.retire_all(), 0);
+
+    let mut rig = Rig::after_cycles(2);
+    rig.retire_all();
+    rig.wal().free_space().unwrap();
+    assert_eq!(rig.spares(), 0);
+}
+
+#[test]
+fn a_log_that_is_written_through_the_cache_keeps_no_spare_files() {
+    let mut rig = Rig::new();
+    rig.options.writes = Writes::Cached;
+    rig.reopen();
+    (0..2).for_each(|_| rig.cycle(&mut 0).unwrap());
+    assert_eq!(rig.retire_all(), 0);
+}
+
+/// A node whose log is too short rejoins by itself only if the log's end is damaged (C-34). Old bytes must not pass for such damage.
+#[test]
+fn old_records_after_the_end_are_no_torn_tail_but_a_damaged_last_write_is_c3() {
+    let mut rig = Rig::after_cycles(5);
+    assert!(rig.wal().writes() == Some(Writes::Direct), "the file is a recycled one");
+    let start = rig.end();
+    rig.append(1, &BODY);
+    let end = rig.end();
+    assert_eq!(start.segment, end.segment);
+    for damaged in [None, Some(start.offset), Some(start.offset + 90), Some(end.offset - 20)] {
+        let mut copy = Rig { options: rig.options.clone(), starts: 50, ..Rig::on(rig.disk.duplicate()) };
+        damaged.into_iter().for_each(|offset| copy.disk.flip_bits(&Rig::segment_path(end.segment), offset, 1));
+        assert_eq!(copy.open().unwrap().is_torn, damaged.is_some(), "{damaged:?}");
+    }
+}
+
+#[test]
+fn real_files_are_reused_unless_they_have_a_second_name_c2() {
+    let dir = tempfile::tempdir().unwrap();
+    if !disk::expects_direct(dir.path()) {
+        return;
+    }
+    let inode = |path: &Path| std::os::unix::fs::MetadataExt::ino(&path.metadata().unwrap());
+    let segment = |sequence| dir.path().join(segment::file_name(sequence));
+    let mut rig = Rig::on(VirtualDisk::new());
+    let open =
+        |rig: &Rig, random| Wal::open(&Disk::real(), dir.path(), Options { random, ..rig.options.clone() }).unwrap();
+    rig.wal = Some(open(&rig, 1).0);
+    rig.wal().push(None, Some(&identity()), &[]).unwrap();
+    rig.wal().commit().unwrap();
+    (0..2).for_each(|_| rig.cycle(&mut 0).unwrap());
+    let backup = dir.path().join("backup");
+    std::fs::hard_link(segment(1), &backup).unwrap();
+    // The open handle keeps the inode's number from being given to a new file.
+    let (saved, _open, second) = (std::fs::read(&backup).unwrap(), std::fs::File::open(segment(2)), inode(&segment(2)));
+    rig.cycle(&mut 0).unwrap();
+    assert!((3..=rig.end().segment).any(|sequence| segment(sequence).exists() && inode(&segment(sequence)) == second));
+    (0..3).for_each(|_| rig.cycle(&mut 0).unwrap());
+    assert!(std::fs::read(&backup).unwrap() == saved);
+    rig.wal = None;
+    let (_, recovered) = open(&rig, 2);
+    assert!(!recovered.is_torn && recovered.tail.len() >= 50 && rig.entries.ends_with(&recovered.tail));
+}
