@@ -141,6 +141,17 @@ fn a_follower_whose_entries_are_gone_comes_back_through_a_snapshot() {
     assert!((1..3).all(|node| cluster.local_export(node) == first), "a restart changes nothing");
 }
 
+/// The last writes are a tenth of the state, so a busy node would take no snapshot yet.
+#[test]
+fn an_idle_node_takes_a_snapshot_without_any_further_request() {
+    let cluster = cluster("snapshot-idle", 1, &["--snapshot-log-bytes", "128KiB"]);
+    fill(&cluster, 1000);
+    let by_hand = format!("snapshot-{:016x}", take(&cluster, 0));
+    fill(&cluster, 100);
+    let is_newer = |name: &String| name.starts_with("snapshot-") && !name.contains('.') && *name > by_hand;
+    wait_for(LONG, "a newer snapshot", || names(&cluster.data(0)).into_iter().find(is_newer));
+}
+
 /// The receiver is killed during a transfer, and does not fetch again what it already has.
 #[test]
 fn a_killed_receiver_resumes_the_transfer() {

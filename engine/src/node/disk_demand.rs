@@ -6,8 +6,7 @@ use crate::space::Demand;
 /// The inputs for the disk space reserve. `kept` is the size of the existing snapshots, `unfinished` the size of the snapshot in progress,
 /// and `log_bytes_min` the minimum log size between two snapshots, all in bytes.
 pub fn demand(state: StateSize, kept: u64, unfinished: u64, log_bytes_min: u64) -> Demand {
-    let due = log_bytes_min.max(state.bytes);
-    let is_snapshot_near = kept > 0 || state.log_bytes >= due / 2;
+    let is_snapshot_near = kept > 0 || state.log_bytes >= log_bytes_min / 2;
     Demand { state: state.bytes, snapshots: kept, unfinished, is_snapshot_near }
 }
 

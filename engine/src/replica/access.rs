@@ -53,8 +53,8 @@ impl PublishedUsers {
 }
 
 impl Replica {
-    /// Publishes the user table at startup, including changes that are logged but not applied yet. The state machine alone is not enough: until
-    /// a leader reports the commit index it holds only the last snapshot, where the user `default` may have permissions that were since revoked.
+    /// Publishes the user table at startup, including changes that are logged but not applied yet. The state machine holds only the last
+    /// snapshot until a leader reports the commit index. In that snapshot, the user `default` may have permissions that were since revoked.
     pub(super) fn predict_users(&mut self, logged: &[protocol::Entry]) {
         if let Some(users) = sabotage!(StartForgetsUsers, self.store.predict_users(logged), None) {
             self.known_users = self.published.users.set(Arc::new(users), true);

@@ -51,7 +51,7 @@ pub struct Settings {
     pub budgets: Budgets,
     /// The minimum number of log bytes between two snapshots.
     pub snapshot_log_bytes_min: u64,
-    /// The minimum log size between two snapshots, as a percentage of the state size. The larger of the two minimums applies.
+    /// A snapshot is due once replaying the log would take this percentage of the time needed to load the state.
     pub snapshot_state_percent: u64,
     /// The bytes of old key versions that a snapshot may keep in memory before writes pause. Applies to snapshots that cannot be abandoned (C-21).
     pub snapshot_held_bytes_max: u64,

@@ -84,7 +84,7 @@ struct Gathering {
     until: Time,
     /// How long the preceding group took to commit.
     commit: Span,
-    /// Writes that arrived during that commit.
+    /// Writes that arrived while the preceding group was being committed.
     early: usize,
     /// The wait ends when this many writes are queued, including the `early` ones.
     expected: usize,

@@ -41,6 +41,7 @@ mod refusal;
 mod relay;
 mod requests;
 mod session_offers;
+mod snapshot_schedule;
 mod snapshots;
 mod stale_disks;
 mod start_records;

@@ -1,4 +1,4 @@
-//! The replica's snapshots: decides when to take one and captures its contents (C-21, C-22), and installs a fetched snapshot in
+//! The replica's snapshots: starts one when it is due and captures its contents (C-21, C-22), and installs a fetched snapshot in
 //! place of the state machine (C-19, C-23).
 
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use protocol::{Entry, Index, LogTime, Position};
 use super::effects::{
     Completion, Effects, FetchSnapshot, Mark, NotTaken, ReplyTo, SnapshotFile, Stop, TakeSnapshot, WriteResult,
 };
+use super::snapshot_schedule::{Replay, Schedule, Threshold};
 use super::{Phase, Replica, StateSize};
 use crate::exit;
 use crate::kv::{Contents, Restored};
@@ -29,8 +30,9 @@ pub(super) struct Snapshots {
     newest: Option<SnapshotFile>,
     /// The newest snapshot was found damaged and has not been replaced yet.
     damaged: bool,
-    /// Bytes of entries applied since the newest snapshot, finished or in progress, was started.
-    log_bytes: u64,
+    /// The entries applied since the newest snapshot, finished or in progress, was started.
+    replay: Replay,
+    schedule: Schedule,
     taking: Option<ActiveSnapshot>,
     /// The number of snapshots abandoned since the last successful one.
     abandoned: u32,
@@ -53,8 +55,8 @@ pub(super) struct Snapshots {
 struct ActiveSnapshot {
     view: ViewId,
     is_blocking: bool,
-    /// The log bytes to add back to the counter if the snapshot fails.
-    log_bytes: u64,
+    /// The entries that a start must still replay if the snapshot fails.
+    replay: Replay,
     askers: Vec<Waiter>,
     /// An installed snapshot has replaced the state, so this snapshot does not become the newest even if it succeeds.
     is_superseded: bool,
@@ -80,13 +82,13 @@ impl Snapshots {
     /// The [`StateSize`] to publish for a state of `bytes` bytes.
     pub(super) fn size(&self, bytes: u64) -> StateSize {
         let snapshot = self.newest.map_or(Index(0), |newest| newest.position.id.index);
-        StateSize { bytes, snapshot, log_bytes: self.log_bytes }
+        StateSize { bytes, snapshot, log_bytes: self.replay.bytes }
     }
 
     pub(super) fn next_deadline(&self) -> Time {
         let askers = self.asked.iter().chain(self.taking.iter().flat_map(|taking| &taking.askers));
         let next = askers.map(|asker| asker.deadline).min().unwrap_or(Time::NEVER);
-        self.not_before.into_iter().chain(self.retry_at).fold(next, Time::min)
+        self.not_before.into_iter().chain(self.retry_at).chain(self.schedule.next_deadline()).fold(next, Time::min)
     }
 
     /// Retries a failed snapshot without waiting for its retry time, because disk space is available again.
@@ -111,7 +113,7 @@ impl Replica {
     /// Counts an applied entry towards the next snapshot.
     pub(super) fn note_applied(&mut self, entry: &Entry) {
         self.snapshots.applied = entry.header.position();
-        self.snapshots.log_bytes += entry.encoded_len() as u64;
+        self.snapshots.replay += Replay { entries: 1, bytes: entry.encoded_len() as u64 };
     }
 
     /// Handles a client's request for a snapshot of everything applied so far.
@@ -125,7 +127,7 @@ impl Replica {
         }
     }
 
-    /// Starts a snapshot if enough was logged since the last one, or a client has requested one.
+    /// Starts a snapshot if the [`Schedule`] says that one is due, or a client has requested one.
     pub(super) fn take_snapshot_if_due(&mut self, now: Time, effects: &mut Effects) {
         sabotage!(SessionsCapturedLate: { self.capture_late(effects) });
         self.answer_with_newest();
@@ -133,21 +135,22 @@ impl Replica {
         snapshots.not_before = snapshots.not_before.filter(|not_before| now < *not_before);
         let empty = snapshots.applied.id.index == Index(0);
         if snapshots.taking.is_some() || empty || snapshots.not_before.is_some() || effects.stop.is_some() {
-            return;
+            return snapshots.schedule.pause();
         }
         let bytes = self.store.bytes() + self.store.sessions().bytes();
-        let state = bytes.saturating_mul(self.settings.snapshot_state_percent) / 100;
-        let due = self.settings.snapshot_log_bytes_min.max(state);
+        let threshold = Threshold {
+            log_bytes: self.settings.snapshot_log_bytes_min,
+            load_cost: bytes.saturating_mul(self.settings.snapshot_state_percent) / 100,
+        };
         snapshots.is_forced |= snapshots.retry_at.take_if(|at| *at <= now).is_some();
-        // When disk space is low, the log must be compacted sooner.
-        let due_now = if self.capacity.is_disk_short() { due / limits::SNAPSHOT_SHORT_SHARE } else { due };
-        let enough = snapshots.damaged || snapshots.is_forced || snapshots.log_bytes >= due_now;
+        let is_due = snapshots.schedule.is_due(now, snapshots.replay, threshold, self.capacity.is_disk_short());
+        let enough = snapshots.damaged || snapshots.is_forced || is_due;
         if !enough && snapshots.asked.is_empty() {
             return;
         }
         // The other nodes may commit entries that are not durable here yet. After a power loss the log would restart after a snapshot of those
         // entries, and that one file would be their only local copy (C-5). So wait for the disk, unless it is always behind.
-        if self.is_ahead_of_disk() && self.snapshots.log_bytes < due.saturating_mul(2) {
+        if self.is_ahead_of_disk() && !threshold.is_far_exceeded_by(self.snapshots.replay) {
             return;
         }
         let is_blocking = self.snapshots.abandoned >= ABANDONED_MAX;
@@ -168,9 +171,9 @@ impl Replica {
         };
         assert_eq!(contents.position.id.index, self.store.applied(), "a view shows what is published");
         (self.snapshots.is_forced, self.snapshots.retry_at) = (false, None); // this snapshot serves as the retry
-        let log_bytes = std::mem::take(&mut self.snapshots.log_bytes);
+        let replay = std::mem::take(&mut self.snapshots.replay);
         let askers = std::mem::take(&mut self.snapshots.asked);
-        self.snapshots.taking = Some(ActiveSnapshot { view, is_blocking, log_bytes, askers, is_superseded: false });
+        self.snapshots.taking = Some(ActiveSnapshot { view, is_blocking, replay, askers, is_superseded: false });
         sabotage!(SessionsCapturedLate: { return self.snapshots.late = Some(TakeSnapshot { contents, view }) });
         effects.take_snapshot = Some(TakeSnapshot { contents, view });
     }
@@ -185,7 +188,7 @@ impl Replica {
         let Some(taking) = self.snapshots.taking.take() else { return };
         self.store.close_view(taking.view);
         if !taking.is_superseded && result.is_err() {
-            self.snapshots.log_bytes += taking.log_bytes;
+            self.snapshots.replay += taking.replay;
         }
         match result {
             Ok(file) => {
@@ -313,7 +316,7 @@ impl Replica {
     /// Updates the bookkeeping after an installation. Pending writes that the snapshot covers may have been executed, and get "unknown" (C-23).
     fn note_installed(&mut self, file: SnapshotFile) {
         let snapshots = &mut self.snapshots;
-        (snapshots.applied, snapshots.newest, snapshots.log_bytes) = (file.position, Some(file), 0);
+        (snapshots.applied, snapshots.newest, snapshots.replay) = (file.position, Some(file), Replay::default());
         (snapshots.damaged, snapshots.is_forced, snapshots.retry_at) = (false, false, None);
         if let Some(taking) = &mut snapshots.taking {
             taking.is_superseded = true;

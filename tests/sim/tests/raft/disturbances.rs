@@ -26,7 +26,7 @@ fn a_node_that_is_behind_cannot_win_a_pre_vote_t18() {
     net.elect(1);
 }
 
-/// A node in an older term and the other nodes do not ignore each other, so a new leader is elected soon after the leader dies.
+/// A new leader is elected soon after the leader dies, even if one of the survivors is still in an older term.
 #[test]
 fn smaller_term_node_unblocks_t19() {
     for announced in [true, false] {
