@@ -126,7 +126,11 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let (election_timeout_min, heartbeat) = timeouts(typed, &mut warnings)?;
     let key_bytes_max = size(typed, "key-bytes-max", settings.key_bytes_max, limits::KEY_BYTES)?;
     let value_bytes_max = size(typed, "value-bytes-max", settings.value_bytes_max, limits::VALUE_BYTES)?;
-    let io_threads = settings.io_threads.unwrap_or(1);
+    let memory = memory::available();
+    // The standard library takes the CPU affinity and the control group's quota into account.
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let io_threads = settings.io_threads.unwrap_or_else(|| limits::memory::default_io_threads(cores, memory));
+    let snapshot_rate = settings.snapshot_bytes_per_second.and_then(|rate| rate.0);
     let credits = settings.credits.unwrap_or(limits::CREDITS);
     let tls = tls::load(typed, id, &members, &mut warnings)?;
     let redis = listen::redis(typed, &mut warnings)?;
@@ -138,7 +142,6 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         has_tls: tls.is_some(),
         front_end: redis.memory(),
     };
-    let memory = memory::available();
     let budgets = memory.map_or(Budgets::UNLIMITED, |memory| Budgets::within(memory, &shape));
     let state_bytes_max = settings.state_bytes_max.or(Some(Size(budgets.state)));
     let state_bytes_max = size(typed, "state-bytes-max", state_bytes_max, limits::STATE_BYTES)?;
@@ -174,12 +177,9 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         pool_bytes: settings.pool_bytes.map_or(budgets.pool, |_| shape.pool_bytes) as usize,
         state_bytes_max,
         snapshot_log_bytes: size(typed, "snapshot-log-bytes", settings.snapshot_log_bytes, limits::SNAPSHOT_LOG_BYTES)?,
-        snapshot_bytes_per_second: size(
-            typed,
-            "snapshot-bytes-per-second",
-            settings.snapshot_bytes_per_second,
-            limits::SNAPSHOT_BYTES_PER_SECOND,
-        )?,
+        snapshot_bytes_per_second: snapshot_rate
+            .map(|rate| bounded(typed, "snapshot-bytes-per-second", rate, rate.0).map(|Size(bytes)| bytes))
+            .transpose()?,
         name: settings.name.as_ref().map(|name| typed.text("name", name).to_owned()).unwrap_or_default(),
         logging: logging::options(typed, id, &mut warnings)?,
         members,
@@ -265,7 +265,7 @@ fn check_advertised(
 ) -> Result<(), ConfigError> {
     match advertise.map(|address| plain(address)) {
         Some(address) if address != listed => refuse(format!(
-            "{} {address} differs from this node's entry in --peers ({listed}); the list is the same on all nodes",
+            "{} {address} differs from this node's entry in --peers ({listed}); the list must be the same on all nodes",
             typed.name(key)
         )),
         _ => Ok(()),

@@ -161,6 +161,7 @@ fn effective(typed: &MergedSettings, config: &Config) -> Vec<Effective> {
             "tls" => Some(config.tls_mode().show()),
             "advertise-client" => Some(own.client_address.clone()),
             "advertise-peer" => Some(own.peer_address.clone()),
+            "io-threads" => Some(config.io_threads.to_string()),
             "pool-bytes" => Some(Size(config.pool_bytes as u64).show()),
             "state-bytes-max" => Some(Size(config.state_bytes_max).show()),
             "log-file" => typed.settings.log_file.as_ref().and_then(|_| log_file(config)),

@@ -6,7 +6,7 @@ use notation::{Millis, Notation, Peers, Size};
 
 use super::logging::LogSinks;
 use super::tls::{ClientCerts, TlsVersion};
-use super::value::{read, reader, Addresses, ClusterLevel, Listen, OptionalTimeout, Reads};
+use super::value::{read, reader, Addresses, ClusterLevel, Listen, OptionalTimeout, Rate, Reads};
 use crate::net::tls::Mode;
 
 /// Declares the settings and generates the methods that enumerate them.
@@ -111,7 +111,7 @@ settings! {
     /// Address at which peers reach this node [default: this node's entry in --peers]
     #[arg(long, env = "RAFTKV_ADVERTISE_PEER", value_name = "HOST:PORT")]
     advertise_peer: String,
-    /// Number of threads that serve clients [default: 1]
+    /// Number of threads that serve clients [default: the usable cores minus two, from 1 to 16, and at most one per 256 MiB of memory]
     #[arg(long, env = "RAFTKV_IO_THREADS", value_parser = reader::<u16>("io-threads"), value_name = "N")]
     io_threads: u16,
     /// An unresponsive leader is replaced after 1 to 1.5 times this timeout [default: 1s]
@@ -200,10 +200,12 @@ settings! {
     /// of the machine or container]
     #[arg(long, env = "RAFTKV_STATE_BYTES_MAX", value_parser = reader::<Size>("state-bytes-max"), value_name = "SIZE")]
     state_bytes_max: Size,
-    /// Take a snapshot when the Raft log has grown by this much since the last one, or by the size of the state if that is larger [default: 64MiB]
+    /// Minimum growth of the Raft log between two snapshots; with a large state, a snapshot also waits until it would halve the time of a
+    /// start, or until writes pause [default: 64MiB]
     #[arg(long, env = "RAFTKV_SNAPSHOT_LOG_BYTES", value_parser = reader::<Size>("snapshot-log-bytes"), value_name = "SIZE")]
     snapshot_log_bytes: Size,
-    /// Rate limit for snapshots, applied separately to writing them, sending them to peers, and sending backups to clients [default: 16MiB]
-    #[arg(long, env = "RAFTKV_SNAPSHOT_BYTES_PER_SECOND", value_parser = reader::<Size>("snapshot-bytes-per-second"), value_name = "SIZE")]
-    snapshot_bytes_per_second: Size,
+    /// Rate limit for writing snapshots, sending them to peers, and sending backups, applied to each separately; `auto` goes as fast as it
+    /// can without slowing the log's syncs [default: auto]
+    #[arg(long, env = "RAFTKV_SNAPSHOT_BYTES_PER_SECOND", value_parser = reader::<Rate>("snapshot-bytes-per-second"), value_name = "SIZE")]
+    snapshot_bytes_per_second: Rate,
 }

@@ -17,6 +17,7 @@ pub(super) struct Description {
 /// Example values for the settings that have no literal default.
 const EXAMPLES: &[(&str, &str)] = &[
     ("id", "0"),
+    ("io-threads", "4"),
     ("pool-bytes", "64MiB"),
     ("name", "paris-1"),
     ("join", "127.0.0.1:7401"),

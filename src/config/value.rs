@@ -105,6 +105,23 @@ pub enum OptionalTimeout {
     For(Millis),
 }
 
+/// A rate in bytes per second, or `None` for `auto`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rate(pub Option<Size>);
+
+impl Notation for Rate {
+    fn read(text: &str) -> Result<Self, ParseError> {
+        match plain(text).eq_ignore_ascii_case("auto") {
+            true => Ok(Rate(None)),
+            false => Size::read(text).map(|size| Rate(Some(size))),
+        }
+    }
+
+    fn show(&self) -> String {
+        self.0.map_or_else(|| "auto".to_owned(), |size| size.show())
+    }
+}
+
 /// Whether the cluster's feature level may rise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterLevel {

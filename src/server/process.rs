@@ -67,7 +67,7 @@ impl Process {
     ) -> Process {
         // Clients must not use up the file descriptors that the log and the peers need.
         let for_tls = if config.tls.is_some() { limits::tls::OPEN_FILES_KEPT } else { 0 };
-        let kept = limits::OPEN_FILES_KEPT + for_tls + 2 * usize::from(config.io_threads);
+        let kept = limits::OPEN_FILES_KEPT + for_tls + 3 * usize::from(config.io_threads);
         Process {
             live: Live::new(&config),
             redis: Arc::new(redis::Shared::new(config.of_redis(), started, SplitMix64::new(started.0).draw())),

@@ -82,7 +82,7 @@ pub struct Config {
     /// The minimum number of bytes of applied entries between snapshots.
     pub snapshot_log_bytes: u64,
     /// The rate limit for writing snapshots and, separately, for sending them.
-    pub snapshot_bytes_per_second: u64,
+    pub snapshot_bytes_per_second: Option<u64>,
     /// Warnings about valid but unwise settings, to be logged once logging has started.
     pub warnings: Vec<String>,
 }

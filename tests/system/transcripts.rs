@@ -15,6 +15,7 @@ use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use rustix::thread::{sched_getaffinity, sched_setaffinity, CpuSet};
 use support::wait_for;
 
 use crate::harness::{Cluster, Setup};
@@ -53,6 +54,7 @@ impl Stage<'_> {
         if let Some(cluster) = self.cluster {
             command.env("RAFTKV_ENDPOINTS", cluster.ports.client(self.order[0]));
         }
+        use_two_cores();
         let output = command.output().expect("the command runs");
         let mut said = String::new();
         for (mark, bytes) in [(": ", &output.stdout), ("! ", &output.stderr)] {
@@ -76,6 +78,13 @@ impl Stage<'_> {
         };
         self.order.iter().enumerate().fold(text, address)
     }
+}
+
+/// Limits this thread and its children to two cores, because the default of `io-threads` follows the CPU affinity.
+fn use_two_cores() {
+    let (allowed, mut two) = (sched_getaffinity(None).expect("the affinity"), CpuSet::new());
+    (0..CpuSet::MAX_CPU).filter(|cpu| allowed.is_set(*cpu)).take(2).for_each(|cpu| two.set(cpu));
+    sched_setaffinity(None, &two).expect("a subset is allowed");
 }
 
 /// Replaces "in 0.3 s (12345/s)" with "in ... s (.../s)".

@@ -391,8 +391,7 @@ pub const SNAPSHOT_IDLE_MS: u64 = 30_000;
 pub const SNAPSHOT_PROGRESS_MS: u64 = 1_000;
 /// Minimum bytes of applied entries before a snapshot is due. A restart replays at most a small multiple of this.
 pub const SNAPSHOT_LOG_BYTES: SizeLimits = SizeLimits { min: 4 << 10, default: 64 << 20, max: 1 << 40 };
-/// Rate limit for writing snapshots and for sending them, in bytes per second. The remaining disk and network bandwidth is left for
-/// writes. At 64 MiB/s, log syncs took several times as long (docs/internals/decisions.md).
+/// The bounds of a fixed rate limit for snapshots, in bytes per second. An adaptive limit starts at `default`, and never falls below it.
 pub const SNAPSHOT_BYTES_PER_SECOND: SizeLimits = SizeLimits { min: 64 << 10, default: 16 << 20, max: 1 << 40 };
 /// Interval at which a replaced state is checked for remaining readers, in milliseconds.
 pub const RETIRED_POLL_MS: u64 = 20;
@@ -403,8 +402,8 @@ pub const RETIRED_POLL_MS: u64 = 20;
 /// reached only while a leader cannot commit its first entry.
 pub const RAFT_READS_WAITING_MAX: usize = 64 * 1024;
 
-/// Minimum bytes of entries between two snapshots, as a percentage of the size of the state. At 100 %, snapshots write no more bytes than
-/// the log does, so they at most double the disk traffic.
+/// A snapshot is due once replaying the log would take this percentage of the time needed to load the state. A start then spends about equal
+/// times on both.
 pub const SNAPSHOT_STATE_PERCENT: u64 = 100;
 /// Delay before retrying a snapshot for which no view was available, in milliseconds.
 pub const SNAPSHOT_VIEW_RETRY_MS: u64 = 100;
@@ -542,7 +541,7 @@ pub const CONNECTIONS_WAITING_MAX: i32 = 4 * 1024;
 pub const CLIENT_ACCEPTS_PER_TURN: usize = 256;
 /// Maximum number of connections per io thread. Further connections are closed at once.
 pub const CLIENT_CONNECTIONS_MAX: usize = 16 * 1024;
-/// File descriptors that clients may not use, plus two per io thread. They cover the log and its next segment, the meta files, peers,
+/// File descriptors that clients may not use, plus three per io thread. They cover the log and its next segment, the meta files, peers,
 /// unauthenticated connections to the peer port, polls and wakers. Without this reserve, clients could leave the log unable to open its
 /// next segment, and the process would exit.
 pub const OPEN_FILES_KEPT: usize = 128 + ADMIN_CONNECTIONS_MAX;

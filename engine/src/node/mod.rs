@@ -10,7 +10,7 @@ pub mod greeting;
 pub mod links;
 pub mod log_reads;
 pub mod log_writer;
-mod rate_limit;
+pub mod pace;
 pub mod receipt;
 pub mod snapshot_fetcher;
 pub mod snapshot_server;

@@ -9,7 +9,7 @@ use protocol::snapshot::{Chunk, Fetch, Gone, GoneReason, Transfer};
 use protocol::{Chain, Frame, Index, NodeId, Term};
 
 use super::backup_files::Backups;
-use super::rate_limit::Rate;
+use super::pace::Throttle;
 use super::snapshot_worker::Shared;
 use crate::limits;
 use crate::metrics::Counter;
@@ -18,15 +18,16 @@ use crate::snapshot::{Checked, Rechecks, SnapshotSender, Snapshots, Summary};
 use crate::time::{Span, Time};
 
 /// Answers snapshot fetches from peers and clients.
+#[derive(Default)]
 pub struct SnapshotServer {
     /// The number of open peer connections.
     peers: usize,
     /// The number of open client connections.
     clients: usize,
     /// The rate limit shared by all peer connections.
-    rate: Rate,
+    throttle: Throttle,
     /// The rate limit shared by all client connections. It is separate, so that a backup does not slow down a follower.
-    backup_rate: Rate,
+    backup_throttle: Throttle,
     rechecks: Rechecks,
     backups: Backups,
 }
@@ -48,12 +49,6 @@ pub struct Connection {
 }
 
 impl SnapshotServer {
-    pub(super) fn new(bytes_per_second: u64) -> SnapshotServer {
-        let rate = Rate::new(bytes_per_second);
-        let (rechecks, backups) = (Rechecks::default(), Backups::default());
-        SnapshotServer { peers: 0, clients: 0, rate, backup_rate: rate, rechecks, backups }
-    }
-
     /// Registers a connection from an admitted node, or from a client if `peer` is `None`. Beyond the connection limit, writes a refusal.
     pub fn open(&mut self, now: Time, peer: Option<NodeId>, output: &mut Vec<u8>) -> Connection {
         let max = if peer.is_some() { limits::SNAPSHOTS_SERVED_MAX } else { limits::BACKUPS_SERVED_MAX };
@@ -74,12 +69,12 @@ impl SnapshotServer {
     /// The earliest time at which the connection's next frame may be answered, which may be in the past. `is_flushed` means that all the
     /// connection's output has been sent. An error is the reason to close the connection.
     pub fn next(&self, now: Time, connection: &Connection, is_flushed: bool) -> Result<Time, &'static str> {
-        let rate = if connection.peer.is_some() { &self.rate } else { &self.backup_rate };
+        let throttle = if connection.peer.is_some() { &self.throttle } else { &self.backup_throttle };
         match is_flushed {
             _ if now >= connection.deadline => Err("the connection was idle for too long"),
             false => Ok(connection.deadline),
             true if connection.is_refused => Err("it was refused"),
-            true => Ok(rate.due().min(connection.deadline)),
+            true => Ok(throttle.due().min(connection.deadline)),
         }
     }
 
@@ -109,7 +104,7 @@ impl SnapshotServer {
         shared.recorder.add(Counter::SnapshotBytesSent, bytes);
         match (connection.peer, &connection.file) {
             (Some(peer), _) => {
-                self.rate.spend(now, bytes);
+                self.throttle.spend(now, bytes, &mut shared.pace);
                 if bytes > 0 && now >= connection.reported_at + Span::millis(limits::SNAPSHOT_PROGRESS_MS) {
                     connection.reported_at = now;
                     shared.inputs.push(Input::SnapshotServed { to: peer, last: fetch.last.index });
@@ -117,7 +112,7 @@ impl SnapshotServer {
             }
             // A client's progress is not reported, because a backup does not delay log compaction.
             (None, file) => {
-                self.backup_rate.spend(now, bytes);
+                self.backup_throttle.spend(now, bytes, &mut shared.pace);
                 file.iter().for_each(|file| self.backups.note(now, file));
             }
         }
@@ -130,9 +125,9 @@ impl SnapshotServer {
         if !self.rechecks.is_checking() {
             return next;
         }
-        if now >= self.rate.due() {
+        if now >= self.throttle.due() {
             let (bytes, end) = self.rechecks.step();
-            self.rate.spend(now, bytes);
+            self.throttle.spend(now, bytes, &mut shared.pace);
             match end {
                 Some(Checked { member, last, result: Ok(()) }) => {
                     crate::mark!("node: doubted snapshot is good");
@@ -149,7 +144,7 @@ impl SnapshotServer {
                 None => {}
             }
         }
-        next.min(self.rate.due())
+        next.min(self.throttle.due())
     }
 
     fn connection_count(&mut self, peer: Option<NodeId>) -> &mut usize {

@@ -4,6 +4,7 @@
 use log::warn;
 use protocol::Index;
 
+use super::pace::Pace;
 use super::snapshot_fetcher::SnapshotFetcher;
 use super::snapshot_server::SnapshotServer;
 use super::snapshot_writer::SnapshotWriter;
@@ -19,8 +20,9 @@ use crate::time::{Span, Time};
 pub struct SnapshotOptions {
     /// The author recorded in this node's snapshots.
     pub taker: Taker,
-    /// The rate limit in bytes per second. It applies separately to writing, to sending to nodes and to sending to clients.
-    pub bytes_per_second: u64,
+    /// A fixed rate limit in bytes per second, or `None` for an adaptive one. The limit applies separately to writing, to sending to nodes and
+    /// to sending to clients.
+    pub bytes_per_second: Option<u64>,
     /// The number of bytes per fetch request, at most [`limits::SNAPSHOT_CHUNK_BYTES_MAX`].
     pub chunk_bytes: usize,
 }
@@ -43,6 +45,8 @@ pub struct SnapshotWorker {
 pub struct Shared {
     pub snapshots: Snapshots,
     pub recorder: Recorder,
+    /// The rate limit. The caller reports the log's activity to it.
+    pub pace: Pace,
     /// Inputs for the replica, in order. The caller drains them.
     pub inputs: Vec<Input>,
 }
@@ -51,9 +55,9 @@ impl SnapshotWorker {
     /// Creates an idle worker. Snapshots are written from the state that `reader` reads.
     pub fn new(snapshots: Snapshots, reader: Reader, options: SnapshotOptions, recorder: Recorder) -> SnapshotWorker {
         SnapshotWorker {
-            shared: Shared { snapshots, recorder, inputs: Vec::new() },
-            writer: SnapshotWriter::new(reader, options.taker, options.bytes_per_second),
-            server: SnapshotServer::new(options.bytes_per_second),
+            shared: Shared { snapshots, recorder, pace: Pace::new(options.bytes_per_second), inputs: Vec::new() },
+            writer: SnapshotWriter::new(reader, options.taker),
+            server: SnapshotServer::default(),
             fetcher: SnapshotFetcher::new(options.chunk_bytes),
             retired: Vec::new(),
         }

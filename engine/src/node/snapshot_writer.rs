@@ -3,7 +3,7 @@
 
 use log::{info, warn};
 
-use super::rate_limit::Rate;
+use super::pace::Throttle;
 use super::snapshot_worker::Shared;
 use crate::kv::Reader;
 use crate::metrics::Counter;
@@ -15,13 +15,13 @@ use crate::time::Time;
 pub struct SnapshotWriter {
     reader: Reader,
     taker: Taker,
-    rate: Rate,
+    throttle: Throttle,
     active: Option<IncrementalWriter>,
 }
 
 impl SnapshotWriter {
-    pub(super) fn new(reader: Reader, taker: Taker, bytes_per_second: u64) -> SnapshotWriter {
-        SnapshotWriter { reader, taker, rate: Rate::new(bytes_per_second), active: None }
+    pub(super) fn new(reader: Reader, taker: Taker) -> SnapshotWriter {
+        SnapshotWriter { reader, taker, throttle: Throttle::default(), active: None }
     }
 
     /// Starts a snapshot. Panics if one is in progress; the replica requests only one at a time.
@@ -41,16 +41,16 @@ impl SnapshotWriter {
     /// Writes one block. Returns when the next one is due.
     pub(super) fn step(&mut self, now: Time, shared: &mut Shared) -> Time {
         let Some(taking) = &mut self.active else { return Time::NEVER };
-        if now < self.rate.due() {
-            return self.rate.due();
+        if now < self.throttle.due() {
+            return self.throttle.due();
         }
         let before = taking.bytes();
         let result = taking.step(&mut shared.snapshots, &mut self.reader);
         let written = taking.bytes() - before;
-        self.rate.spend(now, written);
+        self.throttle.spend(now, written, &mut shared.pace);
         shared.recorder.add(Counter::SnapshotBytesWritten, written);
         let end = match result {
-            Ok(Progress::More) => return self.rate.due(),
+            Ok(Progress::More) => return self.throttle.due(),
             Ok(Progress::Done(summary)) => Ok(finished(&summary, shared)),
             Ok(Progress::Abandoned) => {
                 shared.recorder.count(Counter::SnapshotsAbandoned);

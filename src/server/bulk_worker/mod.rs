@@ -1,5 +1,5 @@
 //! The bulk worker: an event loop for work that blocks on the disk or takes long. Reads of old log entries come first. Then each task
-//! in progress gets one step per iteration: preparing the next segment, snapshots ([`engine::node::snapshots`]), and snapshot transfers.
+//! in progress gets one step per iteration: preparing and recycling segments, writing snapshots, and transferring them.
 
 mod disk_space;
 mod fetching;
@@ -11,8 +11,9 @@ use std::time::Duration;
 
 use engine::kv::{Restored, Retired};
 use engine::mailbox::{Receiver, Sender};
-use engine::metrics::Counter;
+use engine::metrics::{Counter, Measure, Metrics};
 use engine::node::log_reads;
+use engine::node::pace::LogTotals;
 use engine::node::snapshot_worker::SnapshotWorker;
 use engine::node::start_history::Starts;
 use engine::raft::ReadLog;
@@ -229,7 +230,8 @@ impl BulkWorker {
 
     /// Advances every task in progress by one step. Returns when the next step is due.
     fn turn(&mut self, now: Time) -> Time {
-        let Self { snapshots, space_monitor, serving, fetching, .. } = self;
+        let Self { snapshots, space_monitor, serving, fetching, process, .. } = self;
+        snapshots.shared.pace.observe(now, || log_totals(&process.metrics));
         let turns = [
             space_monitor.turn(now, snapshots),
             serving.turn(now, snapshots),
@@ -244,6 +246,17 @@ impl BulkWorker {
         record_results(&self.process.background, inputs);
         self.links.done.batch().append(inputs);
         self.links.done.flush();
+    }
+}
+
+fn log_totals(metrics: &Metrics) -> LogTotals {
+    let commits = metrics.histogram(Measure::SyncUs, None);
+    let committed_appends = metrics.histogram(Measure::GroupAppends, None).sum;
+    LogTotals {
+        commits: commits.count,
+        commit_us: commits.sum,
+        bytes: metrics.total(Counter::BytesAppended),
+        is_committing: metrics.total(Counter::Appends) > committed_appends,
     }
 }
 

@@ -50,7 +50,11 @@ fn directory(disk: &Disk) -> Snapshots {
 /// Creates a snapshot worker for the directory `snapshots`.
 fn worker(snapshots: Snapshots, store: &Store, metrics: &Metrics, bytes_per_second: u64) -> SnapshotWorker {
     let taker = Taker { node: FROM, incarnation: Incarnation(3) };
-    let options = SnapshotOptions { taker, bytes_per_second, chunk_bytes: limits::SNAPSHOT_CHUNK_BYTES_MAX };
+    let options = SnapshotOptions {
+        taker,
+        bytes_per_second: Some(bytes_per_second),
+        chunk_bytes: limits::SNAPSHOT_CHUNK_BYTES_MAX,
+    };
     SnapshotWorker::new(snapshots, store.reader(), options, metrics.recorder())
 }
 

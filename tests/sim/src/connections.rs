@@ -24,7 +24,18 @@ const SLOW_SOCKETS: u64 = 20;
 /// Limits on unsent output, from which each process picks one at random. The small limits often postpone reads and watches.
 const UNSENT_BYTES: [usize; 4] = [600, 5_000, 1 << 20, 1 << 20];
 
+/// The io thread that holds a connection, and the connection's id within that thread.
+pub type Socket = (u16, ConnectionId);
+
+/// All io threads of a node. New connections go to them in turn.
+#[derive(Debug)]
 pub struct Connections {
+    threads: Vec<IoThread>,
+    accepted: usize,
+}
+
+struct IoThread {
+    number: u16,
     front: front::Connections,
     host: MemoryHost,
     credits: u32,
@@ -34,12 +45,73 @@ pub struct Connections {
 
 /// An encoded reply for a native client.
 pub struct Outgoing {
-    pub connection: ConnectionId,
+    pub connection: Socket,
     pub frame: Vec<u8>,
 }
 
 impl Connections {
+    /// Creates one io thread for each of `readers`. The Redis client, if any, connects to the last one.
     pub fn new(
+        readers: Vec<Reader>,
+        published: &Arc<Published>,
+        credits: u32,
+        random: impl Fn(u16) -> Random,
+        mut redis: Option<RedisClient>,
+    ) -> Self {
+        let last = readers.len() as u16 - 1;
+        let thread = |(number, reader)| {
+            IoThread::new(number, reader, published.clone(), credits, random(number), redis.take_if(|_| number == last))
+        };
+        Self { threads: (0..).zip(readers).map(thread).collect(), accepted: 0 }
+    }
+
+    pub fn accept(&mut self, caller: Caller) -> Socket {
+        self.accepted += 1;
+        let number = self.accepted % self.threads.len();
+        (number as u16, self.threads[number].accept(caller))
+    }
+
+    pub fn close(&mut self, (thread, id): Socket) {
+        self.threads[usize::from(thread)].close(id);
+    }
+
+    pub fn receive(&mut self, (thread, id): Socket, bytes: Vec<u8>) {
+        self.threads[usize::from(thread)].receive(id, bytes);
+    }
+
+    pub fn has_all_credits(&self) -> bool {
+        self.threads.iter().all(IoThread::has_all_credits)
+    }
+
+    /// Whether an iteration has work to do now.
+    pub fn wants_turn(&self) -> bool {
+        self.threads.iter().any(IoThread::wants_turn)
+    }
+
+    pub fn next_deadline(&self) -> Time {
+        self.threads.iter().map(|thread| thread.front.service().next_deadline()).fold(Time::NEVER, Time::min)
+    }
+
+    /// Checks the Redis client's replies. If `may_ask` is set, the client may then send its next commands.
+    pub fn run_redis_client(&mut self, now: Time, node: u32, may_ask: bool, oracle: &mut Oracle) {
+        self.threads.iter_mut().for_each(|thread| thread.run_redis_client(now, node, may_ask, oracle));
+    }
+
+    /// Runs one iteration of every thread, and returns their requests for the replica.
+    pub fn turn(&mut self, now: Time, out: &mut Vec<Outgoing>) -> Vec<Request> {
+        self.threads.iter_mut().flat_map(|thread| thread.turn(now, out)).collect()
+    }
+
+    /// Delivers each completion to the thread with its number.
+    pub fn complete(&mut self, completions: impl Iterator<Item = (u16, Completion)>, out: &mut Vec<Outgoing>) {
+        completions.for_each(|(thread, completion)| self.threads[usize::from(thread)].front.complete(completion));
+        self.threads.iter_mut().for_each(|thread| thread.send_replies(out));
+    }
+}
+
+impl IoThread {
+    fn new(
+        number: u16,
         reader: Reader,
         published: Arc<Published>,
         credits: u32,
@@ -47,6 +119,7 @@ impl Connections {
         redis: Option<RedisClient>,
     ) -> Self {
         let mut settings = unlimited(credits);
+        settings.io_loop = number;
         settings.budgets.unsent = random.pick(&UNSENT_BYTES);
         let front = front::Connections::new(
             settings,
@@ -55,47 +128,41 @@ impl Connections {
             Pool::new(1 << 26).buffers(),
             Metrics::default().recorder(),
         );
-        let mut connections = Self { front, host: MemoryHost::default(), credits, random, redis: None };
+        let mut connections = Self { number, front, host: MemoryHost::default(), credits, random, redis: None };
         connections.redis =
             redis.map(|client| (connections.open(Protocol::Redis(redis::Mode::Plain), Caller::local()), client));
         connections
     }
 
     /// Opens a native connection, and sends the HELLO that the simulated clients leave out.
-    pub fn accept(&mut self, caller: Caller) -> ConnectionId {
+    fn accept(&mut self, caller: Caller) -> ConnectionId {
         let (id, mut hello) = (self.open(Protocol::Native, caller), Vec::new());
         Hello::client().encode(&mut hello);
         self.receive(id, hello);
         id
     }
 
-    pub fn close(&mut self, id: ConnectionId) {
+    fn close(&mut self, id: ConnectionId) {
         self.host.socket(id).is_shut_down = true;
         self.front.readable(id, true);
         self.front.writable(id);
     }
 
-    pub fn receive(&mut self, id: ConnectionId, bytes: Vec<u8>) {
+    fn receive(&mut self, id: ConnectionId, bytes: Vec<u8>) {
         self.host.socket(id).input.extend(bytes);
         self.front.readable(id, false);
     }
 
-    pub fn has_all_credits(&self) -> bool {
+    fn has_all_credits(&self) -> bool {
         self.front.service().credits() == self.credits && self.redis.as_ref().is_none_or(|(_, client)| client.is_idle())
     }
 
-    /// Whether an iteration has work to do now.
-    pub fn wants_turn(&self) -> bool {
+    fn wants_turn(&self) -> bool {
         let has_redis_reply = |(id, _): &(ConnectionId, _)| !self.host.sockets[id.slot as usize].output.is_empty();
         self.front.is_busy() || self.redis.as_ref().is_some_and(has_redis_reply)
     }
 
-    pub fn next_deadline(&self) -> Time {
-        self.front.service().next_deadline()
-    }
-
-    /// Checks the Redis client's replies. If `may_ask` is set, the client may then send its next commands.
-    pub fn run_redis_client(&mut self, now: Time, node: u32, may_ask: bool, oracle: &mut Oracle) {
+    fn run_redis_client(&mut self, now: Time, node: u32, may_ask: bool, oracle: &mut Oracle) {
         let Some((id, client)) = &mut self.redis else { return };
         client.check_replies(&std::mem::take(&mut self.host.socket(*id).output), node, oracle);
         if let Some((id, packet)) = may_ask.then(|| Some((*id, client.ask(now, oracle)?))).flatten() {
@@ -103,8 +170,7 @@ impl Connections {
         }
     }
 
-    /// Runs one iteration of the loop, and returns its requests for the replica.
-    pub fn turn(&mut self, now: Time, out: &mut Vec<Outgoing>) -> Vec<Request> {
+    fn turn(&mut self, now: Time, out: &mut Vec<Outgoing>) -> Vec<Request> {
         let mut requests = Vec::new();
         self.host.now = now;
         self.front.read(now, &mut self.host);
@@ -114,8 +180,7 @@ impl Connections {
         requests
     }
 
-    pub fn complete(&mut self, completions: impl Iterator<Item = Completion>, out: &mut Vec<Outgoing>) {
-        completions.for_each(|completion| self.front.complete(completion));
+    fn send_replies(&mut self, out: &mut Vec<Outgoing>) {
         if self.front.is_busy() {
             self.write(out);
         }
@@ -155,7 +220,10 @@ impl Connections {
                 .and_then(|rest| split(rest, FRAME_BYTES_MAX).expect("undamaged"))
             {
                 if frame.number() != Kind::HelloReply as u8 {
-                    out.push(Outgoing { connection: socket.id, frame: socket.output[taken..][..length].to_vec() });
+                    out.push(Outgoing {
+                        connection: (self.number, socket.id),
+                        frame: socket.output[taken..][..length].to_vec(),
+                    });
                 }
                 taken += length;
             }
@@ -164,7 +232,7 @@ impl Connections {
     }
 }
 
-impl std::fmt::Debug for Connections {
+impl std::fmt::Debug for IoThread {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} of {} credits", self.front.service().credits(), self.credits)
     }

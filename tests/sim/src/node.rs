@@ -134,7 +134,8 @@ impl Node {
         let now = self.local(now);
         store.set_view_bytes_max(profile.view_bytes);
         let settings = self.settings(profile, incarnation, &starts, recovered.identity.is_some());
-        let reader = store.reader();
+        // One to three io threads, varying between nodes and restarts.
+        let readers = (0..=(self.id + self.life - 1) % 3).map(|_| store.reader()).collect();
         let taker = Taker { node: NodeId(self.id), incarnation };
         let bulk = Bulk::new(snapshots, store.reader(), taker);
         let log_reader = wal.reader();
@@ -145,12 +146,12 @@ impl Node {
             use ReadsBy::{Auto, Lease, Round};
             replica.set_reads_by(self.random.pick(&[Auto, Auto, Auto, Lease, Lease, Lease, Lease, Round]));
         }
-        let random = Random::of(profile.seed, &format!("connections {} {}", self.id, self.life));
+        let random = |thread| Random::of(profile.seed, &format!("connections {} {} {thread}", self.id, self.life));
         let redis = profile
             .redis
             .then(|| RedisClient::new(Random::of(profile.seed, &format!("redis {} {}", self.id, self.life))));
         self.process = Some(Process {
-            connections: Connections::new(reader, replica.published(), profile.credits, random, redis),
+            connections: Connections::new(readers, &replica.published(), profile.credits, random, redis),
             replica,
             preparer: wal.preparer(),
             writer: LogWriter::new(wal),

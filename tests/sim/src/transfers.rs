@@ -67,7 +67,7 @@ struct TransferWire {
 
 impl Bulk {
     pub fn new(snapshots: Snapshots, reader: Reader, taker: Taker) -> Self {
-        let options = SnapshotOptions { taker, bytes_per_second: BYTES_PER_SECOND, chunk_bytes: CHUNK_BYTES };
+        let options = SnapshotOptions { taker, bytes_per_second: Some(BYTES_PER_SECOND), chunk_bytes: CHUNK_BYTES };
         Self {
             worker: SnapshotWorker::new(snapshots, reader, options, Metrics::default().recorder()),
             fetching: None,

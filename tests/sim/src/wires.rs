@@ -1,11 +1,10 @@
 //! Connections between clients and nodes.
 
 use client::machine::ConnectionId as ClientConnection;
-use engine::replica::ConnectionId;
 use engine::time::{Span, Time};
 
 use crate::clients::{Client, Wire};
-use crate::connections::Outgoing;
+use crate::connections::{Outgoing, Socket};
 use crate::oracle::Oracle;
 use crate::tenant::Tenant;
 use crate::world::{Event, World};
@@ -16,7 +15,7 @@ pub struct ClientWire {
     pub connection: ClientConnection,
     pub node: u32,
     life: u32,
-    server: ConnectionId,
+    server: Socket,
     last_arrival: [Time; 2],
 }
 

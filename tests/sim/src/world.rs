@@ -504,8 +504,7 @@ impl World {
             }
             let process = self.nodes[id as usize].process.as_mut().expect("it runs");
             let mut outgoing = Vec::new();
-            let completions = effects.completions.drain(..).map(|(_, completion)| completion);
-            process.connections.complete(completions, &mut outgoing);
+            process.connections.complete(effects.completions.drain(..), &mut outgoing);
             for outgoing in outgoing {
                 self.send_reply(id, outgoing);
             }

@@ -139,6 +139,8 @@ impl Cluster {
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("RAFTKV_")) {
             command.env_remove(name);
         }
+        // The default depends on the machine. Several threads exercise more code, and a test that needs one thread says so.
+        command.env("RAFTKV_IO_THREADS", "3");
         command.envs(self.setup.env.iter().map(|(name, value)| (name.as_str(), value.as_str())));
         command
     }

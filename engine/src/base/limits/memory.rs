@@ -38,9 +38,10 @@ impl Budgets {
     pub const UNLIMITED: Budgets = Budgets::of_reserve(STATE_BYTES.max, u64::MAX, 1);
 
     /// Computes the budgets for a process limited to `memory` bytes. The reserve is a quarter of `memory`, or the combined worst case of all
-    /// consumers if that is less.
+    /// consumers with one io thread if that is less. Several io threads share that reserve, so the state's limit does not depend on the cores.
     pub fn within(memory: u64, shape: &Shape) -> Budgets {
-        let most: u64 = holders(shape, &Budgets::UNLIMITED).iter().map(|holder| holder.bytes).sum();
+        let most: u64 =
+            holders(&Shape { io_threads: 1, ..*shape }, &Budgets::UNLIMITED).iter().map(|holder| holder.bytes).sum();
         let reserve = (memory / 4).min(most).max(RESERVE_BYTES_MIN).min(memory / 4 * 3);
         let state = ((memory - reserve) >> 20 << 20).clamp(STATE_BYTES.min, STATE_BYTES.max);
         Budgets::of_reserve(state, reserve, shape.io_threads.max(1).into())
@@ -68,6 +69,15 @@ impl Budgets {
             relayed: bounded(reserve / 32, least, forwarding::RELAYED_BYTES_MAX),
         }
     }
+}
+
+/// The default of `io-threads` for a process that may use `cores` cores and `memory` bytes.
+///
+/// Two cores are left for the raft thread and for the log and background work. More than 16 threads would mostly make batches smaller, because
+/// all writes pass through the one raft thread. The memory bound keeps each thread's share of the reserve above the minimums of its budgets.
+pub fn default_io_threads(cores: usize, memory: Option<u64>) -> u16 {
+    let affordable = memory.map_or(u64::MAX, |memory| memory / (256 << 20));
+    (cores.saturating_sub(2) as u64).min(affordable).clamp(1, 16) as u16
 }
 
 impl Default for Budgets {
@@ -198,6 +208,18 @@ fn tls_bytes(io_threads: u64, budgets: &Budgets) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn io_threads_follow_the_cores_as_far_as_the_memory_allows() {
+        assert_eq!([1, 2, 3, 4, 8, 18, 128].map(|cores| default_io_threads(cores, None)), [1, 1, 1, 2, 6, 16, 16]);
+        for (mib, io_threads) in [(128, 1), (512, 2), (1024, 4), (4096, 16), (65_536, 16)] {
+            assert_eq!(default_io_threads(32, Some(mib << 20)), io_threads);
+            let budgets = Budgets::within(mib << 20, &Shape { io_threads, ..USUAL });
+            assert_eq!(budgets.state, Budgets::within(mib << 20, &USUAL).state);
+            let of_threads = u64::from(io_threads) * (budgets.batch + budgets.unsent + budgets.front_end) as u64;
+            assert!(of_threads <= ((mib << 20) - budgets.state) / 4, "{mib} MiB: {budgets:?}");
+        }
+    }
 
     const USUAL: Shape = Shape {
         io_threads: 1,

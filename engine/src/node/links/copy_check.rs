@@ -88,9 +88,7 @@ impl<K: Copy + Ord> Links<K> {
                 }
                 match has_moved {
                     true => "it is at a new address, and is admitted once no process answers at its former address",
-                    false => {
-                        "it does not answer at its own peer address, and is admitted once no other process answers there"
-                    }
+                    false => "it is admitted once the other process that answers at its peer address has stopped",
                 }
             }
         };

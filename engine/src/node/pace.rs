@@ -1,0 +1,219 @@
+//! The speed of snapshot work, which must not take disk and network bandwidth from the log (D-6).
+//!
+//! Unless the operator sets a fixed rate, the rate adapts once per measuring window. It rises while the log's syncs are about as fast as they
+//! were before the work began, and halves when they are slower. It never falls so low that the log outruns the snapshot.
+
+use crate::limits;
+use crate::time::{Span, Time};
+
+const WINDOW: Span = Span::millis(50);
+/// The mean sync may take this much longer during snapshot work, in percent, before the rate is halved.
+const TOLERANCE_PERCENT: u64 = 25;
+/// The log may grow by this many bytes during one piece of work before the rate is tied to the log's rate. Small snapshots finish sooner.
+const LOG_GROWTH_BYTES: u64 = 16 << 20;
+/// After that, snapshots move at least this many times as fast as the log grows.
+const LOG_RATE_FACTOR: u64 = 2;
+
+/// The log's activity since the process started.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LogTotals {
+    /// The number of group commits.
+    pub commits: u64,
+    /// The time that they took, in microseconds.
+    pub commit_us: u64,
+    /// The bytes that they appended.
+    pub bytes: u64,
+    /// Whether another group commit is in progress.
+    pub is_committing: bool,
+}
+
+/// Decides the rate limit of all snapshot work on one node.
+#[derive(Debug)]
+pub struct Pace {
+    bytes_per_second: u64,
+    is_fixed: bool,
+    /// The start of the current window, and the log's totals at that time.
+    window: (Time, LogTotals),
+    /// The snapshot bytes moved in the current window.
+    moved: u64,
+    /// The time until which the slowest task waits for its limit. Until then, the work counts as in progress.
+    busy_until: Time,
+    /// A moving average of the commit time without snapshot work, in microseconds. Zero until it is known.
+    quiet_commit_us: u64,
+    /// The bytes that the log has appended since the current work began.
+    log_growth: u64,
+}
+
+impl Pace {
+    /// Creates a pace with a `fixed` rate in bytes per second, or an adaptive one.
+    pub(super) fn new(fixed: Option<u64>) -> Pace {
+        Pace {
+            bytes_per_second: fixed.unwrap_or(limits::SNAPSHOT_BYTES_PER_SECOND.default).max(1),
+            is_fixed: fixed.is_some(),
+            window: Default::default(),
+            moved: 0,
+            busy_until: Time(0),
+            quiet_commit_us: 0,
+            log_growth: 0,
+        }
+    }
+
+    /// Adapts the rate if the current window has ended. Call this before each step of snapshot work, and regularly while there is none.
+    pub fn observe(&mut self, now: Time, totals: impl FnOnce() -> LogTotals) {
+        let (began, before) = self.window;
+        if self.is_fixed || now.since(began) < WINDOW {
+            return;
+        }
+        self.window = (now, totals());
+        let LogTotals { commits, commit_us, bytes, .. } = self.window.1;
+        let commit_us = (commit_us - before.commit_us).checked_div(commits - before.commits);
+        let (appended, moved) = (bytes - before.bytes, std::mem::take(&mut self.moved));
+        let slowest = limits::SNAPSHOT_BYTES_PER_SECOND.default;
+        if moved == 0 && self.busy_until <= began {
+            self.note_quiet(commit_us);
+            (self.bytes_per_second, self.log_growth) = (slowest, 0);
+            return;
+        }
+        let per_second = |bytes: u64| bytes.saturating_mul(1_000_000) / now.since(began).as_micros();
+        let rate = self.bytes_per_second;
+        let wanted = match commit_us {
+            None if before.is_committing => rate / 2, // one commit has lasted the whole window
+            None => 2 * rate,
+            Some(us) if us * 100 <= self.quiet_commit_us * (100 + TOLERANCE_PERCENT) => rate + rate / 4,
+            Some(_) => rate / 2,
+        };
+        self.log_growth += appended;
+        let ahead_of_log = if self.log_growth > LOG_GROWTH_BYTES { LOG_RATE_FACTOR * per_second(appended) } else { 0 };
+        // A limit far above the real speed would take many windows to bring down again.
+        self.bytes_per_second = wanted.min(2 * per_second(moved)).max(ahead_of_log).max(slowest);
+    }
+
+    fn note_quiet(&mut self, commit_us: Option<u64>) {
+        self.quiet_commit_us = match (self.quiet_commit_us, commit_us) {
+            (average, None) => average,
+            (0, Some(us)) => us,
+            (average, Some(us)) => (3 * average + us) / 4,
+        };
+    }
+}
+
+/// Holds one kind of snapshot work to the [`Pace`]. There are no bursts: idle time earns no credit.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Throttle {
+    due: Time,
+}
+
+impl Throttle {
+    /// The earliest time for the next transfer.
+    pub(super) fn due(&self) -> Time {
+        self.due
+    }
+
+    /// Records that `bytes` were transferred at `now`.
+    pub(super) fn spend(&mut self, now: Time, bytes: u64, pace: &mut Pace) {
+        let nanoseconds = u128::from(bytes) * 1_000_000_000 / u128::from(pace.bytes_per_second);
+        // A thread's sleep is rounded up to whole milliseconds. Such a short delay is made up for, or high rates could not be reached.
+        let start = self.due.max(Time(now.0.saturating_sub(Span::millis(2).0)));
+        self.due = start + Span(u64::try_from(nanoseconds).unwrap_or(u64::MAX / 2));
+        pace.moved += bytes;
+        pace.busy_until = pace.busy_until.max(self.due);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    /// A node whose disk can move at most 1,000 MiB of snapshots per second.
+    struct Rig {
+        pace: Pace,
+        now: Time,
+        totals: LogTotals,
+    }
+
+    impl Rig {
+        /// Starts with a quiet second, in which a commit takes 200 us.
+        fn new(fixed: Option<u64>) -> Rig {
+            let mut rig = Rig { pace: Pace::new(fixed), now: Time(0), totals: LogTotals::default() };
+            rig.second(false, MIB, |_| 200);
+            rig
+        }
+
+        /// Runs for a second and returns the MiB of snapshots moved. `commit_us` gives the time of a commit at a snapshot rate in MiB/s.
+        fn second(&mut self, is_busy: bool, log_bytes: u64, commit_us: impl Fn(u64) -> u64) -> u64 {
+            let mut moved = 0;
+            for _ in 0..20 {
+                let rate = if is_busy { self.pace.bytes_per_second.min(1_000 * MIB) } else { 0 };
+                Throttle::default().spend(self.now, rate / 20, &mut self.pace);
+                moved += rate / 20;
+                if log_bytes > 0 {
+                    self.totals.commits += 10;
+                    self.totals.commit_us += 10 * commit_us(rate / MIB);
+                    self.totals.bytes += log_bytes / 20;
+                }
+                self.now += WINDOW;
+                self.pace.observe(self.now, || self.totals);
+            }
+            moved.div_ceil(MIB)
+        }
+    }
+
+    #[test]
+    fn beside_an_idle_log_snapshots_reach_the_speed_of_the_disk_within_a_second() {
+        let mut rig = Rig::new(None);
+        assert!(rig.second(true, 0, |_| 0) > 700);
+        assert_eq!(rig.second(true, 0, |_| 0), 1_000);
+    }
+
+    #[test]
+    fn the_rate_settles_near_the_point_where_syncs_slow_down() {
+        let mut rig = Rig::new(None);
+        rig.second(true, 0, |_| 0);
+        let slow_above_100 = |rate| if rate > 100 { 600 } else { 210 };
+        rig.second(true, MIB, slow_above_100);
+        let moved = rig.second(true, MIB, slow_above_100);
+        assert!((60..=100).contains(&moved), "{moved}");
+        rig.second(true, MIB, |_| 600);
+        assert_eq!(rig.second(true, MIB, |_| 600), 16, "the lowest rate");
+    }
+
+    #[test]
+    fn the_log_does_not_outrun_a_snapshot_however_slow_its_syncs_are() {
+        let mut rig = Rig::new(None);
+        rig.second(true, 80 * MIB, |_| 5_000);
+        assert_eq!(rig.second(true, 80 * MIB, |_| 5_000), 160);
+        rig.second(false, 80 * MIB, |_| 200);
+        assert_eq!(rig.pace.bytes_per_second, 16 * MIB, "the next snapshot starts slowly again");
+    }
+
+    #[test]
+    fn a_sync_that_hangs_is_not_mistaken_for_an_idle_log() {
+        let mut rig = Rig::new(None);
+        rig.second(true, 0, |_| 0);
+        rig.totals.is_committing = true;
+        rig.second(true, 0, |_| 0);
+        assert_eq!(rig.pace.bytes_per_second, 16 * MIB);
+    }
+
+    #[test]
+    fn a_fixed_rate_never_changes() {
+        let mut rig = Rig::new(Some(20 * MIB));
+        assert_eq!([rig.second(true, 0, |_| 0), rig.second(true, 80 * MIB, |_| 5_000)], [20, 20]);
+    }
+
+    #[test]
+    fn transfers_are_paced_and_idle_time_earns_no_credit() {
+        let (mut pace, mut throttle) = (Pace::new(Some(1000)), Throttle::default());
+        let start = Time(5_000_000_000);
+        assert!(throttle.due() <= start);
+        throttle.spend(start, 500, &mut pace);
+        assert_eq!(throttle.due(), start + Span::millis(498));
+        throttle.spend(start, 500, &mut pace);
+        assert_eq!(throttle.due(), start + Span::millis(998), "what was spent early is paid back");
+        let later = start + Span::secs(60);
+        throttle.spend(later, 1000, &mut pace);
+        assert_eq!(throttle.due(), later + Span::millis(998));
+    }
+}
