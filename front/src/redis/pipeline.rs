@@ -32,8 +32,8 @@ impl Pipeline {
         self.has_given_up = true;
     }
 
-    /// Whether the next command is refused without waiting for a leader. A long pipeline is read in several parts. If each part waited for
-    /// a leader, the client would time out and resend the pipeline.
+    /// Whether an earlier part of this pipeline has already waited in vain for a leader. Later parts are then refused at once, because the
+    /// client would time out and resend the pipeline if each part waited again.
     pub(super) fn has_given_up(&mut self, knows_leader: impl FnOnce() -> bool) -> bool {
         self.has_given_up = self.has_given_up && !knows_leader();
         self.has_given_up
