@@ -38,6 +38,8 @@ const ELSEWHERE: &[(Bug, &str)] = &[
         Bug::TornBodyAccepted,
         "a body longer than a sector, torn and not cut before; `torn_tail_each_subset_of_sectors_t95`",
     ),
+    (Bug::SaltReused, "an old record must begin exactly at the log's end; `the_crashes_find_the_planted_bugs_of_recycling_c2`"),
+    (Bug::SpareNameNotSynced, "the power must fail between a rename and the next directory sync; `the_crashes_find_the_planted_bugs_of_recycling_c2`"),
     (Bug::TwoChangesAtOnce, "both changes must outlive their leaders; `one_change_at_a_time_c29`"),
     (Bug::ChangeBeforeOwnCommit, "a change of an earlier leader must come back; `a_new_leader_changes_nothing_before_it_has_committed_in_its_term_c29`"),
     (Bug::StrangersCount, "a replaced disk must answer while its successor has the vote; `a_leader_is_followed_even_if_unknown_but_only_replies_of_members_count_c30`"),
