@@ -111,7 +111,7 @@ settings! {
     /// Address at which peers reach this node [default: this node's entry in --peers]
     #[arg(long, env = "RAFTKV_ADVERTISE_PEER", value_name = "HOST:PORT")]
     advertise_peer: String,
-    /// Number of threads that serve clients [default: the usable cores minus two, from 1 to 16, and at most one per 256 MiB of memory]
+    /// Number of threads that serve clients, from 1 to 48 [default: the usable cores minus two, but at most 16 and one per 256 MiB of memory]
     #[arg(long, env = "RAFTKV_IO_THREADS", value_parser = reader::<u16>("io-threads"), value_name = "N")]
     io_threads: u16,
     /// An unresponsive leader is replaced after 1 to 1.5 times this timeout [default: 1s]
@@ -172,7 +172,7 @@ settings! {
     /// Write the server log synchronously, blocking the thread that logs [default: false]
     #[arg(long, env = "RAFTKV_LOG_SYNC", value_parser = reader::<bool>("log-sync"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     log_sync: bool,
-    /// Size of one segment file of the Raft log [default: 16MiB]
+    /// Size of one segment file of the Raft log; it must hold the largest key and value plus 64KiB [default: 16MiB]
     #[arg(long, env = "RAFTKV_SEGMENT_BYTES", value_parser = reader::<Size>("segment-bytes"), value_name = "SIZE")]
     segment_bytes: Size,
     /// Bypass the page cache (O_DIRECT) when writing the Raft log on ext4 and XFS [default: true]
@@ -204,8 +204,8 @@ settings! {
     /// start, or until writes pause [default: 64MiB]
     #[arg(long, env = "RAFTKV_SNAPSHOT_LOG_BYTES", value_parser = reader::<Size>("snapshot-log-bytes"), value_name = "SIZE")]
     snapshot_log_bytes: Size,
-    /// Rate limit for writing snapshots, sending them to peers, and sending backups, applied to each separately; `auto` goes as fast as it
-    /// can without slowing the log's syncs [default: auto]
+    /// Rate limit for writing snapshots, sending them to peers, and sending backups, applied to each separately; `auto` speeds up while the
+    /// log's syncs stay fast, and never goes below 16MiB [default: auto]
     #[arg(long, env = "RAFTKV_SNAPSHOT_BYTES_PER_SECOND", value_parser = reader::<Rate>("snapshot-bytes-per-second"), value_name = "SIZE")]
     snapshot_bytes_per_second: Rate,
 }

@@ -113,7 +113,10 @@ impl Notation for Rate {
     fn read(text: &str) -> Result<Self, ParseError> {
         match plain(text).eq_ignore_ascii_case("auto") {
             true => Ok(Rate(None)),
-            false => Size::read(text).map(|size| Rate(Some(size))),
+            false => Size::read(text).map(|size| Rate(Some(size))).map_err(|error| match error {
+                ParseError::Shape(words) => ParseError::Shape(format!("{words}, or `auto`")),
+                other => other,
+            }),
         }
     }
 

@@ -17,7 +17,7 @@ const FULL: i32 = 8;
 fn start_within(cluster: &mut Cluster, node: usize, mib: u64) {
     let mut command = Command::new("sh");
     command.args(["-c", &format!("ulimit -d {} && exec \"$@\"", (mib + STACKS_MIB) << 10), "sh", raftkv()]);
-    // The rate is the default at 128 MiB, and scales with the limit so that a snapshot always takes the same time.
+    // The rate is fixed, and scales with the limit so that a snapshot always takes the same time.
     command.args(cluster.command(node).get_args()).arg(format!("--snapshot-bytes-per-second={}MiB", mib / 8));
     cluster.start_as(node, command);
 }
