@@ -389,7 +389,7 @@ pub const SNAPSHOT_FETCH_STARTS_MAX: u32 = 3;
 pub const SNAPSHOT_IDLE_MS: u64 = 30_000;
 /// Interval at which the progress of a snapshot transfer is reported to the leader, in milliseconds.
 pub const SNAPSHOT_PROGRESS_MS: u64 = 1_000;
-/// Minimum bytes of applied entries before a snapshot is due. A restart replays at most a small multiple of this.
+/// Minimum bytes of applied entries before a snapshot is due. A large state needs more (D-51).
 pub const SNAPSHOT_LOG_BYTES: SizeLimits = SizeLimits { min: 4 << 10, default: 64 << 20, max: 1 << 40 };
 /// The bounds of a fixed rate limit for snapshots, in bytes per second. An adaptive limit starts at `default`, and never falls below it.
 pub const SNAPSHOT_BYTES_PER_SECOND: SizeLimits = SizeLimits { min: 64 << 10, default: 16 << 20, max: 1 << 40 };
