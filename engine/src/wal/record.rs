@@ -13,7 +13,7 @@
 //! | 40 | 8 | incarnation |
 //! | 48 | 8 | size of the file in bytes |
 //! | 56 | 4 | CRC-32C of the above |
-//! | 60 | 4 | 0 |
+//! | 60 | 4 | 1 if the file is recycled, otherwise 0; not covered by the checksum, because earlier releases must accept it |
 //!
 //! Every record begins with a 4-byte magic and a header checksum: the CRC-32C of the salt, the offset in the segment, the magic and the rest of
 //! the header (C-2). Stale bytes from an earlier use of the file, bytes inside a client's value, and misdirected writes are therefore never
@@ -68,6 +68,8 @@ pub struct SegmentHeader {
     pub bytes: u64,
     /// The node whose log this segment belongs to.
     pub owner: Owner,
+    /// The file was an earlier segment, so the bytes after the log's end are not zeroes.
+    pub is_recycled: bool,
 }
 
 /// The identity of the node whose log a segment belongs to.
@@ -130,6 +132,7 @@ impl SegmentHeader {
         LittleEndian::write_u64(&mut bytes[48..], self.bytes);
         let checksum = crc32c::crc32c(&bytes[..56]);
         LittleEndian::write_u32(&mut bytes[56..], checksum);
+        LittleEndian::write_u32(&mut bytes[60..], self.is_recycled.into());
         bytes
     }
 
@@ -149,6 +152,7 @@ impl SegmentHeader {
             sequence: LittleEndian::read_u64(&bytes[16..]),
             salt: LittleEndian::read_u64(&bytes[24..]),
             bytes: LittleEndian::read_u64(&bytes[48..]),
+            is_recycled: LittleEndian::read_u32(&bytes[60..]) != 0,
             owner: Owner {
                 cluster: ClusterId(LittleEndian::read_u64(&bytes[32..])),
                 node: NodeId(LittleEndian::read_u32(&bytes[12..])),

@@ -434,12 +434,13 @@ impl Replay<'_> {
     }
 }
 
-/// Whether the log wrote anything at or after `offset` of its last segment. A recycled file is full of older bytes, so those prove nothing.
-/// The evidence is a record with this segment's salt, or a byte in the rest of the page, which every complete write leaves zeroed.
+/// Whether the log wrote anything at or after `offset` of its last segment. The evidence is a record with this segment's salt, or a byte that
+/// should be zero. In a recycled file, only the rest of the page is known to be zeroed. In a new file two pages are checked, because the first
+/// may have been lost as a whole.
 fn is_written_from(segment: &Segment, offset: u64) -> bool {
     let (bytes, salt) = (segment.bytes(), segment.salt());
-    let rest_of_page = bytes.get(offset as usize..offset.next_multiple_of(PAGE_BYTES) as usize).unwrap_or_default();
-    rest_of_page.iter().any(|byte| *byte != 0)
+    let zeroed = if segment.header.is_recycled { offset.next_multiple_of(PAGE_BYTES) - offset } else { 2 * PAGE_BYTES };
+    bytes.iter().skip(offset as usize).take(zeroed as usize).any(|byte| *byte != 0)
         || (offset..bytes.len() as u64).step_by(8).any(|at| record::has_header(bytes, salt, at))
 }
 

@@ -207,3 +207,15 @@ fn sabotage_of_a_damaged_log_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
     must_fail(a_damaged_segment_is_dropped_once_a_snapshot_covers_it_c34, Bug::UncoveredLossDropped);
 }
+
+/// Only the end of an entry's body is left of the last write. That must count as a torn tail, so that the node rejoins by itself (C-34).
+#[test]
+fn a_write_that_has_lost_its_first_page_is_a_torn_tail_c3() {
+    let torn = Torn::new([8, 8, 5_000]);
+    let (disk, mut bytes) = (torn.rig.disk.duplicate(), torn.after.clone());
+    bytes[torn.start as usize..torn.start.next_multiple_of(PAGE_BYTES) as usize].fill(0);
+    disk.overwrite(&torn.path, 0, &bytes);
+    let options = Options { random: 5, ..torn.rig.options.clone() };
+    let (_, recovered) = Wal::open(&Disk::virtual_(disk), Path::new(DIR), options).unwrap();
+    assert_eq!((recovered.tail.len(), recovered.is_torn), (4, true));
+}
