@@ -4,6 +4,7 @@ mod allocation;
 mod codec;
 mod common;
 mod hello;
+mod history;
 mod refusals;
 mod vectors;
 

@@ -40,7 +40,7 @@ fn path(file: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("vectors").join(file)
 }
 
-fn hex(bytes: &[u8]) -> String {
+pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
         write!(text, "{byte:02x}").unwrap();
         text
@@ -64,7 +64,7 @@ fn text(title: &str, vectors: &[Vector]) -> String {
 }
 
 /// Parses a vector file as a third party would.
-fn read(file: &str) -> Vec<(String, Vec<u8>)> {
+pub fn read(file: &str) -> Vec<(String, Vec<u8>)> {
     let text = std::fs::read_to_string(path(file)).expect("the vectors are committed");
     let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines.map(|line| line.split_once(" = ").map(|(name, bytes)| (name.to_owned(), unhex(bytes))).unwrap()).collect()

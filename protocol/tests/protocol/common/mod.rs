@@ -9,6 +9,7 @@ use raftkv_protocol::command::{BatchBuilder, Command, Operation};
 use raftkv_protocol::error::{ChainError, DecodeError, FrameError};
 use raftkv_protocol::format::{ClusterIdentity, Hello, HelloReply, Life, Member, Purpose, Refusal};
 use raftkv_protocol::frame::{split, Frame};
+use raftkv_protocol::history::{HistoryAction, HistoryStatus, Versions};
 use raftkv_protocol::kind::{Group, Kind};
 use raftkv_protocol::members::{MemberAction, MemberChange, MemberState, Members, Vote, WaitingNode};
 use raftkv_protocol::message::{AppendEntries, AppendReply, Envelope, Message, RejectHint, SnapshotOffer};
@@ -20,8 +21,8 @@ use raftkv_protocol::reply::{
 use raftkv_protocol::request::{LogLevel, ReadMode, Request, RequestHeader, Scan, ViewId};
 use raftkv_protocol::snapshot::{Chunk, Fetch, Gone, GoneReason, Transfer};
 use raftkv_protocol::transaction::{
-    Action, CompareTarget, Comparison, Condition, Expiry, Results, Step, StepResult, TransactionBuilder,
-    TransactionResult, Ttl,
+    Action, CompareTarget, Comparison, Condition, Expiry, RangeItemsBuilder, RangeRead, Results, Step, StepResult,
+    Transaction, TransactionBuilder, TransactionResult, Ttl,
 };
 use raftkv_protocol::users::{Grant, Rights, User, UserList};
 use raftkv_protocol::watch::{Change, Events, Happened, Part, Start, Watch};
@@ -33,7 +34,9 @@ mod peers;
 pub mod writer;
 
 pub use changes::OwnedEvents;
-use changes::{encoded_results, events, start, transaction};
+use changes::{
+    encoded_results, events, history_action, history_status, owned_happened, start, transaction, version, OwnedHappened,
+};
 use peers::{envelope, transfer};
 use writer::chained;
 
@@ -76,6 +79,8 @@ pub enum OwnedRequest {
     Command(Vec<u8>),
     /// The fields are the start and end of the range, the starting point, the cluster id and the keys-only flag.
     Watch(Vec<u8>, Vec<u8>, Start, u64, bool),
+    /// The fields are those of `Watch`.
+    WatchWithPrevious(Vec<u8>, Vec<u8>, Start, u64, bool),
     Unwatch(u64),
     Leases(u64),
     Login(String, Vec<u8>),
@@ -88,6 +93,14 @@ pub enum OwnedRequest {
         keys_only: bool,
         count_only: bool,
     },
+    /// A `Scan` that also asks for expiries.
+    ScanWithExpiry(Box<OwnedRequest>),
+    /// A `Scan` without a view, the revision to read, and whether to report expiries.
+    ScanAt(Box<OwnedRequest>, u64, bool),
+    Versions(Vec<u8>, u64),
+    History,
+    /// The transaction is encoded as a command.
+    ReadTransaction(Vec<u8>),
     CloseView(ViewId),
     Status,
     TakeSnapshot,
@@ -131,6 +144,9 @@ pub enum OwnedBody {
     KeyExpiry(KeyExpiry),
     Leases(Vec<OpenLease>),
     Users(UserList),
+    /// The compaction revision, the start of the next page, and the versions.
+    Versions(u64, u64, Vec<OwnedHappened>),
+    History(HistoryStatus),
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -280,7 +296,25 @@ impl OwnedTransfer {
     }
 }
 
+pub fn encoded_command(command: Command<'_>) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    command.encode(&mut encoded);
+    encoded
+}
+
+fn decoded_transaction(encoded: &[u8]) -> Transaction<'_> {
+    let Ok(Command::Transaction(transaction)) = Command::decode(encoded) else {
+        panic!("{encoded:?} is not a transaction")
+    };
+    transaction
+}
+
 impl OwnedRequest {
+    fn scan(&self) -> Scan<'_> {
+        let Request::Scan(scan) = self.borrow() else { panic!("{self:?} is not a scan") };
+        scan
+    }
+
     pub fn borrow(&self) -> Request<'_> {
         match self {
             Self::Put(key, value) => Request::Write(Command::Put { key, value }),
@@ -306,6 +340,13 @@ impl OwnedRequest {
             Self::Watch(from, to, start, cluster, keys_only) => {
                 Request::Watch(Watch { from, to, start: *start, cluster: ClusterId(*cluster), keys_only: *keys_only })
             }
+            Self::WatchWithPrevious(from, to, start, cluster, keys_only) => Request::WatchWithPrevious(Watch {
+                from,
+                to,
+                start: *start,
+                cluster: ClusterId(*cluster),
+                keys_only: *keys_only,
+            }),
             Self::Unwatch(request) => Request::Unwatch(RequestId(*request)),
             Self::Scan { view, from, to, limit, keys_only, count_only } => Request::Scan(Scan {
                 view: *view,
@@ -315,6 +356,13 @@ impl OwnedRequest {
                 keys_only: *keys_only,
                 count_only: *count_only,
             }),
+            Self::ScanWithExpiry(scan) => Request::ScanWithExpiry(scan.scan()),
+            Self::ScanAt(scan, revision, with_expiry) => {
+                Request::ScanAt { scan: scan.scan(), revision: Index(*revision), with_expiry: *with_expiry }
+            }
+            Self::Versions(key, revision) => Request::Versions { key, revision: Index(*revision) },
+            Self::History => Request::History,
+            Self::ReadTransaction(encoded) => Request::ReadTransaction(decoded_transaction(encoded)),
             Self::CloseView(view) => Request::CloseView(*view),
             Self::Status => Request::Status,
             Self::TakeSnapshot => Request::TakeSnapshot,
@@ -354,17 +402,16 @@ impl OwnedRequest {
             Request::Write(Command::CloseSession) => Self::CloseSession,
             Request::Write(Command::KeepAlive) => Self::KeepAlive,
             Request::Write(Command::QueryOutcome { session, sequence }) => Self::QueryOutcome(session.0, sequence.0),
-            Request::Write(command) => {
-                let mut encoded = Vec::new();
-                command.encode(&mut encoded);
-                Self::Command(encoded)
-            }
+            Request::Write(command) => Self::Command(encoded_command(command)),
             Request::GetEnd { key } => Self::GetEnd(key.to_vec()),
             Request::Login { user, password: Password(password) } => Self::Login(user.to_owned(), password.to_vec()),
             Request::Users => Self::Users,
             Request::Leases { after } => Self::Leases(after.0),
             Request::Watch(Watch { from, to, start, cluster, keys_only }) => {
                 Self::Watch(from.to_vec(), to.to_vec(), start, cluster.0, keys_only)
+            }
+            Request::WatchWithPrevious(Watch { from, to, start, cluster, keys_only }) => {
+                Self::WatchWithPrevious(from.to_vec(), to.to_vec(), start, cluster.0, keys_only)
             }
             Request::Unwatch(request) => Self::Unwatch(request.0),
             Request::Get { key } => Self::Get(key.to_vec()),
@@ -376,6 +423,15 @@ impl OwnedRequest {
                 keys_only: scan.keys_only,
                 count_only: scan.count_only,
             },
+            Request::ScanWithExpiry(scan) => Self::ScanWithExpiry(Self::of(&Request::Scan(scan)).into()),
+            Request::ScanAt { scan, revision, with_expiry } => {
+                Self::ScanAt(Self::of(&Request::Scan(scan)).into(), revision.0, with_expiry)
+            }
+            Request::Versions { key, revision } => Self::Versions(key.to_vec(), revision.0),
+            Request::History => Self::History,
+            Request::ReadTransaction(transaction) => {
+                Self::ReadTransaction(encoded_command(Command::Transaction(transaction)))
+            }
             Request::CloseView(view) => Self::CloseView(view),
             Request::Status => Self::Status,
             Request::TakeSnapshot => Self::TakeSnapshot,
@@ -427,6 +483,12 @@ impl OwnedReply {
             }
             OwnedBody::KeyExpiry(end) => ReplyBody::KeyEnd(*end),
             OwnedBody::Users(users) => ReplyBody::Users(users.clone()),
+            OwnedBody::Versions(compacted, resume, changes) => ReplyBody::Versions(Versions {
+                compacted: Index(*compacted),
+                resume: Index(*resume),
+                changes: changes.iter().map(|(kind, versioned)| changes::happened(*kind, versioned)).collect(),
+            }),
+            OwnedBody::History(status) => ReplyBody::History(*status),
             OwnedBody::Leases(leases) => ReplyBody::Leases(leases.clone()),
         };
         let leader = self.leader.as_ref().map(|(node, address)| LeaderHint { node: *node, address });
@@ -461,6 +523,10 @@ impl OwnedReply {
             }
             ReplyBody::KeyEnd(end) => OwnedBody::KeyExpiry(*end),
             ReplyBody::Users(users) => OwnedBody::Users(users.clone()),
+            ReplyBody::Versions(page) => {
+                OwnedBody::Versions(page.compacted.0, page.resume.0, page.changes.iter().map(owned_happened).collect())
+            }
+            ReplyBody::History(status) => OwnedBody::History(*status),
             ReplyBody::Leases(leases) => OwnedBody::Leases(leases.clone()),
             other => panic!("{other:?} has no sample"),
         };
@@ -577,11 +643,11 @@ fn request(kind: Kind) -> BoxedStrategy<OwnedRequest> {
             Just(OwnedRequest::KeepAlive),
             any::<(u64, u64)>().prop_map(|(session, sequence)| OwnedRequest::QueryOutcome(session, sequence)),
             transaction().prop_map(OwnedRequest::Command),
-            any::<u64>().prop_map(|ttl_ms| {
-                let mut encoded = Vec::new();
-                Command::OpenLease { ttl_ms }.encode(&mut encoded);
-                OwnedRequest::Command(encoded)
-            }),
+            any::<u64>().prop_map(|ttl_ms| OwnedRequest::Command(encoded_command(Command::OpenLease { ttl_ms }))),
+            (1_u64.., any::<u64>()).prop_map(|(name, ttl_ms)| OwnedRequest::Command(encoded_command(
+                Command::OpenNamedLease { name, ttl_ms }
+            ))),
+            history_action().prop_map(|action| OwnedRequest::Command(encoded_command(Command::History(action)))),
             vec(any::<u64>(), 1..4).prop_map(|leases| {
                 let mut encoded = Vec::new();
                 let leases: Vec<SessionId> = leases.into_iter().map(SessionId).collect();
@@ -595,22 +661,26 @@ fn request(kind: Kind) -> BoxedStrategy<OwnedRequest> {
         Kind::Login => (".{0,9}", key()).prop_map(|(user, password)| OwnedRequest::Login(user, password)).boxed(),
         Kind::Users => Just(OwnedRequest::Users).boxed(),
         Kind::Leases => any::<u64>().prop_map(OwnedRequest::Leases).boxed(),
-        Kind::Watch => (key(), key(), start(), any::<(u64, bool)>())
-            .prop_map(|(from, to, start, (cluster, keys_only))| {
-                OwnedRequest::Watch(from, to, start, cluster, keys_only)
+        Kind::Watch => (key(), key(), start(), any::<(u64, bool, bool)>())
+            .prop_map(|(from, to, start, (cluster, keys_only, with_previous))| {
+                let watch = if with_previous { OwnedRequest::WatchWithPrevious } else { OwnedRequest::Watch };
+                watch(from, to, start, cluster, keys_only)
             })
             .boxed(),
         Kind::Unwatch => any::<u64>().prop_map(OwnedRequest::Unwatch).boxed(),
-        Kind::Scan => (option::of(view()), key(), key(), any::<(u32, bool, bool)>())
-            .prop_map(|(view, from, to, (limit, keys_only, count_only))| OwnedRequest::Scan {
-                view,
-                from,
-                to,
-                limit,
-                keys_only,
-                count_only,
-            })
-            .boxed(),
+        Kind::Scan => {
+            prop_oneof![
+                scan(option::of(view())),
+                scan(option::of(view())).prop_map(|scan| OwnedRequest::ScanWithExpiry(scan.into())),
+                (scan(Just(None)), any::<(u64, bool)>()).prop_map(|(scan, (revision, with_expiry))| {
+                    OwnedRequest::ScanAt(scan.into(), revision, with_expiry)
+                }),
+                (key(), any::<u64>()).prop_map(|(key, revision)| OwnedRequest::Versions(key, revision)),
+                Just(OwnedRequest::History),
+                transaction().prop_map(OwnedRequest::ReadTransaction),
+            ]
+            .boxed()
+        }
         Kind::CloseView => view().prop_map(OwnedRequest::CloseView).boxed(),
         Kind::Status => Just(OwnedRequest::Status).boxed(),
         Kind::SnapshotTake => Just(OwnedRequest::TakeSnapshot).boxed(),
@@ -630,6 +700,12 @@ fn request(kind: Kind) -> BoxedStrategy<OwnedRequest> {
         .boxed(),
         other => panic!("{other} is not a request"),
     }
+}
+
+fn scan(view: impl Strategy<Value = Option<ViewId>>) -> impl Strategy<Value = OwnedRequest> {
+    (view, key(), key(), any::<(u32, bool, bool)>()).prop_map(|(view, from, to, (limit, keys_only, count_only))| {
+        OwnedRequest::Scan { view, from, to, limit, keys_only, count_only }
+    })
 }
 
 type OwnedOperation = (u8, Vec<u8>, u64, Vec<u8>);
@@ -764,7 +840,7 @@ fn body() -> impl Strategy<Value = OwnedBody> {
         refused().prop_map(OwnedBody::Refused),
         fate().prop_map(OwnedBody::Fate),
         known_members().prop_map(|members| OwnedBody::Members(Box::new(members))),
-        (any::<bool>(), option::of(vec((0..10_u8, any::<u64>(), versioned()), 0..5))).prop_map(|(held, results)| {
+        (any::<bool>(), option::of(vec((0..13_u8, any::<u64>(), versioned()), 0..5))).prop_map(|(held, results)| {
             OwnedBody::TransactionResult(held, results.map(|results| encoded_results(&results)))
         }),
         any::<(u64, u64)>()
@@ -780,6 +856,9 @@ fn body() -> impl Strategy<Value = OwnedBody> {
             let lease = |[id, ttl_ms, left_ms, keys]: [u64; 4]| OpenLease { id: SessionId(id), ttl_ms, left_ms, keys };
             OwnedBody::Leases(leases.into_iter().map(lease).collect())
         }),
+        (any::<(u64, u64)>(), vec(version(1..5), 0..5))
+            .prop_map(|((compacted, resume), changes)| OwnedBody::Versions(compacted, resume, changes)),
+        history_status().prop_map(OwnedBody::History),
         (any::<u32>(), entry_id(), any::<u64>()).prop_map(|(node, last, bytes)| OwnedBody::Snapshot(TakenSnapshot {
             node: NodeId(node),
             last,
