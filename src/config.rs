@@ -145,6 +145,9 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let budgets = memory.map_or(Budgets::UNLIMITED, |memory| Budgets::within(memory, &shape));
     let state_bytes_max = settings.state_bytes_max.or(Some(Size(budgets.state)));
     let state_bytes_max = size(typed, "state-bytes-max", state_bytes_max, limits::STATE_BYTES)?;
+    let history_bytes_max =
+        settings.history_bytes_max.or(Some(Size((state_bytes_max / 4).min(limits::HISTORY_BYTES.default))));
+    let history_bytes_max = size(typed, "history-bytes-max", history_bytes_max, limits::HISTORY_BYTES)?;
     if let Some(memory) = memory.filter(|memory| *memory <= state_bytes_max) {
         warnings.push(format!(
             "{} is more than the {} MiB of memory available to this process: it would be killed before it starts refusing writes",
@@ -176,6 +179,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         budgets,
         pool_bytes: settings.pool_bytes.map_or(budgets.pool, |_| shape.pool_bytes) as usize,
         state_bytes_max,
+        history_bytes_max,
         snapshot_log_bytes: size(typed, "snapshot-log-bytes", settings.snapshot_log_bytes, limits::SNAPSHOT_LOG_BYTES)?,
         snapshot_bytes_per_second: snapshot_rate
             .map(|rate| bounded(typed, "snapshot-bytes-per-second", rate, rate.0).map(|Size(bytes)| bytes))

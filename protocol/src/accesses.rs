@@ -3,16 +3,19 @@
 //! The checks of permissions, size limits and quotas all use [`Command::accesses`]. A new kind of write is covered by all three checks once
 //! it is described here.
 
+use crate::codec::{Part, Parts};
 use crate::command::{Command, Operation, Operations};
 use crate::program::{Instruction, Instructions, Op};
-use crate::transaction::{Action, CompareTarget, Condition, Conditions, Step, Steps, Ttl};
+use crate::transaction::{Action, CompareTarget, Condition, Step, Ttl};
 
-/// One use of one key by a command.
+/// One use of a key or a range of keys by a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Access<'a> {
-    /// The key.
+    /// The key, or the start of the range.
     pub key: &'a [u8],
+    /// For a range, its exclusive end. An empty end means unbounded.
+    pub to: Option<&'a [u8]>,
     /// The way in which the key is used.
     pub kind: AccessKind,
     /// The value that the command writes or compares with. It is empty if the command has none for this key.
@@ -54,11 +57,7 @@ pub struct Accesses<'a>(Source<'a>);
 #[derive(Clone, Copy, Debug)]
 enum Source<'a> {
     Operations(Operations<'a>),
-    Transaction {
-        conditions: Conditions<'a>,
-        then: Steps<'a>,
-        otherwise: Steps<'a>,
-    },
+    Transaction(Parts<'a>),
     /// A rename accesses two keys. After the iterator has returned the old key, `target` holds the new key to return next.
     Program {
         instructions: Instructions<'a>,
@@ -72,11 +71,7 @@ impl<'a> Command<'a> {
     #[inline]
     pub fn accesses(&self) -> Accesses<'a> {
         Accesses(match self {
-            Self::Transaction(transaction) => Source::Transaction {
-                conditions: transaction.conditions(),
-                then: transaction.then(),
-                otherwise: transaction.otherwise(),
-            },
+            Self::Transaction(transaction) => Source::Transaction(transaction.parts()),
             Self::Program(program) | Self::DatedProgram(program) => {
                 Source::Program { instructions: program.instructions(), group: 0, target: None }
             }
@@ -112,11 +107,10 @@ impl<'a> Iterator for Accesses<'a> {
     fn next(&mut self) -> Option<Access<'a>> {
         match &mut self.0 {
             Source::Operations(operations) => operations.next().map(Access::of_operation),
-            Source::Transaction { conditions, then, otherwise } => conditions
-                .next()
-                .map(Access::of_condition)
-                .or_else(|| then.next().map(|step| Access::of_step(step, 0)))
-                .or_else(|| otherwise.next().map(|step| Access::of_step(step, 1))),
+            Source::Transaction(parts) => parts.next().map(|part| match part {
+                Part::Condition(condition) => Access::of_condition(condition),
+                Part::Step(step, group) => Access::of_step(step, group),
+            }),
             Source::Program { instructions, group, target } => {
                 let access = target.take().map(|key| Access::new(key, AccessKind::Replace, &[])).or_else(|| {
                     let (instruction, access) =
@@ -134,7 +128,7 @@ impl<'a> Iterator for Accesses<'a> {
 impl<'a> Access<'a> {
     #[inline]
     fn new(key: &'a [u8], kind: AccessKind, value: &'a [u8]) -> Self {
-        Self { key, kind, value, ttl: Ttl::AsBefore, group: 0 }
+        Self { key, to: None, kind, value, ttl: Ttl::AsBefore, group: 0 }
     }
 
     #[inline]
@@ -150,11 +144,9 @@ impl<'a> Access<'a> {
     }
 
     fn of_condition(condition: Condition<'a>) -> Self {
-        Self::new(
-            condition.key,
-            AccessKind::Compare,
-            if let CompareTarget::Value(value) = condition.fact { value } else { &[] },
-        )
+        let to = if let CompareTarget::Range(range) = condition.fact { Some(range.to) } else { None };
+        let (_, _, value) = condition.fact.to_wire();
+        Self { to, ..Self::new(condition.key, AccessKind::Compare, value) }
     }
 
     fn of_step(step: Step<'a>, group: u32) -> Self {
@@ -162,6 +154,9 @@ impl<'a> Access<'a> {
             Action::Change(operation) => Self::of_operation(operation),
             Action::Get { key } => Self::new(key, AccessKind::Read, &[]),
             Action::Keep { key } => Self::new(key, AccessKind::SetTtl, &[]),
+            Action::ReadRange(read) => Self { to: Some(read.to), ..Self::new(read.from, AccessKind::Read, &[]) },
+            Action::RemoveRange { from, to } => Self { to: Some(to), ..Self::new(from, AccessKind::Remove, &[]) },
+            Action::Nested(_) => unreachable!("`Parts` yields the steps of a nested transaction instead"),
         };
         Self { ttl: step.lasts, group, ..access }
     }
@@ -202,6 +197,20 @@ mod tests {
             [(&b"a"[..], Compare, 0), (b"b", Read, 0), (b"c", Add, 1)]
         );
         assert_eq!(list(&Command::OpenSession), []);
+    }
+
+    #[test]
+    fn nested_steps_are_listed_and_share_no_group() {
+        let (mut inner, mut outer) = (TransactionBuilder::default(), TransactionBuilder::default());
+        assert!(inner.condition(Condition::exists(b"b").up_to(b"c")) && inner.then(Step::get(b"c")));
+        assert!(inner.otherwise(Step::new(Action::RemoveRange { from: b"d", to: b"" })));
+        assert!(outer.then(Step::get(b"a")) && outer.then(Step::new(Action::Nested(inner.transaction()))));
+        assert!(outer.then(Step::get(b"e")) && outer.otherwise(Step::get(b"f")));
+        let all: Vec<_> = Command::Transaction(outer.transaction()).accesses().collect();
+        assert_eq!(all.iter().flat_map(|access| access.key).copied().collect::<Vec<_>>(), b"abcdef");
+        assert_eq!([all[1].to, all[2].to, all[3].to], [Some(&b"c"[..]), None, Some(&b""[..])]);
+        assert_eq!([all[0].group, all[4].group, all[5].group], [0, 0, 1]);
+        assert!(all[2].group > 1 && all[3].group > 1 && all[2].group != all[3].group);
     }
 
     /// `accesses` must agree with `Op::reads` and `Op::writes`. Those methods authorised existing log entries, which must replay with the

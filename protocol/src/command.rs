@@ -2,6 +2,7 @@
 //! machine and on the entry's header.
 
 use crate::error::DecodeError;
+use crate::history::{HistoryAction, HISTORY_LEVEL};
 use crate::ids::{Index, Sequence, SessionId};
 use crate::program::{Program, PROGRAM_LEVEL};
 use crate::transaction::Transaction;
@@ -102,6 +103,16 @@ pub enum Command<'a> {
     /// A program with [Unix times](crate::program::UNIX_TIME), as forwarded to the leader. This command never appears in the log:
     /// the leader converts it with [`Program::as_of`] first.
     DatedProgram(Program<'a>),
+    /// Turns history on or off, or compacts it.
+    History(HistoryAction),
+    /// Opens a *named lease*. Its id is the index of this entry, like that of any lease, and `name` is a second way to refer to it. Such a
+    /// lease belongs to no user, may last for years, and may own any number of keys. Fails if an open lease has that name.
+    OpenNamedLease {
+        /// The name, which must not be 0.
+        name: u64,
+        /// The time to live, in milliseconds of log time.
+        ttl_ms: u64,
+    },
 }
 
 /// A change to one key, either alone or as part of a batch. Each variant corresponds to the [`Command`] of the same name.
@@ -188,6 +199,7 @@ impl Leases<'_> {
 /// Returns the feature level that all members need for an encoded command. See [`Command::level`].
 pub fn level_of(encoded: &[u8]) -> u32 {
     match encoded.first() {
+        Some(kind) if *kind > crate::codec::LAST_OF_LEVEL_4 => HISTORY_LEVEL,
         Some(kind) if *kind > crate::codec::LAST_OF_LEVEL_3 => 4,
         Some(kind) if *kind > crate::codec::LAST_OF_LEVEL_0 => 3,
         _ => 0,
@@ -198,6 +210,8 @@ impl<'a> Command<'a> {
     /// Returns the feature level that all members need before this command may be appended to the log.
     pub fn level(&self) -> u32 {
         match self {
+            Self::Transaction(transaction) if transaction.is_extended() => HISTORY_LEVEL,
+            Self::History(_) | Self::OpenNamedLease { .. } => HISTORY_LEVEL,
             Self::Transaction(_) | Self::OpenLease { .. } | Self::RemoveEnded => 3,
             Self::KeepLeases(_) | Self::CloseLease { .. } => KEEP_LEASES_LEVEL,
             Self::OfferSession => SINGLE_WRITE_LEVEL,

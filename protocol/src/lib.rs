@@ -36,6 +36,7 @@ pub mod error;
 pub mod format;
 pub mod forward;
 pub mod frame;
+pub mod history;
 pub mod ids;
 pub mod kind;
 pub mod members;
@@ -72,4 +73,5 @@ pub const VERSION_MAX: u16 = 1;
 /// 4. Read leases, users and the commands of the Redis port.
 /// 5. Nodes report which runs of a server process a leader has accepted ([`starts`]), forward programs with Unix times and choose a
 ///    random id for a restored cluster. No log entry requires this level.
-pub const FEATURE_LEVEL: u32 = 5;
+/// 6. History, transactions over ranges, nested transactions and named leases.
+pub const FEATURE_LEVEL: u32 = 6;

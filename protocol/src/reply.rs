@@ -1,6 +1,7 @@
 //! Replies to client requests. Every reply states whether the operation can have taken effect.
 
 use crate::entry::EntryId;
+use crate::history::{HistoryStatus, Versions};
 use crate::ids::{ClusterId, Index, NodeId, RequestId, SessionId, Term};
 use crate::members::Members;
 use crate::request::ViewId;
@@ -24,7 +25,7 @@ pub enum Status {
     NotFound = 404,
     /// The key exists.
     Exists = 409,
-    /// The scan's view (its pinned revision) has expired. Start the scan again.
+    /// The revision to read is no longer available: the scan's view has expired, or the history does not reach back that far.
     ViewExpired = 410,
     /// A condition was not met. The [`Reason`] specifies which.
     ConditionFailed = 412,
@@ -124,6 +125,12 @@ pub enum Reason {
     BuiltIn = 38,
     /// The port accepts only TLS connections.
     TlsRequired = 39,
+    /// The revision is no longer in the history. For a compaction: the history is already compacted that far.
+    Compacted = 40,
+    /// The cluster has not reached this revision yet.
+    FutureRevision = 41,
+    /// The request needs history, which is off.
+    HistoryOff = 42,
     /// A reason that this version does not know, sent by a newer server.
     Other = 0xffff,
 }
@@ -213,6 +220,10 @@ pub enum ReplyBody<'a> {
     Leases(Vec<OpenLease>),
     /// Users and their permissions.
     Users(UserList),
+    /// A page of a key's versions.
+    Versions(Versions<'a>),
+    /// The extent of the history.
+    History(HistoryStatus),
 }
 
 /// An open lease. A lease owns keys, which are removed when it expires or is closed.

@@ -4,6 +4,7 @@ use crate::command::Command;
 use crate::ids::{Index, NodeId, RequestId, Sequence, SessionId};
 use crate::members::MemberChange;
 use crate::password::Password;
+use crate::transaction::Transaction;
 use crate::watch::Watch;
 
 /// The size in bytes of the request header, which starts the payload of every request.
@@ -71,6 +72,29 @@ pub enum Request<'a> {
     /// Like [`Request::Scan`], but the reply's trailer also lists the keys that expire or belong to a lease
     /// ([`crate::reply::KeyExpiry::of_page`]). Older servers, below feature level 5, refuse this request as unsupported.
     ScanWithExpiry(Scan<'a>),
+    /// Reads one page of keys as they were at a revision, which needs history. No view is involved: any node can serve the next page, which starts
+    /// at the reply's `resume` key unless that is empty.
+    ScanAt {
+        /// The range and the options. Its `view` must be `None`.
+        scan: Scan<'a>,
+        /// The revision to read.
+        revision: Index,
+        /// Whether to report expiries, as [`Request::ScanWithExpiry`] does.
+        with_expiry: bool,
+    },
+    /// Reads one page of a key's [`Versions`](crate::history::Versions), which needs history.
+    Versions {
+        /// Key.
+        key: &'a [u8],
+        /// The first version is the one that the key had at this revision. 0 starts with the newest version.
+        revision: Index,
+    },
+    /// Reads the [`HistoryStatus`](crate::history::HistoryStatus).
+    History,
+    /// Executes a transaction that does not [write](Transaction::writes). Any node can do this, and no log entry is needed.
+    ReadTransaction(Transaction<'a>),
+    /// Like [`Request::Watch`], but each change comes with the [value that it replaces](crate::watch::Happened::Previous). Needs history.
+    WatchWithPrevious(Watch<'a>),
     /// Watches a range of keys. The server sends [`crate::watch::Events`] until the connection closes or an ordinary reply
     /// terminates the watch.
     Watch(Watch<'a>),

@@ -77,6 +77,9 @@ impl fmt::Display for Reason {
             Self::NotGranted => "the user has no such permission on this prefix, or has it on a shorter one",
             Self::BuiltIn => "the user `default` cannot be removed",
             Self::TlsRequired => "the node requires TLS",
+            Self::Compacted => "the revision has been compacted",
+            Self::FutureRevision => "the cluster has not reached that revision",
+            Self::HistoryOff => "history is off",
             Self::Other => "a reason that this version does not know",
         })
     }

@@ -5,8 +5,10 @@ use crate::command::Operation;
 use crate::ids::{Index, LogTime, SessionId};
 use crate::reply::Versioned;
 
-/// The maximum number of steps in a transaction, over both lists. The same limit applies separately to the conditions.
+/// The maximum number of steps in a transaction, over both lists and all nested transactions. The same limit applies separately to the conditions.
 pub const STEPS_MAX: usize = 4096;
+/// The maximum number of levels of transactions within a transaction.
+pub const NESTING_MAX: usize = 8;
 /// The maximum size of a transaction's results in bytes. A transaction that would exceed it is refused before anything is written.
 pub const RESULTS_BYTES_MAX: usize = 1024 * 1024 + 64 * 1024;
 
@@ -21,6 +23,14 @@ pub enum Expiry {
     At(LogTime),
     /// The key belongs to this lease and is removed when the lease expires or is closed.
     With(SessionId),
+    /// The key belongs to a [named lease](crate::command::Command::OpenNamedLease). Only the result of [`Action::ReadRange`] has the name. All
+    /// other replies report such a key as [`Expiry::With`].
+    Named {
+        /// The lease's id.
+        lease: SessionId,
+        /// The lease's name.
+        name: u64,
+    },
 }
 
 /// The time to live that a write gives its key.
@@ -36,6 +46,8 @@ pub enum Ttl {
     For(u64),
     /// The key belongs to this lease. If the key belonged to another lease or to none, it gets a new create revision.
     With(SessionId),
+    /// The key belongs to the [named lease](crate::command::Command::OpenNamedLease) with this name, and keeps its create revision.
+    Named(u64),
 }
 
 /// A condition of a transaction, evaluated before any step runs.
@@ -63,6 +75,36 @@ pub enum CompareTarget<'a> {
     Value(&'a [u8]),
     /// The id of the lease that owns the key, or 0 for none.
     Owner(SessionId),
+    /// The name of the lease that owns the key, or 0 if the key has no named lease.
+    LeaseName(u64),
+    /// A property of every key in a range: see [`Condition::up_to`].
+    Range(RangeTarget<'a>),
+}
+
+/// The end of a condition's range, and the property to compare.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RangeTarget<'a> {
+    /// The end of the range, exclusive. Empty means unbounded.
+    pub to: &'a [u8],
+    /// The wire form of a target other than [`CompareTarget::Range`].
+    pub(crate) each: (u8, u64, &'a [u8]),
+}
+
+/// A step that reads a range of keys, in bytewise order. Its result also has the number of keys in the whole range.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RangeRead<'a> {
+    /// The start of the range, inclusive.
+    pub from: &'a [u8],
+    /// The end of the range, exclusive. Empty means unbounded.
+    pub to: &'a [u8],
+    /// The revision to read, which needs history. 0 reads the current state, including the changes made by earlier steps.
+    pub revision: Index,
+    /// The maximum number of keys to return, or 0 for no limit.
+    pub limit: u32,
+    /// Whether to omit the values.
+    pub keys_only: bool,
+    /// Whether to return only the number of keys.
+    pub count_only: bool,
 }
 
 /// The comparison operator of a [`Condition`].
@@ -107,6 +149,17 @@ pub enum Action<'a> {
         /// Key.
         key: &'a [u8],
     },
+    /// Reads and counts a range of keys.
+    ReadRange(RangeRead<'a>),
+    /// Removes all keys in a range, however many there are.
+    RemoveRange {
+        /// The start of the range, inclusive.
+        from: &'a [u8],
+        /// The end of the range, exclusive. Empty means unbounded.
+        to: &'a [u8],
+    },
+    /// Runs one list of steps of another transaction. Like all conditions, those of a nested transaction see the state before any step.
+    Nested(Transaction<'a>),
 }
 
 /// A transaction, encoded and validated.
@@ -118,6 +171,16 @@ pub struct Transaction<'a> {
     pub(crate) steps_at: u32,
     pub(crate) otherwise_at: u32,
     pub(crate) counts: Counts,
+    pub(crate) totals: Totals,
+}
+
+/// The properties of a transaction that include its nested transactions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Totals {
+    conditions: u16,
+    steps: u16,
+    nesting: u8,
+    is_extended: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -134,6 +197,7 @@ pub struct TransactionBuilder {
     then: Vec<u8>,
     otherwise: Vec<u8>,
     counts: Counts,
+    totals: Totals,
     encoded: Vec<u8>,
 }
 
@@ -162,6 +226,18 @@ pub struct TransactionResult<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Results<'a> {
     pub(crate) encoded: &'a [u8],
+}
+
+/// An iterator over the keys that a step has read from a range, each with its expiry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RangeItems<'a> {
+    pub(crate) encoded: &'a [u8],
+}
+
+/// Collects [`RangeItems`].
+#[derive(Clone, Debug, Default)]
+pub struct RangeItemsBuilder {
+    pub(crate) encoded: Vec<u8>,
 }
 
 /// The result of one step.
@@ -198,9 +274,78 @@ pub enum StepResult<'a> {
     NotANumber,
     /// Refused: the sum does not fit 64 bits.
     Overflow,
+    /// A range was read.
+    Range {
+        /// The number of keys in the whole range, regardless of the step's limit.
+        count: u64,
+        /// The first keys of the range.
+        items: RangeItems<'a>,
+    },
+    /// A range was removed, which had this number of keys.
+    RemovedRange(u64),
+    /// A nested transaction ran. The results of its steps follow this result.
+    Nested {
+        /// Whether all of its conditions were met.
+        held: bool,
+    },
+}
+
+impl Expiry {
+    /// Returns the id of the lease that owns the key, if any.
+    pub fn lease(self) -> Option<SessionId> {
+        match self {
+            Self::With(lease) | Self::Named { lease, .. } => Some(lease),
+            Self::Never | Self::At(_) => None,
+        }
+    }
+
+    /// Returns the name of the lease that owns the key, or 0 if the key has no named lease.
+    pub fn lease_name(self) -> u64 {
+        match self {
+            Self::Named { name, .. } => name,
+            _ => 0,
+        }
+    }
+}
+
+impl Totals {
+    /// Adds a condition. Returns `None` if there would be too many.
+    pub(crate) fn with_condition(self, condition: &Condition<'_>) -> Option<Totals> {
+        let is_extended = matches!(condition.fact, CompareTarget::LeaseName(_) | CompareTarget::Range(_));
+        self.with(Totals { conditions: 1, is_extended, ..Totals::default() })
+    }
+
+    /// Adds a step. Returns `None` if that would exceed a limit.
+    pub(crate) fn with_step(self, step: &Step<'_>) -> Option<Totals> {
+        let one = Totals { steps: 1, ..Totals::default() };
+        self.with(match step.action {
+            Action::Nested(Transaction { totals, .. }) => {
+                Totals { steps: totals.steps + 1, nesting: totals.nesting + 1, is_extended: true, ..totals }
+            }
+            Action::ReadRange(_) | Action::RemoveRange { .. } => Totals { is_extended: true, ..one },
+            _ => Totals { is_extended: matches!(step.lasts, Ttl::Named(_)), ..one },
+        })
+    }
+
+    fn with(self, more: Totals) -> Option<Totals> {
+        let sum = Totals {
+            conditions: self.conditions + more.conditions,
+            steps: self.steps + more.steps,
+            nesting: self.nesting.max(more.nesting),
+            is_extended: self.is_extended || more.is_extended,
+        };
+        (usize::from(sum.conditions.max(sum.steps)) <= STEPS_MAX && usize::from(sum.nesting) <= NESTING_MAX)
+            .then_some(sum)
+    }
 }
 
 impl<'a> Condition<'a> {
+    /// Makes this a condition on every key from this condition's key up to `to`, exclusive. An empty `to` means unbounded. A range without keys
+    /// is compared like a missing key.
+    pub fn up_to(self, to: &'a [u8]) -> Self {
+        Self { fact: CompareTarget::Range(RangeTarget { to, each: self.fact.to_wire() }), ..self }
+    }
+
     /// The key must exist.
     pub fn exists(key: &'a [u8]) -> Self {
         Self { key, fact: CompareTarget::Version(0), is: Comparison::Greater }
@@ -232,12 +377,17 @@ impl Comparison {
 impl<'a> Step<'a> {
     /// Creates a step that changes a key and keeps its expiry. If the step is refused, the transaction fails.
     pub fn change(operation: Operation<'a>) -> Self {
-        Self { action: Action::Change(operation), lasts: Ttl::AsBefore, may_be_refused: false }
+        Self::new(Action::Change(operation))
+    }
+
+    /// Creates a step that leaves expiries unchanged. If the step is refused, the transaction fails.
+    pub fn new(action: Action<'a>) -> Self {
+        Self { action, lasts: Ttl::AsBefore, may_be_refused: false }
     }
 
     /// Creates a step that reads a key.
     pub fn get(key: &'a [u8]) -> Self {
-        Self { action: Action::Get { key }, lasts: Ttl::AsBefore, may_be_refused: false }
+        Self::new(Action::Get { key })
     }
 
     /// Sets the time to live of the key that this step writes.
@@ -252,20 +402,26 @@ impl<'a> Step<'a> {
 
     /// Returns whether the step is valid. A TTL of 0, a lease id of 0, and a TTL on a read or a removal are invalid.
     pub fn is_sound(&self) -> bool {
-        let leaves_a_key = !matches!(self.action, Action::Get { .. } | Action::Change(Operation::Remove { .. }));
+        let leaves_a_key = match self.action {
+            Action::Change(Operation::Remove { .. }) => false,
+            Action::Change(_) | Action::Keep { .. } => true,
+            Action::Get { .. } | Action::ReadRange(_) | Action::RemoveRange { .. } | Action::Nested(_) => false,
+        };
         match self.lasts {
             Ttl::AsBefore => true,
             Ttl::Forever => leaves_a_key,
-            Ttl::For(ms) => leaves_a_key && ms > 0,
+            Ttl::For(number) | Ttl::Named(number) => leaves_a_key && number > 0,
             Ttl::With(session) => leaves_a_key && session.0 > 0,
         }
     }
 
-    /// Returns the key that the step reads or changes.
+    /// Returns the key that the step reads or changes, or the start of its range. The key of a nested transaction is empty.
     pub fn key(&self) -> &'a [u8] {
         match self.action {
             Action::Change(operation) => operation.key(),
             Action::Get { key } | Action::Keep { key } => key,
+            Action::ReadRange(RangeRead { from, .. }) | Action::RemoveRange { from, .. } => from,
+            Action::Nested(_) => &[],
         }
     }
 }
@@ -291,7 +447,18 @@ impl<'a> Transaction<'a> {
         self.counts.then
     }
 
-    /// Returns the keys of all conditions and steps.
+    /// Returns whether the transaction uses ranges, nesting or the names of leases, and therefore needs
+    /// [`HISTORY_LEVEL`](crate::history::HISTORY_LEVEL).
+    pub fn is_extended(&self) -> bool {
+        self.totals.is_extended
+    }
+
+    /// Returns whether any step can change a key.
+    pub fn writes(&self) -> bool {
+        crate::command::Command::Transaction(*self).accesses().any(|access| access.kind.writes())
+    }
+
+    /// Returns the keys of all conditions and steps, except those of nested transactions.
     pub fn keys(&self) -> impl Iterator<Item = &'a [u8]> {
         self.conditions().map(|condition| condition.key).chain(self.steps().map(|step| step.key()))
     }
@@ -305,18 +472,16 @@ impl<'a> Transaction<'a> {
 impl TransactionBuilder {
     /// Adds a condition. Returns `false` and changes nothing if there are already [`STEPS_MAX`] conditions.
     pub fn condition(&mut self, condition: Condition<'_>) -> bool {
-        let has_capacity = usize::from(self.counts.conditions) < STEPS_MAX;
-        if has_capacity {
-            condition.encode(&mut self.conditions);
-            self.counts.conditions += 1;
-        }
-        has_capacity
+        let Some(totals) = self.totals.with_condition(&condition) else { return false };
+        condition.encode(&mut self.conditions);
+        (self.totals, self.counts.conditions) = (totals, self.counts.conditions + 1);
+        true
     }
 
-    /// Adds a step that runs if all conditions are met. Returns `false` and changes nothing if there are already [`STEPS_MAX`]
-    /// steps or the step is invalid ([`Step::is_sound`]).
+    /// Adds a step that runs if all conditions are met. Returns `false` and changes nothing if the step would exceed
+    /// [`STEPS_MAX`] or [`NESTING_MAX`], or is invalid ([`Step::is_sound`]).
     pub fn then(&mut self, step: Step<'_>) -> bool {
-        let fits = self.has_capacity() && step.is_sound();
+        let fits = self.admit(&step);
         if fits {
             step.encode(&mut self.then);
             self.counts.then += 1;
@@ -326,7 +491,7 @@ impl TransactionBuilder {
 
     /// Adds a step that runs if any condition is not met. Returns `false` in the same cases as [`TransactionBuilder::then`].
     pub fn otherwise(&mut self, step: Step<'_>) -> bool {
-        let fits = self.has_capacity() && step.is_sound();
+        let fits = self.admit(&step);
         if fits {
             step.encode(&mut self.otherwise);
             self.counts.otherwise += 1;
@@ -345,11 +510,14 @@ impl TransactionBuilder {
             steps_at: end(self.conditions.len()),
             otherwise_at: end(self.conditions.len() + self.then.len()),
             counts: self.counts,
+            totals: self.totals,
         }
     }
 
-    fn has_capacity(&self) -> bool {
-        usize::from(self.counts.then) + usize::from(self.counts.otherwise) < STEPS_MAX
+    fn admit(&mut self, step: &Step<'_>) -> bool {
+        let totals = self.totals.with_step(step).filter(|_| step.is_sound());
+        self.totals = totals.unwrap_or(self.totals);
+        totals.is_some()
     }
 }
 

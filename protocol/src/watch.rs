@@ -52,6 +52,8 @@ pub enum Part {
     /// The first current keys of the range. The client must discard its previous copy of the range.
     First = 2,
     /// More current keys, all greater than those already sent. Changes to keys already sent may arrive between these frames.
+    ///
+    /// After a frame of [`Part::Changes`], this part instead holds changes that stop in the middle of a very large revision.
     More = 3,
 }
 
@@ -76,13 +78,16 @@ pub enum Happened<'a> {
     Expired(Index),
     /// The key was removed at this revision because its lease expired or was closed.
     OwnerEnded(Index),
+    /// Not a change, but the value that the next change in the frame replaces. Its own key is empty. Sent only to a watch that asks for
+    /// previous values, and only if the key existed.
+    Previous(Versioned<'a>),
 }
 
 impl Happened<'_> {
     /// Returns the revision of the change.
     pub fn revision(&self) -> Index {
         match *self {
-            Self::Written(versioned) => versioned.revision,
+            Self::Written(versioned) | Self::Previous(versioned) => versioned.revision,
             Self::Removed(revision) | Self::Expired(revision) | Self::OwnerEnded(revision) => revision,
         }
     }

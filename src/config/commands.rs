@@ -164,6 +164,7 @@ fn effective(typed: &MergedSettings, config: &Config) -> Vec<Effective> {
             "io-threads" => Some(config.io_threads.to_string()),
             "pool-bytes" => Some(Size(config.pool_bytes as u64).show()),
             "state-bytes-max" => Some(Size(config.state_bytes_max).show()),
+            "history-bytes-max" => Some(Size(config.history_bytes_max).show()),
             "log-file" => typed.settings.log_file.as_ref().and_then(|_| log_file(config)),
             "log-sinks" => Some(LogSinks(config.logging.sinks.clone()).show()),
             _ => {

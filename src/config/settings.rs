@@ -200,6 +200,10 @@ settings! {
     /// of the machine or container]
     #[arg(long, env = "RAFTKV_STATE_BYTES_MAX", value_parser = reader::<Size>("state-bytes-max"), value_name = "SIZE")]
     state_bytes_max: Size,
+    /// Maximum size of the history (see `raftkv history`); above it, the leader discards the oldest changes [default: a quarter of
+    /// state-bytes-max, at most 2GiB]
+    #[arg(long, env = "RAFTKV_HISTORY_BYTES_MAX", value_parser = reader::<Size>("history-bytes-max"), value_name = "SIZE")]
+    history_bytes_max: Size,
     /// Minimum growth of the Raft log between two snapshots; with a large state, a snapshot also waits until it would halve the time of a
     /// start, or until writes pause [default: 64MiB]
     #[arg(long, env = "RAFTKV_SNAPSHOT_LOG_BYTES", value_parser = reader::<Size>("snapshot-log-bytes"), value_name = "SIZE")]

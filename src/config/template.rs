@@ -33,6 +33,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("tls-client-ca", "/etc/raftkv/client-ca.crt"),
     ("tls-crl", "/etc/raftkv/revoked.crl"),
     ("state-bytes-max", "8GiB"),
+    ("history-bytes-max", "2GiB"),
     ("log-file", "/var/log/raftkv/node-{id}.log"),
     ("log-pattern", "%Y-%m-%dT%H:%M:%S.%6fZ %{level:5} %{thread} %{logger}: %{message}"),
 ];

@@ -58,6 +58,7 @@ impl Bounds {
             "value-bytes-max" => bytes(limits::VALUE_BYTES),
             "pool-bytes" => bytes(limits::POOL_BYTES),
             "state-bytes-max" => bytes(limits::STATE_BYTES),
+            "history-bytes-max" => bytes(limits::HISTORY_BYTES),
             "snapshot-log-bytes" => bytes(limits::SNAPSHOT_LOG_BYTES),
             "snapshot-bytes-per-second" => bytes(limits::SNAPSHOT_BYTES_PER_SECOND),
             _ => None,

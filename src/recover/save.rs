@@ -74,9 +74,9 @@ fn replay(disk: &Disk, survivor: &Survivor, until: Index, boot: u64) -> Result<(
     })?;
     let (node, incarnation) = (survivor.meta().node, survivor.meta().incarnation);
     let (identity, configuration) = (survivor.identity.clone(), survivor.changed());
-    let has_expiry = store.has_expiry();
+    let features = store.features();
     Ok((
-        Header { node, incarnation, boot, position, identity, configuration, has_expiry, users: store.users().clone() },
+        Header { node, incarnation, boot, position, identity, configuration, features, users: store.users().clone() },
         store,
     ))
 }

@@ -54,7 +54,7 @@ fn backup(disk: &VirtualDisk, boot: u64) -> (Store, PathBuf) {
         identity,
         configuration: None,
         sessions: store.capture_sessions(),
-        has_expiry: false,
+        features: Default::default(),
         users: Default::default(),
     };
     let view = store.open_snapshot_view(boot, false).expect("a free view");

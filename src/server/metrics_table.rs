@@ -260,6 +260,22 @@ pub(super) const TABLE: &[Row] = &[
     gauge("state_limit_bytes", "Maximum size of the state (state-bytes-max).", |process, _| {
         Value::Number(process.live.state_bytes_max())
     }),
+    gauge("history_on", "1 = history is on.", |process, now| {
+        Value::Number(process.published.history(now).is_on.into())
+    }),
+    gauge("history_bytes", "Size of the history.", |process, now| Value::Number(process.published.history(now).bytes)),
+    gauge("history_limit_bytes", "Maximum size of the history (history-bytes-max).", |process, _| {
+        Value::Number(process.live.history_bytes_max())
+    }),
+    gauge("history_seconds", "How far back the history reaches.", |process, now| {
+        Value::Number(process.published.history(now).seconds)
+    }),
+    gauge("compaction_revision", "The oldest revision that can be read, while history is on.", |process, now| {
+        Value::Number(process.published.history(now).compacted.0)
+    }),
+    gauge("store_revision", "The revision of the last change to a key, while history is on.", |process, now| {
+        Value::Number(process.published.history(now).revision.0)
+    }),
     counter("writes_refused", "Writes refused for lack of disk space or memory.", |process, _| {
         Value::Number(process.published.writes_refused())
     }),

@@ -79,6 +79,8 @@ pub struct Config {
     pub pool_bytes: usize,
     /// The maximum size of the state, in bytes.
     pub state_bytes_max: u64,
+    /// The maximum size of the history, in bytes.
+    pub history_bytes_max: u64,
     /// The minimum number of bytes of applied entries between snapshots.
     pub snapshot_log_bytes: u64,
     /// The rate limit for writing snapshots and, separately, for sending them.
@@ -95,6 +97,7 @@ pub const RELOADABLE: &[&str] = &[
     "key-bytes-max",
     "value-bytes-max",
     "state-bytes-max",
+    "history-bytes-max",
     "tls-cert",
     "tls-key",
     "tls-ca",
@@ -218,6 +221,7 @@ impl Config {
             ("core-dumps", self.may_dump_core != new.may_dump_core),
             ("pool-bytes", self.pool_bytes != new.pool_bytes),
             ("state-bytes-max", self.state_bytes_max != new.state_bytes_max),
+            ("history-bytes-max", self.history_bytes_max != new.history_bytes_max),
             ("snapshot-log-bytes", self.snapshot_log_bytes != new.snapshot_log_bytes),
             ("snapshot-bytes-per-second", self.snapshot_bytes_per_second != new.snapshot_bytes_per_second),
         ];
@@ -258,6 +262,7 @@ pub(super) struct Live {
     key_bytes_max: AtomicUsize,
     value_bytes_max: AtomicUsize,
     state_bytes_max: AtomicU64,
+    history_bytes_max: AtomicU64,
     is_level_held: AtomicBool,
     reads_by: AtomicU8,
     /// Settings that have changed, and take effect only at a restart.
@@ -273,6 +278,7 @@ impl Live {
             key_bytes_max: AtomicUsize::new(key),
             value_bytes_max: AtomicUsize::new(value),
             state_bytes_max: AtomicU64::new(config.state_bytes_max),
+            history_bytes_max: AtomicU64::new(config.history_bytes_max),
             is_level_held: AtomicBool::new(config.is_level_held),
             reads_by: AtomicU8::new(config.reads_by as u8),
             awaiting_restart: Mutex::default(),
@@ -293,6 +299,10 @@ impl Live {
     /// The maximum size of the state, in bytes.
     pub(super) fn state_bytes_max(&self) -> u64 {
         self.state_bytes_max.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn history_bytes_max(&self) -> u64 {
+        self.history_bytes_max.load(Ordering::Relaxed)
     }
 
     /// Whether `cluster-level` is `hold`.
@@ -343,6 +353,7 @@ impl Live {
         self.key_bytes_max.store(new.key_bytes_max, Ordering::Relaxed);
         self.value_bytes_max.store(new.value_bytes_max, Ordering::Relaxed);
         self.state_bytes_max.store(new.state_bytes_max, Ordering::Relaxed);
+        self.history_bytes_max.store(new.history_bytes_max, Ordering::Relaxed);
         self.is_level_held.store(new.is_level_held, Ordering::Relaxed);
         self.reads_by.store(new.reads_by as u8, Ordering::Relaxed);
     }

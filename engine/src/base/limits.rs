@@ -64,6 +64,20 @@ pub const RECLAIM_IDLE_STEPS: usize = 1024;
 /// Interval between idle reclamation polls, in milliseconds. At this rate, a million versions from a closed view are freed in a few
 /// seconds, using a tenth of the thread's time.
 pub const RECLAIM_IDLE_MS: u64 = 5;
+/// While more old versions than this wait to be freed, [`RECLAIM_IDLE_STEPS`] are taken every millisecond, whether or not the store is idle.
+pub const RECLAIM_BACKLOG_MAX: u64 = 128 * 1024;
+/// The number of keys that the raft thread visits for ranges and closed leases, before it attends to its peers again (C-85). Takes about 2 ms.
+pub const SLICE_KEYS: u64 = 4 * 1024;
+/// The number of paged listings for which an io thread remembers how many keys remain (C-84).
+pub const RANGE_COUNTS_MAX: usize = 256;
+/// `history-bytes-max`. The default is a quarter of `state-bytes-max`, or this default if that is less.
+pub const HISTORY_BYTES: SizeLimits = SizeLimits { min: 64 << 10, default: 2 << 30, max: 1 << 50 };
+/// An automatic compaction frees a sixteenth of the history's limit, but at most this much, so that each has little to free.
+pub const HISTORY_TRIM_BYTES_MAX: u64 = 16 << 20;
+/// The shortest time between two automatic compactions that one node proposes.
+pub const HISTORY_TRIM_MS: u64 = 20;
+/// `status` warns if the size limit leaves less history than this.
+pub const HISTORY_SHORT_SECONDS: u64 = 600;
 
 /// Maximum number of operations in a batch, fixed by the encoding. This bounds the work done for one entry.
 pub const BATCH_OPERATIONS_MAX: usize = 128;
@@ -91,6 +105,10 @@ pub const LEASE_PAGES_MAX: usize = 8;
 pub const LEASE_MS: std::ops::RangeInclusive<u64> = 2_000..=24 * 3_600_000;
 /// Maximum number of keys attached to a lease. All of them are removed at one revision (C-52).
 pub const KEYS_PER_LEASE_MAX: usize = 1024;
+/// Maximum number of named leases (C-87). They do not count towards [`SESSIONS_MAX`].
+pub const NAMED_LEASES_MAX: usize = 256 * 1024;
+/// The longest time to live of a named lease, about 285 years.
+pub const NAMED_LEASE_MS_MAX: u64 = 9_000_000_000_000;
 /// Maximum number of expired keys that one entry removes (C-50). Removing them takes a few hundred microseconds.
 pub const KEYS_EXPIRED_PER_ENTRY: usize = 1024;
 /// Bytes of transaction results that a session stores to answer retries. A lock operation needs a few dozen bytes at most.
@@ -114,7 +132,7 @@ pub const LEASES_GATHERED_MAX: usize = 64 * 1024;
 
 /// Bytes of recent changes that a node keeps for watches (C-46). This covers a few seconds of writes, so that a client whose node fails
 /// can resume its watches at another node.
-pub const WATCH_HISTORY_BYTES: usize = 64 * 1024 * 1024;
+pub const RECENT_CHANGES_BYTES: usize = 64 * 1024 * 1024;
 /// Maximum number of watches per io thread. Each uses a few hundred bytes.
 pub const WATCHES_MAX: usize = 64 * 1024;
 /// Maximum number of watches per connection.
@@ -126,6 +144,11 @@ pub const WATCHED_KEY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes of changes at which an event frame is full. The frame still takes the rest of the current revision. The limit is small, so that
 /// even with thousands of lagging watches, each watch gets a frame several times a second.
 pub const WATCH_FRAME_BYTES: usize = 32 * 1024;
+/// A revision is split over several frames only if a watch gets more than this many bytes of it, or if it has more than
+/// [`PAGE_VISITED_KEYS_MAX`] changes.
+pub const WATCH_REVISION_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// A revision with more bytes of changes is left out of the recent changes. Watches read it from the history, or get a reset.
+pub const RECORDED_REVISION_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Watches that receive the same changes share one encoded frame if the changes have at least this many bytes. Each watch's checksum is
 /// then derived from that of the shared frame. For smaller frames, computing the checksum from scratch is just as fast.
 pub const WATCH_REPEATED_BYTES_MIN: usize = 1024;

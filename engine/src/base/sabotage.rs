@@ -212,6 +212,23 @@ mod switch {
         WallTimeKept, "wall-time-kept", "an expiry given as a Unix time is used without converting it to the log's clock (C-72)";
         CursorLeavesRange, "cursor-leaves-range", "a SCAN with a cursor from another scan returns keys outside its own range (C-73)";
         LengthNotChecked, "length-not-checked", "an oversized value is refused only after it has arrived, not when its length is announced (C-74)";
+        // history, ranges and named leases
+        SnapshotWithoutBase, "snapshot-without-base", "a snapshot lacks the values that the oldest changes of the history replace (C-80)";
+        ChangeAtBoundLost, "change-at-bound-lost", "a watch misses the changes at the compaction revision (C-80)";
+        CompactionGoesBack, "compaction-goes-back", "a compaction below the compaction revision is accepted (C-80)";
+        CompactedRevisionRead, "compacted-revision-read", "a read below the compaction revision is answered (C-80)";
+        RestoreKeepsBounds, "restore-keeps-bounds", "a restored cluster claims the history of its backup (C-80)";
+        OldKeysBeforeHistory, "old-keys-before-history", "keys that were removed before history was turned on can be read (C-80)";
+        StoreRevisionIsApplied, "store-revision-is-applied", "entries that change no key move the store revision (C-81)";
+        HistoryNotTrimmed, "history-not-trimmed", "history grows beyond its size limit (C-82)";
+        SnapshotSkipsCompacted, "snapshot-skips-compacted", "a snapshot loses the changes that are compacted while it is written (C-83)";
+        JumpsTooFar, "jumps-too-far", "the search through a key's versions jumps past the wanted revision (C-84)";
+        CountOfOtherRevision, "count-of-other-revision", "a remembered count of keys is used for another revision (C-84)";
+        RangeRemovedInPart, "range-removed-in-part", "the removal of a range ends after its first slice (C-85)";
+        RangeIgnoresSteps, "range-ignores-steps", "a range in a transaction shows keys that earlier steps have changed (C-86)";
+        NamedLeaseResetsKey, "named-lease-resets-key", "a write with the name of a lease resets the key's create revision (C-87)";
+        CompactedChangesSkipped, "compacted-changes-skipped", "a watch whose changes are compacted continues without a reset (C-88)";
+        HistoryUnusedByWatches, "history-unused-by-watches", "a watch gets a reset although the history has its changes (C-88)";
         // formation
         FormedByMajority, "formed-by-majority", "a cluster is formed before all its initial members are connected (C-17)";
         FormatLeavesEarly, "format-leaves-early", "the cluster identity is sent before it is durable (C-17)";

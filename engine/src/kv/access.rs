@@ -28,11 +28,26 @@ impl Store {
             return Some(Executed { outcome: Outcome::SessionExpired, revision });
         }
         // A retried write gets its original result, even if permissions have changed since (C-24).
-        if sabotage!(WriteNotAuthorised, !self.users.permit(origin.user, command, &self.sessions), false) {
+        if sabotage!(
+            WriteNotAuthorised,
+            !self.users.permit(origin.user, command, &self.sessions) || !self.may_close(origin, command),
+            false
+        ) {
             return Some(self.execute_once(revision, origin, |_, _| (Outcome::Denied, None)));
         }
         let Command::ChangeUsers(change) = command else { return None };
         Some(self.execute_once(revision, origin, |_, users| (change_users(users, revision, origin.user, change), None)))
+    }
+
+    /// Whether the user may remove the keys of the named lease that the command closes, if it closes one. Such a lease belongs to no user (C-87).
+    fn may_close(&self, Origin { session, user, .. }: Origin, command: &Command<'_>) -> bool {
+        let lease = match *command {
+            Command::CloseLease { lease } => lease,
+            Command::CloseSession => session,
+            _ => return true,
+        };
+        self.users.may_range(user, Rights::WRITE, b"", b"")
+            || self.expiries.keys_of_named(lease, b"").all(|key| self.users.may(user, Rights::WRITE, key))
     }
 
     /// Whether the user has the permissions to use the session. Any use renews a session, and so could keep a lease's locks held. The owner

@@ -1,8 +1,9 @@
 //! Key changes recorded for watches (C-45). Each change is encoded once, in its wire format.
 
-use protocol::reply::Versioned;
 use protocol::watch::{Change, Happened};
 use protocol::Index;
+
+use crate::limits;
 
 /// Changes in the order of their revisions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -10,6 +11,10 @@ pub struct Changes {
     encoded: Vec<u8>,
     marks: Vec<Mark>,
     up_to: Index,
+    /// The newest revision, and the offset in `encoded` at which its changes begin.
+    newest: (Index, usize),
+    /// A revision that has too many changes to record. All changes up to it are missing.
+    gap: Option<Index>,
 }
 
 /// The location of one change in the encoded buffer.
@@ -43,6 +48,24 @@ pub(super) enum Cause {
     OwnerEnded,
 }
 
+impl Cause {
+    /// All causes, indexed by their number.
+    pub(super) const ALL: [Cause; 3] = [Cause::Asked, Cause::Expired, Cause::OwnerEnded];
+
+    /// Returns the removal at `revision` that has this cause.
+    pub(super) fn at(self, revision: Index) -> Happened<'static> {
+        match self {
+            Cause::Asked => Happened::Removed(revision),
+            Cause::Expired => Happened::Expired(revision),
+            Cause::OwnerEnded => Happened::OwnerEnded(revision),
+        }
+    }
+
+    pub(super) fn of(removal: Happened<'_>) -> Cause {
+        Cause::ALL.into_iter().find(|cause| cause.at(removal.revision()) == removal).expect("the change is a removal")
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 pub struct RecordedChange<'a> {
     /// The revision of the entry that made the change.
@@ -55,15 +78,17 @@ pub struct RecordedChange<'a> {
 }
 
 impl Changes {
-    /// Records a change. `value` is `None` for a removal.
-    pub(super) fn note(&mut self, revision: Index, key: &[u8], value: Option<Versioned<'_>>, cause: Cause) {
-        let what = match (value, cause) {
-            (Some(versioned), _) => Happened::Written(versioned),
-            (None, Cause::Asked) => Happened::Removed(revision),
-            (None, Cause::Expired) => Happened::Expired(revision),
-            (None, Cause::OwnerEnded) => Happened::OwnerEnded(revision),
-        };
-        let start = self.encoded.len();
+    pub(super) fn note(&mut self, key: &[u8], what: Happened<'_>) {
+        let (revision, start) = (what.revision(), self.encoded.len());
+        if revision > self.newest.0 {
+            self.newest = (revision, start);
+        } else if self.gap == Some(revision) {
+            return;
+        } else if start - self.newest.1 > limits::RECORDED_REVISION_BYTES_MAX {
+            *self = Changes { newest: (revision, 0), gap: Some(revision), ..Changes::default() };
+            return;
+        }
+        let value = if let Happened::Written(versioned) = what { Some(versioned) } else { None };
         Change { key, what }.encode(&mut self.encoded);
         let value_len = value.map_or(0, |value| value.value.len() + 4);
         let at = |offset: usize| u32::try_from(offset).expect("a batch of entries is shorter than 4 GiB");
@@ -76,13 +101,35 @@ impl Changes {
         });
     }
 
-    /// Marks the list as complete up to revision `up_to`.
-    pub(super) fn finish(mut self, up_to: Index) -> Changes {
-        self.up_to = up_to;
-        self
+    /// Takes the changes up to revision `up_to`. Only those of a partly applied entry stay.
+    pub(super) fn take_up_to(&mut self, up_to: Index) -> Changes {
+        let (newest, offset) = self.newest;
+        let mut taken = Changes { up_to, ..std::mem::take(self) };
+        if newest > up_to {
+            let marks = taken.marks.split_off(taken.first_after(up_to));
+            let back = |at: u32| at - offset as u32;
+            let moved = |mark: Mark| {
+                let bare = Bare { end: back(mark.bare.end), ..mark.bare };
+                Mark { start: back(mark.start), key_at: back(mark.key_at), bare, ..mark }
+            };
+            (self.encoded, self.marks) = (taken.encoded.split_off(offset), marks.into_iter().map(moved).collect());
+            (self.newest, self.gap) = ((newest, 0), taken.gap.filter(|gap| *gap > up_to));
+        }
+        taken.gap = taken.gap.map(|gap| gap.min(up_to));
+        taken
     }
 
-    /// The last revision covered. The list holds every change after the previous list, up to this revision.
+    /// The revision up to which changes are missing from this list, because one entry made too many.
+    pub fn gap(&self) -> Option<Index> {
+        self.gap
+    }
+
+    /// The index of the first change after `revision`.
+    pub fn first_after(&self, revision: Index) -> usize {
+        self.marks.partition_point(|mark| mark.revision <= revision)
+    }
+
+    /// The last revision covered. The list holds every change after the previous list or its [gap](Changes::gap), up to this revision.
     pub fn up_to(&self) -> Index {
         self.up_to
     }

@@ -1,11 +1,12 @@
 //! The digest depends only on the state, not on the history that produced it.
 
 use proptest::prelude::*;
-use protocol::command::Operation;
+use protocol::command::{Command, Operation};
 use protocol::format::ClusterIdentity;
 use protocol::transaction::{Step, TransactionBuilder, Ttl};
 use protocol::{EntryId, Position, Sequence, Term};
 
+use super::sessions::Origin;
 use super::*;
 
 /// One entry of a log.

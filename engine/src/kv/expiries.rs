@@ -1,9 +1,10 @@
 //! The index of keys that expire, either at a deadline or with their lease (C-50, C-52). The index is derived from the keys, so it is
 //! the same on every node and is not stored in snapshots.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
 
-use protocol::transaction::Expiry;
+use protocol::transaction::{Expiry, Ttl};
 use protocol::{LogTime, SessionId};
 
 /// Expiring keys, indexed by deadline and by lease.
@@ -11,10 +12,21 @@ use protocol::{LogTime, SessionId};
 pub(super) struct Expiries {
     deadlines: BTreeSet<(LogTime, Box<[u8]>)>,
     /// The keys of each open lease. A lease without keys has an empty set.
-    owned: BTreeMap<SessionId, BTreeSet<Box<[u8]>>>,
-    /// Memory used by the keys in `deadlines` and `owned`.
+    owned: BTreeMap<SessionId, Owned>,
+    /// The id of each named lease, by name.
+    named: BTreeMap<u64, SessionId>,
+    /// The keys of the leases that the current entry has closed, until they are removed from the store.
+    closing: VecDeque<BTreeSet<Box<[u8]>>>,
+    /// Memory used by the keys in `deadlines`, `owned` and `closing`.
     key_bytes: usize,
     deadline_sum: u128,
+}
+
+#[derive(Debug, Default)]
+struct Owned {
+    keys: BTreeSet<Box<[u8]>>,
+    /// The lease's name, or 0.
+    name: u64,
 }
 
 /// Statistics about the keys that expire at a deadline.
@@ -34,13 +46,13 @@ impl Expiries {
     pub(super) fn moved(&mut self, key: &[u8], before: Expiry, after: Expiry) {
         let was_there = match before {
             Expiry::At(time) => self.deadlines.remove(&(time, key.into())),
-            Expiry::With(session) => self.owned.get_mut(&session).is_some_and(|keys| keys.remove(key)),
-            _ => false,
+            _ => {
+                before.lease().and_then(|lease| self.owned.get_mut(&lease)).is_some_and(|owned| owned.keys.remove(key))
+            }
         };
         let is_there = match after {
             Expiry::At(time) => self.deadlines.insert((time, key.into())),
-            Expiry::With(session) => self.owned.entry(session).or_default().insert(key.into()),
-            _ => false,
+            _ => after.lease().is_some_and(|lease| self.owned.entry(lease).or_default().keys.insert(key.into())),
         };
         self.key_bytes += usize::from(is_there) * (PLACE_BYTES + key.len());
         self.key_bytes -= usize::from(was_there) * (PLACE_BYTES + key.len());
@@ -51,21 +63,61 @@ impl Expiries {
         self.deadline_sum = self.deadline_sum + deadline(after, is_there) - deadline(before, was_there);
     }
 
-    /// Registers a lease, so that it can own keys.
-    pub(super) fn open(&mut self, lease: SessionId) {
-        self.owned.entry(lease).or_default();
+    /// Registers a lease, so that it can own keys. `name` is 0 unless it is a named lease.
+    pub(super) fn open(&mut self, lease: SessionId, name: u64) {
+        self.owned.entry(lease).or_default().name = name;
+        if name != 0 {
+            self.named.insert(name, lease);
+        }
     }
 
-    /// Unregisters a lease and returns its keys. The caller removes them from the store.
-    pub(super) fn close(&mut self, lease: SessionId) -> BTreeSet<Box<[u8]>> {
-        let keys = self.owned.remove(&lease).unwrap_or_default();
-        self.key_bytes -= keys.iter().map(|key| PLACE_BYTES + key.len()).sum::<usize>();
-        keys
+    /// Unregisters a lease, if it is open. The caller gets its keys from [`Expiries::pop_closed`] and removes them from the store.
+    pub(super) fn close(&mut self, lease: SessionId) {
+        let Some(Owned { keys, name }) = self.owned.remove(&lease) else { return };
+        self.named.remove(&name);
+        self.closing.push_back(keys);
+        sabotage!(OwnedKeyStays: { self.pop_closed(); });
+    }
+
+    #[inline]
+    pub(super) fn is_closing(&self) -> bool {
+        !self.closing.is_empty()
+    }
+
+    /// Takes the next key of a closed lease.
+    pub(super) fn pop_closed(&mut self) -> Option<Box<[u8]>> {
+        loop {
+            match self.closing.front_mut()?.pop_first() {
+                Some(key) => {
+                    self.key_bytes -= PLACE_BYTES + key.len();
+                    return Some(key);
+                }
+                None => self.closing.pop_front(),
+            };
+        }
+    }
+
+    /// The expiry that a write with this TTL gives its key, if the TTL refers to an open named lease.
+    #[inline]
+    pub(super) fn named_expiry(&self, ttl: Ttl) -> Option<Expiry> {
+        let (lease, name) = match ttl {
+            Ttl::With(lease) => (lease, self.owned.get(&lease)?.name),
+            Ttl::Named(name) => (*self.named.get(&name)?, name),
+            _ => return None,
+        };
+        (name != 0).then_some(Expiry::Named { lease, name })
     }
 
     /// The number of keys that a lease owns. Returns `None` if `session` is not an open lease.
     pub(super) fn owned_by(&self, session: SessionId) -> Option<usize> {
-        self.owned.get(&session).map(BTreeSet::len)
+        self.owned.get(&session).map(|owned| owned.keys.len())
+    }
+
+    /// The keys of a named lease in ascending order, starting at `from`. There are none for any other id.
+    pub(super) fn keys_of_named(&self, lease: SessionId, from: &[u8]) -> impl Iterator<Item = &[u8]> {
+        let owned = self.owned.get(&lease).filter(|owned| owned.name != 0);
+        let keys = owned.map(|owned| owned.keys.range::<[u8], _>((Bound::Included(from), Bound::Unbounded)));
+        keys.into_iter().flatten().map(|key| &**key)
     }
 
     /// The key with the earliest deadline.
@@ -122,7 +174,8 @@ mod tests {
         assert_eq!((expiries.owned_by(SessionId(7)), expiries.owned_by(SessionId(8))), (Some(1), None));
         expiries.moved(b"a", at(5), never);
         expiries.moved(b"b", at(5), never);
-        assert_eq!(expiries.close(SessionId(7)).len(), 1);
+        expiries.close(SessionId(7));
+        assert_eq!(std::iter::from_fn(|| expiries.pop_closed()).count(), 1);
         assert!(expiries.is_empty());
         assert_eq!(expiries.bytes(), 0);
     }

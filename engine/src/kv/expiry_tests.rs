@@ -1,11 +1,12 @@
 //! Tests of key expiry, leases and transactions (C-48, C-50, C-52): entry by entry, and with random logs against a model.
 
-use protocol::command::Operation;
+use protocol::command::{Command, Operation};
 use protocol::transaction::{
     Action, CompareTarget, Comparison, Condition, Results, Step, StepResult, TransactionBuilder, Ttl,
 };
 use protocol::Sequence;
 
+use super::sessions::Origin;
 use super::*;
 
 /// A log whose entry times are set by the test.

@@ -12,6 +12,7 @@ use loom::thread;
 use protocol::Position;
 
 use super::*;
+use protocol::command::Command;
 
 fn model(preemptions: usize, run: impl Fn() + Sync + Send + 'static) {
     let mut builder = loom::model::Builder::new();

@@ -14,10 +14,14 @@ mod changes;
 mod digest;
 #[cfg(all(test, not(loom)))]
 mod digest_tests;
+mod execute;
 mod expiries;
 #[cfg(all(test, not(loom)))]
 mod expiry_tests;
 mod fifo;
+mod history;
+#[cfg(all(test, not(loom)))]
+mod history_tests;
 #[cfg(all(test, loom))]
 mod loom_tests;
 #[cfg(all(test, not(loom)))]
@@ -44,29 +48,31 @@ mod view;
 
 use std::sync::Arc;
 
-use changes::Cause;
+use execute::Unfinished;
 pub use expiries::Deadlines;
 use expiries::Expiries;
-use operations::Applying;
-use protocol::command::{Command, SINGLE_WRITE_LEVEL};
+use protocol::command::SINGLE_WRITE_LEVEL;
 use protocol::reply::OpenLease;
 pub use protocol::reply::{Item, Versioned};
 use protocol::request::ViewId;
 use protocol::transaction::Expiry;
 use protocol::{Index, LogTime, SessionId, UserId};
-use sessions::{Lease, Origin, Sessions};
+use sessions::Sessions;
 use view::Purpose;
 
 pub use changes::{Changes, RecordedChange};
+pub use history::{Bounds, HistorySize, KeyChange};
 pub use numbers::integer;
 pub use operations::Found;
 pub use outcome::{Executed, Fate, Outcome, Refusal, Reply};
 pub use program::property;
-pub use restored::{Contents, Restored};
+pub use restored::{Contents, Features, Restored};
 pub use sessions::{Session, SessionError};
 pub use skiplist::{
-    Builder, Built, OutOfOrder, Pinned, Range, Reader, ReplacedList as Retired, ViewPinned, WithExpiry,
+    Builder, Built, History, LoggedChange, OutOfOrder, Pinned, Range, Reader, ReplacedList as Retired, ViewPinned,
+    WithExpiry,
 };
+pub use transaction::{read, upper_bound, Paused, RangeCounts, Walks};
 pub use users::{Users, UsersRefusal};
 pub use view::{ViewCounts, ViewsFull};
 
@@ -80,6 +86,13 @@ pub struct Store {
     users: Arc<Users>,
     /// The step results of the last transaction, kept until [`Store::take_results`] is called.
     results: Option<Arc<[u8]>>,
+    /// The entry that is partly applied, if any.
+    unfinished: Option<Box<Unfinished>>,
+    /// The number of keys that ranges and closed leases may visit between two publications, and how many of those are left.
+    slice_keys: u64,
+    allowance: u64,
+    /// See [`Features::has_history_level`].
+    has_history_level: bool,
 }
 
 impl Default for Store {
@@ -98,79 +111,24 @@ impl Store {
     /// the cluster's log. In that case, the store's revision advances to the start of the log.
     pub fn restore(restored: Restored) -> Self {
         let mut store = Self::over(restored.built, Sessions::restore(restored.sessions), restored.users);
-        if restored.position.id.index > store.applied() {
-            store.publish(restored.position.id.index);
-        }
+        store.begin_at(restored.position.id.index, restored.position.log_time);
         store
     }
 
     /// Atomically replaces the state with that of a snapshot (C-19). Readers see either the old state or the new state with its
-    /// revision. All views are closed. The snapshot must be newer than the published revision. Returns the old list, to be freed on
+    /// revision. All views are closed, and a partly applied entry is dropped. The snapshot must be newer than the published revision. Returns the old list, to be freed on
     /// another thread (C-20).
     pub fn replace(&mut self, restored: Restored) -> Retired {
         let index = restored.position.id.index;
         assert!(index == restored.built.applied(), "a list of {} at position {index}", restored.built.applied());
         let mut built = restored.built;
-        self.keys = built.keys();
+        (self.keys, self.has_history_level, self.unfinished) = (built.keys(), built.has_history_level, None);
         self.expiries = built.take_expiries();
         self.sessions.replace(restored.sessions);
         self.open_leases();
         self.users = restored.users;
         self.list.users().put(&self.users);
         self.list.replace(built)
-    }
-
-    /// Executes the command of the entry at `revision`, which must be above the published revision.
-    ///
-    /// Sessions that have expired by the entry's log time are removed first. If the command's session already has a result for it,
-    /// that result is returned and nothing is executed (C-24). Readers see the writes once [`Store::publish`] is called with the
-    /// revision. A transaction's step results are available from [`Store::take_results`].
-    pub fn execute(&mut self, revision: Index, origin: Origin, command: &Command<'_>) -> Reply {
-        self.sessions.expire(origin.log_time);
-        if self.sessions.is_overdue_lease(origin.session, origin.log_time) {
-            self.expire_lease(revision, origin);
-        }
-        if !self.users.are_initial() || matches!(command, Command::ChangeUsers(_)) {
-            if let Some(executed) = self.guard(revision, origin, command) {
-                return Reply::Executed(executed);
-            }
-        }
-        let outcome = match command {
-            Command::OpenSession | Command::OfferSession => self.sessions.open(revision, origin, None),
-            Command::OpenLease { ttl_ms } => {
-                let outcome = self.sessions.open(revision, origin, Some(Lease::new(*ttl_ms)));
-                if outcome != Outcome::SessionsFull {
-                    self.expiries.open(SessionId(revision.0));
-                }
-                outcome
-            }
-            Command::CloseSession => {
-                self.remove_owned(revision, origin.log_time, origin.session);
-                self.sessions.close(origin.session)
-            }
-            Command::RemoveEnded => self.remove_expired(revision, origin.log_time),
-            Command::KeepLeases(leases) => {
-                let kept = leases.map(|lease| u8::from(self.sessions.keep_lease(lease, origin.log_time)));
-                self.results = Some(kept.collect());
-                Outcome::SessionKept
-            }
-            Command::CloseLease { lease } => {
-                let is_open = self.expiries.owned_by(*lease).is_some();
-                self.remove_owned(revision, origin.log_time, *lease);
-                if is_open {
-                    self.sessions.close(*lease)
-                } else {
-                    Outcome::SessionExpired
-                }
-            }
-            Command::KeepAlive => self.sessions.keep(origin),
-            Command::QueryOutcome { session, sequence } => {
-                let asked = Origin { session: *session, sequence: *sequence, ..origin };
-                return Reply::Fate(self.sessions.query(asked, revision));
-            }
-            _ => return Reply::Executed(self.execute_once(revision, origin, |keys, _| keys.execute(command))),
-        };
-        Reply::Executed(Executed { outcome, revision })
     }
 
     /// Advances log time for a committed entry that has no command.
@@ -202,15 +160,6 @@ impl Store {
     /// effect.
     pub fn warm<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) {
         self.list.warm(keys);
-    }
-
-    /// Applies a command's operations at log time 0, without a session. Panics if the command has no operations.
-    pub fn apply(&mut self, revision: Index, command: &Command<'_>) -> Outcome {
-        self.execute_once(revision, Origin::default(), |keys, _| keys.execute(command)).outcome
-    }
-
-    fn count(&mut self, keys: i64) {
-        self.keys = self.keys.checked_add_signed(keys).expect("only keys that exist are removed");
     }
 
     /// Takes the step results of the last executed transaction, encoded as in a reply.
@@ -247,55 +196,15 @@ impl Store {
             .is_some()
     }
 
-    /// Whether there is a key or a session that earlier versions of raftkv cannot read.
-    pub fn has_expiry(&self) -> bool {
-        !self.expiries.is_empty() || self.sessions.has_transacted() || self.sessions.has_singles()
-    }
-
-    /// Removes expired keys and leases in deadline order, up to the limit for one entry (C-50).
-    fn remove_expired(&mut self, revision: Index, log_time: LogTime) -> Outcome {
-        let mut applying = Applying::new(&mut self.list, &mut self.expiries, revision, log_time);
-        let mut left = crate::limits::KEYS_EXPIRED_PER_ENTRY - applying.remove_expired();
-        let keys = applying.keys;
-        self.count(keys);
-        while let Some(lease) = self.sessions.overdue_lease(log_time) {
-            // All keys of a lease are removed at one revision (C-52). A single lease always fits within the limit for one entry.
-            let owned = self.expiries.owned_by(lease).unwrap_or(0).max(1);
-            if owned > left {
-                break;
-            }
-            left -= owned;
-            self.expire_lease(revision, Origin { session: lease, log_time, ..Origin::default() });
-        }
-        Outcome::Ended
-    }
-
-    /// Removes the lease of `origin`, which was not renewed in time, and its keys.
-    fn expire_lease(&mut self, revision: Index, origin: Origin) {
-        self.remove_owned(revision, origin.log_time, origin.session);
-        self.sessions.expire_lease(origin.session);
-    }
-
-    fn remove_owned(&mut self, revision: Index, log_time: LogTime, owner: SessionId) {
-        if self.expiries.owned_by(owner).is_none() {
-            return;
-        }
-        let owned = self.expiries.close(owner);
-        let mut applying = Applying::new(&mut self.list, &mut self.expiries, revision, log_time);
-        owned.iter().skip(sabotage!(OwnedKeyStays, 0, 1)).for_each(|key| applying.remove(key, Cause::OwnerEnded));
-        let keys = applying.keys;
-        self.count(keys);
+    /// The properties that decide which versions of raftkv can read this state.
+    pub fn features(&self) -> Features {
+        let has_expiry = !self.expiries.is_empty() || self.sessions.has_transacted() || self.sessions.has_singles();
+        Features { has_expiry, has_history_level: self.has_history_level, history: self.history_bounds() }
     }
 
     /// Registers every lease in the expiry index. Leases without keys appear only in the session table.
     fn open_leases(&mut self) {
-        self.sessions.leases().for_each(|lease| self.expiries.open(lease));
-    }
-
-    /// Applies several commands at one revision.
-    #[cfg(test)]
-    pub fn apply_all(&mut self, revision: Index, commands: &[Command<'_>], outcomes: &mut Vec<Outcome>) {
-        outcomes.extend(commands.iter().map(|command| self.apply(revision, command)));
+        self.sessions.leases().for_each(|(lease, name)| self.expiries.open(lease, name));
     }
 
     /// Captures all sessions for a snapshot, ordered by id (C-22).
@@ -307,11 +216,13 @@ impl Store {
         &self.sessions
     }
 
-    /// Publishes all writes up to `applied` (C-19). Call this after every entry, including entries that write nothing. Also frees a bounded
+    /// Publishes all writes up to `applied` (C-19). Call this after every entry, including entries that write nothing, and between the
+    /// slices of an entry. Also frees a bounded
     /// number of old versions (C-20). Each call can free more versions than the entry created, so any backlog shrinks.
     pub fn publish(&mut self, applied: Index) {
         self.list.users().put(&self.users);
-        self.list.publish(applied.0);
+        self.allowance = self.slice_keys;
+        self.list.publish(applied.0, self.unfinished.is_some());
     }
 
     /// Frees a bounded number of old versions (C-20), as [`Store::publish`] does. Call this while there are no writes.
@@ -401,28 +312,23 @@ impl Store {
     }
 
     fn over(mut built: Built, sessions: Sessions, users: Arc<Users>) -> Self {
-        let (keys, expiries) = (built.keys(), built.take_expiries());
-        let mut store = Self { list: skiplist::Writer::over(built), keys, expiries, sessions, users, results: None };
+        let (keys, expiries, has_history_level) = (built.keys(), built.take_expiries(), built.has_history_level);
+        let (list, slice_keys) = (skiplist::Writer::over(built), crate::limits::SLICE_KEYS);
+        let mut store = Self {
+            list,
+            keys,
+            expiries,
+            sessions,
+            users,
+            results: None,
+            unfinished: None,
+            slice_keys,
+            allowance: slice_keys,
+            has_history_level,
+        };
         store.list.users().put(&store.users);
         store.open_leases();
         store
-    }
-
-    /// Runs `execute` to change keys or users. For a retried write, returns the result stored in its session instead.
-    #[inline]
-    fn execute_once(
-        &mut self,
-        revision: Index,
-        origin: Origin,
-        execute: impl FnOnce(&mut Applying<'_>, &mut Arc<Users>) -> (Outcome, Option<transaction::Results>),
-    ) -> Executed {
-        let mut applying = Applying::new(&mut self.list, &mut self.expiries, revision, origin.log_time);
-        let executed;
-        (executed, self.results) =
-            self.sessions.execute_once(origin, revision, || execute(&mut applying, &mut self.users));
-        let keys = applying.keys;
-        self.count(keys);
-        executed
     }
 
     /// Limits every view to `bytes`, on top of its own limit. Used while memory is scarce.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use proptest::prelude::*;
-use protocol::command::{BatchBuilder, Operation};
+use protocol::command::{BatchBuilder, Command, Operation};
 
 use super::*;
 

@@ -1,14 +1,14 @@
-//! Applies single operations to keys. Batches and transactions are in `transaction.rs`.
+//! Applies single operations to keys. Batches and transactions are in the module `transaction`.
 
 use protocol::command::{self, Command, Operation};
 use protocol::transaction::{Expiry, Ttl};
-use protocol::{Index, LogTime, SessionId};
+use protocol::{Index, LogTime};
 
 use super::changes::Cause;
 use super::expiries::Expiries;
 use super::outcome::{Outcome, Refusal};
 use super::skiplist::Writer;
-use super::transaction::Results;
+use super::transaction::{Progress, Results};
 use super::Versioned;
 use crate::limits;
 
@@ -21,6 +21,15 @@ pub(super) struct Write<'a> {
     pub(super) ends: Expiry,
     /// Whether the key's create revision and version are reset, even if the key exists.
     pub(super) resets_history: bool,
+}
+
+/// The effect of a write on its key's expiry.
+#[derive(Clone, Copy)]
+pub(super) enum Lifetime {
+    Kept,
+    Set(Expiry),
+    /// The key gets this lease. A new lease resets the create revision, which then shows since when that lease has owned the key (C-52).
+    Claimed(Expiry),
 }
 
 /// The value of a write.
@@ -73,6 +82,7 @@ pub(super) struct Applying<'s> {
 impl<'s> Applying<'s> {
     #[inline]
     pub(super) fn new(list: &'s mut Writer, expiries: &'s mut Expiries, revision: Index, log_time: LogTime) -> Self {
+        list.set_log_time(log_time);
         Self { list, expiries, revision, log_time, keys: 0 }
     }
 
@@ -80,7 +90,9 @@ impl<'s> Applying<'s> {
     #[inline]
     pub(super) fn execute(&mut self, command: &Command<'_>) -> (Outcome, Option<Results>) {
         match command {
-            Command::Transaction(transaction) => self.transaction(transaction),
+            Command::Transaction(transaction) => self
+                .transaction(transaction, &mut Progress::default(), &mut { u64::MAX })
+                .expect("there is no limit to pause at"),
             Command::Batch(batch) => (self.batch(batch), None),
             Command::Program(program) => self.program(program),
             _ => {
@@ -95,18 +107,27 @@ impl<'s> Applying<'s> {
     pub(super) fn remove_expired(&mut self) -> usize {
         let expired = std::iter::from_fn(|| self.expiries.pop_expired(self.log_time));
         let expired: Vec<Box<[u8]>> = expired.take(limits::KEYS_EXPIRED_PER_ENTRY).collect();
-        self.list.set_cause(Cause::Expired);
-        for keys in expired.chunks(limits::WARM_KEYS) {
-            self.list.warm(keys.iter().map(|key| &**key));
-            for key in keys {
-                let was_there =
-                    self.list.change(self.revision.0, key, |found| (found.is_some(), Some(Write::TOMBSTONE)));
-                assert!(was_there, "only keys that exist have a deadline");
+        self.remove_all(expired.iter().map(|key| &**key), Cause::Expired);
+        expired.len()
+    }
+
+    /// Removes up to `keys_max` keys of the leases that this entry has closed. Returns the number removed.
+    pub(super) fn remove_closed(&mut self, keys_max: u64) -> u64 {
+        let closed: Vec<Box<[u8]>> = (0..keys_max).map_while(|_| self.expiries.pop_closed()).collect();
+        self.remove_all(closed.iter().map(|key| &**key), Cause::OwnerEnded);
+        closed.len() as u64
+    }
+
+    /// Removes keys, all of which must exist.
+    pub(super) fn remove_all<'k>(&mut self, mut keys: impl Iterator<Item = &'k [u8]> + Clone, cause: Cause) {
+        self.list.set_cause(cause);
+        while keys.clone().next().is_some() {
+            self.list.warm(keys.clone());
+            for key in keys.by_ref().take(limits::WARM_KEYS) {
+                self.change(&Operation::Remove { key }, Ttl::AsBefore).expect("the key exists");
             }
         }
         self.list.set_cause(Cause::Asked);
-        self.keys -= expired.len() as i64;
-        expired.len()
     }
 
     /// Removes those of `keys` whose deadline has passed, so that a command never sees an expired key (C-50).
@@ -119,23 +140,16 @@ impl<'s> Applying<'s> {
         for key in keys() {
             let ends = self.list.found(key).map(|found| found.ends);
             if matches!(ends, Some(Expiry::At(time)) if time <= sabotage!(EndedKeyFound, self.log_time, LogTime(0))) {
-                self.remove(key, Cause::Expired);
+                self.remove_all(std::iter::once(key), Cause::Expired);
             }
         }
-    }
-
-    /// Removes an existing key because it or its lease has expired, or its lease was closed.
-    pub(super) fn remove(&mut self, key: &[u8], cause: Cause) {
-        self.list.set_cause(cause);
-        self.change(&Operation::Remove { key }, Ttl::AsBefore).expect("it exists");
-        self.list.set_cause(Cause::Asked);
     }
 
     /// Applies one operation.
     #[inline]
     pub(super) fn change(&mut self, operation: &Operation<'_>, lasts: Ttl) -> Result<Outcome, Refusal> {
-        let log_time = self.log_time;
-        let outcome = self.write(operation.key(), |found| decide(operation, lasts, log_time, found))?;
+        let lifetime = self.lifetime(lasts);
+        let outcome = self.write(operation.key(), |found| decide(operation, lifetime, found))?;
         self.keys += match outcome {
             Outcome::Created | Outcome::Number { created: true, .. } => 1,
             Outcome::Removed => -1,
@@ -146,11 +160,17 @@ impl<'s> Applying<'s> {
 
     /// Changes the time to live of an existing key, and keeps its value.
     pub(super) fn set_ttl(&mut self, key: &[u8], lasts: Ttl) -> Result<Outcome, Refusal> {
-        let log_time = self.log_time;
+        let lifetime = self.lifetime(lasts);
         self.write(key, |found| {
             let found = found.ok_or(Refusal::NotFound)?;
-            Ok((Outcome::Updated, Write::with_ttl(Written::Same, lasts, log_time, Some(&found))))
+            Ok((Outcome::Updated, Write::with_ttl(Written::Same, lifetime, Some(&found))))
         })
+    }
+
+    /// Resolves a TTL. A lease that it refers to must be open.
+    #[inline]
+    fn lifetime(&self, ttl: Ttl) -> Lifetime {
+        Lifetime::of(ttl, self.log_time, self.expiries).expect("the dry run has found the lease")
     }
 
     /// Passes the key's current state to `decide` and applies the write that it returns.
@@ -182,8 +202,7 @@ impl<'s> Applying<'s> {
 #[inline(always)]
 pub(super) fn decide<'a>(
     operation: &Operation<'a>,
-    lasts: Ttl,
-    log_time: LogTime,
+    lifetime: Lifetime,
     found: Option<Found<'_>>,
 ) -> Result<(Outcome, Write<'a>), Refusal> {
     let outcome = if found.is_some() { Outcome::Updated } else { Outcome::Created };
@@ -204,7 +223,7 @@ pub(super) fn decide<'a>(
             (Outcome::Number { sum, created: found.is_none() }, Written::Number(Decimal::new(sum)))
         }
     };
-    Ok((outcome, Write::with_ttl(value, lasts, log_time, found.as_ref())))
+    Ok((outcome, Write::with_ttl(value, lifetime, found.as_ref())))
 }
 
 /// Parses an optional sign and decimal digits. The length is limited, because every node parses the value while applying the entry.
@@ -221,29 +240,32 @@ impl<'a> Write<'a> {
 
     /// Creates a write of `value` with the given TTL, for a key whose current state is `found`.
     #[inline]
-    pub(super) fn with_ttl(value: Written<'a>, lasts: Ttl, log_time: LogTime, found: Option<&Found<'_>>) -> Self {
+    pub(super) fn with_ttl(value: Written<'a>, lifetime: Lifetime, found: Option<&Found<'_>>) -> Self {
         let before = found.map_or(Expiry::Never, |found| found.ends);
-        let (ends, resets_history) = match lasts {
-            Ttl::For(ms) => (Expiry::At(LogTime(log_time.0.saturating_add(ms))), false),
-            // A new lease resets the create revision, which then shows since when that lease has owned the key (C-52).
-            Ttl::With(session) => (Expiry::With(session), before != Expiry::With(session)),
-            Ttl::Forever => (Expiry::Never, false),
-            _ => (before, false),
+        let (ends, resets_history) = match lifetime {
+            Lifetime::Kept => (before, false),
+            Lifetime::Set(ends) => (ends, false),
+            Lifetime::Claimed(ends) => (ends, before != ends),
         };
         Self { value, ends, resets_history }
     }
-
-    /// The lease that will own the key.
-    pub(super) fn owner(&self) -> Option<SessionId> {
-        owner(self.ends)
-    }
 }
 
-/// The lease that owns a key with this expiry, if any.
-pub(super) fn owner(ends: Expiry) -> Option<SessionId> {
-    match ends {
-        Expiry::With(session) => Some(session),
-        _ => None,
+impl Lifetime {
+    /// Resolves a TTL at `log_time`. Returns `None` if no open lease has the name that the TTL gives.
+    #[inline]
+    pub(super) fn of(ttl: Ttl, log_time: LogTime, expiries: &Expiries) -> Option<Lifetime> {
+        Some(match ttl {
+            Ttl::For(ms) => Self::Set(Expiry::At(LogTime(log_time.0.saturating_add(ms)))),
+            Ttl::With(lease) => Self::Claimed(expiries.named_expiry(ttl).unwrap_or(Expiry::With(lease))),
+            Ttl::Named(_) => sabotage!(
+                NamedLeaseResetsKey,
+                Self::Set(expiries.named_expiry(ttl)?),
+                Self::Claimed(expiries.named_expiry(ttl)?)
+            ),
+            Ttl::Forever => Self::Set(Expiry::Never),
+            _ => Self::Kept,
+        })
     }
 }
 

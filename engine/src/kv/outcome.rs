@@ -53,6 +53,8 @@ pub enum Outcome {
     Denied,
     /// Refused: the change to the user table is not allowed.
     UsersRefused(UsersRefusal),
+    /// Refused: the history cannot be compacted to that revision.
+    HistoryRefused(Refusal),
     /// The lease is open; its id is the revision.
     LeaseOpened {
         /// The lease's time to live, in milliseconds of log time.
@@ -98,6 +100,26 @@ pub enum Refusal {
     OwnsTooMany,
     /// The results would exceed the maximum reply size.
     ResultsTooLarge,
+    /// The revision is no longer in the history.
+    Compacted,
+    /// The revision has not been reached.
+    FutureRevision,
+    HistoryOff,
+}
+
+impl Refusal {
+    /// The status and reason of a refusal that no single operation can have.
+    pub fn status(self) -> Option<(Status, Reason)> {
+        Some(match self {
+            Self::OwnerEnded => (Status::ConditionFailed, Reason::OwnerEnded),
+            Self::OwnsTooMany => (Status::ConditionFailed, Reason::OwnsTooMany),
+            Self::ResultsTooLarge => (Status::TooLarge, Reason::ResultsTooLarge),
+            Self::Compacted => (Status::ViewExpired, Reason::Compacted),
+            Self::FutureRevision => (Status::BadRequest, Reason::FutureRevision),
+            Self::HistoryOff => (Status::ViewExpired, Reason::HistoryOff),
+            Self::Exists | Self::NotFound | Self::Mismatch(_) | Self::NotANumber | Self::Overflow => return None,
+        })
+    }
 }
 
 /// The result of a command. Retries get the result of the first execution (C-24).
@@ -137,9 +159,7 @@ impl From<Refusal> for Outcome {
             Refusal::Mismatch(revision) => Self::Mismatch(revision),
             Refusal::NotANumber => Self::NotANumber,
             Refusal::Overflow => Self::Overflow,
-            Refusal::OwnerEnded | Refusal::OwnsTooMany | Refusal::ResultsTooLarge => {
-                unreachable!("only steps of transactions are refused like this")
-            }
+            _ => unreachable!("no single operation is refused like this"),
         }
     }
 }
@@ -193,6 +213,10 @@ impl Executed {
                 UsersRefusal::NotGranted => Reason::NotGranted,
                 UsersRefusal::BuiltIn => Reason::BuiltIn,
             }),
+            Outcome::HistoryRefused(why) => {
+                let (status, reason) = why.status().expect("it is about a revision");
+                answer(status, reason, Effect::None)
+            }
             Outcome::SessionsFull => not_executed(Reason::Overload),
             Outcome::SessionExpired => not_executed(Reason::SessionExpired),
             Outcome::Forgotten => not_executed(Reason::Forgotten),
@@ -204,11 +228,8 @@ impl Executed {
     fn refused_step(&self, position: u16, why: Refusal) -> Answer {
         let revision = if let Refusal::Mismatch(revision) = why { revision } else { Index(0) };
         let detail = Detail::Refused(RefusedOperation { position: position.into(), revision });
-        let (status, reason) = match why {
-            Refusal::OwnerEnded => (Status::ConditionFailed, Reason::OwnerEnded),
-            Refusal::OwnsTooMany => (Status::ConditionFailed, Reason::OwnsTooMany),
-            Refusal::ResultsTooLarge => (Status::TooLarge, Reason::ResultsTooLarge),
-            why => return Answer { detail, ..Executed { outcome: why.into(), ..*self }.answer() },
+        let Some((status, reason)) = why.status() else {
+            return Answer { detail, ..Executed { outcome: why.into(), ..*self }.answer() };
         };
         Answer { status, reason, effect: Effect::None, revision: self.revision, detail }
     }

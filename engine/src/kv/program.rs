@@ -11,7 +11,7 @@ use protocol::transaction::{Expiry, StepResult, Ttl};
 use protocol::{Index, LogTime};
 
 use super::numbers::{integer, Fraction};
-use super::operations::{Applying, Decimal, Found, Write, Written};
+use super::operations::{Applying, Decimal, Found, Lifetime, Write, Written};
 use super::outcome::{Executed, Outcome, Refusal};
 use super::transaction::Results;
 use crate::limits::forwarding::{FRACTION_BYTES_MAX, PROGRAM_COPIED_BYTES_MAX, PROGRAM_READ_BYTES_MAX};
@@ -201,11 +201,10 @@ impl Applying<'_> {
     }
 
     fn add(&mut self, key: &[u8], by: i64) -> Result<Outcome, Refusal> {
-        let log_time = self.log_time;
         let (sum, created) = self.write(key, |found| {
             let before = found.map_or(Some(0), |found| integer(found.versioned.value)).ok_or(Refusal::NotANumber)?;
             let sum = before.checked_add(by).ok_or(Refusal::Overflow)?;
-            let write = Write::with_ttl(Written::Number(Decimal::new(sum)), Ttl::AsBefore, log_time, found.as_ref());
+            let write = Write::with_ttl(Written::Number(Decimal::new(sum)), Lifetime::Kept, found.as_ref());
             Ok(((sum, found.is_none()), write))
         })?;
         self.keys += i64::from(created);
@@ -218,7 +217,7 @@ impl Applying<'_> {
             let value = versioned.value.to_vec();
             self.edit(key, Op::Remove)?;
             // A session owns only the keys that its own user has given it (C-59).
-            let ends = if matches!(ends, Expiry::With(_)) { Expiry::Never } else { ends };
+            let ends = if ends.lease().is_some() { Expiry::Never } else { ends };
             let write = Write { value: Written::Value(&value), ends, resets_history: true };
             let created = self.write(to, |found| Ok((found.is_none(), write)))?;
             self.keys += i64::from(created);

@@ -7,6 +7,7 @@ use protocol::format::ClusterIdentity;
 use protocol::{ClusterId, EntryId, Position, Term};
 
 use super::*;
+use protocol::command::Command;
 
 fn item<'a>(key: &'a [u8], value: &'a [u8], revision: u64) -> Item<'a> {
     let versioned = Versioned { value, revision: Index(revision), create_revision: Index(1.min(revision)), version: 3 };

@@ -6,7 +6,18 @@ use protocol::configuration::Configuration;
 use protocol::format::ClusterIdentity;
 use protocol::Position;
 
-use super::{Built, Session, Users};
+use super::{Bounds, Built, Session, Users};
+
+/// The properties of a state that decide the format version of its snapshot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Features {
+    /// Some keys expire, or some sessions hold data that snapshot versions below 3 cannot represent.
+    pub has_expiry: bool,
+    /// The state may hold data of the feature level of history, which needs snapshot version 5.
+    pub has_history_level: bool,
+    /// The bounds of the history, if it is on.
+    pub history: Option<Bounds>,
+}
 
 /// Everything in a snapshot except the keys, captured when the snapshot's view was opened (C-22).
 #[derive(Clone, Debug)]
@@ -19,8 +30,7 @@ pub struct Contents {
     pub configuration: Option<Arc<Configuration>>,
     pub sessions: Vec<Arc<Session>>,
     pub users: Arc<Users>,
-    /// Whether the state has expiring keys, or sessions with data that earlier versions cannot read.
-    pub has_expiry: bool,
+    pub features: Features,
 }
 
 /// The state loaded from a verified snapshot.

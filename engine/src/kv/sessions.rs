@@ -52,6 +52,8 @@ pub struct Sessions {
     due: BinaryHeap<Reverse<(LogTime, SessionId)>>,
     /// The leases, ordered by the last log time at which each is still valid.
     leases: BTreeSet<(LogTime, SessionId)>,
+    /// The number of named leases among `open`.
+    named: usize,
     counts: SessionCounts,
     singles: Singles,
     /// Total number of slots in all result rings.
@@ -121,6 +123,7 @@ impl Sessions {
             restored.has_transacted |= session.kept_results().any(|kept| kept.executed.outcome.is_of_transaction());
             if session.is_lease() {
                 restored.leases.insert((session.expiry(), session.id));
+                restored.named += usize::from(session.lease_name() != 0);
             }
             restored.open.insert(session.id, Arc::new(session));
         }
@@ -194,10 +197,17 @@ impl Sessions {
 
     /// Opens the session of the entry at `revision`.
     pub(super) fn open(&mut self, revision: Index, origin: Origin, lease: Option<Lease>) -> Outcome {
-        if self.open.len() >= limits::SESSIONS_MAX {
+        let is_named = lease.is_some_and(|lease| lease.name != 0);
+        let is_full = match is_named {
+            true => self.named >= limits::NAMED_LEASES_MAX,
+            false => self.open.len() - self.named >= limits::SESSIONS_MAX,
+        };
+        if is_full {
             return Outcome::SessionsFull;
         }
-        let session = Session { lease, user: origin.user, ..Session::new(SessionId(revision.0), origin.log_time) };
+        self.named += usize::from(is_named);
+        let user = if is_named { UserId::ANONYMOUS } else { origin.user };
+        let session = Session { lease, user, ..Session::new(SessionId(revision.0), origin.log_time) };
         self.digest = self.digest.wrapping_add(session.hash());
         if let Some(lease) = lease {
             self.leases.insert((session.expiry(), session.id));
@@ -240,6 +250,7 @@ impl Sessions {
         let Some(session) = self.open.remove(&id) else { return false };
         if session.is_lease() {
             self.leases.remove(&(session.expiry(), id));
+            self.named -= usize::from(session.lease_name() != 0);
         }
         self.places -= session.results.len();
         self.result_bytes -= session.step_results.bytes;
@@ -254,6 +265,17 @@ impl Sessions {
         Self::renew(&mut self.leases, session, origin.log_time);
         self.digest = self.digest.wrapping_sub(before).wrapping_add(session.hash());
         Outcome::SessionKept
+    }
+
+    /// Whether [`Sessions::execute_once`] would execute this write.
+    pub(super) fn is_new(&self, origin: Origin, revision: Index) -> bool {
+        let is_unused =
+            |session: &Arc<Session>| session.kept(origin.sequence).is_none() && !session.has_forgotten(origin.sequence);
+        match origin.session {
+            SessionId(0) => true,
+            id if id.is_single() => self.singles.known(origin, revision).is_none(),
+            id => self.open.get(&id).is_some_and(is_unused),
+        }
     }
 
     /// Runs `execute` for the write in the entry at `revision`, and stores its result. A retry gets the original result instead (C-24).
@@ -377,6 +399,11 @@ impl Session {
         self.lease.is_some()
     }
 
+    /// The name of a named lease, or 0.
+    pub fn lease_name(&self) -> u64 {
+        self.lease.map_or(0, |lease| lease.name)
+    }
+
     /// The session's id: the index of the entry that opened it.
     pub fn id(&self) -> SessionId {
         self.id
@@ -421,7 +448,12 @@ impl Session {
         if !self.has_more() {
             return hash;
         }
-        digest::hash([hash, self.lease.map_or(0, Lease::ttl_ms), self.step_results.digest, self.user.0.into()])
+        digest::hash([
+            hash ^ self.lease_name(),
+            self.lease.map_or(0, Lease::ttl_ms),
+            self.step_results.digest,
+            self.user.0.into(),
+        ])
     }
 
     /// The stored result of a sequence number.

@@ -7,6 +7,7 @@ use std::thread;
 use protocol::Position;
 
 use super::*;
+use protocol::command::Command;
 
 const READERS: usize = 3;
 const KEYS: u64 = 16;

@@ -1,6 +1,6 @@
 //! Tests of the store as a whole.
 
-use protocol::command::{BatchBuilder, Operation};
+use protocol::command::{BatchBuilder, Command, Operation};
 
 use super::*;
 

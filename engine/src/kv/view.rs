@@ -44,6 +44,11 @@ pub struct ViewCounts {
     pub snapshots_abandoned: u64,
 }
 
+/// Returns the slot of a view, if it is a snapshot view.
+pub(super) fn snapshot_slot(view: ViewId) -> Option<usize> {
+    Some((view.serial % VIEWS as u64) as usize).filter(|slot| *slot >= CLIENT_VIEWS)
+}
+
 /// The open views, as other threads see them. A view is stored at index `serial % VIEWS`. No serial number is used twice.
 pub(super) struct ViewTable {
     places: [Place; VIEWS],
@@ -112,6 +117,8 @@ struct View<H> {
     held: Fifo<H>,
     /// Total size of the versions in `held`.
     bytes: usize,
+    /// The size of the compacted changes that a snapshot has yet to write.
+    change_bytes: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -141,12 +148,14 @@ impl<H> Views<H> {
         (self.bytes_max, self.snapshot_bytes_max) = (bytes_max, bytes_max);
     }
 
+    /// Opens a view. `prepare` is called with its slot before other threads can find it.
     pub(super) fn open(
         &mut self,
         table: &ViewTable,
         boot: u64,
         revision: u64,
         purpose: Purpose,
+        prepare: impl FnOnce(usize),
     ) -> Result<ViewId, ViewsFull> {
         let mut places = match purpose {
             Purpose::Client => 0..CLIENT_VIEWS,
@@ -155,7 +164,9 @@ impl<H> Views<H> {
         let place = places.find(|&place| self.places[place].is_none()).ok_or(ViewsFull)?;
         self.opened += 1;
         let id = ViewId { boot, revision: Index(revision), serial: self.opened * VIEWS as u64 + place as u64 };
-        self.places[place] = Some(View { id, purpose, state: State::Open, held: Fifo::default(), bytes: 0 });
+        self.places[place] =
+            Some(View { id, purpose, state: State::Open, held: Fifo::default(), bytes: 0, change_bytes: 0 });
+        prepare(place);
         table.open(id);
         Ok(id)
     }
@@ -201,12 +212,31 @@ impl<H> Views<H> {
         let view = self.places[place].as_mut().expect("`needing` named it");
         view.held.push(held);
         view.bytes += bytes;
+        self.enforce_limit(table, place, applied);
+    }
+
+    /// Returns the slots of the snapshot views that may still have a reader.
+    pub(super) fn snapshot_slots(&self) -> impl Iterator<Item = usize> + use<H> {
+        let is_read: [bool; VIEWS - CLIENT_VIEWS] = std::array::from_fn(|slot| {
+            self.places[CLIENT_VIEWS + slot].as_ref().is_some_and(|view| view.state != State::Draining)
+        });
+        (CLIENT_VIEWS..VIEWS).filter(move |slot| is_read[slot - CLIENT_VIEWS])
+    }
+
+    /// Records the bytes of compacted changes that are kept for the snapshot view in slot `place`. They count towards its limit.
+    pub(super) fn hold_changes(&mut self, table: &ViewTable, place: usize, bytes: usize, applied: u64) {
+        self.places[place].as_mut().expect("`snapshot_slots` named it").change_bytes = bytes;
+        self.enforce_limit(table, place, applied);
+    }
+
+    fn enforce_limit(&mut self, table: &ViewTable, place: usize, applied: u64) {
+        let view = self.places[place].as_ref().expect("the slot is in use");
         let (max, abandoned) = match view.purpose {
             Purpose::Client => (self.bytes_max, &mut self.abandoned),
             Purpose::Snapshot => (self.snapshot_bytes_max, &mut self.snapshots_abandoned),
             Purpose::BlockingSnapshot => return,
         };
-        if view.bytes > max.min(self.restriction) && view.state == State::Open {
+        if view.bytes + view.change_bytes > max.min(self.restriction) && view.state == State::Open {
             let id = view.id;
             *abandoned += 1;
             match view.purpose {
@@ -254,14 +284,17 @@ impl<H> Views<H> {
     /// Bytes held by open snapshot views.
     pub(super) fn snapshot_held_bytes(&self) -> usize {
         let views = self.places.iter().flatten();
-        views.filter(|view| view.purpose != Purpose::Client && view.state == State::Open).map(|view| view.bytes).sum()
+        views
+            .filter(|view| view.purpose != Purpose::Client && view.state == State::Open)
+            .map(|view| view.bytes + view.change_bytes)
+            .sum()
     }
 
     pub(super) fn counts(&self) -> ViewCounts {
         let views = self.places.iter().flatten();
         ViewCounts {
             open: views.clone().filter(|view| view.state == State::Open).count(),
-            held_bytes: views.map(|view| view.bytes as u64).sum(),
+            held_bytes: views.map(|view| (view.bytes + view.change_bytes) as u64).sum(),
             abandoned: self.abandoned,
             snapshots_abandoned: self.snapshots_abandoned,
         }

@@ -146,7 +146,7 @@ impl Trace {
                 Completion::Write { reply_to: answered, .. } => what == What::Write && *answered == reply_to,
                 Completion::Read { token, .. } => what == What::Read(*token) && io_loop == reply_to.io_loop,
                 // Transactions and watch events get no receipt.
-                Completion::TransactionResult { .. } | Completion::Changes(_) | Completion::History(_) => false,
+                Completion::TransactionResult { .. } | Completion::Changes(_) | Completion::RecentChanges(_) => false,
                 Completion::Relayed { .. }
                 | Completion::Credit(_)
                 | Completion::View { .. }

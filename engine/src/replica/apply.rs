@@ -53,7 +53,7 @@ impl Replica {
     }
 
     /// Applies committed entries and publishes them together (C-19). The replies go into `effects`, so no client receives one before
-    /// publication. Returns the entries that remain once [`limits::APPLIED_BYTES_MAX`] is reached.
+    /// publication. Returns the entries that remain once [`limits::APPLIED_BYTES_MAX`] is reached, or once an entry pauses (C-85).
     fn apply_all<'e>(&mut self, entries: &'e [Entry], effects: &mut Effects) -> &'e [Entry] {
         let at_a_time = limits::APPLIED_BYTES_MAX.min(2 * self.settings.budgets.batch as u64);
         let (bytes_max, mut result_bytes, mut count) = (self.store.bytes() + at_a_time, 0, 0);
@@ -68,28 +68,34 @@ impl Replica {
                 }
                 let id = entry.header.id;
                 assert_eq!(id.index, applied.next(), "entries are applied in order, each once");
-                result_bytes += self.apply(entry, command.as_ref(), effects) as u64;
+                let Some(bytes) = self.apply(entry, command.as_ref(), effects) else { break 'batch };
+                result_bytes += bytes as u64;
                 (applied, count) = (id.index, count + 1);
                 if self.store.bytes() + result_bytes >= bytes_max {
                     break 'batch;
                 }
             }
         }
-        if effects.stop.is_none() && applied > self.store.applied() {
+        let has_advanced = applied > self.store.applied();
+        if effects.stop.is_none() && (has_advanced || self.store.is_unfinished()) {
             self.store.publish(applied);
-            self.note_changes(effects);
+            if has_advanced {
+                self.note_changes(effects);
+            }
         }
         &entries[count..]
     }
 
-    /// Applies one committed entry and replies to the request that waited for its index. Returns the size of its results in bytes.
-    fn apply(&mut self, entry: &Entry, command: Option<&Command<'_>>, effects: &mut Effects) -> usize {
+    /// Applies one committed entry and replies to the request that waited for its index. Returns the size of its results in bytes, or `None` if
+    /// the entry is only partly applied.
+    fn apply(&mut self, entry: &Entry, command: Option<&Command<'_>>, effects: &mut Effects) -> Option<usize> {
         let id = entry.header.id;
         let reply = match self.execute(entry, command) {
+            Ok(_) if self.store.is_unfinished() => return None,
             Ok(reply) => reply,
             Err(text) => {
                 effects.stop = Some(Stop { exit_code: exit::IMPOSSIBLE, text, mark: None });
-                return 0;
+                return Some(0);
             }
         };
         self.note_applied(entry);
@@ -120,7 +126,7 @@ impl Replica {
             }
             (None, _) => {}
         }
-        result_bytes
+        Some(result_bytes)
     }
 
     fn execute(&mut self, entry: &Entry, command: Option<&Command<'_>>) -> Result<Option<Reply>, String> {
@@ -138,7 +144,7 @@ impl Replica {
     }
 }
 
-/// Executes one committed entry on the store, identically on every replica. Returns a reply if the entry is a command.
+/// Executes one committed entry on the store, identically on every replica. Returns a reply if the entry is a command, unless it pauses.
 fn execute(
     store: &mut Store,
     header: EntryHeader,
@@ -160,7 +166,7 @@ fn execute(
             Ok(None)
         }
         (EntryKind::Command, Some(command)) => {
-            Ok(Some(store.execute(id.index, Origin { session, sequence, user, log_time }, command)))
+            Ok(store.execute_slice(id.index, Origin { session, sequence, user, log_time }, command))
         }
         (EntryKind::Command, None) => {
             Err(format!("the committed entry {id:?} is not a valid command: {:?}", Command::decode(body).err()))
@@ -173,8 +179,10 @@ pub fn replay(store: &mut Store, entries: &[Entry]) -> Result<(), String> {
     for entry in entries {
         let index = entry.header.id.index;
         assert_eq!(index, store.applied().next(), "entries are applied in order, each once");
-        execute(store, entry.header, command(entry).as_ref(), &entry.body)?;
-        store.publish(index);
+        while store.applied() < index {
+            execute(store, entry.header, command(entry).as_ref(), &entry.body)?;
+            store.publish(if store.is_unfinished() { index.previous() } else { index });
+        }
     }
     Ok(())
 }

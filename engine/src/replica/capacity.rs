@@ -83,10 +83,23 @@ impl Replica {
         self.capacity.state_bytes_max.max(budgets.state).saturating_add(budgets.overdraft)
     }
 
+    /// The bytes that the history may take before the state nears its size limit.
+    pub(super) fn memory_for_history(&self) -> u64 {
+        let bytes_max = self.capacity.state_bytes_max;
+        (bytes_max - bytes_max / 16).saturating_sub(self.bytes_without_history())
+    }
+
+    fn bytes_without_history(&self) -> u64 {
+        let history = self.store.history_size();
+        (self.store.bytes() + self.store.sessions().bytes()).saturating_sub(history.bytes + history.unfreed_bytes)
+    }
+
     /// Recomputes the capacity and passes it to Raft. Called once per batch of inputs.
     pub(super) fn update_capacity(&mut self) {
         let bytes = self.store.bytes() + self.store.sessions().bytes();
-        let capacity = self.capacity.update(bytes);
+        // History never makes a write fail, because it is compacted first (C-82). The ceiling applies if that cannot be done in time.
+        let capacity =
+            self.capacity.update(if bytes > self.memory_ceiling() { bytes } else { self.bytes_without_history() });
         let share = self.settings.budgets.overdraft / VIEWS_MAX as u64;
         self.capacity.view_bytes_max = (bytes > self.memory_ceiling()).then_some(share);
         self.store.restrict_views(usize::try_from(self.capacity.view_bytes_max()).unwrap_or(usize::MAX));
@@ -130,6 +143,7 @@ fn growth(access: &Access<'_>, store: &Store) -> Option<i64> {
     let (key, value) = (bytes(access.key), bytes(access.value));
     Some(match (access.kind, store.get(access.key).map(|found| bytes(found.value))) {
         (AccessKind::Copy, _) => return None,
+        _ if access.to.is_some() => 0,
         (AccessKind::Remove, Some(before)) => -(key + before),
         (AccessKind::Replace | AccessKind::CompareAndSet, Some(before)) => value - before,
         (kind, None) if kind.may_create() => key + value.max(1),

@@ -32,7 +32,9 @@ impl Replica {
 
     pub(super) fn publish_digest(&self, raft: &Raft) {
         let published = &self.published.digests;
-        published.newest.set(self.store.applied(), Digest::new(self.store.digest()));
+        if !self.store.is_unfinished() {
+            published.newest.set(self.store.applied(), Digest::new(self.store.digest()));
+        }
         published.equal.store(raft.equal_index().0, Ordering::Relaxed);
         published.undecided.store(raft.undecided_comparisons(), Ordering::Relaxed);
     }

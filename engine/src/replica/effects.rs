@@ -17,7 +17,7 @@ use protocol::{
 use crate::kv::{Changes, Contents, Fate, Outcome, Restored, Retired};
 use crate::limits::memory::Budgets;
 use crate::raft::{self, Tuning};
-use crate::replica::watch_history::History;
+use crate::replica::recent_changes::RecentChanges;
 use crate::time::{Span, Time};
 
 /// The replica's settings, fixed at startup.
@@ -426,8 +426,8 @@ pub enum Completion {
     Relayed { reply_to: ReplyTo, result: ForwardResult },
     /// All key changes made by newly applied entries.
     Changes(Arc<Changes>),
-    /// The retained history of key changes, sent in reply to [`Request::Watch`] and after a snapshot is installed.
-    History(Box<History>),
+    /// The buffer of recent changes, sent in reply to [`Request::Watch`] and after a snapshot is installed.
+    RecentChanges(Box<RecentChanges>),
     /// Returns the given number of credits, for requests that timed out and were answered earlier (C-26).
     Credit(u32),
     /// The result of a [`Request::Read`]. The io loop holds the credits of reads, and returns them when it replies.

@@ -3,6 +3,7 @@
 use protocol::command::KEEP_LEASES_LEVEL;
 use protocol::configuration::Configuration;
 use protocol::format::Member;
+use protocol::history::HISTORY_LEVEL;
 use protocol::reply::Reason;
 use protocol::users::USERS_LEVEL;
 
@@ -48,9 +49,11 @@ impl Replica {
     /// check, because one that runs an older version cannot win an election. It would need the vote of a node that has the change, and such a
     /// node refuses older versions and has a longer log.
     pub(super) fn check_versions(&self, current: &Configuration, next: &Configuration) -> Result<(), NotChanged> {
-        // A restored state may already need a higher level: its keys must still expire, and its users must be able to write.
+        // A restored state may already need a higher level: its keys must still expire, its users must be able to write, and its history
+        // must be compacted.
         let is_needed = next.level <= KEEP_LEASES_LEVEL && self.store.next_expiry().is_some()
-            || next.level <= USERS_LEVEL && !self.store.users().are_initial();
+            || next.level <= USERS_LEVEL && !self.store.users().are_initial()
+            || next.level <= HISTORY_LEVEL && self.store.features().has_history_level;
         if self.is_level_held && !is_needed {
             return Err(NotChanged::LevelHeld);
         }

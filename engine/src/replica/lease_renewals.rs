@@ -1,5 +1,6 @@
-//! Batches lease renewals (C-44). The requests that arrive within a tenth of a second become one entry, so that thousands of leases cost at
-//! most ten syncs a second. Each request gets the result for its own leases.
+//! Batches lease renewals (C-44). A request is proposed at once if the last renewal entry is a tenth of a second old. Otherwise it waits until
+//! then and shares an entry, so that thousands of leases cost at most ten syncs a second.
+//! Each request gets the result for its own leases.
 
 use std::collections::VecDeque;
 
@@ -24,6 +25,8 @@ pub(super) struct LeaseRenewals {
     leases: Vec<SessionId>,
     /// When the collected requests must be proposed.
     pub(super) due: Time,
+    /// The earliest time for the next entry that is not full.
+    not_before: Time,
     /// The entries that are in the log but not applied, in log order, each with its requests.
     in_flight: VecDeque<(EntryId, Vec<RenewalRequest>)>,
 }
@@ -38,7 +41,13 @@ struct RenewalRequest {
 
 impl Default for LeaseRenewals {
     fn default() -> Self {
-        Self { gathered: Vec::new(), leases: Vec::new(), due: Time::NEVER, in_flight: VecDeque::new() }
+        Self {
+            gathered: Vec::new(),
+            leases: Vec::new(),
+            due: Time::NEVER,
+            not_before: Time(0),
+            in_flight: VecDeque::new(),
+        }
     }
 }
 
@@ -82,7 +91,7 @@ impl Replica {
             return self.answer_write(reply_to, WriteResult::NotExecuted { reason: Reason::Overload, leader: None });
         }
         if self.lease_renewals.gathered.is_empty() {
-            self.lease_renewals.due = now + Span::millis(limits::LEASES_GATHERED_MS);
+            self.lease_renewals.due = now.max(self.lease_renewals.not_before);
         }
         self.lease_renewals.leases.extend(leases);
         let leases = self.lease_renewals.leases.len() - before;
@@ -139,6 +148,7 @@ impl Replica {
         let askers = self.lease_renewals.gathered.drain(..askers).collect();
         self.lease_renewals.leases.drain(..leases);
         self.lease_renewals.due = if self.lease_renewals.gathered.is_empty() { Time::NEVER } else { now };
+        self.lease_renewals.not_before = now + Span::millis(limits::LEASES_GATHERED_MS);
         self.lease_renewals.in_flight.push_back((id, askers));
         true
     }

@@ -34,8 +34,10 @@ mod pending;
 #[cfg(debug_assertions)]
 mod planted_bugs;
 mod published;
+mod published_history;
 mod read_lease;
 mod reads;
+mod recent_changes;
 mod reclaim;
 mod refusal;
 mod relay;
@@ -46,10 +48,10 @@ mod snapshots;
 mod stale_disks;
 mod start_records;
 mod transfer;
+mod trimming;
 mod views;
 mod vote_replies;
 mod waiting;
-mod watch_history;
 
 use std::sync::Arc;
 
@@ -70,8 +72,8 @@ pub use formation::Waiting as WaitingNode;
 pub use members::changed;
 pub use published::{Published, Standing, StateSize};
 pub use read_lease::{ReadLease, ReadsBy};
+pub use recent_changes::RecentChanges;
 pub use refusal::Refusal;
-pub use watch_history::History;
 
 use crate::kv::{provisional, Store};
 use crate::limits;
@@ -87,14 +89,15 @@ use members::MembershipChanges;
 use pending::{Pending, Release};
 pub(crate) use published::{Names, Numbers};
 use reads::Reads;
+use recent_changes::WatchState;
 use reclaim::Reclaim;
 use relay::Relay;
 use snapshots::Snapshots;
 use transfer::Transfer;
+use trimming::Trimming;
 use views::Views;
 use vote_replies::VoteReplies;
 use waiting::WaitingWrites;
-use watch_history::WatchState;
 
 /// The sequence number of the append that stores the cluster identity. Raft's own appends start above it.
 const IDENTITY_SEQUENCE: raft::AppendSequence = raft::AppendSequence(0);
@@ -122,6 +125,7 @@ pub struct Replica {
     membership_changes: MembershipChanges,
     /// Schedules the removal of expired keys and leases.
     expiry: ExpirySchedule,
+    trimming: Trimming,
     /// Lease renewals that clients have requested.
     lease_renewals: LeaseRenewals,
     /// The users that were published last.
@@ -190,6 +194,7 @@ impl Replica {
             transfer: None,
             membership_changes: MembershipChanges::default(),
             expiry: ExpirySchedule::default(),
+            trimming: Trimming::default(),
             lease_renewals: LeaseRenewals::default(),
             known_users: KnownUsers::default(),
             watching: WatchState::default(),
@@ -340,6 +345,7 @@ impl Replica {
             self.maintain_members(now, effects);
             self.check_starts(effects);
             effects.more |= self.remove_expired_if_due(now);
+            self.trim_history_if_due(now, effects);
             self.answer_reads(effects);
             self.announce_watches(effects);
         }
@@ -385,6 +391,7 @@ impl Replica {
             self.snapshots.next_deadline(),
             self.reclaim.next_deadline(),
             self.expiry.next,
+            self.trimming.next,
             self.lease_renewals.due,
             self.transfer.map_or(Time::NEVER, |transfer| transfer.until),
         ];
@@ -535,9 +542,7 @@ impl Replica {
             Some((log, file)) => {
                 let configuration = Arc::new(Configuration::of(&identity));
                 let base = self.first_position(&file, &identity);
-                if base.id.index > self.store.applied() {
-                    self.store.publish(base.id.index);
-                }
+                self.store.begin_at(base.id.index, base.log_time);
                 // A snapshot with a provisional position is never offered to peers.
                 let newest = Some(file).filter(|file| file.position == base);
                 (raft::Recovered { configuration, applied: base, base, last: base, ..log }, newest)
@@ -601,6 +606,7 @@ impl Replica {
                 paused: self.waiting.is_blocked() || self.relay.is_full() || self.snapshot_holds_writes_back(),
             };
             self.published.set_numbers(now, &numbers);
+            self.published.history.set(&self.store, self.trimming.bytes_max);
             self.published.set_log_time(now, raft.log_time(now), self.snapshots.log_time());
             self.published.set_clock_offset(self.clock.applied);
             self.publish_digest(raft);

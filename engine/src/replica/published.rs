@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, TryLockError};
 use health::{Finding, Kind};
 use protocol::configuration::Configuration;
 use protocol::format::Member;
+use protocol::history::HistoryStatus;
 use protocol::members::{MemberState, Members, Vote, WaitingNode};
 use protocol::message::Capacity;
 use protocol::reply::{MemberStatus, Role};
@@ -15,6 +16,7 @@ use super::access::PublishedUsers;
 use super::digests::PublishedDigests;
 use super::formation::Waiting;
 use super::members::countdown;
+use super::published_history::PublishedHistory;
 use super::read_lease::ReadLease;
 use crate::kv::sessions::SessionCounts;
 use crate::kv::Deadlines;
@@ -62,6 +64,7 @@ pub struct Published {
     pub read_lease: ReadLease,
     /// The user table for logins, status and administration (C-59).
     pub users: PublishedUsers,
+    pub(super) history: PublishedHistory,
     names: Mutex<Arc<Names>>,
 }
 
@@ -171,6 +174,7 @@ impl Published {
             digests: PublishedDigests::default(),
             read_lease: ReadLease::default(),
             users: PublishedUsers::default(),
+            history: PublishedHistory::default(),
             names: Mutex::default(),
         }
     }
@@ -282,6 +286,10 @@ impl Published {
             snapshot: Index(self.snapshot.load(Ordering::Relaxed)),
             log_bytes: self.snapshot_log_bytes.load(Ordering::Relaxed),
         }
+    }
+
+    pub fn history(&self, now: Time) -> HistoryStatus {
+        self.history.get(self.log_time(now)).0
     }
 
     /// Peer messages dropped because they named another cluster, incarnation or node.
@@ -431,6 +439,9 @@ impl Published {
         };
         if let Some(writes) = refused.filter(|_| self.role() == Role::Leader) {
             find(Kind::WritesRefused, &format!("{writes} are refused until disk space or memory is freed"));
+        }
+        if self.role() == Role::Leader {
+            findings.extend(self.history.finding(self.log_time(now)));
         }
         // A small lag resolves itself and is not reported. Clients detect lag by comparing the nodes.
         if self.needs_snapshot() || self.awaits_vote.load(Ordering::Relaxed) {

@@ -1,4 +1,5 @@
 //! Frees old key versions while no entries are applied (C-20). Otherwise an idle store would keep them after their read view has closed.
+//! A large backlog, which the removal of a range or a compaction can leave, is also freed between entries.
 
 use protocol::Index;
 
@@ -25,13 +26,14 @@ impl Reclaim {
     pub(super) fn poll(&mut self, now: Time, store: &mut Store) {
         let applied = store.applied();
         let is_idle = std::mem::replace(&mut self.applied, applied) == applied;
-        if is_idle && now >= self.due {
+        let is_urgent = store.backlog() > limits::RECLAIM_BACKLOG_MAX;
+        if (is_idle || is_urgent) && now >= self.due {
             store.reclaim();
         }
         if !store.is_reclaiming() {
             self.due = Time::NEVER;
-        } else if !is_idle || now >= self.due || self.due == Time::NEVER {
-            self.due = now + Span::millis(limits::RECLAIM_IDLE_MS);
+        } else if !(is_idle || is_urgent) || now >= self.due || self.due == Time::NEVER {
+            self.due = now + Span::millis(if is_urgent { 1 } else { limits::RECLAIM_IDLE_MS });
         }
     }
 

@@ -146,7 +146,10 @@ impl Replica {
 fn may_be_forwarded(command: &Command<'_>) -> bool {
     use Command::*;
     command.operation().is_some()
-        || matches!(command, Batch(_) | Transaction(_) | Program(_) | DatedProgram(_) | OpenSession | CloseSession)
+        || matches!(
+            command,
+            Batch(_) | Transaction(_) | Program(_) | DatedProgram(_) | History(_) | OpenSession | CloseSession
+        )
 }
 
 fn forward_result_of(completion: Completion) -> (ReplyTo, ForwardResult) {

@@ -29,6 +29,11 @@ impl Replay {
     }
 }
 
+/// The cost of loading a state of `bytes` bytes whose history has this many `changes`. The key of each change is searched for.
+pub(super) fn load_cost(bytes: u64, changes: u64) -> u64 {
+    bytes + changes * ENTRY_COST
+}
+
 impl AddAssign for Replay {
     fn add_assign(&mut self, more: Replay) {
         self.entries += more.entries;

@@ -11,7 +11,7 @@ use protocol::{Entry, Index, LogTime, Position};
 use super::effects::{
     Completion, Effects, FetchSnapshot, Mark, NotTaken, ReplyTo, SnapshotFile, Stop, TakeSnapshot, WriteResult,
 };
-use super::snapshot_schedule::{Replay, Schedule, Threshold};
+use super::snapshot_schedule::{load_cost, Replay, Schedule, Threshold};
 use super::{Phase, Replica, StateSize};
 use crate::exit;
 use crate::kv::{Contents, Restored};
@@ -134,10 +134,15 @@ impl Replica {
         let snapshots = &mut self.snapshots;
         snapshots.not_before = snapshots.not_before.filter(|not_before| now < *not_before);
         let empty = snapshots.applied.id.index == Index(0);
-        if snapshots.taking.is_some() || empty || snapshots.not_before.is_some() || effects.stop.is_some() {
+        if snapshots.taking.is_some()
+            || empty
+            || self.store.is_unfinished()
+            || snapshots.not_before.is_some()
+            || effects.stop.is_some()
+        {
             return snapshots.schedule.pause();
         }
-        let bytes = self.store.bytes() + self.store.sessions().bytes();
+        let bytes = load_cost(self.store.bytes() + self.store.sessions().bytes(), self.store.history_size().changes);
         let threshold = Threshold {
             log_bytes: self.settings.snapshot_log_bytes_min,
             load_cost: bytes.saturating_mul(self.settings.snapshot_state_percent) / 100,
@@ -166,7 +171,7 @@ impl Replica {
             identity: self.formation.identity().expect("a member has a Format").clone(),
             configuration,
             sessions: sabotage!(SnapshotWithoutSessions, self.store.capture_sessions(), Vec::new()),
-            has_expiry: self.store.has_expiry(),
+            features: self.store.features(),
             users: self.store.users().clone(),
         };
         assert_eq!(contents.position.id.index, self.store.applied(), "a view shows what is published");

@@ -5,14 +5,16 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use protocol::forward::ForwardResult;
-use protocol::reply::{OpenLease, Reason};
+use protocol::reply::{Effect, OpenLease, Reason};
 use protocol::request::ViewId;
 use protocol::{Index, NodeId};
 
 use super::overdue::{is_overdue, OVERDUE};
 use super::ranges::expiry_at;
 use super::reads::{Read, ReadKind};
+use super::transactions::Continue;
 use super::watches::WatchId;
 use super::{Connection, Login, PendingLogin, Refusal, Respond, Response, Service};
 use crate::kv::Pinned;
@@ -82,7 +84,7 @@ impl Service {
                 let due = self.notify_watches(changes);
                 return self.due.extend(due);
             }
-            Completion::History(history) => return self.take_history(*history),
+            Completion::RecentChanges(recent) => return self.take_recent(*recent),
             Completion::Read { token, result } if self.progress.is_awaiting(token) => {
                 return self.report_progress(result.err().map(|(reason, _)| reason))
             }
@@ -138,7 +140,9 @@ impl Service {
                     self.look_up(read, connection, pinned, respond);
                 }
             }
-            Due::Watch(id) if has_capacity => self.deliver(id, connection, pinned, respond),
+            Due::Watch(id) if has_capacity && (self.may_scan() || self.watches.is_live(id)) => {
+                self.deliver(id, connection, pinned, respond)
+            }
             Due::Watch(id) => {
                 self.watches.postpone(id);
                 connection.postponed.push_back(Answer(Due::Watch(id)));
@@ -156,11 +160,11 @@ impl Service {
             Due::View(read, view) if pinned.at_view(view).is_none() => self.look_up(read, connection, pinned, respond),
             // The view is newer than the state that authorised the scan, so its first page is authorised again.
             Due::View(mut read, view) => {
-                if !read.kind.is_permitted(pinned.users(), connection.caller.user(pinned.users())) {
-                    self.push_uncredited(Request::CloseView { view });
-                }
-                if let ReadKind::Scan(scan) = &mut read.kind {
-                    scan.view = Some(view);
+                let is_permitted = read.kind.is_permitted(pinned.users(), connection.caller.user(pinned.users()));
+                match &mut read.kind {
+                    ReadKind::Transaction(pending) => pending.view = Some(view),
+                    ReadKind::Scan(scan) if is_permitted => scan.view = Some(view),
+                    _ => self.push_uncredited(Request::CloseView { view }),
                 }
                 self.look_up(read, connection, pinned, respond);
             }
@@ -174,10 +178,12 @@ impl Service {
         }
     }
 
-    /// Takes the connection's oldest postponed answer. Returns `None` if that answer is a scan and this iteration's scan budget is used up.
+    /// Takes the connection's oldest postponed answer. Returns `None` if that answer is a scan or a watch, and this iteration's scan budget is used up.
     pub fn next_postponed(&self, connection: &mut Connection) -> Option<Answer> {
-        let must_wait =
-            matches!(&connection.postponed.front()?.0, Due::Read(read, _) if read.is_scan() && !self.may_scan());
+        let must_wait = match &connection.postponed.front()?.0 {
+            Due::Read(read, _) => read.is_scan() && !self.may_scan(),
+            _ => !self.may_scan(),
+        };
         if must_wait {
             return None;
         }
@@ -188,7 +194,10 @@ impl Service {
     pub fn discard(&mut self, answer: Answer) {
         match answer.0 {
             Due::Finished(..) | Due::Watch(_) | Due::Progress(_) | Due::Unwatched(..) => {}
-            Due::Read(..) | Due::Refused(..) => self.credits += sabotage!(CreditLost, 1, 0),
+            Due::Read(read, _) | Due::Refused(read, ..) => {
+                self.credits += sabotage!(CreditLost, 1, 0);
+                self.close_own_view(&read);
+            }
             Due::View(_, view) => {
                 self.credits += 1;
                 self.push_uncredited(Request::CloseView { view });
@@ -204,7 +213,7 @@ impl Service {
                 respond(tag, Response::Written { result, receipt: &self.receipt_of(reply_to) })
             }
             Finished::Transaction { held, revision, results } => {
-                respond(tag, Response::Transaction { held, revision, results: &results });
+                respond(tag, Response::Transaction { held, revision, results: &results, effect: Effect::Applied });
             }
             Finished::Forwarded(result) => respond(tag, Response::Forwarded(result)),
             Finished::Snapshot(result) => respond(tag, Response::Snapshot(result)),
@@ -215,10 +224,10 @@ impl Service {
     }
 
     /// Executes a read that has its permit or needs none. Some reads need another round trip to the replica, and keep their credit.
-    fn look_up(&mut self, read: Read, connection: &mut Connection, pinned: &Pinned<'_>, respond: Respond<'_>) {
+    fn look_up(&mut self, mut read: Read, connection: &mut Connection, pinned: &Pinned<'_>, respond: Respond<'_>) {
         let users = sabotage!(ReadAuthorisedEarly, pinned.users(), &*self.known.users);
         let (user, revision, tag) = (connection.caller.user(users), pinned.applied(), read.tag);
-        match &read.kind {
+        match &mut read.kind {
             kind if !kind.is_permitted(users, user) => {
                 respond(tag, Response::Refused(Refusal::may_not_read(users, user)))
             }
@@ -241,10 +250,26 @@ impl Service {
             }
             ReadKind::Scan(scan) => {
                 if !self.respond_page(tag, scan, pinned, respond) {
-                    let token = self.next_token();
-                    self.batch.requests.push(Request::OpenView { io_loop: self.io_loop, token });
-                    self.reads.views.insert(token, read);
-                    return;
+                    return self.open_view_for(read);
+                }
+            }
+            ReadKind::Versions(versions) => respond(tag, self.versions(&versions.0, versions.1, pinned)),
+            ReadKind::History => respond(tag, Response::History { status: self.history_status(pinned), revision }),
+            ReadKind::Transaction(pending) => {
+                let keys = pending.command().accesses().filter(|access| access.to.is_none()).map(|access| access.key);
+                let log_time = || self.published.log_time(self.now);
+                let may_wait = read.removes_overdue && pending.view.is_none();
+                let overdue = keys.filter(|key| may_wait && is_overdue(pinned.found(key), log_time));
+                let overdue: Vec<Bytes> = overdue.map(Bytes::copy_from_slice).collect();
+                if !overdue.is_empty() {
+                    return self.await_removal(read, overdue);
+                }
+                match self.continue_transaction((tag, read.deadline), pending, pinned, respond) {
+                    Continue::Done => {}
+                    Continue::OpenView => return self.open_view_for(read),
+                    Continue::NextIteration => {
+                        return connection.postponed.push_back(Answer(Due::Read(read, Index(0))))
+                    }
                 }
             }
             ReadKind::Watch(watch) => {
@@ -268,7 +293,21 @@ impl Service {
                 self.logins.push(Login { pending, ..Login::clone(login) });
             }
         }
+        self.close_own_view(&read);
         self.return_credit(connection);
+    }
+
+    fn open_view_for(&mut self, read: Read) {
+        let token = self.next_token();
+        self.batch.requests.push(Request::OpenView { io_loop: self.io_loop, token });
+        self.reads.views.insert(token, read);
+    }
+
+    #[inline]
+    fn close_own_view(&mut self, read: &Read) {
+        if let Some(view) = read.own_view() {
+            self.push_uncredited(Request::CloseView { view });
+        }
     }
 
     #[inline]

@@ -2,6 +2,7 @@
 
 use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
+use protocol::history::HistoryAction;
 use protocol::members::{MemberAction, MemberChange};
 use protocol::reply::Reason;
 use protocol::users::Rights;
@@ -40,7 +41,7 @@ impl Service {
         check_command(command, write)?;
         let (mut bytes, mut has_long_key) = (0, false);
         for access in command.accesses() {
-            check_key(access.key)?;
+            check_access(&access)?;
             if access.kind.writes() && access.value.len() > self.sizes.value_bytes_max {
                 return Err(Refusal::invalid(Reason::ValueTooLarge, "the value is longer than this server accepts"));
             }
@@ -96,8 +97,14 @@ pub(super) fn check_key(key: &[u8]) -> Result<(), Refusal> {
     }
 }
 
+#[inline]
+pub(super) fn check_access(access: &Access<'_>) -> Result<(), Refusal> {
+    access.to.map_or_else(|| check_key(access.key), |to| check_range(access.key, to))
+}
+
+/// Checks the bounds of a range. A bound may be a key followed by a zero byte, which is the smallest key after it.
 pub(super) fn check_range(from: &[u8], to: &[u8]) -> Result<(), Refusal> {
-    if from.len().max(to.len()) > limits::KEY_BYTES_MAX {
+    if [from, to].iter().any(|bound| bound.strip_suffix(&[0]).unwrap_or(bound).len() > limits::KEY_BYTES_MAX) {
         return Err(Refusal::invalid(Reason::KeyTooLarge, "the range's keys are longer than any key"));
     }
     Ok(())
@@ -125,18 +132,27 @@ fn check_command(command: &Command<'_>, write: &Write<'_>) -> Result<(), Refusal
     let text = match (command, write.session.0 != 0, write.sequence.0 != 0) {
         (_, false, true) => "a sequence needs a session",
         (
-            OpenSession | OfferSession | OpenLease { .. } | KeepLeases(_) | CloseLease { .. } | QueryOutcome { .. },
+            OpenSession
+            | OfferSession
+            | OpenLease { .. }
+            | OpenNamedLease { .. }
+            | KeepLeases(_)
+            | CloseLease { .. }
+            | QueryOutcome { .. },
             true,
             _,
         ) => "this command belongs to no session",
         (CloseSession | KeepAlive, true, false) => return Ok(()),
         (CloseSession | KeepAlive, ..) => "this command needs a session, and no sequence",
         (_, true, false) => "a write of a session needs a sequence",
-        (RemoveEnded | Program(_) | DatedProgram(_), ..) => {
+        (RemoveEnded | Program(_) | DatedProgram(_) | History(HistoryAction::Trim(_)), ..) => {
             return Err(Refusal::invalid(Reason::UnknownKind, "clients do not send this command"))
         }
         (OpenLease { ttl_ms }, ..) if !limits::LEASE_MS.contains(ttl_ms) => {
             "the time to live of a lease must be from 2 seconds to 24 hours"
+        }
+        (OpenNamedLease { ttl_ms, .. }, ..) if *ttl_ms > limits::NAMED_LEASE_MS_MAX => {
+            "the time to live of a named lease must be at most 9,000,000,000 seconds"
         }
         _ => return Ok(()),
     };

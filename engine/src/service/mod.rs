@@ -19,12 +19,14 @@ mod admin;
 mod answers;
 mod caller;
 mod checks;
+mod history;
 mod overdue;
 pub mod ranges;
 mod reads;
 mod response;
 #[cfg(test)]
 mod tests;
+mod transactions;
 mod watches;
 mod writes;
 
@@ -34,6 +36,7 @@ use std::sync::Arc;
 use protocol::RequestId;
 
 use crate::audit::Audited;
+use crate::kv::RangeCounts;
 use crate::limits;
 use crate::node::arena::Arena;
 use crate::node::receipt::{Explained, What};
@@ -91,6 +94,7 @@ pub struct Service {
     overdue: overdue::Overdue,
     /// The number of keys that scans have visited in this iteration.
     scanned: u64,
+    counts: RangeCounts,
     watches: watches::Watches,
     progress: watches::Progress,
     last_token: u64,
@@ -132,6 +136,7 @@ impl Service {
             reads: reads::Reads::default(),
             overdue: overdue::Overdue::default(),
             scanned: 0,
+            counts: RangeCounts::default(),
             watches: watches::Watches::default(),
             progress: watches::Progress::default(),
             last_token: 0,

@@ -1,15 +1,17 @@
 //! Walks over ranges of keys in steps of bounded work, and builds the pages of scans.
 //!
 //! A range that fits into one page is read directly. For a longer range a read view is opened, which pins one revision for all pages (C-21).
-//! The view is opened after the scan has its read permit, so the view is recent enough for a linearizable read (C-18).
+//! The view is opened after the scan has its read permit, so the view is recent enough for a linearizable read (C-18). A scan at a past
+//! revision needs no view, because the history keeps that revision.
 
 use bytes::Bytes;
 use protocol::reply::{Item, KeyExpiry, Page, Reason};
 use protocol::request::{Scan, ViewId};
 use protocol::transaction::Expiry;
-use protocol::LogTime;
+use protocol::{Index, LogTime};
 
 use super::{Connection, Refusal, Respond, Response, Service, Tag};
+pub use crate::kv::upper_bound;
 use crate::kv::{Pinned, Range};
 use crate::limits;
 use crate::replica::Request;
@@ -37,12 +39,6 @@ pub fn walk<'a>(range: Range<'a>, visited_max: u64, mut accept: impl FnMut(Item<
     Walked { resume, visited: range.looked() }
 }
 
-/// Converts a request's range end to the store's notation. In a request, an empty end means that the range is unbounded.
-#[inline]
-pub fn upper_bound(to: &[u8]) -> Option<&[u8]> {
-    (!to.is_empty()).then_some(to)
-}
-
 /// The first key after all keys that start with `prefix`, or an empty one if there is none.
 pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let Some(last) = prefix.iter().rposition(|byte| *byte < u8::MAX) else { return Vec::new() };
@@ -59,6 +55,8 @@ pub(super) fn expiry_at(ends: Expiry, log_time: LogTime) -> KeyExpiry {
 #[derive(Clone, Debug)]
 pub(super) struct PendingScan {
     pub(super) view: Option<ViewId>,
+    /// The past revision to read, if any.
+    revision: Option<Index>,
     pub(super) from: Bytes,
     pub(super) to: Bytes,
     limit: u32,
@@ -103,12 +101,15 @@ impl Service {
         pinned: &Pinned<'_>,
         respond: Respond<'_>,
     ) -> bool {
-        let at = scan.view.map(|view| pinned.at_view(view));
-        let (range, revision) = match &at {
-            None => (pinned.range(&scan.from, upper_bound(&scan.to)), pinned.applied()),
-            Some(Some(at)) => (at.range(&scan.from, upper_bound(&scan.to)), at.revision()),
-            Some(None) => {
-                let refusal = Refusal::Expired(Reason::None, "the view has expired; start the scan again");
+        let expired = || Refusal::Expired(Reason::None, "the view has expired; start the scan again".into());
+        let state = match (scan.view, scan.revision) {
+            (Some(view), _) => pinned.at_view(view).ok_or_else(expired),
+            (None, Some(revision)) => super::history::in_history(pinned, revision, |history| history.at(revision)),
+            (None, None) => Ok(pinned.current()),
+        };
+        let (range, revision) = match state {
+            Ok(state) => (state.range(&scan.from, upper_bound(&scan.to)), scan.revision.unwrap_or(state.revision())),
+            Err(refusal) => {
                 respond(tag, Response::Refused(refusal));
                 return true;
             }
@@ -119,6 +120,7 @@ impl Service {
         self.scanned(visited);
         match (scan.view, resume) {
             (None, None) => {}
+            (None, Some(_)) if scan.revision.is_some() => {}
             (None, Some(_)) => return false,
             (Some(view), None) => self.push_uncredited(Request::CloseView { view }),
             (Some(view), Some(_)) => self.push_uncredited(Request::TouchView { view }),
@@ -132,9 +134,14 @@ impl Service {
 
 impl PendingScan {
     /// `keep` copies a key out of the read buffer.
-    pub(super) fn new(scan: &Scan<'_>, log_time: Option<LogTime>, mut keep: impl FnMut(&[u8]) -> Bytes) -> PendingScan {
+    pub(super) fn new(
+        scan: &Scan<'_>,
+        revision: Option<Index>,
+        log_time: Option<LogTime>,
+        mut keep: impl FnMut(&[u8]) -> Bytes,
+    ) -> PendingScan {
         let Scan { view, from, to, limit, keys_only, count_only } = *scan;
-        PendingScan { view, from: keep(from), to: keep(to), limit, keys_only, count_only, log_time }
+        PendingScan { view, revision, from: keep(from), to: keep(to), limit, keys_only, count_only, log_time }
     }
 }
 
@@ -169,14 +176,13 @@ impl<'a> PageBuilder<'a> {
 #[cfg(test)]
 mod tests {
     use protocol::reply::Versioned;
-    use protocol::Index;
 
     use super::*;
 
     /// Offers the given number of keys, all with this value, to a page. Returns how many keys the page counted and how many it holds.
     fn fill(limit: u32, count_only: bool, keys: u64, value: &[u8]) -> (u64, usize) {
         let scan = Scan { view: None, from: b"", to: b"", limit, keys_only: false, count_only };
-        let (scan, mut page) = (PendingScan::new(&scan, None, Bytes::copy_from_slice), PageBuilder::default());
+        let (scan, mut page) = (PendingScan::new(&scan, None, None, Bytes::copy_from_slice), PageBuilder::default());
         let versioned = Versioned { value, revision: Index(1), create_revision: Index(1), version: 1 };
         let accepted = (0..keys).take_while(|_| page.add(&scan, Item { key: b"k", versioned }, Expiry::Never)).count();
         assert_eq!(accepted as u64, page.count);

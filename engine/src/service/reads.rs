@@ -4,14 +4,17 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use protocol::command::Command;
 use protocol::reply::Reason;
-use protocol::request::{ReadMode, Scan};
+use protocol::request::{ReadMode, Scan, ViewId};
+use protocol::transaction::Transaction;
 use protocol::users::Rights;
 use protocol::watch::{Start, Watch};
 use protocol::{ClusterId, Index, NodeId, SessionId, UserId};
 
 use super::answers::Due;
 use super::ranges::PendingScan;
+use super::transactions::PendingTransaction;
 use super::watches::WatchedRange;
 use super::{checks, Answer, Call, Connection, Login, Refusal, Service, Tag};
 use crate::kv::Users;
@@ -30,8 +33,18 @@ pub enum Query<'a> {
     Scan {
         scan: Scan<'a>,
         with_expiry: bool,
+        /// The past revision to read, if any.
+        revision: Option<Index>,
     },
-    Watch(Watch<'a>),
+    /// One page of a key's versions, starting at this revision, or at the newest if it is 0.
+    Versions(&'a [u8], Index),
+    History,
+    /// A transaction without writes.
+    Transaction(Transaction<'a>),
+    Watch {
+        watch: Watch<'a>,
+        with_previous: bool,
+    },
     /// One page of the leases with an id above this one.
     Leases(SessionId),
     Users,
@@ -61,6 +74,9 @@ pub(super) enum ReadKind {
     Get(Bytes),
     Expiry(Bytes),
     Scan(Box<PendingScan>),
+    Versions(Box<(Bytes, Index)>),
+    History,
+    Transaction(Box<PendingTransaction>),
     Watch(Box<(WatchedRange, Start)>),
     Leases(SessionId),
     Users,
@@ -191,18 +207,33 @@ impl Service {
         Ok(match query {
             Query::Get(key) => checks::check_key(key).map(|()| ReadKind::Get(self.keys.keep(key)))?,
             Query::Expiry(key) => checks::check_key(key).map(|()| ReadKind::Expiry(self.keys.keep(key)))?,
-            Query::Scan { scan, with_expiry } => {
+            Query::Scan { scan, with_expiry, revision } => {
                 checks::check_range(scan.from, scan.to)?;
                 let log_time = with_expiry.then(|| self.published.log_time(self.now));
-                ReadKind::Scan(Box::new(PendingScan::new(&scan, log_time, |key| self.keys.keep(key))))
+                ReadKind::Scan(Box::new(PendingScan::new(&scan, revision, log_time, |key| self.keys.keep(key))))
             }
-            Query::Watch(watch) => {
+            Query::Versions(key, from) => {
+                checks::check_key(key).map(|()| ReadKind::Versions(Box::new((self.keys.keep(key), from))))?
+            }
+            Query::History => self.check_logged_in(connection).map(|()| ReadKind::History)?,
+            Query::Transaction(transaction) => {
+                self.check_logged_in(connection)?;
+                Command::Transaction(transaction).accesses().try_for_each(|access| checks::check_access(&access))?;
+                if transaction.writes() {
+                    return Err(Refusal::invalid(
+                        Reason::Malformed,
+                        "a transaction that is sent as a read must not write",
+                    ));
+                }
+                ReadKind::Transaction(Box::new(PendingTransaction::new(transaction)))
+            }
+            Query::Watch { watch, with_previous } => {
                 checks::check_range(watch.from, watch.to)?;
                 if watch.cluster != ClusterId(0) && watch.cluster != self.published.cluster() {
                     let text = "the revision belongs to another cluster: start the watch again without it";
-                    return Err(Refusal::Expired(Reason::WrongCluster, text));
+                    return Err(Refusal::Expired(Reason::WrongCluster, text.into()));
                 }
-                let range = WatchedRange::new(&watch);
+                let range = WatchedRange::new(&watch, with_previous);
                 if !self.watches.has_capacity(connection.id, &range) {
                     return Err(Refusal::unavailable(Reason::Overload, None));
                 }
@@ -278,8 +309,18 @@ impl Default for Reads {
 }
 
 impl Read {
+    /// Whether the read may visit many keys or versions, and is therefore subject to the scan budget.
     pub(super) fn is_scan(&self) -> bool {
-        matches!(self.kind, ReadKind::Scan(_))
+        matches!(self.kind, ReadKind::Scan(_) | ReadKind::Versions(_) | ReadKind::Transaction(_))
+    }
+
+    /// The view that was opened for this read alone, and must be closed when the read ends.
+    #[inline]
+    pub(super) fn own_view(&self) -> Option<ViewId> {
+        match &self.kind {
+            ReadKind::Transaction(pending) => pending.view,
+            _ => None,
+        }
     }
 }
 
@@ -289,8 +330,10 @@ impl ReadKind {
         match self {
             ReadKind::Get(key) | ReadKind::Expiry(key) => users.may(user, Rights::READ, key),
             ReadKind::Scan(scan) => users.may_range(user, Rights::READ, &scan.from, &scan.to),
+            ReadKind::Versions(versions) => users.may(user, Rights::READ, &versions.0),
+            ReadKind::Transaction(pending) => users.may_read_all(user, &pending.command()),
             ReadKind::Watch(watch) => watch.0.is_permitted(users, user),
-            ReadKind::Leases(_) | ReadKind::Users | ReadKind::Login(_) | ReadKind::Permit => true,
+            ReadKind::History | ReadKind::Leases(_) | ReadKind::Users | ReadKind::Login(_) | ReadKind::Permit => true,
         }
     }
 }

@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 
 use protocol::forward::ForwardResult;
-use protocol::reply::{KeyExpiry, OpenLease, Page, Reason, Versioned};
+use protocol::history::{HistoryStatus, Versions};
+use protocol::reply::{Effect, KeyExpiry, OpenLease, Page, Reason, Versioned};
 use protocol::users::UserList;
 use protocol::watch::Part;
 use protocol::{Index, NodeId};
@@ -28,6 +29,8 @@ pub enum Response<'a> {
         held: bool,
         revision: Index,
         results: &'a [u8],
+        /// [`Effect::None`] if the transaction was executed as a read.
+        effect: Effect,
     },
     /// The result of a write with [`Route::Forward`](super::Route::Forward).
     Forwarded(ForwardResult),
@@ -58,6 +61,14 @@ pub enum Response<'a> {
         users: UserList,
         revision: Index,
     },
+    Versions {
+        versions: Versions<'a>,
+        revision: Index,
+    },
+    History {
+        status: HistoryStatus,
+        revision: Index,
+    },
     Login(Result<(), Refusal>),
     Snapshot(Result<SnapshotFile, Reason>),
     LeaderTransfer(Result<NodeId, NotLed>),
@@ -85,7 +96,7 @@ pub enum Refusal {
     /// The request may succeed later, or at `leader`. `text` is set if the reason alone would mislead.
     Unavailable { reason: Reason, leader: Option<NodeId>, text: Option<&'static str> },
     /// The view or revision that the request names does not exist here. The client has to start over.
-    Expired(Reason, &'static str),
+    Expired(Reason, Cow<'static, str>),
 }
 
 impl Refusal {

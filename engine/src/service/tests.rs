@@ -159,6 +159,7 @@ fn scan(view: Option<ViewId>, from: &[u8]) -> Query<'_> {
     Query::Scan {
         scan: Scan { view, from, to: b"", limit: 2, keys_only: false, count_only: false },
         with_expiry: false,
+        revision: None,
     }
 }
 

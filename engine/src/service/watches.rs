@@ -1,27 +1,28 @@
-//! The watches of one io loop's clients (C-45 to C-47). This module decides which changes to send to each watch, and sends the range's
-//! current keys when the changes that a watch needs are no longer in the history.
+//! The watches of one io loop's clients (C-45 to C-47, C-88). This module decides which changes to send to each watch, and sends the range's
+//! current keys when the changes that a watch needs are no longer known.
 //!
-//! A watch is *live* once it has received all changes known to the loop. A live watch costs nothing until its range changes. A watch
-//! that is new, or whose client reads too slowly, catches up from the history one batch at a time. If the history does not reach back
-//! far enough, the watch receives the range's current keys instead. They are sent in pages, each at the newest revision, interleaved with
-//! changes to the keys already sent. No read view is held open for these pages.
+//! A watch is *live* once it has received all changes known to the loop. A live watch costs nothing until its range changes. A watch that is
+//! new, or whose client reads too slowly, catches up one batch at a time, from the buffer of recent changes or else from the history. If neither
+//! reaches back far enough, the watch receives the range's current keys instead. They are sent in pages, each at the newest revision,
+//! interleaved with changes to the keys already sent. No read view is held open for these pages.
 
+mod batch;
 mod by_range;
 mod delivery;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use protocol::reply::Item;
 use protocol::users::Rights;
-use protocol::watch::{self, Change, Happened, Part, Start};
+use protocol::watch::{self, Part, Start};
 use protocol::{Index, RequestId, UserId};
 
 use super::ranges::{upper_bound, walk};
-use super::{Events, Respond, Response, Tag};
-use crate::kv::{Changes, Pinned, RecordedChange, Users};
+use super::{Respond, Tag};
+use crate::kv::{Changes, Pinned, Users};
 use crate::limits;
-use crate::replica::{ConnectionId, History};
+use crate::replica::{ConnectionId, RecentChanges};
+use batch::{Cursor, EventBatch, SharedBatch, Sources};
 use by_range::ByRange;
 pub(super) use delivery::Progress;
 
@@ -37,7 +38,7 @@ pub(super) struct Watches {
     watches: BTreeMap<WatchId, Watch>,
     index: ByRange,
     /// Recent changes. `None` until they have been requested and received from the replica.
-    history: Option<History>,
+    recent: Option<RecentChanges>,
     /// Total size of the bounds of the watched ranges.
     key_bytes: usize,
     /// Watches that cannot continue until more changes arrive.
@@ -49,8 +50,8 @@ pub(super) struct Watches {
 struct Watch {
     range: Arc<WatchedRange>,
     stage: Stage,
-    /// All changes up to at least this revision have been sent.
-    delivered: Index,
+    /// All changes up to at least this point have been sent.
+    delivered: Cursor,
 }
 
 /// The key range and options of a watch.
@@ -60,11 +61,12 @@ pub(super) struct WatchedRange {
     /// The exclusive upper bound; empty if there is none.
     to: Box<[u8]>,
     keys_only: bool,
+    with_previous: bool,
 }
 
 #[derive(Clone, Debug)]
 enum Stage {
-    /// All changes in the history have been sent, except those in `hit`.
+    /// All changes in the buffer have been sent, except those in `hit`.
     Live { hit: Option<Hit> },
     /// All changes up to `delivered` have been sent.
     Behind,
@@ -72,7 +74,7 @@ enum Stage {
     Reading(Reading),
 }
 
-/// A block of the history that has changes for a live watch.
+/// A block of the buffer that has changes for a live watch.
 #[derive(Clone, Copy, Debug)]
 struct Hit {
     /// The last revision of the block.
@@ -97,6 +99,8 @@ pub(super) enum Next {
     Wait,
     /// The watch has more to send.
     Continue,
+    /// The watch asks for previous values, but history is off.
+    NeedsHistory,
 }
 
 impl WatchId {
@@ -114,8 +118,8 @@ impl WatchId {
 }
 
 impl WatchedRange {
-    pub(super) fn new(watch: &watch::Watch<'_>) -> WatchedRange {
-        WatchedRange { from: watch.from.into(), to: watch.to.into(), keys_only: watch.keys_only }
+    pub(super) fn new(watch: &watch::Watch<'_>, with_previous: bool) -> WatchedRange {
+        WatchedRange { from: watch.from.into(), to: watch.to.into(), keys_only: watch.keys_only, with_previous }
     }
 
     pub(super) fn is_permitted(&self, users: &Users, user: UserId) -> bool {
@@ -143,6 +147,10 @@ impl Watches {
 
     pub(super) fn is_empty(&self) -> bool {
         self.watches.is_empty()
+    }
+
+    pub(super) fn is_live(&self, id: WatchId) -> bool {
+        self.watches.get(&id).is_some_and(Watch::is_live)
     }
 
     /// Whether the watch exists and the user may not read its range.
@@ -176,14 +184,14 @@ impl Watches {
         }
         self.key_bytes += range.key_bytes();
         self.index.add(&range);
-        self.watches.insert(id, Watch { range: Arc::new(range), stage, delivered });
+        self.watches.insert(id, Watch { range: Arc::new(range), stage, delivered: Cursor::after(delivered) });
     }
 
     pub(super) fn end(&mut self, id: WatchId) -> bool {
         let Some(watch) = self.watches.remove(&id) else { return false };
         self.forget(id, &watch.range);
         if self.watches.is_empty() {
-            self.history = None;
+            self.recent = None;
             self.shared.reset();
         }
         true
@@ -195,56 +203,62 @@ impl Watches {
         self.waiting.remove(&id);
     }
 
-    /// Installs the history received from the replica. All watches are appended to `due`, so that each can resume from the new history.
-    pub(super) fn take_history(&mut self, history: History, due: &mut Vec<WatchId>) {
+    /// Installs the buffer received from the replica. All watches are appended to `due`, so that each can resume from the new buffer.
+    pub(super) fn take_recent(&mut self, recent: RecentChanges, due: &mut Vec<WatchId>) {
         if self.watches.is_empty() {
             return; // the last watch was closed in the meantime
         }
         self.waiting.clear();
         self.shared.reset();
         due.extend(self.watches.keys());
-        let known = self.history.as_ref().map(History::up_to);
+        let known = self.recent.as_ref().map(RecentChanges::up_to);
         for watch in self.watches.values_mut() {
             watch.fall_behind(known);
         }
-        self.history = Some(history);
+        self.recent = Some(recent);
     }
 
     /// Adds the changes of newly applied entries, and appends the watches that have something to send to `due`.
     pub(super) fn take_changes(&mut self, changes: Arc<Changes>, due: &mut Vec<WatchId>) {
-        let Some(history) = &mut self.history else { return };
-        let (before, block) = (history.up_to(), changes.up_to());
+        let Some(recent) = &mut self.recent else { return };
+        let (before, block) = (recent.up_to(), changes.up_to());
+        if changes.gap().is_some() || !recent.goes_back_to(before) {
+            // Some changes were not recorded, so any watch may be affected.
+            let live = self.watches.iter().filter(|(_, watch)| matches!(watch.stage, Stage::Live { hit: None }));
+            due.extend(live.map(|(id, _)| *id));
+            self.watches.values_mut().for_each(|watch| watch.fall_behind(Some(before)));
+        }
         self.index.each_hit(&changes, |id, first, last| {
             let watch = self.watches.get_mut(&id).expect("what is in the index is a watch");
             match &mut watch.stage {
-                // The watch is already due, and will find both blocks in the history.
+                // The watch is already due, and will find both blocks in the buffer.
                 Stage::Live { hit: Some(_) } => watch.stage = Stage::Behind,
                 Stage::Live { hit } => {
                     *hit = Some(Hit { block, first, last });
-                    watch.delivered = before;
+                    watch.delivered = Cursor::after(before);
                     due.push(id);
                 }
                 Stage::Behind | Stage::Reading(_) => {}
             }
             watch.is_live()
         });
-        history.push(changes);
+        recent.push(changes);
         due.extend(std::mem::take(&mut self.waiting));
     }
 
-    /// Postpones a watch whose client's send buffer is full. The watch catches up from the history later.
+    /// Postpones a watch whose client's send buffer is full. The watch catches up from the buffer later.
     pub(super) fn postpone(&mut self, id: WatchId) {
-        let known = self.history.as_ref().map(History::up_to);
+        let known = self.recent.as_ref().map(RecentChanges::up_to);
         if let Some(watch) = self.watches.get_mut(&id) {
             watch.fall_behind(known);
         }
     }
 
-    /// Sends the next batch of a watch, if there is one.
-    pub(super) fn send(&mut self, id: WatchId, pinned: &Pinned<'_>, respond: Respond<'_>) -> Next {
-        let (Some(watch), Some(history)) = (self.watches.get_mut(&id), &self.history) else { return Next::Wait };
+    /// Sends the next batch of a watch, if there is one. The keys and the changes of the history that it visits are added to `scanned`.
+    pub(super) fn send(&mut self, id: WatchId, pinned: &Pinned<'_>, scanned: &mut u64, respond: Respond<'_>) -> Next {
+        let (Some(watch), Some(recent)) = (self.watches.get_mut(&id), &self.recent) else { return Next::Wait };
         let was_live = watch.is_live();
-        let next = watch.send(id, history, &mut self.shared, respond, pinned);
+        let next = watch.send(id, Sources { recent, pinned, scanned }, &mut self.shared, respond);
         if watch.is_live() && !was_live {
             self.index.arm(id, &watch.range);
         }
@@ -254,11 +268,11 @@ impl Watches {
         next
     }
 
-    /// Sends an empty batch with the current revision if the watch is live. The history must include all committed entries.
+    /// Sends an empty batch with the current revision if the watch is live. The buffer must include all committed entries.
     pub(super) fn send_progress(&self, id: WatchId, respond: Respond<'_>) {
         let is_live = matches!(self.watches.get(&id), Some(Watch { stage: Stage::Live { hit: None }, .. }));
-        if let Some(history) = self.history.as_ref().filter(|_| is_live) {
-            EventBatch::default().send(id, Part::Changes, history.up_to(), respond);
+        if let Some(recent) = self.recent.as_ref().filter(|_| is_live) {
+            EventBatch::default().send(id, Part::Changes, recent.up_to(), respond);
         }
     }
 }
@@ -268,211 +282,101 @@ impl Watch {
         matches!(self.stage, Stage::Live { .. })
     }
 
-    fn send(
-        &mut self,
-        id: WatchId,
-        history: &History,
-        shared: &mut SharedBatch,
-        respond: Respond<'_>,
-        pinned: &Pinned<'_>,
-    ) -> Next {
-        match &self.stage {
-            Stage::Live { hit: None } => return Next::Wait,
-            Stage::Reading(Reading { page: None, .. }) => {}
-            _ if history.goes_back_to(self.delivered) => {}
-            // The changes that the watch needs are no longer in the history (C-46).
-            _ => self.stage = Stage::Reading(Reading { next: Some(self.range.from.clone()), page: None }),
+    fn send(&mut self, id: WatchId, mut sources: Sources<'_>, shared: &mut SharedBatch, respond: Respond<'_>) -> Next {
+        if self.range.with_previous && sources.pinned.history().is_none() {
+            return Next::NeedsHistory;
         }
-        match self.stage.clone() {
-            Stage::Reading(reading) => self.read(id, reading, history, respond, pinned),
-            _ => self.catch_up(id, history, shared, respond),
-        }
+        let next = match self.stage.clone() {
+            Stage::Live { hit: None } => Some(Next::Wait),
+            Stage::Reading(reading) => self.read(id, reading, &mut sources, respond),
+            _ => self.catch_up(id, &mut sources, shared, respond),
+        };
+        next.unwrap_or_else(|| {
+            // The changes that the watch needs are no longer known (C-46).
+            let reading = Reading { next: Some(self.range.from.clone()), page: None };
+            self.read(id, reading, &mut sources, respond).expect("the first page needs no changes")
+        })
     }
 
-    /// Moves a live watch to [`Stage::Behind`]. Unless it has a pending [`Hit`], the watch resumes after `known`, the history's newest revision.
+    /// Moves a live watch to [`Stage::Behind`]. Unless it has a pending [`Hit`], the watch resumes after `known`, the buffer's newest revision.
     fn fall_behind(&mut self, known: Option<Index>) {
         if let Stage::Live { hit } = self.stage {
             if let (None, Some(known)) = (hit, known) {
-                self.delivered = known;
+                self.delivered = Cursor::after(known);
             }
             self.stage = Stage::Behind;
         }
     }
 
-    /// Sends the next batch of changes. The watch becomes live when none are left.
-    fn catch_up(&mut self, id: WatchId, history: &History, shared: &mut SharedBatch, respond: Respond<'_>) -> Next {
-        if history.up_to() < self.delivered {
-            return Next::Wait; // the history has not yet caught up with the published state
+    /// Sends the next batch of changes. The watch becomes live when none are left. Returns `None` if the changes are no longer known.
+    fn catch_up(
+        &mut self,
+        id: WatchId,
+        sources: &mut Sources<'_>,
+        shared: &mut SharedBatch,
+        respond: Respond<'_>,
+    ) -> Option<Next> {
+        if sources.recent.up_to() < self.delivered.revision {
+            return Some(Next::Wait); // the buffer has not yet caught up with the published state
         }
-        shared.gather(self, history);
+        let hit = if let Stage::Live { hit } = self.stage { hit } else { None };
+        self.delivered = shared.gather(&self.range, self.delivered, hit, sources)?;
         shared.send(id, respond);
-        self.delivered = shared.up_to;
-        if self.delivered < history.up_to() {
+        if self.delivered.revision < sources.recent.up_to() {
             self.stage = Stage::Behind;
-            return Next::Continue;
+            return Some(Next::Continue);
         }
         self.stage = Stage::Live { hit: None };
-        Next::Wait
+        Some(Next::Wait)
     }
 
-    /// Sends any changes that affect keys which the client has already received, and then the next page of the range.
+    /// Sends any changes that affect keys which the client has already received, and then the next page of the range. Returns `None` if those
+    /// changes are no longer known.
     fn read(
         &mut self,
         id: WatchId,
         mut reading: Reading,
-        history: &History,
+        sources: &mut Sources<'_>,
         respond: Respond<'_>,
-        pinned: &Pinned<'_>,
-    ) -> Next {
-        let is_first = reading.next.as_ref().is_some_and(|next| *next == self.range.from) && reading.page.is_none();
-        if !is_first {
-            let (next, page) = (reading.next.as_deref(), reading.page.as_ref());
-            let wants = |key: &[u8], revision: Index| {
-                let was_sent = next.is_none_or(|next| key < next);
-                was_sent && page.is_none_or(|(first, of)| key < &**first || revision > *of)
-            };
-            let mut batch = EventBatch::default();
-            let changes = changes_after(history, self.delivered).filter(|change| wants(change.key, change.revision));
-            let up_to = batch.fill(changes, &self.range).unwrap_or(history.up_to());
-            let is_all = up_to == history.up_to() && page.is_none_or(|(_, of)| up_to >= *of);
+    ) -> Option<Next> {
+        let (known, pinned) = (sources.recent.up_to(), sources.pinned);
+        let is_first = reading.page.is_none();
+        if let Some((first, of)) = &reading.page {
+            if known < self.delivered.revision {
+                return Some(Next::Wait);
+            }
+            let next = reading.next.as_deref();
+            let wants =
+                |key: &[u8], revision: Index| next.is_none_or(|next| key < next) && (key < &**first || revision > *of);
+            let (mut batch, range) =
+                (EventBatch::default(), WatchedRange { with_previous: false, ..WatchedRange::clone(&self.range) });
+            self.delivered = batch.gather(&range, self.delivered, None, sources, wants)?;
+            let up_to = self.delivered.revision;
+            let is_all = up_to == known && up_to >= *of;
             if reading.next.is_none() && is_all {
                 batch.send(id, Part::Changes, up_to, respond);
-                (self.stage, self.delivered) = (Stage::Live { hit: None }, up_to);
-                return Next::Wait;
+                self.stage = Stage::Live { hit: None };
+                return Some(Next::Wait);
             }
-            if batch.count > 0 {
+            if !batch.is_empty() {
                 batch.send(id, Part::More, up_to, respond);
             }
-            self.delivered = up_to;
             if !is_all {
-                self.stage = Stage::Reading(reading);
-                return if up_to < history.up_to() { Next::Continue } else { Next::Wait };
+                return Some(if up_to < known { Next::Continue } else { Next::Wait });
             }
         } else {
-            self.delivered = history.up_to();
+            self.delivered = Cursor::after(known);
         }
-        let Some(from) = reading.next.take() else { return Next::Wait };
+        let Some(from) = reading.next.take() else { return Some(Next::Wait) };
         let mut batch = EventBatch::default();
-        let walked =
-            walk(pinned.range(&from, upper_bound(&self.range.to)), limits::PAGE_VISITED_KEYS_MAX, |item, _| {
-                let fits = batch.encoded.len() < limits::PAGE_BYTES_MAX;
-                if fits {
-                    batch.push_item(&item, self.range.keys_only);
-                }
-                fits
-            });
+        let keys = pinned.range(&from, upper_bound(&self.range.to));
+        let walked = walk(keys, limits::PAGE_VISITED_KEYS_MAX, |item, _| batch.push_item(&item, self.range.keys_only));
+        *sources.scanned += walked.visited;
         reading.next = walked.resume.map(Into::into);
         batch.send(id, if is_first { Part::First } else { Part::More }, pinned.applied(), respond);
         reading.page = Some((from, pinned.applied()));
         self.stage = Stage::Reading(reading);
-        Next::Continue
-    }
-}
-
-/// A batch of changes being encoded.
-#[derive(Debug, Default)]
-struct EventBatch {
-    encoded: Vec<u8>,
-    count: usize,
-}
-
-/// The most recently built batch of changes. Watches of the same range at the same revision reuse it (C-47).
-#[derive(Debug, Default)]
-struct SharedBatch {
-    batch: EventBatch,
-    /// Incremented whenever the batch is rebuilt.
-    serial: u64,
-    /// The batch's key range, and the revision after which it begins.
-    of: Option<(Arc<WatchedRange>, Index)>,
-    /// The revision up to which the batch is complete.
-    up_to: Index,
-    /// Whether the batch reached its size limit, so that newer changes would not be added.
-    is_full: bool,
-}
-
-impl SharedBatch {
-    /// Builds the watch's next batch, unless it is already cached. The history must reach back to the watch's `delivered` revision.
-    fn gather(&mut self, watch: &Watch, history: &History) {
-        let is_alike =
-            self.of.as_ref().is_some_and(|(range, after)| *after == watch.delivered && *range == watch.range);
-        if is_alike && (self.is_full || self.up_to == history.up_to()) {
-            return;
-        }
-        self.serial += 1;
-        self.batch.clear();
-        let full_at = match watch.stage {
-            Stage::Live { hit: Some(Hit { block, first, last }) } => {
-                let changes = history.blocks_after(watch.delivered).take(1).filter(|changes| changes.up_to() == block);
-                self.batch.fill(changes.flat_map(|changes| (first..=last).map(|place| changes.at(place))), &watch.range)
-            }
-            _ => self.batch.fill(changes_after(history, watch.delivered), &watch.range),
-        };
-        self.of = Some((Arc::clone(&watch.range), watch.delivered));
-        (self.up_to, self.is_full) = (full_at.unwrap_or(history.up_to()), full_at.is_some());
-    }
-
-    fn send(&self, id: WatchId, respond: Respond<'_>) {
-        let events = self.batch.events(Part::Changes, self.up_to);
-        respond(id.tag, Response::Events(Events { serial: Some(self.serial), ..events }));
-    }
-
-    /// Forgets the batch and frees its memory. Serial numbers are never used twice.
-    fn reset(&mut self) {
-        *self = SharedBatch { serial: self.serial, ..SharedBatch::default() };
-    }
-}
-
-/// All changes of the history after this revision.
-fn changes_after(history: &History, revision: Index) -> impl Iterator<Item = RecordedChange<'_>> {
-    history.blocks_after(revision).flat_map(move |changes| {
-        // Use binary search, because a large block is sent in many batches.
-        let (mut first, mut end) = (0, changes.len());
-        while first < end && changes.at(first).revision <= revision {
-            let middle = first.midpoint(end);
-            (first, end) = if changes.at(middle).revision <= revision { (middle + 1, end) } else { (first, middle) };
-        }
-        (first..changes.len()).map(|place| changes.at(place))
-    })
-}
-
-impl EventBatch {
-    /// Adds the range's changes, never splitting a revision (C-45). If the batch fills up early, returns the last revision added.
-    fn fill<'a>(&mut self, changes: impl Iterator<Item = RecordedChange<'a>>, range: &WatchedRange) -> Option<Index> {
-        let mut last = Index(0);
-        for change in changes.filter(|change| range.has(change.key)) {
-            if change.revision > last && self.encoded.len() >= limits::WATCH_FRAME_BYTES {
-                return Some(last);
-            }
-            last = change.revision;
-            self.push(change, range);
-        }
-        None
-    }
-
-    fn clear(&mut self) {
-        self.count = 0;
-        self.encoded.clear();
-        self.encoded.shrink_to(limits::WATCH_BUFFER_BYTES_KEPT);
-    }
-
-    fn push(&mut self, change: RecordedChange<'_>, range: &WatchedRange) {
-        change.encode(range.keys_only, &mut self.encoded);
-        self.count += 1;
-    }
-
-    fn push_item(&mut self, item: &Item<'_>, keys_only: bool) {
-        let value = if keys_only { &[] } else { item.versioned.value };
-        let versioned = protocol::reply::Versioned { value, ..item.versioned };
-        Change { key: item.key, what: Happened::Written(versioned) }.encode(&mut self.encoded);
-        self.count += 1;
-    }
-
-    fn send(&self, id: WatchId, part: Part, revision: Index, respond: Respond<'_>) {
-        respond(id.tag, Response::Events(self.events(part, revision)));
-    }
-
-    fn events(&self, part: Part, revision: Index) -> Events<'_> {
-        Events { revision, part, count: self.count, changes: &self.encoded, serial: None }
+        Some(Next::Continue)
     }
 }
 

@@ -51,12 +51,17 @@ impl Service {
         let user = self.writer(connection).ok_or_else(|| self.refuse_while_catching_up())?;
         let audited = match command {
             Command::ChangeUsers(change) => self.begin_audit(connection, change.to_string()),
+            Command::History(action) => self.begin_audit(connection, action.to_string()),
             _ => None,
         };
         let reply_to = self.audited_reply_to(connection, call.tag, audited);
         self.enqueue(connection, reply_to, call, user, write);
         // The replica does not trace these commands.
-        if call.explain && !matches!(command, Command::Transaction(_) | Command::OfferSession | Command::ChangeUsers(_))
+        if call.explain
+            && !matches!(
+                command,
+                Command::Transaction(_) | Command::OfferSession | Command::ChangeUsers(_) | Command::History(_)
+            )
         {
             self.explain_last(reply_to, What::Write, self.now);
         }

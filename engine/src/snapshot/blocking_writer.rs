@@ -6,7 +6,7 @@ use protocol::transaction::Expiry;
 
 use crate::disk::Disk;
 use crate::kv::snapshot::{Encoder, Header};
-use crate::kv::{Item, Session};
+use crate::kv::{Item, KeyChange, Session};
 
 use super::output::Output;
 use super::{SnapshotError, Summary};
@@ -23,6 +23,17 @@ impl<'a> BlockingWriter<'a> {
         let mut output = Output::create(disk, path)?;
         let encoder = Encoder::begin(header, &mut output.next);
         Ok(Self { output, header, encoder })
+    }
+
+    /// Writes changes of the history. Must be called before any items are written.
+    pub(super) fn changes<'c>(
+        &mut self,
+        mut changes: impl Iterator<Item = KeyChange<'c>>,
+    ) -> Result<(), SnapshotError> {
+        while self.encoder.changes(&mut changes, &mut self.output.next) > 0 {
+            self.output.write()?;
+        }
+        Ok(())
     }
 
     /// Writes items, whose keys must be greater than all keys written before.

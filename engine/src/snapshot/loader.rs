@@ -5,7 +5,7 @@ use std::path::Path;
 use protocol::Index;
 
 use crate::disk::Disk;
-use crate::kv::snapshot::{Header, Piece};
+use crate::kv::snapshot::{Header, Piece, Reason};
 use crate::kv::{Builder, Restored, Session};
 
 use super::reader::SnapshotReader;
@@ -35,14 +35,17 @@ impl SnapshotLoader {
     pub fn step(&mut self) -> Result<Progress<Restored>, SnapshotError> {
         match self.reader.next()? {
             Piece::Part => {}
-            Piece::Header(header) => self.header = Some(header),
+            Piece::Header(header) => {
+                (self.builder, self.header) = (Builder::with_features(header.features), Some(header))
+            }
+            Piece::Changes(changes) => changes.for_each(|change| self.builder.push_change(&change)),
             Piece::Items(items) => {
                 for (item, ends) in items {
                     self.builder.push_with_expiry(&item, ends).expect("the decoder has compared the keys");
                 }
             }
             Piece::Sessions(mut sessions) => self.sessions.append(&mut sessions),
-            Piece::End(_) => return Ok(Progress::Done(self.finish())),
+            Piece::End(_) => return self.finish().map(Progress::Done),
         }
         Ok(Progress::More)
     }
@@ -56,10 +59,13 @@ impl SnapshotLoader {
         }
     }
 
-    fn finish(&mut self) -> Restored {
+    fn finish(&mut self) -> Result<Restored, SnapshotError> {
         let Header { position, identity, configuration, users, .. } =
             self.header.take().expect("the header comes first");
         let built = std::mem::take(&mut self.builder).finish(position.id.index);
-        Restored { position, identity, configuration, users, sessions: std::mem::take(&mut self.sessions), built }
+        if !built.is_consistent() {
+            return Err(self.reader.damaged(Reason::Field("history, which does not lead to the keys")));
+        }
+        Ok(Restored { position, identity, configuration, users, sessions: std::mem::take(&mut self.sessions), built })
     }
 }

@@ -57,7 +57,10 @@ pub fn write(disk: &Disk, path: &Path, header: &Header, store: &Store) -> Result
     assert_eq!(store.applied(), header.position.id.index, "the position is the state's");
     let mut blocking_writer = BlockingWriter::create(disk, path, header)?;
     let mut reader = store.reader();
-    blocking_writer.items(reader.pin().range(&[], None).with_expiry())?;
+    let pinned = reader.pin();
+    blocking_writer
+        .changes(pinned.history().into_iter().flat_map(|history| history.changes()).map(|change| change.stored()))?;
+    blocking_writer.items(pinned.range(&[], None).with_expiry())?;
     blocking_writer.sessions(store.capture_sessions().iter().map(|session| &**session))?;
     blocking_writer.finish()
 }

@@ -58,6 +58,11 @@ impl SnapshotReader {
         }
     }
 
+    /// The error for a defect that the caller has found in the pieces so far.
+    pub(super) fn damaged(&self, reason: Reason) -> SnapshotError {
+        SnapshotError::damaged(&self.path, Damaged { offset: self.offset(), reason })
+    }
+
     /// Reads the header. Must be called at the beginning of the file.
     pub(super) fn header(&mut self) -> Result<Header, SnapshotError> {
         loop {

@@ -1,7 +1,8 @@
 //! Restores a backup into a new cluster (C-42): the snapshot is verified, then rewritten for the new cluster.
 //!
 //! The new file differs from its source only in the header, which has the new members and the new cluster's [`provisional`] id and position.
-//! Keys, their revisions, users, sessions and log time are carried over.
+//! Keys, their revisions, users, sessions and log time are carried over. A history begins anew, because the backup may lack changes that watchers
+//! have seen (C-80).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -101,7 +102,11 @@ impl Backup {
     ) -> Result<Summary, SnapshotError> {
         let RestorePoint { identity, position, configuration } = restore_point.clone();
         let path = dir.join(format!("{PREFIX}{:016x}", position.id.index.0));
-        let (node, incarnation, has_expiry) = (taker.node, taker.incarnation, self.header.has_expiry);
+        let (node, incarnation, mut features) = (taker.node, taker.incarnation, self.header.features);
+        let is_new_cluster = position.id.index != self.header.position.id.index;
+        if is_new_cluster {
+            features.history = features.history.map(|bounds| bounds.restarted_at(position.id.index, position.log_time));
+        }
         let header = Header {
             node,
             incarnation,
@@ -109,7 +114,7 @@ impl Backup {
             position,
             identity,
             configuration,
-            has_expiry,
+            features,
             users: self.header.users.clone(),
         };
         let mut reader = SnapshotReader::open(&self.disk, self.path.clone())?;
@@ -117,6 +122,8 @@ impl Backup {
         loop {
             match reader.next()? {
                 Piece::Part | Piece::Header(_) => {}
+                Piece::Changes(_) if is_new_cluster => {}
+                Piece::Changes(changes) => blocking_writer.changes(changes)?,
                 Piece::Items(items) => blocking_writer.items(items)?,
                 Piece::Sessions(sessions) => blocking_writer.sessions(sessions.iter())?,
                 Piece::End(footer) if footer.hash != self.summary.hash => {

@@ -88,6 +88,6 @@ fn note(piece: Piece<'_>, header: &mut Option<Header>, footer: &mut Option<Foote
     match piece {
         Piece::Header(read) => *header = Some(read),
         Piece::End(read) => *footer = Some(read),
-        Piece::Part | Piece::Items(_) | Piece::Sessions(_) => {}
+        Piece::Part | Piece::Changes(_) | Piece::Items(_) | Piece::Sessions(_) => {}
     }
 }

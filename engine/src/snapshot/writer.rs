@@ -1,7 +1,7 @@
 //! Writes a snapshot from a point-in-time view of the store, while writes to the store continue.
 
 use protocol::request::ViewId;
-use protocol::{Incarnation, NodeId};
+use protocol::{Incarnation, Index, NodeId};
 
 use crate::disk::Disk;
 use crate::kv::snapshot::{Encoder, Footer, Header};
@@ -32,6 +32,8 @@ pub struct IncrementalWriter {
 /// The next section of the file to write.
 #[derive(Debug)]
 enum Next {
+    /// The changes of a history that begins at this revision. The view knows how many are written.
+    Changes(Index),
     /// The keys, starting at this key.
     Items(Vec<u8>),
     /// The sessions, starting at this position in the list.
@@ -44,7 +46,7 @@ enum Next {
 impl IncrementalWriter {
     /// Creates the file. `contents` must have been captured when `view` was opened (C-22).
     pub fn begin(snapshots: &Snapshots, taker: Taker, contents: Contents, view: ViewId) -> Result<Self, SnapshotError> {
-        let Contents { position, identity, configuration, has_expiry, .. } = &contents;
+        let Contents { position, identity, configuration, features, .. } = &contents;
         assert_eq!(view.revision, position.id.index, "contents and keys are those of one revision");
         let mut path = snapshots.path_of(position.id.index);
         path.set_extension(TAKING);
@@ -55,14 +57,14 @@ impl IncrementalWriter {
             position: *position,
             identity: identity.clone(),
             configuration: configuration.clone(),
-            has_expiry: *has_expiry,
+            features: *features,
             users: contents.users.clone(),
         };
         let disk = snapshots.disk.clone();
         let _ = disk.unlink(&path); // left by a `IncrementalWriter` that was dropped
         let mut output = Output::create(&disk, &path)?;
         let encoder = Encoder::begin(&header, &mut output.next);
-        let stage = Next::Items(Vec::new());
+        let stage = features.history.map_or(Next::Items(Vec::new()), |bounds| Next::Changes(bounds.first()));
         Ok(Self { disk, output, header, contents, view, stage, encoder })
     }
 
@@ -93,6 +95,17 @@ impl IncrementalWriter {
 
     fn advance(&mut self, snapshots: &mut Snapshots, reader: &mut Reader) -> Result<Progress<Summary>, SnapshotError> {
         match &mut self.stage {
+            Next::Changes(first) => {
+                let pinned = reader.pin();
+                let Some(at_view) = pinned.at_view(self.view) else { return Ok(Progress::Abandoned) };
+                let (encoder, out) = (&mut self.encoder, &mut self.output.next);
+                if at_view
+                    .take_changes(*first, |changes| encoder.changes(&mut changes.map(|change| change.stored()), out))
+                    == 0
+                {
+                    self.stage = Next::Items(Vec::new());
+                }
+            }
             Next::Items(from) => {
                 // Pin again for each block, so that versions overwritten meanwhile can be reclaimed (C-21).
                 let pinned = reader.pin();

@@ -239,7 +239,8 @@ impl Preparer {
         let needed = (RECORDS_AT + BATCH_BYTES + item_bytes).next_multiple_of(PAGE_BYTES);
         let owner = next.owner.expect("segments are made for a formed cluster");
         let salt = sabotage!(SaltReused, next.salts.draw(), 1);
-        let header = SegmentHeader { sequence: next.sequence, salt, bytes: bytes_min.max(needed), owner, is_recycled: false };
+        let header =
+            SegmentHeader { sequence: next.sequence, salt, bytes: bytes_min.max(needed), owner, is_recycled: false };
         let Shared { disk, dir, segment_bytes, writes, recycler, .. } = &*self.shared;
         if needed <= *segment_bytes && recycler.move_spare_to(&Unfinished::path(dir))? && *writes == Writes::Direct {
             let header = SegmentHeader { bytes: *segment_bytes, is_recycled: true, ..header };

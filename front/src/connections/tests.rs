@@ -4,7 +4,7 @@ use engine::kv::sessions::Origin;
 use engine::kv::Store;
 use engine::metrics::Metrics;
 use engine::pool::Pool;
-use engine::replica::{History, WriteResult};
+use engine::replica::{RecentChanges, WriteResult};
 use protocol::command::Command;
 use protocol::format::Hello;
 use protocol::reply::{Effect, Reason, Reply, ReplyHeader, Status};
@@ -85,7 +85,7 @@ impl Rig {
                     Request::Read { token, .. } => {
                         self.front.complete(Completion::Read { token, result: Ok(Index(0)) })
                     }
-                    _ => self.front.complete(Completion::History(Box::new(History::after(Index(0))))),
+                    _ => self.front.complete(Completion::RecentChanges(Box::new(RecentChanges::after(Index(0))))),
                 }
             }
         }

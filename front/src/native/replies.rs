@@ -37,8 +37,8 @@ impl FrontEnd {
             Response::Expiry { found: Some(expiry), revision } => {
                 body(out, request, revision, ReplyBody::KeyEnd(expiry))
             }
-            Response::Transaction { held, revision, results } => {
-                let header = ReplyHeader { effect: Effect::Applied, ..ok_header(request, revision) };
+            Response::Transaction { held, revision, results, effect } => {
+                let header = ReplyHeader { effect, ..ok_header(request, revision) };
                 let results = Some(Results::decode(results).expect("the state machine has encoded them"));
                 let body = ReplyBody::Decided(TransactionResult { held, results });
                 Reply { header, leader: None, body, trailer: &[] }.encode(out);
@@ -51,6 +51,8 @@ impl FrontEnd {
             Response::Events(events) => self.events(out, request, events),
             Response::Leases { leases, revision } => body(out, request, revision, ReplyBody::Leases(leases)),
             Response::Users { users, revision } => body(out, request, revision, ReplyBody::Users(users)),
+            Response::Versions { versions, revision } => body(out, request, revision, ReplyBody::Versions(versions)),
+            Response::History { status, revision } => body(out, request, revision, ReplyBody::History(status)),
             Response::Login(Ok(())) => ok(out, request),
             Response::Refused(refusal) | Response::Login(Err(refusal)) => self.refuse(out, request, &refusal),
             Response::Snapshot(result) => self.snapshot(out, request, result, host),
@@ -66,7 +68,7 @@ impl FrontEnd {
                 (Status::TooLarge, &**text)
             }
             Refusal::Invalid(_, text) => (Status::BadRequest, &**text),
-            Refusal::Expired(_, text) => (Status::ViewExpired, *text),
+            Refusal::Expired(_, text) => (Status::ViewExpired, &**text),
             Refusal::Unavailable { text: Some(text), .. } => (Status::NotExecuted, *text),
             Refusal::Unavailable { reason, leader, .. } => {
                 return not_executed(out, request, *reason, *leader, &self.published)

@@ -68,9 +68,16 @@ impl Context<'_> {
             }
             Request::Get { key } => Query::Get(key),
             Request::GetEnd { key } => Query::Expiry(key),
-            Request::Scan(scan) => Query::Scan { scan, with_expiry: false },
-            Request::ScanWithExpiry(scan) => Query::Scan { scan, with_expiry: true },
-            Request::Watch(watch) => Query::Watch(watch),
+            Request::Scan(scan) => Query::Scan { scan, with_expiry: false, revision: None },
+            Request::ScanWithExpiry(scan) => Query::Scan { scan, with_expiry: true, revision: None },
+            Request::ScanAt { scan, revision, with_expiry } => {
+                Query::Scan { scan, with_expiry, revision: Some(revision) }
+            }
+            Request::Versions { key, revision } => Query::Versions(key, revision),
+            Request::History => Query::History,
+            Request::ReadTransaction(transaction) => Query::Transaction(transaction),
+            Request::Watch(watch) => Query::Watch { watch, with_previous: false },
+            Request::WatchWithPrevious(watch) => Query::Watch { watch, with_previous: true },
             Request::Leases { after } => Query::Leases(after),
             Request::Users => Query::Users,
             ref other => return self.start_other(call, other).map(|()| None),

@@ -19,6 +19,7 @@ use crate::command::{
     PUT,
 };
 use crate::error::DecodeError;
+use crate::history::HistoryAction;
 use crate::ids::{Sequence, SessionId};
 use crate::program::{Op, Program, Property};
 use crate::transaction::Transaction;
@@ -48,7 +49,11 @@ const CLOSE_LEASE: u8 = 15;
 pub(crate) const OFFER_SESSION: u8 = 16;
 const CHANGE_USERS: u8 = 17;
 const PROGRAM: u8 = 20;
-const DATED_PROGRAM: u8 = 21;
+pub(crate) const DATED_PROGRAM: u8 = 21;
+/// A transaction that earlier versions cannot read: see [`Transaction::is_extended`].
+const EXTENDED_TRANSACTION: u8 = 22;
+const HISTORY: u8 = 23;
+const OPEN_NAMED_LEASE: u8 = 24;
 
 impl<'a> Command<'a> {
     /// Returns the number of bytes that [`Command::encode`] appends.
@@ -61,6 +66,8 @@ impl<'a> Command<'a> {
             }
             Self::Transaction(transaction) => COMMAND_HEADER_BYTES + transaction.encoded_len(),
             Self::OpenLease { .. } | Self::CloseLease { .. } => COMMAND_HEADER_BYTES + LEASE_BYTES,
+            Self::OpenNamedLease { .. } => COMMAND_HEADER_BYTES + 2 * LEASE_BYTES,
+            Self::History(_) => COMMAND_HEADER_BYTES + super::history::ACTION_BYTES,
             Self::KeepLeases(leases) => COMMAND_HEADER_BYTES + leases.encoded.len(),
             Self::QueryOutcome { .. } => COMMAND_HEADER_BYTES + QUERY_BYTES,
             Self::ChangeUsers(change) => COMMAND_HEADER_BYTES + change.encoded_len(),
@@ -105,8 +112,18 @@ impl<'a> Command<'a> {
                 out.put_slice(leases.encoded);
             }
             Self::Transaction(transaction) => {
-                put_head(out, TRANSACTION, transaction.count(), 0);
+                let kind = if transaction.is_extended() { EXTENDED_TRANSACTION } else { TRANSACTION };
+                put_head(out, kind, transaction.count(), 0);
                 transaction.encode(out);
+            }
+            Self::History(action) => {
+                put_head(out, HISTORY, 0, 0);
+                action.encode(out);
+            }
+            Self::OpenNamedLease { name, ttl_ms } => {
+                put_head(out, OPEN_NAMED_LEASE, 0, 0);
+                out.put_u64_le(*name);
+                out.put_u64_le(*ttl_ms);
             }
             Self::QueryOutcome { session, sequence } => {
                 put_head(out, QUERY_OUTCOME, 0, 0);
@@ -159,7 +176,7 @@ impl<'a> Command<'a> {
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new(bytes);
         let kind = fields.u8("command kind")?;
-        if !(PUT..=CHANGE_USERS).contains(&kind) && !(PROGRAM..=DATED_PROGRAM).contains(&kind) {
+        if !(PUT..=CHANGE_USERS).contains(&kind) && !(PROGRAM..=OPEN_NAMED_LEASE).contains(&kind) {
             return Err(DecodeError::UnknownCommand(kind));
         }
         if (PUT..=INCREMENT).contains(&kind) {
@@ -179,8 +196,16 @@ impl<'a> Command<'a> {
         if kind == DATED_PROGRAM {
             return Program::decode(count, fields).map(Self::DatedProgram);
         }
-        if kind == TRANSACTION {
-            return Transaction::decode(count, fields).map(Self::Transaction);
+        if kind == TRANSACTION || kind == EXTENDED_TRANSACTION {
+            let transaction = Transaction::decode(fields, 0)?;
+            if transaction.count() != count as usize {
+                return Err(DecodeError::Value { field: "number of steps", value: count.into() });
+            }
+            // The kind alone must tell which feature level the entry needs.
+            if transaction.is_extended() != (kind == EXTENDED_TRANSACTION) {
+                return Err(DecodeError::Value { field: "kind of transaction", value: kind.into() });
+            }
+            return Ok(Self::Transaction(transaction));
         }
         if kind == KEEP_LEASES {
             let encoded = fields.rest();
@@ -199,6 +224,11 @@ impl<'a> Command<'a> {
             KEEP_ALIVE => Self::KeepAlive,
             REMOVE_ENDED => Self::RemoveEnded,
             CHANGE_USERS => Self::ChangeUsers(UserChange::decode(&mut fields)?),
+            HISTORY => Self::History(HistoryAction::decode(&mut fields)?),
+            OPEN_NAMED_LEASE => match fields.u64("lease name")? {
+                0 => return Err(DecodeError::Value { field: "lease name", value: 0 }),
+                name => Self::OpenNamedLease { name, ttl_ms: fields.u64("lease TTL")? },
+            },
             CLOSE_LEASE => Self::CloseLease { lease: SessionId(fields.u64("lease")?) },
             OPEN_LEASE => Self::OpenLease { ttl_ms: fields.u64("lease TTL")? },
             _ => Self::QueryOutcome {

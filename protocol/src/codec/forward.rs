@@ -89,6 +89,6 @@ fn without_value(result: StepResult<'_>) -> Result<StepResult<'static>, DecodeEr
         StepResult::Mismatch(revision) => StepResult::Mismatch(revision),
         StepResult::NotANumber => StepResult::NotANumber,
         StepResult::Overflow => StepResult::Overflow,
-        StepResult::Found { .. } => return Err(DecodeError::Reserved("value of a single result")),
+        _ => return Err(DecodeError::Reserved("value of a single result")),
     })
 }

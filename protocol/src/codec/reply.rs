@@ -7,6 +7,7 @@ use super::request::VIEW_BYTES;
 use crate::entry::EntryId;
 use crate::error::DecodeError;
 use crate::frame::{self, Frame, Out, HEADER_BYTES};
+use crate::history::{HistoryStatus, Versions};
 use crate::ids::{Index, NodeId, RequestId, SessionId, Term};
 use crate::kind::Kind;
 use crate::members::Members;
@@ -49,6 +50,8 @@ pub(super) const DECIDED: u8 = 11;
 const KEY_END: u8 = 12;
 const LEASES: u8 = 13;
 const USERS: u8 = 14;
+const VERSIONS: u8 = 15;
+const HISTORY: u8 = 16;
 /// Bytes of an open lease.
 const LEASE_BYTES: usize = 32;
 /// The size of an encoded `KeyExpiry`.
@@ -80,7 +83,7 @@ impl Status {
 
 impl Reason {
     /// All reasons except [`Reason::Other`].
-    pub const ALL: [Self; 40] = [
+    pub const ALL: [Self; 43] = [
         Self::None,
         Self::NotLeader,
         Self::NoLeader,
@@ -121,6 +124,9 @@ impl Reason {
         Self::NotGranted,
         Self::BuiltIn,
         Self::TlsRequired,
+        Self::Compacted,
+        Self::FutureRevision,
+        Self::HistoryOff,
     ];
 
     /// Returns the reason with this number, or [`Reason::Other`] if the number is unknown. The status and effect are enough to handle such a reply.
@@ -222,6 +228,8 @@ impl<'a> ReplyBody<'a> {
             Self::KeyEnd(_) => KEY_END,
             Self::Leases(_) => LEASES,
             Self::Users(_) => USERS,
+            Self::Versions(_) => VERSIONS,
+            Self::History(_) => HISTORY,
         }
     }
 
@@ -242,6 +250,8 @@ impl<'a> ReplyBody<'a> {
             Self::KeyEnd(_) => KEY_END_BYTES,
             Self::Leases(leases) => 4 + leases.len() * LEASE_BYTES,
             Self::Users(users) => users.encoded_len(),
+            Self::Versions(versions) => versions.encoded_len(),
+            Self::History(_) => super::history::STATUS_BYTES,
         }
     }
 
@@ -261,6 +271,8 @@ impl<'a> ReplyBody<'a> {
             Self::Decided(decided) => decided.encode(out),
             Self::KeyEnd(end) => end.encode(out),
             Self::Users(users) => users.encode(out),
+            Self::Versions(versions) => versions.encode(out),
+            Self::History(status) => status.encode(out),
             Self::Leases(leases) => put_list(out, leases, |out, lease| lease.encode(out)),
         }
     }
@@ -280,6 +292,8 @@ impl<'a> ReplyBody<'a> {
             DECIDED => TransactionResult::decode(fields).map(Self::Decided),
             KEY_END => KeyExpiry::decode(fields).map(Self::KeyEnd),
             LEASES => fields.list(LEASE_BYTES, "leases", OpenLease::decode).map(Self::Leases),
+            VERSIONS => Versions::decode(fields).map(Self::Versions),
+            HISTORY => HistoryStatus::decode(fields).map(Self::History),
             USERS => UserList::decode(fields).map(Self::Users),
             MEMBERS => Members::decode(fields).map(|members| Self::Members(Box::new(members))),
             other => Err(DecodeError::Value { field: "body kind", value: other.into() }),

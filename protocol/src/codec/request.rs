@@ -14,6 +14,7 @@ use crate::password::Password;
 use crate::request::{
     Incoming, LogLevel, ReadMode, Request, RequestHeader, Scan, ViewId, REQUEST_HEADER_BYTES, WRITE_HEAD_BYTES,
 };
+use crate::transaction::Transaction;
 use crate::watch::Watch;
 use crate::wire::{bytes_len, put_bytes, Fields};
 
@@ -32,6 +33,13 @@ const HAS_VIEW: u8 = 1;
 const KEYS_ONLY: u8 = 2;
 const COUNT_ONLY: u8 = 4;
 const WITH_ENDS: u8 = 8;
+
+/// The second byte of a SCAN request selects one of these forms. Older servers refuse all but the first as unsupported.
+const SCAN_CURRENT: u8 = 0;
+const SCAN_AT: u8 = 1;
+const SCAN_VERSIONS: u8 = 2;
+const SCAN_HISTORY: u8 = 3;
+const SCAN_TRANSACTION: u8 = 4;
 
 impl ReadMode {
     /// The mode with this number.
@@ -76,9 +84,10 @@ impl<'a> Request<'a> {
             Self::Write(_) => Kind::Write,
             Self::Get { .. } => Kind::Get,
             Self::GetEnd { .. } => Kind::GetEnd,
-            Self::Scan(_) | Self::ScanWithExpiry(_) => Kind::Scan,
+            Self::Scan(_) | Self::ScanWithExpiry(_) | Self::ScanAt { .. } => Kind::Scan,
+            Self::Versions { .. } | Self::History | Self::ReadTransaction(_) => Kind::Scan,
             Self::CloseView(_) => Kind::CloseView,
-            Self::Watch(_) => Kind::Watch,
+            Self::Watch(_) | Self::WatchWithPrevious(_) => Kind::Watch,
             Self::Unwatch(_) => Kind::Unwatch,
             Self::Status => Kind::Status,
             Self::TakeSnapshot => Kind::SnapshotTake,
@@ -104,10 +113,25 @@ impl<'a> Request<'a> {
             match self {
                 Self::Write(command) => put_command(out, command),
                 Self::Get { key } | Self::GetEnd { key } => put_bytes(out, key),
-                Self::Scan(scan) => scan.encode(0, out),
-                Self::ScanWithExpiry(scan) => scan.encode(WITH_ENDS, out),
+                Self::Scan(scan) => scan.encode(0, SCAN_CURRENT, out),
+                Self::ScanWithExpiry(scan) => scan.encode(WITH_ENDS, SCAN_CURRENT, out),
+                Self::ScanAt { scan, revision, with_expiry } => {
+                    scan.encode(if *with_expiry { WITH_ENDS } else { 0 }, SCAN_AT, out);
+                    out.put_u64_le(revision.0);
+                }
+                Self::Versions { key, revision } => {
+                    out.put_slice(&[0, SCAN_VERSIONS, 0, 0]);
+                    out.put_u64_le(revision.0);
+                    put_bytes(out, key);
+                }
+                Self::History => out.put_slice(&[0, SCAN_HISTORY, 0, 0]),
+                Self::ReadTransaction(transaction) => {
+                    out.put_slice(&[0, SCAN_TRANSACTION, 0, 0]);
+                    transaction.encode(out);
+                }
                 Self::CloseView(view) => view.encode(out),
-                Self::Watch(watch) => watch.encode(out),
+                Self::Watch(watch) => watch.encode(0, out),
+                Self::WatchWithPrevious(watch) => watch.encode(super::watch::WITH_PREVIOUS, out),
                 Self::Unwatch(watch) => out.put_u64_le(watch.0),
                 Self::Leases { after } => out.put_u64_le(after.0),
                 Self::Status | Self::TakeSnapshot | Self::Members | Self::Users => {}
@@ -137,9 +161,9 @@ impl<'a> Request<'a> {
         let request = match kind {
             Kind::Get => Self::Get { key: fields.bytes("key")? },
             Kind::GetEnd => Self::GetEnd { key: fields.bytes("key")? },
-            Kind::Scan => Scan::decode(&mut fields)?,
+            Kind::Scan => decode_scan(&mut fields)?,
             Kind::CloseView => Self::CloseView(ViewId::decode(&mut fields)?),
-            Kind::Watch => Self::Watch(Watch::decode(&mut fields)?),
+            Kind::Watch => Watch::decode(&mut fields)?,
             Kind::Unwatch => Self::Unwatch(RequestId(fields.u64("watched request")?)),
             Kind::Status => Self::Status,
             Kind::SnapshotTake => Self::TakeSnapshot,
@@ -177,11 +201,13 @@ impl<'a> Request<'a> {
         match self {
             Self::Write(command) => WRITE_HEAD_BYTES + command.encoded_len(),
             Self::Get { key } | Self::GetEnd { key } => REQUEST_HEADER_BYTES + bytes_len(key),
-            Self::Scan(scan) | Self::ScanWithExpiry(scan) => {
-                REQUEST_HEADER_BYTES + SCAN_FIXED_BYTES + bytes_len(scan.from) + bytes_len(scan.to)
-            }
+            Self::Scan(scan) | Self::ScanWithExpiry(scan) => REQUEST_HEADER_BYTES + scan.encoded_len(),
+            Self::ScanAt { scan, .. } => REQUEST_HEADER_BYTES + scan.encoded_len() + 8,
+            Self::Versions { key, .. } => REQUEST_HEADER_BYTES + 12 + bytes_len(key),
+            Self::History => REQUEST_HEADER_BYTES + 4,
+            Self::ReadTransaction(transaction) => REQUEST_HEADER_BYTES + 4 + transaction.encoded_len(),
             Self::CloseView(_) => REQUEST_HEADER_BYTES + VIEW_BYTES,
-            Self::Watch(watch) => REQUEST_HEADER_BYTES + watch.encoded_len(),
+            Self::Watch(watch) | Self::WatchWithPrevious(watch) => REQUEST_HEADER_BYTES + watch.encoded_len(),
             Self::Unwatch(_) | Self::Leases { .. } => REQUEST_HEADER_BYTES + 8,
             Self::Status | Self::TakeSnapshot | Self::Members | Self::Users => REQUEST_HEADER_BYTES,
             Self::ChangeMembers(change) => REQUEST_HEADER_BYTES + change.encoded_len(),
@@ -279,29 +305,51 @@ impl ViewId {
 }
 
 impl<'a> Scan<'a> {
-    fn encode(&self, more_flags: u8, out: &mut impl BufMut) {
+    fn encoded_len(&self) -> usize {
+        SCAN_FIXED_BYTES + bytes_len(self.from) + bytes_len(self.to)
+    }
+
+    fn encode(&self, more_flags: u8, form: u8, out: &mut impl BufMut) {
         let flags = [(self.view.is_some(), HAS_VIEW), (self.keys_only, KEYS_ONLY), (self.count_only, COUNT_ONLY)];
         out.put_u8(flags.iter().filter(|(set, _)| *set).fold(more_flags, |all, (_, bit)| all | bit));
-        out.put_slice(&[0, 0, 0]);
+        out.put_slice(&[form, 0, 0]);
         out.put_u32_le(self.limit);
         ViewId::encode_option(self.view.as_ref(), out);
         put_bytes(out, self.from);
         put_bytes(out, self.to);
     }
 
-    fn decode(fields: &mut Fields<'a>) -> Result<Request<'a>, DecodeError> {
-        let flags = fields.flags(HAS_VIEW | KEYS_ONLY | COUNT_ONLY | WITH_ENDS, "scan flags")?;
-        fields.zeroes(3, "scan reserved")?;
-        let limit = fields.u32("limit")?;
-        let view = ViewId::decode_option(flags & HAS_VIEW != 0, fields)?;
-        let request = if flags & WITH_ENDS == 0 { Request::Scan } else { Request::ScanWithExpiry };
-        Ok(request(Self {
-            view,
+    /// Decodes the fields after the first four bytes.
+    fn decode(flags: u8, fields: &mut Fields<'a>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            limit: fields.u32("limit")?,
+            view: ViewId::decode_option(flags & HAS_VIEW != 0, fields)?,
             from: fields.bytes("from")?,
             to: fields.bytes("to")?,
-            limit,
             keys_only: flags & KEYS_ONLY != 0,
             count_only: flags & COUNT_ONLY != 0,
-        }))
+        })
     }
+}
+
+fn decode_scan<'a>(fields: &mut Fields<'a>) -> Result<Request<'a>, DecodeError> {
+    let flags = fields.flags(HAS_VIEW | KEYS_ONLY | COUNT_ONLY | WITH_ENDS, "scan flags")?;
+    let (form, with_expiry) = (fields.u8("scan reserved")?, flags & WITH_ENDS != 0);
+    fields.zeroes(2, "scan reserved")?;
+    Ok(match (form, flags) {
+        (SCAN_CURRENT, _) if with_expiry => Request::ScanWithExpiry(Scan::decode(flags, fields)?),
+        (SCAN_CURRENT, _) => Request::Scan(Scan::decode(flags, fields)?),
+        (SCAN_AT, _) if flags & HAS_VIEW == 0 => Request::ScanAt {
+            scan: Scan::decode(flags, fields)?,
+            revision: Index(fields.u64("revision")?),
+            with_expiry,
+        },
+        (SCAN_VERSIONS, 0) => Request::Versions { revision: Index(fields.u64("revision")?), key: fields.bytes("key")? },
+        (SCAN_HISTORY, 0) => Request::History,
+        (SCAN_TRANSACTION, 0) => {
+            let encoded = fields.take(fields.rest().len(), "transaction")?;
+            Request::ReadTransaction(Transaction::decode(Fields::new(encoded), 0)?)
+        }
+        _ => return Err(DecodeError::Reserved("scan reserved")),
+    })
 }

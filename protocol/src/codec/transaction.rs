@@ -1,4 +1,4 @@
-//! Encoding of transactions (after the command header) and their results. All length fields are at fixed offsets.
+//! Encoding of transactions (after the command header).
 //!
 //! | size | transaction |
 //! |---|---|
@@ -7,31 +7,24 @@
 //!
 //! | offset | size | condition |
 //! |---|---|---|
-//! | 0 | 1 | compare target: 1 revision, 2 create revision, 3 version, 4 value, 5 lease |
+//! | 0 | 1 | compare target: 1 revision, 2 create revision, 3 version, 4 value, 5 lease, 6 lease name |
 //! | 1 | 1 | comparison: 1 equal, 2 unequal, 3 less, 4 greater |
-//! | 2 | 2 | 0 |
+//! | 2 | 1 | 1 if the condition covers a range |
+//! | 3 | 1 | 0 |
 //! | 4 | 4, 4 | key length; value length, 0 unless the target is the value |
 //! | 12 | 8 | number; 0 if the target is the value |
-//! | 20 | - | key, then value |
+//! | 20 | - | key, then value; for a range, then its end as `bytes` |
 //!
 //! | offset | size | step |
 //! |---|---|---|
-//! | 0 | 1 | kind: of a command that changes one key, or 64 get, 65 keep |
-//! | 1 | 1 | TTL kind: 0 unchanged, 1 no expiry, 2 milliseconds, 3 lease |
+//! | 0 | 1 | kind: of a command that changes one key, or 64 get, 65 keep, 66 read a range, 67 remove a range, 68 nested transaction |
+//! | 1 | 1 | TTL kind: 0 unchanged, 1 no expiry, 2 milliseconds, 3 lease, 4 lease name |
 //! | 2 | 1 | 1 if the step may be refused without failing the transaction |
-//! | 3 | 1 | 0 |
+//! | 3 | 1 | range read: 1 keys only, 2 count only; else 0 |
 //! | 4 | 4, 4 | key length, value length |
-//! | 12 | 8 | expected revision or increment; else 0 |
-//! | 20 | 8 | milliseconds or lease id; else 0 |
-//! | 28 | - | key, then value |
-//!
-//! | offset | size | result of a step |
-//! |---|---|---|
-//! | 0 | 1 | 1 created, 2 updated, 3 removed, 4 number, 5 found, 6 missing, 7 exists, 8 mismatch, 9 not a number, 10 overflow |
-//! | 1 | 1 | number: 1 if the key is new; found: expiry kind, 0 never, 1 at a log time, 2 with a lease |
-//! | 2 | 2 | 0 |
-//! | 4 | 8 | number: the sum; mismatch: the key's revision; found: log time or lease id; otherwise omitted |
-//! | 12 | - | found: revision, create revision, version (8 each), value |
+//! | 12 | 8 | expected revision, increment, or revision to read; else 0 |
+//! | 20 | 8 | milliseconds, lease id, lease name, or limit of a range read; else 0 |
+//! | 28 | - | key, then value. A range has its start and its end here. The value of a nested transaction is that transaction |
 
 use bytes::BufMut;
 
@@ -39,22 +32,29 @@ use crate::command::Operation;
 use crate::error::DecodeError;
 use crate::ids::{Index, LogTime, SessionId};
 use crate::transaction::{
-    Action, CompareTarget, Comparison, Condition, Conditions, Counts, Expiry, Results, Step, StepResult, Steps,
-    Transaction, TransactionResult, Ttl, RESULTS_BYTES_MAX, STEPS_MAX,
+    Action, CompareTarget, Comparison, Condition, Conditions, Counts, Expiry, RangeRead, RangeTarget, Step, Steps,
+    Totals, Transaction, Ttl, NESTING_MAX,
 };
-use crate::wire::{bytes_len, next_checked, put_bytes, put_count, Fields};
+use crate::wire::{next_checked, put_bytes, put_count, Fields};
 
 /// Bytes of a transaction before its conditions.
 const HEAD_BYTES: usize = 8;
 
 const GET: u8 = 64;
 const KEEP: u8 = 65;
+const READ_RANGE: u8 = 66;
+const REMOVE_RANGE: u8 = 67;
+const NESTED: u8 = 68;
+
+const KEYS_ONLY: u8 = 1;
+const COUNT_ONLY: u8 = 2;
 
 const REVISION: u8 = 1;
 const CREATE_REVISION: u8 = 2;
 const VERSION: u8 = 3;
 const VALUE: u8 = 4;
 const OWNER: u8 = 5;
+const LEASE_NAME: u8 = 6;
 
 impl Comparison {
     fn from_wire(number: u8) -> Result<Self, DecodeError> {
@@ -74,7 +74,7 @@ impl Expiry {
         match self {
             Self::Never => (0, 0),
             Self::At(time) => (1, time.0),
-            Self::With(session) => (2, session.0),
+            Self::With(lease) | Self::Named { lease, .. } => (2, lease.0),
         }
     }
 
@@ -97,6 +97,7 @@ impl Ttl {
             Self::Forever => (1, 0),
             Self::For(ms) => (2, ms),
             Self::With(session) => (3, session.0),
+            Self::Named(name) => (4, name),
         }
     }
 
@@ -106,95 +107,138 @@ impl Ttl {
             (1, 0) => Ok(Self::Forever),
             (2, ms @ 1..) => Ok(Self::For(ms)),
             (3, session @ 1..) => Ok(Self::With(SessionId(session))),
-            (0..=3, value) => Err(DecodeError::Value { field: "TTL", value }),
+            (4, name @ 1..) => Ok(Self::Named(name)),
+            (0..=4, value) => Err(DecodeError::Value { field: "TTL", value }),
             (other, _) => Err(DecodeError::Value { field: "TTL kind", value: other.into() }),
         }
     }
 }
 
+impl<'a> CompareTarget<'a> {
+    /// Returns the kind, the number and the value. For a range, they are those of the property that each key is tested for.
+    pub(crate) fn to_wire(self) -> (u8, u64, &'a [u8]) {
+        match self {
+            Self::Revision(revision) => (REVISION, revision.0, &[]),
+            Self::CreateRevision(revision) => (CREATE_REVISION, revision.0, &[]),
+            Self::Version(version) => (VERSION, version, &[]),
+            Self::Value(value) => (VALUE, 0, value),
+            Self::Owner(session) => (OWNER, session.0, &[]),
+            Self::LeaseName(name) => (LEASE_NAME, name, &[]),
+            Self::Range(range) => range.each,
+        }
+    }
+
+    fn from_wire((kind, number, value): (u8, u64, &'a [u8])) -> Result<Self, DecodeError> {
+        if (kind == VALUE && number != 0) || (kind != VALUE && !value.is_empty()) {
+            return Err(DecodeError::Reserved("condition"));
+        }
+        Ok(match kind {
+            REVISION => Self::Revision(Index(number)),
+            CREATE_REVISION => Self::CreateRevision(Index(number)),
+            VERSION => Self::Version(number),
+            VALUE => Self::Value(value),
+            OWNER => Self::Owner(SessionId(number)),
+            LEASE_NAME => Self::LeaseName(number),
+            other => return Err(DecodeError::Value { field: "compare target", value: other.into() }),
+        })
+    }
+}
+
+impl<'a> RangeTarget<'a> {
+    /// Returns the property that each key of the range is tested for. It is never a range itself.
+    pub fn each(&self) -> CompareTarget<'a> {
+        CompareTarget::from_wire(self.each).expect("it was made from a target")
+    }
+}
+
 impl<'a> Condition<'a> {
     pub(crate) fn encode(&self, out: &mut impl BufMut) {
-        let (fact, number, value): (u8, u64, &[u8]) = match self.fact {
-            CompareTarget::Revision(revision) => (REVISION, revision.0, &[]),
-            CompareTarget::CreateRevision(revision) => (CREATE_REVISION, revision.0, &[]),
-            CompareTarget::Version(version) => (VERSION, version, &[]),
-            CompareTarget::Value(value) => (VALUE, 0, value),
-            CompareTarget::Owner(session) => (OWNER, session.0, &[]),
-        };
-        out.put_u8(fact);
-        out.put_u8(self.is as u8);
-        out.put_u16_le(0);
+        let (kind, number, value) = self.fact.to_wire();
+        out.put_slice(&[kind, self.is as u8, u8::from(matches!(self.fact, CompareTarget::Range(_))), 0]);
         put_count(out, self.key.len());
         put_count(out, value.len());
         out.put_u64_le(number);
         out.put_slice(self.key);
         out.put_slice(value);
+        if let CompareTarget::Range(range) = self.fact {
+            put_bytes(out, range.to);
+        }
     }
 
     fn decode(fields: &mut Fields<'a>) -> Result<Self, DecodeError> {
-        let fact = fields.u8("compare target")?;
+        let kind = fields.u8("compare target")?;
         let is = Comparison::from_wire(fields.u8("comparison")?)?;
-        fields.zeroes(2, "condition reserved")?;
+        let is_range = fields.flags(1, "condition reserved")? != 0;
+        fields.zeroes(1, "condition reserved")?;
         let key_len = fields.u32("key length")? as usize;
         let value_len = fields.u32("value length")? as usize;
         let number = fields.u64("compared number")?;
         let key = fields.take(key_len, "key")?;
-        let value = fields.take(value_len, "value")?;
-        if (fact == VALUE && number != 0) || (fact != VALUE && !value.is_empty()) {
-            return Err(DecodeError::Reserved("condition"));
-        }
-        let fact = match fact {
-            REVISION => CompareTarget::Revision(Index(number)),
-            CREATE_REVISION => CompareTarget::CreateRevision(Index(number)),
-            VERSION => CompareTarget::Version(number),
-            VALUE => CompareTarget::Value(value),
-            OWNER => CompareTarget::Owner(SessionId(number)),
-            other => return Err(DecodeError::Value { field: "compare target", value: other.into() }),
-        };
-        Ok(Self { key, fact, is })
+        let condition =
+            Self { key, fact: CompareTarget::from_wire((kind, number, fields.take(value_len, "value")?))?, is };
+        Ok(if is_range { condition.up_to(fields.bytes("to")?) } else { condition })
     }
 }
 
 impl<'a> Step<'a> {
     pub(crate) fn encode(&self, out: &mut impl BufMut) {
+        let ((lasts, mut second), mut flags) = (self.lasts.to_wire(), 0);
         let (kind, number, value): (u8, u64, &[u8]) = match self.action {
             Action::Change(operation) => (operation.kind(), operation.number(), operation.value()),
             Action::Get { .. } => (GET, 0, &[]),
             Action::Keep { .. } => (KEEP, 0, &[]),
+            Action::ReadRange(read) => {
+                flags = (u8::from(read.keys_only) * KEYS_ONLY) | (u8::from(read.count_only) * COUNT_ONLY);
+                second = read.limit.into();
+                (READ_RANGE, read.revision.0, read.to)
+            }
+            Action::RemoveRange { to, .. } => (REMOVE_RANGE, 0, to),
+            Action::Nested(_) => (NESTED, 0, &[]),
         };
-        let (lasts, time) = self.lasts.to_wire();
         let key = self.key();
-        out.put_slice(&[kind, lasts, u8::from(self.may_be_refused), 0]);
+        out.put_slice(&[kind, lasts, u8::from(self.may_be_refused), flags]);
         put_count(out, key.len());
-        put_count(out, value.len());
+        put_count(out, if let Action::Nested(nested) = self.action { nested.encoded_len() } else { value.len() });
         out.put_u64_le(number);
-        out.put_u64_le(time);
+        out.put_u64_le(second);
         out.put_slice(key);
-        out.put_slice(value);
+        match self.action {
+            Action::Nested(nested) => nested.encode(out),
+            _ => out.put_slice(value),
+        }
     }
 
-    fn decode(fields: &mut Fields<'a>) -> Result<Self, DecodeError> {
+    /// Decodes a step of a transaction that is nested `depth` levels deep.
+    fn decode(fields: &mut Fields<'a>, depth: usize) -> Result<Self, DecodeError> {
         let kind = fields.u8("step kind")?;
         let lasts = fields.u8("TTL kind")?;
         let may_be_refused = fields.boolean("may be refused")?;
-        fields.zeroes(1, "step reserved")?;
+        let flags = fields.flags(if kind == READ_RANGE { KEYS_ONLY | COUNT_ONLY } else { 0 }, "step reserved")?;
         let key_len = fields.u32("key length")? as usize;
         let value_len = fields.u32("value length")? as usize;
-        let number = fields.u64("expected revision or increment")?;
-        let lasts = Ttl::from_wire(lasts, fields.u64("TTL")?)?;
+        let (number, second) = (fields.u64("expected revision or increment")?, fields.u64("TTL")?);
+        let lasts = Ttl::from_wire(lasts, if kind == READ_RANGE { 0 } else { second })?;
         let key = fields.take(key_len, "key")?;
         let value = fields.take(value_len, "value")?;
         let action = match kind {
             GET if number == 0 && value.is_empty() => Action::Get { key },
             KEEP if number == 0 && value.is_empty() => Action::Keep { key },
-            GET | KEEP => return Err(DecodeError::Reserved("value of a step without one")),
+            READ_RANGE => Action::ReadRange(RangeRead {
+                from: key,
+                to: value,
+                revision: Index(number),
+                limit: second.try_into().map_err(|_| DecodeError::Value { field: "limit", value: second })?,
+                keys_only: flags & KEYS_ONLY != 0,
+                count_only: flags & COUNT_ONLY != 0,
+            }),
+            REMOVE_RANGE if number == 0 => Action::RemoveRange { from: key, to: value },
+            NESTED if number == 0 && key.is_empty() => {
+                Action::Nested(Transaction::decode(Fields::new(value), depth + 1)?)
+            }
+            GET..=NESTED => return Err(DecodeError::Reserved("value of a step without one")),
             kind => Action::Change(Operation::of_parts(kind, key, number, value)?),
         };
-        let leaves_a_value = !matches!(action, Action::Get { .. } | Action::Change(Operation::Remove { .. }));
-        if !leaves_a_value && lasts != Ttl::AsBefore {
-            return Err(DecodeError::Reserved("TTL kind"));
-        }
-        Ok(Self { action, lasts, may_be_refused })
+        Some(Self { action, lasts, may_be_refused }).filter(Self::is_sound).ok_or(DecodeError::Reserved("TTL kind"))
     }
 }
 
@@ -216,8 +260,12 @@ impl<'a> Transaction<'a> {
         out.put_slice(self.encoded);
     }
 
-    /// Decodes and validates the bytes after the command header, so that iterating over the conditions and steps cannot fail.
-    pub(crate) fn decode(steps: u32, mut fields: Fields<'a>) -> Result<Self, DecodeError> {
+    /// Decodes and validates all of `fields`, so that iterating over the conditions and steps cannot fail. `depth` is 0 unless this is a nested
+    /// transaction.
+    pub(crate) fn decode(mut fields: Fields<'a>, depth: usize) -> Result<Self, DecodeError> {
+        if depth > NESTING_MAX {
+            return Err(DecodeError::Value { field: "depth of nested transactions", value: depth as u64 });
+        }
         let counts = Counts {
             conditions: fields.u16("conditions")?,
             then: fields.u16("steps")?,
@@ -225,25 +273,71 @@ impl<'a> Transaction<'a> {
         };
         fields.zeroes(2, "transaction reserved")?;
         let encoded = fields.rest();
-        let conditions = usize::from(counts.conditions);
-        let whole = Self { encoded, steps_at: 0, otherwise_at: 0, counts };
-        if whole.count() != steps as usize || conditions.max(whole.count()) > STEPS_MAX {
-            return Err(DecodeError::Value { field: "number of steps", value: steps.into() });
+        let too_many = || DecodeError::Value {
+            field: "number of steps",
+            value: u64::from(counts.then) + u64::from(counts.otherwise),
+        };
+        let mut totals = Totals::default();
+        for _ in 0..counts.conditions {
+            totals = totals.with_condition(&Condition::decode(&mut fields)?).ok_or_else(too_many)?;
         }
-        let so_far = |fields: &Fields<'_>| u32::try_from(encoded.len() - fields.rest().len()).unwrap_or(u32::MAX);
-        for _ in 0..conditions {
-            Condition::decode(&mut fields)?;
-        }
-        let steps_at = so_far(&fields);
-        for _ in 0..counts.then {
-            Step::decode(&mut fields)?;
-        }
-        let otherwise_at = so_far(&fields);
-        for _ in 0..counts.otherwise {
-            Step::decode(&mut fields)?;
+        let mut offsets = [0; 2];
+        for (offset, steps) in offsets.iter_mut().zip([counts.then, counts.otherwise]) {
+            *offset = u32::try_from(encoded.len() - fields.rest().len()).unwrap_or(u32::MAX);
+            for _ in 0..steps {
+                totals = totals.with_step(&Step::decode(&mut fields, depth)?).ok_or_else(too_many)?;
+            }
         }
         fields.end()?;
-        Ok(Self { steps_at, otherwise_at, ..whole })
+        Ok(Self { encoded, steps_at: offsets[0], otherwise_at: offsets[1], counts, totals })
+    }
+
+    /// Returns an iterator over all conditions and steps, including nested ones, in the order of their encoding.
+    pub(crate) fn parts(&self) -> Parts<'a> {
+        let otherwise_bytes = self.encoded.len() - self.otherwise_at as usize;
+        Parts { rest: self.encoded, conditions: self.counts.conditions, otherwise_bytes, after_nested: usize::MAX }
+    }
+}
+
+/// The iterator of [`Transaction::parts`]. It needs no stack, because a nested transaction's parts are followed directly by the next step.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Parts<'a> {
+    rest: &'a [u8],
+    /// The number of conditions at the start of `rest`.
+    conditions: u16,
+    otherwise_bytes: usize,
+    /// The bytes that follow the outermost nested transaction that was entered last.
+    after_nested: usize,
+}
+
+pub(crate) enum Part<'a> {
+    Condition(Condition<'a>),
+    /// A step other than a nested transaction, with the number of its group. The two outer lists are the groups 0 and 1. Each nested step is a
+    /// group of its own.
+    Step(Step<'a>, u32),
+}
+
+impl<'a> Iterator for Parts<'a> {
+    type Item = Part<'a>;
+
+    fn next(&mut self) -> Option<Part<'a>> {
+        loop {
+            if self.conditions > 0 {
+                self.conditions -= 1;
+                return next_checked(&mut self.rest, Condition::decode, CHECKED).map(Part::Condition);
+            }
+            let before = self.rest;
+            let step = next_checked(&mut self.rest, |fields| Step::decode(fields, 0), CHECKED)?;
+            let Action::Nested(nested) = step.action else {
+                let is_nested = before.len() > self.after_nested;
+                let group =
+                    if is_nested { before.len() as u32 } else { u32::from(before.len() <= self.otherwise_bytes) };
+                return Some(Part::Step(step, group));
+            };
+            self.after_nested = self.after_nested.min(self.rest.len());
+            self.conditions = nested.counts.conditions;
+            self.rest = &before[before.len() - self.rest.len() - nested.encoded.len()..];
+        }
     }
 }
 
@@ -261,101 +355,7 @@ impl<'a> Iterator for Steps<'a> {
     type Item = Step<'a>;
 
     fn next(&mut self) -> Option<Step<'a>> {
-        next_checked(&mut self.rest, Step::decode, CHECKED)
-    }
-}
-
-impl<'a> StepResult<'a> {
-    /// Appends the result in the format used in replies.
-    pub fn encode(&self, out: &mut impl BufMut) {
-        let (kind, flag, number) = match *self {
-            Self::Created => (1, 0, None),
-            Self::Updated => (2, 0, None),
-            Self::Removed => (3, 0, None),
-            Self::Number { sum, created } => (4, u8::from(created), Some(sum.cast_unsigned())),
-            Self::Found { ends, .. } => {
-                let (ends, number) = ends.to_wire();
-                (5, ends, Some(number))
-            }
-            Self::Missing => (6, 0, None),
-            Self::Exists => (7, 0, None),
-            Self::Mismatch(revision) => (8, 0, Some(revision.0)),
-            Self::NotANumber => (9, 0, None),
-            Self::Overflow => (10, 0, None),
-        };
-        out.put_slice(&[kind, flag, 0, 0]);
-        if let Some(number) = number {
-            out.put_u64_le(number);
-        }
-        if let Self::Found { versioned, .. } = self {
-            versioned.encode(out);
-        }
-    }
-
-    pub(super) fn decode(fields: &mut Fields<'a>) -> Result<Self, DecodeError> {
-        let (kind, flag) = (fields.u8("result")?, fields.u8("result flag")?);
-        fields.zeroes(2, "result reserved")?;
-        if flag != 0 && ![4, 5].contains(&kind) {
-            return Err(DecodeError::Reserved("result flag"));
-        }
-        Ok(match kind {
-            1 => Self::Created,
-            2 => Self::Updated,
-            3 => Self::Removed,
-            4 => Self::Number { sum: fields.u64("sum")?.cast_signed(), created: flag != 0 },
-            5 => {
-                let ends = Expiry::from_wire(flag, fields.u64("expiry")?)?;
-                Self::Found { versioned: crate::reply::Versioned::decode(fields)?, ends }
-            }
-            6 => Self::Missing,
-            7 => Self::Exists,
-            8 => Self::Mismatch(Index(fields.u64("revision found")?)),
-            9 => Self::NotANumber,
-            10 => Self::Overflow,
-            other => return Err(DecodeError::Value { field: "result", value: other.into() }),
-        })
-    }
-}
-
-impl<'a> Results<'a> {
-    /// Decodes a sequence of results written by [`StepResult::encode`].
-    pub fn decode(encoded: &'a [u8]) -> Result<Self, DecodeError> {
-        let mut fields = Fields::new(encoded);
-        while !fields.rest().is_empty() {
-            StepResult::decode(&mut fields)?;
-        }
-        Ok(Self { encoded })
-    }
-}
-
-impl<'a> Iterator for Results<'a> {
-    type Item = StepResult<'a>;
-
-    fn next(&mut self) -> Option<StepResult<'a>> {
-        next_checked(&mut self.encoded, StepResult::decode, "results are checked when they are read")
-    }
-}
-
-impl<'a> TransactionResult<'a> {
-    pub(super) fn encoded_len(&self) -> usize {
-        4 + self.results.map_or(0, |results| bytes_len(results.encoded))
-    }
-
-    pub(super) fn encode(&self, out: &mut impl BufMut) {
-        out.put_slice(&[u8::from(self.held), u8::from(self.results.is_some()), 0, 0]);
-        if let Some(results) = self.results {
-            put_bytes(out, results.encoded);
-        }
-    }
-
-    pub(super) fn decode(fields: &mut Fields<'a>) -> Result<Self, DecodeError> {
-        let (held, has_results) = (fields.boolean("conditions held")?, fields.boolean("results kept")?);
-        fields.zeroes(2, "transaction reply reserved")?;
-        let results = has_results.then(|| Results::decode(fields.bytes("results")?)).transpose()?;
-        if results.is_some_and(|results| results.encoded.len() > RESULTS_BYTES_MAX) {
-            return Err(DecodeError::Value { field: "bytes of results", value: RESULTS_BYTES_MAX as u64 + 1 });
-        }
-        Ok(Self { held, results })
+        next_checked(&mut self.rest, |fields| Step::decode(fields, 0), CHECKED)
     }
 }
 
@@ -363,7 +363,6 @@ impl<'a> TransactionResult<'a> {
 mod tests {
     use super::*;
     use crate::command::Command;
-    use crate::reply::Versioned;
     use crate::transaction::TransactionBuilder;
 
     fn example() -> TransactionBuilder {
@@ -405,6 +404,27 @@ mod tests {
     }
 
     #[test]
+    fn nesting_and_steps_are_limited_over_all_levels() {
+        let nest = |inner: &mut TransactionBuilder| {
+            let mut outer = TransactionBuilder::default();
+            outer.otherwise(Step::new(Action::Nested(inner.transaction()))).then_some(outer)
+        };
+        let mut deepest = (0..NESTING_MAX).fold(example(), |mut inner, _| nest(&mut inner).expect("within the limit"));
+        assert!(nest(&mut deepest).is_none());
+        let (command, mut bytes) = (Command::Transaction(deepest.transaction()), Vec::new());
+        command.encode(&mut bytes);
+        assert_eq!((Command::decode(&bytes), command.accesses().count()), (Ok(command), 9));
+        assert_eq!((crate::command::level_of(&bytes), command.level()), (6, 6));
+        assert!(Transaction::decode(Fields::new(&bytes[12..]), 1).is_err(), "one level deeper is refused");
+        bytes[0] = 11;
+        assert!(Command::decode(&bytes).is_err(), "the kind must show the feature level");
+
+        let mut full = TransactionBuilder::default();
+        while full.then(Step::get(b"k")) {}
+        assert!(nest(&mut full).is_none());
+    }
+
+    #[test]
     fn what_is_not_used_is_zero() {
         let mut builder = TransactionBuilder::default();
         let put = Step::change(Operation::Put { key: b"k", value: b"" });
@@ -418,29 +438,5 @@ mod tests {
         assert!(Command::decode(&bytes).is_ok());
         bytes[lasts] = 1;
         assert!(Command::decode(&bytes).is_err(), "a read leaves no value that could last");
-    }
-
-    #[test]
-    fn results_are_read_as_they_were_written() {
-        let versioned = Versioned { value: b"v", revision: Index(3), create_revision: Index(2), version: 2 };
-        let results = [
-            StepResult::Created,
-            StepResult::Updated,
-            StepResult::Removed,
-            StepResult::Number { sum: -4, created: true },
-            StepResult::Found { versioned, ends: Expiry::Never },
-            StepResult::Found { versioned, ends: Expiry::At(LogTime(0)) },
-            StepResult::Found { versioned, ends: Expiry::With(SessionId(2)) },
-            StepResult::Missing,
-            StepResult::Exists,
-            StepResult::Mismatch(Index(9)),
-            StepResult::NotANumber,
-            StepResult::Overflow,
-        ];
-        let mut bytes = Vec::new();
-        results.iter().for_each(|result| result.encode(&mut bytes));
-        let read = Results::decode(&bytes).expect("just written");
-        assert_eq!(read.collect::<Vec<_>>(), results);
-        assert!(Results::decode(&bytes[..bytes.len() - 1]).is_err());
     }
 }

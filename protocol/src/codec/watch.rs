@@ -7,7 +7,7 @@
 //! | 1 | part: 1 changes, 2 first keys, 3 more keys |
 //! | 3 | 0 |
 //! | 4 | number of changes |
-//! | - | changes: kind (1: 1 written, 2 removed, 3 expired, 4 lease gone), 0 (3), key, then value as in a reply, or revision (8) |
+//! | - | changes: kind (1: 1 written, 2 removed, 3 expired, 4 lease gone, 5 previous value), 0 (3), key, then value as in a reply, or revision (8) |
 
 use bytes::BufMut;
 
@@ -16,6 +16,7 @@ use crate::frame::{self, Frame, Out, HEADER_BYTES};
 use crate::ids::{ClusterId, Index, RequestId};
 use crate::kind::Kind;
 use crate::reply::Versioned;
+use crate::request::Request;
 use crate::watch::{Change, Events, Happened, Part, Start, Watch};
 use crate::wire::{bytes_len, put_bytes, put_count, Fields};
 
@@ -27,28 +28,30 @@ const EVENTS_FIXED_BYTES: usize = 24;
 const CHANGE_FIXED_BYTES: usize = 4;
 
 const KEYS_ONLY: u8 = 1;
+pub(super) const WITH_PREVIOUS: u8 = 2;
 
 impl<'a> Watch<'a> {
     pub(super) fn encoded_len(&self) -> usize {
         WATCH_FIXED_BYTES + bytes_len(self.from) + bytes_len(self.to)
     }
 
-    pub(super) fn encode(&self, out: &mut impl BufMut) {
+    pub(super) fn encode(&self, more_flags: u8, out: &mut impl BufMut) {
         let (start, after) = match self.start {
             Start::Now => (0, 0),
             Start::State => (1, 0),
             Start::After(revision) => (2, revision.0),
         };
-        out.put_slice(&[start, if self.keys_only { KEYS_ONLY } else { 0 }, 0, 0]);
+        out.put_slice(&[start, more_flags | if self.keys_only { KEYS_ONLY } else { 0 }, 0, 0]);
         out.put_u64_le(after);
         out.put_u64_le(self.cluster.0);
         put_bytes(out, self.from);
         put_bytes(out, self.to);
     }
 
-    pub(super) fn decode(fields: &mut Fields<'a>) -> Result<Self, DecodeError> {
+    pub(super) fn decode(fields: &mut Fields<'a>) -> Result<Request<'a>, DecodeError> {
         let start = fields.u8("start of a watch")?;
-        let keys_only = fields.flags(KEYS_ONLY, "watch flags")? & KEYS_ONLY != 0;
+        let flags = fields.flags(KEYS_ONLY | WITH_PREVIOUS, "watch flags")?;
+        let keys_only = flags & KEYS_ONLY != 0;
         fields.zeroes(2, "watch reserved")?;
         let start = match (start, fields.u64("revision")?) {
             (0, 0) => Start::Now,
@@ -58,7 +61,8 @@ impl<'a> Watch<'a> {
             (other, _) => return Err(DecodeError::Value { field: "start of a watch", value: other.into() }),
         };
         let cluster = ClusterId(fields.u64("cluster")?);
-        Ok(Self { from: fields.bytes("from")?, to: fields.bytes("to")?, start, cluster, keys_only })
+        let request = if flags & WITH_PREVIOUS == 0 { Request::Watch } else { Request::WatchWithPrevious };
+        Ok(request(Self { from: fields.bytes("from")?, to: fields.bytes("to")?, start, cluster, keys_only }))
     }
 }
 
@@ -75,7 +79,7 @@ impl<'a> Change<'a> {
     /// Returns the number of bytes that [`Change::encode`] appends.
     pub fn encoded_len(&self) -> usize {
         let what = match &self.what {
-            Happened::Written(versioned) => versioned.encoded_len(),
+            Happened::Written(versioned) | Happened::Previous(versioned) => versioned.encoded_len(),
             _ => 8,
         };
         CHANGE_FIXED_BYTES + bytes_len(self.key) + what
@@ -88,16 +92,17 @@ impl<'a> Change<'a> {
             Happened::Removed(_) => 2,
             Happened::Expired(_) => 3,
             Happened::OwnerEnded(_) => 4,
+            Happened::Previous(_) => 5,
         };
         out.put_slice(&[what, 0, 0, 0]);
         put_bytes(out, self.key);
         match &self.what {
-            Happened::Written(versioned) => versioned.encode(out),
+            Happened::Written(versioned) | Happened::Previous(versioned) => versioned.encode(out),
             happened => out.put_u64_le(happened.revision().0),
         }
     }
 
-    fn decode(fields: &mut Fields<'a>) -> Result<Self, DecodeError> {
+    pub(super) fn decode(fields: &mut Fields<'a>) -> Result<Self, DecodeError> {
         let what = fields.u8("change kind")?;
         fields.zeroes(3, "change reserved")?;
         let key = fields.bytes("key")?;
@@ -106,6 +111,7 @@ impl<'a> Change<'a> {
             2 => Happened::Removed(Index(fields.u64("revision")?)),
             3 => Happened::Expired(Index(fields.u64("revision")?)),
             4 => Happened::OwnerEnded(Index(fields.u64("revision")?)),
+            5 => Happened::Previous(Versioned::decode(fields)?),
             other => return Err(DecodeError::Value { field: "change kind", value: other.into() }),
         };
         Ok(Self { key, what })

@@ -73,7 +73,7 @@ fn take(store: &mut Store, snapshots: &mut Snapshots, boot: u64) -> Summary {
         identity,
         configuration: None,
         sessions: Vec::new(),
-        has_expiry: false,
+        features: Default::default(),
         users: Default::default(),
     };
     let taker = Taker { node: FROM, incarnation: Incarnation(3) };

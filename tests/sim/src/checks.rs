@@ -1,6 +1,9 @@
 //! Expensive checks that run rarely: durability on copies of the disks, and the final state.
 
+use std::collections::BTreeSet;
+
 use engine::disk::VirtualDisk;
+use engine::kv::Pinned;
 use engine::node::startup::Storage;
 use engine::wal::{LogReader, ReadResult};
 use protocol::configuration::Configuration;
@@ -110,6 +113,29 @@ impl World {
         if let Some((key, _)) = expected.next() {
             violated("I-13: a snapshot is the state at its index", id, format!("{key:?} is missing at {applied}"));
         }
+        self.check_history(id, &pinned);
+    }
+
+    /// Checks that a node's history has the model's bounds, its state at the compaction revision, and its changes since then (C-80).
+    fn check_history(&self, id: u32, pinned: &Pinned<'_>) {
+        let (model, applied) = (&self.oracle.model, pinned.applied().0);
+        let is_right = match (pinned.history(), model.history.at(applied)) {
+            (Some(history), Some(bounds)) => {
+                let oldest = history.at(history.bounds().compacted).ok().map(|state| state.range(b"", None).collect());
+                let changes: BTreeSet<_> = history.changes().map(|change| (change.key(), change.revision.0)).collect();
+                history.bounds().compacted.0 == bounds.compacted
+                    && oldest == bounds.items(model, b"", bounds.compacted)
+                    && changes == model.changed(b"", b"", bounds.first() - 1, applied).collect()
+            }
+            (history, bounds) => history.is_none() && bounds.is_none(),
+        };
+        if !is_right {
+            violated(
+                "C-80: a node's history is that of the log",
+                id,
+                format!("at {applied}, {:?}", model.history.at(applied)),
+            );
+        }
     }
 
     pub fn check_the_end(&mut self) {
@@ -137,6 +163,11 @@ impl World {
             self.oracle.model.all().map(|(key, stored)| (key.clone(), stored.revision)).collect();
         for node in self.nodes.iter().filter(|node| self.can_run(node.id)) {
             let process = node.process.as_ref().expect("all that can run do so at the end");
+            // The compaction after the last writes may still be on its way.
+            let bytes = process.replica.store().history_size().bytes;
+            if bytes > self.profile.history_bytes() + 10_000 {
+                violated("C-82: history stays within its limit", node.id, format!("{bytes} bytes"));
+            }
             let mut reader = process.replica.store().reader();
             let pinned = reader.pin();
             let held: Vec<(Vec<u8>, u64)> =

@@ -17,6 +17,7 @@ use protocol::{split, RequestId, SessionId};
 use crate::connections::FRAME_BYTES_MAX;
 use crate::counters::Counters;
 use crate::ends::Leases;
+use crate::historian::Historian;
 use crate::linearizability::history::Action as Asked;
 use crate::node::client_address;
 use crate::operation::{check_fate, check_write, Ask, IndeterminateWrite, Operation};
@@ -81,6 +82,7 @@ pub struct Client {
     singles: Option<Random>,
     watcher: Option<Watcher>,
     tenant: Option<Tenant>,
+    historian: Option<Historian>,
     operations: BTreeMap<Token, Operation>,
     tokens: u64,
     /// The next pages of unfinished scans, each with the endpoint of the node that keeps the scan's consistent view of the store.
@@ -142,7 +144,8 @@ impl Client {
             leases: Leases::new(profile.seed, number),
             singles: (profile.ends && number == profile.seed as u32 % 2 * 2)
                 .then(|| Random::of(profile.seed, "singles")),
-            watcher: (profile.ends && number % 2 == 1).then(|| Watcher::new(profile, number)),
+            historian: (profile.history && number == 0).then(|| Historian::new(profile)),
+            watcher: ((profile.ends || profile.history) && number % 2 == 1).then(|| Watcher::new(profile, number)),
             tenant: (profile.users && number < 3).then(|| Tenant::new(profile, number)),
             operations: BTreeMap::new(),
             tokens: 0,
@@ -176,7 +179,8 @@ impl Client {
         let asks = mode != ClientMode::Done || !self.indeterminate.is_empty();
         let watcher = self.watcher.as_ref().map(|watcher| watcher.next_deadline(mode));
         let tenant = self.tenant.as_ref().and_then(|tenant| tenant.next_deadline(mode));
-        let wakes = [self.machine.next_deadline(), asks.then_some(self.next_operation), watcher, tenant];
+        let historian = self.historian.as_ref().and_then(|historian| historian.next_deadline(mode));
+        let wakes = [self.machine.next_deadline(), asks.then_some(self.next_operation), watcher, tenant, historian];
         wakes.into_iter().flatten().min()
     }
 
@@ -189,6 +193,9 @@ impl Client {
         }
         if let Some(tenant) = &mut self.tenant {
             tenant.run(now, mode, oracle, wires);
+        }
+        if let Some(historian) = &mut self.historian {
+            historian.run(now, mode, oracle, wires);
         }
         while let Some((page, endpoint)) = self.next_pages.pop() {
             self.start(now, mode, page, Some(endpoint), oracle);
@@ -290,10 +297,13 @@ impl Client {
 
     pub fn connected(&mut self, now: Time, connection: ConnectionId, oracle: &mut Oracle, wires: &mut Vec<Wire>) {
         if let Some(watcher) = self.watcher.as_mut().filter(|_| Watcher::owns(connection)) {
-            return watcher.connected(now, connection, wires);
+            return watcher.connected(now, connection, oracle, wires);
         }
         if let Some(tenant) = self.tenant.as_mut().filter(|_| Tenant::owns(connection)) {
             return tenant.set_open(connection, true, wires);
+        }
+        if let Some(historian) = self.historian.as_mut().filter(|_| Historian::owns(connection)) {
+            return historian.set_open(connection, true, wires);
         }
         self.open.insert(connection);
         self.machine.step(now, Input::Connected(connection));
@@ -306,6 +316,9 @@ impl Client {
         }
         if let Some(tenant) = self.tenant.as_mut().filter(|_| Tenant::owns(connection)) {
             return tenant.set_open(connection, false, wires);
+        }
+        if let Some(historian) = self.historian.as_mut().filter(|_| Historian::owns(connection)) {
+            return historian.set_open(connection, false, wires);
         }
         self.open.remove(&connection);
         let sent = self.sent.remove(&connection).map_or(RequestId(0), |(sent, _)| sent);
@@ -328,6 +341,9 @@ impl Client {
         }
         if let Some(tenant) = self.tenant.as_mut().filter(|_| Tenant::owns(connection)) {
             return tenant.receive(connection, bytes, oracle);
+        }
+        if let Some(historian) = self.historian.as_mut().filter(|_| Historian::owns(connection)) {
+            return historian.receive(connection, bytes, oracle);
         }
         let (frame, _) = split(bytes, FRAME_BYTES_MAX).expect("undamaged").expect("whole");
         let reply = Reply::decode(&frame).expect("the client understands what the server sends");

@@ -12,6 +12,7 @@ use protocol::reply::Versioned;
 use protocol::transaction::{Action, CompareTarget, Expiry, Step, StepResult, Transaction, Ttl};
 use protocol::{Index, LogTime, SessionId};
 
+use crate::historian::HistoryModel;
 use crate::oracle::violated;
 use crate::tenant::Permissions;
 
@@ -36,6 +37,7 @@ pub struct Model {
     /// Number of entries that were duplicates and had no effect.
     pub copies: u64,
     pub permissions: Permissions,
+    pub history: HistoryModel,
     /// The revision of each value that a Redis client has set.
     pub set_by_redis: BTreeMap<Vec<u8>, u64>,
 }
@@ -185,6 +187,10 @@ impl Model {
                 }
                 let is_list = program.instructions().any(|instruction| !instruction.op.writes());
                 reported.filter(|_| !is_list).unwrap_or(Outcome::TransactionResult { held: true })
+            }
+            Command::History(action) => {
+                let is_empty = self.all().next().is_none();
+                self.history.change(revision.0, *action, is_empty)
             }
             Command::RemoveEnded => {
                 self.remove_ended(revision.0, now);
@@ -356,6 +362,13 @@ impl Model {
     }
 
     fn transact(&mut self, revision: u64, now: u64, transaction: &Transaction<'_>) -> Outcome {
+        if let Some(Action::RemoveRange { from, to }) = transaction.then().next().map(|step| step.action) {
+            let keys: Vec<Vec<u8>> =
+                self.range_at(from, revision).map(|(key, _)| key.clone()).filter(|key| &key[..] < to).collect();
+            self.results.insert(revision, encoded(StepResult::RemovedRange(keys.len() as u64)));
+            keys.into_iter().for_each(|key| self.remove(revision, key));
+            return Outcome::TransactionResult { held: true };
+        }
         let keys: Vec<Vec<u8>> = transaction.keys().map(<[u8]>::to_vec).collect();
         keys.iter().for_each(|key| self.expire_if_due(revision, now, key));
         let held = transaction.conditions().all(|condition| {
@@ -478,7 +491,7 @@ fn encoded(result: StepResult<'_>) -> Vec<u8> {
 }
 
 impl Stored {
-    fn versioned(&self) -> Versioned<'_> {
+    pub fn versioned(&self) -> Versioned<'_> {
         let Self { value, revision, create_revision, version } = self;
         Versioned { value, revision: Index(*revision), create_revision: Index(*create_revision), version: *version }
     }

@@ -133,6 +133,10 @@ impl Node {
         self.damage.is_covered_once |= ends == Some(last) && last == log_base.id;
         let now = self.local(now);
         store.set_view_bytes_max(profile.view_bytes);
+        if profile.history {
+            // The size of a slice must not affect any result, so it differs between nodes.
+            store.set_slice_keys(1 + u64::from(self.id) % 3);
+        }
         let settings = self.settings(profile, incarnation, &starts, recovered.identity.is_some());
         // One to three io threads, varying between nodes and restarts.
         let readers = (0..=(self.id + self.life - 1) % 3).map(|_| store.reader()).collect();
@@ -141,6 +145,7 @@ impl Node {
         let log_reader = wal.reader();
         let mut replica = Replica::new(now, settings, recovered, store);
         replica.set_digest_interval(DIGEST_INTERVAL);
+        replica.set_history_bytes_max(profile.history_bytes());
         if profile.read_leases {
             // The setting may differ between nodes and between restarts.
             use ReadsBy::{Auto, Lease, Round};
@@ -312,7 +317,11 @@ impl Node {
                 uncommitted_bytes_max: profile.uncommitted_bytes,
                 ..Tuning::default()
             },
-            budgets: Default::default(),
+            // A small buffer of recent changes makes watches use the history.
+            budgets: match profile.history {
+                true => engine::limits::memory::Budgets { recent_changes: 1_000, ..Default::default() },
+                false => Default::default(),
+            },
             snapshot_log_bytes_min: profile.snapshot_log_bytes,
             snapshot_state_percent: 100,
             snapshot_held_bytes_max: profile.view_bytes as u64,

@@ -93,6 +93,8 @@ pub struct Profile {
     pub ends: bool,
     /// The user `default` is restricted, and permissions change during the run.
     pub users: bool,
+    /// A client turns history on and reads past revisions.
+    pub history: bool,
     /// Each node has a Redis client.
     pub redis: bool,
     /// Most operations are increments. All writes use sessions, and clients query the outcome of every indeterminate write.
@@ -187,6 +189,7 @@ impl Profile {
             resets: false,
             partitions: false,
             users: false,
+            history: false,
             copies: 0,
             ..Self::calm(seed)
         }
@@ -217,6 +220,11 @@ impl Profile {
         }
     }
 
+    /// The nodes' size limit for the history.
+    pub fn history_bytes(&self) -> u64 {
+        Random::of(self.seed, "history bytes").pick(&[2_000, 10_000, 40_000])
+    }
+
     pub fn has_bad_clocks(&self) -> bool {
         self.clock_stall > STALL_WITHIN_MARGIN
     }
@@ -227,6 +235,7 @@ impl Profile {
             increments: true,
             ends: false,
             users: false,
+            history: false,
             redis: false,
             sleeper: false,
             copies: 200,
@@ -305,6 +314,7 @@ impl Profile {
             sleeper,
             ends: Random::of(seed, "ends").chance(400),
             users: Random::of(seed, "users").chance(200),
+            history: Random::of(seed, "history").chance(333),
             redis: false,
             increments: false,
             founders: 0,

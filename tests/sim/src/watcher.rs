@@ -1,12 +1,12 @@
 //! A watching client (C-45, C-46). In a *reset*, a node resends the whole watched range, and the client must then know all of it.
 //! Between two resets the client must receive exactly the changes to its range, even if it resumes on another node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use client::machine::{ConnectionId, EndpointId, Time};
 use protocol::frame::{split, Frame};
 use protocol::kind::Kind;
-use protocol::reply::{Reply, Status};
+use protocol::reply::{Reason, Reply, Status, Versioned};
 use protocol::request::{Request, RequestHeader};
 use protocol::watch::{Events, Happened, Part, Start, Watch};
 use protocol::{ClusterId, Index, RequestId};
@@ -32,6 +32,9 @@ pub struct Watcher {
     from: Vec<u8>,
     to: Vec<u8>,
     keys_only: bool,
+    /// The watcher asks for previous values whenever history is on.
+    wants_previous: bool,
+    with_previous: bool,
     connection: Option<ConnectionId>,
     life: u32,
     /// The time at which the watcher next connects or disconnects.
@@ -60,6 +63,8 @@ impl Watcher {
             from,
             to,
             keys_only: random.chance(300),
+            wants_previous: profile.history && random.chance(600),
+            with_previous: false,
             connection: None,
             life: 0,
             next: Time(random.below(3_000_000_000)),
@@ -111,17 +116,19 @@ impl Watcher {
         self.next = Time(now.0 + self.random.between(1_000_000, 200_000_000));
     }
 
-    pub fn connected(&mut self, now: Time, connection: ConnectionId, wires: &mut Vec<Wire>) {
+    pub fn connected(&mut self, now: Time, connection: ConnectionId, oracle: &Oracle, wires: &mut Vec<Wire>) {
         if self.connection != Some(connection) {
             return;
         }
         self.heard = now;
+        self.with_previous = self.wants_previous && oracle.model.history.at(oracle.commit_index()).is_some();
         let start = self.position.map_or(self.start, |position| Start::After(Index(position)));
         let Self { from, to, keys_only, .. } = &*self;
         let watch = Watch { from, to, start, cluster: ClusterId(0), keys_only: *keys_only };
         let mut frame = Vec::new();
         let header = RequestHeader { request: RequestId(1), deadline_ms: 2_000, ..RequestHeader::default() };
-        Request::Watch(watch).encode(&header, &mut frame);
+        let request = if self.with_previous { Request::WatchWithPrevious(watch) } else { Request::Watch(watch) };
+        request.encode(&header, &mut frame);
         wires.push(Wire::Send { connection, frame });
     }
 
@@ -148,7 +155,8 @@ impl Watcher {
             return self.take(&frame, oracle);
         }
         let reply = Reply::decode(&frame).expect("the client understands what the server sends");
-        if !matches!(reply.header.status, Status::NotExecuted | Status::Redirect) {
+        let lacks_history = self.with_previous && reply.header.reason == Reason::HistoryOff;
+        if !matches!(reply.header.status, Status::NotExecuted | Status::Redirect) && !lacks_history {
             violated("a watch ends only where another node may do", u32::MAX, format!("{:?}", reply.header));
         }
         wires.push(Wire::Disconnect { connection });
@@ -156,9 +164,21 @@ impl Watcher {
     }
 
     fn take(&mut self, frame: &Frame<'_>, oracle: &Oracle) {
-        let events = Events::decode(frame).expect("the client understands what the server sends");
+        let mut events = Events::decode(frame).expect("the client understands what the server sends");
+        if self.with_previous && self.position.is_some() && events.part == Part::Changes {
+            self.check_previous(&events, &oracle.model);
+        }
+        events.changes.retain(|change| !matches!(change.what, Happened::Previous(_)));
         self.told += events.changes.len() as u64;
         if events.part == Part::First {
+            let bounds = oracle.model.history.at(oracle.commit_index());
+            if self.position.zip(bounds).is_some_and(|(position, bounds)| position >= bounds.first()) {
+                violated(
+                    "C-88: no reset while the history has the changes",
+                    u32::MAX,
+                    format!("{:?}, {bounds:?}", self.position),
+                );
+            }
             self.resets += 1;
             (self.position, self.start, self.known) = (None, Start::State, Some(BTreeMap::new()));
         }
@@ -189,6 +209,27 @@ impl Watcher {
             }
         }
         expected
+    }
+
+    /// Checks the previous value of each key's first change in a revision.
+    fn check_previous(&self, events: &Events<'_>, model: &Model) {
+        let (mut previous, mut seen) = (None, BTreeSet::new());
+        for change in &events.changes {
+            if let Happened::Previous(versioned) = change.what {
+                previous = Some(versioned);
+                continue;
+            }
+            let (revision, told) = (change.what.revision().0, previous.take());
+            let expected = model.at(change.key, revision - 1).map(|stored| stored.versioned());
+            let expected = expected.map(|old| Versioned { value: if self.keys_only { &[] } else { old.value }, ..old });
+            if seen.insert((revision, change.key)) && told != expected {
+                violated(
+                    "C-80: every change has its previous value",
+                    u32::MAX,
+                    format!("{change:?}: {told:?}, not {expected:?}"),
+                );
+            }
+        }
     }
 
     fn check_changes(&self, events: &Events<'_>, model: &Model) {

@@ -159,6 +159,15 @@ mod sabotage {
     }
 
     #[test]
+    fn sabotage_of_history_is_found() {
+        let seeds = || (0..40).map(|seed| Profile { history: true, ..Profile::short(seed) });
+        assert_found(Bug::SnapshotWithoutBase, "C-80", seeds());
+        assert_found(Bug::StoreRevisionIsApplied, "C-80", seeds());
+        assert_found(Bug::HistoryNotTrimmed, "C-82", seeds());
+        assert_found(Bug::HistoryUnusedByWatches, "C-88", seeds());
+    }
+
+    #[test]
     fn sabotage_of_each_layer_is_found() {
         let names = include_str!("../bugs.txt").lines();
         for bug in names.map(|name| Bug::named(name).expect("it is a bug")) {

@@ -75,12 +75,14 @@ kinds! {
     SettingDiffers = "setting_differs";
     /// A changed setting takes effect at the next start.
     RestartNeeded = "restart_needed";
+    /// The size limit of the history leaves less than ten minutes of it.
+    HistoryShort = "history_short";
 }
 
 impl Kind {
-    /// Whether this kind is a warning. Warnings do not make `raftkv status` fail, because they are normal while a setting is changed node by node.
+    /// Whether this kind is a warning. Warnings do not make `raftkv status` fail, because the cluster serves all requests meanwhile.
     pub fn is_warning(self) -> bool {
-        matches!(self, Kind::ReloadFailed | Kind::SettingDiffers | Kind::RestartNeeded)
+        matches!(self, Kind::ReloadFailed | Kind::SettingDiffers | Kind::RestartNeeded | Kind::HistoryShort)
     }
 
     /// Whether a node can detect this kind by itself. The other kinds require a client that queries all nodes.
@@ -98,6 +100,7 @@ impl Kind {
             Kind::Down => "start each node, or check its server log",
             Kind::NotConnected => "check the network and the peer addresses",
             Kind::Paused => "look for a slow disk, follower or leader, or a snapshot in progress",
+            Kind::HistoryShort => "raise history-bytes-max, or state-bytes-max if the keys nearly fill it",
             Kind::StateFull => "remove keys, or give all nodes more memory",
             _ => return None,
         })

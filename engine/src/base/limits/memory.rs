@@ -24,7 +24,7 @@ pub struct Budgets {
     /// The commands of one batch. Also limits the bytes applied at once.
     pub batch: usize,
     /// Changes that are kept for watches.
-    pub watch_history: usize,
+    pub recent_changes: usize,
     /// Replies that clients have not read yet, per io thread.
     pub unsent: usize,
     /// Unfinished commands that a front end holds for its connections, such as open transactions, per io thread.
@@ -63,7 +63,7 @@ impl Budgets {
             tail: bounded(reserve / 16, least, RAFT_TAIL_BYTES_MAX),
             uncommitted: bounded(reserve / 32, least, RAFT_UNCOMMITTED_BYTES_MAX),
             batch: bounded(reserve / 64 / io_threads, least, IO_BATCH_BYTES_MAX),
-            watch_history: bounded(reserve / 16, least, WATCH_HISTORY_BYTES),
+            recent_changes: bounded(reserve / 16, least, RECENT_CHANGES_BYTES),
             unsent: bounded(reserve / 8 / io_threads, 4 * CLIENT_OUT_BYTES_MAX, IO_UNSENT_BYTES_MAX),
             front_end: bounded(reserve / 16 / io_threads, 2 * VALUE_BYTES_MAX, FRONT_END_BYTES_MAX),
             relayed: bounded(reserve / 32, least, forwarding::RELAYED_BYTES_MAX),
@@ -165,7 +165,7 @@ pub fn holders(shape: &Shape, budgets: &Budgets) -> Vec<Holder> {
             io_threads * u64::from(shape.credits) * bytes(ARENA_BYTES.max(2 * KEY_BYTES_MAX)),
         ),
         line_of("memory blocks for small commands", (io_threads + 1) * bytes(ARENA_BLOCKS_MAX * ARENA_BYTES)),
-        line_of("change history for watches", bytes(budgets.watch_history) + VEC_GROWTH_FACTOR * batch),
+        line_of("change history for watches", bytes(budgets.recent_changes) + VEC_GROWTH_FACTOR * batch),
         line_of("watched ranges", io_threads * 2 * bytes(WATCHED_KEY_BYTES_MAX + WATCHES_MAX * 256)),
         line_of("cache of recent log entries", ENTRY_OVERHEAD_FACTOR * bytes(budgets.tail)),
         line_of("uncommitted writes", ENTRY_OVERHEAD_FACTOR * uncommitted),
@@ -252,10 +252,10 @@ mod tests {
     #[test]
     fn the_budgets_leave_a_third_of_the_reserve() {
         for (mib, io_threads) in [(128, 1), (512, 1), (512, 4), (4096, 16)] {
-            let Budgets { state, overdraft, pool, tail, uncommitted, batch, watch_history, unsent, .. } =
+            let Budgets { state, overdraft, pool, tail, uncommitted, batch, recent_changes, unsent, .. } =
                 Budgets::within(mib << 20, &Shape { io_threads, ..USUAL });
             let of_threads = usize::from(io_threads) * (batch + unsent);
-            let sum = overdraft + pool + (tail + uncommitted + watch_history + of_threads) as u64;
+            let sum = overdraft + pool + (tail + uncommitted + recent_changes + of_threads) as u64;
             assert!(3 * sum <= 2 * ((mib << 20) - state), "{mib} MiB: {sum}");
         }
     }

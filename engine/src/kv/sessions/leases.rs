@@ -13,18 +13,20 @@ use crate::limits;
 /// The additional state of a session that is a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::kv) struct Lease {
-    ttl_ms: u32,
+    ttl_ms: u64,
+    /// The name of a named lease (C-87), or 0.
+    pub(super) name: u64,
 }
 
 impl Lease {
     /// Creates a lease. The time to live is clamped to the allowed range.
-    pub(in crate::kv) fn new(ttl_ms: u64) -> Lease {
-        let ttl_ms = ttl_ms.clamp(*limits::LEASE_MS.start(), *limits::LEASE_MS.end());
-        Lease { ttl_ms: ttl_ms.try_into().expect("a lease lasts a day at most") }
+    pub(in crate::kv) fn new(ttl_ms: u64, name: u64) -> Lease {
+        let longest = if name == 0 { *limits::LEASE_MS.end() } else { limits::NAMED_LEASE_MS_MAX };
+        Lease { ttl_ms: ttl_ms.clamp(*limits::LEASE_MS.start(), longest), name }
     }
 
     pub(super) fn ttl_ms(self) -> u64 {
-        self.ttl_ms.into()
+        self.ttl_ms
     }
 }
 
@@ -50,8 +52,9 @@ impl Sessions {
         self.counts.expired += u64::from(self.remove(id));
     }
 
-    pub(in crate::kv) fn leases(&self) -> impl Iterator<Item = SessionId> + '_ {
-        self.leases.iter().map(|(_, id)| *id)
+    /// The id of each lease, with its name or 0.
+    pub(in crate::kv) fn leases(&self) -> impl Iterator<Item = (SessionId, u64)> + '_ {
+        self.open.values().filter_map(|session| Some((session.id, session.lease?.name)))
     }
 
     /// Renews a lease. Returns false if the lease does not exist or is overdue.

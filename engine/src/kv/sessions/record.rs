@@ -12,9 +12,10 @@
 //!
 //! | size | field |
 //! |---|---|
-//! | 4 | a lease's TTL in milliseconds, or 0 |
+//! | 4 | a lease's TTL in milliseconds, or 0; all bits are set for a named lease (version 5) |
 //! | 4 | user; 0 in version 3 |
 //! | 4 | number of transactions |
+//! | 8, 8 | only for a named lease: its name, and its TTL in milliseconds |
 //! | 12 + n each | in order of execution: sequence (8), bytes (4), results as in a reply |
 //!
 //! A single-write session (version 3) has the highest bit of its id set, and one result. One record with that bit has no result. Its id is
@@ -28,13 +29,15 @@ use super::{Kept, Lease, Session, WINDOW};
 use crate::kv::digest;
 use crate::kv::outcome::{Executed, Outcome, Refusal};
 use crate::kv::UsersRefusal;
-use crate::limits;
 
 const HEAD_BYTES: usize = 28;
 const RESULT_BYTES: usize = 40;
 /// Size of the extension header that follows the results and precedes the transaction results.
 const MORE_BYTES: usize = 12;
 const STEP_RESULTS_HEAD_BYTES: usize = 12;
+/// The value of the TTL field that marks a named lease.
+const NAMED: u32 = u32::MAX;
+const NAMED_BYTES: usize = 16;
 
 /// An invalid session record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +61,8 @@ impl Session {
             true => MORE_BYTES + self.step_results.results.len() * STEP_RESULTS_HEAD_BYTES + self.step_results.bytes,
             false => 0,
         };
-        HEAD_BYTES + self.kept_results().count() * RESULT_BYTES + more
+        let named = if self.lease_name() == 0 { 0 } else { NAMED_BYTES };
+        HEAD_BYTES + self.kept_results().count() * RESULT_BYTES + more + named
     }
 
     pub(super) fn has_more(&self) -> bool {
@@ -76,9 +80,13 @@ impl Session {
             kept.encode(out);
         }
         if self.has_more() {
-            out.extend_from_slice(&(self.lease.map_or(0, Lease::ttl_ms) as u32).to_le_bytes());
+            let (name, ttl_ms) = (self.lease_name(), self.lease.map_or(0, Lease::ttl_ms));
+            out.extend_from_slice(&(if name == 0 { ttl_ms as u32 } else { NAMED }).to_le_bytes());
             out.extend_from_slice(&self.user.0.to_le_bytes());
             out.extend_from_slice(&(self.step_results.results.len() as u32).to_le_bytes());
+            if name != 0 {
+                out.extend([name, ttl_ms].into_iter().flat_map(u64::to_le_bytes));
+            }
             for (sequence, results) in &self.step_results.results {
                 out.extend_from_slice(&sequence.0.to_le_bytes());
                 out.extend_from_slice(&(results.len() as u32).to_le_bytes());
@@ -123,8 +131,12 @@ impl Session {
     /// Decodes the extension that follows the results. Returns `None` if [`Session::encode`] could not have written it.
     fn decode_more(&mut self, more: &[u8]) -> Option<()> {
         let (head, mut rest) = more.split_at_checked(MORE_BYTES)?;
-        let ttl_ms = u64::from(u32::from_le_bytes(head[..4].try_into().ok()?));
-        self.lease = (ttl_ms != 0).then(|| Lease::new(ttl_ms));
+        let (mut name, mut ttl_ms) = (0, u64::from(u32::from_le_bytes(head[..4].try_into().ok()?)));
+        if ttl_ms == u64::from(NAMED) {
+            let (named, after) = rest.split_at_checked(NAMED_BYTES).filter(|(named, _)| u64_at(named, 0) != 0)?;
+            (name, ttl_ms, rest) = (u64_at(named, 0), u64_at(named, 8), after);
+        }
+        self.lease = (ttl_ms != 0 || name != 0).then(|| Lease::new(ttl_ms, name));
         self.user = UserId(u32::from_le_bytes(head[4..8].try_into().ok()?));
         for _ in 0..u32::from_le_bytes(head[8..].try_into().ok()?) {
             let (head, after) = rest.split_at_checked(STEP_RESULTS_HEAD_BYTES)?;
@@ -137,7 +149,7 @@ impl Session {
             }
             rest = after;
         }
-        let is_valid = ttl_ms == 0 || limits::LEASE_MS.contains(&ttl_ms);
+        let is_valid = self.lease.is_none_or(|lease| lease.ttl_ms() == ttl_ms);
         (rest.is_empty() && is_valid && self.has_more()).then_some(())
     }
 
@@ -173,6 +185,9 @@ impl Kept {
             Refusal::OwnerEnded => ([outcome, 0, position, 6], 0, 0),
             Refusal::OwnsTooMany => ([outcome, 0, position, 7], 0, 0),
             Refusal::ResultsTooLarge => ([outcome, 0, position, 8], 0, 0),
+            Refusal::Compacted => ([outcome, 0, position, 9], 0, 0),
+            Refusal::FutureRevision => ([outcome, 0, position, 10], 0, 0),
+            Refusal::HistoryOff => ([outcome, 0, position, 11], 0, 0),
             Refusal::Exists => ([outcome, 0, position, 1], 0, 0),
             Refusal::NotFound => ([outcome, 0, position, 2], 0, 0),
             Refusal::Mismatch(found) => ([outcome, 0, position, 3], 0, found.0),
@@ -199,6 +214,7 @@ impl Kept {
             }
             Outcome::Denied => ([11, 0, 0, 0], 0, 0),
             Outcome::UsersRefused(why) => ([12, 0, 0, why as u8], 0, 0),
+            Outcome::HistoryRefused(why) => refused(13, 0, why),
             Outcome::SessionOpened
             | Outcome::SessionOffered
             | Outcome::LeaseOpened { .. }
@@ -224,6 +240,9 @@ impl Kept {
                 6 => Refusal::OwnerEnded,
                 7 => Refusal::OwnsTooMany,
                 8 => Refusal::ResultsTooLarge,
+                9 => Refusal::Compacted,
+                10 => Refusal::FutureRevision,
+                11 => Refusal::HistoryOff,
                 _ => return None,
             })
         };
@@ -239,6 +258,7 @@ impl Kept {
             9 => Outcome::TransactionResult { held: flag != 0 },
             10 => Outcome::TransactionRefused { position: u64_at(bytes, 24).try_into().ok()?, why: refusal()? },
             11 => Outcome::Denied,
+            13 if why >= 9 => Outcome::HistoryRefused(refusal()?),
             12 => Outcome::UsersRefused(UsersRefusal::ALL.into_iter().find(|refusal| *refusal as u8 == why)?),
             _ => return None,
         };

@@ -1,16 +1,22 @@
 //! Builds a list from keys in ascending order, on any single thread, while another list is being read. An append needs no search, because
 //! the last node of each level is known.
+//!
+//! A history is loaded before the keys, in the order of its changes. Its nodes wait unlinked, and are merged in as the keys arrive.
 
+use std::collections::BTreeMap;
 use std::mem;
 use std::ptr::NonNull;
 
+use super::change_log::ChangeLog;
 use super::fingers::Fingers;
-use super::list::{Heights, List, WholeList};
+use super::list::{free_unlinked, Heights, List, Unlinked, WholeList};
 use super::node::{Memory, NewVersion, Node, NodeRef, VersionRef};
+use crate::kv::changes::Cause;
 use crate::kv::expiries::Expiries;
 use crate::kv::sync::LEVELS;
-use crate::kv::{digest, Item};
+use crate::kv::{digest, Features, Found, Item, KeyChange};
 use protocol::transaction::Expiry;
+use protocol::watch::Happened;
 use protocol::Index;
 
 /// The error for a key that is not greater than the previous key.
@@ -29,6 +35,11 @@ pub struct Builder {
     newest: Index,
     digest: u64,
     expiries: Expiries,
+    log: ChangeLog,
+    /// The nodes of the history that are not linked yet.
+    unlinked: BTreeMap<Box<[u8]>, NonNull<Node>>,
+    is_consistent: bool,
+    has_history_level: bool,
 }
 
 /// A finished list at some revision that is not published yet. Dropping it frees the list, in time proportional to its size.
@@ -39,6 +50,9 @@ pub struct Built {
     keys: u64,
     digest: u64,
     expiries: Expiries,
+    log: ChangeLog,
+    is_consistent: bool,
+    pub(in crate::kv) has_history_level: bool,
 }
 
 // SAFETY: the pointers refer to memory that only this builder reads, and nothing in the builder is bound to a thread.
@@ -52,8 +66,15 @@ impl Default for Builder {
 
 impl Builder {
     pub fn new() -> Self {
-        let mut memory = Memory::default();
-        let list = List::new(&mut memory);
+        Self::with_features(Features::default())
+    }
+
+    /// Creates the builder for a snapshot with these features.
+    pub fn with_features(features: Features) -> Self {
+        let (mut memory, mut log) = (Memory::default(), ChangeLog::default());
+        log.set_bounds(0, features.history);
+        log.settle(0);
+        let list = List::new(&mut memory, log.shared().clone());
         // SAFETY: the list was just created, and no part of it is freed before `own` is dropped.
         let head = unsafe { list.as_ref().head() }.pointer();
         let own = Unpublished(Some(WholeList::new(list, memory)));
@@ -66,7 +87,44 @@ impl Builder {
             newest: Index(0),
             digest: 0,
             expiries: Expiries::default(),
+            log,
+            unlinked: BTreeMap::new(),
+            is_consistent: true,
+            has_history_level: features.has_history_level,
         }
+    }
+
+    /// Appends a change to the history. All changes must be appended before the first key, in the order of their revisions.
+    pub fn push_change(&mut self, change: &KeyChange<'_>) {
+        assert!(self.keys == 0 && self.newest <= change.what.revision(), "changes come first, and in order");
+        self.newest = change.what.revision();
+        let intact = self.log.bounds().expect("only a history has changes").first().0;
+        let memory = &mut self.own.whole().memory;
+        let node = match self.unlinked.get(change.key) {
+            Some(node) => {
+                self.is_consistent &= change.base.is_none();
+                *node
+            }
+            None => {
+                let base =
+                    change.base.map(|base| memory.version(&NewVersion::of(&base.versioned, base.ends), None, None));
+                let node = memory.node(change.key, self.heights.draw(), base, |_| None);
+                self.unlinked.insert(change.key.into(), node);
+                node
+            }
+        };
+        let new = match change.what {
+            Happened::Written(versioned) => NewVersion::of(&versioned, change.ends),
+            removal => NewVersion::tombstone(self.newest.0, Cause::of(removal)),
+        };
+        // SAFETY: the builder frees nothing before it is dropped, and unlinks no version.
+        let (node, version) = unsafe {
+            let node = NodeRef::new(node);
+            let jump = node.newest().map(|older| older.next_jump(new.revision, intact));
+            (node, VersionRef::new(memory.version(&new, node.newest().map(VersionRef::pointer), jump)))
+        };
+        node.set_newest(version);
+        self.log.push(node, version, digest::of_bytes(change.key), change.seconds);
     }
 
     /// Appends a key that never expires.
@@ -77,26 +135,22 @@ impl Builder {
     /// Appends a key with its value and expiry, in constant time. A refused item leaves the list unchanged.
     pub fn push_with_expiry(&mut self, item: &Item<'_>, ends: Expiry) -> Result<(), OutOfOrder> {
         // SAFETY: no linked node is freed before `own` is dropped.
-        let last = self.last.map(|node| unsafe { NodeRef::new(node) });
-        if self.keys > 0 && item.key <= last[0].key() {
+        if self.keys > 0 && item.key <= unsafe { NodeRef::new(self.last[0]) }.key() {
             return Err(OutOfOrder);
         }
-        let whole = self.own.whole();
-        let version = whole.memory.version(&NewVersion::of(&item.versioned, ends), None);
-        let height = self.heights.draw();
-        let node = whole.memory.node(item.key, height, Some(version), |_| None);
-        whole.list().raise(height);
-        for (level, before) in last.into_iter().enumerate().take(height) {
-            // SAFETY: as above.
-            before.set_next(level, Some(unsafe { NodeRef::new(node) }));
-        }
-        // SAFETY: the node is linked, and the builder unlinks nothing. The writer that receives the list maintains the fingers from then on.
-        unsafe { self.fingers.insert(NodeRef::new(node)) };
-        self.last[..height].fill(node);
+        let of_history = self.link_removed_before(Some(item.key));
+        let node = of_history.unwrap_or_else(|| {
+            let memory = &mut self.own.whole().memory;
+            let version = memory.version(&NewVersion::of(&item.versioned, ends), None, None);
+            memory.node(item.key, self.heights.draw(), Some(version), |_| None)
+        });
+        let current = self.link(node).current();
+        let is_same =
+            of_history.is_none() || current.map(VersionRef::found) == Some(Found { versioned: item.versioned, ends });
+        let hash = current.map_or(0, |version| version.hash(digest::of_bytes(item.key)));
+        self.is_consistent &= is_same;
         self.keys += 1;
         self.newest = self.newest.max(item.versioned.revision);
-        // SAFETY: the version was just allocated, and nothing is freed here.
-        let hash = unsafe { VersionRef::new(version) }.hash(digest::of_bytes(item.key));
         self.digest = self.digest.wrapping_add(hash);
         if ends != Expiry::Never {
             self.expiries.moved(item.key, Expiry::Never, ends);
@@ -111,10 +165,60 @@ impl Builder {
     /// Finishes the list as the state at revision `applied`. Panics if a value has a higher revision, so validate data from files first.
     pub fn finish(mut self, applied: Index) -> Built {
         assert!(self.newest <= applied, "a value of revision {} in a list of {applied}", self.newest);
+        self.link_removed_before(None);
+        self.log.publish();
         let own = mem::replace(&mut self.own, Unpublished(None));
         own.as_ref().list().publish(applied.0);
         let (fingers, expiries) = (mem::take(&mut self.fingers), mem::take(&mut self.expiries));
-        Built { own, fingers, applied, keys: self.keys, digest: self.digest, expiries }
+        let Builder { keys, digest, is_consistent, has_history_level, .. } = self;
+        Built {
+            own,
+            fingers,
+            applied,
+            keys,
+            digest,
+            expiries,
+            log: mem::take(&mut self.log),
+            is_consistent,
+            has_history_level,
+        }
+    }
+
+    /// Links the history's nodes before `key`, or all of them. They belong to removed keys. Returns the history's node for `key` itself.
+    fn link_removed_before(&mut self, key: Option<&[u8]>) -> Option<NonNull<Node>> {
+        while let Some(first) = self.unlinked.first_entry().filter(|first| key.is_none_or(|key| **first.key() <= *key))
+        {
+            let (own, node) = first.remove_entry();
+            if key == Some(&*own) {
+                return Some(node);
+            }
+            let is_removed = self.link(node).current().is_none();
+            self.is_consistent &= is_removed;
+        }
+        None
+    }
+
+    /// Links a node of this builder after all others.
+    fn link(&mut self, pointer: NonNull<Node>) -> NodeRef<'_> {
+        // SAFETY: the builder frees nothing before it is dropped.
+        let node = unsafe { NodeRef::new(pointer) };
+        self.own.whole().list().raise(node.height());
+        for (level, last) in self.last.iter_mut().enumerate().take(node.height()) {
+            // SAFETY: as above.
+            unsafe { NodeRef::new(mem::replace(last, pointer)) }.set_next(level, Some(node));
+        }
+        // SAFETY: the node is linked, and the builder unlinks nothing. The writer that receives the list maintains the fingers from then on.
+        unsafe { self.fingers.insert(node) };
+        node
+    }
+}
+
+impl Drop for Builder {
+    fn drop(&mut self) {
+        for node in mem::take(&mut self.unlinked).into_values() {
+            // SAFETY: the list was never published, and only `unlinked` owns this node.
+            unsafe { free_unlinked(&mut self.own.whole().memory, Unlinked::Node(node)) };
+        }
     }
 }
 
@@ -126,6 +230,11 @@ impl Built {
 
     pub fn keys(&self) -> u64 {
         self.keys
+    }
+
+    /// Whether the history's last change of each key agrees with the keys. If not, the list must not be used.
+    pub fn is_consistent(&self) -> bool {
+        self.is_consistent
     }
 
     /// Returns the keys' part of the state digest.
@@ -143,10 +252,10 @@ impl Built {
         self.own.as_ref().memory.bytes() as u64
     }
 
-    /// Returns the list to publish, its allocator, and the writer's search index (`Fingers`).
-    pub(super) fn into_parts(mut self) -> (NonNull<List>, Memory, Fingers) {
+    /// Returns the list to publish, its allocator, the writer's search index (`Fingers`), and the change log.
+    pub(super) fn into_parts(mut self) -> (NonNull<List>, Memory, Fingers, ChangeLog) {
         let whole = self.own.0.take().expect("the list is taken only once");
-        (whole.list_pointer(), whole.memory, self.fingers)
+        (whole.list_pointer(), whole.memory, self.fingers, self.log)
     }
 }
 

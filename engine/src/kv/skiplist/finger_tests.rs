@@ -6,6 +6,7 @@ use super::*;
 use crate::kv::operations::Written;
 use crate::kv::Versioned;
 use crate::random::SplitMix64;
+use protocol::transaction::Expiry;
 use protocol::Index;
 
 type Model = BTreeMap<Vec<u8>, u64>;
@@ -55,7 +56,7 @@ impl Rig {
     }
 
     fn publish(&mut self) {
-        self.writer.publish(self.revision);
+        self.writer.publish(self.revision, false);
     }
 
     /// Checks that lookups agree with the model, that the fingers are exactly the tall nodes, and that shortcuts point to linked nodes.
@@ -189,7 +190,7 @@ fn a_built_list_has_its_fingers_in_full_chunks() {
         let write = |_: Option<Found<'_>>| ((), Some(Write::TOMBSTONE));
         writer.change(2, &(2 * number).to_be_bytes(), write);
     }
-    writer.publish(2);
+    writer.publish(2, false);
     check_fingers(writer.list(), &writer.fingers);
     assert!(writer.fingers.keys().len() < fingers);
 }

@@ -1,7 +1,9 @@
 //! The list structure (a head, a tower per key, a chain of versions per node) and the code that frees a whole list.
 
 use std::ptr::NonNull;
+use std::sync::Arc;
 
+use super::change_log::SharedLog;
 use super::fingers::Fingers;
 use super::node::{Memory, Node, NodeRef, Version, Wanted};
 use crate::kv::fifo::Fifo;
@@ -15,13 +17,14 @@ pub(super) struct List {
     height: AtomicUsize,
     /// A node of maximum height without a key.
     head: NonNull<Node>,
+    pub(super) log: Arc<SharedLog>,
 }
 
 impl List {
     /// Creates an empty list at revision 0.
-    pub(super) fn new(memory: &mut Memory) -> NonNull<List> {
+    pub(super) fn new(memory: &mut Memory, log: Arc<SharedLog>) -> NonNull<List> {
         let head = memory.node(&[], LEVELS, None, |_| None);
-        let list = List { applied: AtomicU64::new(0), height: AtomicUsize::new(1), head };
+        let list = List { applied: AtomicU64::new(0), height: AtomicUsize::new(1), head, log };
         NonNull::from(Box::leak(Box::new(list)))
     }
 
@@ -117,7 +120,7 @@ pub(super) struct Retired {
 
 pub(super) enum Unlinked {
     Version(NonNull<Version>),
-    /// A node together with its only version, a tombstone.
+    /// A node together with its versions.
     Node(NonNull<Node>),
 }
 
@@ -197,6 +200,9 @@ impl WholeList {
         let done = self.retired.is_empty() && self.next.is_none();
         let left = self.memory.bytes();
         assert!(!done || left == 0, "{left} bytes of the skip list were lost");
+        if done {
+            self.list().log.clear();
+        }
         done
     }
 

@@ -11,6 +11,8 @@
 //! can need that version. The version is attached to such a view if there is one (C-21), and is unlinked otherwise. A tombstone at or
 //! below m that is its key's only version carries no information and is unlinked together with its node.
 //!
+//! With history on, a superseded version also waits until the change that superseded it is compacted (`change_log.rs`).
+//!
 //! **Freeing.** Suppose that a node or version was unlinked while `applied` was A. The writer frees it once it has issued another fence
 //! and then found every slot idle or above A. A reader whose slot is above A loaded a revision above A with acquire ordering before it
 //! began to walk the list, so that reader sees the unlinking. A reader whose slot was still idle has its fence after the writer's, and so
@@ -23,12 +25,15 @@
 
 mod blocks;
 mod builder;
+mod change_log;
 #[cfg(all(test, not(loom)))]
 mod finger_tests;
 mod fingers;
+mod history;
 mod list;
 mod node;
 mod reader;
+mod reclaim;
 mod replaced;
 mod shared;
 mod shortcuts;
@@ -38,29 +43,29 @@ use std::mem;
 use std::ptr::NonNull;
 
 pub use builder::{Builder, Built, OutOfOrder};
+pub use history::{History, LoggedChange};
 pub use reader::{Pinned, Range, Reader, ViewPinned, WithExpiry};
 pub use replaced::ReplacedList;
 
+use self::change_log::ChangeLog;
 use self::fingers::Fingers;
-use self::list::{along, descend, free_unlinked, Heights, List, Retired, Unlinked, WholeList};
-use self::node::{prefetch_version, Fingerprint, Memory, NewVersion, Node, NodeRef, Version, VersionRef, Wanted};
+use self::list::{along, descend, Heights, List, Retired, WholeList};
+use self::node::{Fingerprint, Memory, NewVersion, Node, NodeRef, Version, VersionRef, Wanted};
+use self::reader::State;
 use self::shared::Shared;
 use self::shortcuts::{Shortcuts, Tag};
 use self::warm::{Lanes, LANES};
 use super::changes::{Cause, Changes};
 use super::digest;
 use super::fifo::Fifo;
+use super::history::{seconds, Bounds};
 use super::operations::{Found, Write};
-use super::sync::{fence, Arc, Ordering, FINGER_HEIGHT, LEVELS};
+use super::sync::{Arc, FINGER_HEIGHT, LEVELS};
 use super::users::RecentUsers;
 use super::view::{Purpose, ViewCounts, Views, ViewsFull};
 use crate::limits;
 use protocol::request::ViewId;
-use protocol::transaction::Expiry;
-use protocol::Index;
-
-/// Retired versions are no longer in the CPU caches when they are freed, so each is prefetched this many steps ahead.
-const LOOK_AHEAD: usize = 8;
+use protocol::{Index, LogTime};
 
 /// The single writer. Makes all changes to the list, and tracks which nodes and versions may be unlinked and freed.
 pub(super) struct Writer {
@@ -78,7 +83,11 @@ pub(super) struct Writer {
     fingers: Fingers,
     shortcuts: Shortcuts,
     walked: Walked,
+    /// All of these are older than the records in `log`.
     superseded: Fifo<Superseded>,
+    log: ChangeLog,
+    /// The log time of the entry being applied.
+    log_time: LogTime,
     retired: Fifo<Retired>,
     views: Views<Held>,
     /// The changes recorded for watches, or `None` if recording is off.
@@ -130,7 +139,7 @@ impl Writer {
     /// Creates the writer for a list that has not been published yet.
     pub(super) fn over(built: Built) -> Self {
         let (applied, digest) = (built.applied().0, built.digest());
-        let (list, memory, fingers) = built.into_parts();
+        let (list, memory, fingers, log) = built.into_parts();
         // SAFETY: the list is not published yet, so no part of it is freed meanwhile.
         let head = unsafe { list.as_ref().head() }.pointer();
         Self {
@@ -149,6 +158,8 @@ impl Writer {
                 left: 0..0,
             },
             superseded: Fifo::default(),
+            log,
+            log_time: LogTime(0),
             retired: Fifo::default(),
             views: Views::default(),
             noted: None,
@@ -160,9 +171,9 @@ impl Writer {
     pub(super) fn replace(&mut self, built: Built) -> ReplacedList {
         let applied = built.applied().0;
         assert!(applied > self.applied, "a list of {applied} replaces one of {}", self.applied);
-        assert!(self.written <= self.applied, "revision {} was written and not published", self.written);
+        assert!(self.written <= applied, "a list of {applied} replaces the unpublished revision {}", self.written);
         self.digest = built.digest();
-        let (list, memory, fingers) = built.into_parts();
+        let (list, memory, fingers, log) = built.into_parts();
         self.views.close_all(&self.shared.views);
         self.shared.replace_root(list);
         self.shortcuts = Shortcuts::default();
@@ -171,7 +182,8 @@ impl Writer {
         whole.retired = mem::take(&mut self.retired);
         whole.fingers = Box::new(mem::replace(&mut self.fingers, fingers));
         // The versions in these records stay linked, and are freed with the old list.
-        self.superseded = Fifo::default();
+        (self.superseded, self.log) = (Fifo::default(), log);
+        self.noted = self.noted.as_ref().map(|_| Changes::default());
         let last = mem::replace(&mut self.applied, applied);
         (self.written, self.changes) = (applied, 0);
         ReplacedList::new(Arc::clone(&self.shared), last, whole)
@@ -182,17 +194,48 @@ impl Writer {
     }
 
     pub(super) fn digest(&self) -> u64 {
-        self.digest
+        self.digest.wrapping_add(self.log.digest())
     }
 
-    /// Returns the bytes of all nodes and versions, including retired ones.
+    /// Returns the bytes of all nodes and versions, including retired ones, and of the change log.
     pub(super) fn bytes(&self) -> usize {
-        self.memory.bytes()
+        self.memory.bytes() + self.log.memory()
     }
 
     /// Returns the number of old versions and nodes that are still to be unlinked or freed.
     pub(super) fn backlog(&self) -> usize {
-        self.superseded.len() + self.retired.len()
+        self.superseded.len() + self.retired.len() + self.log.backlog()
+    }
+
+    pub(super) fn log(&self) -> &ChangeLog {
+        &self.log
+    }
+
+    /// Sets the bounds of the history, as of the entry at `revision`.
+    pub(super) fn set_bounds(&mut self, revision: Index, bounds: Option<Bounds>) {
+        self.log.set_bounds(revision.0, bounds);
+    }
+
+    #[inline]
+    pub(super) fn set_log_time(&mut self, log_time: LogTime) {
+        self.log_time = log_time;
+    }
+
+    /// Iterates over the newest values in `from..to`, published or not.
+    pub(super) fn range<'r>(&'r self, from: &[u8], to: Option<&'r [u8]>) -> Range<'r> {
+        self.state(u64::MAX).range(from, to)
+    }
+
+    /// Returns the history up to `revision`, which must not be below the published revision.
+    pub(super) fn history(&self, revision: Index) -> Option<History<'_>> {
+        // SAFETY: these are the newest bounds, and `self` is borrowed, so no record expires meanwhile.
+        self.log.bounds().map(|bounds| unsafe { History::new(self.state(revision.0), bounds) })
+    }
+
+    fn state(&self, revision: u64) -> State<'_> {
+        assert!(revision >= self.applied, "revision {revision} may have lost versions");
+        // SAFETY: `self` is borrowed, so nothing is freed, and no version above the published revision is ever unlinked.
+        unsafe { State::new(self.list(), self.list().head(), revision) }
     }
 
     pub(super) fn view_counts(&self) -> ViewCounts {
@@ -228,7 +271,7 @@ impl Writer {
         let wanted = Wanted::new(key);
         let known = self.shortcuts.find(head, Tag::of(digest::of_bytes(key)), &wanted);
         let node = known.or_else(|| self.place(head, &wanted, None).node)?;
-        node.at(u64::MAX).map(VersionRef::found)
+        node.current().map(VersionRef::found)
     }
 
     /// Searches for the first [`limits::WARM_KEYS`] of these keys in an interleaved way. Call this before a batch of changes to them, so
@@ -286,19 +329,21 @@ impl Writer {
         let wanted = Wanted::new(key);
         let key = digest::of_bytes(key);
         let Place { before, node } = self.place_to_change(head, Tag::of(key), &wanted);
-        let value = node.and_then(|node| node.at(u64::MAX));
+        let value = node.and_then(NodeRef::current);
         let (result, write) = decide(value.map(VersionRef::found));
         if let Some(write) = write {
-            let new = describe(revision, value, &write);
-            let new = match node {
-                Some(node) => self.supersede(node, &new),
+            let new = describe(revision, value, &write, self.cause);
+            let (node, new) = match node {
+                Some(node) => (node, self.supersede(node, &new)),
                 None => self.insert(head, &before, &wanted, &new),
             };
+            if self.log.is_in_use() {
+                self.log.push(node, new, key, seconds(self.log_time));
+            }
             let replaced = value.map_or(0, |value| value.hash(key));
             self.digest = self.digest.wrapping_sub(replaced).wrapping_add(new.hash(key));
             if let Some(noted) = &mut self.noted {
-                let value = (!new.is_tombstone()).then(|| new.versioned());
-                noted.note(Index(revision), wanted.key(), value, self.cause);
+                noted.note(wanted.key(), new.happened());
             }
         }
         result
@@ -309,38 +354,35 @@ impl Writer {
         self.noted.get_or_insert_default();
     }
 
-    /// Takes the changes that were recorded since the last call.
+    /// Takes the published changes that were recorded since the last call.
     pub(super) fn take_changes(&mut self) -> Changes {
-        self.noted.as_mut().map(mem::take).unwrap_or_default().finish(Index(self.applied))
+        self.noted.as_mut().unwrap_or(&mut Changes::default()).take_up_to(Index(self.applied))
     }
 
     pub(super) fn set_cause(&mut self, cause: Cause) {
         self.cause = cause;
     }
 
-    /// Makes all revisions up to `applied` visible to readers (C-19), then reclaims old versions.
-    pub(super) fn publish(&mut self, applied: u64) {
+    /// Makes all revisions up to `applied` visible to readers (C-19), then reclaims old versions. If `is_unfinished`, the next entry is partly
+    /// applied, and stays invisible.
+    pub(super) fn publish(&mut self, applied: u64, is_unfinished: bool) {
         assert!(applied >= self.applied, "applied went back from {} to {applied}", self.applied);
         assert!(
-            applied >= sabotage!(HalfVisibleEntry, self.written, applied),
+            applied + u64::from(is_unfinished) >= sabotage!(HalfVisibleEntry, self.written, applied),
             "revision {} was written, {applied} is published",
             self.written
         );
         self.applied = applied;
+        self.log.publish();
         self.list().publish(applied);
         // Each change leaves at most a version to unlink, a version to free, a node to unlink and a node to free.
         let steps = limits::RECLAIM_STEPS + 4 * mem::take(&mut self.changes);
         self.reclaim(steps);
     }
 
-    /// Returns whether there is anything to unlink or free that no open view retains.
-    pub(super) fn is_reclaiming(&self) -> bool {
-        !self.superseded.is_empty() || !self.retired.is_empty() || self.views.any_closing()
-    }
-
     pub(super) fn open_view(&mut self, boot: u64, purpose: Purpose) -> Result<ViewId, ViewsFull> {
         self.reclaim(limits::RECLAIM_STEPS); // closed views may still occupy slots
-        self.views.open(&self.shared.views, boot, self.applied, purpose)
+        self.views.open(&self.shared.views, boot, self.applied, purpose, |slot| self.log.keep_for(slot))
     }
 
     pub(super) fn view_is_open(&self, view: ViewId) -> bool {
@@ -359,8 +401,17 @@ impl Writer {
     }
 
     fn supersede<'a>(&mut self, node: NodeRef<'a>, new: &NewVersion<'_>) -> VersionRef<'a> {
-        let version = self.memory.version(new, node.newest().map(VersionRef::pointer));
-        self.superseded.push(Superseded { node: node.pointer(), by: version });
+        let older = node.newest();
+        // SAFETY: no record from the first revision of the history on has expired, so no version above that revision is unlinked.
+        let jump = self
+            .log
+            .bounds()
+            .zip(older)
+            .map(|(bounds, older)| unsafe { older.next_jump(new.revision, bounds.first().0) });
+        let version = self.memory.version(new, older.map(VersionRef::pointer), jump);
+        if !self.log.is_in_use() {
+            self.superseded.push(Superseded { node: node.pointer(), by: version });
+        }
         // SAFETY: the version was just allocated, and is freed only after its node's versions have been examined.
         let version = unsafe { VersionRef::new(version) };
         node.set_newest(version);
@@ -417,7 +468,7 @@ impl Writer {
         lowest: &[NodeRef<'a>; FINGER_HEIGHT],
         wanted: &Wanted<'_>,
         new: &NewVersion<'_>,
-    ) -> VersionRef<'a> {
+    ) -> (NodeRef<'a>, VersionRef<'a>) {
         assert!(new.version != 0, "a missing key is not removed");
         let height = self.heights.draw();
         let mut before = [head; LEVELS];
@@ -425,7 +476,7 @@ impl Writer {
         if height > FINGER_HEIGHT {
             self.fingers.passed(head, wanted, height, |level, node| before[level] = node);
         }
-        let version = self.memory.version(new, None);
+        let version = self.memory.version(new, None, None);
         let node = self.memory.node(wanted.key(), height, Some(version), |level| before[level].next(level));
         // SAFETY: the node was just allocated.
         let node = unsafe { NodeRef::new(node) };
@@ -437,109 +488,7 @@ impl Writer {
         // SAFETY: the node is linked, and `unlink_node` removes its finger.
         unsafe { self.fingers.insert(node) };
         // SAFETY: the version belongs to a linked node, and `head` guarantees that such a node is not freed during `'a`.
-        unsafe { VersionRef::new(version) }
-    }
-
-    /// Frees and unlinks as much as C-20 allows, in about `steps` steps.
-    pub(super) fn reclaim(&mut self, mut steps: usize) {
-        if !self.is_reclaiming() {
-            return;
-        }
-        // Pairs with the fence in `Reader::pin`: a pin that `oldest` misses sees everything stored before this fence.
-        fence(Ordering::SeqCst);
-        let oldest = self.shared.oldest();
-        let visible = oldest.min(self.applied);
-        // Free first: anything retired below is unlinked after this fence, and needs another fence before it is freed.
-        self.free_retired(oldest, &mut steps);
-        self.views.settle(oldest);
-        self.unlink_superseded(visible, &mut steps);
-        self.drain_views(visible, &mut steps);
-    }
-
-    fn free_retired(&mut self, oldest: u64, steps: &mut usize) {
-        while *steps > 0 && self.retired.front().is_some_and(|retired| retired.applied < oldest) {
-            let retired = self.retired.pop().expect("it has a front");
-            if let Some(Retired { what: Unlinked::Version(soon), .. }) = self.retired.get(LOOK_AHEAD) {
-                prefetch_version(soon.as_ptr());
-            }
-            // SAFETY: the item was unlinked before the fence, while `applied` was `retired.applied`, and every slot is above that
-            // revision, so no pin can reach it (see the module docs). It was retired only once.
-            unsafe { free_unlinked(&mut self.memory, retired.what) };
-            *steps -= 1;
-        }
-    }
-
-    fn unlink_superseded(&mut self, visible: u64, steps: &mut usize) {
-        while *steps > 0 {
-            let Some(record) = self.superseded.front() else { return };
-            // SAFETY: both are linked as long as the record is queued, and nothing is freed in this function.
-            let (node, by) = unsafe { (NodeRef::new(record.node), VersionRef::new(record.by)) };
-            if by.revision() > visible {
-                return;
-            }
-            self.superseded.pop();
-            let old = by.older().expect("a superseded version is linked until its record is processed");
-            self.hold_or_unlink(node, by, old, visible);
-            *steps -= 1;
-        }
-    }
-
-    fn drain_views(&mut self, visible: u64, steps: &mut usize) {
-        while *steps > 0 {
-            let Some(held) = self.views.drain() else { return };
-            // SAFETY: a held version, and so its node, is linked, and nothing is freed in this function.
-            let (node, old) = unsafe { (NodeRef::new(held.node), VersionRef::new(held.version)) };
-            let mut by = node.newest().expect("a linked node has a version");
-            // The chain is usually short: it holds only versions that readers or views need. A view walks it once per retained key.
-            while let Some(older) = by.older().filter(|&older| older != old) {
-                by = older;
-                *steps = steps.saturating_sub(1);
-            }
-            self.hold_or_unlink(node, by, old, visible);
-            *steps = steps.saturating_sub(1);
-        }
-    }
-
-    /// Attaches `old` to a view that needs it, or else unlinks it. `old` must be directly below `by`, and `by` must be visible to all pins.
-    fn hold_or_unlink(&mut self, node: NodeRef<'_>, by: VersionRef<'_>, old: VersionRef<'_>, visible: u64) {
-        assert!(by.older() == Some(old), "a version is unlinked from the one above it");
-        let needing = sabotage!(ViewHoldsNothing, self.views.needing(old.revision(), by.revision()), None);
-        if let Some(place) = needing {
-            let held = Held { node: node.pointer(), version: old.pointer() };
-            self.views.hold(&self.shared.views, place, held, old.bytes(), self.applied);
-            return;
-        }
-        by.set_older(old.older());
-        self.retire(Unlinked::Version(old.pointer()));
-        let only = node.newest() == Some(by) && by.older().is_none();
-        if only && by.is_tombstone() && by.revision() <= visible {
-            self.unlink_node(node);
-        }
-    }
-
-    fn unlink_node(&mut self, node: NodeRef<'_>) {
-        self.walked.forget();
-        self.fingers.remove(node);
-        self.shortcuts.remove(Tag::of(digest::of_bytes(node.key())));
-        let list = self.list();
-        // SAFETY: nothing is freed in this function.
-        let head = unsafe { list.head() };
-        let wanted = Wanted::new(node.key());
-        let unlink = |level, before: NodeRef<'_>| {
-            if level < node.height() {
-                assert!(before.next(level) == Some(node), "a node is linked on each of its levels");
-                before.set_next(level, node.next(level));
-            }
-        };
-        if node.height() > FINGER_HEIGHT {
-            self.fingers.passed(head, &wanted, node.height(), unlink);
-        }
-        descend(self.fingers.before(head, &wanted), list.levels().min(FINGER_HEIGHT), &wanted, unlink);
-        self.retire(Unlinked::Node(node.pointer()));
-    }
-
-    fn retire(&mut self, what: Unlinked) {
-        self.retired.push(Retired { applied: self.applied, what });
+        (node, unsafe { VersionRef::new(version) })
     }
 }
 
@@ -566,10 +515,10 @@ impl Walked {
 }
 
 /// Returns the version that results from applying `write` to a key whose current version is `old`.
-fn describe<'w>(revision: u64, old: Option<VersionRef<'w>>, write: &'w Write<'_>) -> NewVersion<'w> {
+fn describe<'w>(revision: u64, old: Option<VersionRef<'w>>, write: &'w Write<'_>, cause: Cause) -> NewVersion<'w> {
     let old = old.map(VersionRef::versioned);
     match write.value.value(old.map(|old| old.value)) {
-        None => NewVersion { revision, create_revision: 0, version: 0, ends: Expiry::Never, value: &[] },
+        None => NewVersion::tombstone(revision, cause),
         Some(value) => {
             let old = old.filter(|_| !write.resets_history);
             let create_revision = old.map_or(revision, |old| old.create_revision.0);

@@ -4,12 +4,16 @@
 //!
 //! ```text
 //!  Node     newest 8 | prefix 8 | key length 4 | height 1 + 3 | next[0] 8 | ... | next[height - 1] 8 | key
-//!  Version  revision 8 | create revision 8 | version 8 | older 8 | value length 4 | value hash 4 | (expiry 8) | value
+//!  Version  revision 8 | create revision 8 | version 8 | older 8 | value length 4 | value hash 4 | (expiry 8 or 16) | (jump 16) | value
 //! ```
 //!
 //! A quarter of the nodes on each level are also on the next, so a tower has 4/3 pointers on average. A key with one version thus
 //! takes 24 + 10.7 + 40 = 74.7 bytes in addition to the key and the value, and 8 more if it expires. Block sizes are rounded up to a
 //! multiple of 8 up to 256 bytes, and by up to 1/16 above that (module `pool`).
+//!
+//! **Jumps.** With history on, a key can have millions of versions. Each version then also points to a much older one, 2^k - 1 versions down
+//! the chain, in the pattern of skew binary numbers. A search for a revision therefore takes a logarithmic number of steps. A jump is not
+//! updated when its target is freed, so it records the target's revision, and is followed only if that revision is known to be intact.
 //!
 //! **Why references stay valid.** [`NodeRef`] and [`VersionRef`] point to memory that is not freed during their lifetime. The first
 //! reference of a walk is the list's head. The head comes from an `unsafe` call whose caller guarantees that nothing linked is freed: the
@@ -22,11 +26,13 @@ use std::marker::PhantomData;
 use std::ptr::{self, NonNull};
 
 use super::blocks::Blocks;
+use crate::kv::changes::Cause;
 use crate::kv::sync::{Alive, AtomicPtr, Ordering};
 use crate::kv::{digest, Found, Versioned};
 use crate::pool::block_bytes;
 use protocol::transaction::Expiry;
-use protocol::Index;
+use protocol::watch::Happened;
+use protocol::{Index, SessionId};
 
 pub(super) const CACHE_LINE: usize = 64;
 
@@ -48,16 +54,30 @@ pub(super) struct Node {
 pub(super) struct Version {
     alive: Alive,
     revision: u64,
+    /// In a tombstone, the [`Cause`] of the removal.
     create_revision: u64,
     /// Writes since the key was created; 0 marks a tombstone.
     version: u64,
     /// The previous version, if a reader or a view may still need it.
     older: AtomicPtr<Version>,
-    /// Length of the value. The top two bits hold the kind of [`Expiry`], whose log time or lease id is stored before the value. Kind 0
-    /// means no expiry and no stored number.
+    /// Length of the value. The top two bits hold the kind of [`Expiry`], whose numbers are stored after the header. The next bit is set
+    /// if a [`Jump`] follows them.
     value_bytes: u32,
     /// The upper half of the value's [`digest::of_bytes`], stored so that a write need not read the value that it replaces.
     value_hash: u32,
+}
+
+/// A pointer from a version to a much older version of its key (see the module docs).
+#[derive(Clone, Copy)]
+#[repr(C)]
+pub(super) struct Jump {
+    to: NonNull<Version>,
+    /// The number of revisions between the two versions. The largest value stands for any greater distance, and such a jump is never taken.
+    revisions: u32,
+    /// The jump spans 2^level - 1 versions.
+    level: u8,
+    /// The level of the target's own jump, or 0 if it has none.
+    next_level: u8,
 }
 
 /// The contents of a version that is about to be allocated.
@@ -72,7 +92,12 @@ pub(super) struct NewVersion<'a> {
 
 /// Bit position of the expiry kind in `value_bytes`.
 const EXPIRY_SHIFT: u32 = 30;
-const _: () = assert!(crate::limits::VALUE_BYTES_MAX < 1 << EXPIRY_SHIFT);
+/// Bit position of the flag for a jump in `value_bytes`.
+const JUMP_SHIFT: u32 = 29;
+const _: () = assert!(crate::limits::VALUE_BYTES_MAX < 1 << JUMP_SHIFT && size_of::<Jump>() <= JUMP_BYTES);
+const JUMP_BYTES: usize = 16;
+/// The expiry kind of a key with a named lease, for which the lease's id and name are stored.
+const NAMED: u8 = 3;
 
 impl<'a> NewVersion<'a> {
     /// Describes an existing value, such as one loaded from a snapshot.
@@ -84,6 +109,10 @@ impl<'a> NewVersion<'a> {
             version: versioned.version,
             value: versioned.value,
         }
+    }
+
+    pub(super) fn tombstone(revision: u64, cause: Cause) -> Self {
+        Self { revision, create_revision: cause as u64, version: 0, ends: Expiry::Never, value: &[] }
     }
 }
 
@@ -260,12 +289,19 @@ impl<'a> NodeRef<'a> {
     }
 
     /// Returns the newest version at or below `revision`, unless that is a tombstone.
-    pub(super) fn at(self, revision: u64) -> Option<VersionRef<'a>> {
-        let mut version = self.newest();
-        while let Some(newer) = version.filter(|version| version.revision() > revision) {
-            version = newer.older();
-        }
-        version.filter(|version| !version.is_tombstone())
+    ///
+    /// # Safety
+    /// As for [`VersionRef::at`].
+    #[inline]
+    pub(super) unsafe fn at(self, revision: u64, intact: u64) -> Option<VersionRef<'a>> {
+        // SAFETY: guaranteed by the caller.
+        unsafe { self.newest()?.at(revision, intact) }.filter(|version| !version.is_tombstone())
+    }
+
+    /// Returns the newest version, published or not, unless that is a tombstone.
+    #[inline]
+    pub(super) fn current(self) -> Option<VersionRef<'a>> {
+        self.newest().filter(|version| !version.is_tombstone())
     }
 }
 
@@ -306,10 +342,100 @@ impl<'a> VersionRef<'a> {
         if header.value_bytes >> EXPIRY_SHIFT == 0 {
             return Expiry::Never;
         }
-        // SAFETY: a version with an expiry stores the number right after its header, whose size is a multiple of 8. The number is never
-        // written again.
-        let number = unsafe { *self.version.as_ptr().add(1).cast::<u64>() };
-        Expiry::from_wire((header.value_bytes >> EXPIRY_SHIFT) as u8, number).expect("written by `Memory::version`")
+        let (kind, numbers) =
+            ((header.value_bytes >> EXPIRY_SHIFT) as u8, self.version.as_ptr().wrapping_add(1).cast::<u64>());
+        // SAFETY: a version with an expiry stores one number, or two for a named lease, right after its header, whose size is a multiple of 8.
+        // The numbers are never written again.
+        unsafe {
+            match kind {
+                NAMED => Expiry::Named { lease: SessionId(*numbers), name: *numbers.add(1) },
+                _ => Expiry::from_wire(kind, *numbers).expect("written by `Memory::version`"),
+            }
+        }
+    }
+
+    /// Returns this version or the newest older one at or below `revision`, which may be a tombstone.
+    ///
+    /// # Safety
+    /// No version with a revision above `intact` was unlinked before `'a` began.
+    #[inline]
+    pub(super) unsafe fn at(self, revision: u64, intact: u64) -> Option<VersionRef<'a>> {
+        if self.revision() <= revision {
+            return Some(self);
+        }
+        // SAFETY: guaranteed by the caller.
+        unsafe { self.oldest_after(revision, intact) }.older()
+    }
+
+    /// Returns the oldest version above `revision` that can be reached from this one, or this version if there is none.
+    ///
+    /// # Safety
+    /// As for [`VersionRef::at`].
+    pub(super) unsafe fn oldest_after(mut self, revision: u64, intact: u64) -> VersionRef<'a> {
+        loop {
+            // SAFETY: guaranteed by the caller.
+            let far = unsafe { self.jump_above(sabotage!(JumpsTooFar, revision.max(intact), intact)) };
+            match far.or_else(|| self.older().filter(|older| older.revision() > revision)) {
+                Some(older) => self = older,
+                None => return self,
+            }
+        }
+    }
+
+    /// Returns the jump for a version at `revision` that supersedes this one.
+    ///
+    /// # Safety
+    /// As for [`VersionRef::at`].
+    pub(super) unsafe fn next_jump(self, revision: u64, intact: u64) -> Jump {
+        let distance = |from: u64| u32::try_from(revision - from).unwrap_or(u32::MAX);
+        let own = self.jump();
+        // Two consecutive jumps of the same level merge into one of the next level.
+        // SAFETY: guaranteed by the caller.
+        let middle = own.filter(|own| own.level == own.next_level).and_then(|_| unsafe { self.jump_above(intact) });
+        match middle.and_then(|middle| Some((middle.revision(), middle.jump()?))) {
+            Some((middle, far)) => {
+                Jump { revisions: distance(middle).saturating_add(far.revisions), level: far.level + 1, ..far }
+            }
+            None => Jump {
+                to: self.version,
+                revisions: distance(self.revision()),
+                level: 1,
+                next_level: own.map_or(0, |own| own.level),
+            },
+        }
+    }
+
+    /// Follows this version's jump if it leads to a revision above `intact`.
+    ///
+    /// # Safety
+    /// As for [`VersionRef::at`].
+    unsafe fn jump_above(self, intact: u64) -> Option<VersionRef<'a>> {
+        let jump = self
+            .jump()
+            .filter(|jump| jump.revisions < u32::MAX && self.revision() - u64::from(jump.revisions) > intact)?;
+        // SAFETY: the target's revision is above `intact`, so it was linked when `'a` began, and is not freed during `'a`.
+        Some(unsafe { VersionRef::new(jump.to) })
+    }
+
+    fn jump(self) -> Option<Jump> {
+        let header = self.header();
+        // SAFETY: if the flag is set, a jump follows the expiry at a multiple of 8, and is never written again.
+        (header.value_bytes >> JUMP_SHIFT & 1 == 1).then(|| unsafe {
+            *self.version.as_ptr().add(1).byte_add(header.extra_bytes() - JUMP_BYTES).cast::<Jump>()
+        })
+    }
+
+    /// Returns the change that created this version.
+    pub(super) fn happened(self) -> Happened<'a> {
+        match self.is_tombstone() {
+            true => Cause::ALL[self.header().create_revision as usize].at(Index(self.revision())),
+            false => Happened::Written(self.versioned()),
+        }
+    }
+
+    /// Returns the hash of the change that created this version. `key` is the hash of the key's bytes.
+    pub(super) fn change_hash(self, key: u64) -> u32 {
+        (digest::hash([key, self.revision(), self.header().create_revision, self.hash(key)]) >> 32) as u32
     }
 
     /// Returns the next older version that is still linked. A relaxed load suffices: this version was reached through an acquire load of
@@ -336,7 +462,7 @@ impl<'a> VersionRef<'a> {
             return hash;
         }
         let (kind, number) = self.ends().to_wire();
-        digest::hash([hash, kind.into(), number, 0])
+        digest::hash([hash, kind.into(), number, self.ends().lease_name()])
     }
 
     #[inline]
@@ -346,10 +472,10 @@ impl<'a> VersionRef<'a> {
 
     pub(super) fn versioned(self) -> Versioned<'a> {
         let header = self.header();
-        // SAFETY: the value follows the header and the optional expiry, has the length stored in the header, and is never written again.
+        // SAFETY: the value follows the header and the optional fields, has the length stored in the header, and is never written again.
         let value = unsafe {
             let after = self.version.as_ptr().add(1).cast::<u8>();
-            std::slice::from_raw_parts(after.add(header.expiry_bytes()), header.value_len())
+            std::slice::from_raw_parts(after.add(header.extra_bytes()), header.value_len())
         };
         Versioned {
             value,
@@ -358,6 +484,13 @@ impl<'a> VersionRef<'a> {
             version: header.version,
         }
     }
+}
+
+/// Prefetches a node's header and, for most nodes, the start of its key.
+#[inline]
+pub(super) fn prefetch_node(node: *const Node) {
+    prefetch(node.cast());
+    prefetch(node.cast::<i8>().wrapping_add(CACHE_LINE - 1));
 }
 
 /// Prefetches a version's header, which spans one or two cache lines.
@@ -399,22 +532,24 @@ fn node_layout(height: usize, key_bytes: usize) -> Layout {
 impl Version {
     #[inline]
     fn value_len(&self) -> usize {
-        (self.value_bytes & ((1 << EXPIRY_SHIFT) - 1)) as usize
+        (self.value_bytes & ((1 << JUMP_SHIFT) - 1)) as usize
     }
 
-    /// Returns the size of the expiry field between the header and the value.
     #[inline]
-    fn expiry_bytes(&self) -> usize {
-        if self.value_bytes >> EXPIRY_SHIFT == 0 {
-            0
-        } else {
-            size_of::<u64>()
-        }
+    fn extra_bytes(&self) -> usize {
+        extra_bytes(self.value_bytes)
     }
 
     fn layout(&self) -> Layout {
-        version_layout(self.expiry_bytes() + self.value_len())
+        version_layout(self.extra_bytes() + self.value_len())
     }
+}
+
+/// Returns the size of the expiry and the jump that lie between a version's header and its value.
+#[inline]
+fn extra_bytes(value_bytes: u32) -> usize {
+    const BY_FLAGS: [u8; 8] = [0, 16, 8, 24, 8, 24, 16, 32];
+    BY_FLAGS[(value_bytes >> JUMP_SHIFT) as usize].into()
 }
 
 /// Returns the layout of a version with `bytes` bytes after its header.
@@ -472,12 +607,18 @@ impl Memory {
     }
 
     /// Allocates an unlinked version on top of `older`.
-    pub(super) fn version(&mut self, new: &NewVersion<'_>, older: Option<NonNull<Version>>) -> NonNull<Version> {
-        let (kind, number) = new.ends.to_wire();
-        let value_bytes =
-            u32::try_from(new.value.len()).expect("limits.rs bounds a value") | u32::from(kind) << EXPIRY_SHIFT;
-        let expiry_bytes = if kind == 0 { 0 } else { size_of::<u64>() };
-        let version = self.take(version_layout(expiry_bytes + new.value.len())).cast::<Version>();
+    pub(super) fn version(
+        &mut self,
+        new: &NewVersion<'_>,
+        older: Option<NonNull<Version>>,
+        jump: Option<Jump>,
+    ) -> NonNull<Version> {
+        let ((kind, number), name) = (new.ends.to_wire(), new.ends.lease_name());
+        let kind = if name == 0 { kind } else { NAMED };
+        let flags = u32::from(kind) << EXPIRY_SHIFT | u32::from(jump.is_some()) << JUMP_SHIFT;
+        let value_bytes = u32::try_from(new.value.len()).expect("limits.rs bounds a value") | flags;
+        let extra_bytes = extra_bytes(flags);
+        let version = self.take(version_layout(extra_bytes + new.value.len())).cast::<Version>();
         let header = Version {
             alive: Alive::new(),
             revision: new.revision,
@@ -487,7 +628,7 @@ impl Memory {
             value_bytes,
             value_hash: (digest::of_bytes(new.value) >> 32) as u32,
         };
-        // SAFETY: we own the allocation exclusively, and it is large enough for header, expiry and value, in that order. The header's size
+        // SAFETY: we own the allocation exclusively, and it is large enough for header, expiry, jump and value, in that order. The header's size
         // is a multiple of 8.
         unsafe {
             version.as_ptr().write(header);
@@ -495,7 +636,13 @@ impl Memory {
             if kind != 0 {
                 after.cast::<u64>().write(number);
             }
-            ptr::copy_nonoverlapping(new.value.as_ptr(), after.add(expiry_bytes), new.value.len());
+            if kind == NAMED {
+                after.cast::<u64>().add(1).write(name);
+            }
+            if let Some(jump) = jump {
+                after.add(extra_bytes - JUMP_BYTES).cast::<Jump>().write(jump);
+            }
+            ptr::copy_nonoverlapping(new.value.as_ptr(), after.add(extra_bytes), new.value.len());
         }
         version
     }

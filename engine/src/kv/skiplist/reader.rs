@@ -1,10 +1,13 @@
 //! The readers' side: pinning a revision and reading at it.
 
+use super::change_log::SharedLog;
+use super::history::{History, LoggedChanges};
 use super::list::{descend, List};
 use super::node::{NodeRef, VersionRef, Wanted};
 use super::shared::Shared;
 use super::warm::{Lanes, LANES};
 use crate::kv::sync::{fence, Arc, Ordering};
+use crate::kv::view::snapshot_slot;
 use crate::kv::{Found, Item, Users, Versioned};
 use protocol::request::ViewId;
 use protocol::transaction::Expiry;
@@ -47,7 +50,8 @@ impl Reader {
         assert!(revision >= announced, "applied went back from {announced} to {revision}");
         // SAFETY: the pin has begun, and lasts as long as the reader is borrowed.
         let head = unsafe { list.head() };
-        Pinned { reader: self, state: State { list, head, revision } }
+        // SAFETY: a version is unlinked only once a newer one is visible to all pins.
+        Pinned { reader: self, state: unsafe { State::new(list, head, revision) } }
     }
 }
 
@@ -59,32 +63,65 @@ impl Drop for Reader {
 
 /// A list at a revision.
 #[derive(Clone, Copy)]
-struct State<'a> {
+pub(super) struct State<'a> {
     list: &'a List,
     head: NodeRef<'a>,
     revision: u64,
+    /// No version above this revision was unlinked before `'a` began, so jumps to such versions may be followed.
+    intact: u64,
 }
 
 impl<'a> State<'a> {
+    /// # Safety
+    /// No version above `revision` was unlinked before `'a` began.
+    pub(super) unsafe fn new(list: &'a List, head: NodeRef<'a>, revision: u64) -> Self {
+        Self { list, head, revision, intact: revision }
+    }
+
+    /// # Safety
+    /// As for [`State::new`].
+    pub(super) unsafe fn intact_above(self, revision: u64) -> Self {
+        Self { intact: self.intact.min(revision), ..self }
+    }
+
+    /// Returns the state at an earlier revision. It is complete only if a view or the history keeps that revision's versions.
+    pub(super) fn at(self, revision: u64) -> Self {
+        Self { revision, ..self }
+    }
+
+    pub(super) fn revision(self) -> u64 {
+        self.revision
+    }
+
+    pub(super) fn log(self) -> &'a SharedLog {
+        &self.list.log
+    }
+
+    #[inline]
+    pub(super) fn node(self, key: &[u8]) -> Option<NodeRef<'a>> {
+        let wanted = Wanted::new(key);
+        descend(self.head, self.list.levels(), &wanted, |_, _| {}).filter(|node| node.is(&wanted))
+    }
+
+    /// Returns `version` or the newest older one at or below `revision`, which may be a tombstone.
+    pub(super) fn version_at(self, version: VersionRef<'a>, revision: u64) -> Option<VersionRef<'a>> {
+        // SAFETY: see `intact`.
+        unsafe { version.at(revision, self.intact) }
+    }
+
     fn get(self, key: &[u8]) -> Option<Versioned<'a>> {
         self.version(key).map(VersionRef::versioned)
     }
 
     #[inline]
     fn version(self, key: &[u8]) -> Option<VersionRef<'a>> {
-        let wanted = Wanted::new(key);
-        let node = descend(self.head, self.list.levels(), &wanted, |_, _| {}).filter(|node| node.is(&wanted))?;
-        node.at(self.revision)
+        // SAFETY: see `intact`.
+        unsafe { self.node(key)?.at(self.revision, self.intact) }
     }
 
-    fn range(self, from: &[u8], to: Option<&'a [u8]>) -> Range<'a> {
-        Range {
-            next: self.list.seek(self.head, from, |_, _| {}),
-            to,
-            revision: self.revision,
-            looked: 0,
-            most: u64::MAX,
-        }
+    pub(super) fn range(self, from: &[u8], to: Option<&'a [u8]>) -> Range<'a> {
+        let (next, State { revision, intact, .. }) = (self.list.seek(self.head, from, |_, _| {}), self);
+        Range { next, to, revision, intact, looked: 0, most: u64::MAX }
     }
 }
 
@@ -141,7 +178,22 @@ impl Pinned<'_> {
         // open also sees that root. The views of the pinned list are closed when it is replaced.
         let open = shared.views.is_open(view) && std::ptr::eq(shared.root(), self.state.list);
         let revision = sabotage!(ViewShowsNewest, view.revision.0, self.state.revision);
-        open.then_some(ViewPinned { state: State { revision, ..self.state } })
+        open.then(|| {
+            let state = self.history().map_or(self.state, History::state);
+            ViewPinned { state: state.at(revision), snapshot_slot: snapshot_slot(view) }
+        })
+    }
+
+    /// Returns the pinned state, in the form that views and past revisions have.
+    pub fn current(&self) -> ViewPinned<'_> {
+        ViewPinned::new(self.state)
+    }
+
+    /// Returns the history up to the pinned revision, or `None` if history is off. This briefly takes a lock, so call it once per batch.
+    pub fn history(&self) -> Option<History<'_>> {
+        let bounds = self.state.log().bounds_at(self.state.revision)?;
+        // SAFETY: these are the bounds at the pinned revision.
+        Some(unsafe { History::new(self.state, bounds) })
     }
 }
 
@@ -151,12 +203,31 @@ impl Drop for Pinned<'_> {
     }
 }
 
-/// The state at a view's revision.
+/// The state at the revision of a view, or at a revision of the history.
+#[derive(Clone, Copy)]
 pub struct ViewPinned<'a> {
     state: State<'a>,
+    snapshot_slot: Option<usize>,
 }
 
 impl<'a> ViewPinned<'a> {
+    pub(super) fn new(state: State<'a>) -> Self {
+        Self { state, snapshot_slot: None }
+    }
+
+    /// Calls `write` with the history's changes that this snapshot view has not yielded yet. The changes that `write` takes are not kept for the
+    /// view any longer (C-83). `first` is the first revision of the history when the view was opened. Panics if this is no snapshot view.
+    pub fn take_changes<R>(&self, first: Index, write: impl FnOnce(&mut LoggedChanges<'a>) -> R) -> R {
+        let slot = self.snapshot_slot.expect("only snapshot views keep changes");
+        // SAFETY: the slot is set only by `Pinned::at_view`, which found the view open.
+        unsafe { LoggedChanges::of_snapshot(self.state, slot, first, write) }
+    }
+
+    /// Returns the value of `key` and its expiry.
+    pub fn found(&self, key: &[u8]) -> Option<Found<'a>> {
+        self.state.version(key).map(VersionRef::found)
+    }
+
     pub fn revision(&self) -> Index {
         Index(self.state.revision)
     }
@@ -176,6 +247,8 @@ pub struct Range<'a> {
     next: Option<NodeRef<'a>>,
     to: Option<&'a [u8]>,
     revision: u64,
+    /// See [`State::intact`].
+    intact: u64,
     /// Number of nodes visited, including those without a version at the revision.
     looked: u64,
     /// Maximum number of nodes to visit.
@@ -224,7 +297,8 @@ impl<'a> Range<'a> {
             }
             self.looked += 1;
             self.next = node.next(0);
-            if let Some(version) = node.at(self.revision) {
+            // SAFETY: see `intact`.
+            if let Some(version) = unsafe { node.at(self.revision, self.intact) } {
                 return Some((key, version));
             }
         }

@@ -20,7 +20,7 @@ pub(super) struct Shared {
     slots_used: AtomicUsize,
     pub(super) views: ViewTable,
     pub(super) users: RecentUsers,
-    /// The list of a dropped store, and the remains of replaced lists (at least their headers, about thirty bytes each). The mutex is
+    /// The list of a dropped store, and the remains of replaced lists (at least their headers, about 300 bytes each). The mutex is
     /// locked only to add a list, never on the read path.
     retired_lists: Mutex<Vec<WholeList>>,
 }

@@ -8,15 +8,16 @@ use protocol::configuration::Configuration;
 use protocol::format::ClusterIdentity;
 use protocol::transaction::Expiry;
 use protocol::users::UserTable;
+use protocol::watch::Happened;
 use protocol::{Chain, EntryId, Incarnation, Index, LogTime, NodeId, Position, Sequence, SessionId, Term};
 
+use super::records::{read_bounds, Items, KeyChanges, BOUNDS_BYTES};
 use super::{block_checksum, fold, header_checksum, Damaged, Footer, Header, Kind, Reason};
 use super::{
-    BLOCK_BODY_BYTES_MAX, END_MAGIC, EXPIRY_BYTES, EXPIRY_SHIFT, FOOTER_BODY_BYTES, FOOTER_BYTES, HEADER_FIXED_BYTES,
-    HEAD_BYTES, ITEM_HEAD_BYTES, MAGIC, VERSION, VERSION_WITHOUT_CONFIGURATION, VERSION_WITHOUT_EXPIRY,
-    VERSION_WITHOUT_USERS,
+    BLOCK_BODY_BYTES_MAX, END_MAGIC, FOOTER_BODY_BYTES, FOOTER_BYTES, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC, VERSION,
+    VERSION_WITHOUT_CONFIGURATION, VERSION_WITHOUT_EXPIRY, VERSION_WITHOUT_HISTORY, VERSION_WITHOUT_USERS,
 };
-use crate::kv::{Item, Session, Users, Versioned};
+use crate::kv::{Features, Found, Session, Users, Versioned};
 use crate::limits;
 
 /// Decodes and validates one file. Pass the next [`Decoder::wants`] bytes of the file to [`Decoder::take`] until `wants` returns 0. After
@@ -29,8 +30,10 @@ pub struct Decoder {
     /// The header's checksum.
     checksum: u32,
     position: Position,
-    /// The file's version allows expiring keys.
-    has_expiry: bool,
+    /// The features that the file's version allows.
+    features: Features,
+    /// The revision of the last change.
+    last_change: Index,
     /// The decoded header, held back until the block of users has been read.
     header: Option<Header>,
     hash: u64,
@@ -65,6 +68,8 @@ pub enum Piece<'a> {
     /// The header or block is incomplete and continues with the next call.
     Part,
     Header(Header),
+    /// A block of the history's changes, none of them older than a previous one.
+    Changes(KeyChanges<'a>),
     /// A block of items, with keys greater than all previous keys.
     Items(Items<'a>),
     /// A block of sessions, with ids greater than all previous ids.
@@ -72,10 +77,6 @@ pub enum Piece<'a> {
     /// The footer. The whole file has been validated.
     End(Footer),
 }
-
-/// An iterator over the validated items of one block.
-#[derive(Clone, Debug)]
-pub struct Items<'a>(&'a [u8]);
 
 impl Decoder {
     pub fn new() -> Self {
@@ -185,9 +186,13 @@ impl Decoder {
             return Err(Reason::Length("length of the cluster identity"));
         }
         let (identity, configuration) = identity.split_at(first);
-        let header =
-            Header { has_expiry: version >= VERSION_WITHOUT_USERS, ..read_header(fixed, identity, configuration)? };
-        (self.position, self.hash, self.has_expiry) = (header.position, fold(0, &whole), header.has_expiry);
+        self.features = Features {
+            has_expiry: version >= VERSION_WITHOUT_USERS,
+            has_history_level: version > VERSION_WITHOUT_HISTORY,
+            history: None,
+        };
+        let header = Header { features: self.features, ..read_header(fixed, identity, configuration)? };
+        (self.position, self.hash) = (header.position, fold(0, &whole));
         self.next = Next::Head;
         if version > VERSION_WITHOUT_USERS {
             self.header = Some(header);
@@ -196,27 +201,39 @@ impl Decoder {
         Ok(Piece::Header(header))
     }
 
-    fn users<'a>(&mut self, count: u64, body: &[u8]) -> Result<Piece<'a>, Reason> {
+    fn users<'a>(&mut self, count: u64, mut body: &[u8]) -> Result<Piece<'a>, Reason> {
+        if self.features.has_history_level {
+            let history = body.split_off(..BOUNDS_BYTES).and_then(read_bounds);
+            let history =
+                history.filter(|history| history.is_none_or(|bounds| bounds.first() <= self.position.id.index));
+            self.features.history = history.ok_or(Reason::Field("bounds of the history"))?;
+        }
         let table = UserTable::decode(body).ok().filter(|table| count == 1 && table.revision <= self.position.id.index);
         let users = table.and_then(|table| match table.revision {
             Index(0) => Some(Users::default()).filter(|initial| *initial.table() == table),
             _ => Users::of(table),
         });
         let users = Arc::new(users.ok_or(Reason::Field("users"))?);
-        Ok(Piece::Header(Header { users, ..self.header.take().expect("the head of the block was checked") }))
+        Ok(Piece::Header(Header {
+            users,
+            features: self.features,
+            ..self.header.take().expect("the head of the block was checked")
+        }))
     }
 
     fn head<'a>(&mut self, bytes: &[u8]) -> Result<Piece<'a>, Reason> {
         let kind = Kind::of(&bytes[..4]).ok_or(Reason::Kind)?;
         let head = Head { kind, bytes: bytes.try_into().expect("as long as was wanted") };
         let bound = match kind {
-            Kind::Users | Kind::Items | Kind::Sessions => 1..=BLOCK_BODY_BYTES_MAX,
+            Kind::Users | Kind::Changes | Kind::Items | Kind::Sessions => 1..=BLOCK_BODY_BYTES_MAX,
             Kind::Footer => FOOTER_BODY_BYTES..=FOOTER_BODY_BYTES,
         };
         if !bound.contains(&head.body_bytes()) {
             return Err(Reason::Length("length of a block"));
         }
-        if kind == Kind::Items && self.sessions > 0 || (kind == Kind::Users) != self.header.is_some() {
+        let is_late =
+            kind == Kind::Items && self.sessions > 0 || kind == Kind::Changes && self.keys + self.sessions > 0;
+        if is_late || (kind == Kind::Users) != self.header.is_some() {
             return Err(Reason::Kind);
         }
         self.next = Next::Body(head);
@@ -229,6 +246,7 @@ impl Decoder {
         }
         let piece = match head.kind {
             Kind::Users => self.users(head.count(), body)?,
+            Kind::Changes => self.changes(head.count(), body)?,
             Kind::Items => self.items(head.count(), body)?,
             Kind::Sessions => self.sessions(head.count(), body)?,
             Kind::Footer => return self.footer(body),
@@ -239,24 +257,56 @@ impl Decoder {
         Ok(piece)
     }
 
+    fn check(&self, key: &[u8], Found { versioned, ends }: Found<'_>) -> Result<(), Reason> {
+        if ends != Expiry::Never && !self.features.has_expiry
+            || ends.lease_name() != 0 && !self.features.has_history_level
+        {
+            return Err(Reason::Field("expiry of a key"));
+        }
+        let Versioned { value, revision, create_revision, version } = versioned;
+        if key.len() > limits::KEY_BYTES_MAX || value.len() > limits::VALUE_BYTES_MAX {
+            return Err(Reason::Length("length of a key or value"));
+        }
+        if create_revision == Index(0) || create_revision > revision || revision > self.position.id.index {
+            return Err(Reason::Field("revision"));
+        }
+        if version == 0 {
+            return Err(Reason::Field("version"));
+        }
+        Ok(())
+    }
+
+    fn changes<'a>(&mut self, count: u64, body: &'a [u8]) -> Result<Piece<'a>, Reason> {
+        let first = self.features.history.ok_or(Reason::Kind)?.first();
+        let (mut changes, mut last, mut read) = (KeyChanges(body), self.last_change.max(first), 0);
+        for change in &mut changes {
+            match change.what {
+                Happened::Written(versioned) => self.check(change.key, Found { versioned, ends: change.ends })?,
+                _ if change.key.len() > limits::KEY_BYTES_MAX => {
+                    return Err(Reason::Length("length of a key or value"))
+                }
+                _ => {}
+            }
+            change.base.map_or(Ok(()), |base| self.check(change.key, base))?;
+            let is_base_older = change.base.is_none_or(|base| base.versioned.revision < first);
+            if !(last..=self.position.id.index).contains(&change.what.revision()) || !is_base_older {
+                return Err(Reason::Field("revision of a change"));
+            }
+            (last, read) = (change.what.revision(), read + 1);
+        }
+        if !changes.0.is_empty() || read != count {
+            return Err(Reason::Length("number of changes"));
+        }
+        self.last_change = last;
+        Ok(Piece::Changes(KeyChanges(body)))
+    }
+
     fn items<'a>(&mut self, count: u64, body: &'a [u8]) -> Result<Piece<'a>, Reason> {
         let mut last: Option<&[u8]> = (self.keys > 0).then_some(&self.last_key);
         let mut items = Items(body);
         let mut read = 0;
         for (item, ends) in &mut items {
-            if ends != Expiry::Never && !self.has_expiry {
-                return Err(Reason::Field("expiry of a key"));
-            }
-            let Versioned { value, revision, create_revision, version } = item.versioned;
-            if item.key.len() > limits::KEY_BYTES_MAX || value.len() > limits::VALUE_BYTES_MAX {
-                return Err(Reason::Length("length of a key or value"));
-            }
-            if create_revision == Index(0) || create_revision > revision || revision > self.position.id.index {
-                return Err(Reason::Field("revision"));
-            }
-            if version == 0 {
-                return Err(Reason::Field("version"));
-            }
+            self.check(item.key, Found { versioned: item.versioned, ends })?;
             if last.is_some_and(|last| item.key <= last) {
                 return Err(Reason::OutOfOrder);
             }
@@ -276,7 +326,8 @@ impl Decoder {
         let (mut sessions, mut last) = (Vec::new(), self.last_session);
         while let Some((record, rest)) = split_record(body) {
             let session = Session::decode(record).map_err(|_| Reason::Field("session"))?;
-            let is_known = self.has_expiry || !session.id().is_single();
+            let is_known = (self.features.has_expiry || !session.id().is_single())
+                && (self.features.has_history_level || session.lease_name() == 0);
             if session.number() <= last || session.id().revision() > self.position.id.index || !is_known {
                 return Err(Reason::Field("id of a session"));
             }
@@ -286,7 +337,8 @@ impl Decoder {
         }
         let total = self.sessions + count;
         // Single-write sessions and their floor come after all other sessions.
-        let most = limits::SESSIONS_MAX + if last.0.is_single() { limits::SINGLES_MAX + 1 } else { 0 };
+        let named = if self.features.has_history_level { limits::NAMED_LEASES_MAX } else { 0 };
+        let most = limits::SESSIONS_MAX + named + if last.0.is_single() { limits::SINGLES_MAX + 1 } else { 0 };
         let fits = count <= limits::SNAPSHOT_BLOCK_KEYS as u64 && total <= most as u64;
         if !body.is_empty() || sessions.len() as u64 != count || !fits {
             return Err(Reason::Length("number of sessions"));
@@ -317,33 +369,6 @@ impl Head {
 
     fn checksum(&self) -> u32 {
         LittleEndian::read_u32(&self.bytes[12..])
-    }
-}
-
-impl<'a> Iterator for Items<'a> {
-    type Item = (Item<'a>, Expiry);
-
-    fn next(&mut self) -> Option<(Item<'a>, Expiry)> {
-        let (head, rest) = self.0.split_at_checked(ITEM_HEAD_BYTES)?;
-        let (key, rest) = rest.split_at_checked(LittleEndian::read_u32(head) as usize)?;
-        let value_bytes = LittleEndian::read_u32(&head[4..]);
-        let (value, mut rest) = rest.split_at_checked((value_bytes & ((1 << EXPIRY_SHIFT) - 1)) as usize)?;
-        let ends = match (value_bytes >> EXPIRY_SHIFT) as u8 {
-            0 => Expiry::Never,
-            kind => {
-                let (number, after) = rest.split_at_checked(EXPIRY_BYTES)?;
-                rest = after;
-                Expiry::from_wire(kind, LittleEndian::read_u64(number)).ok()?
-            }
-        };
-        self.0 = rest;
-        let versioned = Versioned {
-            value,
-            revision: Index(LittleEndian::read_u64(&head[8..])),
-            create_revision: Index(LittleEndian::read_u64(&head[16..])),
-            version: LittleEndian::read_u64(&head[24..]),
-        };
-        Some((Item { key, versioned }, ends))
     }
 }
 
@@ -384,7 +409,7 @@ fn read_header(fixed: &[u8], identity: &[u8], configuration: &[u8]) -> Result<He
         },
         identity,
         configuration,
-        has_expiry: false,
+        features: Features::default(),
         users: Arc::default(),
     })
 }

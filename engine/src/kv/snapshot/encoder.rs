@@ -4,17 +4,18 @@ use byteorder::{ByteOrder, LittleEndian};
 use bytes::BufMut;
 use protocol::configuration::Configuration;
 use protocol::transaction::Expiry;
-use protocol::users::{UserTable, USERS_LEVEL};
+use protocol::users::USERS_LEVEL;
 
+use super::records::{put_bounds, put_change, put_item};
 use super::{block_checksum, fold, header_checksum, Footer, Header, Kind};
 use super::{
-    END_MAGIC, EXPIRY_SHIFT, FOOTER_BODY_BYTES, FOOTER_BYTES, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC, VERSION,
-    VERSION_WITHOUT_CONFIGURATION, VERSION_WITHOUT_EXPIRY, VERSION_WITHOUT_USERS,
+    END_MAGIC, FOOTER_BODY_BYTES, FOOTER_BYTES, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC, VERSION,
+    VERSION_WITHOUT_CONFIGURATION, VERSION_WITHOUT_EXPIRY, VERSION_WITHOUT_HISTORY, VERSION_WITHOUT_USERS,
 };
-use crate::kv::{Item, Session};
+use crate::kv::{Item, KeyChange, Session};
 use crate::limits;
 
-/// Encodes one file: the header, items in ascending order, sessions, and the footer. The encoder does no I/O. Each call appends the next
+/// Encodes one file: the header, the changes of the history, items in ascending order, sessions, and the footer. The encoder does no I/O. Each call appends the next
 /// part of the file to a buffer.
 #[derive(Debug)]
 pub struct Encoder {
@@ -32,12 +33,14 @@ impl Encoder {
         // From that feature level on, sessions may store results that earlier versions cannot read.
         let has_users =
             !header.users.are_initial() || configuration.is_some_and(|members| members.level >= USERS_LEVEL);
-        out.put_u32_le(match configuration {
-            _ if has_users => VERSION,
-            _ if header.has_expiry => VERSION_WITHOUT_USERS,
+        let version = match configuration {
+            _ if header.features.has_history_level => VERSION,
+            _ if has_users => VERSION_WITHOUT_HISTORY,
+            _ if header.features.has_expiry => VERSION_WITHOUT_USERS,
             Some(_) => VERSION_WITHOUT_EXPIRY,
             None => VERSION_WITHOUT_CONFIGURATION,
-        });
+        };
+        out.put_u32_le(version);
         out.put_u32_le((HEADER_FIXED_BYTES + identity + changed) as u32);
         out.put_u32_le(0);
         out.put_u32_le(header.node.0);
@@ -59,28 +62,26 @@ impl Encoder {
         LittleEndian::write_u32(&mut bytes[16..], checksum);
         let footer = Footer { blocks: 0, keys: 0, sessions: 0, bytes: bytes.len() as u64, hash: fold(0, bytes) };
         let mut encoder = Self { checksum, footer };
-        if has_users {
-            encoder.block(Kind::Users, &mut [header.users.table()].into_iter(), out, UserTable::encode);
+        if version > VERSION_WITHOUT_USERS {
+            encoder.block(Kind::Users, &mut [header.users.table()].into_iter(), out, |table, out| {
+                if version > VERSION_WITHOUT_HISTORY {
+                    put_bounds(out, header.features.history);
+                }
+                table.encode(out);
+            });
         }
         encoder
+    }
+
+    /// Appends a block with as many of the changes as fit, as [`Encoder::items`] does.
+    pub fn changes<'a>(&mut self, changes: &mut impl Iterator<Item = KeyChange<'a>>, out: &mut Vec<u8>) -> usize {
+        self.block(Kind::Changes, changes, out, |change, out| put_change(out, change))
     }
 
     /// Appends a block with as many items as fit, up to [`limits::SNAPSHOT_BLOCK_KEYS`] items and about [`limits::SNAPSHOT_BLOCK_BYTES`]
     /// bytes. Returns the number of items. If there are none, appends no block and returns 0.
     pub fn items<'a>(&mut self, items: &mut impl Iterator<Item = (Item<'a>, Expiry)>, out: &mut Vec<u8>) -> usize {
-        let written = self.block(Kind::Items, items, out, |(item, ends), out| {
-            let (kind, number) = ends.to_wire();
-            out.put_u32_le(item.key.len() as u32);
-            out.put_u32_le(item.versioned.value.len() as u32 | u32::from(kind) << EXPIRY_SHIFT);
-            out.put_u64_le(item.versioned.revision.0);
-            out.put_u64_le(item.versioned.create_revision.0);
-            out.put_u64_le(item.versioned.version);
-            out.put_slice(item.key);
-            out.put_slice(item.versioned.value);
-            if kind != 0 {
-                out.put_u64_le(number);
-            }
-        });
+        let written = self.block(Kind::Items, items, out, |(item, ends), out| put_item(out, item, ends));
         self.footer.keys += written as u64;
         written
     }

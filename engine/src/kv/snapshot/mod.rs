@@ -1,6 +1,7 @@
 //! The snapshot file format. This module does no I/O and works on slices.
 //!
-//! A file is a header followed by blocks: one block of users (version 4 only), the item blocks, the session blocks, and the footer.
+//! A file is a header followed by blocks: one block of users (from version 4), the blocks of changes (version 5), the item blocks,
+//! the session blocks, and the footer.
 //!
 //! | offset | size | header |
 //! |---|---|---|
@@ -18,7 +19,8 @@
 //! | 88 | n | cluster identity, as on the wire, with the initial members |
 //! | 88 + n | m | configuration, as in log entries: the members at the position, if they have changed |
 //!
-//! The format version is 4 if the snapshot has users or the feature level is at least 4. Otherwise it is 3 if there are expiring keys or
+//! The format version is 5 if the state has used history, ranges in transactions or named leases. Otherwise it is 4 if
+//! the snapshot has users or the feature level is at least 4. Otherwise it is 3 if there are expiring keys or
 //! newer kinds of session data. Otherwise it is 2 if there is a configuration, and 1 if there is none.
 //!
 //! In every version, the first 20 bytes and the checksum keep their layout, and the header has at least 89 and at most 88 +
@@ -29,7 +31,7 @@
 //!
 //! | offset | size | head of a block |
 //! |---|---|---|
-//! | 0 | 4 | magic: `rkvU` users (one record: [`protocol::users::UserTable::encode`]), `rkvI` items, `rkvN` sessions, `rkvF` footer |
+//! | 0 | 4 | magic: `rkvU` users (one record: [`protocol::users::UserTable::encode`]), `rkvC` changes, `rkvI` items, `rkvN` sessions, `rkvF` footer |
 //! | 4 | 4 | bytes after the head |
 //! | 8 | 4 | number of records; 0 for the footer |
 //! | 12 | 4 | CRC-32C of the header's checksum (4 bytes), the block's number from 0 (8), the 12 bytes before, and the records |
@@ -37,13 +39,33 @@
 //! | offset | size | item, keys strictly ascending over all blocks |
 //! |---|---|---|
 //! | 0 | 4 | bytes of the key |
-//! | 4 | 4 | bytes of the value; from version 3, the two highest bits are the expiry: 0 never, 1 at a log time, 2 with a lease |
+//! | 4 | 4 | bytes of the value; from version 3, the two highest bits are the expiry: 0 never, 1 at a log time, 2 with a lease, 3 with a named lease (version 5) |
 //! | 8 | 8 | revision |
 //! | 16 | 8 | create revision |
 //! | 24 | 8 | version, from 1 |
 //! | 32 | k | key |
 //! | 32 + k | v | value |
 //! | 32 + k + v | 8 | from version 3, if the key expires: log time or lease id |
+//! | 40 + k + v | 8 | with a named lease: its name |
+//!
+//! | offset | size | from version 5, the bounds of the history, which precede the users in their block; all 0 if history is off |
+//! |---|---|---|
+//! | 0 | 1 | 1: history is on |
+//! | 1 | 3 | 1 if the last compaction was due to a size limit |
+//! | 4 | 4 | log time in seconds since which the history is complete |
+//! | 8 | 8 | compaction revision |
+//! | 16 | 8 | revision at which history was turned on |
+//!
+//! | offset | size | change, in the order in which the changes were made |
+//! |---|---|---|
+//! | 0 | 4 | log time in seconds |
+//! | 4 | 2 | 0 written, 1 removed, 2 expired, 3 removed with its lease |
+//! | 6 | 2 | 1 if the replaced value follows, because it is older than the history |
+//! | 8 | - | an item; that of a removal has only its key and revision |
+//! | - | - | the replaced value, as an item with an empty key |
+//!
+//! The changes precede the items, so that they can be released while the snapshot is still being written (C-83). The items alone are the whole
+//! current state.
 //!
 //! | offset | size | session, ids strictly ascending over all blocks |
 //! |---|---|---|
@@ -61,6 +83,7 @@
 
 mod decoder;
 mod encoder;
+mod records;
 #[cfg(all(test, not(loom)))]
 mod tests;
 
@@ -71,11 +94,12 @@ use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::{ClusterId, Incarnation, NodeId, Position};
 
-use crate::kv::Users;
+use crate::kv::{Features, Users};
 use crate::limits;
 
-pub use decoder::{Decoder, Items, Piece};
+pub use decoder::{Decoder, Piece};
 pub use encoder::Encoder;
+pub use records::{Items, KeyChanges};
 
 /// Size of the fixed part of the header, which precedes the cluster identity.
 pub const HEADER_FIXED_BYTES: usize = 88;
@@ -85,7 +109,9 @@ pub const FOOTER_BYTES: usize = HEAD_BYTES + FOOTER_BODY_BYTES;
 const MAGIC: &[u8; 8] = b"RKVSNAP\n";
 const END_MAGIC: &[u8; 8] = b"RKVSEND\n";
 /// The newest version of the file format.
-pub const VERSION: u32 = 4;
+pub const VERSION: u32 = 5;
+/// The version of a snapshot without the bounds of a history.
+const VERSION_WITHOUT_HISTORY: u32 = 4;
 /// The version of a snapshot without a block of users.
 const VERSION_WITHOUT_USERS: u32 = 3;
 /// The version of a snapshot without expiring keys.
@@ -101,15 +127,9 @@ const COMPRESSED: [(&[u8], &str); 5] = [
     (b"\x04\x22\x4d\x18", "lz4"),
 ];
 const HEAD_BYTES: usize = 16;
-const ITEM_HEAD_BYTES: usize = 32;
-/// Size of the expiry field that follows a value.
-const EXPIRY_BYTES: usize = 8;
-/// Bit position of the expiry kind in the value's length field.
-const EXPIRY_SHIFT: u32 = 30;
 const FOOTER_BODY_BYTES: usize = 48;
 /// Largest block body: a block that is almost full can still receive one record of the largest size.
-const BLOCK_BODY_BYTES_MAX: usize =
-    limits::SNAPSHOT_BLOCK_BYTES + ITEM_HEAD_BYTES + limits::KEY_BYTES_MAX + limits::VALUE_BYTES_MAX + EXPIRY_BYTES;
+const BLOCK_BODY_BYTES_MAX: usize = limits::SNAPSHOT_BLOCK_BYTES + records::BYTES_MAX;
 
 /// A snapshot's metadata: its origin, its log position, and the cluster's members and users.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -126,8 +146,7 @@ pub struct Header {
     pub identity: ClusterIdentity,
     /// The members at this position, or `None` if they are still the initial members.
     pub configuration: Option<Arc<Configuration>>,
-    /// Some keys expire, or some sessions hold data that earlier format versions cannot represent.
-    pub has_expiry: bool,
+    pub features: Features,
     /// The users. In the file they are stored in the first block.
     pub users: Arc<Users>,
 }
@@ -148,6 +167,7 @@ pub struct Footer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Users,
+    Changes,
     Items,
     Sessions,
     Footer,
@@ -207,6 +227,7 @@ impl Kind {
     fn magic(self) -> &'static [u8; 4] {
         match self {
             Kind::Users => b"rkvU",
+            Kind::Changes => b"rkvC",
             Kind::Items => b"rkvI",
             Kind::Sessions => b"rkvN",
             Kind::Footer => b"rkvF",
@@ -214,7 +235,9 @@ impl Kind {
     }
 
     fn of(magic: &[u8]) -> Option<Kind> {
-        [Kind::Users, Kind::Items, Kind::Sessions, Kind::Footer].into_iter().find(|kind| kind.magic() == magic)
+        [Kind::Users, Kind::Changes, Kind::Items, Kind::Sessions, Kind::Footer]
+            .into_iter()
+            .find(|kind| kind.magic() == magic)
     }
 }
 

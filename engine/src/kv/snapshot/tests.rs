@@ -44,7 +44,7 @@ fn header() -> Header {
         },
         identity: ClusterIdentity { cluster: ClusterId(0xABCD), members: vec![member(0), member(3)] },
         configuration: None,
-        has_expiry: false,
+        features: Default::default(),
         users: Default::default(),
     }
 }
@@ -76,7 +76,7 @@ fn decode(bytes: &[u8]) -> Result<File, Damaged> {
         let from = decoder.offset() as usize;
         let next = bytes.get(from..from + wants).ok_or_else(|| decoder.truncated())?;
         match decoder.take(next)? {
-            Piece::Part => {}
+            Piece::Part | Piece::Changes(_) => {}
             Piece::Header(read) => header = Some(read),
             Piece::Items(block) => items.extend(block.map(|(item, _)| {
                 let Versioned { value, revision, create_revision, version } = item.versioned;
@@ -189,11 +189,11 @@ fn every_flipped_bit_is_refused() {
 #[test]
 fn a_later_version_is_reported_with_its_number() {
     let mut bytes = small();
-    bytes[8] = 5;
+    bytes[8] = 6;
     let length = u32::from_le_bytes(bytes[12..16].try_into().expect("four")) as usize;
     let checksum = super::header_checksum(&bytes[..length]);
     bytes[16..20].copy_from_slice(&checksum.to_le_bytes());
-    assert_eq!(decode(&bytes).expect_err("another version").reason, Reason::Version(5));
+    assert_eq!(decode(&bytes).expect_err("another version").reason, Reason::Version(6));
 }
 
 /// A membership change raises the format version, so that older releases refuse the file instead of assuming the initial members (C-36).
@@ -337,7 +337,14 @@ fn users_are_the_first_block_of_version_4_and_no_damage_of_them_passes() {
     let (mut store, hash) = (Store::new(), protocol::password::PasswordHash::decoy());
     let change = UserChange { name: "app", action: UserAction::Add(Some(hash.as_bytes())) };
     store.execute(Index(1), Origin::default(), &Command::ChangeUsers(change));
-    let (header, mut bytes) = (Header { users: store.users().clone(), has_expiry: true, ..header() }, Vec::new());
+    let (header, mut bytes) = (
+        Header {
+            users: store.users().clone(),
+            features: crate::kv::Features { has_expiry: true, ..Default::default() },
+            ..header()
+        },
+        Vec::new(),
+    );
     Encoder::begin(&header, &mut bytes).finish(&mut bytes);
     assert_eq!((bytes[8], decode(&bytes).expect("it is whole").header), (4, header));
     for at in 0..bytes.len() {

@@ -23,7 +23,7 @@ impl Users {
             | Command::Program(_) => command.accesses().all(|access| self.permit_access(user, &access, sessions)),
             // Read-only transactions also use sessions.
             Command::OpenSession | Command::OfferSession => self.may_somewhere(user, Rights::ALL),
-            Command::OpenLease { .. } => self.may_somewhere(user, Rights::WRITE),
+            Command::OpenLease { .. } | Command::OpenNamedLease { .. } => self.may_somewhere(user, Rights::WRITE),
             Command::CloseLease { lease } => {
                 self.may_somewhere(user, Rights::WRITE) && sessions.is_open_to(user, *lease, Sequence(0))
             }
@@ -39,9 +39,15 @@ impl Users {
         }
     }
 
-    fn permit_access(&self, user: UserId, Access { key, kind, ttl, .. }: &Access<'_>, sessions: &Sessions) -> bool {
-        (!kind.reads() || self.may(user, Rights::READ, key))
-            && (!kind.writes() || self.may(user, Rights::WRITE, key))
+    /// Whether the user may execute a transaction without writes.
+    pub fn may_read_all(&self, user: UserId, command: &Command<'_>) -> bool {
+        self.permit(user, command, &Sessions::default())
+    }
+
+    fn permit_access(&self, user: UserId, Access { key, to, kind, ttl, .. }: &Access<'_>, sessions: &Sessions) -> bool {
+        let may = |rights| to.map_or_else(|| self.may(user, rights, key), |to| self.may_range(user, rights, key, to));
+        (!kind.reads() || may(Rights::READ))
+            && (!kind.writes() || may(Rights::WRITE))
             && !matches!(*ttl, Ttl::With(lease) if !sessions.is_open_to(user, lease, Sequence(0)))
     }
 }

@@ -207,6 +207,47 @@ fn a_request_needs_its_permission_for_everything_that_it_names_c61() {
 }
 
 #[test]
+fn ranges_nested_steps_and_history_need_their_permissions_c61() {
+    use protocol::history::HistoryAction;
+    use protocol::transaction::{Action, RangeRead, TransactionBuilder};
+
+    let mut log = Log::restricted();
+    log.change(ROOT, "ann", Grant(Rights::READ, b"r/"));
+    let read = |to| Step::new(Action::ReadRange(RangeRead { from: b"a/", to, ..RangeRead::default() }));
+    let remove = |from, to| Step::new(Action::RemoveRange { from, to });
+    let own = Step::change(update(b"a/1"));
+    let mut inner = TransactionBuilder::default();
+    assert!(inner.then(own) && inner.otherwise(Step::change(update(b"b/1"))));
+    let refused = [
+        log.transact(ANN, |builder| builder.then(own) && builder.then(read(b"a1"))),
+        log.transact(ANN, |builder| builder.then(own) && builder.then(read(b""))),
+        log.transact(ANN, |builder| builder.then(remove(b"a/", b"b"))),
+        log.transact(ANN, |builder| builder.then(remove(b"r/", b"r0"))),
+        log.transact(ANN, |builder| builder.condition(Condition::missing(b"a/").up_to(b"b")) && builder.then(own)),
+        log.transact(ANN, |builder| builder.then(Step::new(Action::Nested(inner.transaction())))),
+        log.ask(ANN, &Command::History(HistoryAction::On)),
+    ];
+    assert_eq!((refused, log.0.keys()), ([Outcome::Denied; 7], 0));
+    log.transact(ANN, |builder| builder.then(remove(b"a/", b"a0")) && builder.then(own) && builder.then(read(b"a0")));
+    assert_eq!(log.0.keys(), 1);
+}
+
+#[test]
+fn closing_a_named_lease_needs_permission_for_its_keys_c87() {
+    use protocol::transaction::Ttl;
+
+    let mut log = Log::restricted();
+    log.ask(ROOT, &Command::OpenNamedLease { name: 7, ttl_ms: 60_000 });
+    let close = Command::CloseLease { lease: protocol::SessionId(log.0.applied().0) };
+    for key in [b"a/1", b"b/1"] {
+        log.transact(ROOT, |builder| builder.then(Step::change(update(key)).with_ttl(Ttl::Named(7))));
+    }
+    assert_eq!((log.ask(ANN, &close), log.0.keys()), (Outcome::Denied, 2));
+    log.ask(ROOT, &Command::Remove { key: b"b/1" });
+    assert_eq!((log.ask(ANN, &close), log.0.keys()), (Outcome::SessionClosed, 0));
+}
+
+#[test]
 fn a_revocation_that_would_not_take_the_right_away_is_refused() {
     let mut log = Log::restricted();
     log.change(ROOT, "ann", Grant(BOTH, b"a/x/"));

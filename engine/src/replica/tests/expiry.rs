@@ -65,9 +65,18 @@ fn commands_that_an_older_member_does_not_know_are_kept_out_of_the_log_c49() {
 }
 
 #[test]
+fn a_lone_keep_alive_is_answered_without_waiting_c44() {
+    let mut rig = Rig::led(3);
+    let lease = rig.open_lease(1).0.to_le_bytes();
+    let kept = write(2, WriteResult::Done(Outcome::SessionKept, rig.applied().next()), true);
+    assert_eq!(rig.command(0, 2, &Command::KeepLeases(Leases::one(&lease))), [kept]);
+}
+
+#[test]
 fn the_keep_alives_of_a_tenth_of_a_second_are_one_entry_c44() {
     let mut rig = Rig::led(3);
     let leases: Vec<SessionId> = (1..=3).map(|request| rig.open_lease(request)).collect();
+    rig.command(0, 9, &Command::KeepLeases(Leases::one(&leases[0].0.to_le_bytes())));
     let before = rig.applied();
     for (request, lease) in (10..).zip(leases.into_iter().chain([SessionId(99)])) {
         assert_eq!(rig.command(0, request, &Command::KeepLeases(Leases::one(&lease.0.to_le_bytes()))), []);
@@ -255,7 +264,7 @@ fn all_nodes_record_changes_once_one_has_a_watcher_c45() {
     rig.wait(Span::millis(200));
     rig.take_done();
     rig.ask(2, Request::Watch { io_loop: 0, is_on: true });
-    let [Completion::History(history)] = &rig.take_done()[..] else { panic!("no history") };
+    let [Completion::RecentChanges(history)] = &rig.take_done()[..] else { panic!("no history") };
     assert!(history.goes_back_to(watched) && history.up_to() > watched, "the watcher goes on without a reset");
     assert!(!history.goes_back_to(unwatched), "nothing is recorded without watchers");
 }

@@ -6,7 +6,7 @@ use protocol::UserId;
 
 use super::*;
 use crate::kv::sessions::Origin;
-use crate::replica::{History, WriteResult};
+use crate::replica::{RecentChanges, WriteResult};
 
 const DENIED: [(u64, Seen); 1] = [(1, Seen::Refused(Reason::Denied))];
 
@@ -53,8 +53,11 @@ fn a_view_that_is_opened_after_the_revocation_shows_nothing_c59() {
 fn a_watch_gets_no_change_from_after_its_revocation_c59() {
     let mut rig = Rig::new();
     rig.store.record();
-    rig.permitted(1, Query::Watch(Watch { from: b"a", start: Start::Now, ..Watch::default() }));
-    rig.service.complete(Completion::History(Box::new(History::after(Index(3)))));
+    rig.permitted(
+        1,
+        Query::Watch { watch: Watch { from: b"a", start: Start::Now, ..Watch::default() }, with_previous: false },
+    );
+    rig.service.complete(Completion::RecentChanges(Box::new(RecentChanges::after(Index(3)))));
     rig.answer(true);
     assert_eq!(rig.responses(0), [(1, Seen::Events)]);
     restrict(&mut rig.store);

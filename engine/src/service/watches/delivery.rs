@@ -9,7 +9,7 @@ use protocol::Index;
 use super::{Next, WatchId, WatchedRange};
 use crate::kv::{Changes, Pinned};
 use crate::limits;
-use crate::replica::{History, Request};
+use crate::replica::{RecentChanges, Request};
 use crate::service::answers::Due;
 use crate::service::{Answer, Connection, Refusal, Respond, Response, Service, Tag};
 use crate::time::{Span, Time};
@@ -46,9 +46,9 @@ impl Service {
         ids.into_iter().map(|id| Answer(Due::Watch(id))).collect()
     }
 
-    pub(in crate::service) fn take_history(&mut self, history: History) {
+    pub(in crate::service) fn take_recent(&mut self, recent: RecentChanges) {
         let mut ids = Vec::new();
-        self.watches.take_history(history, &mut ids);
+        self.watches.take_recent(recent, &mut ids);
         self.due.extend(ids.into_iter().map(|id| Answer(Due::Watch(id))));
     }
 
@@ -77,8 +77,22 @@ impl Service {
         pinned: &Pinned<'_>,
         respond: Respond<'_>,
     ) {
-        if self.may_watch(id, connection, pinned, respond) && self.watches.send(id, pinned, respond) == Next::Continue {
-            connection.postponed.push_back(Answer(Due::Watch(id)));
+        if !self.may_watch(id, connection, pinned, respond) {
+            return;
+        }
+        match self.watches.send(id, pinned, &mut self.scanned, respond) {
+            Next::Wait => {}
+            Next::Continue => connection.postponed.push_back(Answer(Due::Watch(id))),
+            Next::NeedsHistory => {
+                self.end_watch(id);
+                respond(
+                    id.tag(),
+                    Response::Refused(Refusal::Expired(
+                        Reason::HistoryOff,
+                        "previous values need history, which is off".into(),
+                    )),
+                );
+            }
         }
     }
 

@@ -1,16 +1,19 @@
 //! Tests of watches against a real store, with the test acting as the replica.
 
 use protocol::command::Command;
-use protocol::watch::Watch;
+use protocol::history::HistoryAction;
+use protocol::transaction::{Action, Step, TransactionBuilder};
+use protocol::watch::{Change, Happened, Watch};
 
 use super::*;
 use crate::kv::{Reader, Store};
+use crate::service::Response;
 
 /// A store, its change history, and the watches of one io loop.
 struct Rig {
     store: Store,
     reader: Reader,
-    history: History,
+    recent: RecentChanges,
     watches: Watches,
     revision: u64,
 }
@@ -27,14 +30,14 @@ impl Rig {
         let mut store = Store::new();
         store.record();
         let reader = store.reader();
-        Rig { store, reader, history: History::after(Index(0)), watches: Watches::default(), revision: 0 }
+        Rig { store, reader, recent: RecentChanges::after(Index(0)), watches: Watches::default(), revision: 0 }
     }
 
     fn watch(&mut self, request: u64, from: &[u8], to: &[u8], start: Start) {
         let watch = Watch { from, to, start, ..Watch::default() };
-        self.watches.begin(id(request), WatchedRange::new(&watch), start, Index(self.revision));
+        self.watches.begin(id(request), WatchedRange::new(&watch, false), start, Index(self.revision));
         let mut due = Vec::new();
-        self.watches.take_history(self.history.clone(), &mut due);
+        self.watches.take_recent(self.recent.clone(), &mut due);
         assert!(due.contains(&id(request)));
     }
 
@@ -48,9 +51,24 @@ impl Rig {
             };
             self.store.apply(Index(self.revision), &command);
         }
+        self.publish()
+    }
+
+    fn execute(&mut self, command: &Command<'_>) -> Vec<WatchId> {
+        self.revision += 1;
+        self.store.execute(Index(self.revision), Default::default(), command);
+        self.publish()
+    }
+
+    /// Empties the buffer of recent changes, as a restart does.
+    fn restart(&mut self) {
+        self.recent = RecentChanges::after(Index(self.revision));
+    }
+
+    fn publish(&mut self) -> Vec<WatchId> {
         self.store.publish(Index(self.revision));
         let changes = Arc::new(self.store.take_changes());
-        self.history.push(Arc::clone(&changes));
+        self.recent.push(Arc::clone(&changes));
         let mut due = Vec::new();
         self.watches.take_changes(changes, &mut due);
         due
@@ -59,7 +77,7 @@ impl Rig {
     /// Lets a watch send once. Returns its batches as encoded frames.
     fn send(&mut self, request: u64) -> (Next, Vec<Vec<u8>>) {
         let mut batches = Vec::new();
-        let next = self.watches.send(id(request), &self.reader.pin(), &mut |tag, response| {
+        let next = self.watches.send(id(request), &self.reader.pin(), &mut 0, &mut |tag, response| {
             let (Response::Events(events), mut frame) = (response, Vec::new()) else { panic!("not events") };
             assert_eq!(tag, RequestId(request));
             watch::Events::encode_changes(tag, events.revision, events.part, events.count, events.changes, &mut frame);
@@ -76,6 +94,9 @@ impl Rig {
             for frame in &batches {
                 let events = decode(frame);
                 let key = |change: &Change<'_>| {
+                    if let Happened::Previous(previous) = change.what {
+                        return format!("was {}", previous.revision);
+                    }
                     let gone = if matches!(change.what, Happened::Written(_)) { "" } else { "-" };
                     format!("{gone}{}", String::from_utf8_lossy(change.key))
                 };
@@ -133,7 +154,7 @@ fn a_watch_resumes_after_the_given_revision_c45() {
 fn a_revision_that_is_too_old_means_the_whole_range_c46() {
     let mut rig = Rig::new();
     rig.write(&["a", "b", "-a"]);
-    rig.history = History::after(Index(3));
+    rig.recent = RecentChanges::after(Index(3));
     rig.watch(1, b"", b"", Start::After(Index(1)));
     let delivered = rig.delivered(1);
     assert_eq!(delivered.first(), Some(&(Part::First, 3, vec!["b".to_owned()])));
@@ -199,8 +220,8 @@ fn a_range_is_sent_anew_if_its_changes_are_forgotten_meanwhile_c46() {
     rig.watch(1, b"", b"", Start::State);
     assert_eq!(rig.send(1).0, Next::Continue);
     rig.write(&["-00000000"]);
-    rig.history = History::after(Index(rig.revision));
-    rig.watches.take_history(rig.history.clone(), &mut Vec::new());
+    rig.recent = RecentChanges::after(Index(rig.revision));
+    rig.watches.take_recent(rig.recent.clone(), &mut Vec::new());
     let delivered = rig.delivered(1);
     assert_eq!((delivered[0].0, &delivered[0].2[0][..]), (Part::First, "00000001"));
     assert_eq!(delivered.iter().map(|(_, _, keys)| keys.len()).sum::<usize>(), 39_999);
@@ -264,4 +285,70 @@ fn a_large_block_comes_in_several_frames_without_gap_or_repeat_c45() {
     }
     assert!(delivered == keys);
     assert_eq!(rig.write(&["a"]), [id(1)]);
+}
+
+#[test]
+fn a_watch_catches_up_from_the_history_until_that_is_compacted_c88() {
+    let mut rig = Rig::new();
+    rig.execute(&Command::History(HistoryAction::On));
+    rig.write(&["a", "b", "-a", "c"]);
+    rig.execute(&Command::History(HistoryAction::Compact(Index(4))));
+    rig.restart();
+    rig.watch(1, b"", b"", Start::After(Index(3)));
+    assert_eq!(rig.delivered(1), changes(6, &["-a", "c"]), "the removal at the compaction revision is reported");
+    rig.watch(2, b"", b"", Start::After(Index(2)));
+    assert_eq!(rig.delivered(2)[0].0, Part::First);
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn sabotage_of_catching_up_is_noticed() {
+    let bug = crate::sabotage::Bug::HistoryUnusedByWatches;
+    crate::sabotage::must_fail(a_watch_catches_up_from_the_history_until_that_is_compacted_c88, bug);
+}
+
+#[test]
+fn previous_values_come_from_the_history_however_old_they_are_c88() {
+    let mut rig = Rig::new();
+    rig.write(&["a"]);
+    rig.execute(&Command::History(HistoryAction::On));
+    rig.watches.begin(id(1), WatchedRange::new(&Watch::default(), true), Start::Now, Index(2));
+    rig.watches.take_recent(rig.recent.clone(), &mut Vec::new());
+    assert_eq!(rig.delivered(1), changes(2, &[]));
+    rig.write(&["a", "b", "-a"]);
+    assert_eq!(rig.delivered(1), changes(5, &["was 1", "a", "b", "was 3", "-a"]));
+    rig.execute(&Command::History(HistoryAction::Off));
+    rig.write(&["b"]);
+    assert_eq!(rig.send(1).0, Next::NeedsHistory);
+}
+
+/// Removes `count` keys of `key_bytes` bytes at one revision, and returns what a live watch of all keys receives.
+fn removal_of_range(history: HistoryAction, count: usize, key_bytes: usize) -> Vec<Seen> {
+    let mut rig = Rig::new();
+    rig.execute(&Command::History(history));
+    let keys: Vec<String> = (0..count).map(|key| format!("{key:0key_bytes$}")).collect();
+    keys.chunks(500).for_each(|keys| drop(rig.write(&keys.iter().map(String::as_str).collect::<Vec<_>>())));
+    rig.watch(1, b"", b"", Start::Now);
+    rig.delivered(1);
+    let mut builder = TransactionBuilder::default();
+    builder.then(Step::new(Action::RemoveRange { from: b"", to: b"" }));
+    assert_eq!(rig.execute(&Command::Transaction(builder.transaction())), [id(1)]);
+    let frames = rig.delivered(1);
+    if frames[0].0 != Part::First {
+        assert!(
+            frames.iter().flat_map(|frame| &frame.2).map(|key| &key[1..]).eq(&keys),
+            "each removal arrives once, in order"
+        );
+    }
+    frames
+}
+
+#[test]
+fn a_very_large_revision_is_split_and_completed_by_its_last_frame_c88() {
+    let parts = |frames: Vec<Seen>| frames.into_iter().map(|frame| frame.0).collect::<Vec<_>>();
+    let (many, split) = (2 * limits::PAGE_VISITED_KEYS_MAX as usize + 1, [Part::More, Part::More, Part::Changes]);
+    assert_eq!(parts(removal_of_range(HistoryAction::Off, many, 5)), split);
+    // These keys exceed what the buffer records of one revision.
+    assert_eq!(parts(removal_of_range(HistoryAction::On, 2_500, 4_000)), split);
+    assert_eq!(parts(removal_of_range(HistoryAction::Off, 2_500, 4_000)), [Part::First, Part::Changes]);
 }

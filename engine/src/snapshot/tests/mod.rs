@@ -102,7 +102,7 @@ impl Rig {
             identity: identity(),
             configuration: None,
             sessions,
-            has_expiry: false,
+            features: Default::default(),
             users: Default::default(),
         }
     }

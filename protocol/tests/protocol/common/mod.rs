@@ -668,19 +668,17 @@ fn request(kind: Kind) -> BoxedStrategy<OwnedRequest> {
             })
             .boxed(),
         Kind::Unwatch => any::<u64>().prop_map(OwnedRequest::Unwatch).boxed(),
-        Kind::Scan => {
-            prop_oneof![
-                scan(option::of(view())),
-                scan(option::of(view())).prop_map(|scan| OwnedRequest::ScanWithExpiry(scan.into())),
-                (scan(Just(None)), any::<(u64, bool)>()).prop_map(|(scan, (revision, with_expiry))| {
-                    OwnedRequest::ScanAt(scan.into(), revision, with_expiry)
-                }),
-                (key(), any::<u64>()).prop_map(|(key, revision)| OwnedRequest::Versions(key, revision)),
-                Just(OwnedRequest::History),
-                transaction().prop_map(OwnedRequest::ReadTransaction),
-            ]
-            .boxed()
-        }
+        Kind::Scan => prop_oneof![
+            scan(option::of(view())),
+            scan(option::of(view())).prop_map(|scan| OwnedRequest::ScanWithExpiry(scan.into())),
+            (scan(Just(None)), any::<(u64, bool)>()).prop_map(|(scan, (revision, with_expiry))| {
+                OwnedRequest::ScanAt(scan.into(), revision, with_expiry)
+            }),
+            (key(), any::<u64>()).prop_map(|(key, revision)| OwnedRequest::Versions(key, revision)),
+            Just(OwnedRequest::History),
+            transaction().prop_map(OwnedRequest::ReadTransaction),
+        ]
+        .boxed(),
         Kind::CloseView => view().prop_map(OwnedRequest::CloseView).boxed(),
         Kind::Status => Just(OwnedRequest::Status).boxed(),
         Kind::SnapshotTake => Just(OwnedRequest::TakeSnapshot).boxed(),

@@ -83,7 +83,7 @@ fn ids_from_before_the_level_or_from_the_future_are_refused_c53() {
     let mut log = Log::new();
     let early = log.offer();
     assert!(log.is_refused(early, 7), "as the first release does");
-    assert_eq!((log.store.digest(), log.store.has_expiry()), (Store::new().digest(), false));
+    assert_eq!((log.store.digest(), log.store.features().has_expiry), (Store::new().digest(), false));
     log.raise();
     assert!(log.is_refused(early, 7) && log.is_refused(SessionId(u64::MAX), 7));
     assert_eq!(log.query(log.offer(), 0), Fate::SessionExpired, "sequence 0 is the floor's");

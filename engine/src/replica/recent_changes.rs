@@ -1,4 +1,5 @@
-//! Recent key changes, retained so that a watcher that loses its node can resume at another node (C-45, C-46).
+//! A buffer of recent key changes, from which watches are served (C-45, C-46). With history on, it is only a cache of the history (C-88).
+//!
 //! A node starts recording when it gets its first watch, and asks the other nodes to record too. All nodes also record once the cluster has a
 //! lease or an expiring key. Locks need this: a client that waits for a lock starts its watch at a revision that is already in the past.
 
@@ -15,7 +16,7 @@ use crate::limits;
 
 /// The changes after a revision, in blocks, oldest first. Each io loop with watches has its own copy, and the copies share the blocks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct History {
+pub struct RecentChanges {
     blocks: VecDeque<Arc<Changes>>,
     bytes: usize,
     bytes_max: usize,
@@ -24,15 +25,24 @@ pub struct History {
     up_to: Index,
 }
 
-impl History {
-    /// Creates an empty history that starts after `revision`.
-    pub fn after(revision: Index) -> History {
-        History { after: revision, up_to: revision, bytes_max: limits::WATCH_HISTORY_BYTES, ..History::default() }
+impl RecentChanges {
+    /// Creates an empty buffer that starts after `revision`.
+    pub fn after(revision: Index) -> RecentChanges {
+        RecentChanges {
+            after: revision,
+            up_to: revision,
+            bytes_max: limits::RECENT_CHANGES_BYTES,
+            ..RecentChanges::default()
+        }
     }
 
-    /// Appends the next block of changes, and drops the oldest blocks if the history exceeds its size limit.
+    /// Appends the next block of changes, and drops the oldest blocks if the buffer exceeds its size limit.
     pub fn push(&mut self, changes: Arc<Changes>) {
         self.up_to = self.up_to.max(changes.up_to());
+        if let Some(gap) = changes.gap() {
+            self.blocks.clear();
+            (self.bytes, self.after) = (0, self.after.max(gap));
+        }
         if changes.is_empty() {
             return;
         }
@@ -41,16 +51,16 @@ impl History {
         while self.bytes > self.bytes_max && self.blocks.len() > 1 {
             let oldest = self.blocks.pop_front().expect("there are some");
             self.bytes -= oldest.bytes();
-            self.after = oldest.up_to();
+            self.after = self.after.max(oldest.up_to());
         }
     }
 
-    /// The newest revision that the history has recorded.
+    /// The newest revision that the buffer has recorded.
     pub fn up_to(&self) -> Index {
         self.up_to
     }
 
-    /// Whether the history has all changes after `revision`.
+    /// Whether the buffer has all changes after `revision`.
     pub fn goes_back_to(&self, revision: Index) -> bool {
         revision >= sabotage!(ResetLeftOut, self.after, Index(0))
     }
@@ -62,10 +72,10 @@ impl History {
     }
 }
 
-/// The recorded history and its subscribers.
+/// The recent changes and their subscribers.
 #[derive(Debug, Default)]
 pub(super) struct WatchState {
-    history: Option<History>,
+    recent: Option<RecentChanges>,
     /// Io loops with watches.
     loops: Vec<u16>,
     /// Connected nodes that were asked to record changes.
@@ -79,8 +89,8 @@ impl Replica {
         if is_on {
             self.record();
             self.watching.loops.push(io_loop);
-            let history = self.watching.history.clone().expect("it is recorded");
-            self.outbox.completions.push((io_loop, Completion::History(Box::new(history))));
+            let recent = self.watching.recent.clone().expect("it is recorded");
+            self.outbox.completions.push((io_loop, Completion::RecentChanges(Box::new(recent))));
         }
     }
 
@@ -102,38 +112,40 @@ impl Replica {
 
     /// Records changes from now on.
     pub(super) fn record(&mut self) {
-        if self.watching.history.is_none() {
-            self.watching.history = Some(History {
-                bytes_max: self.settings.budgets.watch_history,
-                ..History::after(self.store.applied())
+        if self.watching.recent.is_none() {
+            // The first changes of a partly applied entry were not recorded.
+            let after = if self.store.is_unfinished() { self.store.applied().next() } else { self.store.applied() };
+            self.watching.recent = Some(RecentChanges {
+                bytes_max: self.settings.budgets.recent_changes,
+                after,
+                ..RecentChanges::after(self.store.applied())
             });
             self.store.record();
         }
     }
 
-    /// Adds the changes of newly published entries to the history, and sends them to the io loops with watches.
+    /// Adds the changes of newly published entries to the buffer, and sends them to the io loops with watches.
     pub(super) fn note_changes(&mut self, effects: &mut Effects) {
-        let Some(history) = &mut self.watching.history else {
+        let Some(recent) = &mut self.watching.recent else {
             if self.store.next_expiry().is_some() {
                 self.record();
             }
             return;
         };
         let changes = Arc::new(self.store.take_changes());
-        history.push(Arc::clone(&changes));
+        recent.push(Arc::clone(&changes));
         for io_loop in &self.watching.loops {
             effects.completions.push((*io_loop, Completion::Changes(Arc::clone(&changes))));
         }
     }
 
-    /// Resets the history after a snapshot has replaced the state, because the changes that led to the new state are unknown.
+    /// Resets the buffer after a snapshot has replaced the state, because the changes that led to the new state are unknown.
     pub(super) fn forget_changes(&mut self) {
-        let Some(history) = &mut self.watching.history else { return };
-        *history = History { bytes_max: history.bytes_max, ..History::after(self.store.applied()) };
-        drop(self.store.take_changes());
+        let Some(recent) = &mut self.watching.recent else { return };
+        *recent = RecentChanges { bytes_max: recent.bytes_max, ..RecentChanges::after(self.store.applied()) };
         for io_loop in &self.watching.loops {
-            let history = Box::new(history.clone());
-            self.outbox.completions.push((*io_loop, Completion::History(history)));
+            let recent = Box::new(recent.clone());
+            self.outbox.completions.push((*io_loop, Completion::RecentChanges(recent)));
         }
     }
 }

@@ -1,0 +1,46 @@
+//! The extent of the history, as any thread may read it for status and metrics.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use health::{Finding, Kind};
+use protocol::history::HistoryStatus;
+use protocol::{Index, LogTime};
+
+use crate::kv::{Bounds, Store};
+use crate::limits;
+
+/// Two of these numbers may be from different moments.
+#[derive(Debug, Default)]
+pub(super) struct PublishedHistory([AtomicU64; 8]);
+
+impl PublishedHistory {
+    pub(super) fn set(&self, store: &Store, bytes_max: u64) {
+        let HistoryStatus { is_on, compacted, revision, changes, bytes, .. } = store.history_status();
+        let Bounds { since, is_trimmed, .. } = store.history_bounds().unwrap_or_default();
+        let numbers =
+            [is_on.into(), compacted.0, revision.0, changes, bytes, bytes_max, since.into(), is_trimmed.into()];
+        self.0.iter().zip(numbers).for_each(|(cell, number)| cell.store(number, Ordering::Relaxed));
+    }
+
+    /// Returns the status at `log_time`, and whether the last compaction was due to a size limit.
+    pub(super) fn get(&self, log_time: LogTime) -> (HistoryStatus, bool) {
+        let [is_on, compacted, revision, changes, bytes, bytes_max, since, is_trimmed] =
+            self.0.each_ref().map(|cell| cell.load(Ordering::Relaxed));
+        let mut status = HistoryStatus::default();
+        (status.is_on, status.compacted, status.revision) = (is_on == 1, Index(compacted), Index(revision));
+        (status.changes, status.bytes, status.bytes_max) = (changes, bytes, bytes_max);
+        status.seconds = is_on * Bounds { since: since as u32, ..Bounds::default() }.seconds_at(log_time);
+        (status, is_trimmed == 1)
+    }
+
+    /// Returns a warning if the size limit leaves little history.
+    pub(super) fn finding(&self, log_time: LogTime) -> Option<Finding> {
+        let (HistoryStatus { seconds, .. }, is_trimmed) = self.get(log_time);
+        (is_trimmed && seconds < limits::HISTORY_SHORT_SECONDS).then(|| {
+            Finding::new(
+                Kind::HistoryShort,
+                format!("the history is at its size limit and reaches back only {seconds} s"),
+            )
+        })
+    }
+}

@@ -1,0 +1,92 @@
+//! Transactions without writes, which are executed as reads (C-86).
+//!
+//! Most finish in one step on the pinned state. One that visits more keys starts again on a read view, and continues over several iterations.
+
+use protocol::command::Command;
+use protocol::reply::{Effect, Reason};
+use protocol::request::ViewId;
+use protocol::transaction::Transaction;
+
+use super::{Refusal, Respond, Response, Service, Tag};
+use crate::kv::{self, Outcome, Paused, Pinned, Walks};
+use crate::limits;
+use crate::replica::{Request, WriteResult};
+use crate::time::Time;
+
+#[derive(Debug)]
+pub(super) struct PendingTransaction {
+    /// The transaction, encoded as a command.
+    encoded: Vec<u8>,
+    pub(super) view: Option<ViewId>,
+    walks: Walks,
+}
+
+/// The next step of a read that may take several.
+pub(super) enum Continue {
+    Done,
+    OpenView,
+    NextIteration,
+}
+
+impl PendingTransaction {
+    pub(super) fn new(transaction: Transaction<'_>) -> PendingTransaction {
+        let mut encoded = Vec::new();
+        Command::Transaction(transaction).encode(&mut encoded);
+        PendingTransaction { encoded, view: None, walks: Walks::default() }
+    }
+
+    pub(super) fn command(&self) -> Command<'_> {
+        decode(&self.encoded)
+    }
+}
+
+impl Service {
+    pub(super) fn continue_transaction(
+        &mut self,
+        (tag, deadline): (Tag, Time),
+        pending: &mut PendingTransaction,
+        pinned: &Pinned<'_>,
+        respond: Respond<'_>,
+    ) -> Continue {
+        if pending.view.is_some() && deadline <= self.now {
+            respond(
+                tag,
+                Response::Refused(Refusal::not_now(Reason::Deadline, "the deadline passed before all keys were read")),
+            );
+            return Continue::Done;
+        }
+        let Command::Transaction(transaction) = decode(&pending.encoded) else {
+            unreachable!("a transaction was encoded")
+        };
+        let mut allowance = limits::PAGE_VISITED_KEYS_MAX;
+        // A view that holds too many old versions is closed. The transaction then starts again.
+        let state = pending.view.map_or(Some(pinned.current()), |view| pinned.at_view(view));
+        let read = state.map(|state| {
+            let result =
+                kv::read(&transaction, (pinned, state), (&mut pending.walks, &mut self.counts), &mut allowance);
+            (result, state.revision())
+        });
+        self.scanned(limits::PAGE_VISITED_KEYS_MAX - allowance);
+        match (read, pending.view) {
+            (Some((Ok((Outcome::TransactionResult { held }, results)), revision)), _) => {
+                respond(tag, Response::Transaction { held, revision, results: &results, effect: Effect::None });
+            }
+            (Some((Ok((refused, _)), revision)), _) => {
+                respond(tag, Response::Written { result: WriteResult::Done(refused, revision), receipt: &[] });
+            }
+            (Some((Err(Paused), _)), Some(view)) => {
+                self.push_uncredited(Request::TouchView { view });
+                return Continue::NextIteration;
+            }
+            _ => {
+                (pending.view, pending.walks) = (None, Walks::default());
+                return Continue::OpenView;
+            }
+        }
+        Continue::Done
+    }
+}
+
+fn decode(encoded: &[u8]) -> Command<'_> {
+    Command::decode(encoded).expect("a valid transaction was encoded")
+}

@@ -1,0 +1,252 @@
+//! Builds batches of changes for watches. The changes come from the buffer of recent changes if it has them, and otherwise from the history.
+//! Both list the same changes in the same order, so a watch can move from one to the other at any point (C-88).
+
+use std::sync::Arc;
+
+use protocol::reply::{Item, Versioned};
+use protocol::watch::{Change, Happened, Part};
+use protocol::Index;
+
+use super::{Hit, WatchId, WatchedRange};
+use crate::kv::{LoggedChange, Pinned, RecordedChange};
+use crate::limits;
+use crate::replica::RecentChanges;
+use crate::service::{Events, Respond, Response};
+
+/// A point in the sequence of all changes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Cursor {
+    /// All changes up to this revision are before the cursor.
+    pub(super) revision: Index,
+    /// The number of changes of the next revision that are before the cursor. This is 0 unless that revision is too large for one batch.
+    skip: u64,
+}
+
+/// The places where changes are found.
+pub(super) struct Sources<'a> {
+    pub(super) recent: &'a RecentChanges,
+    pub(super) pinned: &'a Pinned<'a>,
+    /// The iteration's count of visited keys, to which visits to the history are added.
+    pub(super) scanned: &'a mut u64,
+}
+
+/// A batch of changes being encoded.
+#[derive(Debug, Default)]
+pub(super) struct EventBatch {
+    encoded: Vec<u8>,
+    count: usize,
+    /// The number of changes that were examined.
+    visited: u64,
+}
+
+/// The most recently built batch of changes. Watches of the same range at the same revision reuse it (C-47).
+#[derive(Debug, Default)]
+pub(super) struct SharedBatch {
+    batch: EventBatch,
+    /// Incremented whenever the batch is rebuilt.
+    serial: u64,
+    /// The batch's key range, and the point at which it begins.
+    of: Option<(Arc<WatchedRange>, Cursor)>,
+    end: Cursor,
+    /// Whether the batch reached its size limit, so that newer changes would not be added.
+    is_full: bool,
+}
+
+/// A change in one of the [`Sources`].
+trait Event {
+    fn revision(&self) -> Index;
+    fn key(&self) -> &[u8];
+    fn add_to(&self, batch: &mut EventBatch, range: &WatchedRange);
+}
+
+impl Cursor {
+    pub(super) fn after(revision: Index) -> Cursor {
+        Cursor { revision, skip: 0 }
+    }
+}
+
+impl SharedBatch {
+    /// Builds the batch that begins at `from`, unless it is already cached. Returns its end, or `None` if its changes are no longer known.
+    pub(super) fn gather(
+        &mut self,
+        range: &Arc<WatchedRange>,
+        from: Cursor,
+        hit: Option<Hit>,
+        sources: &mut Sources<'_>,
+    ) -> Option<Cursor> {
+        let is_alike = self.of.as_ref().is_some_and(|(own, begin)| *begin == from && own == range);
+        if !is_alike || !self.is_full && self.end.revision != sources.recent.up_to() {
+            (self.serial, self.of) = (self.serial + 1, None);
+            self.batch.clear();
+            self.end = self.batch.gather(range, from, hit, sources, |_, _| true)?;
+            self.is_full = self.batch.is_full() && self.end.revision < sources.recent.up_to();
+            self.of = Some((Arc::clone(range), from));
+        }
+        Some(self.end)
+    }
+
+    pub(super) fn send(&self, id: WatchId, respond: Respond<'_>) {
+        // A batch that ends inside a revision completes nothing.
+        let part = if self.end.skip == 0 { Part::Changes } else { Part::More };
+        if part == Part::Changes || !self.batch.is_empty() {
+            let events = self.batch.events(part, self.end.revision);
+            respond(id.tag, Response::Events(Events { serial: Some(self.serial), ..events }));
+        }
+    }
+
+    /// Forgets the batch and frees its memory. Serial numbers are never used twice.
+    pub(super) fn reset(&mut self) {
+        *self = SharedBatch { serial: self.serial, ..SharedBatch::default() };
+    }
+}
+
+impl EventBatch {
+    /// Adds the wanted changes of the range, starting at `from`. Returns the end of the batch, or `None` if the changes are no longer known. With a
+    /// `hit`, no change outside of it concerns the range.
+    pub(super) fn gather(
+        &mut self,
+        range: &WatchedRange,
+        from: Cursor,
+        hit: Option<Hit>,
+        sources: &mut Sources<'_>,
+        wants: impl Fn(&[u8], Index) -> bool,
+    ) -> Option<Cursor> {
+        let (recent, after) = (sources.recent, from.revision);
+        let mut up_to = recent.up_to();
+        if after >= up_to {
+            return Some(from);
+        }
+        let stopped_at = if range.with_previous || !recent.goes_back_to(after) {
+            let history = sabotage!(HistoryUnusedByWatches, sources.pinned.history(), None)?;
+            // The changes at the compaction revision have no previous values.
+            if range.with_previous && after < history.bounds().compacted {
+                return None;
+            }
+            up_to = up_to.min(sources.pinned.applied());
+            let stopped_at = self.fill(history.changes_after(after, from.skip, up_to)?, from, range, wants);
+            *sources.scanned += self.visited;
+            crate::mark!("service: watch served from the history");
+            stopped_at
+        } else if let Some(Hit { block, first, last }) = hit {
+            let block = recent.blocks_after(after).take(1).filter(|changes| changes.up_to() == block);
+            // A cursor counts changes from the start of their revision.
+            let changes = block.flat_map(|changes| {
+                (changes.first_after(changes.at(first).revision.previous())..=last).map(|place| changes.at(place))
+            });
+            self.fill(changes, from, range, wants)
+        } else {
+            // One revision is never spread over two blocks.
+            let mut skip = from.skip as usize;
+            let changes = recent.blocks_after(after).flat_map(|changes| {
+                (changes.first_after(after) + std::mem::take(&mut skip)..changes.len()).map(|place| changes.at(place))
+            });
+            self.fill(changes, from, range, wants)
+        };
+        Some(stopped_at.unwrap_or(if up_to > after { Cursor::after(up_to) } else { from }))
+    }
+
+    /// Adds changes until the batch is full, and then returns the point reached. A revision is split only if it is very large (C-45).
+    fn fill(
+        &mut self,
+        changes: impl Iterator<Item = impl Event>,
+        from: Cursor,
+        range: &WatchedRange,
+        wants: impl Fn(&[u8], Index) -> bool,
+    ) -> Option<Cursor> {
+        // `cursor` is before `change`. The other two are the batch's totals at the start of the cursor's next revision.
+        let (mut cursor, mut visited, mut bytes) = (from, 0, 0);
+        for change in changes {
+            if change.revision() > cursor.revision.next() {
+                (cursor, visited, bytes) =
+                    (Cursor::after(change.revision().previous()), self.visited, self.encoded.len());
+            }
+            let is_too_large = self.visited - visited >= limits::PAGE_VISITED_KEYS_MAX
+                || self.encoded.len() - bytes >= limits::WATCH_REVISION_BYTES_MAX;
+            if is_too_large || cursor.skip == 0 && self.is_full() {
+                return Some(cursor);
+            }
+            (cursor.skip, self.visited) = (cursor.skip + 1, self.visited + 1);
+            if range.has(change.key()) && wants(change.key(), change.revision()) {
+                change.add_to(self, range);
+            }
+        }
+        None
+    }
+
+    /// Adds a current key of the range, unless the page is full.
+    pub(super) fn push_item(&mut self, item: &Item<'_>, keys_only: bool) -> bool {
+        let fits = self.encoded.len() < limits::PAGE_BYTES_MAX;
+        if fits {
+            self.push(item.key, Happened::Written(shown(item.versioned, keys_only)));
+        }
+        fits
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    pub(super) fn send(&self, id: WatchId, part: Part, revision: Index, respond: Respond<'_>) {
+        respond(id.tag, Response::Events(self.events(part, revision)));
+    }
+
+    fn is_full(&self) -> bool {
+        self.encoded.len() >= limits::WATCH_FRAME_BYTES || self.visited >= limits::PAGE_VISITED_KEYS_MAX
+    }
+
+    fn clear(&mut self) {
+        (self.count, self.visited) = (0, 0);
+        self.encoded.clear();
+        self.encoded.shrink_to(limits::WATCH_BUFFER_BYTES_KEPT);
+    }
+
+    fn push(&mut self, key: &[u8], what: Happened<'_>) {
+        Change { key, what }.encode(&mut self.encoded);
+        self.count += 1;
+    }
+
+    fn events(&self, part: Part, revision: Index) -> Events<'_> {
+        Events { revision, part, count: self.count, changes: &self.encoded, serial: None }
+    }
+}
+
+impl Event for RecordedChange<'_> {
+    fn revision(&self) -> Index {
+        self.revision
+    }
+
+    fn key(&self) -> &[u8] {
+        self.key
+    }
+
+    fn add_to(&self, batch: &mut EventBatch, range: &WatchedRange) {
+        self.encode(range.keys_only, &mut batch.encoded);
+        batch.count += 1;
+    }
+}
+
+impl Event for LoggedChange<'_> {
+    fn revision(&self) -> Index {
+        self.revision
+    }
+
+    fn key(&self) -> &[u8] {
+        LoggedChange::key(self)
+    }
+
+    fn add_to(&self, batch: &mut EventBatch, range: &WatchedRange) {
+        if let Some(previous) = range.with_previous.then(|| self.previous()).flatten() {
+            batch.push(&[], Happened::Previous(shown(previous.versioned, range.keys_only)));
+        }
+        match self.what() {
+            Happened::Written(versioned) => {
+                batch.push(self.key(), Happened::Written(shown(versioned, range.keys_only)))
+            }
+            removal => batch.push(self.key(), removal),
+        }
+    }
+}
+
+fn shown(versioned: Versioned<'_>, keys_only: bool) -> Versioned<'_> {
+    Versioned { value: if keys_only { &[] } else { versioned.value }, ..versioned }
+}
