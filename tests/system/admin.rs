@@ -115,7 +115,7 @@ fn the_pages_report_a_healthy_cluster() {
     let page = get(&cluster, leader, "/metrics").1;
     assert_eq!(sample(&page, "raftkv_is_leader"), Some(1.0));
     let build = page.lines().find(|line| line.starts_with("raftkv_build_info{")).expect("it names its build");
-    for label in ["{version=\"", ",commit=\"", ",protocol=\"1\"", ",log=\"1\"", ",meta=\"2\"", ",snapshot=\"4\""] {
+    for label in ["{version=\"", ",commit=\"", ",protocol=\"1\"", ",log=\"1\"", ",meta=\"2\"", ",snapshot=\"5\""] {
         assert!(build.contains(label), "{build}");
     }
     assert_eq!(sample(&page, "raftkv_ready"), Some(1.0));
@@ -145,7 +145,7 @@ fn status_is_what_the_command_line_shows_for_one_node() {
     assert_eq!(keys(&page), keys(&shown));
     assert_eq!(keys(&page["counters"]), keys(&shown["counters"]));
     assert_eq!(page["schema"], 1, "its number rises only when a field leaves or changes its meaning");
-    assert_eq!(page["formats"]["snapshot"], 4);
+    assert_eq!(page["formats"]["snapshot"], 5);
     for key in ["schema", "id", "role", "address", "cluster", "leader", "connected", "name", "version", "commit"] {
         assert_eq!(page[key], shown[key], "{key}");
     }

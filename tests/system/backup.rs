@@ -211,6 +211,26 @@ fn a_backup_under_load_becomes_a_cluster_with_the_state_of_its_revision_c42() {
 }
 
 #[test]
+fn the_history_of_a_restored_cluster_begins_at_its_first_revision_c80() {
+    let old = Cluster::start("backup-history", 1);
+    json(&old.cli(&["history", "on", "-o", "json"]));
+    let written = json(&old.cli(&["put", "k", "old", "-o", "json"]))["revision"].to_string();
+    json(&old.cli(&["update", "k", "new", "-o", "json"]));
+    let (file, revision) = save(&old, "backup.snap");
+
+    let new = restored("backup-history-new", 1, &file);
+    let history = json(&new.cli(&["history", "status", "-o", "json"]));
+    let first = history["compaction_revision"].as_u64().expect("a revision");
+    assert!(
+        history["on"] == true && history["store_revision"] == first && first > revision + 1_000_000_000_000,
+        "{history}"
+    );
+    assert_eq!(text(&new.cli(&["get", "k", "--at", &first.to_string()]).stdout), "new");
+    let refused = new.cli(&["get", "k", "--at", &written]);
+    assert!(text(&refused.stderr).contains("compacted"), "{}", text(&refused.stderr));
+}
+
+#[test]
 fn a_second_restore_of_one_backup_is_another_cluster_with_later_revisions_c42() {
     let old = Cluster::start("backup-twice", 1);
     assert!(old.cli(&["put", "a", "1"]).status.success());

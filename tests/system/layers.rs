@@ -162,7 +162,7 @@ fn sources() -> Vec<(String, PathBuf)> {
     sources.retain(|(_, file)| {
         let below = file.strip_prefix(root()).expect("listed below the root").to_string_lossy().into_owned();
         let stem = file.file_stem().expect("a file has a name").to_string_lossy().into_owned();
-        !(stem == "tests" || stem.ends_with("_tests") || below.contains("/tests/") || below.contains("/benches/"))
+        !(stem == "tests" || stem.ends_with("_tests") || below.contains("tests/") || below.contains("/benches/"))
     });
     sources
 }

@@ -17,6 +17,7 @@ mod exactly_once;
 mod explain;
 mod full_disk;
 mod harness;
+mod history;
 mod hostile;
 mod input;
 mod jobs;

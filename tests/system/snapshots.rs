@@ -18,14 +18,14 @@ use crate::harness::{raftkv, Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(60);
 /// Flags that prevent automatic snapshots.
-const BY_HAND: [&str; 2] = ["--snapshot-log-bytes", "1GiB"];
+pub const BY_HAND: [&str; 2] = ["--snapshot-log-bytes", "1GiB"];
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
 /// Starts a cluster with these flags and small segments, so that the log is compacted soon.
-fn cluster(name: &str, size: usize, flags: &[&str]) -> Cluster {
+pub fn cluster(name: &str, size: usize, flags: &[&str]) -> Cluster {
     let small = ["--segment-bytes", "80KiB", "--value-bytes-max", "4KiB"];
     let flags = small.iter().chain(flags).map(|flag| (*flag).to_owned()).collect();
     let mut cluster = Cluster::prepare(name, size, Setup { flags, ..Setup::default() });
@@ -59,7 +59,7 @@ fn is_cut_off(cluster: &Cluster, node: usize) -> bool {
     !names(&cluster.data(node)).contains(&"log-0000000000000001".to_owned())
 }
 
-fn counter(cluster: &Cluster, node: usize, name: &str) -> u64 {
+pub fn counter(cluster: &Cluster, node: usize, name: &str) -> u64 {
     let status = cluster.status();
     let status = status.iter().find(|status| status["id"].as_u64() == Some(node as u64));
     status.and_then(|status| status["counters"][name].as_u64()).unwrap_or(0)
@@ -78,7 +78,7 @@ fn fill(cluster: &Cluster, keys: u32) {
 
 /// Takes snapshots on these nodes until they stop retaining entries for the node that is down, so that their logs start after its
 /// last entry. The final snapshot has two megabytes.
-fn cut_off(cluster: &Cluster, nodes: &[usize]) {
+pub fn cut_off(cluster: &Cluster, nodes: &[usize]) {
     wait_for(LONG, "the logs are cut off", || {
         fill(cluster, 25);
         for node in nodes {

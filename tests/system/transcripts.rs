@@ -186,6 +186,11 @@ fn errors_of_a_cluster() {
     transcript("errors.txt", Some(&cluster), &[0]);
 }
 
+#[test]
+fn history_and_ranges() {
+    transcript("history.txt", Some(&Cluster::start("transcripts-history", 1)), &[0]);
+}
+
 /// A follower's errors name the leader. Without a majority there is no leader.
 #[test]
 fn errors_of_a_node_that_does_not_lead() {

@@ -165,8 +165,16 @@ fn users_leases_deadlines_and_redis_data_survive_an_upgrade_under_load() {
         succeed(new, &cluster, &format!("session close {lease}"));
         assert_eq!(run(new, &cluster, &format!("get {name}/owned")).0, Some(3), "the key ends with its lease");
     }
+    // History begins with the keys that the older release wrote. That release refuses the data from then on.
+    succeed(new, &cluster, "history on");
+    succeed(new, &cluster, "update log/expires changed");
+    let versions = succeed(new, &cluster, "history show log/expires");
+    assert!(versions.contains("updated  changed") && versions.contains("created  v"), "{versions}");
     load.finish().check(&cluster);
     succeed(new, &cluster, "verify");
+    cluster.kill(0);
+    start_with_redis(&mut cluster, 0, old);
+    assert_eq!(cluster.wait_exit(0, LONG), Some(78));
 }
 
 #[test]

@@ -12,6 +12,7 @@ use protocol::{Sequence, SessionId};
 
 use crate::access::AccessArgs;
 use crate::certificate::CertificateArgs;
+use crate::history::HistoryVerb;
 use crate::user::UserVerb;
 use crate::{examples, lease};
 
@@ -129,12 +130,21 @@ pub enum ClientCommand {
     Get {
         #[arg(help = KEY, allow_negative_numbers = true)]
         key: String,
+        /// Read the key as it was at this revision (see `raftkv history`)
+        #[arg(long, value_name = "REVISION")]
+        at: Option<u64>,
     },
-    /// Remove a key
+    /// Remove a key, or all keys with a prefix
     #[command(before_help = examples::REMOVE)]
     Remove {
-        #[arg(help = KEY, allow_negative_numbers = true)]
-        key: String,
+        #[arg(help = KEY, allow_negative_numbers = true, required_unless_present = "prefix")]
+        key: Option<String>,
+        /// Remove all keys with this prefix, atomically
+        #[arg(long, value_name = "PREFIX", conflicts_with_all = ["key", "revision"], allow_negative_numbers = true)]
+        prefix: Option<String>,
+        /// With --prefix: count the keys without removing them
+        #[arg(long, requires = "prefix", conflicts_with = "key")]
+        dry_run: bool,
         /// Remove the key only if it is at this revision (see `get -o json`)
         #[arg(long, value_name = "N")]
         revision: Option<u64>,
@@ -183,6 +193,9 @@ pub enum ClientCommand {
     /// Print changes to keys as they happen, or run a command on changes
     #[command(before_help = examples::WATCH)]
     Watch(WatchArgs),
+    /// Show a key's earlier values, or turn history on, off or compact it
+    #[command(subcommand, before_help = examples::HISTORY)]
+    History(HistoryVerb),
     /// Run a command while holding a lock
     #[command(before_help = examples::LOCK)]
     Lock(LockArgs),
@@ -290,6 +303,9 @@ pub struct WatchArgs {
     /// Omit the values
     #[arg(long)]
     pub keys_only: bool,
+    /// Also show the value that each change replaces (needs `raftkv history on`)
+    #[arg(long)]
+    pub previous: bool,
     /// Command to run for the existing keys and again after changes; receives JSON lines on standard input
     #[arg(last = true, value_name = "COMMAND")]
     pub command: Vec<OsString>,
@@ -425,6 +441,9 @@ pub struct ScanArgs {
     /// Show only the number of keys
     #[arg(long, conflicts_with = "keys_only")]
     pub count: bool,
+    /// Read the state as it was at this revision (see `raftkv history`)
+    #[arg(long, value_name = "REVISION")]
+    pub at: Option<u64>,
 }
 
 #[derive(Args, Clone, Debug)]
@@ -444,6 +463,9 @@ pub struct ExportArgs {
     /// Export the first endpoint's local state, which may be stale; prints its applied index to standard error
     #[arg(long)]
     pub local: bool,
+    /// Read the state as it was at this revision (see `raftkv history`)
+    #[arg(long, value_name = "REVISION", conflicts_with = "local")]
+    pub at: Option<u64>,
 }
 
 #[derive(Subcommand, Clone, Debug, PartialEq, Eq)]

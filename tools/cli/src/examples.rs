@@ -19,12 +19,47 @@ pub(crate) const GET: &str = "\
 Examples:
   raftkv get hello                   exit code 3 if there is no such key
   raftkv get photo > photo.jpg       a pipe or a file gets exactly the bytes
-  raftkv get -o json hello           with revisions, version and time to live";
+  raftkv get -o json hello           with revisions, version and time to live
+  raftkv get hello --at 42           the value at revision 42; needs history";
 
 pub(crate) const REMOVE: &str = "\
 Examples:
   raftkv remove hello                exit code 3 if there is no such key
-  raftkv remove hello --revision 42  exit code 4 if its revision is not 42";
+  raftkv remove hello --revision 42  exit code 4 if its revision is not 42
+  raftkv remove --prefix tmp/ --dry-run
+                                     count the keys that begin with tmp/
+  raftkv remove --prefix tmp/        remove them all at one revision";
+
+pub(crate) const HISTORY: &str = "\
+Examples:
+  raftkv history on                  keep the changes from now on
+  raftkv history show hello          each value of a key, with its revision
+  raftkv get hello --at 42           also: scan --at, export --at
+  raftkv history status              how far back the history reaches
+  raftkv history compact 42          discard everything before revision 42";
+
+pub(crate) const HISTORY_SHOW: &str = "\
+Examples:
+  raftkv history show hello          each value of a key, with its revision
+  raftkv history show hello --limit 2
+                                     the current and the previous value";
+
+pub(crate) const HISTORY_STATUS: &str = "\
+Examples:
+  raftkv history status              the oldest revision, and the size";
+
+pub(crate) const HISTORY_ON: &str = "\
+Examples:
+  raftkv history on                  keep the changes from now on";
+
+pub(crate) const HISTORY_OFF: &str = "\
+Examples:
+  raftkv history off                 discard the history; the keys stay";
+
+pub(crate) const HISTORY_COMPACT: &str = "\
+Examples:
+  raftkv history compact 42          discard everything before revision 42
+  raftkv history compact --all       forget a secret that was removed";
 
 pub(crate) const TTL: &str = "\
 Examples:
@@ -46,7 +81,10 @@ Conditions: exists, revision, create_revision, version, value or lease.
   They test equality unless \"is\" is \"!=\", \"<\", \"<=\", \">\" or \">=\".
 Steps: get, put, update, remove, cas (revision), increment (by), keep (only
   changes the expiry). \"ttl\" or \"lease\" sets when the key expires;
-  \"optional\":true continues if the step is refused.";
+  \"optional\":true continues if the step is refused.
+Ranges: the steps scan (limit, at, keys_only, count_only) and remove_range, and
+  any condition, can have \"prefix\", or \"from\" and \"to\", instead of \"key\".
+A step with its own \"if\", \"then\" or \"else\" is a nested transaction.";
 
 pub(crate) const WATCH: &str = "\
 Examples:

@@ -6,7 +6,7 @@ use std::os::fd::AsFd as _;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use client::{Client, Error, ScanOptions};
+use client::{Client, Error, Index, ScanOptions};
 use protocol::reply::NodeStatus;
 use protocol::request::ReadMode;
 use serde_json::json;
@@ -31,7 +31,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ExportArgs
         options.read_mode = ReadMode::Local;
         options.only = Some(address);
     }
-    let (count, revision) = write_all(client, options, globals)?;
+    let (count, revision) = write_all(client, options, arguments.at.map(Index), globals)?;
     if count == 0 {
         note_pattern(globals, arguments.prefix.as_deref());
     }
@@ -62,11 +62,19 @@ pub(crate) fn caught_up(client: &mut Client, address: &str, timeout: Duration) -
 }
 
 /// Writes all keys to standard output. Returns the number of keys and the revision of the scan.
-fn write_all(client: &mut Client, options: ScanOptions, globals: &Globals) -> Result<(u64, u64), Report> {
+fn write_all(
+    client: &mut Client,
+    options: ScanOptions,
+    at: Option<Index>,
+    globals: &Globals,
+) -> Result<(u64, u64), Report> {
     let mut progress = Progress::new(None);
     let mut out = BufWriter::with_capacity(1 << 20, io::stdout().lock());
     let (mut count, mut bytes) = (0, 0);
     let mut scan = client.scan(options).map_err(|error| Report::of(&error, "export"))?.with_expiry();
+    if let Some(revision) = at {
+        scan = scan.at(revision);
+    }
     while let Some(item) = scan.next() {
         let item = match item {
             Ok(item) => item,

@@ -5,7 +5,7 @@ use std::io::{BufWriter, Write as _};
 use std::process::{ExitCode, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use client::{Event, Index, Removal, Start, Watch, WatchOptions};
+use client::{Entry, Event, Index, Removal, Start, Watch, WatchOptions};
 use protocol::reply::Effect;
 use serde_json::{json, Value};
 
@@ -40,6 +40,7 @@ pub(crate) fn run(globals: &Globals, arguments: &WatchArgs) -> Result<ExitCode, 
     };
     let mut options = WatchOptions::default();
     (options.from, options.to, options.start, options.keys_only) = (from, to, start, arguments.keys_only);
+    options.with_previous = arguments.previous;
     let access = globals.access.load()?;
     let watch = Watch::with_access(endpoints.clone(), options.clone(), access.clone());
     let mut events = Events {
@@ -50,6 +51,7 @@ pub(crate) fn run(globals: &Globals, arguments: &WatchArgs) -> Result<ExitCode, 
         last_event_at: Instant::now(),
         is_reported: false,
         has_begun: false,
+        previous: None,
         globals,
     };
     if has_command {
@@ -62,8 +64,8 @@ pub(crate) fn run(globals: &Globals, arguments: &WatchArgs) -> Result<ExitCode, 
         after_reset = matches!(event, Event::Reset) || after_reset && !matches!(event, Event::Complete(_));
         if !is_quiet {
             output::line(&match globals.output {
-                Output::Text => line(&event),
-                Output::Json => object(&event).to_string(),
+                Output::Text => line(&event, events.previous.as_ref()),
+                Output::Json => object(&event, events.previous.as_ref()).to_string(),
             })?;
         }
     }
@@ -80,13 +82,15 @@ struct Events<'a> {
     /// Whether the current outage has been reported.
     is_reported: bool,
     has_begun: bool,
+    /// The value that the last returned event has replaced, with `--previous`.
+    previous: Option<Entry>,
     globals: &'a Globals,
 }
 
 impl Events<'_> {
     fn next(&mut self) -> Result<Event, Report> {
         loop {
-            match self.watch.next(POLL_TIMEOUT) {
+            match self.poll(POLL_TIMEOUT) {
                 Ok(Some(event)) => {
                     if self.is_reported {
                         eprintln!("the watch has resumed");
@@ -112,9 +116,21 @@ impl Events<'_> {
 
     /// Returns an event that has already arrived, unless `until` has passed. Errors are left for the next call of [`Events::next`].
     fn next_at_once(&mut self, until: Instant) -> Option<Event> {
-        let event = (Instant::now() < until).then(|| self.watch.next(BACKLOG_GAP))?.ok()??;
+        let event = (Instant::now() < until).then(|| self.poll(BACKLOG_GAP))?.ok()??;
         self.last_event_at = Instant::now();
         Some(event)
+    }
+
+    /// Returns the next event other than a previous value. A previous value arrives in the same frame as its change.
+    fn poll(&mut self, timeout: Duration) -> Result<Option<Event>, client::Error> {
+        self.previous = None;
+        match self.watch.next(timeout)? {
+            Some(Event::Previous(entry)) => {
+                self.previous = Some(entry);
+                self.watch.next(timeout)
+            }
+            event => Ok(event),
+        }
     }
 
     /// Restarts the watch, beginning with all existing keys.
@@ -144,7 +160,7 @@ fn run_each(events: &mut Events<'_>, command: &[OsString]) -> Result<ExitCode, R
                     if *change == Event::Reset {
                         lines.clear();
                     }
-                    lines.push(object(change).to_string());
+                    lines.push(object(change, events.previous.as_ref()).to_string());
                     event = events.next()?;
                 }
             }
@@ -188,17 +204,21 @@ fn run_once(launcher: &Launcher<'_>, lines: Vec<String>) -> Result<ExitStatus, R
     Ok(status)
 }
 
-fn line(event: &Event) -> String {
-    match event {
+fn line(event: &Event, previous: Option<&Entry>) -> String {
+    let line = match event {
         Event::Reset => "reset: all keys follow".to_owned(),
         Event::Written { key, entry } => format!("+ {}", records::show_row(key, &entry.value)),
         Event::Removed { key, why, .. } => format!("- {}{}", text::show(key), reason(*why)),
         Event::Complete(revision) => format!("complete up to revision {revision}"),
         _ => String::new(),
+    };
+    match previous {
+        Some(previous) => format!("{line}\n  was {} (revision {})", text::show(&previous.value), previous.revision),
+        None => line,
     }
 }
 
-fn reason(why: Removal) -> &'static str {
+pub(crate) fn reason(why: Removal) -> &'static str {
     match why {
         Removal::Expired => " (expired)",
         Removal::OwnerEnded => " (its lease expired or was closed)",
@@ -206,22 +226,29 @@ fn reason(why: Removal) -> &'static str {
     }
 }
 
-fn object(event: &Event) -> Value {
-    match event {
+/// Returns the name of a removal's cause in JSON.
+pub(crate) fn cause(why: Removal) -> &'static str {
+    match why {
+        Removal::Expired => "expired",
+        Removal::OwnerEnded => "owner_ended",
+        _ => "removed",
+    }
+}
+
+fn object(event: &Event, previous: Option<&Entry>) -> Value {
+    let mut object = match event {
         Event::Reset => json!({ "event": "reset" }),
-        Event::Written { key, entry } => json!({
-            "event": "written", "key": json::from_bytes(key), "value": json::from_bytes(&entry.value),
-            "revision": entry.revision.0, "create_revision": entry.create_revision.0, "version": entry.version,
-        }),
+        Event::Written { key, entry } => {
+            json::with_entry(json!({ "event": "written", "key": json::from_bytes(key) }), entry)
+        }
         Event::Removed { key, revision, why } => {
-            let why = match why {
-                Removal::Expired => "expired",
-                Removal::OwnerEnded => "owner_ended",
-                _ => "removed",
-            };
-            json!({ "event": "removed", "key": json::from_bytes(key), "revision": revision.0, "why": why })
+            json!({ "event": "removed", "key": json::from_bytes(key), "revision": revision.0, "why": cause(*why) })
         }
         Event::Complete(revision) => json!({ "event": "complete", "revision": revision.0 }),
         _ => Value::Null,
+    };
+    if let Some(previous) = previous {
+        object["previous"] = json::with_entry(json!({}), previous);
     }
+    object
 }

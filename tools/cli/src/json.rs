@@ -14,6 +14,15 @@ pub(crate) fn from_bytes(bytes: &[u8]) -> Value {
     }
 }
 
+/// Adds a key's value, revisions and version to a JSON object.
+pub(crate) fn with_entry(mut object: Value, entry: &client::Entry) -> Value {
+    object["value"] = from_bytes(&entry.value);
+    object["revision"] = entry.revision.0.into();
+    object["create_revision"] = entry.create_revision.0.into();
+    object["version"] = entry.version.into();
+    object
+}
+
 /// Decodes a JSON value produced by [`from_bytes`].
 pub(crate) fn to_bytes(value: &Value) -> Result<Vec<u8>, String> {
     if let Some(text) = value.as_str() {

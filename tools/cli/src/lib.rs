@@ -21,6 +21,7 @@ mod exit;
 mod explain;
 mod export;
 mod follow;
+mod history;
 mod import;
 mod json;
 mod lease;
@@ -52,7 +53,7 @@ mod watch;
 
 use std::time::Duration;
 
-use client::{Client, Settings, Ttl};
+use client::{Client, Index, Settings, Ttl};
 use protocol::reply::Effect;
 
 pub use args::{ClientCommand, Globals, Output};
@@ -155,16 +156,20 @@ fn ask(client: &mut Client, command: ClientCommand, globals: &Globals) -> Result
         ClientCommand::Update { key, value, lasts } => {
             verbs::write(client, globals, Verb::Update, &key, Some(&value), lasts.lasts())
         }
-        ClientCommand::Remove { key, revision: Some(revision) } => {
+        ClientCommand::Remove { key: None, prefix, dry_run, .. } => {
+            verbs::remove_prefix(client, globals, &prefix.unwrap_or_default(), dry_run)
+        }
+        ClientCommand::Remove { key: Some(key), revision: Some(revision), .. } => {
             verbs::remove_unchanged(client, globals, &key, revision)
         }
-        ClientCommand::Remove { key, revision: None } => {
+        ClientCommand::Remove { key: Some(key), revision: None, .. } => {
             verbs::write(client, globals, Verb::Remove, &key, None, Ttl::AsBefore)
         }
+        ClientCommand::History(verb) => history::run(client, globals, &verb),
         ClientCommand::Ttl { key, ttl } => ttl::ttl(client, globals, &key, ttl),
         ClientCommand::Transaction { file } => transaction::run(client, globals, file.as_deref()),
         ClientCommand::Lease(verb) => lease::run(client, globals, &verb),
-        ClientCommand::Get { key } => verbs::get(client, globals, &key),
+        ClientCommand::Get { key, at } => verbs::get(client, globals, &key, at.map(Index)),
         ClientCommand::Cas { key, revision, value } => verbs::cas(client, globals, &key, revision, &value),
         ClientCommand::Increment { key, by } => verbs::increment(client, globals, &key, by),
         ClientCommand::Batch { file } => batch::run(client, globals, file.as_deref()),

@@ -54,6 +54,15 @@ pub(crate) fn done(globals: &Globals, text: &str, object: &Value) -> Result<Exit
     Ok(ExitCode::from(crate::exit::DONE))
 }
 
+/// Ends a command that changed nothing: prints `text`, or `object` with `-o json`, and returns the exit code.
+pub(crate) fn show(globals: &Globals, text: &str, object: &Value) -> Result<ExitCode, Report> {
+    match globals.output {
+        Output::Text => line(text)?,
+        Output::Json => line(&object.to_string())?,
+    }
+    Ok(ExitCode::from(crate::exit::DONE))
+}
+
 /// Writes one line and returns any I/O error to the caller.
 pub(crate) fn try_line(text: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();

@@ -249,7 +249,7 @@ fn hint(error: &Error) -> String {
         (_, Reason::OwnerEnded) => "`raftkv lease open` opens a new lease",
         (_, Reason::OwnsTooMany) => "a lease can have at most 1,024 keys: open another lease",
         (_, Reason::CannotLead) => "`raftkv status` shows each node's state and the current leader",
-        (_, Reason::UnknownKind) => "that node's version does not support the request: upgrade it, or name a newer node in --endpoints",
+        (_, Reason::UnknownKind | Reason::Unsupported) => "that node's version does not support the request: upgrade it, or name a newer node in --endpoints",
         (_, Reason::Overload) => "try again later, or with fewer concurrent requests",
         (_, Reason::NoSpace) => "`raftkv status` shows which node is full: free disk space there, or remove keys",
         (_, Reason::KeyTooLarge) => "a key has at most 4 KiB, or the server's key-bytes-max if lower",
@@ -260,6 +260,8 @@ fn hint(error: &Error) -> String {
             "a value has at most 1 MiB, or the server's value-bytes-max if lower: split it"
         }
         (_, Reason::EmptyKey) => "a key must have at least one byte",
+        (_, Reason::HistoryOff) => "`raftkv history on` keeps the changes from then on",
+        (_, Reason::Compacted | Reason::FutureRevision) => "`raftkv history status` shows which revisions can be read",
         (Status::ViewExpired, _) => "the scan was not finished in time: start it again",
         _ if error.cause == Cause::Unreachable => {
             "is a cluster running? `raftkv dev` starts a local one; --endpoints or RAFTKV_ENDPOINTS selects another"

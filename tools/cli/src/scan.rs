@@ -3,7 +3,7 @@
 use std::io::{BufWriter, Write};
 use std::process::ExitCode;
 
-use client::{Client, ScanOptions};
+use client::{Client, Index, ScanOptions};
 use serde_json::json;
 
 use crate::args::{Globals, Output, ScanArgs};
@@ -56,7 +56,11 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ScanArgs) 
         return Ok(ExitCode::from(exit::DONE));
     }
     if arguments.count {
-        let (count, revision) = client.count(&options).map_err(|error| Report::of(&error, "scan"))?;
+        let counted = match arguments.at.map(Index) {
+            Some(revision) => client.count_at(&options, revision).map(|count| (count, revision)),
+            None => client.count(&options),
+        };
+        let (count, revision) = counted.map_err(|error| Report::of(&error, "scan"))?;
         let count = if options.limit == 0 { count } else { count.min(options.limit) };
         let shown = match globals.output {
             Output::Text => count.to_string(),
@@ -68,6 +72,9 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ScanArgs) 
     let keys_only = options.keys_only;
     let mut out = BufWriter::new(std::io::stdout().lock());
     let mut scan = client.scan(options).map_err(|error| Report::of(&error, "scan"))?;
+    if let Some(revision) = arguments.at {
+        scan = scan.at(Index(revision));
+    }
     if globals.output == Output::Json && !keys_only {
         scan = scan.with_expiry();
     }
@@ -87,13 +94,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ScanArgs) 
             (Output::Text, false) => records::show_row(&item.key, &item.entry.value),
             (Output::Json, true) => json!({ "key": json::from_bytes(&item.key) }).to_string(),
             (Output::Json, false) => ttl::with_expiry_fields(
-                json!({
-                    "key": json::from_bytes(&item.key),
-                    "value": json::from_bytes(&item.entry.value),
-                    "revision": item.entry.revision.0,
-                    "create_revision": item.entry.create_revision.0,
-                    "version": item.entry.version,
-                }),
+                json::with_entry(json!({ "key": json::from_bytes(&item.key) }), &item.entry),
                 scan.last_expiry(),
             )
             .to_string(),

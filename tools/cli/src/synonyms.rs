@@ -21,6 +21,7 @@ const SYNONYMS: &[(&str, &[&str])] = &[
     ("status", &["health", "info", "members", "nodes", "cluster", "ping", "endpoint", "alarm"]),
     ("transaction", &["txn"]),
     ("watch", &["follow", "subscribe", "tail"]),
+    ("history", &["compact", "compaction", "versions", "undo", "revisions"]),
     ("lock", &["mutex"]),
     ("elect", &["election", "campaign"]),
     ("ttl", &["expire"]),

@@ -1,9 +1,9 @@
-//! The single-key commands: `put`, `update`, `get`, `remove`, `cas` and `increment`.
+//! The single-key commands: `put`, `update`, `get`, `remove`, `cas` and `increment`. `remove` can also take a prefix.
 
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
-use client::{Client, Error, Operation, Ttl, Written};
+use client::{Client, Error, Operation, ScanOptions, Ttl, Written};
 use protocol::reply::{Reason, Status};
 use protocol::Index;
 use serde_json::json;
@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::args::{Globals, Output};
 use crate::report::Report;
 use crate::text::Key;
-use crate::{exit, json, output, text, ttl};
+use crate::{exit, json, output, scan, text, ttl};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Verb {
@@ -70,6 +70,42 @@ pub(crate) fn remove_unchanged(
     show_written(globals, "removed", &key, Written { created: false, revision })
 }
 
+/// Removes all keys with a prefix at one revision, or only counts them.
+pub(crate) fn remove_prefix(
+    client: &mut Client,
+    globals: &Globals,
+    typed: &str,
+    dry_run: bool,
+) -> Result<ExitCode, Report> {
+    let prefix = text::parse_key(typed).map_err(Report::usage)?.bytes;
+    if prefix.is_empty() {
+        let hint = "to remove all keys on purpose, use a \"remove_range\" step in `raftkv transaction`";
+        return Err(Report::usage("the prefix is empty, which would remove all keys").with_hint(hint));
+    }
+    let ((from, to), shown) = (scan::range(&prefix, None, None), text::show(&prefix));
+    let done = match dry_run {
+        true => client
+            .count(&ScanOptions { from, to, ..ScanOptions::default() })
+            .map(|(count, revision)| (Some(count), revision)),
+        false => client.remove_range(&from, &to),
+    };
+    let (count, revision) = done.map_err(|error| Report::of(&error, &text::name(&prefix)))?;
+    if count == Some(0) {
+        scan::note_pattern(globals, Some(typed));
+    }
+    let keys = count.map_or("all keys".to_owned(), |count| text::counted(count, "key"));
+    let (did, text) = match dry_run {
+        true => ("counted", format!("would remove {keys} with the prefix {shown}")),
+        false => ("removed", format!("removed {keys} with the prefix {shown} (revision {revision})")),
+    };
+    let object =
+        json!({ "ok": true, "did": did, "prefix": json::from_bytes(&prefix), "count": count, "revision": revision.0 });
+    if dry_run {
+        return output::show(globals, &text, &object);
+    }
+    output::done(globals, &text, &object)
+}
+
 pub(crate) fn cas(
     client: &mut Client,
     globals: &Globals,
@@ -100,18 +136,30 @@ fn show_written(globals: &Globals, did: &str, key: &[u8], written: Written) -> R
     output::done(globals, &format!("{did} {} (revision {})", text::show(key), written.revision), &object)
 }
 
-pub(crate) fn get(client: &mut Client, globals: &Globals, key: &str) -> Result<ExitCode, Report> {
+pub(crate) fn get(client: &mut Client, globals: &Globals, key: &str, at: Option<Index>) -> Result<ExitCode, Report> {
     let Key { bytes: mut key, as_given } = text::parse_key(key).map_err(Report::usage)?;
-    let mut entry = client.get(&key).map_err(|error| Report::of(&error, &text::name(&key)))?;
+    let mut get = |key: &[u8]| {
+        let entry = match at {
+            Some(revision) if !key.is_empty() => client.get_at(key, revision),
+            _ => client.get(key),
+        };
+        entry.map_err(|error| Report::of(&error, &text::name(key)))
+    };
+    let mut entry = get(&key)?;
     if let (None, Some(as_given)) = (&entry, as_given) {
-        entry = client.get(&as_given).map_err(|error| Report::of(&error, &text::name(&as_given)))?;
+        entry = get(&as_given)?;
         if entry.is_some() {
             key = as_given;
         }
     }
     let Some(entry) = entry else {
-        let what = format!("there is no key `{}`", text::name(&key));
-        let hint = "`raftkv scan` lists keys";
+        let (what, hint) = match at {
+            None => (format!("there is no key `{}`", text::name(&key)), "`raftkv scan` lists keys"),
+            Some(revision) => (
+                format!("there was no key `{}` at revision {revision}", text::name(&key)),
+                "`raftkv history show KEY` lists a key's versions",
+            ),
+        };
         return Err(Report::new("NOT_FOUND", exit::NOT_FOUND, what, hint));
     };
     match globals.output {
@@ -123,15 +171,9 @@ pub(crate) fn get(client: &mut Client, globals: &Globals, key: &str) -> Result<E
             output::check(written)?;
         }
         Output::Json => {
-            let object = json!({
-                "ok": true,
-                "key": json::from_bytes(&key),
-                "value": json::from_bytes(&entry.value),
-                "revision": entry.revision.0,
-                "create_revision": entry.create_revision.0,
-                "version": entry.version,
-            });
-            let end = match client.expiry_of(&key) {
+            let object = json::with_entry(json!({ "ok": true, "key": json::from_bytes(&key) }), &entry);
+            // The key's current expiry says nothing about a past version.
+            let end = match at.map_or_else(|| client.expiry_of(&key), |_| Ok(None)) {
                 // The node's version does not support key expiry.
                 Err(error) if error.reason == Reason::UnknownKind => None,
                 end => end.map_err(|error| Report::of(&error, &text::name(&key)))?,

@@ -97,6 +97,8 @@ pub struct Scan<'a> {
     last_expiry: Option<KeyExpiry>,
     handed: u64,
     revision: Option<Index>,
+    /// The past revision to read, if any.
+    at: Option<Index>,
     state: ScanState,
 }
 
@@ -119,6 +121,13 @@ impl Scan<'_> {
         self
     }
 
+    /// Reads the keys as they were at `revision`, which needs history. Call this before reading the first key. Any node can continue such a
+    /// scan. It fails with [`Reason::Compacted`] as soon as the history no longer has the revision.
+    pub fn at(mut self, revision: Index) -> Self {
+        self.at = (self.state == ScanState::First).then_some(revision);
+        self
+    }
+
     /// Returns the expiry of the most recently returned key. Returns `None` without [`Scan::with_expiry`], or if the server is too old to
     /// report expiries.
     pub fn last_expiry(&self) -> Option<KeyExpiry> {
@@ -137,21 +146,21 @@ impl Scan<'_> {
         };
         let call = Call { read_mode: self.options.read_mode, only: self.holder, ..Call::default() };
         let is_first = self.state == ScanState::First;
-        let request = if self.expiries.is_some() { Request::ScanWithExpiry(scan) } else { Request::Scan(scan) };
-        let page = self.client.fetch_page(request, call);
+        let page = self.client.fetch_page(scan, self.at, self.expiries.is_some(), call);
         if page.as_ref().is_err_and(|error| error.reason == Reason::Unsupported)
             && is_first
             && self.expiries.take().is_some()
         {
             return self.fetch();
         }
-        let page = page.map_err(|error| if is_first { error } else { error.of_next_page() })?;
+        let page = page.map_err(|error| if self.view.is_none() { error } else { error.of_next_page() })?;
         self.revision = Some(page.revision);
-        (self.view, self.holder) = (page.view, Some(self.client.pipeline.last_answered()));
+        self.view = page.view;
+        self.holder = page.view.map(|_| self.client.pipeline.last_answered()).or(self.holder);
         self.page = page.items.into();
         self.expiries = self.expiries.take().and(page.expiries).map(VecDeque::from);
         self.from = page.resume;
-        self.state = if self.view.is_some() { ScanState::More } else { ScanState::Ended };
+        self.state = if self.from.is_empty() && self.view.is_none() { ScanState::Ended } else { ScanState::More };
         Ok(())
     }
 }
@@ -325,12 +334,22 @@ impl Client {
             last_expiry: None,
             handed: 0,
             revision: None,
+            at: None,
             state: ScanState::First,
         })
     }
 
     /// Returns the number of keys in the range of `options` and the revision at which they were counted.
     pub fn count(&mut self, options: &ScanOptions) -> Result<(u64, Index), Error> {
+        self.count_pages(options, None)
+    }
+
+    /// Returns the number of keys that the range of `options` had at `revision`, which needs history.
+    pub fn count_at(&mut self, options: &ScanOptions, revision: Index) -> Result<u64, Error> {
+        self.count_pages(options, Some(revision)).map(|(count, _)| count)
+    }
+
+    fn count_pages(&mut self, options: &ScanOptions, at: Option<Index>) -> Result<(u64, Index), Error> {
         let only = options.only.as_deref().and_then(|address| self.pipeline.endpoint(address));
         let mut call = Call { read_mode: options.read_mode, only, ..Call::default() };
         let (mut from, mut view, mut count) = (options.from.clone(), None, 0);
@@ -343,13 +362,14 @@ impl Client {
                 keys_only: true,
                 count_only: true,
             };
-            let page = self.fetch_page(Request::Scan(scan), call);
+            let page = self.fetch_page(scan, at, false, call);
             let page = page.map_err(|error| if view.is_some() { error.of_next_page() } else { error })?;
             count += page.count;
-            if page.view.is_none() {
+            if page.view.is_none() && page.resume.is_empty() {
                 return Ok((count, page.revision));
             }
-            (view, from, call.only) = (page.view, page.resume, Some(self.pipeline.last_answered()));
+            (view, from) = (page.view, page.resume);
+            call.only = view.map(|_| self.pipeline.last_answered()).or(call.only);
         }
     }
 
@@ -473,8 +493,19 @@ impl Client {
         addresses.iter().zip(answers).map(|(address, status)| NodeReport { address: address.clone(), status }).collect()
     }
 
-    fn fetch_page(&mut self, scan: Request<'_>, call: Call) -> Result<OwnedPage, Error> {
-        self.call(scan, call, |reply| match &reply.body {
+    fn fetch_page(
+        &mut self,
+        scan: protocol::request::Scan<'_>,
+        at: Option<Index>,
+        with_expiry: bool,
+        call: Call,
+    ) -> Result<OwnedPage, Error> {
+        let request = match at {
+            Some(revision) => Request::ScanAt { scan, revision, with_expiry },
+            None if with_expiry => Request::ScanWithExpiry(scan),
+            None => Request::Scan(scan),
+        };
+        self.call(request, call, |reply| match &reply.body {
             ReplyBody::Page(page) => OwnedPage {
                 revision: reply.header.revision,
                 view: page.view,
@@ -484,9 +515,7 @@ impl Client {
                     .iter()
                     .map(|item| ScanItem { key: item.key.to_vec(), entry: owned(&item.versioned) })
                     .collect(),
-                expiries: matches!(scan, Request::ScanWithExpiry(_))
-                    .then(|| KeyExpiry::of_page(page.items.len(), reply.trailer).ok())
-                    .flatten(),
+                expiries: with_expiry.then(|| KeyExpiry::of_page(page.items.len(), reply.trailer).ok()).flatten(),
                 resume: page.resume.to_vec(),
             },
             _ => OwnedPage { revision: reply.header.revision, ..OwnedPage::default() },

@@ -237,6 +237,10 @@ impl Pipeline {
             | Request::Leases { .. }
             | Request::Scan(_)
             | Request::ScanWithExpiry(_)
+            | Request::ScanAt { .. }
+            | Request::Versions { .. }
+            | Request::History
+            | Request::ReadTransaction(_)
             | Request::CloseView(_)
             | Request::Users
             | Request::Status => Kind::Read,

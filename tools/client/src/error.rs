@@ -133,6 +133,8 @@ impl fmt::Display for Error {
         let at = self.endpoint.as_deref().map(|endpoint| format!(" at {endpoint}")).unwrap_or_default();
         let status = self.status.to_string();
         let status = status.split_once(' ').map_or(&*status, |(_number, words)| words);
+        let is_about_history = matches!(self.reason, Reason::Compacted | Reason::FutureRevision | Reason::HistoryOff);
+        let status = if is_about_history { "refused" } else { status };
         match self.cause {
             Cause::Answered if !self.message.is_empty() => write!(f, "{status}{at}: {}", self.message),
             Cause::Answered => write!(f, "{status}{at} ({})", self.reason),

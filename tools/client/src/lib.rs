@@ -55,6 +55,7 @@ mod denial;
 mod driver;
 mod error;
 mod fetch;
+mod history;
 mod lease;
 mod link;
 mod lock;
@@ -79,6 +80,7 @@ pub use denial::Denial;
 pub use driver::{Completion, Pipeline, Settings, Submission};
 pub use error::{Cause, Error, More};
 pub use fetch::{FetchError, SnapshotFetch, SnapshotFile};
+pub use history::{Version, Versions};
 pub use lease::Lease;
 pub use lock::{holder, Election, Lock};
 pub use machine::{EndpointId, Number, Token};
@@ -90,6 +92,7 @@ pub use watch::{Event, Removal, Watch, WatchOptions};
 
 pub use protocol;
 pub use protocol::command::{Batch, BatchBuilder, Command, Operation};
+pub use protocol::history::{HistoryAction, HistoryStatus};
 pub use protocol::receipt::{MemberTimes, Receipt, Stage};
 pub use protocol::reply::{
     Answer, Build, Detail, Effect, Fate, KeyExpiry, MemberStatus, NodeStatus, OpenLease, Reason, RefusedOperation,
@@ -97,8 +100,8 @@ pub use protocol::reply::{
 };
 pub use protocol::request::{LogLevel, ReadMode, Request};
 pub use protocol::transaction::{
-    Action, CompareTarget, Comparison, Condition, Expiry, Results, Step, StepResult, Transaction, TransactionBuilder,
-    Ttl,
+    Action, CompareTarget, Comparison, Condition, Expiry, RangeRead, Results, Step, StepResult, Transaction,
+    TransactionBuilder, Ttl,
 };
 pub use protocol::users::{Grant, Rights, User, UserList};
 pub use protocol::watch::Start;

@@ -112,7 +112,13 @@ impl<'s> Lock<'s> {
             let before = waiting.iter().rfind(|item| item.entry.create_revision < self.token);
             let key = before.map_or(&self.key, |before| &before.key);
             let start = Start::After(revision);
-            let options = WatchOptions { from: key.clone(), to: [&key[..], &[0]].concat(), start, keys_only: true };
+            let options = WatchOptions {
+                from: key.clone(),
+                to: [&key[..], &[0]].concat(),
+                start,
+                keys_only: true,
+                with_previous: false,
+            };
             let mut watch = Watch::with_access(settings.endpoints.clone(), options, self.lease.access().clone());
             if before.is_none() {
                 let (token, is_removed) = (self.token, Arc::downgrade(&self.is_removed));
@@ -168,7 +174,7 @@ fn guard(mut watch: Watch, token: Index, is_removed: &Weak<AtomicBool>) {
                 false
             }
             Ok(Some(Event::Complete(_))) => !is_known,
-            Ok(None) => false,
+            Ok(Some(Event::Previous(_)) | None) => false,
             Err(_) => {
                 std::thread::sleep(10 * POLL_INTERVAL);
                 false

@@ -111,7 +111,7 @@ impl Queue {
         keep_waiting: impl Fn() -> bool,
     ) -> Result<bool, Error> {
         let (from, to) = self.range(b"");
-        let options = WatchOptions { from, to, start: Start::After(revision), keys_only: true };
+        let options = WatchOptions { from, to, start: Start::After(revision), keys_only: true, with_previous: false };
         let pipeline = self.client.pipeline();
         let mut watch = Watch::with_access(pipeline.settings().endpoints.clone(), options, pipeline.access().clone());
         while keep_waiting() {

@@ -1,11 +1,12 @@
 //! Transactions, key expiry and leases.
 
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use protocol::command::{Command, Leases};
 use protocol::reply::{KeyExpiry, OpenLease, Reply, ReplyBody, SessionTerms, Status};
 use protocol::request::Request;
-use protocol::transaction::{Condition, Results, Step, Transaction, TransactionBuilder};
+use protocol::transaction::{Action, Condition, Results, Step, StepResult, Transaction, TransactionBuilder};
 use protocol::{Index, SessionId};
 
 use crate::client::{Call, Client};
@@ -16,7 +17,7 @@ use crate::error::Error;
 pub struct Decision {
     /// Whether all conditions were met. If so, the first list of steps was executed, otherwise the second.
     pub held: bool,
-    /// The log index of the transaction.
+    /// The log index of the transaction, or the revision that [`Client::read_transaction`] saw.
     pub revision: Index,
     results: Option<Vec<u8>>,
 }
@@ -33,7 +34,27 @@ impl Client {
     /// Executes a transaction atomically at one revision. If a required step is refused, nothing is applied, and the error contains the
     /// step's position ([`More::Refused`](crate::More::Refused)). Positions count through the first list of steps and continue in the second.
     pub fn transaction(&mut self, transaction: Transaction<'_>) -> Result<Decision, Error> {
-        let request = Request::Write(Command::Transaction(transaction));
+        self.decide(Request::Write(Command::Transaction(transaction)))
+    }
+
+    /// Executes a transaction that does not [write](Transaction::writes) as a linearizable read, which any node serves without a log entry. Older
+    /// servers refuse this with [`Reason::Unsupported`](crate::Reason::Unsupported).
+    pub fn read_transaction(&mut self, transaction: Transaction<'_>) -> Result<Decision, Error> {
+        self.decide(Request::ReadTransaction(transaction))
+    }
+
+    /// Removes all keys from `from` up to `to`, exclusive, atomically at one revision. An empty `to` means unbounded. Returns the number of removed
+    /// keys, which is `None` in the rare case that [`Decision::results`] describes, and the revision.
+    pub fn remove_range(&mut self, from: &[u8], to: &[u8]) -> Result<(Option<u64>, Index), Error> {
+        let decision = self.apply_if(&[], &[Step::new(Action::RemoveRange { from, to })])?;
+        let count = match decision.results().and_then(|mut results| results.next()) {
+            Some(StepResult::RemovedRange(count)) => Some(count),
+            _ => None,
+        };
+        Ok((count, decision.revision))
+    }
+
+    fn decide(&mut self, request: Request<'_>) -> Result<Decision, Error> {
         let answer = self.call(request, Call::default(), |reply| match &reply.body {
             ReplyBody::Decided(decided) => {
                 let encoded = |results: Results<'_>| {
@@ -73,8 +94,20 @@ impl Client {
     /// Opens a lease that expires unless it is renewed within `ttl`. Use [`Lease`](crate::Lease) for a lease that is renewed automatically.
     pub fn open_lease(&mut self, ttl: Duration) -> Result<SessionTerms, Error> {
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        let request = Request::Write(Command::OpenLease { ttl_ms });
-        let terms = self.call(request, Call::repeatable(), |reply: &Reply<'_>| match reply.body {
+        self.open(Command::OpenLease { ttl_ms })
+    }
+
+    /// Opens a [named lease](Command::OpenNamedLease), to which writes attach keys with [`Ttl::Named`](crate::Ttl::Named). It is renewed and closed
+    /// by its id, like any lease. Fails with [`Status::Exists`] if an open lease has this name, which an earlier attempt may have given it.
+    pub fn open_named_lease(&mut self, name: NonZeroU64, ttl: Duration) -> Result<SessionTerms, Error> {
+        self.open(Command::OpenNamedLease {
+            name: name.get(),
+            ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
+        })
+    }
+
+    fn open(&mut self, command: Command<'_>) -> Result<SessionTerms, Error> {
+        let terms = self.call(Request::Write(command), Call::repeatable(), |reply: &Reply<'_>| match reply.body {
             ReplyBody::Session(terms) => Some(terms),
             _ => None,
         })?;

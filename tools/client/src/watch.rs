@@ -32,6 +32,8 @@ pub struct WatchOptions {
     pub start: Start,
     /// Whether to omit the values.
     pub keys_only: bool,
+    /// Whether to announce each change of an existing key with [`Event::Previous`]. Needs history.
+    pub with_previous: bool,
 }
 
 /// An event from a [`Watch`].
@@ -57,6 +59,8 @@ pub enum Event {
         /// The cause of the removal.
         why: Removal,
     },
+    /// The value that the next event replaces or removes: see [`WatchOptions::with_previous`]. There are no such events during a reset.
+    Previous(Entry),
     /// All changes up to this revision have been delivered.
     Complete(Index),
 }
@@ -73,6 +77,16 @@ pub enum Removal {
     OwnerEnded,
 }
 
+impl Removal {
+    pub(crate) fn of(removal: &Happened<'_>) -> Removal {
+        match removal {
+            Happened::Expired(_) => Removal::Expired,
+            Happened::OwnerEnded(_) => Removal::OwnerEnded,
+            _ => Removal::Asked,
+        }
+    }
+}
+
 /// A blocking watch on a range of keys. All I/O happens inside [`Watch::next`].
 #[derive(Debug)]
 pub struct Watch {
@@ -86,6 +100,10 @@ pub struct Watch {
     options: WatchOptions,
     /// The revision up to which all changes have been received. The revision belongs to `cluster`.
     position: Option<Index>,
+    /// The number of events after `position` that were received, because a very large revision arrives in several frames.
+    received: usize,
+    /// The number of those events that the current connection has yet to repeat.
+    repeated: usize,
     cluster: ClusterId,
     link: Option<Link>,
     events: VecDeque<Event>,
@@ -134,6 +152,8 @@ impl Watch {
             next: 0,
             options,
             position: None,
+            received: 0,
+            repeated: 0,
             cluster,
             link,
             events,
@@ -228,13 +248,16 @@ impl Watch {
             (self.position, self.options.start) = (None, Start::State);
         }
         self.cluster = theirs.cluster;
-        let WatchOptions { from, to, keys_only, .. } = &self.options;
+        let WatchOptions { from, to, keys_only, with_previous, .. } = &self.options;
+        self.received = if self.position.is_some() { self.received } else { 0 };
+        self.repeated = self.received;
         let cluster = if self.position.is_some() { self.cluster } else { ClusterId(0) };
         let start = self.position.map_or(self.options.start, Start::After);
         let watch = watch::Watch { from, to, start, cluster, keys_only: *keys_only };
         let mut out = Vec::new();
         let header = |request| RequestHeader { request, deadline_ms: 5_000, ..RequestHeader::default() };
-        Request::Watch(watch).encode(&header(WATCH), &mut out);
+        let request = if *with_previous { Request::WatchWithPrevious(watch) } else { Request::Watch(watch) };
+        request.encode(&header(WATCH), &mut out);
         // The status lists the addresses of the other nodes.
         Request::Status.encode(&header(STATUS), &mut out);
         connection.send(&out)?;
@@ -305,12 +328,19 @@ impl Watch {
         if events.part == Part::First {
             // If the connection is lost before all keys have arrived, the watch must request them again.
             (self.position, self.options.start) = (None, Start::State);
+            (self.received, self.repeated) = (0, 0);
             self.events.push_back(Event::Reset);
         }
-        self.events.extend(events.changes.iter().map(event));
+        let repeated = self.repeated.min(events.changes.len());
+        self.events.extend(events.changes[repeated..].iter().map(event));
+        self.repeated -= repeated;
+        self.received += events.changes.len() - repeated;
         if events.part == Part::Changes {
-            self.position = Some(events.revision);
-            self.events.push_back(Event::Complete(events.revision));
+            (self.position, self.received) = (Some(events.revision), self.repeated);
+            // The caller may already have events of a later revision.
+            if self.repeated == 0 {
+                self.events.push_back(Event::Complete(events.revision));
+            }
         }
     }
 }
@@ -325,13 +355,11 @@ enum CloseReason {
 
 fn event(change: &Change<'_>) -> Event {
     let key = change.key.to_vec();
-    let why = match &change.what {
-        Happened::Written(versioned) => return Event::Written { key, entry: owned(versioned) },
-        Happened::Expired(_) => Removal::Expired,
-        Happened::OwnerEnded(_) => Removal::OwnerEnded,
-        _ => Removal::Asked,
-    };
-    Event::Removed { key, revision: change.what.revision(), why }
+    match &change.what {
+        Happened::Written(versioned) => Event::Written { key, entry: owned(versioned) },
+        Happened::Previous(versioned) => Event::Previous(owned(versioned)),
+        removal => Event::Removed { key, revision: removal.revision(), why: Removal::of(removal) },
+    }
 }
 
 fn refused(reply: &Reply<'_>, address: &str) -> Error {
@@ -341,4 +369,30 @@ fn refused(reply: &Reply<'_>, address: &str) -> Error {
     let reason = if reason == Reason::None { Reason::Unsupported } else { reason };
     let error = Error::new(status, Effect::None, Cause::Answered, message);
     Error { reason, endpoint: Some(address.to_owned()), attempts: 1, ..error }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_part_of_a_revision_that_arrived_before_a_reconnection_is_not_delivered_again() {
+        let mut watch = Watch::new(vec!["unused:1".to_owned()], WatchOptions::default());
+        let frame = |part, revision, keys: &'static [u8]| {
+            let changes = keys.chunks(1).map(|key| Change { key, what: Happened::Removed(Index(9)) }).collect();
+            Events { request: WATCH, revision: Index(revision), part, changes }
+        };
+        watch.take_events(&frame(Part::Changes, 5, b""));
+        watch.take_events(&frame(Part::More, 8, b"abc"));
+        watch.repeated = watch.received; // as a new connection does
+        [frame(Part::Changes, 8, b""), frame(Part::More, 8, b"ab"), frame(Part::Changes, 9, b"cd")]
+            .iter()
+            .for_each(|frame| watch.take_events(frame));
+        let short = |event: &Event| match event {
+            Event::Removed { key, .. } => key[0],
+            _ => b'.',
+        };
+        assert_eq!(watch.events.iter().map(short).collect::<Vec<_>>(), b".abcd.");
+        assert_eq!((watch.position(), watch.received), (Some(Index(9)), 0));
+    }
 }

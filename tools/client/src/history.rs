@@ -1,0 +1,123 @@
+//! History: reading past revisions and the versions of a key, and managing the history as a whole.
+
+use std::collections::VecDeque;
+
+use protocol::command::Command;
+use protocol::history::{HistoryAction, HistoryStatus};
+use protocol::reply::ReplyBody;
+use protocol::request::Request;
+use protocol::watch::Happened;
+use protocol::Index;
+
+use crate::client::{owned, Call, Client, Entry, ScanOptions};
+use crate::error::Error;
+use crate::watch::Removal;
+
+/// One version of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Version {
+    /// The key was written.
+    Written(Entry),
+    /// The key was removed.
+    Removed {
+        /// The revision of the removal.
+        revision: Index,
+        /// The cause of the removal.
+        why: Removal,
+    },
+}
+
+/// An iterator over the versions of a key, newest first. Iteration stops after the first error.
+#[derive(Debug)]
+pub struct Versions<'a> {
+    client: &'a mut Client,
+    key: Vec<u8>,
+    page: VecDeque<Version>,
+    /// The revision at which the next page starts, or `None` after the last page.
+    resume: Option<Index>,
+    compacted: Index,
+}
+
+impl Version {
+    /// Returns the revision at which the key was written or removed.
+    pub fn revision(&self) -> Index {
+        match self {
+            Self::Written(entry) => entry.revision,
+            Self::Removed { revision, .. } => *revision,
+        }
+    }
+}
+
+impl Versions<'_> {
+    /// Returns the compaction revision as of the last page. Earlier changes are no longer known.
+    pub fn compacted(&self) -> Index {
+        self.compacted
+    }
+
+    fn fetch(&mut self, revision: Index) -> Result<(), Error> {
+        let version = |what: &Happened<'_>| match what {
+            Happened::Written(versioned) => Version::Written(owned(versioned)),
+            removal => Version::Removed { revision: removal.revision(), why: Removal::of(removal) },
+        };
+        let page =
+            self.client.call(
+                Request::Versions { key: &self.key, revision },
+                Call::default(),
+                |reply| match &reply.body {
+                    ReplyBody::Versions(page) => {
+                        Some((page.compacted, page.resume, page.changes.iter().map(version).collect()))
+                    }
+                    _ => None,
+                },
+            )?;
+        let resume;
+        (self.compacted, resume, self.page) =
+            page.ok_or_else(|| Error::unexpected("the reply does not list versions"))?;
+        self.resume = Some(resume).filter(|resume| *resume > Index(0));
+        Ok(())
+    }
+}
+
+impl Iterator for Versions<'_> {
+    type Item = Result<Version, Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        while self.page.is_empty() {
+            let revision = self.resume.take()?;
+            if let Err(error) = self.fetch(revision) {
+                return Some(Err(error));
+            }
+        }
+        self.page.pop_front().map(Ok)
+    }
+}
+
+impl Client {
+    /// Reads a key as it was at `revision`. Returns `None` if the key did not exist then. Fails with
+    /// [`Reason::Compacted`](crate::Reason::Compacted) if the history does not reach back that far, and with
+    /// [`Reason::HistoryOff`](crate::Reason::HistoryOff) if there is no history. [`Scan::at`](crate::Scan::at) reads a range.
+    pub fn get_at(&mut self, key: &[u8], revision: Index) -> Result<Option<Entry>, Error> {
+        let options = ScanOptions { from: key.to_vec(), to: [key, &[0]].concat(), ..ScanOptions::default() };
+        Ok(self.scan(options)?.at(revision).next().transpose()?.map(|item| item.entry))
+    }
+
+    /// Lists the versions of a key that the history has, newest first. If one entry changed the key several times, only its last change is listed.
+    pub fn versions(&mut self, key: &[u8]) -> Versions<'_> {
+        Versions { client: self, key: key.to_vec(), page: VecDeque::new(), resume: Some(Index(0)), compacted: Index(0) }
+    }
+
+    /// Returns whether history is on, and how far back it reaches.
+    pub fn history(&mut self) -> Result<HistoryStatus, Error> {
+        let status = self.call(Request::History, Call::default(), |reply| match reply.body {
+            ReplyBody::History(status) => Some(status),
+            _ => None,
+        })?;
+        status.ok_or_else(|| Error::unexpected("the reply does not describe the history"))
+    }
+
+    /// Turns history on or off, or compacts it. Returns the revision of the entry that did so. Needs the admin right on all keys.
+    pub fn change_history(&mut self, action: HistoryAction) -> Result<Index, Error> {
+        self.write(Command::History(action)).map(|written| written.revision)
+    }
+}
