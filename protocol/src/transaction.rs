@@ -499,6 +499,12 @@ impl TransactionBuilder {
         fits
     }
 
+    /// Removes all conditions and steps, but keeps the memory for the next transaction.
+    pub fn clear(&mut self) {
+        [&mut self.conditions, &mut self.then, &mut self.otherwise].into_iter().for_each(Vec::clear);
+        (self.counts, self.totals) = Default::default();
+    }
+
     /// Returns the transaction built so far.
     pub fn transaction(&mut self) -> Transaction<'_> {
         self.encoded.clear();

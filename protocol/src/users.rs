@@ -92,6 +92,8 @@ pub enum UserAction<'a> {
     Grant(Rights, &'a [u8]),
     /// Revokes rights on a prefix and on all longer prefixes that start with it. Revoking read or write also revokes admin.
     Revoke(Rights, &'a [u8]),
+    /// Stores the hash of a login token that a node has issued to the user. Only servers write this action.
+    AddToken(&'a [u8; 32]),
 }
 
 /// Returns whether `name` is a valid user name: 1 to [`NAME_BYTES_MAX`] ASCII letters, digits and `. _ - @ : / +`, which allows for
@@ -153,6 +155,7 @@ impl fmt::Display for UserChange<'_> {
         match self.action {
             UserAction::Add(_) => write!(f, "user add {name}"),
             UserAction::Remove => write!(f, "user remove {name}"),
+            UserAction::AddToken(_) => write!(f, "token for {name}"),
             UserAction::SetPassword(Some(_)) => write!(f, "user password {name}"),
             UserAction::SetPassword(None) => write!(f, "user password {name} (none)"),
             UserAction::Grant(rights, prefix) => write!(f, "user grant {name} {rights} '{}'", prefix.escape_ascii()),

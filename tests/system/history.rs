@@ -107,6 +107,16 @@ fn history_survives_restarts_and_a_snapshot_transfer_c80() {
 }
 
 #[test]
+fn a_watch_for_previous_values_is_refused_while_history_is_off() {
+    let cluster = Cluster::start_with("history-off-watch", 1, with_flags(&[]));
+    connect(&cluster).put(b"k", b"v").expect("written");
+    let mut options = WatchOptions::default();
+    options.with_previous = true;
+    let refused = Watch::new(vec![cluster.ports.client(0)], options).next(LONG).expect_err("there is no history");
+    assert_eq!(refused.reason, Reason::HistoryOff);
+}
+
+#[test]
 fn the_leader_keeps_history_within_its_limit_and_status_warns_c82() {
     let cluster = Cluster::start_with("history-limit", 1, with_flags(&["--history-bytes-max=256KiB"]));
     let mut client = connect(&cluster);

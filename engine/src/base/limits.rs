@@ -8,6 +8,8 @@ pub mod tls;
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
 /// Longest value, in bytes: a value must fit in one frame and one pool buffer, and must not delay a heartbeat.
 pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
+/// Longest value that the store holds. Values above [`VALUE_BYTES_MAX`] come only from etcd clients, and so from feature level 6 on.
+pub const STORED_VALUE_BYTES_MAX: usize = 1536 * 1024;
 /// Longest value that is parsed as a number, in bytes: enough for any 64-bit number and some leading zeroes. Without this limit, a batch
 /// of 128 increments could make every node read 128 MiB to apply one entry.
 pub const NUMBER_BYTES_MAX: usize = 32;
@@ -22,6 +24,11 @@ pub const USERS_MAX: usize = 4096;
 pub const GRANTS_PER_USER_MAX: usize = 256;
 /// Maximum size of the encoded user table, in bytes. The table must fit in one snapshot block and in one reply.
 pub const USERS_BYTES_MAX: usize = 768 * 1024;
+/// Maximum number of login tokens, in all and per user. A new token displaces the oldest. Fixed by the feature level.
+pub const TOKENS_MAX: usize = 4096;
+pub const TOKENS_PER_USER_MAX: usize = 64;
+/// How long a login token is valid, in milliseconds of log time. Fixed by the feature level.
+pub const TOKEN_MS: u64 = 3_600_000;
 /// How long a login waits for a majority to confirm that the user table is current, in milliseconds. After that, the local table is used.
 pub const LOGIN_CONFIRMATION_MS: u64 = 300;
 /// Maximum number of logins queued for password hashing.
@@ -76,6 +83,8 @@ pub const HISTORY_BYTES: SizeLimits = SizeLimits { min: 64 << 10, default: 2 << 
 pub const HISTORY_TRIM_BYTES_MAX: u64 = 16 << 20;
 /// The shortest time between two automatic compactions that one node proposes.
 pub const HISTORY_TRIM_MS: u64 = 20;
+/// The time after which a node that needs history asks for it again.
+pub const HISTORY_WANTED_MS: u64 = 100;
 /// `status` warns if the size limit leaves less history than this.
 pub const HISTORY_SHORT_SECONDS: u64 = 600;
 
@@ -177,7 +186,7 @@ pub const DIGESTS_KEPT: usize = 64;
 
 // Lengths are stored in 32 bits.
 const _: () = assert!(KEY_BYTES_MAX < 1 << 32);
-const _: () = assert!(VALUE_BYTES_MAX < 1 << 32);
+const _: () = assert!(STORED_VALUE_BYTES_MAX < 1 << 32);
 
 // --- settings that an operator may change: bounds and defaults (config.rs) ---
 
@@ -315,7 +324,7 @@ pub const PEER_APPEND_BYTES_MAX: usize = 1024 * 1024;
 /// Bytes sent to one peer and not yet acknowledged as durable.
 pub const PEER_INFLIGHT_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The largest peer frame: a full AppendEntries or the largest entry, plus headers.
-pub const PEER_FRAME_BYTES_MAX: usize = PEER_APPEND_BYTES_MAX + KEY_BYTES_MAX + VALUE_BYTES_MAX + 64 * 1024;
+pub const PEER_FRAME_BYTES_MAX: usize = PEER_APPEND_BYTES_MAX + KEY_BYTES_MAX + STORED_VALUE_BYTES_MAX + 64 * 1024;
 /// Maximum unsent bytes per connection: the in-flight window plus the largest frame. Further messages are dropped.
 pub const PEER_QUEUE_BYTES_MAX: usize = PEER_INFLIGHT_BYTES_MAX + PEER_FRAME_BYTES_MAX;
 /// Normal size of the read buffer. The buffer grows temporarily for a larger frame.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use protocol::command::Command;
 use protocol::users::{Rights, UserAction, UserChange};
-use protocol::{Entry, Index, SessionId, UserId};
+use protocol::{Entry, Index, SessionId};
 
 use super::sessions::Origin;
 use super::{Executed, Outcome, Store, Users};
@@ -36,7 +36,7 @@ impl Store {
             return Some(self.execute_once(revision, origin, |_, _| (Outcome::Denied, None)));
         }
         let Command::ChangeUsers(change) = command else { return None };
-        Some(self.execute_once(revision, origin, |_, users| (change_users(users, revision, origin.user, change), None)))
+        Some(self.execute_once(revision, origin, |_, users| (change_users(users, revision, origin, change), None)))
     }
 
     /// Whether the user may remove the keys of the named lease that the command closes, if it closes one. Such a lease belongs to no user (C-87).
@@ -46,8 +46,10 @@ impl Store {
             Command::CloseSession => session,
             _ => return true,
         };
-        self.users.may_range(user, Rights::WRITE, b"", b"")
-            || self.expiries.keys_of_named(lease, b"").all(|key| self.users.may(user, Rights::WRITE, key))
+        let keys = || self.expiries.keys_of_named(lease, b"");
+        let Some((first, last)) = keys().next().zip(keys().next_back()) else { return true };
+        self.users.may_range(user, Rights::WRITE, first, &[last, b"\0"].concat())
+            || keys().all(|key| self.users.may(user, Rights::WRITE, key))
     }
 
     /// Whether the user has the permissions to use the session. Any use renews a session, and so could keep a lease's locks held. The owner
@@ -59,8 +61,8 @@ impl Store {
     }
 }
 
-fn change_users(users: &mut Arc<Users>, revision: Index, by: UserId, change: &UserChange<'_>) -> Outcome {
-    match users.changed(revision, by, change) {
+fn change_users(users: &mut Arc<Users>, revision: Index, origin: Origin, change: &UserChange<'_>) -> Outcome {
+    match users.changed((revision, origin.log_time), origin.user, change) {
         Ok(changed) => *users = Arc::new(changed),
         Err(refusal) => return refusal,
     }

@@ -113,8 +113,12 @@ impl Expiries {
         self.owned.get(&session).map(|owned| owned.keys.len())
     }
 
+    pub(super) fn names(&self) -> impl Iterator<Item = u64> + '_ {
+        self.named.keys().copied()
+    }
+
     /// The keys of a named lease in ascending order, starting at `from`. There are none for any other id.
-    pub(super) fn keys_of_named(&self, lease: SessionId, from: &[u8]) -> impl Iterator<Item = &[u8]> {
+    pub(super) fn keys_of_named(&self, lease: SessionId, from: &[u8]) -> impl DoubleEndedIterator<Item = &[u8]> {
         let owned = self.owned.get(&lease).filter(|owned| owned.name != 0);
         let keys = owned.map(|owned| owned.keys.range::<[u8], _>((Bound::Included(from), Bound::Unbounded)));
         keys.into_iter().flatten().map(|key| &**key)

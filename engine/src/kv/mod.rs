@@ -26,6 +26,7 @@ mod history_tests;
 mod loom_tests;
 #[cfg(all(test, not(loom)))]
 mod model_tests;
+mod named_leases;
 mod numbers;
 mod operations;
 mod outcome;
@@ -62,6 +63,7 @@ use view::Purpose;
 
 pub use changes::{Changes, RecordedChange};
 pub use history::{Bounds, HistorySize, KeyChange};
+pub use named_leases::{NamedLeaseQuery, NamedLeases};
 pub use numbers::integer;
 pub use operations::Found;
 pub use outcome::{Executed, Fate, Outcome, Refusal, Reply};
@@ -145,15 +147,15 @@ impl Store {
 
     /// Lists one page of the leases with ids above `after`, as of `log_time`. Administrators see all leases; other users see the leases
     /// that they may use.
-    pub fn leases(&self, user: UserId, after: SessionId, log_time: LogTime) -> Vec<OpenLease> {
-        let lease = |(id, ttl_ms, expiry): (SessionId, u64, LogTime)| OpenLease {
+    pub fn leases(&self, user: UserId, after: SessionId, log_time: LogTime) -> impl Iterator<Item = OpenLease> + '_ {
+        let lease = move |(id, ttl_ms, expiry): (SessionId, u64, LogTime)| OpenLease {
             id,
             ttl_ms,
             left_ms: expiry.0.saturating_sub(log_time.0).min(ttl_ms),
             keys: self.expiries.owned_by(id).unwrap_or(0) as u64,
         };
         let user = if self.users.is_admin(user) { UserId::LOCAL } else { user };
-        self.sessions.leases_after(user, after).take(crate::limits::LEASES_PER_PAGE).map(lease).collect()
+        self.sessions.leases_after(user, after).take(crate::limits::LEASES_PER_PAGE).map(lease)
     }
 
     /// Prefetches up to [`crate::limits::WARM_KEYS`] keys that the next commands will look up, to reduce cache misses. Has no visible

@@ -6,6 +6,7 @@ mod needs;
 mod recent;
 #[cfg(all(test, not(loom)))]
 mod tests;
+mod tokens;
 
 use protocol::users::{Account, Grant, Rights, User, UserList, UserTable, DEFAULT_NAME};
 use protocol::{Index, UserId};
@@ -14,11 +15,13 @@ use super::digest;
 use crate::limits;
 pub use changes::UsersRefusal;
 pub(super) use recent::RecentUsers;
+pub use tokens::Tokens;
 
 /// All users at one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Users {
     table: UserTable,
+    tokens: Tokens,
     /// The users' part of the state's digest. The value is 0 for the initial table, so that the digest matches that of earlier versions.
     digest: u64,
     /// The rights that every client has on all keys. Most requests need no further check.
@@ -32,20 +35,27 @@ impl Default for Users {
         let user = User { id: UserId::DEFAULT, name: DEFAULT_NAME.to_owned(), has_password: false, grants };
         let accounts = vec![Account { user, password: None }];
         let table = UserTable { revision: Index(0), next: UserId(UserId::DEFAULT.0 + 1), accounts };
-        Self { table, digest: 0, public: Rights::ALL }
+        Self { table, tokens: Tokens::default(), digest: 0, public: Rights::ALL }
     }
 }
 
 impl Users {
     /// Wraps a user table. Returns `None` if the table exceeds a size limit.
     pub fn of(table: UserTable) -> Option<Self> {
+        Self::with_tokens(table, Tokens::default())
+    }
+
+    pub(super) fn with_tokens(table: UserTable, tokens: Tokens) -> Option<Self> {
         let mut encoded = Vec::new();
         table.encode(&mut encoded);
         let fits = encoded.len() <= limits::USERS_BYTES_MAX
             && table.accounts.len() <= limits::USERS_MAX
             && table.accounts.iter().all(|account| account.user.grants.len() <= limits::GRANTS_PER_USER_MAX);
+        if !tokens.is_empty() {
+            tokens.encode(&mut encoded);
+        }
         let digest = digest::hash([digest::of_bytes(&encoded), 0, 0, 0]);
-        let users = Self { table, digest, public: Rights::NONE };
+        let users = Self { table, tokens, digest, public: Rights::NONE };
         let on_all_keys = users.grants(UserId::ANONYMOUS).find(|grant| grant.prefix.is_empty());
         let public = on_all_keys.map_or(Rights::NONE, |grant| grant.rights);
         fits.then_some(Self { public, ..users })
@@ -54,6 +64,10 @@ impl Users {
     /// The table, for a snapshot.
     pub fn table(&self) -> &UserTable {
         &self.table
+    }
+
+    pub fn tokens(&self) -> &Tokens {
+        &self.tokens
     }
 
     /// The revision of the last entry that changed a user.
@@ -128,7 +142,7 @@ impl Users {
         UserList { caller, users }
     }
 
-    fn account(&self, user: UserId) -> Option<&Account> {
+    pub fn account(&self, user: UserId) -> Option<&Account> {
         let accounts = &self.table.accounts;
         accounts.binary_search_by_key(&user, |account| account.user.id).ok().map(|place| &accounts[place])
     }

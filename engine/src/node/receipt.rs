@@ -153,6 +153,7 @@ impl Trace {
                 | Completion::Snapshot { .. }
                 | Completion::Changed { .. }
                 | Completion::Leases { .. }
+                | Completion::NamedLeases { .. }
                 | Completion::Led { .. } => false,
             };
         if is_its {

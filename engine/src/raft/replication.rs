@@ -224,7 +224,7 @@ impl Raft {
             return;
         }
         progress.fetching = true;
-        let bytes_max = self.settings.tuning.append_bytes_max + limits::KEY_BYTES_MAX + limits::VALUE_BYTES_MAX;
+        let bytes_max = self.settings.tuning.append_bytes_max + limits::KEY_BYTES_MAX + limits::STORED_VALUE_BYTES_MAX;
         self.request_log_read(ReadPurpose::Peer(progress.id), from, bytes_max, previous_chain);
     }
 
@@ -329,6 +329,12 @@ impl Raft {
         let Role::Leader(leader) = &self.role else { return false };
         let last = self.log.last().index;
         last > self.commit && quorum::committed_with(last, leader.voters().map(|peer| peer.matched)) <= self.commit
+    }
+
+    /// Leader: sends the commit index to `node` without the usual delay, because a client there waits for it. Returns whether a message is due.
+    pub fn announce_commit(&mut self, node: NodeId) -> bool {
+        let Role::Leader(leader) = &mut self.role else { return false };
+        leader.peers.iter_mut().find(|peer| peer.id == node).map(|peer| peer.commit_notice_at = Time(0)).is_some()
     }
 
     /// Sets the commit index to `index`. On a leader, this frees capacity for new proposals.

@@ -57,7 +57,8 @@ impl Replica {
     fn apply_all<'e>(&mut self, entries: &'e [Entry], effects: &mut Effects) -> &'e [Entry] {
         let at_a_time = limits::APPLIED_BYTES_MAX.min(2 * self.settings.budgets.batch as u64);
         let (bytes_max, mut result_bytes, mut count) = (self.store.bytes() + at_a_time, 0, 0);
-        let mut applied = self.store.applied();
+        // No snapshot or trim can begin while an entry is partly applied, so they get their turn after each such entry.
+        let (mut applied, was_unfinished) = (self.store.applied(), self.store.is_unfinished());
         'batch: for some in entries.chunks(limits::WARM_KEYS) {
             let commands: [Option<Command<'_>>; limits::WARM_KEYS] =
                 std::array::from_fn(|position| some.get(position).and_then(command));
@@ -71,7 +72,7 @@ impl Replica {
                 let Some(bytes) = self.apply(entry, command.as_ref(), effects) else { break 'batch };
                 result_bytes += bytes as u64;
                 (applied, count) = (id.index, count + 1);
-                if self.store.bytes() + result_bytes >= bytes_max {
+                if was_unfinished || self.store.bytes() + result_bytes >= bytes_max {
                     break 'batch;
                 }
             }
@@ -109,6 +110,7 @@ impl Replica {
         let results = self.store.take_results();
         let result_bytes = results.as_ref().map_or(0, |results| results.len());
         self.kept(id, results.as_deref());
+        self.relay.applied(&entry.header, executed, results.as_ref());
         match (self.pending.pop(id), executed) {
             (
                 Some(Committed::Own(Release::Answer(reply_to))),

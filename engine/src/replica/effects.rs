@@ -14,7 +14,7 @@ use protocol::{
     Chain, ClusterId, EntryId, Incarnation, Index, NodeId, Position, RequestId, Sequence, SessionId, UserId,
 };
 
-use crate::kv::{Changes, Contents, Fate, Outcome, Restored, Retired};
+use crate::kv::{Changes, Contents, Fate, NamedLeaseQuery, NamedLeases, Outcome, Restored, Retired};
 use crate::limits::memory::Budgets;
 use crate::raft::{self, Tuning};
 use crate::replica::recent_changes::RecentChanges;
@@ -133,6 +133,8 @@ pub enum Request {
         body_checksum: u32,
         /// The time at which the write stops waiting for a leader.
         deadline: Time,
+        /// The write is answered like a [`Request::Propose`], once this node has applied it (C-89). Needs feature level 6.
+        waits_for_apply: bool,
     },
     /// Requests a read permit, which confirms that the local state is up to date. One permit covers all linearizable reads of an iteration (C-18).
     Read {
@@ -169,6 +171,8 @@ pub enum Request {
         after: SessionId,
         user: UserId,
     },
+    /// Looks up named leases, for a read that already has its read permit.
+    NamedLeases { reply_to: ReplyTo, query: Box<NamedLeaseQuery> },
     /// Changes the cluster membership.
     Change { reply_to: ReplyTo, change: Change },
     /// Reports that an io loop has gained its first watch or lost its last one.
@@ -460,6 +464,8 @@ pub enum Completion {
         /// The new leader, or the reason why the transfer failed.
         result: Result<NodeId, NotLed>,
     },
+    /// The answer to [`Request::NamedLeases`]. Returns the credit of the read.
+    NamedLeases { reply_to: ReplyTo, found: Box<NamedLeases> },
     /// The answer to [`Request::Leases`]; the read still holds its credit.
     Leases {
         reply_to: ReplyTo,

@@ -457,6 +457,7 @@ impl Replica {
     fn connected(&mut self, now: Time, hello: &Hello) {
         let node = hello.node;
         self.disconnected(now, node);
+        self.relay.connected(node);
         if let Err(refusal) = self.formation.admit(hello) {
             // The peer was admitted before this node received its cluster identity.
             self.outbox.disconnect.push(node);

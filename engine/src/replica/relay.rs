@@ -4,8 +4,13 @@
 //! Request::Relay --> queue --FORWARD, or a call--> the leader's ordinary write path, for the pseudo io loop RELAY
 //! Completion::Relayed <-- queue <--FORWARD_REPLY, or a call-- its completion
 //! ```
+//!
+//! From feature level 6 on, a write without a session carries a *tag* in its entry. The node finds out what became of such a write by applying the
+//! log, even if the leader never answers (C-89).
 
 mod queue;
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::command::Command;
@@ -13,65 +18,99 @@ use protocol::forward::{ForwardResult, Write, FORWARD_LEVEL};
 use protocol::message::{Envelope, Message};
 use protocol::program::DATED_LEVEL;
 use protocol::reply::Reason;
-use protocol::{Entry, NodeId, RequestId, Term};
+use protocol::users::{UserAction, UserChange};
+use protocol::{Entry, EntryHeader, Index, NodeId, RequestId, SessionId, Term};
 
-use super::{as_of, Completion, ConnectionId, Effects, Replica, ReplyTo, Request, WriteResult};
+use super::{as_of, Completion, ConnectionId, Effects, Phase, Replica, ReplyTo, Request, WriteResult};
 use crate::kv::Executed;
 use crate::limits::forwarding::WRITE_MS;
 use crate::time::{Span, Time};
-use queue::{Queue, Route};
+pub(super) use queue::Relayed;
+use queue::{Queue, Route, WAITS_FOR_APPLY};
 
-/// The io loop number that marks a [`ReplyTo`] as belonging to a forwarded write. Its connection slot then holds the forwarding node's id,
-/// and its request id holds that node's number for the write.
+/// The io loop number that marks a [`ReplyTo`] as belonging to a forwarded write. Its connection then holds the forwarding node's id and the
+/// write's term. Its request id holds that node's number for the write, and the bit [`WAITS_FOR_APPLY`].
 pub(super) const RELAY: u16 = u16::MAX;
 
 #[derive(Debug)]
 pub(super) struct Relay {
-    queue: Queue,
+    /// The writes, and the renewals of leases. A queue completes in order, and the leader delays renewals in order to batch them.
+    queues: [Queue; 2],
     /// The number of forwarded writes, from any node, in this node's write path.
     proposed: usize,
-    /// Clients are paused while the queue holds at least this many bytes.
+    /// Clients are paused while the queues hold at least this many bytes.
     bytes_max: usize,
 }
 
 impl Relay {
     pub(super) fn new(random: u64, bytes_max: usize) -> Relay {
-        Relay { queue: Queue::new(random), proposed: 0, bytes_max }
+        Relay { queues: [random, random ^ 1 << 63].map(Queue::new), proposed: 0, bytes_max }
     }
 
-    pub(super) fn push(&mut self, reply_to: ReplyTo, write: Write, body_checksum: u32, deadline: Time) {
-        self.queue.push(reply_to, write, body_checksum, deadline);
+    pub(super) fn push(&mut self, relayed: Relayed) {
+        self.queues[usize::from(Command::keeps_leases(&relayed.write.body))].push(relayed);
     }
 
     pub(super) fn record_result(&mut self, now: Time, from: NodeId, number: u64, result: ForwardResult) {
-        self.queue.record_result(now, from, number, result);
+        for queue in &mut self.queues {
+            let number = number.wrapping_sub(queue.term_offset());
+            if queue.has(number) {
+                return queue.record_result(now, from, number, result);
+            }
+        }
+    }
+
+    /// Notes an applied entry, which may be a tagged write of this node, or show that such writes were not executed.
+    #[inline]
+    pub(super) fn applied(&mut self, header: &EntryHeader, executed: Option<WriteResult>, results: Option<&Arc<[u8]>>) {
+        if !self.queues[0].is_empty() {
+            self.queues[0].applied(header, executed, results);
+        }
     }
 
     pub(super) fn disconnected(&mut self, node: NodeId) {
-        self.queue.disconnected(node);
+        self.queues.iter_mut().for_each(|queue| queue.disconnected(node));
+    }
+
+    pub(super) fn connected(&mut self, node: NodeId) {
+        self.queues.iter_mut().for_each(|queue| queue.connected(node));
+    }
+
+    /// Gives up the writes in flight, because their entries may be among those that a snapshot has replaced.
+    pub(super) fn installed_snapshot(&mut self) {
+        self.queues[0].give_up_tagged();
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.queue.bytes() >= self.bytes_max
+        self.queues.iter().map(Queue::bytes).sum::<usize>() >= self.bytes_max
     }
 
     pub(super) fn next_deadline(&self) -> Time {
-        self.queue.next_deadline()
+        self.queues[0].next_deadline().min(self.queues[1].next_deadline())
     }
 }
 
 impl Replica {
     /// Sends the queued writes to the leader, if there is one.
     pub(super) fn send_relayed(&mut self, now: Time) {
-        if self.relay.queue.is_empty() {
-            return;
+        for queue in 0..self.relay.queues.len() {
+            if !self.relay.queues[queue].is_empty() {
+                self.send_queue(now, queue);
+            }
         }
+    }
+
+    fn send_queue(&mut self, now: Time, queue: usize) {
         let route = self.route();
-        let (true, Some(Route { leader, term })) = (self.relay.queue.update_route(now, route), route) else { return };
-        while let Some((number, slot)) = self.relay.queue.send() {
-            let (mut write, body_checksum) = (slot.write.clone(), slot.body_checksum);
+        let (true, Some(Route { leader, term })) = (self.relay.queues[queue].update_route(now, route), route) else {
+            return;
+        };
+        // An older leader would not keep a write within its term.
+        let may_tag = queue == 0 && self.store.features().has_history_level;
+        while let Some((number, mut write, body_checksum)) = self.relay.queues[queue].send(may_tag) {
+            let number = number + self.relay.queues[queue].term_offset();
             if leader == self.settings.id {
-                self.propose_relayed(now, leader, number, write, body_checksum);
+                self.propose_relayed(now, (leader, term), number, write, body_checksum);
             } else if self.formation.supports_level(leader, FORWARD_LEVEL) {
                 if Command::is_dated(&write.body) && !self.formation.supports_level(leader, DATED_LEVEL) {
                     write.body = as_of(&write.body, self.clock.wall(now).0);
@@ -84,6 +123,11 @@ impl Replica {
         }
     }
 
+    /// Whether this node is still in the term for which it accepted a forwarded write. The write may have waited for a long time since.
+    pub(super) fn leads_term_of(&self, reply_to: ReplyTo) -> bool {
+        self.raft().is_some_and(|raft| raft.term().0 as u32 == reply_to.connection.generation)
+    }
+
     /// Handles a write that a peer has forwarded. The write is refused unless this node leads exactly `term`. Accepting it in a later term
     /// could reorder writes, because the peer's previous write may have been refused between the two terms.
     pub(super) fn forwarded(&mut self, now: Time, from: NodeId, term: Term, number: u64, write: Write) {
@@ -91,7 +135,7 @@ impl Replica {
             _ if self.route() != Some(Route { leader: self.settings.id, term }) => Reason::NotLeader,
             Ok(command) if may_be_forwarded(&command) => {
                 let body_checksum = Entry::checksum(&write.body);
-                return self.propose_relayed(now, from, number, write, body_checksum);
+                return self.propose_relayed(now, (from, term), number, write, body_checksum);
             }
             _ => Reason::UnknownKind,
         };
@@ -105,24 +149,28 @@ impl Replica {
             for (_, completion) in effects.completions.extract_if(.., |(io_loop, _)| *io_loop == RELAY) {
                 self.relay.proposed -= 1;
                 let (ReplyTo { connection, request: RequestId(number), .. }, result) = forward_result_of(completion);
-                let node = NodeId(connection.slot);
-                if node == self.settings.id {
-                    self.relay.record_result(now, node, number, result);
-                } else if self.formation.supports_level(node, FORWARD_LEVEL) {
-                    effects
-                        .messages
-                        .push(self.formation.envelope(node, Message::ForwardReply { number, verdict: result }));
+                let (node, number) = (NodeId(connection.slot), number & !WAITS_FOR_APPLY);
+                match (result, &mut self.phase) {
+                    (None, Phase::Member(raft)) => effects.more |= raft.announce_commit(node),
+                    (None, Phase::Forming) => {}
+                    (Some(result), _) if node == self.settings.id => {
+                        self.relay.record_result(now, node, number, result)
+                    }
+                    (Some(verdict), _) if self.formation.supports_level(node, FORWARD_LEVEL) => {
+                        effects.messages.push(self.formation.envelope(node, Message::ForwardReply { number, verdict }));
+                    }
+                    (Some(_), _) => {}
                 }
             }
         }
-        if self.relay.queue.is_empty() {
+        if self.relay.queues.iter().all(Queue::is_empty) {
             return;
         }
-        while let Some((reply_to, result)) = self.relay.queue.pop(now) {
-            effects.completions.push((reply_to.io_loop, Completion::Relayed { reply_to, result }));
-        }
         let route = self.route();
-        effects.more |= self.relay.queue.update_route(now, route);
+        for queue in &mut self.relay.queues {
+            effects.completions.extend(std::iter::from_fn(|| queue.pop(now)));
+            effects.more |= queue.update_route(now, route);
+        }
     }
 
     fn route(&self) -> Option<Route> {
@@ -132,8 +180,16 @@ impl Replica {
         Some(Route { leader, term: raft.term() })
     }
 
-    fn propose_relayed(&mut self, now: Time, from: NodeId, number: u64, write: Write, body_checksum: u32) {
-        let connection = ConnectionId { slot: from.0, generation: 0 };
+    fn propose_relayed(
+        &mut self,
+        now: Time,
+        (from, term): (NodeId, Term),
+        number: u64,
+        write: Write,
+        body_checksum: u32,
+    ) {
+        let connection = ConnectionId { slot: from.0, generation: term.0 as u32 };
+        let number = if write.session == SessionId(0) { number | write.sequence.0 & WAITS_FOR_APPLY } else { number };
         let reply_to = ReplyTo { io_loop: RELAY, connection, request: RequestId(number) };
         let (Write { user, session, sequence, body }, deadline) = (write, now + Span::millis(WRITE_MS));
         self.relay.proposed += 1;
@@ -141,8 +197,7 @@ impl Replica {
     }
 }
 
-/// Whether the command may be forwarded. The reply to a forwarded write has no field for a revision, a lease or the outcome of another
-/// write, so commands that return one of these are excluded.
+/// Whether the command may be forwarded.
 fn may_be_forwarded(command: &Command<'_>) -> bool {
     use Command::*;
     command.operation().is_some()
@@ -150,21 +205,58 @@ fn may_be_forwarded(command: &Command<'_>) -> bool {
             command,
             Batch(_) | Transaction(_) | Program(_) | DatedProgram(_) | History(_) | OpenSession | CloseSession
         )
+        || matches!(command, OpenNamedLease { .. } | KeepLeases(_) | CloseLease { .. })
+        || matches!(command, ChangeUsers(UserChange { action: UserAction::AddToken(_), .. }))
 }
 
-fn forward_result_of(completion: Completion) -> (ReplyTo, ForwardResult) {
-    let (reply_to, result) = match completion {
+/// Returns the result to send to the forwarding node. There is none if that node takes the result from the write's committed entry.
+fn forward_result_of(completion: Completion) -> (ReplyTo, Option<ForwardResult>) {
+    let waits = |reply_to: ReplyTo| reply_to.request.0 & WAITS_FOR_APPLY != 0;
+    match completion {
+        Completion::TransactionResult { reply_to, .. } if waits(reply_to) => (reply_to, None),
         Completion::TransactionResult { reply_to, results, .. } => {
-            return (reply_to, ForwardResult::Many(Bytes::from_owner(results)))
+            (reply_to, Some(ForwardResult::Many(Bytes::from_owner(results))))
         }
-        Completion::Write { reply_to, result, .. } => (reply_to, result),
+        Completion::Write { reply_to, result: WriteResult::Done(_, Index(1..)), .. } if waits(reply_to) => {
+            (reply_to, None)
+        }
+        Completion::Write { reply_to, result, .. } => (reply_to, Some(forwarded(result))),
         other => unreachable!("{other:?} is not the end of a write"),
-    };
-    let result = match result {
+    }
+}
+
+fn forwarded(result: WriteResult) -> ForwardResult {
+    match result {
         WriteResult::Done(outcome, revision) => Executed { outcome, revision }.result(),
         WriteResult::NotExecuted { reason, .. } => ForwardResult::NotExecuted(reason),
         WriteResult::Unknown { reason } => ForwardResult::Unknown(reason),
         WriteResult::Fate(..) => unreachable!("queries are not relayed"),
-    };
-    (reply_to, result)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::{ClusterId, EntryKind, Position};
+
+    use super::*;
+
+    #[test]
+    fn a_late_refusal_of_the_first_attempt_does_not_repeat_the_second_c89() {
+        let (mut relay, leader) = (Relay::new(0, usize::MAX), NodeId(1));
+        let send = |relay: &mut Relay, now, term| {
+            let queue = &mut relay.queues[0];
+            let may_send = queue.update_route(now, Some(Route { leader, term: Term(term) }));
+            may_send.then(|| queue.send(true)).flatten().map(|(number, ..)| number + queue.term_offset())
+        };
+        relay.push(Relayed { deadline: Time(0) + Span::secs(9), ..Relayed::default() });
+        let first = send(&mut relay, Time(0), 1).expect("it is sent");
+        relay.applied(
+            &Entry::after(&Position::origin(ClusterId(1)), Term(2), EntryKind::Noop, Vec::new()).header,
+            None,
+            None,
+        );
+        assert!(send(&mut relay, Time(0), 2).is_some());
+        relay.record_result(Time(0), leader, first, ForwardResult::NotExecuted(Reason::NotLeader));
+        assert_eq!(send(&mut relay, Time(0) + Span::secs(1), 2), None);
+    }
 }

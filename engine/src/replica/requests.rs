@@ -10,7 +10,7 @@ use super::effects::{Completion, Effects, ReplyTo, Request, WriteResult};
 use super::feature_level::Raised;
 use super::pending::Release;
 use super::reads::Reader;
-use super::relay::RELAY;
+use super::relay::{Relayed, RELAY};
 use super::waiting::Waiting;
 use super::{Hold, Phase, Replica};
 use crate::raft::{self, Proposal, ProposeError, Raft};
@@ -28,8 +28,12 @@ impl Replica {
                 let proposal = Proposal { kind: EntryKind::Command, session, sequence, user, body, body_checksum };
                 self.write(now, Waiting { reply_to, proposal, deadline });
             }
-            Request::Relay { reply_to, write, body_checksum, deadline } => {
-                self.relay.push(reply_to, write, body_checksum, deadline)
+            Request::Relay { reply_to, write, body_checksum, deadline, waits_for_apply } => {
+                self.relay.push(Relayed { reply_to, write, body_checksum, deadline, waits_for_apply })
+            }
+            Request::NamedLeases { reply_to, query } => {
+                let found = Box::new(self.store.named_leases(&query, self.published.log_time(now)));
+                self.outbox.completions.push((reply_to.io_loop, Completion::NamedLeases { reply_to, found }));
             }
             Request::Read { io_loop, token, deadline } => self.read(now, Reader { io_loop, token }, deadline),
             Request::OpenView { io_loop, token } => {
@@ -40,7 +44,7 @@ impl Replica {
             Request::Lead { reply_to, member } => self.request_transfer(now, reply_to, member),
             Request::Change { reply_to, change } => self.request_change(now, reply_to, &change),
             Request::Leases { reply_to, after, user } => {
-                let leases = self.store.leases(user, after, self.published.log_time(now));
+                let leases = self.store.leases(user, after, self.published.log_time(now)).collect();
                 let completion = Completion::Leases { reply_to, revision: self.store.applied(), leases };
                 self.outbox.completions.push((reply_to.io_loop, completion));
             }
@@ -196,6 +200,10 @@ impl Replica {
 
     /// Appends the write to the log, or answers it. Returns the write if it has to wait.
     pub(super) fn propose(&mut self, now: Time, write: Waiting) -> Option<Waiting> {
+        if write.reply_to.io_loop == RELAY && !self.leads_term_of(write.reply_to) {
+            self.not_executed(write.reply_to, Reason::NotLeader, None);
+            return None;
+        }
         if Command::is_dated(&write.proposal.body) {
             return self.propose_dated(now, write);
         }

@@ -328,6 +328,7 @@ impl Replica {
         }
         let mut ends = std::mem::take(&mut self.scratch.ends);
         self.pending.cover(file.position.id.index, &mut ends);
+        self.relay.installed_snapshot();
         self.abandon_renewals(None, Index(u64::MAX), file.position.id.index);
         let mut effects = std::mem::take(&mut self.outbox);
         for end in ends.drain(..) {

@@ -1,4 +1,4 @@
-//! Keeps the history within its limits, by proposing compactions (C-82).
+//! Keeps the history within its limits, by proposing compactions (C-82), and turns it on for a node that needs it.
 //!
 //! The leader applies its own `history-bytes-max`. Any node also asks for a compaction when the history takes memory that its keys need, so a
 //! follower with less memory than the leader is protected too. A compaction is an ordinary entry, so all nodes keep the same history.
@@ -22,6 +22,8 @@ const UNANSWERED: u64 = u64::MAX;
 pub(super) struct Trimming {
     /// The setting `history-bytes-max`.
     pub(super) bytes_max: u64,
+    /// One of this node's ports needs history.
+    is_wanted: bool,
     /// The last compaction that this node has appended as the leader.
     last: Option<EntryId>,
     not_before: Time,
@@ -31,7 +33,13 @@ pub(super) struct Trimming {
 
 impl Default for Trimming {
     fn default() -> Self {
-        Self { bytes_max: limits::HISTORY_BYTES.default, last: None, not_before: Time(0), next: Time::NEVER }
+        Self {
+            bytes_max: limits::HISTORY_BYTES.default,
+            is_wanted: false,
+            last: None,
+            not_before: Time(0),
+            next: Time::NEVER,
+        }
     }
 }
 
@@ -41,9 +49,17 @@ impl Replica {
         self.trimming.bytes_max = bytes;
     }
 
+    /// Makes this node turn history on whenever it is off.
+    pub fn want_history(&mut self) {
+        self.trimming.is_wanted = true;
+    }
+
     /// Proposes a compaction if the history is too large.
     pub(super) fn trim_history_if_due(&mut self, now: Time, effects: &mut Effects) {
         self.trimming.next = Time::NEVER;
+        if self.trimming.is_wanted && self.store.history_bounds().is_none() {
+            return self.ask_for_history(now, effects);
+        }
         let (Phase::Member(raft), Some(_)) = (&self.phase, self.store.history_bounds()) else { return };
         let own_limit =
             if raft.is_leader() { sabotage!(HistoryNotTrimmed, self.trimming.bytes_max, u64::MAX) } else { u64::MAX };
@@ -59,14 +75,25 @@ impl Replica {
         if now >= self.trimming.not_before {
             self.trimming.not_before = now + Span::millis(limits::HISTORY_TRIM_MS);
             let revision = self.store.compaction_to_keep(allowed - (allowed / 16).min(limits::HISTORY_TRIM_BYTES_MAX));
-            let mut body = Vec::new();
-            Command::History(HistoryAction::Trim(revision)).encode(&mut body);
-            self.propose_trim(now, body, effects);
+            self.propose_history(now, HistoryAction::Trim(revision), effects);
         }
         self.trimming.next = self.trimming.not_before;
     }
 
-    fn propose_trim(&mut self, now: Time, body: Vec<u8>, effects: &mut Effects) {
+    /// Proposes to turn history on. The node first applies the committed entries, because one of them may have done so already.
+    fn ask_for_history(&mut self, now: Time, effects: &mut Effects) {
+        let Some(raft) = self.raft().filter(|raft| raft.leader().is_some()) else { return };
+        let is_in_log = self.trimming.last.is_some_and(|id| id.term == raft.term() && id.index > self.store.applied());
+        if now >= self.trimming.not_before && !is_in_log && self.store.applied() >= raft.commit_index() {
+            self.trimming.not_before = now + Span::millis(limits::HISTORY_WANTED_MS);
+            self.propose_history(now, HistoryAction::On, effects);
+        }
+        self.trimming.next = if self.trimming.not_before > now { self.trimming.not_before } else { Time::NEVER };
+    }
+
+    fn propose_history(&mut self, now: Time, action: HistoryAction, effects: &mut Effects) {
+        let mut body = Vec::new();
+        Command::History(action).encode(&mut body);
         let Some((leader, term)) = self.raft().and_then(|raft| Some((raft.leader()?, raft.term()))) else { return };
         if leader != self.settings.id {
             if self.formation.has_member(leader) && self.formation.supports_level(leader, HISTORY_LEVEL) {

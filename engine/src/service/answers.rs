@@ -17,7 +17,7 @@ use super::reads::{Read, ReadKind};
 use super::transactions::Continue;
 use super::watches::WatchId;
 use super::{Connection, Login, PendingLogin, Refusal, Respond, Response, Service};
-use crate::kv::Pinned;
+use crate::kv::{NamedLeases, Pinned};
 use crate::limits;
 use crate::replica::{Completion, ConnectionId, NotChanged, NotLed, ReplyTo, Request, SnapshotFile, WriteResult};
 
@@ -51,6 +51,7 @@ pub(super) enum Finished {
     LeaderTransfer(Result<NodeId, NotLed>),
     MemberChange(Result<(), NotChanged>),
     Leases { leases: Vec<OpenLease>, revision: Index },
+    NamedLeases(Box<NamedLeases>),
 }
 
 impl Service {
@@ -80,6 +81,7 @@ impl Service {
                 self.reads.lease_pages -= 1;
                 (reply_to, Finished::Leases { leases, revision })
             }
+            Completion::NamedLeases { reply_to, found } => (reply_to, Finished::NamedLeases(found)),
             Completion::Changes(changes) => {
                 let due = self.notify_watches(changes);
                 return self.due.extend(due);
@@ -104,6 +106,11 @@ impl Service {
     /// Attaches an encoded receipt to an answer that is due.
     pub fn set_receipt(&mut self, reply_to: ReplyTo, receipt: Vec<u8>) {
         self.receipt = Some((reply_to, receipt));
+    }
+
+    /// Makes an answer that [`Service::read`] has returned due with the others.
+    pub fn answer_later(&mut self, answer: Answer) {
+        self.due.push(answer);
     }
 
     /// Moves the ready answers into `due`, which must be empty. Pass each to [`Service::answer`] or [`Service::discard`].
@@ -219,6 +226,7 @@ impl Service {
             Finished::Snapshot(result) => respond(tag, Response::Snapshot(result)),
             Finished::LeaderTransfer(result) => respond(tag, Response::LeaderTransfer(result)),
             Finished::MemberChange(result) => respond(tag, Response::MemberChange(result)),
+            Finished::NamedLeases(found) => respond(tag, Response::NamedLeases(found)),
             Finished::Leases { leases, revision } => respond(tag, Response::Leases { leases, revision }),
         }
     }
@@ -283,6 +291,10 @@ impl Service {
                 return self.batch.requests.push(Request::Leases { reply_to, after: *after, user });
             }
             ReadKind::Leases(_) => respond(tag, Response::Refused(read_refusal(Reason::Overload, None))),
+            ReadKind::NamedLeases(query) => {
+                let (reply_to, query) = (self.reply_to(read.connection, tag), query.clone());
+                return self.batch.requests.push(Request::NamedLeases { reply_to, query });
+            }
             ReadKind::Users => {
                 // Listing other users is administration, so the newest users decide.
                 let users = &self.known_users().users;

@@ -5,7 +5,7 @@ use protocol::command::Command;
 use protocol::history::HistoryAction;
 use protocol::members::{MemberAction, MemberChange};
 use protocol::reply::Reason;
-use protocol::users::Rights;
+use protocol::users::{Rights, UserAction, UserChange};
 use protocol::Incarnation;
 
 use super::{Connection, Refusal, Route, Service, Write};
@@ -145,9 +145,14 @@ fn check_command(command: &Command<'_>, write: &Write<'_>) -> Result<(), Refusal
         (CloseSession | KeepAlive, true, false) => return Ok(()),
         (CloseSession | KeepAlive, ..) => "this command needs a session, and no sequence",
         (_, true, false) => "a write of a session needs a sequence",
-        (RemoveEnded | Program(_) | DatedProgram(_) | History(HistoryAction::Trim(_)), ..) => {
-            return Err(Refusal::invalid(Reason::UnknownKind, "clients do not send this command"))
-        }
+        (
+            RemoveEnded
+            | Program(_)
+            | DatedProgram(_)
+            | History(HistoryAction::Trim(_))
+            | ChangeUsers(UserChange { action: UserAction::AddToken(_), .. }),
+            ..,
+        ) => return Err(Refusal::invalid(Reason::UnknownKind, "clients do not send this command")),
         (OpenLease { ttl_ms }, ..) if !limits::LEASE_MS.contains(ttl_ms) => {
             "the time to live of a lease must be from 2 seconds to 24 hours"
         }

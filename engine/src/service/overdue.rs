@@ -86,7 +86,13 @@ impl Service {
             let (reply_to, write) =
                 (self.reply_to(OVERDUE, token), Write { user, body: body.into(), ..Write::default() });
             self.batch.bytes += write.body.len();
-            self.batch.requests.push(Request::Relay { reply_to, write, body_checksum, deadline });
+            self.batch.requests.push(Request::Relay {
+                reply_to,
+                write,
+                body_checksum,
+                deadline,
+                waits_for_apply: false,
+            });
         }
         self.overdue.waiting.insert(RequestId(self.last_token), reads);
     }

@@ -12,7 +12,7 @@ use protocol::{Index, LogTime};
 
 use super::{Connection, Refusal, Respond, Response, Service, Tag};
 pub use crate::kv::upper_bound;
-use crate::kv::{Pinned, Range};
+use crate::kv::{Pinned, Range, RangeCounts};
 use crate::limits;
 use crate::replica::Request;
 
@@ -86,6 +86,11 @@ impl Service {
     #[inline]
     pub fn scanned(&mut self, keys: u64) {
         self.scanned += keys;
+    }
+
+    /// The remembered sizes of ranges that are being listed page by page.
+    pub fn range_counts(&mut self) -> &mut RangeCounts {
+        &mut self.counts
     }
 
     /// Closes a view before its last page. The batch must not be full.

@@ -17,7 +17,7 @@ use super::ranges::PendingScan;
 use super::transactions::PendingTransaction;
 use super::watches::WatchedRange;
 use super::{checks, Answer, Call, Connection, Login, Refusal, Service, Tag};
-use crate::kv::Users;
+use crate::kv::{NamedLeaseQuery, Users};
 use crate::node::receipt::{self, What};
 use crate::replica::{ConnectionId, KnownUsers, ReplyTo, Request};
 use crate::time::Time;
@@ -45,6 +45,12 @@ pub enum Query<'a> {
         watch: Watch<'a>,
         with_previous: bool,
     },
+    /// A watch on `from..to` that reports only at which revisions the range changes from now on. The front end reads the changes from the history.
+    Revisions {
+        from: &'a [u8],
+        to: &'a [u8],
+    },
+    NamedLeases(&'a NamedLeaseQuery),
     /// One page of the leases with an id above this one.
     Leases(SessionId),
     Users,
@@ -79,6 +85,7 @@ pub(super) enum ReadKind {
     Transaction(Box<PendingTransaction>),
     Watch(Box<(WatchedRange, Start)>),
     Leases(SessionId),
+    NamedLeases(Box<NamedLeaseQuery>),
     Users,
     Login(Box<Login>),
     /// Only the permit is wanted. The front end reads the store itself.
@@ -240,6 +247,17 @@ impl Service {
                 ReadKind::Watch(Box::new((range, watch.start)))
             }
             Query::Leases(after) => self.check_logged_in(connection).map(|()| ReadKind::Leases(after))?,
+            Query::Revisions { from, to } => {
+                checks::check_range(from, to)?;
+                let range = WatchedRange::of_revisions(from, to);
+                if !self.watches.has_capacity(connection.id, &range) {
+                    return Err(Refusal::unavailable(Reason::Overload, None));
+                }
+                ReadKind::Watch(Box::new((range, Start::Now)))
+            }
+            Query::NamedLeases(query) => {
+                self.check_logged_in(connection).map(|()| ReadKind::NamedLeases(Box::new(query.clone())))?
+            }
             Query::Users => ReadKind::Users,
         })
     }
@@ -333,7 +351,12 @@ impl ReadKind {
             ReadKind::Versions(versions) => users.may(user, Rights::READ, &versions.0),
             ReadKind::Transaction(pending) => users.may_read_all(user, &pending.command()),
             ReadKind::Watch(watch) => watch.0.is_permitted(users, user),
-            ReadKind::History | ReadKind::Leases(_) | ReadKind::Users | ReadKind::Login(_) | ReadKind::Permit => true,
+            ReadKind::History
+            | ReadKind::Leases(_)
+            | ReadKind::NamedLeases(_)
+            | ReadKind::Users
+            | ReadKind::Login(_)
+            | ReadKind::Permit => true,
         }
     }
 }

@@ -10,6 +10,7 @@ use protocol::watch::Part;
 use protocol::{Index, NodeId};
 
 use super::Tag;
+use crate::kv::NamedLeases;
 use crate::replica::{NotChanged, NotLed, SnapshotFile, WriteResult};
 
 /// The function through which a front end receives responses.
@@ -57,6 +58,7 @@ pub enum Response<'a> {
         leases: Vec<OpenLease>,
         revision: Index,
     },
+    NamedLeases(Box<NamedLeases>),
     Users {
         users: UserList,
         revision: Index,
@@ -82,6 +84,8 @@ pub struct Events<'a> {
     pub revision: Index,
     pub part: Part,
     pub count: usize,
+    /// For [`Query::Revisions`](super::Query::Revisions): the first and the last revision that may have changed the range, if any.
+    pub changed: Option<(Index, Index)>,
     /// The changes, in the encoding of [`crate::kv::Changes`].
     pub changes: &'a [u8],
     /// Batches with the same serial number are identical, so a front end can encode them once for many watches (C-47).

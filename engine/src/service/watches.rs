@@ -62,6 +62,8 @@ pub(super) struct WatchedRange {
     to: Box<[u8]>,
     keys_only: bool,
     with_previous: bool,
+    /// The watch gets only the revisions of its changes. Such watches have no limit per connection.
+    revisions_only: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -119,7 +121,17 @@ impl WatchId {
 
 impl WatchedRange {
     pub(super) fn new(watch: &watch::Watch<'_>, with_previous: bool) -> WatchedRange {
-        WatchedRange { from: watch.from.into(), to: watch.to.into(), keys_only: watch.keys_only, with_previous }
+        WatchedRange {
+            from: watch.from.into(),
+            to: watch.to.into(),
+            keys_only: watch.keys_only,
+            with_previous,
+            revisions_only: false,
+        }
+    }
+
+    pub(super) fn of_revisions(from: &[u8], to: &[u8]) -> WatchedRange {
+        WatchedRange { from: from.into(), to: to.into(), keys_only: true, with_previous: false, revisions_only: true }
     }
 
     pub(super) fn is_permitted(&self, users: &Users, user: UserId) -> bool {
@@ -141,7 +153,7 @@ impl Watches {
         let [first, last] = [0, u64::MAX].map(|request| WatchId::new(connection, RequestId(request)));
         self.watches.len() < limits::WATCHES_MAX
             && self.key_bytes + range.key_bytes() <= limits::WATCHED_KEY_BYTES_MAX
-            && self.watches.range(first..=last).count() < limits::WATCHES_PER_CONNECTION_MAX
+            && (range.revisions_only || self.watches.range(first..=last).count() < limits::WATCHES_PER_CONNECTION_MAX)
             && self.index.has_capacity(range)
     }
 
@@ -151,6 +163,15 @@ impl Watches {
 
     pub(super) fn is_live(&self, id: WatchId) -> bool {
         self.watches.get(&id).is_some_and(Watch::is_live)
+    }
+
+    /// The revision up to which the watch has received all changes.
+    pub(super) fn position(&self, id: WatchId) -> Option<Index> {
+        let watch = self.watches.get(&id)?;
+        match (&watch.stage, &self.recent) {
+            (Stage::Live { hit: None }, Some(recent)) => Some(recent.up_to()),
+            _ => Some(watch.delivered.revision),
+        }
     }
 
     /// Whether the watch exists and the user may not read its range.
@@ -292,6 +313,12 @@ impl Watch {
             _ => self.catch_up(id, &mut sources, shared, respond),
         };
         next.unwrap_or_else(|| {
+            if self.range.revisions_only {
+                let (first, last) = (self.delivered.revision.next(), sources.recent.up_to());
+                EventBatch::of_revisions(first, last).send(id, Part::Changes, last, respond);
+                self.stage = Stage::Live { hit: None };
+                return Next::Wait;
+            }
             // The changes that the watch needs are no longer known (C-46).
             let reading = Reading { next: Some(self.range.from.clone()), page: None };
             self.read(id, reading, &mut sources, respond).expect("the first page needs no changes")

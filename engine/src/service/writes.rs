@@ -28,6 +28,8 @@ pub enum Route {
     Redirect,
     /// This node forwards the write, and waits for a leader until the deadline. Forwarded writes complete in order (C-69).
     Forward,
+    /// Like `Forward`, but the response is that of `Redirect`, and comes once this node has applied the write (C-89). Needs history.
+    ForwardAndApply,
 }
 
 impl Service {
@@ -81,9 +83,15 @@ impl Service {
         self.batch.bytes += body.len();
         self.batch.requests.push(match route {
             Route::Redirect => Request::Propose { reply_to, body, body_checksum, session, sequence, user, deadline },
-            Route::Forward => {
+            Route::Forward | Route::ForwardAndApply => {
                 let write = forward::Write { user, session, sequence, body };
-                Request::Relay { reply_to, write, body_checksum, deadline }
+                Request::Relay {
+                    reply_to,
+                    write,
+                    body_checksum,
+                    deadline,
+                    waits_for_apply: route == Route::ForwardAndApply,
+                }
             }
         });
         self.take_credit(connection);

@@ -14,6 +14,7 @@
 
 mod blocking_writer;
 mod error;
+mod foreign;
 mod inspect;
 mod loader;
 mod offline;
@@ -38,6 +39,7 @@ use crate::limits;
 use reader::SnapshotReader;
 
 pub use error::SnapshotError;
+pub use foreign::{ForeignKey, ForeignState};
 pub use inspect::{inspect, verify, verify_stream, Report};
 pub use loader::SnapshotLoader;
 pub use offline::{load, write, Newest};

@@ -15,6 +15,7 @@ const REMOVE: u8 = 2;
 const SET_PASSWORD: u8 = 3;
 const GRANT: u8 = 4;
 const REVOKE: u8 = 5;
+const ADD_TOKEN: u8 = 6;
 
 /// The size of a user with an empty name and no grants. `GRANT_BYTES_MIN` is the size of a grant with an empty prefix.
 const USER_BYTES_MIN: usize = 13;
@@ -47,6 +48,11 @@ impl<'a> UserChange<'a> {
             SET_PASSWORD => UserAction::SetPassword(hash(fields)?),
             GRANT => UserAction::Grant(rights, prefix(fields)?),
             REVOKE => UserAction::Revoke(rights, prefix(fields)?),
+            ADD_TOKEN => {
+                let hash = fields.bytes("hash of a token")?;
+                let wrong = DecodeError::Value { field: "length of a token's hash", value: hash.len() as u64 };
+                UserAction::AddToken(hash.try_into().map_err(|_| wrong)?)
+            }
             other => return Err(DecodeError::Value { field: "user action", value: other.into() }),
         };
         Ok(Self { name, action })
@@ -59,6 +65,7 @@ impl<'a> UserChange<'a> {
             UserAction::SetPassword(hash) => (SET_PASSWORD, Rights::NONE, hash.map_or(&[], |hash| hash)),
             UserAction::Grant(rights, prefix) => (GRANT, rights, prefix),
             UserAction::Revoke(rights, prefix) => (REVOKE, rights, prefix),
+            UserAction::AddToken(hash) => (ADD_TOKEN, Rights::NONE, hash),
         }
     }
 }

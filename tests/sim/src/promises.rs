@@ -200,7 +200,8 @@ impl World {
         let append = profile.append_bytes.max(ENTRY_BYTES_MAX);
         let is_quiet =
             raft.last().index == process.replica.store().applied() && raft.durable_index() == raft.last().index;
-        let fetched_max = profile.append_bytes + limits::KEY_BYTES_MAX + limits::VALUE_BYTES_MAX + ENTRY_BYTES_MAX;
+        let fetched_max =
+            profile.append_bytes + limits::KEY_BYTES_MAX + limits::STORED_VALUE_BYTES_MAX + ENTRY_BYTES_MAX;
         let bounds = [
             ("uncommitted bytes", held.uncommitted_bytes, profile.uncommitted_bytes + ENTRY_BYTES_MAX),
             ("bytes in flight", held.window_bytes, profile.append_bytes * 4 + append),

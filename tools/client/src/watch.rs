@@ -249,10 +249,10 @@ impl Watch {
         }
         self.cluster = theirs.cluster;
         let WatchOptions { from, to, keys_only, with_previous, .. } = &self.options;
-        self.received = if self.position.is_some() { self.received } else { 0 };
-        self.repeated = self.received;
         let cluster = if self.position.is_some() { self.cluster } else { ClusterId(0) };
         let start = self.position.map_or(self.options.start, Start::After);
+        self.received = if matches!(start, Start::After(_)) { self.received } else { 0 };
+        self.repeated = self.received;
         let watch = watch::Watch { from, to, start, cluster, keys_only: *keys_only };
         let mut out = Vec::new();
         let header = |request| RequestHeader { request, deadline_ms: 5_000, ..RequestHeader::default() };
@@ -314,7 +314,7 @@ impl Watch {
                 Err(CloseReason::Refused(Box::new(refused(&reply, address))))
             }
             // The revision belongs to another cluster or to an abandoned log: restart from the current state.
-            _ if reply.header.status == Status::ViewExpired => {
+            _ if reply.header.status == Status::ViewExpired && reply.header.reason != Reason::HistoryOff => {
                 (self.position, self.options.start) = (None, Start::State);
                 Err(CloseReason::Lost)
             }

@@ -139,7 +139,7 @@ pub fn holders(shape: &Shape, budgets: &Budgets) -> Vec<Holder> {
     let io_threads = u64::from(shape.io_threads);
     let peers = shape.members.saturating_sub(1) as u64;
     let bytes = |bytes: usize| bytes as u64;
-    let largest_write = bytes(KEY_BYTES_MAX + VALUE_BYTES_MAX);
+    let largest_write = bytes(KEY_BYTES_MAX + STORED_VALUE_BYTES_MAX);
     let batch = bytes(budgets.batch) + largest_write;
     // The batches in the link's rings, plus one held by each thread.
     let batches = io_threads * (4 * batch + bytes(LINK_BATCHES_MAX * PROPOSALS_DEFERRED_BYTES_MAX));

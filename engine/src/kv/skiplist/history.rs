@@ -56,12 +56,13 @@ impl<'a> History<'a> {
 
     /// Returns the store revision: that of the last change, or the first revision of the history if that is later (C-81).
     pub fn store_revision(&self) -> Index {
-        let last = self.state.log().last_revision_up_to(self.state.revision());
-        sabotage!(
-            StoreRevisionIsApplied,
-            Index(last.unwrap_or(0)).max(self.bounds.first()),
-            Index(self.state.revision())
-        )
+        sabotage!(StoreRevisionIsApplied, self.store_revision_at(Index(u64::MAX)), Index(self.state.revision()))
+    }
+
+    /// Returns the store revision as of the entry at `index`, but not less than the first revision of the history.
+    pub fn store_revision_at(&self, index: Index) -> Index {
+        let last = self.state.log().last_revision_up_to(index.0.min(self.state.revision()));
+        Index(last.unwrap_or(0)).max(self.bounds.first())
     }
 
     /// Returns the state at `revision`.
@@ -169,6 +170,11 @@ impl<'a> LoggedChange<'a> {
 
     pub fn what(&self) -> Happened<'a> {
         self.version.happened()
+    }
+
+    /// Returns the written value, or `None` for a removal.
+    pub fn written(&self) -> Option<Found<'a>> {
+        (!self.version.is_tombstone()).then(|| self.version.found())
     }
 
     /// Returns the value that the change replaced. Returns `None` if the key did not exist, or if the change is at the compaction revision.

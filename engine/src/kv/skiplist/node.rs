@@ -94,7 +94,7 @@ pub(super) struct NewVersion<'a> {
 const EXPIRY_SHIFT: u32 = 30;
 /// Bit position of the flag for a jump in `value_bytes`.
 const JUMP_SHIFT: u32 = 29;
-const _: () = assert!(crate::limits::VALUE_BYTES_MAX < 1 << JUMP_SHIFT && size_of::<Jump>() <= JUMP_BYTES);
+const _: () = assert!(crate::limits::STORED_VALUE_BYTES_MAX < 1 << JUMP_SHIFT && size_of::<Jump>() <= JUMP_BYTES);
 const JUMP_BYTES: usize = 16;
 /// The expiry kind of a key with a named lease, for which the lease's id and name are stored.
 const NAMED: u8 = 3;

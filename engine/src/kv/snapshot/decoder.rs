@@ -17,6 +17,7 @@ use super::{
     BLOCK_BODY_BYTES_MAX, END_MAGIC, FOOTER_BODY_BYTES, FOOTER_BYTES, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC, VERSION,
     VERSION_WITHOUT_CONFIGURATION, VERSION_WITHOUT_EXPIRY, VERSION_WITHOUT_HISTORY, VERSION_WITHOUT_USERS,
 };
+use crate::kv::users::Tokens;
 use crate::kv::{Features, Found, Session, Users, Versioned};
 use crate::limits;
 
@@ -202,16 +203,20 @@ impl Decoder {
     }
 
     fn users<'a>(&mut self, count: u64, mut body: &[u8]) -> Result<Piece<'a>, Reason> {
+        let mut tokens = Default::default();
         if self.features.has_history_level {
             let history = body.split_off(..BOUNDS_BYTES).and_then(read_bounds);
             let history =
                 history.filter(|history| history.is_none_or(|bounds| bounds.first() <= self.position.id.index));
             self.features.history = history.ok_or(Reason::Field("bounds of the history"))?;
+            tokens = Tokens::decode(&mut body).ok_or(Reason::Field("tokens"))?;
         }
         let table = UserTable::decode(body).ok().filter(|table| count == 1 && table.revision <= self.position.id.index);
         let users = table.and_then(|table| match table.revision {
-            Index(0) => Some(Users::default()).filter(|initial| *initial.table() == table),
-            _ => Users::of(table),
+            Index(0) => {
+                Some(Users::default()).filter(|initial| *initial.table() == table && *initial.tokens() == tokens)
+            }
+            _ => Users::with_tokens(table, tokens),
         });
         let users = Arc::new(users.ok_or(Reason::Field("users"))?);
         Ok(Piece::Header(Header {
@@ -264,7 +269,7 @@ impl Decoder {
             return Err(Reason::Field("expiry of a key"));
         }
         let Versioned { value, revision, create_revision, version } = versioned;
-        if key.len() > limits::KEY_BYTES_MAX || value.len() > limits::VALUE_BYTES_MAX {
+        if key.len() > limits::KEY_BYTES_MAX || value.len() > limits::STORED_VALUE_BYTES_MAX {
             return Err(Reason::Length("length of a key or value"));
         }
         if create_revision == Index(0) || create_revision > revision || revision > self.position.id.index {

@@ -66,6 +66,7 @@ impl Encoder {
             encoder.block(Kind::Users, &mut [header.users.table()].into_iter(), out, |table, out| {
                 if version > VERSION_WITHOUT_HISTORY {
                     put_bounds(out, header.features.history);
+                    header.users.tokens().encode(out);
                 }
                 table.encode(out);
             });

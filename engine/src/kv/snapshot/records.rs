@@ -15,7 +15,7 @@ pub(super) const BOUNDS_BYTES: usize = 24;
 const CHANGE_HEAD_BYTES: usize = 8;
 /// The size of the largest record: a change with both values.
 pub(super) const BYTES_MAX: usize =
-    CHANGE_HEAD_BYTES + limits::KEY_BYTES_MAX + 2 * (ITEM_HEAD_BYTES + limits::VALUE_BYTES_MAX + 16);
+    CHANGE_HEAD_BYTES + limits::KEY_BYTES_MAX + 2 * (ITEM_HEAD_BYTES + limits::STORED_VALUE_BYTES_MAX + 16);
 /// Bit position of the expiry kind in the value's length field.
 const EXPIRY_SHIFT: u32 = 30;
 /// The expiry kind of a key with a named lease.

@@ -186,10 +186,23 @@ impl<'s> Overlay<'s> {
 
 impl RangeCounts {
     pub(super) fn get(&self, from: &[u8], to: &[u8], revision: Index) -> Option<u64> {
-        let is_same = |rest: &&Remaining| {
-            sabotage!(CountOfOtherRevision, rest.revision == revision, true) && (&*rest.from, &*rest.to) == (from, to)
-        };
-        self.0.iter().rfind(is_same).map(|rest| rest.count)
+        self.nearest(from, to, revision).filter(|(start, _)| *start == from).map(|(_, count)| count)
+    }
+
+    /// Returns the shortest known range that ends at `to` and includes `from..to`, as its start and its number of keys. A listing whose pages go
+    /// to several nodes then has to count only the keys in between.
+    pub fn nearest(&self, from: &[u8], to: &[u8], revision: Index) -> Option<(&[u8], u64)> {
+        let is_same =
+            |rest: &&Remaining| sabotage!(CountOfOtherRevision, rest.revision == revision, true) && *rest.to == *to;
+        self.0.iter().filter(is_same).map(|rest| (&*rest.from, rest.count)).filter(|(start, _)| *start <= from).max()
+    }
+
+    /// Remembers the number of keys in `from..to`.
+    pub fn remember(&mut self, from: &[u8], to: &[u8], revision: Index, count: u64) {
+        if self.0.len() == limits::RANGE_COUNTS_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back(Remaining { from: from.into(), to: to.into(), revision, count });
     }
 
     /// Remembers how many keys follow the items of a finished walk.
@@ -197,10 +210,6 @@ impl RangeCounts {
         let Some(from) = walk.after_items.as_deref().filter(|_| walk.items.bytes() <= RESULTS_BYTES_MAX) else {
             return;
         };
-        if self.0.len() == limits::RANGE_COUNTS_MAX {
-            self.0.pop_front();
-        }
-        let count = walk.count.saturating_sub(read.limit.into());
-        self.0.push_back(Remaining { from: from.into(), to: read.to.into(), revision, count });
+        self.remember(from, read.to, revision, walk.count.saturating_sub(read.limit.into()));
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use protocol::command::Command;
 use protocol::password::PasswordHash;
 use protocol::users::{Account, Grant, Rights, User, UserAction, UserChange};
-use protocol::{Entry, EntryHeader, Index, SessionId, UserId};
+use protocol::{Entry, EntryHeader, Index, LogTime, SessionId, UserId};
 
 use super::Users;
 use crate::kv::Outcome;
@@ -32,12 +32,12 @@ impl Users {
     /// Applies `change`, requested by administrator `by` in the entry at `revision`. Returns the new table or the refusal.
     pub(in crate::kv) fn changed(
         &self,
-        revision: Index,
+        (revision, log_time): (Index, LogTime),
         by: UserId,
         change: &UserChange<'_>,
     ) -> Result<Users, Outcome> {
         let refused = Outcome::UsersRefused;
-        let mut table = self.table.clone();
+        let (mut table, mut tokens) = (self.table.clone(), self.tokens.clone());
         table.revision = revision;
         match (change.action, table.accounts.iter().position(|account| account.user.name == change.name)) {
             (UserAction::Add(_), Some(_)) => return Err(Outcome::Exists),
@@ -61,9 +61,10 @@ impl Users {
             (UserAction::Revoke(rights, prefix), Some(place)) => {
                 revoke(&mut table.accounts[place].user.grants, rights, prefix).map_err(refused)?;
             }
+            (UserAction::AddToken(hash), Some(place)) => tokens.add(table.accounts[place].user.id, *hash, log_time),
             _ => return Err(Outcome::NotFound),
         }
-        let users = Users::of(table).ok_or(refused(UsersRefusal::TooMany))?;
+        let users = Users::with_tokens(table, tokens).ok_or(refused(UsersRefusal::TooMany))?;
         if sabotage!(LastAdministratorGoes, !users.have_administrator(self, by), false) {
             return Err(refused(UsersRefusal::LastAdministrator));
         }
@@ -74,12 +75,12 @@ impl Users {
     /// table, so it may include a change that will be refused, for example because its session has expired.
     pub(in crate::kv) fn predict<'e>(&self, entries: impl Iterator<Item = &'e Entry>) -> Option<Users> {
         let (mut predicted, mut numbers) = (None, BTreeSet::new());
-        for Entry { header: EntryHeader { id, session, sequence, user, .. }, body } in entries {
+        for Entry { header: EntryHeader { id, session, sequence, user, log_time, .. }, body } in entries {
             let Ok(Command::ChangeUsers(change)) = Command::decode(body) else { continue };
             let users = predicted.as_ref().unwrap_or(self);
             let is_first = *session == SessionId(0) || numbers.insert((user, session, sequence));
             if is_first && users.is_admin(*user) {
-                predicted = users.changed(id.index, *user, &change).ok().or(predicted);
+                predicted = users.changed((id.index, *log_time), *user, &change).ok().or(predicted);
             }
         }
         predicted

@@ -105,7 +105,7 @@ fn a_session_belongs_to_its_user_c59() {
         assert_eq!(log.ask(other, &Command::CloseLease { lease }), Outcome::Denied);
         assert_eq!(log.transact(other, owning(b"b/1")), Outcome::Denied);
     }
-    assert_eq!([ANN, BOB, ROOT].map(|user| log.0.leases(user, SessionId(0), Default::default()).len()), [1, 0, 1]);
+    assert_eq!([ANN, BOB, ROOT].map(|user| log.0.leases(user, SessionId(0), Default::default()).count()), [1, 0, 1]);
     assert_eq!(log.numbered(ANN, session, 1, &update(b"a/1").into()), Outcome::Created);
     assert_eq!(log.transact(ANN, owning(b"a/2")), Outcome::TransactionResult { held: true });
     assert_eq!(log.0.keys(), 2);

@@ -16,8 +16,13 @@ fn program(op: Op<'_>) -> Write {
 impl Rig {
     fn relay(&mut self, node: usize, op: Op<'_>) {
         let (write, deadline) = (program(op), self.now + TIMEOUT);
-        let request =
-            Request::Relay { reply_to: reply_to(0), body_checksum: Entry::checksum(&write.body), write, deadline };
+        let request = Request::Relay {
+            reply_to: reply_to(0),
+            body_checksum: Entry::checksum(&write.body),
+            write,
+            deadline,
+            waits_for_apply: false,
+        };
         self.replicas[node].step(self.now, Input::Request(request));
     }
 

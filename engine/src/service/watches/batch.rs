@@ -35,6 +35,8 @@ pub(super) struct Sources<'a> {
 pub(super) struct EventBatch {
     encoded: Vec<u8>,
     count: usize,
+    /// See [`Events::changed`].
+    changed: Option<(Index, Index)>,
     /// The number of changes that were examined.
     visited: u64,
 }
@@ -101,6 +103,10 @@ impl SharedBatch {
 }
 
 impl EventBatch {
+    pub(super) fn of_revisions(first: Index, last: Index) -> EventBatch {
+        EventBatch { changed: Some((first, last)), ..EventBatch::default() }
+    }
+
     /// Adds the wanted changes of the range, starting at `from`. Returns the end of the batch, or `None` if the changes are no longer known. With a
     /// `hit`, no change outside of it concerns the range.
     pub(super) fn gather(
@@ -166,7 +172,12 @@ impl EventBatch {
                 return Some(cursor);
             }
             (cursor.skip, self.visited) = (cursor.skip + 1, self.visited + 1);
-            if range.has(change.key()) && wants(change.key(), change.revision()) {
+            if !range.has(change.key()) || !wants(change.key(), change.revision()) {
+                continue;
+            }
+            if range.revisions_only {
+                self.changed = Some((self.changed.map_or(change.revision(), |(first, _)| first), change.revision()));
+            } else {
                 change.add_to(self, range);
             }
         }
@@ -183,7 +194,7 @@ impl EventBatch {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.count == 0
+        self.count == 0 && self.changed.is_none()
     }
 
     pub(super) fn send(&self, id: WatchId, part: Part, revision: Index, respond: Respond<'_>) {
@@ -195,7 +206,7 @@ impl EventBatch {
     }
 
     fn clear(&mut self) {
-        (self.count, self.visited) = (0, 0);
+        (self.count, self.visited, self.changed) = (0, 0, None);
         self.encoded.clear();
         self.encoded.shrink_to(limits::WATCH_BUFFER_BYTES_KEPT);
     }
@@ -206,7 +217,7 @@ impl EventBatch {
     }
 
     fn events(&self, part: Part, revision: Index) -> Events<'_> {
-        Events { revision, part, count: self.count, changes: &self.encoded, serial: None }
+        Events { revision, part, count: self.count, changed: self.changed, changes: &self.encoded, serial: None }
     }
 }
 

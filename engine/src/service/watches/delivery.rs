@@ -39,6 +39,11 @@ impl Service {
         self.end_watch(WatchId::new(connection.id, tag))
     }
 
+    /// The revision up to which the watch with this tag has received all changes, or `None` if there is no such watch.
+    pub fn watch_position(&self, connection: &Connection, tag: Tag) -> Option<Index> {
+        self.watches.position(WatchId::new(connection.id, tag))
+    }
+
     /// Takes applied changes, and returns an answer for each watch that they concern. The front end may delay these answers.
     pub fn notify_watches(&mut self, changes: Arc<Changes>) -> Vec<Answer> {
         let mut ids = Vec::new();

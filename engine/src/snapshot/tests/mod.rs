@@ -153,7 +153,7 @@ fn a_snapshot_loads_as_it_was_taken() {
     assert!(snapshots.load_newest(Some(CLUSTER)).expect("nothing").is_none());
     rig.fill(1_000, 50); // more results than a session keeps
     rig.write(Command::Update { key: b"", value: b"" });
-    rig.write(Command::Update { key: b"large", value: &[3; crate::limits::VALUE_BYTES_MAX] });
+    rig.write(Command::Update { key: b"large", value: &[3; crate::limits::STORED_VALUE_BYTES_MAX] });
     rig.write(Command::Remove { key: &5u32.to_be_bytes() });
     let (state, contents) = (rig.state(), rig.contents());
     let summary = rig.take(&mut snapshots).expect("the disk works");

@@ -1,0 +1,87 @@
+//! Writes the state of another kind of store as a backup, from which a cluster can be restored.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use protocol::command::Command;
+use protocol::format::{ClusterIdentity, Member};
+use protocol::transaction::Expiry;
+use protocol::{ClusterId, EntryId, Incarnation, Index, LogTime, NodeId, Position, SessionId, Term};
+
+use super::blocking_writer::BlockingWriter;
+use super::{SnapshotError, Summary};
+use crate::disk::Disk;
+use crate::kv::sessions::Origin;
+use crate::kv::snapshot::Header;
+use crate::kv::{Bounds, Features, Item, Store, Versioned};
+
+/// The log time of such a backup, which is the start of 2026. It is fixed because every node must write the same file.
+const LOG_TIME: LogTime = LogTime(1_767_225_600_000);
+
+#[derive(Debug, Default)]
+pub struct ForeignState {
+    /// No key has a later revision.
+    pub revision: Index,
+    pub keys: BTreeMap<Vec<u8>, ForeignKey>,
+    /// The time to live in milliseconds of each named lease, by name.
+    pub leases: BTreeMap<u64, u64>,
+}
+
+#[derive(Debug)]
+pub struct ForeignKey {
+    pub value: Vec<u8>,
+    pub revision: Index,
+    pub create_revision: Index,
+    pub version: u64,
+    /// The name of the key's lease. The key has no lease if there is none of this name.
+    pub lease: u64,
+}
+
+impl ForeignState {
+    /// Writes the backup, which has history on and no users. Each lease starts with its whole time to live.
+    pub fn write(&self, disk: &Disk, path: &Path) -> Result<Summary, SnapshotError> {
+        let (mut store, mut ids) = (Store::new(), BTreeMap::new());
+        for (id, (&name, &ttl_ms)) in (1..).zip(&self.leases) {
+            store.execute(
+                Index(id),
+                Origin { log_time: LOG_TIME, ..Origin::default() },
+                &Command::OpenNamedLease { name, ttl_ms },
+            );
+            store.publish(Index(id));
+            ids.insert(name, SessionId(id));
+        }
+        let (cluster, index) = (ClusterId(1), self.revision.max(store.applied()));
+        let (node, incarnation, [client_address, peer_address]) =
+            (NodeId(0), Incarnation(1), ["-:1", "-:2"].map(str::to_owned));
+        let header = Header {
+            node,
+            incarnation,
+            boot: 0,
+            position: Position {
+                id: EntryId { term: Term(1), index },
+                log_time: LOG_TIME,
+                ..Position::origin(cluster)
+            },
+            identity: ClusterIdentity {
+                cluster,
+                members: vec![Member { id: node, incarnation, client_address, peer_address }],
+            },
+            configuration: None,
+            features: Features {
+                has_expiry: true,
+                has_history_level: true,
+                history: Some(Bounds::default().restarted_at(index, LOG_TIME)),
+            },
+            users: Default::default(),
+        };
+        let mut writer = BlockingWriter::create(disk, path, &header)?;
+        writer.items(self.keys.iter().map(
+            |(key, &ForeignKey { ref value, revision, create_revision, version, lease: name })| {
+                let expiry = ids.get(&name).map_or(Expiry::Never, |&lease| Expiry::Named { lease, name });
+                (Item { key, versioned: Versioned { value, revision, create_revision, version } }, expiry)
+            },
+        ))?;
+        writer.sessions(store.capture_sessions().iter().map(|session| &**session))?;
+        writer.finish()
+    }
+}
