@@ -134,13 +134,14 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let credits = settings.credits.unwrap_or(limits::CREDITS);
     let tls = tls::load(typed, id, &members, &mut warnings)?;
     let redis = listen::redis(typed, &mut warnings)?;
+    let listen_etcd = listen::etcd(typed, &mut warnings)?;
     let shape = limits::memory::Shape {
         io_threads,
         members: members.len(),
         credits,
         pool_bytes: size(typed, "pool-bytes", settings.pool_bytes, limits::POOL_BYTES)?,
         has_tls: tls.is_some(),
-        front_end: redis.memory(),
+        front_end: redis.memory(listen_etcd.is_some()),
     };
     let budgets = memory.map_or(Budgets::UNLIMITED, |memory| Budgets::within(memory, &shape));
     let state_bytes_max = settings.state_bytes_max.or(Some(Size(budgets.state)));
@@ -162,6 +163,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         listen_peer: peer,
         listen_admin: admin,
         redis,
+        listen_etcd,
         listen_probes: probes,
         is_insecure: typed.settings.insecure == Some(true),
         tls,

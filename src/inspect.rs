@@ -3,16 +3,25 @@
 use std::io::{self, Write as _};
 use std::path::Path;
 
+use engine::disk::Disk;
 use engine::snapshot::{self, Report, SnapshotError};
 use jiff::Timestamp;
 use serde_json::json;
 
+use crate::restore::etcd::{self, EtcdSummary};
 use crate::restore::Source;
 
 /// Prints a snapshot file's metadata or the reason why the file is unusable. Returns the exit code, which is 9 for a damaged file.
 /// A pipe is always read to the end.
 pub fn run(file: &Path, reads_all: bool, as_json: bool) -> u8 {
     let source = Source::open(file).map_err(SnapshotError::Disk);
+    let of_etcd = if let Ok(Source::File(_)) = source { etcd::read(&Disk::real(), file) } else { Ok(None) };
+    match of_etcd.map(|snapshot| snapshot.as_ref().map(EtcdSummary::of)) {
+        Ok(None) => {}
+        Ok(Some(summary)) if as_json => return print(&json!({ "ok": true, "etcd": summary.json() }).to_string()),
+        Ok(Some(summary)) => return print(&summary.to_string()),
+        Err(error) => return refuse(error.code(), &error.to_string(), &error.hint(), as_json),
+    }
     let report = source.and_then(|source| match source {
         Source::Stream(stream) => snapshot::verify_stream(stream, file),
         Source::File(_) if reads_all => snapshot::verify(file),
@@ -23,11 +32,14 @@ pub fn run(file: &Path, reads_all: bool, as_json: bool) -> u8 {
         Ok(report) => return print(&format!("{}{report}", dates(&report, file))),
         Err(error) => error,
     };
-    let (name, exit) = match error {
+    let code = match error {
         SnapshotError::Damaged { .. } => ("DAMAGED", 9),
         _ => ("LOCAL", 1),
     };
-    let (what, hint) = (error.to_string(), error.hint());
+    refuse(code, &error.to_string(), error.hint(), as_json)
+}
+
+fn refuse((name, exit): (&str, u8), what: &str, hint: &str, as_json: bool) -> u8 {
     match as_json {
         false => eprintln!("error[{name}]: {what}\nhint: {hint}"),
         true => eprintln!("{}", json!({ "ok": false, "code": name, "exit": exit, "message": what, "hint": hint })),

@@ -6,6 +6,7 @@
 
 pub mod damaged;
 mod diverged;
+pub mod etcd;
 
 use std::fmt;
 use std::io::{self, Read};
@@ -15,6 +16,7 @@ use std::path::{Path, PathBuf};
 use engine::disk::{DirLock, Disk, Failed, LockError};
 use engine::snapshot::{read_stream, Backup, SnapshotError, Summary, Taker};
 use engine::wal::{self, Directory, WalError};
+use front::etcd::snapshot::EtcdSnapshot;
 use log::warn;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::{ClusterId, NodeId};
@@ -66,12 +68,14 @@ pub struct NewNode {
 }
 
 /// The result of a restore.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct RestoredNode {
     /// A summary of the backup.
     pub source: Summary,
     /// The provisional id of the cluster that the node will form. The id is the same on all initial members.
     pub cluster: ClusterId,
+    /// Set if the source was a snapshot of etcd.
+    pub etcd: Option<etcd::EtcdSummary>,
 }
 
 impl RestoredNode {
@@ -82,16 +86,23 @@ impl RestoredNode {
 
     pub fn json(&self) -> serde_json::Value {
         let Summary { cluster, position, keys, sessions, .. } = self.source;
-        serde_json::json!({
+        let mut object = serde_json::json!({
             "ok": true, "cluster": format!("{:016x}", self.cluster.0), "from_cluster": format!("{:016x}", cluster.0),
             "revision": position.id.index.0, "keys": keys, "sessions": sessions,
-        })
+        });
+        if let Some(etcd) = &self.etcd {
+            object["etcd"] = etcd.json();
+        }
+        object
     }
 }
 
 impl fmt::Display for RestoredNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Summary { cluster, position, keys, .. } = self.source;
+        if let Some(etcd) = &self.etcd {
+            return write!(f, "restored {etcd}");
+        }
         if self.is_replaced_state() {
             return write!(f, "replaced this node's state by {keys} keys as of revision {}", position.id.index);
         }
@@ -118,6 +129,10 @@ pub enum RestoreError {
     TooOld(PathBuf),
     /// A server or another restore is using the directory.
     InUse(PathBuf),
+    /// The file is in etcd's format, but damaged.
+    EtcdDamaged(String),
+    /// The snapshot of etcd exceeds a limit.
+    EtcdUnsupported(String),
     /// Any other I/O error.
     Disk(Failed),
 }
@@ -152,7 +167,10 @@ fn restore_on(
     let dir = node.data.as_path();
     // Verify a file before writing anything. A stream is verified after it has been spooled.
     let verified = match &source {
-        Source::File(path) => Some(Backup::open(disk, path)?),
+        Source::File(path) => match etcd::read(disk, path)? {
+            Some(snapshot) => return restore_etcd(disk, snapshot, node, random, set_owner),
+            None => Some(Backup::open(disk, path)?),
+        },
         Source::Stream(_) => None,
     };
     disk.create_dir(dir)?;
@@ -165,10 +183,34 @@ fn restore_on(
         set_owner(dir).map_err(RestoreError::io("change the owner of the files in", dir))?;
         return diverged::unmark(disk, dir).map(|()| replaced);
     }
+    create(disk, || verified.map_or_else(|| spool(disk, dir, source), Ok), node, random, set_owner)
+}
+
+/// Converts a snapshot of etcd to a backup in the directory, and restores that.
+fn restore_etcd(
+    disk: &Disk,
+    snapshot: EtcdSnapshot,
+    node: &NewNode,
+    random: [u64; 2],
+    set_owner: &dyn Fn(&Path) -> io::Result<()>,
+) -> Result<RestoredNode, RestoreError> {
+    let (etcd, path) = (Some(etcd::EtcdSummary::of(&snapshot)), node.data.join(SPOOL));
+    disk.create_dir(&node.data)?;
+    let convert = move || Ok(snapshot.state.write(disk, &path).and_then(|_| Backup::open(disk, &path))?);
+    create(disk, convert, node, random, set_owner).map(|restored| RestoredNode { etcd, ..restored })
+}
+
+/// Makes a new node in its existing directory, from the backup that `backup` returns. A failure leaves no file behind.
+fn create(
+    disk: &Disk,
+    backup: impl FnOnce() -> Result<Backup, RestoreError>,
+    node: &NewNode,
+    random: [u64; 2],
+    set_owner: &dyn Fn(&Path) -> io::Result<()>,
+) -> Result<RestoredNode, RestoreError> {
+    let dir = node.data.as_path();
     let lock = begin(disk, dir)?; // from here on, a server refuses to start on the directory
-    let made = verified
-        .map_or_else(|| spool(disk, dir, source), Ok)
-        .and_then(|backup| make(disk, &backup, node, lock.clone(), random, set_owner));
+    let made = backup().and_then(|backup| make(disk, &backup, node, lock.clone(), random, set_owner));
     if made.is_err() {
         // If the cleanup fails too, the marker remains, and the next start explains what to do.
         let _ = clear(disk, dir).and_then(|()| remove(disk, dir, MARKER));
@@ -233,7 +275,7 @@ fn make(
     disk.sync_dir(dir).map_err(RestoreError::io("sync", dir))?;
     remove(disk, dir, MARKER)?;
     disk.sync_dir(dir).map_err(RestoreError::io("sync", dir))?;
-    Ok(RestoredNode { source: backup.summary(), cluster: beginning.identity.cluster })
+    Ok(RestoredNode { source: backup.summary(), cluster: beginning.identity.cluster, etcd: None })
 }
 
 /// Returns `dir` if it exists, or else its nearest existing ancestor.
@@ -359,7 +401,8 @@ impl RestoreError {
     /// Returns the machine-readable error code and the exit code.
     pub fn code(&self) -> (&'static str, u8) {
         match self {
-            RestoreError::Snapshot(SnapshotError::Damaged { .. }) => ("DAMAGED", 9),
+            RestoreError::Snapshot(SnapshotError::Damaged { .. }) | RestoreError::EtcdDamaged(_) => ("DAMAGED", 9),
+            RestoreError::EtcdUnsupported(_) => ("TOO_LARGE", 2),
             RestoreError::HasData(_) => ("HAS_DATA", 4),
             RestoreError::OtherCluster(_) => ("OTHER_CLUSTER", 4),
             RestoreError::TooOld(_) => ("TOO_OLD", 4),
@@ -386,6 +429,8 @@ impl RestoreError {
             RestoreError::OtherCluster(_) | RestoreError::TooOld(_) => {
                 "take a new snapshot from the cluster's other nodes with `raftkv snapshot save`".to_owned()
             }
+            RestoreError::EtcdDamaged(_) => "take a new snapshot with `etcdctl snapshot save`".to_owned(),
+            RestoreError::EtcdUnsupported(_) => "remove that from etcd, and take a new snapshot".to_owned(),
             RestoreError::InUse(_) => "stop the server, or name another directory".to_owned(),
             _ if self.is_full() => "free some space, or name a directory on another disk".to_owned(),
             _ => "see the system's message above".to_owned(),
@@ -438,6 +483,7 @@ impl fmt::Display for RestoreError {
                 write!(f, "cannot replace the node's state: this snapshot is older than {}", own.display())
             }
             RestoreError::InUse(dir) => write!(f, "{} is in use by a running server or restore", dir.display()),
+            RestoreError::EtcdDamaged(text) | RestoreError::EtcdUnsupported(text) => f.write_str(text),
             RestoreError::Disk(failed) => failed.fmt(f),
         }
     }

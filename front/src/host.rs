@@ -34,6 +34,9 @@ pub trait Host {
 
     fn members(&self) -> Members;
 
+    /// The metrics, in the text format of Prometheus.
+    fn metrics(&self) -> String;
+
     /// Shows or changes the filter of the server log. Returns the filter in force, or an error message.
     fn log_level(&mut self, request: LogLevel<'_>) -> Result<String, String>;
 

@@ -1,6 +1,6 @@
 //! The client protocols of raftkv, and the one loop that drives their connections.
 //!
-//! A front end ([`native`], [`redis`]) turns bytes into calls of [`engine::service`], and responses into bytes. [`Connections`] does the
+//! A front end ([`native`], [`redis`], [`etcd`]) turns bytes into calls of [`engine::service`], and responses into bytes. [`Connections`] does the
 //! rest for all of them: reading, flow control, sending and timeouts. It reaches sockets, clocks and the process through a [`Host`], so
 //! the server, the simulator and the tests run the same code.
 #![forbid(unsafe_code)]
@@ -12,7 +12,9 @@ extern crate self as front;
 
 pub mod buffers;
 mod connections;
+pub mod etcd;
 mod host;
+mod http;
 #[cfg(test)]
 #[path = "../../tests/support/src/memory.rs"]
 mod memory;

@@ -9,7 +9,7 @@ use engine::service::{Connection, Response, Service, Tag};
 use engine::time::Time;
 
 use crate::buffers::{Input, Output};
-use crate::{native, redis, Host, Settings};
+use crate::{etcd, native, redis, Host, Settings};
 
 /// The message for a client that is refused by [`Accepted::needs_restricted_default`](crate::Accepted::needs_restricted_default).
 pub const BARRED: &str =
@@ -20,6 +20,7 @@ pub const BARRED: &str =
 pub enum Protocol {
     Native,
     Redis(redis::Mode),
+    Etcd,
 }
 
 /// Everything that a front end may use while it takes input from one connection.
@@ -54,6 +55,8 @@ pub(crate) enum Pressure {
 pub(crate) enum Step {
     /// More input is needed, in a buffer of at least this many bytes.
     Needs(usize),
+    /// Like `Needs`, but the front end has work left, so it gets another turn even if no input arrives.
+    Continues(usize),
     /// The connection waits for a response. Handling that response returns [`After::Read`], which resumes the connection.
     Waits,
     /// The connection waits until another request may be in flight, or until the request batch or its output buffer has capacity.
@@ -83,12 +86,14 @@ pub(crate) enum After {
 pub(crate) struct FrontEnds {
     native: native::FrontEnd,
     redis: redis::FrontEnd,
+    etcd: etcd::FrontEnd,
 }
 
 /// A front end's state for one connection.
 pub(crate) enum State {
     Native(native::Client),
     Redis(Box<redis::Client>),
+    Etcd(Box<etcd::Client>),
 }
 
 impl Protocol {
@@ -96,7 +101,7 @@ impl Protocol {
     pub fn too_many_connections(self) -> Option<&'static [u8]> {
         match self {
             // Released clients treat a refused HELLO as a version mismatch, and would not retry.
-            Protocol::Native => None,
+            Protocol::Native | Protocol::Etcd => None,
             Protocol::Redis(_) => {
                 Some(b"-ERR max number of clients reached for this address (clients-per-address)\r\n")
             }
@@ -109,6 +114,7 @@ impl FrontEnds {
         FrontEnds {
             native: native::FrontEnd::new(settings.node, published),
             redis: redis::FrontEnd::new(settings.redis.clone(), settings.seed, settings.wall_clock),
+            etcd: etcd::FrontEnd::new(settings.etcd.clone(), !settings.seed, settings.budgets.front_end),
         }
     }
 
@@ -123,6 +129,7 @@ impl FrontEnds {
     ) -> (State, After) {
         match protocol {
             Protocol::Native => (State::Native(native::Client::default()), After::Nothing),
+            Protocol::Etcd => (State::Etcd(Box::new(etcd::Client::new())), After::Nothing),
             Protocol::Redis(mode) => {
                 let state = State::Redis(Box::new(self.redis.open(now, mode, connection.caller.address)));
                 if !is_barred {
@@ -135,9 +142,28 @@ impl FrontEnds {
     }
 
     pub(crate) fn close(&mut self, state: &State) {
-        if let State::Redis(client) = state {
-            self.redis.close(client);
+        match state {
+            State::Native(_) => {}
+            State::Redis(client) => self.redis.close(client),
+            State::Etcd(client) => self.etcd.close(client),
         }
+    }
+
+    /// Tells a client that the server is stopping, if its protocol can.
+    pub(crate) fn stop(&mut self, state: &mut State, out: &mut Vec<u8>) {
+        if let State::Etcd(client) = state {
+            self.etcd.stop(client, out);
+        }
+    }
+
+    /// Submits the requests that belong to no connection.
+    #[inline]
+    pub(crate) fn end_turn(&mut self, service: &mut Service) {
+        self.etcd.end_turn(service);
+    }
+
+    pub(crate) fn is_busy(&self, service: &Service) -> bool {
+        self.etcd.is_busy(service)
     }
 
     /// Processes requests from the connection's input for as long as possible, and returns the reason for stopping.
@@ -146,6 +172,7 @@ impl FrontEnds {
         match state {
             State::Native(client) => self.native.take(client, turn),
             State::Redis(client) => self.redis.take(client, turn),
+            State::Etcd(client) => self.etcd.take(client, turn),
         }
     }
 
@@ -163,6 +190,7 @@ impl FrontEnds {
         match state {
             State::Native(client) => self.native.respond(client, tag, response, host, out),
             State::Redis(client) => client.respond(response, has_input, out),
+            State::Etcd(client) => client.respond(tag, response),
         }
     }
 
@@ -178,13 +206,31 @@ impl FrontEnds {
 
     pub(crate) fn release_memory(&mut self) {
         self.native.release_memory();
+        self.etcd.release_memory();
     }
 }
 
 impl State {
     /// Whether the client has yet to complete its protocol's handshake.
     pub(crate) fn is_greeting(&self) -> bool {
-        matches!(self, State::Native(client) if client.is_greeting())
+        match self {
+            State::Native(client) => client.is_greeting(),
+            State::Redis(_) => false,
+            State::Etcd(client) => client.is_greeting(),
+        }
+    }
+
+    /// Whether the front end has calls that need further turns of [`FrontEnds::take`] to be answered.
+    pub(crate) fn has_calls(&self) -> bool {
+        matches!(self, State::Etcd(client) if client.has_calls())
+    }
+
+    /// Applies the front end's own timeouts.
+    pub(crate) fn sweep(&mut self, now: Time) -> After {
+        match self {
+            State::Etcd(client) => client.sweep(now),
+            _ => After::Nothing,
+        }
     }
 
     /// Reports that the socket is about to be read.

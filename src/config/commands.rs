@@ -140,7 +140,7 @@ fn memory(config: &Config) -> Vec<Holder> {
         credits: config.credits,
         pool_bytes: config.pool_bytes as u64,
         has_tls: config.tls.is_some(),
-        front_end: config.redis.memory(),
+        front_end: config.redis.memory(config.listen_etcd.is_some()),
     };
     limits::memory::holders(&shape, &config.budgets)
 }

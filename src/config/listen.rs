@@ -211,6 +211,12 @@ pub(super) fn redis(typed: &MergedSettings, warnings: &mut Vec<String>) -> Resul
     })
 }
 
+/// Returns the address of the etcd port, which is off by default.
+pub(super) fn etcd(typed: &MergedSettings, warnings: &mut Vec<String>) -> Result<Option<ListenAt>, ConfigError> {
+    let Some(Listen::At(text)) = &typed.settings.listen_etcd else { return Ok(None) };
+    resolve(typed, Port::Etcd, "listen-etcd", text, &[], warnings).map(Some)
+}
+
 /// Returns the sole member of a cluster configured without `--peers`.
 pub(super) fn alone(id: NodeId, typed: &MergedSettings, warnings: &mut Vec<String>) -> Result<Member, ConfigError> {
     let Settings { advertise_client, advertise_peer, listen_client, listen_peer, .. } = &typed.settings;

@@ -16,6 +16,7 @@ pub(super) fn check_ports(config: &Config) -> Result<(), ConfigError> {
         ("listen-probes", config.listen_probes.as_ref()),
         ("listen-redis", redis),
         ("listen-redis-cluster", redis_cluster),
+        ("listen-etcd", config.listen_etcd.as_ref()),
     ];
     let mut taken: Vec<(&str, SocketAddr)> = Vec::new();
     for (key, at) in listeners {

@@ -93,6 +93,9 @@ settings! {
     /// HTTP address for only /livez and /readyz, without authentication, or `off` [default: off]
     #[arg(long, env = "RAFTKV_LISTEN_PROBES", value_parser = reader::<Listen>("listen-probes"), value_name = "HOST:PORT")]
     listen_probes: Listen,
+    /// Address to listen on for etcd clients, which turns history on; by convention the client port + 5 [default: off]
+    #[arg(long, env = "RAFTKV_LISTEN_ETCD", value_parser = reader::<Listen>("listen-etcd"), value_name = "HOST:PORT")]
+    listen_etcd: Listen,
     /// Address to listen on for standalone and Sentinel Redis clients; by convention the client port + 3 [default: off]
     #[arg(long, env = "RAFTKV_LISTEN_REDIS", value_parser = reader::<Listen>("listen-redis"), value_name = "HOST:PORT")]
     listen_redis: Listen,

@@ -16,6 +16,7 @@ pub enum Port {
     /// The port for standalone and Sentinel Redis clients.
     Redis,
     RedisCluster,
+    Etcd,
 }
 
 /// The application protocol of a port, with or without TLS.
@@ -34,9 +35,14 @@ pub enum PortProtocol {
 const RESP: PortProtocol =
     PortProtocol::Text { refusal: Some("-ERR this port needs TLS: use rediss:// or redis-cli --tls\r\n") };
 
+const HTTP: PortProtocol = PortProtocol::Text {
+    refusal: Some("HTTP/1.1 400 Bad Request\r\nContent-Length: 34\r\nConnection: close\r\n\r\nthis port needs TLS: use https://\n"),
+};
+
 impl Port {
     /// All ports, in declaration order.
-    pub const ALL: &[Port] = &[Port::Clients, Port::Peers, Port::Admin, Port::Probes, Port::Redis, Port::RedisCluster];
+    pub const ALL: &[Port] =
+        &[Port::Clients, Port::Peers, Port::Admin, Port::Probes, Port::Redis, Port::RedisCluster, Port::Etcd];
 
     fn row(self) -> (&'static str, PortProtocol) {
         match self {
@@ -46,6 +52,7 @@ impl Port {
             Port::Probes => ("probes", PortProtocol::Text { refusal: None }),
             Port::Redis => ("Redis clients", RESP),
             Port::RedisCluster => ("Redis Cluster clients", RESP),
+            Port::Etcd => ("etcd clients", HTTP),
         }
     }
 
@@ -64,6 +71,7 @@ impl Port {
             Port::Clients => Some(Protocol::Native),
             Port::Redis => Some(Protocol::Redis(Mode::Plain)),
             Port::RedisCluster => Some(Protocol::Redis(Mode::Cluster)),
+            Port::Etcd => Some(Protocol::Etcd),
             Port::Peers | Port::Admin | Port::Probes => None,
         }
     }

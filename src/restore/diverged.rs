@@ -95,7 +95,7 @@ pub(super) fn replace_state(
     disk.sync_dir(dir).map_err(RestoreError::io("sync", dir))?;
     // Remove the old snapshots last: even after an interruption, the log needs a snapshot at least as new as they are.
     others.iter().try_for_each(unlink)?;
-    Ok(RestoredNode { source, cluster: source.cluster })
+    Ok(RestoredNode { source, cluster: source.cluster, etcd: None })
 }
 
 /// Removes the marker, allowing the node to start. The new state must already be durable.

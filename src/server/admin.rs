@@ -5,6 +5,8 @@ mod logins;
 mod metrics;
 mod pages;
 
+pub(super) use metrics::text as metrics_text;
+
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;

@@ -66,6 +66,7 @@ impl IoLoop {
             input_timeout: timeout(limits::CLIENT_TIMEOUT_MS),
             login_timeout: timeout(limits::UNAUTHENTICATED_TIMEOUT_MS),
             redis: process.redis.clone(),
+            etcd: process.etcd.clone(),
             seed: system::random()?,
             wall_clock: system::wall_clock_ms,
         };
@@ -96,9 +97,12 @@ impl IoLoop {
     fn finish(&mut self, events: &mut Events) {
         let end = system::now() + Span::millis(limits::STOP_TIMEOUT_MS);
         self.read(system::now());
+        self.connections.stop();
         loop {
             let now = system::now();
             self.take_completions();
+            self.connections.finish_calls(&mut self.host);
+            self.send_requests(now);
             self.connections.write(now, &mut self.host);
             if !self.connections.has_unfinished() || now >= end {
                 return;
@@ -139,6 +143,10 @@ impl IoLoop {
         let sizes = SizeLimits { key_bytes_max: live.key_bytes_max(), value_bytes_max: live.value_bytes_max() };
         self.connections.service_mut().set_sizes(sizes);
         self.connections.read(now, &mut self.host);
+        self.send_requests(now);
+    }
+
+    fn send_requests(&mut self, now: Time) {
         let batch = self.requests.batch();
         if let Some(explained) = self.connections.take_requests(batch.requests(), &self.host) {
             batch.explain(explained);

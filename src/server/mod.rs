@@ -141,7 +141,10 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     let readers = (0..config.io_threads).map(|_| store.reader()).collect();
     let snapshot_reader = store.reader();
     let settings = config.of_replica(incarnation, &starts, formation, former, system::random).map_err(cannot_start)?;
-    let replica = Replica::new(now, settings, recovered, store);
+    let mut replica = Replica::new(now, settings, recovered, store);
+    if config.listen_etcd.is_some() {
+        replica.want_history();
+    }
     let process = Arc::new(Process::new(config, disk, build(hooks.commit), now, replica.published(), files));
     let snapshot_options = SnapshotOptions {
         taker: Taker { node: process.config.id, incarnation },
@@ -221,7 +224,11 @@ fn start_logging(config: &Config) -> Result<(), StartError> {
 /// Binds the sockets that the io threads serve. The Unix socket in the data directory is optional, because not every file system supports sockets.
 fn listen_clients(config: &Config) -> Result<Listeners, StartError> {
     let mut listeners = listen(Port::Clients, &config.listen_client)?;
-    for (port, at) in [Port::Redis, Port::RedisCluster].into_iter().zip(&config.redis.listen) {
+    for (port, at) in [Port::Redis, Port::RedisCluster]
+        .into_iter()
+        .zip(&config.redis.listen)
+        .chain([(Port::Etcd, &config.listen_etcd)])
+    {
         let Some(at) = at else { continue };
         listeners.extend(listen(port, at)?);
         info!("the port for {} is {at}", port.audience());

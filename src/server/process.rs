@@ -10,7 +10,7 @@ use engine::pool::Pool;
 use engine::random::SplitMix64;
 use engine::replica::Published;
 use engine::time::Time;
-use front::{redis, Protocol};
+use front::{etcd, redis, Protocol};
 use health::{Finding, Kind};
 use protocol::members::Members;
 use protocol::reply::{Build, NodeStatus};
@@ -40,6 +40,7 @@ pub(super) struct Process {
     pub(super) published: Arc<Published>,
     pub(super) metrics: Metrics,
     pub(super) redis: Arc<redis::Shared>,
+    pub(super) etcd: Arc<etcd::Shared>,
     pub(super) passwords: Passwords,
     pub(super) gauges: Gauges,
     pub(super) background: Background,
@@ -71,6 +72,7 @@ impl Process {
         Process {
             live: Live::new(&config),
             redis: Arc::new(redis::Shared::new(config.of_redis(), started, SplitMix64::new(started.0).draw())),
+            etcd: Arc::new(etcd::Shared::new(config.of_etcd())),
             passwords: Passwords::new(published.clone()),
             published,
             metrics: Metrics::default(),

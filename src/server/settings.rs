@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use engine::limits;
-use engine::limits::memory::Budgets;
+use engine::limits::memory::{Budgets, FrontEndMemory};
 use engine::node::start_history::Starts;
 use engine::raft::Tuning;
 use engine::replica::{self, ReadsBy};
 use engine::time::Span;
-use front::redis;
+use front::{etcd, redis};
 use protocol::format::{ClusterIdentity, Life, Member};
 use protocol::{ClusterId, Incarnation, NodeId};
 
@@ -44,6 +44,8 @@ pub struct Config {
     /// The listen address for `/metrics`, `/livez`, `/readyz` and `/status`; `None` disables it.
     pub listen_admin: Option<AdminListen>,
     pub redis: RedisConfig,
+    /// The listen address for etcd clients; `None` disables it.
+    pub listen_etcd: Option<ListenAt>,
     /// The listen address for `/livez` and `/readyz` only; `None` disables it.
     pub listen_probes: Option<ListenAt>,
     /// Whether `--insecure` is set, which declares the network trusted.
@@ -119,6 +121,7 @@ impl Config {
             .into_iter()
             .flatten()
             .chain(self.redis.listen.iter().flatten())
+            .chain(&self.listen_etcd)
             .find_map(|place| place.addresses.as_ref().err())
             .map(String::as_str)
     }
@@ -164,12 +167,27 @@ impl Config {
         })
     }
 
+    /// The distance from the client port to another port, or 0 if that port is off.
+    fn port_offset(&self, at: Option<&ListenAt>) -> i32 {
+        let port = |at: &ListenAt| Some(i32::from(at.addresses.as_ref().ok()?.first()?.port()));
+        at.and_then(|at| Some(port(at)? - port(&self.listen_client)?)).unwrap_or(0)
+    }
+
+    /// Builds the settings of the etcd front end.
+    pub(super) fn of_etcd(&self) -> etcd::Settings {
+        let mut addresses = self.listen_etcd.iter().flat_map(|at| at.addresses.iter().flatten());
+        etcd::Settings {
+            node: self.id,
+            port_offset: self.port_offset(self.listen_etcd.as_ref()),
+            has_tls: matches!(self.tls_mode(), Mode::Prefer | Mode::Require),
+            is_loopback_only: addresses.all(|address| address.ip().to_canonical().is_loopback()),
+        }
+    }
+
     /// Builds the settings of the Redis front end.
     pub(super) fn of_redis(&self) -> redis::Settings {
-        let port = |at: &ListenAt| Some(i32::from(at.addresses.as_ref().ok()?.first()?.port()));
-        let offset = |at: &Option<ListenAt>| Some(port(at.as_ref()?)? - port(&self.listen_client)?);
         let RedisConfig { ref listen, leader_wait, may_flush_db0 } = self.redis;
-        let port_offsets = listen.each_ref().map(|at| offset(at).unwrap_or(0));
+        let port_offsets = listen.each_ref().map(|at| self.port_offset(at.as_ref()));
         redis::Settings {
             id: self.id,
             leader_wait,
@@ -186,6 +204,7 @@ impl Config {
         let admin = |config: &Config| config.listen_admin.as_ref().map(|admin| admin.at.name.clone());
         let probes = |config: &Config| config.listen_probes.as_ref().map(|at| at.name.clone());
         let redis = |config: &Config, port: usize| config.redis.listen[port].as_ref().map(|at| at.name.clone());
+        let etcd = |config: &Config| config.listen_etcd.as_ref().map(|at| at.name.clone());
         let differs = [
             ("id", self.id != new.id),
             ("name", self.name != new.name),
@@ -202,6 +221,7 @@ impl Config {
             ("listen-redis-cluster", redis(self, 1) != redis(new, 1)),
             ("redis-leader-wait", self.redis.leader_wait != new.redis.leader_wait),
             ("redis-flush-db0", self.redis.may_flush_db0 != new.redis.may_flush_db0),
+            ("listen-etcd", etcd(self) != etcd(new)),
             ("listen-probes", probes(self) != probes(new)),
             ("tls", self.tls_mode() != new.tls_mode()),
             ("insecure", self.is_insecure != new.is_insecure),
@@ -375,9 +395,17 @@ impl RedisConfig {
         self.listen.iter().any(Option::is_some)
     }
 
-    /// The memory that the Redis ports can use, if one is enabled.
-    pub fn memory(&self) -> Option<limits::memory::FrontEndMemory> {
-        self.is_on().then_some(redis::limits::MEMORY)
+    /// The memory that the Redis ports and the etcd port can use, if any of them is enabled.
+    pub fn memory(&self, has_etcd: bool) -> Option<FrontEndMemory> {
+        let (redis, etcd) = (redis::limits::MEMORY, etcd::limits::MEMORY);
+        let reply_bytes = redis.reply_bytes + 2 * etcd.reply_bytes;
+        match (self.is_on(), has_etcd) {
+            (true, true) => {
+                Some(FrontEndMemory { what: "Redis commands, etcd calls and forwarded writes", reply_bytes, ..redis })
+            }
+            (true, false) => Some(redis),
+            (false, _) => has_etcd.then_some(etcd),
+        }
     }
 }
 

@@ -33,8 +33,8 @@ const MODULES: &[(&str, &[&str])] = &[
     ("space", &["protocol", "disk", "limits"]),
     ("replica", &["health", "raft", "kv", "protocol", "time", "limits", "exit"]),
     ("snapshot", &["kv", "disk", "protocol", "limits", "exit"]),
-    ("restore", &["protocol", "disk", "limits", "wal", "snapshot"]),
-    ("inspect", &["snapshot", "restore"]),
+    ("restore", &["protocol", "disk", "limits", "wal", "snapshot", "front"]),
+    ("inspect", &["disk", "snapshot", "restore"]),
     ("recover", &["protocol", "disk", "kv", "wal", "replica", "snapshot", "restore", "notation"]),
     (
         "node",
@@ -44,7 +44,10 @@ const MODULES: &[(&str, &[&str])] = &[
         ],
     ),
     ("service", &["audit", "protocol", "limits", "time", "kv", "replica", "node"]),
-    ("front", &["protocol", "limits", "time", "random", "pool", "metrics", "kv", "replica", "node", "service"]),
+    (
+        "front",
+        &["protocol", "limits", "time", "random", "pool", "metrics", "kv", "replica", "snapshot", "node", "service"],
+    ),
     (
         "server",
         &[

@@ -13,6 +13,7 @@ mod directories;
 mod diverged;
 mod docs;
 mod durability;
+mod etcd;
 mod exactly_once;
 mod explain;
 mod full_disk;

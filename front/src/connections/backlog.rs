@@ -12,7 +12,7 @@ use engine::replica::ConnectionId;
 use engine::service::{Answer, Service};
 
 use super::{Client, Connections};
-use crate::protocols::Pressure;
+use crate::protocols::{After, Pressure};
 use crate::Host;
 
 /// The watches and connections that have output to produce. The changes themselves stay in the store's history until they are sent (C-47).
@@ -87,9 +87,11 @@ impl Connections {
             };
             let has_capacity =
                 engine::sabotage!(UnreadWatchIsTold, client.has_capacity(staged.len(), self.unsent.pressure()), true);
+            let mut after = After::Nothing;
             self.service.answer(answer, &mut client.connection, has_capacity, &pinned, &mut |tag, response| {
-                self.front_ends.respond(&mut client.state, tag, response, true, host, staged);
+                after = self.front_ends.respond(&mut client.state, tag, response, true, host, staged);
             });
+            client.apply(after, &mut self.readable);
         }
     }
 
@@ -104,9 +106,11 @@ impl Connections {
         let (staged, pinned) = (&mut self.backlog.staged, self.reader.pin());
         for _ in 0..limits::CLIENT_POSTPONED_PER_TURN {
             let Some(answer) = self.service.next_postponed(&mut client.connection) else { break };
+            let mut after = After::Nothing;
             self.service.answer(answer, &mut client.connection, true, &pinned, &mut |tag, response| {
-                self.front_ends.respond(&mut client.state, tag, response, true, host, staged);
+                after = self.front_ends.respond(&mut client.state, tag, response, true, host, staged);
             });
+            client.apply(after, &mut self.readable);
             self.may_resume = true; // A credit has come back.
             if staged.len() >= limits::CLIENT_OUT_BYTES_MAX {
                 break;

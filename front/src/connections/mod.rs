@@ -33,7 +33,7 @@ use engine::time::{Span, Time};
 use protocol::NodeId;
 
 use crate::protocols::FrontEnds;
-use crate::{redis, Closed, Host, Protocol};
+use crate::{etcd, redis, Closed, Host, Protocol};
 use backlog::Backlog;
 use client::{Client, Clients};
 use writing::Unsent;
@@ -52,6 +52,7 @@ pub struct Settings {
     /// The time that a client has to log in, if it must.
     pub login_timeout: Span,
     pub redis: Arc<redis::Shared>,
+    pub etcd: Arc<etcd::Shared>,
     pub seed: u64,
     /// Reads the wall clock, in milliseconds since 1970.
     pub wall_clock: fn() -> u64,
@@ -171,6 +172,7 @@ impl Connections {
         self.permit_by_lease(host);
         self.encode_answers(host);
         self.may_resume |= !self.service.may_scan();
+        self.front_ends.end_turn(&mut self.service);
         self.service.end_turn();
     }
 
@@ -203,6 +205,7 @@ impl Connections {
             || self.has_backlog()
             || self.may_resume && !self.paused.is_empty()
             || self.service.is_busy()
+            || self.front_ends.is_busy(&self.service)
     }
 
     /// Whether watch events or postponed answers are left over from the last iteration.
@@ -231,9 +234,29 @@ impl Connections {
         self.backlog.release_memory();
     }
 
+    /// Tells the clients that the server is stopping, and ends their endless streams.
+    pub fn stop(&mut self) {
+        for client in self.clients.iter_mut() {
+            self.front_ends.stop(&mut client.state, client.output.out());
+            self.unsent.note(client);
+        }
+    }
+
+    /// Takes the place of [`Connections::read`] while the server stops. Calls that have begun continue, but no socket is read.
+    pub fn finish_calls(&mut self, host: &mut dyn Host) {
+        self.encode_answers(host);
+        let unfinished: Vec<_> =
+            self.clients.iter_mut().filter(|client| client.state.has_calls()).map(|client| client.id()).collect();
+        for id in unfinished {
+            self.take_input(id, &mut 0, host);
+        }
+        self.front_ends.end_turn(&mut self.service);
+        self.service.end_turn();
+    }
+
     /// Whether any request has no response yet, or any response is unsent.
     pub fn has_unfinished(&mut self) -> bool {
-        self.clients.iter_mut().any(|client| client.has_unfinished())
+        self.clients.iter_mut().any(|client| client.has_unfinished() || client.state.has_calls())
     }
 
     /// Runs a phase of the iteration, and records its duration if it has work.

@@ -63,9 +63,12 @@ impl Connections {
         for reads in 0.. {
             let step = self.take_input(id, &mut requests_left, host)?;
             let client = self.clients.get_mut(id)?;
+            if let Step::Continues(_) = step {
+                client.note_readable(&mut self.readable);
+            }
             match step {
-                Step::Needs(_) if client.is_drained && !client.is_ending => self.note_drained(id),
-                Step::Needs(bytes) if reads < limits::CLIENT_READS_PER_TURN => {
+                Step::Needs(_) | Step::Continues(_) if client.is_drained && !client.is_ending => self.note_drained(id),
+                Step::Needs(bytes) | Step::Continues(bytes) if reads < limits::CLIENT_READS_PER_TURN => {
                     client.state.will_receive();
                     let Some(buffer) = client.input.reserve(&mut self.buffers, bytes) else {
                         client.is_starved = true;
@@ -92,7 +95,7 @@ impl Connections {
                         }
                     }
                 }
-                Step::Needs(_) | Step::Again => client.note_readable(&mut self.readable),
+                Step::Needs(_) | Step::Continues(_) | Step::Again => client.note_readable(&mut self.readable),
                 Step::Waits => {}
                 Step::Paused => {
                     self.pause(id);
@@ -119,7 +122,12 @@ impl Connections {
     }
 
     /// Lets the connection's front end take requests from the buffered input.
-    fn take_input(&mut self, id: ConnectionId, requests_left: &mut u32, host: &mut dyn Host) -> Option<Step> {
+    pub(super) fn take_input(
+        &mut self,
+        id: ConnectionId,
+        requests_left: &mut u32,
+        host: &mut dyn Host,
+    ) -> Option<Step> {
         let client = self.clients.get_mut(id)?;
         if client.is_closing {
             return Some(Step::Close);

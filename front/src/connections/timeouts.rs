@@ -24,6 +24,8 @@ impl Connections {
         let is_restricted = self.service.known_users().users.is_restricted();
         let (mut late, mut unauthenticated) = (Vec::new(), Vec::new());
         for client in self.clients.iter_mut() {
+            let after = client.state.sweep(now);
+            client.apply(after, &mut self.readable);
             let waits_for_us = client.is_paused && !client.is_starved;
             let is_barred = client.needs_restricted_default && !is_restricted && !client.state.is_greeting();
             if client.input_deadline <= now && !waits_for_us || client.output_deadline <= output_cutoff || is_barred {

@@ -58,7 +58,9 @@ impl FrontEnd {
             Response::Snapshot(result) => self.snapshot(out, request, result, host),
             Response::LeaderTransfer(result) => leader_transfer(out, request, result, &self.published),
             Response::MemberChange(result) => member_change(out, request, result, &self.published),
-            Response::Permit | Response::Forwarded(_) => unreachable!("the native protocol does not ask for this"),
+            Response::Permit | Response::Forwarded(_) | Response::NamedLeases(_) => {
+                unreachable!("the native protocol does not ask for this")
+            }
         }
     }
 
@@ -82,7 +84,7 @@ impl FrontEnd {
         &mut self,
         out: &mut Vec<u8>,
         request: RequestId,
-        Events { revision, part, count, changes, serial }: Events<'_>,
+        Events { revision, part, count, changes, serial, .. }: Events<'_>,
     ) {
         let (last, frame) = &mut self.shared_events;
         if serial.is_some() && serial != *last {

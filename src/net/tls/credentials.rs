@@ -39,6 +39,7 @@ pub struct Credentials {
     /// The client CAs that have name constraints.
     constrained: Arc<[CertificateDer<'static>]>,
     for_clients: Arc<ServerConfig>,
+    for_etcd: Arc<ServerConfig>,
     for_admin: Arc<ServerConfig>,
     for_peers: Arc<ServerConfig>,
     for_dials: Arc<ClientConfig>,
@@ -96,6 +97,7 @@ impl Credentials {
     pub fn accept(&self, stream: Stream) -> io::Result<Stream> {
         let config = match stream.port() {
             Port::Peers => &self.for_peers,
+            Port::Etcd => &self.for_etcd,
             Port::Admin | Port::Probes => &self.for_admin,
             _ => &self.for_clients,
         };
@@ -136,9 +138,13 @@ impl Credentials {
             let versions = if policy.allows_tls12 { rustls::ALL_VERSIONS } else { ONLY_TLS13 };
             server(versions, Arc::new(clients), Arc::new(SingleCertAndKey::from(material.identity.key.clone())))
         };
+        let for_clients = for_others(policy.requires_client_certs);
+        let mut for_etcd = ServerConfig::clone(&for_clients);
+        for_etcd.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Credentials {
             constrained: ca_certs.iter().filter_map(TrustedCa::constrained).collect(),
-            for_clients: for_others(policy.requires_client_certs),
+            for_clients,
+            for_etcd: Arc::new(for_etcd),
             for_admin: for_others(false), // probes need no certificate (C-63)
             for_peers: server(ONLY_TLS13, nodes, identities.clone()),
             for_dials: Arc::new(for_dials),

@@ -9,7 +9,7 @@ use protocol::reply::Build;
 use super::super::metrics_table::{Kind, Value, TABLE};
 use super::super::process::Process;
 
-pub(super) fn text(process: &Process, now: Time) -> String {
+pub(in crate::server) fn text(process: &Process, now: Time) -> String {
     let mut page = Page { text: String::with_capacity(32 * 1024) };
     page.head("build_info", "gauge", "Always 1; the labels name version, commit and format versions.");
     let _ = writeln!(page.text, "raftkv_build_info{{{}}} 1", build_labels(&process.build));

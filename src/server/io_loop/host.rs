@@ -26,6 +26,7 @@ use crate::net::refusals::Cause;
 use crate::net::sockets::Sockets;
 use crate::net::stream::{Origin, Stream};
 use crate::net::tls::Session;
+use crate::server::admin;
 use crate::server::passwords::{caller_of, Attempt};
 use crate::server::process::Process;
 use crate::server::threads::Place;
@@ -137,6 +138,10 @@ impl Host for IoHost {
 
     fn members(&self) -> Members {
         self.process.members(system::now())
+    }
+
+    fn metrics(&self) -> String {
+        admin::metrics_text(&self.process, system::now())
     }
 
     fn log_level(&mut self, request: LogLevel<'_>) -> Result<String, String> {

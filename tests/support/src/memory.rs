@@ -29,6 +29,7 @@ pub fn unlimited(credits: u32) -> Settings {
         input_timeout: YEAR,
         login_timeout: YEAR,
         redis: Arc::new(redis::Shared::new(redis, Time(0), 0)),
+        etcd: Arc::default(),
         seed: 0,
         wall_clock: || 0,
     }
@@ -122,6 +123,10 @@ impl Host for MemoryHost {
 
     fn members(&self) -> Members {
         Members::default()
+    }
+
+    fn metrics(&self) -> String {
+        String::new()
     }
 
     fn log_level(&mut self, _: LogLevel<'_>) -> Result<String, String> {

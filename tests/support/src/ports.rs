@@ -27,7 +27,7 @@ impl Ports {
             let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path).expect("a lock file");
             let taken = flock(&file, FlockOperation::NonBlockingLockExclusive).is_ok();
             let base = 20_000 + slot * 100;
-            if taken && (0..9).all(|node| (0..5).all(|kind| is_free(base + node * 10 + kind))) {
+            if taken && (0..9).all(|node| (0..6).all(|kind| is_free(base + node * 10 + kind))) {
                 return Ports { base, _lock: file };
             }
         }
@@ -45,6 +45,10 @@ impl Ports {
     /// The plain Redis port. The port for cluster clients is one higher.
     pub fn redis(&self, node: usize) -> u16 {
         self.base + 10 * u16::try_from(node).expect("a small cluster") + 3
+    }
+
+    pub fn etcd(&self, node: usize) -> String {
+        format!("127.0.0.1:{}", self.base + 10 * u16::try_from(node).expect("a small cluster") + 5)
     }
 
     pub fn admin(&self, node: usize) -> String {

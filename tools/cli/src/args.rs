@@ -564,6 +564,9 @@ pub struct DevArgs {
     /// Require TLS from now on, with certificates in DIR/tls
     #[arg(long, global = true)]
     pub tls: bool,
+    /// Serve etcd clients from now on, at each client port + 5
+    #[arg(long, global = true)]
+    pub etcd: bool,
 }
 
 #[derive(Subcommand, Clone, Debug, PartialEq, Eq)]

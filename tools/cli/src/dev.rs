@@ -78,7 +78,7 @@ fn open_or_make(arguments: &DevArgs) -> Result<Locked, Report> {
     if base_port.checked_add(100).is_none() || base_port < 1024 {
         return Err(Report::usage(format!("{base_port} is not a valid base port: it must be from 1024 to 65435")));
     }
-    let locked = State::open_or_make(&arguments.dir, nodes, base_port)
+    let mut locked = State::open_or_make(&arguments.dir, nodes, base_port)
         .map_err(|error| failed("the cluster's directory cannot be created", &error))?;
     let made = locked.state();
     let differs = arguments.nodes.is_some_and(|nodes| nodes != made.nodes)
@@ -88,12 +88,20 @@ fn open_or_make(arguments: &DevArgs) -> Result<Locked, Report> {
         let report = Report::usage(format!("the cluster in {dir} was created with {nodes} and base port {port}"));
         return Err(report.with_hint("omit --nodes and --base-port, choose another --dir, or run `raftkv dev wipe`"));
     }
-    if arguments.tls && tls::ca(locked.dir()).is_none() {
-        if (0..made.nodes).any(|node| made.running(node).is_some()) {
-            let hint = format!("run `raftkv dev stop{}` first; the data is kept", dir_flag(&arguments.dir));
-            return Err(Report::usage("the cluster runs without TLS").with_hint(&hint));
-        }
+    let (adds_tls, adds_etcd) = (arguments.tls && tls::ca(locked.dir()).is_none(), arguments.etcd && !made.has_etcd);
+    if (adds_tls || adds_etcd) && (0..made.nodes).any(|node| made.running(node).is_some()) {
+        let hint = format!("run `raftkv dev stop{}` first; the data is kept", dir_flag(&arguments.dir));
+        return Err(Report::usage(format!(
+            "the cluster runs without {}",
+            if adds_tls { "TLS" } else { "the etcd port" }
+        ))
+        .with_hint(&hint));
+    }
+    if adds_tls {
         tls::create(locked.dir())?;
+    }
+    if adds_etcd {
+        locked.add_etcd().map_err(|error| failed("the cluster's state cannot be written", &error))?;
     }
     Ok(locked)
 }
@@ -216,6 +224,10 @@ fn foreground(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report
     ))?;
     let redis = state.client_port(leader) + 3;
     output::line(&format!("  redis    127.0.0.1:{redis} (cluster clients: {})", redis + 1))?;
+    if state.has_etcd {
+        let endpoints: Vec<String> = (0..state.nodes).map(|node| state.etcd_endpoint(node)).collect();
+        output::line(&format!("  etcd     {}", endpoints.join("  ")))?;
+    }
     output::line(&format!("  data     {} (kept between runs; includes the logs)", arguments.dir.display()))?;
     if ran > 0 {
         output::line(&format!("  note     {ran} already running; Ctrl-C stops all nodes"))?;
@@ -412,6 +424,11 @@ fn next_steps(state: &State, dir: &Path, leader: u32, background: bool) -> Strin
     }
     if let Some(ca) = tls::ca(dir) {
         let _ = writeln!(text, "  export RAFTKV_TLS_CA='{}'", ca.to_string_lossy().replace('\'', r"'\''"));
+    }
+    if state.has_etcd {
+        let flags =
+            if tls::ca(dir).is_some() { "--cacert \"$RAFTKV_TLS_CA\" --endpoints https://" } else { "--endpoints " };
+        let _ = writeln!(text, "  etcdctl {flags}{} put hello etcd", state.etcd_endpoint(0));
     }
     let flag = dir_flag(dir);
     let more = if background { format!("\n  raftkv dev stop{flag}") } else { String::new() };

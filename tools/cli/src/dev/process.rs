@@ -108,6 +108,9 @@ pub(super) fn spawn(dir: &Path, state: &State, node: u32, outlives: Outlives) ->
     for (flag, offset) in [("--listen-redis", 3), ("--listen-redis-cluster", 4)] {
         command.args([flag, &format!("127.0.0.1:{}", state.client_port(node) + offset)]);
     }
+    if state.has_etcd {
+        command.args(["--listen-etcd", &state.etcd_endpoint(node)]);
+    }
     // A development cluster is configured by its directory only, not by inherited variables.
     for (name, _) in std::env::vars_os() {
         let settings = name

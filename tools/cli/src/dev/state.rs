@@ -14,6 +14,7 @@ use super::process::Process;
 pub(super) struct State {
     pub(super) nodes: u32,
     pub(super) base_port: u16,
+    pub(super) has_etcd: bool,
     processes: Vec<Process>,
 }
 
@@ -60,7 +61,7 @@ impl State {
         let has_data = |state: &Self| (0..state.nodes).any(|node| dir.join(format!("node-{node}")).exists());
         let found = found.filter(|state| !state.processes.is_empty() || has_data(state));
         let is_new = found.is_none();
-        let state = found.unwrap_or(Self { nodes, base_port, processes: Vec::new() });
+        let state = found.unwrap_or(Self { nodes, base_port, has_etcd: false, processes: Vec::new() });
         let locked = Locked { dir, state, _lock: lock };
         if is_new {
             locked.write()?;
@@ -78,6 +79,10 @@ impl State {
 
     pub(super) fn endpoints(&self) -> Vec<String> {
         (0..self.nodes).map(|node| self.endpoint(node)).collect()
+    }
+
+    pub(super) fn etcd_endpoint(&self, node: u32) -> String {
+        format!("127.0.0.1:{}", self.client_port(node) + 5)
     }
 
     /// Returns the value for `--peers`.
@@ -113,6 +118,12 @@ impl Locked {
         self.write()
     }
 
+    /// Records that the nodes are to be started with the etcd port.
+    pub(super) fn add_etcd(&mut self) -> io::Result<()> {
+        self.state.has_etcd = true;
+        self.write()
+    }
+
     /// Records that all nodes were stopped.
     pub(super) fn forget_all(&mut self) -> io::Result<()> {
         self.state.processes.clear();
@@ -129,7 +140,7 @@ impl Locked {
         let process =
             |process: &Process| json!({ "id": process.id, "pid": process.pid, "start_time": process.start_time });
         let processes: Vec<Value> = self.state.processes.iter().map(process).collect();
-        let object = json!({ "nodes": self.state.nodes, "base_port": self.state.base_port, "processes": processes });
+        let object = json!({ "nodes": self.state.nodes, "base_port": self.state.base_port, "etcd": self.state.has_etcd, "processes": processes });
         let new = self.dir.join("cluster.json.new");
         let mut file = File::create(&new)?;
         writeln!(file, "{object}")?;
@@ -155,7 +166,7 @@ fn parse(text: &str) -> Option<State> {
     let nodes = u32::try_from(object["nodes"].as_u64()?).ok().filter(|nodes| (1..=9).contains(nodes))?;
     let base_port = u16::try_from(object["base_port"].as_u64()?).ok().filter(|port| port.checked_add(100).is_some())?;
     let processes = object["processes"].as_array()?.iter().map(process).collect::<Option<_>>()?;
-    Some(State { nodes, base_port, processes })
+    Some(State { nodes, base_port, has_etcd: object["etcd"] == true, processes })
 }
 
 #[cfg(test)]

@@ -1,0 +1,167 @@
+//! Logins and their tokens (C-92).
+//!
+//! A token is a user's id and 32 random bytes. The cluster stores only a hash, which also covers the cluster's id and the user's password hash. A
+//! restore or a new password therefore invalidates the token.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+use base64::prelude::{Engine as _, BASE64_URL_SAFE_NO_PAD};
+use engine::kv::Outcome;
+use engine::limits::TOKEN_MS;
+use engine::replica::WriteResult;
+use engine::service::Route;
+use protocol::command::Command;
+use protocol::users::{Account, UserAction, UserChange};
+use protocol::{LogTime, UserId};
+use ring::digest::{Context as Hasher, SHA256};
+use ring::rand::SystemRandom;
+
+use super::context::{Context, Halt, Operation};
+use super::reply::Reply;
+use super::status::{Code, Status};
+use super::wire::{Message, Sink};
+use super::work::{Task, Work};
+use crate::http::decimal;
+
+/// The token that this node has last issued to each user. It is handed out again, so that frequent logins need no entry each.
+#[derive(Debug, Default)]
+pub(super) struct Issued(Mutex<BTreeMap<UserId, String>>);
+
+/// The last valid token of a connection.
+#[derive(Default)]
+pub(super) struct Recognised {
+    token: Vec<u8>,
+    /// The digest of the users that the token was checked against.
+    users: u64,
+    valid: Option<(UserId, LogTime)>,
+}
+
+/// A login in progress. The token is made before the password is verified, so it is invalid if the password has changed in between.
+pub(super) struct Login {
+    user: Option<UserId>,
+    token: String,
+    hash: [u8; 32],
+    is_verified: bool,
+}
+
+impl Recognised {
+    /// Returns the user of a call's token. A token counts as invalid only after a read permit, because another node may have just issued it.
+    #[inline]
+    pub(super) fn user(
+        &mut self,
+        context: &mut Context<'_>,
+        token: &[u8],
+        work: &mut Work,
+    ) -> Result<Option<UserId>, Halt> {
+        if token.is_empty() {
+            return Ok(None);
+        }
+        let users = context.pinned.users();
+        if self.token != token || self.users != users.digest() {
+            *self = Recognised { token: token.to_vec(), users: users.digest(), valid: check(context, token) };
+        }
+        let valid = self.valid.filter(|(_, expiry)| *expiry > log_time(context));
+        if valid.is_none() || !matches!(work.operation, Operation::None) {
+            work.confirm(context)?;
+        }
+        (valid.is_some() || !users.is_restricted())
+            .then_some(valid.map(|(user, _)| user))
+            .ok_or(Status::INVALID_TOKEN.into())
+    }
+}
+
+pub(super) fn authenticate(
+    context: &mut Context<'_>,
+    request: &[u8],
+    work: &mut Work,
+    reply: &mut Reply,
+) -> Result<(), Halt> {
+    let request = Message::<2>::decode(request)?;
+    let name = str::from_utf8(request.bytes(1)).map_err(|_| Status::AUTH_FAILED)?;
+    work.confirm(context)?;
+    if let Task::New = work.task {
+        work.task = Task::Login(Box::new(Login::begin(context, name)?));
+    }
+    let Task::Login(login) = &mut work.task else { unreachable!("set above") };
+    if !login.is_verified {
+        work.operation.result(|| {
+            context.check_credit()?;
+            let tag = context.call(0).tag;
+            Ok(context.service.log_in(context.connection, tag, name, request.bytes(2))?)
+        })?;
+        login.is_verified = true;
+    }
+    let (user, issued) = (login.user.ok_or(Status::AUTH_FAILED)?, &context.shared.issued.0);
+    let is_fresh = |token: &&String| {
+        check(context, token.as_bytes()).is_some_and(|(_, expiry)| expiry.0 > log_time(context).0 + TOKEN_MS / 2)
+    };
+    let earlier = issued.lock().unwrap_or_else(PoisonError::into_inner).get(&user).filter(is_fresh).cloned();
+    let token = match earlier {
+        Some(token) => token,
+        None => {
+            let stored = work.operation.result(|| {
+                context.encode(&Command::ChangeUsers(UserChange { name, action: UserAction::AddToken(&login.hash) }));
+                context.submit(0, Route::ForwardAndApply, Some(UserId::LOCAL))
+            })?;
+            let Operation::Written(WriteResult::Done(Outcome::Updated, _)) = stored else {
+                return Err(stored.failure());
+            };
+            let mut issued = issued.lock().unwrap_or_else(PoisonError::into_inner);
+            issued.retain(|user, _| context.pinned.users().account(*user).is_some());
+            issued.insert(user, login.token.clone());
+            login.token.clone()
+        }
+    };
+    reply.bytes.message(1, &context.header());
+    reply.bytes.bytes(2, token.as_bytes());
+    Ok(())
+}
+
+pub(super) fn status(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+    work.confirm(context)?;
+    reply.bytes.message(1, &context.header());
+    reply.bytes.number(2, context.pinned.users().is_restricted());
+    reply.bytes.number(3, context.pinned.users().revision().0);
+    Ok(())
+}
+
+impl Login {
+    fn begin(context: &Context<'_>, name: &str) -> Result<Login, Status> {
+        let users = context.pinned.users();
+        let Some(account) = users.named(name).filter(|account| account.password.is_some()) else {
+            // The password of an unknown user is verified too, so that the time of the answer reveals nothing.
+            let unknown = Login { user: None, token: String::new(), hash: [0; 32], is_verified: false };
+            return users.is_restricted().then_some(unknown).ok_or(Status::AUTH_NOT_ENABLED);
+        };
+        let random = ring::rand::generate::<[u8; 32]>(&SystemRandom::new());
+        let random = random
+            .map_err(|_| Status::new(Code::Unavailable, "raftkv: the system gave no random numbers: try again"))?;
+        let token = format!("{}.{}", account.user.id.0, BASE64_URL_SAFE_NO_PAD.encode(random.expose()));
+        Ok(Login {
+            user: Some(account.user.id),
+            hash: hash(context, account, token.as_bytes()),
+            token,
+            is_verified: false,
+        })
+    }
+}
+
+/// Returns the user and the expiry of a token that the pinned state knows.
+fn check(context: &Context<'_>, token: &[u8]) -> Option<(UserId, LogTime)> {
+    let user = UserId(decimal(token.split(|byte| *byte == b'.').next()?)?.try_into().ok()?);
+    let users = context.pinned.users();
+    Some((user, users.tokens().expiry_of(user, &hash(context, users.account(user)?, token))?))
+}
+
+fn hash(context: &Context<'_>, account: &Account, token: &[u8]) -> [u8; 32] {
+    let mut hasher = Hasher::new(&SHA256);
+    hasher.update(&context.service.published().cluster().0.to_le_bytes());
+    account.password.iter().for_each(|password| hasher.update(password.as_bytes()));
+    hasher.update(token);
+    hasher.finish().as_ref().try_into().expect("SHA-256 has 32 bytes")
+}
+
+fn log_time(context: &Context<'_>) -> LogTime {
+    context.service.published().log_time(context.service.now())
+}

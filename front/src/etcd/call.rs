@@ -1,0 +1,299 @@
+//! One call, from its request to its status. gRPC and the gateway differ only in how messages are framed.
+
+use std::sync::atomic::Ordering;
+
+use engine::time::{Span, Time};
+use protocol::UserId;
+
+use super::auth::Recognised;
+use super::context::{Context, Halt, Operation};
+use super::headers::Headers;
+use super::inbox::{Inbox, PREFIX_BYTES};
+use super::json;
+use super::limits::{COLLECTED_BYTES_MAX, PIECE_BYTES, STALL_MS};
+use super::methods::{Method, Shape};
+use super::reply::Reply;
+use super::status::Status;
+use super::work::{Task, Work};
+use crate::http::{ErrorCode, Head, StreamId, Transport};
+
+const GRPC: Head = Head { status: 200, content_type: "application/grpc", length: None };
+const JSON: &str = "application/json";
+
+#[derive(Default)]
+pub(super) struct Call {
+    pub(super) stream: StreamId,
+    pub(super) headers: Headers,
+    /// `None` only for a call that has failed from the start.
+    pub(super) method: Option<&'static Method>,
+    /// The reason for which the call is to be ended.
+    pub(super) failure: Option<Status>,
+    pub(super) inbox: Inbox,
+    pub(super) work: Work,
+    /// The user of the call's token, once the token has been checked.
+    pub(super) login: Option<Option<UserId>>,
+    reply: Reply,
+    /// The protobuf of a reply that is being collected for its conversion to JSON.
+    collected: Option<Vec<u8>>,
+    /// The reply is the call's last.
+    is_answered: bool,
+    has_head: bool,
+    /// Some bytes of the reply have been sent.
+    is_mid_message: bool,
+    /// The time since which the call has waited for its client.
+    pub(super) stalled_since: Option<Time>,
+    /// The memory that is counted for the call.
+    pub(super) counted: usize,
+    pub(super) is_ready: bool,
+}
+
+/// The connection as a call needs it.
+pub(super) struct Line<'a> {
+    pub(super) transport: &'a mut Transport,
+    pub(super) out: &'a mut Vec<u8>,
+    /// The length of `out` at which calls must pause.
+    pub(super) out_max: usize,
+    /// The memory that a reply may take in addition to what is held.
+    pub(super) room: usize,
+}
+
+impl Call {
+    /// Prepares a call that has ended for the next one.
+    #[inline]
+    pub(super) fn clear(&mut self) {
+        self.headers.clear();
+        self.inbox.clear();
+        self.reply.clear();
+        (self.failure, self.login, self.collected, self.stalled_since, self.counted) = Default::default();
+        (self.is_answered, self.has_head, self.is_mid_message, self.is_ready) = Default::default();
+    }
+
+    #[inline]
+    pub(super) fn held(&self) -> usize {
+        self.inbox.held() + self.reply.held() + self.work.held() + self.collected.as_ref().map_or(0, Vec::len)
+    }
+
+    /// Whether the call may stay open for any time.
+    pub(super) fn is_open_ended(&self) -> bool {
+        self.method.is_some_and(Method::is_stream) || matches!(self.work.task, Task::Waiting(_))
+    }
+
+    /// Whether the call waits for flow control.
+    pub(super) fn has_output(&self) -> bool {
+        !self.reply.is_empty()
+    }
+
+    pub(super) fn is_overdue(&self, now: Time) -> bool {
+        self.stalled_since.is_some_and(|since| now.since(since) >= Span::millis(STALL_MS))
+    }
+
+    /// Checks what must hold before the call begins, and returns the user of its token.
+    #[inline]
+    pub(super) fn admit(
+        &mut self,
+        context: &mut Context<'_>,
+        recognised: &mut Recognised,
+    ) -> Result<Option<UserId>, Halt> {
+        (context.stream, context.timeout) = (self.stream, self.headers.timeout());
+        self.failure.take().map_or(Ok(()), Err)?;
+        if self.login.is_none() {
+            if self.headers.needs_leader && context.service.published().leader().is_none() {
+                return Err(Status::NO_LEADER.into());
+            }
+            // A call that has asked for a permit must take it, even if another call has seen the node catch up since.
+            let may_begin =
+                context.shared.has_caught_up.load(Ordering::Acquire) && matches!(self.work.operation, Operation::None);
+            if !may_begin && self.method.is_some_and(Method::needs_state) {
+                self.wait_for_start(context)?;
+            }
+            let has_token = !self.headers.token.is_empty() && !self.method.is_some_and(Method::ignores_token);
+            self.login =
+                Some(if has_token { recognised.user(context, &self.headers.token, &mut self.work)? } else { None });
+        }
+        Ok(self.login.flatten())
+    }
+
+    /// Waits until a node that has just started has applied its log and has history. A watch would otherwise begin at an old revision.
+    #[cold]
+    fn wait_for_start(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
+        let now = context.service.now();
+        if context.history.is_none() && now.since(*self.stalled_since.get_or_insert(now)) < context.timeout {
+            return Err(Halt::Paused);
+        }
+        self.stalled_since = None;
+        context.history()?;
+        self.work.confirm(context)?;
+        context.shared.has_caught_up.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// Runs an admitted call until it halts, or has ended well.
+    #[inline]
+    pub(super) fn run(&mut self, context: &mut Context<'_>, line: &mut Line<'_>) -> Result<(), Halt> {
+        let method = self.method.expect("a call without a method has failed");
+        if method.is_stream() && self.headers.is_grpc {
+            self.send_head(GRPC, line);
+        }
+        loop {
+            if self.collected.is_some() {
+                self.convert(context, method)?;
+            }
+            self.send(context, method, line)?;
+            if self.is_answered {
+                self.end(method, line);
+                return Ok(());
+            }
+            if line.out.len() >= line.out_max {
+                return Err(Halt::Paused);
+            }
+            self.next_reply(context, method, line)?;
+        }
+    }
+
+    /// Ends the call with an error.
+    #[cold]
+    pub(super) fn fail(&mut self, status: &Status, line: &mut Line<'_>) {
+        if self.is_mid_message {
+            return line.transport.reset(self.stream, ErrorCode::Internal, line.out);
+        }
+        if self.headers.is_grpc {
+            let (code, text) = ((status.code as u8).to_string(), status.trailer());
+            let trailers = [("grpc-status", code.as_bytes()), ("grpc-message", &text)];
+            return line.transport.finish(self.stream, (!self.has_head).then_some(GRPC), &trailers, line.out);
+        }
+        let body = if self.has_head { json::stream_error(status) } else { json::error(status) } + "\n";
+        self.send_head(Head { status: status.http(), content_type: JSON, length: Some(body.len()) }, line);
+        if line.transport.window(self.stream) < body.len() {
+            return line.transport.reset(self.stream, ErrorCode::Internal, line.out);
+        }
+        line.transport.send_data(self.stream, body.as_bytes(), line.out);
+        line.transport.finish(self.stream, None, &[], line.out);
+    }
+
+    /// Makes the next reply, if there is one, and frames it.
+    #[inline]
+    fn next_reply(&mut self, context: &mut Context<'_>, method: &Method, line: &mut Line<'_>) -> Result<(), Halt> {
+        let prefix = if self.headers.is_grpc { PREFIX_BYTES } else { 0 };
+        self.reply.bytes.resize(prefix, 0);
+        let handled = self.handle(context, method, line);
+        let length = self.reply.len() - prefix;
+        if handled.is_err() || length == 0 {
+            self.reply.clear();
+            return handled;
+        }
+        if self.headers.is_grpc {
+            let length = u32::try_from(length)
+                .ok()
+                .filter(|length| *length <= i32::MAX as u32)
+                .ok_or(Status::REPLY_ABOVE_2_GIB)?;
+            self.reply.bytes[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
+        } else if !matches!(method.shape, Shape::Page(..)) {
+            (length <= line.room.clamp(PIECE_BYTES, COLLECTED_BYTES_MAX))
+                .then_some(())
+                .ok_or(Status::REPLY_TOO_LARGE)?;
+            self.collected = Some(Vec::new());
+        }
+        Ok(())
+    }
+
+    /// Runs the method's handler once.
+    #[inline]
+    fn handle(&mut self, context: &mut Context<'_>, method: &Method, line: &mut Line<'_>) -> Result<(), Halt> {
+        let (is_ended, work, reply) = (self.inbox.is_ended, &mut self.work, &mut self.reply);
+        let request = self.inbox.first(method, self.headers.is_grpc)?;
+        match (method.shape, &work.task) {
+            (Shape::Unary(handler) | Shape::Repeated(handler) | Shape::Page(_, handler), _) => {
+                self.stalled_since = request.is_none().then(|| self.stalled_since.unwrap_or(context.service.now()));
+                handler(context, request.ok_or(Halt::Wait)?, work, reply)?;
+                self.is_answered = !method.is_stream();
+                return Ok(());
+            }
+            (Shape::Watch, Task::New) => work.task = Task::Watching(Box::default()),
+            (Shape::KeepAlive, Task::New) => work.task = Task::Renewing(Box::default()),
+            _ => {}
+        }
+        match (&mut work.task, request) {
+            (Task::Watching(watches), _) if watches.has_lost_leader && self.headers.needs_leader => {
+                return Err(Status::NO_LEADER.into())
+            }
+            (Task::Watching(watches), Some(request)) if !watches.is_between_fragments() => {
+                watches.request(context, request, reply)?
+            }
+            (Task::Watching(watches), _) => return watches.next(context, reply),
+            (Task::Renewing(renewals), Some(request)) if !renewals.is_full() => renewals.request(context, request)?,
+            (Task::Renewing(renewals), None) if renewals.is_empty() && is_ended => self.is_answered = true,
+            (Task::Renewing(renewals), _) => return renewals.next(context, reply),
+            _ => unreachable!("the task was set above"),
+        }
+        if let Some(length) = request.map(<[u8]>::len) {
+            line.transport.release(self.stream, self.inbox.pop(length), line.out);
+        }
+        Ok(())
+    }
+
+    /// Collects the reply, and replaces it with its JSON.
+    fn convert(&mut self, context: &mut Context<'_>, method: &Method) -> Result<(), Halt> {
+        let collected = self.collected.get_or_insert_default();
+        while !self.reply.is_empty() {
+            let bytes = self.reply.next(context).map_err(Halt::while_replying)?;
+            collected.extend_from_slice(bytes);
+            let taken = bytes.len();
+            self.reply.take(taken);
+        }
+        self.reply.clear();
+        let (before, after) = if method.is_stream() { (r#"{"result":"#, "}\n") } else { ("", "\n") };
+        self.reply.bytes.extend(before.bytes());
+        json::encode(collected, (method.reply)(), &mut self.reply.bytes);
+        self.reply.bytes.extend(after.bytes());
+        self.collected = None;
+        Ok(())
+    }
+
+    /// Sends the reply, as far as flow control and the connection's output limit allow.
+    #[inline]
+    fn send(&mut self, context: &mut Context<'_>, method: &Method, line: &mut Line<'_>) -> Result<(), Halt> {
+        if self.reply.is_empty() {
+            return Ok(());
+        }
+        self.send_head(self.head(method), line);
+        while !self.reply.is_empty() {
+            let window = line.transport.window(self.stream);
+            self.stalled_since = (window == 0).then(|| self.stalled_since.unwrap_or(context.service.now()));
+            if window == 0 || line.out.len() >= line.out_max {
+                return Err(if window == 0 { Halt::Wait } else { Halt::Paused });
+            }
+            let bytes = self.reply.next(context).map_err(Halt::while_replying)?;
+            let sent = bytes.len().min(window);
+            line.transport.send_data(self.stream, &bytes[..sent], line.out);
+            self.reply.take(sent);
+            self.is_mid_message = true;
+        }
+        self.is_mid_message = false;
+        self.reply.clear();
+        Ok(())
+    }
+
+    #[inline]
+    fn end(&mut self, method: &Method, line: &mut Line<'_>) {
+        self.send_head(self.head(method), line);
+        let trailers: &[(&str, &[u8])] = if self.headers.is_grpc { &[("grpc-status", b"0")] } else { &[] };
+        line.transport.finish(self.stream, None, trailers, line.out);
+    }
+
+    #[inline]
+    fn head(&self, method: &Method) -> Head {
+        let content_type = match method.shape {
+            _ if self.headers.is_grpc => return GRPC,
+            Shape::Page(content_type, _) => content_type,
+            _ => JSON,
+        };
+        Head { status: 200, content_type, length: (!method.is_stream()).then(|| self.reply.len()) }
+    }
+
+    #[inline]
+    fn send_head(&mut self, head: Head, line: &mut Line<'_>) {
+        if !std::mem::replace(&mut self.has_head, true) {
+            line.transport.send_head(self.stream, head, line.out);
+        }
+    }
+}

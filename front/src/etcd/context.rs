@@ -1,0 +1,320 @@
+//! The means by which a call reads the store and uses the service.
+//!
+//! A call's handler is an ordinary function that is run again whenever something has happened. An operation such as [`Context::write`] starts its
+//! work the first time and halts the handler. When the handler reaches the same operation again, it gets the result.
+
+use engine::kv::{History, NamedLeaseQuery, NamedLeases, Pinned, Users};
+use engine::random::SplitMix64;
+use engine::replica::{NotLed, WriteResult};
+use engine::service::{Call, Connection, Query, Refusal, Response, Route, Service, Tag, Write};
+use engine::time::{Span, Time};
+use protocol::command::Command;
+use protocol::forward::ForwardResult;
+use protocol::request::ReadMode;
+use protocol::transaction::TransactionBuilder;
+use protocol::users::Rights;
+use protocol::{Entry, Index, NodeId, RequestId, Sequence, SessionId, UserId};
+
+use super::messages::{Header, KeyRange};
+use super::status::Status;
+use super::{limits, Shared};
+use crate::http::StreamId;
+use crate::Host;
+
+/// The reason why a handler has no reply yet.
+#[derive(Debug)]
+pub(super) enum Halt {
+    /// The call waits for the service or for its client.
+    Wait,
+    /// The call has had its share of work, and continues in the next step.
+    Yield,
+    /// The service takes no further request now, or the connection no further output. The loop tries again when it resumes the connection.
+    Paused,
+    Failed(Status),
+}
+
+/// A call's operation in the service.
+#[derive(Debug, Default)]
+pub(super) enum Operation {
+    #[default]
+    None,
+    Started,
+    Refused(Refusal),
+    /// A read permit was granted, a password was accepted, or a watched range has changed.
+    Done,
+    Written(WriteResult),
+    Transaction(Executed),
+    Forwarded(ForwardResult),
+    Leases(Box<NamedLeases>),
+    Transferred(Result<NodeId, NotLed>),
+}
+
+/// An executed transaction.
+#[derive(Debug)]
+pub(super) struct Executed {
+    pub(super) held: bool,
+    pub(super) revision: Index,
+    pub(super) results: Results,
+}
+
+/// Encoded results. Those of a few steps need no allocation.
+#[derive(Debug)]
+pub(super) enum Results {
+    Short([u8; 30], u8),
+    Long(Box<[u8]>),
+}
+
+/// The buffers that an io thread reuses for all calls.
+pub(super) struct Scratch {
+    pub(super) transaction: TransactionBuilder,
+    pub(super) command: Vec<u8>,
+    pub(super) random: SplitMix64,
+}
+
+/// The context of all calls that one connection runs in one turn.
+pub(super) struct Context<'a> {
+    pub(super) service: &'a mut Service,
+    pub(super) connection: &'a mut Connection,
+    pub(super) host: &'a dyn Host,
+    pub(super) shared: &'a Shared,
+    pub(super) scratch: &'a mut Scratch,
+    pub(super) pinned: &'a Pinned<'a>,
+    pub(super) history: Option<History<'a>>,
+    /// The store revision, once a call has needed it.
+    pub(super) revision: Option<Index>,
+    /// The stream of the running call, and how long that call waits for an operation.
+    pub(super) stream: StreamId,
+    pub(super) timeout: Span,
+}
+
+impl<T: Into<Status>> From<T> for Halt {
+    fn from(status: T) -> Halt {
+        Halt::Failed(status.into())
+    }
+}
+
+impl Halt {
+    /// Replaces the error for a compacted revision, because a client would take it to mean that its request was not executed.
+    pub(super) fn while_replying(self) -> Halt {
+        match self {
+            Halt::Failed(status) if status == Status::COMPACTED => Status::REPLY_COMPACTED.into(),
+            other => other,
+        }
+    }
+}
+
+impl Operation {
+    pub(super) fn of(response: Response<'_>) -> Operation {
+        match response {
+            Response::Refused(refusal) | Response::Login(Err(refusal)) => Operation::Refused(refusal),
+            Response::Written { result, .. } => Operation::Written(result),
+            Response::Transaction { held, revision, results, .. } => {
+                Operation::Transaction(Executed { held, revision, results: Results::of(results) })
+            }
+            Response::Forwarded(result) => Operation::Forwarded(result),
+            Response::NamedLeases(found) => Operation::Leases(found),
+            Response::LeaderTransfer(result) => Operation::Transferred(result),
+            _ => Operation::Done,
+        }
+    }
+
+    /// Takes the result. If the operation has not begun, calls `start` instead.
+    #[inline]
+    pub(super) fn result(&mut self, start: impl FnOnce() -> Result<(), Halt>) -> Result<Operation, Halt> {
+        match self {
+            Operation::None => {
+                start()?;
+                *self = Operation::Started;
+                Err(Halt::Wait)
+            }
+            Operation::Started => Err(Halt::Wait),
+            _ => match std::mem::take(self) {
+                Operation::Refused(refusal) => Err(refusal.into()),
+                result => Ok(result),
+            },
+        }
+    }
+
+    /// The error for a result that is not the expected one.
+    pub(super) fn failure(self) -> Halt {
+        Halt::Failed(match self {
+            Operation::Written(result) => Status::of_write(result),
+            Operation::Forwarded(ForwardResult::NotExecuted(reason)) => Status::of(reason),
+            _ => Status::TIMED_OUT,
+        })
+    }
+}
+
+impl Results {
+    fn of(results: &[u8]) -> Results {
+        let mut short = [0; 30];
+        let Some(start) = short.get_mut(..results.len()) else { return Results::Long(results.into()) };
+        start.copy_from_slice(results);
+        Results::Short(short, results.len() as u8)
+    }
+
+    pub(super) fn decode(&self) -> protocol::transaction::Results<'_> {
+        let encoded = match self {
+            Results::Short(bytes, len) => &bytes[..usize::from(*len)],
+            Results::Long(bytes) => bytes,
+        };
+        protocol::transaction::Results::decode(encoded).expect("the state machine has encoded them")
+    }
+}
+
+/// Splits a tag into its stream, and the number of a watch or renewal within that stream. Number 0 is the call's own operation.
+pub(super) fn split_tag(tag: Tag) -> (StreamId, u32) {
+    (tag.0 as u32, (tag.0 >> 32) as u32)
+}
+
+pub(super) fn tag(stream: StreamId, number: u32) -> Tag {
+    RequestId(u64::from(number) << 32 | u64::from(stream))
+}
+
+#[inline]
+fn check_read(users: &Users, user: UserId, range: KeyRange<'_>) -> Result<(), Status> {
+    let is_permitted = match range.end {
+        [] => users.may(user, Rights::READ, range.key),
+        _ => users.may_range(user, Rights::READ, range.key, &range.to()),
+    };
+    is_permitted.then_some(()).ok_or(Status::PERMISSION_DENIED)
+}
+
+impl<'a> Context<'a> {
+    #[inline]
+    pub(super) fn history(&self) -> Result<History<'a>, Status> {
+        self.history.ok_or(Status::NO_HISTORY)
+    }
+
+    /// The store revision, or 1 while history is off.
+    #[inline]
+    pub(super) fn revision(&mut self) -> Index {
+        *self.revision.get_or_insert_with(|| self.history.map_or(Index(1), |history| history.store_revision()))
+    }
+
+    /// The header of a reply that shows the current state.
+    #[inline]
+    pub(super) fn header(&mut self) -> Header {
+        let revision = self.revision();
+        self.header_at(revision)
+    }
+
+    #[inline]
+    pub(super) fn header_at(&self, revision: Index) -> Header {
+        let published = self.service.published();
+        Header { cluster: published.cluster(), node: self.shared.settings.node, revision, term: published.term() }
+    }
+
+    #[inline]
+    pub(super) fn user(&mut self) -> UserId {
+        self.connection.caller.user(self.pinned.users())
+    }
+
+    #[inline]
+    pub(super) fn check_read(&mut self, range: KeyRange<'_>) -> Result<(), Status> {
+        check_read(self.pinned.users(), self.user(), range)
+    }
+
+    /// The further check for a read without a permit. The pinned users may be out of date, so those in this node's log must allow it too (C-59).
+    pub(super) fn check_unconfirmed_read(&mut self, range: KeyRange<'_>) -> Result<(), Status> {
+        self.service.check_knows_users()?;
+        let users = &self.service.known_users().users;
+        check_read(users, self.connection.caller.user(users), range)
+    }
+
+    /// The parameters of an operation that begins now.
+    #[inline]
+    pub(super) fn call(&self, number: u32) -> Call {
+        Call::new(tag(self.stream, number), self.deadline())
+    }
+
+    pub(super) fn deadline(&self) -> Time {
+        self.service.now() + self.timeout
+    }
+
+    #[inline]
+    pub(super) fn check_credit(&self) -> Result<(), Halt> {
+        (self.service.credits() > 0 && !self.service.is_batch_full()).then_some(()).ok_or(Halt::Paused)
+    }
+
+    /// Returns the number of keys or changes that a call may visit now. The caller reports its visits to [`Service::scanned`].
+    pub(super) fn allowance(&self) -> Result<u64, Halt> {
+        self.service.may_scan().then_some(limits::VISITS_PER_STEP).ok_or(Halt::Yield)
+    }
+
+    /// Waits until the local state is known to be up to date.
+    #[inline]
+    pub(super) fn confirm(&mut self, operation: &mut Operation) -> Result<(), Halt> {
+        let start = || self.check_credit().map(|()| self.service.permit(self.connection, self.call(0)));
+        operation.result(start).map(drop)
+    }
+
+    /// Starts the command in [`Scratch::command`], as the call's user unless another is given.
+    #[inline]
+    pub(super) fn submit(&mut self, number: u32, route: Route, user: Option<UserId>) -> Result<(), Halt> {
+        self.history()?;
+        self.service.may_write().then_some(()).ok_or(Halt::Paused)?;
+        let user = user.or_else(|| self.service.writer(self.connection)).ok_or(Status::NO_LEADER)?;
+        let (call, body) = (self.call(number), &self.scratch.command[..]);
+        let write =
+            Write { body, checksum: Entry::checksum(body), session: SessionId(0), sequence: Sequence(0), route };
+        self.service.submit_as(self.connection, call, user, write);
+        Ok(())
+    }
+
+    pub(super) fn encode(&mut self, command: &Command<'_>) {
+        self.scratch.command.clear();
+        command.encode(&mut self.scratch.command);
+    }
+
+    /// Executes a command, and waits until this node has applied it.
+    pub(super) fn write(&mut self, operation: &mut Operation, command: &Command<'_>) -> Result<Operation, Halt> {
+        operation.result(|| {
+            self.encode(command);
+            self.submit(0, Route::ForwardAndApply, None)
+        })
+    }
+
+    /// Looks up leases, linearizably.
+    pub(super) fn leases(
+        &mut self,
+        operation: &mut Operation,
+        number: u32,
+        query: &NamedLeaseQuery,
+    ) -> Result<NamedLeases, Halt> {
+        match operation.result(|| self.read(number, Query::NamedLeases(query), ReadMode::Linearizable))? {
+            Operation::Leases(found) => Ok(*found),
+            other => Err(other.failure()),
+        }
+    }
+
+    /// Starts a read whose response comes later.
+    pub(super) fn read(&mut self, number: u32, query: Query<'_>, mode: ReadMode) -> Result<(), Halt> {
+        self.check_credit()?;
+        if let Some(answer) = self.service.read(self.connection, self.call(number), query, mode)? {
+            self.service.answer_later(answer);
+        }
+        Ok(())
+    }
+
+    /// Asks to be told about the changes to a range after the pinned revision.
+    pub(super) fn subscribe(&mut self, number: u32, from: &[u8], to: &[u8]) -> Result<(), Halt> {
+        self.check_credit()?;
+        let mut result = Ok(());
+        if let Some(answer) =
+            self.service.read(self.connection, self.call(number), Query::Revisions { from, to }, ReadMode::Local)?
+        {
+            // A new watch has no changes yet, because it begins at the pinned revision.
+            self.service.answer(answer, self.connection, true, self.pinned, &mut |_, response| {
+                if let Response::Refused(refusal) = response {
+                    result = Err(refusal.into());
+                }
+            });
+        }
+        result
+    }
+
+    pub(super) fn unsubscribe(&mut self, number: u32) {
+        self.service.unwatch(self.connection, tag(self.stream, number));
+    }
+}

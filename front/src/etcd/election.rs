@@ -1,0 +1,290 @@
+//! The Lock and Election services. They use the keys of etcd's client recipes, so both kinds of client can compete for one name.
+//!
+//! A contender creates the key `NAME/LEASE` with its lease. The key that was created first holds the lock or leads. Every other contender watches
+//! the key that was created just before its own.
+
+use engine::kv::Found;
+use engine::service::ranges::prefix_end;
+use engine::service::Response;
+use protocol::command::{Command, Operation as Change};
+use protocol::transaction::{CompareTarget, Comparison, Condition, Step, TransactionBuilder, Ttl};
+use protocol::{Index, UserId};
+
+use super::context::{Context, Halt, Operation};
+use super::lease;
+use super::limits::DEFAULT_LEASE_SECONDS;
+use super::listing::{Listing, Options, Order, Property};
+use super::messages::{KeyRange, KeyValue, Span};
+use super::reply::Reply;
+use super::status::Status;
+use super::transaction::{check_sizes, run};
+use super::wire::{Message, Sink};
+use super::work::{Task, Work};
+
+/// A call that looks at the keys of one name.
+#[derive(Default)]
+pub(super) struct Waiter {
+    prefix: Span,
+    lease: u64,
+    has_lease: bool,
+    /// The contender's key and user, while the call must remove the key if it fails. That is never the key of an earlier call that holds the lock.
+    claim: Option<(Vec<u8>, UserId)>,
+    /// The revision at which the contender's key was created, or at which the leader that an observer has reported last wrote its key.
+    revision: Option<Index>,
+    /// A search that takes several turns, and the revision that it reads.
+    search: Option<(Box<Listing>, Index)>,
+    /// The call waits for a change of the range that it watches.
+    is_waiting: bool,
+}
+
+pub(super) fn lock(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+    let request = Message::<2>::decode(request)?;
+    let (key, ..) = contend(context, request.bytes(1), request.int(2), None, work)?;
+    reply.bytes.message(1, &context.header());
+    reply.bytes.bytes(2, &key);
+    Ok(())
+}
+
+pub(super) fn unlock(
+    context: &mut Context<'_>,
+    request: &[u8],
+    work: &mut Work,
+    reply: &mut Reply,
+) -> Result<(), Halt> {
+    let key = Message::<1>::decode(request)?.bytes(1);
+    change(context, key, work, reply, |builder| builder.then(Step::change(Change::Remove { key }).or_not())).map(drop)
+}
+
+pub(super) fn campaign(
+    context: &mut Context<'_>,
+    request: &[u8],
+    work: &mut Work,
+    reply: &mut Reply,
+) -> Result<(), Halt> {
+    let request = Message::<3>::decode(request)?;
+    let (key, revision, lease) = contend(context, request.bytes(1), request.int(2), Some(request.bytes(3)), work)?;
+    let mut leader = Vec::new();
+    leader.bytes(1, request.bytes(1));
+    leader.bytes(2, &key);
+    leader.number(3, revision.0);
+    leader.number(4, lease);
+    reply.bytes.message(1, &context.header());
+    reply.bytes.message(2, &leader);
+    Ok(())
+}
+
+pub(super) fn proclaim(
+    context: &mut Context<'_>,
+    request: &[u8],
+    work: &mut Work,
+    reply: &mut Reply,
+) -> Result<(), Halt> {
+    let request = Message::<2>::decode(request)?;
+    let (still_leads @ Condition { key, .. }, value) = (leader_key(request.nested(1))?, request.bytes(2));
+    check_sizes(context, key, value)?;
+    let build = |builder: &mut TransactionBuilder| {
+        builder.condition(still_leads) && builder.then(Step::change(Change::Update { key, value }))
+    };
+    change(context, key, work, reply, build)?.then_some(()).ok_or(Status::NOT_ELECTED.into())
+}
+
+pub(super) fn resign(
+    context: &mut Context<'_>,
+    request: &[u8],
+    work: &mut Work,
+    reply: &mut Reply,
+) -> Result<(), Halt> {
+    let still_leads @ Condition { key, .. } = leader_key(Message::<1>::decode(request)?.nested(1))?;
+    change(context, key, work, reply, |builder| {
+        builder.condition(still_leads) && builder.then(Step::change(Change::Remove { key }))
+    })
+    .map(drop)
+}
+
+pub(super) fn leader(
+    context: &mut Context<'_>,
+    request: &[u8],
+    work: &mut Work,
+    reply: &mut Reply,
+) -> Result<(), Halt> {
+    work.confirm(context)?;
+    let waiter = Waiter::of(&mut work.task, Message::<1>::decode(request)?.bytes(1));
+    let (key, found) = waiter.find(context, None)?.ok_or(Status::NOBODY_ELECTED)?;
+    reply.bytes.message(1, &context.header());
+    reply.bytes.message(2, &KeyValue { key: &key, found });
+    Ok(())
+}
+
+/// Reports the leader whenever it or its value has changed.
+pub(super) fn observe(
+    context: &mut Context<'_>,
+    request: &[u8],
+    work: &mut Work,
+    reply: &mut Reply,
+) -> Result<(), Halt> {
+    work.confirm(context)?;
+    let waiter = Waiter::of(&mut work.task, Message::<1>::decode(request)?.bytes(1));
+    if waiter.is_waiting {
+        return Err(Halt::Wait);
+    }
+    context.check_credit()?;
+    let leader = waiter.find(context, None)?;
+    let prefix = waiter.prefix.clone();
+    waiter.wait_for(context, &prefix)?;
+    let (key, found) =
+        leader.filter(|(_, found)| waiter.revision != Some(found.versioned.revision)).ok_or(Halt::Wait)?;
+    waiter.revision = Some(found.versioned.revision);
+    reply.bytes.message(1, &context.header());
+    reply.bytes.message(2, &KeyValue { key: &key, found });
+    Ok(())
+}
+
+/// Creates the contender's key and waits for its turn. Returns the key, the revision of its creation, and its lease.
+fn contend(
+    context: &mut Context<'_>,
+    name: &[u8],
+    lease: i64,
+    value: Option<&[u8]>,
+    work: &mut Work,
+) -> Result<(Vec<u8>, Index, u64), Halt> {
+    work.confirm(context)?;
+    let waiter = Waiter::of(&mut work.task, name);
+    if waiter.lease == 0 {
+        (waiter.lease, waiter.has_lease) =
+            if lease == 0 { (lease::random_name(context), false) } else { (lease.cast_unsigned(), true) };
+    }
+    if !waiter.has_lease {
+        lease::open(context, &mut work.operation, waiter.lease, DEFAULT_LEASE_SECONDS)?;
+        waiter.has_lease = true;
+    }
+    let key = [&waiter.prefix.from, format!("{:x}", waiter.lease).as_bytes()].concat();
+    let own = match waiter.revision {
+        Some(revision) => revision,
+        None => waiter.claim(context, &mut work.operation, &key, value)?,
+    };
+    if waiter.is_waiting {
+        return Err(Halt::Wait);
+    }
+    context.check_credit()?;
+    let before = waiter.find(context, Some(own))?;
+    context.pinned.found(&key).filter(|found| found.versioned.create_revision == own).ok_or(Status::SESSION_EXPIRED)?;
+    if let Some((before, _)) = before {
+        waiter.claim = Some((key, context.user()));
+        waiter.wait_for(context, &KeyRange::single(&before).span())?;
+        return Err(Halt::Wait);
+    }
+    waiter.claim = None;
+    Ok((key, own, waiter.lease))
+}
+
+/// Executes a transaction on one key, and writes the header of the reply. Returns whether the conditions held.
+fn change(
+    context: &mut Context<'_>,
+    key: &[u8],
+    work: &mut Work,
+    reply: &mut Reply,
+    build: impl FnOnce(&mut TransactionBuilder) -> bool,
+) -> Result<bool, Halt> {
+    check_sizes(context, key, &[])?;
+    let executed = run(context, &mut work.operation, |_, builder| {
+        (!key.is_empty() && build(builder)).then_some(None).ok_or(Status::EMPTY_KEY)
+    })?;
+    reply.bytes.message(1, &context.header_at(context.history()?.store_revision_at(executed.revision)));
+    Ok(executed.held)
+}
+
+/// Decodes a `LeaderKey` into the condition that its key still exists.
+fn leader_key(bytes: Option<&[u8]>) -> Result<Condition<'_>, Status> {
+    let leader = Message::<3>::decode(bytes.ok_or(Status::NO_LEADER_KEY)?)?;
+    let created = Index(if leader.int(3) > 0 { leader.int(3).cast_unsigned() } else { u64::MAX });
+    Ok(Condition { key: leader.bytes(2), fact: CompareTarget::CreateRevision(created), is: Comparison::Equal })
+}
+
+impl Waiter {
+    /// The number of the call's one watch.
+    pub(super) const WATCH: u32 = 1;
+
+    fn of<'t>(task: &'t mut Task, name: &[u8]) -> &'t mut Waiter {
+        if let Task::New = task {
+            let from = [name, b"/"].concat();
+            *task =
+                Task::Waiting(Box::new(Waiter { prefix: Span { to: prefix_end(&from), from }, ..Waiter::default() }));
+        }
+        let Task::Waiting(waiter) = task else { unreachable!("set above") };
+        waiter
+    }
+
+    /// Takes a response for the watch. Returns whether the call must look again.
+    pub(super) fn respond(&mut self, response: &Response<'_>) -> bool {
+        self.is_waiting &= matches!(response, Response::Events(events) if events.changed.is_none());
+        !self.is_waiting
+    }
+
+    /// The command that withdraws a contender whose call has failed or was cancelled, with its user.
+    pub(super) fn withdrawal(&self) -> Option<(Vec<u8>, UserId)> {
+        let ((key, user), mut command) = (self.claim.as_ref()?, Vec::new());
+        let mut builder = TransactionBuilder::default();
+        if let Some(created) = self.revision {
+            builder.condition(Condition { key, fact: CompareTarget::CreateRevision(created), is: Comparison::Equal });
+        }
+        builder.then(Step::change(Change::Remove { key }).or_not());
+        Command::Transaction(builder.transaction()).encode(&mut command);
+        Some((command, *user))
+    }
+
+    /// Writes the contender's key, unless it exists with the wanted value. Returns the revision of its creation.
+    fn claim(
+        &mut self,
+        context: &mut Context<'_>,
+        operation: &mut Operation,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<Index, Halt> {
+        check_sizes(context, key, value.unwrap_or_default())?;
+        context.check_read(self.prefix.key_range())?;
+        if matches!(operation, Operation::None) && context.pinned.found(key).is_none() {
+            self.claim = Some((key.to_vec(), context.user()));
+        }
+        run(context, operation, |_, builder| {
+            let differs =
+                value.map(|value| Condition { key, fact: CompareTarget::Value(value), is: Comparison::Unequal });
+            builder.condition(differs.unwrap_or(Condition::missing(key)));
+            builder.then(
+                Step::change(Change::Update { key, value: value.unwrap_or_default() }).with_ttl(Ttl::Named(self.lease)),
+            );
+            Ok(None)
+        })?;
+        Ok(*self.revision.insert(context.pinned.found(key).ok_or(Status::SESSION_EXPIRED)?.versioned.create_revision))
+    }
+
+    /// Finds the key that was created last before `own`, or without `own` the key that was created first.
+    fn find<'x>(
+        &mut self,
+        context: &mut Context<'x>,
+        own: Option<Index>,
+    ) -> Result<Option<(Vec<u8>, Found<'x>)>, Halt> {
+        context.check_read(self.prefix.key_range())?;
+        let (order, current) = (Order { by: Property::Created, is_descending: own.is_some() }, context.revision());
+        let options = Options::first(order, [0, own.map_or(i64::MAX, |own| own.0.cast_signed() - 1)]);
+        let (search, searched) = self
+            .search
+            .get_or_insert_with(|| (Listing::new(vec![(self.prefix.clone(), current)], options, 1), current));
+        let is_outdated = *searched < current && own.is_none();
+        let key = match search.measure(context) {
+            Err(Halt::Failed(status)) if status == Status::COMPACTED => None,
+            other => other.map(|()| Some(search.first().map(<[u8]>::to_vec)))?,
+        };
+        self.search = None;
+        // A search that took several turns shows an earlier state, and is repeated if its result may no longer hold.
+        let Some(key) = key.filter(|key| key.is_some() || !is_outdated).ok_or(Halt::Yield)? else { return Ok(None) };
+        let found = context.pinned.found(&key).filter(|found| options.lists(found)).ok_or(Halt::Yield)?;
+        Ok(Some((key, found)))
+    }
+
+    fn wait_for(&mut self, context: &mut Context<'_>, span: &Span) -> Result<(), Halt> {
+        // A new watch replaces the earlier one with the same tag.
+        context.subscribe(Self::WATCH, &span.from, &span.to)?;
+        self.is_waiting = true;
+        Ok(())
+    }
+}

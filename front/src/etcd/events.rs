@@ -1,0 +1,168 @@
+//! The events of one watch reply, which are measured and then written from the history.
+
+use std::sync::Arc;
+
+use engine::kv::{History, LoggedChange};
+use protocol::Index;
+
+use super::context::{Context, Halt};
+use super::limits::{PIECE_BYTES, VISITS_PER_STEP, WRITE_BYTES_MAX};
+use super::messages::{KeyValue, Span};
+use super::status::Status;
+use super::wire::{Encode, Sink};
+
+/// The field `events` of `WatchResponse`.
+const FIELD: u32 = 11;
+
+/// The changes that a watch wants.
+#[derive(Clone, Debug)]
+pub(super) struct Filter {
+    pub(super) span: Span,
+    pub(super) has_puts: bool,
+    pub(super) has_deletes: bool,
+    pub(super) has_previous: bool,
+    /// A large revision may be split over several replies.
+    pub(super) may_split: bool,
+}
+
+/// A point in the sequence of all changes: after all changes up to `revision`, and after `skip` changes of the next revision.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Cursor {
+    pub(super) revision: Index,
+    pub(super) skip: u64,
+}
+
+pub(super) struct Events {
+    filter: Arc<Filter>,
+    /// The next change to write.
+    next: Cursor,
+    /// The end of the measured changes.
+    pub(super) end: Cursor,
+    /// The revision of the last measured event.
+    pub(super) last: Index,
+    /// The size of the events that are not written yet.
+    pub(super) bytes: usize,
+}
+
+/// `Event`.
+struct Event<'a> {
+    change: LoggedChange<'a>,
+    has_previous: bool,
+}
+
+/// The `KeyValue` of a removal.
+struct Removed<'a>(LoggedChange<'a>);
+
+impl Events {
+    pub(super) fn after(start: Cursor, filter: Arc<Filter>) -> Events {
+        Events { filter, next: start, end: start, last: Index(0), bytes: 0 }
+    }
+
+    /// Adds the changes up to `up_to`, or fewer if they fill a reply. Yields if a revision has very many changes.
+    pub(super) fn measure(&mut self, context: &mut Context<'_>, up_to: Index) -> Result<(), Halt> {
+        loop {
+            let (allowance, mut visited) = (context.allowance()?, 0);
+            let Events { filter, next, end, last, bytes } = self;
+            let mut is_complete = true;
+            visit(context.history()?, end, up_to, |change, before| {
+                let is_full = match before.skip {
+                    0 => *bytes >= PIECE_BYTES / 2 || visited >= allowance,
+                    _ => filter.may_split && *bytes >= WRITE_BYTES_MAX,
+                };
+                is_complete = is_full || visited < allowance;
+                if is_full || !is_complete {
+                    return false;
+                }
+                visited += 1;
+                if let Some(event) = filter.event(change) {
+                    *next = if *bytes == 0 { before } else { *next };
+                    bytes.message(FIELD, &event);
+                    *last = change.revision;
+                }
+                true
+            })?;
+            context.service.scanned(visited + 1);
+            if is_complete {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Appends the next piece of the measured events.
+    pub(super) fn write(&mut self, context: &mut Context<'_>, out: &mut Vec<u8>) -> Result<(), Halt> {
+        let (start, mut visited) = (out.len(), 0);
+        let end = start + self.bytes.min(PIECE_BYTES);
+        visit(context.history()?, &mut self.next, self.last, |change, _| {
+            let has_room = out.len() < end && visited < VISITS_PER_STEP;
+            if let Some(event) = self.filter.event(change).filter(|_| has_room) {
+                out.message(FIELD, &event);
+            }
+            visited += 1;
+            has_room
+        })?;
+        context.service.scanned(visited);
+        // A compaction at an event's own revision takes its previous value away, so the measured size no longer holds.
+        let is_short = self.next.revision >= self.last && out.len() - start < self.bytes;
+        self.bytes = self.bytes.checked_sub(out.len() - start).filter(|_| !is_short).ok_or(Status::COMPACTED)?;
+        Ok(())
+    }
+}
+
+/// Passes the changes from `cursor` on to `accept`, each with the point before it, until `accept` rejects one. Moves `cursor` along.
+fn visit<'h>(
+    history: History<'h>,
+    cursor: &mut Cursor,
+    up_to: Index,
+    mut accept: impl FnMut(LoggedChange<'h>, Cursor) -> bool,
+) -> Result<(), Status> {
+    let bounds = history.bounds();
+    if cursor.revision.next() >= bounds.compacted && cursor.revision.next() < bounds.first() {
+        // The store was empty when its history began.
+        cursor.revision = bounds.first().previous();
+    }
+    for change in history.changes_after(cursor.revision, cursor.skip, up_to).ok_or(Status::COMPACTED)? {
+        if change.revision > cursor.revision.next() {
+            *cursor = Cursor { revision: change.revision.previous(), skip: 0 };
+        }
+        if !accept(change, *cursor) {
+            return Ok(());
+        }
+        cursor.skip += 1;
+    }
+    *cursor = Cursor { revision: cursor.revision.max(up_to), skip: 0 };
+    Ok(())
+}
+
+impl Filter {
+    #[inline]
+    fn event<'a>(&self, change: LoggedChange<'a>) -> Option<Event<'a>> {
+        let is_wanted = || {
+            self.has_puts && self.has_deletes
+                || if change.written().is_some() { self.has_puts } else { self.has_deletes }
+        };
+        (self.span.contains(change.key()) && is_wanted()).then_some(Event { change, has_previous: self.has_previous })
+    }
+}
+
+impl Encode for Event<'_> {
+    fn encode(&self, out: &mut impl Sink) {
+        let key = self.change.key();
+        match self.change.written() {
+            Some(found) => out.message(2, &KeyValue { key, found }),
+            None => {
+                out.number(1, true);
+                out.message(2, &Removed(self.change));
+            }
+        }
+        if let Some(found) = self.has_previous.then(|| self.change.previous()).flatten() {
+            out.message(3, &KeyValue { key, found });
+        }
+    }
+}
+
+impl Encode for Removed<'_> {
+    fn encode(&self, out: &mut impl Sink) {
+        out.bytes(1, self.0.key());
+        out.number(3, self.0.revision.0);
+    }
+}

@@ -1,0 +1,102 @@
+//! The headers of a request that matter to a call.
+
+use core::net::IpAddr;
+
+use engine::time::Span;
+
+use super::limits::TIMEOUT_MS;
+use super::methods::{Method, Shape};
+use super::status::{Code, Status};
+use super::Settings;
+use crate::http::decimal;
+
+const TEXT_BYTES_MAX: usize = 256;
+
+#[derive(Default)]
+pub(super) struct Headers {
+    path: Vec<u8>,
+    host: Vec<u8>,
+    pub(super) token: Vec<u8>,
+    pub(super) is_grpc: bool,
+    is_post: bool,
+    is_get: bool,
+    has_origin: bool,
+    /// The client wants the call to fail while there is no leader.
+    pub(super) needs_leader: bool,
+    timeout: Option<Span>,
+}
+
+impl Headers {
+    #[inline]
+    pub(super) fn take(&mut self, name: &[u8], value: &[u8]) {
+        let value = if name == b"authorization" { value.strip_prefix(b"Bearer ").unwrap_or(value) } else { value };
+        let copy = |to: &mut Vec<u8>| {
+            to.clear();
+            to.extend_from_slice(&value[..value.len().min(TEXT_BYTES_MAX)]);
+        };
+        match name {
+            b":path" => copy(&mut self.path),
+            b":authority" | b"host" => copy(&mut self.host),
+            b":method" => (self.is_post, self.is_get) = (value == b"POST", value == b"GET"),
+            b"content-type" => self.is_grpc = value.starts_with(b"application/grpc"),
+            b"grpc-timeout" => self.timeout = timeout(value),
+            b"token" | b"authorization" => copy(&mut self.token),
+            b"hasleader" | b"grpc-metadata-hasleader" => self.needs_leader = value == b"true",
+            b"origin" => self.has_origin = true,
+            _ => {}
+        }
+    }
+
+    /// Forgets the headers, but keeps the memory.
+    #[inline]
+    pub(super) fn clear(&mut self) {
+        let [mut path, mut host, mut token] = [&mut self.path, &mut self.host, &mut self.token].map(std::mem::take);
+        [&mut path, &mut host, &mut token].into_iter().for_each(Vec::clear);
+        *self = Headers { path, host, token, ..Headers::default() };
+    }
+
+    #[inline]
+    pub(super) fn timeout(&self) -> Span {
+        self.timeout.unwrap_or(Span(u64::MAX)).min(Span::millis(TIMEOUT_MS))
+    }
+
+    /// Returns the method to call, unless the request could come from a web page of another site.
+    #[inline]
+    pub(super) fn method(&self, settings: &Settings) -> Result<&'static Method, Status> {
+        if self.has_origin {
+            return Err(Status::new(
+                Code::PermissionDenied,
+                "raftkv: requests from web pages, which have an Origin header, are refused",
+            ));
+        }
+        // A web page can make its own host name resolve to loopback. With TLS, the certificate would not match that name.
+        if !self.is_grpc && settings.is_loopback_only && !settings.has_tls && !is_local(&self.host) {
+            return Err(Status::new(
+                Code::PermissionDenied,
+                "raftkv: this port listens on loopback, so the Host must be localhost or an IP address",
+            ));
+        }
+        let method = Method::find(&self.path, self.is_grpc)?;
+        let is_allowed = self.is_post || self.is_get && matches!(method.shape, Shape::Page(..));
+        is_allowed
+            .then_some(method)
+            .ok_or(Status::new(Code::Unimplemented, "raftkv: calls use POST, and pages use GET"))
+    }
+}
+
+/// Parses the value of `grpc-timeout`.
+fn timeout(value: &[u8]) -> Option<Span> {
+    let (unit, digits) = value.split_last()?;
+    let nanos = [(b'n', 1), (b'u', 1_000), (b'm', 1_000_000), (b'S', 1_000_000_000)]
+        .into_iter()
+        .find(|(name, _)| name == unit)?
+        .1;
+    Some(Span(decimal(digits)?.saturating_mul(nanos)))
+}
+
+fn is_local(authority: &[u8]) -> bool {
+    let authority = String::from_utf8_lossy(authority);
+    let host =
+        authority.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')).map_or(&*authority, |(host, _)| host);
+    host.is_empty() || host.eq_ignore_ascii_case("localhost") || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+}

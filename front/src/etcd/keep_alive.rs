@@ -1,0 +1,106 @@
+//! The renewals of one keep-alive stream. A client may renew all its leases on one stream, so they run side by side. The replies keep their order.
+
+use std::collections::VecDeque;
+
+use engine::kv::NamedLeaseQuery;
+use engine::service::{Response, Route};
+use engine::time::Time;
+use protocol::command::Command;
+use protocol::forward::ForwardResult;
+use protocol::reply::{OpenLease, Reason};
+
+use super::context::{Context, Halt, Operation};
+use super::limits::RENEWALS_PER_STREAM_MAX;
+use super::reply::Reply;
+use super::status::Status;
+use super::wire::{Message, Sink};
+
+#[derive(Default)]
+pub(super) struct Renewals {
+    renewals: VecDeque<Renewal>,
+    /// The number of renewals that were answered.
+    answered: u32,
+    /// The numbers of the renewals that can take their next step.
+    due: VecDeque<u32>,
+}
+
+struct Renewal {
+    name: u64,
+    deadline: Time,
+    operation: Operation,
+    lease: Option<OpenLease>,
+    /// The lease's time to live, or 0 if it is gone.
+    seconds: Option<u64>,
+}
+
+impl Renewals {
+    pub(super) fn is_empty(&self) -> bool {
+        self.renewals.is_empty()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.renewals.len() >= RENEWALS_PER_STREAM_MAX
+    }
+
+    pub(super) fn request(&mut self, context: &Context<'_>, request: &[u8]) -> Result<(), Halt> {
+        let name = Message::<1>::decode(request)?.int(1).cast_unsigned();
+        self.renewals.push_back(Renewal {
+            name,
+            deadline: context.deadline(),
+            operation: Operation::None,
+            lease: None,
+            seconds: None,
+        });
+        self.due.push_back(self.answered.checked_add(self.renewals.len() as u32).ok_or(Status::TIMED_OUT)?);
+        Ok(())
+    }
+
+    pub(super) fn respond(&mut self, number: u32, response: Response<'_>) {
+        if let Some(renewal) = self.renewals.get_mut(number.wrapping_sub(self.answered + 1) as usize) {
+            renewal.operation = Operation::of(response);
+            self.due.push_back(number);
+        }
+    }
+
+    /// Writes the next reply, or waits if there is none.
+    pub(super) fn next(&mut self, context: &mut Context<'_>, reply: &mut Reply) -> Result<(), Halt> {
+        while let Some(&number) = self.due.front() {
+            match self.renewals[(number - self.answered - 1) as usize].step(context, number) {
+                Ok(()) | Err(Halt::Wait) => self.due.pop_front(),
+                Err(other) => return Err(other),
+            };
+        }
+        let Some(&Renewal { name, seconds: Some(seconds), .. }) = self.renewals.front() else { return Err(Halt::Wait) };
+        self.renewals.pop_front();
+        self.answered += 1;
+        reply.bytes.message(1, &context.header());
+        reply.bytes.number(2, name);
+        reply.bytes.number(3, seconds);
+        Ok(())
+    }
+}
+
+impl Renewal {
+    fn step(&mut self, context: &mut Context<'_>, number: u32) -> Result<(), Halt> {
+        if self.lease.is_none() {
+            let query = NamedLeaseQuery::Lease { name: self.name, keys_from: None };
+            self.lease = context.leases(&mut self.operation, number, &query)?.lease;
+        }
+        while let Some(lease) = &self.lease {
+            let start = || {
+                context.scratch.command.clear();
+                Command::encode_keep_leases(&[lease.id], &mut context.scratch.command);
+                context.submit(number, Route::Forward, None)
+            };
+            match self.operation.result(start)? {
+                Operation::Forwarded(ForwardResult::NotExecuted(Reason::SessionExpired)) => self.lease = None,
+                // A renewal can be repeated without harm.
+                Operation::Forwarded(ForwardResult::Unknown(_)) if context.service.now() < self.deadline => {}
+                Operation::Forwarded(ForwardResult::ResultsGone) => break,
+                other => return Err(other.failure()),
+            }
+        }
+        self.seconds = Some(self.lease.as_ref().map_or(0, |lease| lease.ttl_ms / 1_000));
+        Ok(())
+    }
+}

@@ -1,0 +1,134 @@
+//! The calls of the KV service that only read or compact. Those that may write are in [`super::transaction`].
+
+use engine::kv::{Found, Outcome};
+use engine::replica::WriteResult;
+use engine::service::is_overdue;
+use protocol::command::Command;
+use protocol::history::HistoryAction;
+use protocol::Index;
+
+use super::context::{Context, Halt, Operation};
+use super::limits::PIECE_BYTES;
+use super::listing::{Listing, RangeRequest};
+use super::messages::KeyValue;
+use super::reply::{List, Reply};
+use super::status::Status;
+use super::wire::{Message, Sink};
+use super::work::{Task, Work};
+
+/// The fields of `RangeResponse`.
+pub(super) const KEYS: u32 = 2;
+pub(super) const MORE: u32 = 3;
+pub(super) const COUNT: u32 = 4;
+
+pub(super) fn range(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+    let request = RangeRequest::decode(request)?;
+    if request.is_serializable {
+        context.check_unconfirmed_read(request.range)?;
+    } else {
+        work.confirm(context)?;
+    }
+    context.check_read(request.range)?;
+    let is_listing = matches!(work.task, Task::Listing(..));
+    if !is_listing && request.range.end.is_empty() && get(context, &request, work, reply)? {
+        return Ok(());
+    }
+    if !is_listing {
+        let revision = readable(context, request.revision)?;
+        work.task = Task::Listing(
+            Listing::new(vec![(request.range.span(), revision)], request.options, KEYS),
+            context.header(),
+        );
+    }
+    let Task::Listing(listing, _) = &mut work.task else { unreachable!("set above") };
+    match listing.measure(context) {
+        // A read of the current state never fails as compacted.
+        Err(Halt::Failed(status)) if status == Status::COMPACTED && request.revision.is_none() => {
+            work.task = Task::New;
+            return Err(Halt::Yield);
+        }
+        other => other?,
+    }
+    let Task::Listing(listing, header) = std::mem::take(&mut work.task) else { unreachable!("set above") };
+    reply.bytes.message(1, &header);
+    reply.bytes.number(MORE, listing.has_more());
+    reply.bytes.number(COUNT, listing.count);
+    reply.append(context, List::Keys(listing))
+}
+
+/// Reads a single key without a listing. Returns false if its value is too large to be copied before the client can take it.
+#[inline]
+fn get(
+    context: &mut Context<'_>,
+    request: &RangeRequest<'_>,
+    work: &mut Work,
+    reply: &mut Reply,
+) -> Result<bool, Halt> {
+    let (key, history) = (request.range.key, context.history()?);
+    let found = match request.revision {
+        None => context.pinned.found(key),
+        past => history.at(readable(context, past)?)?.found(key),
+    };
+    if request.revision.is_none() && !request.is_serializable {
+        wait_for_expiry(context, key, found, work)?;
+    }
+    if found.is_some_and(|found| found.versioned.value.len() > PIECE_BYTES) {
+        return Ok(false);
+    }
+    reply.bytes.message(1, &context.header());
+    if let Some(found) = found.filter(|found| request.options.lists(found)) {
+        reply.bytes.message(KEYS, &KeyValue { key, found }.without_value(request.options.keys_only));
+    }
+    reply.bytes.number(COUNT, found.is_some());
+    Ok(true)
+}
+
+/// Waits once for the removal of a key whose time to live has passed. Only the other ports can give a key a time to live.
+#[inline]
+fn wait_for_expiry(
+    context: &mut Context<'_>,
+    key: &[u8],
+    found: Option<Found<'_>>,
+    work: &mut Work,
+) -> Result<(), Halt> {
+    let log_time = || context.service.published().log_time(context.service.now());
+    if matches!(work.task, Task::Expiring) || is_overdue(found, log_time) {
+        work.task = Task::Expiring;
+        work.operation.result(|| {
+            let call = context.call(0);
+            context.check_credit().map(|()| context.service.permit_without(context.connection, call, [key].into_iter()))
+        })?;
+    }
+    Ok(())
+}
+
+/// Returns the revision to read: `past` if it can be read, or else the store revision.
+pub(super) fn readable(context: &mut Context<'_>, past: Option<Index>) -> Result<Index, Status> {
+    let (compacted, current) = (context.history()?.bounds().compacted, context.revision());
+    match past.unwrap_or(current) {
+        revision if revision > current => Err(Status::FUTURE_REVISION),
+        revision if revision < compacted => Err(Status::COMPACTED),
+        revision => Ok(revision),
+    }
+}
+
+pub(super) fn compact(
+    context: &mut Context<'_>,
+    request: &[u8],
+    work: &mut Work,
+    reply: &mut Reply,
+) -> Result<(), Halt> {
+    let revision = Index(u64::try_from(Message::<1>::decode(request)?.int(1)).map_err(|_| Status::COMPACTED)?);
+    work.confirm(context)?;
+    if let Operation::None = work.operation {
+        readable(context, Some(revision))?;
+    }
+    if revision > Index(0) {
+        match context.write(&mut work.operation, &Command::History(HistoryAction::Compact(revision)))? {
+            Operation::Written(WriteResult::Done(Outcome::Updated, _)) => {}
+            other => return Err(other.failure()),
+        }
+    }
+    reply.bytes.message(1, &context.header());
+    Ok(())
+}

@@ -1,0 +1,36 @@
+//! The limits of the etcd port. Those with a counterpart in etcd have etcd's default.
+
+use engine::limits::memory::FrontEndMemory;
+use engine::limits::STORED_VALUE_BYTES_MAX;
+
+/// The largest request that writes.
+pub const WRITE_BYTES_MAX: usize = STORED_VALUE_BYTES_MAX;
+/// The largest message that is received at all.
+pub const MESSAGE_BYTES_MAX: usize = WRITE_BYTES_MAX + 512 * 1024;
+/// The largest JSON request. Base64 needs a third more than the bytes that it encodes.
+pub const JSON_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 2 * 3;
+/// The largest message of a stream, which is a watch or a keep-alive.
+pub const STREAMED_BYTES_MAX: usize = 64 * 1024;
+/// The most comparisons, and the most operations in each branch, of one transaction.
+pub const OPERATIONS_MAX: usize = 128;
+/// How long a call waits for a leader, or for a step in the cluster, unless its client gives up sooner.
+pub const TIMEOUT_MS: u64 = 7_000;
+/// A call is reset if its request stays incomplete or its client takes none of its reply for this long.
+pub const STALL_MS: u64 = 30_000;
+/// A reply up to this size is built at once. A larger one is written from the store in pieces of this size, as flow control allows.
+pub const PIECE_BYTES: usize = 128 * 1024;
+/// The number of keys or changes that a call visits before other calls get their turn.
+pub const VISITS_PER_STEP: u64 = 8 * 1024;
+/// The memory for the keys of one sorted listing, and for a reply that is converted to JSON.
+pub const COLLECTED_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// The least that an io thread may hold for unfinished calls, however little memory the node has.
+pub const HELD_BYTES_MIN: usize = 4 * JSON_BYTES_MAX;
+/// The number of renewals that one keep-alive stream has in flight.
+pub const RENEWALS_PER_STREAM_MAX: usize = 1024;
+/// A quiet watch that asks for progress gets it after this many checks, which are a second apart.
+pub const QUIET_CHECKS: u32 = 5;
+/// The time to live of the lease that a lock or a campaign gets if it names none.
+pub const DEFAULT_LEASE_SECONDS: i64 = 60;
+
+pub const MEMORY: FrontEndMemory =
+    FrontEndMemory { what: "etcd calls and forwarded writes", reply_bytes: COLLECTED_BYTES_MAX, shared_bytes: 0 };

@@ -1,0 +1,343 @@
+//! The keys of a range at fixed revisions, filtered, sorted and limited as a `RangeRequest` says. All work is done in bounded steps.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use engine::kv::{upper_bound, Found, Item};
+use engine::service::ranges::walk;
+use protocol::Index;
+
+use super::context::{Context, Halt};
+use super::limits::{COLLECTED_BYTES_MAX, PIECE_BYTES, VISITS_PER_STEP};
+use super::messages::{KeyRange, KeyValue, Span};
+use super::status::Status;
+use super::wire::{Message, Sink};
+
+/// The memory that a sorted key takes beside its bytes.
+const RANKED_BYTES: usize = 128;
+
+/// `RangeRequest`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RangeRequest<'a> {
+    pub(super) range: KeyRange<'a>,
+    /// The past revision to read, if any.
+    pub(super) revision: Option<Index>,
+    pub(super) is_serializable: bool,
+    pub(super) options: Options,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Options {
+    limit: u64,
+    /// The order, unless it is that of ascending keys.
+    order: Option<Order>,
+    /// The number of leading keys that are considered. If a request names a sort target but no order, etcd applies the limit before it sorts.
+    candidates: u64,
+    pub(super) keys_only: bool,
+    count_only: bool,
+    /// The least and the greatest revision of the last write, and of the creation.
+    modified: [i64; 2],
+    created: [i64; 2],
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Order {
+    pub(super) by: Property,
+    pub(super) is_descending: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Property {
+    Key,
+    Version,
+    Created,
+    Modified,
+    Value,
+}
+
+/// A key in its sorted place. Keys that are equal in the sorted property stay in ascending order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Ranked {
+    rank: Rank,
+    key: Vec<u8>,
+    revision: Index,
+    encoded_len: usize,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Ascending(u64, Vec<u8>),
+    Descending(Reverse<(u64, Vec<u8>)>),
+}
+
+pub(super) struct Listing {
+    /// The parts of the range in ascending order, each with the revision at which it is read.
+    parts: Vec<(Span, Index)>,
+    options: Options,
+    /// The number of the field that holds the keys.
+    field: u32,
+    stage: Stage,
+    /// The part that is being walked, and the key at which the walk continues.
+    position: (usize, Vec<u8>),
+    /// The number of keys in the range, and of those that pass the filters. The latter is exact only up to one above the limit.
+    pub(super) count: u64,
+    matches: u64,
+    /// The size of the listed keys that are not written yet.
+    pub(super) bytes: usize,
+    sorted: BTreeSet<Ranked>,
+    sorted_bytes: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Measuring,
+    /// The page is full, and the rest of the range is only counted.
+    Counting,
+    /// A longer range with the same end has `known` keys. Those before the start of this range are being subtracted.
+    Subtracting {
+        known: u64,
+    },
+    Measured,
+}
+
+impl<'a> RangeRequest<'a> {
+    #[inline]
+    pub(super) fn decode(bytes: &'a [u8]) -> Result<RangeRequest<'a>, Status> {
+        use Property::*;
+        let message = Message::<13>::decode(bytes)?;
+        let range = KeyRange { key: message.bytes(1), end: message.bytes(2) };
+        if range.key.is_empty() {
+            return Err(Status::EMPTY_KEY);
+        }
+        let by = *usize::try_from(message.int(6))
+            .ok()
+            .and_then(|by| [Key, Version, Created, Modified, Value].get(by))
+            .ok_or(Status::INVALID_SORT)?;
+        let order = match (message.int(5), by) {
+            (0 | 1, Key) => None,
+            (order @ 0..=2, by) => Some(Order { by, is_descending: order == 2 }),
+            _ => return Err(Status::INVALID_SORT),
+        };
+        let limit = u64::try_from(message.int(3)).ok().filter(|limit| *limit > 0).unwrap_or(u64::MAX);
+        let bounds =
+            |number| [message.int(number), if message.flag(number + 1) { message.int(number + 1) } else { i64::MAX }];
+        let sorts_first_keys = order.is_some() && ![5, 10, 11, 12, 13].into_iter().any(|number| message.flag(number));
+        let options = Options {
+            limit,
+            order,
+            candidates: if sorts_first_keys { limit.saturating_add(1) } else { u64::MAX },
+            keys_only: message.flag(8),
+            count_only: message.flag(9),
+            modified: bounds(10),
+            created: bounds(12),
+        };
+        let revision = u64::try_from(message.int(4)).ok().filter(|revision| *revision > 0).map(Index);
+        Ok(RangeRequest { range, revision, is_serializable: message.flag(7), options })
+    }
+}
+
+impl Options {
+    pub(super) const ALL: Options = Options {
+        limit: u64::MAX,
+        order: None,
+        candidates: u64::MAX,
+        keys_only: false,
+        count_only: false,
+        modified: [0, i64::MAX],
+        created: [0, i64::MAX],
+    };
+
+    /// The first key in `order` among those that were created in this range of revisions.
+    pub(super) fn first(order: Order, created: [i64; 2]) -> Options {
+        Options { limit: 1, order: Some(order), created, ..Options::ALL }
+    }
+
+    /// Whether a key is listed, unless the limit is reached.
+    #[inline]
+    pub(super) fn lists(&self, found: &Found<'_>) -> bool {
+        let is_within = |[least, most]: [i64; 2], revision: Index| (least..=most).contains(&revision.0.cast_signed());
+        !self.count_only
+            && is_within(self.modified, found.versioned.revision)
+            && is_within(self.created, found.versioned.create_revision)
+    }
+}
+
+impl Listing {
+    pub(super) fn new(parts: Vec<(Span, Index)>, options: Options, field: u32) -> Box<Listing> {
+        let position = (0, parts.first().map(|(span, _)| span.from.clone()).unwrap_or_default());
+        let (stage, sorted) = (Stage::Measuring, BTreeSet::new());
+        Box::new(Listing {
+            parts,
+            options,
+            field,
+            stage,
+            position,
+            count: 0,
+            matches: 0,
+            bytes: 0,
+            sorted,
+            sorted_bytes: 0,
+        })
+    }
+
+    /// Whether the limit has cut off keys.
+    pub(super) fn has_more(&self) -> bool {
+        self.matches > self.options.limit
+    }
+
+    /// The first key of a sorted listing.
+    pub(super) fn first(&self) -> Option<&[u8]> {
+        self.sorted.first().map(|first| &*first.key)
+    }
+
+    pub(super) fn held(&self) -> usize {
+        self.sorted_bytes
+    }
+
+    /// Counts the keys and their size. Yields until that is done.
+    pub(super) fn measure(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
+        while self.stage != Stage::Measured {
+            let allowance = context.allowance()?;
+            let Some((span, revision)) = self.parts.get(self.position.0).cloned() else {
+                self.finish(context);
+                break;
+            };
+            let state = context.history()?.at(revision)?;
+            let to = if let Stage::Subtracting { .. } = self.stage { Some(&*span.from) } else { upper_bound(&span.to) };
+            let (mut range, was_measuring) =
+                (state.range(&self.position.1, to).at_most(allowance), self.stage == Stage::Measuring);
+            let mut is_page_full = false;
+            while let Some((Item { key, versioned }, ends)) = range.next_with_expiry() {
+                is_page_full =
+                    !self.add(KeyValue { key, found: Found { versioned, ends } }, revision)? && was_measuring;
+                if is_page_full {
+                    self.count_rest(key, context);
+                    break;
+                }
+            }
+            context.service.scanned(range.looked() + 1);
+            match range.rest() {
+                _ if is_page_full => {}
+                Some(key) => self.position.1 = key.to_vec(),
+                None => self.begin_part(self.position.0 + 1),
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the next key of the walk. Returns false if the page was full before it.
+    #[inline]
+    fn add(&mut self, key_value: KeyValue<'_>, revision: Index) -> Result<bool, Status> {
+        self.count += 1;
+        if self.stage != Stage::Measuring
+            || !self.options.lists(&key_value.found)
+            || self.count > self.options.candidates
+        {
+            return Ok(true);
+        }
+        self.matches += 1;
+        let mut encoded_len = 0;
+        encoded_len.message(self.field, &key_value.without_value(self.options.keys_only));
+        match self.options.order {
+            Some(order) => self.sort(order, key_value, revision, encoded_len)?,
+            None if self.has_more() => return Ok(false),
+            None => self.bytes += encoded_len,
+        }
+        Ok(true)
+    }
+
+    fn sort(
+        &mut self,
+        order: Order,
+        KeyValue { key, found }: KeyValue<'_>,
+        revision: Index,
+        encoded_len: usize,
+    ) -> Result<(), Status> {
+        let (number, bytes) = match order.by {
+            Property::Key => (0, key),
+            Property::Value => (0, found.versioned.value),
+            Property::Version => (found.versioned.version, &[][..]),
+            Property::Created => (found.versioned.create_revision.0, &[][..]),
+            Property::Modified => (found.versioned.revision.0, &[][..]),
+        };
+        let rank = if order.is_descending {
+            Rank::Descending(Reverse((number, bytes.to_vec())))
+        } else {
+            Rank::Ascending(number, bytes.to_vec())
+        };
+        if self.has_more() && self.sorted.last().is_some_and(|last| last.rank <= rank) {
+            return Ok(());
+        }
+        let ranked = Ranked { rank, key: key.to_vec(), revision, encoded_len };
+        (self.bytes, self.sorted_bytes) = (self.bytes + encoded_len, self.sorted_bytes + ranked.held());
+        self.sorted.insert(ranked);
+        if let Some(last) = self.has_more().then(|| self.sorted.pop_last()).flatten() {
+            (self.bytes, self.sorted_bytes) = (self.bytes - last.encoded_len, self.sorted_bytes - last.held());
+        }
+        (self.sorted_bytes <= COLLECTED_BYTES_MAX).then_some(()).ok_or(Status::SORT_TOO_LARGE)
+    }
+
+    /// Chooses how to count the range once its page is full. `key` is the first key after the page, and is already counted.
+    fn count_rest(&mut self, key: &[u8], context: &mut Context<'_>) {
+        let (span, revision) = &self.parts[0];
+        let known =
+            context.service.range_counts().nearest(&span.from, &span.to, *revision).filter(|_| self.parts.len() == 1);
+        (self.stage, self.position.1, self.count) = match known {
+            Some((from, known)) => (Stage::Subtracting { known }, from.to_vec(), 0),
+            None => (Stage::Counting, key.to_vec(), self.count - 1),
+        };
+    }
+
+    fn finish(&mut self, context: &mut Context<'_>) {
+        if let Stage::Subtracting { known } = self.stage {
+            self.count = known - self.count;
+        }
+        if let (Stage::Counting | Stage::Subtracting { .. }, [(span, revision)]) = (&self.stage, &self.parts[..]) {
+            context.service.range_counts().remember(&span.from, &span.to, *revision, self.count);
+        }
+        self.stage = Stage::Measured;
+        self.begin_part(0);
+    }
+
+    fn begin_part(&mut self, part: usize) {
+        self.position = (part, self.parts.get(part).map(|(span, _)| span.from.clone()).unwrap_or_default());
+    }
+
+    /// Appends the next piece of a measured listing.
+    pub(super) fn write(&mut self, context: &mut Context<'_>, out: &mut Vec<u8>) -> Result<(), Halt> {
+        let (history, start, mut visited) = (context.history()?, out.len(), 0);
+        let (options, field, end) = (self.options, self.field, start + self.bytes.min(PIECE_BYTES));
+        while out.len() < end && visited < VISITS_PER_STEP {
+            if let Some(ranked) = self.sorted.pop_first() {
+                let found = history.at(ranked.revision)?.found(&ranked.key).expect("a past revision does not change");
+                out.message(field, &KeyValue { key: &ranked.key, found }.without_value(options.keys_only));
+                (self.sorted_bytes, visited) = (self.sorted_bytes - ranked.held(), visited + 4);
+                continue;
+            }
+            let (span, revision) = &self.parts[self.position.0];
+            let range = history.at(*revision)?.range(&self.position.1, upper_bound(&span.to));
+            let walked = walk(range, VISITS_PER_STEP, |Item { key, versioned }, ends| {
+                let (has_room, found) = (out.len() < end, Found { versioned, ends });
+                if has_room && options.lists(&found) {
+                    out.message(field, &KeyValue { key, found }.without_value(options.keys_only));
+                }
+                has_room
+            });
+            visited += walked.visited + 1;
+            match walked.resume.map(<[u8]>::to_vec) {
+                Some(key) => self.position.1 = key,
+                None => self.begin_part(self.position.0 + 1),
+            }
+        }
+        self.bytes -= out.len() - start;
+        context.service.scanned(visited);
+        Ok(())
+    }
+}
+
+impl Ranked {
+    fn held(&self) -> usize {
+        let (Rank::Ascending(_, bytes) | Rank::Descending(Reverse((_, bytes)))) = &self.rank;
+        RANKED_BYTES + self.key.len() + bytes.len()
+    }
+}

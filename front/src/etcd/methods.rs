@@ -1,0 +1,133 @@
+//! The table of methods, with their paths in gRPC and in the gateway.
+
+use super::schema::{self, Schema};
+use super::status::{Code, Status};
+use super::work::Handler;
+use super::{auth, election, kv, lease, maintenance, transaction};
+
+pub(super) struct Method {
+    grpc: &'static str,
+    /// The path in the gateway, after `/v3/`.
+    gateway: &'static str,
+    pub(super) shape: Shape,
+    pub(super) request: fn() -> &'static Schema,
+    pub(super) reply: fn() -> &'static Schema,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Shape {
+    Unary(Handler),
+    /// One request, for which the handler writes replies without end.
+    Repeated(Handler),
+    Watch,
+    KeepAlive,
+    /// A plain HTTP page with this content type.
+    Page(&'static str, Handler),
+}
+
+macro_rules! methods {
+    ($($grpc:literal $gateway:literal $shape:ident $(($($argument:expr),*))? $request:ident $reply:ident;)*) => {
+        /// The most frequent calls come first.
+        static METHODS: &[Method] = &[
+            $(Method { grpc: $grpc, gateway: $gateway, shape: Shape::$shape $(($($argument),*))?, request: schema::$request, reply: schema::$reply },)*
+        ];
+    };
+}
+
+methods! {
+    "/etcdserverpb.KV/Range" "kv/range" Unary(kv::range) range_request range_response;
+    "/etcdserverpb.KV/Put" "kv/put" Unary(transaction::put) put_request put_response;
+    "/etcdserverpb.KV/Txn" "kv/txn" Unary(transaction::transact) txn_request txn_response;
+    "/etcdserverpb.KV/DeleteRange" "kv/deleterange" Unary(transaction::delete) delete_request delete_response;
+    "/etcdserverpb.KV/Compact" "kv/compaction" Unary(kv::compact) revision_request header_only;
+    "/etcdserverpb.Watch/Watch" "watch" Watch watch_request watch_response;
+    "/etcdserverpb.Lease/LeaseGrant" "lease/grant" Unary(lease::grant) grant_request lease_response;
+    "/etcdserverpb.Lease/LeaseRevoke" "lease/revoke" Unary(lease::revoke) lease header_only;
+    "/etcdserverpb.Lease/LeaseKeepAlive" "lease/keepalive" KeepAlive lease lease_response;
+    "/etcdserverpb.Lease/LeaseTimeToLive" "lease/timetolive" Unary(lease::time_to_live) lease lease_response;
+    "/etcdserverpb.Lease/LeaseLeases" "lease/leases" Unary(lease::list) empty leases_response;
+    "/v3lockpb.Lock/Lock" "lock/lock" Unary(election::lock) lock_request lock_response;
+    "/v3lockpb.Lock/Unlock" "lock/unlock" Unary(election::unlock) unlock_request header_only;
+    "/v3electionpb.Election/Campaign" "election/campaign" Unary(election::campaign) campaign_request campaign_response;
+    "/v3electionpb.Election/Proclaim" "election/proclaim" Unary(election::proclaim) proclaim_request header_only;
+    "/v3electionpb.Election/Leader" "election/leader" Unary(election::leader) leader_request leader_response;
+    "/v3electionpb.Election/Observe" "election/observe" Repeated(election::observe) leader_request leader_response;
+    "/v3electionpb.Election/Resign" "election/resign" Unary(election::resign) proclaim_request header_only;
+    "/etcdserverpb.Cluster/MemberList" "cluster/member/list" Unary(maintenance::members) members_request members_response;
+    "/etcdserverpb.Maintenance/Status" "maintenance/status" Unary(maintenance::status) empty status_response;
+    "/etcdserverpb.Maintenance/Alarm" "maintenance/alarm" Unary(maintenance::alarm) alarm_request alarm_response;
+    "/etcdserverpb.Maintenance/Defragment" "maintenance/defragment" Unary(maintenance::defragment) empty header_only;
+    "/etcdserverpb.Maintenance/Hash" "maintenance/hash" Unary(maintenance::hash) empty hash_response;
+    "/etcdserverpb.Maintenance/HashKV" "maintenance/hashkv" Unary(maintenance::hash) revision_request hash_response;
+    "/etcdserverpb.Maintenance/MoveLeader" "maintenance/transfer-leadership" Unary(maintenance::move_leader) move_leader_request header_only;
+    "/etcdserverpb.Auth/Authenticate" "auth/authenticate" Unary(auth::authenticate) authenticate_request authenticate_response;
+    "/etcdserverpb.Auth/AuthStatus" "auth/status" Unary(auth::status) empty auth_status_response;
+    "/grpc.health.v1.Health/Check" "" Unary(maintenance::check_health) empty empty;
+    "/version" "" Page("application/json", maintenance::version_page) empty empty;
+    "/health" "" Page("application/json", maintenance::health_page) empty empty;
+    "/livez" "" Page("text/plain; charset=utf-8", maintenance::live_page) empty empty;
+    "/readyz" "" Page("text/plain; charset=utf-8", maintenance::ready_page) empty empty;
+    "/metrics" "" Page("text/plain; version=0.0.4; charset=utf-8", maintenance::metrics_page) empty empty;
+}
+
+/// The calls that raftkv's own commands replace: the start of their paths in gRPC and in the gateway, and the command.
+const REPLACED: [(&str, &str, &str); 3] = [
+    ("/etcdserverpb.Auth/", "auth/", "users and their permissions are managed with `raftkv user`"),
+    ("/etcdserverpb.Cluster/", "cluster/", "members are managed with `raftkv member`"),
+    ("/etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", "backups are made with `raftkv snapshot save`"),
+];
+
+impl Method {
+    #[inline]
+    pub(super) fn find(path: &[u8], is_grpc: bool) -> Result<&'static Method, Status> {
+        let is_page = |method: &Method| matches!(method.shape, Shape::Page(..));
+        if let Some(method) = METHODS.iter().find(|method| method.grpc.as_bytes() == path && is_grpc != is_page(method))
+        {
+            return Ok(method);
+        }
+        let path = String::from_utf8_lossy(path);
+        let path = path.split('?').next().unwrap_or_default();
+        let call = ["/v3/", "/v3beta/", "/v3alpha/"]
+            .into_iter()
+            .find_map(|prefix| path.strip_prefix(prefix))
+            .filter(|call| !call.is_empty());
+        // Older clients have the lease calls under `kv/`.
+        let call = call.map(|call| call.strip_prefix("kv/").filter(|call| call.starts_with("lease/")).unwrap_or(call));
+        let is_named =
+            |method: &&Method| !is_grpc && (Some(method.gateway) == call || is_page(method) && method.grpc == path);
+        METHODS.iter().find(is_named).ok_or_else(|| {
+            match REPLACED
+                .iter()
+                .find(|(grpc, gateway, _)| path.starts_with(grpc) || call.is_some_and(|call| call.starts_with(gateway)))
+            {
+                Some((.., command)) => Status::new(Code::Unimplemented, format!("raftkv: {command}")),
+                None if is_grpc => Status::new(Code::Unimplemented, format!("unknown method {path:.200}")),
+                None => Status::new(
+                    Code::NotFound,
+                    "raftkv: there is no such path; calls are under /v3/, such as POST /v3/kv/range",
+                ),
+            }
+        })
+    }
+
+    /// Whether replies come one after another.
+    pub(super) fn is_stream(&self) -> bool {
+        matches!(self.shape, Shape::Repeated(_) | Shape::Watch | Shape::KeepAlive)
+    }
+
+    /// Whether requests come one after another.
+    pub(super) fn takes_stream(&self) -> bool {
+        matches!(self.shape, Shape::Watch | Shape::KeepAlive)
+    }
+
+    /// Whether the method is about the replicated state rather than about the node.
+    pub(super) fn needs_state(&self) -> bool {
+        !matches!(self.gateway, "" | "maintenance/status" | "cluster/member/list")
+    }
+
+    /// Whether the method can be called with a token that is no longer valid.
+    pub(super) fn ignores_token(&self) -> bool {
+        matches!(self.gateway, "auth/authenticate" | "cluster/member/list")
+            || matches!(self.grpc, "/version" | "/health" | "/livez" | "/readyz")
+    }
+}

@@ -1,0 +1,283 @@
+//! The etcd v3 API: gRPC and its JSON gateway on one port (C-89 to C-92).
+//!
+//! ```text
+//! http::Transport --> calls --> call --> a method's handler --> context --> the service, or the pinned store
+//!                 <--------- reply <--- listing, events <--- the history
+//! ```
+//!
+//! The service's responses only mark a call as ready. All handlers run in [`FrontEnd::take`], where one pin of the store serves a connection's calls.
+
+mod auth;
+mod bolt;
+mod call;
+mod calls;
+mod context;
+mod election;
+mod events;
+mod headers;
+mod inbox;
+mod json;
+mod keep_alive;
+mod kv;
+mod lease;
+pub mod limits;
+mod listing;
+mod maintenance;
+mod messages;
+mod methods;
+mod outcome;
+mod reply;
+mod schema;
+pub mod snapshot;
+mod status;
+mod transaction;
+mod watch;
+mod wire;
+mod work;
+
+use std::sync::atomic::AtomicBool;
+use std::sync::Arc;
+
+use engine::limits::{CLIENT_OUT_BYTES_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX};
+use engine::metrics::Counter;
+use engine::random::SplitMix64;
+use engine::service::{Response, Service, Tag};
+use engine::time::{Span, Time};
+use protocol::{NodeId, UserId};
+
+use crate::http::{Stop, Transport};
+use crate::protocols::{After, Pressure, Step, Turn};
+use crate::BARRED;
+use call::{Call, Line};
+use calls::{wake, Calls, Intake, Pool};
+use context::{Context, Halt, Scratch};
+use status::{Code, Status};
+
+#[derive(Clone, Debug, Default)]
+pub struct Settings {
+    pub node: NodeId,
+    /// The distance from a member's client port to its etcd port, which must be the same on all members.
+    pub port_offset: i32,
+    pub has_tls: bool,
+    pub is_loopback_only: bool,
+}
+
+/// The state that all io threads share.
+#[derive(Debug, Default)]
+pub struct Shared {
+    settings: Settings,
+    issued: auth::Issued,
+    /// The node has caught up with its cluster since it was started.
+    has_caught_up: AtomicBool,
+}
+
+pub(crate) struct FrontEnd {
+    shared: Arc<Shared>,
+    scratch: Scratch,
+    pool: Pool,
+    is_stopping: bool,
+}
+
+pub(crate) struct Client {
+    transport: Transport,
+    calls: Calls,
+    recognised: auth::Recognised,
+    /// The login that the connection's `Caller` has, if that is known. Each call runs with the login of its own token.
+    login: Option<Option<UserId>>,
+    /// The user of the last valid token. Between calls the connection counts as that user's, so that it is not closed for lack of a login.
+    last_user: Option<UserId>,
+}
+
+impl Shared {
+    pub fn new(settings: Settings) -> Shared {
+        Shared { settings, ..Shared::default() }
+    }
+}
+
+impl FrontEnd {
+    pub(crate) fn new(shared: Arc<Shared>, seed: u64, held_max: usize) -> FrontEnd {
+        let scratch = Scratch { transaction: Default::default(), command: Vec::new(), random: SplitMix64::new(seed) };
+        FrontEnd { shared, scratch, pool: Pool::new(held_max.max(limits::HELD_BYTES_MIN)), is_stopping: false }
+    }
+
+    pub(crate) fn close(&mut self, client: &Client) {
+        client.calls.open.values().chain(&client.calls.reset).for_each(|call| self.pool.forget(call));
+    }
+
+    /// Takes the buffered input and runs the calls that can continue.
+    pub(crate) fn take(&mut self, client: &mut Client, turn: &mut Turn<'_>) -> Step {
+        loop {
+            let taken = self.take_input(client, turn);
+            let had_calls = !client.calls.ready.is_empty() || !client.calls.reset.is_empty();
+            let halt = if had_calls { self.run_calls(client, turn) } else { None };
+            return match (taken, halt) {
+                (step @ (Step::Close | Step::OtherProtocol), _) => step,
+                (_, Some(Halt::Paused)) => Step::Paused,
+                (Step::Needs(bytes), Some(_)) => Step::Continues(bytes),
+                (_, Some(_)) => Step::Again,
+                // The end of an HTTP/1.1 response lets the next request begin, or closes the connection.
+                (Step::Waits | Step::Needs(_), None) if had_calls && !client.transport.is_http2() => continue,
+                (step, None) => step,
+            };
+        }
+    }
+
+    /// Ends the calls that would never end by themselves, and refuses new ones.
+    pub(crate) fn stop(&mut self, client: &mut Client, out: &mut Vec<u8>) {
+        self.is_stopping = true;
+        client.transport.go_away(out);
+        client.calls.fail(&Status::STOPPED, Call::is_open_ended);
+    }
+
+    #[inline]
+    pub(crate) fn end_turn(&mut self, service: &mut Service) {
+        self.pool.submit_withdrawals(service);
+    }
+
+    pub(crate) fn is_busy(&self, service: &Service) -> bool {
+        !self.pool.withdrawals.is_empty() && service.may_write()
+    }
+
+    pub(crate) fn release_memory(&mut self) {
+        self.pool.release_memory();
+        (self.scratch.transaction, self.scratch.command) = Default::default();
+    }
+
+    fn take_input(&mut self, client: &mut Client, turn: &mut Turn<'_>) -> Step {
+        let refusal = match turn.is_barred {
+            true => Some(Status::new(Code::PermissionDenied, format!("raftkv: {BARRED}"))),
+            false => self.is_stopping.then_some(Status::STOPPED),
+        };
+        let anonymous_bytes_max =
+            if turn.service.must_log_in(turn.connection) { UNAUTHENTICATED_REQUEST_BYTES_MAX } else { usize::MAX };
+        let Client { transport, calls, .. } = client;
+        let (pool, settings) = (&mut self.pool, &self.shared.settings);
+        let mut intake = Intake { calls, pool, settings, is_http2: false, refusal, anonymous_bytes_max, opened: 0 };
+        let step = loop {
+            let has_input = !turn.input.untaken().is_empty();
+            if has_input && turn.requests_left == 0 {
+                break Step::Again;
+            }
+            if has_input && !turn.pressure.allows(turn.connection, turn.output.unsent().len()) {
+                break Step::Paused;
+            }
+            intake.is_http2 = transport.is_http2();
+            match transport.take(turn.input.untaken(), &mut intake, turn.output.out()) {
+                Ok(bytes) => turn.input.take(bytes),
+                Err(Stop::Needs(bytes)) => break Step::Needs(bytes),
+                Err(Stop::Waits) => break Step::Waits,
+                Err(Stop::Close) => break Step::Close,
+                Err(Stop::OtherProtocol) => break Step::OtherProtocol,
+            }
+            turn.requests_left = turn.requests_left.saturating_sub(1);
+        };
+        turn.recorder.add(Counter::Requests, intake.opened);
+        step
+    }
+
+    /// Runs each ready call once. Returns the reason why some are still ready, if any are.
+    fn run_calls(&mut self, client: &mut Client, turn: &mut Turn<'_>) -> Option<Halt> {
+        let (pinned, pool) = (turn.reader.pin(), &mut self.pool);
+        let mut context = Context {
+            service: turn.service,
+            connection: turn.connection,
+            host: turn.host,
+            shared: &self.shared,
+            scratch: &mut self.scratch,
+            pinned: &pinned,
+            history: pinned.history(),
+            revision: None,
+            stream: 0,
+            timeout: Span(0),
+        };
+        client.calls.reset.drain(..).for_each(|call| pool.end(call, &mut context));
+        // A contender that has given up may try again at once. Its new key must be written after the old one is removed.
+        pool.submit_withdrawals(context.service);
+        let room = if turn.pressure == Pressure::Full {
+            0
+        } else {
+            CLIENT_OUT_BYTES_MAX.saturating_sub(turn.output.unsent().len())
+        };
+        let (out, mut halted) = (turn.output.out(), None);
+        let mut line = Line { out_max: out.len() + room, out, transport: &mut client.transport, room: 0 };
+        for _ in 0..client.calls.ready.len() {
+            let Some(stream) = client.calls.ready.pop_front() else { break };
+            let Some(call) = client.calls.open.get_mut(&stream) else { continue };
+            (call.is_ready, line.room) = (false, pool.room());
+            let result = call.admit(&mut context, &mut client.recognised).and_then(|user| {
+                client.last_user = user.or(client.last_user);
+                log_in(&mut client.login, user, &mut context);
+                call.run(&mut context, &mut line)
+            });
+            match result {
+                Ok(()) => {}
+                Err(Halt::Failed(status))
+                    if status == Status::PERMISSION_DENIED && context.user() == UserId::ANONYMOUS =>
+                {
+                    call.fail(&Status::USER_EMPTY, &mut line);
+                }
+                Err(Halt::Failed(status)) => call.fail(&status, &mut line),
+                Err(_) if !pool.may_keep(call) => call.fail(&Status::REPLY_NOT_HELD, &mut line),
+                Err(halt) => {
+                    if !matches!(halt, Halt::Wait)
+                        && wake(call, &mut client.calls.ready)
+                        && !matches!(halted, Some(Halt::Yield))
+                    {
+                        halted = Some(halt);
+                    }
+                    continue;
+                }
+            }
+            pool.end(client.calls.open.remove(&stream).expect("it has just run"), &mut context);
+        }
+        log_in(&mut client.login, client.last_user, &mut context);
+        halted
+    }
+}
+
+impl Client {
+    pub(crate) fn new() -> Client {
+        Client {
+            transport: Transport::Unknown,
+            calls: Calls::default(),
+            recognised: Default::default(),
+            login: Some(None),
+            last_user: None,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn respond(&mut self, tag: Tag, response: Response<'_>) -> After {
+        if let Response::Login(_) = response {
+            self.login = None;
+        }
+        if self.calls.respond(tag, response) {
+            return After::Read;
+        }
+        After::Nothing
+    }
+
+    pub(crate) fn is_greeting(&self) -> bool {
+        self.transport.is_greeting()
+    }
+
+    pub(crate) fn has_calls(&self) -> bool {
+        !self.calls.open.is_empty()
+    }
+
+    /// Fails the calls that have waited too long for their client.
+    pub(crate) fn sweep(&mut self, now: Time) -> After {
+        if self.calls.fail(&Status::TIMED_OUT, |call| call.is_overdue(now)) {
+            return After::Read;
+        }
+        After::Nothing
+    }
+}
+
+/// Gives the connection the login of `user`, unless it has that login already.
+#[inline]
+fn log_in(current: &mut Option<Option<UserId>>, user: Option<UserId>, context: &mut Context<'_>) {
+    if current.replace(user) != Some(user) {
+        context.connection.caller.set_login(user.map(|user| (user, context.pinned.users().name_of(user).to_owned())));
+    }
+}

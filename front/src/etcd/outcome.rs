@@ -1,0 +1,244 @@
+//! The reply to an executed Put, DeleteRange or Txn (C-91).
+//!
+//! No key is written twice. An operation therefore sees each key either as the transaction has left it, if an earlier operation wrote it, or else
+//! as it was one revision before. Both states are in the history, so replies of any size bypass the Raft thread.
+
+use protocol::transaction::{Results, StepResult};
+use protocol::Index;
+
+use super::context::{Context, Executed, Halt};
+use super::kv::{COUNT, KEYS, MORE};
+use super::listing::{Listing, Options};
+use super::messages::{Header, KeyRange, Span};
+use super::reply::{List, Reply};
+use super::status::Status;
+use super::transaction::Request;
+use super::wire::Sink;
+
+/// The reply to one operation.
+pub(super) struct Node {
+    header: Header,
+    /// The transaction had changed a key by the end of this operation.
+    has_changed: bool,
+    body: Body,
+    /// The keys that were read, or the previous values.
+    listing: Option<Box<Listing>>,
+}
+
+enum Body {
+    Range,
+    Put,
+    Delete { count: u64 },
+    Transaction { held: bool, nodes: Vec<Node> },
+}
+
+struct Builder<'a, 'c, 'x> {
+    context: &'c mut Context<'x>,
+    root: Request<'a>,
+    executed: &'a Executed,
+    results: Results<'a>,
+    /// The ranges of all executed writes in order, once a read has needed them.
+    writes: Option<Vec<KeyRange<'a>>>,
+    /// The number of writes before the current operation, and whether they changed a key.
+    position: usize,
+    has_changed: bool,
+}
+
+impl Node {
+    #[inline]
+    pub(super) fn of(context: &mut Context<'_>, root: Request<'_>, executed: &Executed) -> Result<Node, Status> {
+        let results = executed.results.decode();
+        let mut builder = Builder { context, root, executed, results, writes: None, position: 0, has_changed: false };
+        let mut node = builder.node(root, Some(executed.held))?;
+        node.set_headers(context, executed.revision, node.has_changed)?;
+        Ok(node)
+    }
+
+    pub(super) fn has_changed(&self) -> bool {
+        self.has_changed
+    }
+
+    pub(super) fn held(&self) -> usize {
+        self.listing.as_ref().map_or(0, |listing| listing.held()) + self.nodes().iter().map(Node::held).sum::<usize>()
+    }
+
+    #[inline]
+    pub(super) fn measure(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
+        if let Body::Transaction { nodes, .. } = &mut self.body {
+            return nodes.iter_mut().try_for_each(|node| node.measure(context));
+        }
+        self.listing.as_mut().map_or(Ok(()), |listing| listing.measure(context))
+    }
+
+    /// Appends a measured reply.
+    #[inline]
+    pub(super) fn write(self, context: &mut Context<'_>, reply: &mut Reply) -> Result<(), Halt> {
+        self.put_fields(&mut reply.bytes);
+        if let Body::Transaction { nodes, .. } = self.body {
+            for node in nodes {
+                node.put_wrappers(&mut reply.bytes);
+                node.write(context, reply)?;
+            }
+        }
+        self.listing.map_or(Ok(()), |listing| reply.append(context, List::Keys(listing)))
+    }
+
+    /// Gives each operation the store revision as of its end.
+    fn set_headers(&mut self, context: &mut Context<'_>, revision: Index, is_ever_changed: bool) -> Result<(), Status> {
+        self.header.revision = match self.has_changed {
+            true => revision,
+            false => context.history()?.store_revision_at(if is_ever_changed { revision.previous() } else { revision }),
+        };
+        let Body::Transaction { nodes, .. } = &mut self.body else { return Ok(()) };
+        nodes.iter_mut().try_for_each(|node| node.set_headers(context, revision, is_ever_changed))
+    }
+
+    fn nodes(&self) -> &[Node] {
+        match &self.body {
+            Body::Transaction { nodes, .. } => nodes,
+            _ => &[],
+        }
+    }
+
+    /// Writes all fields but the lists.
+    #[inline]
+    fn put_fields(&self, out: &mut impl Sink) {
+        out.message(1, &self.header);
+        match (&self.body, &self.listing) {
+            (Body::Range, Some(listing)) => {
+                out.number(MORE, listing.has_more());
+                out.number(COUNT, listing.count);
+            }
+            (Body::Delete { count }, _) => out.number(2, *count),
+            (Body::Transaction { held, .. }, _) => out.number(2, *held),
+            _ => {}
+        }
+    }
+
+    /// Begins the `ResponseOp` that holds this reply in a `TxnResponse`. Returns the length of the reply itself.
+    fn put_wrappers(&self, out: &mut impl Sink) -> usize {
+        let mut length = self.listing.as_ref().map_or(0, |listing| listing.bytes);
+        self.put_fields(&mut length);
+        for node in self.nodes() {
+            let nested = node.put_wrappers(&mut length);
+            length += nested;
+        }
+        let field = match self.body {
+            Body::Range => 1,
+            Body::Put => 2,
+            Body::Delete { .. } => 3,
+            Body::Transaction { .. } => 4,
+        };
+        let mut operation = length;
+        operation.begin(field, length);
+        out.begin(3, operation);
+        out.begin(field, length);
+        length
+    }
+}
+
+impl<'a> Builder<'a, '_, '_> {
+    /// `held` is the result of the conditions if `request` is the outermost one.
+    #[inline]
+    fn node(&mut self, request: Request<'a>, held: Option<bool>) -> Result<Node, Status> {
+        let (body, listing) = match (request, next_result(&mut self.results, request, held)) {
+            (Request::Range(read), _) => {
+                (Body::Range, Some(self.listing(read.range, read.revision, read.options, KEYS)?))
+            }
+            (Request::Put(put), _) => {
+                (Body::Put, self.write(KeyRange::single(put.key), put.wants_previous.then_some(2), true)?)
+            }
+            (Request::Delete { range, wants_previous }, count) => {
+                (Body::Delete { count }, self.write(range, (wants_previous && count > 0).then_some(3), count > 0)?)
+            }
+            (Request::Transaction(transaction), held) => {
+                let nodes = Request::branch(transaction, held == 1).map(|request| self.node(request?, None));
+                (Body::Transaction { held: held == 1, nodes: nodes.collect::<Result<_, _>>()? }, None)
+            }
+        };
+        Ok(Node { header: self.context.header_at(Index(0)), has_changed: self.has_changed, body, listing })
+    }
+
+    /// Passes a write. Returns its previous values if the reply has a `field` for them.
+    #[inline]
+    fn write(
+        &mut self,
+        range: KeyRange<'_>,
+        field: Option<u32>,
+        changes: bool,
+    ) -> Result<Option<Box<Listing>>, Status> {
+        let previous = field.map(|field| self.listing(range, None, Options::ALL, field)).transpose()?;
+        (self.position, self.has_changed) = (self.position + 1, self.has_changed || changes);
+        Ok(previous)
+    }
+
+    fn listing(
+        &mut self,
+        range: KeyRange<'_>,
+        past: Option<Index>,
+        options: Options,
+        field: u32,
+    ) -> Result<Box<Listing>, Status> {
+        self.context.check_read(range)?;
+        let Executed { held, revision, ref results } = *self.executed;
+        let writes = self.writes.get_or_insert_with(|| {
+            let mut writes = Vec::new();
+            collect_writes(self.root, Some(held), &mut results.decode(), &mut writes);
+            writes
+        });
+        let (earlier, later) = writes.split_at(self.position);
+        let parts = match past {
+            None if later.iter().any(|write| write.overlaps(range)) => split(range.span(), earlier, revision),
+            _ => vec![(range.span(), past.unwrap_or(revision))],
+        };
+        Ok(Listing::new(parts, options, field))
+    }
+}
+
+/// Takes the results of an operation's own steps. Returns the number of deleted keys, or 1 if the conditions of a transaction held.
+#[inline]
+fn next_result(results: &mut Results<'_>, request: Request<'_>, held: Option<bool>) -> u64 {
+    let steps = match (request, held) {
+        (Request::Transaction(_), Some(held)) => return held.into(),
+        (Request::Range(read), _) => usize::from(read.revision.is_some()),
+        (Request::Put(put), _) => 1 + usize::from(put.has_guard()),
+        _ => 1,
+    };
+    match results.take(steps).last() {
+        Some(StepResult::RemovedRange(count)) => count,
+        Some(StepResult::Removed | StepResult::Nested { held: true }) => 1,
+        _ => 0,
+    }
+}
+
+fn collect_writes<'a>(
+    request: Request<'a>,
+    held: Option<bool>,
+    results: &mut Results<'_>,
+    writes: &mut Vec<KeyRange<'a>>,
+) {
+    match (request, next_result(results, request, held)) {
+        (Request::Range(_), _) => {}
+        (Request::Put(put), _) => writes.push(KeyRange::single(put.key)),
+        (Request::Delete { range, .. }, _) => writes.push(range),
+        (Request::Transaction(transaction), held) => {
+            Request::branch(transaction, held == 1)
+                .flatten()
+                .for_each(|request| collect_writes(request, None, results, writes));
+        }
+    }
+}
+
+/// Splits a range into the parts that `earlier` writes cover, which are read at `revision`, and the parts that are read one revision before.
+fn split(whole: Span, earlier: &[KeyRange<'_>], revision: Index) -> Vec<(Span, Index)> {
+    let bounds = earlier.iter().flat_map(|write| [write.key.to_vec(), write.to().into_owned()]);
+    let mut starts: Vec<Vec<u8>> = bounds.filter(|bound| whole.contains(bound)).chain([whole.from.clone()]).collect();
+    starts.sort();
+    starts.dedup();
+    let ends = starts.iter().skip(1).chain([&whole.to]);
+    let part = |(from, to): (&Vec<u8>, &Vec<u8>)| {
+        let is_written = earlier.iter().any(|write| write.contains(from));
+        (Span { from: from.clone(), to: to.clone() }, if is_written { revision } else { revision.previous() })
+    };
+    starts.iter().zip(ends).map(part).collect()
+}

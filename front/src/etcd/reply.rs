@@ -1,0 +1,118 @@
+//! A reply message whose large parts stay in the store until the client can take them (C-91).
+//!
+//! A message's length precedes it, so lists of keys and events are measured first. They are then written from the history, which shows the same
+//! keys however much time has passed.
+
+use std::collections::VecDeque;
+
+use super::context::{Context, Halt};
+use super::events::Events;
+use super::limits::PIECE_BYTES;
+use super::listing::Listing;
+
+#[derive(Default)]
+pub(super) struct Reply {
+    /// The message without its gaps.
+    pub(super) bytes: Vec<u8>,
+    /// The measured lists, each with its place in `bytes`.
+    gaps: VecDeque<(usize, List)>,
+    /// The next bytes of the first list.
+    piece: Vec<u8>,
+    /// The number of bytes that were taken from `bytes` and from `piece`.
+    taken: [usize; 2],
+}
+
+pub(super) enum List {
+    Keys(Box<Listing>),
+    Events(Box<Events>),
+}
+
+impl Reply {
+    /// Appends a measured list. A small one is written at once, so that no compaction can come in between.
+    pub(super) fn append(&mut self, context: &mut Context<'_>, mut list: List) -> Result<(), Halt> {
+        if list.bytes_left() > 0 && self.bytes.len() + list.bytes_left() <= PIECE_BYTES {
+            list.write(context, &mut self.bytes)?;
+        }
+        if list.bytes_left() > 0 {
+            self.gaps.push_back((self.bytes.len(), list));
+        }
+        Ok(())
+    }
+
+    /// The length of the message, before any of it is taken.
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.bytes.len() + self.gaps.iter().map(|(_, list)| list.bytes_left()).sum::<usize>()
+    }
+
+    /// The memory that the reply holds.
+    #[inline]
+    pub(super) fn held(&self) -> usize {
+        self.bytes.len() + self.piece.capacity() + self.gaps.iter().map(|(_, list)| list.held()).sum::<usize>()
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.taken == [self.bytes.len(), self.piece.len()] && self.gaps.is_empty()
+    }
+
+    /// Returns the next bytes of a reply that is not empty. Report those that were used to [`Reply::take`].
+    #[inline]
+    pub(super) fn next(&mut self, context: &mut Context<'_>) -> Result<&[u8], Halt> {
+        while self.taken[1] == self.piece.len() {
+            let Some((at, list)) = self.gaps.front_mut() else { return Ok(&self.bytes[self.taken[0]..]) };
+            if *at > self.taken[0] {
+                return Ok(&self.bytes[self.taken[0]..*at]);
+            }
+            context.allowance()?;
+            self.piece.clear();
+            self.taken[1] = 0;
+            list.write(context, &mut self.piece)?;
+            if list.bytes_left() == 0 {
+                self.gaps.pop_front();
+            }
+        }
+        Ok(&self.piece[self.taken[1]..])
+    }
+
+    #[inline]
+    pub(super) fn take(&mut self, bytes: usize) {
+        self.taken[usize::from(self.taken[1] < self.piece.len())] += bytes;
+    }
+
+    /// Empties the reply. A small buffer is kept.
+    #[inline]
+    pub(super) fn clear(&mut self) {
+        self.bytes.clear();
+        if self.bytes.capacity() > 16 * 1024 {
+            self.bytes = Vec::new();
+        }
+        self.gaps.clear();
+        (self.piece, self.taken) = Default::default();
+    }
+}
+
+impl List {
+    fn bytes_left(&self) -> usize {
+        match self {
+            List::Keys(listing) => listing.bytes,
+            List::Events(events) => events.bytes,
+        }
+    }
+
+    fn held(&self) -> usize {
+        match self {
+            List::Keys(listing) => listing.held(),
+            List::Events(_) => 0,
+        }
+    }
+
+    /// Appends about one piece, or less if that takes too many visits.
+    fn write(&mut self, context: &mut Context<'_>, out: &mut Vec<u8>) -> Result<(), Halt> {
+        out.reserve(self.bytes_left().min(PIECE_BYTES + PIECE_BYTES / 8));
+        match self {
+            List::Keys(listing) => listing.write(context, out),
+            List::Events(events) => events.write(context, out),
+        }
+    }
+}

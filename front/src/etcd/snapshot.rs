@@ -1,0 +1,152 @@
+//! Reads the current keys, the leases and the users from a snapshot of etcd 3.4 to 3.6.
+
+use std::collections::BTreeMap;
+
+use engine::limits::{KEY_BYTES_MAX, NAMED_LEASES_MAX, STORED_VALUE_BYTES_MAX};
+use engine::service::ranges::prefix_end;
+use engine::snapshot::{ForeignKey, ForeignState};
+use protocol::users::is_name;
+use protocol::Index;
+
+use super::bolt::File;
+pub use super::bolt::{is_bolt, ReadAt, ReadError, RECOGNISED_BY};
+use super::wire::{repeated, Message};
+
+/// The contents of a snapshot.
+#[derive(Debug, Default)]
+pub struct EtcdSnapshot {
+    pub state: ForeignState,
+    /// If authentication was on: the shell commands that give the same permissions, with comments on those that cannot be given.
+    pub user_commands: Vec<String>,
+}
+
+/// Reads and checks a whole file of `bytes` bytes.
+pub fn read(read_at: ReadAt<'_>, bytes: u64) -> Result<EtcdSnapshot, ReadError> {
+    let (mut file, mut state) =
+        (File::open(read_at, bytes)?, ForeignState { revision: Index(1), ..ForeignState::default() });
+    // Each change is stored under its revision, an underscore and a sequence number. A removal has one more byte.
+    let has_keys = file.bucket("key", &mut |position, key_value| {
+        let message = decode::<6>(key_value)?;
+        state.revision = state.revision.max(revision(position)?);
+        if position.len() > 17 {
+            state.keys.remove(message.bytes(1));
+            return Ok(());
+        }
+        let [create_revision, revision, version, lease] =
+            [2, 3, 4, 6].map(|number| message.int(number).cast_unsigned());
+        let (create_revision, revision) = (Index(create_revision), Index(revision));
+        if message.bytes(1).is_empty()
+            || version == 0
+            || !(Index(1)..=revision).contains(&create_revision)
+            || revision > state.revision
+        {
+            return Err(ReadError::Damaged(0, "a key has impossible revisions"));
+        }
+        state.keys.insert(
+            message.bytes(1).to_vec(),
+            ForeignKey { value: message.bytes(5).to_vec(), revision, create_revision, version, lease },
+        );
+        Ok(())
+    })?;
+    if !has_keys {
+        return Err(ReadError::Damaged(0, "this bbolt file is not from etcd"));
+    }
+    // A compaction may have dropped the last change, if that was a removal.
+    file.bucket("meta", &mut |name, value| {
+        if name.ends_with(b"CompactRev") {
+            state.revision = state.revision.max(revision(value)?);
+        }
+        Ok(())
+    })?;
+    file.bucket("lease", &mut |_, lease| {
+        let lease = decode::<2>(lease)?;
+        state.leases.extend(
+            lease
+                .flag(1)
+                .then(|| (lease.int(1).cast_unsigned(), lease.int(2).max(0).cast_unsigned().saturating_mul(1_000))),
+        );
+        Ok(())
+    })?;
+    check_limits(&state)?;
+    Ok(EtcdSnapshot { state, user_commands: user_commands(&mut file)? })
+}
+
+fn check_limits(state: &ForeignState) -> Result<(), ReadError> {
+    let mut keys = state.keys.iter();
+    let text = match keys.find(|(key, stored)| key.len() > KEY_BYTES_MAX || stored.value.len() > STORED_VALUE_BYTES_MAX)
+    {
+        Some((key, stored)) => {
+            let (name, [key, value]) = (key[..key.len().min(100)].escape_ascii(), [key.len(), stored.value.len()]);
+            format!("the key `{name}` has {key} bytes and its value {value}, but the limits are 4 KiB and 1.5 MiB")
+        }
+        None if state.leases.len() > NAMED_LEASES_MAX => {
+            format!("it has {} leases, but the limit is {NAMED_LEASES_MAX}", state.leases.len())
+        }
+        None => return Ok(()),
+    };
+    Err(ReadError::Unsupported(text))
+}
+
+fn user_commands(file: &mut File<'_>) -> Result<Vec<String>, ReadError> {
+    let (mut is_enabled, mut roles, mut commands) = (false, BTreeMap::new(), Vec::new());
+    file.bucket("auth", &mut |name, value| {
+        is_enabled |= name == b"authEnabled" && value == [1];
+        Ok(())
+    })?;
+    if !is_enabled {
+        return Ok(commands);
+    }
+    file.bucket("authRoles", &mut |name, role| {
+        roles.insert(name.to_vec(), role.to_vec());
+        Ok(())
+    })?;
+    file.bucket("authUsers", &mut |name, user| {
+        let Some(name) = str::from_utf8(name).ok().filter(|name| is_name(name) && is_plain(name.as_bytes())) else {
+            commands.push(format!("# the user \"{}\" needs another name", name.escape_ascii()));
+            return Ok(());
+        };
+        commands.push(format!(
+            "raftkv user add {name}{}",
+            if decode::<2>(user)?.bytes(2).is_empty() { " --no-password" } else { "" }
+        ));
+        for role in repeated(user, 3) {
+            commands.extend((role == b"root").then(|| format!("raftkv user grant {name} admin ''")));
+            for permission in roles.get(role).into_iter().flat_map(|role| repeated(role, 2)) {
+                commands.push(grant(name, &decode(permission)?));
+            }
+        }
+        Ok(())
+    })?;
+    commands.push("raftkv user revoke default read,write ''".to_owned());
+    Ok(commands)
+}
+
+fn grant(user: &str, permission: &Message<'_, 3>) -> String {
+    let rights = ["read", "write"].get(permission.int(1) as usize).unwrap_or(&"read,write");
+    let prefix = match (permission.bytes(2), permission.bytes(3)) {
+        ([] | [0], [0]) => &[][..],
+        (key, end) if !end.is_empty() && end == prefix_end(key) && is_plain(key) => key,
+        (key, end) => {
+            let range = if end.is_empty() { String::new() } else { format!(" up to \"{}\"", end.escape_ascii()) };
+            return format!(
+                "# {user} had {rights} on \"{}\"{range}: grant a prefix that covers it",
+                key.escape_ascii()
+            );
+        }
+    };
+    format!("raftkv user grant {user} {rights} '{}'", prefix.escape_ascii())
+}
+
+/// Whether a shell and the command line both take this text as it is.
+fn is_plain(text: &[u8]) -> bool {
+    text.iter().all(|byte| byte.is_ascii_alphanumeric() || b"/._-@+=".contains(byte)) && !text.starts_with(b"-")
+}
+
+fn decode<const N: usize>(bytes: &[u8]) -> Result<Message<'_, N>, ReadError> {
+    Message::decode(bytes).map_err(|_| ReadError::Damaged(0, "a record is not valid protobuf"))
+}
+
+fn revision(position: &[u8]) -> Result<Index, ReadError> {
+    let revision = position.first_chunk().copied().map(u64::from_be_bytes).filter(|revision| *revision < 1 << 62);
+    revision.map(Index).ok_or(ReadError::Damaged(0, "a revision is invalid"))
+}

@@ -1,0 +1,156 @@
+//! The errors of calls. Clients recognise etcd's errors by their whole text, so those texts must not change.
+
+use std::borrow::Cow;
+
+use engine::kv::{self, Executed, Outcome};
+use engine::replica::WriteResult;
+use engine::service::Refusal;
+use protocol::reply::Reason;
+
+/// A gRPC status code.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Code {
+    Unknown = 2,
+    InvalidArgument = 3,
+    NotFound = 5,
+    PermissionDenied = 7,
+    ResourceExhausted = 8,
+    FailedPrecondition = 9,
+    OutOfRange = 11,
+    Unimplemented = 12,
+    Internal = 13,
+    Unavailable = 14,
+    Unauthenticated = 16,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Status {
+    pub(super) code: Code,
+    pub(super) text: Cow<'static, str>,
+}
+
+macro_rules! statuses {
+    ($($name:ident = $code:ident, $text:literal;)*) => {
+        impl Status {
+            $(pub(super) const $name: Status = Status { code: Code::$code, text: Cow::Borrowed($text) };)*
+        }
+    };
+}
+
+statuses! {
+    EMPTY_KEY = InvalidArgument, "etcdserver: key is not provided";
+    KEY_NOT_FOUND = InvalidArgument, "etcdserver: key not found";
+    VALUE_PROVIDED = InvalidArgument, "etcdserver: value is provided";
+    LEASE_PROVIDED = InvalidArgument, "etcdserver: lease is provided";
+    TOO_MANY_OPERATIONS = InvalidArgument, "etcdserver: too many operations in txn request";
+    DUPLICATE_KEY = InvalidArgument, "etcdserver: duplicate key given in txn request";
+    INVALID_SORT = InvalidArgument, "etcdserver: invalid sort option";
+    TOO_LARGE = InvalidArgument, "etcdserver: request is too large";
+    COMPACTED = OutOfRange, "etcdserver: mvcc: required revision has been compacted";
+    FUTURE_REVISION = OutOfRange, "etcdserver: mvcc: required revision is a future revision";
+    NO_SPACE = ResourceExhausted, "etcdserver: mvcc: database space exceeded";
+    TOO_MANY_REQUESTS = ResourceExhausted, "etcdserver: too many requests";
+    LEASE_NOT_FOUND = NotFound, "etcdserver: requested lease not found";
+    LEASE_EXISTS = FailedPrecondition, "etcdserver: lease already exists";
+    LEASE_TTL_TOO_LARGE = OutOfRange, "etcdserver: too large lease TTL";
+    NO_LEADER = Unavailable, "etcdserver: no leader";
+    NOT_LEADER = FailedPrecondition, "etcdserver: not leader";
+    BAD_TRANSFEREE = FailedPrecondition, "etcdserver: bad leader transferee";
+    TIMED_OUT = Unavailable, "etcdserver: request timed out";
+    STOPPED = Unavailable, "etcdserver: server stopped";
+    USER_EMPTY = InvalidArgument, "etcdserver: user name is empty";
+    AUTH_FAILED = InvalidArgument, "etcdserver: authentication failed, invalid user ID or password";
+    AUTH_NOT_ENABLED = FailedPrecondition, "etcdserver: authentication is not enabled";
+    INVALID_TOKEN = Unauthenticated, "etcdserver: invalid auth token";
+    PERMISSION_DENIED = PermissionDenied, "etcdserver: permission denied";
+    NOT_ELECTED = Unknown, "election: not leader";
+    NOBODY_ELECTED = Unknown, "election: no leader";
+    NO_LEADER_KEY = Unknown, "\"leader\" field must be provided";
+    SESSION_EXPIRED = Unknown, "mutex: session is expired";
+
+    MALFORMED = InvalidArgument, "raftkv: the request is not a valid protobuf message, and was not executed";
+    NO_MESSAGE = Internal, "raftkv: the request ended without a complete message, and was not executed";
+    COMPRESSED = Unimplemented, "raftkv: compressed requests are not supported: turn compression off in the client";
+    KEY_TOO_LONG = InvalidArgument, "raftkv: a key is longer than 4 KiB or key-bytes-max; the request was not executed";
+    TOO_DEEP = InvalidArgument, "raftkv: a transaction may have 7 levels and 4,096 operations; the request was not executed";
+    NO_HISTORY = Unavailable, "raftkv: history is not on yet, so the request was not executed; it needs a leader, all members upgraded, and cluster-level = auto";
+    SORT_TOO_LARGE = ResourceExhausted, "raftkv: too many keys to sort: give a limit, or a smaller range";
+    TOO_MANY_LEASE_KEYS = ResourceExhausted, "raftkv: the lease has too many keys to list: ask without its keys";
+    REPLY_ABOVE_2_GIB = ResourceExhausted, "raftkv: the reply is larger than gRPC allows, but any write was executed: give a limit";
+    REPLY_TOO_LARGE = ResourceExhausted, "raftkv: the reply is too large for JSON, but any write was executed: give a limit, or use gRPC";
+    REPLY_COMPACTED = Unavailable, "raftkv: the revision was compacted before the reply was read, but any write was executed";
+    REPLY_NOT_HELD = ResourceExhausted, "raftkv: the node holds too many unread replies, but any write was executed: make fewer large calls at once";
+}
+
+impl Status {
+    pub(super) fn new(code: Code, text: impl Into<Cow<'static, str>>) -> Status {
+        Status { code, text: text.into() }
+    }
+
+    /// The status of a request that was not executed.
+    pub(super) fn of(reason: Reason) -> Status {
+        match reason {
+            Reason::NoLeader | Reason::NotLeader | Reason::Forming | Reason::Replaced => Status::NO_LEADER,
+            Reason::Deadline | Reason::LeaderChanged => Status::TIMED_OUT,
+            Reason::Overload => Status::TOO_MANY_REQUESTS,
+            Reason::NoSpace => Status::NO_SPACE,
+            Reason::Stopping => Status::STOPPED,
+            Reason::Denied => Status::PERMISSION_DENIED,
+            Reason::LoginFailed => Status::AUTH_FAILED,
+            Reason::OwnerEnded | Reason::SessionExpired => Status::LEASE_NOT_FOUND,
+            Reason::Compacted => Status::COMPACTED,
+            Reason::FutureRevision => Status::FUTURE_REVISION,
+            Reason::HistoryOff | Reason::Version => Status::NO_HISTORY,
+            Reason::KeyTooLarge => Status::KEY_TOO_LONG,
+            Reason::ValueTooLarge | Reason::ResultsTooLarge => Status::TOO_LARGE,
+            other => Status::new(Code::Internal, format!("raftkv: the request was not executed: {other}")),
+        }
+    }
+
+    /// The status of a write that did not have the expected result.
+    pub(super) fn of_write(result: WriteResult) -> Status {
+        match result {
+            WriteResult::Done(Outcome::TransactionRefused { why: kv::Refusal::NotFound, .. }, _) => {
+                Status::KEY_NOT_FOUND
+            }
+            WriteResult::Done(outcome, revision) => Status::of(Executed { outcome, revision }.answer().reason),
+            WriteResult::NotExecuted { reason, .. } => Status::of(reason),
+            WriteResult::Unknown { .. } | WriteResult::Fate(..) => Status::TIMED_OUT,
+        }
+    }
+
+    /// The status of the gateway's response.
+    pub(super) fn http(&self) -> u16 {
+        match self.code {
+            Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => 400,
+            Code::Unauthenticated => 401,
+            Code::PermissionDenied => 403,
+            Code::NotFound => 404,
+            Code::ResourceExhausted => 429,
+            Code::Unknown | Code::Internal => 500,
+            Code::Unimplemented => 501,
+            Code::Unavailable => 503,
+        }
+    }
+
+    /// The value of the trailer `grpc-message`, which is percent-encoded.
+    pub(super) fn trailer(&self) -> Vec<u8> {
+        let encode = |byte: u8| match byte {
+            b' '..=b'~' if byte != b'%' => vec![byte],
+            _ => format!("%{byte:02X}").into_bytes(),
+        };
+        self.text.bytes().take(1024).flat_map(encode).collect()
+    }
+}
+
+impl From<Refusal> for Status {
+    fn from(refusal: Refusal) -> Status {
+        Status::of(refusal.reason())
+    }
+}
+
+impl From<kv::Refusal> for Status {
+    fn from(refusal: kv::Refusal) -> Status {
+        Status::of(refusal.status().map_or(Reason::None, |(_, reason)| reason))
+    }
+}

@@ -1,0 +1,295 @@
+//! The watches of one stream (C-91).
+//!
+//! The service reports only at which revisions a range has changed. The events are read from the history when the stream can take them, so a
+//! stream that is not read holds no events, and delays no other stream of its connection.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use engine::service::Response;
+use protocol::reply::Reason;
+use protocol::Index;
+
+use super::context::{tag, Context, Halt};
+use super::events::{Cursor, Events, Filter};
+use super::limits::QUIET_CHECKS;
+use super::messages::KeyRange;
+use super::reply::{List, Reply};
+use super::status::{Code, Status};
+use super::wire::{values, Message, Sink, Value};
+
+/// The fields of `WatchResponse`.
+const ID: u32 = 2;
+const CREATED: u32 = 3;
+const CANCELED: u32 = 4;
+const COMPACT_REVISION: u32 = 5;
+const CANCEL_REASON: u32 = 6;
+const FRAGMENT: u32 = 7;
+
+/// The id in replies that are about the whole stream, or about a watch that was refused.
+const NO_WATCH: i64 = -1;
+const DENIED: &str = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
+
+#[derive(Default)]
+pub(super) struct Watches {
+    /// The watches by the number in their tags, which is never reused, and that number by the id that the client knows.
+    watches: BTreeMap<u32, Watch>,
+    numbers: BTreeMap<i64, u32>,
+    last_number: u32,
+    next_id: i64,
+    /// The watches that may have something to send.
+    due: VecDeque<u32>,
+    /// The events of the first due watch, while they are being measured up to this revision.
+    measuring: Option<(Events, Index)>,
+    wants_progress: bool,
+    /// The highest revision that a header has told the client to resume after.
+    announced: Index,
+    /// The node has been unable to confirm a leader.
+    pub(super) has_lost_leader: bool,
+}
+
+struct Watch {
+    id: i64,
+    filter: Arc<Filter>,
+    /// The revision before the first one that the client wants.
+    before_start: Index,
+    /// The changes before this point have been sent, or do not concern the watch.
+    sent: Cursor,
+    /// The last revision that may have changed the range.
+    changed: Index,
+    /// The number of checks since the last reply, if the client wants to be told about progress.
+    quiet_checks: Option<u32>,
+    is_subscribed: bool,
+    is_due: bool,
+}
+
+impl Watches {
+    pub(super) fn numbers(&self) -> impl Iterator<Item = u32> + '_ {
+        self.watches.keys().copied()
+    }
+
+    /// Whether the last reply was a fragment. Clients join fragments only if no other reply comes between them.
+    pub(super) fn is_between_fragments(&self) -> bool {
+        self.due.front().and_then(|number| self.watches.get(number)).is_some_and(|watch| watch.sent.skip > 0)
+    }
+
+    /// Takes a `WatchRequest`, which may have a reply.
+    pub(super) fn request(&mut self, context: &mut Context<'_>, request: &[u8], reply: &mut Reply) -> Result<(), Halt> {
+        let request = Message::<3>::decode(request)?;
+        if let Some(create) = request.nested(1) {
+            return self.create(context, create, reply);
+        }
+        let cancel = request.nested(2).map(Message::<1>::decode).transpose()?;
+        if let Some(&number) = cancel.and_then(|cancel| self.numbers.get(&cancel.int(1))) {
+            let revision = context.revision();
+            self.cancel(context, number, revision, reply);
+        }
+        self.wants_progress |= request.nested(3).is_some();
+        Ok(())
+    }
+
+    /// Takes a response of the service for a watch. Returns whether the stream may have something to send.
+    pub(super) fn respond(&mut self, number: u32, response: &Response<'_>) -> bool {
+        let Some(watch) = self.watches.get_mut(&number) else { return false };
+        match response {
+            Response::Events(events) => {
+                if !watch.is_behind() {
+                    let unchanged = events.changed.map_or(events.revision, |(first, _)| first.previous());
+                    watch.sent.revision = watch.sent.revision.max(unchanged);
+                }
+                watch.changed = watch.changed.max(events.changed.unwrap_or_default().1);
+                watch.quiet_checks = watch.quiet_checks.map(|checks| checks + u32::from(events.changed.is_none()));
+            }
+            Response::Refused(refusal) => {
+                watch.is_subscribed = false;
+                self.has_lost_leader |= refusal.reason() != Reason::Denied;
+            }
+            _ => {}
+        }
+        if watch.has_work() && !std::mem::replace(&mut watch.is_due, true) {
+            self.due.push_back(number);
+        }
+        watch.is_due || self.wants_progress
+    }
+
+    /// Writes the next reply, or waits if there is none.
+    pub(super) fn next(&mut self, context: &mut Context<'_>, reply: &mut Reply) -> Result<(), Halt> {
+        let empty = reply.len();
+        while let Some(&number) = self.due.front() {
+            match self.serve(context, number, reply) {
+                Err(Halt::Failed(status)) if status == Status::COMPACTED => {
+                    reply.bytes.truncate(empty);
+                    self.cancel(context, number, Index(0), reply);
+                    reply.bytes.number(COMPACT_REVISION, context.history()?.bounds().compacted.0.max(1));
+                }
+                Err(Halt::Failed(status)) if status.code == Code::PermissionDenied => {
+                    let revision = context.revision();
+                    self.cancel(context, number, revision, reply);
+                    reply.bytes.bytes(CANCEL_REASON, DENIED.as_bytes());
+                }
+                other => other?,
+            }
+            self.due.pop_front();
+            if let Some(watch) = self.watches.get_mut(&number) {
+                watch.is_due = watch.has_work();
+                match watch.sent.skip {
+                    0 => self.due.extend(watch.is_due.then_some(number)),
+                    _ => self.due.push_front(number),
+                }
+            }
+            if reply.len() > empty {
+                return Ok(());
+            }
+        }
+        self.progress(context, reply)
+    }
+
+    fn create(&mut self, context: &mut Context<'_>, request: &[u8], reply: &mut Reply) -> Result<(), Halt> {
+        let (message, current) = (Message::<8>::decode(request)?, context.revision());
+        let range = KeyRange {
+            key: Some(message.bytes(1)).filter(|key| !key.is_empty()).unwrap_or(&[0]),
+            end: message.bytes(2),
+        };
+        let (span, number) = (range.span(), self.last_number.checked_add(1).ok_or(Status::TOO_MANY_REQUESTS)?);
+        context.history()?;
+        let refusal = match message.int(7) {
+            _ if context.check_read(range).is_err() => Some(DENIED.into()),
+            _ if !span.contains(&span.from) => Some("mvcc: watcher range is empty".into()),
+            id if id != 0 && self.numbers.contains_key(&id) => {
+                Some("mvcc: duplicate watch ID provided on the WatchStream".into())
+            }
+            _ => match context.subscribe(number, &span.from, &span.to) {
+                Err(Halt::Failed(status)) => Some(status.text),
+                other => other.map(|()| None)?,
+            },
+        };
+        if let Some(reason) = refusal {
+            begin(context, current, NO_WATCH, reply);
+            [CREATED, CANCELED].into_iter().for_each(|field| reply.bytes.number(field, true));
+            reply.bytes.bytes(CANCEL_REASON, reason.as_bytes());
+            return Ok(());
+        }
+        let id = if message.flag(7) { message.int(7) } else { self.unused_id() };
+        let before_start = if message.flag(3) { Index(message.int(3).max(1).cast_unsigned() - 1) } else { current };
+        let lacks = |filter| values(request, 5).flat_map(Value::numbers).all(|own| own != filter);
+        let filter = Filter {
+            span,
+            has_puts: lacks(0),
+            has_deletes: lacks(1),
+            has_previous: message.flag(6),
+            may_split: message.flag(8),
+        };
+        let watch = Watch {
+            id,
+            filter: Arc::new(filter),
+            before_start,
+            sent: Cursor { revision: before_start, skip: 0 },
+            changed: current,
+            quiet_checks: message.flag(4).then_some(0),
+            is_subscribed: true,
+            is_due: true,
+        };
+        self.watches.insert(number, watch);
+        self.numbers.insert(id, number);
+        self.due.push_back(number);
+        self.last_number = number;
+        self.announced = self.announced.max(before_start.min(current));
+        begin(context, before_start.min(current).max(Index(1)), id, reply);
+        reply.bytes.number(CREATED, true);
+        Ok(())
+    }
+
+    fn unused_id(&mut self) -> i64 {
+        let id = (self.next_id..).find(|id| !self.numbers.contains_key(id)).expect("there are more ids than watches");
+        self.next_id = id + 1;
+        id
+    }
+
+    fn cancel(&mut self, context: &mut Context<'_>, number: u32, revision: Index, reply: &mut Reply) {
+        let Some(Watch { id, .. }) = self.watches.remove(&number) else { return };
+        self.numbers.remove(&id);
+        self.measuring.take_if(|_| self.due.front() == Some(&number));
+        context.unsubscribe(number);
+        begin(context, revision, id, reply);
+        reply.bytes.number(CANCELED, true);
+    }
+
+    /// Does one step for a due watch, which may write a reply.
+    fn serve(&mut self, context: &mut Context<'_>, number: u32, reply: &mut Reply) -> Result<(), Halt> {
+        let Some(watch) = self.watches.get_mut(&number) else { return Ok(()) };
+        context.check_read(watch.filter.span.key_range())?;
+        if !watch.is_subscribed {
+            context.subscribe(number, &watch.filter.span.from, &watch.filter.span.to)?;
+            (watch.is_subscribed, watch.changed) = (true, watch.changed.max(context.revision()));
+        }
+        if !watch.is_behind() {
+            let revision = context.history()?.store_revision_at(watch.sent.revision);
+            if watch.is_quiet() && (watch.before_start..=watch.sent.revision).contains(&revision) {
+                begin(context, revision, watch.id, reply);
+                self.announced = self.announced.max(revision);
+            }
+            watch.quiet_checks = watch.quiet_checks.map(|checks| if checks >= QUIET_CHECKS { 0 } else { checks });
+            return Ok(());
+        }
+        let is_continued = watch.sent.skip > 0;
+        let (events, up_to) =
+            self.measuring.get_or_insert_with(|| (Events::after(watch.sent, watch.filter.clone()), watch.changed));
+        events.measure(context, *up_to)?;
+        let (events, _) = self.measuring.take().expect("inserted above");
+        watch.sent = events.end;
+        if events.bytes > 0 || is_continued {
+            // A client may resume after the header's revision, so the header must not name a revision that has further events.
+            let revision = if events.bytes > 0 { events.last.min(events.end.revision) } else { events.end.revision };
+            (self.announced, watch.quiet_checks) = (self.announced.max(revision), watch.quiet_checks.map(|_| 0));
+            begin(
+                context,
+                engine::sabotage!(WatchHeaderRunsAhead, revision, context.pinned.applied()),
+                watch.id,
+                reply,
+            );
+            reply.bytes.number(FRAGMENT, events.end.skip > 0);
+            reply.append(context, List::Events(Box::new(events)))?;
+        }
+        Ok(())
+    }
+
+    /// Answers a request for progress, once all watches have sent all events up to a revision that is not before any start or any earlier header.
+    fn progress(&mut self, context: &mut Context<'_>, reply: &mut Reply) -> Result<(), Halt> {
+        if !self.wants_progress {
+            return Err(Halt::Wait);
+        }
+        let position = |number| {
+            context.service.watch_position(context.connection, tag(context.stream, number)).unwrap_or_default()
+        };
+        let known = self.numbers().map(position).min().unwrap_or(context.pinned.applied());
+        let revision = context.history()?.store_revision_at(known);
+        if revision > known
+            || revision < self.announced
+            || self.watches.values().any(|watch| watch.before_start > revision)
+        {
+            return Err(Halt::Wait);
+        }
+        (self.wants_progress, self.announced) = (false, revision);
+        begin(context, revision, NO_WATCH, reply);
+        Ok(())
+    }
+}
+
+impl Watch {
+    fn is_behind(&self) -> bool {
+        self.sent.revision < self.changed
+    }
+
+    fn is_quiet(&self) -> bool {
+        self.quiet_checks >= Some(QUIET_CHECKS)
+    }
+
+    fn has_work(&self) -> bool {
+        self.is_behind() || self.is_quiet() || !self.is_subscribed
+    }
+}
+
+fn begin(context: &Context<'_>, revision: Index, id: i64, reply: &mut Reply) {
+    reply.bytes.message(1, &context.header_at(revision));
+    reply.bytes.number(ID, id.cast_unsigned());
+}

@@ -1,0 +1,96 @@
+//! The state of a call between two runs of its handler.
+
+use engine::service::Response;
+use protocol::Index;
+
+use super::context::{Context, Halt, Operation};
+use super::election::Waiter;
+use super::keep_alive::Renewals;
+use super::listing::Listing;
+use super::messages::Header;
+use super::outcome::Node;
+use super::reply::Reply;
+use super::watch::Watches;
+use crate::http::StreamId;
+
+/// Answers one request. The handler writes to the reply only once it can no longer halt, except by failing.
+pub(super) type Handler = fn(&mut Context<'_>, &[u8], &mut Work, &mut Reply) -> Result<(), Halt>;
+
+#[derive(Default)]
+pub(super) struct Work {
+    pub(super) operation: Operation,
+    pub(super) task: Task,
+    /// The call has had a read permit.
+    is_confirmed: bool,
+}
+
+#[derive(Default)]
+pub(super) enum Task {
+    #[default]
+    New,
+    /// A read waits for the removal of its expired key, or has done so.
+    Expiring,
+    Listing(Box<Listing>, Header),
+    Replying(Box<Node>),
+    /// The name or the id of the lease that is being granted or revoked.
+    Lease(u64),
+    /// The encoded keys of a lease so far, and the key at which they continue.
+    LeaseKeys(Vec<u8>, Box<[u8]>),
+    Hashing {
+        revision: Index,
+        from: Vec<u8>,
+        hash: u32,
+    },
+    Login(Box<super::auth::Login>),
+    Waiting(Box<Waiter>),
+    Watching(Box<Watches>),
+    Renewing(Box<Renewals>),
+}
+
+impl Work {
+    /// Waits until the local state is known to be up to date, once per call.
+    #[inline]
+    pub(super) fn confirm(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
+        if !self.is_confirmed {
+            context.confirm(&mut self.operation)?;
+            self.is_confirmed = true;
+        }
+        Ok(())
+    }
+
+    /// Takes a response of the service for the operation, watch or renewal with this number. Returns whether the call must run again.
+    #[inline]
+    pub(super) fn respond(&mut self, number: u32, response: Response<'_>) -> bool {
+        match &mut self.task {
+            _ if number == 0 => self.operation = Operation::of(response),
+            Task::Watching(watches) => return watches.respond(number, &response),
+            Task::Renewing(renewals) => renewals.respond(number, response),
+            Task::Waiting(waiter) => return waiter.respond(&response),
+            _ => return false,
+        }
+        true
+    }
+
+    /// Ends the call's watches, and prepares for another call.
+    #[inline]
+    pub(super) fn end(&mut self, stream: StreamId, context: &mut Context<'_>) {
+        context.stream = stream;
+        match &self.task {
+            Task::Watching(watches) => watches.numbers().for_each(|number| context.unsubscribe(number)),
+            Task::Waiting(_) => context.unsubscribe(Waiter::WATCH),
+            _ => {}
+        }
+        *self = Work::default();
+    }
+
+    /// The memory that the work holds, apart from watches, which the service limits.
+    #[inline]
+    pub(super) fn held(&self) -> usize {
+        match &self.task {
+            Task::Listing(listing, _) => listing.held(),
+            Task::Replying(node) => node.held(),
+            Task::LeaseKeys(keys, _) => keys.len(),
+            _ => 0,
+        }
+    }
+}

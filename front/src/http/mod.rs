@@ -1,0 +1,179 @@
+//! The server side of HTTP/2 and HTTP/1.1, without sockets or clocks (C-90).
+//!
+//! A [`Transport`] turns input into [`Event`]s of numbered streams, and writes their responses. HTTP/1.1 has one stream at a time.
+
+mod hpack;
+mod http1;
+mod http2;
+mod huffman;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use http2::ErrorCode;
+
+/// The longest request head or header block.
+const HEAD_BYTES_MAX: usize = 64 * 1024;
+
+pub(crate) type StreamId = u32;
+
+pub(crate) enum Transport {
+    /// The first bytes have not shown the version yet.
+    Unknown,
+    Http1(http1::Connection),
+    Http2(Box<http2::Connection>),
+}
+
+/// The receiver of a connection's requests.
+pub(crate) trait Requests {
+    /// Takes a header of the next request. Names are in lower case. HTTP/1.1's request line and `Host` are passed as HTTP/2's pseudo-headers.
+    fn header(&mut self, name: &[u8], value: &[u8]);
+
+    fn event(&mut self, stream: StreamId, event: Event<'_>);
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Event<'a> {
+    /// The headers since the last `Opened` or `Reset` are those of this new stream.
+    Opened,
+    Data(&'a [u8]),
+    /// The request is complete.
+    Ended,
+    /// The stream is gone, and nothing more may be sent on it.
+    Reset,
+    /// The stream may be able to send again. Stream 0 stands for all streams.
+    Unblocked,
+}
+
+/// The reason why [`Transport::take`] has consumed nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stop {
+    /// The input must have this many bytes.
+    Needs(usize),
+    /// The next request must wait for the end of the current response.
+    Waits,
+    /// The connection is to be closed. The output may have an explanation.
+    Close,
+    /// The input is not HTTP.
+    OtherProtocol,
+}
+
+/// The start of a response.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Head {
+    pub(crate) status: u16,
+    pub(crate) content_type: &'static str,
+    /// The length of the body, unless it is a stream.
+    pub(crate) length: Option<usize>,
+}
+
+impl Transport {
+    /// Consumes one frame, head or piece of a body from the start of `input`. Returns its length.
+    #[inline]
+    pub(crate) fn take(
+        &mut self,
+        input: &[u8],
+        requests: &mut impl Requests,
+        out: &mut Vec<u8>,
+    ) -> Result<usize, Stop> {
+        match self {
+            Transport::Http2(connection) => connection.take(input, requests, out),
+            Transport::Http1(connection) => connection.take(input, requests, out),
+            Transport::Unknown if input.starts_with(http2::PREFACE) => {
+                *self = Transport::Http2(Box::new(http2::Connection::new(out)));
+                Ok(http2::PREFACE.len())
+            }
+            Transport::Unknown if http2::PREFACE.starts_with(input) => Err(Stop::Needs(input.len() + 1)),
+            Transport::Unknown if input[0].is_ascii_uppercase() => {
+                *self = Transport::Http1(http1::Connection::default());
+                Ok(0)
+            }
+            Transport::Unknown => Err(Stop::OtherProtocol),
+        }
+    }
+
+    pub(crate) fn is_http2(&self) -> bool {
+        matches!(self, Transport::Http2(_))
+    }
+
+    /// Whether the client has yet to complete its handshake.
+    pub(crate) fn is_greeting(&self) -> bool {
+        match self {
+            Transport::Unknown => true,
+            Transport::Http1(_) => false,
+            Transport::Http2(connection) => connection.is_greeting(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn send_head(&mut self, stream: StreamId, head: Head, out: &mut Vec<u8>) {
+        match self {
+            Transport::Http2(connection) => connection.send_head(stream, head, out),
+            Transport::Http1(connection) => connection.send_head(head, out),
+            Transport::Unknown => {}
+        }
+    }
+
+    /// The number of bytes that flow control allows the stream to send.
+    #[inline]
+    pub(crate) fn window(&self, stream: StreamId) -> usize {
+        match self {
+            Transport::Http2(connection) => connection.window(stream),
+            _ => usize::MAX,
+        }
+    }
+
+    /// Sends a part of the body, which must fit the [`Transport::window`]. In a streamed HTTP/1.1 response it is one chunk.
+    #[inline]
+    pub(crate) fn send_data(&mut self, stream: StreamId, data: &[u8], out: &mut Vec<u8>) {
+        match self {
+            Transport::Http2(connection) => connection.send_data(stream, data, out),
+            Transport::Http1(connection) => connection.send_data(data, out),
+            Transport::Unknown => {}
+        }
+    }
+
+    /// Ends a response. Only HTTP/2 has trailers, which are sent together with `head` if the response has had none.
+    #[inline]
+    pub(crate) fn finish(
+        &mut self,
+        stream: StreamId,
+        head: Option<Head>,
+        trailers: &[(&str, &[u8])],
+        out: &mut Vec<u8>,
+    ) {
+        match self {
+            Transport::Http2(connection) => connection.finish(stream, head, trailers, out),
+            Transport::Http1(connection) => connection.finish(out),
+            Transport::Unknown => {}
+        }
+    }
+
+    /// Breaks off a response. With HTTP/1.1 this closes the connection.
+    pub(crate) fn reset(&mut self, stream: StreamId, code: ErrorCode, out: &mut Vec<u8>) {
+        match self {
+            Transport::Http2(connection) => connection.reset(stream, code, out),
+            Transport::Http1(connection) => connection.abort(),
+            Transport::Unknown => {}
+        }
+    }
+
+    /// Lets the client send this many more bytes on a stream.
+    pub(crate) fn release(&mut self, stream: StreamId, bytes: usize, out: &mut Vec<u8>) {
+        if let Transport::Http2(connection) = self {
+            connection.release(stream, bytes, out);
+        }
+    }
+
+    /// Tells the client that no further stream will be served.
+    pub(crate) fn go_away(&mut self, out: &mut Vec<u8>) {
+        if let Transport::Http2(connection) = self {
+            connection.go_away(ErrorCode::None, "the server is stopping", out);
+        }
+    }
+}
+
+/// Parses a decimal number without a sign.
+pub(crate) fn decimal(digits: &[u8]) -> Option<u64> {
+    let add = |sum: u64, digit: &u8| sum.checked_mul(10)?.checked_add(char::from(*digit).to_digit(10)?.into());
+    digits.iter().try_fold(0, add).filter(|_| !digits.is_empty())
+}

@@ -1,0 +1,197 @@
+//! Minimal clients for the gateway and for gRPC. The latter leaves flow control to its test.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpStream;
+
+use serde_json::{json, Value};
+
+use super::{b64, revision, LONG};
+use crate::harness::Cluster;
+
+pub(super) struct Gateway {
+    stream: BufReader<TcpStream>,
+    /// Further header lines for every call.
+    pub(super) headers: String,
+}
+
+impl Gateway {
+    pub(super) fn connect(cluster: &Cluster, node: usize) -> Gateway {
+        Gateway::try_connect(cluster, node).expect("the port is open")
+    }
+
+    pub(super) fn try_connect(cluster: &Cluster, node: usize) -> Option<Gateway> {
+        let stream = TcpStream::connect(cluster.ports.etcd(node)).ok()?;
+        stream.set_read_timeout(Some(LONG)).and_then(|()| stream.set_nodelay(true)).expect("a socket");
+        Some(Gateway { stream: BufReader::new(stream), headers: String::new() })
+    }
+
+    /// Sends a request, and returns the status and the body of its response.
+    pub(super) fn raw(&mut self, line: &str, headers: &str, body: &str) -> (u16, String) {
+        self.send_raw(line, headers, body);
+        self.receive_raw()
+    }
+
+    pub(super) fn send(&mut self, path: &str, request: &Value) {
+        self.send_raw(&format!("POST /v3/{path}"), &self.headers.clone(), &request.to_string());
+    }
+
+    /// Returns the next reply, or the message of an error.
+    pub(super) fn receive(&mut self) -> Result<Value, String> {
+        let (status, body) = self.receive_raw();
+        let reply: Value = serde_json::from_str(&body).expect("JSON");
+        (status == 200).then(|| reply.clone()).ok_or_else(|| reply["message"].as_str().expect("a message").to_owned())
+    }
+
+    pub(super) fn try_call(&mut self, path: &str, request: Value) -> Result<Value, String> {
+        self.send(path, &request);
+        self.receive()
+    }
+
+    #[track_caller]
+    pub(super) fn call(&mut self, path: &str, request: Value) -> Value {
+        self.try_call(path, request).expect("the call succeeds")
+    }
+
+    /// Returns the revision of the write.
+    #[track_caller]
+    pub(super) fn put(&mut self, key: &str, value: &str) -> i64 {
+        revision(&self.call("kv/put", json!({ "key": b64(key), "value": b64(value) })))
+    }
+
+    /// Opens a stream and sends these requests on it.
+    pub(super) fn stream(mut self, path: &str, requests: &[Value]) -> Gateway {
+        let head = format!("POST /v3/{path} HTTP/1.1\r\nTransfer-Encoding: chunked\r\n{}\r\n", self.headers);
+        self.stream.get_mut().write_all(head.as_bytes()).expect("sent");
+        requests.iter().for_each(|request| self.send_chunk(&request.to_string()));
+        if path == "election/observe" {
+            self.send_chunk("");
+        }
+        while !self.line().is_empty() {}
+        self
+    }
+
+    /// Sends a part of a stream's request. An empty part ends the request.
+    pub(super) fn send_chunk(&mut self, text: &str) {
+        self.stream.get_mut().write_all(format!("{:x}\r\n{text}\r\n", text.len()).as_bytes()).expect("sent");
+    }
+
+    /// Returns the next chunk of a stream, which must be one whole message.
+    pub(super) fn chunk(&mut self) -> Value {
+        let length = usize::from_str_radix(&self.line(), 16).expect("the size of a chunk");
+        serde_json::from_str(&self.exactly(length + 2)).expect("JSON")
+    }
+
+    pub(super) fn result(&mut self) -> Value {
+        let chunk = self.chunk();
+        chunk.get("result").unwrap_or_else(|| panic!("{chunk}")).clone()
+    }
+
+    fn send_raw(&mut self, line: &str, headers: &str, body: &str) {
+        let request = format!("{line} HTTP/1.1\r\nContent-Length: {}\r\n{headers}\r\n{body}", body.len());
+        self.stream.get_mut().write_all(request.as_bytes()).expect("sent");
+    }
+
+    fn receive_raw(&mut self) -> (u16, String) {
+        let status = self.line().split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status line");
+        let headers: Vec<String> = std::iter::repeat_with(|| self.line()).take_while(|line| !line.is_empty()).collect();
+        let length = headers.iter().find_map(|line| line.strip_prefix("Content-Length: ")?.parse().ok());
+        (status, self.exactly(length.expect("a length")))
+    }
+
+    fn line(&mut self) -> String {
+        let mut line = String::new();
+        assert!(self.stream.read_line(&mut line).expect("a line") > 0, "the server has closed the connection");
+        line.trim_end().to_owned()
+    }
+
+    fn exactly(&mut self, length: usize) -> String {
+        let mut bytes = vec![0; length];
+        self.stream.read_exact(&mut bytes).expect("a body");
+        String::from_utf8(bytes).expect("text")
+    }
+}
+
+pub(super) const DATA: u8 = 0;
+pub(super) const HEADERS: u8 = 1;
+pub(super) const RST_STREAM: u8 = 3;
+pub(super) const GOAWAY: u8 = 7;
+
+pub(super) struct Grpc(BufReader<TcpStream>);
+
+#[derive(Debug)]
+pub(super) struct Frame {
+    pub(super) kind: u8,
+    pub(super) is_last: bool,
+    pub(super) stream: u32,
+    pub(super) payload: Vec<u8>,
+}
+
+impl Grpc {
+    /// Connects with the default window of 64 KiB for each stream, and a very large one for the connection.
+    pub(super) fn connect(cluster: &Cluster, node: usize) -> Grpc {
+        let mut grpc = Grpc(Gateway::connect(cluster, node).stream);
+        grpc.0.get_mut().write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").expect("sent");
+        grpc.send(4, 0, 0, &[]);
+        grpc.grant(0, 1 << 30);
+        grpc
+    }
+
+    pub(super) fn send(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
+        let frame =
+            [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat();
+        self.0.get_mut().write_all(&frame).expect("sent");
+    }
+
+    pub(super) fn grant(&mut self, stream: u32, bytes: u32) {
+        self.send(8, 0, stream, &bytes.to_be_bytes());
+    }
+
+    /// Sends a request whose fields hold these bytes.
+    pub(super) fn call(&mut self, stream: u32, path: &str, fields: &[(u8, &[u8])]) {
+        let block = [&[0x83, 0x86, 0x04, path.len() as u8], path.as_bytes(), b"\x0f\x10\x10application/grpc"].concat();
+        self.send(HEADERS, 4, stream, &block);
+        let message: Vec<u8> = fields
+            .iter()
+            .flat_map(|(number, bytes)| [&[number << 3 | 2, bytes.len() as u8], *bytes].concat())
+            .collect();
+        self.send(DATA, 1, stream, &[&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat());
+    }
+
+    /// Returns the next frame that belongs to a call, or that ends the connection.
+    pub(super) fn frame(&mut self) -> Frame {
+        loop {
+            let mut head = [0; 9];
+            self.0.read_exact(&mut head).expect("a frame");
+            let [l0, l1, l2, kind, flags, stream @ ..] = head;
+            let mut payload = vec![0; u32::from_be_bytes([0, l0, l1, l2]) as usize];
+            self.0.read_exact(&mut payload).expect("a payload");
+            if [DATA, HEADERS, RST_STREAM, GOAWAY].contains(&kind) {
+                return Frame {
+                    kind,
+                    is_last: flags & 1 == 1 || kind == RST_STREAM,
+                    stream: u32::from_be_bytes(stream),
+                    payload,
+                };
+            }
+        }
+    }
+
+    /// Reads until `stream` ends. Adds the data of all streams to `received`, by stream, and returns the last frame.
+    pub(super) fn finish(&mut self, stream: u32, received: &mut [Vec<u8>]) -> Frame {
+        loop {
+            let frame = self.frame();
+            if frame.kind == DATA {
+                received[frame.stream as usize].extend_from_slice(&frame.payload);
+            }
+            if frame.is_last && frame.stream == stream {
+                return frame;
+            }
+        }
+    }
+}
+
+impl Frame {
+    pub(super) fn is_ok(&self) -> bool {
+        self.kind == HEADERS && self.payload.ends_with(b"grpc-status\x010")
+    }
+}

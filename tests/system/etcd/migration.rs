@@ -1,0 +1,85 @@
+//! Restoring a snapshot of etcd. `tests/etcd_clients/make-snapshot` has made the file with etcd 3.4.23.
+
+use std::path::Path;
+use std::process::{Command, Output};
+
+use serde_json::{json, Value};
+
+use super::{b64, int, start_all, Gateway};
+use crate::harness::{raftkv, Cluster, Setup};
+
+const SNAPSHOT: &[u8] = include_bytes!("etcd-3.4.db");
+/// The reply of etcd to a Range over all keys, just before the snapshot.
+const KEYS: &str = include_str!("etcd-3.4.json");
+
+fn restore(cluster: &Cluster, node: usize, file: &Path) -> Output {
+    let mut command = Command::new(raftkv());
+    command.args(["snapshot", "restore", "--id", &node.to_string(), "--peers", &cluster.peers(), "--data"]);
+    command.arg(cluster.data(node)).arg(file).output().expect("it runs")
+}
+
+#[test]
+fn a_snapshot_of_etcd_keeps_its_revisions_and_leases() {
+    let mut cluster = Cluster::prepare("etcd-migration", 3, Setup::default());
+    let file = cluster.dir.join("etcd.db");
+    std::fs::write(&file, SNAPSHOT).expect("a file");
+    for node in 0..3 {
+        let restored = restore(&cluster, node, &file);
+        let said = String::from_utf8_lossy(&restored.stdout);
+        for line in [
+            "raftkv user grant root admin ''",
+            "raftkv user grant app read,write 'app/'",
+            "# app had read on \"single\"",
+        ] {
+            assert!(said.contains(line), "{restored:?}");
+        }
+    }
+    start_all(&mut cluster);
+    let (mut etcd, before) = (Gateway::connect(&cluster, 1), serde_json::from_str::<Value>(KEYS).expect("JSON"));
+    assert_eq!(etcd.call("kv/range", json!({ "key": "AA==", "range_end": "AA==" }))["kvs"], before["kvs"]);
+    let last = int(&before["header"]["revision"]);
+    assert!(etcd.put("new", "") > last);
+    let past = etcd.try_call("kv/range", json!({ "key": b64("leased"), "revision": last }));
+    assert_eq!(past, Err("etcdserver: mvcc: required revision has been compacted".to_owned()));
+    let lease = etcd.call("lease/timetolive", json!({ "ID": 4_660, "keys": true }));
+    assert_eq!(
+        (int(&lease["grantedTTL"]), int(&lease["TTL"]) > 3_000, &lease["keys"]),
+        (3_600, true, &json!([b64("leased")]))
+    );
+}
+
+#[test]
+fn a_damaged_snapshot_of_etcd_is_refused() {
+    let cluster = Cluster::prepare("etcd-damaged", 1, Setup::default());
+    let (file, mut flipped) = (cluster.dir.join("etcd.db"), SNAPSHOT.to_vec());
+    flipped[SNAPSHOT.len() / 2] ^= 1;
+    for (bytes, why) in [(&flipped[..], "SHA-256"), (&SNAPSHOT[..3 * 4096], "ends early")] {
+        std::fs::write(&file, bytes).expect("a file");
+        let refused = restore(&cluster, 0, &file);
+        assert!(
+            refused.status.code() == Some(9) && String::from_utf8_lossy(&refused.stderr).contains(why),
+            "{refused:?}"
+        );
+        assert!(!cluster.data(0).exists());
+    }
+}
+
+/// A copy of a member's file has no hash, so any damage reaches the parser.
+#[test]
+fn no_damage_to_a_file_of_etcd_causes_a_panic() {
+    let (mut random, mut bytes) =
+        (engine::random::SplitMix64::new(support::seed()), SNAPSHOT[..SNAPSHOT.len() - 32].to_vec());
+    let mut refused = 0;
+    for _ in 0..support::amount(500, 100_000) {
+        // Most of a file's structure is at the starts of its pages.
+        let at = (random.below(bytes.len() as u64 / 4096) * 4096 + random.below(96)) as usize;
+        let before = std::mem::replace(&mut bytes[at], random.draw() as u8);
+        let mut read_at = |offset: u64, buffer: &mut [u8]| {
+            buffer.copy_from_slice(&bytes[offset as usize..][..buffer.len()]);
+            Ok(())
+        };
+        refused += u32::from(front::etcd::snapshot::read(&mut read_at, bytes.len() as u64).is_err());
+        bytes[at] = before;
+    }
+    assert!(refused > 0);
+}

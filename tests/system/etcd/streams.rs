@@ -1,0 +1,174 @@
+//! Watches, and replies that are larger than a client's window.
+
+use serde_json::{json, Value};
+
+use super::clients::{Grpc, DATA, GOAWAY, RST_STREAM};
+use super::{b64, int, pairs, revision, start, text, Gateway, LONG};
+use crate::harness::Setup;
+
+fn create(fields: Value) -> Value {
+    json!({ "create_request": fields })
+}
+
+/// Checks that a client which resumes after each reply's header misses no event.
+fn headers_do_not_run_ahead(setup: Setup) {
+    let cluster = start("etcd-watch-header", 1, setup);
+    let mut etcd = Gateway::connect(&cluster, 0);
+    let written: Vec<i64> = (0..8).map(|_| etcd.put("k", &"v".repeat(40_000))).collect();
+    let mut watch = Gateway::connect(&cluster, 0)
+        .stream("watch", &[create(json!({ "key": b64("k"), "start_revision": written[0] }))]);
+    assert_eq!(revision(&watch.result()), written[0] - 1);
+    let mut seen = Vec::new();
+    while seen != written {
+        let reply = watch.result();
+        seen.extend(reply["events"].as_array().expect("events").iter().map(|event| int(&event["kv"]["mod_revision"])));
+        assert_eq!(Some(&revision(&reply)), seen.last());
+    }
+}
+
+#[test]
+fn a_watch_header_never_runs_ahead_of_its_events_c91() {
+    headers_do_not_run_ahead(Setup::default());
+}
+
+#[cfg(debug_assertions)]
+#[test]
+#[should_panic = "left == right"]
+fn sabotage_of_the_watch_header_is_noticed() {
+    let env = vec![("RAFTKV_SABOTAGE".to_owned(), "watch-header-runs-ahead".to_owned())];
+    headers_do_not_run_ahead(Setup { env, ..Setup::default() });
+}
+
+#[test]
+fn one_stream_has_watches_with_filters_progress_and_compaction_c91() {
+    let cluster = start("etcd-watch", 1, Setup::default());
+    let mut etcd = Gateway::connect(&cluster, 0);
+    let [compacted, kept] = ["1", "2"].map(|value| etcd.put("a", value));
+    etcd.call("kv/compaction", json!({ "revision": kept }));
+    let mut watch = Gateway::connect(&cluster, 0)
+        .stream("watch", &[create(json!({ "key": b64("a"), "start_revision": compacted }))]);
+    assert_eq!(watch.result()["created"], true);
+    let canceled = watch.result();
+    assert_eq!(
+        (canceled["canceled"] == true, int(&canceled["compact_revision"]), revision(&canceled)),
+        (true, kept, 0)
+    );
+
+    let removals =
+        create(json!({ "key": b64("a"), "range_end": b64("c"), "filters": ["NOPUT"], "prev_kv": true, "watch_id": 7 }));
+    for expected in [7, -1] {
+        watch.send_chunk(&removals.to_string());
+        assert_eq!(int(&watch.result()["watch_id"]), expected, "an id can be used once");
+    }
+    etcd.put("b", "3");
+    let removed = revision(&etcd.call("kv/deleterange", json!({ "key": b64("a"), "range_end": b64("z") })));
+    let events = watch.result()["events"].clone();
+    assert_eq!(events[0]["kv"], json!({ "key": b64("a"), "mod_revision": removed.to_string() }));
+    assert_eq!(
+        (pairs(&json!([events[0]["prev_kv"], events[1]["prev_kv"]])), &events[1]["type"]),
+        ("a=2 b=3".to_owned(), &json!("DELETE"))
+    );
+
+    let elsewhere = etcd.put("z", "");
+    let progress = support::wait_for(LONG, "progress reaches the last write", || {
+        watch.send_chunk(r#"{"progress_request":{}}"#);
+        Some(watch.result()).filter(|progress| revision(progress) == elsewhere)
+    });
+    assert_eq!(int(&progress["watch_id"]), -1);
+    watch.send_chunk(r#"{"cancel_request":{"watch_id":7}}"#);
+    assert_eq!(watch.result()["canceled"], true);
+}
+
+#[test]
+fn a_large_revision_is_split_only_on_request_c91() {
+    let cluster = start("etcd-fragment", 1, Setup::default());
+    let mut etcd = Gateway::connect(&cluster, 0);
+    for key in ["a", "b", "c"] {
+        etcd.put(key, &"v".repeat(800_000));
+    }
+    let removed = revision(&etcd.call("kv/deleterange", json!({ "key": b64("a"), "range_end": b64("z") })));
+    for (fragment, expected) in [(false, vec![("abc", false)]), (true, vec![("ab", true), ("c", false)])] {
+        let request = create(
+            json!({ "key": b64("a"), "range_end": b64("z"), "start_revision": removed, "prev_kv": true, "fragment": fragment }),
+        );
+        let mut watch = Gateway::connect(&cluster, 0).stream("watch", &[request]);
+        watch.result();
+        for (keys, is_fragment) in expected {
+            let reply = watch.result();
+            let seen: String =
+                reply["events"].as_array().expect("events").iter().map(|event| text(&event["kv"]["key"])).collect();
+            assert_eq!(
+                (&*seen, reply["fragment"] == true, revision(&reply) < removed),
+                (keys, is_fragment, is_fragment)
+            );
+        }
+    }
+}
+
+#[test]
+fn no_reply_comes_between_the_fragments_of_a_revision_c91() {
+    let cluster = start("etcd-fragments", 1, Setup::default());
+    let mut etcd = Gateway::connect(&cluster, 0);
+    for key in ["a", "b", "c"] {
+        etcd.put(key, &"v".repeat(800_000));
+    }
+    let request = create(json!({ "key": b64("a"), "range_end": b64("z"), "prev_kv": true, "fragment": true }));
+    let mut watches = Gateway::connect(&cluster, 0).stream("watch", &[request.clone(), request]);
+    (0..2).for_each(|_| _ = watches.result());
+    etcd.call("kv/deleterange", json!({ "key": b64("a"), "range_end": b64("z") }));
+    let ids = [(); 4].map(|()| int(&watches.result()["watch_id"]));
+    assert!(ids == [0, 0, 1, 1] || ids == [1, 1, 0, 0], "{ids:?}");
+}
+
+#[test]
+fn a_get_returns_a_value_that_is_larger_than_a_piece_c91() {
+    let cluster = start("etcd-large-gets", 1, Setup::default());
+    let value = "v".repeat(1_400_000);
+    Gateway::connect(&cluster, 0).put("k", &value);
+    let (mut grpc, mut received) = (Grpc::connect(&cluster, 0), vec![Vec::new(); 2]);
+    grpc.call(1, "/etcdserverpb.KV/Range", &[(1, b"k")]);
+    grpc.grant(1, 1 << 24);
+    assert!(grpc.finish(1, &mut received).is_ok());
+    assert!(received[1].ends_with(value.as_bytes()));
+}
+
+#[test]
+fn a_stream_that_is_not_read_holds_up_no_other_c91() {
+    let cluster = start("etcd-window", 1, Setup::default());
+    let mut etcd = Gateway::connect(&cluster, 0);
+    (0..20).for_each(|key| _ = etcd.put(&format!("k{key}"), &"1".repeat(100_000)));
+    let (mut grpc, mut received) = (Grpc::connect(&cluster, 0), vec![Vec::new(); 8]);
+    for stream in [1, 3] {
+        grpc.call(stream, "/etcdserverpb.KV/Range", &[(1, b"k"), (2, b"l")]);
+    }
+    while received[1].len() + received[3].len() < 2 * 65_535 {
+        let frame = grpc.frame();
+        received[frame.stream as usize].extend(frame.payload.iter().filter(|_| frame.kind == DATA));
+    }
+    grpc.call(5, "/etcdserverpb.KV/DeleteRange", &[(1, b"k"), (2, b"l")]);
+    assert!(grpc.finish(5, &mut received).is_ok());
+
+    // The first listing still shows its own revision. The second loses that revision to a compaction.
+    grpc.grant(1, 1 << 24);
+    assert!(grpc.finish(1, &mut received).is_ok());
+    let length = u32::from_be_bytes(received[1][1..5].try_into().expect("a prefix")) as usize;
+    assert!(length == received[1].len() - 5 && length > 2_000_000, "{length}");
+    let last = etcd.put("x", "");
+    etcd.call("kv/compaction", json!({ "revision": last }));
+    grpc.grant(3, 1 << 24);
+    assert_eq!(grpc.finish(3, &mut received).kind, RST_STREAM);
+    assert!(received[3].len() < 400_000, "the server had buffered {} bytes", received[3].len());
+}
+
+#[test]
+fn a_clean_stop_says_goodbye_and_ends_streams_as_unavailable_c90() {
+    let mut cluster = start("etcd-stop", 1, Setup::default());
+    let (mut grpc, mut received) = (Grpc::connect(&cluster, 0), vec![Vec::new(); 2]);
+    grpc.call(1, "/etcdserverpb.Watch/Watch", &[(1, b"\x0a\x01k")]);
+    while grpc.frame().kind != DATA {}
+    cluster.signal(0, libc::SIGTERM);
+    assert_eq!(grpc.frame().kind, GOAWAY);
+    let trailers = grpc.finish(1, &mut received).payload;
+    assert!(trailers.windows(14).any(|bytes| bytes == b"grpc-status\x0214"), "{}", trailers.escape_ascii());
+    assert_eq!(cluster.wait_exit(0, LONG), Some(0));
+}

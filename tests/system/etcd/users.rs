@@ -1,0 +1,74 @@
+//! Logins and permissions.
+
+use serde_json::json;
+
+use super::{b64, start, start_all, Gateway};
+use crate::harness::{Cluster, Setup};
+
+#[test]
+fn a_token_is_valid_at_every_node_until_the_password_changes_c92() {
+    let mut cluster = start("etcd-users", 3, Setup::default());
+    let (password, login) =
+        (cluster.dir.join("password"), json!({ "name": "app", "password": "a-long-enough-password" }));
+    std::fs::write(&password, "a-long-enough-password").expect("a file");
+    let mut etcd = Gateway::connect(&cluster, 0);
+    let refused = |text: &str| Err(format!("etcdserver: {text}"));
+    assert_eq!(etcd.try_call("auth/authenticate", login.clone()), refused("authentication is not enabled"));
+    let password = password.display().to_string();
+    let admin = |cluster: &Cluster, line: &str, has_login: bool| {
+        let line = line.replace("FILE", &password);
+        let login = ["--user", "root", "--password-file", &password].into_iter().filter(|_| has_login);
+        let output = cluster.cli(&line.split(' ').chain(login).chain(["--timeout=60s"]).collect::<Vec<_>>());
+        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+    };
+    for line in [
+        "user add root --new-password-file FILE",
+        "user grant root admin ",
+        "user add app --new-password-file FILE",
+        "user grant app read,write app/",
+    ] {
+        admin(&cluster, line, false);
+    }
+    admin(&cluster, "user revoke default read,write ", true);
+
+    let put = |key: &str| json!({ "key": b64(key) });
+    let mut etcd = Gateway::connect(&cluster, 0);
+    assert_eq!(etcd.try_call("kv/range", put("app/k")), refused("user name is empty"));
+    let wrong = json!({ "name": "app", "password": "wrong" });
+    assert_eq!(
+        Gateway::connect(&cluster, 1).try_call("auth/authenticate", wrong),
+        refused("authentication failed, invalid user ID or password")
+    );
+    let [token, again] =
+        [(); 2].map(|()| Gateway::connect(&cluster, 0).call("auth/authenticate", login.clone())["token"].clone());
+    assert_eq!(token, again);
+    for node in 0..3 {
+        admin(&cluster, &format!("snapshot take --node {node}"), true);
+    }
+    (0..3).for_each(|node| cluster.kill(node));
+    start_all(&mut cluster);
+
+    let connect = |cluster: &Cluster, node| {
+        let mut etcd = Gateway::connect(cluster, node);
+        etcd.headers = format!("Authorization: {}\r\n", token.as_str().expect("a token"));
+        etcd
+    };
+    (0..3).for_each(|node| _ = connect(&cluster, node).put("app/k", "v"));
+    let mut etcd = connect(&cluster, 2);
+    let unread = json!({ "success": [{ "request_put": put("app/k") }], "failure": [{ "request_txn": { "success": [{ "request_range": put("other") }] } }] });
+    for (path, request) in [
+        ("kv/put", put("other")),
+        ("kv/range", put("other")),
+        ("kv/txn", unread),
+        ("kv/compaction", json!({ "revision": 1 })),
+    ] {
+        assert_eq!(etcd.try_call(path, request), refused("permission denied"), "{path}");
+    }
+    let mut watch = connect(&cluster, 1).stream("watch", &[json!({ "create_request": put("other") })]);
+    assert_eq!(watch.result()["canceled"], true);
+
+    admin(&cluster, "user password app --new-password-file FILE", true);
+    cluster.client_flags = ["--user", "root", "--password-file", &password].map(str::to_owned).to_vec();
+    cluster.wait_caught_up();
+    assert_eq!(etcd.try_call("kv/range", put("app/k")), refused("invalid auth token"));
+}
