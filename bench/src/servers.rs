@@ -29,16 +29,25 @@ pub struct Servers {
     /// Client and peer address of each node.
     addresses: Vec<(String, String)>,
     flags: Vec<String>,
+    has_etcd: bool,
     children: Children,
 }
 
 impl Servers {
     /// Starts `nodes` servers on empty directories below `dir` and waits until they serve.
     pub fn start(dir: &Path, nodes: u32, flags: &[&str]) -> io::Result<Servers> {
-        let mut servers = Servers::prepare(dir, nodes, flags)?;
-        (0..nodes as usize).try_for_each(|node| servers.start_node(node))?;
-        servers.wait_until_served()?;
-        Ok(servers)
+        Servers::prepare(dir, nodes, flags)?.start_all()
+    }
+
+    /// Like [`Servers::start`], with an etcd port [`ETCD_PORT_ABOVE`] each client port.
+    pub(crate) fn start_with_etcd(dir: &Path, nodes: u32) -> io::Result<Servers> {
+        Servers { has_etcd: true, ..Servers::prepare(dir, nodes, &[])? }.start_all()
+    }
+
+    fn start_all(mut self) -> io::Result<Servers> {
+        (0..self.addresses.len()).try_for_each(|node| self.start_node(node))?;
+        self.wait_until_served()?;
+        Ok(self)
     }
 
     /// Prepares `dir` as a scratch directory and allocates addresses, without starting any node.
@@ -47,7 +56,7 @@ impl Servers {
         let free: Vec<String> = free_addresses(2 * nodes as usize)?.iter().map(SocketAddr::to_string).collect();
         let addresses = free.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect();
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        Ok(Servers { dir: dir.to_owned(), addresses, flags, children: Children::default() })
+        Ok(Servers { dir: dir.to_owned(), addresses, flags, has_etcd: false, children: Children::default() })
     }
 
     /// Starts a node that is not running, without waiting for it to serve. Nodes must first be started in index order.
@@ -119,6 +128,9 @@ impl Servers {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log);
+        if let (true, Ok(client)) = (self.has_etcd, self.addresses[node].0.parse::<SocketAddr>()) {
+            command.arg(format!("--listen-etcd={}:{}", client.ip(), client.port() + ETCD_PORT_ABOVE));
+        }
         tied_to_this_process(&mut command).spawn()
     }
 
@@ -143,6 +155,8 @@ fn is_retryable(error: &client::Error) -> bool {
 const FIRST_PORT: u16 = 12_000;
 /// The spacing of the allocated ports. The gap leaves space for a node's admin port, which is its client port + 2.
 const PORT_STRIDE: u16 = 4;
+/// The distance from a node's client port to its etcd port, which also lies in that gap.
+pub(crate) const ETCD_PORT_ABOVE: u16 = 3;
 const PORTS: u64 = 1_900;
 /// How many port reservations a process keeps before it releases the oldest. The limit exceeds the number of ports in use at any time.
 const RESERVED_MAX: usize = 96;

@@ -32,6 +32,9 @@ pub(crate) struct Args {
     /// Connections and requests in flight for etcd in pipelined loads, such as 100x10; etcd may perform best with other values
     #[arg(long, value_name = "CxD")]
     etcd: Option<Concurrency>,
+    /// Measure raftkv through its etcd port, with the same gRPC client as etcd
+    #[arg(long)]
+    grpc: bool,
     #[command(flatten)]
     shape: ShapeArgs,
     /// Directory for the servers' files; must be empty or created by a benchmark. Emptied first and removed afterwards
@@ -108,9 +111,9 @@ pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<V
 }
 
 fn compare(args: &Args, timeout: Duration) -> io::Result<Vec<Comparison>> {
-    let mut peers = vec![Peer::Raftkv];
+    let mut peers = vec![if args.grpc { Peer::RaftkvGrpc } else { Peer::Raftkv }];
     for peer in &args.against {
-        if !peers.contains(peer) {
+        if peers.iter().all(|known| known.name() != peer.name()) {
             peers.push(*peer);
         }
     }

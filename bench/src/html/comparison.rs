@@ -102,7 +102,7 @@ fn introduction(compared: &[Comparison]) -> String {
 
 fn about(side: &Side) -> String {
     match side.peer {
-        Peer::Raftkv | Peer::Etcd => {
+        Peer::Raftkv | Peer::RaftkvGrpc | Peer::Etcd => {
             format!("{}: a write is acknowledged once two nodes have synced it to disk.", side.version)
         }
         Peer::Redis => {

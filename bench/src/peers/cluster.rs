@@ -52,7 +52,7 @@ impl Cluster {
         match peer {
             Peer::Raftkv => Servers::prepare(&dir, NODES as u32, &[]).map(Cluster::Raftkv),
             Peer::Etcd => etcd::Nodes::prepare(&dir, NODES).map(Cluster::Etcd),
-            Peer::Baseline | Peer::Redis => {
+            Peer::RaftkvGrpc | Peer::Baseline | Peer::Redis => {
                 let text = format!("{} has no leader election", peer.name());
                 Err(io::Error::new(io::ErrorKind::Unsupported, text))
             }

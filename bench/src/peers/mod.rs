@@ -20,7 +20,7 @@ use crate::dialect::{self, Dialect};
 use crate::load::{fill, leader_first, measure_once, Load, Target};
 use crate::report::Run;
 use crate::scratch;
-use crate::servers::Servers;
+use crate::servers::{Servers, ETCD_PORT_ABOVE};
 use crate::workload::Kind;
 use cluster::Position;
 
@@ -29,6 +29,9 @@ use cluster::Position;
 pub(crate) enum Peer {
     /// raftkv, three nodes
     Raftkv,
+    /// raftkv, three nodes, through its etcd port
+    #[value(skip)]
+    RaftkvGrpc,
     /// Three processes that only send and sync bytes: the best case on this machine
     #[value(name = "baseline", alias = "skeleton")]
     Baseline,
@@ -60,7 +63,7 @@ impl Peer {
     /// Returns the name used on the command line and in text and HTML reports.
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Peer::Raftkv => "raftkv",
+            Peer::Raftkv | Peer::RaftkvGrpc => "raftkv",
             Peer::Baseline => "baseline",
             Peer::Etcd => "etcd",
             Peer::Redis => "redis",
@@ -92,7 +95,7 @@ impl Peer {
         match self {
             Peer::Raftkv => takes::<dialect::Raftkv>(load),
             Peer::Baseline => takes::<dialect::Baseline>(load),
-            Peer::Etcd => takes::<dialect::Etcd>(load),
+            Peer::Etcd | Peer::RaftkvGrpc => takes::<dialect::Etcd>(load),
             Peer::Redis => takes::<dialect::Redis>(load),
         }
     }
@@ -101,6 +104,7 @@ impl Peer {
     pub(crate) fn version(self) -> io::Result<String> {
         Ok(match self {
             Peer::Raftkv => format!("raftkv {}, three nodes", env!("CARGO_PKG_VERSION")),
+            Peer::RaftkvGrpc => format!("{}, etcd port", Peer::Raftkv.version()?),
             Peer::Baseline => "baseline, three processes that only move and sync bytes".to_owned(),
             Peer::Etcd => format!("{}, three nodes", etcd::version()?),
             Peer::Redis => format!("{}, one node, appendfsync always", redis::version()?),
@@ -131,6 +135,12 @@ impl Peer {
                 let servers = Servers::start(&dir, 3, &[])?;
                 (leader_first(&servers.endpoints(), TIMEOUT)?, Processes::Own(servers))
             }
+            Peer::RaftkvGrpc => {
+                let servers = Servers::start_with_etcd(&dir, 3)?;
+                let mut target = leader_first(&servers.endpoints(), TIMEOUT)?;
+                target.addresses.iter_mut().for_each(|address| address.set_port(address.port() + ETCD_PORT_ABOVE));
+                (target, Processes::Own(servers))
+            }
             Peer::Baseline => {
                 let baseline = Baseline::start(&dir, Sync::Direct)?;
                 (baseline.target.clone(), Processes::Baseline(baseline))
@@ -154,7 +164,7 @@ impl Running {
         match self.peer {
             Peer::Raftkv => fill::<dialect::Raftkv>(load, &self.target, timeout),
             Peer::Baseline => Ok(()),
-            Peer::Etcd => fill::<dialect::Etcd>(load, &self.target, timeout),
+            Peer::Etcd | Peer::RaftkvGrpc => fill::<dialect::Etcd>(load, &self.target, timeout),
             Peer::Redis => fill::<dialect::Redis>(load, &self.target, timeout),
         }
     }
@@ -170,7 +180,7 @@ impl Running {
                 Ok(Some(keys))
             }
             Peer::Baseline => Ok(None),
-            Peer::Etcd => etcd::stored_keys(address).map(Some),
+            Peer::Etcd | Peer::RaftkvGrpc => etcd::stored_keys(address).map(Some),
             Peer::Redis => redis::stored_keys(address).map(Some),
         }
     }
@@ -178,7 +188,7 @@ impl Running {
     /// Returns the address of the leader, or of the only server.
     pub(crate) fn leader(&self) -> SocketAddr {
         match self.peer {
-            Peer::Etcd => etcd::leader_first(&self.target).addresses[0],
+            Peer::Etcd | Peer::RaftkvGrpc => etcd::leader_first(&self.target).addresses[0],
             _ => self.target.addresses[0],
         }
     }
@@ -186,7 +196,7 @@ impl Running {
     /// Finds the highest applied index of any raftkv or etcd node, waits until every node has reached that index, and returns it.
     pub(crate) fn wait_for_catch_up(&self) -> io::Result<u64> {
         let applied = |address: &SocketAddr| match self.peer {
-            Peer::Etcd => Position::of(*address).ok().map(|position| position.applied),
+            Peer::Etcd | Peer::RaftkvGrpc => Position::of(*address).ok().map(|position| position.applied),
             _ => Position::of_raftkv(&address.to_string()).ok().map(|position| position.applied),
         };
         let (deadline, mut newest) = (Instant::now() + TIMEOUT, None);
@@ -210,7 +220,9 @@ impl Running {
             // The raftkv driver follows redirects to the leader.
             Peer::Raftkv => measure_once::<dialect::Raftkv>(load, &self.target, timeout),
             Peer::Baseline => measure_once::<dialect::Baseline>(load, &self.target, timeout),
-            Peer::Etcd => measure_once::<dialect::Etcd>(load, &etcd::leader_first(&self.target), timeout),
+            Peer::Etcd | Peer::RaftkvGrpc => {
+                measure_once::<dialect::Etcd>(load, &etcd::leader_first(&self.target), timeout)
+            }
             Peer::Redis => measure_once::<dialect::Redis>(load, &self.target, timeout),
         }
     }
