@@ -1,0 +1,146 @@
+#!/usr/bin/env python3
+"""Sends the same random requests to etcd and to raftkv, and compares the replies. Exits with 0 if there is no difference.
+
+    compare.py ETCD RAFTKV [--sequences N] [--seed N]
+
+Both are HOST:PORT of a gateway on loopback, and lose all their keys. etcd's revisions have no gaps, so raftkv's are mapped to them.
+Each sequence ends with a watch over all its changes.
+"""
+import argparse, base64, http.client, json, random, sys
+
+parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+parser.add_argument("etcd")
+parser.add_argument("raftkv")
+parser.add_argument("--sequences", type=int, default=200)
+parser.add_argument("--seed", type=int, default=1)
+arguments = parser.parse_args()
+if not all(address.startswith("127.") for address in (arguments.etcd, arguments.raftkv)):
+    parser.error("both must be on loopback")
+
+REQUESTS_PER_SEQUENCE = 20
+KEYS = [b"a", b"a\0", b"ab", b"b", b"c", b"d", b"\xff"]
+LEASES = [1, 2, 3]
+ALL = {"key": "AA==", "range_end": "AA=="}
+REVISIONS = {"revision", "create_revision", "mod_revision", "start_revision", "min_mod_revision", "max_mod_revision",
+             "min_create_revision", "max_create_revision"}
+connections = [http.client.HTTPConnection(address, timeout=30) for address in (arguments.etcd, arguments.raftkv)]
+to_raftkv, to_etcd = {0: 0}, {0: 0}
+revisions = []  # etcd's, since the start of the sequence
+
+
+def b64(data):
+    return base64.b64encode(data).decode()
+
+
+def mapped(value, table):
+    """Maps the revisions in a request or reply, and drops what differs between any two clusters."""
+    if isinstance(value, list):
+        return [mapped(element, table) for element in value]
+    if not isinstance(value, dict):
+        return value
+    # A nested transaction has an empty header in etcd.
+    if "response_txn" in value:
+        value["response_txn"].pop("header", None)
+    return {name: table.get(int(field), f"unknown {field}") if name in REVISIONS else mapped(field, table)
+            for name, field in value.items() if name not in ("cluster_id", "member_id", "raft_term", "error")}
+
+
+def call(path, request):
+    replies = []
+    for connection, own in zip(connections, (request, mapped(request, to_raftkv))):
+        connection.request("POST", f"/v3/{path}", json.dumps(own))
+        replies.append(json.load(connection.getresponse()))
+    if all("header" in reply for reply in replies):
+        theirs, ours = (int(reply["header"]["revision"]) for reply in replies)
+        if theirs not in to_raftkv and ours not in to_etcd:
+            to_raftkv[theirs], to_etcd[ours] = ours, theirs
+        if revisions[-1:] != [theirs]:
+            revisions.append(theirs)
+    return compared(path, request, *replies)
+
+
+def compared(path, request, theirs, ours):
+    theirs, ours = mapped(theirs, {revision: revision for revision in to_raftkv}), mapped(ours, to_etcd)
+    # With several faults in one request, either may be reported.
+    if theirs != ours and not (path == "kv/txn" and "code" in theirs and "code" in ours):
+        sys.exit(f"sequence {number}: {path} {json.dumps(request)}\n  etcd:   {json.dumps(theirs)}\n  raftkv: {json.dumps(ours)}")
+    return theirs
+
+
+def some(chance, **fields):
+    return fields if dice.random() < chance else {}
+
+
+def key_range():
+    return {"key": b64(dice.choice(KEYS)), **some(0.6, range_end=b64(dice.choice(KEYS + [b"\0"] * 4)))}
+
+
+def revision():
+    return dice.choice(revisions)
+
+
+def range_request():
+    request = {**key_range(), **some(0.3, limit=dice.randint(1, 3)), **some(0.2, revision=revision()), **some(0.2, keys_only=True),
+               **some(0.1, count_only=True), **some(0.3, sort_order=dice.randint(0, 2), sort_target=dice.randint(0, 4))}
+    for bound in ("min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision"):
+        request.update(some(0.08, **{bound: revision()}))
+    return request
+
+
+def put_request():
+    value = some(0.1, ignore_value=True) or {"value": b64(dice.choice([b"", b"1", b"2", b"3"]))}
+    return {"key": b64(dice.choice(KEYS)), **value, **(some(0.1, ignore_lease=True) or some(0.2, lease=dice.choice(LEASES))), **some(0.4, prev_kv=True)}
+
+
+def delete_request():
+    return {**key_range(), **some(0.5, prev_kv=True)}
+
+
+def comparison():
+    target, field, operand = dice.choice([
+        ("VERSION", "version", dice.randint(-1, 2)), ("CREATE", "create_revision", dice.choice([0, revision()])),
+        ("MOD", "mod_revision", dice.choice([0, revision()])), ("VALUE", "value", b64(dice.choice([b"", b"2"]))),
+        ("LEASE", "lease", dice.randint(0, 2))])
+    return {**key_range(), "result": dice.randint(0, 3), "target": target, field: operand}
+
+
+def transaction(depth=0):
+    kinds = [("request_range", range_request)] * 3 + [("request_put", put_request)] * 2 + [("request_delete_range", delete_request)]
+    request = {"compare": [comparison() for _ in range(dice.randint(0, 2))]}
+    for branch in ("success", "failure"):
+        request[branch] = [{name: make()} for name, make in dice.choices(kinds, k=dice.randint(0, 3))]
+        if depth < 2 and dice.random() < 0.25:
+            request[branch].insert(dice.randint(0, len(request[branch])), {"request_txn": transaction(depth + 1)})
+    return request
+
+
+def is_comparable(request):
+    """etcd 3.4 misses a put that a range without an end covers, when it looks for keys that are written twice."""
+    text = json.dumps(request)
+    return "request_put" not in text or not any('"range_end": "AA=="' in part.split("}")[0] for part in text.split("request_delete_range")[1:])
+
+
+def events(address, start, last):
+    connection = http.client.HTTPConnection(address, timeout=30)
+    connection.request("POST", "/v3/watch", json.dumps({"create_request": {**ALL, "start_revision": start, "prev_kv": True}}))
+    seen, stream = [], connection.getresponse()
+    while not seen or int(seen[-1]["kv"]["mod_revision"]) < last:
+        seen += json.loads(stream.readline())["result"].get("events", [])
+    connection.close()
+    return seen
+
+
+for number in range(arguments.seed, arguments.seed + arguments.sequences):
+    dice, revisions = random.Random(number), []
+    call("kv/deleterange", ALL)
+    for _ in range(REQUESTS_PER_SEQUENCE):
+        path, make = dice.choice([("kv/put", put_request)] * 6 + [("kv/txn", transaction)] * 6 + [("kv/range", range_request)] * 4 + [
+            ("kv/deleterange", delete_request), ("lease/grant", lambda: {"ID": dice.choice(LEASES), "TTL": 3600}),
+            ("lease/grant", lambda: {"ID": 1, "TTL": 3600}), ("lease/revoke", lambda: {"ID": dice.choice(LEASES)})])
+        request = make()
+        if is_comparable(request):
+            call(path, request)
+    if len(revisions) > 1:
+        start, last = revisions[1], revisions[-1]
+        compared("watch", start, events(arguments.etcd, start, last), events(arguments.raftkv, to_raftkv[start], to_raftkv[last]))
+print(f"{arguments.sequences} sequences of {REQUESTS_PER_SEQUENCE} requests: no difference")
