@@ -135,6 +135,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let tls = tls::load(typed, id, &members, &mut warnings)?;
     let redis = listen::redis(typed, &mut warnings)?;
     let listen_etcd = listen::etcd(typed, &mut warnings)?;
+    let progress = settings.etcd_progress_interval.unwrap_or(Millis(front::etcd::limits::PROGRESS_INTERVAL_MS));
     let shape = limits::memory::Shape {
         io_threads,
         members: members.len(),
@@ -164,6 +165,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         listen_admin: admin,
         redis,
         listen_etcd,
+        etcd_progress_interval: Span::millis(bounded(typed, "etcd-progress-interval", progress, progress.0)?.0),
         listen_probes: probes,
         is_insecure: typed.settings.insecure == Some(true),
         tls,

@@ -14,8 +14,13 @@ use crate::restore::Source;
 /// Prints a snapshot file's metadata or the reason why the file is unusable. Returns the exit code, which is 9 for a damaged file.
 /// A pipe is always read to the end.
 pub fn run(file: &Path, reads_all: bool, as_json: bool) -> u8 {
-    let source = Source::open(file).map_err(SnapshotError::Disk);
-    let of_etcd = if let Ok(Source::File(_)) = source { etcd::read(&Disk::real(), file) } else { Ok(None) };
+    let (source, of_etcd) = match Source::open(file).map_err(SnapshotError::Disk) {
+        Ok(Source::Stream(stream)) => match etcd::refuse_stream(stream) {
+            Ok(stream) => (Ok(Source::Stream(stream)), Ok(None)),
+            Err(error) => return refuse(error.code(), &error.to_string(), &error.hint(), as_json),
+        },
+        source => (source, etcd::read(&Disk::real(), file)),
+    };
     match of_etcd.map(|snapshot| snapshot.as_ref().map(EtcdSummary::of)) {
         Ok(None) => {}
         Ok(Some(summary)) if as_json => return print(&json!({ "ok": true, "etcd": summary.json() }).to_string()),

@@ -61,7 +61,7 @@ enum SnapshotVerb {
     /// Create a node's data directory for a new cluster from a snapshot
     #[command(before_help = RESTORE_EXAMPLES)]
     Restore {
-        /// Snapshot file from `snapshot save` or from a node's data directory; - = standard input
+        /// Snapshot file from `snapshot save`, from a node's data directory or from etcd; - = standard input
         file: PathBuf,
         #[command(flatten)]
         node: IdentityArgs,

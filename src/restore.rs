@@ -133,6 +133,8 @@ pub enum RestoreError {
     EtcdDamaged(String),
     /// The snapshot of etcd exceeds a limit.
     EtcdUnsupported(String),
+    /// A snapshot of etcd was given as a pipe.
+    EtcdStream,
     /// Any other I/O error.
     Disk(Failed),
 }
@@ -243,6 +245,7 @@ fn begin(disk: &Disk, dir: &Path) -> Result<DirLock, RestoreError> {
 /// Copies a stream to a file in the directory, stopping at the first invalid byte.
 fn spool(disk: &Disk, dir: &Path, source: Source) -> Result<Backup, RestoreError> {
     let Source::Stream(stream) = source else { unreachable!("a file was verified") };
+    let stream = etcd::refuse_stream(stream)?;
     let path = dir.join(SPOOL);
     let file = disk.create(&path).map_err(RestoreError::io("create", &path))?;
     let mut written = 0;
@@ -403,6 +406,7 @@ impl RestoreError {
         match self {
             RestoreError::Snapshot(SnapshotError::Damaged { .. }) | RestoreError::EtcdDamaged(_) => ("DAMAGED", 9),
             RestoreError::EtcdUnsupported(_) => ("TOO_LARGE", 2),
+            RestoreError::EtcdStream => ("USAGE", 2),
             RestoreError::HasData(_) => ("HAS_DATA", 4),
             RestoreError::OtherCluster(_) => ("OTHER_CLUSTER", 4),
             RestoreError::TooOld(_) => ("TOO_OLD", 4),
@@ -431,6 +435,7 @@ impl RestoreError {
             }
             RestoreError::EtcdDamaged(_) => "take a new snapshot with `etcdctl snapshot save`".to_owned(),
             RestoreError::EtcdUnsupported(_) => "remove that from etcd, and take a new snapshot".to_owned(),
+            RestoreError::EtcdStream => "save it to a file, and name that file".to_owned(),
             RestoreError::InUse(_) => "stop the server, or name another directory".to_owned(),
             _ if self.is_full() => "free some space, or name a directory on another disk".to_owned(),
             _ => "see the system's message above".to_owned(),
@@ -484,6 +489,9 @@ impl fmt::Display for RestoreError {
             }
             RestoreError::InUse(dir) => write!(f, "{} is in use by a running server or restore", dir.display()),
             RestoreError::EtcdDamaged(text) | RestoreError::EtcdUnsupported(text) => f.write_str(text),
+            RestoreError::EtcdStream => {
+                f.write_str("the input is a snapshot of etcd, which cannot be read from a pipe")
+            }
             RestoreError::Disk(failed) => failed.fmt(f),
         }
     }

@@ -3,11 +3,12 @@
 use std::io;
 
 use engine::replica::ConnectionId;
-use engine::service::{Caller, Login, Verification};
+use engine::service::{Caller, Login, Tag, Verification};
 use engine::time::Time;
 use protocol::members::Members;
 use protocol::reply::NodeStatus;
 use protocol::request::LogLevel;
+use protocol::Index;
 
 /// Sockets, clocks and the state of the process. No method may block.
 pub trait Host {
@@ -30,6 +31,9 @@ pub trait Host {
     /// [`Connections::finish_login`](crate::Connections::finish_login).
     fn verify(&mut self, login: Login) -> Option<Verification>;
 
+    /// Starts to read a part of a snapshot file. The result goes to [`Connections::finish_backup_read`](crate::Connections::finish_backup_read).
+    fn read_backup(&mut self, read: BackupRead);
+
     fn status(&self) -> NodeStatus;
 
     fn members(&self) -> Members;
@@ -42,6 +46,15 @@ pub trait Host {
 
     /// The cause of the last failure to take a snapshot.
     fn snapshot_failure(&self) -> Option<String>;
+}
+
+/// A call's request for the bytes from `offset` on of the snapshot that ends at `index`. Index 0 means the newest snapshot.
+#[derive(Clone, Copy, Debug)]
+pub struct BackupRead {
+    pub connection: ConnectionId,
+    pub tag: Tag,
+    pub index: Index,
+    pub offset: u64,
 }
 
 /// The result of one read.

@@ -24,5 +24,5 @@ pub mod redis;
 pub mod resp;
 
 pub use connections::{Accepted, Connections, Settings};
-pub use host::{Closed, Host, Received};
+pub use host::{BackupRead, Closed, Host, Received};
 pub use protocols::{Protocol, BARRED};

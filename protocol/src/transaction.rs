@@ -8,7 +8,7 @@ use crate::reply::Versioned;
 /// The maximum number of steps in a transaction, over both lists and all nested transactions. The same limit applies separately to the conditions.
 pub const STEPS_MAX: usize = 4096;
 /// The maximum number of levels of transactions within a transaction.
-pub const NESTING_MAX: usize = 8;
+pub const NESTING_MAX: usize = 16;
 /// The maximum size of a transaction's results in bytes. A transaction that would exceed it is refused before anything is written.
 pub const RESULTS_BYTES_MAX: usize = 1024 * 1024 + 64 * 1024;
 

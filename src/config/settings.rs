@@ -96,6 +96,9 @@ settings! {
     /// Address to listen on for etcd clients, which turns history on; by convention the client port + 5 [default: off]
     #[arg(long, env = "RAFTKV_LISTEN_ETCD", value_parser = reader::<Listen>("listen-etcd"), value_name = "HOST:PORT")]
     listen_etcd: Listen,
+    /// Interval between the progress notifications of a quiet etcd watch that asks for them [default: 5s]
+    #[arg(long, env = "RAFTKV_ETCD_PROGRESS_INTERVAL", value_parser = reader::<Millis>("etcd-progress-interval"), value_name = "TIME")]
+    etcd_progress_interval: Millis,
     /// Address to listen on for standalone and Sentinel Redis clients; by convention the client port + 3 [default: off]
     #[arg(long, env = "RAFTKV_LISTEN_REDIS", value_parser = reader::<Listen>("listen-redis"), value_name = "HOST:PORT")]
     listen_redis: Listen,

@@ -48,6 +48,7 @@ impl Bounds {
             }
             // This also limits how long a read waits for its read permit, even while there is a leader.
             "redis-leader-wait" => Some(Bounds { min: 100, max: limits::REQUEST_DEADLINE_MS_MAX, unit: Unit::Millis }),
+            "etcd-progress-interval" => Some(Bounds { min: 1_000, max: 3_600_000, unit: Unit::Millis }),
             "replace-lost-disk" => Some(Bounds {
                 min: limits::REPLACE_LOST_DISK_MS_MIN,
                 max: limits::REPLACE_LOST_DISK_MS_MAX,

@@ -93,7 +93,11 @@ impl Cause {
                  for clients that leak connections"
             }
             (Cause::Address, _) => "its address has reached the connection limit; check that host, or raise `clients-per-address`",
-            (Cause::Http, _) => "it sent HTTP; /metrics, /livez, /readyz and /status are at the admin port (`listen-admin`)",
+            (Cause::Http, _) => {
+                "it sent HTTP; /metrics, /livez, /readyz and /status are at the admin port (`listen-admin`), and etcd clients need \
+                 `listen-etcd`"
+            }
+            (Cause::OtherProtocol, Port::Etcd) => "it sent neither gRPC nor HTTP; raftkv's own commands use the client port (`listen-client`)",
             (Cause::Tls, _) => "it used TLS, but this node has `tls = off`; give this node a certificate, or turn TLS off at the other end",
             (Cause::Plain, Port::Peers) => "it did not use TLS; all nodes need `tls = prefer` before one has `require`",
             (Cause::Plain, _) => "it did not use TLS, but this node has `tls = require`; turn TLS on in that client",

@@ -1,7 +1,7 @@
 //! Recognises and reads a snapshot of etcd, for `snapshot restore`, `inspect` and `verify`.
 
 use std::fmt;
-use std::io::{IsTerminal as _, Write as _};
+use std::io::{Cursor, IsTerminal as _, Read, Write as _};
 use std::path::Path;
 
 use engine::disk::Disk;
@@ -48,6 +48,19 @@ pub fn read(disk: &Disk, path: &Path) -> Result<Option<EtcdSnapshot>, RestoreErr
             RestoreError::EtcdUnsupported(format!("{} cannot be restored: {why}", path.display()))
         }
     })
+}
+
+/// Refuses a snapshot of etcd that arrives as a stream, because its pages are read out of order. Returns any other stream whole.
+pub fn refuse_stream(mut stream: Box<dyn Read>) -> Result<Box<dyn Read>, RestoreError> {
+    let mut start = Vec::new();
+    (&mut stream)
+        .take(RECOGNISED_BY as u64)
+        .read_to_end(&mut start)
+        .map_err(RestoreError::io("read", Path::new("the input")))?;
+    if start.as_slice().try_into().is_ok_and(snapshot::is_bolt) {
+        return Err(RestoreError::EtcdStream);
+    }
+    Ok(Box::new(Cursor::new(start).chain(stream)))
 }
 
 impl EtcdSummary {

@@ -28,7 +28,7 @@ use crate::net::sockets::{Ready, WAKER};
 use crate::net::stream::Stream;
 use crate::net::timeout::timeout;
 use crate::system;
-use host::IoHost;
+use host::{Finished, IoHost};
 pub(super) use threads::{spawn_all, IoThreads};
 
 /// The way in which an io thread gets its clients' sockets.
@@ -124,7 +124,7 @@ impl IoLoop {
         }
     }
 
-    /// Takes what the raft thread and the passwords thread have sent.
+    /// Takes what the other threads have sent.
     fn take_completions(&mut self) {
         while let Some(mut batch) = self.completions.take() {
             batch.completions.drain(..).for_each(|completion| self.connections.complete(completion));
@@ -132,8 +132,11 @@ impl IoLoop {
                 self.connections.service_mut().set_receipt(open.reply_to, open.into_trailer(system::now()));
             }
         }
-        while let Some((login, result)) = self.host.next_verified() {
-            self.connections.finish_login(login, result, &self.host);
+        while let Some(finished) = self.host.next_finished() {
+            match finished {
+                Finished::Login(login, result) => self.connections.finish_login(login, result, &self.host),
+                Finished::BackupRead(read, part) => self.connections.finish_backup_read(read, part, &self.host),
+            }
         }
     }
 
@@ -180,7 +183,7 @@ impl IoLoop {
                 }
                 Source::HandedOver(sockets) => !sockets.is_empty(),
             };
-            let has_input = !self.completions.is_empty() || self.host.has_verified();
+            let has_input = !self.completions.is_empty() || self.host.has_finished();
             let can_flush = self.requests.can_flush() || self.host.backups.can_flush();
             !has_sockets && !has_input && !can_flush && !self.place.stop.is_asked()
         })

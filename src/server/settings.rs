@@ -46,6 +46,7 @@ pub struct Config {
     pub redis: RedisConfig,
     /// The listen address for etcd clients; `None` disables it.
     pub listen_etcd: Option<ListenAt>,
+    pub etcd_progress_interval: Span,
     /// The listen address for `/livez` and `/readyz` only; `None` disables it.
     pub listen_probes: Option<ListenAt>,
     /// Whether `--insecure` is set, which declares the network trusted.
@@ -167,7 +168,7 @@ impl Config {
         })
     }
 
-    /// The distance from the client port to another port, or 0 if that port is off.
+    /// The offset from the client port to another port, or 0 if that port is off.
     fn port_offset(&self, at: Option<&ListenAt>) -> i32 {
         let port = |at: &ListenAt| Some(i32::from(at.addresses.as_ref().ok()?.first()?.port()));
         at.and_then(|at| Some(port(at)? - port(&self.listen_client)?)).unwrap_or(0)
@@ -181,6 +182,8 @@ impl Config {
             port_offset: self.port_offset(self.listen_etcd.as_ref()),
             has_tls: matches!(self.tls_mode(), Mode::Prefer | Mode::Require),
             is_loopback_only: addresses.all(|address| address.ip().to_canonical().is_loopback()),
+            progress_interval: self.etcd_progress_interval,
+            piece_bytes: etcd::limits::PIECE_BYTES,
         }
     }
 
@@ -222,6 +225,7 @@ impl Config {
             ("redis-leader-wait", self.redis.leader_wait != new.redis.leader_wait),
             ("redis-flush-db0", self.redis.may_flush_db0 != new.redis.may_flush_db0),
             ("listen-etcd", etcd(self) != etcd(new)),
+            ("etcd-progress-interval", self.etcd_progress_interval != new.etcd_progress_interval),
             ("listen-probes", probes(self) != probes(new)),
             ("tls", self.tls_mode() != new.tls_mode()),
             ("insecure", self.is_insecure != new.is_insecure),

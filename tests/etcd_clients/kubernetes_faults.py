@@ -56,9 +56,10 @@ def start_server(server, endpoint):
 
 
 def stop_servers():
-    while children:
-        children[-1].kill()
-        children.pop().wait()
+    stopped, children[:] = children[:], []
+    for child in stopped:
+        child.kill()
+        child.wait()
 
 
 def objects(server, path=PATH):
@@ -103,7 +104,7 @@ def write(server):
 
 
 def watch(server, version):
-    while True:
+    while children:
         for line in request(server, "GET", f"{PATH}?watch=1&resourceVersion={version}&timeoutSeconds=60"):
             event = json.loads(line)
             if event["type"] != "ADDED":

@@ -212,6 +212,7 @@ mod switch {
         WallTimeKept, "wall-time-kept", "an expiry given as a Unix time is used without converting it to the log's clock (C-72)";
         CursorLeavesRange, "cursor-leaves-range", "a SCAN with a cursor from another scan returns keys outside its own range (C-73)";
         LengthNotChecked, "length-not-checked", "an oversized value is refused only after it has arrived, not when its length is announced (C-74)";
+        PiecesShowPresent, "pieces-show-present", "the later pieces of a large listing show the current state instead of the reply's revision (C-91)";
         WatchHeaderRunsAhead, "watch-header-runs-ahead", "the header of a watch reply names a revision whose events were not sent (C-91)";
         TaggedWriteResentEarly, "tagged-write-resent-early", "a tagged write is sent again before its term has ended (C-89)";
         // history, ranges and named leases

@@ -113,8 +113,9 @@ impl Expiries {
         self.owned.get(&session).map(|owned| owned.keys.len())
     }
 
+    /// The names of the named leases, oldest lease first.
     pub(super) fn names(&self) -> impl Iterator<Item = u64> + '_ {
-        self.named.keys().copied()
+        self.owned.values().map(|owned| owned.name).filter(|name| *name != 0)
     }
 
     /// The keys of a named lease in ascending order, starting at `from`. There are none for any other id.

@@ -9,7 +9,7 @@ use crate::limits;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NamedLeaseQuery {
-    /// The names of all named leases.
+    /// The names of all named leases, oldest lease first.
     Names,
     /// One lease. With `keys_from`, also a page of its keys that starts at this key.
     Lease { name: u64, keys_from: Option<Box<[u8]>> },

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use log::warn;
 use protocol::snapshot::{Chunk, Fetch, Gone, GoneReason, Transfer};
-use protocol::{Chain, Frame, Index, NodeId, Term};
+use protocol::{Chain, EntryId, Frame, Index, NodeId, Term};
 
 use super::backup_files::Backups;
 use super::pace::Throttle;
@@ -14,6 +14,7 @@ use super::snapshot_worker::Shared;
 use crate::limits;
 use crate::metrics::Counter;
 use crate::replica::Input;
+use crate::service::BackupPart;
 use crate::snapshot::{Checked, Rechecks, SnapshotSender, Snapshots, Summary};
 use crate::time::{Span, Time};
 
@@ -119,6 +120,30 @@ impl SnapshotServer {
         Ok(())
     }
 
+    /// The earliest time for the next [`SnapshotServer::read_backup`].
+    pub fn backup_due(&self) -> Time {
+        self.backup_throttle.due()
+    }
+
+    /// Reads a part of a backup for a client whose connection stays with its io thread. Index 0 means the newest snapshot.
+    pub fn read_backup(
+        &mut self,
+        now: Time,
+        index: Index,
+        offset: u64,
+        shared: &mut Shared,
+    ) -> Result<BackupPart, String> {
+        let last = EntryId { index, term: Term(0) };
+        let mut fetch = Fetch { last, chain: Chain(0), offset, bytes_max: u32::MAX };
+        let mut connection = Connection { peer: None, file: None, is_refused: false, deadline: now, reported_at: now };
+        connection.find_backup(&mut fetch, &shared.snapshots, &self.backups);
+        let (summary, bytes) = connection.read(&fetch, shared).map_err(|(_, why)| why)?;
+        shared.recorder.add(Counter::SnapshotBytesSent, bytes.len() as u64);
+        self.backup_throttle.spend(now, bytes.len() as u64, &mut shared.pace);
+        connection.file.iter().for_each(|file| self.backups.note(now, file));
+        Ok(BackupPart { index: fetch.last.index, file_bytes: summary.bytes, bytes })
+    }
+
     /// Continues verifying a file that a peer has fetched repeatedly, and closes idle backup files. Returns when to call this again.
     pub(super) fn step(&mut self, now: Time, shared: &mut Shared) -> Time {
         let next = self.backups.expire(now);
@@ -168,7 +193,7 @@ impl Connection {
 
     /// Writes the requested chunk or a refusal to `output`. Returns the number of file bytes written.
     fn answer(&mut self, fetch: &Fetch, shared: &mut Shared, output: &mut Vec<u8>) -> u64 {
-        match self.read(fetch, &shared.snapshots) {
+        match self.read(fetch, shared) {
             Ok((Summary { position, bytes: total, hash, .. }, bytes)) => {
                 let (index, offset) = (position.id.index, fetch.offset);
                 Transfer::Chunk(Chunk { index, offset, total, hash, bytes: &bytes }).encode(output);
@@ -177,15 +202,14 @@ impl Connection {
             Err((reason, why)) => {
                 refuse(output, reason, &why);
                 self.is_refused = true;
-                if reason == GoneReason::Unreadable {
-                    shared.damaged(fetch.last.index, why);
-                }
                 0
             }
         }
     }
 
-    fn read(&mut self, fetch: &Fetch, snapshots: &Snapshots) -> Result<(Summary, Vec<u8>), (GoneReason, String)> {
+    /// Reads the requested chunk, and reports a file that cannot be read as damaged.
+    fn read(&mut self, fetch: &Fetch, shared: &mut Shared) -> Result<(Summary, Vec<u8>), (GoneReason, String)> {
+        let snapshots = &shared.snapshots;
         if !self.file.as_ref().is_some_and(|file| self.is_wanted(fetch, &file.summary())) {
             let opened = SnapshotSender::open(snapshots, fetch.last.index);
             self.file = opened.ok().filter(|file| self.is_wanted(fetch, &file.summary())).map(Arc::new);
@@ -199,8 +223,10 @@ impl Connection {
             return Err((GoneReason::BeyondEnd, format!("the file has {} bytes", summary.bytes)));
         }
         let bytes_max = (fetch.bytes_max as usize).min(limits::SNAPSHOT_CHUNK_BYTES_MAX);
-        let bytes =
-            file.read_at(fetch.offset, bytes_max).map_err(|error| (GoneReason::Unreadable, error.to_string()))?;
+        let bytes = file.read_at(fetch.offset, bytes_max).map_err(|error| {
+            shared.damaged(fetch.last.index, error.to_string());
+            (GoneReason::Unreadable, error.to_string())
+        })?;
         Ok((summary, bytes))
     }
 

@@ -73,8 +73,17 @@ pub enum Response<'a> {
     },
     Login(Result<(), Refusal>),
     Snapshot(Result<SnapshotFile, Reason>),
+    BackupPart(Result<BackupPart, String>),
     LeaderTransfer(Result<NodeId, NotLed>),
     MemberChange(Result<(), NotChanged>),
+}
+
+/// Consecutive bytes of the snapshot file that ends at `index`.
+#[derive(Debug)]
+pub struct BackupPart {
+    pub index: Index,
+    pub file_bytes: u64,
+    pub bytes: Vec<u8>,
 }
 
 /// A batch of changes for one watch.

@@ -39,13 +39,13 @@ pub fn verify_stream(stream: impl Read, name: &Path) -> Result<Report, SnapshotE
 }
 
 pub(super) fn inspect_on(disk: &Disk, file: &Path) -> Result<Report, SnapshotError> {
-    let header = SnapshotReader::open(disk, file.to_owned())?.header()?;
-    let summary = SnapshotReader::open(disk, file.to_owned())?.summary()?;
+    let header = SnapshotReader::open_backup(disk, file.to_owned())?.header()?;
+    let summary = SnapshotReader::open_backup(disk, file.to_owned())?.summary()?;
     Ok(Report { header, summary, verified: false })
 }
 
 pub(super) fn verify_on(disk: &Disk, file: &Path) -> Result<Report, SnapshotError> {
-    let mut reader = SnapshotReader::open(disk, file.to_owned())?;
+    let mut reader = SnapshotReader::open_backup(disk, file.to_owned())?;
     let header = reader.header()?;
     loop {
         if let Piece::End(footer) = reader.next()? {

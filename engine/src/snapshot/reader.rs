@@ -6,6 +6,7 @@ use crate::disk::{Disk, File};
 use crate::kv::snapshot::{Damaged, Decoder, Header, Piece, Reason, FOOTER_BYTES};
 
 use super::error::READ;
+use super::padding::without_padding;
 use super::{SnapshotError, Summary};
 
 /// An open snapshot file being read sequentially.
@@ -22,6 +23,13 @@ impl SnapshotReader {
     pub(super) fn open(disk: &Disk, path: PathBuf) -> Result<Self, SnapshotError> {
         let file = disk.open_to_read(&path).map_err(SnapshotError::io("open", &path))?;
         Self::over(file, path)
+    }
+
+    /// Opens a file that may have been saved through the etcd port.
+    pub(super) fn open_backup(disk: &Disk, path: PathBuf) -> Result<Self, SnapshotError> {
+        let reader = Self::open(disk, path)?;
+        let bytes = without_padding(&reader.file, reader.bytes).map_err(SnapshotError::io(READ, &reader.path))?;
+        Ok(Self { bytes, ..reader })
     }
 
     /// Starts reading `file` from its beginning.

@@ -43,7 +43,7 @@ pub struct RestorePoint {
 impl Backup {
     /// Reads and verifies a whole file.
     pub fn open(disk: &Disk, path: &Path) -> Result<Backup, SnapshotError> {
-        let mut reader = SnapshotReader::open(disk, path.to_owned())?;
+        let mut reader = SnapshotReader::open_backup(disk, path.to_owned())?;
         let header = reader.header()?;
         let EntryId { term, index } = header.position.id;
         if term == Term(0) || !(1..u64::MAX / 2).contains(&index.0) {
@@ -117,7 +117,7 @@ impl Backup {
             features,
             users: self.header.users.clone(),
         };
-        let mut reader = SnapshotReader::open(&self.disk, self.path.clone())?;
+        let mut reader = SnapshotReader::open_backup(&self.disk, self.path.clone())?;
         let mut blocking_writer = BlockingWriter::create(&self.disk, &path, &header)?;
         loop {
             match reader.next()? {

@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Read};
 use std::path::Path;
 
 use super::error::READ;
-use super::SnapshotError;
+use super::{padding, SnapshotError};
 use crate::kv::snapshot::{Damaged, Decoder, Footer, Header, Piece, Reason};
 use crate::limits;
 
@@ -48,6 +48,14 @@ impl StreamVerifier {
         self.decoder = decoder;
     }
 
+    /// Refuses any bytes after the footer, unless `matches` holds for the padding and those bytes.
+    fn check_rest(&self, matches: fn(&[u8], &[u8]) -> bool) -> Result<(), Damaged> {
+        let is_wrong = |footer: &&Footer| !self.pending.is_empty() && !matches(&padding(footer.bytes), &self.pending);
+        self.footer()
+            .filter(is_wrong)
+            .map_or(Ok(()), |footer| Err(Damaged { offset: footer.bytes, reason: Reason::Trailing }))
+    }
+
     /// The file's header, once it has arrived.
     pub(super) fn header(&self) -> Option<&Header> {
         self.header.as_ref()
@@ -75,11 +83,10 @@ pub fn read_stream<E: From<SnapshotError>>(
             Err(error) => return Err(SnapshotError::io(READ, name)(error).into()),
         };
         verifier.push(bytes).map_err(damaged)?;
-        if let Some(footer) = verifier.footer().filter(|_| !verifier.pending.is_empty()) {
-            return Err(damaged(Damaged { offset: footer.bytes, reason: Reason::Trailing }).into());
-        }
+        verifier.check_rest(<[u8]>::starts_with).map_err(damaged)?;
         keep(bytes)?;
     }
+    verifier.check_rest(<[u8]>::eq).map_err(damaged)?;
     Ok(verifier.header.zip(verifier.footer).ok_or_else(|| damaged(verifier.decoder.truncated()))?)
 }
 

@@ -3,13 +3,13 @@
 use engine::limits;
 use engine::metrics::Counter;
 use engine::replica::ConnectionId;
-use engine::service::{Answer, PendingLogin, Service, Verification};
+use engine::service::{Answer, BackupPart, PendingLogin, Response, Service, Verification};
 use engine::time::{Span, Time};
 use log::debug;
 
 use super::{Client, Connections};
 use crate::protocols::{After, Pressure};
-use crate::Host;
+use crate::{BackupRead, Host};
 
 /// The connections that have output, and the memory that all of their output holds.
 pub(super) struct Unsent {
@@ -29,6 +29,14 @@ impl Connections {
         });
         client.apply(after, &mut self.readable);
         self.unsent.note(client);
+    }
+
+    /// Delivers the result of [`Host::read_backup`].
+    pub fn finish_backup_read(&mut self, read: BackupRead, part: Result<BackupPart, String>, host: &dyn Host) {
+        let Some(client) = self.clients.get_mut(read.connection) else { return };
+        let (response, out) = (Response::BackupPart(part), client.output.out());
+        let after = self.front_ends.respond(&mut client.state, read.tag, response, true, host, out);
+        client.apply(after, &mut self.readable);
     }
 
     pub(super) fn verify_logins(&mut self, host: &mut dyn Host) {

@@ -205,7 +205,7 @@ impl Call {
             (Shape::Unary(handler) | Shape::Repeated(handler) | Shape::Page(_, handler), _) => {
                 self.stalled_since = request.is_none().then(|| self.stalled_since.unwrap_or(context.service.now()));
                 handler(context, request.ok_or(Halt::Wait)?, work, reply)?;
-                self.is_answered = !method.is_stream();
+                self.is_answered = !method.is_stream() || matches!(work.task, Task::Finished);
                 return Ok(());
             }
             (Shape::Watch, Task::New) => work.task = Task::Watching(Box::default()),

@@ -6,10 +6,11 @@
 use engine::kv::{History, NamedLeaseQuery, NamedLeases, Pinned, Users};
 use engine::random::SplitMix64;
 use engine::replica::{NotLed, WriteResult};
-use engine::service::{Call, Connection, Query, Refusal, Response, Route, Service, Tag, Write};
+use engine::service::{BackupPart, Call, Connection, Query, Refusal, Response, Route, Service, Tag, Write};
 use engine::time::{Span, Time};
 use protocol::command::Command;
 use protocol::forward::ForwardResult;
+use protocol::reply::Reason;
 use protocol::request::ReadMode;
 use protocol::transaction::TransactionBuilder;
 use protocol::users::Rights;
@@ -47,6 +48,8 @@ pub(super) enum Operation {
     Forwarded(ForwardResult),
     Leases(Box<NamedLeases>),
     Transferred(Result<NodeId, NotLed>),
+    SnapshotTaken(Result<(), Reason>),
+    BackupPart(Box<Result<BackupPart, String>>),
 }
 
 /// An executed transaction.
@@ -75,7 +78,7 @@ pub(super) struct Scratch {
 pub(super) struct Context<'a> {
     pub(super) service: &'a mut Service,
     pub(super) connection: &'a mut Connection,
-    pub(super) host: &'a dyn Host,
+    pub(super) host: &'a mut dyn Host,
     pub(super) shared: &'a Shared,
     pub(super) scratch: &'a mut Scratch,
     pub(super) pinned: &'a Pinned<'a>,
@@ -114,6 +117,8 @@ impl Operation {
             Response::Forwarded(result) => Operation::Forwarded(result),
             Response::NamedLeases(found) => Operation::Leases(found),
             Response::LeaderTransfer(result) => Operation::Transferred(result),
+            Response::Snapshot(result) => Operation::SnapshotTaken(result.map(drop)),
+            Response::BackupPart(part) => Operation::BackupPart(Box::new(part)),
             _ => Operation::Done,
         }
     }
@@ -181,6 +186,12 @@ fn check_read(users: &Users, user: UserId, range: KeyRange<'_>) -> Result<(), St
 }
 
 impl<'a> Context<'a> {
+    /// A reply up to this size is built at once. A larger one is written from the store in pieces of this size.
+    #[inline]
+    pub(super) fn piece_bytes(&self) -> usize {
+        self.shared.settings.piece_bytes
+    }
+
     #[inline]
     pub(super) fn history(&self) -> Result<History<'a>, Status> {
         self.history.ok_or(Status::NO_HISTORY)

@@ -6,7 +6,7 @@ use engine::kv::{History, LoggedChange};
 use protocol::Index;
 
 use super::context::{Context, Halt};
-use super::limits::{PIECE_BYTES, VISITS_PER_STEP, WRITE_BYTES_MAX};
+use super::limits::{VISITS_PER_STEP, WRITE_BYTES_MAX};
 use super::messages::{KeyValue, Span};
 use super::status::Status;
 use super::wire::{Encode, Sink};
@@ -66,7 +66,7 @@ impl Events {
             let mut is_complete = true;
             visit(context.history()?, end, up_to, |change, before| {
                 let is_full = match before.skip {
-                    0 => *bytes >= PIECE_BYTES / 2 || visited >= allowance,
+                    0 => *bytes >= context.piece_bytes() / 2 || visited >= allowance,
                     _ => filter.may_split && *bytes >= WRITE_BYTES_MAX,
                 };
                 is_complete = is_full || visited < allowance;
@@ -91,7 +91,7 @@ impl Events {
     /// Appends the next piece of the measured events.
     pub(super) fn write(&mut self, context: &mut Context<'_>, out: &mut Vec<u8>) -> Result<(), Halt> {
         let (start, mut visited) = (out.len(), 0);
-        let end = start + self.bytes.min(PIECE_BYTES);
+        let end = start + self.bytes.min(context.piece_bytes());
         visit(context.history()?, &mut self.next, self.last, |change, _| {
             let has_room = out.len() < end && visited < VISITS_PER_STEP;
             if let Some(event) = self.filter.event(change).filter(|_| has_room) {

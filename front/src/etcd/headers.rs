@@ -78,9 +78,7 @@ impl Headers {
         }
         let method = Method::find(&self.path, self.is_grpc)?;
         let is_allowed = self.is_post || self.is_get && matches!(method.shape, Shape::Page(..));
-        is_allowed
-            .then_some(method)
-            .ok_or(Status::new(Code::Unimplemented, "raftkv: calls use POST, and pages use GET"))
+        is_allowed.then_some(method).ok_or(Status::new(Code::Unimplemented, "raftkv: this path requires POST"))
     }
 }
 

@@ -8,7 +8,6 @@ use protocol::history::HistoryAction;
 use protocol::Index;
 
 use super::context::{Context, Halt, Operation};
-use super::limits::PIECE_BYTES;
 use super::listing::{Listing, RangeRequest};
 use super::messages::KeyValue;
 use super::reply::{List, Reply};
@@ -72,7 +71,7 @@ fn get(
     if request.revision.is_none() && !request.is_serializable {
         wait_for_expiry(context, key, found, work)?;
     }
-    if found.is_some_and(|found| found.versioned.value.len() > PIECE_BYTES) {
+    if found.is_some_and(|found| found.versioned.value.len() > context.piece_bytes()) {
         return Ok(false);
     }
     reply.bytes.message(1, &context.header());

@@ -15,6 +15,8 @@ pub const STREAMED_BYTES_MAX: usize = 64 * 1024;
 pub const OPERATIONS_MAX: usize = 128;
 /// How long a call waits for a leader, or for a step in the cluster, unless its client gives up sooner.
 pub const TIMEOUT_MS: u64 = 7_000;
+/// How long the Snapshot call waits for the node to write its snapshot.
+pub const SNAPSHOT_WAIT_MS: u64 = 3_600_000;
 /// A call is reset if its request stays incomplete or its client takes none of its reply for this long.
 pub const STALL_MS: u64 = 30_000;
 /// A reply up to this size is built at once. A larger one is written from the store in pieces of this size, as flow control allows.
@@ -27,8 +29,8 @@ pub const COLLECTED_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const HELD_BYTES_MIN: usize = 4 * JSON_BYTES_MAX;
 /// The number of renewals that one keep-alive stream has in flight.
 pub const RENEWALS_PER_STREAM_MAX: usize = 1024;
-/// A quiet watch that asks for progress gets it after this many checks, which are a second apart.
-pub const QUIET_CHECKS: u32 = 5;
+/// The default interval between the progress notifications of a quiet watch.
+pub const PROGRESS_INTERVAL_MS: u64 = 5_000;
 /// The time to live of the lease that a lock or a campaign gets if it names none.
 pub const DEFAULT_LEASE_SECONDS: i64 = 60;
 

@@ -8,7 +8,7 @@ use engine::service::ranges::walk;
 use protocol::Index;
 
 use super::context::{Context, Halt};
-use super::limits::{COLLECTED_BYTES_MAX, PIECE_BYTES, VISITS_PER_STEP};
+use super::limits::{COLLECTED_BYTES_MAX, VISITS_PER_STEP};
 use super::messages::{KeyRange, KeyValue, Span};
 use super::status::Status;
 use super::wire::{Message, Sink};
@@ -306,7 +306,7 @@ impl Listing {
     /// Appends the next piece of a measured listing.
     pub(super) fn write(&mut self, context: &mut Context<'_>, out: &mut Vec<u8>) -> Result<(), Halt> {
         let (history, start, mut visited) = (context.history()?, out.len(), 0);
-        let (options, field, end) = (self.options, self.field, start + self.bytes.min(PIECE_BYTES));
+        let (options, field, end) = (self.options, self.field, start + self.bytes.min(context.piece_bytes()));
         while out.len() < end && visited < VISITS_PER_STEP {
             if let Some(ranked) = self.sorted.pop_first() {
                 let found = history.at(ranked.revision)?.found(&ranked.key).expect("a past revision does not change");
@@ -315,7 +315,8 @@ impl Listing {
                 continue;
             }
             let (span, revision) = &self.parts[self.position.0];
-            let range = history.at(*revision)?.range(&self.position.1, upper_bound(&span.to));
+            let revision = engine::sabotage!(PiecesShowPresent, *revision, context.revision());
+            let range = history.at(revision)?.range(&self.position.1, upper_bound(&span.to));
             let walked = walk(range, VISITS_PER_STEP, |Item { key, versioned }, ends| {
                 let (has_room, found) = (out.len() < end, Found { versioned, ends });
                 if has_room && options.lists(&found) {

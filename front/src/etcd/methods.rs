@@ -3,7 +3,7 @@
 use super::schema::{self, Schema};
 use super::status::{Code, Status};
 use super::work::Handler;
-use super::{auth, election, kv, lease, maintenance, transaction};
+use super::{auth, backup, election, kv, lease, maintenance, transaction};
 
 pub(super) struct Method {
     grpc: &'static str,
@@ -17,7 +17,7 @@ pub(super) struct Method {
 #[derive(Clone, Copy)]
 pub(super) enum Shape {
     Unary(Handler),
-    /// One request, for which the handler writes replies without end.
+    /// One request, for which the handler writes replies until its task is finished.
     Repeated(Handler),
     Watch,
     KeepAlive,
@@ -60,6 +60,7 @@ methods! {
     "/etcdserverpb.Maintenance/Hash" "maintenance/hash" Unary(maintenance::hash) empty hash_response;
     "/etcdserverpb.Maintenance/HashKV" "maintenance/hashkv" Unary(maintenance::hash) revision_request hash_response;
     "/etcdserverpb.Maintenance/MoveLeader" "maintenance/transfer-leadership" Unary(maintenance::move_leader) move_leader_request header_only;
+    "/etcdserverpb.Maintenance/Snapshot" "maintenance/snapshot" Repeated(backup::save) empty snapshot_response;
     "/etcdserverpb.Auth/Authenticate" "auth/authenticate" Unary(auth::authenticate) authenticate_request authenticate_response;
     "/etcdserverpb.Auth/AuthStatus" "auth/status" Unary(auth::status) empty auth_status_response;
     "/grpc.health.v1.Health/Check" "" Unary(maintenance::check_health) empty empty;
@@ -71,10 +72,9 @@ methods! {
 }
 
 /// The calls that raftkv's own commands replace: the start of their paths in gRPC and in the gateway, and the command.
-const REPLACED: [(&str, &str, &str); 3] = [
+const REPLACED: [(&str, &str, &str); 2] = [
     ("/etcdserverpb.Auth/", "auth/", "users and their permissions are managed with `raftkv user`"),
     ("/etcdserverpb.Cluster/", "cluster/", "members are managed with `raftkv member`"),
-    ("/etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", "backups are made with `raftkv snapshot save`"),
 ];
 
 impl Method {

@@ -8,6 +8,7 @@
 //! The service's responses only mark a call as ready. All handlers run in [`FrontEnd::take`], where one pin of the store serves a connection's calls.
 
 mod auth;
+mod backup;
 mod bolt;
 mod call;
 mod calls;
@@ -53,13 +54,30 @@ use calls::{wake, Calls, Intake, Pool};
 use context::{Context, Halt, Scratch};
 use status::{Code, Status};
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Settings {
     pub node: NodeId,
-    /// The distance from a member's client port to its etcd port, which must be the same on all members.
+    /// The offset from a member's client port to its etcd port, which must be the same on all members.
     pub port_offset: i32,
     pub has_tls: bool,
     pub is_loopback_only: bool,
+    /// The interval between the progress notifications of a quiet watch.
+    pub progress_interval: Span,
+    /// [`limits::PIECE_BYTES`], except in tests.
+    pub piece_bytes: usize,
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings {
+            node: NodeId::default(),
+            port_offset: 0,
+            has_tls: false,
+            is_loopback_only: false,
+            progress_interval: Span::millis(limits::PROGRESS_INTERVAL_MS),
+            piece_bytes: limits::PIECE_BYTES,
+        }
+    }
 }
 
 /// The state that all io threads share.

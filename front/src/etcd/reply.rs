@@ -7,7 +7,6 @@ use std::collections::VecDeque;
 
 use super::context::{Context, Halt};
 use super::events::Events;
-use super::limits::PIECE_BYTES;
 use super::listing::Listing;
 
 #[derive(Default)]
@@ -30,7 +29,7 @@ pub(super) enum List {
 impl Reply {
     /// Appends a measured list. A small one is written at once, so that no compaction can come in between.
     pub(super) fn append(&mut self, context: &mut Context<'_>, mut list: List) -> Result<(), Halt> {
-        if list.bytes_left() > 0 && self.bytes.len() + list.bytes_left() <= PIECE_BYTES {
+        if list.bytes_left() > 0 && self.bytes.len() + list.bytes_left() <= context.piece_bytes() {
             list.write(context, &mut self.bytes)?;
         }
         if list.bytes_left() > 0 {
@@ -109,7 +108,7 @@ impl List {
 
     /// Appends about one piece, or less if that takes too many visits.
     fn write(&mut self, context: &mut Context<'_>, out: &mut Vec<u8>) -> Result<(), Halt> {
-        out.reserve(self.bytes_left().min(PIECE_BYTES + PIECE_BYTES / 8));
+        out.reserve(self.bytes_left().min(context.piece_bytes() / 8 * 9));
         match self {
             List::Keys(listing) => listing.write(context, out),
             List::Events(events) => events.write(context, out),

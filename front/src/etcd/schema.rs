@@ -105,6 +105,7 @@ messages! {
     alarm_response { 1 "header" HEADER, 2 "alarms" List(&Nested(alarm)) }
     alarm { 1 "memberID" Unsigned, 2 "alarm" ALARM }
     hash_response { 1 "header" HEADER, 2 "hash" Short, 3 "compact_revision" Int, 4 "hash_revision" Int }
+    snapshot_response { 1 "header" HEADER, 2 "remaining_bytes" Unsigned, 3 "blob" Bytes }
     move_leader_request { 1 "targetID" Unsigned }
 
     authenticate_request { 1 "name" Text, 2 "password" Text }

@@ -72,7 +72,7 @@ statuses! {
     NO_MESSAGE = Internal, "raftkv: the request ended without a complete message, and was not executed";
     COMPRESSED = Unimplemented, "raftkv: compressed requests are not supported: turn compression off in the client";
     KEY_TOO_LONG = InvalidArgument, "raftkv: a key is longer than 4 KiB or key-bytes-max; the request was not executed";
-    TOO_DEEP = InvalidArgument, "raftkv: a transaction may have 7 levels and 4,096 operations; the request was not executed";
+    TOO_DEEP = InvalidArgument, "raftkv: a transaction may have 15 levels and 4,096 operations; the request was not executed";
     NO_HISTORY = Unavailable, "raftkv: history is not on yet, so the request was not executed; it needs a leader, all members upgraded, and cluster-level = auto";
     SORT_TOO_LARGE = ResourceExhausted, "raftkv: too many keys to sort: give a limit, or a smaller range";
     TOO_MANY_LEASE_KEYS = ResourceExhausted, "raftkv: the lease has too many keys to list: ask without its keys";

@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use engine::service::Response;
+use engine::time::Span;
 use protocol::reply::Reason;
 use protocol::Index;
 
 use super::context::{tag, Context, Halt};
 use super::events::{Cursor, Events, Filter};
-use super::limits::QUIET_CHECKS;
 use super::messages::KeyRange;
 use super::reply::{List, Reply};
 use super::status::{Code, Status};
@@ -57,8 +57,8 @@ struct Watch {
     sent: Cursor,
     /// The last revision that may have changed the range.
     changed: Index,
-    /// The number of checks since the last reply, if the client wants to be told about progress.
-    quiet_checks: Option<u32>,
+    /// The number of checks without a change until the next progress notification, if the client wants those.
+    checks_left: Option<u64>,
     is_subscribed: bool,
     is_due: bool,
 }
@@ -98,7 +98,7 @@ impl Watches {
                     watch.sent.revision = watch.sent.revision.max(unchanged);
                 }
                 watch.changed = watch.changed.max(events.changed.unwrap_or_default().1);
-                watch.quiet_checks = watch.quiet_checks.map(|checks| checks + u32::from(events.changed.is_none()));
+                watch.checks_left = watch.checks_left.map(|left| left.saturating_sub(events.changed.is_none().into()));
             }
             Response::Refused(refusal) => {
                 watch.is_subscribed = false;
@@ -185,7 +185,7 @@ impl Watches {
             before_start,
             sent: Cursor { revision: before_start, skip: 0 },
             changed: current,
-            quiet_checks: message.flag(4).then_some(0),
+            checks_left: message.flag(4).then(|| checks_per_notification(context)),
             is_subscribed: true,
             is_due: true,
         };
@@ -228,7 +228,8 @@ impl Watches {
                 begin(context, revision, watch.id, reply);
                 self.announced = self.announced.max(revision);
             }
-            watch.quiet_checks = watch.quiet_checks.map(|checks| if checks >= QUIET_CHECKS { 0 } else { checks });
+            watch.checks_left =
+                watch.checks_left.map(|left| if left == 0 { checks_per_notification(context) } else { left });
             return Ok(());
         }
         let is_continued = watch.sent.skip > 0;
@@ -240,7 +241,8 @@ impl Watches {
         if events.bytes > 0 || is_continued {
             // A client may resume after the header's revision, so the header must not name a revision that has further events.
             let revision = if events.bytes > 0 { events.last.min(events.end.revision) } else { events.end.revision };
-            (self.announced, watch.quiet_checks) = (self.announced.max(revision), watch.quiet_checks.map(|_| 0));
+            self.announced = self.announced.max(revision);
+            watch.checks_left = watch.checks_left.map(|_| checks_per_notification(context));
             begin(
                 context,
                 engine::sabotage!(WatchHeaderRunsAhead, revision, context.pinned.applied()),
@@ -281,12 +283,17 @@ impl Watch {
     }
 
     fn is_quiet(&self) -> bool {
-        self.quiet_checks >= Some(QUIET_CHECKS)
+        self.checks_left == Some(0)
     }
 
     fn has_work(&self) -> bool {
         self.is_behind() || self.is_quiet() || !self.is_subscribed
     }
+}
+
+/// The service checks a quiet watch once a second.
+fn checks_per_notification(context: &Context<'_>) -> u64 {
+    context.shared.settings.progress_interval.0.div_ceil(Span::secs(1).0)
 }
 
 fn begin(context: &Context<'_>, revision: Index, id: i64, reply: &mut Reply) {

@@ -41,6 +41,13 @@ pub(super) enum Task {
         from: Vec<u8>,
         hash: u32,
     },
+    /// The snapshot that is being sent, and the offset of its next part.
+    Saving {
+        index: Index,
+        offset: u64,
+    },
+    /// A stream has made its last reply.
+    Finished,
     Login(Box<super::auth::Login>),
     Waiting(Box<Waiter>),
     Watching(Box<Watches>),

@@ -58,7 +58,7 @@ impl FrontEnd {
             Response::Snapshot(result) => self.snapshot(out, request, result, host),
             Response::LeaderTransfer(result) => leader_transfer(out, request, result, &self.published),
             Response::MemberChange(result) => member_change(out, request, result, &self.published),
-            Response::Permit | Response::Forwarded(_) | Response::NamedLeases(_) => {
+            Response::Permit | Response::Forwarded(_) | Response::NamedLeases(_) | Response::BackupPart(_) => {
                 unreachable!("the native protocol does not ask for this")
             }
         }

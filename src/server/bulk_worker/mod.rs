@@ -38,6 +38,7 @@ use crate::system;
 use disk_space::SpaceMonitor;
 pub(super) use fetching::Fetch;
 use fetching::Fetching;
+pub(super) use serving::PartWanted;
 use serving::{Requester, Serving};
 
 /// A job that the raft thread sends to the bulk worker.
@@ -60,6 +61,14 @@ pub(super) enum Job {
     Forget,
 }
 
+/// The two ways in which a client saves a snapshot.
+pub(super) enum Download {
+    /// A native client's connection is handed over.
+    Connection(PeerConnection, Caller),
+    /// An etcd client's connection has other calls too, so its io thread asks for one part at a time.
+    Part(PartWanted),
+}
+
 pub(super) struct BulkWorker {
     reader: LogReader,
     preparer: Preparer,
@@ -78,8 +87,8 @@ pub(super) struct BulkWorker {
 /// The thread's ends of its links.
 pub(super) struct Links {
     pub(super) jobs: Receiver<Vec<Job>>,
-    /// From each io thread: connections of clients that save a snapshot.
-    pub(super) clients: Vec<Receiver<Vec<(PeerConnection, Caller)>>>,
+    /// From each io thread: the downloads of clients that save a snapshot.
+    pub(super) clients: Vec<Receiver<Vec<Download>>>,
     /// Results for the replica.
     pub(super) done: Sender<Vec<Input>>,
 }
@@ -156,9 +165,14 @@ impl BulkWorker {
     fn take_clients(&mut self, now: Time) {
         for clients in &mut self.links.clients {
             while let Some(mut batch) = clients.take() {
-                for (socket, caller) in batch.drain(..) {
-                    let client = Requester::Client(caller, self.process.published.clone());
-                    self.serving.add(now, client, socket, &mut self.snapshots);
+                for download in batch.drain(..) {
+                    match download {
+                        Download::Connection(socket, caller) => {
+                            let client = Requester::Client(caller, self.process.published.clone());
+                            self.serving.add(now, client, socket, &mut self.snapshots);
+                        }
+                        Download::Part(wanted) => self.serving.add_part(wanted),
+                    }
                 }
             }
         }

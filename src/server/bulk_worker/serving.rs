@@ -1,5 +1,6 @@
 //! The connections over which other nodes, and clients that make a backup, fetch this node's snapshots.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
@@ -7,12 +8,12 @@ use engine::limits;
 use engine::node::snapshot_server;
 use engine::node::snapshot_worker::SnapshotWorker;
 use engine::replica::Published;
-use engine::service::Caller;
+use engine::service::{BackupPart, Caller};
 use engine::time::Time;
 use log::{warn, Level};
 use mio::event::Event;
 use mio::Registry;
-use protocol::NodeId;
+use protocol::{Index, NodeId};
 
 use crate::logging::throttle::LogThrottle;
 use crate::net::accept::Listeners;
@@ -26,6 +27,14 @@ pub(crate) struct Serving {
     links: Sockets<Served>,
     /// Throttles log lines about closed connections, because a node whose fetch fails retries every two seconds.
     close_log: LogThrottle,
+    parts: VecDeque<PartWanted>,
+}
+
+/// An io thread's request for the bytes of a snapshot from `offset` on.
+pub(in crate::server) struct PartWanted {
+    pub(in crate::server) index: Index,
+    pub(in crate::server) offset: u64,
+    pub(in crate::server) report: Box<dyn FnOnce(Result<BackupPart, String>) + Send>,
 }
 
 /// The member or client that fetches a snapshot.
@@ -55,7 +64,11 @@ impl Socket for Served {
 
 impl Serving {
     pub(crate) fn new(registry: Registry) -> io::Result<Serving> {
-        Ok(Serving { links: Sockets::new(registry, Listeners::default())?, close_log: LogThrottle::default() })
+        Ok(Serving {
+            links: Sockets::new(registry, Listeners::default())?,
+            close_log: LogThrottle::default(),
+            parts: VecDeque::new(),
+        })
     }
 
     /// Adds the connection of a member or client that wants a snapshot.
@@ -78,6 +91,14 @@ impl Serving {
         }
     }
 
+    /// Queues a request for a part. Only new downloads are refused when too many wait.
+    pub(super) fn add_part(&mut self, wanted: PartWanted) {
+        if wanted.offset == 0 && self.parts.len() >= limits::BACKUPS_WAITING_MAX {
+            return (wanted.report)(Err("too many snapshots are being fetched from this node".to_owned()));
+        }
+        self.parts.push_back(wanted);
+    }
+
     /// Records a readiness event.
     pub(super) fn ready(&mut self, event: &Event) {
         if let Some(ready) = self.links.ready(event) {
@@ -87,7 +108,7 @@ impl Serving {
 
     /// Sends one chunk on each connection that requests one. Returns when to call again if no poll event arrives.
     pub(super) fn turn(&mut self, now: Time, snapshots: &mut SnapshotWorker) -> Time {
-        let mut next = Time::NEVER;
+        let mut next = self.read_part(now, snapshots);
         let keys: Vec<Key> = self.links.iter().map(|(key, _)| key).collect();
         for key in keys {
             match self.links[key].turn(now, snapshots) {
@@ -108,6 +129,16 @@ impl Serving {
             }
         }
         next
+    }
+
+    /// Reads the part that has waited longest, if the rate limit allows. Returns when to read the next.
+    fn read_part(&mut self, now: Time, SnapshotWorker { server, shared, .. }: &mut SnapshotWorker) -> Time {
+        if let Some(PartWanted { index, offset, report }) =
+            (server.backup_due() <= now).then(|| self.parts.pop_front()).flatten()
+        {
+            report(server.read_backup(now, index, offset, shared));
+        }
+        self.parts.front().map_or(Time::NEVER, |_| server.backup_due())
     }
 }
 

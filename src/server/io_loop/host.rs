@@ -8,9 +8,9 @@ use engine::limits;
 use engine::mailbox::{Parking, Sender};
 use engine::metrics::{Counter, Recorder};
 use engine::replica::ConnectionId;
-use engine::service::{Caller, Login, PendingLogin, Verification};
+use engine::service::{BackupPart, Login, PendingLogin, Verification};
 use engine::time::Time;
-use front::{Accepted, Closed, Host, Received};
+use front::{Accepted, BackupRead, Closed, Host, Received};
 use log::info;
 use mio::Poll;
 use protocol::members::Members;
@@ -27,12 +27,17 @@ use crate::net::sockets::Sockets;
 use crate::net::stream::{Origin, Stream};
 use crate::net::tls::Session;
 use crate::server::admin;
+use crate::server::bulk_worker::{Download, PartWanted};
 use crate::server::passwords::{caller_of, Attempt};
 use crate::server::process::Process;
 use crate::server::threads::Place;
 use crate::{logging, system};
 
-type Verified = (PendingLogin, Verification);
+/// The result of work that another thread has done for a connection.
+pub(super) enum Finished {
+    Login(PendingLogin, Verification),
+    BackupRead(BackupRead, Result<BackupPart, String>),
+}
 
 pub(super) struct IoHost {
     /// The number of the io thread.
@@ -40,10 +45,10 @@ pub(super) struct IoHost {
     pub(super) process: Arc<Process>,
     pub(super) sockets: Sockets<Stream>,
     pub(super) recorder: Recorder,
-    /// Passes connections that download a snapshot to the bulk worker, which has the files.
-    pub(super) backups: Sender<Vec<(PeerConnection, Caller)>>,
-    /// Results from the passwords thread. Each connection has at most one login in flight, which bounds the channel.
-    verified: (crossbeam_channel::Sender<Verified>, crossbeam_channel::Receiver<Verified>),
+    /// Passes downloads of snapshots to the bulk worker, which has the files.
+    pub(super) backups: Sender<Vec<Download>>,
+    /// Each connection has at most one login in flight, and each download one read, which bounds the channel.
+    finished: (crossbeam_channel::Sender<Finished>, crossbeam_channel::Receiver<Finished>),
     parking: Arc<Parking>,
 }
 
@@ -52,12 +57,12 @@ impl IoHost {
         number: u16,
         place: &Place<Poll>,
         listeners: Listeners,
-        backups: Sender<Vec<(PeerConnection, Caller)>>,
+        backups: Sender<Vec<Download>>,
         process: Arc<Process>,
     ) -> io::Result<IoHost> {
         let (sockets, recorder) = (Sockets::new(place.wait.registry().try_clone()?, listeners)?, process.recorder());
-        let (verified, parking) = (crossbeam_channel::unbounded(), place.parking.clone());
-        Ok(IoHost { number, process, sockets, recorder, backups, verified, parking })
+        let (finished, parking) = (crossbeam_channel::unbounded(), place.parking.clone());
+        Ok(IoHost { number, process, sockets, recorder, backups, finished, parking })
     }
 
     /// Adds a new client's socket to the poll. Returns `None` if this thread has too many connections.
@@ -77,12 +82,22 @@ impl IoHost {
         Ok(Some(Accepted { id, protocol, caller, needs_restricted_default }))
     }
 
-    pub(super) fn has_verified(&self) -> bool {
-        !self.verified.1.is_empty()
+    pub(super) fn has_finished(&self) -> bool {
+        !self.finished.1.is_empty()
     }
 
-    pub(super) fn next_verified(&self) -> Option<Verified> {
-        self.has_verified().then(|| self.verified.1.try_recv().ok())?
+    pub(super) fn next_finished(&self) -> Option<Finished> {
+        self.has_finished().then(|| self.finished.1.try_recv().ok())?
+    }
+
+    /// Returns a function by which another thread hands its result to this one.
+    fn reporter<T, F: FnOnce(T) -> Finished + Send>(&self, wrap: F) -> impl FnOnce(T) + Send + use<T, F> {
+        let (sender, parking) = (self.finished.0.clone(), self.parking.clone());
+        move |result| {
+            if sender.send(wrap(result)).is_ok() {
+                parking.notify();
+            }
+        }
     }
 
     fn count_closed(&self) {
@@ -116,7 +131,9 @@ impl Host for IoHost {
             Closed::Peer => refusals.closed(system::now(), Port::Clients, Cause::OtherPort, &stream),
             // Each waiting download holds a buffer, so new downloads are closed when too many wait for the bulk worker.
             Closed::Backup { caller, received, unsent } if self.backups.batch().len() < limits::BACKUPS_WAITING_MAX => {
-                self.backups.batch().push((PeerConnection::taken_over(stream, received, unsent), caller));
+                self.backups
+                    .batch()
+                    .push(Download::Connection(PeerConnection::taken_over(stream, received, unsent), caller));
             }
             Closed::Backup { .. } | Closed::Done => {}
         }
@@ -124,12 +141,13 @@ impl Host for IoHost {
 
     fn verify(&mut self, Login { pending, name, password }: Login) -> Option<Verification> {
         let address = caller_of(&self.sockets[pending.connection]).address;
-        let (sender, parking) = (self.verified.0.clone(), self.parking.clone());
-        self.process.passwords.verify(system::now(), Attempt { name, password, address }, move |result| {
-            if sender.send((pending, result)).is_ok() {
-                parking.notify();
-            }
-        })
+        let report = self.reporter(move |result| Finished::Login(pending, result));
+        self.process.passwords.verify(system::now(), Attempt { name, password, address }, report)
+    }
+
+    fn read_backup(&mut self, read: BackupRead) {
+        let report = Box::new(self.reporter(move |part| Finished::BackupRead(read, part)));
+        self.backups.batch().push(Download::Part(PartWanted { index: read.index, offset: read.offset, report }));
     }
 
     fn status(&self) -> NodeStatus {

@@ -5,14 +5,13 @@ use std::sync::Arc;
 
 use engine::kv::Reader;
 use engine::mailbox::Receiver;
-use engine::service::Caller;
 use mio::Poll;
 
 use super::{IoHost, IoLoop, Source};
 use crate::net::accept::Listeners;
-use crate::net::peer::PeerConnection;
 use crate::net::port::Port;
 use crate::net::stream::Stream;
+use crate::server::bulk_worker::Download;
 use crate::server::handshakes;
 use crate::server::process::Process;
 use crate::server::raft_loop::{Completions, IoLink, Requests};
@@ -24,7 +23,7 @@ pub(in crate::server) struct IoThreads {
     /// The channel ends for the raft thread.
     pub(in crate::server) links: Vec<IoLink>,
     /// The channel ends for the bulk worker.
-    pub(in crate::server) fetchers: Vec<Receiver<Vec<(PeerConnection, Caller)>>>,
+    pub(in crate::server) fetchers: Vec<Receiver<Vec<Download>>>,
 }
 
 impl IoThreads {
@@ -48,7 +47,7 @@ impl IoThreads {
         {
             let (requests, requests_in) = place.link_to::<Requests, _>(raft);
             let (completions, completions_in) = raft.link_to::<Completions, _>(&place);
-            let (fetchers, fetchers_in) = place.link_to::<Vec<(PeerConnection, Caller)>, _>(bulk);
+            let (fetchers, fetchers_in) = place.link_to::<Vec<Download>, _>(bulk);
             threads.links.push(IoLink { requests: requests_in, completions });
             threads.fetchers.push(fetchers_in);
             let host = IoHost::new(number, &place, listeners, fetchers, process.clone())?;

@@ -4,6 +4,7 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 
 use serde_json::{json, Value};
+use support::grpc::{self, Frame, Message, DATA};
 
 use super::{b64, revision, LONG};
 use crate::harness::Cluster;
@@ -111,69 +112,33 @@ impl Gateway {
     }
 }
 
-pub(super) const DATA: u8 = 0;
-pub(super) const HEADERS: u8 = 1;
-pub(super) const RST_STREAM: u8 = 3;
-pub(super) const GOAWAY: u8 = 7;
-
 pub(super) struct Grpc(BufReader<TcpStream>);
 
-#[derive(Debug)]
-pub(super) struct Frame {
-    pub(super) kind: u8,
-    pub(super) is_last: bool,
-    pub(super) stream: u32,
-    pub(super) payload: Vec<u8>,
-}
-
 impl Grpc {
-    /// Connects with the default window of 64 KiB for each stream, and a very large one for the connection.
+    /// Connects with the default window of 64 KiB for each stream.
     pub(super) fn connect(cluster: &Cluster, node: usize) -> Grpc {
         let mut grpc = Grpc(Gateway::connect(cluster, node).stream);
-        grpc.0.get_mut().write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").expect("sent");
-        grpc.send(4, 0, 0, &[]);
-        grpc.grant(0, 1 << 30);
+        grpc.send(&grpc::greeting(65_535));
         grpc
     }
 
-    pub(super) fn send(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
-        let frame =
-            [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat();
-        self.0.get_mut().write_all(&frame).expect("sent");
+    pub(super) fn send(&mut self, frames: &[u8]) {
+        self.0.get_mut().write_all(frames).expect("sent");
     }
 
     pub(super) fn grant(&mut self, stream: u32, bytes: u32) {
-        self.send(8, 0, stream, &bytes.to_be_bytes());
+        self.send(&grpc::grant(stream, bytes));
     }
 
     /// Sends a request whose fields hold these bytes.
-    pub(super) fn call(&mut self, stream: u32, path: &str, fields: &[(u8, &[u8])]) {
-        let block = [&[0x83, 0x86, 0x04, path.len() as u8], path.as_bytes(), b"\x0f\x10\x10application/grpc"].concat();
-        self.send(HEADERS, 4, stream, &block);
-        let message: Vec<u8> = fields
-            .iter()
-            .flat_map(|(number, bytes)| [&[number << 3 | 2, bytes.len() as u8], *bytes].concat())
-            .collect();
-        self.send(DATA, 1, stream, &[&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat());
+    pub(super) fn call(&mut self, stream: u32, path: &str, fields: &[(u64, &[u8])]) {
+        let request =
+            fields.iter().fold(Message::default(), |request, (field, bytes)| request.with_bytes(*field, bytes));
+        self.send(&grpc::call(stream, path, &request));
     }
 
-    /// Returns the next frame that belongs to a call, or that ends the connection.
     pub(super) fn frame(&mut self) -> Frame {
-        loop {
-            let mut head = [0; 9];
-            self.0.read_exact(&mut head).expect("a frame");
-            let [l0, l1, l2, kind, flags, stream @ ..] = head;
-            let mut payload = vec![0; u32::from_be_bytes([0, l0, l1, l2]) as usize];
-            self.0.read_exact(&mut payload).expect("a payload");
-            if [DATA, HEADERS, RST_STREAM, GOAWAY].contains(&kind) {
-                return Frame {
-                    kind,
-                    is_last: flags & 1 == 1 || kind == RST_STREAM,
-                    stream: u32::from_be_bytes(stream),
-                    payload,
-                };
-            }
-        }
+        Frame::read(&mut self.0).expect("a frame")
     }
 
     /// Reads until `stream` ends. Adds the data of all streams to `received`, by stream, and returns the last frame.
@@ -187,11 +152,5 @@ impl Grpc {
                 return frame;
             }
         }
-    }
-}
-
-impl Frame {
-    pub(super) fn is_ok(&self) -> bool {
-        self.kind == HEADERS && self.payload.ends_with(b"grpc-status\x010")
     }
 }

@@ -12,7 +12,7 @@ const SNAPSHOT: &[u8] = include_bytes!("etcd-3.4.db");
 /// The reply of etcd to a Range over all keys, just before the snapshot.
 const KEYS: &str = include_str!("etcd-3.4.json");
 
-fn restore(cluster: &Cluster, node: usize, file: &Path) -> Output {
+pub(super) fn restore(cluster: &Cluster, node: usize, file: &Path) -> Output {
     let mut command = Command::new(raftkv());
     command.args(["snapshot", "restore", "--id", &node.to_string(), "--peers", &cluster.peers(), "--data"]);
     command.arg(cluster.data(node)).arg(file).output().expect("it runs")
@@ -46,6 +46,22 @@ fn a_snapshot_of_etcd_keeps_its_revisions_and_leases() {
         (int(&lease["grantedTTL"]), int(&lease["TTL"]) > 3_000, &lease["keys"]),
         (3_600, true, &json!([b64("leased")]))
     );
+}
+
+#[test]
+fn a_piped_snapshot_of_etcd_is_refused_with_its_cause() {
+    let cluster = Cluster::prepare("etcd-piped", 1, Setup::default());
+    let (file, data) = (cluster.dir.join("etcd.db"), cluster.data(0).display().to_string());
+    std::fs::write(&file, SNAPSHOT).expect("a file");
+    for verb in [&["verify"][..], &["restore", "--id", "0", "--peers", &cluster.peers(), "--data", &data]] {
+        let input = std::fs::File::open(&file).expect("a file");
+        let refused =
+            Command::new(raftkv()).arg("snapshot").args(verb).arg("-").stdin(input).output().expect("it runs");
+        assert!(
+            refused.status.code() == Some(2) && String::from_utf8_lossy(&refused.stderr).contains("from a pipe"),
+            "{refused:?}"
+        );
+    }
 }
 
 #[test]

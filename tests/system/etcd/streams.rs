@@ -1,8 +1,9 @@
 //! Watches, and replies that are larger than a client's window.
 
 use serde_json::{json, Value};
+use support::grpc::{DATA, GOAWAY, RST_STREAM};
 
-use super::clients::{Grpc, DATA, GOAWAY, RST_STREAM};
+use super::clients::Grpc;
 use super::{b64, int, pairs, revision, start, text, Gateway, LONG};
 use crate::harness::Setup;
 
@@ -10,9 +11,10 @@ fn create(fields: Value) -> Value {
     json!({ "create_request": fields })
 }
 
-/// Checks that a client which resumes after each reply's header misses no event.
-fn headers_do_not_run_ahead(setup: Setup) {
-    let cluster = start("etcd-watch-header", 1, setup);
+/// A client that resumes after each reply's header must miss no event.
+#[test]
+fn a_watch_header_never_runs_ahead_of_its_events_c91() {
+    let cluster = start("etcd-watch-header", 1, Setup::default());
     let mut etcd = Gateway::connect(&cluster, 0);
     let written: Vec<i64> = (0..8).map(|_| etcd.put("k", &"v".repeat(40_000))).collect();
     let mut watch = Gateway::connect(&cluster, 0)
@@ -27,16 +29,15 @@ fn headers_do_not_run_ahead(setup: Setup) {
 }
 
 #[test]
-fn a_watch_header_never_runs_ahead_of_its_events_c91() {
-    headers_do_not_run_ahead(Setup::default());
-}
-
-#[cfg(debug_assertions)]
-#[test]
-#[should_panic = "left == right"]
-fn sabotage_of_the_watch_header_is_noticed() {
-    let env = vec![("RAFTKV_SABOTAGE".to_owned(), "watch-header-runs-ahead".to_owned())];
-    headers_do_not_run_ahead(Setup { env, ..Setup::default() });
+fn a_quiet_watch_is_told_of_progress_c91() {
+    let setup = Setup { flags: vec!["--etcd-progress-interval=1s".to_owned()], ..Setup::default() };
+    let cluster = start("etcd-progress", 1, setup);
+    let mut watch = Gateway::connect(&cluster, 0)
+        .stream("watch", &[create(json!({ "key": b64("quiet"), "progress_notify": true }))]);
+    assert_eq!(watch.result()["created"], true);
+    let elsewhere = Gateway::connect(&cluster, 0).put("other", "");
+    let progress = std::iter::repeat_with(|| watch.result()).find(|progress| revision(progress) == elsewhere);
+    assert_eq!(progress.expect("it is endless")["events"], Value::Null);
 }
 
 #[test]

@@ -61,6 +61,7 @@ fn a_token_is_valid_at_every_node_until_the_password_changes_c92() {
         ("kv/range", put("other")),
         ("kv/txn", unread),
         ("kv/compaction", json!({ "revision": 1 })),
+        ("maintenance/snapshot", json!({})),
     ] {
         assert_eq!(etcd.try_call(path, request), refused("permission denied"), "{path}");
     }

@@ -71,7 +71,9 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &HistoryVerb) ->
         HistoryAction::Compact(oldest) => {
             ("compacted", format!("compacted the history before revision {}", oldest.min(revision)))
         }
-        _ => ("turned_off", format!("history is off (revision {revision})")),
+        _ => {
+            ("turned_off", format!("history is off (revision {revision}); a node with the etcd port turns it on again"))
+        }
     };
     output::done(globals, &text, &json!({ "ok": true, "did": did, "revision": revision.0 }))
 }

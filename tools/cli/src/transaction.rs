@@ -20,7 +20,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, file: Option<&Path>) -
     let input = Input::open(file).and_then(|input| input.reader().map_err(|error| error.to_string()));
     let whole = input.and_then(parse).map_err(wrong)?;
     let too_large = || {
-        wrong("the transaction has more than 4,096 steps or conditions, or more than 8 levels of nesting".to_owned())
+        wrong("the transaction has more than 4,096 steps or conditions, or more than 16 levels of nesting".to_owned())
     };
     let decision = execute(client, whole.build().ok_or_else(too_large)?.transaction()).map_err(|error| {
         let steps: Vec<&ParsedStep> = whole.then.iter().chain(&whole.otherwise).collect();

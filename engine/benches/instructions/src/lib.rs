@@ -24,7 +24,7 @@ use protocol::{
     frame, Chain, ClusterId, Entry, EntryHeader, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position,
     RequestId, Sequence, SessionId, Term,
 };
-use support::{resp, rig};
+use support::{grpc, resp, rig};
 
 /// The batch size: commands per entry, items per mailbox batch, and entries per group commit.
 const BATCH: u64 = 16;
@@ -47,7 +47,7 @@ pub struct Case {
     pub times: [u64; 2],
 }
 
-pub const CASES: [Case; 17] = [
+pub const CASES: [Case; 19] = [
     Case { name: "decode-request", ready: decode_request, times: [1_000, 3_000] },
     Case { name: "encode-reply", ready: encode_reply, times: [1_000, 5_000] },
     Case { name: "entry-header", ready: entry_header, times: [1_000, 5_000] },
@@ -65,6 +65,8 @@ pub const CASES: [Case; 17] = [
     Case { name: "redis-get", ready: || redis(&[b"GET", &key(7)]), times: [1_600, 4_800] },
     Case { name: "redis-set", ready: || redis(&[b"SET", &key(7), &VALUE]), times: [1_600, 4_800] },
     Case { name: "redis-series", ready: redis_series, times: [1_600, 4_800] },
+    Case { name: "etcd-get", ready: || etcd("/etcdserverpb.KV/Range", b""), times: [1_600, 4_800] },
+    Case { name: "etcd-put", ready: || etcd("/etcdserverpb.KV/Put", &VALUE), times: [1_600, 4_800] },
 ];
 
 // --- codec ---
@@ -146,6 +148,26 @@ fn redis_series() -> Run {
     let mut rig = rig::Rig::new();
     let packet: Vec<u8> = (0..BATCH).flat_map(|number| resp::encode(&[b"SET", &key(number), &VALUE])).collect();
     Box::new(move |times| (0..times / BATCH).for_each(|_| _ = black_box(rig.send(0, &packet))))
+}
+
+// --- etcd ---
+
+/// Handles a gRPC call from packet to reply, with sixteen calls per packet.
+fn etcd(path: &str, value: &[u8]) -> Run {
+    let request = |value: &[u8]| grpc::Message::default().with_bytes(1, key(7)).with_bytes(2, value);
+    let (mut rig, call) = (rig::Rig::with_history(front::Protocol::Etcd), grpc::call(0, path, &request(value)));
+    rig.send(0, &[grpc::greeting(65_535), grpc::call(1, "/etcdserverpb.KV/Put", &request(&VALUE))].concat());
+    // A call has two frames. Each has its length in the first three bytes of its head, and its stream in the last four.
+    let (mut packet, mut streams, second) =
+        (call.repeat(BATCH as usize), (3_u32..).step_by(2), 9 + usize::from(call[2]));
+    Box::new(move |times| {
+        for _ in 0..times / BATCH {
+            for (call, stream) in packet.chunks_mut(call.len()).zip(&mut streams) {
+                [5, second + 5].into_iter().for_each(|at| call[at..at + 4].copy_from_slice(&stream.to_be_bytes()));
+            }
+            assert!(rig.send(0, &packet).ends_with(b"grpc-status\x010"));
+        }
+    })
 }
 
 // --- memory, mailbox, metrics ---

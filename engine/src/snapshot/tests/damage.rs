@@ -82,6 +82,27 @@ fn a_file_of_another_length_is_refused() {
     assert!(matches!(error, SnapshotError::Damaged { damaged, .. } if damaged == trailing));
 }
 
+#[test]
+fn a_backup_may_have_intact_padding_for_etcd_clients() {
+    let (rig, [_, second], _) = two();
+    let whole = rig.disk.contents(&path(&second)).expect("it is there");
+    let (disk, padded) = (Disk::virtual_(VirtualDisk::new()), [&whole[..], &padding(second.bytes)].concat());
+    assert_eq!(padded.len() % 512, 32);
+    let check = |name: &str, bytes: &[u8]| {
+        let file = dir().join(name);
+        disk.create(&file).and_then(|file| file.write_at(0, bytes)).expect("the disk works");
+        [inspect::inspect_on(&disk, &file), inspect::verify_on(&disk, &file), inspect::verify_stream(bytes, &file)]
+            .map(|read| read.is_ok())
+    };
+    assert_eq!(check("padded", &padded), [true; 3]);
+    assert_eq!(check("cut", &padded[..padded.len() - 1]), [false; 3]);
+    for at in [whole.len(), padded.len() - 9, padded.len() - 8] {
+        let mut flipped = padded.clone();
+        flipped[at] ^= 1;
+        assert_eq!(check(&format!("flipped-{at}"), &flipped), [false; 3]);
+    }
+}
+
 /// C-5: two good snapshots are kept, and the log reaches back to the older one. A snapshot that was found damaged does not count as good.
 #[test]
 fn a_suspect_snapshot_does_not_displace_the_previous_good_one_c05() {

@@ -1,0 +1,72 @@
+//! The Snapshot call, which sends a snapshot of this node in raftkv's format.
+
+use engine::service::{BackupPart, Call};
+use engine::snapshot::padding;
+use engine::time::Span;
+use protocol::reply::Reason;
+use protocol::Index;
+
+use super::context::{Context, Halt, Operation};
+use super::limits::SNAPSHOT_WAIT_MS;
+use super::reply::Reply;
+use super::status::{Code, Status};
+use super::wire::Sink;
+use super::work::{Task, Work};
+use crate::BackupRead;
+
+/// Has the node take a snapshot that contains every acknowledged write, and replies with its next part.
+pub(super) fn save(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+    context.service.authorise(context.connection, None)?;
+    work.confirm(context)?;
+    if let Task::New = work.task {
+        take_snapshot(context, &mut work.operation)?;
+        work.task = Task::Saving { index: Index(0), offset: 0 };
+    }
+    let Task::Saving { index, offset } = work.task else { unreachable!("set above") };
+    let start = || {
+        context.host.read_backup(BackupRead {
+            connection: context.connection.id,
+            tag: context.call(0).tag,
+            index,
+            offset,
+        });
+        Ok(())
+    };
+    let BackupPart { index, file_bytes, mut bytes } = match work.operation.result(start)? {
+        Operation::BackupPart(part) => (*part).map_err(|why| failed(&why))?,
+        other => return Err(other.failure()),
+    };
+    let (offset, mut padding) = (offset + bytes.len() as u64, padding(file_bytes));
+    work.task = Task::Saving { index, offset };
+    if offset == file_bytes {
+        bytes.append(&mut padding);
+        work.task = Task::Finished;
+    }
+    reply.bytes.message(1, &context.header());
+    reply.bytes.number(2, file_bytes - offset + padding.len() as u64);
+    reply.bytes.bytes(3, &bytes);
+    Ok(())
+}
+
+fn take_snapshot(context: &mut Context<'_>, operation: &mut Operation) -> Result<(), Halt> {
+    let start = || {
+        context.check_credit()?;
+        let call = Call::new(context.call(0).tag, context.service.now() + Span::millis(SNAPSHOT_WAIT_MS));
+        Ok(context.service.take_snapshot(context.connection, call)?)
+    };
+    match operation.result(start)? {
+        Operation::SnapshotTaken(Ok(())) => Ok(()),
+        Operation::SnapshotTaken(Err(Reason::NoSpace | Reason::None)) => {
+            Err(failed(context.host.snapshot_failure().as_deref().unwrap_or("it could not be written")).into())
+        }
+        Operation::SnapshotTaken(Err(reason)) => Err(Status::of(reason).into()),
+        other => Err(other.failure()),
+    }
+}
+
+fn failed(why: &str) -> Status {
+    Status::new(
+        Code::Unavailable,
+        format!("raftkv: the snapshot was not saved ({why}); try again, or use another node"),
+    )
+}
