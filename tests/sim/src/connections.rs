@@ -8,14 +8,13 @@ use engine::pool::Pool;
 use engine::replica::{Completion, ConnectionId, Published, Request};
 use engine::service::Caller;
 use engine::time::Time;
-use front::{redis, Accepted, Protocol};
+use front::{etcd, Accepted, Protocol};
 use protocol::format::Hello;
 use protocol::{split, Kind};
 use support::memory::{unlimited, MemoryHost};
 
 use crate::oracle::{violated, Oracle};
 use crate::random::Random;
-use crate::redis::RedisClient;
 
 /// The frame size limit. The simulator's frames are far smaller.
 pub const FRAME_BYTES_MAX: usize = 1 << 20;
@@ -40,7 +39,20 @@ struct IoThread {
     host: MemoryHost,
     credits: u32,
     random: Random,
-    redis: Option<(ConnectionId, RedisClient)>,
+    locals: Vec<(ConnectionId, Box<dyn LocalClient>)>,
+}
+
+/// A client of another protocol, which runs on the node's machine and ends with the node's process.
+pub trait LocalClient {
+    fn protocol(&self) -> Protocol;
+
+    /// Whether the client waits for nothing.
+    fn is_idle(&self) -> bool;
+
+    /// Returns the bytes to send. They contain new requests only if `may_ask` is set.
+    fn ask(&mut self, now: Time, may_ask: bool, oracle: &Oracle) -> Vec<u8>;
+
+    fn check_replies(&mut self, bytes: &[u8], node: u32, oracle: &mut Oracle);
 }
 
 /// An encoded reply for a native client.
@@ -50,17 +62,18 @@ pub struct Outgoing {
 }
 
 impl Connections {
-    /// Creates one io thread for each of `readers`. The Redis client, if any, connects to the last one.
+    /// Creates one io thread for each of `readers`. The local clients connect to the last one.
     pub fn new(
         readers: Vec<Reader>,
         published: &Arc<Published>,
         credits: u32,
         random: impl Fn(u16) -> Random,
-        mut redis: Option<RedisClient>,
+        mut locals: Vec<Box<dyn LocalClient>>,
     ) -> Self {
         let last = readers.len() as u16 - 1;
         let thread = |(number, reader)| {
-            IoThread::new(number, reader, published.clone(), credits, random(number), redis.take_if(|_| number == last))
+            let locals = if number == last { std::mem::take(&mut locals) } else { Vec::new() };
+            IoThread::new(number, reader, published.clone(), credits, random(number), locals)
         };
         Self { threads: (0..).zip(readers).map(thread).collect(), accepted: 0 }
     }
@@ -92,9 +105,9 @@ impl Connections {
         self.threads.iter().map(|thread| thread.front.service().next_deadline()).fold(Time::NEVER, Time::min)
     }
 
-    /// Checks the Redis client's replies. If `may_ask` is set, the client may then send its next commands.
-    pub fn run_redis_client(&mut self, now: Time, node: u32, may_ask: bool, oracle: &mut Oracle) {
-        self.threads.iter_mut().for_each(|thread| thread.run_redis_client(now, node, may_ask, oracle));
+    /// Checks the local clients' replies. If `may_ask` is set, they may then send their next requests.
+    pub fn run_local_clients(&mut self, now: Time, node: u32, may_ask: bool, oracle: &mut Oracle) {
+        self.threads.iter_mut().for_each(|thread| thread.run_local_clients(now, node, may_ask, oracle));
     }
 
     /// Runs one iteration of every thread, and returns their requests for the replica.
@@ -116,11 +129,13 @@ impl IoThread {
         published: Arc<Published>,
         credits: u32,
         mut random: Random,
-        redis: Option<RedisClient>,
+        locals: Vec<Box<dyn LocalClient>>,
     ) -> Self {
         let mut settings = unlimited(credits);
         settings.io_loop = number;
         settings.budgets.unsent = random.pick(&UNSENT_BYTES);
+        // Small pieces make ordinary replies take the path of very large ones.
+        settings.etcd = Arc::new(etcd::Shared::new(etcd::Settings { piece_bytes: 64, ..Default::default() }));
         let front = front::Connections::new(
             settings,
             published,
@@ -128,9 +143,9 @@ impl IoThread {
             Pool::new(1 << 26).buffers(),
             Metrics::default().recorder(),
         );
-        let mut connections = Self { number, front, host: MemoryHost::default(), credits, random, redis: None };
-        connections.redis =
-            redis.map(|client| (connections.open(Protocol::Redis(redis::Mode::Plain), Caller::local()), client));
+        let mut connections = Self { number, front, host: MemoryHost::default(), credits, random, locals: Vec::new() };
+        connections.locals =
+            locals.into_iter().map(|client| (connections.open(client.protocol(), Caller::local()), client)).collect();
         connections
     }
 
@@ -154,19 +169,23 @@ impl IoThread {
     }
 
     fn has_all_credits(&self) -> bool {
-        self.front.service().credits() == self.credits && self.redis.as_ref().is_none_or(|(_, client)| client.is_idle())
+        self.front.service().credits() == self.credits && self.locals.iter().all(|(_, client)| client.is_idle())
     }
 
     fn wants_turn(&self) -> bool {
-        let has_redis_reply = |(id, _): &(ConnectionId, _)| !self.host.sockets[id.slot as usize].output.is_empty();
-        self.front.is_busy() || self.redis.as_ref().is_some_and(has_redis_reply)
+        let has_reply = |(id, _): &(ConnectionId, _)| !self.host.sockets[id.slot as usize].output.is_empty();
+        self.front.is_busy() || self.locals.iter().any(has_reply)
     }
 
-    fn run_redis_client(&mut self, now: Time, node: u32, may_ask: bool, oracle: &mut Oracle) {
-        let Some((id, client)) = &mut self.redis else { return };
-        client.check_replies(&std::mem::take(&mut self.host.socket(*id).output), node, oracle);
-        if let Some((id, packet)) = may_ask.then(|| Some((*id, client.ask(now, oracle)?))).flatten() {
-            self.receive(id, packet);
+    fn run_local_clients(&mut self, now: Time, node: u32, may_ask: bool, oracle: &mut Oracle) {
+        for (id, client) in &mut self.locals {
+            let socket = self.host.socket(*id);
+            client.check_replies(&std::mem::take(&mut socket.output), node, oracle);
+            let bytes = client.ask(now, may_ask, oracle);
+            if !bytes.is_empty() {
+                socket.input.extend(bytes);
+                self.front.readable(*id, false);
+            }
         }
     }
 
@@ -199,9 +218,9 @@ impl IoThread {
 
     /// Lets the connection loop write its output, and collects the complete frames. Each frame is delivered separately.
     fn write(&mut self, out: &mut Vec<Outgoing>) {
-        let redis = self.redis.as_ref().map(|(id, _)| *id);
+        let is_native = |id: ConnectionId| self.locals.iter().all(|(local, _)| *local != id);
         let slow = self.random.chance(SLOW_SOCKETS).then(|| self.random.below(100) as usize);
-        for socket in self.host.sockets.iter_mut().filter(|socket| Some(socket.id) != redis) {
+        for socket in self.host.sockets.iter_mut().filter(|socket| is_native(socket.id)) {
             // A socket is never slow twice in a row, so no client is closed for not reading.
             let is_slow = slow.filter(|_| socket.output_max == usize::MAX);
             socket.output_max = is_slow.map_or(usize::MAX, |bytes| socket.output.len() + bytes + 1);
@@ -216,7 +235,7 @@ impl IoThread {
             }
             let mut taken = 0;
             while let Some((frame, length)) = Some(&socket.output[taken..])
-                .filter(|_| Some(socket.id) != redis)
+                .filter(|_| is_native(socket.id))
                 .and_then(|rest| split(rest, FRAME_BYTES_MAX).expect("undamaged"))
             {
                 if frame.number() != Kind::HelloReply as u8 {

@@ -30,7 +30,6 @@ const ELSEWHERE: &[(Bug, &str)] = &[
 (Bug::LastAdministratorGoes, "administrators stay; `adding_users_changes_nothing_and_an_administrator_always_remains_c60`"),
 (Bug::RangeCheckedAtItsStart, "tenants keep to their range; `a_request_needs_its_permission_for_everything_that_it_names_c61`"),
 (Bug::AnyPasswordRecognised, "nobody has a password; `only_the_current_password_is_recognised_without_hashing_c62`"),
-    (Bug::WatchHeaderRunsAhead, "no client uses the etcd port; `sabotage_of_the_watch_header_is_noticed`"),
     (Bug::RestoreKeepsBounds, "no cluster is restored; `a_restored_cluster_begins_its_history_at_its_first_revision_c80`"),
     (Bug::OldKeysBeforeHistory, "the store must be empty again when history is turned on; `sabotage_of_history_and_ranges_is_noticed`"),
     (Bug::RangeIgnoresSteps, "no transaction reads a range after a write; `sabotage_of_history_and_ranges_is_noticed`"),

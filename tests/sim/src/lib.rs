@@ -12,6 +12,7 @@ mod counters;
 mod damage;
 mod drills;
 mod ends;
+mod etcd;
 mod historian;
 #[cfg(debug_assertions)]
 pub mod hunt;

@@ -38,8 +38,8 @@ pub struct Model {
     pub copies: u64,
     pub permissions: Permissions,
     pub history: HistoryModel,
-    /// The revision of each value that a Redis client has set.
-    pub set_by_redis: BTreeMap<Vec<u8>, u64>,
+    /// The revision of each value that a Redis or etcd client has written.
+    pub written_once: BTreeMap<Vec<u8>, u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -176,13 +176,7 @@ impl Model {
                     let Instruction { key, op: Op::Set(value, _), .. } = instruction else {
                         unreachable!("Redis clients only set and get")
                     };
-                    if let Some(first) = self.set_by_redis.insert(value.to_vec(), revision.0) {
-                        violated(
-                            "C-69: a forwarded write is executed once",
-                            u32::MAX,
-                            format!("at {first} and {revision}"),
-                        );
-                    }
+                    self.write_once(value, revision.0);
                     reported.get_or_insert(self.operate(revision.0, now, &Command::Update { key, value }));
                 }
                 let is_list = program.instructions().any(|instruction| !instruction.op.writes());
@@ -301,8 +295,19 @@ impl Model {
         last
     }
 
+    fn write_once(&mut self, value: &[u8], revision: u64) {
+        if let Some(first) = self.written_once.insert(value.to_vec(), revision) {
+            violated("C-69: a forwarded write is executed once", u32::MAX, format!("at {first} and {revision}"));
+        }
+    }
+
     fn write(&mut self, revision: u64, written: Written) {
         for (key, stored) in written {
+            if let Some(stored) =
+                stored.as_ref().filter(|stored| stored.value.starts_with(crate::etcd::VALUE_PREFIX.as_bytes()))
+            {
+                self.write_once(&stored.value, revision);
+            }
             if stored.is_none() {
                 self.ends.remove(&key);
             }

@@ -18,8 +18,9 @@ use protocol::message::Capacity;
 use protocol::{ClusterId, Incarnation, LogTime, NodeId, Position};
 
 use crate::clock::Clock;
-use crate::connections::Connections;
+use crate::connections::{Connections, LocalClient};
 use crate::damage::Damage;
+use crate::etcd::EtcdClient;
 use crate::network::ConnectionNumber;
 use crate::peers::Arrived;
 use crate::profile::Profile;
@@ -152,11 +153,16 @@ impl Node {
             replica.set_reads_by(self.random.pick(&[Auto, Auto, Auto, Lease, Lease, Lease, Lease, Round]));
         }
         let random = |thread| Random::of(profile.seed, &format!("connections {} {} {thread}", self.id, self.life));
-        let redis = profile
-            .redis
-            .then(|| RedisClient::new(Random::of(profile.seed, &format!("redis {} {}", self.id, self.life))));
+        let own = |client| Random::of(profile.seed, &format!("{client} {} {}", self.id, self.life));
+        let mut locals: Vec<Box<dyn LocalClient>> = Vec::new();
+        if profile.redis {
+            locals.push(Box::new(RedisClient::new(own("redis"))));
+        }
+        if profile.etcd {
+            locals.push(Box::new(EtcdClient::new(own("etcd"))));
+        }
         self.process = Some(Process {
-            connections: Connections::new(readers, &replica.published(), profile.credits, random, redis),
+            connections: Connections::new(readers, &replica.published(), profile.credits, random, locals),
             replica,
             preparer: wal.preparer(),
             writer: LogWriter::new(wal),

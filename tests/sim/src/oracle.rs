@@ -399,7 +399,7 @@ impl Oracle {
     /// Checks at the end of a run that no write reported as never executed was executed.
     pub fn check_never(&self) {
         for value in &self.never {
-            if self.model.executed.contains_key(value) {
+            if self.model.executed.contains_key(value) || self.model.written_once.contains_key(value) {
                 violated("C-23: 503 means never", 0, String::from_utf8_lossy(value));
             }
         }

@@ -97,6 +97,8 @@ pub struct Profile {
     pub history: bool,
     /// Each node has a Redis client.
     pub redis: bool,
+    /// Each node has an etcd client, which makes calls while history is on.
+    pub etcd: bool,
     /// Most operations are increments. All writes use sessions, and clients query the outcome of every indeterminate write.
     pub increments: bool,
 }
@@ -141,6 +143,7 @@ impl Profile {
         Self {
             beyond: true,
             redis: false,
+            etcd: false,
             drills: false,
             rot,
             misdirected,
@@ -201,6 +204,7 @@ impl Profile {
             loss: 0,
             stragglers: 0,
             redis: false,
+            etcd: false,
             changes: false,
             kills: false,
             power_cuts: false,
@@ -237,6 +241,7 @@ impl Profile {
             users: false,
             history: false,
             redis: false,
+            etcd: false,
             sleeper: false,
             copies: 200,
             abandons: 200,
@@ -316,13 +321,14 @@ impl Profile {
             users: Random::of(seed, "users").chance(200),
             history: Random::of(seed, "history").chance(333),
             redis: false,
+            etcd: false,
             increments: false,
             founders: 0,
             changes: r.chance(300),
         }
         .with_founders()
         .with_read_leases()
-        .with_redis()
+        .with_local_clients()
         .with_copies()
     }
 
@@ -334,11 +340,12 @@ impl Profile {
         Self { drills: may && random.chance(400), reverts: may && random.chance(150), ..self }
     }
 
-    /// Enables Redis clients only if the network never loses, duplicates or reorders messages. Raft tolerates those faults, but forwarding of
-    /// Redis commands relies on TCP's guarantees.
-    fn with_redis(self) -> Self {
+    /// Enables Redis and etcd clients only if the network never loses, duplicates or reorders messages. Raft tolerates those faults, but forwarding of
+    /// writes relies on TCP's guarantees.
+    fn with_local_clients(self) -> Self {
         let is_tcp = !self.reorder && self.loss == 0 && self.duplicates == 0 && self.stragglers == 0;
-        Self { redis: is_tcp && Random::of(self.seed, "redis").chance(750), ..self }
+        let (redis, etcd) = (Random::of(self.seed, "redis").chance(750), Random::of(self.seed, "etcd").chance(900));
+        Self { redis: is_tcp && redis, etcd: is_tcp && etcd, history: self.history || is_tcp && etcd, ..self }
     }
 
     /// Enables read leases for half of the seeds. Most of these seeds get clock errors as large as the read lease's safety margin allows.

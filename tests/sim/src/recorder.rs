@@ -79,8 +79,14 @@ pub fn executed(entry: &Entry, answered: kv::Reply) -> Option<Action> {
         Command::RemoveEnded => Some(Action::Expire),
         // The client in `tenant.rs` checks its own answers.
         Command::Update { key: TENANT_KEY, .. } => None,
-        // So does the client in `historian.rs`.
-        command if command.accesses().any(|access| access.key.starts_with(crate::historian::PREFIX)) => None,
+        // So do the clients in `historian.rs` and `etcd.rs`.
+        command
+            if command.accesses().any(|access| {
+                [crate::historian::PREFIX, crate::etcd::FROM].iter().any(|prefix| access.key.starts_with(prefix))
+            }) =>
+        {
+            None
+        }
         command => asked(&command),
     }
 }

@@ -5,8 +5,11 @@
 use std::collections::VecDeque;
 
 use engine::time::{Span, Time};
+use front::redis::Mode;
+use front::Protocol;
 use support::resp;
 
+use crate::connections::LocalClient;
 use crate::oracle::{violated, Oracle};
 use crate::random::Random;
 
@@ -44,15 +47,21 @@ impl RedisClient {
             predates_users: None,
         }
     }
+}
 
-    pub fn is_idle(&self) -> bool {
+impl LocalClient for RedisClient {
+    fn protocol(&self) -> Protocol {
+        Protocol::Redis(Mode::Plain)
+    }
+
+    fn is_idle(&self) -> bool {
         self.asked.is_empty()
     }
 
     /// Returns the next packet, if the previous packet is answered and the pause is over.
-    pub fn ask(&mut self, now: Time, oracle: &Oracle) -> Option<Vec<u8>> {
-        if !self.is_idle() || now < self.next_packet {
-            return None;
+    fn ask(&mut self, now: Time, may_ask: bool, oracle: &Oracle) -> Vec<u8> {
+        if !may_ask || !self.is_idle() || now < self.next_packet {
+            return Vec::new();
         }
         (self.next_packet, self.floor) = (now + Span(self.random.around(PAUSE.0)), oracle.floor());
         self.set_at_floor.clear();
@@ -66,10 +75,10 @@ impl RedisClient {
             packet.extend(resp::packet(&[&command]));
             self.asked.push_back((key, value));
         }
-        Some(packet)
+        packet
     }
 
-    pub fn check_replies(&mut self, mut rest: &[u8], node: u32, oracle: &mut Oracle) {
+    fn check_replies(&mut self, mut rest: &[u8], node: u32, oracle: &mut Oracle) {
         while !rest.is_empty() {
             let reply = resp::reply(&mut rest).expect("a whole reply");
             let is_refused = ["-LOADING", "-ERR unavailable", "-OOM"].iter().any(|word| reply.starts_with(word));
@@ -118,6 +127,6 @@ impl RedisClient {
 }
 
 fn revision_of(value: &str, node: u32, oracle: &Oracle) -> u64 {
-    let revision = oracle.model.set_by_redis.get(value.as_bytes());
+    let revision = oracle.model.written_once.get(value.as_bytes());
     *revision.unwrap_or_else(|| violated("only what is committed is answered", node, value))
 }

@@ -84,7 +84,7 @@ profile! {
     all_at_once partitions pauses resets chases clock_jumps failed_syncs hung_disks full_disks rot misdirected wipes
     reverts drills frozen_leaders
     old_disks early_harm beyond drift_ppm bulk_step segment_bytes snapshot_log_bytes value_bytes view_bytes tail_bytes uncommitted_bytes append_bytes
-    inflight_messages credits timeout copies abandons sleeper increments founders changes ends users history redis clock_stall read_leases
+    inflight_messages credits timeout copies abandons sleeper increments founders changes ends users history redis etcd clock_stall read_leases
 }
 
 impl fmt::Display for Scenario {
@@ -108,6 +108,7 @@ impl Scenario {
             users: false,
             history: false,
             redis: false,
+            etcd: false,
             clock_stall: Span::ZERO,
             read_leases: false,
             ..Profile::draw(0)

@@ -426,7 +426,7 @@ impl World {
         self.run_links(id, local);
         let process = self.nodes[id as usize].process.as_mut().expect("still there");
         process.replica.step(local, Input::Tick);
-        process.connections.run_redis_client(local, id, self.phase == Phase::Safety, &mut self.oracle);
+        process.connections.run_local_clients(local, id, self.phase == Phase::Safety, &mut self.oracle);
         let mut outgoing = Vec::new();
         for request in process.connections.turn(local, &mut outgoing) {
             process.replica.step(local, Input::Request(request));

@@ -46,4 +46,7 @@ targets! {
     raft_step: 20_000,
     resp_parser: 20_000,
     redis_commands: 500,
+    etcd_json: 1_000,
+    etcd_calls: 1_000,
+    etcd_frames: 2_000,
 }

@@ -168,6 +168,19 @@ mod sabotage {
     }
 
     #[test]
+    fn sabotage_of_etcd_clients_is_found() {
+        let seeds = || {
+            (0..500)
+                .map(Profile::short)
+                .filter(|profile| profile.etcd)
+                .map(|profile| Profile { redis: false, ..profile })
+        };
+        assert_found(Bug::TaggedWriteResentEarly, "C-69", seeds());
+        assert_found(Bug::WatchHeaderRunsAhead, "C-91", seeds());
+        assert_found(Bug::PiecesShowPresent, "C-91", seeds());
+    }
+
+    #[test]
     fn sabotage_of_each_layer_is_found() {
         let names = include_str!("../bugs.txt").lines();
         for bug in names.map(|name| Bug::named(name).expect("it is a bug")) {

@@ -3,6 +3,7 @@
 #![allow(missing_docs, reason = "nobody but the project's tests uses this crate")]
 
 pub mod fuzz;
+pub mod grpc;
 pub mod memory;
 mod ports;
 pub mod resp;

@@ -11,7 +11,7 @@ use engine::limits::memory::Budgets;
 use engine::replica::ConnectionId;
 use engine::service::{Login, Verification};
 use engine::time::{Span, Time};
-use front::{redis, Closed, Host, Received, Settings};
+use front::{redis, BackupRead, Closed, Host, Received, Settings};
 use protocol::members::Members;
 use protocol::reply::NodeStatus;
 use protocol::request::LogLevel;
@@ -115,6 +115,10 @@ impl Host for MemoryHost {
 
     fn verify(&mut self, _: Login) -> Option<Verification> {
         Some(Verification::Wrong)
+    }
+
+    fn read_backup(&mut self, _: BackupRead) {
+        unreachable!("no client of this host saves a snapshot")
     }
 
     fn status(&self) -> NodeStatus {

@@ -1,4 +1,4 @@
-//! A test rig with two Redis connections. Each runs on the production connection loop, with a store in place of the replica. Tests,
+//! A test rig with two Redis or etcd connections. Each runs on the production connection loop, with a store in place of the replica. Tests,
 //! fuzz targets and instruction counts use the rig.
 
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use front::redis::Mode;
 use front::{Accepted, Connections, Protocol, Settings};
 use protocol::command::Command;
 use protocol::forward::{ForwardResult, Write};
+use protocol::history::HistoryAction;
 use protocol::reply::Reason;
 use protocol::LogTime;
 
@@ -56,6 +57,19 @@ impl Rig {
     }
 
     pub fn with_credits(credits: u32) -> Rig {
+        Rig::with(Protocol::Redis(Mode::Plain), credits)
+    }
+
+    /// A rig whose store has history, as the etcd port needs.
+    pub fn with_history(protocol: Protocol) -> Rig {
+        let (mut rig, mut body) = (Rig::with(protocol, CREDITS), Vec::new());
+        Command::History(HistoryAction::On).encode(&mut body);
+        let (user, session, sequence) = Default::default();
+        apply(&mut rig.store, Write { user, session, sequence, body: body.into() }, LogTime(0));
+        rig
+    }
+
+    fn with(protocol: Protocol, credits: u32) -> Rig {
         let (store, mut host, pool) = (Store::new(), MemoryHost::default(), Pool::new(1 << 24));
         let settings = Settings { wall_clock: || WALL_CLOCK_MS, ..unlimited(credits) };
         let published = Arc::new(Published::new(Time(0)));
@@ -67,7 +81,7 @@ impl Rig {
                 pool.buffers(),
                 Metrics::default().recorder(),
             );
-            let (id, protocol) = (host.connect().id, Protocol::Redis(Mode::Plain));
+            let id = host.connect().id;
             front.open(Time(0), Accepted { id, protocol, caller: Caller::default(), needs_restricted_default: false });
             front
         });

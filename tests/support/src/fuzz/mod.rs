@@ -2,11 +2,13 @@
 //! `fuzz/fuzz_targets` runs them under libFuzzer; `tests/sim/tests/fuzz.rs` runs them on random inputs and on the corpus.
 
 mod disk;
+mod etcd;
 mod frames;
 mod raft;
 mod redis;
 
 pub use disk::{log_recovery, meta, snapshot};
+pub use etcd::{etcd_calls, etcd_frames, etcd_json};
 pub use frames::{client_frame, peer_frame};
 pub use raft::raft_step;
 pub use redis::{redis_commands, resp_parser};

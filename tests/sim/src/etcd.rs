@@ -1,0 +1,220 @@
+//! An etcd client at each node (C-89 to C-91). It writes, lists and watches a few keys over gRPC, and reads its replies slowly. Every reply
+//! is checked against the log.
+
+use std::collections::BTreeMap;
+
+use engine::time::{Span, Time};
+use front::Protocol;
+use support::grpc::{self, Frame, Message};
+
+use crate::connections::LocalClient;
+use crate::model::Model;
+use crate::oracle::{violated, Oracle};
+use crate::random::Random;
+
+/// These keys sort after the keys of the native clients.
+pub const FROM: &[u8] = b"~~e";
+const TO: &[u8] = b"~~f";
+const KEYS: u64 = 5;
+/// Each value begins with this, and is written at most once.
+pub const VALUE_PREFIX: &str = "etcd";
+const PAUSE: Span = Span::millis(150);
+const CALLS_MAX: usize = 4;
+/// The errors that promise that a write was not executed.
+const REFUSALS: [&str; 6] =
+    ["no leader", "too many requests", "space exceeded", "permission denied", "name is empty", "was not executed"];
+
+pub struct EtcdClient {
+    random: Random,
+    calls: BTreeMap<u32, Call>,
+    next_stream: u32,
+    next_call: Time,
+    /// The frames that are sent next.
+    unsent: Vec<u8>,
+    /// The open watch has not received all changes that are committed.
+    is_behind: bool,
+}
+
+struct Call {
+    ask: Ask,
+    /// The highest revision that any client had seen when the call began.
+    floor: u64,
+    data: Vec<u8>,
+    /// The received bytes for which the server has not been granted a new window yet.
+    owed: u32,
+}
+
+#[derive(Debug)]
+enum Ask {
+    /// With `if_modified_at`, a Txn that compares the key's mod revision.
+    Put { key: Vec<u8>, value: Vec<u8>, if_modified_at: Option<u64> },
+    /// Lists all keys at this revision, or as they are now.
+    Range(Option<u64>),
+    /// A watch that has received all changes up to this revision. One that starts now learns the revision from its first reply.
+    Watch(Option<u64>),
+}
+
+impl EtcdClient {
+    pub fn new(mut random: Random) -> Self {
+        let unsent = grpc::greeting(random.pick(&[40, 200, 65_535]));
+        Self { random, calls: BTreeMap::new(), next_stream: 1, next_call: Time(0), unsent, is_behind: false }
+    }
+
+    fn draw(&mut self, oracle: &Oracle, oldest: u64) -> Ask {
+        let past = self.random.chance(400).then(|| self.random.between(oldest.max(1), oracle.commit_index()));
+        if !self.calls.values().any(|call| matches!(call.ask, Ask::Watch(_))) {
+            return Ask::Watch(past);
+        }
+        if self.random.chance(300) {
+            return Ask::Range(past);
+        }
+        let key = [FROM, &[b'0' + self.random.below(KEYS) as u8]].concat();
+        let if_modified_at = self.random.chance(300).then(|| modified_at(&oracle.model, &key, oracle.floor()));
+        Ask::Put { key, value: format!("{VALUE_PREFIX}{:x}", self.random.next()).into_bytes(), if_modified_at }
+    }
+
+    fn take(&mut self, frame: &Frame, node: u32, oracle: &mut Oracle) {
+        let Some(call) = self.calls.get_mut(&frame.stream) else { return };
+        if frame.kind == grpc::DATA {
+            call.data.extend(&frame.payload);
+            call.owed += frame.payload.len() as u32;
+        }
+        let mut is_cancelled = false;
+        while let Some(reply) = grpc::take_message(&mut call.data) {
+            is_cancelled |= matches!(call.ask, Ask::Watch(_)) && reply.number(4) == 1;
+            if !is_cancelled {
+                call.check(&reply, node, oracle);
+            }
+        }
+        if let (Ask::Put { value, .. }, true) = (&call.ask, frame.is_last && !frame.is_ok()) {
+            if REFUSALS.iter().any(|text| frame.says(text)) {
+                oracle.never_written(value.clone());
+            } else {
+                engine::mark!("simulation: etcd write unknown");
+            }
+        }
+        if is_cancelled {
+            self.unsent.extend(grpc::cancel(frame.stream));
+        }
+        if frame.is_last || is_cancelled {
+            self.calls.remove(&frame.stream);
+        }
+    }
+}
+
+impl LocalClient for EtcdClient {
+    fn protocol(&self) -> Protocol {
+        Protocol::Etcd
+    }
+
+    fn is_idle(&self) -> bool {
+        !self.is_behind && self.calls.values().all(|call| matches!(call.ask, Ask::Watch(_)))
+    }
+
+    fn ask(&mut self, now: Time, may_ask: bool, oracle: &Oracle) -> Vec<u8> {
+        let (commit, is_reading) = (oracle.commit_index(), !may_ask || self.random.chance(200));
+        for (stream, call) in self.calls.iter_mut().filter(|(_, call)| is_reading && call.owed > 0) {
+            self.unsent.extend(grpc::grant(*stream, std::mem::take(&mut call.owed)));
+        }
+        let is_due = may_ask && now >= self.next_call && self.calls.len() < CALLS_MAX;
+        if let Some(bounds) = oracle.model.history.at(commit).filter(|_| is_due) {
+            self.next_call = now + Span(self.random.around(PAUSE.0));
+            // Any call may be given up, so watches start again at other revisions.
+            if let Some((stream, _)) = self.random.chance(50).then(|| self.calls.pop_first()).flatten() {
+                self.unsent.extend(grpc::cancel(stream));
+            }
+            let ask = self.draw(oracle, bounds.compacted);
+            let (path, request) = ask.request();
+            self.unsent.extend(grpc::call(self.next_stream, path, &request));
+            self.calls.insert(self.next_stream, Call { ask, floor: oracle.floor(), data: Vec::new(), owed: 0 });
+            self.next_stream += 2;
+        }
+        self.is_behind = self.calls.values().any(|call| match call.ask {
+            Ask::Watch(Some(seen)) => oracle.model.changed(FROM, TO, seen, commit).next().is_some(),
+            _ => false,
+        });
+        std::mem::take(&mut self.unsent)
+    }
+
+    fn check_replies(&mut self, mut bytes: &[u8], node: u32, oracle: &mut Oracle) {
+        while let Some(frame) = Frame::read(&mut bytes) {
+            self.take(&frame, node, oracle);
+        }
+    }
+}
+
+impl Ask {
+    fn request(&self) -> (&'static str, Message) {
+        let new = Message::default;
+        let range = || new().with_bytes(1, FROM).with_bytes(2, TO);
+        match self {
+            Ask::Put { key, value, if_modified_at } => {
+                let put = new().with_bytes(1, key).with_bytes(2, value);
+                let Some(revision) = if_modified_at else { return ("/etcdserverpb.KV/Put", put) };
+                let compare = new().with_number(2, 2).with_bytes(3, key).with_number(6, *revision);
+                ("/etcdserverpb.KV/Txn", new().with_bytes(1, compare).with_bytes(2, new().with_bytes(2, put)))
+            }
+            Ask::Range(past) => ("/etcdserverpb.KV/Range", range().with_number(4, past.unwrap_or(0))),
+            Ask::Watch(seen) => {
+                let create = range().with_number(3, seen.map_or(0, |seen| seen + 1)).with_number(4, 1);
+                ("/etcdserverpb.Watch/Watch", new().with_bytes(1, create))
+            }
+        }
+    }
+}
+
+impl Call {
+    fn check(&mut self, reply: &Message, node: u32, oracle: &mut Oracle) {
+        let revision = reply.nested(1).number(3);
+        oracle.answered(node, revision, 0, false);
+        let model = &oracle.model;
+        // A header names the last change, which may be far below the revision of an entry that has changed nothing.
+        if !matches!(self.ask, Ask::Watch(_)) && model.changed(b"", b"", revision, self.floor).next().is_some() {
+            violated(
+                "real-time order",
+                node,
+                format!("{:?} saw {revision}, after an answer from {}", self.ask, self.floor),
+            );
+        }
+        let (rule, is_right) = match &mut self.ask {
+            Ask::Put { key, value, if_modified_at: Some(expected) } if reply.number(2) == 0 => {
+                let is_right = modified_at(model, key, revision) != *expected;
+                oracle.never_written(value.clone());
+                ("C-89: a Txn takes the right branch", is_right)
+            }
+            Ask::Put { key, value, if_modified_at } => {
+                engine::mark!("simulation: etcd write answered");
+                let has_held = if_modified_at.is_none_or(|expected| modified_at(model, key, revision - 1) == expected);
+                let is_own = model.written_once.get(value) == Some(&revision) && revision > self.floor;
+                ("C-89: a write's header names its revision", has_held && is_own)
+            }
+            Ask::Range(past) => {
+                let stored = model.range_at(FROM, past.unwrap_or(revision)).take_while(|(key, _)| &key[..] < TO);
+                let stored = stored.map(|(key, stored)| (stored.revision, key.clone(), stored.value.clone()));
+                ("C-91: a listing shows one revision", stored.eq(reply.all(2).map(|listed| version(&listed))))
+            }
+            Ask::Watch(seen) => {
+                let after = *seen.get_or_insert(revision);
+                let value = |key, at| model.at(key, at).map(|stored| stored.value.clone()).unwrap_or_default();
+                let changes = model.changed(FROM, TO, after, revision.max(after));
+                let mut changes: Vec<_> = changes.map(|(key, at)| (at, key.to_vec(), value(key, at))).collect();
+                changes.sort();
+                *seen = Some(after.max(revision));
+                let events = reply.all(11).map(|event| version(&event.nested(2)));
+                ("C-91: a watch has all events up to its header", events.eq(changes))
+            }
+        };
+        if !is_right {
+            violated(rule, node, format!("{:?} at {revision}: {}", self.ask, reply.0.escape_ascii()));
+        }
+    }
+}
+
+/// The mod revision, key and value of a `KeyValue`.
+fn version(key_value: &Message) -> (u64, Vec<u8>, Vec<u8>) {
+    (key_value.number(3), key_value.nested(1).0, key_value.nested(5).0)
+}
+
+fn modified_at(model: &Model, key: &[u8], revision: u64) -> u64 {
+    model.at(key, revision).map_or(0, |stored| stored.revision)
+}
