@@ -193,6 +193,7 @@ pub fn replay(store: &mut Store, entries: &[Entry]) -> Result<(), String> {
 fn first_key<'a>(command: &Command<'a>) -> Option<&'a [u8]> {
     match command {
         Command::Program(program) => program.instructions().next().map(|first| first.key),
+        Command::Transaction(transaction) => transaction.keys().next(),
         _ => command.operation().map(|operation| operation.key()),
     }
 }

@@ -130,44 +130,45 @@ impl Call {
     /// Runs an admitted call until it halts, or has ended well.
     #[inline]
     pub(super) fn run(&mut self, context: &mut Context<'_>, line: &mut Line<'_>) -> Result<(), Halt> {
-        let method = self.method.expect("a call without a method has failed");
-        if method.is_stream() && self.headers.is_grpc {
+        if self.headers.is_grpc && self.method.is_some_and(Method::is_stream) {
             self.send_head(GRPC, line);
         }
         loop {
-            if self.collected.is_some() {
+            if let Some(method) = self.method.filter(|_| self.collected.is_some()) {
                 self.convert(context, method)?;
             }
-            self.send(context, method, line)?;
+            self.send(context, line)?;
             if self.is_answered {
-                self.end(method, line);
+                self.end(line);
                 return Ok(());
             }
             if line.out.len() >= line.out_max {
                 return Err(Halt::Paused);
             }
-            self.next_reply(context, method, line)?;
+            self.next_reply(context, self.method.expect("a call without a method has failed"), line)?;
         }
     }
 
-    /// Ends the call with an error.
+    /// Ends the call with an error. The gateway sends an error as a last reply, which may halt like any other.
     #[cold]
-    pub(super) fn fail(&mut self, status: &Status, line: &mut Line<'_>) {
+    pub(super) fn fail(&mut self, status: &Status, context: &mut Context<'_>, line: &mut Line<'_>) -> Result<(), Halt> {
         if self.is_mid_message {
-            return line.transport.reset(self.stream, ErrorCode::Internal, line.out);
+            line.transport.reset(self.stream, ErrorCode::Internal, line.out);
+            return Ok(());
         }
         if self.headers.is_grpc {
             let (code, text) = ((status.code as u8).to_string(), status.trailer());
             let trailers = [("grpc-status", code.as_bytes()), ("grpc-message", &text)];
-            return line.transport.finish(self.stream, (!self.has_head).then_some(GRPC), &trailers, line.out);
+            line.transport.finish(self.stream, (!self.has_head).then_some(GRPC), &trailers, line.out);
+            return Ok(());
         }
         let body = if self.has_head { json::stream_error(status) } else { json::error(status) } + "\n";
         self.send_head(Head { status: status.http(), content_type: JSON, length: Some(body.len()) }, line);
-        if line.transport.window(self.stream) < body.len() {
-            return line.transport.reset(self.stream, ErrorCode::Internal, line.out);
-        }
-        line.transport.send_data(self.stream, body.as_bytes(), line.out);
-        line.transport.finish(self.stream, None, &[], line.out);
+        self.reply.clear();
+        self.reply.bytes.extend(body.bytes());
+        // A further error can only reset the stream.
+        (self.collected, self.login, self.is_answered, self.is_mid_message) = (None, Some(None), true, true);
+        self.run(context, line)
     }
 
     /// Makes the next reply, if there is one, and frames it.
@@ -251,11 +252,11 @@ impl Call {
 
     /// Sends the reply, as far as flow control and the connection's output limit allow.
     #[inline]
-    fn send(&mut self, context: &mut Context<'_>, method: &Method, line: &mut Line<'_>) -> Result<(), Halt> {
+    fn send(&mut self, context: &mut Context<'_>, line: &mut Line<'_>) -> Result<(), Halt> {
         if self.reply.is_empty() {
             return Ok(());
         }
-        self.send_head(self.head(method), line);
+        self.send_head(self.head(), line);
         while !self.reply.is_empty() {
             let window = line.transport.window(self.stream);
             self.stalled_since = (window == 0).then(|| self.stalled_since.unwrap_or(context.service.now()));
@@ -274,20 +275,24 @@ impl Call {
     }
 
     #[inline]
-    fn end(&mut self, method: &Method, line: &mut Line<'_>) {
-        self.send_head(self.head(method), line);
+    fn end(&mut self, line: &mut Line<'_>) {
+        self.send_head(self.head(), line);
         let trailers: &[(&str, &[u8])] = if self.headers.is_grpc { &[("grpc-status", b"0")] } else { &[] };
         line.transport.finish(self.stream, None, trailers, line.out);
     }
 
     #[inline]
-    fn head(&self, method: &Method) -> Head {
-        let content_type = match method.shape {
+    fn head(&self) -> Head {
+        let content_type = match self.method.map(|method| method.shape) {
             _ if self.headers.is_grpc => return GRPC,
-            Shape::Page(content_type, _) => content_type,
+            Some(Shape::Page(content_type, _)) => content_type,
             _ => JSON,
         };
-        Head { status: 200, content_type, length: (!method.is_stream()).then(|| self.reply.len()) }
+        Head {
+            status: 200,
+            content_type,
+            length: (!self.method.is_some_and(Method::is_stream)).then(|| self.reply.len()),
+        }
     }
 
     #[inline]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use engine::replica::ConnectionId;
 use engine::service::{Call as ServiceCall, Caller, Connection, Response, Route, Service, Tag, Write};
-use engine::time::Span;
+use engine::time::{Span, Time};
 use protocol::{Entry, UserId};
 
 use super::call::Call;
@@ -53,6 +53,7 @@ pub(super) struct Intake<'a> {
     pub(super) calls: &'a mut Calls,
     pub(super) pool: &'a mut Pool,
     pub(super) settings: &'a Settings,
+    pub(super) now: Time,
     pub(super) is_http2: bool,
     /// The status with which new calls are refused, if they are.
     pub(super) refusal: Option<Status>,
@@ -147,7 +148,12 @@ impl Intake<'_> {
         call.headers.is_grpc &= self.is_http2;
         let method = self.refusal.clone().map_or_else(|| call.headers.method(self.settings), Err);
         (call.stream, call.method, call.failure) = (stream, method.as_ref().ok().copied(), method.err());
-        wake(&mut call, &mut self.calls.ready);
+        // An answer before the end of its request resets an HTTP/2 stream. gRPC clients expect that, but others may report only the reset.
+        if call.failure.is_some() && self.is_http2 && !call.headers.is_grpc {
+            call.stalled_since = Some(self.now);
+        } else {
+            wake(&mut call, &mut self.calls.ready);
+        }
         self.calls.open.insert(stream, call);
         self.opened += 1;
     }

@@ -170,7 +170,16 @@ impl FrontEnd {
             if turn.service.must_log_in(turn.connection) { UNAUTHENTICATED_REQUEST_BYTES_MAX } else { usize::MAX };
         let Client { transport, calls, .. } = client;
         let (pool, settings) = (&mut self.pool, &self.shared.settings);
-        let mut intake = Intake { calls, pool, settings, is_http2: false, refusal, anonymous_bytes_max, opened: 0 };
+        let mut intake = Intake {
+            calls,
+            pool,
+            settings,
+            now: turn.service.now(),
+            is_http2: false,
+            refusal,
+            anonymous_bytes_max,
+            opened: 0,
+        };
         let step = loop {
             let has_input = !turn.input.untaken().is_empty();
             if has_input && turn.requests_left == 0 {
@@ -227,24 +236,27 @@ impl FrontEnd {
                 log_in(&mut client.login, user, &mut context);
                 call.run(&mut context, &mut line)
             });
-            match result {
-                Ok(()) => {}
-                Err(Halt::Failed(status))
-                    if status == Status::PERMISSION_DENIED && context.user() == UserId::ANONYMOUS =>
-                {
-                    call.fail(&Status::USER_EMPTY, &mut line);
-                }
-                Err(Halt::Failed(status)) => call.fail(&status, &mut line),
-                Err(_) if !pool.may_keep(call) => call.fail(&Status::REPLY_NOT_HELD, &mut line),
-                Err(halt) => {
-                    if !matches!(halt, Halt::Wait)
-                        && wake(call, &mut client.calls.ready)
-                        && !matches!(halted, Some(Halt::Yield))
+            let result = result.or_else(|halt| {
+                let status = match halt {
+                    Halt::Failed(status)
+                        if status == Status::PERMISSION_DENIED && context.user() == UserId::ANONYMOUS =>
                     {
-                        halted = Some(halt);
+                        Status::USER_EMPTY
                     }
-                    continue;
+                    Halt::Failed(status) => status,
+                    _ if !pool.may_keep(call) => Status::REPLY_NOT_HELD,
+                    halt => return Err(halt),
+                };
+                call.fail(&status, &mut context, &mut line)
+            });
+            if let Err(halt) = result {
+                if !matches!(halt, Halt::Wait)
+                    && wake(call, &mut client.calls.ready)
+                    && !matches!(halted, Some(Halt::Yield))
+                {
+                    halted = Some(halt);
                 }
+                continue;
             }
             pool.end(client.calls.open.remove(&stream).expect("it has just run"), &mut context);
         }

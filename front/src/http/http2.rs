@@ -503,7 +503,8 @@ impl HeaderCheck {
     fn accepts(&mut self, name: &[u8], value: &[u8]) -> bool {
         // The limit also bounds the work for a small block that names large table entries many times.
         self.bytes += name.len() + value.len() + 32;
-        self.is_malformed = self.is_malformed || self.bytes > HEAD_BYTES_MAX || !self.is_valid(name, value);
+        self.is_malformed =
+            self.is_malformed || self.bytes > HEAD_BYTES_MAX || !self.is_valid(name, value) || !is_field_value(value);
         !self.is_malformed
     }
 
@@ -538,6 +539,13 @@ impl HeaderCheck {
     fn is_request(&self) -> bool {
         !self.is_malformed && self.pseudo & Self::REQUIRED == Self::REQUIRED
     }
+}
+
+#[inline]
+fn is_field_value(value: &[u8]) -> bool {
+    // Without an early exit, the compiler checks many bytes at once.
+    let has_control = value.iter().fold(false, |found, byte| found | matches!(byte, 0 | b'\r' | b'\n'));
+    !has_control && !matches!(value, [b' ' | b'\t', ..] | [.., b' ' | b'\t'])
 }
 
 fn without_reserved_bit(bytes: [u8; 4]) -> u32 {

@@ -127,6 +127,15 @@ fn endless_header_blocks_and_too_many_streams_are_refused_c90() {
 }
 
 #[test]
+fn a_header_value_with_a_line_break_or_outer_spaces_is_refused() {
+    for value in [b"a\nb", b"a\rb", b"a\0b", b" ab", b"ab\t"] {
+        let mut rig = Rig::http2();
+        rig.frame(kind::HEADERS, END_HEADERS, 1, &[POST, b"\0\x01n\x03", value].concat());
+        assert_eq!(rig.error(), (kind::RST_STREAM, ErrorCode::Protocol as u8));
+    }
+}
+
+#[test]
 fn sending_follows_both_windows_c90() {
     let mut rig = Rig::http2();
     [1, 3].into_iter().for_each(|stream| _ = rig.frame(kind::HEADERS, END_HEADERS, stream, POST));

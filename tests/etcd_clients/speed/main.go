@@ -16,11 +16,13 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/clientv3"
+	"go.uber.org/zap"
 )
 
 var (
 	background = context.Background()
 	value      = strings.Repeat("v", 2048)
+	quiet      = zap.Config{Level: zap.NewAtomicLevelAt(zap.ErrorLevel), Encoding: "json"}
 )
 
 type node struct {
@@ -58,7 +60,7 @@ func start(program, directory string, firstPort int) (nodes cluster) {
 		}
 		process := exec.Command(program, flags...)
 		must(0, process.Start())
-		nodes = append(nodes, node{process, address, must(clientv3.New(clientv3.Config{Endpoints: []string{address}}))})
+		nodes = append(nodes, node{process, address, must(clientv3.New(clientv3.Config{Endpoints: []string{address}, LogConfig: &quiet}))})
 	}
 	return nodes
 }
@@ -137,11 +139,11 @@ func update(nodes cluster, record recorder) {
 	record("update: server CPU us", (nodes.cpuSeconds()-cpu)*1e6/float64(seen))
 }
 
-// Lists 100,000 keys at one node, in pages of 500 and at once.
-func list(nodes cluster, record recorder) {
-	const keys, writers, batch = 100_000, 8, 125
+// Writes the keys from `start` up to `end`.
+func fill(nodes cluster, start, end int, value string) {
+	const writers, batch = 8, 125
 	inParallel(writers, func(worker int) {
-		for first := worker * batch; first < keys; first += writers * batch {
+		for first := start + worker*batch; first < end; first += writers * batch {
 			var puts []clientv3.Op
 			for key := first; key < first+batch; key++ {
 				puts = append(puts, clientv3.OpPut(fmt.Sprintf("list/%06d", key), value))
@@ -149,20 +151,55 @@ func list(nodes cluster, record recorder) {
 			must(nodes[0].client.Txn(background).Then(puts...).Commit())
 		}
 	})
+}
+
+// Lists all keys at one revision, as Kubernetes does, and returns the milliseconds. Each page has the count of the remaining keys.
+func (node node) list(keys int, limit int64) float64 {
+	began, from, revision, listed := time.Now(), "list/", int64(0), 0
+	for hasMore := true; hasMore; {
+		page := must(node.client.Get(background, from, clientv3.WithRange("list0"), clientv3.WithLimit(limit), clientv3.WithRev(revision)))
+		if page.Count != int64(keys-listed) {
+			panic("the count is wrong")
+		}
+		from, revision, listed, hasMore = string(page.Kvs[len(page.Kvs)-1].Key)+"\x00", page.Header.Revision, listed+len(page.Kvs), page.More
+	}
+	if listed != keys {
+		panic("the list is incomplete")
+	}
+	return time.Since(began).Seconds() * 1e3
+}
+
+// Lists 100,000 keys at one node, in pages of 500 and at once.
+func list(nodes cluster, record recorder) {
+	const keys = 100_000
+	fill(nodes, 0, keys, value)
 	for _, limit := range []int64{500, 0} {
 		must(0, os.WriteFile(nodes[0].file("clear_refs"), []byte("5"), 0)) // resets the peak
-		began, memory, from, revision, listed := time.Now(), nodes[0].peakMiB(), "list/", int64(0), 0
-		for hasMore := true; hasMore; {
-			page := must(nodes[0].client.Get(background, from, clientv3.WithRange("list0"), clientv3.WithLimit(limit), clientv3.WithRev(revision)))
-			from, revision, listed, hasMore = string(page.Kvs[len(page.Kvs)-1].Key)+"\x00", page.Header.Revision, listed+len(page.Kvs), page.More
-		}
-		if listed != keys {
-			panic("the list is incomplete")
-		}
-		name := map[int64]string{500: "list in pages", 0: "list at once"}[limit]
-		record(name+": ms", time.Since(began).Seconds()*1e3)
+		name, memory, cpu := map[int64]string{500: "list in pages", 0: "list at once"}[limit], nodes[0].peakMiB(), nodes[:1].cpuSeconds()
+		record(name+": ms", nodes[0].list(keys, limit))
+		record(name+": server CPU ms", (nodes[:1].cpuSeconds()-cpu)*1e3)
 		record(name+": extra MiB", nodes[0].peakMiB()-memory)
 	}
+}
+
+// Shows whether the time to list small keys in pages is linear in their number.
+func scale(nodes cluster, _ recorder) {
+	for _, keys := range [][2]int{{0, 100_000}, {100_000, 1_000_000}} {
+		fill(nodes, keys[0], keys[1], "v")
+		var times []float64
+		for len(times) < 5 {
+			// A write makes each list count the keys of a new revision.
+			must(nodes[0].client.Put(background, "other", ""))
+			times = append(times, nodes[0].list(keys[1], 500))
+		}
+		fmt.Printf("raftkv lists %d small keys in pages in %.0f ms
+", keys[1], median(times))
+	}
+}
+
+func median(figures []float64) float64 {
+	sort.Float64s(figures)
+	return figures[len(figures)/2]
 }
 
 // Kills the leader, and measures the time until a write at another node succeeds. Each attempt waits for 50 ms.
@@ -218,9 +255,9 @@ func main() {
 	for _, name := range names {
 		var medians [2]float64
 		for system, all := range figures[name] {
-			sort.Float64s(all)
-			medians[system] = all[len(all)/2]
+			medians[system] = median(all)
 		}
 		fmt.Printf("%-30s %10.1f %10.1f %14.1f\n", name, medians[0], medians[1], medians[1]/medians[0])
 	}
+	run(os.Args[1], nil, scale)
 }

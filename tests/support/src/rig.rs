@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use engine::kv::sessions::Origin;
-use engine::kv::{Reply, Store};
+use engine::kv::{Executed, Outcome, Reply, Store};
 use engine::metrics::Metrics;
 use engine::pool::Pool;
-use engine::replica::{Completion, Published, Request};
+use engine::replica::{Completion, Published, Request, WriteResult};
 use engine::service::{Caller, SizeLimits};
 use engine::time::{Span, Time};
 use front::redis::Mode;
@@ -144,8 +144,22 @@ impl Rig {
                     let result = self.refusal.map_or(Ok(self.store.applied()), |reason| Err((reason, None)));
                     Completion::Read { token, result }
                 }
+                Request::Relay { reply_to, write, waits_for_apply: true, .. } => {
+                    match apply(&mut self.store, write, self.log_time) {
+                        (Executed { outcome: Outcome::TransactionResult { held }, revision }, Some(results)) => {
+                            Completion::TransactionResult { reply_to, held, revision, results }
+                        }
+                        (Executed { outcome, revision }, _) => {
+                            Completion::Write { reply_to, result: WriteResult::Done(outcome, revision), credit: true }
+                        }
+                    }
+                }
                 Request::Relay { reply_to, write, .. } => {
-                    let result = self.result.clone().unwrap_or_else(|| apply(&mut self.store, write, self.log_time));
+                    let result =
+                        self.result.clone().unwrap_or_else(|| match apply(&mut self.store, write, self.log_time) {
+                            (_, Some(results)) => ForwardResult::Many(results.to_vec().into()),
+                            (executed, None) => executed.result(),
+                        });
                     Completion::Relayed { reply_to, result }
                 }
                 other => panic!("{other:?}"),
@@ -181,7 +195,11 @@ impl Rig {
     }
 }
 
-fn apply(store: &mut Store, Write { user, session, sequence, body }: Write, log_time: LogTime) -> ForwardResult {
+fn apply(
+    store: &mut Store,
+    Write { user, session, sequence, body }: Write,
+    log_time: LogTime,
+) -> (Executed, Option<Arc<[u8]>>) {
     let body = if Command::is_dated(&body) { engine::replica::as_of(&body, WALL_CLOCK_MS) } else { body };
     let (revision, command) = (store.applied().next(), Command::decode(&body).expect("a command"));
     let Reply::Executed(executed) = store.execute(revision, Origin { session, sequence, user, log_time }, &command)
@@ -189,7 +207,7 @@ fn apply(store: &mut Store, Write { user, session, sequence, body }: Write, log_
         panic!("nobody asks for a fate")
     };
     store.publish(revision);
-    store.take_results().map_or_else(|| executed.result(), |results| ForwardResult::Many(results.to_vec().into()))
+    (executed, store.take_results())
 }
 
 pub fn replies(mut bytes: &[u8]) -> Vec<String> {

@@ -1,7 +1,7 @@
 //! Watches, and replies that are larger than a client's window.
 
 use serde_json::{json, Value};
-use support::grpc::{DATA, GOAWAY, RST_STREAM};
+use support::grpc::{self, DATA, GOAWAY, HEADERS, RST_STREAM};
 
 use super::clients::Grpc;
 use super::{b64, int, pairs, revision, start, text, Gateway, LONG};
@@ -172,4 +172,18 @@ fn a_clean_stop_says_goodbye_and_ends_streams_as_unavailable_c90() {
     let trailers = grpc.finish(1, &mut received).payload;
     assert!(trailers.windows(14).any(|bytes| bytes == b"grpc-status\x0214"), "{}", trailers.escape_ascii());
     assert_eq!(cluster.wait_exit(0, LONG), Some(0));
+}
+
+#[test]
+fn an_error_of_the_gateway_waits_for_the_window_c90() {
+    let cluster = start("etcd-error-window", 1, Setup::default());
+    let mut client = Grpc::connect(&cluster, 0);
+    let (window_of_one_byte, get_root) =
+        (grpc::frame(4, 0, 0, &[0, 4, 0, 0, 0, 1]), grpc::frame(HEADERS, 5, 1, &[0x82, 0x86, 0x84]));
+    client.send(&[window_of_one_byte, get_root].concat());
+    assert_eq!([client.frame().kind, client.frame().kind], [HEADERS, DATA]);
+    client.grant(1, 1_000);
+    let mut received = [Vec::new(), Vec::new()];
+    assert_eq!(client.finish(1, &mut received).kind, DATA);
+    assert!(String::from_utf8_lossy(&received[1]).contains("there is no such path"));
 }

@@ -210,7 +210,7 @@ impl<'s, K: Keys> DryRun<'s, K> {
 }
 
 /// Whether a condition holds for one key.
-fn holds(found: Option<Found<'_>>, target: CompareTarget<'_>, is: Comparison) -> bool {
+pub(super) fn holds(found: Option<Found<'_>>, target: CompareTarget<'_>, is: Comparison) -> bool {
     let (versioned, ends) = (found.map(|found| found.versioned), found.map(|found| found.ends).unwrap_or_default());
     match target {
         CompareTarget::Revision(revision) => is.holds(&versioned.map_or(Index(0), |found| found.revision), &revision),

@@ -9,15 +9,15 @@ mod read_only;
 
 use std::sync::Arc;
 
-use protocol::command::Batch;
-use protocol::transaction::{Action, Step, Steps, Transaction, NESTING_MAX};
+use protocol::command::{Batch, Operation};
+use protocol::transaction::{Action, Step, Steps, Transaction, Ttl, NESTING_MAX};
 use protocol::Index;
 
 use super::changes::Cause;
 use super::operations::Applying;
 use super::outcome::{Outcome, Refusal};
 use super::{Found, History, Range};
-use dry_run::{DryRun, Halt};
+use dry_run::{holds, DryRun, Halt};
 pub use ranges::{upper_bound, RangeCounts, Walks};
 pub use read_only::read;
 
@@ -80,6 +80,9 @@ impl Applying<'_> {
             Some(plan) => plan,
             None => {
                 self.expire_for(transaction, allowance)?;
+                if let Some(results) = self.single_update(transaction) {
+                    return Ok((Outcome::TransactionResult { held: true }, Some(results)));
+                }
                 match self.dry_run(&mut progress.walks, allowance).transaction(transaction) {
                     Ok(plan) => plan,
                     Err(Halt::Paused) => return Err(Paused),
@@ -94,6 +97,28 @@ impl Applying<'_> {
             return Err(Paused);
         }
         Ok((Outcome::TransactionResult { held: held[0] }, Some(results.into())))
+    }
+
+    /// Executes a transaction whose conditions hold and whose only step is an update without a TTL or lease, as most of etcd's writes are. Such a step cannot be
+    /// refused, so it needs no dry run. Returns `None` for any other transaction.
+    fn single_update(&mut self, transaction: &Transaction<'_>) -> Option<Results> {
+        if transaction.is_extended() || transaction.then_count() != 1 {
+            return None;
+        }
+        let step = transaction.then().next()?;
+        let (Action::Change(update @ Operation::Update { .. }), Ttl::Forever) = (step.action, step.lasts) else {
+            return None;
+        };
+        if !transaction
+            .conditions()
+            .all(|condition| holds(self.list.found(condition.key), condition.fact, condition.is))
+        {
+            return None;
+        }
+        let outcome = self.change(&update, step.lasts).ok().and_then(|outcome| outcome.as_result());
+        let mut results = Vec::new();
+        outcome.expect("an update has a result").encode(&mut results);
+        Some(results.into())
     }
 
     /// Executes a batch, which is a transaction without conditions and results.

@@ -51,7 +51,7 @@ pub fn etcd_calls(data: &[u8]) {
         let data = frames.iter().filter(|frame| frame.kind == grpc::DATA);
         let mut data: Vec<u8> = data.flat_map(|frame| frame.payload.clone()).collect();
         let revision = grpc::take_message(&mut data).map(|reply| reply.nested(1).number(3));
-        assert!(data.is_empty() && (revision > Some(0)) == last.is_ok(), "{frames:?}");
+        assert!(data.is_empty() && (revision > Some(0)) == last.is_ok() && !last.says("timed out"), "{frames:?}");
     }
 }
 
