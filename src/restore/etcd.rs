@@ -57,7 +57,7 @@ pub fn refuse_stream(mut stream: Box<dyn Read>) -> Result<Box<dyn Read>, Restore
         .take(RECOGNISED_BY as u64)
         .read_to_end(&mut start)
         .map_err(RestoreError::io("read", Path::new("the input")))?;
-    if start.as_slice().try_into().is_ok_and(snapshot::is_bolt) {
+    if snapshot::is_bolt(&start) {
         return Err(RestoreError::EtcdStream);
     }
     Ok(Box::new(Cursor::new(start).chain(stream)))
