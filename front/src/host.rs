@@ -8,7 +8,6 @@ use engine::time::Time;
 use protocol::members::Members;
 use protocol::reply::NodeStatus;
 use protocol::request::LogLevel;
-use protocol::Index;
 
 /// Sockets, clocks and the state of the process. No method may block.
 pub trait Host {
@@ -48,13 +47,12 @@ pub trait Host {
     fn snapshot_failure(&self) -> Option<String>;
 }
 
-/// A call's request for the bytes from `offset` on of the snapshot that ends at `index`. Index 0 means the newest snapshot.
+/// A call's request for the next part of its download, or for the first part of the newest snapshot.
 #[derive(Clone, Copy, Debug)]
 pub struct BackupRead {
     pub connection: ConnectionId,
     pub tag: Tag,
-    pub index: Index,
-    pub offset: u64,
+    pub download: Option<u64>,
 }
 
 /// The result of one read.

@@ -99,8 +99,11 @@ fn mask_timings(line: &str) -> String {
     parts().unwrap_or_else(|| line.to_owned())
 }
 
-/// Replaces the default of `state-bytes-max`, which depends on the machine's memory, with "...", and drops the padding after it.
+/// Replaces the machine's memory, and the default of `state-bytes-max` that depends on it, with "...", and drops the padding after it.
 fn mask_memory_default(mut line: String) -> String {
+    if let Some((before, _)) = line.split_once(" MiB of ").filter(|_| line.contains("are left for buffers")) {
+        return format!("{before} MiB of ... MiB are left for buffers and snapshots (--memory)\n");
+    }
     let before_number = [
         "the state is limited to ",
         "\"state_bytes_max\":",

@@ -2,6 +2,7 @@
 //! out. A connection's next request is handled only after its previous chunk is sent, so a receiver that stops reading holds only one
 //! chunk of memory.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use log::warn;
@@ -14,9 +15,10 @@ use super::snapshot_worker::Shared;
 use crate::limits;
 use crate::metrics::Counter;
 use crate::replica::Input;
-use crate::service::BackupPart;
-use crate::snapshot::{Checked, Rechecks, SnapshotSender, Snapshots, Summary};
+use crate::snapshot::{padding, Checked, Rechecks, SnapshotSender, Snapshots, StreamVerifier, Summary};
 use crate::time::{Span, Time};
+
+const BUSY: &str = "too many snapshots are being fetched from this node";
 
 /// Answers snapshot fetches from peers and clients.
 #[derive(Default)]
@@ -31,6 +33,26 @@ pub struct SnapshotServer {
     backup_throttle: Throttle,
     rechecks: Rechecks,
     backups: Backups,
+    downloads: BTreeMap<u64, Download>,
+    last_download: u64,
+}
+
+/// The backup of an etcd client. Its socket stays with an io thread, which asks for one part at a time.
+struct Download {
+    connection: Connection,
+    index: Index,
+    offset: u64,
+    /// The client cannot check the file, so the server does.
+    verifier: StreamVerifier,
+}
+
+/// The next bytes of a snapshot file.
+#[derive(Debug)]
+pub struct BackupPart {
+    /// The number by which the next part is asked for.
+    pub download: u64,
+    pub remaining_bytes: u64,
+    pub bytes: Vec<u8>,
 }
 
 /// The state of one connection that fetches a snapshot. Return it to [`SnapshotServer::close`].
@@ -57,7 +79,7 @@ impl SnapshotServer {
         let is_refused = *open >= max;
         *open += 1;
         if is_refused {
-            refuse(output, GoneReason::Busy, "too many snapshots are being fetched from this node");
+            refuse(output, GoneReason::Busy, BUSY);
         }
         let deadline = now + Span::millis(limits::SNAPSHOT_IDLE_MS);
         Connection { peer, file: None, is_refused, deadline, reported_at: Time(0) }
@@ -125,28 +147,42 @@ impl SnapshotServer {
         self.backup_throttle.due()
     }
 
-    /// Reads a part of a backup for a client whose connection stays with its io thread. Index 0 means the newest snapshot.
-    pub fn read_backup(
-        &mut self,
-        now: Time,
-        index: Index,
-        offset: u64,
-        shared: &mut Shared,
-    ) -> Result<BackupPart, String> {
-        let last = EntryId { index, term: Term(0) };
-        let mut fetch = Fetch { last, chain: Chain(0), offset, bytes_max: u32::MAX };
-        let mut connection = Connection { peer: None, file: None, is_refused: false, deadline: now, reported_at: now };
-        connection.find_backup(&mut fetch, &shared.snapshots, &self.backups);
-        let (summary, bytes) = connection.read(&fetch, shared).map_err(|(_, why)| why)?;
-        shared.recorder.add(Counter::SnapshotBytesSent, bytes.len() as u64);
-        self.backup_throttle.spend(now, bytes.len() as u64, &mut shared.pace);
-        connection.file.iter().for_each(|file| self.backups.note(now, file));
-        Ok(BackupPart { index: fetch.last.index, file_bytes: summary.bytes, bytes })
+    /// Reads the next part of a [`Download`], or the first part of the newest snapshot if `download` is `None`.
+    pub fn read_backup(&mut self, now: Time, download: Option<u64>, shared: &mut Shared) -> Result<BackupPart, String> {
+        let (id, mut download) = match download {
+            Some(id) => self.downloads.remove_entry(&id).ok_or("the download was idle for too long")?,
+            None => {
+                self.last_download += 1;
+                let connection = self.open(now, None, &mut Vec::new());
+                (
+                    self.last_download,
+                    Download { connection, index: Index(0), offset: 0, verifier: StreamVerifier::default() },
+                )
+            }
+        };
+        let part = download.read(id, &self.backups, shared);
+        let bytes = part.as_ref().map_or(0, |part| part.bytes.len() as u64);
+        shared.recorder.add(Counter::SnapshotBytesSent, bytes);
+        self.backup_throttle.spend(now, bytes, &mut shared.pace);
+        if part.as_ref().is_ok_and(|part| part.remaining_bytes > 0) {
+            download.connection.deadline = now + Span::millis(limits::SNAPSHOT_IDLE_MS);
+            self.downloads.insert(id, download);
+        } else {
+            self.close(download.connection);
+        }
+        part
     }
 
-    /// Continues verifying a file that a peer has fetched repeatedly, and closes idle backup files. Returns when to call this again.
+    /// Continues verifying a file that a peer has fetched repeatedly, and closes idle downloads and backup files. Returns when to call this again.
     pub(super) fn step(&mut self, now: Time, shared: &mut Shared) -> Time {
-        let next = self.backups.expire(now);
+        while let Some((&id, _)) = self.downloads.iter().find(|(_, download)| download.connection.deadline <= now) {
+            self.downloads.remove(&id).into_iter().for_each(|idle| self.close(idle.connection));
+        }
+        let next = self
+            .downloads
+            .values()
+            .map(|download| download.connection.deadline)
+            .fold(self.backups.expire(now), Time::min);
         if !self.rechecks.is_checking() {
             return next;
         }
@@ -178,6 +214,30 @@ impl SnapshotServer {
         } else {
             &mut self.clients
         }
+    }
+}
+
+impl Download {
+    /// Reads the next part. The last one ends with the padding that etcd's clients require.
+    fn read(&mut self, id: u64, backups: &Backups, shared: &mut Shared) -> Result<BackupPart, String> {
+        if self.connection.is_refused {
+            return Err(BUSY.to_owned());
+        }
+        let last = EntryId { index: self.index, term: Term(0) };
+        let mut fetch = Fetch { last, chain: Chain(0), offset: self.offset, bytes_max: u32::MAX };
+        self.connection.find_backup(&mut fetch, &shared.snapshots, backups);
+        let (summary, mut bytes) = self.connection.read(&fetch, shared).map_err(|(_, why)| why)?;
+        (self.index, self.offset) = (fetch.last.index, self.offset + bytes.len() as u64);
+        let (is_last, mut padding) = (self.offset == summary.bytes, padding(summary.bytes));
+        if self.verifier.push(&bytes).is_err() || is_last != self.verifier.is_whole() {
+            let why = format!("the snapshot at index {} is damaged on this node's disk", self.index);
+            shared.damaged(self.index, why.clone());
+            return Err(why);
+        }
+        if is_last {
+            bytes.append(&mut padding);
+        }
+        Ok(BackupPart { download: id, remaining_bytes: summary.bytes - self.offset + padding.len() as u64, bytes })
     }
 }
 

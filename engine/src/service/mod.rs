@@ -48,7 +48,7 @@ pub use caller::Caller;
 pub use checks::SizeLimits;
 pub use overdue::is_overdue;
 pub use reads::{Permitted, Query};
-pub use response::{BackupPart, Events, Refusal, Respond, Response};
+pub use response::{Events, Refusal, Respond, Response};
 pub use writes::{Route, Write};
 
 /// A request id chosen by the front end. The service only returns it with the response.

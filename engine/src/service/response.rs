@@ -11,6 +11,7 @@ use protocol::{Index, NodeId};
 
 use super::Tag;
 use crate::kv::NamedLeases;
+use crate::node::snapshot_server::BackupPart;
 use crate::replica::{NotChanged, NotLed, SnapshotFile, WriteResult};
 
 /// The function through which a front end receives responses.
@@ -76,14 +77,6 @@ pub enum Response<'a> {
     BackupPart(Result<BackupPart, String>),
     LeaderTransfer(Result<NodeId, NotLed>),
     MemberChange(Result<(), NotChanged>),
-}
-
-/// Consecutive bytes of the snapshot file that ends at `index`.
-#[derive(Debug)]
-pub struct BackupPart {
-    pub index: Index,
-    pub file_bytes: u64,
-    pub bytes: Vec<u8>,
 }
 
 /// A batch of changes for one watch.

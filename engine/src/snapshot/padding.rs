@@ -21,9 +21,9 @@ pub(super) fn without_padding(file: &File, bytes: u64) -> io::Result<u64> {
     let mut tail = vec![0; bytes.min(2 * SECTOR_BYTES) as usize];
     file.read_at(bytes - tail.len() as u64, &mut tail)?;
     let claimed = tail.last_chunk().map(|size| u64::from_le_bytes(*size));
-    let is_true = |claimed: &u64| {
+    let matches_padding = |claimed: &u64| {
         let padding = padding(*claimed);
         tail.ends_with(&padding) && bytes - padding.len() as u64 == *claimed
     };
-    Ok(claimed.filter(is_true).unwrap_or(bytes))
+    Ok(claimed.filter(matches_padding).unwrap_or(bytes))
 }

@@ -2,8 +2,9 @@
 
 use engine::limits;
 use engine::metrics::Counter;
+use engine::node::snapshot_server::BackupPart;
 use engine::replica::ConnectionId;
-use engine::service::{Answer, BackupPart, PendingLogin, Response, Service, Verification};
+use engine::service::{Answer, PendingLogin, Response, Service, Verification};
 use engine::time::{Span, Time};
 use log::debug;
 

@@ -1,10 +1,9 @@
 //! The Snapshot call, which sends a snapshot of this node in raftkv's format.
 
-use engine::service::{BackupPart, Call};
-use engine::snapshot::padding;
+use engine::node::snapshot_server::BackupPart;
+use engine::service::Call;
 use engine::time::Span;
 use protocol::reply::Reason;
-use protocol::Index;
 
 use super::context::{Context, Halt, Operation};
 use super::limits::SNAPSHOT_WAIT_MS;
@@ -16,34 +15,28 @@ use crate::BackupRead;
 
 /// Has the node take a snapshot that contains every acknowledged write, and replies with its next part.
 pub(super) fn save(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    context.service.authorise(context.connection, None)?;
-    work.confirm(context)?;
-    if let Task::New = work.task {
-        take_snapshot(context, &mut work.operation)?;
-        work.task = Task::Saving { index: Index(0), offset: 0 };
+    let is_new = matches!(work.task, Task::New);
+    context.service.authorise(context.connection, is_new.then(|| "snapshot save".to_owned()))?;
+    if is_new {
+        work.task = Task::TakingSnapshot;
     }
-    let Task::Saving { index, offset } = work.task else { unreachable!("set above") };
+    work.confirm(context)?;
+    if let Task::TakingSnapshot = work.task {
+        take_snapshot(context, &mut work.operation)?;
+        work.task = Task::Saving(None);
+    }
+    let Task::Saving(download) = work.task else { unreachable!("set above") };
     let start = || {
-        context.host.read_backup(BackupRead {
-            connection: context.connection.id,
-            tag: context.call(0).tag,
-            index,
-            offset,
-        });
+        context.host.read_backup(BackupRead { connection: context.connection.id, tag: context.call(0).tag, download });
         Ok(())
     };
-    let BackupPart { index, file_bytes, mut bytes } = match work.operation.result(start)? {
+    let BackupPart { download, remaining_bytes, bytes } = match work.operation.result(start)? {
         Operation::BackupPart(part) => (*part).map_err(|why| failed(&why))?,
         other => return Err(other.failure()),
     };
-    let (offset, mut padding) = (offset + bytes.len() as u64, padding(file_bytes));
-    work.task = Task::Saving { index, offset };
-    if offset == file_bytes {
-        bytes.append(&mut padding);
-        work.task = Task::Finished;
-    }
+    work.task = if remaining_bytes > 0 { Task::Saving(Some(download)) } else { Task::Finished };
     reply.bytes.message(1, &context.header());
-    reply.bytes.number(2, file_bytes - offset + padding.len() as u64);
+    reply.bytes.number(2, remaining_bytes);
     reply.bytes.bytes(3, &bytes);
     Ok(())
 }

@@ -10,7 +10,7 @@ use super::context::{Context, Halt, Operation};
 use super::headers::Headers;
 use super::inbox::{Inbox, PREFIX_BYTES};
 use super::json;
-use super::limits::{COLLECTED_BYTES_MAX, PIECE_BYTES, STALL_MS};
+use super::limits::{COLLECTED_BYTES_MAX, PIECE_BYTES, REFUSAL_DELAY_MS, STALL_MS};
 use super::methods::{Method, Shape};
 use super::reply::Reply;
 use super::status::Status;
@@ -84,7 +84,8 @@ impl Call {
     }
 
     pub(super) fn is_overdue(&self, now: Time) -> bool {
-        self.stalled_since.is_some_and(|since| now.since(since) >= Span::millis(STALL_MS))
+        let limit = Span::millis(if self.failure.is_some() { REFUSAL_DELAY_MS } else { STALL_MS });
+        self.stalled_since.is_some_and(|since| now.since(since) >= limit)
     }
 
     /// Checks what must hold before the call begins, and returns the user of its token.
@@ -152,7 +153,8 @@ impl Call {
     /// Ends the call with an error. The gateway sends an error as a last reply, which may halt like any other.
     #[cold]
     pub(super) fn fail(&mut self, status: &Status, context: &mut Context<'_>, line: &mut Line<'_>) -> Result<(), Halt> {
-        if self.is_mid_message {
+        let has_promised_length = self.has_head && !self.headers.is_grpc && !self.method.is_some_and(Method::is_stream);
+        if self.is_mid_message || has_promised_length {
             line.transport.reset(self.stream, ErrorCode::Internal, line.out);
             return Ok(());
         }

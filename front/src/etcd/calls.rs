@@ -74,7 +74,7 @@ impl Calls {
     /// Fails the calls for which `is_doomed` holds. Returns whether there were any.
     pub(super) fn fail(&mut self, status: &Status, is_doomed: impl Fn(&Call) -> bool) -> bool {
         for call in self.open.values_mut().filter(|call| is_doomed(call)) {
-            call.failure = Some(status.clone());
+            call.failure.get_or_insert_with(|| status.clone());
             wake(call, &mut self.ready);
         }
         !self.ready.is_empty()

@@ -4,9 +4,10 @@
 //! work the first time and halts the handler. When the handler reaches the same operation again, it gets the result.
 
 use engine::kv::{History, NamedLeaseQuery, NamedLeases, Pinned, Users};
+use engine::node::snapshot_server::BackupPart;
 use engine::random::SplitMix64;
 use engine::replica::{NotLed, WriteResult};
-use engine::service::{BackupPart, Call, Connection, Query, Refusal, Response, Route, Service, Tag, Write};
+use engine::service::{Call, Connection, Query, Refusal, Response, Route, Service, Tag, Write};
 use engine::time::{Span, Time};
 use protocol::command::Command;
 use protocol::forward::ForwardResult;

@@ -19,6 +19,8 @@ pub const TIMEOUT_MS: u64 = 7_000;
 pub const SNAPSHOT_WAIT_MS: u64 = 3_600_000;
 /// A call is reset if its request stays incomplete or its client takes none of its reply for this long.
 pub const STALL_MS: u64 = 30_000;
+/// How long the refusal of a gateway request over HTTP/2 waits for the end of that request.
+pub const REFUSAL_DELAY_MS: u64 = 1_000;
 /// A reply up to this size is built at once. A larger one is written from the store in pieces of this size, as flow control allows.
 pub const PIECE_BYTES: usize = 128 * 1024;
 /// The number of keys or changes that a call visits before other calls get their turn.

@@ -247,7 +247,7 @@ impl FrontEnd {
                     _ if !pool.may_keep(call) => Status::REPLY_NOT_HELD,
                     halt => return Err(halt),
                 };
-                call.fail(&status, &mut context, &mut line)
+                call.fail(&status, &mut context, &mut line).inspect_err(|_| pool.count(call))
             });
             if let Err(halt) = result {
                 if !matches!(halt, Halt::Wait)

@@ -41,11 +41,9 @@ pub(super) enum Task {
         from: Vec<u8>,
         hash: u32,
     },
-    /// The snapshot that is being sent, and the offset of its next part.
-    Saving {
-        index: Index,
-        offset: u64,
-    },
+    TakingSnapshot,
+    /// A snapshot is being sent. The download has its number once the first part was read.
+    Saving(Option<u64>),
     /// A stream has made its last reply.
     Finished,
     Login(Box<super::auth::Login>),

@@ -5,15 +5,15 @@ use std::io;
 use std::sync::Arc;
 
 use engine::limits;
-use engine::node::snapshot_server;
+use engine::node::snapshot_server::{self, BackupPart};
 use engine::node::snapshot_worker::SnapshotWorker;
 use engine::replica::Published;
-use engine::service::{BackupPart, Caller};
+use engine::service::Caller;
 use engine::time::Time;
 use log::{warn, Level};
 use mio::event::Event;
 use mio::Registry;
-use protocol::{Index, NodeId};
+use protocol::NodeId;
 
 use crate::logging::throttle::LogThrottle;
 use crate::net::accept::Listeners;
@@ -30,10 +30,9 @@ pub(crate) struct Serving {
     parts: VecDeque<PartWanted>,
 }
 
-/// An io thread's request for the bytes of a snapshot from `offset` on.
+/// An io thread's request for the next part of a download, or for the first part of a new one.
 pub(in crate::server) struct PartWanted {
-    pub(in crate::server) index: Index,
-    pub(in crate::server) offset: u64,
+    pub(in crate::server) download: Option<u64>,
     pub(in crate::server) report: Box<dyn FnOnce(Result<BackupPart, String>) + Send>,
 }
 
@@ -93,7 +92,7 @@ impl Serving {
 
     /// Queues a request for a part. Only new downloads are refused when too many wait.
     pub(super) fn add_part(&mut self, wanted: PartWanted) {
-        if wanted.offset == 0 && self.parts.len() >= limits::BACKUPS_WAITING_MAX {
+        if wanted.download.is_none() && self.parts.len() >= limits::BACKUPS_WAITING_MAX {
             return (wanted.report)(Err("too many snapshots are being fetched from this node".to_owned()));
         }
         self.parts.push_back(wanted);
@@ -133,10 +132,10 @@ impl Serving {
 
     /// Reads the part that has waited longest, if the rate limit allows. Returns when to read the next.
     fn read_part(&mut self, now: Time, SnapshotWorker { server, shared, .. }: &mut SnapshotWorker) -> Time {
-        if let Some(PartWanted { index, offset, report }) =
+        if let Some(PartWanted { download, report }) =
             (server.backup_due() <= now).then(|| self.parts.pop_front()).flatten()
         {
-            report(server.read_backup(now, index, offset, shared));
+            report(server.read_backup(now, download, shared));
         }
         self.parts.front().map_or(Time::NEVER, |_| server.backup_due())
     }

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use engine::limits;
 use engine::mailbox::{Parking, Sender};
 use engine::metrics::{Counter, Recorder};
+use engine::node::snapshot_server::BackupPart;
 use engine::replica::ConnectionId;
-use engine::service::{BackupPart, Login, PendingLogin, Verification};
+use engine::service::{Login, PendingLogin, Verification};
 use engine::time::Time;
 use front::{Accepted, BackupRead, Closed, Host, Received};
 use log::info;
@@ -147,7 +148,7 @@ impl Host for IoHost {
 
     fn read_backup(&mut self, read: BackupRead) {
         let report = Box::new(self.reporter(move |part| Finished::BackupRead(read, part)));
-        self.backups.batch().push(Download::Part(PartWanted { index: read.index, offset: read.offset, report }));
+        self.backups.batch().push(Download::Part(PartWanted { download: read.download, report }));
     }
 
     fn status(&self) -> NodeStatus {

@@ -41,7 +41,7 @@ struct Call {
     floor: u64,
     data: Vec<u8>,
     /// The received bytes for which the server has not been granted a new window yet.
-    owed: u32,
+    ungranted: u32,
 }
 
 #[derive(Debug)]
@@ -77,13 +77,16 @@ impl EtcdClient {
         let Some(call) = self.calls.get_mut(&frame.stream) else { return };
         if frame.kind == grpc::DATA {
             call.data.extend(&frame.payload);
-            call.owed += frame.payload.len() as u32;
+            call.ungranted += frame.payload.len() as u32;
         }
         let mut is_cancelled = false;
         while let Some(reply) = grpc::take_message(&mut call.data) {
-            is_cancelled |= matches!(call.ask, Ask::Watch(_)) && reply.number(4) == 1;
-            if !is_cancelled {
-                call.check(&reply, node, oracle);
+            match call.ask {
+                Ask::Watch(seen) if reply.number(4) == 1 => {
+                    check_cancellation(seen, &reply, node, oracle);
+                    is_cancelled = true;
+                }
+                _ => call.check(&reply, node, oracle),
             }
         }
         if let (Ask::Put { value, .. }, true) = (&call.ask, frame.is_last && !frame.is_ok()) {
@@ -113,8 +116,8 @@ impl LocalClient for EtcdClient {
 
     fn ask(&mut self, now: Time, may_ask: bool, oracle: &Oracle) -> Vec<u8> {
         let (commit, is_reading) = (oracle.commit_index(), !may_ask || self.random.chance(200));
-        for (stream, call) in self.calls.iter_mut().filter(|(_, call)| is_reading && call.owed > 0) {
-            self.unsent.extend(grpc::grant(*stream, std::mem::take(&mut call.owed)));
+        for (stream, call) in self.calls.iter_mut().filter(|(_, call)| is_reading && call.ungranted > 0) {
+            self.unsent.extend(grpc::grant(*stream, std::mem::take(&mut call.ungranted)));
         }
         let is_due = may_ask && now >= self.next_call && self.calls.len() < CALLS_MAX;
         if let Some(bounds) = oracle.model.history.at(commit).filter(|_| is_due) {
@@ -126,7 +129,7 @@ impl LocalClient for EtcdClient {
             let ask = self.draw(oracle, bounds.compacted);
             let (path, request) = ask.request();
             self.unsent.extend(grpc::call(self.next_stream, path, &request));
-            self.calls.insert(self.next_stream, Call { ask, floor: oracle.floor(), data: Vec::new(), owed: 0 });
+            self.calls.insert(self.next_stream, Call { ask, floor: oracle.floor(), data: Vec::new(), ungranted: 0 });
             self.next_stream += 2;
         }
         self.is_behind = self.calls.values().any(|call| match call.ask {
@@ -189,6 +192,7 @@ impl Call {
                 ("C-89: a write's header names its revision", has_held && is_own)
             }
             Ask::Range(past) => {
+                engine::mark!("simulation: etcd listing answered");
                 let stored = model.range_at(FROM, past.unwrap_or(revision)).take_while(|(key, _)| &key[..] < TO);
                 let stored = stored.map(|(key, stored)| (stored.revision, key.clone(), stored.value.clone()));
                 ("C-91: a listing shows one revision", stored.eq(reply.all(2).map(|listed| version(&listed))))
@@ -200,13 +204,34 @@ impl Call {
                 let mut changes: Vec<_> = changes.map(|(key, at)| (at, key.to_vec(), value(key, at))).collect();
                 changes.sort();
                 *seen = Some(after.max(revision));
+                if !changes.is_empty() {
+                    engine::mark!("simulation: etcd events delivered");
+                }
+                // Only the reply that confirms the watch can be behind its start, if the store has not reached that yet.
+                let is_in_order = if reply.number(3) == 1 { revision <= after } else { revision >= after };
                 let events = reply.all(11).map(|event| version(&event.nested(2)));
-                ("C-91: a watch has all events up to its header", events.eq(changes))
+                ("C-91: a watch has all events up to its header", is_in_order && events.eq(changes))
             }
         };
         if !is_right {
             violated(rule, node, format!("{:?} at {revision}: {}", self.ask, reply.0.escape_ascii()));
         }
+    }
+}
+
+/// A watch may be cancelled as compacted only if the history has lost a change that the watch has not received.
+fn check_cancellation(seen: Option<u64>, reply: &Message, node: u32, oracle: &Oracle) {
+    let (compacted, bounds) = (reply.number(5), oracle.model.history.at(oracle.commit_index()));
+    let is_right = match compacted {
+        0 => !reply.nested(6).0.is_empty(),
+        _ => seen < Some(compacted) && bounds.is_none_or(|bounds| compacted <= bounds.compacted),
+    };
+    if !is_right {
+        violated(
+            "C-91: a watch is cancelled only for a reason",
+            node,
+            format!("at {seen:?}, with {bounds:?}: {}", reply.0.escape_ascii()),
+        );
     }
 }
 

@@ -52,6 +52,8 @@ const MARKS: &[&str] = &[
     "redis: a command joined a series",
     "service: read postponed",
     "simulation: Redis write unknown",
+    "simulation: etcd events delivered",
+    "simulation: etcd listing answered",
     "simulation: etcd write answered",
     "simulation: etcd write unknown",
     "simulation: a copy is refused",

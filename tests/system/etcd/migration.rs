@@ -1,5 +1,6 @@
 //! Restoring a snapshot of etcd. `tests/etcd_clients/make-snapshot` has made the file with etcd 3.4.23.
 
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
 
@@ -98,4 +99,22 @@ fn no_damage_to_a_file_of_etcd_causes_a_panic() {
         bytes[at] = before;
     }
     assert!(refused > 0);
+}
+
+#[test]
+fn a_damaged_snapshot_is_not_saved_and_the_next_attempt_takes_a_new_one() {
+    let cluster = super::start("etcd-save-damaged", 1, Setup::default());
+    Gateway::connect(&cluster, 0).put("k", &"v".repeat(1_000));
+    let save = || {
+        let mut stream = Gateway::connect(&cluster, 0).stream("maintenance/snapshot", &[json!({})]);
+        stream.chunk()
+    };
+    assert!(save()["result"]["blob"].is_string());
+    let files = std::fs::read_dir(cluster.data(0)).expect("a directory").map(|file| file.expect("a file").path());
+    let newest =
+        files.filter(|file| file.file_name().is_some_and(|name| name.to_string_lossy().starts_with("snapshot-"))).max();
+    let file = std::fs::File::options().write(true).open(newest.expect("a snapshot")).expect("it opens");
+    file.write_all_at(b"w", file.metadata().expect("its size").len() - 500).expect("written");
+    assert!(save().to_string().contains("is damaged"));
+    support::wait_for(super::LONG, "a new snapshot is saved", || save()["result"]["blob"].is_string().then_some(()));
 }

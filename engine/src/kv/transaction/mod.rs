@@ -99,8 +99,8 @@ impl Applying<'_> {
         Ok((Outcome::TransactionResult { held: held[0] }, Some(results.into())))
     }
 
-    /// Executes a transaction whose conditions hold and whose only step is an update without a TTL or lease, as most of etcd's writes are. Such a step cannot be
-    /// refused, so it needs no dry run. Returns `None` for any other transaction.
+    /// Executes a transaction whose conditions hold and whose only step is an update without a TTL or lease, as in most of etcd's writes.
+    /// Such a step cannot be refused, so it needs no dry run. Returns `None` for any other transaction.
     fn single_update(&mut self, transaction: &Transaction<'_>) -> Option<Results> {
         if transaction.is_extended() || transaction.then_count() != 1 {
             return None;

@@ -411,7 +411,9 @@ fn entries_stay_in_memory_only_while_a_follower_lacks_them() {
     }
 }
 
-static BIG: [u8; 300_000] = [7; 300_000];
+/// One read of the log returns three entries of this size.
+const BIG_BYTES: usize = engine::limits::STORED_VALUE_BYTES_MAX * 2 / 7;
+static BIG: [u8; BIG_BYTES] = [7; BIG_BYTES];
 
 /// Returns a log with the given number of entries of term 1.
 fn log_of(entries: usize, body: &'static [u8]) -> Image {
