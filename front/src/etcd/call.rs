@@ -14,6 +14,7 @@ use super::limits::{COLLECTED_BYTES_MAX, PIECE_BYTES, REFUSAL_DELAY_MS, STALL_MS
 use super::methods::{Method, Shape};
 use super::reply::Reply;
 use super::status::Status;
+use super::wire::{Fields, Value};
 use super::work::{Task, Work};
 use crate::http::{ErrorCode, Head, StreamId, Transport};
 
@@ -76,6 +77,18 @@ impl Call {
     /// Whether the call may stay open for any time.
     pub(super) fn is_open_ended(&self) -> bool {
         self.method.is_some_and(Method::is_stream) || matches!(self.work.task, Task::Waiting(_))
+    }
+
+    /// The key that the call will probably read, if it has just got its read permit.
+    #[inline]
+    pub(super) fn permitted_key(&self) -> Option<&[u8]> {
+        if !matches!(self.work.operation, Operation::Done) || !self.headers.is_grpc {
+            return None;
+        }
+        match Fields(self.inbox.peek()?).next()? {
+            (1, Value::Bytes(key)) => Some(key),
+            _ => None,
+        }
     }
 
     /// Whether the call waits for flow control.

@@ -1,6 +1,6 @@
 //! The open calls of one connection, which take the transport's events and the service's responses.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use engine::replica::ConnectionId;
 use engine::service::{Call as ServiceCall, Caller, Connection, Response, Route, Service, Tag, Write};
@@ -15,7 +15,7 @@ use super::methods::Method;
 use super::status::Status;
 use super::work::Task;
 use super::Settings;
-use crate::http::{Event, Requests, StreamId};
+use crate::http::{Event, Requests, StreamId, Streams};
 
 /// The connection under which the keys of contenders who have given up are removed. No real connection has this id.
 const WITHDRAWALS: ConnectionId = ConnectionId { slot: u32::MAX, generation: 2 };
@@ -26,7 +26,7 @@ const SMALL_BYTES: usize = 4 * 1024;
 
 #[derive(Default)]
 pub(super) struct Calls {
-    pub(super) open: BTreeMap<StreamId, Box<Call>>,
+    pub(super) open: Streams<Box<Call>>,
     /// The calls that can continue, each at most once.
     pub(super) ready: VecDeque<StreamId>,
     /// The calls that their client has reset, until their work is ended.
@@ -67,7 +67,7 @@ impl Calls {
     #[inline]
     pub(super) fn respond(&mut self, tag: Tag, response: Response<'_>) -> bool {
         let (stream, number) = split_tag(tag);
-        let Some(call) = self.open.get_mut(&stream) else { return false };
+        let Some(call) = self.open.get_mut(stream) else { return false };
         call.work.respond(number, response) && wake(call, &mut self.ready)
     }
 
@@ -154,7 +154,7 @@ impl Intake<'_> {
         } else {
             wake(&mut call, &mut self.calls.ready);
         }
-        self.calls.open.insert(stream, call);
+        self.calls.open.push(stream, call);
         self.opened += 1;
     }
 }
@@ -168,11 +168,11 @@ impl Requests for Intake<'_> {
     #[inline]
     fn event(&mut self, stream: StreamId, event: Event<'_>) {
         let Calls { open, ready, reset, headers } = self.calls;
-        match (event, open.get_mut(&stream)) {
+        match (event, open.get_mut(stream)) {
             (Event::Opened, _) => self.open(stream),
             (Event::Reset, _) => {
                 headers.clear();
-                reset.extend(open.remove(&stream));
+                reset.extend(open.remove(stream));
             }
             (Event::Unblocked, None) => {
                 open.values_mut().filter(|call| stream == 0 && call.has_output()).for_each(|call| _ = wake(call, ready))

@@ -34,6 +34,12 @@ impl Inbox {
         self.body.len() + self.converted.as_ref().map_or(0, |(message, _)| message.len())
     }
 
+    /// The unchecked bytes of the first gRPC message.
+    #[inline]
+    pub(super) fn peek(&self) -> Option<&[u8]> {
+        self.body.get(self.taken + PREFIX_BYTES..)
+    }
+
     /// Returns the first message, or `None` if it has not arrived. The only message of a call counts as arrived once the request has ended.
     #[inline]
     pub(super) fn first(&mut self, method: &Method, is_grpc: bool) -> Result<Option<&[u8]>, Status> {

@@ -12,15 +12,21 @@ use super::listing::{Listing, RangeRequest};
 use super::messages::KeyValue;
 use super::reply::{List, Reply};
 use super::status::Status;
-use super::wire::{Message, Sink};
+use super::wire::{Fields, Message, Sink};
 use super::work::{Task, Work};
 
+/// A field of `RangeRequest`.
+const SERIALIZABLE: u32 = 7;
 /// The fields of `RangeResponse`.
 pub(super) const KEYS: u32 = 2;
 pub(super) const MORE: u32 = 3;
 pub(super) const COUNT: u32 = 4;
 
 pub(super) fn range(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+    // Most reads wait for a permit first. They are decoded only once, afterwards.
+    if matches!(work.operation, Operation::None) && Fields(request).all(|(field, _)| field != SERIALIZABLE) {
+        work.confirm(context)?;
+    }
     let request = RangeRequest::decode(request)?;
     if request.is_serializable {
         context.check_unconfirmed_read(request.range)?;

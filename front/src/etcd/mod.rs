@@ -205,6 +205,9 @@ impl FrontEnd {
     /// Runs each ready call once. Returns the reason why some are still ready, if any are.
     fn run_calls(&mut self, client: &mut Client, turn: &mut Turn<'_>) -> Option<Halt> {
         let (pinned, pool) = (turn.reader.pin(), &mut self.pool);
+        if client.calls.ready.len() > 1 {
+            pinned.warm(client.calls.ready.iter().filter_map(|stream| client.calls.open.get(*stream)?.permitted_key()));
+        }
         let mut context = Context {
             service: turn.service,
             connection: turn.connection,
@@ -229,7 +232,7 @@ impl FrontEnd {
         let mut line = Line { out_max: out.len() + room, out, transport: &mut client.transport, room: 0 };
         for _ in 0..client.calls.ready.len() {
             let Some(stream) = client.calls.ready.pop_front() else { break };
-            let Some(call) = client.calls.open.get_mut(&stream) else { continue };
+            let Some(call) = client.calls.open.get_mut(stream) else { continue };
             (call.is_ready, line.room) = (false, pool.room());
             let result = call.admit(&mut context, &mut client.recognised).and_then(|user| {
                 client.last_user = user.or(client.last_user);
@@ -258,7 +261,7 @@ impl FrontEnd {
                 }
                 continue;
             }
-            pool.end(client.calls.open.remove(&stream).expect("it has just run"), &mut context);
+            pool.end(client.calls.open.remove(stream).expect("it has just run"), &mut context);
         }
         log_in(&mut client.login, client.last_user, &mut context);
         halted
@@ -292,7 +295,7 @@ impl Client {
     }
 
     pub(crate) fn has_calls(&self) -> bool {
-        !self.calls.open.is_empty()
+        self.calls.open.len() > 0
     }
 
     /// Fails the calls that have waited too long for their client.

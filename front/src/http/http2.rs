@@ -4,9 +4,7 @@
 //! iteration. No input is taken while too much output is unread, which bounds the answers to PING and SETTINGS. A stream that the client resets
 //! is forgotten at once, and any work that it has started keeps its credit until it ends.
 
-use std::collections::BTreeMap;
-
-use super::{decimal, hpack, Event, Head, Requests, Stop, StreamId, HEAD_BYTES_MAX};
+use super::{decimal, hpack, Event, Head, Requests, Stop, StreamId, Streams, HEAD_BYTES_MAX};
 
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 pub(super) const FRAME_HEAD_BYTES: usize = 9;
@@ -63,7 +61,7 @@ type Fault = (ErrorCode, &'static str);
 
 pub(crate) struct Connection {
     decoder: hpack::Decoder,
-    streams: BTreeMap<StreamId, Stream>,
+    streams: Streams<Stream>,
     last_stream: StreamId,
     /// The last stream that both sides have ended. Unlike a stream that this side has reset, it cannot have frames in flight.
     last_closed: StreamId,
@@ -122,7 +120,7 @@ impl Connection {
         put_frame(out, kind::WINDOW_UPDATE, 0, 0, &(CONNECTION_WINDOW - DEFAULT_WINDOW).to_be_bytes());
         Connection {
             decoder: hpack::Decoder::new(),
-            streams: BTreeMap::new(),
+            streams: Streams::default(),
             last_stream: 0,
             last_closed: 0,
             has_settings: false,
@@ -192,7 +190,7 @@ impl Connection {
             }
             (kind::RST_STREAM, 1..) if payload.len() == 4 => {
                 self.last_closed = stream;
-                self.streams.remove(&stream);
+                self.streams.remove(stream);
                 requests.event(stream, Event::Reset);
             }
             (kind::PING, 0) if payload.len() == 8 && flags & ACK == 0 => put_frame(out, kind::PING, ACK, 0, payload),
@@ -245,7 +243,7 @@ impl Connection {
         requests: &mut impl Requests,
         out: &mut Vec<u8>,
     ) -> Result<(), Fault> {
-        let window = match self.streams.get_mut(&id) {
+        let window = match self.streams.get_mut(id) {
             _ if increment == 0 => return Err((ErrorCode::Protocol, "a window grows by 0")),
             Some(stream) => &mut stream.send_window,
             None if id == 0 => &mut self.send_window,
@@ -326,7 +324,7 @@ impl Connection {
             return Err((ErrorCode::Protocol, "a client's streams have odd numbers"));
         }
         if !is_new {
-            match self.streams.get(&id) {
+            match self.streams.get(id) {
                 Some(stream) if stream.is_ended => self.refuse(id, ErrorCode::StreamClosed, requests, out),
                 Some(_) if is_ended && check.pseudo == 0 && !check.is_malformed => self.end(id, requests, out),
                 Some(_) => self.refuse(id, ErrorCode::Protocol, requests, out),
@@ -349,7 +347,7 @@ impl Connection {
                 expected: check.content_length,
                 is_ended: false,
             };
-            self.streams.insert(id, stream);
+            self.streams.push(id, stream);
             requests.event(id, Event::Opened);
             if is_ended {
                 self.end(id, requests, out);
@@ -372,7 +370,7 @@ impl Connection {
         if self.received >= CONNECTION_WINDOW / 4 {
             put_frame(out, kind::WINDOW_UPDATE, 0, 0, &std::mem::take(&mut self.received).to_be_bytes());
         }
-        let Some(stream) = self.streams.get_mut(&id) else {
+        let Some(stream) = self.streams.get_mut(id) else {
             return if id == self.last_closed {
                 Err((ErrorCode::StreamClosed, "the stream is closed"))
             } else {
@@ -401,7 +399,7 @@ impl Connection {
     /// Ends the request of a stream.
     #[inline]
     fn end(&mut self, id: StreamId, requests: &mut impl Requests, out: &mut Vec<u8>) {
-        match self.streams.get_mut(&id) {
+        match self.streams.get_mut(id) {
             Some(stream) if stream.expected.unwrap_or(0) == 0 => {
                 stream.is_ended = true;
                 requests.event(id, Event::Ended);
@@ -418,7 +416,7 @@ impl Connection {
 
     #[inline]
     pub(super) fn window(&self, id: StreamId) -> usize {
-        self.streams.get(&id).map_or(0, |stream| stream.send_window.min(self.send_window).max(0) as usize)
+        self.streams.get(id).map_or(0, |stream| stream.send_window.min(self.send_window).max(0) as usize)
     }
 
     #[inline]
@@ -428,7 +426,7 @@ impl Connection {
 
     #[inline]
     pub(super) fn send_data(&mut self, id: StreamId, data: &[u8], out: &mut Vec<u8>) {
-        let Some(stream) = self.streams.get_mut(&id) else { return };
+        let Some(stream) = self.streams.get_mut(id) else { return };
         stream.send_window -= data.len() as i64;
         self.send_window -= data.len() as i64;
         data.chunks(PAYLOAD_BYTES_MAX).for_each(|payload| put_frame(out, kind::DATA, 0, id, payload));
@@ -441,19 +439,19 @@ impl Connection {
         } else {
             self.send_block(id, END_HEADERS | END_STREAM, head, trailers, out);
         }
-        match self.streams.remove(&id) {
+        match self.streams.remove(id) {
             Some(stream) if stream.is_ended => self.last_closed = id,
             _ => self.reset(id, ErrorCode::None, out),
         }
     }
 
     pub(super) fn reset(&mut self, id: StreamId, code: ErrorCode, out: &mut Vec<u8>) {
-        self.streams.remove(&id);
+        self.streams.remove(id);
         put_frame(out, kind::RST_STREAM, 0, id, &(code as u32).to_be_bytes());
     }
 
     pub(super) fn release(&mut self, id: StreamId, bytes: usize, out: &mut Vec<u8>) {
-        let Some(stream) = self.streams.get_mut(&id) else { return };
+        let Some(stream) = self.streams.get_mut(id) else { return };
         stream.released += bytes as u32;
         if stream.released >= STREAM_WINDOW / 4 {
             stream.received -= stream.released;
@@ -543,8 +541,13 @@ impl HeaderCheck {
 
 #[inline]
 fn is_field_value(value: &[u8]) -> bool {
-    // Without an early exit, the compiler checks many bytes at once.
-    let has_control = value.iter().fold(false, |found, byte| found | matches!(byte, 0 | b'\r' | b'\n'));
+    // This tests eight bytes at once for one below 14. Few values have such a byte.
+    let has_low_byte = |word: &[u8; 8]| {
+        let word = u64::from_ne_bytes(*word);
+        word.wrapping_sub(0x0e0e_0e0e_0e0e_0e0e) & !word & 0x8080_8080_8080_8080 != 0
+    };
+    let is_suspect = value.last_chunk().is_none_or(has_low_byte) || value.as_chunks().0.iter().any(has_low_byte);
+    let has_control = is_suspect && value.iter().any(|byte| b"\0\r\n".contains(byte));
     !has_control && !matches!(value, [b' ' | b'\t', ..] | [.., b' ' | b'\t'])
 }
 

@@ -6,10 +6,12 @@ mod hpack;
 mod http1;
 mod http2;
 mod huffman;
+mod streams;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use http2::ErrorCode;
+pub(crate) use streams::Streams;
 
 /// The longest request head or header block.
 const HEAD_BYTES_MAX: usize = 64 * 1024;

@@ -128,11 +128,25 @@ fn endless_header_blocks_and_too_many_streams_are_refused_c90() {
 
 #[test]
 fn a_header_value_with_a_line_break_or_outer_spaces_is_refused() {
-    for value in [b"a\nb", b"a\rb", b"a\0b", b" ab", b"ab\t"] {
+    for value in ["a\nb", "a\r3456789abcdefgh", "012345678\0a", " ab", "ab\t"] {
         let mut rig = Rig::http2();
-        rig.frame(kind::HEADERS, END_HEADERS, 1, &[POST, b"\0\x01n\x03", value].concat());
+        rig.frame(kind::HEADERS, END_HEADERS, 1, &[POST, b"\0\x01n", &[value.len() as u8], value.as_bytes()].concat());
         assert_eq!(rig.error(), (kind::RST_STREAM, ErrorCode::Protocol as u8));
     }
+}
+
+#[test]
+fn streams_are_found_whatever_order_they_end_in() {
+    let (mut random, mut streams, mut model) =
+        (SplitMix64::new(1), Streams::default(), std::collections::BTreeMap::new());
+    for next in (1..20_000).step_by(2) {
+        streams.push(next, next);
+        model.insert(next, next);
+        for id in [(); 4].map(|()| (next + 2).saturating_sub(random.below(40) as u32)) {
+            assert_eq!(streams.remove(id), model.remove(&id));
+        }
+    }
+    assert!(streams.values().eq(model.values()) && streams.len() > 100);
 }
 
 #[test]
