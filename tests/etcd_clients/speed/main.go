@@ -192,8 +192,7 @@ func scale(nodes cluster, _ recorder) {
 			must(nodes[0].client.Put(background, "other", ""))
 			times = append(times, nodes[0].list(keys[1], 500))
 		}
-		fmt.Printf("raftkv lists %d small keys in pages in %.0f ms
-", keys[1], median(times))
+		fmt.Printf("raftkv lists %d small keys in pages in %.0f ms\n", keys[1], median(times))
 	}
 }
 
