@@ -41,6 +41,19 @@ pub fn cpu_time() -> [Span; 2] {
     [usage.ru_utime, usage.ru_stime].map(|time| Span::micros((time.tv_sec * 1_000_000 + time.tv_usec).cast_unsigned()))
 }
 
+/// Returns the virtual and the resident size of this process.
+pub fn memory_bytes() -> Option<[u64; 2]> {
+    let text = std::fs::read_to_string("/proc/self/statm").ok()?;
+    let mut sizes = text.split(' ').map(|pages| Some(pages.parse::<u64>().ok()? * rustix::param::page_size() as u64));
+    Some([sizes.next()??, sizes.next()??])
+}
+
+/// Counts the open file descriptors. Linux 6.2 and later report the number as the directory's size, which spares listing it.
+pub fn open_files() -> Option<u64> {
+    let size = std::fs::metadata("/proc/self/fd").ok()?.len();
+    Some(size).filter(|size| *size > 0).or_else(|| Some(std::fs::read_dir("/proc/self/fd").ok()?.count() as u64))
+}
+
 /// Returns 64 random bits from the kernel.
 pub fn random() -> io::Result<u64> {
     let mut bytes = [0; 8];

@@ -16,6 +16,8 @@ pub(super) struct Gauges {
     peers: [PeerCells; limits::MEMBERS_MAX],
     /// For each io thread, the number of further requests that it may have in flight.
     credits: Box<[AtomicU64]>,
+    /// Open watches, by io thread.
+    watches: Box<[AtomicUsize]>,
     /// Open client connections, by io thread. Thread io-0 uses these counts to assign new connections.
     pub(super) clients: Box<[AtomicUsize]>,
     stopping: AtomicBool,
@@ -52,6 +54,7 @@ impl Gauges {
             raft_turned: AtomicU64::new(now.0),
             peers: std::array::from_fn(cells),
             credits: (0..io_threads).map(|_| AtomicU64::new(credits.into())).collect(),
+            watches: (0..io_threads).map(|_| AtomicUsize::new(0)).collect(),
             clients: (0..io_threads).map(|_| AtomicUsize::new(0)).collect(),
             stopping: AtomicBool::new(false),
             refusals: Refusals::default(),
@@ -98,6 +101,14 @@ impl Gauges {
     /// Returns, for each io thread, the number of further requests that it may have in flight.
     pub(super) fn credits(&self) -> impl Iterator<Item = u64> + '_ {
         self.credits.iter().map(|free| free.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn set_watches(&self, io_loop: u16, open: usize) {
+        self.watches[usize::from(io_loop)].store(open, Ordering::Relaxed);
+    }
+
+    pub(super) fn watches_open(&self) -> usize {
+        self.watches.iter().map(|open| open.load(Ordering::Relaxed)).sum()
     }
 
     /// The total number of open client connections.

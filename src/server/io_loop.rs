@@ -86,6 +86,7 @@ impl IoLoop {
             self.read(now);
             self.connections.write(now, &mut self.host);
             self.host.process.gauges.set_credits(self.host.number, self.connections.service().credits());
+            self.host.process.gauges.set_watches(self.host.number, self.connections.service().open_watches());
             if self.connections.has_backlog() {
                 self.yield_core();
             }

@@ -3,6 +3,7 @@
 
 use engine::metrics::Counter;
 use engine::time::Time;
+use health::Voters;
 use protocol::reply::Role;
 
 use super::certificates::State;
@@ -72,6 +73,15 @@ pub(super) const TABLE: &[Row] = &[
     }),
     gauge("is_leader", "1 = this node is the leader.", |process, _| is(process.published.role() == Role::Leader)),
     gauge("has_leader", "1 = this node knows a leader.", |process, _| is(process.published.leader().is_some())),
+    gauge("voters", "Members that vote.", |process, now| Value::Number(voters(process, now).0.len() as u64)),
+    gauge(
+        "failures_tolerated",
+        "How many more voters may fail, by this node's connections; -1 = it reaches no majority.",
+        |process, now| {
+            let voters = Some(voters(process, now)).filter(|voters| !voters.0.is_empty());
+            Value::Fraction(voters.and_then(|voters| voters.failures_tolerated()).map_or(-1.0, |count| count as f64))
+        },
+    ),
     gauge("term", "The node's term.", |process, _| Value::Number(process.published.term().0)),
     gauge("commit_index", "The last entry that this node knows to be committed.", |process, _| {
         Value::Number(process.published.commit().0)
@@ -119,6 +129,9 @@ pub(super) const TABLE: &[Row] = &[
     }),
     gauge("client_connections_open", "Open client connections.", |process, _| {
         Value::Number(process.gauges.clients_open() as u64)
+    }),
+    gauge("watches_open", "Open watches of native and etcd clients.", |process, _| {
+        Value::Number(process.gauges.watches_open() as u64)
     }),
     gauge("client_connections_limit", "Maximum number of client connections.", |process, _| {
         Value::Number(process.clients_max as u64)
@@ -296,6 +309,10 @@ pub(super) fn in_status(process: &Process, now: Time) -> impl Iterator<Item = (S
 
 fn is(condition: bool) -> Value {
     Value::Number(condition.into())
+}
+
+fn voters(process: &Process, now: Time) -> Voters {
+    Voters::seen_by(process.config.id, &process.members(now))
 }
 
 fn of_tls(process: &Process, read: impl Fn(State) -> u64) -> Value {

@@ -50,6 +50,8 @@ pub(super) struct Process {
     /// `None` if TLS is off.
     pub(super) certificates: Option<Arc<Certificates>>,
     pub(super) started: Time,
+    /// The limit on open files.
+    pub(super) files_max: usize,
     /// Maximum number of connected clients, over all io threads.
     pub(super) clients_max: usize,
     /// Connection counts per client address. `None` if there is no per-address limit.
@@ -83,6 +85,7 @@ impl Process {
             certificates: config.tls.as_ref().map(Certificates::new).map(Arc::new),
             started,
             hosts: Hosts::bounded(config.clients_per_address),
+            files_max: files,
             clients_max: files.saturating_sub(kept).max(1),
             config,
             disk,

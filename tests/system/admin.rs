@@ -14,6 +14,7 @@ use support::wait_for;
 use crate::harness::{Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(30);
+const MONITORING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/monitoring");
 
 fn connect(cluster: &Cluster, node: usize) -> TcpStream {
     let stream = TcpStream::connect(cluster.ports.admin(node)).expect("the admin port is open");
@@ -156,8 +157,16 @@ fn status_is_what_the_command_line_shows_for_one_node() {
 fn readyz_follows_the_leader() {
     let mut cluster = Cluster::start("admin-ready", 3);
     wait_for(LONG, "ready", || (get(&cluster, 0, "/readyz").1 == "ok\n").then_some(()));
+    let wait_for_tolerance = |cluster: &Cluster, failures: f64| {
+        let shown =
+            || ["raftkv_voters", "raftkv_failures_tolerated"].map(|name| sample(&get(cluster, 0, "/metrics").1, name));
+        wait_for(LONG, "the tolerated failures", || (shown() == [Some(3.0), Some(failures)]).then_some(()));
+    };
+    wait_for_tolerance(&cluster, 1.0);
     cluster.kill(1);
+    wait_for_tolerance(&cluster, 0.0);
     cluster.kill(2);
+    wait_for_tolerance(&cluster, -1.0);
     let (first, why) = wait_for(LONG, "not ready", || {
         let (first, why) = get(&cluster, 0, "/readyz");
         (why != "ok\n").then_some((first, why))
@@ -199,7 +208,7 @@ fn every_metric_is_documented() {
         std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/metrics.md")).expect("the page");
     let rows: Vec<Vec<&str>> = text
         .lines()
-        .filter(|line| line.starts_with("| `raftkv_"))
+        .filter(|line| line.starts_with("| `raftkv_") || line.starts_with("| `process_"))
         .map(|line| line.split('|').map(str::trim).filter(|cell| !cell.is_empty()).collect())
         .collect();
     let documented: BTreeSet<&str> = rows.iter().map(|row| row[0].trim_matches('`')).collect();
@@ -208,11 +217,32 @@ fn every_metric_is_documented() {
 }
 
 #[test]
+fn each_alert_has_a_test_and_all_series_of_alerts_and_plots_exist() {
+    let [alerts, tests, plots] = ["alerts.yml", "alerts.test.yml", "grafana.json"]
+        .map(|name| std::fs::read_to_string(format!("{MONITORING}/{name}")).expect("a file"));
+    for alert in alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
+        assert!(tests.contains(&format!("alertname=\"{alert}\"")), "{alert} has no test");
+    }
+    let cluster = Cluster::start("admin-series", 3);
+    let (leader, both) = (cluster.wait_for_leader(), alerts + &plots);
+    let words = both.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+    let named: BTreeSet<&str> =
+        words.filter(|word| word.starts_with("raftkv_") || word.starts_with("process_")).collect();
+    let page = wait_for(LONG, "the followers' lag", || {
+        Some(get(&cluster, leader, "/metrics").1).filter(|page| page.contains("lag_entries{"))
+    });
+    let exported: BTreeSet<&str> = page.lines().filter_map(|line| line.split([' ', '{']).next()).collect();
+    assert!(named.len() > 20 && named.is_subset(&exported), "{:?}", named.difference(&exported));
+}
+
+#[test]
 fn promtool_finds_nothing_wrong() {
     if Command::new("promtool").arg("--version").output().is_err() {
         println!("SKIPPED promtool: not installed (Debian's package prometheus has it)");
         return;
     }
+    let tested = Command::new("promtool").args(["test", "rules", "alerts.test.yml"]).current_dir(MONITORING).output();
+    assert!(tested.as_ref().is_ok_and(|tested| tested.status.success()), "{tested:?}");
     let cluster = Cluster::start("admin-promtool", 3);
     let leader = cluster.wait_for_leader();
     assert!(cluster.cli(&["update", "k", "v"]).status.success());

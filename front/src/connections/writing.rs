@@ -23,6 +23,7 @@ pub(super) struct Unsent {
 impl Connections {
     /// Delivers the result of a password check for which [`Host::verify`] returned `None`.
     pub fn finish_login(&mut self, login: PendingLogin, result: Verification, host: &dyn Host) {
+        self.recorder.add(Counter::LoginsRefused, matches!(result, Verification::Wrong).into());
         let Some(client) = self.clients.get_mut(login.connection) else { return };
         let mut after = After::Nothing;
         Service::finish_login(&mut client.connection, login, result, &mut |tag, response| {

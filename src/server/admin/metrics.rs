@@ -1,13 +1,15 @@
 //! Renders `/metrics` in the Prometheus text format.
 
 use std::fmt::{Display, Write as _};
+use std::time::Duration;
 
 use engine::metrics::{Counter, Measure, Metrics, Unit};
-use engine::time::Time;
+use engine::time::{Span, Time};
 use protocol::reply::Build;
 
 use super::super::metrics_table::{Kind, Value, TABLE};
 use super::super::process::Process;
+use crate::system;
 
 pub(in crate::server) fn text(process: &Process, now: Time) -> String {
     let mut page = Page { text: String::with_capacity(32 * 1024) };
@@ -33,6 +35,7 @@ pub(in crate::server) fn text(process: &Process, now: Time) -> String {
         page.value(&name, process.metrics.total(*counter));
     }
     Measure::ALL.iter().for_each(|measure| page.histogram(&process.metrics, *measure));
+    page.process(process, now);
     page.text
 }
 
@@ -52,6 +55,29 @@ impl Page {
 
     fn value(&mut self, name: &str, value: impl Display) {
         let _ = writeln!(self.text, "raftkv_{name} {value}");
+    }
+
+    /// Adds the series that Prometheus' own client libraries export. Those that need `/proc` are left out if it is not mounted.
+    fn process(&mut self, process: &Process, now: Time) {
+        let seconds = |span: Span| Duration::from(span).as_secs_f64();
+        let started = (system::wall_clock_ms().saturating_sub(now.since(process.started).as_millis()) / 1_000) as f64;
+        let memory = system::memory_bytes().map(|sizes| sizes.map(|bytes| bytes as f64));
+        for (name, help, value) in [
+            ("cpu_seconds_total", "User and system CPU time.", Some(system::cpu_time().map(seconds).iter().sum())),
+            ("start_time_seconds", "When the process started, in seconds since the Unix epoch.", Some(started)),
+            ("virtual_memory_bytes", "Size of the address space.", memory.map(|[all, _]| all)),
+            ("resident_memory_bytes", "Resident memory.", memory.map(|[_, resident]| resident)),
+            ("open_fds", "Open file descriptors.", system::open_files().map(|open| open as f64)),
+            ("max_fds", "The limit on open file descriptors.", Some(process.files_max as f64)),
+        ] {
+            let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+            if let Some(value) = value {
+                let _ = writeln!(
+                    self.text,
+                    "# HELP process_{name} {help}\n# TYPE process_{name} {kind}\nprocess_{name} {value}"
+                );
+            }
+        }
     }
 
     fn histogram(&mut self, metrics: &Metrics, measure: Measure) {

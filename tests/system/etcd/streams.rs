@@ -38,6 +38,7 @@ fn a_quiet_watch_is_told_of_progress_c91() {
     let elsewhere = Gateway::connect(&cluster, 0).put("other", "");
     let progress = std::iter::repeat_with(|| watch.result()).find(|progress| revision(progress) == elsewhere);
     assert_eq!(progress.expect("it is endless")["events"], Value::Null);
+    assert!(Gateway::connect(&cluster, 0).raw("GET /metrics", "", "").1.contains("\nraftkv_watches_open 1\n"));
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use protocol::members::{Members, Vote};
 use protocol::reply::Role;
+use protocol::NodeId;
 
 use crate::Node;
 
@@ -28,6 +29,12 @@ impl Voters {
             }
         };
         Voters(nodes.iter().filter_map(|node| Some((node.id.filter(votes)?, is_up(node)))).collect())
+    }
+
+    /// The voters as node `own` sees them: available if it is connected to them.
+    pub fn seen_by(own: NodeId, members: &Members) -> Voters {
+        let voters = members.members.iter().filter(|state| state.vote == Vote::Has);
+        Voters(voters.map(|state| (state.member.id.0, state.is_connected || state.member.id == own)).collect())
     }
 
     /// Returns how many more voters can fail without losing the majority, or `None` if no majority is available.

@@ -34,6 +34,10 @@ impl Progress {
 }
 
 impl Service {
+    pub fn open_watches(&self) -> usize {
+        self.watches.watches.len()
+    }
+
     /// Ends the watch with this tag. Returns false if there is none.
     pub fn unwatch(&mut self, connection: &Connection, tag: Tag) -> bool {
         self.end_watch(WatchId::new(connection.id, tag))

@@ -1,0 +1,121 @@
+# Tests for `promtool test rules`. Each alert gets a healthy and a faulty cluster, and must fire only for the latter.
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="raftkv-healthy"}', values: 1+0x10}
+      - {series: 'up{job="raftkv-faulty"}', values: 1+0x10}
+      - {series: 'raftkv_is_leader{job="raftkv-healthy"}', values: 1+0x10}
+      - {series: 'raftkv_is_leader{job="raftkv-faulty"}', values: 0+0x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvNoLeader", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="raftkv-healthy"}', values: 1+0x10}
+      - {series: 'up{job="raftkv-faulty"}', values: 0+0x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvNodeDown", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_failures_tolerated{job="raftkv-healthy"}', values: 1+0x10}
+      - {series: 'raftkv_failures_tolerated{job="raftkv-faulty"}', values: 0+0x10}
+      - {series: 'raftkv_is_leader{job="raftkv-healthy"}', values: 1+0x10}
+      - {series: 'raftkv_is_leader{job="raftkv-faulty"}', values: 1+0x10}
+      - {series: 'raftkv_voters{job="raftkv-healthy"}', values: 3+0x10}
+      - {series: 'raftkv_voters{job="raftkv-faulty"}', values: 3+0x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvNoFailureTolerated", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_ready{job="raftkv-healthy"}', values: 1+0x10}
+      - {series: 'raftkv_ready{job="raftkv-faulty"}', values: 0+0x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvNodeNotReady", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_leader_changes_total{job="raftkv-healthy"}', values: 9+0x10}
+      - {series: 'raftkv_leader_changes_total{job="raftkv-faulty"}', values: 0+1x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvFrequentLeaderChanges", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_peer_lag_entries{job="raftkv-healthy"}', values: 50+0x10}
+      - {series: 'raftkv_peer_lag_entries{job="raftkv-faulty"}', values: 200000+0x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvFollowerLagging", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_wal_sync_seconds_bucket{job="raftkv-healthy",le="0.01"}', values: 0+100x10}
+      - {series: 'raftkv_wal_sync_seconds_bucket{job="raftkv-faulty",le="0.01"}', values: 0+0x10}
+      - {series: 'raftkv_wal_sync_seconds_bucket{job="raftkv-healthy",le="1"}', values: 0+100x10}
+      - {series: 'raftkv_wal_sync_seconds_bucket{job="raftkv-faulty",le="1"}', values: 0+100x10}
+      - {series: 'raftkv_wal_sync_seconds_bucket{job="raftkv-healthy",le="+Inf"}', values: 0+100x10}
+      - {series: 'raftkv_wal_sync_seconds_bucket{job="raftkv-faulty",le="+Inf"}', values: 0+100x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvSlowDisk", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_state_bytes{job="raftkv-healthy"}', values: 95+0x10}
+      - {series: 'raftkv_state_bytes{job="raftkv-faulty"}', values: 95+0x10}
+      - {series: 'raftkv_history_bytes{job="raftkv-healthy"}', values: 25+0x10}
+      - {series: 'raftkv_history_bytes{job="raftkv-faulty"}', values: 5+0x10}
+      - {series: 'raftkv_state_limit_bytes{job="raftkv-healthy"}', values: 100+0x10}
+      - {series: 'raftkv_state_limit_bytes{job="raftkv-faulty"}', values: 100+0x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvStoreFilling", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_room{job="raftkv-healthy"}', values: 0+0x10}
+      - {series: 'raftkv_room{job="raftkv-faulty"}', values: 1+0x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvWritesRefused", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_state_comparisons_undecided_total{job="raftkv-healthy"}', values: 0+0x10}
+      - {series: 'raftkv_state_comparisons_undecided_total{job="raftkv-faulty"}', values: 0+1x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvStatesDiffer", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_background_failing{job="raftkv-healthy"}', values: 0+0x10}
+      - {series: 'raftkv_background_failing{job="raftkv-faulty"}', values: 1+0x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvBackgroundTaskFailing", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_tls_expiry_timestamp_seconds{job="raftkv-healthy"}', values: 0+0x10}
+      - {series: 'raftkv_tls_expiry_timestamp_seconds{job="raftkv-faulty"}', values: 86400+0x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvCertificateExpiring", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_log_lines_dropped_total{job="raftkv-healthy"}', values: 7+0x10}
+      - {series: 'raftkv_log_lines_dropped_total{job="raftkv-faulty"}', values: 0+1x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvLogLinesDropped", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]

@@ -1,0 +1,91 @@
+# Alerts for raftkv. Each cluster must be scraped as one job whose name contains `raftkv`.
+groups:
+  - name: raftkv
+    rules:
+      - alert: RaftkvNoLeader
+        expr: count by (job) (up{job=~".*raftkv.*"}) unless on (job) raftkv_is_leader == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has no leader, and accepts no writes."
+          description: "Start the stopped nodes, and check the network between the nodes."
+      - alert: RaftkvNodeDown
+        expr: up{job=~".*raftkv.*"} == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer."
+          description: "Start the node. If it runs, check its admin port."
+      - alert: RaftkvNoFailureTolerated
+        expr: raftkv_failures_tolerated == 0 and raftkv_is_leader == 1 and raftkv_voters >= 3
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} will stop if one more voter fails."
+          description: "Stop no further node. `raftkv status` names the missing voters."
+      - alert: RaftkvNodeNotReady
+        expr: raftkv_ready == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot serve clients."
+          description: "Its page /readyz gives the reason."
+      - alert: RaftkvFrequentLeaderChanges
+        expr: max by (job) (increase(raftkv_leader_changes_total[10m])) > 3
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader of {{ $labels.job }} changes too often."
+          description: "Check the sync times and the network, or raise `election-timeout`."
+      - alert: RaftkvFollowerLagging
+        expr: raftkv_peer_lag_entries > 100000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.peer }} of {{ $labels.job }} is far behind the leader."
+          description: "Check that node's disk and network."
+      - alert: RaftkvSlowDisk
+        expr: histogram_quantile(0.99, rate(raftkv_wal_sync_seconds_bucket[5m])) > 0.1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Log syncs on {{ $labels.instance }} take more than 100 ms."
+          description: "Stop other users of the disk, or move the node to a faster one."
+      - alert: RaftkvStoreFilling
+        expr: (raftkv_state_bytes - raftkv_history_bytes) / raftkv_state_limit_bytes > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The keys on {{ $labels.instance }} take more than 80 % of `state-bytes-max`."
+          description: "Remove keys, or add memory and raise the limit."
+      - alert: RaftkvWritesRefused
+        expr: raftkv_room > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes, because its disk or memory is nearly full."
+          description: "`raftkv status` says which of them is full."
+      - alert: RaftkvStatesDiffer
+        expr: increase(raftkv_state_comparisons_undecided_total[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The nodes of {{ $labels.job }} have different states."
+          description: "Run `raftkv verify`."
+      - alert: RaftkvBackgroundTaskFailing
+        expr: raftkv_background_failing == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The task {{ $labels.task }} fails on {{ $labels.instance }}."
+          description: "`raftkv status` gives the reason."
+      - alert: RaftkvCertificateExpiring
+        expr: (raftkv_tls_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires within 14 days."
+          description: "Renew the certificate, or its CA if that expires first."
+      - alert: RaftkvLogLinesDropped
+        expr: increase(raftkv_log_lines_dropped_total[10m]) > 0
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.instance }} drops lines of its server log."
+          description: "Log less, or to a faster disk."
