@@ -2,6 +2,7 @@
 
 use std::io;
 
+use engine::node::snapshot_server::Ticket;
 use engine::replica::ConnectionId;
 use engine::service::{Caller, Login, Tag, Verification};
 use engine::time::Time;
@@ -48,11 +49,11 @@ pub trait Host {
 }
 
 /// A call's request for the next part of its download, or for the first part of the newest snapshot.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct BackupRead {
     pub connection: ConnectionId,
     pub tag: Tag,
-    pub download: Option<u64>,
+    pub ticket: Option<Ticket>,
 }
 
 /// The result of one read.

@@ -14,22 +14,22 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer."
-          description: "Start the node. If it runs, check its admin port."
+          summary: "The node {{ $labels.instance }} of {{ $labels.job }} does not answer."
+          description: "Run `raftkv status`. If the node is down, read its server log and start it. Otherwise check its admin port."
       - alert: RaftkvNoFailureTolerated
         expr: raftkv_failures_tolerated == 0 and raftkv_is_leader == 1 and raftkv_voters >= 3
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} will stop if one more voter fails."
-          description: "Stop no further node. `raftkv status` names the missing voters."
+          summary: "{{ $labels.job }} will stop accepting writes if one more voter fails."
+          description: "Do not stop another node. `raftkv status` names the missing voters."
       - alert: RaftkvNodeNotReady
         expr: raftkv_ready == 0
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot serve clients."
-          description: "Its page /readyz gives the reason."
+          description: "The node's /readyz page gives the reason."
       - alert: RaftkvFrequentLeaderChanges
         expr: max by (job) (increase(raftkv_leader_changes_total[10m])) > 3
         labels: {severity: warning}
@@ -62,8 +62,8 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} refuses writes, because its disk or memory is nearly full."
-          description: "`raftkv status` says which of them is full."
+          summary: "{{ $labels.instance }} refuses writes, because disk space or memory is nearly used up."
+          description: "`raftkv status` says which of them it is."
       - alert: RaftkvStatesDiffer
         expr: increase(raftkv_state_comparisons_undecided_total[1h]) > 0
         labels: {severity: critical}

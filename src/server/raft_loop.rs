@@ -536,7 +536,7 @@ impl Seen {
             recorder.count(Counter::Elections);
         }
         if leader != self.leader {
-            recorder.count(Counter::LeaderChanges);
+            recorder.add(Counter::LeaderChanges, leader.is_some().into());
             match leader {
                 Some(leader) => info!("node {leader} leads in term {term}"),
                 None => info!("no leader in term {term}"),

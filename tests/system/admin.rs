@@ -173,7 +173,12 @@ fn readyz_follows_the_leader() {
     });
     assert_eq!((first.as_str(), why.as_str()), ("HTTP/1.1 503 Service Unavailable", "no leader is known\n"));
     assert_eq!(get(&cluster, 0, "/livez").1, "ok\n");
-    assert_eq!(sample(&get(&cluster, 0, "/metrics").1, "raftkv_ready"), Some(0.0));
+    let page = get(&cluster, 0, "/metrics").1;
+    assert_eq!(sample(&page, "raftkv_ready"), Some(0.0));
+    assert!(
+        sample(&page, "raftkv_leader_changes_total") <= sample(&page, "raftkv_term"),
+        "losing a leader is not a change"
+    );
     cluster.start_all();
     wait_for(LONG, "ready again", || (get(&cluster, 0, "/readyz").1 == "ok\n").then_some(()));
 }

@@ -2,7 +2,6 @@
 //! out. A connection's next request is handled only after its previous chunk is sent, so a receiver that stops reading holds only one
 //! chunk of memory.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use log::warn;
@@ -33,12 +32,12 @@ pub struct SnapshotServer {
     backup_throttle: Throttle,
     rechecks: Rechecks,
     backups: Backups,
-    downloads: BTreeMap<u64, Download>,
-    last_download: u64,
+    downloads: Vec<Download>,
 }
 
 /// The backup of an etcd client. Its socket stays with an io thread, which asks for one part at a time.
 struct Download {
+    ticket: Ticket,
     connection: Connection,
     index: Index,
     offset: u64,
@@ -46,11 +45,14 @@ struct Download {
     verifier: StreamVerifier,
 }
 
+/// Names a download when its next part is asked for. Dropping all copies of the ticket gives the download up.
+#[derive(Clone, Debug, Default)]
+pub struct Ticket(Arc<()>);
+
 /// The next bytes of a snapshot file.
 #[derive(Debug)]
 pub struct BackupPart {
-    /// The number by which the next part is asked for.
-    pub download: u64,
+    pub ticket: Ticket,
     pub remaining_bytes: u64,
     pub bytes: Vec<u8>,
 }
@@ -74,6 +76,7 @@ pub struct Connection {
 impl SnapshotServer {
     /// Registers a connection from an admitted node, or from a client if `peer` is `None`. Beyond the connection limit, writes a refusal.
     pub fn open(&mut self, now: Time, peer: Option<NodeId>, output: &mut Vec<u8>) -> Connection {
+        self.close_idle_downloads(now);
         let max = if peer.is_some() { limits::SNAPSHOTS_SERVED_MAX } else { limits::BACKUPS_SERVED_MAX };
         let open = self.connection_count(peer);
         let is_refused = *open >= max;
@@ -147,26 +150,30 @@ impl SnapshotServer {
         self.backup_throttle.due()
     }
 
-    /// Reads the next part of a [`Download`], or the first part of the newest snapshot if `download` is `None`.
-    pub fn read_backup(&mut self, now: Time, download: Option<u64>, shared: &mut Shared) -> Result<BackupPart, String> {
-        let (id, mut download) = match download {
-            Some(id) => self.downloads.remove_entry(&id).ok_or("the download was idle for too long")?,
+    /// Reads the next part of a [`Download`], or the first part of the newest snapshot if there is no ticket.
+    pub fn read_backup(
+        &mut self,
+        now: Time,
+        ticket: Option<Ticket>,
+        shared: &mut Shared,
+    ) -> Result<BackupPart, String> {
+        let mut download = match ticket {
+            Some(Ticket(ticket)) => {
+                let position = self.downloads.iter().position(|download| Arc::ptr_eq(&download.ticket.0, &ticket));
+                self.downloads.swap_remove(position.ok_or("the download was idle for too long")?)
+            }
             None => {
-                self.last_download += 1;
-                let connection = self.open(now, None, &mut Vec::new());
-                (
-                    self.last_download,
-                    Download { connection, index: Index(0), offset: 0, verifier: StreamVerifier::default() },
-                )
+                let (ticket, index, offset, verifier) = Default::default();
+                Download { ticket, connection: self.open(now, None, &mut Vec::new()), index, offset, verifier }
             }
         };
-        let part = download.read(id, &self.backups, shared);
+        let part = download.read(&self.backups, shared);
         let bytes = part.as_ref().map_or(0, |part| part.bytes.len() as u64);
         shared.recorder.add(Counter::SnapshotBytesSent, bytes);
         self.backup_throttle.spend(now, bytes, &mut shared.pace);
         if part.as_ref().is_ok_and(|part| part.remaining_bytes > 0) {
             download.connection.deadline = now + Span::millis(limits::SNAPSHOT_IDLE_MS);
-            self.downloads.insert(id, download);
+            self.downloads.push(download);
         } else {
             self.close(download.connection);
         }
@@ -175,12 +182,10 @@ impl SnapshotServer {
 
     /// Continues verifying a file that a peer has fetched repeatedly, and closes idle downloads and backup files. Returns when to call this again.
     pub(super) fn step(&mut self, now: Time, shared: &mut Shared) -> Time {
-        while let Some((&id, _)) = self.downloads.iter().find(|(_, download)| download.connection.deadline <= now) {
-            self.downloads.remove(&id).into_iter().for_each(|idle| self.close(idle.connection));
-        }
+        self.close_idle_downloads(now);
         let next = self
             .downloads
-            .values()
+            .iter()
             .map(|download| download.connection.deadline)
             .fold(self.backups.expire(now), Time::min);
         if !self.rechecks.is_checking() {
@@ -208,6 +213,15 @@ impl SnapshotServer {
         next.min(self.throttle.due())
     }
 
+    fn close_idle_downloads(&mut self, now: Time) {
+        let is_idle =
+            |download: &Download| download.connection.deadline <= now || Arc::strong_count(&download.ticket.0) == 1;
+        while let Some(position) = self.downloads.iter().position(is_idle) {
+            let idle = self.downloads.swap_remove(position);
+            self.close(idle.connection);
+        }
+    }
+
     fn connection_count(&mut self, peer: Option<NodeId>) -> &mut usize {
         if peer.is_some() {
             &mut self.peers
@@ -219,7 +233,7 @@ impl SnapshotServer {
 
 impl Download {
     /// Reads the next part. The last one ends with the padding that etcd's clients require.
-    fn read(&mut self, id: u64, backups: &Backups, shared: &mut Shared) -> Result<BackupPart, String> {
+    fn read(&mut self, backups: &Backups, shared: &mut Shared) -> Result<BackupPart, String> {
         if self.connection.is_refused {
             return Err(BUSY.to_owned());
         }
@@ -237,7 +251,11 @@ impl Download {
         if is_last {
             bytes.append(&mut padding);
         }
-        Ok(BackupPart { download: id, remaining_bytes: summary.bytes - self.offset + padding.len() as u64, bytes })
+        Ok(BackupPart {
+            ticket: self.ticket.clone(),
+            remaining_bytes: summary.bytes - self.offset + padding.len() as u64,
+            bytes,
+        })
     }
 }
 

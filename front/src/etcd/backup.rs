@@ -25,16 +25,20 @@ pub(super) fn save(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: 
         take_snapshot(context, &mut work.operation)?;
         work.task = Task::Saving(None);
     }
-    let Task::Saving(download) = work.task else { unreachable!("set above") };
+    let Task::Saving(ticket) = &work.task else { unreachable!("set above") };
     let start = || {
-        context.host.read_backup(BackupRead { connection: context.connection.id, tag: context.call(0).tag, download });
+        context.host.read_backup(BackupRead {
+            connection: context.connection.id,
+            tag: context.call(0).tag,
+            ticket: ticket.clone(),
+        });
         Ok(())
     };
-    let BackupPart { download, remaining_bytes, bytes } = match work.operation.result(start)? {
+    let BackupPart { ticket, remaining_bytes, bytes } = match work.operation.result(start)? {
         Operation::BackupPart(part) => (*part).map_err(|why| failed(&why))?,
         other => return Err(other.failure()),
     };
-    work.task = if remaining_bytes > 0 { Task::Saving(Some(download)) } else { Task::Finished };
+    work.task = if remaining_bytes > 0 { Task::Saving(Some(ticket)) } else { Task::Finished };
     reply.bytes.message(1, &context.header());
     reply.bytes.number(2, remaining_bytes);
     reply.bytes.bytes(3, &bytes);
@@ -57,9 +61,10 @@ fn take_snapshot(context: &mut Context<'_>, operation: &mut Operation) -> Result
     }
 }
 
+/// The code is not Unavailable, because etcd's clients would repeat the call at once, many times.
 fn failed(why: &str) -> Status {
     Status::new(
-        Code::Unavailable,
+        Code::FailedPrecondition,
         format!("raftkv: the snapshot was not saved ({why}); try again, or use another node"),
     )
 }

@@ -1,5 +1,6 @@
 //! The state of a call between two runs of its handler.
 
+use engine::node::snapshot_server::Ticket;
 use engine::service::Response;
 use protocol::Index;
 
@@ -42,8 +43,8 @@ pub(super) enum Task {
         hash: u32,
     },
     TakingSnapshot,
-    /// A snapshot is being sent. The download has its number once the first part was read.
-    Saving(Option<u64>),
+    /// A snapshot is being sent. The download has its ticket once the first part was read.
+    Saving(Option<Ticket>),
     /// A stream has made its last reply.
     Finished,
     Login(Box<super::auth::Login>),

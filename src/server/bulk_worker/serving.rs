@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use engine::limits;
-use engine::node::snapshot_server::{self, BackupPart};
+use engine::node::snapshot_server::{self, BackupPart, Ticket};
 use engine::node::snapshot_worker::SnapshotWorker;
 use engine::replica::Published;
 use engine::service::Caller;
@@ -32,7 +32,7 @@ pub(crate) struct Serving {
 
 /// An io thread's request for the next part of a download, or for the first part of a new one.
 pub(in crate::server) struct PartWanted {
-    pub(in crate::server) download: Option<u64>,
+    pub(in crate::server) ticket: Option<Ticket>,
     pub(in crate::server) report: Box<dyn FnOnce(Result<BackupPart, String>) + Send>,
 }
 
@@ -92,7 +92,7 @@ impl Serving {
 
     /// Queues a request for a part. Only new downloads are refused when too many wait.
     pub(super) fn add_part(&mut self, wanted: PartWanted) {
-        if wanted.download.is_none() && self.parts.len() >= limits::BACKUPS_WAITING_MAX {
+        if wanted.ticket.is_none() && self.parts.len() >= limits::BACKUPS_WAITING_MAX {
             return (wanted.report)(Err("too many snapshots are being fetched from this node".to_owned()));
         }
         self.parts.push_back(wanted);
@@ -132,10 +132,10 @@ impl Serving {
 
     /// Reads the part that has waited longest, if the rate limit allows. Returns when to read the next.
     fn read_part(&mut self, now: Time, SnapshotWorker { server, shared, .. }: &mut SnapshotWorker) -> Time {
-        if let Some(PartWanted { download, report }) =
+        if let Some(PartWanted { ticket, report }) =
             (server.backup_due() <= now).then(|| self.parts.pop_front()).flatten()
         {
-            report(server.read_backup(now, download, shared));
+            report(server.read_backup(now, ticket, shared));
         }
         self.parts.front().map_or(Time::NEVER, |_| server.backup_due())
     }

@@ -146,9 +146,10 @@ impl Host for IoHost {
         self.process.passwords.verify(system::now(), Attempt { name, password, address }, report)
     }
 
-    fn read_backup(&mut self, read: BackupRead) {
+    fn read_backup(&mut self, mut read: BackupRead) {
+        let ticket = read.ticket.take();
         let report = Box::new(self.reporter(move |part| Finished::BackupRead(read, part)));
-        self.backups.batch().push(Download::Part(PartWanted { download: read.download, report }));
+        self.backups.batch().push(Download::Part(PartWanted { ticket, report }));
     }
 
     fn status(&self) -> NodeStatus {

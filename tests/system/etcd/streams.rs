@@ -188,3 +188,21 @@ fn an_error_of_the_gateway_waits_for_the_window_c90() {
     assert_eq!(client.finish(1, &mut received).kind, DATA);
     assert!(String::from_utf8_lossy(&received[1]).contains("there is no such path"));
 }
+
+#[test]
+fn a_cancelled_download_of_a_snapshot_frees_its_slot() {
+    let cluster = start("etcd-save-slots", 1, Setup::default());
+    Gateway::connect(&cluster, 0).put("large", &"v".repeat(700_000));
+    let mut client = Grpc::connect(&cluster, 0);
+    // Each download that begins stalls at its window.
+    let begins = |client: &mut Grpc, stream| {
+        client.call(stream, "/etcdserverpb.Maintenance/Snapshot", &[]);
+        let mut frames = std::iter::repeat_with(|| client.frame());
+        frames
+            .find(|frame| frame.stream == stream && (frame.kind == DATA || frame.is_last))
+            .is_some_and(|frame| frame.kind == DATA)
+    };
+    assert_eq!([1, 3, 5].map(|stream| begins(&mut client, stream)), [true, true, false]);
+    client.send(&grpc::cancel(1));
+    assert!(begins(&mut client, 7));
+}
