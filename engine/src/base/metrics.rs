@@ -78,10 +78,6 @@ measured! {
         TlsHandshakesFailed = "tls_handshakes_failed",
         /// Requests decoded.
         Requests = "requests",
-        /// Commands decoded at the Redis ports.
-        RedisRequests = "redis_requests",
-        /// Calls begun at the etcd port.
-        EtcdRequests = "etcd_requests",
         /// Logins of clients that were refused because the user name or password was wrong.
         LoginsRefused = "logins_refused",
         /// Linearizable reads that the leader's read lease permitted on arrival (C-14).

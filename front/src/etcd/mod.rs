@@ -199,7 +199,6 @@ impl FrontEnd {
             turn.requests_left = turn.requests_left.saturating_sub(1);
         };
         turn.recorder.add(Counter::Requests, intake.opened);
-        turn.recorder.add(Counter::EtcdRequests, intake.opened);
         step
     }
 

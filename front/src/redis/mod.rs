@@ -286,7 +286,6 @@ impl FrontEnd {
         turn.input.take(turn.input.untaken().len() - bytes.len());
         turn.requests_left = turn.requests_left.saturating_sub(commands);
         turn.recorder.add(Counter::Requests, commands.into());
-        turn.recorder.add(Counter::RedisRequests, commands.into());
         self.shared.commands.fetch_add(commands.into(), Ordering::Relaxed);
         step
     }

@@ -64,7 +64,7 @@ impl Gateway {
         let head = format!("POST /v3/{path} HTTP/1.1\r\nTransfer-Encoding: chunked\r\n{}\r\n", self.headers);
         self.stream.get_mut().write_all(head.as_bytes()).expect("sent");
         requests.iter().for_each(|request| self.send_chunk(&request.to_string()));
-        if ["election/observe", "maintenance/snapshot"].contains(&path) {
+        if path == "election/observe" {
             self.send_chunk("");
         }
         while !self.line().is_empty() {}

@@ -6,6 +6,7 @@ use std::process::{Command, Output};
 
 use serde_json::{json, Value};
 
+use super::clients::Grpc;
 use super::{b64, int, start_all, Gateway};
 use crate::harness::{raftkv, Cluster, Setup};
 
@@ -106,15 +107,16 @@ fn a_damaged_snapshot_is_not_saved_and_the_next_attempt_takes_a_new_one() {
     let cluster = super::start("etcd-save-damaged", 1, Setup::default());
     Gateway::connect(&cluster, 0).put("k", &"v".repeat(1_000));
     let save = || {
-        let mut stream = Gateway::connect(&cluster, 0).stream("maintenance/snapshot", &[json!({})]);
-        stream.chunk()
+        let mut client = Grpc::connect(&cluster, 0);
+        client.call(1, "/etcdserverpb.Maintenance/Snapshot", &[]);
+        client.finish(1, &mut [Vec::new(), Vec::new()])
     };
-    assert!(save()["result"]["blob"].is_string());
+    assert!(save().is_ok());
     let files = std::fs::read_dir(cluster.data(0)).expect("a directory").map(|file| file.expect("a file").path());
     let newest =
         files.filter(|file| file.file_name().is_some_and(|name| name.to_string_lossy().starts_with("snapshot-"))).max();
     let file = std::fs::File::options().write(true).open(newest.expect("a snapshot")).expect("it opens");
     file.write_all_at(b"w", file.metadata().expect("its size").len() - 500).expect("written");
-    assert!(save().to_string().contains("is damaged"));
-    support::wait_for(super::LONG, "a new snapshot is saved", || save()["result"]["blob"].is_string().then_some(()));
+    assert!(save().says("is damaged"));
+    support::wait_for(super::LONG, "a new snapshot is saved", || save().is_ok().then_some(()));
 }
