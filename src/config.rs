@@ -38,7 +38,7 @@ use source::MergedSettings;
 pub use source::{Origin, ServeArgs};
 pub use tls::{ClientCerts, TlsVersion};
 use value::Bounds;
-pub use value::{Addresses, ClusterLevel, Listen, OptionalTimeout};
+pub use value::{Addresses, ClusterLevel, Id, Listen, OptionalTimeout};
 
 /// An error in the configuration. The text is a message for the operator that includes the remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,9 +118,10 @@ fn when_names_are_known(
 
 /// Applies defaults and validates the settings.
 fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
+    let (id, typed) = &identity::of_this_node(typed)?;
     let settings = &typed.settings;
     let mut warnings = typed.warnings.clone();
-    let Identity { id, data, members } = Identity::of(typed, &mut warnings)?;
+    let Identity { id, data, members } = Identity::of(*id, typed, &mut warnings)?;
     let listen::ListenAddresses { client, peer, admin, probes } =
         listen::listen_addresses(typed, id, &members, &mut warnings)?;
     let (election_timeout_min, heartbeat) = timeouts(typed, &mut warnings)?;
@@ -163,6 +164,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         listen_client: client,
         listen_peer: peer,
         listen_admin: admin,
+        shows_data_to_anyone: settings.dashboard_data == Some(true),
         redis,
         listen_etcd,
         etcd_progress_interval: Span::millis(bounded(typed, "etcd-progress-interval", progress, progress.0)?.0),
@@ -193,6 +195,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         members,
         join: settings.join.as_ref().map(|Addresses(join)| join.clone()).unwrap_or_default(),
         replace_lost_after: replace_lost_after(typed)?,
+        admits_new_nodes: settings.admit_new_nodes == Some(true),
         is_level_held: settings.cluster_level == Some(ClusterLevel::Hold),
         reads_by: settings.reads.map_or(ReadsBy::Auto, |reads| reads.0),
         warnings,
@@ -259,7 +262,11 @@ fn check_members(id: NodeId, typed: &MergedSettings, members: &[Member]) -> Resu
     }
     if !members.iter().any(|member| member.id == id) {
         let named: Vec<String> = members.iter().map(|member| member.id.to_string()).collect();
-        return refuse(format!("{} {id} is not among the nodes of {peers}: {}", typed.name("id"), named.join(", ")));
+        return refuse(format!(
+            "{} {id} is not among the nodes of {peers}: {}; a node that joins them needs --advertise-client and --advertise-peer",
+            typed.name("id"),
+            named.join(", ")
+        ));
     }
     Ok(())
 }

@@ -152,7 +152,7 @@ fn effective(typed: &MergedSettings, config: &Config) -> Vec<Effective> {
         let value = match key.as_str() {
             "id" => Some(config.id.to_string()),
             "data" => Some(config.data.display().to_string()),
-            "peers" => Some(Peers(config.members.clone()).show()),
+            "peers" if config.join.is_empty() => Some(Peers(config.members.clone()).show()),
             "listen-client" => Some(config.listen_client.name.clone()),
             "listen-peer" => Some(config.listen_peer.name.clone()),
             "listen-admin" => {

@@ -6,7 +6,7 @@ use notation::{Millis, Notation, Peers, Size};
 
 use super::logging::LogSinks;
 use super::tls::{ClientCerts, TlsVersion};
-use super::value::{read, reader, Addresses, ClusterLevel, Listen, OptionalTimeout, Rate, Reads};
+use super::value::{read, reader, Addresses, ClusterLevel, Id, Listen, OptionalTimeout, Rate, Reads};
 use crate::net::tls::Mode;
 
 /// Declares the settings and generates the methods that enumerate them.
@@ -59,21 +59,26 @@ fn key(field: &str) -> String {
 }
 
 settings! {
-    /// Id of this node, from 0 [default: the only entry of --peers with an address of this machine]
-    #[arg(long, env = "RAFTKV_ID", value_parser = reader::<u32>("id"), value_name = "N")]
-    id: u32,
+    /// Id of this node, from 0; `hostname`: the number that ends the host name. {id} stands for it in addresses and paths [default: the only
+    /// entry of --peers with an address of this machine]
+    #[arg(long, env = "RAFTKV_ID", value_parser = reader::<Id>("id"), value_name = "N")]
+    id: Id,
     /// Data directory; created if missing. {id} is replaced by the node id
     #[arg(long, env = "RAFTKV_DATA", value_name = "DIR")]
     data: PathBuf,
     /// Display name of this node, shown by `status`
     #[arg(long, env = "RAFTKV_NAME", value_name = "TEXT")]
     name: String,
-    /// Initial members of the cluster, including this node; must be the same on every node [default: a single-node cluster]
+    /// Initial members of the cluster; must be the same on every node. A node that is not listed joins them if it has both advertised
+    /// addresses [default: a single-node cluster]
     #[arg(long, env = "RAFTKV_PEERS", value_parser = reader::<Peers>("peers"), value_name = "ID=CLIENT/PEER,...")]
     peers: Peers,
     /// Peer addresses of an existing cluster to join; the node waits until it is admitted [default: form a cluster from --peers]
     #[arg(long, env = "RAFTKV_JOIN", value_parser = reader::<Addresses>("join"), value_name = "HOST:PORT,...")]
     join: Addresses,
+    /// As leader, admit nodes that join with a new id, without `member add` [default: false]
+    #[arg(long, env = "RAFTKV_ADMIT_NEW_NODES", value_parser = reader::<bool>("admit-new-nodes"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    admit_new_nodes: bool,
     /// Replace a member automatically after it has run this long with a new data directory; `never`: only by `member replace` [default: 5m]
     #[arg(long, env = "RAFTKV_REPLACE_LOST_DISK", value_parser = reader::<OptionalTimeout>("replace-lost-disk"), value_name = "TIME")]
     replace_lost_disk: OptionalTimeout,
@@ -87,9 +92,12 @@ settings! {
     /// Address to listen on for peers [default: this node's entry in --peers]
     #[arg(long, env = "RAFTKV_LISTEN_PEER", value_name = "HOST:PORT")]
     listen_peer: String,
-    /// HTTP address for /metrics, /livez, /readyz and /status, or `off` [default: 127.0.0.1, client port + 2]
+    /// HTTP address for the dashboard, /metrics, /livez, /readyz and /status, or `off` [default: 127.0.0.1, client port + 2]
     #[arg(long, env = "RAFTKV_LISTEN_ADMIN", value_parser = reader::<Listen>("listen-admin"), value_name = "HOST:PORT")]
     listen_admin: Listen,
+    /// Let the dashboard show keys, values and clients to other machines without a login [default: false]
+    #[arg(long, env = "RAFTKV_DASHBOARD_DATA", value_parser = reader::<bool>("dashboard-data"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    dashboard_data: bool,
     /// HTTP address for only /livez and /readyz, without authentication, or `off` [default: off]
     #[arg(long, env = "RAFTKV_LISTEN_PROBES", value_parser = reader::<Listen>("listen-probes"), value_name = "HOST:PORT")]
     listen_probes: Listen,

@@ -57,6 +57,22 @@ fn listen_addresses_default_to_the_own_entry() {
 }
 
 #[test]
+fn one_set_of_settings_serves_the_initial_members_and_those_that_join() {
+    let node = |id| {
+        let addresses = ["--advertise-client", "127.0.0.1:74{id}0", "--advertise-peer", "127.0.0.1:74{id}1"];
+        let more = ["--id", id, "--data", "d", "--peers", THREE, "--listen-etcd", "127.0.0.1:74{id}5"];
+        typed(&[&addresses[..], &more].concat()).expect("valid")
+    };
+    let (initial, later) = (node("1"), node("4"));
+    assert_eq!((initial.members.len(), initial.join.len()), (3, 0));
+    assert_eq!(later.join, ["127.0.0.1:7401", "127.0.0.1:7411", "127.0.0.1:7421"]);
+    assert_eq!(Peers(later.members), "4=127.0.0.1:7440/127.0.0.1:7441".parse().expect("peers"));
+    assert_eq!(later.listen_etcd.expect("on").to_string(), "127.0.0.1:7445");
+    let mistyped = refused(typed(&["--id", "4", "--data", "d", "--peers", THREE]));
+    assert!(mistyped.contains("is not among the nodes") && mistyped.contains("--advertise-peer"), "{mistyped}");
+}
+
+#[test]
 fn flags_win_over_the_file() {
     let directory = tempfile::tempdir().expect("temporary directory");
     let file = directory.path().join("raftkv.toml");

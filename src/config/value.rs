@@ -8,6 +8,14 @@ use notation::{items, plain, truth, variable_or_flag, Millis, Notation, ParseErr
 
 use crate::server::ReadsBy;
 
+/// The value of the `id` setting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Id {
+    Number(u32),
+    /// The number that ends the first label of the host name, as in the pod name `raftkv-2`.
+    OfHostName,
+}
+
 /// `HOST:PORT`, or `off`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Listen {
@@ -209,6 +217,22 @@ impl Notation for OptionalTimeout {
         match self {
             OptionalTimeout::Never => "never".to_owned(),
             OptionalTimeout::For(time) => time.show(),
+        }
+    }
+}
+
+impl Notation for Id {
+    fn read(text: &str) -> Result<Self, ParseError> {
+        match plain(text).eq_ignore_ascii_case("hostname") {
+            true => Ok(Id::OfHostName),
+            false => u32::read(text).map(Id::Number),
+        }
+    }
+
+    fn show(&self) -> String {
+        match self {
+            Id::Number(id) => id.show(),
+            Id::OfHostName => "hostname".to_owned(),
         }
     }
 }

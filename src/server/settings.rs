@@ -35,14 +35,18 @@ pub struct Config {
     /// If a member returns with a new data directory, how long its old directory must have been offline before the new directory takes its
     /// place in the cluster. `None` leaves the replacement to the operator.
     pub replace_lost_after: Option<Span>,
+    /// Whether this node, as leader, admits joining nodes without an operator's command.
+    pub admits_new_nodes: bool,
     /// Whether this node, as leader, refuses to raise the cluster's feature level, which enables newer features (C-36).
     pub is_level_held: bool,
     /// How the leader confirms its leadership for linearizable reads (C-14).
     pub reads_by: ReadsBy,
     pub listen_client: ListenAt,
     pub listen_peer: ListenAt,
-    /// The listen address for `/metrics`, `/livez`, `/readyz` and `/status`; `None` disables it.
+    /// The listen address for the dashboard, `/metrics`, `/livez`, `/readyz` and `/status`; `None` disables it.
     pub listen_admin: Option<AdminListen>,
+    /// The setting `dashboard-data`.
+    pub shows_data_to_anyone: bool,
     pub redis: RedisConfig,
     /// The listen address for etcd clients; `None` disables it.
     pub listen_etcd: Option<ListenAt>,
@@ -151,6 +155,7 @@ impl Config {
             life: Life { former: former.incarnation, ..starts.own().clone() },
             seen: starts.seen().to_vec(),
             replace_lost_after: self.replace_lost_after,
+            admits_new_nodes: self.admits_new_nodes,
             boot: random()?,
             seed: random()?,
             tuning: Tuning {
@@ -215,6 +220,8 @@ impl Config {
             ("peers", self.members != new.members),
             ("join", self.join != new.join),
             ("replace-lost-disk", self.replace_lost_after != new.replace_lost_after),
+            ("admit-new-nodes", self.admits_new_nodes != new.admits_new_nodes),
+            ("dashboard-data", self.shows_data_to_anyone != new.shows_data_to_anyone),
             ("cluster-level", self.is_level_held != new.is_level_held),
             ("reads", self.reads_by != new.reads_by),
             ("listen-client", self.listen_client.name != new.listen_client.name),

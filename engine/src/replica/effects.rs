@@ -43,6 +43,8 @@ pub struct Settings {
     /// How long a voter must run with a new data directory before the cluster gives up the old one and admits the new one (C-33). With
     /// `None`, only an operator can replace a directory.
     pub replace_lost_after: Option<Span>,
+    /// As leader, the node admits waiting nodes that have a new id and no data, without an operator's request (C-32).
+    pub admits_new_nodes: bool,
     /// A random number, new for every process. View ids include it, so a restarted node rejects the views of its earlier process (C-21).
     pub boot: u64,
     pub seed: u64,

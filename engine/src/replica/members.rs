@@ -63,7 +63,7 @@ impl Replica {
         let Phase::Member(raft) = &self.phase else { return };
         if raft.is_leader() && raft.is_configuration_committed() && raft.transferring().is_none() {
             if let Some(change) = self.change_due(now, raft) {
-                let notice = describe(&change);
+                let notice = describe(&change, raft.configuration());
                 let was_made = self.change_members(now, &Change { change, is_rehearsal: false });
                 effects.notices.extend(matches!(was_made, Ok(Some(_))).then_some(notice));
                 effects.more |= was_made.is_ok();
@@ -136,8 +136,8 @@ impl Replica {
         self.names_changed = true;
     }
 
-    /// The next automatic change: promoting a learner that has caught up, recording the new addresses of a member that has moved, or
-    /// replacing a node's lost data directory with its current one.
+    /// The next automatic change: promoting a learner that has caught up, recording the new addresses of a member that has moved,
+    /// replacing a node's lost data directory with its current one, or admitting a new node.
     fn change_due(&self, now: Time, raft: &Raft) -> Option<MemberChange> {
         let configuration = raft.configuration();
         let is_due = |learner: &&Learner| learner.is_to_vote && raft.has_caught_up(now, learner.member.id);
@@ -170,7 +170,20 @@ impl Replica {
             Some(Member { incarnation: waiting.member.incarnation, ..known.clone() })
         });
         let replaced = sabotage!(LostDiskStays, replaced.next(), None);
-        replaced.map(|member| MemberChange::Admit { member, is_to_vote: true })
+        replaced
+            .or_else(|| self.new_node(now, configuration))
+            .map(|member| MemberChange::Admit { member, is_to_vote: true })
+    }
+
+    /// A waiting node that may be admitted without an operator's request. A node with data was a member before, and is left to the operator.
+    fn new_node(&self, now: Time, configuration: &Configuration) -> Option<Member> {
+        let may_admit = self.settings.admits_new_nodes && configuration.members().count() < limits::MEMBERS_MAX;
+        let is_new = |waiting: &&Waiting| {
+            !waiting.has_data
+                && configuration.member(waiting.member.id).is_none()
+                && user_of_addresses(configuration, &waiting.member).is_none()
+        };
+        may_admit.then(|| self.formation.waits_now(now).find(is_new))?.map(|waiting| waiting.member.clone())
     }
 
     /// Leader only: appends the change. Returns `None` without appending if the configuration already matches, or for a dry run.
@@ -187,13 +200,8 @@ impl Replica {
             }
         }
         if let MemberChange::Admit { member, .. } | MemberChange::Move { member } = &change.change {
-            let is_there = |other: &&Member| {
-                let theirs = [&other.client_address, &other.peer_address];
-                other.id != member.id
-                    && [&member.client_address, &member.peer_address].iter().any(|own| theirs.contains(own))
-            };
-            if let Some(other) = current.members().find(is_there) {
-                return Err(NotChanged::Taken(other.id));
+            if let Some(other) = user_of_addresses(current, member) {
+                return Err(NotChanged::Taken(other));
             }
         }
         if let MemberChange::Promote { node, .. } = change.change {
@@ -274,8 +282,11 @@ pub(super) fn countdown(node: NodeId, left: Span) -> String {
 }
 
 /// The log line for a change that the leader makes by itself.
-fn describe(change: &MemberChange) -> String {
+fn describe(change: &MemberChange, current: &Configuration) -> String {
     match change {
+        MemberChange::Admit { member: Member { id, .. }, .. } if current.member(*id).is_none() => {
+            format!("admitting node {id}: it receives a copy of the data, and then becomes a voter")
+        }
         MemberChange::Admit { member: Member { id, incarnation, .. }, .. } => format!(
             "replacing the data directory of node {id} by disk {:016x}: the node receives a copy of the data, and then becomes a voter",
             incarnation.0
@@ -286,6 +297,15 @@ fn describe(change: &MemberChange) -> String {
         }
         MemberChange::Remove { node, .. } => format!("removing node {node}"),
     }
+}
+
+/// Another member that has one of the addresses of `member`.
+fn user_of_addresses(configuration: &Configuration, member: &Member) -> Option<NodeId> {
+    let is_there = |other: &&Member| {
+        let theirs = [&other.client_address, &other.peer_address];
+        other.id != member.id && [&member.client_address, &member.peer_address].iter().any(|own| theirs.contains(own))
+    };
+    configuration.members().find(is_there).map(|other| other.id)
 }
 
 /// The configuration that results from `change`, or `None` if the current configuration already matches.

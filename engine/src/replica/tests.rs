@@ -591,6 +591,7 @@ impl Settings {
             life: Default::default(),
             seen: Vec::new(),
             replace_lost_after: None,
+            admits_new_nodes: false,
             boot: 1,
             seed: 1,
             tuning: Tuning {

@@ -311,6 +311,7 @@ impl Node {
             life: Life { former: former.1, ..starts.own().clone() },
             seen: starts.seen().to_vec(),
             replace_lost_after: profile.changes.then_some(Span::secs(5)),
+            admits_new_nodes: false,
             boot: self.random.next(),
             seed: self.random.next(),
             tuning: Tuning {

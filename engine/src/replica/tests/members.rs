@@ -128,6 +128,37 @@ fn a_node_waits_is_admitted_catches_up_and_votes_c32() {
     assert_eq!(rig.replicas[3].store().digest(), rig.replicas[0].store().digest());
 }
 
+#[test]
+fn only_a_leader_that_is_set_to_admits_new_nodes_by_itself_c32() {
+    for admits in [false, true] {
+        let mut rig = Rig::unformed_with(3, |settings| settings.admits_new_nodes = admits);
+        rig.lead();
+        rig.waiting_at(Member { peer_address: member(1, 0).peer_address, ..member(3, 103) });
+        rig.waiting(4, 104);
+        rig.connect(0, 3).expect_err("not a member");
+        rig.connect(0, 4).expect_err("not yet");
+        rig.pass(Span::millis(50));
+        assert_eq!(rig.connect(0, 4).is_ok(), admits, "a node with a member's address does not hold up the next");
+        assert!(rig.connect(0, 3).is_err());
+        for _ in 0..40 {
+            rig.pass(Span::millis(50));
+        }
+        assert_eq!(rig.voters(0).len(), 3 + usize::from(admits));
+    }
+}
+
+#[test]
+fn a_removed_node_is_not_admitted_again_with_its_old_data_directory_c32() {
+    let mut rig = Rig::unformed_with(3, |settings| settings.admits_new_nodes = true);
+    rig.lead();
+    assert_eq!(rig.change(0, MemberChange::Remove { node: NodeId(2), incarnation: Incarnation(102) }), done(Ok(())));
+    for _ in 0..10 {
+        rig.connect(0, 2).expect_err("removed");
+        rig.pass(Span::millis(200));
+    }
+    assert_eq!(rig.replicas[0].raft().expect("formed").configuration().members().count(), 2);
+}
+
 /// The admission entry reaches no other node, and is replaced.
 #[test]
 fn an_uncommitted_admission_lets_no_node_join_c32() {
