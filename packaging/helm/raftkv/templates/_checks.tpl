@@ -1,0 +1,37 @@
+{{/* Refuses combinations of values that cannot work. values.schema.json checks each value by itself. */}}
+{{- define "raftkv.checks" -}}
+{{- $name := include "raftkv.name" . }}
+{{- if not (regexMatch "^[a-z]([a-z0-9-]{0,43}[a-z0-9])?$" $name) }}
+  {{- fail (printf "the name %s must begin with a letter and have at most 45 letters, digits and hyphens; set fullnameOverride" $name) }}
+{{- end }}
+{{- with .Values }}
+{{- $replicas := int .replicas }}
+{{- $founders := int .founders }}
+{{- if not (and .image.repository .image.tag) }}
+  {{- fail "set image.repository and image.tag to an image built from packaging/Containerfile" }}
+{{- end }}
+{{- if not (or .insecure (and .tls.secretName (eq .tls.mode "require"))) }}
+  {{- fail "set tls.secretName with tls.mode=require, or set insecure=true to admit anyone who can connect" }}
+{{- end }}
+{{- if and $replicas (lt $replicas $founders) }}
+  {{- fail "replicas is less than founders, but a cluster forms only when all founders run; lower founders too" }}
+{{- end }}
+{{- if and (eq $founders 1) (gt $replicas 1) }}
+  {{- fail "a single founder cannot grow, because it would form a second cluster after losing its volume; restore a backup into a new release" }}
+{{- end }}
+{{- if and (or .backup.enabled .restore.file) (not .backup.claimName) }}
+  {{- fail "set backup.claimName to the PersistentVolumeClaim that holds the backups" }}
+{{- end }}
+{{- if and .restore.file (gt $replicas $founders) }}
+  {{- fail "restore.file needs replicas to equal founders; add nodes after the restore" }}
+{{- end }}
+{{- if and (include "raftkv.clientsUseTls" $) (eq .tls.clientCerts "required") }}
+  {{- if and .backup.enabled (not .client.tlsSecretName) }}
+    {{- fail "backups need a client certificate; set client.tlsSecretName" }}
+  {{- end }}
+  {{- if and .serviceMonitor.enabled (not .serviceMonitor.tlsSecretName) }}
+    {{- fail "Prometheus needs a client certificate; set serviceMonitor.tlsSecretName" }}
+  {{- end }}
+{{- end }}
+{{- end }}
+{{- end }}

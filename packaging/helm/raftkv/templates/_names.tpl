@@ -1,0 +1,56 @@
+{{- define "raftkv.name" -}}
+{{- .Values.fullnameOverride | default (ternary .Release.Name (printf "%s-raftkv" .Release.Name) (contains "raftkv" .Release.Name)) -}}
+{{- end }}
+
+{{/* The domain of the pods' names, which the headless service provides. */}}
+{{- define "raftkv.domain" -}}
+{{ include "raftkv.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{/* A node's host name, with the placeholder {id}. */}}
+{{- define "raftkv.host" -}}
+{{ include "raftkv.name" . }}-{id}.{{ include "raftkv.domain" . }}
+{{- end }}
+
+{{/* Repeats `pattern` for each founder's id, separated by commas. */}}
+{{- define "raftkv.forFounders" -}}
+{{- range $id := until (int .root.Values.founders) }}{{ if $id }},{{ end }}{{ replace "{id}" (toString $id) $.pattern }}{{ end -}}
+{{- end }}
+
+{{/* The enabled ports for applications, by name. The setting for each is `listen-NAME`. */}}
+{{- define "raftkv.clientPorts" -}}
+client: 7400
+{{- if .Values.redis.enabled }}
+redis: 7403
+{{- end }}
+{{- if .Values.redisCluster.enabled }}
+redis-cluster: 7404
+{{- end }}
+{{- if .Values.etcd.enabled }}
+etcd: 7405
+{{- end }}
+{{- end }}
+
+{{- define "raftkv.ports" -}}
+{{ include "raftkv.clientPorts" . }}
+peer: 7401
+admin: 7402
+{{- end }}
+
+{{- define "raftkv.releaseLabels" -}}
+app.kubernetes.io/name: raftkv
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{/* Selects the nodes, but not the pods of backups and tests. */}}
+{{- define "raftkv.nodeLabels" -}}
+{{ include "raftkv.releaseLabels" . }}
+app.kubernetes.io/component: node
+{{- end }}
+
+{{/* Pods do not get these labels, so that a new version of the chart does not restart them by itself. */}}
+{{- define "raftkv.labels" -}}
+{{ include "raftkv.releaseLabels" . }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+{{- end }}

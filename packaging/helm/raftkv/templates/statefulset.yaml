@@ -1,0 +1,112 @@
+{{- include "raftkv.checks" . -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ include "raftkv.name" . }}
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{- include "raftkv.labels" . | nindent 4 }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ include "raftkv.name" . }}-nodes
+  # No node is ready without a majority, so the pods must start together. Updates still replace one pod at a time.
+  podManagementPolicy: Parallel
+  updateStrategy: {type: RollingUpdate}
+  minReadySeconds: 5
+  persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
+  selector:
+    matchLabels: {{- include "raftkv.nodeLabels" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- merge (include "raftkv.nodeLabels" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      {{- include "raftkv.pod" . | nindent 6 }}
+      terminationGracePeriodSeconds: 60
+      {{- $nodes := dict "matchLabels" (include "raftkv.nodeLabels" . | fromYaml) }}
+      {{- $sameHost := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $nodes }}
+      affinity:
+        podAntiAffinity:
+          {{- if eq .Values.spreadOverHosts "required" }}
+          requiredDuringSchedulingIgnoredDuringExecution: {{- list $sameHost | toYaml | nindent 12 }}
+          {{- else }}
+          preferredDuringSchedulingIgnoredDuringExecution: {{- dict "weight" 100 "podAffinityTerm" $sameHost | list | toYaml | nindent 12 }}
+          {{- end }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: {{- toYaml $nodes | nindent 12 }}
+      {{- if .Values.restore.file }}
+      initContainers:
+        - name: restore
+          {{- include "raftkv.container" . | nindent 10 }}
+          args: [snapshot, restore, {{ printf "/backups/%s" .Values.restore.file | quote }}]
+          env: {{- include "raftkv.nodeEnv" . | trim | nindent 12 }}
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/raftkv}
+            - {name: backups, mountPath: /backups, readOnly: true}
+      {{- end }}
+      containers:
+        - name: raftkv
+          {{- include "raftkv.container" . | nindent 10 }}
+          args: [serve]
+          env: {{- include "raftkv.nodeEnv" . | trim | nindent 12 }}
+          ports:
+            {{- range $name, $port := include "raftkv.ports" . | fromYaml }}
+            - {name: {{ $name }}, containerPort: {{ $port }}}
+            {{- end }}
+          # A node may take an hour to load its data.
+          startupProbe:
+            httpGet: {path: /livez, port: admin}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 1800
+          # This probe does not depend on a leader, so the loss of a majority restarts no pod.
+          livenessProbe:
+            httpGet: {path: /livez, port: admin}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 3
+          # Three failures take longer than an election.
+          readinessProbe:
+            httpGet: {path: /readyz, port: admin}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 3
+          # The service stops sending new connections during this delay. On the SIGTERM that follows, a leader transfers leadership.
+          lifecycle:
+            preStop:
+              sleep: {seconds: 3}
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/raftkv}
+            {{- if .Values.tls.secretName }}
+            - {name: tls, mountPath: /etc/raftkv/tls, readOnly: true}
+            {{- end }}
+      {{- if or .Values.tls.secretName .Values.restore.file }}
+      volumes:
+        {{- with .Values.tls.secretName }}
+        - name: tls
+          secret:
+            secretName: {{ quote . }}
+            defaultMode: 288 # 0440
+        {{- end }}
+        {{- if .Values.restore.file }}
+        - name: backups
+          persistentVolumeClaim: {claimName: {{ quote .Values.backup.claimName }}, readOnly: true}
+        {{- end }}
+      {{- end }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ .Values.storage.size }}}
