@@ -1,0 +1,51 @@
+"""Runs the CronJob's pod, also while a node does not answer, and restores its backup into a new installation."""
+import os, signal
+from release import Release
+from support import check, run, same, until
+
+
+def test(world):
+    release = Release(world, "backup")
+    client = release.client
+    volume = release.create_claim("backups")
+    backups = lambda: sorted(volume.glob("*.snap"))
+    release.install("insecure=true", "backup.enabled=true", "backup.claimName=backups", "backup.keep=2")
+    release.await_healthy(3)
+
+    with check("the job keeps the newest backups"):
+        seen = []
+        for _ in range(3):
+            client.write()
+            release.back_up()
+            (new,) = set(backups()) - set(seen)
+            run(world.binary, "snapshot", "verify", new)
+            seen.append(new)
+        same(backups(), seen[1:])
+
+    with check("a backup succeeds while the first endpoint hangs"):
+        release.attempt("member", "lead", "2")
+        client.write()
+        pid = release.pods()[0].container.pid()
+        os.kill(pid, signal.SIGSTOP)
+        release.back_up()
+        os.kill(pid, signal.SIGCONT)
+        assert backups()[-1] not in seen, "there is no new backup"
+
+    with check("a restore into empty volumes"):
+        release.await_healthy(3)
+        client.run("put", "later", "1")
+        release.uninstall()
+        release.kubectl("delete", "pvc", "--selector=app.kubernetes.io/instance=raftkv")
+        same(release.claims(), ["backups"])
+        release.install("insecure=true", "backup.claimName=backups", f"restore.file={backups()[-1].name}")
+        release.await_healthy(3)
+        client.assert_nothing_lost()
+        same(client.attempt("get", "later").returncode, 3)
+
+    with check("a pod does not restore over its data, and starts again once `restore.file` is unset"), client.writing():
+        old = release.pods()[0]
+        release.kubectl("delete", "pod", "raftkv-0")
+        until("the restore fails", lambda: release.pods().get(0, old) is not old and release.pods()[0].exit_codes)
+        release.upgrade("restore.file=")
+        release.kubectl("delete", "pod", "raftkv-0", "--ignore-not-found")
+        release.await_healthy(3)
