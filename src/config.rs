@@ -8,7 +8,6 @@ mod identity;
 mod listen;
 mod logging;
 mod machine;
-mod memory;
 mod paths;
 mod preflight;
 mod settings;
@@ -127,7 +126,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let (election_timeout_min, heartbeat) = timeouts(typed, &mut warnings)?;
     let key_bytes_max = size(typed, "key-bytes-max", settings.key_bytes_max, limits::KEY_BYTES)?;
     let value_bytes_max = size(typed, "value-bytes-max", settings.value_bytes_max, limits::VALUE_BYTES)?;
-    let memory = memory::available();
+    let memory = diagnostics::memory_limit();
     // The standard library takes the CPU affinity and the control group's quota into account.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let io_threads = settings.io_threads.unwrap_or_else(|| limits::memory::default_io_threads(cores, memory));

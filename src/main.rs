@@ -102,6 +102,18 @@ enum RecoverVerb {
     },
 }
 
+impl Command {
+    /// Whether the command connects to the cluster that the endpoints or the profile name.
+    fn connects(&self) -> bool {
+        match self {
+            Command::Serve(_) | Command::Config(_) | Command::Recover(_) => false,
+            Command::Bench(_) | Command::Flamegraph(_) => true,
+            Command::Snapshot(verb) => matches!(verb, SnapshotVerb::Save(_) | SnapshotVerb::Take(_)),
+            Command::Client(command) => command.connects(),
+        }
+    }
+}
+
 /// The settings file of the Debian package.
 const PACKAGE_SETTINGS: &str = "/etc/raftkv/raftkv.toml";
 
@@ -197,6 +209,8 @@ Examples:
   raftkv snapshot save b.snap        from a follower of the local cluster
   raftkv --endpoints db1:7400 snapshot save b.snap
                                      from that node
+  raftkv snapshot save --to backups --keep 14
+                                     a dated file; keeps the newest 14
   raftkv snapshot save - | gzip > b.gz
                                      exit code 0 only if it is complete
   raftkv --endpoints db1:7400 snapshot save --local b.snap
@@ -232,6 +246,9 @@ fn main() -> ExitCode {
         Err(error) => error.exit(),
     };
     let as_json = globals.output == cli::Output::Json;
+    if let Some(Err(code)) = command.connects().then(|| cli::apply_profile(&mut globals, last_command(&matches))) {
+        return code;
+    }
     match command {
         Command::Serve(mut args) => {
             args.note_variables(last_command(&matches), &empty);

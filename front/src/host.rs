@@ -4,7 +4,7 @@ use std::io;
 
 use engine::node::snapshot_server::Ticket;
 use engine::replica::ConnectionId;
-use engine::service::{Caller, Login, Tag, Verification};
+use engine::service::{Caller, Login, Refusal, Tag, Verification};
 use engine::time::Time;
 use protocol::members::Members;
 use protocol::reply::NodeStatus;
@@ -33,6 +33,10 @@ pub trait Host {
 
     /// Starts to read a part of a snapshot file. The result goes to [`Connections::finish_backup_read`](crate::Connections::finish_backup_read).
     fn read_backup(&mut self, read: BackupRead);
+
+    /// Starts to answer a query for a report. Unless this returns an error, the result goes to
+    /// [`Connections::finish_diagnostics`](crate::Connections::finish_diagnostics).
+    fn diagnose(&mut self, id: ConnectionId, tag: Tag, caller: &Caller, query: &str) -> Result<(), Refusal>;
 
     fn status(&self) -> NodeStatus;
 

@@ -21,8 +21,12 @@ mod memory;
 pub mod native;
 mod protocols;
 pub mod redis;
+mod requests;
 pub mod resp;
+mod sampler;
 
-pub use connections::{Accepted, Connections, Settings};
+pub use connections::{Accepted, ClientInfo, Connections, Settings};
 pub use host::{BackupRead, Closed, Host, Received};
 pub use protocols::{Protocol, BARRED};
+pub use requests::{RequestCounts, RequestKind};
+pub use sampler::{SampledRequest, Samples};

@@ -9,6 +9,7 @@ use engine::service::{Connection, Response, Service, Tag};
 use engine::time::Time;
 
 use crate::buffers::{Input, Output};
+use crate::sampler::Sampler;
 use crate::{etcd, native, redis, Host, Settings};
 
 /// The message for a client that is refused by [`Accepted::needs_restricted_default`](crate::Accepted::needs_restricted_default).
@@ -28,6 +29,7 @@ pub(crate) struct Turn<'a> {
     pub(crate) service: &'a mut Service,
     pub(crate) reader: &'a mut Reader,
     pub(crate) recorder: &'a mut Recorder,
+    pub(crate) sampler: &'a mut Sampler,
     pub(crate) host: &'a mut dyn Host,
     pub(crate) connection: &'a mut Connection,
     pub(crate) input: &'a mut Input,
@@ -97,6 +99,21 @@ pub(crate) enum State {
 }
 
 impl Protocol {
+    /// The names of the protocols in metrics and reports.
+    pub(crate) const NAMES: [&'static str; 3] = ["native", "redis", "etcd"];
+
+    pub fn name(self) -> &'static str {
+        Protocol::NAMES[self.number()]
+    }
+
+    pub(crate) fn number(self) -> usize {
+        match self {
+            Protocol::Native => 0,
+            Protocol::Redis(_) => 1,
+            Protocol::Etcd => 2,
+        }
+    }
+
     /// The message for a client whose address has too many connections.
     pub fn too_many_connections(self) -> Option<&'static [u8]> {
         match self {
@@ -111,10 +128,12 @@ impl Protocol {
 
 impl FrontEnds {
     pub(crate) fn new(settings: &Settings, published: Arc<Published>) -> FrontEnds {
+        let [native, redis, etcd] = [Protocol::Native, Protocol::Redis(redis::Mode::Plain), Protocol::Etcd]
+            .map(|protocol| settings.counts.of(protocol));
         FrontEnds {
-            native: native::FrontEnd::new(settings.node, published),
-            redis: redis::FrontEnd::new(settings.redis.clone(), settings.seed, settings.wall_clock),
-            etcd: etcd::FrontEnd::new(settings.etcd.clone(), !settings.seed, settings.budgets.front_end),
+            native: native::FrontEnd::new(settings.node, published, native),
+            redis: redis::FrontEnd::new(settings.redis.clone(), settings.seed, settings.wall_clock, redis),
+            etcd: etcd::FrontEnd::new(settings.etcd.clone(), !settings.seed, settings.budgets.front_end, etcd),
         }
     }
 
@@ -189,7 +208,7 @@ impl FrontEnds {
     ) -> After {
         match state {
             State::Native(client) => self.native.respond(client, tag, response, host, out),
-            State::Redis(client) => client.respond(response, has_input, out),
+            State::Redis(client) => self.redis.respond(client, response, has_input, out),
             State::Etcd(client) => client.respond(tag, response),
         }
     }
@@ -211,6 +230,14 @@ impl FrontEnds {
 }
 
 impl State {
+    pub(crate) fn protocol(&self) -> Protocol {
+        match self {
+            State::Native(_) => Protocol::Native,
+            State::Redis(client) => client.protocol(),
+            State::Etcd(_) => Protocol::Etcd,
+        }
+    }
+
     /// Whether the client has yet to complete its protocol's handshake.
     pub(crate) fn is_greeting(&self) -> bool {
         match self {

@@ -130,6 +130,12 @@ pub enum Request<'a> {
     },
     /// Reads the list of users ([`crate::users::UserList`]).
     Users,
+    /// Asks for a report on what the cluster holds or does, such as `clients`. The reply is a message with the report in JSON. The server takes
+    /// no further request from the connection until it has replied.
+    Diagnostics {
+        /// The name of the report, with any parameters as in a URL.
+        query: &'a str,
+    },
 }
 
 /// A decoded request frame.

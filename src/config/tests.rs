@@ -173,7 +173,7 @@ fn the_template_is_valid_and_shows_the_defaults() {
             typed.settings.read(&description.key, default).expect("a key").expect("a value");
         }
     }
-    typed.settings.id = Some(1);
+    typed.settings.id = Some(value::Id::Number(1));
     assert_eq!(format!("{:?}", check(&typed).expect("valid")), format!("{config:?}"));
     for line in text.lines().filter(|line| line.starts_with('#') && line.contains(" = ") && !line.starts_with("# ")) {
         source::parse(Path::new("f"), &line[1..]).unwrap_or_else(|error| panic!("{line}: {error}"));

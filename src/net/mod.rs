@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this is where sockets are")]
 
 pub mod accept;
+pub mod blocking;
 pub mod hosts;
 pub mod http;
 pub mod keepalive;

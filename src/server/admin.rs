@@ -1,9 +1,11 @@
-//! The admin thread serves `/metrics`, `/livez`, `/readyz` and `/status` over HTTP on a separate port. It reads values that the
+//! The admin thread serves the dashboard, `/metrics`, `/livez`, `/readyz` and `/status` over HTTP on a separate port. It reads values that the
 //! other threads publish. No thread ever waits for the admin thread, so load on the admin port does not affect the others.
 
+mod dashboard;
 mod logins;
 mod metrics;
 mod pages;
+mod pending;
 
 pub(super) use metrics::text as metrics_text;
 
@@ -13,6 +15,7 @@ use std::time::Duration;
 
 use engine::limits;
 use engine::metrics::{Counter, Recorder};
+use engine::service::Verification;
 use engine::time::Time;
 use log::{info, warn};
 use mio::{Events, Poll};
@@ -23,13 +26,13 @@ use super::process::Process;
 use super::threads::Place;
 use crate::logging::throttle::LogThrottle;
 use crate::net::accept::Listeners;
-use crate::net::http::{Connection, Turn};
+use crate::net::http::{Answer, Connection, Turn};
 use crate::net::listen::joined;
 use crate::net::port::Port;
 use crate::net::sockets::{Key, Sockets};
 use crate::system;
-use logins::Logins;
 use pages::Pages;
+use pending::Pending;
 
 /// Starts the admin thread. It has no work to finish at shutdown and is never joined.
 pub(super) fn spawn(
@@ -44,7 +47,10 @@ pub(super) fn spawn(
     let admin = AdminLoop::new(place, listeners, Pages { process, status_as_json }, recorder)?;
     std::thread::Builder::new().name("admin".to_owned()).spawn(move || admin.run())?;
     if !addresses.is_empty() {
-        info!("admin endpoints on {scheme}://{}: /metrics, /livez, /readyz, /status", joined(&addresses));
+        info!(
+            "admin endpoints on {scheme}://{}: the dashboard, /metrics, /livez, /readyz, /status",
+            joined(&addresses)
+        );
     }
     if !probes.is_empty() {
         info!("probes on http://{}: /livez, /readyz", joined(&probes));
@@ -58,7 +64,8 @@ struct AdminLoop {
     /// Connections that may have something to do.
     ready: Vec<Key>,
     pages: Pages,
-    logins: Logins,
+    logins: Pending<Verification>,
+    reports: Pending<Answer>,
     throttle: LogThrottle,
     recorder: Recorder,
 }
@@ -66,9 +73,9 @@ struct AdminLoop {
 impl AdminLoop {
     fn new(place: Place<Poll>, listeners: Listeners, pages: Pages, recorder: Recorder) -> io::Result<AdminLoop> {
         let connections = Sockets::new(place.wait.registry().try_clone()?, listeners)?;
-        let logins = Logins::new(place.parking.clone());
         Ok(AdminLoop {
-            logins,
+            logins: Pending::new(place.parking.clone()),
+            reports: Pending::new(place.parking.clone()),
             place,
             connections,
             ready: Vec::new(),
@@ -90,7 +97,7 @@ impl AdminLoop {
                 }
             }
             self.accept(now);
-            for key in self.logins.decided().collect::<Vec<_>>() {
+            for key in self.finished().collect::<Vec<_>>() {
                 self.note_ready(key);
             }
             for key in std::mem::take(&mut self.ready) {
@@ -102,7 +109,7 @@ impl AdminLoop {
 
     fn sleep(&mut self, events: &mut Events) {
         let deadlines = self.connections.iter().map(|(_, connection)| connection.deadline());
-        let is_idle = || !self.connections.listeners.has_arrivals() && self.logins.decided().next().is_none();
+        let is_idle = || !self.connections.listeners.has_arrivals() && self.finished().next().is_none();
         let timeout = match deadlines.fold(self.connections.listeners.due(), Time::min) {
             _ if !self.ready.is_empty() || !self.place.parking.may_sleep(is_idle) => Some(Duration::ZERO),
             Time::NEVER => None,
@@ -110,6 +117,11 @@ impl AdminLoop {
             deadline => Some(Duration::from(deadline.since(system::now())).max(Duration::from_millis(1))),
         };
         self.place.poll(events, timeout, "the admin thread");
+    }
+
+    /// The connections for which another thread has finished its work.
+    fn finished(&self) -> impl Iterator<Item = Key> + '_ {
+        self.logins.finished().chain(self.reports.finished())
     }
 
     fn note_ready(&mut self, key: Key) {
@@ -152,8 +164,17 @@ impl AdminLoop {
         let Some(connection) = self.connections.get_mut(key) else { return };
         let (pages, recorder) = (&mut self.pages, &mut self.recorder);
         let turn = connection.turn(now, |request, stream| {
-            let admit = || self.logins.admit(now, key, request, stream, &pages.process);
-            pages.answer(now, request, stream, admit).inspect(|_| recorder.count(Counter::AdminRequests))
+            let answer = match self.reports.contains(key) {
+                true => self.reports.take(key),
+                false => {
+                    let admit = || logins::admit(&mut self.logins, (now, key), request, stream, &pages.process);
+                    let ask = |caller| {
+                        self.reports.begin(key, |respond| dashboard::ask(&pages.process, request, caller, respond))
+                    };
+                    pages.answer(now, request, stream, admit, ask)
+                }
+            };
+            answer.inspect(|_| recorder.count(Counter::AdminRequests))
         });
         match turn {
             Turn::Waits => {}
@@ -172,6 +193,7 @@ impl AdminLoop {
 
     fn close(&mut self, key: Key) {
         self.logins.forget(key);
+        self.reports.forget(key);
         drop(self.connections.take(key));
     }
 }

@@ -1,21 +1,20 @@
 //! The certificates thread reloads the TLS files when they change. After a CA rotation, it also ends the trust in the old CAs (C-58). The
 //! thread may block on files, name servers and other nodes.
 
-use std::io::{self, ErrorKind};
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::io::{self};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use engine::limits;
-use engine::time::Span;
 use log::info;
-use mio::{Events, Interest, Poll, Token};
 use protocol::{ClusterId, NodeId};
 
 use super::process::Process;
 use super::settings::TlsConfig;
 use crate::logging::lock;
 use crate::logging::throttle::LogThrottle;
+use crate::net::blocking::Blocking;
 use crate::net::stream::Stream;
 use crate::net::tls::{Contents, Credentials, FileError, Files, Mode};
 use crate::system;
@@ -154,21 +153,9 @@ fn renew(credentials: &Credentials, files: &Files, host: Option<&str>) -> Result
 
 /// Whether the node at `address` presents a certificate from a current CA.
 fn is_renewed(credentials: &Credentials, address: &str) -> bool {
-    let stream =
-        address.to_socket_addrs().into_iter().flatten().find_map(|address| handshake(credentials, address).ok());
-    stream.as_ref().and_then(Stream::tls).is_some_and(|session| credentials.is_current(session.chain()))
-}
-
-fn handshake(credentials: &Credentials, address: SocketAddr) -> io::Result<Stream> {
-    let deadline = system::now() + Span::millis(limits::PEER_GREETING_MS);
-    let (mut poll, mut events) = (Poll::new()?, Events::with_capacity(1));
-    let mut stream = credentials.dial(Stream::dial(address)?)?;
-    poll.registry().register(stream.source(), Token(0), Interest::READABLE | Interest::WRITABLE)?;
-    while system::now() < deadline {
-        poll.poll(&mut events, Some(deadline.since(system::now()).into()))?;
-        if stream.establish()? {
-            return Ok(stream);
-        }
-    }
-    Err(ErrorKind::TimedOut.into())
+    let dial = |address| credentials.dial(Stream::dial(address)?);
+    let connection = Blocking::connect(address, dial, Duration::from_millis(limits::PEER_GREETING_MS));
+    connection.is_ok_and(|mut connection| {
+        connection.stream().tls().is_some_and(|session| credentials.is_current(session.chain()))
+    })
 }

@@ -1,13 +1,18 @@
 //! Gauges that the server's threads publish once per batch, with relaxed stores and loads. Two gauges may reflect different moments,
 //! so they serve for reporting and load management, never for correctness.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use engine::limits;
 use engine::time::Time;
+use front::RequestCounts;
 use protocol::{Index, NodeId};
 
 use crate::net::refusals::Refusals;
+
+/// Counts by the values of two labels.
+pub(super) type ByLabels = BTreeMap<[&'static str; 2], u64>;
 
 /// All gauges of a process.
 pub(super) struct Gauges {
@@ -20,6 +25,10 @@ pub(super) struct Gauges {
     watches: Box<[AtomicUsize]>,
     /// Open client connections, by io thread. Thread io-0 uses these counts to assign new connections.
     pub(super) clients: Box<[AtomicUsize]>,
+    /// The counts of requests, by io thread.
+    pub(super) counts: Box<[RequestCounts]>,
+    /// When the last backup was sent, in seconds since 1970.
+    last_backup: AtomicU64,
     stopping: AtomicBool,
     /// Connections that were closed for a reason that the operator should fix.
     pub(super) refusals: Refusals,
@@ -56,6 +65,8 @@ impl Gauges {
             credits: (0..io_threads).map(|_| AtomicU64::new(credits.into())).collect(),
             watches: (0..io_threads).map(|_| AtomicUsize::new(0)).collect(),
             clients: (0..io_threads).map(|_| AtomicUsize::new(0)).collect(),
+            counts: (0..io_threads).map(|_| RequestCounts::default()).collect(),
+            last_backup: AtomicU64::new(0),
             stopping: AtomicBool::new(false),
             refusals: Refusals::default(),
             disk_free: AtomicU64::new(0),
@@ -116,6 +127,24 @@ impl Gauges {
         self.clients.iter().map(|open| open.load(Ordering::Relaxed)).sum()
     }
 
+    /// The requests of all io threads, by protocol and kind.
+    pub(super) fn requests(&self) -> ByLabels {
+        sums(self.counts.iter().flat_map(RequestCounts::requests))
+    }
+
+    /// The errors of all io threads, by protocol and cause.
+    pub(super) fn errors(&self) -> ByLabels {
+        sums(self.counts.iter().flat_map(RequestCounts::errors))
+    }
+
+    pub(super) fn set_last_backup(&self, seconds: u64) {
+        self.last_backup.store(seconds, Ordering::Relaxed);
+    }
+
+    pub(super) fn last_backup(&self) -> u64 {
+        self.last_backup.load(Ordering::Relaxed)
+    }
+
     pub(super) fn set_space(&self, free: u64, reserved: u64) {
         self.disk_free.store(free, Ordering::Relaxed);
         self.disk_reserved.store(reserved, Ordering::Relaxed);
@@ -133,6 +162,12 @@ impl Gauges {
     pub(super) fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::Relaxed)
     }
+}
+
+fn sums(counts: impl Iterator<Item = ([&'static str; 2], u64)>) -> ByLabels {
+    let mut sums = ByLabels::new();
+    counts.for_each(|(labels, count)| *sums.entry(labels).or_default() += count);
+    sums
 }
 
 #[cfg(test)]

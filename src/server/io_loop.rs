@@ -14,10 +14,11 @@ use engine::mailbox::{Batch as _, Flush, Receiver, Sender};
 use engine::metrics::Counter;
 use engine::service::SizeLimits;
 use engine::time::{Span, Time};
-use front::Connections;
+use front::{ClientInfo, Connections, Samples};
 use log::warn;
 use mio::{Events, Poll};
 
+use super::errands::Inbox;
 use super::process::Process;
 use super::raft_loop::{Completions, Requests};
 use super::threads::Place;
@@ -45,6 +46,7 @@ pub(super) struct IoLoop {
     completions: Receiver<Completions>,
     host: IoHost,
     connections: Connections,
+    errands: Inbox<IoLoop>,
     /// The thread does not yield its core again before this time.
     next_yield: Time,
 }
@@ -56,6 +58,7 @@ impl IoLoop {
         (requests, completions): (Sender<Requests>, Receiver<Completions>),
         host: IoHost,
         reader: Reader,
+        errands: Inbox<IoLoop>,
     ) -> io::Result<IoLoop> {
         let process = &host.process;
         let settings = front::Settings {
@@ -67,12 +70,26 @@ impl IoLoop {
             login_timeout: timeout(limits::UNAUTHENTICATED_TIMEOUT_MS),
             redis: process.redis.clone(),
             etcd: process.etcd.clone(),
+            counts: process.gauges.counts[usize::from(host.number)].clone(),
             seed: system::random()?,
             wall_clock: system::wall_clock_ms,
         };
         let connections =
             Connections::new(settings, process.published.clone(), reader, process.pool.buffers(), process.recorder());
-        Ok(IoLoop { place, source, requests, completions, host, connections, next_yield: Time(0) })
+        Ok(IoLoop { place, source, requests, completions, host, connections, errands, next_yield: Time(0) })
+    }
+
+    /// Returns the open connections, each with whether it uses TLS.
+    pub(super) fn clients(&mut self) -> Vec<(ClientInfo, bool)> {
+        let with_tls = |client: ClientInfo| {
+            let has_tls = self.host.sockets[client.id].tls().is_some();
+            (client, has_tls)
+        };
+        self.connections.list().map(with_tls).collect()
+    }
+
+    pub(super) fn take_samples(&mut self) -> Option<Samples> {
+        self.connections.take_samples(system::now())
     }
 
     fn run(mut self) {
@@ -87,6 +104,7 @@ impl IoLoop {
             self.connections.write(now, &mut self.host);
             self.host.process.gauges.set_credits(self.host.number, self.connections.service().credits());
             self.host.process.gauges.set_watches(self.host.number, self.connections.service().open_watches());
+            self.errands.take().into_iter().for_each(|errand| errand(&mut self));
             if self.connections.has_backlog() {
                 self.yield_core();
             }
@@ -137,6 +155,7 @@ impl IoLoop {
             match finished {
                 Finished::Login(login, result) => self.connections.finish_login(login, result, &self.host),
                 Finished::BackupRead(read, part) => self.connections.finish_backup_read(read, part, &self.host),
+                Finished::Report(id, tag, report) => self.connections.finish_diagnostics(id, tag, report, &self.host),
             }
         }
     }
@@ -184,7 +203,7 @@ impl IoLoop {
                 }
                 Source::HandedOver(sockets) => !sockets.is_empty(),
             };
-            let has_input = !self.completions.is_empty() || self.host.has_finished();
+            let has_input = !self.completions.is_empty() || self.host.has_finished() || !self.errands.is_empty();
             let can_flush = self.requests.can_flush() || self.host.backups.can_flush();
             !has_sockets && !has_input && !can_flush && !self.place.stop.is_asked()
         })

@@ -7,6 +7,7 @@ use health::Voters;
 use protocol::reply::Role;
 
 use super::certificates::State;
+use super::gauges::ByLabels;
 use super::process::Process;
 use crate::background::Task;
 use crate::logging;
@@ -38,6 +39,7 @@ pub(super) enum Value {
     Fraction(f64),
     /// One number for each value of this label.
     By(&'static str, Vec<(String, u64)>),
+    ByTwo([&'static str; 2], ByLabels),
 }
 
 const fn gauge(name: &'static str, help: &'static str, read: fn(&Process, Time) -> Value) -> Row {
@@ -126,6 +128,14 @@ pub(super) const TABLE: &[Row] = &[
     gauge("peer_lag_entries", "On a leader: entries that are not known to be durable on this peer.", |process, _| {
         let last = process.published.durable().max(process.published.commit()).0;
         by_peer(process, |peer| peer.matched.map(|matched| last.saturating_sub(matched.0)))
+    }),
+    counter("requests", "Requests decoded.", |process, _| Value::Number(process.gauges.requests().values().sum()))
+        .in_status("requests"),
+    counter("client_requests", "Requests decoded, by protocol and kind.", |process, _| {
+        Value::ByTwo(["protocol", "kind"], process.gauges.requests())
+    }),
+    counter("client_errors", "Requests that were answered with an error, by protocol and cause.", |process, _| {
+        Value::ByTwo(["protocol", "error"], process.gauges.errors())
     }),
     gauge("client_connections_open", "Open client connections.", |process, _| {
         Value::Number(process.gauges.clients_open() as u64)
@@ -228,6 +238,7 @@ pub(super) const TABLE: &[Row] = &[
     .in_status("feature_level"),
     gauge("sessions_open", "Open client sessions.", |process, _| Value::Number(process.published.sessions().open))
         .in_status("sessions"),
+    gauge("leases_open", "Open leases.", |process, _| Value::Number(process.published.sessions().leases)),
     counter("sessions_expired", "Sessions that expired because they were idle.", |process, _| {
         Value::Number(process.published.sessions().expired)
     })
@@ -244,6 +255,11 @@ pub(super) const TABLE: &[Row] = &[
         Value::Number(process.published.state().snapshot.0)
     })
     .in_status("snapshot_index"),
+    gauge(
+        "last_backup_timestamp_seconds",
+        "When a client last downloaded a whole backup from this process; 0 = never.",
+        |process, _| Value::Number(process.gauges.last_backup()),
+    ),
     gauge(
         "log_bytes_since_snapshot",
         "Bytes of entries applied since the newest snapshot was started.",
@@ -297,13 +313,14 @@ pub(super) const TABLE: &[Row] = &[
 /// Returns the table's metrics that appear among the counters of a status.
 pub(super) fn in_status(process: &Process, now: Time) -> impl Iterator<Item = (String, u64)> + '_ {
     TABLE.iter().filter_map(move |row| {
+        let name = row.in_status?;
         let number = match (row.read)(process, now) {
-            _ if row.in_status.is_none() => return None,
             Value::Number(number) => number,
             Value::Fraction(fraction) => fraction as u64,
             Value::By(_, numbers) => numbers.iter().map(|(_, number)| number).sum(),
+            Value::ByTwo(_, numbers) => numbers.values().sum(),
         };
-        Some((row.in_status?.to_owned(), number))
+        Some((name.to_owned(), number))
     })
 }
 

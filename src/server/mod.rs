@@ -10,6 +10,7 @@
 //! memory           (pool)        memory for the state's growth     takes the page faults
 //! log              (logging)     the server log
 //! admin            admin         /metrics, /status and probes      reads published values
+//! inspect, survey  diagnostics   reports for operators             read keys, and wait for other nodes
 //! tls-*            handshakes    connections in the handshake      signs and verifies
 //! certificates     certificates  the TLS files                     reloads them
 //! main             this file     waits for a signal
@@ -28,6 +29,9 @@ mod build;
 mod bulk_worker;
 mod certificates;
 mod data_directory;
+mod diagnostics;
+mod errands;
+mod events;
 mod gauges;
 mod handshakes;
 mod io_loop;
@@ -140,12 +144,14 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     );
     let readers = (0..config.io_threads).map(|_| store.reader()).collect();
     let snapshot_reader = store.reader();
+    let diagnostics_readers = [store.reader(), store.reader()];
     let settings = config.of_replica(incarnation, &starts, formation, former, system::random).map_err(cannot_start)?;
     let mut replica = Replica::new(now, settings, recovered, store);
     if config.listen_etcd.is_some() {
         replica.want_history();
     }
     let process = Arc::new(Process::new(config, disk, build(hooks.commit), now, replica.published(), files));
+    process.events.add(::diagnostics::EventKind::Other, format!("node {} started", process.config.id));
     let snapshot_options = SnapshotOptions {
         taker: Taker { node: process.config.id, incarnation },
         bytes_per_second: process.config.snapshot_bytes_per_second,
@@ -166,6 +172,8 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
         let (wanted, wanted_in) = raft.link_to(&lookups);
         let (found, found_in) = lookups.link_to(&raft);
         let io = IoThreads::new(readers, for_clients, &raft, &bulk, &process)?;
+        let (errands, inbox) = errands::errands(raft.parking.clone());
+        diagnostics::spawn(&process, diagnostics_readers, io.errands, errands)?;
         let links = raft_loop::Links {
             io: io.links,
             appends,
@@ -174,6 +182,7 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
             done: done_in,
             names: wanted,
             found: found_in,
+            errands: inbox,
         };
         let peers = Peers::new(for_peers, &raft, system::random()?, process.clone())?;
         let raft = RaftLoop::new(raft, replica, peers, links, process.clone(), supervisor.watchdog(), handover_done)

@@ -9,6 +9,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use diagnostics::EventKind;
 use engine::limits;
 use engine::metrics::{Counter, Recorder};
 use engine::node::arena::Arena;
@@ -437,6 +438,7 @@ impl Peers {
                 self.watch(node).lost();
                 self.recorder.count(Counter::PeerConnections);
                 info!("connected with node {node}");
+                self.add_event(node, "are connected");
             }
             // Move the connection from this thread's poll to the bulk worker's.
             LinkAction::Snapshot(node) => {
@@ -449,6 +451,12 @@ impl Peers {
             }
             LinkAction::Drop(why) => self.close(now, key, replica, why),
         }
+    }
+
+    /// Both ends word the event alike, so that the dashboard shows it once.
+    fn add_event(&self, peer: NodeId, what: &str) {
+        let own = self.process.config.id;
+        self.process.events.add(EventKind::Connection, format!("nodes {} and {} {what}", own.min(peer), own.max(peer)));
     }
 
     fn watch(&mut self, node: NodeId) -> &mut Watch {
@@ -467,6 +475,7 @@ impl Peers {
         match self.links.closed(now, key, replica) {
             Some(Stage::Up(node)) => {
                 info!("lost the connection with node {node}: {why}");
+                self.add_event(node, "lost their connection");
                 if let Some(watch) = self.watches.get_mut(&node) {
                     watch.lost();
                 }

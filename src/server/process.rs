@@ -16,6 +16,8 @@ use protocol::members::Members;
 use protocol::reply::{Build, NodeStatus};
 
 use super::certificates::Certificates;
+use super::diagnostics::Diagnostics;
+use super::events::Events;
 use super::gauges::Gauges;
 use super::metrics_table;
 use super::passwords::Passwords;
@@ -43,6 +45,8 @@ pub(super) struct Process {
     pub(super) etcd: Arc<etcd::Shared>,
     pub(super) passwords: Passwords,
     pub(super) gauges: Gauges,
+    pub(super) events: Events,
+    pub(super) diagnostics: Diagnostics,
     pub(super) background: Background,
     pub(super) slow_disk: Arc<SlowDisk>,
     /// The pool of client read buffers.
@@ -50,6 +54,8 @@ pub(super) struct Process {
     /// `None` if TLS is off.
     pub(super) certificates: Option<Arc<Certificates>>,
     pub(super) started: Time,
+    /// The wall clock at that time, in milliseconds since 1970.
+    pub(super) started_ms: u64,
     /// The limit on open files.
     pub(super) files_max: usize,
     /// Maximum number of connected clients, over all io threads.
@@ -79,6 +85,9 @@ impl Process {
             published,
             metrics: Metrics::default(),
             gauges: Gauges::new(started, config.io_threads, config.credits),
+            events: Events::default(),
+            diagnostics: Diagnostics::default(),
+            started_ms: crate::system::wall_clock_ms(),
             background: logging::background(),
             slow_disk: Arc::default(),
             pool: Pool::new(config.pool_bytes),

@@ -8,6 +8,7 @@ use std::io;
 use std::sync::{mpsc, Arc};
 use std::time::Duration;
 
+use diagnostics::EventKind;
 use engine::limits;
 use engine::mailbox::{Batch, Receiver, Sender};
 use engine::metrics::{Counter, Measure, Recorder};
@@ -17,11 +18,13 @@ use engine::replica::{Completion, Effects, FetchSnapshot, Input, Mark, Published
 use engine::time::Time;
 use log::{error, info};
 use mio::{Events, Poll};
+use protocol::configuration::Configuration;
 use protocol::message::Message;
 use protocol::reply::Role;
 use protocol::{ClusterId, Index, LogTime, NodeId, Term};
 
 use super::bulk_worker::Job;
+use super::errands::Inbox;
 use super::gauges::PeerGauges;
 use super::names::{Found, LookUp, Purpose};
 use super::peers::Peers;
@@ -69,6 +72,7 @@ pub(super) struct Links {
     pub(super) done: Receiver<Vec<Input>>,
     pub(super) names: Sender<Vec<LookUp>>,
     pub(super) found: Receiver<Vec<Found>>,
+    pub(super) errands: Inbox<Replica>,
 }
 
 pub(super) struct RaftLoop {
@@ -195,6 +199,7 @@ impl RaftLoop {
         let mut events = Events::with_capacity(256);
         let mut effects = Effects::default();
         let mut seen = Seen::new(&self.replica.published());
+        seen.configuration = self.replica.raft().map(|raft| raft.configuration().clone());
         let mut busy = true; // a new replica may already have effects
         while !self.place.stop.is_asked() {
             self.sleep(&mut events, busy);
@@ -222,10 +227,11 @@ impl RaftLoop {
                 busy |= self.hand_over(now);
             }
             self.release_explained();
-            seen.observe(now, &mut self.recorder);
+            seen.observe(now, &mut self.recorder, &self.process);
             self.peers.flush(now, &mut self.replica);
             self.flush_links();
             self.publish_peers();
+            self.links.errands.take().into_iter().for_each(|errand| errand(&mut self.replica));
         }
         // The process is about to exit, and freeing the state machine key by key would only delay that.
         std::mem::forget(self);
@@ -271,6 +277,7 @@ impl RaftLoop {
                 && self.links.persisted.is_empty()
                 && self.links.done.is_empty()
                 && self.links.found.is_empty()
+                && self.links.errands.is_empty()
                 && !self.peers.has_mail()
                 && !self.links.appends.can_flush()
                 && !self.links.jobs.can_flush()
@@ -388,6 +395,12 @@ impl RaftLoop {
                     self.links.jobs.batch().extend(is_replaced.then_some(Job::Forget));
                 }
                 self.peers.set_members(now, &members);
+                let configuration = self.replica.raft().map(|raft| raft.configuration().clone());
+                if let Some((before, after)) =
+                    std::mem::replace(&mut seen.configuration, configuration.clone()).zip(configuration)
+                {
+                    self.process.events.add_member_changes(&before, &after);
+                }
             }
             for node in effects.disconnect.drain(..) {
                 self.peers.disconnect(now, node, &mut self.replica);
@@ -495,6 +508,7 @@ struct Seen {
     leader: Option<NodeId>,
     commit: Index,
     is_paused: bool,
+    configuration: Option<Arc<Configuration>>,
     /// The append whose time to commit is being measured: its last index, and when it was sent to the wal thread.
     watched: Option<(Index, Time)>,
 }
@@ -508,6 +522,7 @@ impl Seen {
             leader: None,
             commit: published.commit(),
             is_paused: false,
+            configuration: None,
             watched: None,
         }
     }
@@ -521,7 +536,7 @@ impl Seen {
     }
 
     /// Logs and counts changes since the last call. `derives` is the time at which this iteration began to compute effects.
-    fn observe(&mut self, derives: Time, recorder: &mut Recorder) {
+    fn observe(&mut self, derives: Time, recorder: &mut Recorder, process: &Process) {
         self.observe_commit(derives, recorder);
         let is_paused = self.published.paused();
         if is_paused && !self.is_paused {
@@ -534,12 +549,22 @@ impl Seen {
         }
         if term != self.term && matches!(role, Role::Candidate | Role::Leader) {
             recorder.count(Counter::Elections);
+            process
+                .events
+                .add(EventKind::Election, format!("node {} stands for election in term {term}", process.config.id));
         }
         if leader != self.leader {
             recorder.add(Counter::LeaderChanges, leader.is_some().into());
-            match leader {
-                Some(leader) => info!("node {leader} leads in term {term}"),
-                None => info!("no leader in term {term}"),
+            let text = leader.map_or_else(
+                || format!("no leader in term {term}"),
+                |leader| format!("node {leader} leads in term {term}"),
+            );
+            info!("{text}");
+            // One node that knows no leader says nothing about the cluster, unless it was the leader.
+            if leader.is_some() {
+                process.events.add(EventKind::Election, text);
+            } else if self.leader == Some(process.config.id) {
+                process.events.add(EventKind::Election, format!("node {} no longer leads", process.config.id));
             }
         }
         (self.term, self.role, self.leader) = (term, role, leader);

@@ -77,10 +77,26 @@ const MODULES: &[(&str, &[&str])] = &[
             "space",
             "supervisor",
             "health",
+            "diagnostics",
             "system",
         ],
     ),
-    ("config", &["protocol", "limits", "time", "exit", "logging", "net", "server", "front", "client", "notation"]),
+    (
+        "config",
+        &[
+            "protocol",
+            "limits",
+            "time",
+            "exit",
+            "logging",
+            "net",
+            "server",
+            "front",
+            "client",
+            "notation",
+            "diagnostics",
+        ],
+    ),
     (
         "main",
         &[
@@ -89,9 +105,10 @@ const MODULES: &[(&str, &[&str])] = &[
         ],
     ),
     ("health", &["protocol"]),
+    ("diagnostics", &[]),
     ("client", &["protocol"]),
     ("notation", &["protocol", "client"]),
-    ("cli", &["protocol", "health", "client", "notation"]),
+    ("cli", &["protocol", "health", "diagnostics", "client", "notation"]),
     ("bench", &["protocol", "client", "notation"]),
 ];
 
@@ -103,6 +120,7 @@ const MEMBERS: &[(&str, &str)] = &[
     ("notation", "tools/notation/src"),
     ("cli", "tools/cli/src"),
     ("health", "tools/health/src"),
+    ("diagnostics", "tools/diagnostics/src"),
     ("bench", "bench/src"),
 ];
 

@@ -1,5 +1,6 @@
 //! All limits, each with its unit and its reason. [`memory`] derives the worst-case memory use from them.
 
+pub mod diagnostics;
 pub mod forwarding;
 pub mod memory;
 pub mod tls;
@@ -208,7 +209,7 @@ pub const NODE_ID_MAX: u32 = 1023;
 pub const BASE_PORT: u16 = 7400;
 /// Maximum number of io threads. Each occupies a reader slot of the skip list.
 pub const IO_THREADS_MAX: u16 = 48;
-const _: () = assert!((IO_THREADS_MAX as usize) < READERS_MAX);
+const _: () = assert!(IO_THREADS_MAX as usize + 3 <= READERS_MAX);
 /// Lower bound of the election timeout, in milliseconds. A crashed leader is detected much earlier, because its connections close (C-15).
 /// The timeout is needed only for an unresponsive leader, so it can be long enough to tolerate thread stalls of hundreds of milliseconds.
 pub const ELECTION_TIMEOUT_MIN_MS: u64 = 1000;

@@ -66,6 +66,8 @@ measured! {
         SnapshotBytesReceived = "snapshot_bytes_received",
         /// Bytes of snapshots that were already present when a transfer resumed.
         SnapshotBytesKept = "snapshot_bytes_kept",
+        /// Backups that clients have downloaded to their last byte.
+        BackupsSent = "backups_sent",
         /// Client connections accepted.
         ClientConnections = "client_connections",
         /// Client connections closed because of invalid input or unread replies.
@@ -76,8 +78,6 @@ measured! {
         TlsHandshakes = "tls_handshakes",
         /// Accepted connections whose TLS handshake failed or timed out.
         TlsHandshakesFailed = "tls_handshakes_failed",
-        /// Requests decoded.
-        Requests = "requests",
         /// Logins of clients that were refused because the user name or password was wrong.
         LoginsRefused = "logins_refused",
         /// Linearizable reads that the leader's read lease permitted on arrival (C-14).
@@ -126,6 +126,10 @@ measured! {
         ApplyUs = "apply_us",
         /// Time that an io thread spends writing replies to sockets in one iteration, in microseconds.
         ReplyUs = "reply_us",
+        /// Time from the iteration that decoded a write until its reply is sent, in microseconds. Each io thread samples one write at a time.
+        WriteUs = "write_us",
+        /// The same for a linearizable read, in microseconds.
+        ReadUs = "read_us",
     }
 }
 
@@ -297,18 +301,18 @@ impl Metrics {
 
     /// Returns the given quantiles of a histogram, each rounded up to the upper bound of its bucket.
     pub fn quantiles(&self, measure: Measure, fractions: &[f64]) -> Vec<u64> {
-        let counts = self.counts(measure, None);
-        fractions.iter().map(|fraction| quantile(&counts, *fraction)).collect()
+        let distribution = self.distribution(measure);
+        fractions.iter().map(|fraction| distribution.quantile(*fraction)).collect()
+    }
+
+    /// Returns all values that were measured so far.
+    pub fn distribution(&self, measure: Measure) -> Distribution {
+        Distribution { counts: self.counts(measure, None), sum: self.sum(measure, None) }
     }
 
     /// Returns a histogram summed over all threads, or for one peer only.
     pub fn histogram(&self, measure: Measure, peer: Option<u32>) -> CoarseHistogram {
         let counts = self.counts(measure, peer);
-        let shards = self.shards();
-        let sums = shards
-            .iter()
-            .filter(|shard| shard.is_of(peer))
-            .map(|shard| shard.histograms[measure as usize].sum.load(Ordering::Relaxed));
         let at_bound = |exponent: u32| {
             // Everything below the power of two: the buckets end there exactly.
             let below = counts[..bucket(1 << exponent)].iter().sum();
@@ -321,8 +325,14 @@ impl Metrics {
         CoarseHistogram {
             buckets: measure.exponents().map(at_bound).collect(),
             count: counts.iter().sum(),
-            sum: sums.fold(0, u64::wrapping_add),
+            sum: self.sum(measure, peer),
         }
+    }
+
+    fn sum(&self, measure: Measure, peer: Option<u32>) -> u64 {
+        let shards = self.shards();
+        let sums = shards.iter().filter(|shard| shard.is_of(peer)).map(|shard| &shard.histograms[measure as usize].sum);
+        sums.map(|sum| sum.load(Ordering::Relaxed)).fold(0, u64::wrapping_add)
     }
 
     /// Returns the number of values in each bucket.
@@ -353,17 +363,35 @@ impl Metrics {
     }
 }
 
-fn quantile(counts: &[u64], fraction: f64) -> u64 {
-    let total: u64 = counts.iter().sum();
-    let wanted = ((total as f64 * fraction).ceil() as u64).clamp(1, total.max(1));
-    let mut seen = 0;
-    for (i, count) in counts.iter().enumerate() {
-        seen += count;
-        if seen >= wanted {
-            return bucket_high(i);
-        }
+/// Measured values, as the number in each bucket.
+#[derive(Clone, Debug)]
+pub struct Distribution {
+    counts: Vec<u64>,
+    sum: u64,
+}
+
+impl Distribution {
+    /// Returns the values that were measured after `earlier` was taken.
+    pub fn since(&self, earlier: &Distribution) -> Distribution {
+        let counts = self.counts.iter().zip(&earlier.counts).map(|(now, before)| now.wrapping_sub(*before));
+        Distribution { counts: counts.collect(), sum: self.sum.wrapping_sub(earlier.sum) }
     }
-    0
+
+    /// Returns `None` if there are no values.
+    pub fn mean(&self) -> Option<u64> {
+        self.sum.checked_div(self.counts.iter().sum())
+    }
+
+    /// Returns a quantile, rounded up to the upper bound of its bucket, or 0 if there are no values.
+    pub fn quantile(&self, fraction: f64) -> u64 {
+        let total: u64 = self.counts.iter().sum();
+        let (wanted, mut seen) = (((total as f64 * fraction).ceil() as u64).clamp(1, total.max(1)), 0);
+        let is_reached = |count: &u64| {
+            seen += count;
+            seen >= wanted
+        };
+        self.counts.iter().position(is_reached).map_or(0, bucket_high)
+    }
 }
 
 #[cfg(test)]
@@ -406,6 +434,18 @@ mod tests {
         assert_eq!(quantiles[..2], [1, 10]);
         assert!((110..118).contains(&quantiles[2]), "{quantiles:?}");
         assert_eq!(metrics.quantiles(Measure::QueueUs, &[0.5]), [0], "nothing measured");
+    }
+
+    #[test]
+    fn a_distribution_can_be_limited_to_recent_values() {
+        let metrics = Metrics::default();
+        let mut recorder = metrics.recorder();
+        recorder.measure(Measure::SyncUs, 1_000);
+        let before = metrics.distribution(Measure::SyncUs);
+        assert_eq!(before.since(&before).mean(), None);
+        [2, 4].into_iter().for_each(|value| recorder.measure(Measure::SyncUs, value));
+        let recent = metrics.distribution(Measure::SyncUs).since(&before);
+        assert_eq!((recent.mean(), recent.quantile(1.0)), (Some(3), 4));
     }
 
     #[test]

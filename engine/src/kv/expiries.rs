@@ -113,6 +113,12 @@ impl Expiries {
         self.owned.get(&session).map(|owned| owned.keys.len())
     }
 
+    /// The name of a lease, or 0, and its keys in ascending order.
+    pub(super) fn name_and_keys(&self, lease: SessionId) -> (u64, impl Iterator<Item = &[u8]>) {
+        let owned = self.owned.get(&lease);
+        (owned.map_or(0, |owned| owned.name), owned.into_iter().flat_map(|owned| &owned.keys).map(|key| &**key))
+    }
+
     /// The names of the named leases, oldest lease first.
     pub(super) fn names(&self) -> impl Iterator<Item = u64> + '_ {
         self.owned.values().map(|owned| owned.name).filter(|name| *name != 0)

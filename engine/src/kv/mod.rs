@@ -158,6 +158,12 @@ impl Store {
         self.sessions.leases_after(user, after).take(crate::limits::LEASES_PER_PAGE).map(lease)
     }
 
+    /// The user who opened a lease, its name or 0, and its keys in ascending order.
+    pub fn lease_details(&self, lease: SessionId) -> (UserId, u64, impl Iterator<Item = &[u8]>) {
+        let (name, keys) = self.expiries.name_and_keys(lease);
+        (self.sessions.owner(lease, protocol::Sequence(0)).unwrap_or(UserId::ANONYMOUS), name, keys)
+    }
+
     /// Prefetches up to [`crate::limits::WARM_KEYS`] keys that the next commands will look up, to reduce cache misses. Has no visible
     /// effect.
     pub fn warm<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) {

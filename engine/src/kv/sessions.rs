@@ -70,6 +70,8 @@ pub struct Sessions {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SessionCounts {
     pub open: u64,
+    /// The leases among the open sessions.
+    pub leases: u64,
     pub expired: u64,
     /// Retried requests that were answered with their original result.
     pub repeated: u64,
@@ -173,7 +175,7 @@ impl Sessions {
     }
 
     pub fn counts(&self) -> SessionCounts {
-        SessionCounts { open: self.open.len() as u64, ..self.counts }
+        SessionCounts { open: self.open.len() as u64, leases: self.leases.len() as u64, ..self.counts }
     }
 
     /// Removes sessions that have been idle for longer than [`limits::SESSION_TTL_MS`]. Called before each entry is applied.

@@ -140,6 +140,9 @@ impl SnapshotServer {
             (None, file) => {
                 self.backup_throttle.spend(now, bytes, &mut shared.pace);
                 file.iter().for_each(|file| self.backups.note(now, file));
+                let is_last =
+                    bytes > 0 && file.as_ref().is_some_and(|file| fetch.offset + bytes == file.summary().bytes);
+                shared.recorder.add(Counter::BackupsSent, is_last.into());
             }
         }
         Ok(())
@@ -175,6 +178,7 @@ impl SnapshotServer {
             download.connection.deadline = now + Span::millis(limits::SNAPSHOT_IDLE_MS);
             self.downloads.push(download);
         } else {
+            shared.recorder.add(Counter::BackupsSent, part.is_ok().into());
             self.close(download.connection);
         }
         part

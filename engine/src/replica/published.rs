@@ -48,6 +48,7 @@ pub struct Published {
     /// The fields of [`Deadlines`].
     deadlines: [AtomicU64; 2],
     sessions: AtomicU64,
+    leases: AtomicU64,
     sessions_expired: AtomicU64,
     requests_repeated: AtomicU64,
     state_bytes: AtomicU64,
@@ -161,6 +162,7 @@ impl Published {
             keys: AtomicU64::new(0),
             deadlines: Default::default(),
             sessions: AtomicU64::new(0),
+            leases: AtomicU64::new(0),
             sessions_expired: AtomicU64::new(0),
             requests_repeated: AtomicU64::new(0),
             state_bytes: AtomicU64::new(0),
@@ -274,6 +276,7 @@ impl Published {
     pub fn sessions(&self) -> SessionCounts {
         SessionCounts {
             open: self.sessions.load(Ordering::Relaxed),
+            leases: self.leases.load(Ordering::Relaxed),
             expired: self.sessions_expired.load(Ordering::Relaxed),
             repeated: self.requests_repeated.load(Ordering::Relaxed),
         }
@@ -470,6 +473,7 @@ impl Published {
         self.deadlines[0].store(numbers.deadlines.keys, Ordering::Relaxed);
         self.deadlines[1].store(numbers.deadlines.mean.0, Ordering::Relaxed);
         self.sessions.store(numbers.sessions.open, Ordering::Relaxed);
+        self.leases.store(numbers.sessions.leases, Ordering::Relaxed);
         self.sessions_expired.store(numbers.sessions.expired, Ordering::Relaxed);
         self.requests_repeated.store(numbers.sessions.repeated, Ordering::Relaxed);
         self.state_bytes.store(numbers.state.bytes, Ordering::Relaxed);

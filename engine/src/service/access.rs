@@ -154,11 +154,11 @@ impl Refusal {
     }
 
     #[cold]
-    pub(super) fn may_not_read(users: &Users, user: UserId) -> Refusal {
+    pub fn may_not_read(users: &Users, user: UserId) -> Refusal {
         Refusal::denied(users, user, |name| format!("user {name} may not read this key, or not all of this range"))
     }
 
-    pub(super) fn not_admin(users: &Users, user: UserId) -> Refusal {
+    pub fn not_admin(users: &Users, user: UserId) -> Refusal {
         Refusal::denied(users, user, |name| format!("this needs admin on all keys, which user {name} lacks"))
     }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use protocol::forward::ForwardResult;
 use protocol::reply::{Effect, OpenLease, Reason};
 use protocol::request::ViewId;
-use protocol::{Index, NodeId};
+use protocol::{Index, NodeId, SessionId};
 
 use super::overdue::{is_overdue, OVERDUE};
 use super::ranges::expiry_at;
@@ -17,7 +17,7 @@ use super::reads::{Read, ReadKind};
 use super::transactions::Continue;
 use super::watches::WatchId;
 use super::{Connection, Login, PendingLogin, Refusal, Respond, Response, Service};
-use crate::kv::{NamedLeases, Pinned};
+use crate::kv::{NamedLeases, Outcome, Pinned};
 use crate::limits;
 use crate::replica::{Completion, ConnectionId, NotChanged, NotLed, ReplyTo, Request, SnapshotFile, WriteResult};
 
@@ -134,10 +134,15 @@ impl Service {
         match answer.0 {
             Due::Finished(reply_to, finished) => {
                 connection.in_flight -= 1;
+                self.write_stopwatch.answered(connection.id, reply_to.request);
+                if let Finished::Written(WriteResult::Done(Outcome::LeaseOpened { .. }, revision)) = finished {
+                    connection.note_lease(SessionId(revision.0));
+                }
                 self.respond_finished(reply_to, finished, respond);
             }
             Due::Read(read, index) => {
                 let applied = pinned.applied();
+                self.read_stopwatch.answered(connection.id, read.tag);
                 assert!(applied >= index, "a read was permitted at {index}, but only {applied} is published");
                 let has_output = !matches!(read.kind, ReadKind::Permit | ReadKind::Login(_));
                 if has_output && !has_capacity || read.is_scan() && !self.may_scan() {
@@ -176,6 +181,7 @@ impl Service {
                 self.look_up(read, connection, pinned, respond);
             }
             Due::Refused(read, reason, leader) => {
+                self.read_stopwatch.answered(connection.id, read.tag);
                 self.return_credit(connection);
                 match read.kind {
                     ReadKind::Login(login) => self.logins.push(*login),
@@ -199,6 +205,8 @@ impl Service {
 
     /// Releases the credit and the view of an answer whose connection is closed.
     pub fn discard(&mut self, answer: Answer) {
+        self.write_stopwatch.forget(answer.connection());
+        self.read_stopwatch.forget(answer.connection());
         match answer.0 {
             Due::Finished(..) | Due::Watch(_) | Due::Progress(_) | Due::Unwatched(..) => {}
             Due::Read(read, _) | Due::Refused(read, ..) => {

@@ -1,6 +1,6 @@
 //! The identity of the client on a connection.
 
-use core::net::SocketAddr;
+use core::net::{IpAddr, SocketAddr};
 
 use protocol::UserId;
 
@@ -29,6 +29,11 @@ impl Caller {
     /// A client on the node's Unix socket.
     pub fn local() -> Caller {
         Caller { is_local: true, ..Caller::default() }
+    }
+
+    /// The client's IP address, or `None` on the Unix socket.
+    pub fn host(&self) -> Option<IpAddr> {
+        self.address.map(|address| address.ip().to_canonical())
     }
 
     /// Records the user whose password was verified. `None` clears the login.

@@ -20,6 +20,7 @@ mod answers;
 mod caller;
 mod checks;
 mod history;
+mod latency;
 mod overdue;
 pub mod ranges;
 mod reads;
@@ -33,7 +34,7 @@ mod writes;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use protocol::RequestId;
+use protocol::{RequestId, SessionId};
 
 use crate::audit::Audited;
 use crate::kv::RangeCounts;
@@ -73,6 +74,8 @@ pub struct Connection {
     in_flight: u32,
     /// Reads and watches that wait until the client has read its earlier output.
     postponed: VecDeque<Answer>,
+    /// The last few leases that the client has opened or renewed.
+    leases: Vec<SessionId>,
 }
 
 /// The requests in flight of one io thread.
@@ -105,6 +108,8 @@ pub struct Service {
     logins: Vec<Login>,
     /// Administrative requests in flight, by the alias under which the replica knows them.
     audited: BTreeMap<Tag, (ReplyTo, Audited)>,
+    write_stopwatch: latency::Stopwatch,
+    read_stopwatch: latency::Stopwatch,
 }
 
 /// The requests that are being collected for the replica.
@@ -144,6 +149,8 @@ impl Service {
             known: KnownUsers::default(),
             logins: Vec::new(),
             audited: BTreeMap::new(),
+            write_stopwatch: Default::default(),
+            read_stopwatch: Default::default(),
         }
     }
 
@@ -232,10 +239,17 @@ impl Service {
         }
     }
 
+    /// The number of the connection's open watches.
+    pub fn watches_of(&self, connection: &Connection) -> usize {
+        self.watches.of(connection.id).len()
+    }
+
     /// Frees the memory that was not used since the last call. Call this about once a second.
     pub fn settle(&mut self) {
         self.commands.settle();
         self.keys.settle();
+        self.write_stopwatch.expire(self.now);
+        self.read_stopwatch.expire(self.now);
     }
 
     /// Frees all memory that is kept for future requests.
@@ -285,7 +299,18 @@ impl Call {
 
 impl Connection {
     pub fn new(id: ConnectionId, caller: Caller) -> Connection {
-        Connection { id, caller, in_flight: 0, postponed: VecDeque::new() }
+        Connection { id, caller, in_flight: 0, postponed: VecDeque::new(), leases: Vec::new() }
+    }
+
+    /// Records that the client has opened or renewed a lease, so that operators can see whose lease it is.
+    pub fn note_lease(&mut self, lease: SessionId) {
+        self.leases.retain(|other| *other != lease);
+        self.leases.truncate(limits::diagnostics::LEASES_PER_CONNECTION_MAX - 1);
+        self.leases.insert(0, lease);
+    }
+
+    pub fn leases(&self) -> &[SessionId] {
+        &self.leases
     }
 
     /// The number of requests without a response.

@@ -125,7 +125,9 @@ impl Service {
         let kind = self.prepare(connection, query)?;
         // The later pages of a view are covered by the permit of its first page.
         let needs_permit = mode != ReadMode::Local && !matches!(&kind, ReadKind::Scan(scan) if scan.view.is_some());
-        if !needs_permit {
+        if needs_permit {
+            self.read_stopwatch.start(self.now, connection, call.tag);
+        } else {
             self.check_unconfirmed(connection, &kind, mode)?;
         }
         let read = Read { removes_overdue: mode != ReadMode::Local, ..self.begin_read(connection, call, kind) };
@@ -142,6 +144,7 @@ impl Service {
 
     /// Requests a read permit alone, for a front end that looks its keys up itself.
     pub fn permit(&mut self, connection: &mut Connection, call: Call) {
+        self.read_stopwatch.start(self.now, connection, call.tag);
         let read = self.begin_read(connection, call, ReadKind::Permit);
         self.reads.collect(read);
     }

@@ -75,6 +75,8 @@ pub enum Response<'a> {
     Login(Result<(), Refusal>),
     Snapshot(Result<SnapshotFile, Reason>),
     BackupPart(Result<BackupPart, String>),
+    /// A report for operators, in JSON.
+    Diagnostics(Result<String, Refusal>),
     LeaderTransfer(Result<NodeId, NotLed>),
     MemberChange(Result<(), NotChanged>),
 }
@@ -109,6 +111,14 @@ impl Refusal {
     pub fn reason(&self) -> Reason {
         match self {
             Refusal::Invalid(reason, _) | Refusal::Unavailable { reason, .. } | Refusal::Expired(reason, _) => *reason,
+        }
+    }
+
+    /// The explanation, which is empty if the reason says everything.
+    pub fn text(&self) -> &str {
+        match self {
+            Refusal::Invalid(_, text) | Refusal::Expired(_, text) => text,
+            Refusal::Unavailable { text, .. } => text.unwrap_or_default(),
         }
     }
 

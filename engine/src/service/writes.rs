@@ -6,6 +6,7 @@ use protocol::{Sequence, SessionId, UserId};
 
 use super::{Call, Connection, Refusal, Service};
 use crate::kv::Reader;
+use crate::limits;
 use crate::node::receipt::What;
 use crate::replica::{ReplyTo, Request};
 
@@ -54,6 +55,12 @@ impl Service {
         let audited = match command {
             Command::ChangeUsers(change) => self.begin_audit(connection, change.to_string()),
             Command::History(action) => self.begin_audit(connection, action.to_string()),
+            Command::KeepLeases(leases) => {
+                leases
+                    .take(limits::diagnostics::LEASES_PER_CONNECTION_MAX)
+                    .for_each(|lease| connection.note_lease(lease));
+                None
+            }
             _ => None,
         };
         let reply_to = self.audited_reply_to(connection, call.tag, audited);
@@ -94,6 +101,7 @@ impl Service {
                 }
             }
         });
+        self.write_stopwatch.start(self.now, connection, call.tag);
         self.take_credit(connection);
     }
 }

@@ -12,6 +12,7 @@
 
 mod backlog;
 mod client;
+mod listing;
 mod reading;
 #[cfg(test)]
 mod tests;
@@ -33,9 +34,11 @@ use engine::time::{Span, Time};
 use protocol::NodeId;
 
 use crate::protocols::FrontEnds;
-use crate::{etcd, redis, Closed, Host, Protocol};
+use crate::sampler::Sampler;
+use crate::{etcd, redis, Closed, Host, Protocol, RequestCounts};
 use backlog::Backlog;
 use client::{Client, Clients};
+pub use listing::ClientInfo;
 use writing::Unsent;
 
 /// The settings of one io thread's connections.
@@ -53,6 +56,7 @@ pub struct Settings {
     pub login_timeout: Span,
     pub redis: Arc<redis::Shared>,
     pub etcd: Arc<etcd::Shared>,
+    pub counts: RequestCounts,
     pub seed: u64,
     /// Reads the wall clock, in milliseconds since 1970.
     pub wall_clock: fn() -> u64,
@@ -77,6 +81,7 @@ pub struct Connections {
     buffers: Buffers,
     recorder: Recorder,
     clients: Clients,
+    sampler: Sampler,
     /// Connections that may have input, each at most once.
     readable: Vec<ConnectionId>,
     /// Connections that wait for a request credit, an input buffer or output capacity. Each is listed at most once.
@@ -102,6 +107,7 @@ impl Connections {
             service: Service::new(settings.io_loop, published.clone(), settings.credits, settings.budgets.batch),
             front_ends: FrontEnds::new(&settings, published),
             unsent: Unsent::new(settings.budgets.unsent),
+            sampler: Sampler::new(settings.seed),
             settings,
             reader,
             buffers,
@@ -194,6 +200,12 @@ impl Connections {
         self.encode_answers(host);
         self.verify_logins(host);
         self.measured(Measure::ReplyUs, !self.unsent.is_empty(), host, Self::flush_clients);
+        for (measure, latency) in
+            [Measure::WriteUs, Measure::ReadUs].into_iter().zip(self.service.take_latencies(|| host.now()))
+        {
+            latency.into_iter().for_each(|latency| self.recorder.measure(measure, latency.as_micros()));
+        }
+        self.sampler.expire(now);
         self.send_backlog(host);
         self.sweep(host);
     }

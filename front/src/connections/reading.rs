@@ -139,6 +139,7 @@ impl Connections {
             service: &mut self.service,
             reader: &mut self.reader,
             recorder: &mut self.recorder,
+            sampler: &mut self.sampler,
             host,
             connection: &mut client.connection,
             input: &mut client.input,

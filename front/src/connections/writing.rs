@@ -4,7 +4,7 @@ use engine::limits;
 use engine::metrics::Counter;
 use engine::node::snapshot_server::BackupPart;
 use engine::replica::ConnectionId;
-use engine::service::{Answer, PendingLogin, Response, Service, Verification};
+use engine::service::{Answer, PendingLogin, Refusal, Response, Service, Tag, Verification};
 use engine::time::{Span, Time};
 use log::debug;
 
@@ -35,10 +35,19 @@ impl Connections {
 
     /// Delivers the result of [`Host::read_backup`].
     pub fn finish_backup_read(&mut self, read: BackupRead, part: Result<BackupPart, String>, host: &dyn Host) {
-        let Some(client) = self.clients.get_mut(read.connection) else { return };
-        let (response, out) = (Response::BackupPart(part), client.output.out());
-        let after = self.front_ends.respond(&mut client.state, read.tag, response, true, host, out);
+        self.respond(read.connection, read.tag, Response::BackupPart(part), host);
+    }
+
+    /// Delivers the result of [`Host::diagnose`].
+    pub fn finish_diagnostics(&mut self, id: ConnectionId, tag: Tag, report: Result<String, Refusal>, host: &dyn Host) {
+        self.respond(id, tag, Response::Diagnostics(report), host);
+    }
+
+    fn respond(&mut self, id: ConnectionId, tag: Tag, response: Response<'_>, host: &dyn Host) {
+        let Some(client) = self.clients.get_mut(id) else { return };
+        let after = self.front_ends.respond(&mut client.state, tag, response, true, host, client.output.out());
         client.apply(after, &mut self.readable);
+        self.unsent.note(client);
     }
 
     pub(super) fn verify_logins(&mut self, host: &mut dyn Host) {

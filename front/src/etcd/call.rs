@@ -17,6 +17,7 @@ use super::status::Status;
 use super::wire::{Fields, Value};
 use super::work::{Task, Work};
 use crate::http::{ErrorCode, Head, StreamId, Transport};
+use crate::RequestKind;
 
 const GRPC: Head = Head { status: 200, content_type: "application/grpc", length: None };
 const JSON: &str = "application/json";
@@ -72,6 +73,20 @@ impl Call {
     #[inline]
     pub(super) fn held(&self) -> usize {
         self.inbox.held() + self.reply.held() + self.work.held() + self.collected.as_ref().map_or(0, Vec::len)
+    }
+
+    #[inline]
+    pub(super) fn kind(&self) -> RequestKind {
+        self.method.map_or(RequestKind::Other, |method| method.kind)
+    }
+
+    /// The first key of the request of a call that has ended, or nothing.
+    #[cold]
+    pub(super) fn first_key(&mut self) -> &[u8] {
+        let key = self
+            .method
+            .and_then(|method| Some(method.first_key(self.inbox.first(method, self.headers.is_grpc).ok()??)));
+        key.unwrap_or_default()
     }
 
     /// Whether the call may stay open for any time.

@@ -16,6 +16,7 @@ use super::status::Status;
 use super::work::Task;
 use super::Settings;
 use crate::http::{Event, Requests, StreamId, Streams};
+use crate::requests::Counts;
 
 /// The connection under which the keys of contenders who have given up are removed. No real connection has this id.
 const WITHDRAWALS: ConnectionId = ConnectionId { slot: u32::MAX, generation: 2 };
@@ -59,7 +60,7 @@ pub(super) struct Intake<'a> {
     pub(super) refusal: Option<Status>,
     /// The longest request that is held for a call without a token.
     pub(super) anonymous_bytes_max: usize,
-    pub(super) opened: u64,
+    pub(super) counts: &'a Counts,
 }
 
 impl Calls {
@@ -154,8 +155,8 @@ impl Intake<'_> {
         } else {
             wake(&mut call, &mut self.calls.ready);
         }
+        self.counts.requests(call.kind(), 1);
         self.calls.open.push(stream, call);
-        self.opened += 1;
     }
 }
 

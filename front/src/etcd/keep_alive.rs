@@ -87,6 +87,7 @@ impl Renewal {
             self.lease = context.leases(&mut self.operation, number, &query)?.lease;
         }
         while let Some(lease) = &self.lease {
+            context.connection.note_lease(lease.id);
             let start = || {
                 context.scratch.command.clear();
                 Command::encode_keep_leases(&[lease.id], &mut context.scratch.command);

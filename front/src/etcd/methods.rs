@@ -2,13 +2,16 @@
 
 use super::schema::{self, Schema};
 use super::status::{Code, Status};
+use super::wire::Fields;
 use super::work::Handler;
 use super::{auth, backup, election, kv, lease, maintenance, transaction};
+use crate::RequestKind;
 
 pub(super) struct Method {
     grpc: &'static str,
     /// The path in the gateway, after `/v3/`.
     gateway: &'static str,
+    pub(super) kind: RequestKind,
     pub(super) shape: Shape,
     pub(super) request: fn() -> &'static Schema,
     pub(super) reply: fn() -> &'static Schema,
@@ -26,49 +29,49 @@ pub(super) enum Shape {
 }
 
 macro_rules! methods {
-    ($($grpc:literal $gateway:literal $shape:ident $(($($argument:expr),*))? $request:ident $reply:ident;)*) => {
+    ($($grpc:literal $gateway:literal $kind:ident $shape:ident $(($($argument:expr),*))? $request:ident $reply:ident;)*) => {
         /// The most frequent calls come first.
         static METHODS: &[Method] = &[
-            $(Method { grpc: $grpc, gateway: $gateway, shape: Shape::$shape $(($($argument),*))?, request: schema::$request, reply: schema::$reply },)*
+            $(Method { grpc: $grpc, gateway: $gateway, kind: RequestKind::$kind, shape: Shape::$shape $(($($argument),*))?, request: schema::$request, reply: schema::$reply },)*
         ];
     };
 }
 
 methods! {
-    "/etcdserverpb.KV/Range" "kv/range" Unary(kv::range) range_request range_response;
-    "/etcdserverpb.KV/Put" "kv/put" Unary(transaction::put) put_request put_response;
-    "/etcdserverpb.KV/Txn" "kv/txn" Unary(transaction::transact) txn_request txn_response;
-    "/etcdserverpb.KV/DeleteRange" "kv/deleterange" Unary(transaction::delete) delete_request delete_response;
-    "/etcdserverpb.KV/Compact" "kv/compaction" Unary(kv::compact) revision_request header_only;
-    "/etcdserverpb.Watch/Watch" "watch" Watch watch_request watch_response;
-    "/etcdserverpb.Lease/LeaseGrant" "lease/grant" Unary(lease::grant) grant_request lease_response;
-    "/etcdserverpb.Lease/LeaseRevoke" "lease/revoke" Unary(lease::revoke) lease header_only;
-    "/etcdserverpb.Lease/LeaseKeepAlive" "lease/keepalive" KeepAlive lease lease_response;
-    "/etcdserverpb.Lease/LeaseTimeToLive" "lease/timetolive" Unary(lease::time_to_live) lease lease_response;
-    "/etcdserverpb.Lease/LeaseLeases" "lease/leases" Unary(lease::list) empty leases_response;
-    "/v3lockpb.Lock/Lock" "lock/lock" Unary(election::lock) lock_request lock_response;
-    "/v3lockpb.Lock/Unlock" "lock/unlock" Unary(election::unlock) unlock_request header_only;
-    "/v3electionpb.Election/Campaign" "election/campaign" Unary(election::campaign) campaign_request campaign_response;
-    "/v3electionpb.Election/Proclaim" "election/proclaim" Unary(election::proclaim) proclaim_request header_only;
-    "/v3electionpb.Election/Leader" "election/leader" Unary(election::leader) leader_request leader_response;
-    "/v3electionpb.Election/Observe" "election/observe" Repeated(election::observe) leader_request leader_response;
-    "/v3electionpb.Election/Resign" "election/resign" Unary(election::resign) proclaim_request header_only;
-    "/etcdserverpb.Cluster/MemberList" "cluster/member/list" Unary(maintenance::members) members_request members_response;
-    "/etcdserverpb.Maintenance/Status" "maintenance/status" Unary(maintenance::status) empty status_response;
-    "/etcdserverpb.Maintenance/Alarm" "maintenance/alarm" Unary(maintenance::alarm) alarm_request alarm_response;
-    "/etcdserverpb.Maintenance/Defragment" "maintenance/defragment" Unary(maintenance::defragment) empty header_only;
-    "/etcdserverpb.Maintenance/Hash" "maintenance/hash" Unary(maintenance::hash) empty hash_response;
-    "/etcdserverpb.Maintenance/HashKV" "maintenance/hashkv" Unary(maintenance::hash) revision_request hash_response;
-    "/etcdserverpb.Maintenance/MoveLeader" "maintenance/transfer-leadership" Unary(maintenance::move_leader) move_leader_request header_only;
-    "/etcdserverpb.Maintenance/Snapshot" "maintenance/snapshot" Repeated(backup::save) empty snapshot_response;
-    "/etcdserverpb.Auth/Authenticate" "auth/authenticate" Unary(auth::authenticate) authenticate_request authenticate_response;
-    "/etcdserverpb.Auth/AuthStatus" "auth/status" Unary(auth::status) empty auth_status_response;
-    "/grpc.health.v1.Health/Check" "" Unary(maintenance::check_health) empty empty;
-    "/version" "" Page("application/json", maintenance::version_page) empty empty;
-    "/health" "" Page("application/json", maintenance::health_page) empty empty;
-    "/livez" "" Page("text/plain; charset=utf-8", maintenance::live_page) empty empty;
-    "/readyz" "" Page("text/plain; charset=utf-8", maintenance::ready_page) empty empty;
-    "/metrics" "" Page("text/plain; version=0.0.4; charset=utf-8", maintenance::metrics_page) empty empty;
+    "/etcdserverpb.KV/Range" "kv/range" Read Unary(kv::range) range_request range_response;
+    "/etcdserverpb.KV/Put" "kv/put" Write Unary(transaction::put) put_request put_response;
+    "/etcdserverpb.KV/Txn" "kv/txn" Write Unary(transaction::transact) txn_request txn_response;
+    "/etcdserverpb.KV/DeleteRange" "kv/deleterange" Write Unary(transaction::delete) delete_request delete_response;
+    "/etcdserverpb.KV/Compact" "kv/compaction" Write Unary(kv::compact) revision_request header_only;
+    "/etcdserverpb.Watch/Watch" "watch" Watch Watch watch_request watch_response;
+    "/etcdserverpb.Lease/LeaseGrant" "lease/grant" Lease Unary(lease::grant) grant_request lease_response;
+    "/etcdserverpb.Lease/LeaseRevoke" "lease/revoke" Lease Unary(lease::revoke) lease header_only;
+    "/etcdserverpb.Lease/LeaseKeepAlive" "lease/keepalive" Lease KeepAlive lease lease_response;
+    "/etcdserverpb.Lease/LeaseTimeToLive" "lease/timetolive" Lease Unary(lease::time_to_live) lease lease_response;
+    "/etcdserverpb.Lease/LeaseLeases" "lease/leases" Lease Unary(lease::list) empty leases_response;
+    "/v3lockpb.Lock/Lock" "lock/lock" Write Unary(election::lock) lock_request lock_response;
+    "/v3lockpb.Lock/Unlock" "lock/unlock" Write Unary(election::unlock) unlock_request header_only;
+    "/v3electionpb.Election/Campaign" "election/campaign" Write Unary(election::campaign) campaign_request campaign_response;
+    "/v3electionpb.Election/Proclaim" "election/proclaim" Write Unary(election::proclaim) proclaim_request header_only;
+    "/v3electionpb.Election/Leader" "election/leader" Read Unary(election::leader) leader_request leader_response;
+    "/v3electionpb.Election/Observe" "election/observe" Watch Repeated(election::observe) leader_request leader_response;
+    "/v3electionpb.Election/Resign" "election/resign" Write Unary(election::resign) proclaim_request header_only;
+    "/etcdserverpb.Cluster/MemberList" "cluster/member/list" Other Unary(maintenance::members) members_request members_response;
+    "/etcdserverpb.Maintenance/Status" "maintenance/status" Other Unary(maintenance::status) empty status_response;
+    "/etcdserverpb.Maintenance/Alarm" "maintenance/alarm" Other Unary(maintenance::alarm) alarm_request alarm_response;
+    "/etcdserverpb.Maintenance/Defragment" "maintenance/defragment" Other Unary(maintenance::defragment) empty header_only;
+    "/etcdserverpb.Maintenance/Hash" "maintenance/hash" Other Unary(maintenance::hash) empty hash_response;
+    "/etcdserverpb.Maintenance/HashKV" "maintenance/hashkv" Other Unary(maintenance::hash) revision_request hash_response;
+    "/etcdserverpb.Maintenance/MoveLeader" "maintenance/transfer-leadership" Other Unary(maintenance::move_leader) move_leader_request header_only;
+    "/etcdserverpb.Maintenance/Snapshot" "maintenance/snapshot" Other Repeated(backup::save) empty snapshot_response;
+    "/etcdserverpb.Auth/Authenticate" "auth/authenticate" Other Unary(auth::authenticate) authenticate_request authenticate_response;
+    "/etcdserverpb.Auth/AuthStatus" "auth/status" Other Unary(auth::status) empty auth_status_response;
+    "/grpc.health.v1.Health/Check" "" Other Unary(maintenance::check_health) empty empty;
+    "/version" "" Other Page("application/json", maintenance::version_page) empty empty;
+    "/health" "" Other Page("application/json", maintenance::health_page) empty empty;
+    "/livez" "" Other Page("text/plain; charset=utf-8", maintenance::live_page) empty empty;
+    "/readyz" "" Other Page("text/plain; charset=utf-8", maintenance::ready_page) empty empty;
+    "/metrics" "" Other Page("text/plain; version=0.0.4; charset=utf-8", maintenance::metrics_page) empty empty;
 }
 
 /// The calls that raftkv's own commands replace: the start of their paths in gRPC and in the gateway, and the command.
@@ -108,6 +111,22 @@ impl Method {
                 ),
             }
         })
+    }
+
+    /// The first key of a request to the KV service, or nothing.
+    pub(super) fn first_key<'a>(&self, request: &'a [u8]) -> &'a [u8] {
+        let field = |message, wanted| {
+            Fields(message).find(|(number, _)| *number == wanted).and_then(|(_, value)| value.bytes())
+        };
+        let of_operation = |operation| field(Fields(operation).next()?.1.bytes()?, 1);
+        let key = match self.gateway {
+            "kv/range" | "kv/put" | "kv/deleterange" => field(request, 1),
+            "kv/txn" => {
+                field(request, 1).map_or_else(|| of_operation(field(request, 2)?), |comparison| field(comparison, 3))
+            }
+            _ => None,
+        };
+        key.unwrap_or_default()
     }
 
     /// Whether replies come one after another.

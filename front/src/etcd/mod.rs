@@ -40,7 +40,6 @@ use std::sync::atomic::AtomicBool;
 use std::sync::Arc;
 
 use engine::limits::{CLIENT_OUT_BYTES_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX};
-use engine::metrics::Counter;
 use engine::random::SplitMix64;
 use engine::service::{Response, Service, Tag};
 use engine::time::{Span, Time};
@@ -48,6 +47,8 @@ use protocol::{NodeId, UserId};
 
 use crate::http::{Stop, Transport};
 use crate::protocols::{After, Pressure, Step, Turn};
+use crate::requests::Counts;
+use crate::Protocol;
 use crate::BARRED;
 use call::{Call, Line};
 use calls::{wake, Calls, Intake, Pool};
@@ -93,6 +94,7 @@ pub(crate) struct FrontEnd {
     shared: Arc<Shared>,
     scratch: Scratch,
     pool: Pool,
+    counts: Counts,
     is_stopping: bool,
 }
 
@@ -113,9 +115,9 @@ impl Shared {
 }
 
 impl FrontEnd {
-    pub(crate) fn new(shared: Arc<Shared>, seed: u64, held_max: usize) -> FrontEnd {
+    pub(crate) fn new(shared: Arc<Shared>, seed: u64, held_max: usize, counts: Counts) -> FrontEnd {
         let scratch = Scratch { transaction: Default::default(), command: Vec::new(), random: SplitMix64::new(seed) };
-        FrontEnd { shared, scratch, pool: Pool::new(held_max.max(limits::HELD_BYTES_MIN)), is_stopping: false }
+        FrontEnd { shared, scratch, counts, pool: Pool::new(held_max.max(limits::HELD_BYTES_MIN)), is_stopping: false }
     }
 
     pub(crate) fn close(&mut self, client: &Client) {
@@ -178,9 +180,9 @@ impl FrontEnd {
             is_http2: false,
             refusal,
             anonymous_bytes_max,
-            opened: 0,
+            counts: &self.counts,
         };
-        let step = loop {
+        loop {
             let has_input = !turn.input.untaken().is_empty();
             if has_input && turn.requests_left == 0 {
                 break Step::Again;
@@ -197,9 +199,7 @@ impl FrontEnd {
                 Err(Stop::OtherProtocol) => break Step::OtherProtocol,
             }
             turn.requests_left = turn.requests_left.saturating_sub(1);
-        };
-        turn.recorder.add(Counter::Requests, intake.opened);
-        step
+        }
     }
 
     /// Runs each ready call once. Returns the reason why some are still ready, if any are.
@@ -250,6 +250,7 @@ impl FrontEnd {
                     _ if !pool.may_keep(call) => Status::REPLY_NOT_HELD,
                     halt => return Err(halt),
                 };
+                self.counts.errors(status.kind(call.kind()), 1);
                 call.fail(&status, &mut context, &mut line).inspect_err(|_| pool.count(call))
             });
             if let Err(halt) = result {
@@ -260,6 +261,9 @@ impl FrontEnd {
                     halted = Some(halt);
                 }
                 continue;
+            }
+            if turn.sampler.is_due() {
+                turn.sampler.add(context.service, context.connection, Protocol::Etcd, call.kind(), call.first_key());
             }
             pool.end(client.calls.open.remove(stream).expect("it has just run"), &mut context);
         }

@@ -7,6 +7,8 @@ use engine::replica::WriteResult;
 use engine::service::Refusal;
 use protocol::reply::Reason;
 
+use crate::requests::{ErrorKind, RequestKind};
+
 /// A gRPC status code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Code {
@@ -85,6 +87,18 @@ statuses! {
 impl Status {
     pub(super) fn new(code: Code, text: impl Into<Cow<'static, str>>) -> Status {
         Status { code, text: text.into() }
+    }
+
+    /// Classifies the failure of a request.
+    pub(super) fn kind(&self, request: RequestKind) -> ErrorKind {
+        match self.code {
+            _ if *self == Status::TIMED_OUT && request == RequestKind::Write => ErrorKind::UnknownOutcome,
+            _ if *self == Status::NO_SPACE => ErrorKind::NoSpace,
+            _ if [Status::USER_EMPTY, Status::AUTH_FAILED].contains(self) => ErrorKind::Denied,
+            Code::PermissionDenied | Code::Unauthenticated => ErrorKind::Denied,
+            Code::Unavailable | Code::ResourceExhausted => ErrorKind::Unavailable,
+            _ => ErrorKind::Invalid,
+        }
     }
 
     /// The status of a request that was not executed.

@@ -17,6 +17,7 @@ use protocol::request::Request;
 use protocol::{Kind, NodeId, RequestId};
 
 use crate::protocols::{After, Step, Turn};
+use crate::requests::Counts;
 use crate::Host;
 pub use replies::write_body;
 
@@ -28,6 +29,7 @@ const SESSION_AT: usize = frame::HEADER_BYTES + 8;
 pub(crate) struct FrontEnd {
     node: NodeId,
     published: Arc<Published>,
+    counts: Counts,
     /// The serial number and encoded frame of the last event batch that went to several watches. The frame is not cached until the batch
     /// is sent to a second watch (C-47).
     shared_events: (Option<u64>, RepeatedEvents),
@@ -36,8 +38,8 @@ pub(crate) struct FrontEnd {
 #[derive(Debug, Default)]
 pub(crate) struct Client {
     stage: Stage,
-    /// A login is being verified. No further input is processed until the result is known (C-62).
-    is_logging_in: bool,
+    /// Another thread verifies a login (C-62) or builds a report. No further input is processed until the result is known.
+    is_waiting: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,8 +59,8 @@ impl Client {
 }
 
 impl FrontEnd {
-    pub(crate) fn new(node: NodeId, published: Arc<Published>) -> FrontEnd {
-        FrontEnd { node, published, shared_events: Default::default() }
+    pub(crate) fn new(node: NodeId, published: Arc<Published>, counts: Counts) -> FrontEnd {
+        FrontEnd { node, published, counts, shared_events: Default::default() }
     }
 
     pub(crate) fn take(&mut self, client: &mut Client, turn: &mut Turn<'_>) -> Step {
@@ -80,8 +82,12 @@ impl FrontEnd {
     ) -> After {
         let after = match &response {
             Response::Login(result) => {
-                client.is_logging_in = false;
+                client.is_waiting = false;
                 result.as_ref().map_or(After::Close, |()| After::Read)
+            }
+            Response::Diagnostics(_) => {
+                client.is_waiting = false;
+                After::Read
             }
             _ => After::Nothing,
         };
@@ -96,7 +102,7 @@ impl FrontEnd {
     #[inline]
     fn take_frame(&mut self, client: &mut Client, turn: &mut Turn<'_>) -> Result<(), Step> {
         let bytes = turn.input.untaken();
-        if client.is_logging_in {
+        if client.is_waiting {
             return Err(Step::Waits);
         }
         if bytes.is_empty() {
@@ -121,9 +127,9 @@ impl FrontEnd {
         }
         match frame::split(bytes, bytes_max) {
             Ok(Some((frame, length))) => {
-                let Turn { service, reader, recorder, host, connection, output, requests_left, .. } = turn;
+                let Turn { service, reader, sampler, host, connection, output, requests_left, .. } = turn;
                 let mut call =
-                    requests::Context { client, service, reader, recorder, host: *host, connection, out: output.out() };
+                    requests::Context { client, service, reader, sampler, host: *host, connection, out: output.out() };
                 let taken = self.take_request(&frame, &mut call);
                 *requests_left -= 1;
                 turn.input.take(length);

@@ -11,6 +11,7 @@ use protocol::transaction::{Results, TransactionResult};
 use protocol::{watch, Index, NodeId, RequestId, SessionId};
 
 use super::FrontEnd;
+use crate::requests::ErrorKind;
 use crate::Host;
 
 /// A reply whose body is empty or only a message.
@@ -30,7 +31,10 @@ impl FrontEnd {
             Response::Value { found: Some(found), revision, receipt } => {
                 with_trailer(out, request, revision, ReplyBody::Value(found), receipt);
             }
-            Response::Written { result, receipt } => write(out, request, &result, &self.published, receipt),
+            Response::Written { result, receipt } => {
+                ErrorKind::of_write(&result).into_iter().for_each(|kind| self.counts.errors(kind, 1));
+                write(out, request, &result, &self.published, receipt);
+            }
             Response::Value { found: None, revision, .. } | Response::Expiry { found: None, revision } => {
                 Plain { revision, ..Plain::of(Status::NotFound) }.encode(out, request);
             }
@@ -54,7 +58,10 @@ impl FrontEnd {
             Response::Versions { versions, revision } => body(out, request, revision, ReplyBody::Versions(versions)),
             Response::History { status, revision } => body(out, request, revision, ReplyBody::History(status)),
             Response::Login(Ok(())) => ok(out, request),
-            Response::Refused(refusal) | Response::Login(Err(refusal)) => self.refuse(out, request, &refusal),
+            Response::Diagnostics(Ok(json)) => body(out, request, Index(0), ReplyBody::Message(&json)),
+            Response::Refused(refusal) | Response::Login(Err(refusal)) | Response::Diagnostics(Err(refusal)) => {
+                self.refuse(out, request, &refusal)
+            }
             Response::Snapshot(result) => self.snapshot(out, request, result, host),
             Response::LeaderTransfer(result) => leader_transfer(out, request, result, &self.published),
             Response::MemberChange(result) => member_change(out, request, result, &self.published),
@@ -65,6 +72,7 @@ impl FrontEnd {
     }
 
     pub(super) fn refuse(&self, out: &mut Vec<u8>, request: RequestId, refusal: &Refusal) {
+        self.counts.errors(ErrorKind::of(refusal.reason()), 1);
         let (status, text) = match refusal {
             Refusal::Invalid(Reason::KeyTooLarge | Reason::ValueTooLarge | Reason::FrameTooLarge, text) => {
                 (Status::TooLarge, &**text)

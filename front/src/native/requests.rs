@@ -2,23 +2,24 @@
 
 use engine::kv::Reader;
 use engine::limits;
-use engine::metrics::{Counter, Recorder};
 use engine::service::{Answer, Call, Connection, Query, Refusal, Response, Route, Service, Write};
 use engine::time::Span;
+use protocol::command::Command;
 use protocol::reply::{Reason, ReplyBody, Status};
 use protocol::request::{Incoming, LogLevel, Request, RequestHeader};
 use protocol::{Frame, Index, Kind, RequestId};
 
 use super::{replies, Client, FrontEnd};
 use crate::protocols::Step;
-use crate::Host;
+use crate::sampler::Sampler;
+use crate::{Host, Protocol, RequestKind};
 
 /// The parts of a [`Turn`](crate::protocols::Turn) that a request may use while it borrows the input.
 pub(super) struct Context<'a> {
     pub(super) client: &'a mut Client,
     pub(super) service: &'a mut Service,
     pub(super) reader: &'a mut Reader,
-    pub(super) recorder: &'a mut Recorder,
+    pub(super) sampler: &'a mut Sampler,
     pub(super) host: &'a mut dyn Host,
     pub(super) connection: &'a mut Connection,
     pub(super) out: &'a mut Vec<u8>,
@@ -29,7 +30,18 @@ impl FrontEnd {
     #[inline]
     pub(super) fn take_request(&mut self, frame: &Frame<'_>, context: &mut Context<'_>) -> Result<(), Step> {
         let decoded = Request::decode(frame);
-        context.recorder.add(Counter::Requests, decoded.is_ok().into());
+        if let Ok(Incoming { request, .. }) = &decoded {
+            self.counts.requests(kind_of(request), 1);
+            if context.sampler.is_due() {
+                context.sampler.add(
+                    context.service,
+                    context.connection,
+                    Protocol::Native,
+                    kind_of(request),
+                    first_key(request),
+                );
+            }
+        }
         let (id, refusal) = match decoded {
             Ok(incoming) => match context.start(&incoming) {
                 Ok(None) => return Ok(()),
@@ -100,7 +112,7 @@ impl Context<'_> {
             Request::Unwatch(_) => replies::plain(out, tag, Status::NotFound, Reason::None, ""),
             Request::Login { user, password } => {
                 service.log_in(connection, tag, user, password.0)?;
-                self.client.is_logging_in = true;
+                self.client.is_waiting = true;
             }
             Request::Status => {
                 service.check_logged_in(connection)?;
@@ -111,6 +123,11 @@ impl Context<'_> {
                 service.check_logged_in(connection)?;
                 let members = host.members();
                 replies::body(out, tag, members.commit, ReplyBody::Members(Box::new(members)));
+            }
+            Request::Diagnostics { query } => {
+                service.check_logged_in(connection)?;
+                host.diagnose(connection.id, tag, &connection.caller, query)?;
+                self.client.is_waiting = true;
             }
             Request::LogLevel(request) => self.log_level(tag, request)?,
             _ => return Err(Refusal::invalid(Reason::UnknownKind, "this server does not know the request")),
@@ -130,6 +147,39 @@ impl Context<'_> {
         let filter = self.host.log_level(request).map_err(|error| Refusal::invalid(Reason::Malformed, error))?;
         replies::body(self.out, tag, Index(0), ReplyBody::Message(&filter));
         Ok(())
+    }
+}
+
+#[inline]
+fn kind_of(request: &Request<'_>) -> RequestKind {
+    use {Command::*, Request::*};
+    match request {
+        Get { .. }
+        | GetEnd { .. }
+        | Scan(_)
+        | ScanWithExpiry(_)
+        | ScanAt { .. }
+        | Versions { .. }
+        | ReadTransaction(_) => RequestKind::Read,
+        Write(OpenSession | OfferSession | CloseSession | KeepAlive | QueryOutcome { .. }) => RequestKind::Lease,
+        Write(OpenLease { .. } | OpenNamedLease { .. } | KeepLeases(_) | CloseLease { .. }) | Leases { .. } => {
+            RequestKind::Lease
+        }
+        Write(_) => RequestKind::Write,
+        Watch(_) | WatchWithPrevious(_) => RequestKind::Watch,
+        _ => RequestKind::Other,
+    }
+}
+
+#[cold]
+fn first_key<'a>(request: &Request<'a>) -> &'a [u8] {
+    let of = |command: Command<'a>| command.accesses().next().map_or(&[][..], |access| access.key);
+    match *request {
+        Request::Write(command) => of(command),
+        Request::ReadTransaction(transaction) => of(Command::Transaction(transaction)),
+        Request::Get { key } | Request::GetEnd { key } | Request::Versions { key, .. } => key,
+        Request::Scan(scan) | Request::ScanWithExpiry(scan) | Request::ScanAt { scan, .. } => scan.from,
+        _ => &[],
     }
 }
 

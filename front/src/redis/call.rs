@@ -12,6 +12,7 @@ use super::shape::Shape;
 use super::table::{self, Compile, Run};
 use super::{Awaited, Client, Context, Permit, Scratch, Shared, Step, Taken};
 use crate::resp::{Arguments, Bounds, Malformed, Parser, Skipper, Writer};
+use crate::RequestKind;
 use engine::kv;
 use engine::limits;
 use engine::service::{self, is_overdue, Route, Tag, Write};
@@ -30,12 +31,18 @@ pub(super) struct Call<'c, 't> {
     pub(super) following: &'c [u8],
     /// The number of commands consumed by this call.
     pub(super) commands: u32,
+    /// The number of reads among them, if they are a series.
+    pub(super) reads: u32,
 }
 
 impl Call<'_, '_> {
     pub(super) fn run(&mut self, mut arguments: Arguments<'_>) -> Result<(), Step> {
         let (Some(name), before) = (arguments.next(), self.turn.out.len()) else { return Ok(()) };
-        match self.dispatch(name, arguments) {
+        let command = table::find(name, &arguments);
+        let run = command.as_ref().ok().map(|command| command.run);
+        let result = command.and_then(|command| self.dispatch(command, arguments));
+        let is_compiled = result.is_ok() && matches!(run, Some(Run::Read(_) | Run::Write(_)));
+        match result {
             Ok(()) => {}
             Err(Halt::Step(step)) => return Err(step),
             Err(_) if self.after_writes().is_err() => return Err(Step::Waits),
@@ -45,7 +52,45 @@ impl Call<'_, '_> {
             }
         }
         self.count_taken(before);
+        self.count_requests(run, is_compiled);
         Ok(())
+    }
+
+    /// Counts this call's commands in the metrics. If they were compiled, the scratch program has their keys.
+    #[inline]
+    fn count_requests(&mut self, run: Option<Run>, is_compiled: bool) {
+        let kind = match run {
+            Some(Run::Read(_)) if self.commands == 1 => RequestKind::Read,
+            Some(Run::Read(_) | Run::Write(_) | Run::Pipelined(_)) => RequestKind::Write,
+            _ => RequestKind::Other,
+        };
+        self.scratch.counts.requests(kind, self.commands - self.reads);
+        if self.reads > 0 {
+            self.scratch.counts.requests(RequestKind::Read, self.reads);
+        }
+        if self.turn.sampler.is_on() {
+            self.sample(kind, is_compiled);
+        }
+    }
+
+    #[cold]
+    fn sample(&mut self, kind: RequestKind, is_compiled: bool) {
+        let (Context { service, sampler, connection, .. }, program) = (&mut *self.turn, &self.scratch.program);
+        for command in 0..self.commands as usize {
+            if sampler.is_due() {
+                // The commands of a series have about equally many instructions.
+                let one = program
+                    .instructions()
+                    .nth(command * program.count() / self.commands as usize)
+                    .filter(|_| is_compiled);
+                let kind = if self.reads > 0 && one.is_some_and(|one| matches!(one.op, Op::Get(_))) {
+                    RequestKind::Read
+                } else {
+                    kind
+                };
+                sampler.add(service, connection, self.client.protocol(), kind, one.map_or(&[], |one| one.key));
+            }
+        }
     }
 
     /// Records that this call's commands were consumed, and drops a reply that CLIENT REPLY suppresses. `before` is the offset in the output at
@@ -86,6 +131,7 @@ impl Call<'_, '_> {
         let before = self.turn.out.len();
         self.fail(&Halt::refused(text));
         self.count_taken(before);
+        self.count_requests(None, false);
         (self.client.parser, self.client.skipper) =
             (Parser::default(), Some(skipper).filter(|skipper| !skipper.is_done()));
         Ok(Taken { bytes, commands: 1 })
@@ -224,8 +270,7 @@ impl Call<'_, '_> {
         Err(Halt::refused("OOM too many transactions are open on this node; not executed, try again"))
     }
 
-    fn dispatch(&mut self, name: &[u8], arguments: Arguments<'_>) -> Done {
-        let command = table::find(name, &arguments)?;
+    fn dispatch(&mut self, command: &'static table::Command, arguments: Arguments<'_>) -> Done {
         self.check_login(command)?;
         self.check_subscribed(command)?;
         let is_queued = self.client.transaction.is_some();
@@ -263,6 +308,7 @@ impl Call<'_, '_> {
     }
 
     fn fail(&mut self, halt: &Halt) {
+        self.scratch.counts.errors(halt.kind(), 1);
         let is_alone = self.client.pipeline.is_next_alone(!self.following.is_empty() || self.turn.has_unread);
         halt.write(is_alone, &mut self.out());
         self.client.walk = None;

@@ -6,6 +6,7 @@ use protocol::reply::Reason;
 
 use super::Step;
 use crate::redis::limits::REPLY_BYTES_MAX;
+use crate::requests::ErrorKind;
 use crate::resp::{Arguments, Writer};
 
 /// The maximum number of bytes of a client's argument that an error quotes.
@@ -37,6 +38,18 @@ impl Halt {
 
     pub(super) fn refused(text: impl Into<Cow<'static, str>>) -> Halt {
         Halt::Refused(text.into())
+    }
+
+    /// Classifies the error by its prefix, as clients do.
+    pub(super) fn kind(&self) -> ErrorKind {
+        let (Halt::Failed(text) | Halt::Refused(text)) = self else { return ErrorKind::Unavailable };
+        match text.split(' ').next() {
+            Some("NOAUTH" | "NOPERM" | "WRONGPASS") => ErrorKind::Denied,
+            Some("MOVED") => ErrorKind::Redirected,
+            Some("OOM") => ErrorKind::NoSpace,
+            Some("CLUSTERDOWN" | "TRYAGAIN" | "LOADING") => ErrorKind::Unavailable,
+            _ => ErrorKind::Invalid,
+        }
     }
 
     /// Writes the error. The LOADING prefix makes client libraries resend their whole pipeline, so it is used only if the pipeline has no other

@@ -42,12 +42,14 @@ use protocol::reply::Reason;
 use protocol::NodeId;
 
 use crate::protocols::{After, Pressure, Step, Turn};
+use crate::requests::{Counts, ErrorKind};
 use crate::resp::{self, Parsed, Parser, Skipper, Version, Writer};
+use crate::sampler::Sampler;
+use crate::Protocol;
 use call::Call;
 use engine::kv::Pinned;
 use engine::limits::memory::Budgets;
 use engine::limits::CLIENT_OUT_BYTES_MAX;
-use engine::metrics::Counter;
 use engine::random::SplitMix64;
 use engine::service::{Connection, Response, Service};
 use engine::time::{Span, Time};
@@ -113,6 +115,7 @@ struct Scratch {
     /// The sum of [`Client::held`] over this thread's connections.
     held: usize,
     random: SplitMix64,
+    counts: Counts,
     /// Reads the wall clock, in milliseconds since 1970.
     wall_clock: fn() -> u64,
 }
@@ -190,6 +193,7 @@ struct Awaited {
 /// The parts of a [`Turn`] that commands use while they borrow the input.
 struct Context<'a> {
     service: &'a mut Service,
+    sampler: &'a mut Sampler,
     /// A consistent view of the store, taken after the connection's last response.
     pinned: &'a Pinned<'a>,
     connection: &'a mut Connection,
@@ -224,13 +228,14 @@ impl Shared {
 }
 
 impl FrontEnd {
-    pub(crate) fn new(shared: Arc<Shared>, seed: u64, wall_clock: fn() -> u64) -> FrontEnd {
+    pub(crate) fn new(shared: Arc<Shared>, seed: u64, wall_clock: fn() -> u64, counts: Counts) -> FrontEnd {
         let scratch = Scratch {
             program: ProgramBuilder::default(),
             series: series::Series::default(),
             bytes: Vec::new(),
             held: 0,
             random: SplitMix64::new(seed),
+            counts,
             wall_clock,
         };
         FrontEnd { shared, line: Vec::new(), scratch, leader: None }
@@ -268,8 +273,15 @@ impl FrontEnd {
         }
         let (out, has_unread) = (turn.output.out(), turn.has_unread);
         let out_max = out.len() + CLIENT_OUT_BYTES_MAX;
-        let mut context =
-            Context { service: turn.service, pinned, connection: turn.connection, out, has_unread, commands: 0 };
+        let mut context = Context {
+            service: turn.service,
+            sampler: turn.sampler,
+            pinned,
+            connection: turn.connection,
+            out,
+            has_unread,
+            commands: 0,
+        };
         let step = loop {
             if context.commands >= turn.requests_left || context.out.len() >= out_max {
                 break Step::Again;
@@ -285,9 +297,24 @@ impl FrontEnd {
         let commands = context.commands;
         turn.input.take(turn.input.untaken().len() - bytes.len());
         turn.requests_left = turn.requests_left.saturating_sub(commands);
-        turn.recorder.add(Counter::Requests, commands.into());
         self.shared.commands.fetch_add(commands.into(), Ordering::Relaxed);
         step
+    }
+
+    /// Handles a response from the service. `has_more` is true if the client may have sent input that is not processed yet.
+    pub(crate) fn respond(
+        &self,
+        client: &mut Client,
+        response: Response<'_>,
+        has_more: bool,
+        out: &mut Vec<u8>,
+    ) -> After {
+        if let Some(kind) =
+            if let Response::Forwarded(result) = &response { ErrorKind::of_forwarded(result) } else { None }
+        {
+            self.scratch.counts.errors(kind, client.writes.front().map_or(1, |awaited| awaited.commands));
+        }
+        client.respond(response, has_more, out)
     }
 
     /// Processes the command at the start of `bytes`. After an `Err`, the next call must start with the same bytes.
@@ -308,8 +335,15 @@ impl FrontEnd {
                 Err(_) => Err(Step::Close),
             };
         }
-        let mut call =
-            Call { shared: &self.shared, scratch: &mut self.scratch, client, turn, following: &[], commands: 1 };
+        let mut call = Call {
+            shared: &self.shared,
+            scratch: &mut self.scratch,
+            client,
+            turn,
+            following: &[],
+            commands: 1,
+            reads: 0,
+        };
         let bounds = call.bounds();
         let step = match call.client.parser.parse(bytes, bounds, &mut self.line) {
             Ok(Parsed::Needs(len)) => return Err(Step::Needs(len)),
@@ -335,8 +369,11 @@ impl Client {
         self.permit = engine::sabotage!(PermitOutlivesPacket, Permit::None, self.permit);
     }
 
-    /// Handles a response from the service. `has_more` is true if the client may have sent input that is not processed yet.
-    pub(crate) fn respond(&mut self, response: Response<'_>, has_more: bool, out: &mut Vec<u8>) -> After {
+    pub(crate) fn protocol(&self) -> Protocol {
+        Protocol::Redis(self.mode)
+    }
+
+    fn respond(&mut self, response: Response<'_>, has_more: bool, out: &mut Vec<u8>) -> After {
         let waited = self.waits();
         match response {
             Response::Permit => (self.permit, self.has_large_write) = (Permit::Granted, false),

@@ -21,6 +21,7 @@ use crate::resp::{Arguments, Bounds, Parsed, Parser};
 pub(super) struct Series {
     program: ProgramBuilder,
     commands: usize,
+    reads: u32,
     /// The reply format of each command. Empty if the series has no read: it then holds only SETs, which all get the first SET's result.
     parts: Vec<Part>,
     /// Checksums of the written keys. A collision is harmless: it only cuts the series short.
@@ -34,7 +35,7 @@ impl Series {
         self.program.clear();
         self.parts.clear();
         self.written.clear();
-        (self.commands, self.read_bytes) = (0, 0);
+        (self.commands, self.reads, self.read_bytes) = (0, 0, 0);
     }
 
     fn sets(&self, key: &[u8]) -> bool {
@@ -71,7 +72,7 @@ impl Call<'_, '_> {
             false => self.propose_now(&mut shape, Numbered::default())?,
         }
         self.client.writes.back_mut().expect("it was just proposed").commands = repeats;
-        (self.following, self.commands) = (&self.following[taken..], commands);
+        (self.following, self.commands, self.reads) = (&self.following[taken..], commands, self.scratch.series.reads);
         Ok(())
     }
 
@@ -108,7 +109,9 @@ impl Call<'_, '_> {
             return false;
         }
         if is_read || !series.parts.is_empty() {
-            return self.join_any(shape, is_read, rest);
+            let has_joined = self.join_any(shape, is_read, rest);
+            self.scratch.series.reads += u32::from(has_joined && is_read);
+            return has_joined;
         }
         let set =
             own.instructions().next().filter(|set| is_plain_set(set) && own.count() == 1 && matches!(shape, Shape::Ok));

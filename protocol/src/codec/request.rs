@@ -40,6 +40,7 @@ const SCAN_AT: u8 = 1;
 const SCAN_VERSIONS: u8 = 2;
 const SCAN_HISTORY: u8 = 3;
 const SCAN_TRANSACTION: u8 = 4;
+const SCAN_DIAGNOSTICS: u8 = 5;
 
 impl ReadMode {
     /// The mode with this number.
@@ -85,7 +86,7 @@ impl<'a> Request<'a> {
             Self::Get { .. } => Kind::Get,
             Self::GetEnd { .. } => Kind::GetEnd,
             Self::Scan(_) | Self::ScanWithExpiry(_) | Self::ScanAt { .. } => Kind::Scan,
-            Self::Versions { .. } | Self::History | Self::ReadTransaction(_) => Kind::Scan,
+            Self::Versions { .. } | Self::History | Self::ReadTransaction(_) | Self::Diagnostics { .. } => Kind::Scan,
             Self::CloseView(_) => Kind::CloseView,
             Self::Watch(_) | Self::WatchWithPrevious(_) => Kind::Watch,
             Self::Unwatch(_) => Kind::Unwatch,
@@ -128,6 +129,10 @@ impl<'a> Request<'a> {
                 Self::ReadTransaction(transaction) => {
                     out.put_slice(&[0, SCAN_TRANSACTION, 0, 0]);
                     transaction.encode(out);
+                }
+                Self::Diagnostics { query } => {
+                    out.put_slice(&[0, SCAN_DIAGNOSTICS, 0, 0]);
+                    put_bytes(out, query.as_bytes());
                 }
                 Self::CloseView(view) => view.encode(out),
                 Self::Watch(watch) => watch.encode(0, out),
@@ -205,6 +210,7 @@ impl<'a> Request<'a> {
             Self::ScanAt { scan, .. } => REQUEST_HEADER_BYTES + scan.encoded_len() + 8,
             Self::Versions { key, .. } => REQUEST_HEADER_BYTES + 12 + bytes_len(key),
             Self::History => REQUEST_HEADER_BYTES + 4,
+            Self::Diagnostics { query } => REQUEST_HEADER_BYTES + 4 + bytes_len(query),
             Self::ReadTransaction(transaction) => REQUEST_HEADER_BYTES + 4 + transaction.encoded_len(),
             Self::CloseView(_) => REQUEST_HEADER_BYTES + VIEW_BYTES,
             Self::Watch(watch) | Self::WatchWithPrevious(watch) => REQUEST_HEADER_BYTES + watch.encoded_len(),
@@ -346,6 +352,7 @@ fn decode_scan<'a>(fields: &mut Fields<'a>) -> Result<Request<'a>, DecodeError> 
         },
         (SCAN_VERSIONS, 0) => Request::Versions { revision: Index(fields.u64("revision")?), key: fields.bytes("key")? },
         (SCAN_HISTORY, 0) => Request::History,
+        (SCAN_DIAGNOSTICS, 0) => Request::Diagnostics { query: fields.text("query")? },
         (SCAN_TRANSACTION, 0) => {
             let encoded = fields.take(fields.rest().len(), "transaction")?;
             Request::ReadTransaction(Transaction::decode(Fields::new(encoded), 0)?)

@@ -61,6 +61,7 @@ fn requests() -> Vec<(&'static str, Sample)> {
         ("history_status", Request::History),
         ("read_transaction", Request::ReadTransaction(reading.transaction())),
         ("watch_previous", Request::WatchWithPrevious(watch)),
+        ("diagnostics", Request::Diagnostics { query: "usage?depth=2" }),
     ];
     let header = RequestHeader { request: RequestId(1), deadline_ms: 5000, ..RequestHeader::default() };
     requests.iter().map(|(name, request)| (*name, Sample::Request(header, OwnedRequest::of(request)))).collect()

@@ -25,6 +25,10 @@ pub enum Parsed {
 pub struct Request {
     /// The path of the request target, without the query.
     pub path: String,
+    /// The part of the target after the question mark.
+    pub query: String,
+    /// The Host header, without its port.
+    pub host: String,
     /// Whether the method is HEAD, whose response has no body.
     pub is_head: bool,
     /// Whether the connection stays open after the response.
@@ -62,6 +66,8 @@ pub struct Answer {
     pub status: Status,
     pub content_type: &'static str,
     pub body: String,
+    /// The content security policy of a page.
+    pub policy: Option<&'static str>,
 }
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -100,9 +106,12 @@ fn validate(head: &httparse::Request<'_, '_>, len: usize) -> Parsed {
     let says =
         |word: &str| elements(head.headers, "connection").any(|element| element.eq_ignore_ascii_case(word.as_bytes()));
     let keep_alive = !says("close") && (is_1_1 || says("keep-alive"));
-    let path = path.split('?').next().unwrap_or_default().to_owned();
+    let (path, query) = path.split_once('?').unwrap_or((path, ""));
+    let host = String::from_utf8_lossy(values(head.headers, "host").next().unwrap_or_default());
     Parsed::Request(Request {
-        path,
+        path: path.to_owned(),
+        query: query.to_owned(),
+        host: host.rsplit_once(':').filter(|(_, port)| !port.contains(']')).map_or(&*host, |(name, _)| name).to_owned(),
         is_head,
         keep_alive,
         len,
@@ -224,9 +233,13 @@ impl Status {
 }
 
 impl Answer {
+    pub fn new(status: Status, content_type: &'static str, body: String) -> Answer {
+        Answer { status, content_type, body, policy: None }
+    }
+
     /// Returns a plain-text response.
     pub fn text(status: Status, body: String) -> Answer {
-        Answer { status, content_type: TEXT, body }
+        Answer::new(status, TEXT, body)
     }
 
     /// Returns the standard error response for `status`.
@@ -236,7 +249,8 @@ impl Answer {
 
     /// Appends the encoded response to `out`.
     pub fn write(&self, is_head: bool, keep_alive: bool, out: &mut Vec<u8>) {
-        let Answer { status, content_type, body } = self;
+        let Answer { status, content_type, body, policy } = self;
+        let policy = policy.map_or_else(String::new, |policy| format!("Content-Security-Policy: {policy}\r\n"));
         let connection = if keep_alive { "keep-alive" } else { "close" };
         let field = match status {
             Status::MethodNotAllowed => "Allow: GET, HEAD\r\n",
@@ -245,7 +259,7 @@ impl Answer {
         };
         let head = format!(
             "HTTP/1.1 {}\r\nContent-Type: {content_type}\r\nContent-Length: {}\r\nCache-Control: no-store\r\n{field}\
-             Connection: {connection}\r\n\r\n",
+             X-Content-Type-Options: nosniff\r\n{policy}Connection: {connection}\r\n\r\n",
             status.line(),
             body.len()
         );
@@ -273,8 +287,15 @@ mod tests {
         for end in 0..text.len() {
             assert_eq!(parse(&text.as_bytes()[..end]), Parsed::Incomplete, "{end}");
         }
-        let request =
-            Request { path: "/metrics".to_owned(), is_head: false, keep_alive: true, len: text.len(), login: None };
+        let request = Request {
+            path: "/metrics".to_owned(),
+            query: "x=1".to_owned(),
+            host: "h".to_owned(),
+            is_head: false,
+            keep_alive: true,
+            len: text.len(),
+            login: None,
+        };
         assert_eq!(parse(text.as_bytes()), Parsed::Request(request.clone()));
         assert_eq!(
             parse(format!("{text}GET /").as_bytes()),

@@ -24,6 +24,9 @@ pub(in crate::server) fn text(process: &Process, now: Time) -> String {
         match (row.read)(process, now) {
             Value::Number(number) => page.value(&name, number),
             Value::Fraction(fraction) => page.value(&name, fraction),
+            Value::ByTwo([first, second], values) => values.iter().for_each(|([one, other], number)| {
+                page.value(&format!("{name}{{{first}=\"{one}\",{second}=\"{other}\"}}"), number);
+            }),
             Value::By(label, values) => {
                 values.iter().for_each(|(of, number)| page.value(&format!("{name}{{{label}=\"{of}\"}}"), number));
             }
@@ -35,7 +38,7 @@ pub(in crate::server) fn text(process: &Process, now: Time) -> String {
         page.value(&name, process.metrics.total(*counter));
     }
     Measure::ALL.iter().for_each(|measure| page.histogram(&process.metrics, *measure));
-    page.process(process, now);
+    page.process(process);
     page.text
 }
 
@@ -58,9 +61,9 @@ impl Page {
     }
 
     /// Adds the series that Prometheus' own client libraries export. Those that need `/proc` are left out if it is not mounted.
-    fn process(&mut self, process: &Process, now: Time) {
+    fn process(&mut self, process: &Process) {
         let seconds = |span: Span| Duration::from(span).as_secs_f64();
-        let started = (system::wall_clock_ms().saturating_sub(now.since(process.started).as_millis()) / 1_000) as f64;
+        let started = (process.started_ms / 1_000) as f64;
         let memory = system::memory_bytes().map(|sizes| sizes.map(|bytes| bytes as f64));
         for (name, help, value) in [
             ("cpu_seconds_total", "User and system CPU time.", Some(system::cpu_time().map(seconds).iter().sum())),

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use engine::limits;
+use engine::service::Caller;
 use engine::time::{Span, Time};
 use protocol::reply::NodeStatus;
 
 use super::super::gauges::Gauges;
 use super::super::process::Process;
-use super::metrics;
+use super::{dashboard, metrics};
 use crate::net::http::{Answer, Request, Status};
 use crate::net::port::Port;
 use crate::net::stream::{Origin, Stream};
@@ -22,38 +23,45 @@ pub(super) struct Pages {
 }
 
 impl Pages {
-    /// Answers a request, or returns `None` while a password check is pending. `admit` authenticates the user if the page requires a login.
+    /// Answers a request, or returns `None` while another thread works on it. `admit` authenticates the user if the page requires a login, and
+    /// `ask` begins a report.
     pub(super) fn answer(
         &self,
         now: Time,
         request: &Request,
         stream: &Stream,
-        admit: impl FnOnce() -> Option<Result<(), Answer>>,
+        admit: impl FnOnce() -> Option<Result<Caller, Answer>>,
+        ask: impl FnOnce(Caller) -> Option<Answer>,
     ) -> Option<Answer> {
         let (path, policy) =
             (request.path.as_str(), self.process.config.tls.as_ref().map(|tls| &tls.credentials.policy));
         if let Some(refusal) = refusal(path, stream.port(), stream.origin(), policy) {
             return Some(refusal);
         }
-        let admitted = if matches!(path, "/livez" | "/readyz") { Ok(()) } else { admit()? };
-        Some(admitted.err().unwrap_or_else(|| self.page(now, path)))
+        let admitted = if matches!(path, "/livez" | "/readyz") { Ok(Caller::default()) } else { admit()? };
+        match admitted {
+            Ok(caller) if path.starts_with("/api/") => ask(caller),
+            Ok(_) => Some(self.page(now, path)),
+            Err(refusal) => Some(refusal),
+        }
     }
 
     fn page(&self, now: Time, path: &str) -> Answer {
         match path {
+            "/" => dashboard::page(),
             "/metrics" => {
                 let content_type = "text/plain; version=0.0.4; charset=utf-8";
-                Answer { status: Status::Ok, content_type, body: metrics::text(&self.process, now) }
+                Answer::new(Status::Ok, content_type, metrics::text(&self.process, now))
             }
             "/livez" => probe_answer(live(&self.process.gauges, now)),
             "/readyz" => probe_answer(self.process.ready().map_err(|finding| finding.text)),
             "/status" => {
                 let body = format!("{}\n", (self.status_as_json)(&self.process.status(now)));
-                Answer { status: Status::Ok, content_type: "application/json", body }
+                Answer::new(Status::Ok, "application/json", body)
             }
             _ => Answer::text(
                 Status::NotFound,
-                "not found; the pages are /metrics, /livez, /readyz and /status\n".to_owned(),
+                "not found; the pages are / (the dashboard), /metrics, /livez, /readyz and /status\n".to_owned(),
             ),
         }
     }
@@ -114,7 +122,7 @@ mod tests {
             let cluster_name = "raftkv".try_into().expect("a name");
             let policy = Policy { mode, cluster_name, requires_client_certs, allows_tls12: false };
             let answered = |path, port| origins.map(|origin| refusal(path, port, origin, Some(&policy)).is_none());
-            for path in ["/metrics", "/status"] {
+            for path in ["/metrics", "/status", "/", "/api/keys"] {
                 assert_eq!((answered(path, Port::Admin), answered(path, Port::Probes)), (shown, [false; 3]));
             }
             for path in ["/livez", "/readyz"] {

@@ -29,7 +29,7 @@ use mio::{Events, Poll};
 use super::peers::Fetcher;
 use super::process::Process;
 use super::threads::{spawn, Place};
-use super::{raft_loop, wal_loop};
+use super::{diagnostics, raft_loop, wal_loop};
 use crate::background::{Background, Task};
 use crate::net::peer::PeerConnection;
 use crate::net::sockets::WAKER;
@@ -49,7 +49,7 @@ pub(super) enum Job {
     Take(Box<TakeSnapshot>),
     /// Fetch another node's snapshot.
     Fetch(Box<Fetch>),
-    /// Let a member fetch a snapshot over this connection.
+    /// Let a member fetch a snapshot, or ask for reports, over this connection.
     Serve(Box<Fetcher>),
     /// Free a replaced state once all readers have left it (C-20).
     Free(Retired),
@@ -77,6 +77,7 @@ pub(super) struct BulkWorker {
     space_monitor: SpaceMonitor,
     /// When the data directory is checked next.
     directory_due: Time,
+    backups_sent: u64,
     serving: Serving,
     fetching: Fetching,
     links: Links,
@@ -111,6 +112,7 @@ impl BulkWorker {
             starts,
             space_monitor: SpaceMonitor::new(space, process.clone(), wal.preparer()),
             directory_due: Time(0),
+            backups_sent: 0,
             serving: Serving::new(registry()?)?,
             fetching: Fetching::new(registry()?, process.certificates.clone()),
             links,
@@ -197,6 +199,9 @@ impl BulkWorker {
                         }
                     },
                     Job::Fetch(wanted) => self.fetching.begin(now, *wanted, snapshots),
+                    Job::Serve(fetcher) if diagnostics::is_query(&fetcher.socket) => {
+                        diagnostics::answer(&self.process, fetcher.node, fetcher.socket);
+                    }
                     Job::Serve(fetcher) => {
                         let Fetcher { node, socket } = *fetcher;
                         self.serving.add(now, Requester::Node(node), socket, snapshots);
@@ -258,6 +263,17 @@ impl BulkWorker {
     fn send_inputs(&mut self) {
         let inputs = &mut self.snapshots.shared.inputs;
         record_results(&self.process.background, inputs);
+        let (Process { config, events, gauges, metrics, .. }, kind) =
+            (&*self.process, ::diagnostics::EventKind::Snapshot);
+        for input in inputs.iter() {
+            if let Input::SnapshotTaken(Ok(file)) = input {
+                events.add(kind, format!("node {} took a snapshot at index {}", config.id, file.position.id.index));
+            }
+        }
+        if std::mem::replace(&mut self.backups_sent, metrics.total(Counter::BackupsSent)) < self.backups_sent {
+            gauges.set_last_backup(system::wall_clock_ms() / 1_000);
+            events.add(kind, format!("node {} sent a backup", config.id));
+        }
         self.links.done.batch().append(inputs);
         self.links.done.flush();
     }

@@ -9,13 +9,13 @@ use engine::mailbox::{Parking, Sender};
 use engine::metrics::{Counter, Recorder};
 use engine::node::snapshot_server::BackupPart;
 use engine::replica::ConnectionId;
-use engine::service::{Login, PendingLogin, Verification};
+use engine::service::{Caller, Login, PendingLogin, Refusal, Tag, Verification};
 use engine::time::Time;
 use front::{Accepted, BackupRead, Closed, Host, Received};
 use log::info;
 use mio::Poll;
 use protocol::members::Members;
-use protocol::reply::NodeStatus;
+use protocol::reply::{NodeStatus, Reason};
 use protocol::request::LogLevel;
 
 use crate::background::Task;
@@ -29,6 +29,7 @@ use crate::net::stream::{Origin, Stream};
 use crate::net::tls::Session;
 use crate::server::admin;
 use crate::server::bulk_worker::{Download, PartWanted};
+use crate::server::diagnostics::Reported;
 use crate::server::passwords::{caller_of, Attempt};
 use crate::server::process::Process;
 use crate::server::threads::Place;
@@ -38,6 +39,7 @@ use crate::{logging, system};
 pub(super) enum Finished {
     Login(PendingLogin, Verification),
     BackupRead(BackupRead, Result<BackupPart, String>),
+    Report(ConnectionId, Tag, Reported),
 }
 
 pub(super) struct IoHost {
@@ -48,7 +50,7 @@ pub(super) struct IoHost {
     pub(super) recorder: Recorder,
     /// Passes downloads of snapshots to the bulk worker, which has the files.
     pub(super) backups: Sender<Vec<Download>>,
-    /// Each connection has at most one login in flight, and each download one read, which bounds the channel.
+    /// Each connection has at most one login or query in flight, and each download one read, which bounds the channel.
     finished: (crossbeam_channel::Sender<Finished>, crossbeam_channel::Receiver<Finished>),
     parking: Arc<Parking>,
 }
@@ -150,6 +152,18 @@ impl Host for IoHost {
         let ticket = read.ticket.take();
         let report = Box::new(self.reporter(move |part| Finished::BackupRead(read, part)));
         self.backups.batch().push(Download::Part(PartWanted { ticket, report }));
+    }
+
+    fn diagnose(&mut self, id: ConnectionId, tag: Tag, caller: &Caller, query: &str) -> Result<(), Refusal> {
+        if query.len() > limits::diagnostics::QUERY_BYTES_MAX {
+            return Err(Refusal::invalid(Reason::KeyTooLarge, "the query is longer than any key"));
+        }
+        let query = query.parse().map_err(|why: String| Refusal::invalid(Reason::Unsupported, why))?;
+        self.process.diagnostics.ask(
+            query,
+            caller.clone(),
+            self.reporter(move |report| Finished::Report(id, tag, report)),
+        )
     }
 
     fn status(&self) -> NodeStatus {

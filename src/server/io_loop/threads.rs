@@ -12,6 +12,7 @@ use crate::net::accept::Listeners;
 use crate::net::port::Port;
 use crate::net::stream::Stream;
 use crate::server::bulk_worker::Download;
+use crate::server::errands::{errands, Errands};
 use crate::server::handshakes;
 use crate::server::process::Process;
 use crate::server::raft_loop::{Completions, IoLink, Requests};
@@ -24,6 +25,7 @@ pub(in crate::server) struct IoThreads {
     pub(in crate::server) links: Vec<IoLink>,
     /// The channel ends for the bulk worker.
     pub(in crate::server) fetchers: Vec<Receiver<Vec<Download>>>,
+    pub(in crate::server) errands: Vec<Errands<IoLoop>>,
 }
 
 impl IoThreads {
@@ -42,7 +44,7 @@ impl IoThreads {
         let first = (listeners, Source::Accepts(others));
         let given = handed_over.into_iter().map(|sockets| (Listeners::default(), Source::HandedOver(sockets)));
         let sources = std::iter::once(first).chain(given);
-        let mut threads = IoThreads { loops: Vec::new(), links: Vec::new(), fetchers: Vec::new() };
+        let mut threads = IoThreads { loops: Vec::new(), links: Vec::new(), fetchers: Vec::new(), errands: Vec::new() };
         for (number, ((place, reader), (listeners, source))) in (0..).zip(places.into_iter().zip(readers).zip(sources))
         {
             let (requests, requests_in) = place.link_to::<Requests, _>(raft);
@@ -50,8 +52,10 @@ impl IoThreads {
             let (fetchers, fetchers_in) = place.link_to::<Vec<Download>, _>(bulk);
             threads.links.push(IoLink { requests: requests_in, completions });
             threads.fetchers.push(fetchers_in);
+            let (errands, inbox) = errands(place.parking.clone());
+            threads.errands.push(errands);
             let host = IoHost::new(number, &place, listeners, fetchers, process.clone())?;
-            threads.loops.push(IoLoop::new(place, source, (requests, completions_in), host, reader)?);
+            threads.loops.push(IoLoop::new(place, source, (requests, completions_in), host, reader, inbox)?);
         }
         Ok(threads)
     }

@@ -3,6 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 
+use diagnostics::EventKind;
 use engine::metrics::Counter;
 use engine::node::snapshot_fetcher::Wanted;
 use engine::replica::{Effects, FetchSnapshot, Input};
@@ -24,6 +25,8 @@ impl RaftLoop {
             self.recorder.count(Counter::SnapshotsInstalled);
             let applied = self.replica.published().applied();
             info!("installed a snapshot from another node; the state is now at index {applied}");
+            let text = format!("node {} installed a snapshot at index {applied}", self.process.config.id);
+            self.process.events.add(EventKind::Snapshot, text);
             self.links.jobs.batch().push(Job::Free(retired));
         }
         if let Some(discarded) = effects.discarded.take() {

@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use engine::limits::memory::Budgets;
 use engine::replica::ConnectionId;
-use engine::service::{Login, Verification};
+use engine::service::{Caller, Login, Refusal, Tag, Verification};
 use engine::time::{Span, Time};
 use front::{redis, BackupRead, Closed, Host, Received, Settings};
 use protocol::members::Members;
-use protocol::reply::NodeStatus;
+use protocol::reply::{NodeStatus, Reason};
 use protocol::request::LogLevel;
 use protocol::NodeId;
 
@@ -30,6 +30,7 @@ pub fn unlimited(credits: u32) -> Settings {
         login_timeout: YEAR,
         redis: Arc::new(redis::Shared::new(redis, Time(0), 0)),
         etcd: Arc::default(),
+        counts: Default::default(),
         seed: 0,
         wall_clock: || 0,
     }
@@ -119,6 +120,10 @@ impl Host for MemoryHost {
 
     fn read_backup(&mut self, _: BackupRead) {
         unreachable!("no client of this host saves a snapshot")
+    }
+
+    fn diagnose(&mut self, _: ConnectionId, _: Tag, _: &Caller, _: &str) -> Result<(), Refusal> {
+        Err(Refusal::invalid(Reason::Unsupported, "there are no reports"))
     }
 
     fn status(&self) -> NodeStatus {

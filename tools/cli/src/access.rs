@@ -117,6 +117,20 @@ impl AccessArgs {
         Some(self.tls_key.clone().or_else(beside).unwrap_or_else(|| certificate.clone()))
     }
 
+    /// Sets the option `key` from a profile in `directory`, against which relative paths are resolved.
+    pub(crate) fn set(&mut self, key: &str, value: String, directory: &Path) {
+        let path = Some(if value.starts_with('~') { value.clone().into() } else { directory.join(&value) });
+        match key {
+            "tls-ca" => self.tls_ca = path,
+            "tls-cert" => self.tls_cert = path,
+            "tls-key" => self.tls_key = path,
+            "password-file" => self.password_file = path,
+            "tls-server-name" => self.tls_server_name = Some(value),
+            "user" => self.user = Some(value),
+            _ => unreachable!("{key} is not an option for access"),
+        }
+    }
+
     /// Returns settings without a login, ignoring the environment variables.
     pub(crate) fn anonymous(ca: Option<PathBuf>) -> Result<Self, Report> {
         let flags = Self::default().trusting(ca);
@@ -200,8 +214,9 @@ pub(crate) fn read_pem(flag: &str, path: &Path) -> Result<Vec<u8>, Report> {
 }
 
 fn invalid(flag: &str, path: &Path, why: impl std::fmt::Display) -> Report {
-    Report::usage(format!("{flag} {}: {why}", path.display()))
-        .with_hint("fix that file or name another; the value may come from a RAFTKV_ variable instead of the flag")
+    Report::usage(format!("{flag} {}: {why}", path.display())).with_hint(
+        "fix that file or name another; the value may come from a RAFTKV_ variable or the profile instead of the flag",
+    )
 }
 
 fn parse_truth(text: &str, _: bool) -> Result<bool, String> {

@@ -13,6 +13,7 @@ use protocol::{Sequence, SessionId};
 use crate::access::AccessArgs;
 use crate::certificate::CertificateArgs;
 use crate::history::HistoryVerb;
+use crate::usage::UsageArgs;
 use crate::user::UserVerb;
 use crate::{examples, lease};
 
@@ -28,7 +29,7 @@ const CLIENT_OPTIONS: &str = "Client options";
 /// Flags common to all client commands.
 #[derive(Args, Clone, Debug)]
 pub struct Globals {
-    /// Client addresses of nodes, host:port or unix:DATA-DIRECTORY, separated by commas [default: the local cluster of `raftkv dev`]
+    /// Client addresses of nodes, host:port or unix:DATA-DIRECTORY, separated by commas [default: those of the profile, else the local cluster of `raftkv dev`]
     #[arg(long, global = true, help_heading = CLIENT_OPTIONS, env = "RAFTKV_ENDPOINTS", value_parser = variable_or_flag(parse_endpoints), value_name = "HOST:PORT,...")]
     pub endpoints: Vec<Endpoints>,
     /// Time limit for one operation [default: 5s; for import, 1m per record to survive elections]
@@ -40,6 +41,9 @@ pub struct Globals {
     /// Report a redirect to the leader instead of following it
     #[arg(long, global = true, help_heading = CLIENT_OPTIONS)]
     pub no_redirect: bool,
+    /// Read endpoints and credentials from ~/.config/raftkv/NAME.toml, or from this file; `none` = from no file [default: default]
+    #[arg(long, global = true, help_heading = crate::access::HEADING, env = "RAFTKV_PROFILE", value_name = "NAME")]
+    pub profile: Option<PathBuf>,
     /// TLS and login
     #[command(flatten)]
     pub access: AccessArgs,
@@ -196,7 +200,7 @@ pub enum ClientCommand {
     /// Show a key's earlier values, or turn history on, off or compact it
     #[command(subcommand, before_help = examples::HISTORY)]
     History(HistoryVerb),
-    /// Run a command while holding a lock
+    /// Run a command while holding a lock, or list the locks
     #[command(before_help = examples::LOCK)]
     Lock(LockArgs),
     /// Campaign in a leader election, or show its current leader
@@ -237,6 +241,26 @@ pub enum ClientCommand {
         #[arg(long, value_name = "FILE")]
         config: Option<std::path::PathBuf>,
     },
+    /// Show which prefixes and keys fill the store
+    #[command(before_help = examples::USAGE)]
+    Usage(UsageArgs),
+    /// Show request rates, the hottest keys and the busiest clients
+    #[command(before_help = examples::TOP)]
+    Top {
+        /// Print one report instead of redrawing the terminal
+        #[arg(long)]
+        once: bool,
+    },
+    /// List the client connections of all nodes
+    #[command(before_help = examples::CLIENTS)]
+    Clients,
+    /// Check whether a cluster and its machines are fit
+    #[command(before_help = examples::DOCTOR)]
+    Doctor {
+        /// Check this machine instead, for a node with its data in this directory; needs no cluster
+        #[arg(long, value_name = "DIR", value_parser = directory())]
+        dir: Option<PathBuf>,
+    },
     /// Check that all nodes have the same state
     #[command(before_help = examples::VERIFY)]
     Verify,
@@ -267,6 +291,22 @@ pub enum ClientCommand {
         /// Output directory; created if missing
         dir: PathBuf,
     },
+}
+
+impl ClientCommand {
+    /// Whether the command connects to the cluster that the endpoints or the profile name.
+    pub fn connects(&self) -> bool {
+        use ClientCommand::*;
+        !matches!(
+            self,
+            Dev(_)
+                | Certificate(_)
+                | Completion { .. }
+                | Man { .. }
+                | Doctor { dir: Some(_) }
+                | Status { config: Some(_), .. }
+        )
+    }
 }
 
 /// Flags that set when a written key expires.
@@ -313,7 +353,7 @@ pub struct WatchArgs {
 
 #[derive(Args, Clone, Debug)]
 pub struct LockArgs {
-    /// Name of the lock; the holder and each waiter create a key with this prefix
+    /// Name of the lock; the holder and each waiter create a key with this prefix. `list` without a command lists all locks
     pub name: String,
     /// Time to live of the holder's lease; the lock is lost if the lease is not renewed in time
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_lease)]
@@ -325,7 +365,7 @@ pub struct LockArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_wait)]
     pub kill_after: Option<Duration>,
     /// Command to run; terminated if the lock is lost
-    #[arg(last = true, required = true, value_name = "COMMAND")]
+    #[arg(last = true, value_name = "COMMAND")]
     pub command: Vec<OsString>,
 }
 
@@ -370,7 +410,7 @@ pub enum LeaseVerb {
         #[arg(value_name = "LEASE")]
         session: u64,
     },
-    /// List the open leases and their remaining time
+    /// List the open leases with their remaining time, owners and keys
     #[command(before_help = examples::LEASE)]
     List,
 }

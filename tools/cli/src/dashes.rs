@@ -37,7 +37,7 @@ fn may_be_flag(word: &str) -> bool {
 impl ClientCommand {
     /// Whether the command's arguments are keys and values, which may be any text.
     pub fn takes_text(&self) -> bool {
-        use ClientCommand::{Cas, Explain, Export, Get, Increment, Put, Remove, Scan, Update};
+        use ClientCommand::{Cas, Explain, Export, Get, Increment, Put, Remove, Scan, Update, Usage};
         matches!(
             self,
             Put { .. }
@@ -48,6 +48,7 @@ impl ClientCommand {
                 | Increment { .. }
                 | Explain(_)
                 | Scan(_)
+                | Usage(_)
                 | Export(_)
         )
     }

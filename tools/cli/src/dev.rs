@@ -185,15 +185,16 @@ fn start(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report> {
     let state = locked.state();
     let running = state.nodes as usize - started.len();
     let already = if running > 0 { format!(" ({running} already running)") } else { String::new() };
+    let dashboard = dashboard(state, &arguments.dir, leader);
     let text = format!(
-        "running: {}{already}, node {leader} leads; data in {}\n{}",
+        "running: {}{already}, node {leader} leads; data in {}\ndashboard: {dashboard}\n{}",
         nodes(state.nodes as usize),
         arguments.dir.display(),
         next_steps(state, &arguments.dir, leader, true)
     );
     let fields = json!({
         "nodes": state.nodes, "started": started.len(), "leader": leader, "dir": arguments.dir,
-        "endpoints": state.endpoints(), "tls_ca": tls::ca(locked.dir()),
+        "endpoints": state.endpoints(), "tls_ca": tls::ca(locked.dir()), "dashboard": dashboard,
     });
     done(globals, &text, fields)
 }
@@ -214,14 +215,11 @@ fn foreground(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report
             return Err(report);
         }
     };
+    let dashboard = dashboard(&state, &arguments.dir, leader);
     output::line(&format!("raftkv: {}, ready in {:.2} s", nodes(state.nodes as usize), began.elapsed().as_secs_f64()))?;
     output::line(&format!("  clients  {}", state.endpoints().join("  ")))?;
     output::line(&format!("  leader   node {leader}"))?;
-    output::line(&format!(
-        "  admin    {}://127.0.0.1:{}/metrics, /status, /livez, /readyz",
-        if tls::ca(&arguments.dir).is_some() { "https" } else { "http" },
-        state.client_port(leader) + 2
-    ))?;
+    output::line(&format!("  admin    {dashboard} is the dashboard; also /metrics, /status"))?;
     let redis = state.client_port(leader) + 3;
     output::line(&format!("  redis    127.0.0.1:{redis} (cluster clients: {})", redis + 1))?;
     if state.has_etcd {
@@ -416,10 +414,17 @@ fn dir_flag(dir: &Path) -> String {
     }
 }
 
+/// The address of a follower's dashboard, which stays up when the reader kills the leader.
+fn dashboard(state: &State, dir: &Path, leader: u32) -> String {
+    let scheme = if tls::ca(dir).is_some() { "https" } else { "http" };
+    format!("{scheme}://127.0.0.1:{}/", state.client_port((leader + 1) % state.nodes) + 2)
+}
+
 /// Returns suggested next commands, ready to paste.
 fn next_steps(state: &State, dir: &Path, leader: u32, background: bool) -> String {
     let mut text = Vec::new();
-    if state.base_port != crate::LOCAL_BASE_PORT {
+    // With a default profile, the commands below would go to that profile's cluster.
+    if state.base_port != crate::LOCAL_BASE_PORT || crate::profile::default_profile().is_some() {
         let _ = writeln!(text, "  export RAFTKV_ENDPOINTS={}", state.endpoints().join(","));
     }
     if let Some(ca) = tls::ca(dir) {

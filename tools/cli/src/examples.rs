@@ -100,6 +100,7 @@ Examples:
   raftkv lock backup -- ./backup.sh  run the command while holding the lock
   raftkv lock backup --wait 30s -- ./backup.sh
                                      exit code 4 if not acquired within 30 s
+  raftkv lock list                   who holds and who waits for each lock
 RAFTKV_LOCK_TOKEN gives the command a fencing token that grows with each holder.
 A protected resource should reject tokens lower than the highest it has seen.";
 
@@ -115,6 +116,7 @@ Examples:
   raftkv put web/1 10.0.0.7:80 --lease $id
   raftkv lease keep $id              renew it before the 30 seconds have passed
   raftkv lease close $id             also removes web/1
+  raftkv lease list                  each lease with its user, host and keys
 `raftkv session` and --owner are aliases of `raftkv lease` and --lease.";
 
 pub(crate) const CAS: &str = "\
@@ -294,3 +296,26 @@ pub(crate) fn of_subcommand(words: &str, of_group: &str) -> String {
     }
     own
 }
+
+pub(crate) const USAGE: &str = "\
+Examples:
+  raftkv usage                       keys and bytes by the first part of a name
+  raftkv usage /registry/ --depth 2  by the two parts after this prefix
+Sizes are those of keys plus values. The nodes need more memory than that.";
+
+pub(crate) const TOP: &str = "\
+Examples:
+  raftkv top                         redraws every second; Ctrl-C ends it
+  raftkv top --once                  one report, as in a pipe
+  raftkv top -o json | jq .keys      for scripts";
+
+pub(crate) const CLIENTS: &str = "\
+Examples:
+  raftkv clients                     exit code 9 if a node does not answer
+  raftkv clients -o json | jq '.clients[] | select(.tls | not)'
+                                     who would be locked out by requiring TLS";
+
+pub(crate) const DOCTOR: &str = "\
+Examples:
+  raftkv doctor                      check all nodes; exit code 9 for a problem
+  raftkv doctor --dir /var/lib       check this machine before installing";

@@ -1,15 +1,18 @@
 //! `raftkv lease`: opens, renews, closes and lists leases. The JSON output calls a lease "session", as earlier releases did.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use client::{Client, Error, OpenLease, Reason, SessionId};
+use diagnostics::{Lease, LeasePage, Query};
 use notation::Millis;
 use serde_json::json;
 
 use crate::args::{Globals, LeaseVerb, Output};
 use crate::report::Report;
-use crate::{exit, output, status, table};
+use crate::reports::Source;
+use crate::{exit, output, status, table, text};
 
 pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &LeaseVerb) -> Result<ExitCode, Report> {
     let failed = |error: Error| Report::of(&error, "lease");
@@ -21,7 +24,8 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &LeaseVerb) -> R
             return output::done(globals, &terms.id.to_string(), &object);
         }
         LeaseVerb::List => {
-            output::line(&list(&client.leases().map_err(failed)?, globals.output))?;
+            let leases = client.leases().map_err(failed)?;
+            output::line(&list(&leases, &details(client, globals, &leases), globals.output))?;
             return Ok(ExitCode::from(exit::DONE));
         }
         LeaseVerb::Keep { session } => {
@@ -36,21 +40,52 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &LeaseVerb) -> R
     output::done(globals, &text, &json!({ "ok": true, "did": did, "session": id }))
 }
 
-fn list(leases: &[OpenLease], output: Output) -> String {
-    let object = |lease: &OpenLease| {
-        let OpenLease { id, ttl_ms, left_ms, keys } = lease;
-        json!({ "session": id.0, "ttl_ms": ttl_ms, "left_ms": left_ms, "keys": keys })
+/// Returns the owners and keys of the leases. The list is shown without them if the node has an older version or is too busy.
+fn details(client: &mut Client, globals: &Globals, leases: &[OpenLease]) -> BTreeMap<u64, Lease> {
+    let mut details = BTreeMap::new();
+    let mut read = || -> Result<(), Report> {
+        let mut source = Source::choose(client, globals)?;
+        loop {
+            let after = details.last_key_value().map_or(0, |(id, _)| *id);
+            let LeasePage { leases, has_more } = source.ask(&Query::Leases { after })?;
+            details.extend(leases.into_iter().map(|lease| (lease.id, lease)));
+            if !has_more || details.last_key_value().is_none_or(|(id, _)| *id <= after) {
+                return Ok(());
+            }
+        }
+    };
+    if let Some(Err(report)) = (!leases.is_empty()).then(&mut read) {
+        output::note(globals, &format!("users, hosts and key names are not shown: {}", report.what));
+    }
+    details
+}
+
+fn list(leases: &[OpenLease], details: &BTreeMap<u64, Lease>, output: Output) -> String {
+    let object = |OpenLease { id, ttl_ms, left_ms, keys }: &OpenLease| {
+        let mut object = json!({ "session": id.0, "ttl_ms": ttl_ms, "left_ms": left_ms, "keys": keys });
+        if let Some(Lease { user, host, etcd_id, first_keys, .. }) = details.get(&id.0) {
+            (object["user"], object["host"]) = (json!(user), json!(host));
+            (object["etcd_id"], object["first_keys"]) = (json!(etcd_id), json!(first_keys));
+        }
+        object
     };
     let row = |lease: &OpenLease| {
-        vec![lease.id.to_string(), status::span(lease.ttl_ms), status::span(lease.left_ms), lease.keys.to_string()]
+        let known = details.get(&lease.id.0);
+        let names = [known.map(|known| &known.user), known.and_then(|known| known.host.as_ref())];
+        let [user, host] = names.map(|name| name.map_or_else(|| "-".to_owned(), |name| text::printable(name)));
+        let keys: Vec<String> =
+            known.iter().flat_map(|known| &known.first_keys).map(|key| text::show(&key.0)).collect();
+        let [ttl, left] = [lease.ttl_ms, lease.left_ms].map(status::span);
+        vec![lease.id.to_string(), ttl, left, lease.keys.to_string(), user, host, keys.join(", ")]
     };
     match output {
         Output::Json => json!({ "ok": true, "sessions": leases.iter().map(object).collect::<Vec<_>>() }).to_string(),
         Output::Text if leases.is_empty() => "no lease is open".to_owned(),
-        Output::Text => {
-            let rows: Vec<_> = leases.iter().map(row).collect();
-            table::render(&["lease", "ttl", "left", "keys"], &[0, 1, 2, 3], &rows).trim_end().to_owned()
-        }
+        Output::Text => table::fitted(
+            &["lease", "ttl", "left", "keys", "user", "host", "first keys"],
+            &[0, 1, 2, 3],
+            leases.iter().map(row).collect(),
+        ),
     }
 }
 

@@ -12,9 +12,11 @@ mod args;
 mod batch;
 mod certificate;
 mod child;
+mod clients;
 mod dashes;
 mod dev;
 mod digits;
+mod doctor;
 mod escaped;
 mod examples;
 mod exit;
@@ -33,9 +35,11 @@ mod options;
 mod outcome;
 mod output;
 mod password;
+mod profile;
 mod progress;
 mod records;
 mod report;
+mod reports;
 mod scan;
 mod screen;
 mod signals;
@@ -44,8 +48,10 @@ mod status;
 mod synonyms;
 mod table;
 mod text;
+mod top;
 mod transaction;
 mod ttl;
+mod usage;
 mod user;
 mod verbs;
 mod verify;
@@ -93,6 +99,11 @@ pub fn status_as_json(status: &protocol::reply::NodeStatus) -> String {
     status::node_as_json(status).to_string()
 }
 
+/// Fills in the endpoints and credentials from the profile. On failure, prints the error and returns the exit code.
+pub fn apply_profile(globals: &mut Globals, matches: &clap::ArgMatches) -> Result<(), ExitCode> {
+    profile::apply(globals, matches).map_err(|report| report.show(globals.output))
+}
+
 /// Runs one client command. `whole` builds the complete command line of the binary, which only `completion` and `man` need.
 pub fn run(command: ClientCommand, globals: &Globals, whole: fn() -> clap::Command) -> ExitCode {
     dispatch(command, globals, whole).unwrap_or_else(|report| report.show(globals.output))
@@ -131,6 +142,7 @@ fn dispatch(command: ClientCommand, globals: &Globals, whole: fn() -> clap::Comm
         ClientCommand::Watch(arguments) => return follow::run(globals, &arguments),
         ClientCommand::Lock(arguments) => return lock::lock(globals, &arguments),
         ClientCommand::Elect(arguments) => return lock::elect(globals, &arguments),
+        ClientCommand::Doctor { dir } => return doctor::run(globals, dir.as_deref()),
         _ => {}
     }
     let mut settings = settings_of(globals, checked_endpoints(globals)?);
@@ -180,6 +192,9 @@ fn ask(client: &mut Client, command: ClientCommand, globals: &Globals) -> Result
         ClientCommand::Status { local: true, .. } => status::run_local(client, globals),
         ClientCommand::Status { watch: None, .. } => status::run(client, globals, globals.endpoints.is_empty()),
         ClientCommand::Status { watch: Some(interval), .. } => watch::run(globals, interval),
+        ClientCommand::Usage(arguments) => usage::run(client, globals, &arguments),
+        ClientCommand::Top { once } => top::run(client, globals, once),
+        ClientCommand::Clients => clients::run(client, globals),
         ClientCommand::Verify => verify::run(client, globals, globals.endpoints.is_empty()),
         ClientCommand::Log(verb) => log_level::run(client, globals, &verb, globals.endpoints.is_empty()),
         ClientCommand::Member(verb) => member::run(client, globals, &verb, globals.endpoints.is_empty()),
@@ -188,6 +203,7 @@ fn ask(client: &mut Client, command: ClientCommand, globals: &Globals) -> Result
         | ClientCommand::Certificate(_)
         | ClientCommand::Completion { .. }
         | ClientCommand::Man { .. }
+        | ClientCommand::Doctor { .. }
         | ClientCommand::Watch(_)
         | ClientCommand::Lock(_)
         | ClientCommand::Elect(_) => {

@@ -1,5 +1,7 @@
 //! `raftkv lock` and `raftkv elect`: run a command while a lease holds a lock.
 
+mod list;
+
 use std::process::{ExitCode, ExitStatus};
 use std::time::{Duration, Instant};
 
@@ -17,6 +19,16 @@ use crate::{connect, endpoints_of_one_cluster, exit, json, output, settings_of, 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) fn lock(globals: &Globals, arguments: &LockArgs) -> Result<ExitCode, Report> {
+    // `lock list --` with a variable that turned out empty is a job that did not run, and must not exit with 0.
+    let is_list = arguments.name == "list" && std::env::args_os().all(|word| word != "--");
+    match arguments.command.is_empty() {
+        true if is_list => return list::run(globals),
+        true => {
+            let hint = "write `raftkv lock NAME -- COMMAND`; `raftkv lock list` lists the locks";
+            return Err(Report::usage("the command to run is missing").with_hint(hint));
+        }
+        false => {}
+    }
     let name = text::parse_key(&arguments.name).map_err(Report::usage)?.bytes;
     let who = format!("process {} of {}", std::process::id(), host());
     let wanted = LockRequest { name: &name, value: who.as_bytes(), ttl: arguments.ttl, wait: arguments.wait };

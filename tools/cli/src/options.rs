@@ -38,6 +38,10 @@ const APPLY: &[(&[&str], &[&str])] = &[
     (&["scan"], READ_ONLY),
     (&["export"], READ_ONLY),
     (&["status"], READ_ONLY),
+    (&["usage"], READ_ONLY),
+    (&["top"], READ_ONLY),
+    (&["clients"], READ_ONLY),
+    (&["doctor"], READ_ONLY),
     (&["log"], READ_ONLY),
 ];
 const ENDPOINTS: &str = "endpoints";
@@ -105,6 +109,6 @@ fn abridge_one(command: Command, access: &[Arg]) -> Command {
         } else {
             command.arg(option.hide(true))
         };
-        command.after_help("`raftkv --help` lists the options for TLS and login.")
+        command.after_help("`raftkv --help` lists the options for profiles, TLS and login.")
     })
 }

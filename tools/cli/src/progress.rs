@@ -25,6 +25,11 @@ impl Progress {
         self.update(|took| bar(records, bytes(), size, took));
     }
 
+    /// Shows the number of keys processed, of `all` if that is known.
+    pub(crate) fn show_part(&mut self, keys: u64, all: Option<u64>) {
+        self.update(|took| bar(keys, keys, all, took));
+    }
+
     /// Shows the text that `line` builds from the elapsed time, at most once per [`PROGRESS_EVERY`].
     pub(crate) fn update(&mut self, line: impl FnOnce(Duration) -> String) {
         if self.is_shown && self.shown.is_none_or(|shown| shown.elapsed() >= PROGRESS_EVERY) {

@@ -1,5 +1,6 @@
 //! `raftkv snapshot take`: makes a node write a snapshot now. The submodules implement `snapshot save`.
 
+mod retention;
 mod save;
 mod target;
 

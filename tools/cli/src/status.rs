@@ -10,7 +10,7 @@ use std::process::ExitCode;
 
 use client::{Client, NodeReport};
 use health::Finding;
-use protocol::reply::{NodeStatus, Role};
+use protocol::reply::NodeStatus;
 use serde_json::{json, Value};
 
 use crate::args::{Globals, Output};
@@ -96,17 +96,6 @@ pub(crate) fn rows(reports: &[NodeReport], only_known: bool) -> Vec<Row> {
     rows
 }
 
-fn role(row: &Row) -> &'static str {
-    match row.status.as_ref().map(|status| status.role) {
-        None if row.denied.is_some() => "denied",
-        None => "down",
-        Some(Role::Leader) => "leader",
-        Some(Role::Follower) => "follower",
-        Some(Role::Candidate) => "candidate",
-        Some(Role::Learner) => "learner",
-    }
-}
-
 /// Formats one node like its entry in `status -o json`.
 pub(crate) fn node_as_json(status: &NodeStatus) -> Value {
     let own = status.members.iter().find(|member| member.id == status.id);
@@ -126,7 +115,7 @@ fn sentences(findings: &[Finding], are_warnings: bool) -> Vec<String> {
 }
 
 fn row_as_json(row: &Row) -> Value {
-    let mut object = json!({ "schema": SCHEMA, "id": row.id, "role": role(row), "address": row.address });
+    let mut object = json!({ "schema": SCHEMA, "id": row.id, "role": row.role(), "address": row.address });
     if let (Some(status), Some(fields)) = (&row.status, object.as_object_mut()) {
         let connected = status.members.iter().filter(|member| member.connected).map(|member| member.id.0);
         let counters = status.counters.iter().filter(|(name, _)| !Finding::is_carrier(name));
@@ -155,7 +144,7 @@ fn row_as_json(row: &Row) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use protocol::reply::MemberStatus;
+    use protocol::reply::{MemberStatus, Role};
     use protocol::{ClusterId, NodeId, Term};
 
     use super::*;

@@ -1,5 +1,9 @@
 //! Text tables with aligned columns.
 
+pub(crate) const COLUMNS: usize = 80;
+/// A column is never cut to fewer characters than this.
+const WIDTH_MIN: usize = 9;
+
 /// Renders rows under a heading. The columns listed in `right` are right-aligned.
 pub(crate) fn render(heading: &[&str], right: &[usize], rows: &[Vec<String>]) -> String {
     let cells = |row: &[String], column: usize| row.get(column).map_or(0, |cell| cell.chars().count());
@@ -23,9 +27,48 @@ pub(crate) fn render(heading: &[&str], right: &[usize], rows: &[Vec<String>]) ->
     std::iter::once(head).chain(rows.iter().cloned()).map(|row| line(&row)).collect()
 }
 
+/// Like [`render`], but without the last line end, and within 80 columns. The widest columns of text lose the middle of their longest cells.
+pub(crate) fn fitted(heading: &[&str], right: &[usize], mut rows: Vec<Vec<String>>) -> String {
+    let width =
+        |column: usize| rows.iter().map(|row| row[column].chars().count()).fold(heading[column].len(), usize::max);
+    let mut widths: Vec<usize> = (0..heading.len()).map(width).collect();
+    while widths.iter().map(|width| width + 2).sum::<usize>() > COLUMNS + 2 {
+        let may_shrink =
+            |column: &usize| !right.contains(column) && widths[*column] > heading[*column].len().max(WIDTH_MIN);
+        let Some(widest) = (0..widths.len()).filter(may_shrink).max_by_key(|column| widths[*column]) else { break };
+        widths[widest] -= 1;
+    }
+    rows.iter_mut().flat_map(|row| row.iter_mut().zip(&widths)).for_each(|(cell, width)| *cell = cut(cell, *width));
+    render(heading, right, &rows).trim_end().to_owned()
+}
+
+/// Shortens a text to `width` characters by replacing its middle with dots.
+pub(crate) fn cut(text: &str, width: usize) -> String {
+    let letters: Vec<char> = text.chars().collect();
+    if letters.len() <= width {
+        return text.to_owned();
+    }
+    let half = (width - 3) / 2;
+    let (start, end) = (letters[..half].iter(), letters[letters.len() - half..].iter());
+    start.chain(&['.'; 3]).chain(end).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_widest_text_is_cut_and_numbers_are_not() {
+        let row = vec!["9".repeat(30), "short".to_owned(), format!("start{}end", "-".repeat(4_000))];
+        let table = fitted(&["number", "name", "key"], &[0], vec![row]);
+        let line = table.lines().nth(1).expect("a row");
+        assert!(
+            line.starts_with(&format!("{}  short  start-", "9".repeat(30)))
+                && line.ends_with("-end")
+                && line.len() == 80,
+            "{line}"
+        );
+    }
 
     #[test]
     fn columns_line_up() {

@@ -440,6 +440,17 @@ impl Client {
         })
     }
 
+    /// Asks the node at `address` for a report on what the cluster holds or does, and returns its JSON. The queries are those of the admin
+    /// port's `/api/`, such as `clients`. An older node refuses them with [`Reason::Unsupported`].
+    pub fn diagnostics(&mut self, address: &str, query: &str) -> Result<String, Error> {
+        let call = Call { only: self.pipeline.endpoint(address), ..Call::default() };
+        let report = self.call(Request::Diagnostics { query }, call, |reply| match reply.body {
+            ReplyBody::Message(json) => Some(json.to_owned()),
+            _ => None,
+        })?;
+        report.ok_or_else(|| Error::unexpected("the reply has no report"))
+    }
+
     /// Returns the status of every node. The configured endpoints are queried first, in parallel. Any other members that they report are
     /// then queried in the same way.
     pub fn status_all(&mut self) -> Vec<NodeReport> {

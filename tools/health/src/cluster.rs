@@ -29,6 +29,18 @@ impl Node {
         self.id.map_or_else(|| self.address.clone(), |id| id.to_string())
     }
 
+    /// The node's role, or the reason why it has none.
+    pub fn role(&self) -> &'static str {
+        match self.status.as_ref().map(|status| status.role) {
+            None if self.denied.is_some() => "denied",
+            None => "down",
+            Some(Role::Leader) => "leader",
+            Some(Role::Follower) => "follower",
+            Some(Role::Candidate) => "candidate",
+            Some(Role::Learner) => "learner",
+        }
+    }
+
     /// Whether the node answers and belongs to a cluster.
     pub fn has_cluster(&self) -> bool {
         self.status.as_ref().is_some_and(is_formed)

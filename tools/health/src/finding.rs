@@ -187,7 +187,7 @@ impl fmt::Display for Finding {
 }
 
 /// Formats a list of nodes as "node 4" or "nodes 4, 5".
-pub(crate) fn named(nodes: &[impl ToString]) -> String {
+pub fn named(nodes: &[impl ToString]) -> String {
     let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
     format!("{} {}", if nodes.len() == 1 { "node" } else { "nodes" }, names.join(", "))
 }

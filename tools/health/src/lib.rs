@@ -8,6 +8,6 @@ mod peers;
 mod voters;
 
 pub use cluster::{committed, judge, Node};
-pub use finding::{Finding, Kind};
+pub use finding::{named, Finding, Kind};
 pub use peers::{peers_difference, Peer};
 pub use voters::Voters;

@@ -18,9 +18,16 @@ pub fn forget_empty_variables() -> Vec<String> {
 
 /// Unsets the variables that only clients use, so that invalid values cannot stop a node from starting. Call this before spawning threads.
 pub fn forget_variables_of_clients() {
-    for name in
-        ["ENDPOINTS", "TIMEOUT", "TLS_SERVER_NAME", "USER", "PASSWORD", "PASSWORD_FILE", "ALLOW_UNENCRYPTED_PASSWORD"]
-    {
+    for name in [
+        "ENDPOINTS",
+        "PROFILE",
+        "TIMEOUT",
+        "TLS_SERVER_NAME",
+        "USER",
+        "PASSWORD",
+        "PASSWORD_FILE",
+        "ALLOW_UNENCRYPTED_PASSWORD",
+    ] {
         forget(&format!("{PREFIX}{name}"));
     }
 }

@@ -99,6 +99,7 @@ pub enum OwnedRequest {
     ScanAt(Box<OwnedRequest>, u64, bool),
     Versions(Vec<u8>, u64),
     History,
+    Diagnostics(String),
     /// The transaction is encoded as a command.
     ReadTransaction(Vec<u8>),
     CloseView(ViewId),
@@ -362,6 +363,7 @@ impl OwnedRequest {
             }
             Self::Versions(key, revision) => Request::Versions { key, revision: Index(*revision) },
             Self::History => Request::History,
+            Self::Diagnostics(query) => Request::Diagnostics { query },
             Self::ReadTransaction(encoded) => Request::ReadTransaction(decoded_transaction(encoded)),
             Self::CloseView(view) => Request::CloseView(*view),
             Self::Status => Request::Status,
@@ -429,6 +431,7 @@ impl OwnedRequest {
             }
             Request::Versions { key, revision } => Self::Versions(key.to_vec(), revision.0),
             Request::History => Self::History,
+            Request::Diagnostics { query } => Self::Diagnostics(query.to_owned()),
             Request::ReadTransaction(transaction) => {
                 Self::ReadTransaction(encoded_command(Command::Transaction(transaction)))
             }
@@ -676,6 +679,7 @@ fn request(kind: Kind) -> BoxedStrategy<OwnedRequest> {
             }),
             (key(), any::<u64>()).prop_map(|(key, revision)| OwnedRequest::Versions(key, revision)),
             Just(OwnedRequest::History),
+            ".{0,40}".prop_map(OwnedRequest::Diagnostics),
             transaction().prop_map(OwnedRequest::ReadTransaction),
         ]
         .boxed(),

@@ -3,7 +3,8 @@
 //! A linearizable read on that node returns a revision that covers every write acknowledged so far. Any of the node's snapshots at
 //! that revision or later contains those writes. The snapshot is downloaded over a separate connection.
 
-use std::path::PathBuf;
+use std::cmp::Reverse;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,8 @@ use protocol::snapshot::GoneReason;
 use protocol::Index;
 use serde_json::json;
 
-use super::target::Target;
+use super::retention;
+use super::target::{self, Target};
 use crate::args::{Globals, Output};
 use crate::progress::Progress;
 use crate::report::Report;
@@ -22,8 +24,15 @@ use crate::{exit, export, output};
 #[derive(clap::Args, Clone, Debug)]
 pub struct SaveArgs {
     /// File to write; an existing file is replaced only when the new one is complete; - = standard output
-    pub file: PathBuf,
-    /// Id of the node to save from [default: a follower, or the endpoint if only one is given]
+    #[arg(required_unless_present = "to")]
+    pub file: Option<PathBuf>,
+    /// Write a file with the date and time in its name to this directory, which is created if missing
+    #[arg(long, value_name = "DIR", conflicts_with = "file", value_parser = crate::args::directory())]
+    pub to: Option<PathBuf>,
+    /// With --to: after a successful save, remove all but the newest N backups [default: keep all]
+    #[arg(long, value_name = "N", requires = "to", conflicts_with_all = ["file", "local"], value_parser = clap::value_parser!(u32).range(1..))]
+    pub keep: Option<u32>,
+    /// Id of the node to save from [default: a follower, and another node if that one fails; without --to, the endpoint if only one is given]
     #[arg(long, value_name = "N")]
     pub node: Option<u32>,
     /// Save the node's local state without consulting the others, for a cluster that has lost its majority
@@ -38,9 +47,33 @@ pub type SnapshotCheck = Box<dyn FnMut(&[u8]) -> Result<bool, String>>;
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long an interrupted download is retried without making progress.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
+/// The same if another node can be tried instead.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(250);
 /// The maximum number of download attempts when the node keeps replacing the snapshot file.
 const ATTEMPTS_MAX: u32 = 3;
+
+/// One attempt to save a backup from one node.
+struct Download<'a> {
+    client: &'a mut Client,
+    address: &'a str,
+    target: &'a mut Target,
+    check: fn() -> SnapshotCheck,
+    progress: Progress,
+    resume_timeout: Duration,
+}
+
+enum Failure {
+    /// Another node may do better.
+    OfNode(Report),
+    OfTarget(Report),
+}
+
+impl From<Report> for Failure {
+    fn from(report: Report) -> Failure {
+        Failure::OfNode(report)
+    }
+}
 
 pub(crate) fn save(
     client: &mut Client,
@@ -48,53 +81,71 @@ pub(crate) fn save(
     arguments: &SaveArgs,
     check: fn() -> SnapshotCheck,
 ) -> Result<ExitCode, Report> {
-    let address = source(client, globals, arguments)?;
-    let before = if arguments.local { Some(local(client, globals, &address)?) } else { None };
-    let mut target = Target::open(&arguments.file)?;
-    target.give_up_on_signals();
-    let mut progress = Progress::new(None);
-    let revision = match &before {
-        Some(status) => Ok(status.applied_index),
-        None => read_index(client, &address).map_err(|report| match report.exit {
-            exit::DENIED => Report { what: format!("{}; a backup needs admin on all keys", report.what), ..report },
-            _ => report,
-        }),
+    let sources = sources(client, globals, arguments)?;
+    let before = if arguments.local { Some(local(client, globals, &sources[0])?) } else { None };
+    let path = match &arguments.to {
+        Some(dir) => retention::dated_path(dir).map_err(|error| target::not_written(dir, &error))?,
+        None => arguments.file.clone().expect("one of the two is required"),
     };
-    let saved = revision
-        .and_then(|revision| copy(client, &address, revision, &mut target, check, &mut progress))
-        .and_then(|file| target.finish().map(|()| file));
-    progress.clear();
-    match saved {
-        Ok(file) => match before.and_then(|status| export::why_incomplete(&status, file.index.0)) {
-            Some(why) => Err(uncertain(arguments, &address, &file, &why)),
-            None => print_result(globals, arguments, &address, &file),
-        },
-        Err(report) => {
-            target.give_up();
-            Err(report)
+    let mut target = Target::open(&path)?;
+    target.give_up_on_signals();
+    let mut sources = sources.iter().peekable();
+    let saved = loop {
+        let address = sources.next().expect("there is a source, and the last one ends the loop");
+        let resume_timeout =
+            if sources.peek().is_some() && path != Path::new("-") { FAILOVER_TIMEOUT } else { RESUME_TIMEOUT };
+        let mut download =
+            Download { client, address, target: &mut target, check, progress: Progress::new(None), resume_timeout };
+        let copied = download.run(before.as_ref().map(|status| status.applied_index));
+        download.progress.clear();
+        match (copied, sources.peek()) {
+            (Ok(file), _) => break target.finish().map(|()| (address, file)),
+            (Err(Failure::OfNode(report)), Some(next))
+                if report.exit != exit::DENIED && matches!(target.restart(), Ok(true)) =>
+            {
+                output::note(globals, &format!("{}; trying the node at {next}", report.what));
+            }
+            (Err(Failure::OfNode(report) | Failure::OfTarget(report)), _) => break Err(report),
         }
+    };
+    let (address, file) = saved.inspect_err(|_| target.give_up())?;
+    if let Some(why) = before.and_then(|status| export::why_incomplete(&status, file.index.0)) {
+        return Err(uncertain(&path, address, &file, &why));
     }
+    let removed = arguments.keep.map(|keep| retention::prune(&path, keep as usize)).transpose().map_err(|error| {
+        let what = format!("the backup {} was saved, but older ones could not be removed: {error}", path.display());
+        Report::new("NOT_PRUNED", exit::PROBLEMS, what, "check the permissions of the directory and its files")
+    })?;
+    print_result(globals, &path, address, &file, &removed.unwrap_or_default())
 }
 
-/// Chooses the node to save from. A follower is preferred, because it has the least load.
-fn source(client: &mut Client, globals: &Globals, arguments: &SaveArgs) -> Result<String, Report> {
+/// Returns the nodes to save from, in the order in which to try them. Followers come first, because they have the least load.
+fn sources(client: &mut Client, globals: &Globals, arguments: &SaveArgs) -> Result<Vec<String>, Report> {
     match (arguments.node, globals.given_endpoints().as_slice()) {
-        (Some(node), _) => return super::address_of(client, node),
-        (None, [only]) => return Ok(only.clone()),
+        (Some(node), _) => return Ok(vec![super::address_of(client, node)?]),
+        (None, [only]) if arguments.to.is_none() || arguments.local => return Ok(vec![only.clone()]),
         (None, _) => {}
     }
     let reports = client.status_all();
-    let most_up_to_date = |wanted: Option<Role>| {
-        let is_wanted = |status: &NodeStatus| wanted.is_none_or(|role| status.role == role);
-        let found = reports.iter().filter(|report| report.status.as_ref().is_ok_and(is_wanted));
-        found.max_by_key(|report| report.status.as_ref().map_or(Index(0), |status| status.applied_index)).cloned()
+    let mut nodes: Vec<(&NodeStatus, &String)> =
+        reports.iter().filter_map(|report| Some((report.status.as_ref().ok()?, &report.address))).collect();
+    let rank = |status: &NodeStatus| match status.role {
+        _ if arguments.local => 0,
+        Role::Follower => 0,
+        Role::Leader => 1,
+        _ => 2,
     };
-    let serves = || most_up_to_date(Some(Role::Follower)).or_else(|| most_up_to_date(Some(Role::Leader)));
-    // Otherwise use any node that answers, or else the first endpoint, whose error explains why nothing can be saved.
-    let found = if arguments.local { None } else { serves() };
-    let found = found.or_else(|| most_up_to_date(None));
-    let address = found.map(|report| report.address).or_else(|| reports.first().map(|report| report.address.clone()));
-    address.ok_or_else(|| Report::usage("no node is known; give their addresses with --endpoints"))
+    nodes.sort_by_key(|(status, _)| (rank(status), Reverse(status.applied_index)));
+    // The endpoints may reach several clusters, whose backups must not be mistaken for each other.
+    let cluster = nodes.first().map(|(status, _)| status.cluster);
+    nodes.retain(|(status, _)| Some(status.cluster) == cluster);
+    nodes.truncate(if arguments.local { 1 } else { usize::MAX });
+    // If no node answers, the error of the first endpoint explains why nothing can be saved.
+    let first = reports.first().filter(|_| nodes.is_empty()).map(|report| &report.address);
+    let addresses: Vec<String> = nodes.into_iter().map(|(_, address)| address).chain(first).cloned().collect();
+    Some(addresses)
+        .filter(|addresses| !addresses.is_empty())
+        .ok_or_else(|| Report::usage("no node is known; give their addresses with --endpoints"))
 }
 
 /// Fetches the node's status before the snapshot is taken. The snapshot should contain everything that this status shows as committed.
@@ -119,28 +170,6 @@ fn read_index(client: &mut Client, address: &str) -> Result<Index, Report> {
         Some(Err(error)) => Err(Report::of(&error, "snapshot")),
         _ => Ok(scan.revision().unwrap_or_default()),
     }
-}
-
-/// Downloads a snapshot at `revision` or later, making the node take one if needed.
-fn copy(
-    client: &mut Client,
-    address: &str,
-    revision: Index,
-    target: &mut Target,
-    check: fn() -> SnapshotCheck,
-    progress: &mut Progress,
-) -> Result<SnapshotFile, Report> {
-    for _ in 0..ATTEMPTS_MAX {
-        let (fetch, file) = newest_since(client, address, revision, progress)?;
-        match pull(fetch, address, client.pipeline().access(), &file, target, check(), progress)? {
-            Pulled::Complete => return Ok(file),
-            Pulled::Gone if target.restart()? => {}
-            Pulled::Gone => {
-                return Err(failed(address, "a newer snapshot replaced it during the download", exit::OTHER))
-            }
-        }
-    }
-    Err(failed(address, "newer snapshots kept replacing it during the download", exit::OTHER))
 }
 
 /// Returns the node's newest snapshot once it includes `revision`, asking the node to take one if needed. If that request times out,
@@ -176,43 +205,62 @@ enum Pulled {
     Gone,
 }
 
-/// Downloads the file, reconnecting and resuming if the connection breaks.
-fn pull(
-    fetch: SnapshotFetch,
-    address: &str,
-    access: &Access,
-    file: &SnapshotFile,
-    target: &mut Target,
-    mut check: SnapshotCheck,
-    progress: &mut Progress,
-) -> Result<Pulled, Report> {
-    let (mut fetch, mut offset, mut moved) = (Some(fetch), 0, Instant::now());
-    loop {
-        let read = match &mut fetch {
-            Some(fetch) => fetch.read(file, offset),
-            None => reopen(address, access, file).and_then(|opened| fetch.insert(opened).read(file, offset)),
-        };
-        match read {
-            Ok(bytes) if bytes.is_empty() => return Err(damaged(address, "the file is truncated")),
-            Ok(bytes) => {
-                let is_whole = check(&bytes).map_err(|why| damaged(address, &why))?;
-                target.write(&bytes)?;
-                offset += bytes.len() as u64;
-                moved = Instant::now();
-                progress.update(|took| bar(offset, file.bytes, took));
-                if is_whole {
-                    return Ok(Pulled::Complete);
+impl Download<'_> {
+    /// Downloads a snapshot at `revision` or later, making the node take one if needed. Without a revision, the snapshot has every write
+    /// that was acknowledged before this call.
+    fn run(&mut self, revision: Option<Index>) -> Result<SnapshotFile, Failure> {
+        let revision =
+            revision.map_or_else(|| read_index(self.client, self.address), Ok).map_err(|report| match report.exit {
+                exit::DENIED => Report { what: format!("{}; a backup needs admin on all keys", report.what), ..report },
+                _ => report,
+            })?;
+        for _ in 0..ATTEMPTS_MAX {
+            let (fetch, file) = newest_since(self.client, self.address, revision, &mut self.progress)?;
+            match self.pull(fetch, &file)? {
+                Pulled::Complete => return Ok(file),
+                Pulled::Gone if self.target.restart().map_err(Failure::OfTarget)? => {}
+                Pulled::Gone => {
+                    return Err(
+                        failed(self.address, "a newer snapshot replaced it during the download", exit::OTHER).into()
+                    )
                 }
             }
-            Err(FetchError::Gone { reason: GoneReason::NotHere, .. }) => return Ok(Pulled::Gone),
-            // `Busy` is retried too, because the node may still count this client's broken connections as active transfers.
-            Err(FetchError::Broken(_) | FetchError::Gone { reason: GoneReason::Busy, .. })
-                if moved.elapsed() < RESUME_TIMEOUT =>
-            {
-                fetch = None;
-                std::thread::sleep(PAUSE);
+        }
+        Err(failed(self.address, "newer snapshots kept replacing it during the download", exit::OTHER).into())
+    }
+
+    /// Downloads the file, reconnecting and resuming if the connection breaks.
+    fn pull(&mut self, fetch: SnapshotFetch, file: &SnapshotFile) -> Result<Pulled, Failure> {
+        let (address, mut check) = (self.address, (self.check)());
+        let (mut fetch, mut offset, mut moved) = (Some(fetch), 0, Instant::now());
+        loop {
+            let read = match &mut fetch {
+                Some(fetch) => fetch.read(file, offset),
+                None => reopen(address, self.client.pipeline().access(), file)
+                    .and_then(|opened| fetch.insert(opened).read(file, offset)),
+            };
+            match read {
+                Ok(bytes) if bytes.is_empty() => return Err(damaged(address, "the file is truncated").into()),
+                Ok(bytes) => {
+                    let is_whole = check(&bytes).map_err(|why| damaged(address, &why))?;
+                    self.target.write(&bytes).map_err(Failure::OfTarget)?;
+                    offset += bytes.len() as u64;
+                    moved = Instant::now();
+                    self.progress.update(|took| bar(offset, file.bytes, took));
+                    if is_whole {
+                        return Ok(Pulled::Complete);
+                    }
+                }
+                Err(FetchError::Gone { reason: GoneReason::NotHere, .. }) => return Ok(Pulled::Gone),
+                // `Busy` is retried too, because the node may still count this client's broken connections as active transfers.
+                Err(FetchError::Broken(_) | FetchError::Gone { reason: GoneReason::Busy, .. })
+                    if moved.elapsed() < self.resume_timeout =>
+                {
+                    fetch = None;
+                    std::thread::sleep(PAUSE);
+                }
+                Err(error) => return Err(not_fetched(address, &error).into()),
             }
-            Err(error) => return Err(not_fetched(address, &error)),
         }
     }
 }
@@ -228,20 +276,26 @@ fn reopen(address: &str, access: &Access, file: &SnapshotFile) -> Result<Snapsho
 
 fn print_result(
     globals: &Globals,
-    arguments: &SaveArgs,
+    path: &Path,
     address: &str,
     file: &SnapshotFile,
+    removed: &[PathBuf],
 ) -> Result<ExitCode, Report> {
-    let (index, bytes, path) = (file.index, file.bytes, arguments.file.display());
+    let (index, bytes, removed) =
+        (file.index, file.bytes, Vec::from_iter(removed.iter().map(|path| path.to_string_lossy())));
+    let pruned: String = removed.iter().map(|path| format!("\nremoved {path}")).collect();
     let said = match globals.output {
-        Output::Text => format!("saved everything up to revision {index} from {address}: {bytes} bytes in {path}"),
+        Output::Text => format!(
+            "saved everything up to revision {index} from {address}: {bytes} bytes in {}{pruned}",
+            path.display()
+        ),
         Output::Json => json!({
             "ok": true, "index": index.0, "bytes": bytes, "hash": format!("{:016x}", file.hash),
-            "endpoint": address, "file": arguments.file,
+            "endpoint": address, "file": path.to_string_lossy(), "removed": removed,
         })
         .to_string(),
     };
-    if arguments.file.as_os_str() == "-" {
+    if path == Path::new("-") {
         eprintln!("{said}");
     } else {
         output::applied(&said)?;
@@ -250,8 +304,8 @@ fn print_result(
 }
 
 /// Reports that the saved file is valid but may lack acknowledged writes.
-fn uncertain(arguments: &SaveArgs, address: &str, file: &SnapshotFile, why: &str) -> Report {
-    let (index, path) = (file.index, arguments.file.display());
+fn uncertain(path: &Path, address: &str, file: &SnapshotFile, why: &str) -> Report {
+    let (index, path) = (file.index, path.display());
     let what = format!("saved up to revision {index} from {address} in {path}, and later writes may be missing: {why}");
     let hint = "if the other nodes can run again, start them and save without --local; if they are lost, this file is all that can be saved from this node";
     Report::new("UNCERTAIN", exit::PROBLEMS, what, hint)

@@ -14,7 +14,7 @@ use crate::report::Report;
 #[derive(Debug)]
 pub(super) enum Target {
     /// Standard output.
-    Pipe,
+    Pipe { is_empty: bool },
     File {
         /// The final path.
         path: PathBuf,
@@ -33,7 +33,7 @@ impl Target {
                     "a snapshot cannot be written to a terminal: name a file, or redirect the output with `|` or `>`",
                 ));
             }
-            return Ok(Target::Pipe);
+            return Ok(Target::Pipe { is_empty: true });
         }
         if std::fs::metadata(path).is_ok_and(|found| !found.is_file()) {
             return Err(Report::usage(format!(
@@ -56,17 +56,18 @@ impl Target {
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Report> {
         match self {
             // Unlike in other commands, a closed pipe is an error here, because the reader has no complete backup.
-            Target::Pipe => {
+            Target::Pipe { is_empty } => {
+                *is_empty = false;
                 io::stdout().write_all(bytes).map_err(|error| not_written(Path::new("standard output"), &error))
             }
             Target::File { partial, file, .. } => file.write_all(bytes).map_err(|error| not_written(partial, &error)),
         }
     }
 
-    /// Discards the bytes written so far. Returns false for standard output, where that is impossible.
+    /// Discards the bytes written so far. Returns false if some went to standard output, where that is impossible.
     pub(super) fn restart(&mut self) -> Result<bool, Report> {
         match self {
-            Target::Pipe => Ok(false),
+            Target::Pipe { is_empty } => Ok(*is_empty),
             Target::File { partial, file, .. } => {
                 empty(file).map_err(|error| not_written(partial, &error))?;
                 Ok(true)
@@ -77,7 +78,9 @@ impl Target {
     /// Syncs the complete file and renames it to its final path.
     pub(super) fn finish(&mut self) -> Result<(), Report> {
         match self {
-            Target::Pipe => io::stdout().flush().map_err(|error| not_written(Path::new("standard output"), &error)),
+            Target::Pipe { .. } => {
+                io::stdout().flush().map_err(|error| not_written(Path::new("standard output"), &error))
+            }
             Target::File { path, partial, file } => {
                 let dir = path.parent().filter(|dir| *dir != Path::new("")).unwrap_or(Path::new("."));
                 let named = file.sync_all().and_then(|()| std::fs::rename(&*partial, &*path));
@@ -117,12 +120,19 @@ fn lock(path: &Path) -> io::Result<File> {
     }
 }
 
+/// Removes a partial file, unless a running save has it locked.
+pub(super) fn remove_if_abandoned(partial: &Path) {
+    if let Ok(_locked) = lock(partial) {
+        let _ = std::fs::remove_file(partial); // the next save tries again
+    }
+}
+
 fn empty(mut file: &File) -> io::Result<()> {
     file.set_len(0)?;
     io::Seek::rewind(&mut file)
 }
 
-fn not_written(path: &Path, error: &io::Error) -> Report {
+pub(super) fn not_written(path: &Path, error: &io::Error) -> Report {
     let full = matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
     let report = Report::local(
         format!("the snapshot was not saved: {} cannot be written: {error}", path.display()),

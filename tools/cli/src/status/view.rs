@@ -2,10 +2,10 @@
 
 use protocol::reply::{Build, NodeStatus};
 
-use super::{role, Row};
-use crate::{table, text};
+use super::Row;
+use crate::table::{self, cut, COLUMNS};
+use crate::text;
 
-const COLUMNS: usize = 80;
 const HEADING: [&str; 8] = ["id", "role", "term", "commit", "behind", "keys", "uptime", "address"];
 /// The right-aligned columns.
 const NUMBERS: [usize; 6] = [0, 2, 3, 4, 5, 6];
@@ -78,7 +78,7 @@ fn cells(row: &Row, committed: u64) -> Vec<String> {
     let told = |tell: &dyn Fn(&NodeStatus) -> String| row.status.as_ref().map_or_else(|| "-".to_owned(), tell);
     vec![
         row.id.map_or_else(|| "?".to_owned(), |id| id.to_string()),
-        role(row).to_owned(),
+        row.role().to_owned(),
         told(&|status| short(status.term.0)),
         told(&|status| revision(status.commit_index.0)),
         told(&|status| short(committed.saturating_sub(status.applied_index.0))),
@@ -131,16 +131,6 @@ fn wrap(sentence: &str) -> String {
         cut(&word.chars().filter(|letter| !letter.is_control()).collect::<String>(), COLUMNS - text::INDENT.len())
     };
     text::wrap(&sentence.split_whitespace().map(clean).collect::<Vec<_>>().join(" "), COLUMNS)
-}
-
-fn cut(word: &str, width: usize) -> String {
-    let letters: Vec<char> = word.chars().collect();
-    if letters.len() <= width {
-        return word.to_owned();
-    }
-    let half = (width - 3) / 2;
-    let (start, end) = (letters[..half].iter(), letters[letters.len() - half..].iter());
-    start.chain(&['.'; 3]).chain(end).collect()
 }
 
 #[cfg(test)]

@@ -5,11 +5,11 @@ use std::fs;
 use std::path::{Component, Path, PathBuf};
 
 /// Returns the memory limit in bytes, or `None` if the system reports none.
-pub(super) fn available() -> Option<u64> {
+pub fn memory_limit() -> Option<u64> {
     available_below(Path::new("/"))
 }
 
-/// Like [`available`], but reads `proc` and `sys` under `root`.
+/// Like [`memory_limit`], but reads `proc` and `sys` under `root`.
 fn available_below(root: &Path) -> Option<u64> {
     let groups = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
     let bounds = groups.lines().flat_map(|line| bounds_of(root, line));

@@ -1,0 +1,79 @@
+// Shows the state of the cluster: the sentence about its health, the picture and the table of nodes.
+
+const isUp = (node) => node.role !== "down" && node.role !== "denied";
+const leaderOf = (nodes) => nodes.filter((node) => node.role === "leader").sort((one, other) => other.term - one.term)[0];
+
+function showHealth(state, sentence, details = []) {
+  byId("health").className = state;
+  update(byId("health"), html("h2", {}, sentence), details.length > 0 && html("ul", {}, details.map((text) => html("li", {}, message(capitalized(text))))));
+  document.title = state === "good" ? "raftkv" : "⚠ raftkv";
+}
+
+function drawHealth({ node: source, problems, nodes, failures_tolerated: tolerated }) {
+  const [leader, texts] = [leaderOf(nodes), problems.map((problem) => problem.text)];
+  // During an upgrade, nodes of an older version run without giving reports.
+  if (nodes.some((node) => node.role === "denied")) return showHealth("warning", `Some nodes run, but give node ${source} no report.`, texts);
+  if (!leader || tolerated == null) return showHealth("bad", `Writes fail: node ${source} finds no leader that has a majority.`, texts);
+  const up = nodes.filter(isUp).length;
+  const upText = up < nodes.length ? `${up} of ${nodes.length} nodes are up` : up > 1 ? `${up} nodes are up` : "the only node is up";
+  const facts = `node ${leader.id} leads, ${upText}, and ${tolerated === 0 ? "no node" : plural(tolerated, "node")} may fail.`;
+  if (problems.length === 0) return showHealth("good", `All is well: ${facts}`);
+  showHealth("warning", `The cluster needs attention: ${facts}`, texts);
+}
+
+// Under load a follower always lacks the newest entries. It counts as catching up only if it lacks more than a moment's worth of them.
+function isCatchingUp(node, writesPerSecond) {
+  return isUp(node) && node.role !== "leader" && (node.details?.is_installing_snapshot || node.behind > Math.max(100, writesPerSecond / 2));
+}
+
+// The largest lag of each node since it began to catch up.
+const largestLags = new Map();
+
+function drawPicture(nodes, syncTimeOf, writesPerSecond) {
+  const radius = nodes.length > 5 ? 22 : 27;
+  const places = new Map(nodes.map((node, index) => {
+    const angle = (2 * Math.PI * index) / nodes.length - (nodes.length === 2 ? Math.PI / 2 : 0);
+    const [width, height, middle] = nodes.length === 1 ? [0, 0, 140] : nodes.length === 3 ? [125, 98, 168] : [128, 78, 148];
+    return [node, { x: Math.round(180 + width * Math.sin(angle)), y: Math.round(middle - height * Math.cos(angle)) }];
+  }));
+  const leader = leaderOf(nodes);
+  const link = (one, other) => {
+    const [from, to] = other === leader ? [other, one] : [one, other];
+    const isConnected = isUp(from) && isUp(to) && from.connected.includes(to.id);
+    const kind = !isConnected ? "broken" : from === leader && "flow";
+    return svg("line", { class: kind, x1: places.get(from).x, y1: places.get(from).y, x2: places.get(to).x, y2: places.get(to).y });
+  };
+  const shape = (node) => {
+    const { x, y } = places.get(node);
+    const isBehind = isCatchingUp(node, writesPerSecond);
+    largestLags.set(node.id, isBehind ? Math.max(node.behind, largestLags.get(node.id) ?? 0, 1) : 0);
+    const percent = Math.round(100 * (1 - node.behind / largestLags.get(node.id)));
+    const lag = node.details?.is_installing_snapshot ? "receiving a snapshot" : `${count(node.behind)} behind`;
+    const caption = !isUp(node) ? "" : isBehind ? lag : syncTimeOf(node) == null ? `term ${node.term}` : `sync ${latency(syncTimeOf(node))}`;
+    // The labels stand on the side that faces away from the links.
+    const top = y < 135 ? -radius - 23 : radius + 18;
+    return svg("g", { class: isBehind ? "behind" : node.role, transform: `translate(${x} ${y})`, "data-node": node.id },
+      svg("circle", { r: radius }),
+      isBehind && svg("circle", { class: "progress", r: radius, pathLength: 100, "stroke-dasharray": `${percent} 100`, transform: "rotate(-90)" }),
+      svg("text", { class: "id", y: 7 }, String(node.id)),
+      svg("text", { class: "role", y: top }, isBehind ? "catching up" : node.role),
+      svg("text", { class: "caption", y: top + 15 }, caption));
+  };
+  const label = nodes.map((node) => `node ${node.id}: ${node.role}`).join(", ");
+  const links = nodes.flatMap((one, index) => nodes.slice(index + 1).map((other) => link(one, other)));
+  update(byId("picture"), svg("svg", { viewBox: "0 0 360 290", role: "img", "aria-label": label }, links, nodes.map(shape)));
+}
+
+function drawNodes(nodes) {
+  const ifUp = (cell) => (node) => (isUp(node) ? cell(node) : "–");
+  const versions = new Set(nodes.filter(isUp).map((node) => node.version));
+  update(byId("nodes"), table(nodes, {
+    Node: (node) => [html("b", {}, String(node.id)), " ", html("span", { class: "muted", title: node.address }, node.address)],
+    Role: (node) => html("span", { class: `tag ${node.role}` }, node.role),
+    "#Term": ifUp((node) => count(node.term)),
+    "#Applied": ifUp((node) => count(node.applied_index)),
+    "#Lag": ifUp((node) => count(node.behind)),
+    "#Up": ifUp((node) => duration(node.uptime_ms)),
+    ...(versions.size > 1 && { Version: ifUp((node) => node.version) }),
+  }), note(`${plural((leaderOf(nodes) ?? nodes.find(isUp))?.keys ?? 0, "key")} · version ${[...versions].join(" and ")}`));
+}

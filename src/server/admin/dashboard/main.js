@@ -1,0 +1,97 @@
+// Asks the node for reports, and switches between the views.
+
+const REPORT_TIMEOUT_MS = 10_000;
+// For a while after a node's role or the health has changed, the page asks more often, so that an election can be followed.
+const [CALM_MS, EVENTFUL_MS, EVENTFUL_FOR_MS] = [1000, 250, 10_000];
+
+async function report(query, signal = new AbortController().signal) {
+  // `location.origin` leaves out a user and password in the page's address, which `fetch` would refuse.
+  const address = new URL(`api/${query}`, location.origin + location.pathname);
+  const response = await fetch(address, { signal: AbortSignal.any([signal, AbortSignal.timeout(REPORT_TIMEOUT_MS)]) }).catch(() => null);
+  if (!response) throw new Error("The node does not answer.");
+  if (!response.ok) throw new Error(capitalized((await response.text()).trim()));
+  return response.json();
+}
+
+// A page in a hidden tab asks for nothing.
+async function pause(ms) {
+  await new Promise((resume) => setTimeout(resume, ms));
+  while (document.hidden) await new Promise((resume) => document.addEventListener("visibilitychange", resume, { once: true }));
+}
+
+const timeline = new Timeline();
+let overview = null;
+let spanMs = KEPT_MS;
+
+function drawOverview() {
+  if (!overview || byId("overview").hidden) return;
+  const { nodes } = overview;
+  const syncTimeOf = (node) => timeline.newest(node.id)?.sync_us?.p50;
+  drawPicture(nodes, syncTimeOf, nodes.reduce((sum, node) => sum + (timeline.newest(node.id)?.kinds.write ?? 0), 0));
+  drawNodes(nodes);
+  drawEvents(timeline);
+  SPANS_MS.forEach((span, index) => byId("spans").children[index].setAttribute("aria-pressed", span === spanMs));
+  // The samples of a young cluster fill the plots, however long the chosen span is.
+  drawPlots(timeline, nodes, Math.min(spanMs, Math.max(SPANS_MS[0], timeline.coveredMs())));
+}
+
+async function followCluster() {
+  for (let [state, changedAt] = [null, 0]; ; await pause(Date.now() - changedAt < EVENTFUL_FOR_MS ? EVENTFUL_MS : CALM_MS)) {
+    const seconds = timeline.secondsMissing();
+    const answer = await report(`overview?seconds=${seconds}`).catch((error) => error);
+    document.body.classList.toggle("stale", answer instanceof Error);
+    if (answer instanceof Error) {
+      const remedy = "The page keeps asking. The admin port of any other node shows the whole cluster too.";
+      showHealth("bad", `The state of the cluster is unknown, because ${overview ? `node ${overview.node}` : "this node"} does not report it.`, [answer.message, remedy]);
+      continue;
+    }
+    overview = answer;
+    timeline.add(overview, seconds);
+    update(byId("source"), `seen from node ${overview.node}`);
+    drawHealth(overview);
+    drawOverview();
+    const next = [overview.nodes.map((node) => node.role), overview.problems.map((problem) => problem.kind)].join();
+    [state, changedAt] = [next, state == null || state === next ? changedAt : Date.now()];
+  }
+}
+
+// Ends the requests of the view that is open.
+let viewRequests = new AbortController();
+
+async function openView() {
+  viewRequests.abort();
+  const { signal } = (viewRequests = new AbortController());
+  const [, name, query] = location.hash.match(/^#?([^?]*)\??(.*)$/);
+  const view = VIEWS.get(name)?.(Object.fromEntries(query.split("&").map((pair) => pair.match(/^([^=]*)=?(.*)$/).slice(1))));
+  for (const link of document.querySelectorAll("nav a")) {
+    if (link.hash === `#${view ? name : "cluster"}`) link.setAttribute("aria-current", "page");
+    else link.removeAttribute("aria-current");
+  }
+  [byId("overview").hidden, byId("view").hidden] = [Boolean(view), !view];
+  if (!view) return drawOverview();
+  const [content, wasTyping] = [html("div", { class: "content" }, note("Loading…")), Boolean(document.activeElement.form)];
+  byId("view").replaceChildren(...[view.form, content].filter(Boolean));
+  if (wasTyping) view.form?.elements.prefix.focus();
+  do {
+    const show = (...children) => update(content, children);
+    await view.load((query) => report(query, signal), show).catch((error) => show(html("p", { class: "card error", role: "alert" }, message(error.message))));
+    await pause(view.everyMs);
+  } while (view.everyMs && !signal.aborted);
+}
+
+function followTheme() {
+  const [system, classes] = [matchMedia("(prefers-color-scheme: dark)"), document.documentElement.classList];
+  const set = (isDark) => update(byId("theme"), classes.toggle("dark", isDark) ? "Light" : "Dark");
+  set(system.matches);
+  system.addEventListener("change", () => set(system.matches));
+  byId("theme").addEventListener("click", () => set(!classes.contains("dark")));
+}
+
+const spanButton = (span) => html("button", { type: "button", onclick: () => { spanMs = span; drawOverview(); } }, `${span / 60_000} min`);
+byId("spans").append(...SPANS_MS.map(spanButton));
+byId("plots").append(...Object.values(plots).map((plot) => plot.element));
+addEventListener("hashchange", openView);
+addEventListener("resize", drawOverview);
+followTheme();
+openView();
+followCluster();

@@ -1,0 +1,107 @@
+// Collects the samples and events of all nodes, and shows them as plots and as a list.
+
+// These equal `TIMELINE_STEP_MS` and `TIMELINE_MS` in the server.
+const [STEP_MS, KEPT_MS] = [2000, 900_000];
+const SPANS_MS = [60_000, 300_000, KEPT_MS];
+const EVENTS_SHOWN = 100;
+
+// All times are those of the node that serves the page.
+class Timeline {
+  now = 0;
+  // By the number of the step, then by node.
+  #samples = new Map();
+  // Newest first.
+  events = [];
+  // When each node that was up at the last overview has answered.
+  #answered = new Map();
+
+  // The number of past seconds that the next overview must include.
+  secondsMissing() {
+    const oldest = Math.min(...this.#answered.values());
+    return Math.ceil(Math.min(KEPT_MS, Number.isFinite(oldest) ? Date.now() - oldest + STEP_MS : KEPT_MS) / 1000);
+  }
+
+  add({ node: source, nodes }, secondsAsked) {
+    this.now = nodes.find((node) => node.id === source)?.details?.now_ms ?? Date.now();
+    const answered = new Map();
+    for (const { id, details } of nodes.filter((node) => node.details)) {
+      // A node that was cut off has older samples and events, so the next overview asks for everything.
+      answered.set(id, this.#answered.has(id) || secondsAsked * 1000 >= KEPT_MS ? Date.now() : 0);
+      const skew = Math.trunc((this.now - details.now_ms) / STEP_MS) * STEP_MS;
+      for (const sample of details.samples) {
+        const step = Math.round((sample.at_ms + skew) / STEP_MS);
+        this.#samples.set(step, (this.#samples.get(step) ?? new Map()).set(id, sample));
+      }
+      details.events.forEach((event) => this.#addEvent({ ...event, at_ms: event.at_ms + skew }));
+    }
+    this.#answered = answered;
+    for (const step of this.#samples.keys()) if (step * STEP_MS < this.now - KEPT_MS) this.#samples.delete(step);
+    this.events = this.events.sort((one, other) => other.at_ms - one.at_ms).slice(0, EVENTS_SHOWN);
+  }
+
+  // Several nodes report the same event, with the same text. An event of a term happens only once.
+  #addEvent(event) {
+    const same = this.events.find((known) => known.text === event.text && (/term \d/.test(known.text) || Math.abs(known.at_ms - event.at_ms) < 2 * STEP_MS));
+    if (same) same.at_ms = Math.min(same.at_ms, event.at_ms);
+    else this.events.push(event);
+  }
+
+  // Returns the time and the nodes' samples for each step of the last `spanMs`. The newest step is left out until all nodes have had time to take it.
+  steps(spanMs) {
+    const [last, length] = [Math.floor((this.now - STEP_MS / 8) / STEP_MS), Math.ceil(spanMs / STEP_MS)];
+    return Array.from({ length }, (_, index) => last - length + 1 + index).map((step) => ({ at: step * STEP_MS, samples: this.#samples.get(step) ?? new Map() }));
+  }
+
+  coveredMs() { return this.now - Math.min(...this.#samples.keys()) * STEP_MS; }
+  newest(id) { return this.steps(3 * STEP_MS).findLast((step) => step.samples.has(id))?.samples.get(id); }
+}
+
+const plots = {
+  kinds: new Plot("Requests by kind", rate, { isStacked: true, whenEmpty: "no requests" }),
+  protocols: new Plot("Requests by protocol", rate, { isStacked: true, whenEmpty: "no requests" }),
+  latency: new Plot("Latency", latency, { whenEmpty: "no requests" }),
+  stages: new Plot("Stages of a write", latency, { isStacked: true, whenEmpty: "no writes" }),
+  sync: new Plot("Log sync", latency, { whenEmpty: "no writes" }),
+  errors: new Plot("Errors", rate, { isStacked: true, whenEmpty: "no errors" }),
+  memory: new Plot("Memory", size, { base: 1024, whenEmpty: "no samples yet" }),
+  history: new Plot("History", size, { base: 1024, whenEmpty: "history is off" }),
+};
+
+function drawPlots(timeline, nodes, spanMs) {
+  const steps = timeline.steps(spanMs);
+  const marks = timeline.events.filter((event) => event.kind === "election" && event.text.includes("leads in")).map((event) => event.at_ms);
+  const draw = (plot, series, more) => plot.draw({ times: steps.map((step) => step.at), marks, series, ...more });
+  const combined = (pick, combine) => steps.map((step) => {
+    const values = [...step.samples.values()].map(pick).filter((value) => value != null);
+    return values.length > 0 ? values.reduce(combine) : null;
+  });
+  const highest = (pick) => combined(pick, (one, other) => Math.max(one, other));
+  const rates = (field, names) => names
+    .map((name, color) => ({ name: name.replace("_", " "), color, values: combined((sample) => sample[field][name] ?? 0, (one, other) => one + other) }))
+    .filter(({ values }) => values.some((value) => value > 0));
+  const ofNodes = (pick) => nodes.map(({ id }, color) => ({
+    name: `node ${id}`, color, values: steps.map(({ samples }) => (samples.has(id) ? pick(samples.get(id)) : null)),
+  }));
+  const perSecond = { remark: "per second" };
+  draw(plots.kinds, rates("kinds", ["write", "read", "watch", "lease", "other"]), perSecond);
+  draw(plots.protocols, rates("protocols", ["native", "redis", "etcd"]), perSecond);
+  draw(plots.errors, rates("errors", ["redirected", "unavailable", "invalid", "denied", "unknown_outcome", "no_space"]), perSecond);
+  const percentiles = [["write", "p50", 0], ["write", "p99", 3], ["read", "p50", 1], ["read", "p99", 4]];
+  const percentile = ([kind, rank, color]) => ({ name: `${kind} ${rank}`, color, values: highest((sample) => sample[`${kind}_us`]?.[rank]) });
+  draw(plots.latency, percentiles.map(percentile), { remark: "on the slowest node" });
+  const stage = (name, color) => ({ name, color, values: highest((sample) => sample.stages_us?.[name]) });
+  draw(plots.stages, ["decode", "queue", "sync", "replicate", "apply", "reply"].map(stage), { remark: "mean on the leader" });
+  draw(plots.sync, ofNodes((sample) => sample.sync_us?.p99), { remark: "p99" });
+  const { details, id } = leaderOf(nodes.filter((node) => node.details)) ?? nodes.find((node) => node.details) ?? {};
+  if (!details) return;
+  const share = (bytes, limit) => ({ limit, remark: `${bytes >= limit / 100 ? Math.round((100 * bytes) / limit) : "<1"}% of ${size(limit)}` });
+  draw(plots.memory, ofNodes((sample) => sample.state_bytes), share(timeline.newest(id)?.state_bytes, details.state_bytes_max));
+  if (details.history_bytes_max == null) return draw(plots.history, []);
+  const history = share(timeline.newest(id)?.history_bytes, details.history_bytes_max);
+  draw(plots.history, ofNodes((sample) => sample.history_bytes), { ...history, remark: `${duration(details.history_seconds * 1000)}, ${history.remark}` });
+}
+
+function drawEvents({ events }) {
+  const entry = ({ at_ms: at, kind, text }) => html("li", { class: kind }, html("time", {}, clock(at)), html("span", {}, message(capitalized(text))));
+  update(byId("events"), events.length > 0 ? events.map(entry) : html("li", { class: "muted" }, "Nothing has happened in the last 15 minutes."));
+}

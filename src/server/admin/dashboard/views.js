@@ -1,0 +1,146 @@
+// The views of keys and clients. A view is a function of its parameters, which stay percent-encoded, because keys need not be text.
+// It returns a form, a function that loads and shows its content, and how often to repeat that.
+
+const href = (view, parameters) => `#${view}?${Object.entries(parameters).map(([name, value]) => `${name}=${value}`).join("&")}`;
+const keyLink = (key) => html("a", { href: href("keys", { key: percentEncoded(key) }) }, data(key));
+const bar = (value, max) => html("progress", { value, max: max || 1 });
+const missingNodes = ({ missing }) => missing.map(({ node, why }) => html("p", { class: "error" }, `Node ${node} is not included: `, message(why)));
+const startOf = ({ value, value_bytes: bytes }) => [data(value), bytesOf(value).length < bytes && html("span", { class: "muted" }, "…")];
+const cards = (...children) => html("div", { class: "cards" }, children);
+
+function prefixForm(view, prefix, action, ...fields) {
+  const text = data(percentDecoded(prefix)).textContent;
+  const onsubmit = (event) => {
+    event.preventDefault();
+    const given = Object.fromEntries(new FormData(event.target));
+    // An unchanged field keeps the bytes that its text only shows as escapes.
+    const target = href(view, { ...given, prefix: given.prefix === text ? prefix : percentEncoded(given.prefix) });
+    if (location.hash === target) dispatchEvent(new Event("hashchange"));
+    else location.hash = target;
+  };
+  const field = html("input", { name: "prefix", value: text, spellcheck: "false", autocapitalize: "off", autocomplete: "off" });
+  return html("form", { onsubmit }, html("label", {}, "Prefix", field), fields, html("button", { type: "submit" }, action));
+}
+
+function usageView({ prefix = "", depth = "1" }) {
+  const groupLink = (group, usage) => (percentEncoded(group.prefix) === percentEncoded(usage.prefix)
+    ? html("a", { href: href("keys", { prefix }) }, "keys without a further separator")
+    : html("a", { href: href("usage", { prefix: percentEncoded(group.prefix), depth }) }, data(group.prefix)));
+  const content = (usage) => cards(
+    card(`${plural(usage.keys, "key")} with ${size(usage.bytes)}${usage.cursor == null ? "" : ", still counting…"}`,
+      usage.cursor != null && bar(usage.keys, usage.store_keys),
+      table(usage.groups, {
+        Prefix: (group) => groupLink(group, usage),
+        "#Keys": (group) => count(group.keys),
+        "#Size": (group) => size(group.bytes),
+        Share: (group) => bar(group.bytes, usage.bytes),
+      }, "No key has this prefix."),
+      usage.other_groups > 0 && note(`Not listed: ${plural(usage.other_groups, "smaller group")}.`)),
+    card("Largest keys", table(usage.largest, { Key: ({ key }) => keyLink(key), "#Size": ({ bytes }) => size(bytes) }, "There are none.")));
+  return {
+    form: prefixForm("usage", prefix, "Count", html("label", {}, "Depth", html("input", { name: "depth", type: "number", min: 1, max: 16, value: depth }))),
+    async load(ask, show) {
+      for (let query = `usage?prefix=${prefix}&depth=${depth}`; query; ) {
+        const usage = await ask(query);
+        show(content(usage));
+        query = usage.cursor != null && `usage?cursor=${usage.cursor}`;
+      }
+    },
+  };
+}
+
+function topView() {
+  const load = async (ask, show) => {
+    const top = await ask("top");
+    const whenEmpty = top.is_starting ? "Sampling…" : "There are no requests.";
+    const total = (key) => key.reads_per_second + key.writes_per_second;
+    show(missingNodes(top), cards(
+      card("Hottest keys", table(top.keys, {
+        Key: ({ key }) => keyLink(key),
+        "#Reads/s": (key) => rate(key.reads_per_second),
+        "#Writes/s": (key) => rate(key.writes_per_second),
+        "": (key) => bar(total(key), total(top.keys[0])),
+      }, whenEmpty)),
+      card("Busiest clients", table(top.clients, {
+        Host: ({ host }) => host,
+        User: ({ user }) => data(user),
+        Protocol: ({ protocol }) => protocol,
+        "#Requests/s": (client) => rate(client.requests_per_second),
+      }, whenEmpty))), note("These rates are estimates from a sample of the requests."));
+  };
+  return { load, everyMs: 1000 };
+}
+
+function clientsView() {
+  const load = async (ask, show) => {
+    const report = await ask("clients");
+    const connections = report.clients.reduce((sum, group) => sum + group.connections, report.omitted);
+    show(missingNodes(report), card(plural(connections, "connection"), table(report.clients, {
+      Node: ({ node }) => String(node),
+      From: (group) => (group.connections === 1 ? group.addresses[0] ?? group.host : group.host),
+      User: ({ user }) => data(user),
+      Protocol: ({ protocol }) => protocol,
+      TLS: ({ tls }) => (tls ? "yes" : "no"),
+      "#Connections": (group) => count(group.connections),
+      "#Watches": (group) => count(group.watches),
+      "#Oldest": (group) => duration(group.age_ms),
+    }, "No client is connected."), report.omitted > 0 && note(`Not listed: ${plural(report.omitted, "connection")}.`)));
+  };
+  return { load, everyMs: 5000 };
+}
+
+function leasesView({ after = "0" }) {
+  const contender = ({ user, host, lease }) => html("div", {}, user != null && [data(user), host && ` at ${host}`, ", "], `lease ${lease}`);
+  const andMore = (all, listed) => all > listed.length && html("div", { class: "muted" }, `and ${count(all - listed.length)} more`);
+  const load = async (ask, show) => {
+    const [{ locks, has_more: hasMoreLocks }, { leases, has_more: hasMoreLeases }] = [await ask("locks"), await ask(`leases?after=${after}`)];
+    show(
+      card("Locks", table(locks, {
+        Name: ({ name }) => data(name),
+        Holder: ({ holder }) => [contender(holder), data(holder.value)],
+        "#Token": ({ holder }) => String(holder.token),
+        Waiting: ({ waiters, waiting }) => (waiting === 0 ? "–" : [waiters.map(contender), andMore(waiting, waiters)]),
+      }, "No lock is held."), hasMoreLocks && note("There are more locks than these.")),
+      card("Leases", table(leases, {
+        Lease: ({ id, etcd_id: etcdId }) => [String(id), etcdId && html("span", { class: "muted" }, ` etcd: ${etcdId}`)],
+        User: ({ user }) => data(user),
+        Host: ({ host }) => host ?? "–",
+        "#TTL": (lease) => duration(lease.ttl_ms),
+        "#Left": (lease) => duration(lease.left_ms),
+        Keys: ({ keys, first_keys: first }) => (first.length === 0 ? count(keys) : [first.map((key) => html("div", {}, keyLink(key))), andMore(keys, first)]),
+      }, "No lease is open."), hasMoreLeases && note(html("a", { href: href("leases", { after: leases.at(-1)?.id ?? after }) }, "Next page"))));
+  };
+  return { load, everyMs: 5000 };
+}
+
+function keyCard(key, { current, history, has_more: hasMore }) {
+  const facts = current && [
+    size(current.value_bytes), `revision ${current.revision}`, `created at revision ${current.create_revision}`, `version ${current.version}`,
+    current.left_ms != null && `expires in ${duration(current.left_ms)}`, current.lease != null && `lease ${current.lease}`,
+  ];
+  return card(data(key),
+    current ? [note(facts.filter(Boolean).join(" · ")), html("p", {}, startOf(current))] : note("This key does not exist now."),
+    history == null ? note("History is off, so earlier values are not kept.") : table(history, {
+      Revision: ({ revision }) => String(revision),
+      Value: (version) => (version.value == null ? html("span", { class: "muted" }, "removed") : startOf(version)),
+      "#Size": (version) => (version.value == null ? "" : size(version.value_bytes)),
+    }, "The history has no change of this key."),
+    hasMore && note(message("`raftkv history` lists the older versions.")));
+}
+
+function keysView({ prefix = "", from = "", key }) {
+  const load = async (ask, show) => {
+    const details = key != null && keyCard(percentDecoded(key), await ask(`key?key=${key}`));
+    // A user may be allowed to read a key, but not to list all keys.
+    const page = await ask(`keys?prefix=${prefix}&from=${from}`).catch((error) => (details ? null : Promise.reject(error)));
+    show(cards(details, page && card("Keys", table(page.keys, {
+      Key: (entry) => html("a", { href: href("keys", { prefix, from, key: percentEncoded(entry.key) }) }, data(entry.key)),
+      Value: startOf,
+      "#Size": (entry) => size(entry.value_bytes),
+      "#Revision": (entry) => String(entry.revision),
+    }, "No key has this prefix."), page.next != null && note(html("a", { href: href("keys", { prefix, from: percentEncoded(page.next) }) }, "Next page")))));
+  };
+  return { form: prefixForm("keys", prefix, "List"), load };
+}
+
+const VIEWS = new Map(Object.entries({ usage: usageView, top: topView, clients: clientsView, leases: leasesView, keys: keysView }));

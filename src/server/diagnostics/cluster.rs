@@ -1,0 +1,198 @@
+//! The reports about the whole cluster, which the survey thread builds from the answers of all members.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use diagnostics::{Clients, Fitness, Machine, Missing, NodeOverview, Overview, PeerDistance, Problem, Query, Top};
+use engine::kv::Reader;
+use engine::metrics::Measure;
+use engine::service::{Caller, Refusal};
+use health::{Finding, Kind, Voters};
+use protocol::members::{Members, Vote};
+use protocol::reply::{Reason, Role};
+use serde::de::DeserializeOwned;
+
+use super::access::Asker;
+use super::peers::{Askers, NoAnswer};
+use super::{leases, timeline, to_json, Reported};
+use crate::server::process::Process;
+use crate::system;
+
+/// The number of round trips to each member of which the shortest is reported.
+const ROUND_TRIPS: usize = 3;
+
+pub(super) struct Survey {
+    process: Arc<Process>,
+    reader: Reader,
+    askers: Askers,
+}
+
+impl Survey {
+    pub(super) fn new(process: Arc<Process>, reader: Reader) -> Survey {
+        Survey { process, reader, askers: Askers::default() }
+    }
+
+    pub(super) fn report(&mut self, query: &Query, caller: Caller) -> Reported {
+        let mut asker = Asker::new(&self.process, caller)?;
+        Ok(match query {
+            Query::Overview { seconds } => to_json(&self.overview(*seconds)),
+            Query::Clients => asker.check_admin().map(|()| to_json(&self.clients()))?,
+            Query::Top => asker
+                .check_admin()
+                .map(|()| self.gather(&Query::NodeActivity))
+                .map(|(nodes, missing)| to_json(&Top::of(nodes, missing)))?,
+            Query::Fitness => asker.check_admin().map(|()| to_json(&self.fitness()))?,
+            Query::Leases { after } => {
+                let mut page = leases::page(&self.process, &mut self.reader, &mut asker, *after)?;
+                let hosts = if page.leases.is_empty() { BTreeMap::new() } else { self.holders() };
+                page.leases.iter_mut().for_each(|lease| lease.host = hosts.get(&lease.id).cloned());
+                to_json(&page)
+            }
+            Query::Locks => {
+                let mut locks = leases::locks(&self.process, &mut self.reader, &mut asker)?;
+                let hosts = if locks.locks.is_empty() { BTreeMap::new() } else { self.holders() };
+                let contenders =
+                    locks.locks.iter_mut().flat_map(|lock| std::iter::once(&mut lock.holder).chain(&mut lock.waiters));
+                contenders.filter(|one| one.user.is_some()).for_each(|one| one.host = hosts.get(&one.lease).cloned());
+                to_json(&locks)
+            }
+            _ => return Err(Refusal::invalid(Reason::Unsupported, "only nodes ask for this report")),
+        })
+    }
+
+    /// Returns the reports of the members that answer, and the names of the others.
+    fn gather<T: DeserializeOwned>(&mut self, query: &Query) -> (Vec<(u32, T)>, Vec<Missing>) {
+        let (mut reports, mut missing) = (Vec::new(), Vec::new());
+        for (node, answer) in self.askers.ask_all(&self.process, query) {
+            let json = answer.map(|answer| answer.json).map_err(|(NoAnswer::Silent(why) | NoAnswer::Refused(why))| why);
+            match json.and_then(|json| {
+                serde_json::from_str(&json).map_err(|error| format!("its report cannot be read: {error}"))
+            }) {
+                Ok(report) => reports.push((node.0, report)),
+                Err(why) => missing.push(Missing { node: node.0, why }),
+            }
+        }
+        (reports, missing)
+    }
+
+    fn clients(&mut self) -> Clients {
+        let (nodes, missing) = self.gather::<Clients>(&Query::NodeClients);
+        let omitted = nodes.iter().map(|(_, node)| node.omitted).sum();
+        Clients { clients: nodes.into_iter().flat_map(|(_, node)| node.clients).collect(), omitted, missing }
+    }
+
+    /// The hosts of the clients that use each lease.
+    fn holders(&mut self) -> BTreeMap<u64, String> {
+        self.gather::<Vec<(u64, String)>>(&Query::NodeHolders).0.into_iter().flat_map(|(_, holders)| holders).collect()
+    }
+
+    fn overview(&mut self, seconds: u64) -> Overview {
+        let mut members = self.process.members(system::now());
+        let (mut nodes, mut details) = (Vec::new(), Vec::new());
+        for (id, answer) in self.askers.ask_all(&self.process, &Query::NodeDetails { seconds }) {
+            details.push(answer.as_ref().ok().and_then(|answer| serde_json::from_str(&answer.json).ok()));
+            let denied = if let Err(NoAnswer::Refused(why)) = &answer { Some(why.clone()) } else { None };
+            let address = self.process.published.client_address(id).unwrap_or_default();
+            nodes.push(health::Node {
+                id: Some(id.0),
+                address,
+                status: answer.ok().map(|answer| answer.status),
+                denied,
+            });
+        }
+        // The health model counts the voters that the leader is connected with.
+        if let Some(leader) = nodes
+            .iter()
+            .filter_map(|node| node.status.as_ref())
+            .filter(|status| status.role == Role::Leader)
+            .max_by_key(|status| status.term)
+        {
+            for state in &mut members.members {
+                state.is_connected =
+                    leader.members.iter().any(|member| member.id == state.member.id && member.connected);
+            }
+        }
+        let committed = health::committed(&nodes);
+        Overview {
+            node: self.process.config.id.0,
+            problems: health::judge(&nodes).into_iter().map(problem).collect(),
+            failures_tolerated: Voters::of(&nodes, &members).failures_tolerated(),
+            nodes: nodes
+                .iter()
+                .zip(details)
+                .map(|(node, details)| NodeOverview { details, ..summary(node, &members, committed) })
+                .collect(),
+        }
+    }
+
+    fn fitness(&mut self) -> Fitness {
+        let mut peers: BTreeMap<u32, PeerDistance> = BTreeMap::new();
+        for (node, answer) in (0..ROUND_TRIPS).flat_map(|_| self.askers.ask_all(&self.process, &Query::NodeClock)) {
+            let Some((answer, clock)) =
+                answer.ok().and_then(|answer| answer.json.parse::<i64>().ok().map(|clock| (answer, clock)))
+            else {
+                continue;
+            };
+            let round_trip_us = answer.took.as_micros() as u64;
+            if node != self.process.config.id
+                && peers.get(&node.0).is_none_or(|known| round_trip_us < known.round_trip_us)
+            {
+                let clock_ahead_ms = clock.saturating_sub_unsigned(answer.middle_ms);
+                peers.insert(node.0, PeerDistance { node: node.0, round_trip_us, clock_ahead_ms });
+            }
+        }
+        let (process, config) = (&self.process, &self.process.config);
+        let not_after =
+            process.certificates.as_ref().map(|certificates| certificates.credentials().material.validity.not_after);
+        Fitness {
+            machine: Machine {
+                sync_us: timeline::percentiles(&process.metrics.distribution(Measure::SyncUs)),
+                open_files_max: process.files_max as u64,
+                memory_bytes: config.memory,
+                ..Machine::of_directory(&config.data)
+            },
+            election_timeout_ms: config.election_timeout_min.as_millis(),
+            heartbeat_ms: config.heartbeat.as_millis(),
+            state_bytes: process.published.state().bytes,
+            state_bytes_max: process.live.state_bytes_max(),
+            client_connections: process.gauges.clients_open() as u64,
+            certificate_seconds_left: not_after
+                .map(|second| second.saturating_sub_unsigned(system::wall_clock_ms() / 1_000)),
+            peers: peers.into_values().collect(),
+        }
+    }
+}
+
+fn problem(mut finding: Finding) -> Problem {
+    if finding.kind == Kind::Unreachable {
+        // The model's own text advises a client to use another address.
+        finding.text =
+            "it is connected to other nodes, but does not answer this one: it hangs, or the network between them fails"
+                .to_owned();
+    }
+    Problem { kind: finding.kind.name(), is_warning: finding.kind.is_warning(), text: finding.with_remedy() }
+}
+
+fn summary(node: &health::Node, members: &Members, committed: u64) -> NodeOverview {
+    let id = node.id.unwrap_or_default();
+    let is_voter = members.members.iter().all(|state| state.member.id.0 != id || state.vote == Vote::Has);
+    let known =
+        NodeOverview { id, address: node.address.clone(), role: node.role(), is_voter, ..NodeOverview::default() };
+    let Some(status) = &node.status else { return known };
+    NodeOverview {
+        name: status.name.clone(),
+        term: status.term.0,
+        applied_index: status.applied_index.0,
+        behind: committed.saturating_sub(status.applied_index.0),
+        keys: status.keys,
+        uptime_ms: status.uptime_ms,
+        version: status.build.version.clone(),
+        connected: status
+            .members
+            .iter()
+            .filter(|member| member.connected && member.id != status.id)
+            .map(|member| member.id.0)
+            .collect(),
+        ..known
+    }
+}

@@ -1,0 +1,128 @@
+//! Profiles: files with the endpoints and credentials of a cluster, so that a shell needs no variables for them.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use clap::parser::ValueSource;
+use clap::ArgMatches;
+use notation::{decode, items};
+use toml::de::{DeTable, DeValue};
+
+use crate::args::Globals;
+use crate::report::Report;
+use crate::{access, text};
+
+const ENDPOINTS: &str = "endpoints";
+/// The settings of a profile. Each has the name of its flag.
+const KEYS: [&str; 7] = [ENDPOINTS, "tls-ca", "tls-cert", "tls-key", "tls-server-name", "user", "password-file"];
+
+/// Fills in the options that the profile sets. `matches` are those of the innermost command.
+pub(crate) fn apply(globals: &mut Globals, matches: &ArgMatches) -> Result<(), Report> {
+    let source = |key: &str| matches.value_source(&key.replace('-', "_"));
+    let path = match globals.profile.as_deref() {
+        Some(named) if named == Path::new("none") => return Ok(()),
+        Some(named) if named.extension().is_some() || named.components().count() > 1 => named.to_owned(),
+        Some(name) => directory()
+            .ok_or_else(|| Report::usage("--profile needs a path, because HOME is not set"))?
+            .join(name)
+            .with_extension("toml"),
+        // The credentials of one cluster must not be sent to another.
+        None if !globals.endpoints.is_empty() => return Ok(()),
+        None => match default_profile() {
+            Some(path) => path,
+            None => return Ok(()),
+        },
+    };
+    // A profile that is named by a flag overrides variables, as any flag does.
+    let overrides_variables = source("profile") == Some(ValueSource::CommandLine);
+    for (key, values) in read(&path)? {
+        match source(key) {
+            Some(ValueSource::CommandLine) => {}
+            Some(ValueSource::EnvVariable) if !overrides_variables => {}
+            _ if key == ENDPOINTS => globals.set_endpoints(values),
+            _ => globals.access.set(key, values.concat(), path.parent().unwrap_or(Path::new(""))),
+        }
+    }
+    Ok(())
+}
+
+/// The profile that commands use without being told, if it exists.
+pub(crate) fn default_profile() -> Option<PathBuf> {
+    let path = directory()?.join("default.toml");
+    // A broken link is reported when it is read. Another user's home directory, as under sudo, may not be readable.
+    let is_absent = path.symlink_metadata().is_err_and(|error| {
+        matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::PermissionDenied)
+    });
+    (!is_absent).then_some(path)
+}
+
+fn directory() -> Option<PathBuf> {
+    let variable = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    Some(variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")))?.join("raftkv"))
+}
+
+type Settings = Vec<(&'static str, Vec<String>)>;
+
+fn read(path: &Path) -> Result<Settings, Report> {
+    let hint = format!("a profile is a TOML file with any of {}; `--profile none` ignores it", KEYS.join(", "));
+    let bytes = access::read("the profile", path).map_err(|report| report.with_hint(&hint))?;
+    let parsed = decode(&bytes).map_err(|(line, why)| (line, why.to_string())).and_then(|text| parse(&text));
+    parsed.map_err(|(line, why)| Report::usage(format!("{}:{line}: {why}", path.display())).with_hint(&hint))
+}
+
+/// An error has the line and the cause.
+fn parse(text: &str) -> Result<Settings, (usize, String)> {
+    let line = |offset: usize| 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
+    let table = DeTable::parse(text).map_err(|error| {
+        (line(error.span().unwrap_or_default().start), format!("this is not TOML: {}", error.message()))
+    })?;
+    let mut settings = Settings::new();
+    for (key, value) in table.get_ref() {
+        let (line, name) = (line(key.span().start), key.get_ref().replace('_', "-"));
+        let key = KEYS
+            .into_iter()
+            .find(|key| *key == name)
+            .ok_or_else(|| (line, format!("there is no setting `{}`", text::excerpt(&name))))?;
+        let values: Option<Vec<&str>> = match value.get_ref() {
+            DeValue::String(list) if key == ENDPOINTS => Some(items(list)),
+            DeValue::Array(list) if key == ENDPOINTS => list.iter().map(|item| item.get_ref().as_str()).collect(),
+            other => other.as_str().map(|value| vec![value]),
+        };
+        let values = values
+            .filter(|values| !values.is_empty())
+            .ok_or_else(|| (line, format!("`{key}` needs a value in quotes")))?;
+        if let Some(why) =
+            values.iter().filter(|_| key == ENDPOINTS).find_map(|address| client::check_endpoint(address).err())
+        {
+            return Err((line, why));
+        }
+        settings.push((key, values.into_iter().map(str::to_owned).collect()));
+    }
+    Ok(settings)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endpoints_are_a_list_or_one_string() {
+        let expected = Ok(vec![(ENDPOINTS, vec!["a:1".to_owned(), "b:1".to_owned()])]);
+        assert_eq!(parse("endpoints = [\"a:1\", \"b:1\"]\r\n"), expected);
+        assert_eq!(parse("# production\nendpoints = 'a:1, b:1'"), expected);
+    }
+
+    #[test]
+    fn an_error_names_the_line_and_the_cause() {
+        for (text, cause) in [
+            ("password = 'x'", "there is no setting `password`"),
+            ("user = 7", "`user` needs a value in quotes"),
+            ("endpoints = []", "`endpoints` needs a value in quotes"),
+            ("endpoints = 'db1'", "`db1` is not host:port"),
+            ("user: alice", "this is not TOML"),
+        ] {
+            let (line, why) = parse(&format!("tls_ca = 'ca.crt'\n{text}")).expect_err(text);
+            assert!(line == 2 && why.contains(cause), "{text}: {line}: {why}");
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! The reports of the key browser. They show the state of the answering node, which may lag.
+
+use serde::Serialize;
+
+use crate::Text;
+
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct KeyPage {
+    pub keys: Vec<KeyEntry>,
+    /// The key at which the next page starts, unless this is the last page.
+    pub next: Option<Text>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct KeyEntry {
+    pub key: Text,
+    /// The start of the value.
+    pub value: Text,
+    pub value_bytes: usize,
+    pub revision: u64,
+    pub create_revision: u64,
+    pub version: u64,
+    /// The remaining time to live, if the key has one of its own.
+    pub left_ms: Option<u64>,
+    pub lease: Option<u64>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct KeyDetails {
+    /// `None` if the key does not exist now.
+    pub current: Option<KeyEntry>,
+    /// The newest versions, newest first. `None` if history is off.
+    pub history: Option<Vec<Version>>,
+    /// Whether the history has older versions than those listed.
+    pub has_more: bool,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Version {
+    pub revision: u64,
+    /// The start of the value, or `None` for a removal.
+    pub value: Option<Text>,
+    pub value_bytes: usize,
+}

@@ -1,0 +1,36 @@
+//! The queries and reports that show what a cluster holds and does.
+//!
+//! A node answers a [`Query`] with a report in JSON. The dashboard asks over HTTP, and the command line over the client port, so both show the
+//! same numbers. Reports are read by other versions: a field is never removed, and a new field needs a default.
+#![forbid(unsafe_code)]
+
+mod activity;
+mod clients;
+mod fitness;
+mod keys;
+mod leases;
+mod memory;
+mod overview;
+mod query;
+mod text;
+mod usage;
+
+use serde::{Deserialize, Serialize};
+
+pub use activity::{Activity, BusyClient, HotKey, Top};
+pub use clients::{ClientGroup, Clients};
+pub use fitness::{Fitness, Machine, PeerDistance};
+pub use keys::{KeyDetails, KeyEntry, KeyPage, Version};
+pub use leases::{lock_name, Contender, Lease, LeasePage, Lock, Locks};
+pub use memory::memory_limit;
+pub use overview::{Event, EventKind, NodeDetails, NodeOverview, Overview, Percentiles, Problem, Sample, WriteStages};
+pub use query::Query;
+pub use text::Text;
+pub use usage::{Group, LargeKey, Usage, UsageCounter};
+
+/// A member that did not answer, and is therefore missing from a report about the whole cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Missing {
+    pub node: u32,
+    pub why: String,
+}

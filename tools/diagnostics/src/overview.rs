@@ -1,0 +1,115 @@
+//! The state of the cluster, its recent metrics and its recent events.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Overview {
+    /// The answering node.
+    pub node: u32,
+    /// The findings of the health model, most severe first.
+    pub problems: Vec<Problem>,
+    /// How many more voters may fail, or `None` if no majority is available.
+    pub failures_tolerated: Option<usize>,
+    pub nodes: Vec<NodeOverview>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Problem {
+    pub kind: &'static str,
+    pub is_warning: bool,
+    /// The finding with its remedy, as `raftkv status` prints it.
+    pub text: String,
+}
+
+/// One member. The numbers are 0 if it did not answer.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct NodeOverview {
+    pub id: u32,
+    pub address: String,
+    pub name: String,
+    /// The role as `raftkv status` prints it.
+    pub role: &'static str,
+    pub is_voter: bool,
+    pub term: u64,
+    pub applied_index: u64,
+    /// The number of committed entries that the node has not applied.
+    pub behind: u64,
+    pub keys: u64,
+    pub uptime_ms: u64,
+    pub version: String,
+    /// The members with which the node has a connection.
+    pub connected: Vec<u32>,
+    pub details: Option<NodeDetails>,
+}
+
+/// The part of a node's overview that its status does not contain.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct NodeDetails {
+    /// The node's wall clock, by which the times of its samples and events are given.
+    pub now_ms: u64,
+    pub is_installing_snapshot: bool,
+    pub state_bytes_max: u64,
+    /// `None` while history is off.
+    pub history_bytes_max: Option<u64>,
+    pub history_seconds: u64,
+    pub samples: Vec<Sample>,
+    pub events: Vec<Event>,
+}
+
+/// A node's metrics since its previous sample. A latency is `None` if nothing was measured.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Sample {
+    pub at_ms: u64,
+    /// Requests per second by kind and by protocol, and errors per second. Rates of zero are left out.
+    pub kinds: BTreeMap<String, f32>,
+    pub protocols: BTreeMap<String, f32>,
+    pub errors: BTreeMap<String, f32>,
+    pub write_us: Option<Percentiles>,
+    pub read_us: Option<Percentiles>,
+    pub sync_us: Option<Percentiles>,
+    /// Only a leader has these.
+    pub stages_us: Option<WriteStages>,
+    pub state_bytes: u64,
+    pub history_bytes: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Percentiles {
+    pub p50: u64,
+    pub p99: u64,
+}
+
+/// The mean time that a batch of writes spends in each stage on the leader.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriteStages {
+    pub decode: u64,
+    /// Waiting for the previous group commit.
+    pub queue: u64,
+    /// The leader's own sync, as far as the commit waits for it.
+    pub sync: u64,
+    /// The remaining wait for a majority.
+    pub replicate: u64,
+    pub apply: u64,
+    pub reply: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Event {
+    pub at_ms: u64,
+    pub kind: EventKind,
+    pub text: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EventKind {
+    Election,
+    Member,
+    Snapshot,
+    Connection,
+    /// The start of a process, or a kind that this version does not know.
+    #[serde(other)]
+    Other,
+}
