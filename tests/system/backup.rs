@@ -16,6 +16,7 @@ use protocol::request::ReadMode;
 use serde_json::Value;
 use support::wait_for;
 
+use crate::harness::load::Load;
 use crate::harness::{raftkv, Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(60);
@@ -356,6 +357,41 @@ fn a_snapshot_slower_than_the_request_timeout_is_saved_under_load() {
     let written = writers.finish();
     let new = restored("backup-slow-new", 1, &file);
     check_states(&new, &state_at(&written, revision));
+}
+
+#[test]
+fn dated_backups_are_pruned_and_a_save_goes_on_at_another_node() {
+    let mut cluster = Cluster::start("backup-dated", 3);
+    Load::start(&cluster, "k", 64, 5_000).finish().check(&cluster);
+    let dir = cluster.dir.join("backups");
+    let older = [2001, 2002].map(|year| dir.join(format!("raftkv-{year}-01-01T00-00-00Z.snap")));
+    std::fs::create_dir(&dir).expect("a directory");
+    older.iter().for_each(|file| std::fs::write(file, "").expect("a file"));
+    // A follower is the first source. Both write their snapshots slowly, so that the first can be killed during the save.
+    let leader = cluster.wait_for_leader();
+    let followers = [1, 2].map(|step| (leader + step) % 3);
+    cluster.set_flags(&["--snapshot-bytes-per-second", "64KiB"]);
+    for node in followers {
+        cluster.kill(node);
+        cluster.start_node(node);
+        cluster.wait_caught_up();
+    }
+    let mut save = offline(&["snapshot", "save", "--keep", "2", "--endpoints", &cluster.endpoints(), "--to"]);
+    let save = save.arg(&dir).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
+    let is_writing = |node: &usize| {
+        let mut files = std::fs::read_dir(cluster.data(*node)).expect("a directory").flatten();
+        files.any(|file| file.file_name().to_string_lossy().contains("snapshot"))
+    };
+    let source = wait_for(LONG, "a node writes the snapshot", || (0..3).find(is_writing));
+    cluster.kill(source);
+    let saved = save.wait_with_output().expect("it ends");
+    assert!(saved.status.success() && text(&saved.stderr).contains("trying the node at"), "{}", text(&saved.stderr));
+    let mut files: Vec<PathBuf> =
+        std::fs::read_dir(&dir).expect("a directory").flatten().map(|file| file.path()).collect();
+    files.sort();
+    assert_eq!((files.len(), &files[0]), (2, &older[1]), "{files:?}");
+    let verified = json(&offline(&["snapshot", "verify", "-o", "json"]).arg(&files[1]).output().expect("it runs"));
+    assert!(verified["keys"].as_u64() >= Some(5_000), "{verified}");
 }
 
 /// A proxy between a client and a node that closes each connection after a given number of bytes from the node.

@@ -9,6 +9,7 @@ mod client_access;
 mod client_example;
 mod cluster;
 mod commit;
+mod diagnostics;
 mod directories;
 mod diverged;
 mod docs;

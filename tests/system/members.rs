@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use engine::random::SplitMix64;
@@ -9,7 +10,7 @@ use serde_json::Value;
 use support::wait_for;
 
 use crate::harness::load::{parse_export, Ledger, Load};
-use crate::harness::Cluster;
+use crate::harness::{raftkv, Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -38,6 +39,35 @@ fn has_vote(cluster: &Cluster, node: usize) -> bool {
     let list = list(cluster);
     let members = list["members"].as_array().expect("a list");
     members.iter().any(|member| member["id"] == node && member["vote"] == "has")
+}
+
+#[test]
+fn a_node_with_the_settings_of_the_founders_joins_and_is_admitted_c32() {
+    let mut cluster = Cluster::prepare("admit", 4, Setup::default());
+    cluster.founders = 3;
+    // Each node has ten ports, so its id is the last digit but one.
+    let template = |first: String| format!("{}{{id}}{}", &first[..first.len() - 2], &first[first.len() - 1..]);
+    let (client, peer) = (template(cluster.ports.client(0)), template(cluster.ports.peer(0)));
+    for node in 0..4 {
+        let mut command = Command::new(raftkv());
+        command.args(["serve", "--id", &node.to_string(), "--admit-new-nodes", "--peers", &cluster.peers()]);
+        command.args([
+            "--advertise-client",
+            &client,
+            "--advertise-peer",
+            &peer,
+            "--listen-client",
+            &client,
+            "--listen-peer",
+            &peer,
+        ]);
+        command.arg("--data").arg(cluster.data(node));
+        cluster.start_as(node, command);
+    }
+    cluster.wait_for_leader();
+    wait_for(LONG, "it becomes a voter", || has_vote(&cluster, 3).then_some(()));
+    member(&cluster, &["remove", "3"]);
+    assert_eq!(cluster.wait_exit(3, LONG), Some(78), "a removed node is not admitted again");
 }
 
 #[test]

@@ -50,7 +50,8 @@ impl Stage<'_> {
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("RAFTKV_")) {
             command.env_remove(name);
         }
-        command.env_remove("COLUMNS").env("NO_COLOR", "1");
+        // The developer's own profile must not lead these commands to a real cluster.
+        command.env_remove("COLUMNS").env("NO_COLOR", "1").env("XDG_CONFIG_HOME", "/nonexistent");
         if let Some(cluster) = self.cluster {
             command.env("RAFTKV_ENDPOINTS", cluster.ports.client(self.order[0]));
         }

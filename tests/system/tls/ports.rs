@@ -241,3 +241,24 @@ fn a_damaged_record_after_the_last_response_is_harmless() {
     }
     cli(&cluster, &["put", "key", "value"]);
 }
+
+#[test]
+fn nodes_ask_each_other_for_reports_over_tls_c93() {
+    let cluster = start(prepare("tls-reports", 3, &Identity::ca(), &[]));
+    let report = |command| {
+        serde_json::from_slice::<serde_json::Value>(&cluster.cli(&[command, "-o", "json"]).stdout).expect("JSON")
+    };
+    until("all nodes answer", || report("clients")["missing"] == serde_json::json!([]));
+    assert!(report("clients")["clients"]
+        .as_array()
+        .is_some_and(|groups| !groups.is_empty() && groups.iter().all(|group| group["tls"] == true)));
+    assert_eq!(
+        report("doctor")["checks"]
+            .as_array()
+            .expect("a list")
+            .iter()
+            .filter(|check| check["name"] == "certificates")
+            .count(),
+        3
+    );
+}

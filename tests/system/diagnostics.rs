@@ -1,0 +1,287 @@
+//! The commands and the HTTP routes that show what a cluster holds and does. `.ci/dashboard` tests the page itself in a browser.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use client::{Client, Settings};
+use serde_json::{json, Value};
+use support::wait_for;
+
+use crate::harness::load::Load;
+use crate::harness::{raftkv, Cluster, Setup};
+
+const LONG: Duration = Duration::from_secs(60);
+
+/// Runs a command with `-o json`, and returns its exit code and its output, which is null after an error.
+fn run(cluster: &Cluster, arguments: &[&str]) -> (i32, Value) {
+    let output = cluster.cli(&[arguments, &["-o", "json"]].concat());
+    (output.status.code().expect("it exits"), serde_json::from_slice(&output.stdout).unwrap_or_default())
+}
+
+fn ok(cluster: &Cluster, arguments: &[&str]) -> String {
+    let output = cluster.cli(arguments);
+    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).expect("text")
+}
+
+/// Repeats a command until its output satisfies `holds`.
+fn until(cluster: &Cluster, arguments: &[&str], holds: impl Fn(&Value) -> bool) -> Value {
+    wait_for(LONG, &arguments.join(" "), || Some(run(cluster, arguments).1).filter(&holds))
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Fetches a path from the admin port, and returns the status code and the whole response.
+fn get(cluster: &Cluster, node: usize, path: &str, headers: &str) -> (u16, String) {
+    let (mut stream, mut response) =
+        (TcpStream::connect(cluster.ports.admin(node)).expect("it is open"), String::new());
+    write!(stream, "GET {path} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n").expect("it reads");
+    stream.read_to_string(&mut response).expect("a response");
+    (response[9..12].parse().expect("a status code"), response)
+}
+
+fn report(cluster: &Cluster, node: usize, query: &str) -> Value {
+    let (_, response) = get(cluster, node, &format!("/api/{query}"), "Host: localhost");
+    serde_json::from_str(response.split_once("\r\n\r\n").expect("a body").1).unwrap_or_default()
+}
+
+/// A client process that is killed when the test ends.
+struct Running(Child);
+
+impl Running {
+    fn start(program: &str, arguments: &[&str]) -> Running {
+        let mut command = Command::new(program);
+        command
+            .args(arguments)
+            .env("ETCDCTL_API", "3")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
+        Running(command.spawn().expect("it runs"))
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+#[test]
+fn usage_counts_keys_by_prefix_and_shows_them_as_text_c93() {
+    let cluster = Cluster::start("usage", 1);
+    Load::start(&cluster, "/registry/pods", 64, 3_000).finish().check(&cluster);
+    ok(&cluster, &["put", "/registry/secrets/large", &"v".repeat(100_000)]);
+    ok(&cluster, &["put", "text:\u{1b}[2J:key", "v"]);
+    let (all, (code, usage)) = (cluster.status()[0]["keys"].clone(), run(&cluster, &["usage"]));
+    assert_eq!((code, &usage["keys"], &usage["groups"][0]["prefix"]), (0, &all, &json!("/registry/")), "{usage}");
+    assert_eq!(usage["largest"][0], json!({ "key": "/registry/secrets/large", "bytes": 100_023 }));
+    for arguments in [&["usage", "/registry/"][..], &["usage", "--depth", "2"]] {
+        let secrets = json!({ "prefix": "/registry/secrets/", "keys": 1, "bytes": 100_023 });
+        assert!(list(&run(&cluster, arguments).1["groups"]).contains(&secrets), "{arguments:?}");
+    }
+    let table = ok(&cluster, &["usage"]);
+    assert!(!table.contains('\u{1b}') && table.lines().all(|line| line.len() <= 80), "{table}");
+    assert_eq!(ok(&cluster, &["usage", "absent"]), "there are no keys with the prefix `absent`\n");
+}
+
+#[test]
+fn clients_top_and_locks_cover_all_nodes_and_protocols_c93() {
+    let mut cluster = Cluster::prepare("clients", 3, Setup::default());
+    for node in 0..3 {
+        let (mut command, redis) = (cluster.command(node), format!("127.0.0.1:{}", cluster.ports.redis(node)));
+        command.args(["--listen-etcd", &cluster.ports.etcd(node), "--listen-redis", &redis]);
+        cluster.start_as(node, command);
+    }
+    let follower = (cluster.wait_for_leader() + 1) % 3;
+    let mut redis = TcpStream::connect(("127.0.0.1", cluster.ports.redis(follower))).expect("it is open");
+    let mut ask =
+        |command: &str| redis.write_all(command.as_bytes()).and_then(|()| redis.read(&mut [0; 256])).expect("a reply");
+    ask("NO-SUCH-COMMAND\r\n");
+    let top = wait_for(LONG, "the hot key", || {
+        std::thread::scope(|scope| {
+            let top = scope.spawn(|| run(&cluster, &["top"]).1);
+            while !top.is_finished() {
+                ask("SET hot value\r\n");
+            }
+            Some(top.join().expect("it ran")).filter(|top| top["keys"][0]["key"] == "hot")
+        })
+    });
+    assert!(
+        top["keys"][0]["writes_per_second"].as_f64() > Some(0.0) && top["clients"][0]["protocol"] == "redis",
+        "{top}"
+    );
+    let metrics = get(&cluster, follower, "/metrics", "Host: localhost").1;
+    assert!(metrics.contains("raftkv_client_errors_total{protocol=\"redis\",error=\"invalid\"} 1\n"), "{metrics}");
+    assert!(metrics.contains("raftkv_client_requests_total{protocol=\"redis\",kind=\"read\"} 0\n"), "{metrics}");
+    assert!(!metrics.contains("raftkv_client_requests_total{protocol=\"redis\",kind=\"write\"} 0\n"), "{metrics}");
+
+    // `cat` ends when its input is closed, which happens when the test ends.
+    let lock = || Running::start(raftkv(), &["--endpoints", &cluster.endpoints(), "lock", "list", "--", "cat"]);
+    let _watch = Running::start(raftkv(), &["--endpoints", &cluster.ports.client(follower), "watch", "other"]);
+    let _contenders = [lock(), lock()];
+    let locks = until(&cluster, &["lock", "list"], |locks| locks["locks"][0]["waiters"][0]["host"] == "127.0.0.1");
+    let [holder, waiter] = [&locks["locks"][0]["holder"], &locks["locks"][0]["waiters"][0]];
+    assert!(locks["locks"][0]["name"] == "list" && holder["token"].as_u64() < waiter["token"].as_u64(), "{locks}");
+    let leases = run(&cluster, &["session", "list"]).1;
+    let lease = list(&leases["sessions"]).iter().find(|lease| lease["session"] == holder["lease"]).expect("its lease");
+    assert_eq!(
+        [&lease["user"], &lease["host"], &lease["first_keys"][0]],
+        [&json!("default"), &json!("127.0.0.1"), &holder["key"]]
+    );
+    if Command::new("etcdctl").arg("version").output().is_ok() {
+        let _etcd = Running::start("etcdctl", &["--endpoints", &cluster.ports.etcd(follower), "lock", "of-etcd"]);
+        until(&cluster, &["lock", "list"], |locks| {
+            locks["locks"][1]["name"] == "of-etcd" && locks["locks"][1]["holder"]["host"] == "127.0.0.1"
+        });
+    } else {
+        println!("SKIPPED the lock of etcdctl: it is not installed");
+    }
+
+    let address = json!([redis.local_addr().expect("it is bound")]);
+    let clients = until(&cluster, &["clients"], |clients| {
+        list(&clients["clients"]).iter().any(|group| group["watches"].as_u64() > Some(0))
+    });
+    let group = list(&clients["clients"]).iter().find(|group| group["protocol"] == "redis").expect("it is listed");
+    assert_eq!([&group["node"], &group["addresses"], &group["tls"]], [&json!(follower), &address, &json!(false)]);
+    cluster.kill(follower);
+    let (code, clients) = run(&cluster, &["clients"]);
+    assert_eq!((code, &clients["missing"][0]["node"]), (9, &json!(follower)), "{clients}");
+}
+
+#[test]
+fn a_follower_shows_all_nodes_while_one_hangs_or_is_down_c93() {
+    let mut cluster = Cluster::start("overview", 3);
+    let leader = cluster.wait_for_leader();
+    let asked = (leader + 1) % 3;
+    let overview = |cluster: &Cluster, what: &str, holds: &dyn Fn(&Value) -> bool| {
+        wait_for(LONG, what, || Some(report(cluster, asked, "overview?seconds=900")).filter(holds))
+    };
+    ok(&cluster, &["put", "k", "v"]);
+    overview(&cluster, "all is well", &|all| all["problems"] == json!([]) && all["failures_tolerated"] == 1);
+    overview(&cluster, "a sample of the write", &|all| {
+        list(&all["nodes"])
+            .iter()
+            .flat_map(|node| list(&node["details"]["samples"]))
+            .any(|sample| sample["write_us"]["p99"].as_u64() > Some(0))
+    });
+    cluster.signal(leader, libc::SIGSTOP);
+    let all = overview(&cluster, "the election", &|all| {
+        all["nodes"][leader]["role"] == "down" && all["failures_tolerated"] == 0
+    });
+    let new = list(&all["nodes"]).iter().find(|node| node["role"] == "leader").expect("a leader");
+    let elected = format!("node {} leads in term {}", new["id"], new["term"]);
+    assert!(list(&new["details"]["events"]).iter().any(|event| event["text"] == elected), "{all}");
+    cluster.kill(leader);
+    cluster.kill(3 - leader - asked);
+    let all = overview(&cluster, "no majority", &|all| all["problems"][0]["kind"] == "no_leader");
+    assert_eq!((list(&all["nodes"]).len(), &all["failures_tolerated"]), (3, &Value::Null));
+}
+
+#[test]
+fn keys_and_clients_are_shown_only_to_those_who_may_see_them_c93() {
+    let mut cluster = Cluster::start("reports", 1);
+    ok(&cluster, &["put", "app/own", "v"]);
+    ok(&cluster, &["put", "secret", "v"]);
+    let lease = run(&cluster, &["lease", "open", "--ttl", "1h"]).1["session"].as_u64().expect("an id");
+    ok(&cluster, &["put", &format!("secret-lock/{lease:016x}"), "v", "--lease", &lease.to_string()]);
+    let (code, page) = get(&cluster, 0, "/", "Host: raftkv");
+    assert!(code == 200 && page.contains("Content-Security-Policy: default-src 'none'; script-src 'sha256-"), "{code}");
+    let private = ["clients", "top", "fitness", "usage", "keys", "key?key=secret", "leases", "locks"];
+    let codes =
+        |cluster: &Cluster, headers: &str| private.map(|query| get(cluster, 0, &format!("/api/{query}"), headers).0);
+    assert_eq!((codes(&cluster, "Host: localhost"), codes(&cluster, "Host: site.example")), ([200; 8], [403; 8]));
+    assert_eq!(get(&cluster, 0, "/api/overview", "Host: site.example").0, 200);
+    for query in ["", "nothing", "node/clients", "usage?depth=17", "usage?depth=x", "usage?cursor=7"] {
+        assert_eq!(get(&cluster, 0, &format!("/api/{query}"), "Host: localhost").0, 400, "{query}");
+    }
+    cluster.kill(0);
+    cluster.set_flags(&["--dashboard-data"]);
+    cluster.start_node(0);
+    cluster.wait_caught_up();
+    assert_eq!(codes(&cluster, "Host: site.example"), [200; 8]);
+
+    let password = cluster.dir.join("password").display().to_string();
+    std::fs::write(&password, "a password").expect("a file");
+    for (user, rights, prefix) in [("root", "admin", ""), ("app", "read", "app/")] {
+        ok(&cluster, &["user", "add", user, "--new-password-file", &password]);
+        ok(&cluster, &["user", "grant", user, rights, prefix]);
+    }
+    ok(
+        &cluster,
+        &["--user", "root", "--password-file", &password, "user", "revoke", "default", "read,write,admin", ""],
+    );
+    assert_eq!(codes(&cluster, "Host: localhost"), [401; 8]);
+    assert_eq!(["/", "/api/overview"].map(|path| get(&cluster, 0, path, "Host: localhost").0), [401; 2]);
+    // This is `app:a password` in Base64.
+    let app = "Host: site.example\r\nAuthorization: Basic YXBwOmEgcGFzc3dvcmQ=";
+    assert_eq!(codes(&cluster, app), [403, 403, 403, 403, 403, 403, 200, 200]);
+    for query in
+        ["leases", "locks", "keys?prefix=app/", "keys?prefix=app/&from=s", "usage?prefix=app/", "overview?seconds=900"]
+    {
+        let (code, response) = get(&cluster, 0, &format!("/api/{query}"), app);
+        assert!(code == 200 && !response.contains("secret"), "{response}");
+    }
+    let mut anonymous = Client::new(Settings::new(vec![cluster.endpoints()])).expect("a client");
+    assert!(["overview"]
+        .iter()
+        .chain(&private)
+        .all(|query| anonymous.diagnostics(&cluster.endpoints(), query).is_err()));
+    cluster.client_flags = ["--user", "app", "--password-file", &password].map(str::to_owned).into();
+    assert_eq!(["usage", "top", "clients", "doctor"].map(|command| run(&cluster, &[command]).0), [7; 4]);
+    assert_eq!(run(&cluster, &["usage", "app/"]).1["keys"], 1);
+}
+
+#[test]
+fn doctor_names_a_problem_with_its_remedy_and_exits_with_9() {
+    let mut cluster = Cluster::start_founders("doctor", 3, 3);
+    let of = |report: &Value, name: &str| {
+        list(&report["checks"]).iter().filter(|check| check["name"] == name).cloned().collect::<Vec<_>>()
+    };
+    let checks =
+        until(&cluster, &["doctor"], |report| of(report, "health").iter().any(|check| check["result"] == "ok"));
+    for name in ["sync latency", "file system", "open files", "memory", "round trips", "clocks"] {
+        assert_eq!(of(&checks, name).len(), 3, "{name}: {checks}");
+    }
+    cluster.kill(2);
+    cluster.set_flags(&["--heartbeat", "77ms", "--state-bytes-max", "64TiB"]);
+    cluster.start_node(2);
+    let is_failed = |check: &Value| check["result"] != "ok" && check["remedy"].is_string();
+    let checks = until(&cluster, &["doctor"], |report| {
+        of(report, "memory").iter().any(|check| check["node"] == 2 && is_failed(check))
+    });
+    assert!(
+        of(&checks, "settings").iter().any(|check| is_failed(check) && check.to_string().contains("77 ms on node 2")),
+        "{checks}"
+    );
+    assert_eq!(run(&cluster, &["doctor"]).0, 9);
+
+    let (code, checks) = run(&cluster, &["doctor", "--dir", "/dev/shm"]);
+    assert!(code == 9 && of(&checks, "file system").iter().any(is_failed), "{checks}");
+}
+
+#[test]
+fn a_profile_gives_the_endpoints_and_flags_override_it() {
+    let cluster = Cluster::start("profile", 1);
+    let profiles = cluster.dir.join(".config/raftkv");
+    std::fs::create_dir_all(&profiles).expect("a directory");
+    let write = |name: &str, text: &str| std::fs::write(profiles.join(name), text).expect("a file");
+    let command = |arguments: &[&str]| {
+        let output =
+            Command::new(raftkv()).args(arguments).env_clear().env("HOME", &cluster.dir).output().expect("it runs");
+        (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    };
+    write("default.toml", &format!("\u{feff}endpoints = [\"{}\"]\r\n", cluster.endpoints()));
+    assert_eq!(command(&["put", "k", "by profile"]).0, Some(0));
+    write("other.toml", &format!("endpoints = \"{}\"\ntls-ca = \"ca.crt\"", cluster.endpoints()));
+    let (code, error) = command(&["get", "k", "--profile", "other"]);
+    assert!(code == Some(2) && error.contains(".config/raftkv/ca.crt"), "{error}");
+    write("default.toml", "# a comment\nendpoint = 1");
+    let (code, error) = command(&["get", "k"]);
+    assert!(code == Some(2) && error.contains("default.toml:2: there is no setting `endpoint`"), "{error}");
+    assert_eq!(command(&["get", "k", "--endpoints", &cluster.endpoints()]), (Some(0), "by profile".to_owned()));
+}
