@@ -43,9 +43,9 @@ def test(world):
         same(client.attempt("get", "later").returncode, 3)
 
     with check("a pod does not restore over its data, and starts again once `restore.file` is unset"), client.writing():
-        old = release.pods()[0]
-        release.kubectl("delete", "pod", "raftkv-0")
-        until("the restore fails", lambda: release.pods().get(0, old) is not old and release.pods()[0].exit_codes)
+        # The update begins with this pod. If another one were down, the update would take away the majority.
+        old = release.pods()[2]
+        release.kubectl("delete", "pod", "raftkv-2")
+        until("the restore fails", lambda: release.pods().get(2, old) is not old and release.pods()[2].exit_codes)
         release.upgrade("restore.file=")
-        release.kubectl("delete", "pod", "raftkv-0", "--ignore-not-found")
         release.await_healthy(3)
