@@ -83,6 +83,13 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires within 14 days."
           description: "Renew the certificate, or its CA if that expires first."
+      - alert: RaftkvBackupOverdue
+        # A node forgets its last backup when it restarts. A cluster that is never backed up does not fire this alert.
+        expr: time() - (max by (job) (max_over_time(raftkv_last_backup_timestamp_seconds[5d])) > 0) > 2 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has not been backed up for two days."
+          description: "Check the job that runs `raftkv snapshot save`."
       - alert: RaftkvLogLinesDropped
         expr: increase(raftkv_log_lines_dropped_total[10m]) > 0
         labels: {severity: info}
