@@ -104,12 +104,13 @@ enum RecoverVerb {
 
 impl Command {
     /// Whether the command connects to the cluster that the endpoints or the profile name.
-    fn connects(&self) -> bool {
+    fn connects(&self, globals: &cli::Globals) -> bool {
         match self {
             Command::Serve(_) | Command::Config(_) | Command::Recover(_) => false,
-            Command::Bench(_) | Command::Flamegraph(_) => true,
+            Command::Bench(args) => args.connects(),
+            Command::Flamegraph(_) => true,
             Command::Snapshot(verb) => matches!(verb, SnapshotVerb::Save(_) | SnapshotVerb::Take(_)),
-            Command::Client(command) => command.connects(),
+            Command::Client(command) => command.connects(globals),
         }
     }
 }
@@ -246,7 +247,9 @@ fn main() -> ExitCode {
         Err(error) => error.exit(),
     };
     let as_json = globals.output == cli::Output::Json;
-    if let Some(Err(code)) = command.connects().then(|| cli::apply_profile(&mut globals, last_command(&matches))) {
+    if let Some(Err(code)) =
+        command.connects(&globals).then(|| cli::apply_profile(&mut globals, last_command(&matches)))
+    {
         return code;
     }
     match command {

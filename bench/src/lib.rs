@@ -68,6 +68,14 @@ pub struct BenchArgs {
     workload: Workload,
 }
 
+impl BenchArgs {
+    /// Whether the benchmark uses a running cluster, instead of servers of its own.
+    pub fn connects(&self) -> bool {
+        use Workload::*;
+        matches!(self.workload, Put(_) | Update(_) | Get(_) | Mix(_) | Sweep(_))
+    }
+}
+
 #[derive(Subcommand, Clone, Debug)]
 enum Workload {
     /// Create new keys

@@ -41,7 +41,9 @@ tests:
         exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
   - interval: 1m
     input_series:
-      - {series: 'raftkv_leader_changes_total{job="raftkv-healthy"}', values: 9+0x10}
+      - {series: 'raftkv_leader_changes_total{job="raftkv-healthy"}', values: 9 9 10 1 2 3+0x5}
+      - {series: 'raftkv_voters{job="raftkv-healthy"}', values: 3+0x10}
+      - {series: 'raftkv_voters{job="raftkv-faulty"}', values: 3+0x10}
       - {series: 'raftkv_leader_changes_total{job="raftkv-faulty"}', values: 0+1x10}
     promql_expr_test:
       - expr: count by (job) (ALERTS{alertname="RaftkvFrequentLeaderChanges", alertstate="firing"})
@@ -128,3 +130,17 @@ tests:
       - expr: count by (job) (ALERTS{alertname="RaftkvBackupOverdue", alertstate="firing"})
         eval_time: 50h
         exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_peer_connected{job="raftkv-healthy", instance="a", peer="1"}', values: 1+0x10}
+      - {series: 'raftkv_peer_connected{job="raftkv-faulty", instance="a", peer="1"}', values: 0+0x10}
+      - {series: 'raftkv_is_leader{job="raftkv-healthy", instance="a"}', values: 1+0x10}
+      - {series: 'raftkv_is_leader{job="raftkv-faulty", instance="a"}', values: 1+0x10}
+      - {series: 'up{job="raftkv-vanished"}', values: 1 1 stale}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvMemberMissing", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+      - expr: count by (job) (ALERTS{alertname="RaftkvNoLeader", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-vanished"}', value: 1}]

@@ -3,7 +3,8 @@ groups:
   - name: raftkv
     rules:
       - alert: RaftkvNoLeader
-        expr: count by (job) (up{job=~".*raftkv.*"}) unless on (job) raftkv_is_leader == 1
+        # On Kubernetes, the targets of missing pods disappear.
+        expr: count by (job) (max_over_time(up{job=~".*raftkv.*"}[1h])) unless on (job) raftkv_is_leader == 1
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -16,6 +17,14 @@ groups:
         annotations:
           summary: "The node {{ $labels.instance }} of {{ $labels.job }} does not answer."
           description: "Run `raftkv status`. If the node is down, read its server log and start it. Otherwise check its admin port."
+      - alert: RaftkvMemberMissing
+        # This covers a member that is not a target, such as a pod that cannot be scheduled.
+        expr: raftkv_peer_connected == 0 and on (job, instance) raftkv_is_leader == 1 unless on (job) up == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader of {{ $labels.job }} has no connection with node {{ $labels.peer }}."
+          description: "Run `raftkv status`. Start the node, or check the network between the nodes."
       - alert: RaftkvNoFailureTolerated
         expr: raftkv_failures_tolerated == 0 and raftkv_is_leader == 1 and raftkv_voters >= 3
         for: 5m
@@ -31,7 +40,8 @@ groups:
           summary: "{{ $labels.instance }} cannot serve clients."
           description: "The node's /readyz page gives the reason."
       - alert: RaftkvFrequentLeaderChanges
-        expr: max by (job) (increase(raftkv_leader_changes_total[10m])) > 3
+        # A rolling restart can transfer leadership once per node, and a restarted node counts its first leader.
+        expr: max by (job) (increase(raftkv_leader_changes_total[10m])) > 2 + max by (job) (raftkv_voters)
         labels: {severity: warning}
         annotations:
           summary: "The leader of {{ $labels.job }} changes too often."

@@ -69,7 +69,8 @@ pub fn run(
         ConfigCommand::Show { origin, mut args } => {
             args.note_variables(matches, empty);
             let typed = MergedSettings::read(*args)?;
-            let effective = effective(&typed, &check(&typed)?);
+            let config = check(&typed)?;
+            let effective = effective(&super::identity::of_this_node(&typed)?.1, &config);
             Ok(if as_json { show_as_json(&effective).to_string() } else { show(&effective, origin) })
         }
     }

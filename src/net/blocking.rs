@@ -1,4 +1,4 @@
-//! A connection to another node for a thread that has nothing else to do, and therefore waits for it.
+//! A blocking connection to another node.
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -59,7 +59,7 @@ impl Blocking {
         Ok(())
     }
 
-    /// Waits for the next frame, and returns what `read` makes of it.
+    /// Waits for the next frame, and returns the result of `read` for it.
     pub fn receive<T>(&mut self, bytes_max: usize, read: impl FnOnce(&Frame<'_>) -> io::Result<T>) -> io::Result<T> {
         let (deadline, mut turn) = (Instant::now() + self.timeout, Turn::More);
         loop {

@@ -19,8 +19,9 @@ impl Events {
         let mut events = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if events.len() == EVENTS_MAX {
             // A flapping connection must not push out the rarer events.
-            let of_same_kind = events.iter().position(|event| event.kind == kind);
-            events.remove(of_same_kind.unwrap_or(0));
+            let count = |kind| events.iter().filter(|event| event.kind == kind).count();
+            let oldest_of_commonest_kind = (0..EVENTS_MAX).rev().max_by_key(|position| count(events[*position].kind));
+            events.remove(oldest_of_commonest_kind.unwrap_or(0));
         }
         events.push_back(Event { at_ms: system::wall_clock_ms(), kind, text });
     }
@@ -60,11 +61,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frequent_events_replace_only_their_own_kind() {
+    fn frequent_events_do_not_push_out_rare_ones() {
         let events = Events::default();
         events.add(EventKind::Election, "rare".to_owned());
         (0..3 * EVENTS_MAX).for_each(|number| events.add(EventKind::Connection, number.to_string()));
+        events.add(EventKind::Election, "new".to_owned());
         let kept = events.since(0);
-        assert_eq!((kept.len(), &*kept[0].text, &*kept[EVENTS_MAX - 1].text), (EVENTS_MAX, "rare", "299"));
+        assert_eq!((kept.len(), &*kept[0].text, &*kept[EVENTS_MAX - 2].text), (EVENTS_MAX, "rare", "299"));
     }
 }

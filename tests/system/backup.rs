@@ -362,9 +362,12 @@ fn a_snapshot_slower_than_the_request_timeout_is_saved_under_load() {
 #[test]
 fn dated_backups_are_pruned_and_a_save_goes_on_at_another_node() {
     let mut cluster = Cluster::start("backup-dated", 3);
-    Load::start(&cluster, "k", 64, 5_000).finish().check(&cluster);
+    let load = Load::start(&cluster, "k", 64, 5_000);
+    wait_for(LONG, "the keys are written", || load.is_finished().then_some(()));
     let dir = cluster.dir.join("backups");
-    let older = [2001, 2002].map(|year| dir.join(format!("raftkv-{year}-01-01T00-00-00Z.snap")));
+    let own = cluster.status()[0]["cluster"].as_str().expect("an id").to_owned();
+    let older = [(2000, "0123456789abcdef"), (2001, &own), (2002, &own)]
+        .map(|(year, id)| dir.join(format!("raftkv-{year}-01-01T00-00-00Z-{id}.snap")));
     std::fs::create_dir(&dir).expect("a directory");
     older.iter().for_each(|file| std::fs::write(file, "").expect("a file"));
     // A follower is the first source. Both write their snapshots slowly, so that the first can be killed during the save.
@@ -378,19 +381,20 @@ fn dated_backups_are_pruned_and_a_save_goes_on_at_another_node() {
     }
     let mut save = offline(&["snapshot", "save", "--keep", "2", "--endpoints", &cluster.endpoints(), "--to"]);
     let save = save.arg(&dir).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
-    let is_writing = |node: &usize| {
-        let mut files = std::fs::read_dir(cluster.data(*node)).expect("a directory").flatten();
-        files.any(|file| file.file_name().to_string_lossy().contains("snapshot"))
-    };
-    let source = wait_for(LONG, "a node writes the snapshot", || (0..3).find(is_writing));
+    let is_writing = |node: &Value| node["counters"]["snapshot_bytes_written"].as_u64() > Some(0);
+    let source = wait_for(LONG, "a node writes the snapshot", || cluster.status().iter().position(is_writing));
     cluster.kill(source);
     let saved = save.wait_with_output().expect("it ends");
     assert!(saved.status.success() && text(&saved.stderr).contains("trying the node at"), "{}", text(&saved.stderr));
     let mut files: Vec<PathBuf> =
         std::fs::read_dir(&dir).expect("a directory").flatten().map(|file| file.path()).collect();
     files.sort();
-    assert_eq!((files.len(), &files[0]), (2, &older[1]), "{files:?}");
-    let verified = json(&offline(&["snapshot", "verify", "-o", "json"]).arg(&files[1]).output().expect("it runs"));
+    assert_eq!(
+        (files.len(), &files[0], &files[1]),
+        (3, &older[0], &older[2]),
+        "the backup of another cluster stays: {files:?}"
+    );
+    let verified = json(&offline(&["snapshot", "verify", "-o", "json"]).arg(&files[2]).output().expect("it runs"));
     assert!(verified["keys"].as_u64() >= Some(5_000), "{verified}");
 }
 

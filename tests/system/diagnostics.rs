@@ -74,11 +74,14 @@ impl Drop for Running {
 #[test]
 fn usage_counts_keys_by_prefix_and_shows_them_as_text_c93() {
     let cluster = Cluster::start("usage", 1);
-    Load::start(&cluster, "/registry/pods", 64, 3_000).finish().check(&cluster);
+    let load = Load::start(&cluster, "/registry/pods", 64, 3_000);
+    wait_for(LONG, "the keys are written", || load.is_finished().then_some(()));
+    let written = load.acknowledged();
     ok(&cluster, &["put", "/registry/secrets/large", &"v".repeat(100_000)]);
     ok(&cluster, &["put", "text:\u{1b}[2J:key", "v"]);
     let (all, (code, usage)) = (cluster.status()[0]["keys"].clone(), run(&cluster, &["usage"]));
     assert_eq!((code, &usage["keys"], &usage["groups"][0]["prefix"]), (0, &all, &json!("/registry/")), "{usage}");
+    assert_eq!(usage["groups"][0]["keys"], written + 1);
     assert_eq!(usage["largest"][0], json!({ "key": "/registry/secrets/large", "bytes": 100_023 }));
     for arguments in [&["usage", "/registry/"][..], &["usage", "--depth", "2"]] {
         let secrets = json!({ "prefix": "/registry/secrets/", "keys": 1, "bytes": 100_023 });
@@ -171,7 +174,7 @@ fn a_follower_shows_all_nodes_while_one_hangs_or_is_down_c93() {
     });
     cluster.signal(leader, libc::SIGSTOP);
     let all = overview(&cluster, "the election", &|all| {
-        all["nodes"][leader]["role"] == "down" && all["failures_tolerated"] == 0
+        all["nodes"][leader]["role"] == "down" && list(&all["nodes"]).iter().any(|node| node["role"] == "leader")
     });
     let new = list(&all["nodes"]).iter().find(|node| node["role"] == "leader").expect("a leader");
     let elected = format!("node {} leads in term {}", new["id"], new["term"]);
@@ -195,6 +198,7 @@ fn keys_and_clients_are_shown_only_to_those_who_may_see_them_c93() {
     let codes =
         |cluster: &Cluster, headers: &str| private.map(|query| get(cluster, 0, &format!("/api/{query}"), headers).0);
     assert_eq!((codes(&cluster, "Host: localhost"), codes(&cluster, "Host: site.example")), ([200; 8], [403; 8]));
+    assert_eq!(codes(&cluster, "Host: localhost\r\nX-Forwarded-For: 192.0.2.1"), [403; 8]);
     assert_eq!(get(&cluster, 0, "/api/overview", "Host: site.example").0, 200);
     for query in ["", "nothing", "node/clients", "usage?depth=17", "usage?depth=x", "usage?cursor=7"] {
         assert_eq!(get(&cluster, 0, &format!("/api/{query}"), "Host: localhost").0, 400, "{query}");
@@ -280,6 +284,19 @@ fn a_profile_gives_the_endpoints_and_flags_override_it() {
     write("other.toml", &format!("endpoints = \"{}\"\ntls-ca = \"ca.crt\"", cluster.endpoints()));
     let (code, error) = command(&["get", "k", "--profile", "other"]);
     assert!(code == Some(2) && error.contains(".config/raftkv/ca.crt"), "{error}");
+    write("other.toml", &format!("endpoints = \"{}\"", cluster.endpoints()));
+    let mut locked = Command::new(raftkv());
+    locked.env_clear().envs([
+        ("RAFTKV_ENDPOINTS", "unix:elsewhere"),
+        ("RAFTKV_USER", "elsewhere"),
+        ("RAFTKV_PASSWORD", "a password"),
+    ]);
+    let locked = locked
+        .env("HOME", &cluster.dir)
+        .args(["--profile", "other", "lock", "name", "--", raftkv(), "get", "k"])
+        .output()
+        .expect("it runs");
+    assert_eq!(locked.stdout, b"by profile", "neither command uses the variables of another cluster: {locked:?}");
     write("default.toml", "# a comment\nendpoint = 1");
     let (code, error) = command(&["get", "k"]);
     assert!(code == Some(2) && error.contains("default.toml:2: there is no setting `endpoint`"), "{error}");

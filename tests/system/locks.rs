@@ -298,7 +298,10 @@ fn every_node_lists_the_leases() {
     let first = run_ok(&cluster, &["session", "open", "--ttl", "1h"]);
     run_ok(&cluster, &["put", "k", "v", "--owner", &first]);
     let table = run_ok(&cluster, &["session", "list"]);
-    assert!(table.starts_with("lease") && table.contains("1 h 0 m") && table.ends_with(" 1"), "{table}");
+    assert!(
+        table.starts_with("lease") && table.contains("1 h 0 m") && table.ends_with(" 1  default  -     k"),
+        "{table}"
+    );
     let mut client = client::Client::new(client::Settings::new(vec![cluster.ports.client(0)])).expect("a client");
     let pages = (0..engine::limits::LEASES_PER_PAGE).map(|_| client.open_lease(60 * LONG).expect("a session").id.0);
     let opened: Vec<u64> = pages.collect();

@@ -65,6 +65,8 @@ pub struct Waiting {
     pub member: Member,
     /// Whether the node's data directory holds a log of this cluster.
     pub has_data: bool,
+    /// Whether the node lists no member but itself, as one that joins does. Otherwise it may be an initial member of another cluster.
+    pub(super) is_joining: bool,
     /// The disk id of the node's former data directory, if the node reports that directory as lost (C-34).
     pub(super) former: Incarnation,
     /// When the node first asked to connect.
@@ -432,7 +434,14 @@ impl Formation {
             self.waiting.remove(0);
         }
         let (has_data, former) = (hello.cluster != ClusterId(0), hello.life.former);
-        self.waiting.push(Waiting { member, has_data, former, since, seen: now });
+        self.waiting.push(Waiting {
+            member,
+            has_data,
+            is_joining: hello.initial_members.len() == 1,
+            former,
+            since,
+            seen: now,
+        });
         true
     }
 

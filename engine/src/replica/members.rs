@@ -180,6 +180,7 @@ impl Replica {
         let may_admit = self.settings.admits_new_nodes && configuration.members().count() < limits::MEMBERS_MAX;
         let is_new = |waiting: &&Waiting| {
             !waiting.has_data
+                && waiting.is_joining
                 && configuration.member(waiting.member.id).is_none()
                 && user_of_addresses(configuration, &waiting.member).is_none()
         };

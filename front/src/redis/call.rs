@@ -39,7 +39,8 @@ impl Call<'_, '_> {
     pub(super) fn run(&mut self, mut arguments: Arguments<'_>) -> Result<(), Step> {
         let (Some(name), before) = (arguments.next(), self.turn.out.len()) else { return Ok(()) };
         let command = table::find(name, &arguments);
-        let run = command.as_ref().ok().map(|command| command.run);
+        let (run, kind) =
+            command.as_ref().map_or((None, RequestKind::Other), |command| (Some(command.run), command.kind));
         let result = command.and_then(|command| self.dispatch(command, arguments));
         let is_compiled = result.is_ok() && matches!(run, Some(Run::Read(_) | Run::Write(_)));
         match result {
@@ -52,18 +53,15 @@ impl Call<'_, '_> {
             }
         }
         self.count_taken(before);
-        self.count_requests(run, is_compiled);
+        self.count_requests(kind, is_compiled);
         Ok(())
     }
 
     /// Counts this call's commands in the metrics. If they were compiled, the scratch program has their keys.
     #[inline]
-    fn count_requests(&mut self, run: Option<Run>, is_compiled: bool) {
-        let kind = match run {
-            Some(Run::Read(_)) if self.commands == 1 => RequestKind::Read,
-            Some(Run::Read(_) | Run::Write(_) | Run::Pipelined(_)) => RequestKind::Write,
-            _ => RequestKind::Other,
-        };
+    fn count_requests(&mut self, first: RequestKind, is_compiled: bool) {
+        // The reads of a series are counted separately, so its other commands are writes.
+        let kind = if first == RequestKind::Read && self.commands > 1 { RequestKind::Write } else { first };
         self.scratch.counts.requests(kind, self.commands - self.reads);
         if self.reads > 0 {
             self.scratch.counts.requests(RequestKind::Read, self.reads);
@@ -131,7 +129,7 @@ impl Call<'_, '_> {
         let before = self.turn.out.len();
         self.fail(&Halt::refused(text));
         self.count_taken(before);
-        self.count_requests(None, false);
+        self.count_requests(RequestKind::Other, false);
         (self.client.parser, self.client.skipper) =
             (Parser::default(), Some(skipper).filter(|skipper| !skipper.is_done()));
         Ok(Taken { bytes, commands: 1 })

@@ -12,6 +12,7 @@ use super::subscriptions::Kind::{Channel, Pattern};
 use super::{
     access, client_list, connection, info, keys, scripts, strings, subscriptions, topology, transaction, walk, Step,
 };
+use crate::requests::RequestKind;
 use crate::resp::{glob, Arguments, Writer};
 use Run::{Alone, Control, Local, Pipelined, Read, Write};
 
@@ -27,6 +28,8 @@ pub(super) struct Command {
     /// Positions of the first and the last key, and the step between keys: cluster clients route by them.
     keys: [i8; 3],
     pub(super) run: Run,
+    /// The label under which the metrics count the command.
+    pub(super) kind: RequestKind,
 }
 
 #[derive(Clone, Copy)]
@@ -51,7 +54,18 @@ const ALL: [i8; 3] = [1, -1, 1];
 const PAIRS: [i8; 3] = [1, -1, 2];
 
 const fn row(name: &'static str, arity: i8, keys: [i8; 3], run: Run) -> Command {
-    Command { name, id: packed(name.as_bytes()), arity, keys, run }
+    let kind = match run {
+        Read(_) => RequestKind::Read,
+        Write(_) | Pipelined(_) => RequestKind::Write,
+        _ => RequestKind::Other,
+    };
+    Command { name, id: packed(name.as_bytes()), arity, keys, run, kind }
+}
+
+impl Command {
+    const fn counted_as(self, kind: RequestKind) -> Command {
+        Command { kind, ..self }
+    }
 }
 
 /// All commands. The search is linear, so frequent commands come first.
@@ -101,15 +115,15 @@ pub(super) static COMMANDS: &[Command] = &[
     row("discard", 1, NONE, Control(transaction::discard)),
     row("watch", -2, ALL, Control(transaction::watch)),
     row("unwatch", 1, NONE, Local(transaction::unwatch)),
-    row("scan", -2, NONE, Alone(walk::scan)),
-    row("keys", 2, NONE, Alone(walk::keys)),
-    row("dbsize", 1, NONE, Alone(walk::dbsize)),
-    row("randomkey", 1, NONE, Alone(walk::randomkey)),
-    row("flushdb", -1, NONE, Alone(walk::flushdb)),
+    row("scan", -2, NONE, Alone(walk::scan)).counted_as(RequestKind::Read),
+    row("keys", 2, NONE, Alone(walk::keys)).counted_as(RequestKind::Read),
+    row("dbsize", 1, NONE, Alone(walk::dbsize)).counted_as(RequestKind::Read),
+    row("randomkey", 1, NONE, Alone(walk::randomkey)).counted_as(RequestKind::Read),
+    row("flushdb", -1, NONE, Alone(walk::flushdb)).counted_as(RequestKind::Write),
     row("kv.rev", 2, ONE, Read(|p, a| read_property(p, a, Property::Revision, Shape::Integer))),
     row("kv.cas", 4, ONE, Write(strings::compare_and_set)),
-    row("kv.range", -3, NONE, Alone(walk::range)),
-    row("kv.session", -2, NONE, Pipelined(transaction::session)),
+    row("kv.range", -3, NONE, Alone(walk::range)).counted_as(RequestKind::Read),
+    row("kv.session", -2, NONE, Pipelined(transaction::session)).counted_as(RequestKind::Lease),
     row("kv.status", 1, NONE, Local(info::status)),
     row("hello", -1, NONE, Alone(connection::hello)),
     row("auth", -2, NONE, Alone(access::auth)),

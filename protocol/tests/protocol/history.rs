@@ -234,7 +234,7 @@ fn unknown_forms_and_flags_of_reads_are_refused_as_unsupported() {
     let (flags, form) = (32, 33);
     let reserved = DecodeError::Reserved("scan reserved");
     assert_eq!(reserved.reason(), Reason::Unsupported);
-    assert_eq!(refused_payload("history_status", form, 5), reserved);
+    assert_eq!(refused_payload("history_status", form, 6), reserved);
     assert_eq!(refused_payload("history_status", form + 1, 1), reserved);
     assert_eq!(refused_payload("scan_at", flags, 1), reserved, "a scan at a revision has no view");
     for name in ["versions", "history_status", "read_transaction"] {

@@ -29,6 +29,8 @@ pub struct Request {
     pub query: String,
     /// The Host header, without its port.
     pub host: String,
+    /// Whether a header shows that a proxy has passed the request on.
+    pub is_proxied: bool,
     /// Whether the method is HEAD, whose response has no body.
     pub is_head: bool,
     /// Whether the connection stays open after the response.
@@ -111,6 +113,9 @@ fn validate(head: &httparse::Request<'_, '_>, len: usize) -> Parsed {
     Parsed::Request(Request {
         path: path.to_owned(),
         query: query.to_owned(),
+        is_proxied: ["forwarded", "via", "x-forwarded-for", "x-real-ip"]
+            .into_iter()
+            .any(|name| values(head.headers, name).next().is_some()),
         host: host.rsplit_once(':').filter(|(_, port)| !port.contains(']')).map_or(&*host, |(name, _)| name).to_owned(),
         is_head,
         keep_alive,
@@ -291,6 +296,7 @@ mod tests {
             path: "/metrics".to_owned(),
             query: "x=1".to_owned(),
             host: "h".to_owned(),
+            is_proxied: false,
             is_head: false,
             keep_alive: true,
             len: text.len(),

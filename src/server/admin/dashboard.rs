@@ -53,9 +53,9 @@ pub(super) fn ask(
     };
     // Operators open the admin port to their monitoring, which must not thereby get the keys.
     let is_open = matches!(query, Query::Overview { .. }) || process.config.shows_data_to_anyone;
-    if !is_open && !caller.has_credentials() && !is_local(caller.host(), &request.host) {
-        let why = "keys and clients are shown to logged-in users, and to browsers that open this page at localhost; \
-                   `dashboard-data = true` shows them to all who reach this port\n";
+    if !is_open && !caller.has_credentials() && (request.is_proxied || !is_local(caller.host(), &request.host)) {
+        let why = "keys and clients are shown only to a browser that opens this page at localhost, presents a certificate, or logs in \
+                   once `default` is restricted; `dashboard-data = true` shows them to all who reach this port\n";
         return Some(Answer::text(Status::Forbidden, why.to_owned()));
     }
     process

@@ -14,7 +14,7 @@ use crate::server::passwords::{caller_of, Attempt};
 use crate::server::process::Process;
 
 /// Authenticates a request; an error is the response that refuses it. `None` means that the password is still being checked: call again when
-/// `logins` has finished the connection.
+/// `logins` has the connection's result.
 pub(super) fn admit(
     logins: &mut Pending<Verification>,
     (now, key): (Time, Key),

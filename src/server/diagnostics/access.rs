@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use engine::kv::Users;
 use engine::service::{Caller, Refusal};
-use protocol::reply::Reason;
+use protocol::reply::{Reason, Role};
 use protocol::users::Rights;
 use protocol::UserId;
 
@@ -23,7 +23,9 @@ impl Asker {
     /// Refuses an unauthenticated client.
     pub(super) fn new(process: &Process, mut caller: Caller) -> Result<Asker, Refusal> {
         let published = &process.published;
-        let (is_new, users) = (published.is_joining() || published.needs_snapshot(), published.users.known().users);
+        // A learner that knows no leader cannot tell how much it lacks.
+        let is_behind = published.role() == Role::Learner && (published.leader().is_none() || published.is_joining());
+        let (is_new, users) = (is_behind || published.needs_snapshot(), published.users.known().users);
         let user = caller.user(&users);
         if users.is_restricted() && users.is_unauthenticated(user) {
             return Err(Refusal::login_needed());

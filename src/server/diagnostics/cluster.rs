@@ -13,7 +13,7 @@ use protocol::reply::{Reason, Role};
 use serde::de::DeserializeOwned;
 
 use super::access::Asker;
-use super::peers::{Askers, NoAnswer};
+use super::peers::{NoAnswer, PeerThreads};
 use super::{leases, timeline, to_json, Reported};
 use crate::server::process::Process;
 use crate::system;
@@ -21,15 +21,18 @@ use crate::system;
 /// The number of round trips to each member of which the shortest is reported.
 const ROUND_TRIPS: usize = 3;
 
+/// For each lease, the user and host of each connection that has opened or renewed it.
+type Holders = BTreeMap<u64, Vec<(String, String)>>;
+
 pub(super) struct Survey {
     process: Arc<Process>,
     reader: Reader,
-    askers: Askers,
+    peers: PeerThreads,
 }
 
 impl Survey {
     pub(super) fn new(process: Arc<Process>, reader: Reader) -> Survey {
-        Survey { process, reader, askers: Askers::default() }
+        Survey { process, reader, peers: PeerThreads::default() }
     }
 
     pub(super) fn report(&mut self, query: &Query, caller: Caller) -> Reported {
@@ -44,16 +47,19 @@ impl Survey {
             Query::Fitness => asker.check_admin().map(|()| to_json(&self.fitness()))?,
             Query::Leases { after } => {
                 let mut page = leases::page(&self.process, &mut self.reader, &mut asker, *after)?;
-                let hosts = if page.leases.is_empty() { BTreeMap::new() } else { self.holders() };
-                page.leases.iter_mut().for_each(|lease| lease.host = hosts.get(&lease.id).cloned());
+                let holders = if page.leases.is_empty() { Holders::new() } else { self.holders() };
+                let (own, is_admin) = (asker.users.name_of(asker.user), asker.users.is_admin(asker.user));
+                let visible = page.leases.iter_mut().filter(|lease| is_admin || lease.user == own);
+                visible.for_each(|lease| lease.host = host(&holders, lease.id, &lease.user));
                 to_json(&page)
             }
             Query::Locks => {
                 let mut locks = leases::locks(&self.process, &mut self.reader, &mut asker)?;
-                let hosts = if locks.locks.is_empty() { BTreeMap::new() } else { self.holders() };
+                let holders = if locks.locks.is_empty() { Holders::new() } else { self.holders() };
                 let contenders =
                     locks.locks.iter_mut().flat_map(|lock| std::iter::once(&mut lock.holder).chain(&mut lock.waiters));
-                contenders.filter(|one| one.user.is_some()).for_each(|one| one.host = hosts.get(&one.lease).cloned());
+                contenders
+                    .for_each(|one| one.host = one.user.as_ref().and_then(|user| host(&holders, one.lease, user)));
                 to_json(&locks)
             }
             _ => return Err(Refusal::invalid(Reason::Unsupported, "only nodes ask for this report")),
@@ -63,7 +69,7 @@ impl Survey {
     /// Returns the reports of the members that answer, and the names of the others.
     fn gather<T: DeserializeOwned>(&mut self, query: &Query) -> (Vec<(u32, T)>, Vec<Missing>) {
         let (mut reports, mut missing) = (Vec::new(), Vec::new());
-        for (node, answer) in self.askers.ask_all(&self.process, query) {
+        for (node, answer) in self.peers.ask_all(&self.process, query) {
             let json = answer.map(|answer| answer.json).map_err(|(NoAnswer::Silent(why) | NoAnswer::Refused(why))| why);
             match json.and_then(|json| {
                 serde_json::from_str(&json).map_err(|error| format!("its report cannot be read: {error}"))
@@ -81,15 +87,18 @@ impl Survey {
         Clients { clients: nodes.into_iter().flat_map(|(_, node)| node.clients).collect(), omitted, missing }
     }
 
-    /// The hosts of the clients that use each lease.
-    fn holders(&mut self) -> BTreeMap<u64, String> {
-        self.gather::<Vec<(u64, String)>>(&Query::NodeHolders).0.into_iter().flat_map(|(_, holders)| holders).collect()
+    fn holders(&mut self) -> Holders {
+        let (nodes, mut holders) = (self.gather::<Vec<(u64, String, String)>>(&Query::NodeHolders).0, Holders::new());
+        for (lease, user, host) in nodes.into_iter().flat_map(|(_, found)| found) {
+            holders.entry(lease).or_default().push((user, host));
+        }
+        holders
     }
 
     fn overview(&mut self, seconds: u64) -> Overview {
         let mut members = self.process.members(system::now());
         let (mut nodes, mut details) = (Vec::new(), Vec::new());
-        for (id, answer) in self.askers.ask_all(&self.process, &Query::NodeDetails { seconds }) {
+        for (id, answer) in self.peers.ask_all(&self.process, &Query::NodeDetails { seconds }) {
             details.push(answer.as_ref().ok().and_then(|answer| serde_json::from_str(&answer.json).ok()));
             let denied = if let Err(NoAnswer::Refused(why)) = &answer { Some(why.clone()) } else { None };
             let address = self.process.published.client_address(id).unwrap_or_default();
@@ -115,6 +124,7 @@ impl Survey {
         let committed = health::committed(&nodes);
         Overview {
             node: self.process.config.id.0,
+            knows_leader: self.process.published.leader().is_some(),
             problems: health::judge(&nodes).into_iter().map(problem).collect(),
             failures_tolerated: Voters::of(&nodes, &members).failures_tolerated(),
             nodes: nodes
@@ -127,7 +137,7 @@ impl Survey {
 
     fn fitness(&mut self) -> Fitness {
         let mut peers: BTreeMap<u32, PeerDistance> = BTreeMap::new();
-        for (node, answer) in (0..ROUND_TRIPS).flat_map(|_| self.askers.ask_all(&self.process, &Query::NodeClock)) {
+        for (node, answer) in (0..ROUND_TRIPS).flat_map(|_| self.peers.ask_all(&self.process, &Query::NodeClock)) {
             let Some((answer, clock)) =
                 answer.ok().and_then(|answer| answer.json.parse::<i64>().ok().map(|clock| (answer, clock)))
             else {
@@ -161,6 +171,11 @@ impl Survey {
             peers: peers.into_values().collect(),
         }
     }
+}
+
+/// Returns the host of a lease's client. Connections of the lease's own user come first, because the renewals of others may have been refused.
+fn host(holders: &Holders, lease: u64, user: &str) -> Option<String> {
+    holders.get(&lease)?.iter().max_by_key(|(name, _)| name == user).map(|(_, host)| host.clone())
 }
 
 fn problem(mut finding: Finding) -> Problem {

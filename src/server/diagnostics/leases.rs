@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use diagnostics::{lock_name, Contender, Lease, LeasePage, Lock, Locks, Text};
 use engine::kv::Reader;
-use engine::limits::diagnostics::{LEASE_VISITS_PER_STEP, PAGE_BYTES};
+use engine::limits::diagnostics::{LEASE_SEARCH_MS, LEASE_VISITS_PER_STEP, PAGE_BYTES};
 use engine::replica::Replica;
 use engine::service::Refusal;
-use protocol::reply::OpenLease;
+use engine::time::{Span, Time};
+use protocol::reply::{OpenLease, Reason};
 use protocol::{SessionId, UserId};
 
 use super::access::Asker;
@@ -20,46 +21,75 @@ const WAITERS_MAX: usize = 20;
 const VALUE_BYTES: usize = 200;
 
 /// A lease with some of its keys.
-struct Owner {
+struct LeaseWithKeys {
     lease: OpenLease,
     user: UserId,
     etcd_id: u64,
     keys: Vec<Text>,
 }
 
-/// The keys of a lease that are wanted.
+/// The keys of a lease that a search returns.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Wanted {
+enum KeySelection {
     First,
     Contenders,
 }
 
-/// Returns the next leases that `user` may see. Runs on the raft thread.
-fn step(replica: &Replica, user: UserId, after: u64, wanted: Wanted) -> Vec<Owner> {
+/// Returns the next leases of all users. Runs on the raft thread.
+fn step(replica: &Replica, after: u64, selection: KeySelection) -> Vec<LeaseWithKeys> {
     let (store, log_time) = (replica.store(), replica.published().log_time(system::now()));
-    let (mut owners, mut visits, mut bytes) = (Vec::new(), 0, 0);
-    for lease in store.leases(user, SessionId(after), log_time) {
+    let (mut leases, mut visits, mut bytes) = (Vec::new(), 0, 0);
+    for lease in store.leases(UserId::LOCAL, SessionId(after), log_time) {
         let (user, etcd_id, keys) = store.lease_details(lease.id);
         let keys = keys
-            .take(if wanted == Wanted::First { FIRST_KEYS } else { LEASE_VISITS_PER_STEP })
+            .take(if selection == KeySelection::First { FIRST_KEYS } else { LEASE_VISITS_PER_STEP })
             .inspect(|_| visits += 1);
-        let keys = keys.filter(|key| wanted == Wanted::First || lock_name(key, lease.id.0, etcd_id).is_some());
+        let keys = keys.filter(|key| selection == KeySelection::First || lock_name(key, lease.id.0, etcd_id).is_some());
         let keys = keys.take_while(|key| {
             let fits = bytes < 2 * PAGE_BYTES;
             bytes += key.len();
             fits
         });
-        owners.push(Owner { lease, user, etcd_id, keys: keys.map(Text::from).collect() });
+        leases.push(LeaseWithKeys { lease, user, etcd_id, keys: keys.map(Text::from).collect() });
         visits += 1;
         if visits >= LEASE_VISITS_PER_STEP || bytes >= PAGE_BYTES {
             break;
         }
     }
-    owners
+    leases
 }
 
-fn next_owners(process: &Process, user: UserId, after: u64, wanted: Wanted) -> Result<Vec<Owner>, Refusal> {
-    process.diagnostics.threads().raft.run(move |replica| step(replica, user, after, wanted)).ok_or_else(thread_is_busy)
+/// A search through all leases, which gives up when it has kept other reports waiting for too long.
+struct Search<'p> {
+    process: &'p Process,
+    after: u64,
+    selection: KeySelection,
+    deadline: Time,
+}
+
+impl Search<'_> {
+    fn new(process: &Process, after: u64, selection: KeySelection) -> Search<'_> {
+        Search { process, after, selection, deadline: system::now() + Span::millis(LEASE_SEARCH_MS) }
+    }
+
+    /// Returns the next few leases, or `None` after the last.
+    fn step(&mut self) -> Result<Option<Vec<LeaseWithKeys>>, Refusal> {
+        let Search { process, after, selection, deadline } = *self;
+        if system::now() > deadline {
+            return Err(Refusal::not_now(
+                Reason::Overload,
+                "the leases and their keys are too many to search in time: try again when the node is less busy",
+            ));
+        }
+        let found = process
+            .diagnostics
+            .threads()
+            .raft
+            .run(move |replica| step(replica, after, selection))
+            .ok_or_else(thread_is_busy)?;
+        self.after = found.last().map_or(after, |last| last.lease.id.0);
+        Ok(Some(found).filter(|found| !found.is_empty()))
+    }
 }
 
 /// Returns a page of the leases that the asker may see, without their hosts.
@@ -70,11 +100,19 @@ pub(super) fn page(
     after: u64,
 ) -> Result<LeasePage, Refusal> {
     asker.check_knows_users()?;
-    let owners = next_owners(process, asker.user, after, Wanted::First)?;
-    let rest =
-        owners.last().map(|last| next_owners(process, asker.user, last.lease.id.0, Wanted::First)).transpose()?;
+    let (mut search, mut leases) = (Search::new(process, after, KeySelection::First), Vec::new());
+    let is_usable = |found: &LeaseWithKeys| {
+        [asker.user, UserId::ANONYMOUS].contains(&found.user) || asker.users.is_admin(asker.user)
+    };
+    while let Some(found) = search.step()? {
+        leases.extend(found.into_iter().filter(is_usable));
+        if !leases.is_empty() {
+            break;
+        }
+    }
+    let has_more = search.step()?.is_some();
     let pinned = reader.pin();
-    let lease = |Owner { lease, user, etcd_id, keys }| Lease {
+    let lease = |LeaseWithKeys { lease, user, etcd_id, keys }| Lease {
         id: lease.id.0,
         etcd_id: (etcd_id != 0).then(|| format!("{etcd_id:016x}")),
         ttl_ms: lease.ttl_ms,
@@ -84,26 +122,20 @@ pub(super) fn page(
         keys: lease.keys,
         first_keys: keys.into_iter().filter(|key| asker.may_read(pinned.users(), &key.0)).collect(),
     };
-    Ok(LeasePage {
-        leases: owners.into_iter().map(lease).collect(),
-        has_more: rest.is_some_and(|rest| !rest.is_empty()),
-    })
+    Ok(LeasePage { leases: leases.into_iter().map(lease).collect(), has_more })
 }
 
 /// Returns the locks whose keys the asker may read, without their hosts. All leases are searched, because a lock is listed with its true
 /// holder or not at all.
 pub(super) fn locks(process: &Process, reader: &mut Reader, asker: &mut Asker) -> Result<Locks, Refusal> {
     asker.check_knows_users()?;
-    let (mut queues, mut after) = (Queues::default(), 0);
-    loop {
-        let owners = next_owners(process, UserId::LOCAL, after, Wanted::Contenders)?;
-        let Some(last) = owners.last() else { return Ok(queues.into_locks()) };
-        after = last.lease.id.0;
+    let (mut queues, mut search) = (Queues::default(), Search::new(process, 0, KeySelection::Contenders));
+    while let Some(leases) = search.step()? {
         let pinned = reader.pin();
-        for Owner { lease, user, etcd_id, keys } in owners {
+        for LeaseWithKeys { lease, user, etcd_id, keys } in leases {
             let is_visible = user == asker.user || asker.users.is_admin(asker.user);
             for key in keys {
-                let name = lock_name(&key.0, lease.id.0, etcd_id).expect("only contenders were wanted");
+                let name = lock_name(&key.0, lease.id.0, etcd_id).expect("only contenders were selected");
                 let is_readable =
                     asker.check_read(pinned.users(), &[name, b"/"].concat(), &[name, b"0"].concat()).is_ok();
                 let Some(found) = pinned.get(&key.0).filter(|_| is_readable) else { continue };
@@ -118,6 +150,7 @@ pub(super) fn locks(process: &Process, reader: &mut Reader, asker: &mut Asker) -
             }
         }
     }
+    Ok(queues.into_locks())
 }
 
 /// The first contenders of the first locks by name, within about [`PAGE_BYTES`].

@@ -90,10 +90,11 @@ fn clients(process: &Process) -> Result<Clients, Refusal> {
     Ok(Clients { clients, omitted: groups.map(|group| group.connections).sum(), missing: Vec::new() })
 }
 
-fn holders(process: &Process) -> Result<Vec<(u64, String)>, Refusal> {
+fn holders(process: &Process) -> Result<Vec<(u64, String, String)>, Refusal> {
+    let users = process.published.users.known().users;
     let of_client = |(client, _): (ClientInfo, bool)| {
-        let host = host_of(&client);
-        client.leases.into_iter().map(move |lease| (lease.0, host_name(host)))
+        let (user, host) = (users.name_of(client.user), host_of(&client));
+        client.leases.into_iter().map(move |lease| (lease.0, user.to_owned(), host_name(host)))
     };
     Ok(connections(process)?.into_iter().flat_map(of_client).take(HOLDERS_MAX).collect())
 }

@@ -1,6 +1,6 @@
 //! Asks the other members for their reports, and answers theirs, over the peer port.
 //!
-//! A connection begins like a snapshot transfer, so the same nodes are admitted. It is told apart by a request that is sent with the HELLO. Each
+//! A connection begins like a snapshot transfer, so the same nodes are admitted. It is recognised by a request that is sent with the HELLO. Each
 //! connection has a thread at either end, so a node that hangs delays nobody's answer about the others.
 
 use std::collections::BTreeMap;
@@ -53,9 +53,9 @@ type Answered = Result<Answer, NoAnswer>;
 
 /// The threads that ask the other members, by node id and peer address.
 #[derive(Default)]
-pub(super) struct Askers(BTreeMap<(NodeId, String), Asker>);
+pub(super) struct PeerThreads(BTreeMap<(NodeId, String), PeerThread>);
 
-struct Asker {
+struct PeerThread {
     queries: Sender<(Query, Sender<Answered>)>,
     /// The answer to a query that the thread may still be working on.
     pending: Option<Receiver<Answered>>,
@@ -69,7 +69,7 @@ pub(super) fn thread(name: String, run: impl FnOnce() + Send + 'static) -> io::R
     std::thread::Builder::new().name(name).stack_size(THREAD_STACK_BYTES).spawn(run).map(drop)
 }
 
-impl Askers {
+impl PeerThreads {
     /// Asks all members at once, including this node. The answers are sorted by node id.
     pub(super) fn ask_all(&mut self, process: &Arc<Process>, query: &Query) -> Vec<(NodeId, Answered)> {
         let others = process.published.members().into_iter().filter(|member| member.id != process.config.id);
@@ -77,7 +77,7 @@ impl Askers {
         self.0.retain(|member, _| others.contains(member));
         let asked: Vec<_> = others
             .iter()
-            .map(|member| self.0.entry(member.clone()).or_insert_with(|| Asker::spawn(process, member)).ask(query))
+            .map(|member| self.0.entry(member.clone()).or_insert_with(|| PeerThread::spawn(process, member)).ask(query))
             .collect();
         let mut answers = vec![(process.config.id, own_answer(process, query))];
         let deadline = Instant::now() + Duration::from_millis(PEER_WAIT_MS);
@@ -85,7 +85,7 @@ impl Askers {
             let received = answer.as_ref().and_then(|answer| answer.recv_deadline(deadline).ok());
             self.0
                 .entry(member.clone())
-                .and_modify(|asker| asker.pending = asker.pending.take().or(answer.filter(|_| received.is_none())));
+                .and_modify(|thread| thread.pending = thread.pending.take().or(answer.filter(|_| received.is_none())));
             answers.push((
                 member.0,
                 received.unwrap_or_else(|| Err(NoAnswer::Silent("it did not answer in time".to_owned()))),
@@ -96,9 +96,9 @@ impl Askers {
     }
 }
 
-impl Asker {
+impl PeerThread {
     /// Starts a thread, which ends when the result is dropped. If it cannot be started, the member counts as silent.
-    fn spawn(process: &Arc<Process>, member: &(NodeId, String)) -> Asker {
+    fn spawn(process: &Arc<Process>, member: &(NodeId, String)) -> PeerThread {
         let ((queries, asked), process, member) =
             (bounded::<(Query, Sender<Answered>)>(1), process.clone(), member.clone());
         let _ = thread(format!("ask-{}", member.0), move || {
@@ -113,7 +113,7 @@ impl Asker {
                 }
             }
         });
-        Asker { queries, pending: None }
+        PeerThread { queries, pending: None }
     }
 
     /// Passes a query to the thread, unless that still waits for the previous answer.

@@ -117,16 +117,21 @@ impl AccessArgs {
         Some(self.tls_key.clone().or_else(beside).unwrap_or_else(|| certificate.clone()))
     }
 
-    /// Sets the option `key` from a profile in `directory`, against which relative paths are resolved.
-    pub(crate) fn set(&mut self, key: &str, value: String, directory: &Path) {
-        let path = Some(if value.starts_with('~') { value.clone().into() } else { directory.join(&value) });
+    pub(crate) fn has_user(&self) -> bool {
+        self.user.is_some()
+    }
+
+    /// Sets or clears the option `key` for a profile in `directory`, against which relative paths are resolved.
+    pub(crate) fn set(&mut self, key: &str, value: Option<String>, directory: &Path) {
+        let path =
+            value.as_ref().map(|value| if value.starts_with('~') { value.into() } else { directory.join(value) });
         match key {
             "tls-ca" => self.tls_ca = path,
             "tls-cert" => self.tls_cert = path,
             "tls-key" => self.tls_key = path,
             "password-file" => self.password_file = path,
-            "tls-server-name" => self.tls_server_name = Some(value),
-            "user" => self.user = Some(value),
+            "tls-server-name" => self.tls_server_name = value,
+            "user" => self.user = value,
             _ => unreachable!("{key} is not an option for access"),
         }
     }

@@ -52,8 +52,8 @@ pub struct Globals {
 /// Addresses from one `--endpoints` flag, or from `RAFTKV_ENDPOINTS`.
 #[derive(Clone, Debug)]
 pub struct Endpoints {
-    addresses: Vec<String>,
-    is_variable: bool,
+    pub(crate) addresses: Vec<String>,
+    pub(crate) is_variable: bool,
 }
 
 /// The default time limit for one operation.
@@ -295,17 +295,13 @@ pub enum ClientCommand {
 
 impl ClientCommand {
     /// Whether the command connects to the cluster that the endpoints or the profile name.
-    pub fn connects(&self) -> bool {
+    pub fn connects(&self, globals: &Globals) -> bool {
         use ClientCommand::*;
-        !matches!(
-            self,
-            Dev(_)
-                | Certificate(_)
-                | Completion { .. }
-                | Man { .. }
-                | Doctor { dir: Some(_) }
-                | Status { config: Some(_), .. }
-        )
+        if let Status { config: Some(_), .. } = self {
+            // The default profile may be that of another cluster than the settings file's.
+            return globals.profile.is_some();
+        }
+        !matches!(self, Dev(_) | Certificate(_) | Completion { .. } | Man { .. } | Doctor { dir: Some(_) })
     }
 }
 
@@ -410,7 +406,7 @@ pub enum LeaseVerb {
         #[arg(value_name = "LEASE")]
         session: u64,
     },
-    /// List the open leases with their remaining time, owners and keys
+    /// List the open leases with their remaining time, users, hosts and keys
     #[command(before_help = examples::LEASE)]
     List,
 }

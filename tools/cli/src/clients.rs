@@ -16,7 +16,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals) -> Result<ExitCode, Re
     output::show(globals, &view(&clients), &reports::as_json(&clients))?;
     reports::note_missing(globals, &clients.missing);
     // A script that checks for plain connections before requiring TLS must not take a partial list for the whole.
-    Ok(ExitCode::from(if clients.missing.is_empty() { exit::DONE } else { exit::PROBLEMS }))
+    Ok(ExitCode::from(if clients.missing.is_empty() && clients.omitted == 0 { exit::DONE } else { exit::PROBLEMS }))
 }
 
 fn view(Clients { clients, omitted, .. }: &Clients) -> String {
@@ -31,7 +31,8 @@ fn view(Clients { clients, omitted, .. }: &Clients) -> String {
     let count = |wanted: fn(&ClientGroup) -> bool| {
         clients.iter().filter(|group| wanted(group)).map(|group| group.connections).sum::<u64>()
     };
-    let unlisted = if *omitted > 0 { format!("; {omitted} more are not listed") } else { String::new() };
+    let unlisted =
+        if *omitted > 0 { format!("\n{omitted} more are neither listed nor counted") } else { String::new() };
     format!(
         "{}, counting this command's own: {} without TLS, {} as `default`{unlisted}\n\n{}",
         text::counted(count(|_| true), "connection"),

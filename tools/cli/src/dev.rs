@@ -423,8 +423,10 @@ fn dashboard(state: &State, dir: &Path, leader: u32) -> String {
 /// Returns suggested next commands, ready to paste.
 fn next_steps(state: &State, dir: &Path, leader: u32, background: bool) -> String {
     let mut text = Vec::new();
-    // With a default profile, the commands below would go to that profile's cluster.
-    if state.base_port != crate::LOCAL_BASE_PORT || crate::profile::default_profile().is_some() {
+    if crate::profile::is_in_use() {
+        let _ = writeln!(text, "  export RAFTKV_PROFILE=none");
+    }
+    if state.base_port != crate::LOCAL_BASE_PORT {
         let _ = writeln!(text, "  export RAFTKV_ENDPOINTS={}", state.endpoints().join(","));
     }
     if let Some(ca) = tls::ca(dir) {

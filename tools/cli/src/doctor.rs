@@ -13,7 +13,7 @@ use crate::args::Globals;
 use crate::report::Report;
 use crate::reports::Source;
 use crate::{connect, exit, output, status, text};
-use checks::{Check, Verdict};
+use checks::{Check, Severity};
 
 /// The width of the columns before a check's text.
 const MARGIN: usize = 24;
@@ -23,7 +23,7 @@ pub(crate) fn run(globals: &Globals, dir: Option<&Path>) -> Result<ExitCode, Rep
         Some(dir) => checks::of_machine(&machine::measure(dir)?, None),
         None => of_cluster(globals)?,
     };
-    let is_fit = checks.iter().all(|check| check.result != Verdict::Problem);
+    let is_fit = checks.iter().all(|check| check.result != Severity::Problem);
     output::show(globals, &view(&checks), &json!({ "ok": is_fit, "checks": checks }))?;
     Ok(ExitCode::from(if is_fit { exit::DONE } else { exit::PROBLEMS }))
 }
@@ -58,9 +58,9 @@ fn view(checks: &[Check]) -> String {
             continue;
         }
         let all = || checks.iter().filter(|check| check.name == first.name);
-        let mut shown: Vec<&Check> = all().filter(|check| check.result != Verdict::Ok).collect();
+        let mut shown: Vec<&Check> = all().filter(|check| check.result != Severity::Ok).collect();
         if shown.is_empty() {
-            shown.extend(all().rev().max_by(|one, other| one.strain.total_cmp(&other.strain)));
+            shown.extend(all().rev().max_by(|one, other| one.rank.total_cmp(&other.rank)));
         }
         for (number, check) in shown.iter().enumerate() {
             let node = check.node.map_or_else(String::new, |node| format!("node {node}: "));
@@ -71,7 +71,7 @@ fn view(checks: &[Check]) -> String {
         }
     }
     let count = |result| checks.iter().filter(|check| check.result == result).count() as u64;
-    let summary = match (count(Verdict::Problem), count(Verdict::Warning)) {
+    let summary = match (count(Severity::Problem), count(Severity::Warning)) {
         (0, 0) => "all checks passed".to_owned(),
         (problems, warnings) => {
             format!("{}, {}", text::counted(problems, "problem"), text::counted(warnings, "warning"))

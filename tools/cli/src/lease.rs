@@ -40,7 +40,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &LeaseVerb) -> R
     output::done(globals, &text, &json!({ "ok": true, "did": did, "session": id }))
 }
 
-/// Returns the owners and keys of the leases. The list is shown without them if the node has an older version or is too busy.
+/// Returns the users, hosts and keys of the leases. The list is shown without them if the node has an older version or is too busy.
 fn details(client: &mut Client, globals: &Globals, leases: &[OpenLease]) -> BTreeMap<u64, Lease> {
     let mut details = BTreeMap::new();
     let mut read = || -> Result<(), Report> {

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
 use clap::ArgMatches;
-use notation::{decode, items};
+use notation::{decode, items, replace_variables_by_profile};
 use toml::de::{DeTable, DeValue};
 
-use crate::args::Globals;
+use crate::args::{Endpoints, Globals};
 use crate::report::Report;
 use crate::{access, text};
 
@@ -16,7 +16,7 @@ const ENDPOINTS: &str = "endpoints";
 /// The settings of a profile. Each has the name of its flag.
 const KEYS: [&str; 7] = [ENDPOINTS, "tls-ca", "tls-cert", "tls-key", "tls-server-name", "user", "password-file"];
 
-/// Fills in the options that the profile sets. `matches` are those of the innermost command.
+/// Fills in the options that the profile sets. `matches` are those of the innermost command. Call this before spawning threads.
 pub(crate) fn apply(globals: &mut Globals, matches: &ArgMatches) -> Result<(), Report> {
     let source = |key: &str| matches.value_source(&key.replace('-', "_"));
     let path = match globals.profile.as_deref() {
@@ -33,21 +33,37 @@ pub(crate) fn apply(globals: &mut Globals, matches: &ArgMatches) -> Result<(), R
             None => return Ok(()),
         },
     };
-    // A profile that is named by a flag overrides variables, as any flag does.
-    let overrides_variables = source("profile") == Some(ValueSource::CommandLine);
-    for (key, values) in read(&path)? {
-        match source(key) {
-            Some(ValueSource::CommandLine) => {}
-            Some(ValueSource::EnvVariable) if !overrides_variables => {}
-            _ if key == ENDPOINTS => globals.set_endpoints(values),
-            _ => globals.access.set(key, values.concat(), path.parent().unwrap_or(Path::new(""))),
+    // A profile that is named by a flag replaces all variables, also those for which it has no setting.
+    let (is_flag, settings) = (source("profile") == Some(ValueSource::CommandLine), read(&path)?);
+    let is_replaced = |key: &&str| match source(key) {
+        Some(ValueSource::CommandLine) => false,
+        Some(ValueSource::EnvVariable) => is_flag,
+        _ => true,
+    };
+    for key in KEYS.into_iter().filter(is_replaced) {
+        let values = settings.iter().find(|(name, _)| *name == key).map(|(_, values)| values.clone());
+        match key {
+            ENDPOINTS => {
+                globals.endpoints =
+                    Vec::from_iter(values.map(|addresses| Endpoints { addresses, is_variable: !is_flag }))
+            }
+            _ => globals.access.set(key, values.map(|values| values.concat()), path.parent().unwrap_or(Path::new(""))),
         }
+    }
+    if is_flag {
+        // A script that runs under `lock` must reach the cluster that has the lock.
+        replace_variables_by_profile(&std::path::absolute(&path).unwrap_or(path), globals.access.has_user());
     }
     Ok(())
 }
 
-/// The profile that commands use without being told, if it exists.
-pub(crate) fn default_profile() -> Option<PathBuf> {
+/// Whether commands without flags use a profile.
+pub(crate) fn is_in_use() -> bool {
+    std::env::var_os("RAFTKV_PROFILE").map_or_else(|| default_profile().is_some(), |named| named != "none")
+}
+
+/// The default profile, if it exists.
+fn default_profile() -> Option<PathBuf> {
     let path = directory()?.join("default.toml");
     // A broken link is reported when it is read. Another user's home directory, as under sudo, may not be readable.
     let is_absent = path.symlink_metadata().is_err_and(|error| {

@@ -1,12 +1,14 @@
 //! Text tables with aligned columns.
 
+use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
+
 pub(crate) const COLUMNS: usize = 80;
 /// A column is never cut to fewer characters than this.
 const WIDTH_MIN: usize = 9;
 
 /// Renders rows under a heading. The columns listed in `right` are right-aligned.
 pub(crate) fn render(heading: &[&str], right: &[usize], rows: &[Vec<String>]) -> String {
-    let cells = |row: &[String], column: usize| row.get(column).map_or(0, |cell| cell.chars().count());
+    let cells = |row: &[String], column: usize| row.get(column).map_or(0, |cell| cell.width());
     let width = |column: usize| {
         let widest = rows.iter().map(|row| cells(row, column)).max().unwrap_or(0);
         widest.max(heading[column].chars().count())
@@ -14,11 +16,11 @@ pub(crate) fn render(heading: &[&str], right: &[usize], rows: &[Vec<String>]) ->
     let widths: Vec<usize> = (0..heading.len()).map(width).collect();
     let line = |row: &[String]| {
         let cell = |column: usize| {
-            let (text, width) = (row[column].as_str(), widths[column]);
+            let (text, padding) = (&row[column], " ".repeat(widths[column] - row[column].width()));
             if right.contains(&column) {
-                format!("{text:>width$}")
+                format!("{padding}{text}")
             } else {
-                format!("{text:<width$}")
+                format!("{text}{padding}")
             }
         };
         (0..heading.len()).map(cell).collect::<Vec<_>>().join("  ").trim_end().to_owned() + "\n"
@@ -29,8 +31,7 @@ pub(crate) fn render(heading: &[&str], right: &[usize], rows: &[Vec<String>]) ->
 
 /// Like [`render`], but without the last line end, and within 80 columns. The widest columns of text lose the middle of their longest cells.
 pub(crate) fn fitted(heading: &[&str], right: &[usize], mut rows: Vec<Vec<String>>) -> String {
-    let width =
-        |column: usize| rows.iter().map(|row| row[column].chars().count()).fold(heading[column].len(), usize::max);
+    let width = |column: usize| rows.iter().map(|row| row[column].width()).fold(heading[column].len(), usize::max);
     let mut widths: Vec<usize> = (0..heading.len()).map(width).collect();
     while widths.iter().map(|width| width + 2).sum::<usize>() > COLUMNS + 2 {
         let may_shrink =
@@ -42,20 +43,36 @@ pub(crate) fn fitted(heading: &[&str], right: &[usize], mut rows: Vec<Vec<String
     render(heading, right, &rows).trim_end().to_owned()
 }
 
-/// Shortens a text to `width` characters by replacing its middle with dots.
+/// Shortens a text to `width` columns by replacing its middle with dots.
 pub(crate) fn cut(text: &str, width: usize) -> String {
-    let letters: Vec<char> = text.chars().collect();
-    if letters.len() <= width {
+    if text.width() <= width {
         return text.to_owned();
     }
-    let half = (width - 3) / 2;
-    let (start, end) = (letters[..half].iter(), letters[letters.len() - half..].iter());
-    start.chain(&['.'; 3]).chain(end).collect()
+    let half = |letters: &mut dyn Iterator<Item = char>| -> Vec<char> {
+        let mut used = 0;
+        let fits = |letter: &char| {
+            used += letter.width().unwrap_or(0);
+            used <= (width - 3) / 2
+        };
+        letters.take_while(fits).collect()
+    };
+    let (start, end) = (half(&mut text.chars()), half(&mut text.chars().rev()));
+    start.into_iter().chain(['.'; 3]).chain(end.into_iter().rev()).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn wide_characters_count_as_two_columns() {
+        let table = fitted(
+            &["key", "size"],
+            &[1],
+            vec![vec!["鍵".repeat(50), "1".to_owned()], vec!["k".to_owned(), "2".to_owned()]],
+        );
+        assert!(table.lines().all(|line| line.width() == 77), "{table}");
+    }
 
     #[test]
     fn the_widest_text_is_cut_and_numbers_are_not() {

@@ -35,7 +35,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, once: bool) -> Result<
     loop {
         let lines = rustix::termios::tcgetwinsize(std::io::stdout()).map_or(0, |size| usize::from(size.ws_row));
         let text = next.as_ref().map_or_else(Report::text, |top| {
-            let left = lines.saturating_sub(top.nodes.len() + top.missing.len() + 7);
+            let left = lines.saturating_sub(top.nodes.len() + 2 * top.missing.len() + 7);
             view(top, if lines == 0 { ROWS } else { (left / 2).max(1) })
         });
         output::check(screen.draw(&text))?;
@@ -68,7 +68,9 @@ fn view(top: &Top, rows: usize) -> String {
     };
     let heading = ["node", "reads/s", "writes/s", "other/s", "errors/s", "read p99", "write p99", "sync p99"];
     let mut parts = vec![table::fitted(&heading, &[0, 1, 2, 3, 4, 5, 6, 7], top.nodes.iter().map(node).collect())];
-    top.missing.iter().for_each(|missing| parts[0] += &format!("\n{}", reports::describe(missing)));
+    top.missing
+        .iter()
+        .for_each(|missing| parts[0] += &format!("\n{}", text::wrap(&reports::describe(missing), table::COLUMNS)));
     let keys = top
         .keys
         .iter()

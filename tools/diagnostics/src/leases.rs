@@ -1,4 +1,4 @@
-//! Leases with their owners and keys, and the locks that are built on them.
+//! Leases with their users and keys, and the locks that are built on them.
 
 use serde::{Deserialize, Serialize};
 

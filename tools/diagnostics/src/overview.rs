@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 pub struct Overview {
     /// The answering node.
     pub node: u32,
+    /// Whether the answering node knows a leader, which need not have given a report.
+    pub knows_leader: bool,
     /// The findings of the health model, most severe first.
     pub problems: Vec<Problem>,
     /// How many more voters may fail, or `None` if no majority is available.

@@ -34,7 +34,7 @@ pub enum Query {
     NodeClients,
     /// [`Activity`](crate::Activity).
     NodeActivity,
-    /// Pairs of a lease's id and the address of a client that has opened or renewed it.
+    /// Triples of a lease's id, and the user and address of a client that has opened or renewed it.
     NodeHolders,
     /// The wall clock, in milliseconds since 1970.
     NodeClock,

@@ -32,6 +32,18 @@ pub fn forget_variables_of_clients() {
     }
 }
 
+/// Makes this process and its children use the profile at `path`, and no variable that may belong to another cluster. Call this before spawning
+/// threads.
+pub fn replace_variables_by_profile(path: &std::path::Path, keeps_password: bool) {
+    let names = ["ENDPOINTS", "TLS_CA", "TLS_CERT", "TLS_KEY", "TLS_SERVER_NAME", "USER", "PASSWORD_FILE"];
+    names
+        .into_iter()
+        .chain((!keeps_password).then_some("PASSWORD"))
+        .for_each(|name| forget(&format!("{PREFIX}{name}")));
+    // SAFETY: the caller runs while the process has one thread, so the environment is not read concurrently.
+    unsafe { std::env::set_var(format!("{PREFIX}PROFILE"), path) }
+}
+
 fn forget(name: &str) {
     // SAFETY: the callers run while the process has one thread, so the environment is not read concurrently.
     unsafe { std::env::remove_var(name) }

@@ -40,6 +40,8 @@ pub const CLIENT_GROUPS_MAX: usize = 1_000;
 pub const HOLDERS_MAX: usize = 10_000;
 /// The number of leases and keys that the raft thread visits for a query before it returns to its own work.
 pub const LEASE_VISITS_PER_STEP: usize = 2_048;
+/// How long a query may search the leases.
+pub const LEASE_SEARCH_MS: u64 = 2_000;
 /// The bytes of keys and values after which a page of leases or a list of locks ends.
 pub const PAGE_BYTES: usize = 256 * 1024;
 

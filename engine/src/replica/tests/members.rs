@@ -29,12 +29,17 @@ impl Rig {
 
     /// Adds an unconnected replica that waits for admission and advertises these addresses.
     fn waiting_at(&mut self, member: Member) {
+        self.unformed_beside(member, None);
+    }
+
+    /// Adds a node without data, which joins unless it has another initial member.
+    fn unformed_beside(&mut self, member: Member, other: Option<Member>) {
         let (id, disk) = (member.id.0, member.incarnation.0);
         let settings = Settings {
             id: member.id,
             incarnation: member.incarnation,
-            initial_members: vec![Member { incarnation: Incarnation(0), ..member }],
-            joins: true,
+            joins: other.is_none(),
+            initial_members: [Member { incarnation: Incarnation(0), ..member }].into_iter().chain(other).collect(),
             seed: disk,
             ..Settings::for_tests()
         };
@@ -145,6 +150,18 @@ fn only_a_leader_that_is_set_to_admits_new_nodes_by_itself_c32() {
         }
         assert_eq!(rig.voters(0).len(), 3 + usize::from(admits));
     }
+}
+
+#[test]
+fn an_initial_member_of_another_cluster_is_not_admitted_by_itself_c32() {
+    let mut rig = Rig::unformed_with(3, |settings| settings.admits_new_nodes = true);
+    rig.lead();
+    rig.unformed_beside(member(3, 103), Some(member(0, 0)));
+    for _ in 0..10 {
+        rig.connect(0, 3).expect_err("it has a wrong address in its peers");
+        rig.pass(Span::millis(200));
+    }
+    assert_eq!(rig.replicas[0].raft().expect("formed").configuration().members().count(), 3);
 }
 
 #[test]

@@ -14,7 +14,7 @@
   {{- fail "set tls.secretName with tls.mode=require, or set insecure=true to admit anyone who can connect" }}
 {{- end }}
 {{- if and $replicas (lt $replicas $founders) }}
-  {{- fail "replicas is less than founders, but a cluster forms only when all founders run; lower founders too" }}
+  {{- fail "replicas is less than founders; lower founders only for a new cluster, because a running one would lose its majority" }}
 {{- end }}
 {{- if and (eq $founders 1) (gt $replicas 1) }}
   {{- fail "a single founder cannot grow, because it would form a second cluster after losing its volume; restore a backup into a new release" }}

@@ -9,10 +9,11 @@ function showHealth(state, sentence, details = []) {
   document.title = state === "good" ? "raftkv" : "⚠ raftkv";
 }
 
-function drawHealth({ node: source, problems, nodes, failures_tolerated: tolerated }) {
+function drawHealth({ node: source, knows_leader: knowsLeader, problems, nodes, failures_tolerated: tolerated }) {
   const [leader, texts] = [leaderOf(nodes), problems.map((problem) => problem.text)];
   // During an upgrade, nodes of an older version run without giving reports.
-  if (nodes.some((node) => node.role === "denied")) return showHealth("warning", `Some nodes run, but give node ${source} no report.`, texts);
+  const isPartial = knowsLeader && nodes.some((node) => node.role === "denied");
+  if (isPartial) return showHealth("warning", `Some nodes run, but give node ${source} no report.`, texts);
   if (!leader || tolerated == null) return showHealth("bad", `Writes fail: node ${source} finds no leader that has a majority.`, texts);
   const up = nodes.filter(isUp).length;
   const upText = up < nodes.length ? `${up} of ${nodes.length} nodes are up` : up > 1 ? `${up} nodes are up` : "the only node is up";

@@ -1,6 +1,6 @@
 // Asks the node for reports, and switches between the views.
 
-const REPORT_TIMEOUT_MS = 10_000;
+const [STALE_MS, REPORT_TIMEOUT_MS] = [3000, 10_000];
 // For a while after a node's role or the health has changed, the page asks more often, so that an election can be followed.
 const [CALM_MS, EVENTFUL_MS, EVENTFUL_FOR_MS] = [1000, 250, 10_000];
 
@@ -35,16 +35,21 @@ function drawOverview() {
   drawPlots(timeline, nodes, Math.min(spanMs, Math.max(SPANS_MS[0], timeline.coveredMs())));
 }
 
+function showUnknown(why) {
+  const source = overview ? `node ${overview.node}` : "this node";
+  const remedy = "The page keeps asking. The admin port of any other node shows the whole cluster too.";
+  document.body.classList.add("stale");
+  showHealth("bad", `The state of the cluster is unknown, because ${source} does not report it.`, [why, remedy]);
+}
+
 async function followCluster() {
   for (let [state, changedAt] = [null, 0]; ; await pause(Date.now() - changedAt < EVENTFUL_FOR_MS ? EVENTFUL_MS : CALM_MS)) {
     const seconds = timeline.secondsMissing();
-    const answer = await report(`overview?seconds=${seconds}`).catch((error) => error);
-    document.body.classList.toggle("stale", answer instanceof Error);
-    if (answer instanceof Error) {
-      const remedy = "The page keeps asking. The admin port of any other node shows the whole cluster too.";
-      showHealth("bad", `The state of the cluster is unknown, because ${overview ? `node ${overview.node}` : "this node"} does not report it.`, [answer.message, remedy]);
-      continue;
-    }
+    const timer = setTimeout(showUnknown, STALE_MS, "The node does not answer.");
+    const answer = await report(`overview?seconds=${seconds}`).catch((error) => showUnknown(error.message));
+    clearTimeout(timer);
+    if (!answer) continue;
+    document.body.classList.remove("stale");
     overview = answer;
     timeline.add(overview, seconds);
     update(byId("source"), `seen from node ${overview.node}`);

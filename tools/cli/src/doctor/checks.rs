@@ -12,7 +12,7 @@ const DEFAULT_ELECTION_TIMEOUT_MS: u64 = 1_000;
 const DAY_SECONDS: i64 = 86_400;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum Severity {
     Ok,
     Warning,
     Problem,
@@ -22,51 +22,51 @@ pub(super) enum Verdict {
 pub(super) struct Check {
     pub(super) name: &'static str,
     pub(super) node: Option<u32>,
-    pub(super) result: Verdict,
+    pub(super) result: Severity,
     pub(super) text: String,
     pub(super) remedy: Option<String>,
-    /// Among the nodes that pass a check, the one with the highest strain is closest to failing it.
+    /// Among the nodes that pass a check, the one with the highest rank is closest to failing it.
     #[serde(skip)]
-    pub(super) strain: f64,
+    pub(super) rank: f64,
 }
 
-impl Verdict {
-    fn of(is_problem: bool, is_warning: bool) -> Verdict {
+impl Severity {
+    fn of(is_problem: bool, is_warning: bool) -> Severity {
         match (is_problem, is_warning) {
-            (true, _) => Verdict::Problem,
-            (false, true) => Verdict::Warning,
-            (false, false) => Verdict::Ok,
+            (true, _) => Severity::Problem,
+            (false, true) => Severity::Warning,
+            (false, false) => Severity::Ok,
         }
     }
 
     pub(super) fn name(self) -> &'static str {
         match self {
-            Verdict::Ok => "ok",
-            Verdict::Warning => "warning",
-            Verdict::Problem => "problem",
+            Severity::Ok => "ok",
+            Severity::Warning => "warning",
+            Severity::Problem => "problem",
         }
     }
 }
 
-impl Serialize for Verdict {
+impl Serialize for Severity {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(self.name())
     }
 }
 
 impl Check {
-    fn new(name: &'static str, result: Verdict, text: impl Into<String>, remedy: &str) -> Check {
-        let remedy = (result != Verdict::Ok && !remedy.is_empty()).then(|| remedy.to_owned());
-        Check { name, node: None, result, text: text.into(), remedy, strain: 0.0 }
+    fn new(name: &'static str, result: Severity, text: impl Into<String>, remedy: &str) -> Check {
+        let remedy = (result != Severity::Ok && !remedy.is_empty()).then(|| remedy.to_owned());
+        Check { name, node: None, result, text: text.into(), remedy, rank: 0.0 }
     }
 
-    fn strained(self, strain: f64) -> Check {
-        Check { strain, ..self }
+    fn ranked(self, rank: f64) -> Check {
+        Check { rank, ..self }
     }
 }
 
 pub(super) fn unchecked(node: u32, why: String, remedy: String) -> Check {
-    Check { node: Some(node), ..Check::new("not checked", Verdict::Warning, why, &remedy) }
+    Check { node: Some(node), ..Check::new("not checked", Severity::Warning, why, &remedy) }
 }
 
 /// Returns the findings of the health model, and compares the versions.
@@ -74,14 +74,14 @@ pub(super) fn of_statuses(nodes: &[Row]) -> Vec<Check> {
     let finding = |finding: health::Finding| {
         Check::new(
             "health",
-            Verdict::of(!finding.kind.is_warning(), true),
+            Severity::of(!finding.kind.is_warning(), true),
             finding.to_string(),
             finding.remedy.unwrap_or_default(),
         )
     };
     let mut checks: Vec<Check> = health::judge(nodes).into_iter().map(finding).collect();
     if checks.is_empty() {
-        checks.push(Check::new("health", Verdict::Ok, "all is well", ""));
+        checks.push(Check::new("health", Severity::Ok, "all is well", ""));
     }
     let statuses = nodes.iter().filter_map(|node| node.status.as_ref());
     let versions =
@@ -92,7 +92,7 @@ pub(super) fn of_statuses(nodes: &[Row]) -> Vec<Check> {
     } else {
         format!("all nodes run {}", versions.into_keys().collect::<String>())
     };
-    checks.push(Check::new("versions", Verdict::of(false, differ), text, "finish the upgrade"));
+    checks.push(Check::new("versions", Severity::of(false, differ), text, "finish the upgrade"));
     checks
 }
 
@@ -114,24 +114,24 @@ pub(super) fn of_machine(machine: &Machine, node: Option<&Fitness>) -> Vec<Check
 }
 
 fn sync_latency(Percentiles { p50, p99 }: Percentiles, election_timeout_ms: u64) -> Check {
-    let result = Verdict::of(p99 / 1_000 > election_timeout_ms / 4, p99 > 10_000);
+    let result = Severity::of(p99 / 1_000 > election_timeout_ms / 4, p99 > 10_000);
     let remedy = "every write waits for a sync: use a local SSD that other programs do not keep busy";
-    Check::new("sync latency", result, format!("p50 {}, p99 {}", micros(p50), micros(p99)), remedy).strained(p99 as f64)
+    Check::new("sync latency", result, format!("p50 {}, p99 {}", micros(p50), micros(p99)), remedy).ranked(p99 as f64)
 }
 
 fn file_system(machine: &Machine) -> Check {
     let name = machine.file_system.as_deref().unwrap_or("unknown");
     let (result, why) = match name {
-        "tmpfs" | "ramfs" => (Verdict::Problem, ", which loses the data when the machine restarts"),
-        "nfs" | "cifs" | "9p" => (Verdict::Problem, ", whose locks and syncs depend on a server"),
-        "overlay" => (Verdict::Warning, ", which loses the data when the container is replaced"),
-        "fuse" | "ceph" => (Verdict::Warning, ", on which syncs may be slow or have no effect"),
-        _ => (Verdict::Ok, ""),
+        "tmpfs" | "ramfs" => (Severity::Problem, ", which loses the data when the machine restarts"),
+        "nfs" | "cifs" | "9p" => (Severity::Problem, ", whose locks and syncs depend on a server"),
+        "overlay" => (Severity::Warning, ", which loses the data when the container is replaced"),
+        "fuse" | "ceph" => (Severity::Warning, ", on which syncs may be slow or have no effect"),
+        _ => (Severity::Ok, ""),
     };
     let free = machine.disk_free_bytes.map_or_else(String::new, |free| format!("; {} free", bytes(free)));
     let remedy = "put the data directory on a volume with ext4 or XFS";
     Check::new("file system", result, format!("{name}{why}{free}"), remedy)
-        .strained(-(machine.disk_free_bytes.unwrap_or(0) as f64))
+        .ranked(-(machine.disk_free_bytes.unwrap_or(0) as f64))
 }
 
 fn open_files(machine: &Machine, node: Option<&Fitness>) -> Check {
@@ -142,17 +142,17 @@ fn open_files(machine: &Machine, node: Option<&Fitness>) -> Check {
         clients.map_or_else(String::new, |clients| format!(", and clients use {clients}"))
     );
     let remedy = "raise the limit to 65536 or more: LimitNOFILE for systemd, `ulimit -n` in a shell";
-    Check::new("open files", Verdict::of(limit < 1_024, limit < 4_096 || used > 0.8), text, remedy).strained(used)
+    Check::new("open files", Severity::of(limit < 1_024, limit < 4_096 || used > 0.8), text, remedy).ranked(used)
 }
 
 fn memory(machine: &Machine, node: Option<&Fitness>) -> Check {
     let check = |result, text: String, remedy| Check::new("memory", result, text, remedy);
     match (machine.memory_bytes, node) {
         (None, _) => {
-            check(Verdict::Warning, "the system reports no limit".to_owned(), "mount /proc, or set state-bytes-max")
+            check(Severity::Warning, "the system reports no limit".to_owned(), "mount /proc, or set state-bytes-max")
         }
         (Some(limit), None) => check(
-            Verdict::of(limit < 120 << 20, false),
+            Severity::of(limit < 120 << 20, false),
             format!("the limit is {}", bytes(limit)),
             "a node needs 128 MiB or more",
         ),
@@ -163,7 +163,7 @@ fn memory(machine: &Machine, node: Option<&Fitness>) -> Check {
                 bytes(limit)
             );
             check(
-                Verdict::Problem,
+                Severity::Problem,
                 text,
                 "the node would be killed before it refuses writes: remove that setting, or lower it",
             )
@@ -177,11 +177,11 @@ fn memory(machine: &Machine, node: Option<&Fitness>) -> Check {
                 bytes(limit)
             );
             check(
-                Verdict::of(false, used > 0.8),
+                Severity::of(false, used > 0.8),
                 text,
                 "`raftkv usage` shows what fills the store; remove keys, or add memory",
             )
-            .strained(used)
+            .ranked(used)
         }
     }
 }
@@ -196,7 +196,7 @@ fn round_trips(node: &Fitness) -> Option<Check> {
         node.election_timeout_ms
     );
     let remedy = "set election-timeout to twenty round trips or more on all nodes";
-    Some(Check::new("round trips", Verdict::of(share > 0.1, share > 0.05), text, remedy).strained(share))
+    Some(Check::new("round trips", Severity::of(share > 0.1, share > 0.05), text, remedy).ranked(share))
 }
 
 fn clocks(node: &Fitness) -> Option<Check> {
@@ -212,7 +212,7 @@ fn clocks(node: &Fitness) -> Option<Check> {
     };
     let remedy =
         "run NTP on all machines; certificates, server logs and Redis' absolute expiry times depend on the clock";
-    Some(Check::new("clocks", Verdict::of(ms > 60_000, ms > 1_000), text, remedy).strained(ms as f64))
+    Some(Check::new("clocks", Severity::of(ms > 60_000, ms > 1_000), text, remedy).ranked(ms as f64))
 }
 
 fn certificate(node: &Fitness) -> Option<Check> {
@@ -224,10 +224,10 @@ fn certificate(node: &Fitness) -> Option<Check> {
             crate::status::span(seconds.unsigned_abs().saturating_mul(1_000))
         ),
     };
-    let result = Verdict::of(seconds < 7 * DAY_SECONDS, seconds < 30 * DAY_SECONDS);
+    let result = Severity::of(seconds < 7 * DAY_SECONDS, seconds < 30 * DAY_SECONDS);
     Some(
         Check::new("certificates", result, text, "renew it; the node loads the new files by itself")
-            .strained(-seconds as f64),
+            .ranked(-seconds as f64),
     )
 }
 
@@ -245,10 +245,10 @@ fn settings(nodes: &[(u32, Fitness)]) -> Vec<Check> {
     let check = |result, text| Check::new("settings", result, text, "give all nodes the same value");
     let differing = values.iter().filter(|(_, values)| values.len() > 1);
     let mut checks: Vec<Check> = differing
-        .map(|(key, values)| check(Verdict::Warning, format!("`{key}` differs: {}", differences(values))))
+        .map(|(key, values)| check(Severity::Warning, format!("`{key}` differs: {}", differences(values))))
         .collect();
     if checks.is_empty() && nodes.len() > 1 {
-        checks.push(check(Verdict::Ok, "timeouts and limits agree".to_owned()));
+        checks.push(check(Severity::Ok, "timeouts and limits agree".to_owned()));
     }
     checks
 }
@@ -268,7 +268,7 @@ fn differences(groups: &BTreeMap<String, Vec<u32>>) -> String {
 mod tests {
     use diagnostics::PeerDistance;
 
-    use super::Verdict::{Problem, Warning};
+    use super::Severity::{Problem, Warning};
     use super::*;
 
     fn fit() -> Fitness {
@@ -294,7 +294,7 @@ mod tests {
 
     #[test]
     fn each_fault_fails_its_own_check_and_has_a_remedy() {
-        let faults: [(&str, Verdict, Fault); 16] = [
+        let faults: [(&str, Severity, Fault); 16] = [
             ("sync latency", Warning, |node| node.machine.sync_us = Some(Percentiles { p50: 1, p99: 11_000 })),
             ("sync latency", Problem, |node| node.machine.sync_us = Some(Percentiles { p50: 1, p99: 300_000 })),
             ("file system", Problem, |node| node.machine.file_system = Some("tmpfs".to_owned())),
@@ -314,12 +314,12 @@ mod tests {
         ];
         assert!(of_nodes(&[(0, fit()), (1, fit())])
             .iter()
-            .all(|check| check.result == Verdict::Ok && check.remedy.is_none()));
+            .all(|check| check.result == Severity::Ok && check.remedy.is_none()));
         for (name, result, fault) in faults {
             let mut node = fit();
             fault(&mut node);
             let checks = of_nodes(&[(0, fit()), (1, node)]);
-            let failed = checks.iter().filter(|check| check.result != Verdict::Ok);
+            let failed = checks.iter().filter(|check| check.result != Severity::Ok);
             assert_eq!(
                 failed.map(|check| (check.name, check.result, check.remedy.is_some())).collect::<Vec<_>>(),
                 [(name, result, true)]

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use client::{Access, Cause, Client, FetchError, ScanOptions, SnapshotFetch, SnapshotFile};
 use protocol::reply::{NodeStatus, Reason, Role};
 use protocol::snapshot::GoneReason;
-use protocol::Index;
+use protocol::{ClusterId, Index};
 use serde_json::json;
 
 use super::retention;
@@ -47,7 +47,7 @@ pub type SnapshotCheck = Box<dyn FnMut(&[u8]) -> Result<bool, String>>;
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long an interrupted download is retried without making progress.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
-/// The same if another node can be tried instead.
+/// The timeout for resuming when another node can be tried instead.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(250);
 /// The maximum number of download attempts when the node keeps replacing the snapshot file.
@@ -64,7 +64,7 @@ struct Download<'a> {
 }
 
 enum Failure {
-    /// Another node may do better.
+    /// The source failed, so another node can be tried.
     OfNode(Report),
     OfTarget(Report),
 }
@@ -83,8 +83,12 @@ pub(crate) fn save(
 ) -> Result<ExitCode, Report> {
     let sources = sources(client, globals, arguments)?;
     let before = if arguments.local { Some(local(client, globals, &sources[0])?) } else { None };
-    let path = match &arguments.to {
-        Some(dir) => retention::dated_path(dir).map_err(|error| target::not_written(dir, &error))?,
+    let dated =
+        arguments.to.as_ref().map(|dir| cluster_of(client, &sources).map(|cluster| (dir, cluster))).transpose()?;
+    let path = match dated {
+        Some((dir, cluster)) => {
+            retention::dated_path(dir, cluster).map_err(|error| target::not_written(dir, &error))?
+        }
         None => arguments.file.clone().expect("one of the two is required"),
     };
     let mut target = Target::open(&path)?;
@@ -112,10 +116,15 @@ pub(crate) fn save(
     if let Some(why) = before.and_then(|status| export::why_incomplete(&status, file.index.0)) {
         return Err(uncertain(&path, address, &file, &why));
     }
-    let removed = arguments.keep.map(|keep| retention::prune(&path, keep as usize)).transpose().map_err(|error| {
-        let what = format!("the backup {} was saved, but older ones could not be removed: {error}", path.display());
-        Report::new("NOT_PRUNED", exit::PROBLEMS, what, "check the permissions of the directory and its files")
-    })?;
+    let removed = arguments
+        .keep
+        .zip(dated)
+        .map(|(keep, (_, cluster))| retention::prune(&path, cluster, keep as usize))
+        .transpose()
+        .map_err(|error| {
+            let what = format!("the backup {} was saved, but older ones could not be removed: {error}", path.display());
+            Report::new("NOT_PRUNED", exit::PROBLEMS, what, "check the permissions of the directory and its files")
+        })?;
     print_result(globals, &path, address, &file, &removed.unwrap_or_default())
 }
 
@@ -129,13 +138,14 @@ fn sources(client: &mut Client, globals: &Globals, arguments: &SaveArgs) -> Resu
     let reports = client.status_all();
     let mut nodes: Vec<(&NodeStatus, &String)> =
         reports.iter().filter_map(|report| Some((report.status.as_ref().ok()?, &report.address))).collect();
-    let rank = |status: &NodeStatus| match status.role {
-        _ if arguments.local => 0,
-        Role::Follower => 0,
-        Role::Leader => 1,
-        _ => 2,
+    let rank = |status: &NodeStatus, address: &str| match status.role {
+        // The other nodes may deny what the admin socket allows.
+        _ if arguments.local || address.starts_with("unix:") => 0,
+        Role::Follower => 1,
+        Role::Leader => 2,
+        _ => 3,
     };
-    nodes.sort_by_key(|(status, _)| (rank(status), Reverse(status.applied_index)));
+    nodes.sort_by_key(|(status, address)| (rank(status, address), Reverse(status.applied_index)));
     // The endpoints may reach several clusters, whose backups must not be mistaken for each other.
     let cluster = nodes.first().map(|(status, _)| status.cluster);
     nodes.retain(|(status, _)| Some(status.cluster) == cluster);
@@ -146,6 +156,13 @@ fn sources(client: &mut Client, globals: &Globals, arguments: &SaveArgs) -> Resu
     Some(addresses)
         .filter(|addresses| !addresses.is_empty())
         .ok_or_else(|| Report::usage("no node is known; give their addresses with --endpoints"))
+}
+
+/// Returns the cluster of the first source that answers.
+fn cluster_of(client: &mut Client, sources: &[String]) -> Result<ClusterId, Report> {
+    let first = client.status_of(&sources[0]);
+    let status = sources[1..].iter().fold(first, |status, address| status.or_else(|_| client.status_of(address)));
+    status.map(|status| status.cluster).map_err(|error| Report::of(&error, "snapshot"))
 }
 
 /// Fetches the node's status before the snapshot is taken. The snapshot should contain everything that this status shows as committed.
