@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use diagnostics::{KeyDetails, KeyEntry, KeyPage, Query, Text, Usage, UsageCounter, Version};
 use engine::kv::{Found, Reader};
-use engine::limits::diagnostics::{COUNTS_MAX, COUNT_IDLE_MS, COUNT_STEP_MS, DEPTH_MAX, KEYS_PER_PIN};
+use engine::limits::diagnostics::{COUNTS_MAX, COUNT_IDLE_MS, COUNT_PAUSE_US, COUNT_STEP_MS, DEPTH_MAX, KEYS_PER_PIN};
 use engine::service::ranges::prefix_end;
 use engine::service::Refusal;
 use engine::time::{Span, Time};
@@ -92,8 +92,8 @@ impl Keys {
             let Some(next) = keys.rest() else { break true };
             next.clone_into(&mut count.next);
             drop(pinned);
-            // The threads that commit writes would otherwise wait for the end of this thread's time slice.
-            std::thread::yield_now();
+            // On few cores, a thread that only yields still more than doubles the p99 of writes.
+            std::thread::sleep(std::time::Duration::from_micros(COUNT_PAUSE_US));
             count.continued = system::now();
             if count.continued >= until {
                 break false;

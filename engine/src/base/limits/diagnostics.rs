@@ -45,8 +45,9 @@ pub const LEASE_SEARCH_MS: u64 = 2_000;
 /// The bytes of keys and values after which a page of leases or a list of locks ends.
 pub const PAGE_BYTES: usize = 256 * 1024;
 
-/// The number of keys that are read under one pin, after which the thread lets others have its core.
-pub const KEYS_PER_PIN: u64 = 512;
+/// The number of keys that are counted under one pin, and the pause after them. The pauses add about 2.5 s for 10,000,000 keys.
+pub const KEYS_PER_PIN: u64 = 1_024;
+pub const COUNT_PAUSE_US: u64 = 200;
 /// How long one query continues a count of keys.
 pub const COUNT_STEP_MS: u64 = 100;
 /// The most counts of keys that may be in progress, and how long one is kept without being continued.
