@@ -1,4 +1,4 @@
-//! Fetches another node's snapshot: sends HELLO, requests the file's size and hash, downloads the file and loads it. The caller owns the
+//! Fetches another node's snapshot: sends HELLO, requests the file's size and hash, and loads the file as it arrives. The caller owns the
 //! connection and passes frames in and out. Failures are reported to the replica. Received bytes are kept, and the next attempt resumes after them.
 
 use std::fmt;
@@ -9,17 +9,15 @@ use protocol::snapshot::{self as wire, Chunk, Transfer};
 use protocol::{Frame, NodeId};
 
 use super::snapshot_worker::Shared;
+use crate::kv::Restored;
 use crate::limits;
 use crate::metrics::Counter;
 use crate::replica::{FetchSnapshot, Input};
-use crate::snapshot::{Offer, Progress, SnapshotLoader, SnapshotReceiver, Summary};
+use crate::snapshot::{Offer, Progress, SnapshotReceiver};
 use crate::time::{Span, Time};
 
 /// The maximum number of outstanding chunk requests, which keep the link busy while the receiver writes.
 const CHUNKS_IN_FLIGHT_MAX: u64 = limits::SNAPSHOT_FETCH_BYTES_MAX / limits::SNAPSHOT_CHUNK_BYTES_MAX as u64;
-
-/// How many more bytes a key takes in memory than in a snapshot file, rounded up.
-const KEY_OVERHEAD_BYTES: u64 = 64;
 
 /// A snapshot to fetch, and its source.
 #[derive(Clone, Debug)]
@@ -61,10 +59,8 @@ enum Step {
     Resuming(SnapshotReceiver, Time),
     /// Receiving chunks. All bytes up to this offset have been requested.
     Pulling(SnapshotReceiver, u64),
-    /// The file is complete and durable, and the state is being loaded from it. The connection is no longer needed.
-    Loading(Box<SnapshotLoader>, Summary),
-    /// The file is complete and durable, but its state does not fit into memory.
-    Stored,
+    /// The file is complete and durable. Holds its state, unless that does not fit into memory.
+    Done(Option<Box<Restored>>),
 }
 
 impl Wanted {
@@ -95,16 +91,16 @@ impl SnapshotFetcher {
         active.stage = Step::Greeting;
     }
 
-    /// Fails the fetch because the connection has closed or could not be opened. Does nothing if the connection is no longer needed.
+    /// Fails the fetch because the connection has closed or could not be opened.
     pub fn disconnected(&mut self, why: &str, shared: &mut Shared) {
-        if let Some(active) = self.active.take_if(|active| active.needs_connection()) {
+        if let Some(active) = self.active.take() {
             self.fail(&active.wanted, why, shared);
         }
     }
 
     /// Whether the connection must stay open.
     pub fn needs_connection(&self) -> bool {
-        self.active.as_ref().is_some_and(Active::needs_connection)
+        self.active.is_some()
     }
 
     /// The maximum size of the next incoming frame.
@@ -126,28 +122,20 @@ impl SnapshotFetcher {
         self.advance(now, wanted, stage, shared);
     }
 
-    /// Verifies or loads one block, or fails the fetch on a timeout. Returns when to call this again.
+    /// Verifies one block, or fails the fetch on a timeout. Returns when to call this again.
     pub(super) fn step(&mut self, now: Time, shared: &mut Shared) -> Time {
         match self.active.take() {
             Some(Active { wanted, stage: Step::Resuming(receiving, last_request), .. }) => {
                 let stage = self.resume(now, &wanted, receiving, last_request, shared);
                 self.advance(now, wanted, stage, shared);
             }
-            Some(Active { wanted, stage: Step::Loading(mut loading, summary), .. }) => match loading.step() {
-                Ok(Progress::Done(restored)) => {
-                    crate::mark!("node: snapshot fetched");
-                    shared.inputs.push(Input::SnapshotFetched(Ok((Box::new(restored), summary.bytes))));
-                }
-                Ok(_) => self.advance(now, wanted, Ok(Step::Loading(loading, summary)), shared),
-                Err(error) => self.advance(now, wanted, Err(error.to_string()), shared),
-            },
             Some(active) if now >= active.deadline => self.fail(&active.wanted, "the sender timed out", shared),
             waiting => self.active = waiting,
         }
         match &self.active {
             None => Time::NEVER,
             Some(_) if !self.output.is_empty() => now,
-            Some(Active { stage: Step::Resuming(..) | Step::Loading(..), .. }) => now,
+            Some(Active { stage: Step::Resuming(..), .. }) => now,
             Some(active) => active.deadline,
         }
     }
@@ -171,7 +159,7 @@ impl SnapshotFetcher {
                 wanted.offer = Offer { bytes: chunk.total, hash: Some(chunk.hash), ..wanted.offer };
                 let receiving =
                     SnapshotReceiver::begin_or_resume(&shared.snapshots, wanted.hello.cluster, wanted.offer);
-                Ok(Step::Resuming(receiving.map_err(text)?, now))
+                Ok(Step::Resuming(receiving.map_err(text)?.loading_within(wanted.memory_max), now))
             }
             Step::Resuming(..) | Step::Pulling(..) if wanted.chunk(frame)?.bytes.is_empty() => Ok(stage),
             Step::Pulling(mut receiving, asked) => {
@@ -181,7 +169,7 @@ impl SnapshotFetcher {
                 self.pull(wanted, receiving, asked, shared)
             }
             Step::Connecting | Step::Resuming(..) => Err("it sent data that was not requested".to_owned()),
-            Step::Loading(..) | Step::Stored => Ok(stage),
+            Step::Done(_) => Ok(stage),
         }
     }
 
@@ -222,13 +210,9 @@ impl SnapshotFetcher {
         shared: &mut Shared,
     ) -> Result<Step, String> {
         if receiving.is_whole() {
-            let summary = receiving.finish(&mut shared.snapshots).map_err(text)?;
+            let (_, restored) = receiving.finish(&mut shared.snapshots).map_err(text)?;
             shared.prune();
-            if summary.bytes + summary.keys * KEY_OVERHEAD_BYTES > wanted.memory_max {
-                return Ok(Step::Stored);
-            }
-            let loading = SnapshotLoader::begin(&shared.snapshots, summary.position.id.index).map_err(text)?;
-            return Ok(Step::Loading(Box::new(loading), summary));
+            return Ok(Step::Done(restored.map(Box::new)));
         }
         let chunk = self.chunk_bytes as u64;
         while asked < wanted.offer.bytes && asked + chunk <= receiving.wants() + CHUNKS_IN_FLIGHT_MAX * chunk {
@@ -247,7 +231,11 @@ impl SnapshotFetcher {
     fn advance(&mut self, now: Time, wanted: Wanted, stage: Result<Step, String>, shared: &mut Shared) {
         let deadline = now + Span::millis(limits::SNAPSHOT_IDLE_MS);
         match stage {
-            Ok(Step::Stored) => shared.inputs.push(Input::SnapshotStored),
+            Ok(Step::Done(None)) => shared.inputs.push(Input::SnapshotStored),
+            Ok(Step::Done(Some(restored))) => {
+                crate::mark!("node: snapshot fetched");
+                shared.inputs.push(Input::SnapshotFetched(Ok((restored, wanted.offer.bytes))));
+            }
             Ok(stage) => self.active = Some(Active { wanted, stage, deadline }),
             Err(why) => self.fail(&wanted, &why, shared),
         }
@@ -256,12 +244,6 @@ impl SnapshotFetcher {
     fn fail(&mut self, wanted: &Wanted, why: &str, shared: &mut Shared) {
         self.output.clear();
         shared.inputs.push(Input::SnapshotFetched(Err(format!("cannot fetch {wanted}: {why}"))));
-    }
-}
-
-impl Active {
-    fn needs_connection(&self) -> bool {
-        !matches!(self.stage, Step::Loading(..))
     }
 }
 

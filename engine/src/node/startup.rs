@@ -57,7 +57,8 @@ pub fn open(log: &Disk, snapshots: &Disk, dir: &Path, mut options: wal::Options)
     let directory = Directory::open(log, dir, &options).map_err(StorageError::Wal)?;
     let mut snapshots = Snapshots::open(snapshots, dir).map_err(StorageError::Snapshot)?;
     let is_restored = directory.meta().is_restored();
-    let loaded = load(&directory, &mut snapshots, dir)?;
+    let (loaded, segments) = log.in_parallel(|| load(&directory, &mut snapshots, dir), || directory.read_segments());
+    let loaded = loaded?;
     let beginning = loaded.as_ref().filter(|_| is_restored).map(|(_, restored)| restored.identity.clone());
     let applied = loaded.as_ref().map(|(_, restored)| restored.position);
     let file = loaded.as_ref().map(|(summary, _)| SnapshotFile { position: summary.position, bytes: summary.bytes });
@@ -66,7 +67,9 @@ pub fn open(log: &Disk, snapshots: &Disk, dir: &Path, mut options: wal::Options)
     options.snapshot = applied;
     let configuration = loaded.as_ref().and_then(|(_, restored)| restored.configuration.clone());
     let store = loaded.map_or_else(Store::new, |(_, restored)| Store::restore(restored));
-    let (wal, found) = Wal::open_in(directory, options).map_err(|error| classify_log_error(error, log, dir))?;
+    let (wal, found) = segments
+        .and_then(|segments| Wal::open_in(directory, segments, options))
+        .map_err(|error| classify_log_error(error, log, dir))?;
     let starts = Starts::open(log, dir);
     let (incarnation, is_torn) = (found.meta.incarnation, found.is_torn);
     let recovered = for_replica(found, applied, file, configuration);

@@ -1,4 +1,4 @@
-//! Loads a snapshot file into a new skip list, which can replace that of the state machine.
+//! Loads a snapshot into a new skip list, which can replace that of the state machine.
 
 use std::path::Path;
 
@@ -9,32 +9,46 @@ use crate::kv::snapshot::{Header, Piece, Reason};
 use crate::kv::{Builder, Restored, Session};
 
 use super::reader::SnapshotReader;
-use super::{Progress, SnapshotError, Snapshots};
+use super::{SnapshotError, Snapshots};
 
-/// A snapshot being loaded. Each block is verified as it is read.
-pub struct SnapshotLoader {
-    reader: SnapshotReader,
+/// A snapshot file to load. Each block is verified as it is read.
+pub struct SnapshotLoader(SnapshotReader);
+
+/// The state that the pieces of a snapshot have given so far.
+#[derive(Default)]
+pub(super) struct PartialState {
     header: Option<Header>,
     builder: Builder,
     sessions: Vec<Session>,
 }
 
 impl SnapshotLoader {
-    /// Starts loading the snapshot at `index`.
+    /// Opens the snapshot at `index`.
     pub fn begin(snapshots: &Snapshots, index: Index) -> Result<Self, SnapshotError> {
         Self::of(&snapshots.disk, &snapshots.find(index)?.path)
     }
 
-    /// Starts loading the snapshot file at `path`.
+    /// Opens the snapshot file at `path`.
     pub(super) fn of(disk: &Disk, path: &Path) -> Result<Self, SnapshotError> {
-        let reader = SnapshotReader::open(disk, path.to_owned())?;
-        Ok(Self { reader, header: None, builder: Builder::new(), sessions: Vec::new() })
+        SnapshotReader::open(disk, path.to_owned()).map(Self)
     }
 
-    /// Loads one block. Must not be called again after loading has finished or failed.
-    pub fn step(&mut self) -> Result<Progress<Restored>, SnapshotError> {
-        match self.reader.next()? {
-            Piece::Part => {}
+    pub fn run(mut self) -> Result<Restored, SnapshotError> {
+        let mut state = PartialState::default();
+        loop {
+            match self.0.next()? {
+                Piece::End(_) => return state.finish().map_err(|reason| self.0.damaged(reason)),
+                piece => state.add(piece),
+            }
+        }
+    }
+}
+
+impl PartialState {
+    /// Adds the next piece that a decoder has returned.
+    pub(super) fn add(&mut self, piece: Piece<'_>) {
+        match piece {
+            Piece::Part | Piece::End(_) => {}
             Piece::Header(header) => {
                 (self.builder, self.header) = (Builder::with_features(header.features), Some(header))
             }
@@ -45,27 +59,26 @@ impl SnapshotLoader {
                 }
             }
             Piece::Sessions(mut sessions) => self.sessions.append(&mut sessions),
-            Piece::End(_) => return self.finish().map(Progress::Done),
-        }
-        Ok(Progress::More)
-    }
-
-    /// Runs all remaining steps.
-    pub fn run(mut self) -> Result<Restored, SnapshotError> {
-        loop {
-            if let Progress::Done(restored) = self.step()? {
-                return Ok(restored);
-            }
         }
     }
 
-    fn finish(&mut self) -> Result<Restored, SnapshotError> {
-        let Header { position, identity, configuration, users, .. } =
-            self.header.take().expect("the header comes first");
-        let built = std::mem::take(&mut self.builder).finish(position.id.index);
+    pub(super) fn keys(&self) -> u64 {
+        self.builder.keys()
+    }
+
+    /// Returns the state. Call this after the decoder has returned the end of the file.
+    pub(super) fn finish(self) -> Result<Restored, Reason> {
+        let Header { position, identity, configuration, users, .. } = self.header.expect("the header comes first");
+        let built = self.builder.finish(position.id.index);
         if !built.is_consistent() {
-            return Err(self.reader.damaged(Reason::Field("history, which does not lead to the keys")));
+            return Err(Reason::Field("history, which does not lead to the keys"));
         }
-        Ok(Restored { position, identity, configuration, users, sessions: std::mem::take(&mut self.sessions), built })
+        Ok(Restored { position, identity, configuration, users, sessions: self.sessions, built })
+    }
+}
+
+impl std::fmt::Debug for PartialState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "a state with {} keys", self.keys())
     }
 }

@@ -36,6 +36,7 @@ impl Output {
         self.next.clear();
         if self.unsynced >= limits::SNAPSHOT_SYNC_BYTES {
             self.sync()?;
+            self.file.uncache();
         }
         Ok(())
     }

@@ -55,7 +55,7 @@ impl SnapshotReader {
             return Err(SnapshotError::damaged(&self.path, self.decoder.truncated()));
         }
         self.buffer.resize(wants, 0);
-        self.file.read_at(offset, &mut self.buffer).map_err(SnapshotError::io(READ, &self.path))?;
+        self.file.read_once_at(offset, &mut self.buffer).map_err(SnapshotError::io(READ, &self.path))?;
         let piece = self.decoder.take(&self.buffer).map_err(|damaged| SnapshotError::damaged(&self.path, damaged))?;
         match piece {
             Piece::End(footer) if footer.bytes < self.bytes => {

@@ -8,9 +8,15 @@ use protocol::{Chain, ClusterId, EntryId};
 use crate::disk::{Disk, File};
 use crate::limits;
 
+use super::loader::PartialState;
 use super::reader::SnapshotReader;
 use super::verifier::StreamVerifier;
 use super::{Progress, SnapshotError, Snapshots, Summary, PREFIX, RECEIVING};
+use crate::kv::snapshot::{Damaged, Piece};
+use crate::kv::Restored;
+
+/// How many more bytes a key takes in memory than in a snapshot file, rounded up.
+const KEY_OVERHEAD_BYTES: u64 = 64;
 
 /// The description of a snapshot that another node offers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,8 +41,25 @@ pub struct SnapshotReceiver {
     offer: Offer,
     source: Source,
     verifier: StreamVerifier,
+    loading: Loading,
     received: u64,
     unsynced: u64,
+}
+
+/// The snapshot's state, which is loaded while the bytes arrive.
+#[derive(Debug, Default)]
+struct Loading {
+    /// `None` if the state is not wanted, or does not fit into memory.
+    state: Option<Box<PartialState>>,
+    keys_max: u64,
+}
+
+impl Loading {
+    fn add(&mut self, piece: Piece<'_>) {
+        let Some(state) = &mut self.state else { return };
+        state.add(piece);
+        self.state.take_if(|state| state.keys() > self.keys_max);
+    }
 }
 
 #[derive(Debug)]
@@ -67,7 +90,23 @@ impl SnapshotReceiver {
         if matches!(source, Source::Gone) {
             source = Source::Peer(disk.create(&path).map_err(SnapshotError::io("create", &path))?);
         }
-        Ok(Self { disk, path, cluster, offer, source, verifier: StreamVerifier::default(), received: 0, unsynced: 0 })
+        Ok(Self {
+            disk,
+            path,
+            cluster,
+            offer,
+            source,
+            verifier: StreamVerifier::default(),
+            loading: Loading::default(),
+            received: 0,
+            unsynced: 0,
+        })
+    }
+
+    /// Also loads the snapshot's state as it arrives, unless that needs more than `memory_max` bytes. Call this before the first step.
+    pub fn loading_within(self, memory_max: u64) -> Self {
+        let within = |spare: u64| Loading { state: Some(Box::default()), keys_max: spare / KEY_OVERHEAD_BYTES };
+        Self { loading: memory_max.checked_sub(self.offer.bytes).map(within).unwrap_or_default(), ..self }
     }
 
     /// Verifies one block of the partial file. Once all of it is verified, returns the offset at which the transfer resumes.
@@ -92,8 +131,8 @@ impl SnapshotReceiver {
         self.give_up_on_error(result)
     }
 
-    /// Syncs the complete file and adds it to `snapshots`.
-    pub fn finish(mut self, snapshots: &mut Snapshots) -> Result<Summary, SnapshotError> {
+    /// Syncs the complete file and adds it to `snapshots`. Also returns its state, if that was loaded.
+    pub fn finish(mut self, snapshots: &mut Snapshots) -> Result<(Summary, Option<Restored>), SnapshotError> {
         let result = self.complete(snapshots);
         self.give_up_on_error(result)
     }
@@ -102,7 +141,9 @@ impl SnapshotReceiver {
         let Source::Leftover(reader) = &mut self.source else { return Ok(Progress::Done(self.received)) };
         match reader.next() {
             Ok(piece) => {
-                if self.verifier.note(piece) {
+                let has_more = self.verifier.note(&piece);
+                self.loading.add(piece);
+                if has_more {
                     return Ok(Progress::More);
                 }
             }
@@ -124,7 +165,9 @@ impl SnapshotReceiver {
         if offset != self.received || bytes.len() as u64 > self.offer.bytes - self.received {
             return Err(SnapshotError::NotAsOffered { what: "length" });
         }
-        self.verifier.push(bytes).map_err(|damaged| SnapshotError::damaged(&self.path, damaged))?;
+        self.verifier
+            .push_to(bytes, |piece| self.loading.add(piece))
+            .map_err(|damaged| SnapshotError::damaged(&self.path, damaged))?;
         self.check_offer()?;
         let Source::Peer(file) = &self.source else { return Err(SnapshotError::Missing) };
         file.write_at(offset, bytes).map_err(SnapshotError::io("write", &self.path))?;
@@ -133,6 +176,7 @@ impl SnapshotReceiver {
         if self.unsynced >= limits::SNAPSHOT_SYNC_BYTES {
             self.unsynced = 0;
             file.sync().map_err(SnapshotError::io("sync", &self.path))?;
+            file.uncache();
         }
         Ok(())
     }
@@ -156,16 +200,18 @@ impl SnapshotReceiver {
         }
     }
 
-    fn complete(&mut self, snapshots: &mut Snapshots) -> Result<Summary, SnapshotError> {
+    fn complete(&mut self, snapshots: &mut Snapshots) -> Result<(Summary, Option<Restored>), SnapshotError> {
         let (Source::Peer(file), Some(header), Some(footer)) =
             (&self.source, self.verifier.header(), self.verifier.footer())
         else {
             return Err(SnapshotError::NotAsOffered { what: "length" });
         };
+        let damaged = |reason| SnapshotError::damaged(&self.path, Damaged { offset: footer.bytes, reason });
+        let restored = self.loading.state.take().map(|state| state.finish()).transpose().map_err(damaged)?;
         sabotage!(ReceivedNotSynced, file.sync(), Ok(())).map_err(SnapshotError::io("sync", &self.path))?;
         let summary = Summary::new(header, footer);
         snapshots.adopt(&self.path, summary)?;
-        Ok(summary)
+        Ok((summary, restored))
     }
 
     fn give_up_on_error<T>(&mut self, result: Result<T, SnapshotError>) -> Result<T, SnapshotError> {

@@ -113,7 +113,7 @@ impl SnapshotSender {
         let left = self.summary.bytes.saturating_sub(offset);
         let mut bytes = vec![0; max.min(usize::try_from(left).unwrap_or(max))];
         if !bytes.is_empty() {
-            self.file.read_at(offset, &mut bytes).map_err(SnapshotError::io(READ, &self.path))?;
+            self.file.read_once_at(offset, &mut bytes).map_err(SnapshotError::io(READ, &self.path))?;
         }
         Ok(bytes)
     }

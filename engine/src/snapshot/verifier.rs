@@ -21,12 +21,18 @@ pub struct StreamVerifier {
 impl StreamVerifier {
     /// Checks the next bytes of the file.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), Damaged> {
+        self.push_to(bytes, |_| {})
+    }
+
+    /// Checks the next bytes of the file, and passes each piece that they complete to `take`.
+    pub(super) fn push_to(&mut self, bytes: &[u8], mut take: impl FnMut(Piece<'_>)) -> Result<(), Damaged> {
         self.pending.extend_from_slice(bytes);
         let mut taken = 0;
         while let Some(wanted) = self.pending.get(taken..taken + self.decoder.wants()).filter(|next| !next.is_empty()) {
             let piece = self.decoder.take(wanted)?;
             taken += wanted.len();
-            note(piece, &mut self.header, &mut self.footer);
+            note(&piece, &mut self.header, &mut self.footer);
+            take(piece);
         }
         self.pending.drain(..taken);
         Ok(())
@@ -38,7 +44,7 @@ impl StreamVerifier {
     }
 
     /// Records a piece that was decoded elsewhere. Returns false at the end of the file.
-    pub(super) fn note(&mut self, piece: Piece<'_>) -> bool {
+    pub(super) fn note(&mut self, piece: &Piece<'_>) -> bool {
         note(piece, &mut self.header, &mut self.footer);
         !self.is_whole()
     }
@@ -91,10 +97,10 @@ pub fn read_stream<E: From<SnapshotError>>(
 }
 
 /// Stores the piece if it is the header or the footer.
-fn note(piece: Piece<'_>, header: &mut Option<Header>, footer: &mut Option<Footer>) {
+fn note(piece: &Piece<'_>, header: &mut Option<Header>, footer: &mut Option<Footer>) {
     match piece {
-        Piece::Header(read) => *header = Some(read),
-        Piece::End(read) => *footer = Some(read),
+        Piece::Header(read) => *header = Some(read.clone()),
+        Piece::End(read) => *footer = Some(*read),
         Piece::Part | Piece::Changes(_) | Piece::Items(_) | Piece::Sessions(_) => {}
     }
 }

@@ -42,6 +42,7 @@ pub use offline::{OfflineDirectory, OfflineLog};
 pub use prepare::Preparer;
 pub use reader::{LogReader, ReadResult};
 pub use record::VERSION as LOG_VERSION;
+pub use recovery::Segments;
 
 use index::Mark;
 use meta::MetaFiles;
@@ -196,6 +197,11 @@ impl Directory {
         Ok(Directory { disk: disk.clone(), path: dir.to_owned(), meta, salts, lock })
     }
 
+    /// Reads the segment files from the disk, for [`Wal::open_in`].
+    pub fn read_segments(&self) -> Result<Segments, WalError> {
+        recovery::open_segments(&self.disk, &self.path)
+    }
+
     /// The contents of the meta files.
     pub fn meta(&self) -> &Meta {
         self.meta.meta()
@@ -220,12 +226,14 @@ impl Meta {
 impl Wal {
     /// Opens and recovers the log in `dir`, creating the directory if needed. Equivalent to [`Directory::open`] followed by [`Wal::open_in`].
     pub fn open(disk: &Disk, dir: &Path, options: Options) -> Result<(Wal, Recovered), WalError> {
-        Wal::open_in(Directory::open(disk, dir, &options)?, options)
+        let directory = Directory::open(disk, dir, &options)?;
+        let segments = directory.read_segments()?;
+        Wal::open_in(directory, segments, options)
     }
 
     /// Recovers the log of a directory. When this returns, everything in `Recovered` is durable and the node's identity may be sent to peers
     /// (C-4, C-17).
-    pub fn open_in(directory: Directory, options: Options) -> Result<(Wal, Recovered), WalError> {
+    pub fn open_in(directory: Directory, segments: Segments, options: Options) -> Result<(Wal, Recovered), WalError> {
         assert!(
             options.segment_bytes.is_multiple_of(PAGE_BYTES) && options.segment_bytes >= 2 * PAGE_BYTES,
             "segments consist of pages, one of them the header's"
@@ -246,7 +254,7 @@ impl Wal {
             stats: WriteStats::default(),
             _lock: lock,
         };
-        let recovered = wal.recover(&options)?;
+        let recovered = wal.recover(segments, &options)?;
         Ok((wal, recovered))
     }
 
@@ -390,10 +398,9 @@ impl Wal {
         WriteStats { disk_bytes: disk::thread_bytes_written(), ..self.stats }
     }
 
-    fn recover(&mut self, options: &Options) -> Result<Recovered, WalError> {
+    fn recover(&mut self, mut segments: Segments, options: &Options) -> Result<Recovered, WalError> {
         segment::remove_unfinished(&self.disk, &self.dir)?;
         self.preparer.recycler().adopt_spares()?;
-        let mut segments = recovery::open_segments(&self.disk, &self.dir)?;
         let meta = self.meta.meta().clone();
         let Some(owner) = owner(&meta) else {
             self.discard_interrupted_formation(&segments.whole()?)?;

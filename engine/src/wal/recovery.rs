@@ -46,7 +46,7 @@ pub(super) struct Replayed {
 
 /// The segments of a directory.
 #[derive(Debug)]
-pub(super) struct Segments {
+pub struct Segments {
     /// Ordered by the sequence numbers in their headers, which have no gaps (C-2).
     pub(super) readable: Vec<Arc<Segment>>,
     /// Older files that are unusable. `why` holds the first error. Recovery succeeds without these files if a snapshot covers them (C-34).

@@ -4,6 +4,7 @@
 
 use std::fs::File;
 use std::io;
+use std::num::NonZeroU64;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::sync::OnceLock;
@@ -16,9 +17,9 @@ use crate::seccomp;
 /// Pages compared by one read.
 const COMPARED_PAGES: u64 = 64;
 
-/// Drops the file's clean, unmapped pages from the cache.
-pub(super) fn uncache(file: &File) {
-    if let Err(error) = fadvise(file, 0, None, Advice::DontNeed) {
+/// Drops the file's clean, unmapped pages from the cache, up to `end` if that is given.
+pub(super) fn uncache(file: &File, end: Option<NonZeroU64>) {
+    if let Err(error) = fadvise(file, 0, end, Advice::DontNeed) {
         log::debug!("cannot drop a file from the page cache: {error}");
     }
 }
@@ -32,7 +33,7 @@ pub(super) fn start_writeback(file: &File) -> bool {
 
 /// Drops the cached pages and verifies any that remain. `file` must have just been synced.
 pub(super) fn drop_cache(file: &File) -> io::Result<Dropped> {
-    uncache(file);
+    uncache(file, None);
     let resident = match resident_pages(file) {
         Ok(resident) => resident,
         Err(error) => {
@@ -212,7 +213,7 @@ mod tests {
         file.sync_data().unwrap();
         let cached = |pages: Vec<bool>| pages.into_iter().filter(|&cached| cached).count();
         let before = cached(resident_pages(&file).unwrap());
-        uncache(&file);
+        uncache(&file, None);
         let after = cached(resident_pages(&file).unwrap());
         assert!(after < before || before == 0 || is_memory(dir.path()), "{before} pages before, {after} after");
         assert_eq!(std::fs::read(&path).unwrap(), vec![7u8; 64 * 4096]);

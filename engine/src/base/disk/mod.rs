@@ -34,6 +34,8 @@ pub use virtual_disk::VirtualDisk;
 
 /// The unit in which the kernel caches, and in which a power cut keeps or loses bytes.
 pub const PAGE_BYTES: u64 = 4096;
+/// How many bytes [`File::read_once_at`] lets accumulate in the page cache.
+const UNCACHED_BYTES: u64 = 8 << 20;
 
 /// A handle to a disk. Cheap to clone, may be sent to other threads.
 #[derive(Clone, Debug)]
@@ -181,6 +183,18 @@ impl Disk {
     /// Returns a handle to the same disk that releases space from `reserve` when the disk is full. Files opened through it do the same.
     pub fn with_reserve(&self, reserve: &Reserve) -> Disk {
         Disk { reserve: Some(reserve.clone()), ..self.clone() }
+    }
+
+    /// Runs two tasks that use different files. On a real disk they run at the same time, so that one computes while the other waits. On a virtual
+    /// disk they run in order, which keeps simulations deterministic.
+    pub fn in_parallel<A, B: Send>(&self, first: impl FnOnce() -> A, second: impl Fn() -> B + Sync) -> (A, B) {
+        std::thread::scope(|scope| {
+            let spawn = || std::thread::Builder::new().spawn_scoped(scope, &second).ok();
+            let thread = matches!(self.inner, Inner::Real(_)).then(spawn).flatten();
+            let first = first();
+            let joined = thread.map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
+            (first, joined.unwrap_or_else(&second))
+        })
     }
 
     /// Returns the I/O statistics of this handle and its clones.
@@ -471,8 +485,18 @@ impl File {
     pub fn uncache(&self) {
         self.counts.uncached.fetch_add(1, Relaxed);
         if let FileInner::Real(file) = &self.inner {
-            cache::uncache(file);
+            cache::uncache(file, None);
         }
+    }
+
+    /// Like [`File::read_at`], for a large file that is read once from its start. Drops the earlier bytes from the page cache now and then, so
+    /// that the kernel reuses a few pages instead of filling the memory (D-55).
+    pub fn read_once_at(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+        let passed = offset - offset % UNCACHED_BYTES;
+        if let (FileInner::Real(file), true) = (&self.inner, offset + bytes.len() as u64 >= passed + UNCACHED_BYTES) {
+            std::num::NonZeroU64::new(offset).inspect(|end| cache::uncache(file, Some(*end)));
+        }
+        self.read_at(offset, bytes)
     }
 
     /// Maps the file at its current length. A mapped file must never be shortened.

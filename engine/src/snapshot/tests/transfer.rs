@@ -20,7 +20,7 @@ pub(super) fn receive(
         let bytes = source.read_at(receiving.wants(), piece)?;
         receiving.push(receiving.wants(), &bytes)?;
     }
-    Ok((receiving.finish(snapshots)?, from))
+    Ok((receiving.finish(snapshots)?.0, from))
 }
 
 fn resume(receiving: &mut SnapshotReceiver) -> Result<u64, SnapshotError> {
@@ -69,6 +69,30 @@ fn a_snapshot_is_received_in_chunks_of_any_size() {
     }
     assert_eq!(serving.read_at(serving.summary().bytes, 100).expect("nothing is there"), Vec::<u8>::new());
     assert_eq!(serving.read_at(u64::MAX, 100).expect("nothing is there"), Vec::<u8>::new());
+}
+
+#[test]
+fn the_state_is_loaded_as_it_arrives_unless_it_does_not_fit() {
+    let (mut from, serving, _, _) = pair();
+    let (state, summary) = (from.state(), serving.summary());
+    let needed = summary.bytes + 64 * summary.keys;
+    for (memory_max, interrupted_at) in [(needed, 0), (needed, summary.bytes / 2), (needed - 1, 0), (0, 0)] {
+        let mut snapshots = Rig::new().open().expect("an empty directory");
+        let receive_to = |end: u64| {
+            let receiving = SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, offer(&summary)).expect("a file");
+            let mut receiving = receiving.loading_within(memory_max);
+            resume(&mut receiving).expect("the disk works");
+            while receiving.wants() < end {
+                let bytes = serving.read_at(receiving.wants(), 10_000).expect("the disk works");
+                receiving.push(receiving.wants(), &bytes).expect("it is good");
+            }
+            receiving
+        };
+        drop(receive_to(interrupted_at));
+        let (_, restored) = receive_to(summary.bytes).finish(&mut snapshots).expect("whole");
+        assert!(restored.map(state_of).as_ref() == (memory_max == needed).then_some(&state), "{memory_max}");
+        assert_eq!(snapshots.newest(), Some(summary));
+    }
 }
 
 #[test]
@@ -164,7 +188,7 @@ fn a_snapshot_that_differs_from_the_offer_is_refused() {
     assert_eq!(resume(&mut other).expect("nothing to check"), 0);
     assert_eq!(names(&to.disk).len(), 1);
     other.push(0, &whole).expect("a hash that is not known is not compared");
-    assert_eq!(other.finish(&mut snapshots).expect("whole"), serving.summary());
+    assert_eq!(other.finish(&mut snapshots).expect("whole").0, serving.summary());
 }
 
 /// A newer snapshot replaces the partial file of an older one.
