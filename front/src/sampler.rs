@@ -102,7 +102,7 @@ impl Sampler {
     fn push(&mut self, request: SampledRequest) {
         self.requests.push(request);
         while self.requests.len() >= SAMPLES_MAX {
-            self.requests.retain(|_| self.random.draw() % 2 == 0);
+            self.requests.retain(|_| self.random.draw().is_multiple_of(2));
             self.stride *= 2;
         }
         // A fixed distance would always pick the same request from a client that repeats a pattern.

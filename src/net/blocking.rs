@@ -41,9 +41,11 @@ impl Blocking {
                 }
             }
         };
-        address
-            .to_socket_addrs()?
-            .fold(Err(ErrorKind::NotFound.into()), |connected, address| connected.or_else(|_| connect(address)))
+        let mut connected = Err(ErrorKind::NotFound.into());
+        for address in address.to_socket_addrs()? {
+            connected = connected.or_else(|_| connect(address));
+        }
+        connected
     }
 
     pub fn stream(&mut self) -> &mut Stream {

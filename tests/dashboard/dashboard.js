@@ -25,7 +25,7 @@ withCluster("an election and the catching up can be watched", 5, async (cluster,
   await cluster.run("history", "on");
   const first = await cluster.leader();
   const page = await open((first + 1) % 5);
-  await page.sees("#health", `All is well: node ${first} leads, 5 nodes are up, and 2 nodes may fail.`);
+  await page.sees("#health", `All is well. Node ${first} leads, 5 of 5 nodes are up, and the cluster tolerates 2 failures.`);
   assert.equal(await page.locator("#picture .flow").count(), 4);
   cluster.background("raftkv", "bench", "mix", "--ycsb", "b", "-c", 4, "--rate", 4000, "--duration", 240);
   cluster.background("etcdctl", "--endpoints", `127.0.0.1:${port((first + 2) % 5, 5)}`, "lock", "deploy");
@@ -35,7 +35,7 @@ withCluster("an election and the catching up can be watched", 5, async (cluster,
 
   await cluster.run("dev", "kill", first);
   await page.locator(`#picture .down[data-node="${first}"]`).waitFor();
-  await page.sees("#health", /needs attention: node \d leads, 4 of 5 nodes are up, and 1 node may fail.*start each node/);
+  await page.sees("#health", /Attention is needed. Node \d leads, 4 of 5 nodes are up, and the cluster tolerates 1 further failure.*start each node/);
   const second = await page.locator("#picture .leader").getAttribute("data-node");
   await page.sees("#events", new RegExp(`Node ${second} leads in term \\d`));
   await page.sees("#events", `Node ${second} stands for election`);
@@ -140,7 +140,7 @@ withCluster("a user sees only what the user may read", 1, async (cluster, open) 
   await cluster.run("--user", "root", "user", "revoke", "default", "read,write,admin", "");
   assert.equal((await fetch(`http://127.0.0.1:${port(0, 2)}/`)).status, 401);
   const page = await open(0, { httpCredentials: { username: "app", password: PASSWORD } });
-  await page.sees("#health", "All is well: node 0 leads, the only node is up, and no node may fail.");
+  await page.sees("#health", "All is well. Node 0 is the only node, and the cluster tolerates no failure.");
   for (const view of ["Clients", "Top", "Usage", "Keys"]) {
     await page.view(view);
     await page.sees("[role=alert]", "app");

@@ -10,6 +10,7 @@ use engine::service::{Caller, Refusal};
 use health::{Finding, Kind, Voters};
 use protocol::members::{Members, Vote};
 use protocol::reply::{Reason, Role};
+use protocol::users::DEFAULT_NAME;
 use serde::de::DeserializeOwned;
 
 use super::access::Asker;
@@ -49,8 +50,11 @@ impl Survey {
                 let mut page = leases::page(&self.process, &mut self.reader, &mut asker, *after)?;
                 let holders = if page.leases.is_empty() { Holders::new() } else { self.holders() };
                 let (own, is_admin) = (asker.users.name_of(asker.user), asker.users.is_admin(asker.user));
-                let visible = page.leases.iter_mut().filter(|lease| is_admin || lease.user == own);
-                visible.for_each(|lease| lease.host = host(&holders, lease.id, &lease.user));
+                for lease in
+                    page.leases.iter_mut().filter(|lease| is_admin || (lease.user == own && own != DEFAULT_NAME))
+                {
+                    lease.host = trace(&holders, lease.id, &mut lease.user);
+                }
                 to_json(&page)
             }
             Query::Locks => {
@@ -59,7 +63,7 @@ impl Survey {
                 let contenders =
                     locks.locks.iter_mut().flat_map(|lock| std::iter::once(&mut lock.holder).chain(&mut lock.waiters));
                 contenders
-                    .for_each(|one| one.host = one.user.as_ref().and_then(|user| host(&holders, one.lease, user)));
+                    .for_each(|one| one.host = one.user.as_mut().and_then(|user| trace(&holders, one.lease, user)));
                 to_json(&locks)
             }
             _ => return Err(Refusal::invalid(Reason::Unsupported, "only nodes ask for this report")),
@@ -174,15 +178,20 @@ impl Survey {
 }
 
 /// Returns the host of a lease's client. Connections of the lease's own user come first, because the renewals of others may have been refused.
-fn host(holders: &Holders, lease: u64, user: &str) -> Option<String> {
-    holders.get(&lease)?.iter().max_by_key(|(name, _)| name == user).map(|(_, host)| host.clone())
+/// Any user may renew a lease of `default`, such as one of an etcd client, so `user` is then replaced by the client's.
+fn trace(holders: &Holders, lease: u64, user: &mut String) -> Option<String> {
+    let (name, host) = holders.get(&lease)?.iter().max_by_key(|(name, _)| name == user)?;
+    if user == DEFAULT_NAME {
+        user.clone_from(name);
+    }
+    Some(host.clone())
 }
 
 fn problem(mut finding: Finding) -> Problem {
     if finding.kind == Kind::Unreachable {
         // The model's own text advises a client to use another address.
         finding.text =
-            "it is connected to other nodes, but does not answer this one: it hangs, or the network between them fails"
+            "its connections are open, but it does not answer; check whether its process hangs, and check the network"
                 .to_owned();
     }
     Problem { kind: finding.kind.name(), is_warning: finding.kind.is_warning(), text: finding.with_remedy() }
@@ -209,5 +218,21 @@ fn summary(node: &health::Node, members: &Members, committed: u64) -> NodeOvervi
             .map(|member| member.id.0)
             .collect(),
         ..known
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lease_is_traced_to_a_connection_of_its_user_and_a_shared_one_takes_the_clients_name() {
+        let connections =
+            [("app", "10.0.0.1"), ("other", "10.0.0.2")].map(|(user, host)| (user.to_owned(), host.to_owned()));
+        let holders = Holders::from([(1, connections.to_vec()), (2, connections[..1].to_vec())]);
+        for (lease, user) in [(1, "app"), (2, DEFAULT_NAME)] {
+            let mut user = user.to_owned();
+            assert_eq!((trace(&holders, lease, &mut user).as_deref(), &*user), (Some("10.0.0.1"), "app"));
+        }
     }
 }

@@ -133,7 +133,7 @@ pub(super) fn locks(process: &Process, reader: &mut Reader, asker: &mut Asker) -
     while let Some(leases) = search.step()? {
         let pinned = reader.pin();
         for LeaseWithKeys { lease, user, etcd_id, keys } in leases {
-            let is_visible = user == asker.user || asker.users.is_admin(asker.user);
+            let is_visible = (user == asker.user && user != UserId::ANONYMOUS) || asker.users.is_admin(asker.user);
             for key in keys {
                 let name = lock_name(&key.0, lease.id.0, etcd_id).expect("only contenders were selected");
                 let is_readable =

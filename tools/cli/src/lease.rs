@@ -76,7 +76,17 @@ fn list(leases: &[OpenLease], details: &BTreeMap<u64, Lease>, output: Output) ->
         let keys: Vec<String> =
             known.iter().flat_map(|known| &known.first_keys).map(|key| text::show(&key.0)).collect();
         let [ttl, left] = [lease.ttl_ms, lease.left_ms].map(status::span);
-        vec![lease.id.to_string(), ttl, left, lease.keys.to_string(), user, host, keys.join(", ")]
+        let etcd_id =
+            known.and_then(|known| known.etcd_id.as_ref()).map(|id| format!(" (etcd {})", text::printable(id)));
+        vec![
+            format!("{}{}", lease.id, etcd_id.unwrap_or_default()),
+            ttl,
+            left,
+            lease.keys.to_string(),
+            user,
+            host,
+            keys.join(", "),
+        ]
     };
     match output {
         Output::Json => json!({ "ok": true, "sessions": leases.iter().map(object).collect::<Vec<_>>() }).to_string(),

@@ -53,6 +53,7 @@ fn bounds_of(root: &Path, line: &str) -> Vec<u64> {
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "the tests write the files of a cgroup")]
 mod tests {
     use super::*;
 

@@ -16,10 +16,12 @@ function drawHealth({ node: source, knows_leader: knowsLeader, problems, nodes, 
   if (isPartial) return showHealth("warning", `Some nodes run, but give node ${source} no report.`, texts);
   if (!leader || tolerated == null) return showHealth("bad", `Writes fail: node ${source} finds no leader that has a majority.`, texts);
   const up = nodes.filter(isUp).length;
-  const upText = up < nodes.length ? `${up} of ${nodes.length} nodes are up` : up > 1 ? `${up} nodes are up` : "the only node is up";
-  const facts = `node ${leader.id} leads, ${upText}, and ${tolerated === 0 ? "no node" : plural(tolerated, "node")} may fail.`;
-  if (problems.length === 0) return showHealth("good", `All is well: ${facts}`);
-  showHealth("warning", `The cluster needs attention: ${facts}`, texts);
+  const roles = nodes.length === 1 ? `Node ${leader.id} is the only node` : `Node ${leader.id} leads, ${up} of ${nodes.length} nodes are up`;
+  const failure = up < nodes.length ? "further failure" : "failure";
+  const failures = tolerated === 0 ? `no ${failure}` : plural(tolerated, failure);
+  const facts = `${roles}, and the cluster tolerates ${failures}.`;
+  if (problems.length === 0) return showHealth("good", `All is well. ${facts}`);
+  showHealth("warning", `Attention is needed. ${facts}`, texts);
 }
 
 // Under load a follower always lacks the newest entries. It counts as catching up only if it lacks more than a moment's worth of them.

@@ -45,10 +45,11 @@ class Plot {
     if (this.#shown) this.draw(this.#shown);
   }
 
-  // Each series has a name, a colour, and a value or null for each of `times`. `marks` are the times of elections.
+  // Each series has a name, a colour, and a value or null for each of `times`. `marks` are the times of elections, and `gaps` is true
+  // for the times at which some node has no sample.
   draw(shown) {
     this.#shown = shown;
-    const { times, marks, limit, remark = "" } = shown;
+    const { times, marks, gaps, limit, remark = "" } = shown;
     const series = shown.series.filter(({ values }) => values.some((value) => value != null));
     const zeros = times.map(() => 0);
     let below = zeros;
@@ -67,13 +68,15 @@ class Plot {
     const points = (run, values) => run.map((index) => `${x(index)},${y(values[index])}`).join(" ");
     const path = ({ color, values, bottoms, tops }) => svg("path", {
       class: `${this.isStacked ? "area" : "curve"} color-${color % 7}`,
-      d: runsOf(values).map((run) => `M${points(run, tops)}${this.isStacked ? ` ${points(run.toReversed(), bottoms)}z` : "h0"}`).join(""),
+      d: runsOf(values).map((run) => `M${points(run, tops)}${this.isStacked ? ` ${points(run.toReversed(), bottoms)}z` : run.length > 1 ? "" : "m-3,0h3"}`).join(""),
     });
     const level = (value, kind) => svg("line", { class: kind, x1: PLOT_LEFT, x2: PLOT_LEFT + width, y1: y(value), y2: y(value) });
     const upright = (index, kind) => svg("line", { class: kind, x1: x(index), x2: x(index), y1: PLOT_TOP, y2: PLOT_BOTTOM });
     const label = (left, height, anchor, text) => svg("text", { x: left, y: height, "text-anchor": anchor }, text);
     const selected = Math.min(this.#cursor ?? this.#last, this.#last);
+    const gap = (run) => svg("rect", { class: "gap", x: x(run[0]), width: x(run.at(-1)) - x(run[0]), y: PLOT_TOP, height: PLOT_BOTTOM - PLOT_TOP });
     update(this.canvas,
+      runsOf(gaps.map((isGap) => isGap || null)).map(gap),
       [0, top / 2, top].map((value) => level(value)),
       series.length > 0 && [0, top / 2, top].map((value) => label(PLOT_LEFT - 6, Number(y(value)) + 4, "end", value ? this.format(value) : "0")),
       series.length === 0 && label(PLOT_LEFT + width / 2, 45, "middle", this.whenEmpty),

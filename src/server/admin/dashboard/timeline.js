@@ -63,14 +63,15 @@ const plots = {
   stages: new Plot("Stages of a write", latency, { isStacked: true, whenEmpty: "no writes" }),
   sync: new Plot("Log sync", latency, { whenEmpty: "no writes" }),
   errors: new Plot("Errors", rate, { isStacked: true, whenEmpty: "no errors" }),
-  memory: new Plot("Memory", size, { base: 1024, whenEmpty: "no samples yet" }),
+  memory: new Plot("State in memory", size, { base: 1024, whenEmpty: "no samples yet" }),
   history: new Plot("History", size, { base: 1024, whenEmpty: "history is off" }),
 };
 
 function drawPlots(timeline, nodes, spanMs) {
   const steps = timeline.steps(spanMs);
   const marks = timeline.events.filter((event) => event.kind === "election" && event.text.includes("leads in")).map((event) => event.at_ms);
-  const draw = (plot, series, more) => plot.draw({ times: steps.map((step) => step.at), marks, series, ...more });
+  const gaps = steps.map(({ samples }) => samples.size > 0 && samples.size < nodes.length);
+  const draw = (plot, series, more) => plot.draw({ times: steps.map((step) => step.at), marks, gaps, series, ...more });
   const combined = (pick, combine) => steps.map((step) => {
     const values = [...step.samples.values()].map(pick).filter((value) => value != null);
     return values.length > 0 ? values.reduce(combine) : null;

@@ -100,15 +100,15 @@ function leasesView({ after = "0" }) {
         Holder: ({ holder }) => [contender(holder), data(holder.value)],
         "#Token": ({ holder }) => String(holder.token),
         Waiting: ({ waiters, waiting }) => (waiting === 0 ? "–" : [waiters.map(contender), andMore(waiting, waiters)]),
-      }, "No lock is held."), hasMoreLocks && note("There are more locks than these.")),
+      }, "No lock that you may read is held."), hasMoreLocks && note("There are more locks than these.")),
       card("Leases", table(leases, {
         Lease: ({ id, etcd_id: etcdId }) => [String(id), etcdId && html("span", { class: "muted" }, ` etcd: ${etcdId}`)],
         User: ({ user }) => data(user),
         Host: ({ host }) => host ?? "–",
         "#TTL": (lease) => duration(lease.ttl_ms),
         "#Left": (lease) => duration(lease.left_ms),
-        Keys: ({ keys, first_keys: first }) => (first.length === 0 ? count(keys) : [first.map((key) => html("div", {}, keyLink(key))), andMore(keys, first)]),
-      }, "No lease is open."), hasMoreLeases && note(html("a", { href: href("leases", { after: leases.at(-1)?.id ?? after }) }, "Next page"))));
+        Keys: ({ keys, first_keys: first }) => (first.length === 0 ? html("span", { class: "muted" }, plural(keys, "key")) : [first.map((key) => html("div", {}, keyLink(key))), andMore(keys, first)]),
+      }, "No lease that you may use is open."), hasMoreLeases && note(html("a", { href: href("leases", { after: leases.at(-1)?.id ?? after }) }, "Next page"))));
   };
   return { load, everyMs: 5000 };
 }
@@ -119,7 +119,8 @@ function keyCard(key, { current, history, has_more: hasMore }) {
     current.left_ms != null && `expires in ${duration(current.left_ms)}`, current.lease != null && `lease ${current.lease}`,
   ];
   return card(data(key),
-    current ? [note(facts.filter(Boolean).join(" · ")), html("p", {}, startOf(current))] : note("This key does not exist now."),
+    current ? [note(facts.filter(Boolean).join(" · ")), html("h3", {}, "Value"), html("p", {}, startOf(current))] : note("This key does not exist now."),
+    html("h3", {}, "History"),
     history == null ? note("History is off, so earlier values are not kept.") : table(history, {
       Revision: ({ revision }) => String(revision),
       Value: (version) => (version.value == null ? html("span", { class: "muted" }, "removed") : startOf(version)),

@@ -83,6 +83,14 @@ pub(super) fn of_statuses(nodes: &[Row]) -> Vec<Check> {
     if checks.is_empty() {
         checks.push(Check::new("health", Severity::Ok, "all is well", ""));
     }
+    if nodes.len() < 3 {
+        checks.push(Check::new(
+            "redundancy",
+            Severity::Warning,
+            "the cluster tolerates no failure",
+            "run three or five nodes",
+        ));
+    }
     let statuses = nodes.iter().filter_map(|node| node.status.as_ref());
     let versions =
         groups(statuses.map(|status| (status.id.0, format!("{} ({})", status.build.version, status.build.commit))));
