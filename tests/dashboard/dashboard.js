@@ -2,8 +2,9 @@
 
 const assert = require("node:assert/strict");
 const { after, before, test } = require("node:test");
-const { Cluster, PASSWORD, open, port, startBrowser } = require("./support");
+const { Cluster, open, port, startBrowser } = require("./support");
 
+const PASSWORD = "a long password";
 let browser;
 before(async () => (browser = await startBrowser()));
 after(() => browser.close());
@@ -137,7 +138,7 @@ withCluster("a user sees only what the user may read", 1, async (cluster, open) 
     await cluster.run({ input: PASSWORD }, "user", "add", user, "--new-password-file", "-");
     await cluster.run("user", "grant", user, rights, prefix);
   }
-  await cluster.run("--user", "root", "user", "revoke", "default", "read,write,admin", "");
+  await cluster.run({ variables: { RAFTKV_PASSWORD: PASSWORD } }, "--user", "root", "user", "revoke", "default", "read,write,admin", "");
   assert.equal((await fetch(`http://127.0.0.1:${port(0, 2)}/`)).status, 401);
   const page = await open(0, { httpCredentials: { username: "app", password: PASSWORD } });
   await page.sees("#health", "All is well. Node 0 is the only node, and the cluster tolerates no failure.");

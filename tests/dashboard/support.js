@@ -7,13 +7,12 @@ const { join } = require("node:path");
 const { chromium } = require("playwright-core");
 
 const [program, basePort, screenshots] = process.argv.slice(2);
-const PASSWORD = "a long password";
 const port = (node, offset) => Number(basePort) + 10 * node + offset;
 
 class Cluster {
   #directory = mkdtempSync(join(tmpdir(), "raftkv-dashboard-"));
   #background = [];
-  #options = { cwd: this.#directory, env: { PATH: process.env.PATH, ETCDCTL_API: "3", RAFTKV_PROFILE: "none", RAFTKV_PASSWORD: PASSWORD }, maxBuffer: 1 << 26 };
+  #options = { cwd: this.#directory, env: { PATH: process.env.PATH, ETCDCTL_API: "3", RAFTKV_PROFILE: "none" }, maxBuffer: 1 << 26 };
 
   async start(nodes) {
     this.ids = Array.from({ length: nodes }, (_, id) => id);
@@ -22,11 +21,12 @@ class Cluster {
     return this;
   }
 
-  // Runs a command and returns its output. A first argument that is an object gives the standard input.
+  // Runs a command and returns its output. A first argument that is an object gives the standard input and further variables.
   run(...all) {
-    const { input = "" } = typeof all[0] === "object" ? all.shift() : {};
+    const { input = "", variables } = typeof all[0] === "object" ? all.shift() : {};
+    const options = { ...this.#options, env: { ...this.#options.env, ...variables } };
     return new Promise((resolve, reject) => {
-      const child = execFile(program, all.map(String), this.#options, (error, output) => (error ? reject(error) : resolve(output)));
+      const child = execFile(program, all.map(String), options, (error, output) => (error ? reject(error) : resolve(output)));
       child.stdin.on("error", () => {}).end(input);
     });
   }
@@ -71,4 +71,4 @@ async function open(browser, node, options = {}) {
   return page;
 }
 
-module.exports = { Cluster, PASSWORD, open, port, startBrowser };
+module.exports = { Cluster, open, port, startBrowser };

@@ -297,6 +297,9 @@ fn a_profile_gives_the_endpoints_and_flags_override_it() {
         .output()
         .expect("it runs");
     assert_eq!(locked.stdout, b"by profile", "neither command uses the variables of another cluster: {locked:?}");
+    let nested = ["--endpoints", &cluster.endpoints(), "lock", "name", "--", raftkv(), "get", "k"];
+    write("other.toml", "endpoints = \"unix:elsewhere\"");
+    assert_eq!(command(&[&["--profile", "other"], &nested[..]].concat()), (Some(0), "by profile".to_owned()));
     write("default.toml", "# a comment\nendpoint = 1");
     let (code, error) = command(&["get", "k"]);
     assert!(code == Some(2) && error.contains("default.toml:2: there is no setting `endpoint`"), "{error}");

@@ -66,6 +66,10 @@ impl PartialState {
         self.builder.keys()
     }
 
+    pub(super) fn bytes(&self) -> u64 {
+        self.builder.bytes()
+    }
+
     /// Returns the state. Call this after the decoder has returned the end of the file.
     pub(super) fn finish(self) -> Result<Restored, Reason> {
         let Header { position, identity, configuration, users, .. } = self.header.expect("the header comes first");

@@ -1,5 +1,6 @@
 //! Snapshot files: taking, keeping, serving, receiving and loading them. This module starts no threads. The caller calls `step` until an
-//! operation is done, and can do other work in between. A step reads or writes one block (about 256 KiB, or one value of maximum size).
+//! operation other than loading is done, and can do other work in between. A step reads or writes one block (about 256 KiB, or one
+//! value of maximum size).
 //!
 //! ```text
 //! data directory

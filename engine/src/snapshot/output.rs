@@ -36,7 +36,7 @@ impl Output {
         self.next.clear();
         if self.unsynced >= limits::SNAPSHOT_SYNC_BYTES {
             self.sync()?;
-            self.file.uncache();
+            self.file.uncache_before(self.written);
         }
         Ok(())
     }

@@ -51,14 +51,16 @@ pub struct SnapshotReceiver {
 struct Loading {
     /// `None` if the state is not wanted, or does not fit into memory.
     state: Option<Box<PartialState>>,
+    /// The limit on keys follows from an estimate. The limit on bytes also covers the history.
     keys_max: u64,
+    bytes_max: u64,
 }
 
 impl Loading {
     fn add(&mut self, piece: Piece<'_>) {
         let Some(state) = &mut self.state else { return };
         state.add(piece);
-        self.state.take_if(|state| state.keys() > self.keys_max);
+        self.state.take_if(|state| state.keys() > self.keys_max || state.bytes() > self.bytes_max);
     }
 }
 
@@ -103,9 +105,13 @@ impl SnapshotReceiver {
         })
     }
 
-    /// Also loads the snapshot's state as it arrives, unless that needs more than `memory_max` bytes. Call this before the first step.
+    /// Also loads the snapshot's state as it arrives, unless that seems to need more than `memory_max` bytes. Call this before the first step.
     pub fn loading_within(self, memory_max: u64) -> Self {
-        let within = |spare: u64| Loading { state: Some(Box::default()), keys_max: spare / KEY_OVERHEAD_BYTES };
+        let within = |spare: u64| Loading {
+            state: Some(Box::default()),
+            keys_max: spare / KEY_OVERHEAD_BYTES,
+            bytes_max: memory_max,
+        };
         Self { loading: memory_max.checked_sub(self.offer.bytes).map(within).unwrap_or_default(), ..self }
     }
 
@@ -176,7 +182,7 @@ impl SnapshotReceiver {
         if self.unsynced >= limits::SNAPSHOT_SYNC_BYTES {
             self.unsynced = 0;
             file.sync().map_err(SnapshotError::io("sync", &self.path))?;
-            file.uncache();
+            file.uncache_before(self.received);
         }
         Ok(())
     }

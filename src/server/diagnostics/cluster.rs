@@ -177,14 +177,16 @@ impl Survey {
     }
 }
 
-/// Returns the host of a lease's client. Connections of the lease's own user come first, because the renewals of others may have been refused.
-/// Any user may renew a lease of `default`, such as one of an etcd client, so `user` is then replaced by the client's.
+/// Returns the host of a lease's client. Connections of other users do not count, because their renewals were refused. Any user may renew a
+/// lease of `default`, such as one of an etcd client, so `user` is replaced by that of its clients if they all have the same.
 fn trace(holders: &Holders, lease: u64, user: &mut String) -> Option<String> {
-    let (name, host) = holders.get(&lease)?.iter().max_by_key(|(name, _)| name == user)?;
-    if user == DEFAULT_NAME {
+    let clients = holders.get(&lease)?;
+    if let Some((name, _)) =
+        clients.first().filter(|(first, _)| user == DEFAULT_NAME && clients.iter().all(|(name, _)| name == first))
+    {
         user.clone_from(name);
     }
-    Some(host.clone())
+    clients.iter().find(|(name, _)| name == user).map(|(_, host)| host.clone())
 }
 
 fn problem(mut finding: Finding) -> Problem {
@@ -234,5 +236,9 @@ mod tests {
             let mut user = user.to_owned();
             assert_eq!((trace(&holders, lease, &mut user).as_deref(), &*user), (Some("10.0.0.1"), "app"));
         }
+        assert_eq!(
+            [trace(&holders, 1, &mut DEFAULT_NAME.to_owned()), trace(&holders, 2, &mut "other".to_owned())],
+            [None, None]
+        );
     }
 }

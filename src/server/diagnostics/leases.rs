@@ -110,7 +110,7 @@ pub(super) fn page(
             break;
         }
     }
-    let has_more = search.step()?.is_some();
+    let has_more = !matches!(search.step(), Ok(None));
     let pinned = reader.pin();
     let lease = |LeaseWithKeys { lease, user, etcd_id, keys }| Lease {
         id: lease.id.0,

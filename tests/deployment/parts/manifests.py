@@ -65,7 +65,7 @@ def test(world):
 
     with check("the PrometheusRule has the rules of alerts.yml"):
         rules = [rule for group in kinds["PrometheusRule"]["spec"]["groups"] for rule in group["rules"]]
-        same([(rule["alert"], rule["expr"]) for rule in rules], re.findall(r"alert: (.*)\n\s*expr: (.*)", ALERTS.read_text()))
+        same([(rule["alert"], rule["expr"]) for rule in rules], re.findall(r"alert: (.*)\n(?:\s*#.*\n)*\s*expr: (.*)", ALERTS.read_text()))
 
     with check("each service port is the port of its container"):
         ports = {port["name"]: port["containerPort"] for port in kinds["StatefulSet"]["spec"]["template"]["spec"]["containers"][0]["ports"]}

@@ -132,6 +132,7 @@ impl AccessArgs {
             "password-file" => self.password_file = path,
             "tls-server-name" => self.tls_server_name = value,
             "user" => self.user = value,
+            "allow-unencrypted-password" => self.allow_unencrypted_password = value.is_some(),
             _ => unreachable!("{key} is not an option for access"),
         }
     }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
 use clap::ArgMatches;
-use notation::{decode, items, replace_variables_by_profile};
+use notation::{decode, items, set_variable_of};
 use toml::de::{DeTable, DeValue};
 
 use crate::args::{Endpoints, Globals};
@@ -13,6 +13,7 @@ use crate::report::Report;
 use crate::{access, text};
 
 const ENDPOINTS: &str = "endpoints";
+const UNENCRYPTED: &str = "allow-unencrypted-password";
 /// The settings of a profile. Each has the name of its flag.
 const KEYS: [&str; 7] = [ENDPOINTS, "tls-ca", "tls-cert", "tls-key", "tls-server-name", "user", "password-file"];
 
@@ -20,7 +21,10 @@ const KEYS: [&str; 7] = [ENDPOINTS, "tls-ca", "tls-cert", "tls-key", "tls-server
 pub(crate) fn apply(globals: &mut Globals, matches: &ArgMatches) -> Result<(), Report> {
     let source = |key: &str| matches.value_source(&key.replace('-', "_"));
     let path = match globals.profile.as_deref() {
-        Some(named) if named == Path::new("none") => return Ok(()),
+        Some(named) if named == Path::new("none") => {
+            set_variable_of("profile", Some(named.as_os_str()));
+            return Ok(());
+        }
         Some(named) if named.extension().is_some() || named.components().count() > 1 => named.to_owned(),
         Some(name) => directory()
             .ok_or_else(|| Report::usage("--profile needs a path, because HOME is not set"))?
@@ -51,8 +55,20 @@ pub(crate) fn apply(globals: &mut Globals, matches: &ArgMatches) -> Result<(), R
         }
     }
     if is_flag {
-        // A script that runs under `lock` must reach the cluster that has the lock.
-        replace_variables_by_profile(&std::path::absolute(&path).unwrap_or(path), globals.access.has_user());
+        // A script that runs under `lock` must reach the cluster that has the lock, so the variables become equal to the flags.
+        set_variable_of("profile", Some(std::path::absolute(&path).unwrap_or(path).as_os_str()));
+        for key in KEYS {
+            let given =
+                matches.get_raw(&key.replace('-', "_")).filter(|_| source(key) == Some(ValueSource::CommandLine));
+            set_variable_of(key, given.map(|values| values.collect::<Vec<_>>().join(",".as_ref())).as_deref());
+        }
+        if source(UNENCRYPTED) == Some(ValueSource::EnvVariable) {
+            set_variable_of(UNENCRYPTED, None);
+            globals.access.set(UNENCRYPTED, None, Path::new(""));
+        }
+        if !globals.access.has_user() {
+            set_variable_of("password", None);
+        }
     }
     Ok(())
 }

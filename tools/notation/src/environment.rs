@@ -32,16 +32,14 @@ pub fn forget_variables_of_clients() {
     }
 }
 
-/// Makes this process and its children use the profile at `path`, and no variable that may belong to another cluster. Call this before spawning
-/// threads.
-pub fn replace_variables_by_profile(path: &std::path::Path, keeps_password: bool) {
-    let names = ["ENDPOINTS", "TLS_CA", "TLS_CERT", "TLS_KEY", "TLS_SERVER_NAME", "USER", "PASSWORD_FILE"];
-    names
-        .into_iter()
-        .chain((!keeps_password).then_some("PASSWORD"))
-        .for_each(|name| forget(&format!("{PREFIX}{name}")));
-    // SAFETY: the caller runs while the process has one thread, so the environment is not read concurrently.
-    unsafe { std::env::set_var(format!("{PREFIX}PROFILE"), path) }
+/// Sets or unsets the variable of a client's flag, for this process and its children. Call this before spawning threads.
+pub fn set_variable_of(flag: &str, value: Option<&std::ffi::OsStr>) {
+    let name = format!("{PREFIX}{}", flag.to_uppercase().replace('-', "_"));
+    match value {
+        // SAFETY: the caller runs while the process has one thread, so the environment is not read concurrently.
+        Some(value) => unsafe { std::env::set_var(name, value) },
+        None => forget(&name),
+    }
 }
 
 fn forget(name: &str) {

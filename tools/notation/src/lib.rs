@@ -16,7 +16,7 @@ mod size;
 mod time;
 mod truth;
 
-pub use environment::{forget_empty_variables, forget_variables_of_clients, replace_variables_by_profile};
+pub use environment::{forget_empty_variables, forget_variables_of_clients, set_variable_of};
 pub use file::decode;
 pub use flag::{variable_or_flag, FlagReader};
 pub use list::items;

@@ -189,7 +189,7 @@ impl Disk {
     /// disk they run in order, which keeps simulations deterministic.
     pub fn in_parallel<A, B: Send>(&self, first: impl FnOnce() -> A, second: impl Fn() -> B + Sync) -> (A, B) {
         std::thread::scope(|scope| {
-            let spawn = || std::thread::Builder::new().spawn_scoped(scope, &second).ok();
+            let spawn = || std::thread::Builder::new().name("startup".to_owned()).spawn_scoped(scope, &second).ok();
             let thread = matches!(self.inner, Inner::Real(_)).then(spawn).flatten();
             let first = first();
             let joined = thread.map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
@@ -489,12 +489,19 @@ impl File {
         }
     }
 
+    /// Like [`File::uncache`], for the whole pages before `end`. An append would have to read a partial page back from the disk.
+    pub fn uncache_before(&self, end: u64) {
+        if let (FileInner::Real(file), end @ Some(_)) = (&self.inner, std::num::NonZeroU64::new(end - end % PAGE_BYTES))
+        {
+            cache::uncache(file, end);
+        }
+    }
+
     /// Like [`File::read_at`], for a large file that is read once from its start. Drops the earlier bytes from the page cache now and then, so
     /// that the kernel reuses a few pages instead of filling the memory (D-55).
     pub fn read_once_at(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
-        let passed = offset - offset % UNCACHED_BYTES;
-        if let (FileInner::Real(file), true) = (&self.inner, offset + bytes.len() as u64 >= passed + UNCACHED_BYTES) {
-            std::num::NonZeroU64::new(offset).inspect(|end| cache::uncache(file, Some(*end)));
+        if offset / UNCACHED_BYTES != (offset + bytes.len() as u64) / UNCACHED_BYTES {
+            self.uncache_before(offset);
         }
         self.read_at(offset, bytes)
     }

@@ -162,6 +162,11 @@ impl Builder {
         self.keys
     }
 
+    /// Returns the bytes allocated for nodes and versions so far.
+    pub fn bytes(&self) -> u64 {
+        self.own.as_ref().memory.bytes() as u64
+    }
+
     /// Finishes the list as the state at revision `applied`. Panics if a value has a higher revision, so validate data from files first.
     pub fn finish(mut self, applied: Index) -> Built {
         assert!(self.newest <= applied, "a value of revision {} in a list of {applied}", self.newest);

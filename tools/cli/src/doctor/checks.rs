@@ -83,7 +83,7 @@ pub(super) fn of_statuses(nodes: &[Row]) -> Vec<Check> {
     if checks.is_empty() {
         checks.push(Check::new("health", Severity::Ok, "all is well", ""));
     }
-    if nodes.len() < 3 {
+    if nodes.iter().filter(|node| node.id.is_some() && node.role() != "learner").count() < 3 {
         checks.push(Check::new(
             "redundancy",
             Severity::Warning,
