@@ -173,12 +173,13 @@ fn a_follower_shows_all_nodes_while_one_hangs_or_is_down_c93() {
             .any(|sample| sample["write_us"]["p99"].as_u64() > Some(0))
     });
     cluster.signal(leader, libc::SIGSTOP);
-    let all = overview(&cluster, "the election", &|all| {
-        all["nodes"][leader]["role"] == "down" && list(&all["nodes"]).iter().any(|node| node["role"] == "leader")
+    let has_won = |node: &Value| {
+        let elected = format!("node {} leads in term {}", node["id"], node["term"]);
+        node["role"] == "leader" && list(&node["details"]["events"]).iter().any(|event| event["text"] == elected)
+    };
+    overview(&cluster, "the election", &|all| {
+        all["nodes"][leader]["role"] == "down" && list(&all["nodes"]).iter().any(has_won)
     });
-    let new = list(&all["nodes"]).iter().find(|node| node["role"] == "leader").expect("a leader");
-    let elected = format!("node {} leads in term {}", new["id"], new["term"]);
-    assert!(list(&new["details"]["events"]).iter().any(|event| event["text"] == elected), "{all}");
     cluster.kill(leader);
     cluster.kill(3 - leader - asked);
     let all = overview(&cluster, "no majority", &|all| all["problems"][0]["kind"] == "no_leader");
