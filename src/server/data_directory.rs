@@ -1,4 +1,4 @@
-//! Opens the data directory at startup: first the reserved space, then the node's files ([`engine::node::start`]). Also restarts the process.
+//! Opens the data directory at startup: first the reserved space, then the node's files ([`engine::node::startup`]). Also restarts the process.
 
 use engine::disk::Disk;
 use engine::exit;
@@ -14,6 +14,19 @@ use super::StartError;
 use crate::restore;
 use crate::restore::damaged::{self, FormerIdentity};
 use crate::system;
+
+/// Runs `second` on a thread of its own, or after `first` if no thread can be started.
+fn in_parallel(first: &mut dyn FnMut(), second: &mut (dyn FnMut() + Send)) {
+    let has_run = std::thread::scope(|scope| {
+        let is_started =
+            std::thread::Builder::new().name("startup".to_owned()).spawn_scoped(scope, &mut *second).is_ok();
+        first();
+        is_started
+    });
+    if !has_run {
+        second();
+    }
+}
 
 pub(super) struct Opened {
     /// Accesses files through an open descriptor of the data directory. If another directory takes over the path, it is never touched (C-76).
@@ -45,7 +58,7 @@ pub(super) fn open(config: &Config) -> Result<Opened, StartError> {
     })?;
     let mut former = damaged::resume(&space.for_log(), dir)
         .map_err(|error| StartError { exit_code: error.exit_code(), text: error.to_string() })?;
-    let open = || startup::open(&space.for_log(), &space.for_snapshots(), dir, options.clone());
+    let open = || startup::open(&space.for_log(), &space.for_snapshots(), dir, options.clone(), in_parallel);
     let unopened = |error: StorageError| StartError { exit_code: error.exit_code(), text: error.to_string() };
     let storage = open().or_else(|error| {
         if !error.is_loss() {

@@ -52,12 +52,25 @@ pub enum StorageError {
     NotRestored(PathBuf),
 }
 
+/// Runs two tasks once each, and returns when both are done. They use different files, so they may run at the same time (D-55).
+pub type RunBoth = fn(&mut dyn FnMut(), &mut (dyn FnMut() + Send));
+
 /// Opens the node's files in `dir`. The log and the snapshots may use separate `Disk` handles.
-pub fn open(log: &Disk, snapshots: &Disk, dir: &Path, mut options: wal::Options) -> Result<Storage, StorageError> {
+pub fn open(
+    log: &Disk,
+    snapshots: &Disk,
+    dir: &Path,
+    mut options: wal::Options,
+    run_both: RunBoth,
+) -> Result<Storage, StorageError> {
     let directory = Directory::open(log, dir, &options).map_err(StorageError::Wal)?;
     let mut snapshots = Snapshots::open(snapshots, dir).map_err(StorageError::Snapshot)?;
     let is_restored = directory.meta().is_restored();
-    let (loaded, segments) = log.in_parallel(|| load(&directory, &mut snapshots, dir), || directory.read_segments());
+    let (mut loaded, mut segments) = (None, None);
+    run_both(&mut || loaded = Some(load(&directory, &mut snapshots, dir)), &mut || {
+        segments = Some(directory.read_segments())
+    });
+    let (loaded, segments) = loaded.zip(segments).expect("both tasks have run");
     let loaded = loaded?;
     let beginning = loaded.as_ref().filter(|_| is_restored).map(|(_, restored)| restored.identity.clone());
     let applied = loaded.as_ref().map(|(_, restored)| restored.position);

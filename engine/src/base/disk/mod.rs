@@ -185,18 +185,6 @@ impl Disk {
         Disk { reserve: Some(reserve.clone()), ..self.clone() }
     }
 
-    /// Runs two tasks that use different files. On a real disk they run at the same time, so that one computes while the other waits. On a virtual
-    /// disk they run in order, which keeps simulations deterministic.
-    pub fn in_parallel<A, B: Send>(&self, first: impl FnOnce() -> A, second: impl Fn() -> B + Sync) -> (A, B) {
-        std::thread::scope(|scope| {
-            let spawn = || std::thread::Builder::new().name("startup".to_owned()).spawn_scoped(scope, &second).ok();
-            let thread = matches!(self.inner, Inner::Real(_)).then(spawn).flatten();
-            let first = first();
-            let joined = thread.map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
-            (first, joined.unwrap_or_else(&second))
-        })
-    }
-
     /// Returns the I/O statistics of this handle and its clones.
     pub fn counters(&self) -> Counters {
         Counters {
