@@ -136,15 +136,13 @@ fn describe(status: &HistoryStatus) -> String {
         format!("last change      {}", status.revision),
         format!("reaches back     {}", status::span(status.seconds * 1_000)),
         format!("changes          {}", status.changes),
-        format!("size             {} of {}", size(status.bytes), size(status.bytes_max)),
+        format!(
+            "size             {} of {}",
+            crate::reports::bytes(status.bytes),
+            crate::reports::bytes(status.bytes_max)
+        ),
     ]
     .join("\n")
-}
-
-/// Formats a size with one decimal, in the largest unit that it reaches.
-fn size(bytes: u64) -> String {
-    let unit = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)].into_iter().find(|(_, unit)| bytes >= *unit);
-    unit.map_or(format!("{bytes} B"), |(name, unit)| format!("{:.1} {name}", bytes as f64 / unit as f64))
 }
 
 fn object(status: &HistoryStatus) -> Value {

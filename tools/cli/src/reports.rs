@@ -61,7 +61,7 @@ pub(crate) fn note_missing(globals: &Globals, missing: &[Missing]) {
     missing.iter().for_each(|missing| output::note(globals, &describe(missing)));
 }
 
-/// Formats a size with three digits or so.
+/// Formats a size with one decimal, in the largest unit that it reaches.
 pub(crate) fn bytes(bytes: u64) -> String {
     let units = ["KiB", "MiB", "GiB", "TiB"].into_iter().zip(1..).map(|(unit, power)| (unit, 1_u64 << (10 * power)));
     let unit = units.take_while(|(_, size)| bytes >= *size).last();
