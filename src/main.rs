@@ -16,7 +16,7 @@ use raftkv::inspect;
 use raftkv::logging;
 use raftkv::recover;
 use raftkv::restore::{self, NewNode, RestoreError, Source};
-use raftkv::server::{self, Hooks};
+use raftkv::runtime::{self, Hooks};
 use raftkv::system;
 
 /// A strongly consistent, replicated key-value store on Raft
@@ -123,7 +123,7 @@ const COMMIT: &str = env!("RAFTKV_COMMIT");
 
 /// The output of `--version`; `-V` prints only its first line.
 static LONG_VERSION: LazyLock<String> = LazyLock::new(|| {
-    let Build { version, commit, formats } = server::build(COMMIT);
+    let Build { version, commit, formats } = runtime::build(COMMIT);
     let formats: Vec<String> = formats.iter().map(|(name, version)| format!("{name} {version}")).collect();
     format!("{version}\ncommit: {commit}\nformats: {}", formats.join(", "))
 });
@@ -429,7 +429,7 @@ fn serve(args: ServeArgs, as_json: bool) -> ExitCode {
     };
     // A reload reads the file again; flags and variables keep their values from startup.
     let reload = Box::new(move || config::load(args.clone()).map_err(|error| error.to_string()));
-    match server::serve(config, Hooks { commit: COMMIT, status_as_json: cli::status_as_json, reload }) {
+    match runtime::serve(config, Hooks { commit: COMMIT, status_as_json: cli::status_as_json, reload }) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => refuse(error.exit_code, "START", &error.text, as_json),
     }

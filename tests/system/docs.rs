@@ -12,9 +12,7 @@ fn files(extension: &str) -> Vec<(PathBuf, String)> {
     let mut files = ["README", "CHANGELOG", "CONTRIBUTING", "build"]
         .map(|name| root().join(name).with_extension(extension))
         .to_vec();
-    let mut folders = ["bench", "docs", "engine", "front", "protocol", "src", "tests", "tools"]
-        .map(|name| root().join(name))
-        .to_vec();
+    let mut folders = ["bench", "docs", "protocol", "src", "tests", "tools"].map(|name| root().join(name)).to_vec();
     while let Some(folder) = folders.pop() {
         for path in fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").path()) {
             if path.is_dir() {

@@ -49,7 +49,7 @@ const MODULES: &[(&str, &[&str])] = &[
         &["protocol", "limits", "time", "random", "pool", "metrics", "kv", "replica", "snapshot", "node", "service"],
     ),
     (
-        "server",
+        "runtime",
         &[
             "protocol",
             "limits",
@@ -90,7 +90,7 @@ const MODULES: &[(&str, &[&str])] = &[
             "exit",
             "logging",
             "net",
-            "server",
+            "runtime",
             "front",
             "client",
             "notation",
@@ -100,8 +100,8 @@ const MODULES: &[(&str, &[&str])] = &[
     (
         "main",
         &[
-            "config", "logging", "server", "system", "inspect", "restore", "recover", "snapshot", "protocol", "limits",
-            "cli", "client", "bench", "notation",
+            "config", "logging", "runtime", "system", "inspect", "restore", "recover", "snapshot", "protocol",
+            "limits", "cli", "client", "bench", "notation",
         ],
     ),
     ("health", &["protocol"]),
@@ -115,12 +115,12 @@ const MODULES: &[(&str, &[&str])] = &[
 /// Crates that count as a whole; everything else is a module of the engine or of the server.
 const MEMBERS: &[(&str, &str)] = &[
     ("protocol", "protocol/src"),
-    ("front", "front/src"),
+    ("front", "src/front"),
     ("client", "tools/client/src"),
-    ("notation", "tools/notation/src"),
+    ("notation", "src/notation"),
     ("cli", "tools/cli/src"),
-    ("health", "tools/health/src"),
-    ("diagnostics", "tools/diagnostics/src"),
+    ("health", "src/reports/health"),
+    ("diagnostics", "src/reports/diagnostics"),
     ("bench", "bench/src"),
 ];
 
@@ -131,16 +131,16 @@ const IMPURE: &[&str] =
 
 /// Paths that may hold `unsafe`, and why.
 const UNSAFE: &[(&str, &str)] = &[
-    ("engine/src/base/disk", "maps, mincore, O_DIRECT alignment"),
-    ("engine/src/wal/segment.rs", "the mapped segment"),
-    ("engine/src/kv/", "the skip list"),
-    ("engine/src/base/pool/", "slabs"),
-    ("engine/src/base/mailbox", "batches that change owner"),
-    ("src/system.rs", "signals, clocks"),
-    ("src/logging/", "signals"),
-    ("engine/src/base/seccomp.rs", "a child process that tries a call"),
+    ("src/engine/base/disk", "maps, mincore, O_DIRECT alignment"),
+    ("src/engine/wal/segment.rs", "the mapped segment"),
+    ("src/engine/kv/", "the skip list"),
+    ("src/engine/base/pool/", "slabs"),
+    ("src/engine/base/mailbox", "batches that change owner"),
+    ("src/server/system.rs", "signals, clocks"),
+    ("src/server/logging/", "signals"),
+    ("src/engine/base/seccomp.rs", "a child process that tries a call"),
     ("tools/cli/src/", "child processes, terminals"),
-    ("tools/notation/src/environment.rs", "removing variables before there are threads"),
+    ("src/notation/environment.rs", "removing variables before there are threads"),
     ("bench/src/", "storage measurements"),
 ];
 
@@ -162,13 +162,13 @@ fn rust_files(folder: &Path, out: &mut Vec<PathBuf>) {
 
 /// Every shipped source file with the module that it belongs to. Files named `tests` or `*_tests` are skipped.
 fn sources() -> Vec<(String, PathBuf)> {
-    let mut sources = Vec::new();
+    let mut sources = vec![("main".to_owned(), root().join("src/main.rs"))];
     for (module, folder) in MEMBERS {
         let mut files = Vec::new();
         rust_files(&root().join(folder), &mut files);
         sources.extend(files.into_iter().map(|file| ((*module).to_owned(), file)));
     }
-    for folder in ["src", "engine/src", "engine/src/base"].map(|folder| root().join(folder)) {
+    for folder in ["src/server", "src/engine", "src/engine/base"].map(|folder| root().join(folder)) {
         let mut files = Vec::new();
         rust_files(&folder, &mut files);
         for file in files {
@@ -280,7 +280,8 @@ fn pure_modules_have_no_clock_thread_socket_or_file() {
 #[test]
 fn the_engine_names_no_client_protocol() {
     let names = ["redis", "Redis", "RESP", "RequestHeader", "ReplyBody", "ReplyHeader", "Incoming", "request::Request"];
-    let engine: Vec<_> = sources().into_iter().filter(|(_, file)| file.starts_with(root().join("engine"))).collect();
+    let engine: Vec<_> =
+        sources().into_iter().filter(|(_, file)| file.starts_with(root().join("src/engine"))).collect();
     assert!(engine.len() > 100, "found only {} files: the test no longer sees the code", engine.len());
     let mut wrong = Vec::new();
     for (_, file) in engine {
@@ -311,9 +312,9 @@ fn unsafe_stays_in_the_modules_that_need_it() {
 
 #[test]
 fn the_import_check_sees_a_forbidden_import() {
-    assert_eq!(named_modules("use crate::server::Io;", true), ["server"]);
+    assert_eq!(named_modules("use crate::runtime::Io;", true), ["runtime"]);
     assert_eq!(named_modules("use crate::{wal::Wal, time::Time};", true), ["wal", "time"]);
     assert_eq!(named_modules("    let x = protocol::Term(1);", true), ["protocol"]);
-    assert_eq!(named_modules("use crate::server::Io;", false), Vec::<String>::new());
+    assert_eq!(named_modules("use crate::runtime::Io;", false), Vec::<String>::new());
     assert_eq!(shipped_lines("a\n#[cfg(test)]\nb").count(), 1);
 }

@@ -425,7 +425,7 @@ fn bad_snapshot_connections_do_not_affect_the_cluster() {
     check(&load.finish(), &cluster);
 }
 
-/// Reads a snapshot's last entry and chain hash from its header (`engine/src/kv/snapshot`).
+/// Reads a snapshot's last entry and chain hash from its header (`src/engine/kv/snapshot`).
 fn position_in(file: &Path) -> (EntryId, Chain) {
     let bytes = std::fs::read(file).expect("a snapshot");
     let number = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));

@@ -37,7 +37,7 @@ const ELSEWHERE: &[(Bug, &str)] = &[
     (Bug::KeepAliveWaits, "any fault may cost a lease in the default profile; `a_frozen_leader_costs_no_lease_c44`"),
     (Bug::RestoreRepeats, "no cluster is restored; `nodes_of_one_backup_form_its_cluster_c42`"),
     (Bug::OverdueKeyRead, "reads are compared with the log, which still has the key; `a_read_waits_for_one_entry_that_removes_its_overdue_keys_c50`"),
-    (Bug::OneCopyMeta, "one file must rot before the next store; `engine/src/wal/tests/meta_rules.rs`"),
+    (Bug::OneCopyMeta, "one file must rot before the next store; `src/engine/wal/tests/meta_rules.rs`"),
     (
         Bug::TornBodyAccepted,
         "a body longer than a sector, torn and not cut before; `torn_tail_each_subset_of_sectors_t95`",

@@ -4,7 +4,7 @@ use std::process::{Command, Stdio};
 
 use clap::Parser;
 use raftkv::config::{self, ServeArgs};
-use raftkv::server::{self, Hooks};
+use raftkv::runtime::{self, Hooks};
 
 use super::Cluster;
 
@@ -81,5 +81,5 @@ pub fn serve() {
     let arguments = std::env::var(SERVE_ARGUMENTS).expect("`as_node` has started this process");
     let config = config::load(Serve::parse_from(arguments.lines()).args).expect("a configuration");
     let reload = Box::new(|| Err("this node does not reload".to_owned()));
-    server::serve(config, Hooks { commit: "test", status_as_json: cli::status_as_json, reload }).expect("it starts");
+    runtime::serve(config, Hooks { commit: "test", status_as_json: cli::status_as_json, reload }).expect("it starts");
 }

@@ -1,4 +1,4 @@
-//! Logs a million lines during puts. No put fails, and every line is either written or counted as dropped. `src/benches/logging`
+//! Logs a million lines during puts. No put fails, and every line is either written or counted as dropped. `src/server/benches/logging`
 //! measures the latency of the puts.
 
 use std::io::Write as _;

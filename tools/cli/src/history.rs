@@ -10,7 +10,7 @@ use serde_json::{json, Value};
 
 use crate::args::{Globals, Output};
 use crate::report::Report;
-use crate::{examples, exit, follow, json, output, status, text};
+use crate::{examples, exit, json, output, status, text, watch};
 
 #[derive(Subcommand, Clone, Debug, PartialEq, Eq)]
 pub enum HistoryVerb {
@@ -92,7 +92,7 @@ fn show(client: &mut Client, globals: &Globals, key: &str, limit: usize) -> Resu
         let line = match (globals.output, &version) {
             (Output::Json, Version::Written(entry)) => json::with_entry(json!({ "event": "written", "key": json::from_bytes(&key) }), entry).to_string(),
             (Output::Json, Version::Removed { why, .. }) => {
-                json!({ "event": "removed", "key": json::from_bytes(&key), "revision": revision.0, "why": follow::cause(*why) }).to_string()
+                json!({ "event": "removed", "key": json::from_bytes(&key), "revision": revision.0, "why": watch::cause(*why) }).to_string()
             }
             (_, version) => {
                 let heading = if width.is_none() { "revision" } else { "" };
@@ -121,7 +121,7 @@ fn change(version: &Version) -> String {
         Version::Written(entry) => {
             format!("{}  {}", if entry.version == 1 { "created" } else { "updated" }, text::show(&entry.value))
         }
-        Version::Removed { why, .. } => format!("removed{}", follow::reason(*why)),
+        Version::Removed { why, .. } => format!("removed{}", watch::reason(*why)),
         _ => String::new(),
     }
 }

@@ -22,7 +22,6 @@ mod examples;
 mod exit;
 mod explain;
 mod export;
-mod follow;
 mod history;
 mod import;
 mod json;
@@ -139,7 +138,7 @@ fn dispatch(command: ClientCommand, globals: &Globals, whole: fn() -> clap::Comm
             return Ok(ExitCode::SUCCESS);
         }
         ClientCommand::Man { dir } => return manual::write(whole(), &dir).map(|()| ExitCode::SUCCESS),
-        ClientCommand::Watch(arguments) => return follow::run(globals, &arguments),
+        ClientCommand::Watch(arguments) => return watch::run(globals, &arguments),
         ClientCommand::Lock(arguments) => return lock::lock(globals, &arguments),
         ClientCommand::Elect(arguments) => return lock::elect(globals, &arguments),
         ClientCommand::Doctor { dir } => return doctor::run(globals, dir.as_deref()),
@@ -191,7 +190,7 @@ fn ask(client: &mut Client, command: ClientCommand, globals: &Globals) -> Result
         ClientCommand::Export(arguments) => export::run(client, globals, &arguments),
         ClientCommand::Status { local: true, .. } => status::run_local(client, globals),
         ClientCommand::Status { watch: None, .. } => status::run(client, globals, globals.endpoints.is_empty()),
-        ClientCommand::Status { watch: Some(interval), .. } => watch::run(globals, interval),
+        ClientCommand::Status { watch: Some(interval), .. } => status::repeat::run(globals, interval),
         ClientCommand::Usage(arguments) => usage::run(client, globals, &arguments),
         ClientCommand::Top { once } => top::run(client, globals, once),
         ClientCommand::Clients => clients::run(client, globals),

@@ -1,5 +1,6 @@
 //! `raftkv status`: shows any problems, followed by a table of all nodes.
 
+pub(crate) mod repeat;
 mod view;
 
 pub(crate) use health::Node as Row;

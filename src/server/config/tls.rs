@@ -1,0 +1,168 @@
+//! The TLS settings, and which ports they protect.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use client::Address;
+use notation::{plain, truth, Notation, ParseError};
+use protocol::format::Member;
+use protocol::NodeId;
+use rustls::pki_types::{DnsName, UnixTime};
+
+use super::source::MergedSettings;
+use super::{absent, paths, ConfigError, Settings};
+use crate::net::port::Port;
+use crate::net::tls::{Contents, Credentials, FileError, Files, Mode, Policy};
+use crate::runtime::TlsConfig;
+
+/// Whether a TLS client must present a certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientCerts {
+    /// A client without a certificate is refused.
+    Required,
+    /// A client may connect without a certificate.
+    Optional,
+}
+
+/// A TLS protocol version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TlsVersion {
+    /// TLS 1.2.
+    V12,
+    /// TLS 1.3.
+    V13,
+}
+
+/// Returns the `tls` setting. The default is `require` if a certificate or key is set, and `off` otherwise. A CA alone does not enable TLS,
+/// because the user's shell may set RAFTKV_TLS_CA for client commands.
+fn mode(settings: &Settings) -> Mode {
+    let has_files = settings.tls_cert.is_some() || settings.tls_key.is_some();
+    settings.tls.unwrap_or(if has_files { Mode::Require } else { Mode::Off })
+}
+
+/// Returns why the port is unprotected, or `None` if it exposes nothing or requires TLS. A port that requires TLS counts as protected,
+/// because remote clients then need a certificate for as long as the user `default` has all permissions.
+pub(super) fn why_unguarded(settings: &Settings, port: Port) -> Option<&'static str> {
+    match (port, mode(settings)) {
+        (Port::Probes, _) | (_, Mode::Require) => None,
+        (_, Mode::Off) => Some("nothing is encrypted or authenticated without --tls-cert"),
+        (_, Mode::Accept | Mode::Prefer) => Some("plain connections are accepted until --tls is `require`"),
+    }
+}
+
+/// Reads and validates the TLS files of node `id`. Returns `None` if TLS is off.
+pub(super) fn load(
+    typed: &MergedSettings,
+    id: NodeId,
+    members: &[Member],
+    warnings: &mut Vec<String>,
+) -> Result<Option<TlsConfig>, ConfigError> {
+    let settings = &typed.settings;
+    if mode(settings) == Mode::Off {
+        return Ok(None);
+    }
+    let policy = Policy {
+        mode: mode(settings),
+        cluster_name: cluster_name(typed)?,
+        requires_client_certs: settings.tls_client_certs != Some(ClientCerts::Optional),
+        allows_tls12: settings.tls_version_min == Some(TlsVersion::V12),
+    };
+    let files = files(typed, id, warnings)?;
+    let refused =
+        |FileError { key, path, why }| ConfigError::Refused(format!("{} {}: {why}", typed.name(key), path.display()));
+    let material = Contents::read(&files).and_then(|contents| contents.check(&policy.cluster_name)).map_err(refused)?;
+    warnings.extend(material.validity.warning(UnixTime::now().as_secs() as i64));
+    let host = members.iter().find(|member| member.id == id).and_then(client_host);
+    if let Some(host) = host.as_ref().filter(|host| !material.is_valid_for(host)) {
+        warnings.push(format!(
+            "the TLS certificate does not name {host}: clients that connect to this address will reject it"
+        ));
+    }
+    if files.key.metadata().is_ok_and(|key| key.permissions().mode() & 0o004 != 0) {
+        warnings.push(format!(
+            "{} {} can be read by every user: `chmod o-r` it",
+            typed.name("tls-key"),
+            files.key.display()
+        ));
+    }
+    Ok(Some(TlsConfig { files, host, credentials: Arc::new(Credentials::new(policy, material)) }))
+}
+
+fn cluster_name(typed: &MergedSettings) -> Result<DnsName<'static>, ConfigError> {
+    let name = plain(typed.settings.tls_cluster_name.as_deref().unwrap_or("raftkv"));
+    DnsName::try_from(name.to_string()).map_err(|_| {
+        let setting = typed.name("tls-cluster-name");
+        ConfigError::Refused(format!("{setting}: `{}` is not a DNS name, such as kv.example.org", name.escape_debug()))
+    })
+}
+
+fn files(typed: &MergedSettings, id: NodeId, warnings: &mut Vec<String>) -> Result<Files, ConfigError> {
+    let settings = &typed.settings;
+    let mut path = |key, given: &Option<PathBuf>| {
+        given.as_ref().map(|given| paths::path(typed, key, given, id, Path::exists, warnings)).transpose()
+    };
+    let mut needed = |key, given, what| path(key, given)?.ok_or_else(|| absent(typed, key, what));
+    Ok(Files {
+        cert: needed("tls-cert", &settings.tls_cert, "this node's certificate, which TLS needs")?,
+        key: needed("tls-key", &settings.tls_key, "the private key of this node's certificate")?,
+        ca: needed("tls-ca", &settings.tls_ca, "the CA that issues the nodes' certificates")?,
+        client_ca: path("tls-client-ca", &settings.tls_client_ca)?,
+        crl: path("tls-crl", &settings.tls_crl)?,
+    })
+}
+
+/// Returns the host that clients verify in this node's certificate when they are redirected to it as the leader.
+fn client_host(own: &Member) -> Option<String> {
+    let address = Address::parse(&own.client_address).ok()?;
+    Some(address.ip().map_or_else(|| address.host.to_owned(), |ip| ip.to_string()))
+}
+
+impl Notation for Mode {
+    fn read(text: &str) -> Result<Self, ParseError> {
+        match (plain(text).to_ascii_lowercase().as_str(), truth(text)) {
+            (_, Ok(false)) => Ok(Mode::Off),
+            ("accept", _) => Ok(Mode::Accept),
+            ("prefer", _) => Ok(Mode::Prefer),
+            ("require" | "required", _) | (_, Ok(true)) => Ok(Mode::Require),
+            (other, _) => {
+                Err(ParseError::Shape(format!("`{other}` is none of `off`, `accept`, `prefer` and `require`")))
+            }
+        }
+    }
+
+    fn show(&self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+}
+
+impl Notation for ClientCerts {
+    fn read(text: &str) -> Result<Self, ParseError> {
+        match plain(text).to_ascii_lowercase().as_str() {
+            "required" | "require" => Ok(ClientCerts::Required),
+            "optional" => Ok(ClientCerts::Optional),
+            other => Err(ParseError::Shape(format!("`{other}` is neither `required` nor `optional`"))),
+        }
+    }
+
+    fn show(&self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+}
+
+impl Notation for TlsVersion {
+    fn read(text: &str) -> Result<Self, ParseError> {
+        match plain(text).to_ascii_lowercase().trim_start_matches("tls").trim_start_matches(['v', ' ']) {
+            "1.2" => Ok(TlsVersion::V12),
+            "1.3" => Ok(TlsVersion::V13),
+            _ => Err(ParseError::Shape(format!("`{}` is neither `1.2` nor `1.3`", plain(text)))),
+        }
+    }
+
+    fn show(&self) -> String {
+        match self {
+            TlsVersion::V12 => "1.2".to_owned(),
+            TlsVersion::V13 => "1.3".to_owned(),
+        }
+    }
+}

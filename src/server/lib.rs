@@ -1,0 +1,14 @@
+//! The raftkv server: threads, sockets, TLS, settings, logging, backup and recovery around the engine.
+//!
+//! See `docs/internals/architecture.md` for an overview.
+
+pub mod background;
+pub mod config;
+pub mod inspect;
+pub mod logging;
+pub mod net;
+pub mod recover;
+pub mod restore;
+pub mod runtime;
+pub mod supervisor;
+pub mod system;

@@ -1,0 +1,192 @@
+//! The connections over which other nodes, and clients that make a backup, fetch this node's snapshots.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+
+use engine::limits;
+use engine::node::snapshot_server::{self, BackupPart, Ticket};
+use engine::node::snapshot_worker::SnapshotWorker;
+use engine::replica::Published;
+use engine::service::Caller;
+use engine::time::Time;
+use log::{warn, Level};
+use mio::event::Event;
+use mio::Registry;
+use protocol::NodeId;
+
+use crate::logging::throttle::LogThrottle;
+use crate::net::accept::Listeners;
+use crate::net::keepalive::Keepalive;
+use crate::net::peer::{PeerConnection, Turn};
+use crate::net::sockets::{Key, Socket, Sockets};
+use crate::net::stream::Stream;
+
+/// The connections that are being served a snapshot.
+pub(crate) struct Serving {
+    links: Sockets<Served>,
+    /// Throttles log lines about closed connections, because a node whose fetch fails retries every two seconds.
+    close_log: LogThrottle,
+    parts: VecDeque<PartWanted>,
+}
+
+/// An io thread's request for the next part of a download, or for the first part of a new one.
+pub(in crate::runtime) struct PartWanted {
+    pub(in crate::runtime) ticket: Option<Ticket>,
+    pub(in crate::runtime) report: Box<dyn FnOnce(Result<BackupPart, String>) + Send>,
+}
+
+/// The member or client that fetches a snapshot.
+pub(super) enum Requester {
+    /// An admitted member.
+    Node(NodeId),
+    /// A client with administrator rights. The published state holds the user table, against which those rights are checked again.
+    Client(Caller, Arc<Published>),
+}
+
+struct Served {
+    requester: Requester,
+    /// The requester's name in messages: "node 1" or "a client".
+    name: String,
+    socket: PeerConnection,
+    connection: snapshot_server::Connection,
+    /// The poll reported an event, or the last iteration left input unread.
+    ready: bool,
+    has_asked: bool,
+}
+
+impl Socket for Served {
+    fn stream(&mut self) -> &mut Stream {
+        self.socket.stream()
+    }
+}
+
+impl Serving {
+    pub(crate) fn new(registry: Registry) -> io::Result<Serving> {
+        Ok(Serving {
+            links: Sockets::new(registry, Listeners::default())?,
+            close_log: LogThrottle::default(),
+            parts: VecDeque::new(),
+        })
+    }
+
+    /// Adds the connection of a member or client that wants a snapshot.
+    pub(super) fn add(
+        &mut self,
+        now: Time,
+        requester: Requester,
+        mut socket: PeerConnection,
+        snapshots: &mut SnapshotWorker,
+    ) {
+        let peer = if let Requester::Node(node) = requester { Some(node) } else { None };
+        let name = peer.map_or_else(|| "a client".to_owned(), |node| format!("node {node}"));
+        let mut output = Vec::new();
+        let connection = snapshots.server.open(now, peer, &mut output);
+        socket.send_frames(output);
+        let link = Served { requester, name, socket, connection, ready: true, has_asked: false };
+        if let Err((error, Served { name, connection, .. })) = self.links.insert(Some(Keepalive::SNAPSHOT), link) {
+            warn!("cannot serve a snapshot to {name}: {error}");
+            snapshots.server.close(connection);
+        }
+    }
+
+    /// Queues a request for a part. Only new downloads are refused when too many wait.
+    pub(super) fn add_part(&mut self, wanted: PartWanted) {
+        if wanted.ticket.is_none() && self.parts.len() >= limits::BACKUPS_WAITING_MAX {
+            return (wanted.report)(Err("too many snapshots are being fetched from this node".to_owned()));
+        }
+        self.parts.push_back(wanted);
+    }
+
+    /// Records a readiness event.
+    pub(super) fn ready(&mut self, event: &Event) {
+        if let Some(ready) = self.links.ready(event) {
+            self.links[ready.key].ready = true;
+        }
+    }
+
+    /// Sends one chunk on each connection that requests one. Returns when to call again if no poll event arrives.
+    pub(super) fn turn(&mut self, now: Time, snapshots: &mut SnapshotWorker) -> Time {
+        let mut next = self.read_part(now, snapshots);
+        let keys: Vec<Key> = self.links.iter().map(|(key, _)| key).collect();
+        for key in keys {
+            match self.links[key].turn(now, snapshots) {
+                Ok(wanted) => next = next.min(wanted),
+                Err(why) => {
+                    let (Served { name, connection, has_asked, .. }, _) =
+                        self.links.take(key).expect("the key was just listed");
+                    // A probe of this node's address sends no request, and is not logged (C-77).
+                    if has_asked {
+                        self.close_log.log_at(
+                            now,
+                            Level::Info,
+                            format!("{name} stopped fetching a snapshot from this node: {why}"),
+                        );
+                    }
+                    snapshots.server.close(connection);
+                }
+            }
+        }
+        next
+    }
+
+    /// Reads the part that has waited longest, if the rate limit allows. Returns when to read the next.
+    fn read_part(&mut self, now: Time, SnapshotWorker { server, shared, .. }: &mut SnapshotWorker) -> Time {
+        if let Some(PartWanted { ticket, report }) =
+            (server.backup_due() <= now).then(|| self.parts.pop_front()).flatten()
+        {
+            report(server.read_backup(now, ticket, shared));
+        }
+        self.parts.front().map_or(Time::NEVER, |_| server.backup_due())
+    }
+}
+
+impl Requester {
+    /// Authorises a client. Called for every request (C-59).
+    fn check(&mut self) -> Result<(), &'static str> {
+        let Requester::Client(caller, published) = self else { return Ok(()) };
+        // A node that is catching up may hold the leader's snapshot without having loaded its users, so it cannot check permissions yet.
+        let (is_catching_up, users) =
+            (published.needs_snapshot() || published.is_joining(), published.users.known().users);
+        if is_catching_up && !users.is_restricted() {
+            return Err("this node is catching up");
+        }
+        users.is_admin(caller.user(&users)).then_some(()).ok_or("the user is no longer an administrator")
+    }
+}
+
+impl Served {
+    /// Flushes queued output, then answers one frame. An error means that the connection must be closed, and gives the reason.
+    fn turn(&mut self, now: Time, snapshots: &mut SnapshotWorker) -> Result<Time, String> {
+        let SnapshotWorker { server, shared, .. } = snapshots;
+        self.ready = self.ready && self.socket.flush().map_err(text)?;
+        let due = server.next(now, &self.connection, self.ready)?;
+        if due > now {
+            return Ok(due);
+        }
+        let mut turn = None;
+        loop {
+            if let Some(frame) = self.socket.next_frame(limits::SNAPSHOT_FRAME_BYTES_MAX).map_err(text)? {
+                self.has_asked = true;
+                self.requester.check()?;
+                let mut output = Vec::new();
+                server.answer(now, &mut self.connection, &frame, shared, &mut output)?;
+                self.socket.send_frames(output);
+                return Ok(now);
+            }
+            match turn {
+                Some(Turn::Closed) => return Err("the other side closed the connection".to_owned()),
+                Some(Turn::Drained) => {
+                    self.ready = false;
+                    return Ok(server.next(now, &self.connection, false)?);
+                }
+                Some(Turn::More) => return Ok(now),
+                None => turn = Some(self.socket.fill().map_err(text)?),
+            }
+        }
+    }
+}
+
+fn text(error: impl std::fmt::Display) -> String {
+    error.to_string()
+}

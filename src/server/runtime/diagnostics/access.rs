@@ -1,0 +1,62 @@
+//! Decides who may see a report.
+
+use std::sync::Arc;
+
+use engine::kv::Users;
+use engine::service::{Caller, Refusal};
+use protocol::reply::{Reason, Role};
+use protocol::users::Rights;
+use protocol::UserId;
+
+use crate::runtime::process::Process;
+
+/// The client that has sent a query, with the newest users that this node knows.
+pub(super) struct Asker {
+    caller: Caller,
+    pub(super) user: UserId,
+    pub(super) users: Arc<Users>,
+    /// The node is new, and has an empty user table that would allow everything (C-59).
+    lacks_users: bool,
+}
+
+impl Asker {
+    /// Refuses an unauthenticated client.
+    pub(super) fn new(process: &Process, mut caller: Caller) -> Result<Asker, Refusal> {
+        let published = &process.published;
+        // A learner that knows no leader cannot tell how much it lacks.
+        let is_behind = published.role() == Role::Learner && (published.leader().is_none() || published.is_joining());
+        let (is_new, users) = (is_behind || published.needs_snapshot(), published.users.known().users);
+        let user = caller.user(&users);
+        if users.is_restricted() && users.is_unauthenticated(user) {
+            return Err(Refusal::login_needed());
+        }
+        Ok(Asker { caller, user, lacks_users: is_new && !users.is_restricted(), users })
+    }
+
+    pub(super) fn check_knows_users(&self) -> Result<(), Refusal> {
+        let text = "this node is catching up, and does not know the cluster's users yet: ask another node";
+        (!self.lacks_users).then_some(()).ok_or(Refusal::not_now(Reason::Forming, text))
+    }
+
+    pub(super) fn check_admin(&self) -> Result<(), Refusal> {
+        self.check_knows_users()?;
+        self.users.is_admin(self.user).then_some(()).ok_or_else(|| Refusal::not_admin(&self.users, self.user))
+    }
+
+    /// Checks a read of `from..to` in a state whose users are `pinned`. As for any read without a permit, the newest users must allow it too (C-59).
+    pub(super) fn check_read(&mut self, pinned: &Users, from: &[u8], to: &[u8]) -> Result<(), Refusal> {
+        self.check_knows_users()?;
+        for users in [pinned, &self.users] {
+            let user = self.caller.user(users);
+            if !users.may_range(user, Rights::READ, from, to) {
+                return Err(Refusal::may_not_read(users, user));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn may_read(&mut self, pinned: &Users, key: &[u8]) -> bool {
+        !self.lacks_users
+            && [pinned, &self.users].into_iter().all(|users| users.may(self.caller.user(users), Rights::READ, key))
+    }
+}

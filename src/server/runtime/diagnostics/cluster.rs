@@ -1,0 +1,244 @@
+//! The reports about the whole cluster, which the survey thread builds from the answers of all members.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use diagnostics::{Clients, Fitness, Machine, Missing, NodeOverview, Overview, PeerDistance, Problem, Query, Top};
+use engine::kv::Reader;
+use engine::metrics::Measure;
+use engine::service::{Caller, Refusal};
+use health::{Finding, Kind, Voters};
+use protocol::members::{Members, Vote};
+use protocol::reply::{Reason, Role};
+use protocol::users::DEFAULT_NAME;
+use serde::de::DeserializeOwned;
+
+use super::access::Asker;
+use super::peers::{NoAnswer, PeerThreads};
+use super::{leases, timeline, to_json, Reported};
+use crate::runtime::process::Process;
+use crate::system;
+
+/// The number of round trips to each member of which the shortest is reported.
+const ROUND_TRIPS: usize = 3;
+
+/// For each lease, the user and host of each connection that has opened or renewed it.
+type Holders = BTreeMap<u64, Vec<(String, String)>>;
+
+pub(super) struct Survey {
+    process: Arc<Process>,
+    reader: Reader,
+    peers: PeerThreads,
+}
+
+impl Survey {
+    pub(super) fn new(process: Arc<Process>, reader: Reader) -> Survey {
+        Survey { process, reader, peers: PeerThreads::default() }
+    }
+
+    pub(super) fn report(&mut self, query: &Query, caller: Caller) -> Reported {
+        let mut asker = Asker::new(&self.process, caller)?;
+        Ok(match query {
+            Query::Overview { seconds } => to_json(&self.overview(*seconds)),
+            Query::Clients => asker.check_admin().map(|()| to_json(&self.clients()))?,
+            Query::Top => asker
+                .check_admin()
+                .map(|()| self.gather(&Query::NodeActivity))
+                .map(|(nodes, missing)| to_json(&Top::of(nodes, missing)))?,
+            Query::Fitness => asker.check_admin().map(|()| to_json(&self.fitness()))?,
+            Query::Leases { after } => {
+                let mut page = leases::page(&self.process, &mut self.reader, &mut asker, *after)?;
+                let holders = if page.leases.is_empty() { Holders::new() } else { self.holders() };
+                let (own, is_admin) = (asker.users.name_of(asker.user), asker.users.is_admin(asker.user));
+                for lease in
+                    page.leases.iter_mut().filter(|lease| is_admin || (lease.user == own && own != DEFAULT_NAME))
+                {
+                    lease.host = trace(&holders, lease.id, &mut lease.user);
+                }
+                to_json(&page)
+            }
+            Query::Locks => {
+                let mut locks = leases::locks(&self.process, &mut self.reader, &mut asker)?;
+                let holders = if locks.locks.is_empty() { Holders::new() } else { self.holders() };
+                let contenders =
+                    locks.locks.iter_mut().flat_map(|lock| std::iter::once(&mut lock.holder).chain(&mut lock.waiters));
+                contenders
+                    .for_each(|one| one.host = one.user.as_mut().and_then(|user| trace(&holders, one.lease, user)));
+                to_json(&locks)
+            }
+            _ => return Err(Refusal::invalid(Reason::Unsupported, "only nodes ask for this report")),
+        })
+    }
+
+    /// Returns the reports of the members that answer, and the names of the others.
+    fn gather<T: DeserializeOwned>(&mut self, query: &Query) -> (Vec<(u32, T)>, Vec<Missing>) {
+        let (mut reports, mut missing) = (Vec::new(), Vec::new());
+        for (node, answer) in self.peers.ask_all(&self.process, query) {
+            let json = answer.map(|answer| answer.json).map_err(|(NoAnswer::Silent(why) | NoAnswer::Refused(why))| why);
+            match json.and_then(|json| {
+                serde_json::from_str(&json).map_err(|error| format!("its report cannot be read: {error}"))
+            }) {
+                Ok(report) => reports.push((node.0, report)),
+                Err(why) => missing.push(Missing { node: node.0, why }),
+            }
+        }
+        (reports, missing)
+    }
+
+    fn clients(&mut self) -> Clients {
+        let (nodes, missing) = self.gather::<Clients>(&Query::NodeClients);
+        let omitted = nodes.iter().map(|(_, node)| node.omitted).sum();
+        Clients { clients: nodes.into_iter().flat_map(|(_, node)| node.clients).collect(), omitted, missing }
+    }
+
+    fn holders(&mut self) -> Holders {
+        let (nodes, mut holders) = (self.gather::<Vec<(u64, String, String)>>(&Query::NodeHolders).0, Holders::new());
+        for (lease, user, host) in nodes.into_iter().flat_map(|(_, found)| found) {
+            holders.entry(lease).or_default().push((user, host));
+        }
+        holders
+    }
+
+    fn overview(&mut self, seconds: u64) -> Overview {
+        let mut members = self.process.members(system::now());
+        let (mut nodes, mut details) = (Vec::new(), Vec::new());
+        for (id, answer) in self.peers.ask_all(&self.process, &Query::NodeDetails { seconds }) {
+            details.push(answer.as_ref().ok().and_then(|answer| serde_json::from_str(&answer.json).ok()));
+            let denied = if let Err(NoAnswer::Refused(why)) = &answer { Some(why.clone()) } else { None };
+            let address = self.process.published.client_address(id).unwrap_or_default();
+            nodes.push(health::Node {
+                id: Some(id.0),
+                address,
+                status: answer.ok().map(|answer| answer.status),
+                denied,
+            });
+        }
+        // The health model counts the voters that the leader is connected with.
+        if let Some(leader) = nodes
+            .iter()
+            .filter_map(|node| node.status.as_ref())
+            .filter(|status| status.role == Role::Leader)
+            .max_by_key(|status| status.term)
+        {
+            for state in &mut members.members {
+                state.is_connected =
+                    leader.members.iter().any(|member| member.id == state.member.id && member.connected);
+            }
+        }
+        let committed = health::committed(&nodes);
+        Overview {
+            node: self.process.config.id.0,
+            knows_leader: self.process.published.leader().is_some(),
+            problems: health::judge(&nodes).into_iter().map(problem).collect(),
+            failures_tolerated: Voters::of(&nodes, &members).failures_tolerated(),
+            nodes: nodes
+                .iter()
+                .zip(details)
+                .map(|(node, details)| NodeOverview { details, ..summary(node, &members, committed) })
+                .collect(),
+        }
+    }
+
+    fn fitness(&mut self) -> Fitness {
+        let mut peers: BTreeMap<u32, PeerDistance> = BTreeMap::new();
+        for (node, answer) in (0..ROUND_TRIPS).flat_map(|_| self.peers.ask_all(&self.process, &Query::NodeClock)) {
+            let Some((answer, clock)) =
+                answer.ok().and_then(|answer| answer.json.parse::<i64>().ok().map(|clock| (answer, clock)))
+            else {
+                continue;
+            };
+            let round_trip_us = answer.took.as_micros() as u64;
+            if node != self.process.config.id
+                && peers.get(&node.0).is_none_or(|known| round_trip_us < known.round_trip_us)
+            {
+                let clock_ahead_ms = clock.saturating_sub_unsigned(answer.middle_ms);
+                peers.insert(node.0, PeerDistance { node: node.0, round_trip_us, clock_ahead_ms });
+            }
+        }
+        let (process, config) = (&self.process, &self.process.config);
+        let not_after =
+            process.certificates.as_ref().map(|certificates| certificates.credentials().material.validity.not_after);
+        Fitness {
+            machine: Machine {
+                sync_us: timeline::percentiles(&process.metrics.distribution(Measure::SyncUs)),
+                open_files_max: process.files_max as u64,
+                memory_bytes: config.memory,
+                ..Machine::of_directory(&config.data)
+            },
+            election_timeout_ms: config.election_timeout_min.as_millis(),
+            heartbeat_ms: config.heartbeat.as_millis(),
+            state_bytes: process.published.state().bytes,
+            state_bytes_max: process.live.state_bytes_max(),
+            client_connections: process.gauges.clients_open() as u64,
+            certificate_seconds_left: not_after
+                .map(|second| second.saturating_sub_unsigned(system::wall_clock_ms() / 1_000)),
+            peers: peers.into_values().collect(),
+        }
+    }
+}
+
+/// Returns the host of a lease's client. Connections of other users do not count, because their renewals were refused. Any user may renew a
+/// lease of `default`, such as one of an etcd client, so `user` is replaced by that of its clients if they all have the same.
+fn trace(holders: &Holders, lease: u64, user: &mut String) -> Option<String> {
+    let clients = holders.get(&lease)?;
+    if let Some((name, _)) =
+        clients.first().filter(|(first, _)| user == DEFAULT_NAME && clients.iter().all(|(name, _)| name == first))
+    {
+        user.clone_from(name);
+    }
+    clients.iter().find(|(name, _)| name == user).map(|(_, host)| host.clone())
+}
+
+fn problem(mut finding: Finding) -> Problem {
+    if finding.kind == Kind::Unreachable {
+        // The model's own text advises a client to use another address.
+        finding.text =
+            "its connections are open, but it does not answer; check whether its process hangs, and check the network"
+                .to_owned();
+    }
+    Problem { kind: finding.kind.name(), is_warning: finding.kind.is_warning(), text: finding.with_remedy() }
+}
+
+fn summary(node: &health::Node, members: &Members, committed: u64) -> NodeOverview {
+    let id = node.id.unwrap_or_default();
+    let is_voter = members.members.iter().all(|state| state.member.id.0 != id || state.vote == Vote::Has);
+    let known =
+        NodeOverview { id, address: node.address.clone(), role: node.role(), is_voter, ..NodeOverview::default() };
+    let Some(status) = &node.status else { return known };
+    NodeOverview {
+        name: status.name.clone(),
+        term: status.term.0,
+        applied_index: status.applied_index.0,
+        behind: committed.saturating_sub(status.applied_index.0),
+        keys: status.keys,
+        uptime_ms: status.uptime_ms,
+        version: status.build.version.clone(),
+        connected: status
+            .members
+            .iter()
+            .filter(|member| member.connected && member.id != status.id)
+            .map(|member| member.id.0)
+            .collect(),
+        ..known
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lease_is_traced_to_a_connection_of_its_user_and_a_shared_one_takes_the_clients_name() {
+        let connections =
+            [("app", "10.0.0.1"), ("other", "10.0.0.2")].map(|(user, host)| (user.to_owned(), host.to_owned()));
+        let holders = Holders::from([(1, connections.to_vec()), (2, connections[..1].to_vec())]);
+        for (lease, user) in [(1, "app"), (2, DEFAULT_NAME)] {
+            let mut user = user.to_owned();
+            assert_eq!((trace(&holders, lease, &mut user).as_deref(), &*user), (Some("10.0.0.1"), "app"));
+        }
+        assert_eq!(
+            [trace(&holders, 1, &mut DEFAULT_NAME.to_owned()), trace(&holders, 2, &mut "other".to_owned())],
+            [None, None]
+        );
+    }
+}

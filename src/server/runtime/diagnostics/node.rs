@@ -1,0 +1,135 @@
+//! The reports about this node alone, from which [`super::cluster`] builds those about the cluster.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::PoisonError;
+
+use diagnostics::{Activity, BusyClient, ClientGroup, Clients, HotKey, NodeDetails, Query};
+use engine::limits::diagnostics::{CLIENT_GROUPS_MAX, HOLDERS_MAX, SAMPLING_PERIOD_MS};
+use engine::service::Refusal;
+use engine::time::Span;
+use front::{ClientInfo, RequestKind};
+use protocol::reply::Reason;
+
+use super::{thread_is_busy, to_json, Reported};
+use crate::runtime::io_loop::IoLoop;
+use crate::runtime::process::Process;
+use crate::system;
+
+/// The number of a group's connections whose addresses are listed.
+const ADDRESSES_MAX: usize = 4;
+
+/// Answers a query of this node's own survey thread, or of another member's. That thread has checked the client's permissions.
+pub(super) fn report(process: &Process, query: &Query) -> Reported {
+    Ok(match query {
+        Query::NodeDetails { seconds } => to_json(&details(process, *seconds)),
+        Query::NodeClients => to_json(&clients(process)?),
+        Query::NodeActivity => to_json(&activity(process)?),
+        Query::NodeHolders => to_json(&holders(process)?),
+        Query::NodeClock => to_json(&system::wall_clock_ms()),
+        _ => return Err(Refusal::invalid(Reason::Unsupported, "nodes do not ask each other for this report")),
+    })
+}
+
+fn details(process: &Process, seconds: u64) -> NodeDetails {
+    let (now_ms, history) = (system::wall_clock_ms(), process.published.history(system::now()));
+    let since_ms = now_ms.saturating_sub(seconds.saturating_mul(1_000));
+    NodeDetails {
+        now_ms,
+        is_installing_snapshot: process.published.needs_snapshot(),
+        state_bytes_max: process.live.state_bytes_max(),
+        history_bytes_max: history.is_on.then(|| process.live.history_bytes_max()),
+        history_seconds: history.seconds,
+        samples: process.diagnostics.timeline.since(since_ms),
+        events: process.events.since(since_ms),
+    }
+}
+
+/// Runs an errand on each io thread in turn.
+fn of_io_threads<R: Send + 'static>(process: &Process, errand: fn(&mut IoLoop) -> R) -> Result<Vec<R>, Refusal> {
+    process.diagnostics.threads().io.iter().map(|thread| thread.run(errand).ok_or_else(thread_is_busy)).collect()
+}
+
+/// Returns the open connections, oldest first, each with whether it uses TLS.
+fn connections(process: &Process) -> Result<Vec<(ClientInfo, bool)>, Refusal> {
+    let mut connections: Vec<_> = of_io_threads(process, IoLoop::clients)?.into_iter().flatten().collect();
+    connections.sort_by_key(|(client, _)| client.opened);
+    Ok(connections)
+}
+
+fn host_name(host: Option<IpAddr>) -> String {
+    host.map_or_else(|| "unix".to_owned(), |host| host.to_string())
+}
+
+fn host_of(client: &ClientInfo) -> Option<IpAddr> {
+    client.address.map(|address| address.ip().to_canonical())
+}
+
+fn clients(process: &Process) -> Result<Clients, Refusal> {
+    let (connections, users) = (connections(process)?, process.published.users.known().users);
+    let (mut groups, now) = (BTreeMap::new(), system::now());
+    for (client, tls) in connections {
+        let (host, user, protocol) = (host_of(&client), users.name_of(client.user), client.protocol.name());
+        let group = groups.entry((tls, host, user, protocol)).or_insert_with(|| ClientGroup {
+            node: process.config.id.0,
+            host: host_name(host),
+            user: user.to_owned(),
+            protocol: protocol.to_owned(),
+            tls,
+            age_ms: now.since(client.opened).as_millis(),
+            ..ClientGroup::default()
+        });
+        group.connections += 1;
+        group.watches += client.watches as u64;
+        let address = client.address.filter(|_| group.addresses.len() < ADDRESSES_MAX);
+        group.addresses.extend(address.map(|address| address.to_string()));
+    }
+    // Clients without TLS come first, so they are the last to be omitted.
+    let mut groups = groups.into_values();
+    let clients = groups.by_ref().take(CLIENT_GROUPS_MAX).collect();
+    Ok(Clients { clients, omitted: groups.map(|group| group.connections).sum(), missing: Vec::new() })
+}
+
+fn holders(process: &Process) -> Result<Vec<(u64, String, String)>, Refusal> {
+    let users = process.published.users.known().users;
+    let of_client = |(client, _): (ClientInfo, bool)| {
+        let (user, host) = (users.name_of(client.user), host_of(&client));
+        client.leases.into_iter().map(move |lease| (lease.0, user.to_owned(), host_name(host)))
+    };
+    Ok(connections(process)?.into_iter().flat_map(of_client).take(HOLDERS_MAX).collect())
+}
+
+/// Estimates the activity since the last estimate. All who ask within one period get the same estimate.
+fn activity(process: &Process) -> Result<Activity, Refusal> {
+    let (mut last, now) = (process.diagnostics.activity.lock().unwrap_or_else(PoisonError::into_inner), system::now());
+    if let Some((_, activity)) = last.as_ref().filter(|(at, _)| now.since(*at) < Span::millis(SAMPLING_PERIOD_MS)) {
+        return Ok(activity.clone());
+    }
+    let (threads, users) = (of_io_threads(process, IoLoop::take_samples)?, process.published.users.known().users);
+    let (mut keys, mut clients) = (Vec::new(), BTreeMap::new());
+    for samples in threads.iter().flatten() {
+        let rate = samples.weight as f64 * 1e6 / samples.period.as_micros().max(1) as f64;
+        for request in &samples.requests {
+            *clients.entry((request.host, users.name_of(request.user), request.protocol.name())).or_insert(0.0) += rate;
+            let (reads_per_second, writes_per_second) =
+                if request.kind == RequestKind::Write { (0.0, rate) } else { (rate, 0.0) };
+            keys.extend((!request.key.is_empty()).then(|| HotKey {
+                key: (*request.key).into(),
+                reads_per_second,
+                writes_per_second,
+            }));
+        }
+    }
+    let clients = clients.into_iter().map(|((host, user, protocol), requests_per_second)| BusyClient {
+        host: host_name(host),
+        user: user.to_owned(),
+        protocol: protocol.to_owned(),
+        requests_per_second,
+    });
+    let activity = Activity {
+        is_starting: threads.iter().any(Option::is_none),
+        sample: process.diagnostics.timeline.newest(),
+        ..Activity::of(keys, clients.collect())
+    };
+    Ok(last.insert((now, activity)).1.clone())
+}

@@ -1,0 +1,194 @@
+//! Gives the connection loop its sockets, its clock and the state of the process.
+
+use std::io::{self, Write as _};
+use std::sync::atomic::Ordering;
+use std::sync::Arc;
+
+use engine::limits;
+use engine::mailbox::{Parking, Sender};
+use engine::metrics::{Counter, Recorder};
+use engine::node::snapshot_server::BackupPart;
+use engine::replica::ConnectionId;
+use engine::service::{Caller, Login, PendingLogin, Refusal, Tag, Verification};
+use engine::time::Time;
+use front::{Accepted, BackupRead, Closed, Host, Received};
+use log::info;
+use mio::Poll;
+use protocol::members::Members;
+use protocol::reply::{NodeStatus, Reason};
+use protocol::request::LogLevel;
+
+use crate::background::Task;
+use crate::net::accept::Listeners;
+use crate::net::keepalive::Keepalive;
+use crate::net::peer::PeerConnection;
+use crate::net::port::Port;
+use crate::net::refusals::Cause;
+use crate::net::sockets::Sockets;
+use crate::net::stream::{Origin, Stream};
+use crate::net::tls::Session;
+use crate::runtime::admin;
+use crate::runtime::bulk_worker::{Download, PartWanted};
+use crate::runtime::diagnostics::Reported;
+use crate::runtime::passwords::{caller_of, Attempt};
+use crate::runtime::process::Process;
+use crate::runtime::threads::Place;
+use crate::{logging, system};
+
+/// The result of work that another thread has done for a connection.
+pub(super) enum Finished {
+    Login(PendingLogin, Verification),
+    BackupRead(BackupRead, Result<BackupPart, String>),
+    Report(ConnectionId, Tag, Reported),
+}
+
+pub(super) struct IoHost {
+    /// The number of the io thread.
+    pub(super) number: u16,
+    pub(super) process: Arc<Process>,
+    pub(super) sockets: Sockets<Stream>,
+    pub(super) recorder: Recorder,
+    /// Passes downloads of snapshots to the bulk worker, which has the files.
+    pub(super) backups: Sender<Vec<Download>>,
+    /// Each connection has at most one login or query in flight, and each download one read, which bounds the channel.
+    finished: (crossbeam_channel::Sender<Finished>, crossbeam_channel::Receiver<Finished>),
+    parking: Arc<Parking>,
+}
+
+impl IoHost {
+    pub(super) fn new(
+        number: u16,
+        place: &Place<Poll>,
+        listeners: Listeners,
+        backups: Sender<Vec<Download>>,
+        process: Arc<Process>,
+    ) -> io::Result<IoHost> {
+        let (sockets, recorder) = (Sockets::new(place.wait.registry().try_clone()?, listeners)?, process.recorder());
+        let (finished, parking) = (crossbeam_channel::unbounded(), place.parking.clone());
+        Ok(IoHost { number, process, sockets, recorder, backups, finished, parking })
+    }
+
+    /// Adds a new client's socket to the poll. Returns `None` if this thread has too many connections.
+    pub(super) fn register(&mut self, now: Time, stream: Stream) -> io::Result<Option<Accepted>> {
+        if self.sockets.len() >= limits::CLIENT_CONNECTIONS_MAX {
+            self.recorder.count(Counter::ClientConnectionsRefused);
+            self.process.gauges.refusals.closed(now, Port::Clients, Cause::Limit, &stream);
+            self.count_closed();
+            return Ok(None);
+        }
+        self.recorder.count(Counter::ClientConnections);
+        self.recorder.add(Counter::ClientConnectionsPlain, (stream.origin() == Origin::Plain).into());
+        let protocol = stream.port().protocol().expect("io threads listen only at ports for clients");
+        let (caller, needs_restricted_default) = (caller_of(&stream), self.process.needs_restricted_default(&stream));
+        let id = self.sockets.insert(Some(Keepalive::CLIENT), stream).map_err(|(error, _)| error);
+        let id = id.inspect_err(|_| self.count_closed())?;
+        Ok(Some(Accepted { id, protocol, caller, needs_restricted_default }))
+    }
+
+    pub(super) fn has_finished(&self) -> bool {
+        !self.finished.1.is_empty()
+    }
+
+    pub(super) fn next_finished(&self) -> Option<Finished> {
+        self.has_finished().then(|| self.finished.1.try_recv().ok())?
+    }
+
+    /// Returns a function by which another thread hands its result to this one.
+    fn reporter<T, F: FnOnce(T) -> Finished + Send>(&self, wrap: F) -> impl FnOnce(T) + Send + use<T, F> {
+        let (sender, parking) = (self.finished.0.clone(), self.parking.clone());
+        move |result| {
+            if sender.send(wrap(result)).is_ok() {
+                parking.notify();
+            }
+        }
+    }
+
+    fn count_closed(&self) {
+        self.process.gauges.clients[usize::from(self.number)].fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Host for IoHost {
+    fn now(&self) -> Time {
+        system::now()
+    }
+
+    fn receive(&mut self, id: ConnectionId, into: &mut [u8]) -> io::Result<Received> {
+        self.sockets[id].receive(into)
+    }
+
+    fn has_partial_input(&self, id: ConnectionId) -> bool {
+        self.sockets[id].tls().is_some_and(Session::is_inside_record)
+    }
+
+    fn send(&mut self, id: ConnectionId, bytes: &[u8]) -> io::Result<usize> {
+        self.sockets[id].write(bytes)
+    }
+
+    fn close(&mut self, id: ConnectionId, how: Closed<'_>) {
+        let Some((mut stream, _)) = self.sockets.take(id) else { return };
+        self.count_closed();
+        let refusals = &self.process.gauges.refusals;
+        match how {
+            Closed::OtherProtocol(bytes) => refusals.wrong_protocol(system::now(), Cause::of(bytes), &mut stream),
+            Closed::Peer => refusals.closed(system::now(), Port::Clients, Cause::OtherPort, &stream),
+            // Each waiting download holds a buffer, so new downloads are closed when too many wait for the bulk worker.
+            Closed::Backup { caller, received, unsent } if self.backups.batch().len() < limits::BACKUPS_WAITING_MAX => {
+                self.backups
+                    .batch()
+                    .push(Download::Connection(PeerConnection::taken_over(stream, received, unsent), caller));
+            }
+            Closed::Backup { .. } | Closed::Done => {}
+        }
+    }
+
+    fn verify(&mut self, Login { pending, name, password }: Login) -> Option<Verification> {
+        let address = caller_of(&self.sockets[pending.connection]).address;
+        let report = self.reporter(move |result| Finished::Login(pending, result));
+        self.process.passwords.verify(system::now(), Attempt { name, password, address }, report)
+    }
+
+    fn read_backup(&mut self, mut read: BackupRead) {
+        let ticket = read.ticket.take();
+        let report = Box::new(self.reporter(move |part| Finished::BackupRead(read, part)));
+        self.backups.batch().push(Download::Part(PartWanted { ticket, report }));
+    }
+
+    fn diagnose(&mut self, id: ConnectionId, tag: Tag, caller: &Caller, query: &str) -> Result<(), Refusal> {
+        if query.len() > limits::diagnostics::QUERY_BYTES_MAX {
+            return Err(Refusal::invalid(Reason::KeyTooLarge, "the query is longer than any key"));
+        }
+        let query = query.parse().map_err(|why: String| Refusal::invalid(Reason::Unsupported, why))?;
+        self.process.diagnostics.ask(
+            query,
+            caller.clone(),
+            self.reporter(move |report| Finished::Report(id, tag, report)),
+        )
+    }
+
+    fn status(&self) -> NodeStatus {
+        self.process.status(system::now())
+    }
+
+    fn members(&self) -> Members {
+        self.process.members(system::now())
+    }
+
+    fn metrics(&self) -> String {
+        admin::metrics_text(&self.process, system::now())
+    }
+
+    fn log_level(&mut self, request: LogLevel<'_>) -> Result<String, String> {
+        let filter = match request {
+            LogLevel::Show => return Ok(logging::filter().to_string()),
+            LogLevel::Reset => logging::reset_filter(),
+            LogLevel::Change(directives) => logging::change_filter(directives).map_err(|error| error.to_string())?,
+        };
+        info!("a client changed what is logged: {filter}");
+        Ok(filter.to_string())
+    }
+
+    fn snapshot_failure(&self) -> Option<String> {
+        self.process.background.failure(Task::TakeSnapshot)
+    }
+}

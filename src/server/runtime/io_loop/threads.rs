@@ -1,0 +1,70 @@
+//! Setup of the io threads: which thread accepts connections, and their channels to the other threads.
+
+use std::io;
+use std::sync::Arc;
+
+use engine::kv::Reader;
+use engine::mailbox::Receiver;
+use mio::Poll;
+
+use super::{IoHost, IoLoop, Source};
+use crate::net::accept::Listeners;
+use crate::net::port::Port;
+use crate::net::stream::Stream;
+use crate::runtime::bulk_worker::Download;
+use crate::runtime::errands::{errands, Errands};
+use crate::runtime::handshakes;
+use crate::runtime::process::Process;
+use crate::runtime::raft_loop::{Completions, IoLink, Requests};
+use crate::runtime::threads::{spawn, Place, Running};
+
+/// The io threads before they are started, and the other ends of their channels.
+pub(in crate::runtime) struct IoThreads {
+    pub(in crate::runtime) loops: Vec<IoLoop>,
+    /// The channel ends for the raft thread.
+    pub(in crate::runtime) links: Vec<IoLink>,
+    /// The channel ends for the bulk worker.
+    pub(in crate::runtime) fetchers: Vec<Receiver<Vec<Download>>>,
+    pub(in crate::runtime) errands: Vec<Errands<IoLoop>>,
+}
+
+impl IoThreads {
+    /// Creates one io loop for each of `readers`. The first loop accepts connections.
+    pub(in crate::runtime) fn new(
+        readers: Vec<Reader>,
+        mut listeners: Listeners,
+        raft: &Place<Poll>,
+        bulk: &Place<Poll>,
+        process: &Arc<Process>,
+    ) -> io::Result<IoThreads> {
+        let places = readers.iter().map(|_| Place::in_poll()).collect::<io::Result<Vec<_>>>()?;
+        let (others, handed_over): (Vec<_>, Vec<_>) =
+            places[1..].iter().map(|place| places[0].link_to::<Vec<Stream>, _>(place)).unzip();
+        handshakes::spawn_for(&places[0], Port::Clients, &mut listeners, process)?;
+        let first = (listeners, Source::Accepts(others));
+        let given = handed_over.into_iter().map(|sockets| (Listeners::default(), Source::HandedOver(sockets)));
+        let sources = std::iter::once(first).chain(given);
+        let mut threads = IoThreads { loops: Vec::new(), links: Vec::new(), fetchers: Vec::new(), errands: Vec::new() };
+        for (number, ((place, reader), (listeners, source))) in (0..).zip(places.into_iter().zip(readers).zip(sources))
+        {
+            let (requests, requests_in) = place.link_to::<Requests, _>(raft);
+            let (completions, completions_in) = raft.link_to::<Completions, _>(&place);
+            let (fetchers, fetchers_in) = place.link_to::<Vec<Download>, _>(bulk);
+            threads.links.push(IoLink { requests: requests_in, completions });
+            threads.fetchers.push(fetchers_in);
+            let (errands, inbox) = errands(place.parking.clone());
+            threads.errands.push(errands);
+            let host = IoHost::new(number, &place, listeners, fetchers, process.clone())?;
+            threads.loops.push(IoLoop::new(place, source, (requests, completions_in), host, reader, inbox)?);
+        }
+        Ok(threads)
+    }
+}
+
+/// Starts one thread for each io loop.
+pub(in crate::runtime) fn spawn_all(loops: Vec<IoLoop>) -> io::Result<Vec<Running>> {
+    let start = |io_loop: IoLoop| {
+        spawn(&format!("io-{}", io_loop.host.number), io_loop.place.stop.clone(), move || io_loop.run())
+    };
+    loops.into_iter().map(start).collect()
+}
