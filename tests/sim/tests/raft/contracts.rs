@@ -1,4 +1,4 @@
-//! Tests for the counterexamples in `docs/internals/contracts.md` that concern the Raft core.
+//! Tests for the counterexamples in `docs/internals/contracts/` that concern the Raft core.
 
 use engine::raft::{Input, ProposeError};
 use engine::time::Span;
