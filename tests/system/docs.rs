@@ -64,8 +64,11 @@ fn all_links_lead_to_a_file_and_a_heading() {
 #[test]
 fn the_index_links_to_every_page() {
     let docs = root().join("docs");
-    let index = fs::read_to_string(docs.join("README.md")).expect("the index");
-    let listed: Vec<_> = links(&index).filter_map(|link| link.split('#').next()).map(|file| docs.join(file)).collect();
+    let mut listed = Vec::new();
+    for index in [docs.join("README.md"), docs.join("internals/contracts.md")] {
+        let text = fs::read_to_string(&index).expect("an index");
+        listed.extend(links(&text).filter_map(|link| link.split('#').next()).map(|file| index.with_file_name(file)));
+    }
     let pages = files("md")
         .into_iter()
         .map(|(path, _)| path)
