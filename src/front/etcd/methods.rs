@@ -80,6 +80,11 @@ const REPLACED: [(&str, &str, &str); 2] = [
     ("/etcdserverpb.Cluster/", "cluster/", "members are managed with `raftkv member`"),
 ];
 
+/// The gRPC paths of all methods, and the paths of the pages.
+pub fn paths() -> impl Iterator<Item = &'static str> {
+    METHODS.iter().map(|method| method.grpc)
+}
+
 impl Method {
     #[inline]
     pub(super) fn find(path: &[u8], is_grpc: bool) -> Result<&'static Method, Status> {

@@ -53,6 +53,7 @@ use crate::BARRED;
 use call::{Call, Line};
 use calls::{wake, Calls, Intake, Pool};
 use context::{Context, Halt, Scratch};
+pub use methods::paths;
 use status::{Code, Status};
 
 #[derive(Clone, Debug)]

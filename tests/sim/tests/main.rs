@@ -1,5 +1,6 @@
 //! Tests of the engine in virtual time, without real processes, sockets, files or clocks.
 
+mod etcd;
 mod fuzz;
 mod linearizability;
 mod model_check;

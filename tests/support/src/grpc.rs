@@ -6,9 +6,10 @@ pub const DATA: u8 = 0;
 pub const HEADERS: u8 = 1;
 pub const RST_STREAM: u8 = 3;
 pub const GOAWAY: u8 = 7;
-const SETTINGS: u8 = 4;
-const WINDOW_UPDATE: u8 = 8;
-const END_HEADERS: u8 = 4;
+pub const SETTINGS: u8 = 4;
+pub const PING: u8 = 6;
+pub const WINDOW_UPDATE: u8 = 8;
+pub const END_HEADERS: u8 = 4;
 
 #[derive(Debug)]
 pub struct Frame {
@@ -106,16 +107,19 @@ impl Message {
         self.values(field).map(|(_, bytes)| Message(bytes.to_vec()))
     }
 
-    /// Panics if the message is malformed.
-    fn values(&self, field: u64) -> impl Iterator<Item = (u64, &[u8])> {
+    /// The number of each field, with its value or length, and its bytes. Panics if the message is malformed.
+    pub fn fields(&self) -> impl Iterator<Item = (u64, u64, &[u8])> {
         let mut rest = &self.0[..];
-        let fields = std::iter::from_fn(move || {
+        std::iter::from_fn(move || {
             let (key, number) = (!rest.is_empty()).then(|| (take_number(&mut rest), take_number(&mut rest)))?;
             assert!(matches!(key & 7, 0 | 2), "etcd's messages have no wire type {}", key & 7);
             let bytes = rest.split_off(..if key & 7 == 2 { number as usize } else { 0 }).expect("a whole field");
             Some((key >> 3, number, bytes))
-        });
-        fields.filter(move |(own, ..)| *own == field).map(|(_, number, bytes)| (number, bytes))
+        })
+    }
+
+    fn values(&self, field: u64) -> impl Iterator<Item = (u64, &[u8])> {
+        self.fields().filter(move |(own, ..)| *own == field).map(|(_, number, bytes)| (number, bytes))
     }
 
     fn put(&mut self, mut number: u64) {

@@ -1,5 +1,5 @@
 //! A [`Host`] whose sockets are byte queues, for the simulator and for tests. There is no server process behind this host, so it has no
-//! status, server log or passwords.
+//! status and no server log.
 //!
 //! The unit tests of `front` compile this file as a module of their own, so it must use nothing else from this crate.
 
@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind, Read};
 use std::sync::Arc;
 
 use engine::limits::memory::Budgets;
-use engine::replica::ConnectionId;
+use engine::replica::{ConnectionId, Published};
 use engine::service::{Caller, Login, Refusal, Tag, Verification};
 use engine::time::{Span, Time};
 use front::{redis, BackupRead, Closed, Host, Received, Settings};
@@ -41,6 +41,10 @@ pub struct MemoryHost {
     pub now: Time,
     /// The sockets, by the slot of their connection.
     pub sockets: Vec<MemorySocket>,
+    /// The state of the node's replica. Without it, the host knows no member and no password.
+    pub published: Option<Arc<Published>>,
+    /// The requests for parts of a snapshot file that have no result yet.
+    pub backup_reads: Vec<BackupRead>,
 }
 
 #[derive(Debug, Default)]
@@ -114,12 +118,15 @@ impl Host for MemoryHost {
         self.socket(id).is_closed = true;
     }
 
-    fn verify(&mut self, _: Login) -> Option<Verification> {
-        Some(Verification::Wrong)
+    fn verify(&mut self, Login { name, password, .. }: Login) -> Option<Verification> {
+        let Some(published) = &self.published else { return Some(Verification::Wrong) };
+        let users = published.users.known().users;
+        let account = users.named(&name).filter(|account| account.password.is_some_and(|hash| hash.verify(&password)));
+        Some(account.map_or(Verification::Wrong, |account| Verification::Accepted(Some((account.user.id, name)))))
     }
 
-    fn read_backup(&mut self, _: BackupRead) {
-        unreachable!("no client of this host saves a snapshot")
+    fn read_backup(&mut self, read: BackupRead) {
+        self.backup_reads.push(read);
     }
 
     fn diagnose(&mut self, _: ConnectionId, _: Tag, _: &Caller, _: &str) -> Result<(), Refusal> {
@@ -131,7 +138,7 @@ impl Host for MemoryHost {
     }
 
     fn members(&self) -> Members {
-        Members::default()
+        self.published.as_ref().map(|published| published.membership(self.now)).unwrap_or_default()
     }
 
     fn metrics(&self) -> String {

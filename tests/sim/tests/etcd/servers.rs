@@ -1,0 +1,195 @@
+//! The two servers on which transcripts are played: raftkv in memory, and the program `etcd`.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::process::{Child, Command as Program, Stdio};
+use std::time::Duration;
+
+use engine::kv::Reader;
+use engine::time::Span;
+use front::Protocol;
+use protocol::command::Command;
+use protocol::password::PasswordHash;
+use protocol::users::{Rights, UserAction, UserChange, DEFAULT_NAME};
+use support::cluster::{self, MemoryCluster};
+use support::{wait_for, Ports};
+
+/// The number of a connection.
+pub type Socket = usize;
+
+pub trait Server {
+    fn connect(&mut self) -> Socket;
+
+    /// Sends bytes, and returns what the server sends until it is silent.
+    fn exchange(&mut self, socket: Socket, bytes: &[u8]) -> Vec<u8>;
+
+    fn wait(&mut self, seconds: u64);
+
+    /// Adds a user whose password is its name. `rights` is `read`, `write` or `read,write`.
+    fn add_user(&mut self, name: &str, rights: &str, prefix: &str);
+
+    /// Adds the administrator `root`, and takes all permissions from clients that do not log in.
+    fn restrict(&mut self);
+
+    /// Returns the server's number for a revision of a transcript.
+    fn revision(&self, counted: i64) -> i64 {
+        counted
+    }
+
+    /// Returns a revision of the server as a transcript shows it.
+    fn counted(&self, revision: i64) -> String {
+        revision.to_string()
+    }
+}
+
+pub struct Raftkv {
+    cluster: MemoryCluster,
+    sockets: Vec<cluster::Socket>,
+    reader: Reader,
+    /// The revision of the empty store, and then those of all changes. etcd counts the same revisions from 1.
+    revisions: Vec<i64>,
+}
+
+pub struct Etcd {
+    process: Child,
+    address: String,
+    sockets: Vec<TcpStream>,
+    _resources: (Ports, tempfile::TempDir),
+}
+
+impl Raftkv {
+    pub fn new() -> Raftkv {
+        let cluster = MemoryCluster::new(1);
+        let mut reader = cluster.nodes[0].replica.store().reader();
+        let first = reader.pin().history().expect("history is on").store_revision();
+        Raftkv { cluster, sockets: Vec::new(), reader, revisions: vec![first.0 as i64] }
+    }
+
+    fn change_user(&mut self, name: &str, action: UserAction<'_>) {
+        self.cluster.execute(&Command::ChangeUsers(UserChange { name, action }));
+    }
+}
+
+impl Server for Raftkv {
+    fn connect(&mut self) -> Socket {
+        self.sockets.push(self.cluster.connect(0, Protocol::Etcd));
+        self.sockets.len() - 1
+    }
+
+    fn exchange(&mut self, socket: Socket, bytes: &[u8]) -> Vec<u8> {
+        self.cluster.send(self.sockets[socket], bytes);
+        // Lease renewals wait for each other, for up to 100 ms.
+        self.cluster.pass(Span::millis(110));
+        for change in self.reader.pin().history().expect("history is on").changes() {
+            let revision = change.revision.0 as i64;
+            self.revisions.extend((self.revisions.last() < Some(&revision)).then_some(revision));
+        }
+        self.cluster.receive(self.sockets[socket])
+    }
+
+    fn wait(&mut self, seconds: u64) {
+        self.cluster.pass(Span::secs(seconds));
+    }
+
+    fn add_user(&mut self, name: &str, rights: &str, prefix: &str) {
+        let named = Rights::NAMED.into_iter().filter(|(_, right)| rights.contains(right));
+        let rights = named.fold(Rights::NONE, |all, (right, _)| all.with(right));
+        self.change_user(name, UserAction::Add(Some(PasswordHash::new(name.as_bytes(), [0; 16]).as_bytes())));
+        self.change_user(name, UserAction::Grant(rights, prefix.as_bytes()));
+    }
+
+    fn restrict(&mut self) {
+        self.add_user("root", "read,write,admin", "");
+        self.change_user(DEFAULT_NAME, UserAction::Revoke(Rights::ALL, &[]));
+    }
+
+    fn revision(&self, counted: i64) -> i64 {
+        let newest = self.revisions.len() as i64;
+        match counted {
+            ..=0 => counted,
+            _ => self.revisions[counted.min(newest) as usize - 1] + (counted - newest).max(0),
+        }
+    }
+
+    fn counted(&self, revision: i64) -> String {
+        match self.revisions.binary_search(&revision) {
+            _ if revision <= 0 => revision.to_string(),
+            Ok(position) => (position + 1).to_string(),
+            Err(position) => format!("{position}+"),
+        }
+    }
+}
+
+impl Etcd {
+    /// etcd has answered a step if it sends nothing for this long.
+    const SILENCE: Duration = Duration::from_millis(400);
+
+    pub fn start() -> Etcd {
+        let ports = Ports::take();
+        let directory = tempfile::tempdir().expect("a directory");
+        let [address, peer] = [0, 1].map(|offset| format!("http://127.0.0.1:{}", ports.base + offset));
+        let process = Program::new("etcd")
+            .arg("--data-dir")
+            .arg(directory.path().join("data"))
+            .args(["--listen-client-urls", &address, "--advertise-client-urls", &address, "--bcrypt-cost=4"])
+            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
+            .arg(format!("--initial-cluster=default={peer}"))
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("etcd is installed");
+        let etcd = Etcd { process, address, sockets: Vec::new(), _resources: (ports, directory) };
+        wait_for(Duration::from_secs(60), "etcd to serve", || etcd.control("get key").then_some(()));
+        etcd
+    }
+
+    /// Runs `etcdctl`. Returns whether it has succeeded.
+    fn control(&self, words: &str) -> bool {
+        let mut etcdctl = Program::new("etcdctl");
+        etcdctl.args(["--endpoints", &self.address]).args(words.split(' '));
+        etcdctl.output().expect("etcdctl is installed").status.success()
+    }
+
+    fn add_user_with_role(&self, name: &str) {
+        assert!(self.control(&format!("user add {name}:{name}")));
+        assert!(self.control(&format!("role add {name}")));
+        assert!(self.control(&format!("user grant-role {name} {name}")));
+    }
+}
+
+impl Server for Etcd {
+    fn connect(&mut self) -> Socket {
+        let socket = TcpStream::connect(self.address.trim_start_matches("http://")).expect("etcd listens");
+        socket.set_read_timeout(Some(Etcd::SILENCE)).expect("a socket");
+        self.sockets.push(socket);
+        self.sockets.len() - 1
+    }
+
+    fn exchange(&mut self, socket: Socket, bytes: &[u8]) -> Vec<u8> {
+        let mut input = Vec::new();
+        self.sockets[socket].write_all(bytes).expect("etcd reads");
+        // The read ends with its timeout.
+        let _ = self.sockets[socket].read_to_end(&mut input);
+        input
+    }
+
+    fn wait(&mut self, seconds: u64) {
+        std::thread::sleep(Duration::from_secs(seconds));
+    }
+
+    fn add_user(&mut self, name: &str, rights: &str, prefix: &str) {
+        self.add_user_with_role(name);
+        assert!(self.control(&format!("role grant-permission {name} --prefix {} {prefix}", rights.replace(',', ""))));
+    }
+
+    fn restrict(&mut self) {
+        self.add_user_with_role("root");
+        assert!(self.control("auth enable"));
+    }
+}
+
+impl Drop for Etcd {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}

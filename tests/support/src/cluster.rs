@@ -1,0 +1,222 @@
+//! A cluster in memory and in virtual time, for scripted tests of the client protocols.
+//!
+//! Each node is the production replica behind the production connection loop. Messages arrive and appends are durable
+//! at once, so after [`MemoryCluster::settle`] the sockets hold every reply that needs no time to pass.
+
+use std::sync::Arc;
+
+use engine::kv::Store;
+use engine::metrics::Metrics;
+use engine::node::snapshot_server::BackupPart;
+use engine::pool::Pool;
+use engine::raft::{self, Tuning};
+use engine::replica::{self, ConnectionId, Effects, Input, Recovered, Replica, ReplyTo, Request, SnapshotFile};
+use engine::service::Caller;
+use engine::time::{Span, Time};
+use front::{etcd, Accepted, Connections, Protocol, Settings};
+use protocol::command::Command;
+use protocol::format::{ClusterIdentity, Member};
+use protocol::{ClusterId, Entry, Incarnation, LogTime, NodeId, UserId};
+
+use crate::memory::{unlimited, MemoryHost};
+use crate::rig::WALL_CLOCK_MS;
+
+/// The contents of every snapshot file that a client saves.
+pub const SNAPSHOT: &[u8] = b"a snapshot";
+/// The step in which time passes.
+const TICK: Span = Span::millis(10);
+/// The io thread of the writes that the test itself proposes. No node has it, so their replies are dropped.
+const NO_IO_LOOP: u16 = 1;
+
+pub struct MemoryCluster {
+    pub now: Time,
+    pub nodes: Vec<Node>,
+}
+
+pub struct Node {
+    pub replica: Replica,
+    pub front: Connections,
+    pub host: MemoryHost,
+    /// No message of another node reaches this one, and none leaves it.
+    pub is_cut_off: bool,
+}
+
+/// A client's connection to one node.
+#[derive(Clone, Copy, Debug)]
+pub struct Socket {
+    node: usize,
+    id: ConnectionId,
+}
+
+impl MemoryCluster {
+    /// Forms a cluster whose leader is node 0 and whose history is on.
+    pub fn new(size: u32) -> MemoryCluster {
+        let mut nodes: Vec<Node> = (0..size).map(|id| Node::new(id, size)).collect();
+        for from in 0..nodes.len() {
+            let hello = nodes[from].replica.hello();
+            for (_, node) in nodes.iter_mut().enumerate().filter(|(to, _)| *to != from) {
+                node.replica.step(Time(0), Input::Connected(hello.clone()));
+            }
+        }
+        let mut cluster = MemoryCluster { now: Time(0), nodes };
+        cluster.pass(Span::secs(1));
+        assert!(cluster.nodes.iter().all(|node| node.replica.store().history_bounds().is_some()));
+        assert_eq!(cluster.nodes[0].replica.published().leader(), Some(NodeId(0)));
+        cluster
+    }
+
+    pub fn connect(&mut self, node: usize, protocol: Protocol) -> Socket {
+        let Node { front, host, .. } = &mut self.nodes[node];
+        let id = host.connect().id;
+        front.open(self.now, Accepted { id, protocol, caller: Caller::default(), needs_restricted_default: false });
+        Socket { node, id }
+    }
+
+    /// Queues input, which the node reads in the next [`MemoryCluster::settle`].
+    pub fn send(&mut self, Socket { node, id }: Socket, bytes: &[u8]) {
+        let Node { front, host, .. } = &mut self.nodes[node];
+        host.socket(id).input.extend(bytes);
+        front.readable(id, false);
+    }
+
+    /// Takes the bytes that the node has sent.
+    pub fn receive(&mut self, Socket { node, id }: Socket) -> Vec<u8> {
+        std::mem::take(&mut self.nodes[node].host.socket(id).output)
+    }
+
+    /// Executes a command at node 0, as an administrator on its Unix socket would.
+    pub fn execute(&mut self, command: &Command<'_>) {
+        let mut body = Vec::new();
+        command.encode(&mut body);
+        let request = Request::Propose {
+            reply_to: ReplyTo { io_loop: NO_IO_LOOP, ..ReplyTo::default() },
+            body_checksum: Entry::checksum(&body),
+            body: body.into(),
+            session: Default::default(),
+            sequence: Default::default(),
+            user: UserId::LOCAL,
+            deadline: self.now + Span::secs(1),
+        };
+        self.nodes[0].replica.step(self.now, Input::Request(request));
+        self.pass(TICK);
+    }
+
+    pub fn pass(&mut self, span: Span) {
+        let end = self.now + span;
+        self.settle();
+        while self.now < end {
+            self.now += TICK;
+            for node in &mut self.nodes {
+                node.replica.set_wall_clock(self.now, LogTime(WALL_CLOCK_MS + self.now.since(Time(0)).as_millis()));
+                node.replica.step(self.now, Input::Tick);
+            }
+            self.settle();
+        }
+    }
+
+    /// Runs all nodes until none has work left.
+    pub fn settle(&mut self) {
+        let mut is_busy = true;
+        while is_busy {
+            is_busy = (0..self.nodes.len()).fold(false, |is_busy, node| self.run(node) || is_busy);
+        }
+    }
+
+    /// Runs one iteration of a node's threads. Returns whether another one may have work.
+    fn run(&mut self, from: usize) -> bool {
+        let mut effects = Effects::default();
+        let is_busy = self.nodes[from].run(self.now, &mut effects);
+        let sender = NodeId(from as u32);
+        let reports = effects.start_reports.into_iter();
+        let reports = reports.map(|(to, report)| (to, Input::StartReported { from: sender, report }));
+        let messages = effects.messages.into_iter().map(|envelope| (envelope.to, Input::Peer(envelope)));
+        let mut has_sent = false;
+        for (to, input) in reports.chain(messages) {
+            let to = to.0 as usize;
+            if !self.nodes[from].is_cut_off && !self.nodes[to].is_cut_off {
+                self.nodes[to].replica.step(self.now, input);
+                has_sent = true;
+            }
+        }
+        is_busy || has_sent
+    }
+}
+
+impl Node {
+    fn new(id: u32, size: u32) -> Node {
+        let no_cluster = ClusterIdentity { cluster: ClusterId(0), members: Vec::new() };
+        let log = raft::Recovered::empty(&no_cluster);
+        let recovered = Recovered { identity: None, log, snapshot: None, user_changes: Vec::new() };
+        let store = Store::new();
+        let reader = store.reader();
+        let mut replica = Replica::new(Time(0), replica_settings(id, size), recovered, store);
+        replica.want_history();
+        let node = NodeId(id);
+        let etcd = Arc::new(etcd::Shared::new(etcd::Settings { node, ..Default::default() }));
+        let settings = Settings { node, etcd, ..unlimited(1024) };
+        let buffers = Pool::new(1 << 26).buffers();
+        let front = Connections::new(settings, replica.published(), reader, buffers, Metrics::default().recorder());
+        let host = MemoryHost { published: Some(replica.published()), ..MemoryHost::default() };
+        Node { replica, front, host, is_cut_off: false }
+    }
+
+    /// Leaves the messages for other nodes in `effects`. Returns whether another iteration may have work.
+    fn run(&mut self, now: Time, effects: &mut Effects) -> bool {
+        let Node { replica, front, host, .. } = self;
+        let mut requests = Vec::new();
+        host.now = now;
+        front.read(now, host);
+        front.take_requests(&mut requests, host);
+        front.batch_sent();
+        requests.into_iter().for_each(|request| replica.step(now, Input::Request(request)));
+
+        replica.effects(now, effects);
+        assert_eq!(effects.stop, None);
+        let has_stored = effects.append.is_some() || effects.take_snapshot.is_some();
+        if let Some(append) = effects.append.take() {
+            replica.step(now, Input::Persisted { sequence: append.sequence, queue_us: 0, sync_us: 0 });
+            effects.messages.extend(append.waiting);
+        }
+        if let Some(take) = effects.take_snapshot.take() {
+            let file = SnapshotFile { position: take.contents.position, bytes: SNAPSHOT.len() as u64 };
+            replica.step(now, Input::SnapshotTaken(Ok(file)));
+        }
+
+        for (_, completion) in effects.completions.drain(..).filter(|(io_loop, _)| *io_loop != NO_IO_LOOP) {
+            front.complete(completion);
+        }
+        for read in std::mem::take(&mut host.backup_reads) {
+            let part = BackupPart { ticket: Default::default(), remaining_bytes: 0, bytes: SNAPSHOT.to_vec() };
+            front.finish_backup_read(read, Ok(part), host);
+        }
+        front.write(now, host);
+        has_stored || effects.more || front.is_busy()
+    }
+}
+
+fn replica_settings(id: u32, size: u32) -> replica::Settings {
+    let member = |id| Member {
+        id: NodeId(id),
+        incarnation: Incarnation(0),
+        client_address: format!("node-{id}:7400"),
+        peer_address: format!("node-{id}:7401"),
+    };
+    replica::Settings {
+        id: NodeId(id),
+        incarnation: Incarnation(u64::from(id) + 100),
+        initial_members: (0..size).map(member).collect(),
+        cluster_if_formed: ClusterId(7),
+        joins: false,
+        life: Default::default(),
+        seen: Vec::new(),
+        replace_lost_after: None,
+        admits_new_nodes: false,
+        boot: u64::from(id) + 1,
+        seed: u64::from(id),
+        tuning: Tuning::default(),
+        budgets: Default::default(),
+        snapshot_log_bytes_min: u64::MAX,
+        snapshot_state_percent: 0,
+        snapshot_held_bytes_max: 1 << 20,
+    }
+}
