@@ -17,20 +17,20 @@ use protocol::{LogTime, UserId};
 use ring::digest::{Context as Hasher, SHA256};
 use ring::rand::SystemRandom;
 
-use super::context::{Context, Halt, Operation};
-use super::reply::Reply;
+use super::call::context::{Context, Halt, Operation};
+use super::call::reply::Reply;
+use super::call::work::{Task, Work};
 use super::status::{Code, Status};
 use super::wire::{Message, Sink};
-use super::work::{Task, Work};
 use crate::http::decimal;
 
 /// The token that this node has last issued to each user. It is handed out again, so that frequent logins need no entry each.
 #[derive(Debug, Default)]
-pub(super) struct Issued(Mutex<BTreeMap<UserId, String>>);
+pub struct Issued(Mutex<BTreeMap<UserId, String>>);
 
 /// The last valid token of a connection.
 #[derive(Default)]
-pub(super) struct Recognised {
+pub struct Recognised {
     token: Vec<u8>,
     /// The digest of the users that the token was checked against.
     users: u64,
@@ -38,7 +38,7 @@ pub(super) struct Recognised {
 }
 
 /// A login in progress. The token is made before the password is verified, so it is invalid if the password has changed in between.
-pub(super) struct Login {
+pub struct Login {
     user: Option<UserId>,
     token: String,
     hash: [u8; 32],
@@ -48,12 +48,7 @@ pub(super) struct Login {
 impl Recognised {
     /// Returns the user of a call's token. A token counts as invalid only after a read permit, because another node may have just issued it.
     #[inline]
-    pub(super) fn user(
-        &mut self,
-        context: &mut Context<'_>,
-        token: &[u8],
-        work: &mut Work,
-    ) -> Result<Option<UserId>, Halt> {
+    pub fn user(&mut self, context: &mut Context<'_>, token: &[u8], work: &mut Work) -> Result<Option<UserId>, Halt> {
         if token.is_empty() {
             return Ok(None);
         }
@@ -71,12 +66,7 @@ impl Recognised {
     }
 }
 
-pub(super) fn authenticate(
-    context: &mut Context<'_>,
-    request: &[u8],
-    work: &mut Work,
-    reply: &mut Reply,
-) -> Result<(), Halt> {
+pub fn authenticate(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let request = Message::<2>::decode(request)?;
     let name = str::from_utf8(request.bytes(1)).map_err(|_| Status::AUTH_FAILED)?;
     work.confirm(context)?;
@@ -118,7 +108,7 @@ pub(super) fn authenticate(
     Ok(())
 }
 
-pub(super) fn status(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+pub fn status(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     work.confirm(context)?;
     reply.bytes.message(1, &context.header());
     reply.bytes.number(2, context.pinned.users().is_restricted());

@@ -35,7 +35,7 @@ pub type ReadAt<'a> = &'a mut dyn FnMut(u64, &mut [u8]) -> io::Result<()>;
 /// Takes a key and its value.
 type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), ReadError>;
 
-pub(super) struct File<'a> {
+pub struct File<'a> {
     read_at: ReadAt<'a>,
     page_bytes: u64,
     /// Whether each page has been read.
@@ -49,7 +49,7 @@ pub fn is_bolt(start: &[u8]) -> bool {
 }
 
 impl<'a> File<'a> {
-    pub(super) fn open(read_at: ReadAt<'a>, bytes: u64) -> Result<File<'a>, ReadError> {
+    pub fn open(read_at: ReadAt<'a>, bytes: u64) -> Result<File<'a>, ReadError> {
         let bytes = if bytes % 512 == HASH_BYTES { check_hash(read_at, bytes - HASH_BYTES)? } else { bytes };
         let first = meta(read_at, 0, bytes)?.ok_or(ReadError::Damaged(0, "the first page is invalid"))?;
         let second = meta(read_at, first.page_bytes, bytes)?.filter(|second| second.page_bytes == first.page_bytes);
@@ -68,7 +68,7 @@ impl<'a> File<'a> {
     }
 
     /// Visits the keys of a top-level bucket in ascending order. Returns false if there is no such bucket.
-    pub(super) fn bucket(&mut self, name: &str, visit: Visit<'_>) -> Result<bool, ReadError> {
+    pub fn bucket(&mut self, name: &str, visit: Visit<'_>) -> Result<bool, ReadError> {
         let Some((_, header)) = self.buckets.iter().find(|(own, _)| own == name.as_bytes()) else { return Ok(false) };
         match (number(header, 0, 8), header.get(16..)) {
             // A small bucket's only page follows its header.

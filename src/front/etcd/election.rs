@@ -10,20 +10,20 @@ use protocol::command::{Command, Operation as Change};
 use protocol::transaction::{CompareTarget, Comparison, Condition, Step, TransactionBuilder, Ttl};
 use protocol::{Index, UserId};
 
-use super::context::{Context, Halt, Operation};
+use super::call::context::{Context, Halt, Operation};
+use super::call::reply::Reply;
+use super::call::work::{Task, Work};
+use super::kv::keys::{KeyRange, KeyValue, Span};
+use super::kv::listing::{Listing, Options, Order, Property};
+use super::kv::transaction::{check_sizes, run};
 use super::lease;
 use super::limits::DEFAULT_LEASE_SECONDS;
-use super::listing::{Listing, Options, Order, Property};
-use super::messages::{KeyRange, KeyValue, Span};
-use super::reply::Reply;
 use super::status::Status;
-use super::transaction::{check_sizes, run};
 use super::wire::{Message, Sink};
-use super::work::{Task, Work};
 
 /// A call that looks at the keys of one name.
 #[derive(Default)]
-pub(super) struct Waiter {
+pub struct Waiter {
     prefix: Span,
     lease: u64,
     has_lease: bool,
@@ -37,7 +37,7 @@ pub(super) struct Waiter {
     is_waiting: bool,
 }
 
-pub(super) fn lock(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+pub fn lock(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let request = Message::<2>::decode(request)?;
     let (key, ..) = contend(context, request.bytes(1), request.int(2), None, work)?;
     reply.bytes.message(1, &context.header());
@@ -45,22 +45,12 @@ pub(super) fn lock(context: &mut Context<'_>, request: &[u8], work: &mut Work, r
     Ok(())
 }
 
-pub(super) fn unlock(
-    context: &mut Context<'_>,
-    request: &[u8],
-    work: &mut Work,
-    reply: &mut Reply,
-) -> Result<(), Halt> {
+pub fn unlock(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let key = Message::<1>::decode(request)?.bytes(1);
     change(context, key, work, reply, |builder| builder.then(Step::change(Change::Remove { key }).or_not())).map(drop)
 }
 
-pub(super) fn campaign(
-    context: &mut Context<'_>,
-    request: &[u8],
-    work: &mut Work,
-    reply: &mut Reply,
-) -> Result<(), Halt> {
+pub fn campaign(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let request = Message::<3>::decode(request)?;
     let (key, revision, lease) = contend(context, request.bytes(1), request.int(2), Some(request.bytes(3)), work)?;
     let mut leader = Vec::new();
@@ -73,12 +63,7 @@ pub(super) fn campaign(
     Ok(())
 }
 
-pub(super) fn proclaim(
-    context: &mut Context<'_>,
-    request: &[u8],
-    work: &mut Work,
-    reply: &mut Reply,
-) -> Result<(), Halt> {
+pub fn proclaim(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let request = Message::<2>::decode(request)?;
     let (still_leads @ Condition { key, .. }, value) = (leader_key(request.nested(1))?, request.bytes(2));
     check_sizes(context, key, value)?;
@@ -88,12 +73,7 @@ pub(super) fn proclaim(
     change(context, key, work, reply, build)?.then_some(()).ok_or(Status::NOT_ELECTED.into())
 }
 
-pub(super) fn resign(
-    context: &mut Context<'_>,
-    request: &[u8],
-    work: &mut Work,
-    reply: &mut Reply,
-) -> Result<(), Halt> {
+pub fn resign(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let still_leads @ Condition { key, .. } = leader_key(Message::<1>::decode(request)?.nested(1))?;
     change(context, key, work, reply, |builder| {
         builder.condition(still_leads) && builder.then(Step::change(Change::Remove { key }))
@@ -101,12 +81,7 @@ pub(super) fn resign(
     .map(drop)
 }
 
-pub(super) fn leader(
-    context: &mut Context<'_>,
-    request: &[u8],
-    work: &mut Work,
-    reply: &mut Reply,
-) -> Result<(), Halt> {
+pub fn leader(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     work.confirm(context)?;
     let waiter = Waiter::of(&mut work.task, Message::<1>::decode(request)?.bytes(1));
     let (key, found) = waiter.find(context, None)?.ok_or(Status::NOBODY_ELECTED)?;
@@ -116,12 +91,7 @@ pub(super) fn leader(
 }
 
 /// Reports the leader whenever it or its value has changed.
-pub(super) fn observe(
-    context: &mut Context<'_>,
-    request: &[u8],
-    work: &mut Work,
-    reply: &mut Reply,
-) -> Result<(), Halt> {
+pub fn observe(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     work.confirm(context)?;
     let waiter = Waiter::of(&mut work.task, Message::<1>::decode(request)?.bytes(1));
     if waiter.is_waiting {
@@ -202,7 +172,7 @@ fn leader_key(bytes: Option<&[u8]>) -> Result<Condition<'_>, Status> {
 
 impl Waiter {
     /// The number of the call's one watch.
-    pub(super) const WATCH: u32 = 1;
+    pub const WATCH: u32 = 1;
 
     fn of<'t>(task: &'t mut Task, name: &[u8]) -> &'t mut Waiter {
         if let Task::New = task {
@@ -215,13 +185,13 @@ impl Waiter {
     }
 
     /// Takes a response for the watch. Returns whether the call must look again.
-    pub(super) fn respond(&mut self, response: &Response<'_>) -> bool {
+    pub fn respond(&mut self, response: &Response<'_>) -> bool {
         self.is_waiting &= matches!(response, Response::Events(events) if events.changed.is_none());
         !self.is_waiting
     }
 
     /// The command that withdraws a contender whose call has failed or was cancelled, with its user.
-    pub(super) fn withdrawal(&self) -> Option<(Vec<u8>, UserId)> {
+    pub fn withdrawal(&self) -> Option<(Vec<u8>, UserId)> {
         let ((key, user), mut command) = (self.claim.as_ref()?, Vec::new());
         let mut builder = TransactionBuilder::default();
         if let Some(created) = self.revision {

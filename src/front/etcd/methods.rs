@@ -1,24 +1,26 @@
 //! The table of methods, with their paths in gRPC and in the gateway.
 
-use super::schema::{self, Schema};
+use super::call::work::Handler;
+use super::kv::{self, transaction};
+use super::maintenance::{self, backup};
+use super::messages::{self, Schema};
 use super::status::{Code, Status};
 use super::wire::Fields;
-use super::work::Handler;
-use super::{auth, backup, election, kv, lease, maintenance, transaction};
+use super::{auth, election, lease};
 use crate::RequestKind;
 
-pub(super) struct Method {
+pub struct Method {
     grpc: &'static str,
     /// The path in the gateway, after `/v3/`.
     gateway: &'static str,
-    pub(super) kind: RequestKind,
-    pub(super) shape: Shape,
-    pub(super) request: fn() -> &'static Schema,
-    pub(super) reply: fn() -> &'static Schema,
+    pub kind: RequestKind,
+    pub shape: Shape,
+    pub request: fn() -> &'static Schema,
+    pub reply: fn() -> &'static Schema,
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Shape {
+pub enum Shape {
     Unary(Handler),
     /// One request, for which the handler writes replies until its task is finished.
     Repeated(Handler),
@@ -32,7 +34,7 @@ macro_rules! methods {
     ($($grpc:literal $gateway:literal $kind:ident $shape:ident $(($($argument:expr),*))? $request:ident $reply:ident;)*) => {
         /// The most frequent calls come first.
         static METHODS: &[Method] = &[
-            $(Method { grpc: $grpc, gateway: $gateway, kind: RequestKind::$kind, shape: Shape::$shape $(($($argument),*))?, request: schema::$request, reply: schema::$reply },)*
+            $(Method { grpc: $grpc, gateway: $gateway, kind: RequestKind::$kind, shape: Shape::$shape $(($($argument),*))?, request: messages::$request, reply: messages::$reply },)*
         ];
     };
 }
@@ -87,7 +89,7 @@ pub fn paths() -> impl Iterator<Item = &'static str> {
 
 impl Method {
     #[inline]
-    pub(super) fn find(path: &[u8], is_grpc: bool) -> Result<&'static Method, Status> {
+    pub fn find(path: &[u8], is_grpc: bool) -> Result<&'static Method, Status> {
         let is_page = |method: &Method| matches!(method.shape, Shape::Page(..));
         if let Some(method) = METHODS.iter().find(|method| method.grpc.as_bytes() == path && is_grpc != is_page(method))
         {
@@ -119,7 +121,7 @@ impl Method {
     }
 
     /// The first key of a request to the KV service, or nothing.
-    pub(super) fn first_key<'a>(&self, request: &'a [u8]) -> &'a [u8] {
+    pub fn first_key<'a>(&self, request: &'a [u8]) -> &'a [u8] {
         let field = |message, wanted| {
             Fields(message).find(|(number, _)| *number == wanted).and_then(|(_, value)| value.bytes())
         };
@@ -135,22 +137,22 @@ impl Method {
     }
 
     /// Whether replies come one after another.
-    pub(super) fn is_stream(&self) -> bool {
+    pub fn is_stream(&self) -> bool {
         matches!(self.shape, Shape::Repeated(_) | Shape::Watch | Shape::KeepAlive)
     }
 
     /// Whether requests come one after another.
-    pub(super) fn takes_stream(&self) -> bool {
+    pub fn takes_stream(&self) -> bool {
         matches!(self.shape, Shape::Watch | Shape::KeepAlive)
     }
 
     /// Whether the method is about the replicated state rather than about the node.
-    pub(super) fn needs_state(&self) -> bool {
+    pub fn needs_state(&self) -> bool {
         !matches!(self.gateway, "" | "maintenance/status" | "cluster/member/list")
     }
 
     /// Whether the method can be called with a token that is no longer valid.
-    pub(super) fn ignores_token(&self) -> bool {
+    pub fn ignores_token(&self) -> bool {
         matches!(self.gateway, "auth/authenticate" | "cluster/member/list")
             || matches!(self.grpc, "/version" | "/health" | "/livez" | "/readyz")
     }

@@ -8,33 +8,19 @@
 //! The service's responses only mark a call as ready. All handlers run in [`FrontEnd::take`], where one pin of the store serves a connection's calls.
 
 mod auth;
-mod backup;
 mod bolt;
 mod call;
-mod calls;
-mod context;
 mod election;
-mod events;
-mod headers;
-mod inbox;
-mod json;
-mod keep_alive;
 mod kv;
 mod lease;
 pub mod limits;
-mod listing;
 mod maintenance;
 mod messages;
 mod methods;
-mod outcome;
-mod reply;
-mod schema;
 pub mod snapshot;
 mod status;
-mod transaction;
 mod watch;
 mod wire;
-mod work;
 
 use std::sync::atomic::AtomicBool;
 use std::sync::Arc;
@@ -50,9 +36,9 @@ use crate::protocols::{After, Pressure, Step, Turn};
 use crate::requests::Counts;
 use crate::Protocol;
 use crate::BARRED;
+use call::context::{Context, Halt, Scratch};
+use call::open::{wake, Calls, Intake, Pool};
 use call::{Call, Line};
-use calls::{wake, Calls, Intake, Pool};
-use context::{Context, Halt, Scratch};
 pub use methods::paths;
 use status::{Code, Status};
 

@@ -11,7 +11,7 @@ use crate::requests::{ErrorKind, RequestKind};
 
 /// A gRPC status code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Code {
+pub enum Code {
     Unknown = 2,
     InvalidArgument = 3,
     NotFound = 5,
@@ -26,15 +26,15 @@ pub(super) enum Code {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Status {
-    pub(super) code: Code,
-    pub(super) text: Cow<'static, str>,
+pub struct Status {
+    pub code: Code,
+    pub text: Cow<'static, str>,
 }
 
 macro_rules! statuses {
     ($($name:ident = $code:ident, $text:literal;)*) => {
         impl Status {
-            $(pub(super) const $name: Status = Status { code: Code::$code, text: Cow::Borrowed($text) };)*
+            $(pub const $name: Status = Status { code: Code::$code, text: Cow::Borrowed($text) };)*
         }
     };
 }
@@ -85,12 +85,12 @@ statuses! {
 }
 
 impl Status {
-    pub(super) fn new(code: Code, text: impl Into<Cow<'static, str>>) -> Status {
+    pub fn new(code: Code, text: impl Into<Cow<'static, str>>) -> Status {
         Status { code, text: text.into() }
     }
 
     /// Classifies the failure of a request.
-    pub(super) fn kind(&self, request: RequestKind) -> ErrorKind {
+    pub fn kind(&self, request: RequestKind) -> ErrorKind {
         match self.code {
             _ if *self == Status::TIMED_OUT && request == RequestKind::Write => ErrorKind::UnknownOutcome,
             _ if *self == Status::NO_SPACE => ErrorKind::NoSpace,
@@ -102,7 +102,7 @@ impl Status {
     }
 
     /// The status of a request that was not executed.
-    pub(super) fn of(reason: Reason) -> Status {
+    pub fn of(reason: Reason) -> Status {
         match reason {
             Reason::NoLeader | Reason::NotLeader | Reason::Forming | Reason::Replaced => Status::NO_LEADER,
             Reason::Deadline | Reason::LeaderChanged => Status::TIMED_OUT,
@@ -122,7 +122,7 @@ impl Status {
     }
 
     /// The status of a write that did not have the expected result.
-    pub(super) fn of_write(result: WriteResult) -> Status {
+    pub fn of_write(result: WriteResult) -> Status {
         match result {
             WriteResult::Done(Outcome::TransactionRefused { why: kv::Refusal::NotFound, .. }, _) => {
                 Status::KEY_NOT_FOUND
@@ -134,7 +134,7 @@ impl Status {
     }
 
     /// The status of the gateway's response.
-    pub(super) fn http(&self) -> u16 {
+    pub fn http(&self) -> u16 {
         match self.code {
             Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => 400,
             Code::Unauthenticated => 401,
@@ -148,7 +148,7 @@ impl Status {
     }
 
     /// The value of the trailer `grpc-message`, which is percent-encoded.
-    pub(super) fn trailer(&self) -> Vec<u8> {
+    pub fn trailer(&self) -> Vec<u8> {
         let encode = |byte: u8| match byte {
             b' '..=b'~' if byte != b'%' => vec![byte],
             _ => format!("%{byte:02X}").into_bytes(),

@@ -8,9 +8,9 @@ use base64::engine::DecodePaddingMode;
 use base64::prelude::{Engine as _, BASE64_STANDARD};
 use serde_json::Value as Json;
 
-use super::schema::{Field, Kind, Schema};
-use super::status::{Code, Status};
-use super::wire::{values, Sink, Value};
+use super::{values, Sink, Value};
+use crate::etcd::messages::{Field, Kind, Schema};
+use crate::etcd::status::{Code, Status};
 
 const ANY_PADDING: GeneralPurposeConfig =
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
@@ -18,7 +18,7 @@ static ALPHABETS: [GeneralPurpose; 2] =
     [GeneralPurpose::new(&STANDARD, ANY_PADDING), GeneralPurpose::new(&URL_SAFE, ANY_PADDING)];
 
 /// Converts the first JSON value of `text`. Returns the message and the length of its text, or `None` if the value is incomplete.
-pub(super) fn decode(text: &[u8], schema: &Schema) -> Result<Option<(Vec<u8>, usize)>, Status> {
+pub fn decode(text: &[u8], schema: &Schema) -> Result<Option<(Vec<u8>, usize)>, Status> {
     let unmarked = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
     let mut stream = serde_json::Deserializer::from_slice(unmarked).into_iter::<Json>();
     match stream.next() {
@@ -30,7 +30,7 @@ pub(super) fn decode(text: &[u8], schema: &Schema) -> Result<Option<(Vec<u8>, us
     }
 }
 
-pub(super) fn invalid(why: String) -> Status {
+pub fn invalid(why: String) -> Status {
     Status::new(Code::InvalidArgument, format!("raftkv: {why}; it was not executed"))
 }
 
@@ -93,7 +93,7 @@ fn put(json: &Json, (number, name, kind): (u32, &str, Kind), out: &mut Vec<u8>) 
 }
 
 /// Appends one of the server's own messages as JSON. Fields that the message omits are omitted, because clients test their presence.
-pub(super) fn encode(message: &[u8], schema: &Schema, out: &mut Vec<u8>) {
+pub fn encode(message: &[u8], schema: &Schema, out: &mut Vec<u8>) {
     out.push(b'{');
     for &Field(number, name, kind) in schema {
         let mut values = values(message, number).peekable();
@@ -128,13 +128,13 @@ fn encode_value(value: Value<'_>, kind: Kind, out: &mut Vec<u8>) {
 }
 
 /// The text is in two fields, because clients that were written for etcd 3.4 look only at `error`.
-pub(super) fn error(status: &Status) -> String {
+pub fn error(status: &Status) -> String {
     let text = Json::from(&*status.text);
     format!(r#"{{"error":{text},"code":{},"message":{text}}}"#, status.code as u8)
 }
 
 /// An error in the middle of a stream.
-pub(super) fn stream_error(status: &Status) -> String {
+pub fn stream_error(status: &Status) -> String {
     let (text, code) = (Json::from(&*status.text), status.code as u8);
     format!(r#"{{"error":{{"grpc_code":{code},"http_code":{},"code":{code},"message":{text}}}}}"#, status.http())
 }

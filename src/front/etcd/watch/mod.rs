@@ -3,6 +3,8 @@
 //! The service reports only at which revisions a range has changed. The events are read from the history when the stream can take them, so a
 //! stream that is not read holds no events, and delays no other stream of its connection.
 
+pub mod events;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -11,12 +13,12 @@ use engine::time::Span;
 use protocol::reply::Reason;
 use protocol::Index;
 
-use super::context::{tag, Context, Halt};
-use super::events::{Cursor, Events, Filter};
-use super::messages::KeyRange;
-use super::reply::{List, Reply};
-use super::status::{Code, Status};
-use super::wire::{values, Message, Sink, Value};
+use self::events::{Cursor, Events, Filter};
+use crate::etcd::call::context::{tag, Context, Halt};
+use crate::etcd::call::reply::{List, Reply};
+use crate::etcd::kv::keys::KeyRange;
+use crate::etcd::status::{Code, Status};
+use crate::etcd::wire::{values, Message, Sink, Value};
 
 /// The fields of `WatchResponse`.
 const ID: u32 = 2;
@@ -31,7 +33,7 @@ const NO_WATCH: i64 = -1;
 const DENIED: &str = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
 
 #[derive(Default)]
-pub(super) struct Watches {
+pub struct Watches {
     /// The watches by the number in their tags, which is never reused, and that number by the id that the client knows.
     watches: BTreeMap<u32, Watch>,
     numbers: BTreeMap<i64, u32>,
@@ -45,7 +47,7 @@ pub(super) struct Watches {
     /// The highest revision that a header has told the client to resume after.
     announced: Index,
     /// The node has been unable to confirm a leader.
-    pub(super) has_lost_leader: bool,
+    pub has_lost_leader: bool,
 }
 
 struct Watch {
@@ -64,17 +66,17 @@ struct Watch {
 }
 
 impl Watches {
-    pub(super) fn numbers(&self) -> impl Iterator<Item = u32> + '_ {
+    pub fn numbers(&self) -> impl Iterator<Item = u32> + '_ {
         self.watches.keys().copied()
     }
 
     /// Whether the last reply was a fragment. Clients join fragments only if no other reply comes between them.
-    pub(super) fn is_between_fragments(&self) -> bool {
+    pub fn is_between_fragments(&self) -> bool {
         self.due.front().and_then(|number| self.watches.get(number)).is_some_and(|watch| watch.sent.skip > 0)
     }
 
     /// Takes a `WatchRequest`, which may have a reply.
-    pub(super) fn request(&mut self, context: &mut Context<'_>, request: &[u8], reply: &mut Reply) -> Result<(), Halt> {
+    pub fn request(&mut self, context: &mut Context<'_>, request: &[u8], reply: &mut Reply) -> Result<(), Halt> {
         let request = Message::<3>::decode(request)?;
         if let Some(create) = request.nested(1) {
             return self.create(context, create, reply);
@@ -89,7 +91,7 @@ impl Watches {
     }
 
     /// Takes a response of the service for a watch. Returns whether the stream may have something to send.
-    pub(super) fn respond(&mut self, number: u32, response: &Response<'_>) -> bool {
+    pub fn respond(&mut self, number: u32, response: &Response<'_>) -> bool {
         let Some(watch) = self.watches.get_mut(&number) else { return false };
         match response {
             Response::Events(events) => {
@@ -113,7 +115,7 @@ impl Watches {
     }
 
     /// Writes the next reply, or waits if there is none.
-    pub(super) fn next(&mut self, context: &mut Context<'_>, reply: &mut Reply) -> Result<(), Halt> {
+    pub fn next(&mut self, context: &mut Context<'_>, reply: &mut Reply) -> Result<(), Halt> {
         let empty = reply.len();
         while let Some(&number) = self.due.front() {
             match self.serve(context, number, reply) {

@@ -5,43 +5,43 @@ use std::sync::Arc;
 use engine::kv::{History, LoggedChange};
 use protocol::Index;
 
-use super::context::{Context, Halt};
-use super::limits::{VISITS_PER_STEP, WRITE_BYTES_MAX};
-use super::messages::{KeyValue, Span};
-use super::status::Status;
-use super::wire::{Encode, Sink};
+use crate::etcd::call::context::{Context, Halt};
+use crate::etcd::kv::keys::{KeyValue, Span};
+use crate::etcd::limits::{VISITS_PER_STEP, WRITE_BYTES_MAX};
+use crate::etcd::status::Status;
+use crate::etcd::wire::{Encode, Sink};
 
 /// The field `events` of `WatchResponse`.
 const FIELD: u32 = 11;
 
 /// The changes that a watch wants.
 #[derive(Clone, Debug)]
-pub(super) struct Filter {
-    pub(super) span: Span,
-    pub(super) has_puts: bool,
-    pub(super) has_deletes: bool,
-    pub(super) has_previous: bool,
+pub struct Filter {
+    pub span: Span,
+    pub has_puts: bool,
+    pub has_deletes: bool,
+    pub has_previous: bool,
     /// A large revision may be split over several replies.
-    pub(super) may_split: bool,
+    pub may_split: bool,
 }
 
 /// A point in the sequence of all changes: after all changes up to `revision`, and after `skip` changes of the next revision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Cursor {
-    pub(super) revision: Index,
-    pub(super) skip: u64,
+pub struct Cursor {
+    pub revision: Index,
+    pub skip: u64,
 }
 
-pub(super) struct Events {
+pub struct Events {
     filter: Arc<Filter>,
     /// The next change to write.
     next: Cursor,
     /// The end of the measured changes.
-    pub(super) end: Cursor,
+    pub end: Cursor,
     /// The revision of the last measured event.
-    pub(super) last: Index,
+    pub last: Index,
     /// The size of the events that are not written yet.
-    pub(super) bytes: usize,
+    pub bytes: usize,
 }
 
 /// `Event`.
@@ -54,12 +54,12 @@ struct Event<'a> {
 struct Removed<'a>(LoggedChange<'a>);
 
 impl Events {
-    pub(super) fn after(start: Cursor, filter: Arc<Filter>) -> Events {
+    pub fn after(start: Cursor, filter: Arc<Filter>) -> Events {
         Events { filter, next: start, end: start, last: Index(0), bytes: 0 }
     }
 
     /// Adds the changes up to `up_to`, or fewer if they fill a reply. Yields if a revision has very many changes.
-    pub(super) fn measure(&mut self, context: &mut Context<'_>, up_to: Index) -> Result<(), Halt> {
+    pub fn measure(&mut self, context: &mut Context<'_>, up_to: Index) -> Result<(), Halt> {
         loop {
             let (allowance, mut visited) = (context.allowance()?, 0);
             let Events { filter, next, end, last, bytes } = self;
@@ -89,7 +89,7 @@ impl Events {
     }
 
     /// Appends the next piece of the measured events.
-    pub(super) fn write(&mut self, context: &mut Context<'_>, out: &mut Vec<u8>) -> Result<(), Halt> {
+    pub fn write(&mut self, context: &mut Context<'_>, out: &mut Vec<u8>) -> Result<(), Halt> {
         let (start, mut visited) = (out.len(), 0);
         let end = start + self.bytes.min(context.piece_bytes());
         visit(context.history()?, &mut self.next, self.last, |change, _| {

@@ -6,13 +6,13 @@
 use std::collections::VecDeque;
 
 use super::context::{Context, Halt};
-use super::events::Events;
-use super::listing::Listing;
+use crate::etcd::kv::listing::Listing;
+use crate::etcd::watch::events::Events;
 
 #[derive(Default)]
-pub(super) struct Reply {
+pub struct Reply {
     /// The message without its gaps.
-    pub(super) bytes: Vec<u8>,
+    pub bytes: Vec<u8>,
     /// The measured lists, each with its place in `bytes`.
     gaps: VecDeque<(usize, List)>,
     /// The next bytes of the first list.
@@ -21,14 +21,14 @@ pub(super) struct Reply {
     taken: [usize; 2],
 }
 
-pub(super) enum List {
+pub enum List {
     Keys(Box<Listing>),
     Events(Box<Events>),
 }
 
 impl Reply {
     /// Appends a measured list. A small one is written at once, so that no compaction can come in between.
-    pub(super) fn append(&mut self, context: &mut Context<'_>, mut list: List) -> Result<(), Halt> {
+    pub fn append(&mut self, context: &mut Context<'_>, mut list: List) -> Result<(), Halt> {
         if list.bytes_left() > 0 && self.bytes.len() + list.bytes_left() <= context.piece_bytes() {
             list.write(context, &mut self.bytes)?;
         }
@@ -40,24 +40,24 @@ impl Reply {
 
     /// The length of the message, before any of it is taken.
     #[inline]
-    pub(super) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.bytes.len() + self.gaps.iter().map(|(_, list)| list.bytes_left()).sum::<usize>()
     }
 
     /// The memory that the reply holds.
     #[inline]
-    pub(super) fn held(&self) -> usize {
+    pub fn held(&self) -> usize {
         self.bytes.len() + self.piece.capacity() + self.gaps.iter().map(|(_, list)| list.held()).sum::<usize>()
     }
 
     #[inline]
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.taken == [self.bytes.len(), self.piece.len()] && self.gaps.is_empty()
     }
 
     /// Returns the next bytes of a reply that is not empty. Report those that were used to [`Reply::take`].
     #[inline]
-    pub(super) fn next(&mut self, context: &mut Context<'_>) -> Result<&[u8], Halt> {
+    pub fn next(&mut self, context: &mut Context<'_>) -> Result<&[u8], Halt> {
         while self.taken[1] == self.piece.len() {
             let Some((at, list)) = self.gaps.front_mut() else { return Ok(&self.bytes[self.taken[0]..]) };
             if *at > self.taken[0] {
@@ -75,13 +75,13 @@ impl Reply {
     }
 
     #[inline]
-    pub(super) fn take(&mut self, bytes: usize) {
+    pub fn take(&mut self, bytes: usize) {
         self.taken[usize::from(self.taken[1] < self.piece.len())] += bytes;
     }
 
     /// Empties the reply. A small buffer is kept.
     #[inline]
-    pub(super) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         self.bytes.clear();
         if self.bytes.capacity() > 16 * 1024 {
             self.bytes = Vec::new();

@@ -1,5 +1,7 @@
 //! The Maintenance and Cluster services, health checks, and the pages beside the gateway.
 
+pub mod backup;
+
 use engine::replica::NotLed;
 use engine::service::ranges::walk;
 use protocol::members::Vote;
@@ -7,19 +9,19 @@ use protocol::message::Capacity;
 use protocol::reply::Role;
 use protocol::{Index, NodeId};
 
-use super::context::{Context, Halt, Operation};
-use super::kv::readable;
-use super::messages::member_id;
-use super::reply::Reply;
-use super::status::{Code, Status};
-use super::wire::{Message, Sink};
-use super::work::{Task, Work};
+use crate::etcd::call::context::{Context, Halt, Operation};
+use crate::etcd::call::reply::Reply;
+use crate::etcd::call::work::{Task, Work};
+use crate::etcd::kv::keys::member_id;
+use crate::etcd::kv::readable;
+use crate::etcd::status::{Code, Status};
+use crate::etcd::wire::{Message, Sink};
 
 /// The version of etcd whose API is served. Clients decide by it which features they use.
 const API_VERSION: &str = "3.6.0";
 const NO_SPACE: u64 = 1;
 
-pub(super) fn status(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+pub fn status(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     context.service.check_logged_in(context.connection)?;
     reply.bytes.message(1, &context.header());
     let (published, out) = (context.service.published(), &mut reply.bytes);
@@ -42,7 +44,7 @@ pub(super) fn status(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &
 }
 
 /// Lists the alarm of a node that refuses writes. It clears by itself, so a request to disarm it has no effect.
-pub(super) fn alarm(context: &mut Context<'_>, request: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+pub fn alarm(context: &mut Context<'_>, request: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let action = Message::<1>::decode(request)?.int(1);
     if action == 1 {
         return Err(Status::new(
@@ -62,14 +64,14 @@ pub(super) fn alarm(context: &mut Context<'_>, request: &[u8], _: &mut Work, rep
 }
 
 /// Succeeds at once, because memory and disk space return by themselves.
-pub(super) fn defragment(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+pub fn defragment(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     context.service.authorise(context.connection, None)?;
     reply.bytes.message(1, &context.header());
     Ok(())
 }
 
 /// Hashes the keys at one revision. Hash is answered like a HashKV without a revision.
-pub(super) fn hash(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+pub fn hash(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     context.service.authorise(context.connection, None)?;
     work.confirm(context)?;
     if let Task::New = work.task {
@@ -112,12 +114,7 @@ pub(super) fn hash(context: &mut Context<'_>, request: &[u8], work: &mut Work, r
     Ok(())
 }
 
-pub(super) fn move_leader(
-    context: &mut Context<'_>,
-    request: &[u8],
-    work: &mut Work,
-    reply: &mut Reply,
-) -> Result<(), Halt> {
+pub fn move_leader(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let target = Message::<1>::decode(request)?.int(1).checked_sub(1).and_then(|node| u32::try_from(node).ok());
     let start = || {
         context.check_credit()?;
@@ -136,12 +133,7 @@ pub(super) fn move_leader(
 }
 
 /// Lists the members. This needs no login, because clients ask before they log in.
-pub(super) fn members(
-    context: &mut Context<'_>,
-    request: &[u8],
-    work: &mut Work,
-    reply: &mut Reply,
-) -> Result<(), Halt> {
+pub fn members(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     if Message::<1>::decode(request)?.flag(1) {
         work.confirm(context)?;
     }
@@ -165,7 +157,7 @@ pub(super) fn members(
 }
 
 /// gRPC's health check.
-pub(super) fn check_health(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+pub fn check_health(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let (serving, not_serving) = (1_u64, 2);
     reply.bytes.number(
         1,
@@ -174,7 +166,7 @@ pub(super) fn check_health(context: &mut Context<'_>, _: &[u8], _: &mut Work, re
     Ok(())
 }
 
-pub(super) fn version_page(_: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+pub fn version_page(_: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     reply.bytes.raw(
         format!(r#"{{"etcdserver":"{API_VERSION}","etcdcluster":"{API_VERSION}","storage":"{API_VERSION}"}}"#)
             .as_bytes(),
@@ -182,7 +174,7 @@ pub(super) fn version_page(_: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &
     Ok(())
 }
 
-pub(super) fn health_page(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+pub fn health_page(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     ready_page(context, &[], work, &mut Reply::default())?;
     if context.service.published().capacity() != Capacity::Enough {
         return Err(Status { code: Code::Unavailable, ..Status::NO_SPACE }.into());
@@ -192,19 +184,19 @@ pub(super) fn health_page(context: &mut Context<'_>, _: &[u8], work: &mut Work, 
 }
 
 /// Succeeds if a linearizable read would.
-pub(super) fn ready_page(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+pub fn ready_page(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     context.service.published().leader().ok_or(Status::NO_LEADER)?;
     work.confirm(context)?;
     context.history()?;
     live_page(context, &[], work, reply)
 }
 
-pub(super) fn live_page(_: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+pub fn live_page(_: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     reply.bytes.raw(b"ok\n");
     Ok(())
 }
 
-pub(super) fn metrics_page(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+pub fn metrics_page(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     context.service.check_logged_in(context.connection)?;
     reply.bytes.raw(context.host.metrics().as_bytes());
     Ok(())

@@ -7,14 +7,14 @@ use engine::service::{Call as ServiceCall, Caller, Connection, Response, Route, 
 use engine::time::{Span, Time};
 use protocol::{Entry, UserId};
 
-use super::call::Call;
 use super::context::{split_tag, Context};
 use super::headers::Headers;
-use super::limits::TIMEOUT_MS;
-use super::methods::Method;
-use super::status::Status;
 use super::work::Task;
-use super::Settings;
+use super::Call;
+use crate::etcd::limits::TIMEOUT_MS;
+use crate::etcd::methods::Method;
+use crate::etcd::status::Status;
+use crate::etcd::Settings;
 use crate::http::{Event, Requests, StreamId, Streams};
 use crate::requests::Counts;
 
@@ -26,54 +26,54 @@ const SPARE_MAX: usize = 1024;
 const SMALL_BYTES: usize = 4 * 1024;
 
 #[derive(Default)]
-pub(super) struct Calls {
-    pub(super) open: Streams<Box<Call>>,
+pub struct Calls {
+    pub open: Streams<Box<Call>>,
     /// The calls that can continue, each at most once.
-    pub(super) ready: VecDeque<StreamId>,
+    pub ready: VecDeque<StreamId>,
     /// The calls that their client has reset, until their work is ended.
     #[allow(clippy::vec_box, reason = "calls move between collections, and are large")]
-    pub(super) reset: Vec<Box<Call>>,
+    pub reset: Vec<Box<Call>>,
     /// The headers of the next call.
     headers: Headers,
 }
 
 /// The part of an io thread's state that all its calls share.
 #[derive(Default)]
-pub(super) struct Pool {
+pub struct Pool {
     #[allow(clippy::vec_box, reason = "calls move between collections, and are large")]
     spare: Vec<Box<Call>>,
     /// The memory that all calls hold, and its limit.
     held: usize,
     held_max: usize,
     /// The commands that remove the keys of contenders who have given up, each with its user.
-    pub(super) withdrawals: Vec<(Vec<u8>, UserId)>,
+    pub withdrawals: Vec<(Vec<u8>, UserId)>,
 }
 
 /// Takes the events of one turn.
-pub(super) struct Intake<'a> {
-    pub(super) calls: &'a mut Calls,
-    pub(super) pool: &'a mut Pool,
-    pub(super) settings: &'a Settings,
-    pub(super) now: Time,
-    pub(super) is_http2: bool,
+pub struct Intake<'a> {
+    pub calls: &'a mut Calls,
+    pub pool: &'a mut Pool,
+    pub settings: &'a Settings,
+    pub now: Time,
+    pub is_http2: bool,
     /// The status with which new calls are refused, if they are.
-    pub(super) refusal: Option<Status>,
+    pub refusal: Option<Status>,
     /// The longest request that is held for a call without a token.
-    pub(super) anonymous_bytes_max: usize,
-    pub(super) counts: &'a Counts,
+    pub anonymous_bytes_max: usize,
+    pub counts: &'a Counts,
 }
 
 impl Calls {
     /// Passes a response to its call. Returns whether a call can continue.
     #[inline]
-    pub(super) fn respond(&mut self, tag: Tag, response: Response<'_>) -> bool {
+    pub fn respond(&mut self, tag: Tag, response: Response<'_>) -> bool {
         let (stream, number) = split_tag(tag);
         let Some(call) = self.open.get_mut(stream) else { return false };
         call.work.respond(number, response) && wake(call, &mut self.ready)
     }
 
     /// Fails the calls for which `is_doomed` holds. Returns whether there were any.
-    pub(super) fn fail(&mut self, status: &Status, is_doomed: impl Fn(&Call) -> bool) -> bool {
+    pub fn fail(&mut self, status: &Status, is_doomed: impl Fn(&Call) -> bool) -> bool {
         for call in self.open.values_mut().filter(|call| is_doomed(call)) {
             call.failure.get_or_insert_with(|| status.clone());
             wake(call, &mut self.ready);
@@ -83,23 +83,23 @@ impl Calls {
 }
 
 impl Pool {
-    pub(super) fn new(held_max: usize) -> Pool {
+    pub fn new(held_max: usize) -> Pool {
         Pool { held_max, ..Pool::default() }
     }
 
-    pub(super) fn room(&self) -> usize {
+    pub fn room(&self) -> usize {
         self.held_max.saturating_sub(self.held)
     }
 
     #[inline]
-    pub(super) fn count(&mut self, call: &mut Call) {
+    pub fn count(&mut self, call: &mut Call) {
         let held = call.held();
         self.held = self.held + held - std::mem::replace(&mut call.counted, held);
     }
 
     /// Counts a call that has halted. Returns false if its reply has grown although the calls already hold far too much.
     #[inline]
-    pub(super) fn may_keep(&mut self, call: &mut Call) -> bool {
+    pub fn may_keep(&mut self, call: &mut Call) -> bool {
         let before = call.counted;
         self.count(call);
         call.counted <= before + SMALL_BYTES || self.held <= 2 * self.held_max
@@ -107,7 +107,7 @@ impl Pool {
 
     /// Submits the removal of the keys that cancelled lock calls have left.
     #[inline]
-    pub(super) fn submit_withdrawals(&mut self, service: &mut Service) {
+    pub fn submit_withdrawals(&mut self, service: &mut Service) {
         while let Some((body, user)) = self.withdrawals.pop_if(|_| service.may_write()) {
             let (checksum, (session, sequence)) = (Entry::checksum(&body), Default::default());
             let call = ServiceCall::new(Tag::default(), service.now() + Span::millis(TIMEOUT_MS));
@@ -118,7 +118,7 @@ impl Pool {
 
     /// Takes back a call that has ended.
     #[inline]
-    pub(super) fn end(&mut self, mut call: Box<Call>, context: &mut Context<'_>) {
+    pub fn end(&mut self, mut call: Box<Call>, context: &mut Context<'_>) {
         self.forget(&call);
         call.work.end(call.stream, context);
         if self.spare.len() < SPARE_MAX {
@@ -129,14 +129,14 @@ impl Pool {
 
     /// Stops counting a call, and withdraws its claim to a lock if it has not succeeded.
     #[inline]
-    pub(super) fn forget(&mut self, call: &Call) {
+    pub fn forget(&mut self, call: &Call) {
         self.held -= call.counted;
         if let Task::Waiting(waiter) = &call.work.task {
             self.withdrawals.extend(waiter.withdrawal());
         }
     }
 
-    pub(super) fn release_memory(&mut self) {
+    pub fn release_memory(&mut self) {
         self.spare = Vec::new();
     }
 }
@@ -205,7 +205,7 @@ impl Requests for Intake<'_> {
 
 /// Queues a call. Always returns true.
 #[inline]
-pub(super) fn wake(call: &mut Call, ready: &mut VecDeque<StreamId>) -> bool {
+pub fn wake(call: &mut Call, ready: &mut VecDeque<StreamId>) -> bool {
     if !std::mem::replace(&mut call.is_ready, true) {
         ready.push_back(call.stream);
     }

@@ -1,20 +1,22 @@
 //! The Lease service, apart from keep-alives. A lease's id in etcd's API is the name of a named lease (C-87).
 
+pub mod keep_alive;
+
 use engine::kv::{NamedLeaseQuery, Outcome};
 use engine::limits::NAMED_LEASE_MS_MAX;
 use engine::replica::WriteResult;
 use protocol::command::Command;
 use protocol::SessionId;
 
-use super::context::{Context, Halt, Operation};
-use super::limits::COLLECTED_BYTES_MAX;
-use super::messages::KeyRange;
-use super::reply::Reply;
-use super::status::Status;
-use super::wire::{Message, Sink};
-use super::work::{Task, Work};
+use crate::etcd::call::context::{Context, Halt, Operation};
+use crate::etcd::call::reply::Reply;
+use crate::etcd::call::work::{Task, Work};
+use crate::etcd::kv::keys::KeyRange;
+use crate::etcd::limits::COLLECTED_BYTES_MAX;
+use crate::etcd::status::Status;
+use crate::etcd::wire::{Message, Sink};
 
-pub(super) fn grant(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+pub fn grant(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let request = Message::<2>::decode(request)?;
     let name = match work.task {
         Task::Lease(name) => name,
@@ -30,12 +32,12 @@ pub(super) fn grant(context: &mut Context<'_>, request: &[u8], work: &mut Work, 
 }
 
 /// Returns a positive id.
-pub(super) fn random_name(context: &mut Context<'_>) -> u64 {
+pub fn random_name(context: &mut Context<'_>) -> u64 {
     (context.scratch.random.draw() >> 1).max(1)
 }
 
 /// Opens a lease. Returns its time to live in seconds, which may have been raised to the minimum.
-pub(super) fn open(context: &mut Context<'_>, operation: &mut Operation, name: u64, seconds: i64) -> Result<u64, Halt> {
+pub fn open(context: &mut Context<'_>, operation: &mut Operation, name: u64, seconds: i64) -> Result<u64, Halt> {
     let ttl_ms = seconds.max(1).cast_unsigned().saturating_mul(1_000);
     if ttl_ms > NAMED_LEASE_MS_MAX {
         return Err(Status::LEASE_TTL_TOO_LARGE.into());
@@ -47,12 +49,7 @@ pub(super) fn open(context: &mut Context<'_>, operation: &mut Operation, name: u
     }
 }
 
-pub(super) fn revoke(
-    context: &mut Context<'_>,
-    request: &[u8],
-    work: &mut Work,
-    reply: &mut Reply,
-) -> Result<(), Halt> {
+pub fn revoke(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let id = match work.task {
         Task::Lease(id) => id,
         _ => {
@@ -71,12 +68,7 @@ pub(super) fn revoke(
     }
 }
 
-pub(super) fn time_to_live(
-    context: &mut Context<'_>,
-    request: &[u8],
-    work: &mut Work,
-    reply: &mut Reply,
-) -> Result<(), Halt> {
+pub fn time_to_live(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let request = Message::<2>::decode(request)?;
     let name = request.int(1).cast_unsigned();
     if let Task::New = work.task {
@@ -108,7 +100,7 @@ pub(super) fn time_to_live(
     Ok(())
 }
 
-pub(super) fn list(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+pub fn list(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let names = context.leases(&mut work.operation, 0, &NamedLeaseQuery::Names)?.names;
     reply.bytes.message(1, &context.header());
     for name in names {

@@ -12,15 +12,15 @@ use protocol::transaction::{
 };
 use protocol::Index;
 
-use super::context::{Context, Executed, Halt, Operation};
-use super::limits::{OPERATIONS_MAX, WRITE_BYTES_MAX};
+use super::keys::KeyRange;
 use super::listing::RangeRequest;
-use super::messages::KeyRange;
 use super::outcome::Node;
-use super::reply::Reply;
-use super::status::Status;
-use super::wire::{repeated, Fields, Message};
-use super::work::{Task, Work};
+use crate::etcd::call::context::{Context, Executed, Halt, Operation};
+use crate::etcd::call::reply::Reply;
+use crate::etcd::call::work::{Task, Work};
+use crate::etcd::limits::{OPERATIONS_MAX, WRITE_BYTES_MAX};
+use crate::etcd::status::Status;
+use crate::etcd::wire::{repeated, Fields, Message};
 
 /// The fields of `TxnRequest`.
 const COMPARISONS: u32 = 1;
@@ -29,7 +29,7 @@ const FAILURE: u32 = 3;
 
 /// `RequestOp`.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Request<'a> {
+pub enum Request<'a> {
     Range(RangeRequest<'a>),
     Put(Put<'a>),
     Delete {
@@ -41,12 +41,12 @@ pub(super) enum Request<'a> {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Put<'a> {
-    pub(super) key: &'a [u8],
+pub struct Put<'a> {
+    pub key: &'a [u8],
     /// `None` keeps the value.
     value: Option<&'a [u8]>,
     lease: Ttl,
-    pub(super) wants_previous: bool,
+    pub wants_previous: bool,
 }
 
 struct Compiler<'c, 'x> {
@@ -63,25 +63,15 @@ struct Written<'a> {
     deletes: Vec<KeyRange<'a>>,
 }
 
-pub(super) fn put(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+pub fn put(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     execute(context, (Request::put(request)?, request.len()), work, reply)
 }
 
-pub(super) fn delete(
-    context: &mut Context<'_>,
-    request: &[u8],
-    work: &mut Work,
-    reply: &mut Reply,
-) -> Result<(), Halt> {
+pub fn delete(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     execute(context, (Request::delete(request)?, request.len()), work, reply)
 }
 
-pub(super) fn transact(
-    context: &mut Context<'_>,
-    request: &[u8],
-    work: &mut Work,
-    reply: &mut Reply,
-) -> Result<(), Halt> {
+pub fn transact(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     execute(context, (Request::transaction(request)?, request.len()), work, reply)
 }
 
@@ -124,7 +114,7 @@ fn execute(
 
 /// Executes the transaction that `build` makes. `build` returns how to read, if the transaction has no writes.
 #[inline]
-pub(super) fn run(
+pub fn run(
     context: &mut Context<'_>,
     operation: &mut Operation,
     build: impl FnOnce(&mut Context<'_>, &mut TransactionBuilder) -> Result<Option<ReadMode>, Status>,
@@ -153,7 +143,7 @@ pub(super) fn run(
 
 impl<'a> Request<'a> {
     /// The operations of one branch of a `TxnRequest`.
-    pub(super) fn branch(transaction: &'a [u8], is_success: bool) -> impl Iterator<Item = Result<Request<'a>, Status>> {
+    pub fn branch(transaction: &'a [u8], is_success: bool) -> impl Iterator<Item = Result<Request<'a>, Status>> {
         repeated(transaction, if is_success { SUCCESS } else { FAILURE }).map(|operation| {
             let operation = Message::<4>::decode(operation)?;
             match (1..=4).find_map(|number| Some((number, operation.nested(number)?))) {
@@ -196,7 +186,7 @@ impl<'a> Request<'a> {
 
 impl Put<'_> {
     /// Whether a step precedes the write, which fails if the key is missing. A step that keeps the value fails by itself.
-    pub(super) fn has_guard(&self) -> bool {
+    pub fn has_guard(&self) -> bool {
         self.lease == Ttl::AsBefore && self.value.is_some()
     }
 }
@@ -338,7 +328,7 @@ fn check_bounds(range: KeyRange<'_>) -> Result<KeyRange<'_>, Status> {
 }
 
 /// Applies the operator's limits. Unless `value-bytes-max` is lowered, only the size of the request limits a value.
-pub(super) fn check_sizes(context: &Context<'_>, key: &[u8], value: &[u8]) -> Result<(), Status> {
+pub fn check_sizes(context: &Context<'_>, key: &[u8], value: &[u8]) -> Result<(), Status> {
     let sizes = context.service.sizes();
     if key.len() > sizes.key_bytes_max {
         return Err(Status::KEY_TOO_LONG);

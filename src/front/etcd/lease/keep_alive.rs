@@ -9,14 +9,14 @@ use protocol::command::Command;
 use protocol::forward::ForwardResult;
 use protocol::reply::{OpenLease, Reason};
 
-use super::context::{Context, Halt, Operation};
-use super::limits::RENEWALS_PER_STREAM_MAX;
-use super::reply::Reply;
-use super::status::Status;
-use super::wire::{Message, Sink};
+use crate::etcd::call::context::{Context, Halt, Operation};
+use crate::etcd::call::reply::Reply;
+use crate::etcd::limits::RENEWALS_PER_STREAM_MAX;
+use crate::etcd::status::Status;
+use crate::etcd::wire::{Message, Sink};
 
 #[derive(Default)]
-pub(super) struct Renewals {
+pub struct Renewals {
     renewals: VecDeque<Renewal>,
     /// The number of renewals that were answered.
     answered: u32,
@@ -34,15 +34,15 @@ struct Renewal {
 }
 
 impl Renewals {
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.renewals.is_empty()
     }
 
-    pub(super) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.renewals.len() >= RENEWALS_PER_STREAM_MAX
     }
 
-    pub(super) fn request(&mut self, context: &Context<'_>, request: &[u8]) -> Result<(), Halt> {
+    pub fn request(&mut self, context: &Context<'_>, request: &[u8]) -> Result<(), Halt> {
         let name = Message::<1>::decode(request)?.int(1).cast_unsigned();
         self.renewals.push_back(Renewal {
             name,
@@ -55,7 +55,7 @@ impl Renewals {
         Ok(())
     }
 
-    pub(super) fn respond(&mut self, number: u32, response: Response<'_>) {
+    pub fn respond(&mut self, number: u32, response: Response<'_>) {
         if let Some(renewal) = self.renewals.get_mut(number.wrapping_sub(self.answered + 1) as usize) {
             renewal.operation = Operation::of(response);
             self.due.push_back(number);
@@ -63,7 +63,7 @@ impl Renewals {
     }
 
     /// Writes the next reply, or waits if there is none.
-    pub(super) fn next(&mut self, context: &mut Context<'_>, reply: &mut Reply) -> Result<(), Halt> {
+    pub fn next(&mut self, context: &mut Context<'_>, reply: &mut Reply) -> Result<(), Halt> {
         while let Some(&number) = self.due.front() {
             match self.renewals[(number - self.answered - 1) as usize].step(context, number) {
                 Ok(()) | Err(Halt::Wait) => self.due.pop_front(),

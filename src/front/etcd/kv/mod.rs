@@ -1,4 +1,9 @@
-//! The calls of the KV service that only read or compact. Those that may write are in [`super::transaction`].
+//! The calls of the KV service that only read or compact. Those that may write are in [`self::transaction`].
+
+pub mod keys;
+pub mod listing;
+pub mod outcome;
+pub mod transaction;
 
 use engine::kv::{Found, Outcome};
 use engine::replica::WriteResult;
@@ -7,22 +12,22 @@ use protocol::command::Command;
 use protocol::history::HistoryAction;
 use protocol::Index;
 
-use super::context::{Context, Halt, Operation};
-use super::listing::{Listing, RangeRequest};
-use super::messages::KeyValue;
-use super::reply::{List, Reply};
-use super::status::Status;
-use super::wire::{Fields, Message, Sink};
-use super::work::{Task, Work};
+use self::keys::KeyValue;
+use self::listing::{Listing, RangeRequest};
+use crate::etcd::call::context::{Context, Halt, Operation};
+use crate::etcd::call::reply::{List, Reply};
+use crate::etcd::call::work::{Task, Work};
+use crate::etcd::status::Status;
+use crate::etcd::wire::{Fields, Message, Sink};
 
 /// A field of `RangeRequest`.
 const SERIALIZABLE: u32 = 7;
 /// The fields of `RangeResponse`.
-pub(super) const KEYS: u32 = 2;
-pub(super) const MORE: u32 = 3;
-pub(super) const COUNT: u32 = 4;
+pub const KEYS: u32 = 2;
+pub const MORE: u32 = 3;
+pub const COUNT: u32 = 4;
 
-pub(super) fn range(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+pub fn range(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     // Most reads wait for a permit first. They are decoded only once, afterwards.
     if matches!(work.operation, Operation::None) && Fields(request).all(|(field, _)| field != SERIALIZABLE) {
         work.confirm(context)?;
@@ -108,7 +113,7 @@ fn wait_for_expiry(
 }
 
 /// Returns the revision to read: `past` if it can be read, or else the store revision.
-pub(super) fn readable(context: &mut Context<'_>, past: Option<Index>) -> Result<Index, Status> {
+pub fn readable(context: &mut Context<'_>, past: Option<Index>) -> Result<Index, Status> {
     let (compacted, current) = (context.history()?.bounds().compacted, context.revision());
     match past.unwrap_or(current) {
         revision if revision > current => Err(Status::FUTURE_REVISION),
@@ -117,12 +122,7 @@ pub(super) fn readable(context: &mut Context<'_>, past: Option<Index>) -> Result
     }
 }
 
-pub(super) fn compact(
-    context: &mut Context<'_>,
-    request: &[u8],
-    work: &mut Work,
-    reply: &mut Reply,
-) -> Result<(), Halt> {
+pub fn compact(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let revision = Index(u64::try_from(Message::<1>::decode(request)?.int(1)).map_err(|_| Status::COMPACTED)?);
     work.confirm(context)?;
     if let Operation::None = work.operation {

@@ -7,33 +7,33 @@ use engine::kv::{upper_bound, Found, Item};
 use engine::service::ranges::walk;
 use protocol::Index;
 
-use super::context::{Context, Halt};
-use super::limits::{COLLECTED_BYTES_MAX, VISITS_PER_STEP};
-use super::messages::{KeyRange, KeyValue, Span};
-use super::status::Status;
-use super::wire::{Message, Sink};
+use super::keys::{KeyRange, KeyValue, Span};
+use crate::etcd::call::context::{Context, Halt};
+use crate::etcd::limits::{COLLECTED_BYTES_MAX, VISITS_PER_STEP};
+use crate::etcd::status::Status;
+use crate::etcd::wire::{Message, Sink};
 
 /// The memory that a sorted key takes beside its bytes.
 const RANKED_BYTES: usize = 128;
 
 /// `RangeRequest`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct RangeRequest<'a> {
-    pub(super) range: KeyRange<'a>,
+pub struct RangeRequest<'a> {
+    pub range: KeyRange<'a>,
     /// The past revision to read, if any.
-    pub(super) revision: Option<Index>,
-    pub(super) is_serializable: bool,
-    pub(super) options: Options,
+    pub revision: Option<Index>,
+    pub is_serializable: bool,
+    pub options: Options,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Options {
+pub struct Options {
     limit: u64,
     /// The order, unless it is that of ascending keys.
     order: Option<Order>,
     /// The number of leading keys that are considered. If a request names a sort target but no order, etcd applies the limit before it sorts.
     candidates: u64,
-    pub(super) keys_only: bool,
+    pub keys_only: bool,
     count_only: bool,
     /// The least and the greatest revision of the last write, and of the creation.
     modified: [i64; 2],
@@ -41,13 +41,13 @@ pub(super) struct Options {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Order {
-    pub(super) by: Property,
-    pub(super) is_descending: bool,
+pub struct Order {
+    pub by: Property,
+    pub is_descending: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Property {
+pub enum Property {
     Key,
     Version,
     Created,
@@ -70,7 +70,7 @@ enum Rank {
     Descending(Reverse<(u64, Vec<u8>)>),
 }
 
-pub(super) struct Listing {
+pub struct Listing {
     /// The parts of the range in ascending order, each with the revision at which it is read.
     parts: Vec<(Span, Index)>,
     options: Options,
@@ -80,10 +80,10 @@ pub(super) struct Listing {
     /// The part that is being walked, and the key at which the walk continues.
     position: (usize, Vec<u8>),
     /// The number of keys in the range, and of those that pass the filters. The latter is exact only up to one above the limit.
-    pub(super) count: u64,
+    pub count: u64,
     matches: u64,
     /// The size of the listed keys that are not written yet.
-    pub(super) bytes: usize,
+    pub bytes: usize,
     sorted: BTreeSet<Ranked>,
     sorted_bytes: usize,
 }
@@ -102,7 +102,7 @@ enum Stage {
 
 impl<'a> RangeRequest<'a> {
     #[inline]
-    pub(super) fn decode(bytes: &'a [u8]) -> Result<RangeRequest<'a>, Status> {
+    pub fn decode(bytes: &'a [u8]) -> Result<RangeRequest<'a>, Status> {
         use Property::*;
         let message = Message::<13>::decode(bytes)?;
         let range = KeyRange { key: message.bytes(1), end: message.bytes(2) };
@@ -137,7 +137,7 @@ impl<'a> RangeRequest<'a> {
 }
 
 impl Options {
-    pub(super) const ALL: Options = Options {
+    pub const ALL: Options = Options {
         limit: u64::MAX,
         order: None,
         candidates: u64::MAX,
@@ -148,13 +148,13 @@ impl Options {
     };
 
     /// The first key in `order` among those that were created in this range of revisions.
-    pub(super) fn first(order: Order, created: [i64; 2]) -> Options {
+    pub fn first(order: Order, created: [i64; 2]) -> Options {
         Options { limit: 1, order: Some(order), created, ..Options::ALL }
     }
 
     /// Whether a key is listed, unless the limit is reached.
     #[inline]
-    pub(super) fn lists(&self, found: &Found<'_>) -> bool {
+    pub fn lists(&self, found: &Found<'_>) -> bool {
         let is_within = |[least, most]: [i64; 2], revision: Index| (least..=most).contains(&revision.0.cast_signed());
         !self.count_only
             && is_within(self.modified, found.versioned.revision)
@@ -163,7 +163,7 @@ impl Options {
 }
 
 impl Listing {
-    pub(super) fn new(parts: Vec<(Span, Index)>, options: Options, field: u32) -> Box<Listing> {
+    pub fn new(parts: Vec<(Span, Index)>, options: Options, field: u32) -> Box<Listing> {
         let position = (0, parts.first().map(|(span, _)| span.from.clone()).unwrap_or_default());
         let (stage, sorted) = (Stage::Measuring, BTreeSet::new());
         Box::new(Listing {
@@ -181,21 +181,21 @@ impl Listing {
     }
 
     /// Whether the limit has cut off keys.
-    pub(super) fn has_more(&self) -> bool {
+    pub fn has_more(&self) -> bool {
         self.matches > self.options.limit
     }
 
     /// The first key of a sorted listing.
-    pub(super) fn first(&self) -> Option<&[u8]> {
+    pub fn first(&self) -> Option<&[u8]> {
         self.sorted.first().map(|first| &*first.key)
     }
 
-    pub(super) fn held(&self) -> usize {
+    pub fn held(&self) -> usize {
         self.sorted_bytes
     }
 
     /// Counts the keys and their size. Yields until that is done.
-    pub(super) fn measure(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
+    pub fn measure(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
         while self.stage != Stage::Measured {
             let allowance = context.allowance()?;
             let Some((span, revision)) = self.parts.get(self.position.0).cloned() else {
@@ -304,7 +304,7 @@ impl Listing {
     }
 
     /// Appends the next piece of a measured listing.
-    pub(super) fn write(&mut self, context: &mut Context<'_>, out: &mut Vec<u8>) -> Result<(), Halt> {
+    pub fn write(&mut self, context: &mut Context<'_>, out: &mut Vec<u8>) -> Result<(), Halt> {
         let (history, start, mut visited) = (context.history()?, out.len(), 0);
         let (options, field, end) = (self.options, self.field, start + self.bytes.min(context.piece_bytes()));
         while out.len() < end && visited < VISITS_PER_STEP {

@@ -5,16 +5,16 @@ use engine::service::Call;
 use engine::time::Span;
 use protocol::reply::Reason;
 
-use super::context::{Context, Halt, Operation};
-use super::limits::SNAPSHOT_WAIT_MS;
-use super::reply::Reply;
-use super::status::{Code, Status};
-use super::wire::Sink;
-use super::work::{Task, Work};
+use crate::etcd::call::context::{Context, Halt, Operation};
+use crate::etcd::call::reply::Reply;
+use crate::etcd::call::work::{Task, Work};
+use crate::etcd::limits::SNAPSHOT_WAIT_MS;
+use crate::etcd::status::{Code, Status};
+use crate::etcd::wire::Sink;
 use crate::BackupRead;
 
 /// Has the node take a snapshot that contains every acknowledged write, and replies with its next part.
-pub(super) fn save(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+pub fn save(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let is_new = matches!(work.task, Task::New);
     context.service.authorise(context.connection, is_new.then(|| "snapshot save".to_owned()))?;
     if is_new {

@@ -6,17 +6,17 @@
 use protocol::transaction::{Results, StepResult};
 use protocol::Index;
 
-use super::context::{Context, Executed, Halt};
-use super::kv::{COUNT, KEYS, MORE};
+use super::keys::{Header, KeyRange, Span};
 use super::listing::{Listing, Options};
-use super::messages::{Header, KeyRange, Span};
-use super::reply::{List, Reply};
-use super::status::Status;
 use super::transaction::Request;
-use super::wire::Sink;
+use super::{COUNT, KEYS, MORE};
+use crate::etcd::call::context::{Context, Executed, Halt};
+use crate::etcd::call::reply::{List, Reply};
+use crate::etcd::status::Status;
+use crate::etcd::wire::Sink;
 
 /// The reply to one operation.
-pub(super) struct Node {
+pub struct Node {
     header: Header,
     /// The transaction had changed a key by the end of this operation.
     has_changed: bool,
@@ -46,7 +46,7 @@ struct Builder<'a, 'c, 'x> {
 
 impl Node {
     #[inline]
-    pub(super) fn of(context: &mut Context<'_>, root: Request<'_>, executed: &Executed) -> Result<Node, Status> {
+    pub fn of(context: &mut Context<'_>, root: Request<'_>, executed: &Executed) -> Result<Node, Status> {
         let results = executed.results.decode();
         let mut builder = Builder { context, root, executed, results, writes: None, position: 0, has_changed: false };
         let mut node = builder.node(root, Some(executed.held))?;
@@ -54,16 +54,16 @@ impl Node {
         Ok(node)
     }
 
-    pub(super) fn has_changed(&self) -> bool {
+    pub fn has_changed(&self) -> bool {
         self.has_changed
     }
 
-    pub(super) fn held(&self) -> usize {
+    pub fn held(&self) -> usize {
         self.listing.as_ref().map_or(0, |listing| listing.held()) + self.nodes().iter().map(Node::held).sum::<usize>()
     }
 
     #[inline]
-    pub(super) fn measure(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
+    pub fn measure(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
         if let Body::Transaction { nodes, .. } = &mut self.body {
             return nodes.iter_mut().try_for_each(|node| node.measure(context));
         }
@@ -72,7 +72,7 @@ impl Node {
 
     /// Appends a measured reply.
     #[inline]
-    pub(super) fn write(self, context: &mut Context<'_>, reply: &mut Reply) -> Result<(), Halt> {
+    pub fn write(self, context: &mut Context<'_>, reply: &mut Reply) -> Result<(), Halt> {
         self.put_fields(&mut reply.bytes);
         if let Body::Transaction { nodes, .. } = self.body {
             for node in nodes {

@@ -1,26 +1,26 @@
 //! The request messages of one call.
 
-use super::json;
-use super::limits::{JSON_BYTES_MAX, MESSAGE_BYTES_MAX, STREAMED_BYTES_MAX};
-use super::methods::{Method, Shape};
-use super::status::{Code, Status};
+use crate::etcd::limits::{JSON_BYTES_MAX, MESSAGE_BYTES_MAX, STREAMED_BYTES_MAX};
+use crate::etcd::methods::{Method, Shape};
+use crate::etcd::status::{Code, Status};
+use crate::etcd::wire::json;
 
 /// A gRPC message begins with a flag for compression and its length.
-pub(super) const PREFIX_BYTES: usize = 5;
+pub const PREFIX_BYTES: usize = 5;
 
 #[derive(Default)]
-pub(super) struct Inbox {
+pub struct Inbox {
     /// The received body, of which `taken` bytes are consumed.
     body: Vec<u8>,
     taken: usize,
     /// The first message of a JSON body as protobuf, and the length of its text.
     converted: Option<(Vec<u8>, usize)>,
-    pub(super) is_ended: bool,
+    pub is_ended: bool,
 }
 
 impl Inbox {
     #[inline]
-    pub(super) fn push(&mut self, data: &[u8], is_grpc: bool) -> Result<(), Status> {
+    pub fn push(&mut self, data: &[u8], is_grpc: bool) -> Result<(), Status> {
         if self.taken > self.body.len() / 2 {
             self.body.drain(..std::mem::take(&mut self.taken));
         }
@@ -30,19 +30,19 @@ impl Inbox {
     }
 
     #[inline]
-    pub(super) fn held(&self) -> usize {
+    pub fn held(&self) -> usize {
         self.body.len() + self.converted.as_ref().map_or(0, |(message, _)| message.len())
     }
 
     /// The unchecked bytes of the first gRPC message.
     #[inline]
-    pub(super) fn peek(&self) -> Option<&[u8]> {
+    pub fn peek(&self) -> Option<&[u8]> {
         self.body.get(self.taken + PREFIX_BYTES..)
     }
 
     /// Returns the first message, or `None` if it has not arrived. The only message of a call counts as arrived once the request has ended.
     #[inline]
-    pub(super) fn first(&mut self, method: &Method, is_grpc: bool) -> Result<Option<&[u8]>, Status> {
+    pub fn first(&mut self, method: &Method, is_grpc: bool) -> Result<Option<&[u8]>, Status> {
         if !is_grpc {
             return self.first_of_json(method);
         }
@@ -82,7 +82,7 @@ impl Inbox {
     }
 
     /// Drops the first message, which has `length` bytes. Returns the number of bytes that it had in the body.
-    pub(super) fn pop(&mut self, length: usize) -> usize {
+    pub fn pop(&mut self, length: usize) -> usize {
         let bytes = self.converted.take().map_or(PREFIX_BYTES + length, |(_, text)| text);
         self.taken += bytes;
         bytes
@@ -90,7 +90,7 @@ impl Inbox {
 
     /// Empties the inbox. A small buffer is kept.
     #[inline]
-    pub(super) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         self.body.clear();
         self.body.shrink_to(4 * 1024);
         (self.taken, self.converted, self.is_ended) = (0, None, false);

@@ -4,31 +4,31 @@ use core::net::IpAddr;
 
 use engine::time::Span;
 
-use super::limits::TIMEOUT_MS;
-use super::methods::{Method, Shape};
-use super::status::{Code, Status};
-use super::Settings;
+use crate::etcd::limits::TIMEOUT_MS;
+use crate::etcd::methods::{Method, Shape};
+use crate::etcd::status::{Code, Status};
+use crate::etcd::Settings;
 use crate::http::decimal;
 
 const TEXT_BYTES_MAX: usize = 256;
 
 #[derive(Default)]
-pub(super) struct Headers {
+pub struct Headers {
     path: Vec<u8>,
     host: Vec<u8>,
-    pub(super) token: Vec<u8>,
-    pub(super) is_grpc: bool,
+    pub token: Vec<u8>,
+    pub is_grpc: bool,
     is_post: bool,
     is_get: bool,
     has_origin: bool,
     /// The client wants the call to fail while there is no leader.
-    pub(super) needs_leader: bool,
+    pub needs_leader: bool,
     timeout: Option<Span>,
 }
 
 impl Headers {
     #[inline]
-    pub(super) fn take(&mut self, name: &[u8], value: &[u8]) {
+    pub fn take(&mut self, name: &[u8], value: &[u8]) {
         let value = if name == b"authorization" { value.strip_prefix(b"Bearer ").unwrap_or(value) } else { value };
         let copy = |to: &mut Vec<u8>| {
             to.clear();
@@ -49,20 +49,20 @@ impl Headers {
 
     /// Forgets the headers, but keeps the memory.
     #[inline]
-    pub(super) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         let [mut path, mut host, mut token] = [&mut self.path, &mut self.host, &mut self.token].map(std::mem::take);
         [&mut path, &mut host, &mut token].into_iter().for_each(Vec::clear);
         *self = Headers { path, host, token, ..Headers::default() };
     }
 
     #[inline]
-    pub(super) fn timeout(&self) -> Span {
+    pub fn timeout(&self) -> Span {
         self.timeout.unwrap_or(Span(u64::MAX)).min(Span::millis(TIMEOUT_MS))
     }
 
     /// Returns the method to call, unless the request could come from a web page of another site.
     #[inline]
-    pub(super) fn method(&self, settings: &Settings) -> Result<&'static Method, Status> {
+    pub fn method(&self, settings: &Settings) -> Result<&'static Method, Status> {
         if self.has_origin {
             return Err(Status::new(
                 Code::PermissionDenied,

@@ -5,28 +5,28 @@ use engine::service::Response;
 use protocol::Index;
 
 use super::context::{Context, Halt, Operation};
-use super::election::Waiter;
-use super::keep_alive::Renewals;
-use super::listing::Listing;
-use super::messages::Header;
-use super::outcome::Node;
 use super::reply::Reply;
-use super::watch::Watches;
+use crate::etcd::election::Waiter;
+use crate::etcd::kv::keys::Header;
+use crate::etcd::kv::listing::Listing;
+use crate::etcd::kv::outcome::Node;
+use crate::etcd::lease::keep_alive::Renewals;
+use crate::etcd::watch::Watches;
 use crate::http::StreamId;
 
 /// Answers one request. The handler writes to the reply only once it can no longer halt, except by failing.
-pub(super) type Handler = fn(&mut Context<'_>, &[u8], &mut Work, &mut Reply) -> Result<(), Halt>;
+pub type Handler = fn(&mut Context<'_>, &[u8], &mut Work, &mut Reply) -> Result<(), Halt>;
 
 #[derive(Default)]
-pub(super) struct Work {
-    pub(super) operation: Operation,
-    pub(super) task: Task,
+pub struct Work {
+    pub operation: Operation,
+    pub task: Task,
     /// The call has had a read permit.
     is_confirmed: bool,
 }
 
 #[derive(Default)]
-pub(super) enum Task {
+pub enum Task {
     #[default]
     New,
     /// A read waits for the removal of its expired key, or has done so.
@@ -47,7 +47,7 @@ pub(super) enum Task {
     Saving(Option<Ticket>),
     /// A stream has made its last reply.
     Finished,
-    Login(Box<super::auth::Login>),
+    Login(Box<crate::etcd::auth::Login>),
     Waiting(Box<Waiter>),
     Watching(Box<Watches>),
     Renewing(Box<Renewals>),
@@ -56,7 +56,7 @@ pub(super) enum Task {
 impl Work {
     /// Waits until the local state is known to be up to date, once per call.
     #[inline]
-    pub(super) fn confirm(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
+    pub fn confirm(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
         if !self.is_confirmed {
             context.confirm(&mut self.operation)?;
             self.is_confirmed = true;
@@ -66,7 +66,7 @@ impl Work {
 
     /// Takes a response of the service for the operation, watch or renewal with this number. Returns whether the call must run again.
     #[inline]
-    pub(super) fn respond(&mut self, number: u32, response: Response<'_>) -> bool {
+    pub fn respond(&mut self, number: u32, response: Response<'_>) -> bool {
         match &mut self.task {
             _ if number == 0 => self.operation = Operation::of(response),
             Task::Watching(watches) => return watches.respond(number, &response),
@@ -79,7 +79,7 @@ impl Work {
 
     /// Ends the call's watches, and prepares for another call.
     #[inline]
-    pub(super) fn end(&mut self, stream: StreamId, context: &mut Context<'_>) {
+    pub fn end(&mut self, stream: StreamId, context: &mut Context<'_>) {
         context.stream = stream;
         match &self.task {
             Task::Watching(watches) => watches.numbers().for_each(|number| context.unsubscribe(number)),
@@ -91,7 +91,7 @@ impl Work {
 
     /// The memory that the work holds, apart from watches, which the service limits.
     #[inline]
-    pub(super) fn held(&self) -> usize {
+    pub fn held(&self) -> usize {
         match &self.task {
             Task::Listing(listing, _) => listing.held(),
             Task::Replying(node) => node.held(),

@@ -17,15 +17,15 @@ use protocol::transaction::TransactionBuilder;
 use protocol::users::Rights;
 use protocol::{Entry, Index, NodeId, RequestId, Sequence, SessionId, UserId};
 
-use super::messages::{Header, KeyRange};
-use super::status::Status;
-use super::{limits, Shared};
+use crate::etcd::kv::keys::{Header, KeyRange};
+use crate::etcd::status::Status;
+use crate::etcd::{limits, Shared};
 use crate::http::StreamId;
 use crate::Host;
 
 /// The reason why a handler has no reply yet.
 #[derive(Debug)]
-pub(super) enum Halt {
+pub enum Halt {
     /// The call waits for the service or for its client.
     Wait,
     /// The call has had its share of work, and continues in the next step.
@@ -37,7 +37,7 @@ pub(super) enum Halt {
 
 /// A call's operation in the service.
 #[derive(Debug, Default)]
-pub(super) enum Operation {
+pub enum Operation {
     #[default]
     None,
     Started,
@@ -55,40 +55,40 @@ pub(super) enum Operation {
 
 /// An executed transaction.
 #[derive(Debug)]
-pub(super) struct Executed {
-    pub(super) held: bool,
-    pub(super) revision: Index,
-    pub(super) results: Results,
+pub struct Executed {
+    pub held: bool,
+    pub revision: Index,
+    pub results: Results,
 }
 
 /// Encoded results. Those of a few steps need no allocation.
 #[derive(Debug)]
-pub(super) enum Results {
+pub enum Results {
     Short([u8; 30], u8),
     Long(Box<[u8]>),
 }
 
 /// The buffers that an io thread reuses for all calls.
-pub(super) struct Scratch {
-    pub(super) transaction: TransactionBuilder,
-    pub(super) command: Vec<u8>,
-    pub(super) random: SplitMix64,
+pub struct Scratch {
+    pub transaction: TransactionBuilder,
+    pub command: Vec<u8>,
+    pub random: SplitMix64,
 }
 
 /// The context of all calls that one connection runs in one turn.
-pub(super) struct Context<'a> {
-    pub(super) service: &'a mut Service,
-    pub(super) connection: &'a mut Connection,
-    pub(super) host: &'a mut dyn Host,
-    pub(super) shared: &'a Shared,
-    pub(super) scratch: &'a mut Scratch,
-    pub(super) pinned: &'a Pinned<'a>,
-    pub(super) history: Option<History<'a>>,
+pub struct Context<'a> {
+    pub service: &'a mut Service,
+    pub connection: &'a mut Connection,
+    pub host: &'a mut dyn Host,
+    pub shared: &'a Shared,
+    pub scratch: &'a mut Scratch,
+    pub pinned: &'a Pinned<'a>,
+    pub history: Option<History<'a>>,
     /// The store revision, once a call has needed it.
-    pub(super) revision: Option<Index>,
+    pub revision: Option<Index>,
     /// The stream of the running call, and how long that call waits for an operation.
-    pub(super) stream: StreamId,
-    pub(super) timeout: Span,
+    pub stream: StreamId,
+    pub timeout: Span,
 }
 
 impl<T: Into<Status>> From<T> for Halt {
@@ -99,7 +99,7 @@ impl<T: Into<Status>> From<T> for Halt {
 
 impl Halt {
     /// Replaces the error for a compacted revision, because a client would take it to mean that its request was not executed.
-    pub(super) fn while_replying(self) -> Halt {
+    pub fn while_replying(self) -> Halt {
         match self {
             Halt::Failed(status) if status == Status::COMPACTED => Status::REPLY_COMPACTED.into(),
             other => other,
@@ -108,7 +108,7 @@ impl Halt {
 }
 
 impl Operation {
-    pub(super) fn of(response: Response<'_>) -> Operation {
+    pub fn of(response: Response<'_>) -> Operation {
         match response {
             Response::Refused(refusal) | Response::Login(Err(refusal)) => Operation::Refused(refusal),
             Response::Written { result, .. } => Operation::Written(result),
@@ -126,7 +126,7 @@ impl Operation {
 
     /// Takes the result. If the operation has not begun, calls `start` instead.
     #[inline]
-    pub(super) fn result(&mut self, start: impl FnOnce() -> Result<(), Halt>) -> Result<Operation, Halt> {
+    pub fn result(&mut self, start: impl FnOnce() -> Result<(), Halt>) -> Result<Operation, Halt> {
         match self {
             Operation::None => {
                 start()?;
@@ -142,7 +142,7 @@ impl Operation {
     }
 
     /// The error for a result that is not the expected one.
-    pub(super) fn failure(self) -> Halt {
+    pub fn failure(self) -> Halt {
         Halt::Failed(match self {
             Operation::Written(result) => Status::of_write(result),
             Operation::Forwarded(ForwardResult::NotExecuted(reason)) => Status::of(reason),
@@ -159,7 +159,7 @@ impl Results {
         Results::Short(short, results.len() as u8)
     }
 
-    pub(super) fn decode(&self) -> protocol::transaction::Results<'_> {
+    pub fn decode(&self) -> protocol::transaction::Results<'_> {
         let encoded = match self {
             Results::Short(bytes, len) => &bytes[..usize::from(*len)],
             Results::Long(bytes) => bytes,
@@ -169,11 +169,11 @@ impl Results {
 }
 
 /// Splits a tag into its stream, and the number of a watch or renewal within that stream. Number 0 is the call's own operation.
-pub(super) fn split_tag(tag: Tag) -> (StreamId, u32) {
+pub fn split_tag(tag: Tag) -> (StreamId, u32) {
     (tag.0 as u32, (tag.0 >> 32) as u32)
 }
 
-pub(super) fn tag(stream: StreamId, number: u32) -> Tag {
+pub fn tag(stream: StreamId, number: u32) -> Tag {
     RequestId(u64::from(number) << 32 | u64::from(stream))
 }
 
@@ -189,46 +189,46 @@ fn check_read(users: &Users, user: UserId, range: KeyRange<'_>) -> Result<(), St
 impl<'a> Context<'a> {
     /// A reply up to this size is built at once. A larger one is written from the store in pieces of this size.
     #[inline]
-    pub(super) fn piece_bytes(&self) -> usize {
+    pub fn piece_bytes(&self) -> usize {
         self.shared.settings.piece_bytes
     }
 
     #[inline]
-    pub(super) fn history(&self) -> Result<History<'a>, Status> {
+    pub fn history(&self) -> Result<History<'a>, Status> {
         self.history.ok_or(Status::NO_HISTORY)
     }
 
     /// The store revision, or 1 while history is off.
     #[inline]
-    pub(super) fn revision(&mut self) -> Index {
+    pub fn revision(&mut self) -> Index {
         *self.revision.get_or_insert_with(|| self.history.map_or(Index(1), |history| history.store_revision()))
     }
 
     /// The header of a reply that shows the current state.
     #[inline]
-    pub(super) fn header(&mut self) -> Header {
+    pub fn header(&mut self) -> Header {
         let revision = self.revision();
         self.header_at(revision)
     }
 
     #[inline]
-    pub(super) fn header_at(&self, revision: Index) -> Header {
+    pub fn header_at(&self, revision: Index) -> Header {
         let published = self.service.published();
         Header { cluster: published.cluster(), node: self.shared.settings.node, revision, term: published.term() }
     }
 
     #[inline]
-    pub(super) fn user(&mut self) -> UserId {
+    pub fn user(&mut self) -> UserId {
         self.connection.caller.user(self.pinned.users())
     }
 
     #[inline]
-    pub(super) fn check_read(&mut self, range: KeyRange<'_>) -> Result<(), Status> {
+    pub fn check_read(&mut self, range: KeyRange<'_>) -> Result<(), Status> {
         check_read(self.pinned.users(), self.user(), range)
     }
 
     /// The further check for a read without a permit. The pinned users may be out of date, so those in this node's log must allow it too (C-59).
-    pub(super) fn check_unconfirmed_read(&mut self, range: KeyRange<'_>) -> Result<(), Status> {
+    pub fn check_unconfirmed_read(&mut self, range: KeyRange<'_>) -> Result<(), Status> {
         self.service.check_knows_users()?;
         let users = &self.service.known_users().users;
         check_read(users, self.connection.caller.user(users), range)
@@ -236,34 +236,34 @@ impl<'a> Context<'a> {
 
     /// The parameters of an operation that begins now.
     #[inline]
-    pub(super) fn call(&self, number: u32) -> Call {
+    pub fn call(&self, number: u32) -> Call {
         Call::new(tag(self.stream, number), self.deadline())
     }
 
-    pub(super) fn deadline(&self) -> Time {
+    pub fn deadline(&self) -> Time {
         self.service.now() + self.timeout
     }
 
     #[inline]
-    pub(super) fn check_credit(&self) -> Result<(), Halt> {
+    pub fn check_credit(&self) -> Result<(), Halt> {
         (self.service.credits() > 0 && !self.service.is_batch_full()).then_some(()).ok_or(Halt::Paused)
     }
 
     /// Returns the number of keys or changes that a call may visit now. The caller reports its visits to [`Service::scanned`].
-    pub(super) fn allowance(&self) -> Result<u64, Halt> {
+    pub fn allowance(&self) -> Result<u64, Halt> {
         self.service.may_scan().then_some(limits::VISITS_PER_STEP).ok_or(Halt::Yield)
     }
 
     /// Waits until the local state is known to be up to date.
     #[inline]
-    pub(super) fn confirm(&mut self, operation: &mut Operation) -> Result<(), Halt> {
+    pub fn confirm(&mut self, operation: &mut Operation) -> Result<(), Halt> {
         let start = || self.check_credit().map(|()| self.service.permit(self.connection, self.call(0)));
         operation.result(start).map(drop)
     }
 
     /// Starts the command in [`Scratch::command`], as the call's user unless another is given.
     #[inline]
-    pub(super) fn submit(&mut self, number: u32, route: Route, user: Option<UserId>) -> Result<(), Halt> {
+    pub fn submit(&mut self, number: u32, route: Route, user: Option<UserId>) -> Result<(), Halt> {
         self.history()?;
         self.service.may_write().then_some(()).ok_or(Halt::Paused)?;
         let user = user.or_else(|| self.service.writer(self.connection)).ok_or(Status::NO_LEADER)?;
@@ -274,13 +274,13 @@ impl<'a> Context<'a> {
         Ok(())
     }
 
-    pub(super) fn encode(&mut self, command: &Command<'_>) {
+    pub fn encode(&mut self, command: &Command<'_>) {
         self.scratch.command.clear();
         command.encode(&mut self.scratch.command);
     }
 
     /// Executes a command, and waits until this node has applied it.
-    pub(super) fn write(&mut self, operation: &mut Operation, command: &Command<'_>) -> Result<Operation, Halt> {
+    pub fn write(&mut self, operation: &mut Operation, command: &Command<'_>) -> Result<Operation, Halt> {
         operation.result(|| {
             self.encode(command);
             self.submit(0, Route::ForwardAndApply, None)
@@ -288,7 +288,7 @@ impl<'a> Context<'a> {
     }
 
     /// Looks up leases, linearizably.
-    pub(super) fn leases(
+    pub fn leases(
         &mut self,
         operation: &mut Operation,
         number: u32,
@@ -301,7 +301,7 @@ impl<'a> Context<'a> {
     }
 
     /// Starts a read whose response comes later.
-    pub(super) fn read(&mut self, number: u32, query: Query<'_>, mode: ReadMode) -> Result<(), Halt> {
+    pub fn read(&mut self, number: u32, query: Query<'_>, mode: ReadMode) -> Result<(), Halt> {
         self.check_credit()?;
         if let Some(answer) = self.service.read(self.connection, self.call(number), query, mode)? {
             self.service.answer_later(answer);
@@ -310,7 +310,7 @@ impl<'a> Context<'a> {
     }
 
     /// Asks to be told about the changes to a range after the pinned revision.
-    pub(super) fn subscribe(&mut self, number: u32, from: &[u8], to: &[u8]) -> Result<(), Halt> {
+    pub fn subscribe(&mut self, number: u32, from: &[u8], to: &[u8]) -> Result<(), Halt> {
         self.check_credit()?;
         let mut result = Ok(());
         if let Some(answer) =
@@ -326,7 +326,7 @@ impl<'a> Context<'a> {
         result
     }
 
-    pub(super) fn unsubscribe(&mut self, number: u32) {
+    pub fn unsubscribe(&mut self, number: u32) {
         self.service.unwatch(self.connection, tag(self.stream, number));
     }
 }

@@ -1,24 +1,26 @@
 //! The protobuf wire format. Messages are read in place and written straight to their buffer.
 
-use super::status::Status;
+pub mod json;
+
+use crate::etcd::status::Status;
 
 /// The fields of a message that have numbers up to `N`, except that only the last of a repeated field is kept.
 #[derive(Clone, Copy)]
-pub(super) struct Message<'a, const N: usize>([Option<Value<'a>>; N]);
+pub struct Message<'a, const N: usize>([Option<Value<'a>>; N]);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Value<'a> {
+pub enum Value<'a> {
     Number(u64),
     Bytes(&'a [u8]),
 }
 
 /// An iterator over the fields of a message, with their numbers. It ends early at a malformed field, which [`Message::decode`] reports.
 #[derive(Clone)]
-pub(super) struct Fields<'a>(pub(super) &'a [u8]);
+pub struct Fields<'a>(pub &'a [u8]);
 
 impl<'a, const N: usize> Message<'a, N> {
     #[inline]
-    pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, Status> {
+    pub fn decode(bytes: &'a [u8]) -> Result<Self, Status> {
         let (mut message, mut fields) = ([None; N], Fields(bytes));
         for (number, value) in &mut fields {
             if let Some(field) = message.get_mut(number as usize - 1) {
@@ -29,7 +31,7 @@ impl<'a, const N: usize> Message<'a, N> {
     }
 
     #[inline]
-    pub(super) fn int(&self, number: usize) -> i64 {
+    pub fn int(&self, number: usize) -> i64 {
         match self.0[number - 1] {
             Some(Value::Number(value)) => value.cast_signed(),
             _ => 0,
@@ -37,25 +39,25 @@ impl<'a, const N: usize> Message<'a, N> {
     }
 
     #[inline]
-    pub(super) fn flag(&self, number: usize) -> bool {
+    pub fn flag(&self, number: usize) -> bool {
         self.int(number) != 0
     }
 
     #[inline]
-    pub(super) fn bytes(&self, number: usize) -> &'a [u8] {
+    pub fn bytes(&self, number: usize) -> &'a [u8] {
         self.nested(number).unwrap_or_default()
     }
 
     /// Returns a field that holds a message, if it is present.
     #[inline]
-    pub(super) fn nested(&self, number: usize) -> Option<&'a [u8]> {
+    pub fn nested(&self, number: usize) -> Option<&'a [u8]> {
         self.0[number - 1].and_then(Value::bytes)
     }
 }
 
 impl<'a> Value<'a> {
     #[inline]
-    pub(super) fn bytes(self) -> Option<&'a [u8]> {
+    pub fn bytes(self) -> Option<&'a [u8]> {
         match self {
             Value::Bytes(bytes) => Some(bytes),
             Value::Number(_) => None,
@@ -63,7 +65,7 @@ impl<'a> Value<'a> {
     }
 
     /// The numbers of a repeated field's occurrence, which may be packed.
-    pub(super) fn numbers(self) -> impl Iterator<Item = u64> + 'a {
+    pub fn numbers(self) -> impl Iterator<Item = u64> + 'a {
         let (single, mut packed) = match self {
             Value::Number(number) => (Some(number), &[][..]),
             Value::Bytes(packed) => (None, packed),
@@ -96,13 +98,13 @@ impl<'a> Iterator for Fields<'a> {
 
 /// All occurrences of a field.
 #[inline]
-pub(super) fn values(message: &[u8], number: u32) -> impl Iterator<Item = Value<'_>> + Clone {
+pub fn values(message: &[u8], number: u32) -> impl Iterator<Item = Value<'_>> + Clone {
     Fields(message).filter(move |(own, _)| *own == number).map(|(_, value)| value)
 }
 
 /// The elements of a repeated field of messages or bytes.
 #[inline]
-pub(super) fn repeated(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> + Clone {
+pub fn repeated(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> + Clone {
     values(message, number).filter_map(Value::bytes)
 }
 
@@ -120,7 +122,7 @@ fn varint(bytes: &mut &[u8]) -> Option<u64> {
 }
 
 /// A destination for fields: a buffer, or a `usize` that counts their bytes. The same code therefore measures and writes a message.
-pub(super) trait Sink {
+pub trait Sink {
     fn varint(&mut self, number: u64);
 
     fn raw(&mut self, bytes: &[u8]);
@@ -164,7 +166,7 @@ pub(super) trait Sink {
 }
 
 /// A message that can be written.
-pub(super) trait Encode {
+pub trait Encode {
     fn encode(&self, out: &mut impl Sink);
 }
 

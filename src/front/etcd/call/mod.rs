@@ -1,21 +1,28 @@
 //! One call, from its request to its status. gRPC and the gateway differ only in how messages are framed.
 
+pub mod context;
+pub mod headers;
+pub mod inbox;
+pub mod open;
+pub mod reply;
+pub mod work;
+
 use std::sync::atomic::Ordering;
 
 use engine::time::{Span, Time};
 use protocol::UserId;
 
-use super::auth::Recognised;
-use super::context::{Context, Halt, Operation};
-use super::headers::Headers;
-use super::inbox::{Inbox, PREFIX_BYTES};
-use super::json;
-use super::limits::{COLLECTED_BYTES_MAX, PIECE_BYTES, REFUSAL_DELAY_MS, STALL_MS};
-use super::methods::{Method, Shape};
-use super::reply::Reply;
-use super::status::Status;
-use super::wire::{Fields, Value};
-use super::work::{Task, Work};
+use self::context::{Context, Halt, Operation};
+use self::headers::Headers;
+use self::inbox::{Inbox, PREFIX_BYTES};
+use self::reply::Reply;
+use self::work::{Task, Work};
+use crate::etcd::auth::Recognised;
+use crate::etcd::limits::{COLLECTED_BYTES_MAX, PIECE_BYTES, REFUSAL_DELAY_MS, STALL_MS};
+use crate::etcd::methods::{Method, Shape};
+use crate::etcd::status::Status;
+use crate::etcd::wire::json;
+use crate::etcd::wire::{Fields, Value};
 use crate::http::{ErrorCode, Head, StreamId, Transport};
 use crate::RequestKind;
 
@@ -23,17 +30,17 @@ const GRPC: Head = Head { status: 200, content_type: "application/grpc", length:
 const JSON: &str = "application/json";
 
 #[derive(Default)]
-pub(super) struct Call {
-    pub(super) stream: StreamId,
-    pub(super) headers: Headers,
+pub struct Call {
+    pub stream: StreamId,
+    pub headers: Headers,
     /// `None` only for a call that has failed from the start.
-    pub(super) method: Option<&'static Method>,
+    pub method: Option<&'static Method>,
     /// The reason for which the call is to be ended.
-    pub(super) failure: Option<Status>,
-    pub(super) inbox: Inbox,
-    pub(super) work: Work,
+    pub failure: Option<Status>,
+    pub inbox: Inbox,
+    pub work: Work,
     /// The user of the call's token, once the token has been checked.
-    pub(super) login: Option<Option<UserId>>,
+    pub login: Option<Option<UserId>>,
     reply: Reply,
     /// The protobuf of a reply that is being collected for its conversion to JSON.
     collected: Option<Vec<u8>>,
@@ -43,26 +50,26 @@ pub(super) struct Call {
     /// Some bytes of the reply have been sent.
     is_mid_message: bool,
     /// The time since which the call has waited for its client.
-    pub(super) stalled_since: Option<Time>,
+    pub stalled_since: Option<Time>,
     /// The memory that is counted for the call.
-    pub(super) counted: usize,
-    pub(super) is_ready: bool,
+    pub counted: usize,
+    pub is_ready: bool,
 }
 
 /// The connection as a call needs it.
-pub(super) struct Line<'a> {
-    pub(super) transport: &'a mut Transport,
-    pub(super) out: &'a mut Vec<u8>,
+pub struct Line<'a> {
+    pub transport: &'a mut Transport,
+    pub out: &'a mut Vec<u8>,
     /// The length of `out` at which calls must pause.
-    pub(super) out_max: usize,
+    pub out_max: usize,
     /// The memory that a reply may take in addition to what is held.
-    pub(super) room: usize,
+    pub room: usize,
 }
 
 impl Call {
     /// Prepares a call that has ended for the next one.
     #[inline]
-    pub(super) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         self.headers.clear();
         self.inbox.clear();
         self.reply.clear();
@@ -71,18 +78,18 @@ impl Call {
     }
 
     #[inline]
-    pub(super) fn held(&self) -> usize {
+    pub fn held(&self) -> usize {
         self.inbox.held() + self.reply.held() + self.work.held() + self.collected.as_ref().map_or(0, Vec::len)
     }
 
     #[inline]
-    pub(super) fn kind(&self) -> RequestKind {
+    pub fn kind(&self) -> RequestKind {
         self.method.map_or(RequestKind::Other, |method| method.kind)
     }
 
     /// The first key of the request of a call that has ended, or nothing.
     #[cold]
-    pub(super) fn first_key(&mut self) -> &[u8] {
+    pub fn first_key(&mut self) -> &[u8] {
         let key = self
             .method
             .and_then(|method| Some(method.first_key(self.inbox.first(method, self.headers.is_grpc).ok()??)));
@@ -90,13 +97,13 @@ impl Call {
     }
 
     /// Whether the call may stay open for any time.
-    pub(super) fn is_open_ended(&self) -> bool {
+    pub fn is_open_ended(&self) -> bool {
         self.method.is_some_and(Method::is_stream) || matches!(self.work.task, Task::Waiting(_))
     }
 
     /// The key that the call will probably read, if it has just got its read permit.
     #[inline]
-    pub(super) fn permitted_key(&self) -> Option<&[u8]> {
+    pub fn permitted_key(&self) -> Option<&[u8]> {
         if !matches!(self.work.operation, Operation::Done) || !self.headers.is_grpc {
             return None;
         }
@@ -107,22 +114,18 @@ impl Call {
     }
 
     /// Whether the call waits for flow control.
-    pub(super) fn has_output(&self) -> bool {
+    pub fn has_output(&self) -> bool {
         !self.reply.is_empty()
     }
 
-    pub(super) fn is_overdue(&self, now: Time) -> bool {
+    pub fn is_overdue(&self, now: Time) -> bool {
         let limit = Span::millis(if self.failure.is_some() { REFUSAL_DELAY_MS } else { STALL_MS });
         self.stalled_since.is_some_and(|since| now.since(since) >= limit)
     }
 
     /// Checks what must hold before the call begins, and returns the user of its token.
     #[inline]
-    pub(super) fn admit(
-        &mut self,
-        context: &mut Context<'_>,
-        recognised: &mut Recognised,
-    ) -> Result<Option<UserId>, Halt> {
+    pub fn admit(&mut self, context: &mut Context<'_>, recognised: &mut Recognised) -> Result<Option<UserId>, Halt> {
         (context.stream, context.timeout) = (self.stream, self.headers.timeout());
         self.failure.take().map_or(Ok(()), Err)?;
         if self.login.is_none() {
@@ -158,7 +161,7 @@ impl Call {
 
     /// Runs an admitted call until it halts, or has ended well.
     #[inline]
-    pub(super) fn run(&mut self, context: &mut Context<'_>, line: &mut Line<'_>) -> Result<(), Halt> {
+    pub fn run(&mut self, context: &mut Context<'_>, line: &mut Line<'_>) -> Result<(), Halt> {
         if self.headers.is_grpc && self.method.is_some_and(Method::is_stream) {
             self.send_head(GRPC, line);
         }
@@ -180,7 +183,7 @@ impl Call {
 
     /// Ends the call with an error. The gateway sends an error as a last reply, which may halt like any other.
     #[cold]
-    pub(super) fn fail(&mut self, status: &Status, context: &mut Context<'_>, line: &mut Line<'_>) -> Result<(), Halt> {
+    pub fn fail(&mut self, status: &Status, context: &mut Context<'_>, line: &mut Line<'_>) -> Result<(), Halt> {
         let has_promised_length = self.has_head && !self.headers.is_grpc && !self.method.is_some_and(Method::is_stream);
         if self.is_mid_message || has_promised_length {
             line.transport.reset(self.stream, ErrorCode::Internal, line.out);

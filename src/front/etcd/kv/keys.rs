@@ -1,0 +1,122 @@
+//! The parts that many messages of the etcd API share.
+
+use std::borrow::Cow;
+
+use engine::kv::Found;
+use protocol::{ClusterId, Index, NodeId, Term};
+
+use crate::etcd::wire::{Encode, Sink};
+
+/// `ResponseHeader`, which is field 1 of every reply.
+#[derive(Clone, Copy, Debug)]
+pub struct Header {
+    pub cluster: ClusterId,
+    pub node: NodeId,
+    pub revision: Index,
+    pub term: Term,
+}
+
+/// `KeyValue`.
+#[derive(Clone, Copy)]
+pub struct KeyValue<'a> {
+    pub key: &'a [u8],
+    pub found: Found<'a>,
+}
+
+/// A key with etcd's `range_end`, which is empty for the key alone, and one zero byte for no end.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyRange<'a> {
+    pub key: &'a [u8],
+    pub end: &'a [u8],
+}
+
+/// A range as the store names it. An empty `to` means no end.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Span {
+    pub from: Vec<u8>,
+    pub to: Vec<u8>,
+}
+
+/// The id by which etcd clients know a node. They take 0 for no member.
+pub fn member_id(node: NodeId) -> u64 {
+    u64::from(node.0) + 1
+}
+
+impl Encode for Header {
+    #[inline]
+    fn encode(&self, out: &mut impl Sink) {
+        out.number(1, self.cluster.0);
+        out.number(2, member_id(self.node));
+        out.number(3, self.revision.0);
+        out.number(4, self.term.0);
+    }
+}
+
+impl KeyValue<'_> {
+    #[inline]
+    pub fn without_value(mut self, is_omitted: bool) -> Self {
+        self.found.versioned.value = if is_omitted { &[] } else { self.found.versioned.value };
+        self
+    }
+}
+
+impl Encode for KeyValue<'_> {
+    #[inline]
+    fn encode(&self, out: &mut impl Sink) {
+        let Found { versioned, ends } = self.found;
+        out.bytes(1, self.key);
+        out.number(2, versioned.create_revision.0);
+        out.number(3, versioned.revision.0);
+        out.number(4, versioned.version);
+        out.bytes(5, versioned.value);
+        out.number(6, ends.lease_name());
+    }
+}
+
+impl<'a> KeyRange<'a> {
+    pub fn single(key: &'a [u8]) -> KeyRange<'a> {
+        KeyRange { key, end: &[] }
+    }
+
+    /// The end of the range, as the store names it.
+    pub fn to(self) -> Cow<'a, [u8]> {
+        match self.end {
+            [] => [self.key, &[0]].concat().into(),
+            [0] => Cow::Borrowed(&[]),
+            end => end.into(),
+        }
+    }
+
+    pub fn span(self) -> Span {
+        Span { from: self.key.to_vec(), to: self.to().into_owned() }
+    }
+
+    pub fn contains(self, key: &[u8]) -> bool {
+        match self.end {
+            [] => key == self.key,
+            [0] => key >= self.key,
+            end => key >= self.key && key < end,
+        }
+    }
+
+    /// Whether the ranges may have a key in common.
+    pub fn overlaps(self, other: KeyRange<'_>) -> bool {
+        self.contains(other.key) || other.contains(self.key)
+    }
+}
+
+impl Span {
+    #[inline]
+    pub fn contains(&self, key: &[u8]) -> bool {
+        key >= &*self.from && (self.to.is_empty() || key < &*self.to)
+    }
+
+    /// The same range in etcd's notation.
+    pub fn key_range(&self) -> KeyRange<'_> {
+        match self.to.strip_prefix(&*self.from) {
+            _ if self.to.is_empty() => KeyRange { key: &self.from, end: &[0] },
+            Some([0]) => KeyRange::single(&self.from),
+            _ => KeyRange { key: &self.from, end: &self.to },
+        }
+    }
+}
