@@ -16,7 +16,6 @@ use std::path::{Path, PathBuf};
 use engine::disk::{DirLock, Disk, Failed, LockError};
 use engine::snapshot::{read_stream, Backup, SnapshotError, Summary, Taker};
 use engine::wal::{self, Directory, WalError};
-use front::etcd::snapshot::EtcdSnapshot;
 use log::warn;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::{ClusterId, NodeId};
@@ -191,7 +190,7 @@ fn restore_on(
 /// Converts a snapshot of etcd to a backup in the directory, and restores that.
 fn restore_etcd(
     disk: &Disk,
-    snapshot: EtcdSnapshot,
+    snapshot: etcd::EtcdSnapshot,
     node: &NewNode,
     random: [u64; 2],
     set_owner: &dyn Fn(&Path) -> io::Result<()>,

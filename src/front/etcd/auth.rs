@@ -20,8 +20,8 @@ use ring::rand::SystemRandom;
 use super::call::context::{Context, Halt, Operation};
 use super::call::reply::Reply;
 use super::call::work::{Task, Work};
+use super::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
 use super::status::{Code, Status};
-use super::wire::{Message, Sink};
 use crate::http::decimal;
 
 /// The token that this node has last issued to each user. It is handed out again, so that frequent logins need no entry each.
@@ -67,8 +67,8 @@ impl Recognised {
 }
 
 pub fn authenticate(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    let request = Message::<2>::decode(request)?;
-    let name = str::from_utf8(request.bytes(1)).map_err(|_| Status::AUTH_FAILED)?;
+    let request = AuthenticateRequest::decode(request)?;
+    let name = str::from_utf8(request.name).map_err(|_| Status::AUTH_FAILED)?;
     work.confirm(context)?;
     if let Task::New = work.task {
         work.task = Task::Login(Box::new(Login::begin(context, name)?));
@@ -78,7 +78,7 @@ pub fn authenticate(context: &mut Context<'_>, request: &[u8], work: &mut Work, 
         work.operation.result(|| {
             context.check_credit()?;
             let tag = context.call(0).tag;
-            Ok(context.service.log_in(context.connection, tag, name, request.bytes(2))?)
+            Ok(context.service.log_in(context.connection, tag, name, request.password)?)
         })?;
         login.is_verified = true;
     }
@@ -103,16 +103,17 @@ pub fn authenticate(context: &mut Context<'_>, request: &[u8], work: &mut Work, 
             login.token.clone()
         }
     };
-    reply.bytes.message(1, &context.header());
-    reply.bytes.bytes(2, token.as_bytes());
+    AuthenticateResponse::write(&mut reply.bytes).header(&context.header()).token(&token);
     Ok(())
 }
 
 pub fn status(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     work.confirm(context)?;
-    reply.bytes.message(1, &context.header());
-    reply.bytes.number(2, context.pinned.users().is_restricted());
-    reply.bytes.number(3, context.pinned.users().revision().0);
+    let users = context.pinned.users();
+    AuthStatusResponse::write(&mut reply.bytes)
+        .header(&context.header())
+        .enabled(users.is_restricted())
+        .auth_revision(users.revision().0);
     Ok(())
 }
 

@@ -13,13 +13,16 @@ use protocol::{Index, UserId};
 use super::call::context::{Context, Halt, Operation};
 use super::call::reply::Reply;
 use super::call::work::{Task, Work};
-use super::kv::keys::{KeyRange, KeyValue, Span};
-use super::kv::listing::{Listing, Options, Order, Property};
+use super::kv::keys::{KeyRange, Span, StoredKey};
+use super::kv::listing::{Listed, Listing, Options, Order};
 use super::kv::transaction::{check_sizes, run};
 use super::lease;
 use super::limits::DEFAULT_LEASE_SECONDS;
+use super::messages::{
+    CampaignRequest, CampaignResponse, HeaderResponse, LeaderKey, LeaderRequest, LeaderResponse, LockRequest,
+    LockResponse, ProclaimRequest, ResignRequest, SortTarget, UnlockRequest,
+};
 use super::status::Status;
-use super::wire::{Message, Sink};
 
 /// A call that looks at the keys of one name.
 #[derive(Default)]
@@ -38,34 +41,29 @@ pub struct Waiter {
 }
 
 pub fn lock(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    let request = Message::<2>::decode(request)?;
-    let (key, ..) = contend(context, request.bytes(1), request.int(2), None, work)?;
-    reply.bytes.message(1, &context.header());
-    reply.bytes.bytes(2, &key);
+    let request = LockRequest::decode(request)?;
+    let (key, ..) = contend(context, request.name, request.lease, None, work)?;
+    LockResponse::write(&mut reply.bytes).header(&context.header()).key(&key);
     Ok(())
 }
 
 pub fn unlock(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    let key = Message::<1>::decode(request)?.bytes(1);
+    let key = UnlockRequest::decode(request)?.key;
     change(context, key, work, reply, |builder| builder.then(Step::change(Change::Remove { key }).or_not())).map(drop)
 }
 
 pub fn campaign(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    let request = Message::<3>::decode(request)?;
-    let (key, revision, lease) = contend(context, request.bytes(1), request.int(2), Some(request.bytes(3)), work)?;
-    let mut leader = Vec::new();
-    leader.bytes(1, request.bytes(1));
-    leader.bytes(2, &key);
-    leader.number(3, revision.0);
-    leader.number(4, lease);
-    reply.bytes.message(1, &context.header());
-    reply.bytes.message(2, &leader);
+    let request = CampaignRequest::decode(request)?;
+    let (key, revision, lease) = contend(context, request.name, request.lease, Some(request.value), work)?;
+    let leader = LeaderKey::build(|out| out.name(request.name).key(&key).rev(revision).lease(lease));
+    CampaignResponse::write(&mut reply.bytes).header(&context.header()).leader(&leader);
     Ok(())
 }
 
 pub fn proclaim(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    let request = Message::<2>::decode(request)?;
-    let (still_leads @ Condition { key, .. }, value) = (leader_key(request.nested(1))?, request.bytes(2));
+    let request = ProclaimRequest::decode(request)?;
+    let still_leads @ Condition { key, .. } = leader_key(request.leader)?;
+    let value = request.value;
     check_sizes(context, key, value)?;
     let build = |builder: &mut TransactionBuilder| {
         builder.condition(still_leads) && builder.then(Step::change(Change::Update { key, value }))
@@ -74,7 +72,7 @@ pub fn proclaim(context: &mut Context<'_>, request: &[u8], work: &mut Work, repl
 }
 
 pub fn resign(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    let still_leads @ Condition { key, .. } = leader_key(Message::<1>::decode(request)?.nested(1))?;
+    let still_leads @ Condition { key, .. } = leader_key(ResignRequest::decode(request)?.leader)?;
     change(context, key, work, reply, |builder| {
         builder.condition(still_leads) && builder.then(Step::change(Change::Remove { key }))
     })
@@ -83,17 +81,16 @@ pub fn resign(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply:
 
 pub fn leader(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     work.confirm(context)?;
-    let waiter = Waiter::of(&mut work.task, Message::<1>::decode(request)?.bytes(1));
+    let waiter = Waiter::of(&mut work.task, LeaderRequest::decode(request)?.name);
     let (key, found) = waiter.find(context, None)?.ok_or(Status::NOBODY_ELECTED)?;
-    reply.bytes.message(1, &context.header());
-    reply.bytes.message(2, &KeyValue { key: &key, found });
+    LeaderResponse::write(&mut reply.bytes).header(&context.header()).kv(&StoredKey { key: &key, found });
     Ok(())
 }
 
 /// Reports the leader whenever it or its value has changed.
 pub fn observe(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     work.confirm(context)?;
-    let waiter = Waiter::of(&mut work.task, Message::<1>::decode(request)?.bytes(1));
+    let waiter = Waiter::of(&mut work.task, LeaderRequest::decode(request)?.name);
     if waiter.is_waiting {
         return Err(Halt::Wait);
     }
@@ -104,8 +101,7 @@ pub fn observe(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply
     let (key, found) =
         leader.filter(|(_, found)| waiter.revision != Some(found.versioned.revision)).ok_or(Halt::Wait)?;
     waiter.revision = Some(found.versioned.revision);
-    reply.bytes.message(1, &context.header());
-    reply.bytes.message(2, &KeyValue { key: &key, found });
+    LeaderResponse::write(&mut reply.bytes).header(&context.header()).kv(&StoredKey { key: &key, found });
     Ok(())
 }
 
@@ -159,15 +155,16 @@ fn change(
     let executed = run(context, &mut work.operation, |_, builder| {
         (!key.is_empty() && build(builder)).then_some(None).ok_or(Status::EMPTY_KEY)
     })?;
-    reply.bytes.message(1, &context.header_at(context.history()?.store_revision_at(executed.revision)));
+    let revision = context.history()?.store_revision_at(executed.revision);
+    HeaderResponse::write(&mut reply.bytes).header(&context.header_at(revision));
     Ok(executed.held)
 }
 
 /// Decodes a `LeaderKey` into the condition that its key still exists.
 fn leader_key(bytes: Option<&[u8]>) -> Result<Condition<'_>, Status> {
-    let leader = Message::<3>::decode(bytes.ok_or(Status::NO_LEADER_KEY)?)?;
-    let created = Index(if leader.int(3) > 0 { leader.int(3).cast_unsigned() } else { u64::MAX });
-    Ok(Condition { key: leader.bytes(2), fact: CompareTarget::CreateRevision(created), is: Comparison::Equal })
+    let leader = LeaderKey::decode(bytes.ok_or(Status::NO_LEADER_KEY)?)?;
+    let created = Index(if leader.rev > 0 { leader.rev.cast_unsigned() } else { u64::MAX });
+    Ok(Condition { key: leader.key, fact: CompareTarget::CreateRevision(created), is: Comparison::Equal })
 }
 
 impl Waiter {
@@ -234,11 +231,11 @@ impl Waiter {
         own: Option<Index>,
     ) -> Result<Option<(Vec<u8>, Found<'x>)>, Halt> {
         context.check_read(self.prefix.key_range())?;
-        let (order, current) = (Order { by: Property::Created, is_descending: own.is_some() }, context.revision());
+        let (order, current) = (Order { by: SortTarget::Create, is_descending: own.is_some() }, context.revision());
         let options = Options::first(order, [0, own.map_or(i64::MAX, |own| own.0.cast_signed() - 1)]);
-        let (search, searched) = self
-            .search
-            .get_or_insert_with(|| (Listing::new(vec![(self.prefix.clone(), current)], options, 1), current));
+        let (search, searched) = self.search.get_or_insert_with(|| {
+            (Listing::new(vec![(self.prefix.clone(), current)], options, Listed::Range), current)
+        });
         let is_outdated = *searched < current && own.is_none();
         let key = match search.measure(context) {
             Err(Halt::Failed(status)) if status == Status::COMPACTED => None,

@@ -1,114 +1,194 @@
-//! The fields of the API's messages, from which the gateway converts between JSON and protobuf.
+//! The table of etcd's messages. No other code of the port knows a field's number.
+//!
+//! [`super::wire::table`] describes what an entry provides. Fields that raftkv neither reads nor writes are left out.
 
-use Kind::*;
+use super::wire::table::{choices, messages, Bool, Bytes, Choice, Int, List, Nested, Short, Text, Unsigned};
 
-pub type Schema = [Field];
+type Header = Nested<ResponseHeader>;
 
-/// A field's number, name and type.
-pub struct Field(pub u32, pub &'static str, pub Kind);
-
-#[derive(Clone, Copy)]
-pub enum Kind {
-    Bool,
-    /// A 64-bit integer, which JSON shows as a string.
-    Int,
-    Unsigned,
-    /// A 32-bit integer, which JSON shows as a number.
-    Short,
-    Bytes,
-    Text,
-    Choice(&'static [&'static str]),
-    /// The function lets messages contain each other.
-    Nested(fn() -> &'static Schema),
-    List(&'static Kind),
+choices! {
+    SortOrder { None "NONE", Ascend "ASCEND", Descend "DESCEND" }
+    SortTarget { Key "KEY", Version "VERSION", Create "CREATE", Mod "MOD", Value "VALUE" }
+    CompareResult { Equal "EQUAL", Greater "GREATER", Less "LESS", NotEqual "NOT_EQUAL" }
+    CompareTarget { Version "VERSION", Create "CREATE", Mod "MOD", Value "VALUE", Lease "LEASE" }
+    Filter { NoPut "NOPUT", NoDelete "NODELETE" }
+    EventType { Put "PUT", Delete "DELETE" }
+    AlarmAction { Get "GET", Activate "ACTIVATE", Deactivate "DEACTIVATE" }
+    AlarmType { None "NONE", NoSpace "NOSPACE", Corrupt "CORRUPT" }
+    ServingStatus { Unknown "UNKNOWN", Serving "SERVING", NotServing "NOT_SERVING" }
+    PermissionType { Read "READ", Write "WRITE", ReadWrite "READWRITE" }
 }
-
-macro_rules! messages {
-    ($($name:ident { $($number:literal $field:literal $kind:expr),* })*) => {
-        $(pub fn $name() -> &'static Schema {
-            const FIELDS: &Schema = &[$(Field($number, $field, $kind)),*];
-            FIELDS
-        })*
-    };
-}
-
-const HEADER: Kind = Nested(header);
-const ALARM: Kind = Choice(&["NONE", "NOSPACE", "CORRUPT"]);
 
 messages! {
-    empty {}
-    header { 1 "cluster_id" Unsigned, 2 "member_id" Unsigned, 3 "revision" Int, 4 "raft_term" Unsigned }
-    header_only { 1 "header" HEADER }
-    key_value { 1 "key" Bytes, 2 "create_revision" Int, 3 "mod_revision" Int, 4 "version" Int, 5 "value" Bytes, 6 "lease" Int }
+    Empty {}
+    ResponseHeader { 1 cluster_id: Unsigned, 2 member_id: Unsigned, 3 revision: Int, 4 raft_term: Unsigned }
+    /// The reply of every call that returns nothing else.
+    HeaderResponse { 1 header: Header }
+    KeyValue { 1 key: Bytes, 2 create_revision: Int, 3 mod_revision: Int, 4 version: Int, 5 value: Bytes, 6 lease: Int }
+}
 
-    range_request {
-        1 "key" Bytes, 2 "range_end" Bytes, 3 "limit" Int, 4 "revision" Int, 5 "sort_order" Choice(&["NONE", "ASCEND", "DESCEND"]),
-        6 "sort_target" Choice(&["KEY", "VERSION", "CREATE", "MOD", "VALUE"]), 7 "serializable" Bool, 8 "keys_only" Bool, 9 "count_only" Bool,
-        10 "min_mod_revision" Int, 11 "max_mod_revision" Int, 12 "min_create_revision" Int, 13 "max_create_revision" Int
+// The KV service.
+messages! {
+    RangeRequest {
+        1 key: Bytes,
+        2 range_end: Bytes,
+        3 limit: Int,
+        4 revision: Int,
+        5 sort_order: Choice<SortOrder>,
+        6 sort_target: Choice<SortTarget>,
+        7 serializable: Bool,
+        8 keys_only: Bool,
+        9 count_only: Bool,
+        10 min_mod_revision: Int,
+        11 max_mod_revision: Int,
+        12 min_create_revision: Int,
+        13 max_create_revision: Int,
     }
-    range_response { 1 "header" HEADER, 2 "kvs" List(&Nested(key_value)), 3 "more" Bool, 4 "count" Int }
-    put_request { 1 "key" Bytes, 2 "value" Bytes, 3 "lease" Int, 4 "prev_kv" Bool, 5 "ignore_value" Bool, 6 "ignore_lease" Bool }
-    put_response { 1 "header" HEADER, 2 "prev_kv" Nested(key_value) }
-    delete_request { 1 "key" Bytes, 2 "range_end" Bytes, 3 "prev_kv" Bool }
-    delete_response { 1 "header" HEADER, 2 "deleted" Int, 3 "prev_kvs" List(&Nested(key_value)) }
-    compare {
-        1 "result" Choice(&["EQUAL", "GREATER", "LESS", "NOT_EQUAL"]), 2 "target" Choice(&["VERSION", "CREATE", "MOD", "VALUE", "LEASE"]),
-        3 "key" Bytes, 4 "version" Int, 5 "create_revision" Int, 6 "mod_revision" Int, 7 "value" Bytes, 8 "lease" Int, 64 "range_end" Bytes
+    RangeResponse { 1 header: Header, 2 kvs: List<Nested<KeyValue>>, 3 more: Bool, 4 count: Int }
+    PutRequest { 1 key: Bytes, 2 value: Bytes, 3 lease: Int, 4 prev_kv: Bool, 5 ignore_value: Bool, 6 ignore_lease: Bool }
+    PutResponse { 1 header: Header, 2 prev_kv: Nested<KeyValue> }
+    DeleteRangeRequest { 1 key: Bytes, 2 range_end: Bytes, 3 prev_kv: Bool }
+    DeleteRangeResponse { 1 header: Header, 2 deleted: Int, 3 prev_kvs: List<Nested<KeyValue>> }
+    Compare {
+        1 result: Choice<CompareResult>,
+        2 target: Choice<CompareTarget>,
+        3 key: Bytes,
+        4 version: Int,
+        5 create_revision: Int,
+        6 mod_revision: Int,
+        7 value: Bytes,
+        8 lease: Int,
+        64 range_end: Bytes,
     }
-    request_op {
-        1 "request_range" Nested(range_request), 2 "request_put" Nested(put_request), 3 "request_delete_range" Nested(delete_request),
-        4 "request_txn" Nested(txn_request)
+    RequestOp {
+        1 request_range: Nested<RangeRequest>,
+        2 request_put: Nested<PutRequest>,
+        3 request_delete_range: Nested<DeleteRangeRequest>,
+        4 request_txn: Nested<TxnRequest>,
     }
-    response_op {
-        1 "response_range" Nested(range_response), 2 "response_put" Nested(put_response), 3 "response_delete_range" Nested(delete_response),
-        4 "response_txn" Nested(txn_response)
+    ResponseOp {
+        1 response_range: Nested<RangeResponse>,
+        2 response_put: Nested<PutResponse>,
+        3 response_delete_range: Nested<DeleteRangeResponse>,
+        4 response_txn: Nested<TxnResponse>,
     }
-    txn_request { 1 "compare" List(&Nested(compare)), 2 "success" List(&Nested(request_op)), 3 "failure" List(&Nested(request_op)) }
-    txn_response { 1 "header" HEADER, 2 "succeeded" Bool, 3 "responses" List(&Nested(response_op)) }
-    revision_request { 1 "revision" Int }
+    TxnRequest { 1 compare: List<Nested<Compare>>, 2 success: List<Nested<RequestOp>>, 3 failure: List<Nested<RequestOp>> }
+    TxnResponse { 1 header: Header, 2 succeeded: Bool, 3 responses: List<Nested<ResponseOp>> }
+    CompactionRequest { 1 revision: Int }
+}
 
-    watch_request { 1 "create_request" Nested(watch_create), 2 "cancel_request" Nested(watch_cancel), 3 "progress_request" Nested(empty) }
-    watch_create {
-        1 "key" Bytes, 2 "range_end" Bytes, 3 "start_revision" Int, 4 "progress_notify" Bool, 5 "filters" List(&Choice(&["NOPUT", "NODELETE"])),
-        6 "prev_kv" Bool, 7 "watch_id" Int, 8 "fragment" Bool
+// The Watch service.
+messages! {
+    WatchRequest {
+        1 create_request: Nested<WatchCreateRequest>,
+        2 cancel_request: Nested<WatchCancelRequest>,
+        3 progress_request: Nested<Empty>,
     }
-    watch_cancel { 1 "watch_id" Int }
-    watch_response {
-        1 "header" HEADER, 2 "watch_id" Int, 3 "created" Bool, 4 "canceled" Bool, 5 "compact_revision" Int, 6 "cancel_reason" Text,
-        7 "fragment" Bool, 11 "events" List(&Nested(event))
+    WatchCreateRequest {
+        1 key: Bytes,
+        2 range_end: Bytes,
+        3 start_revision: Int,
+        4 progress_notify: Bool,
+        5 filters: List<Choice<Filter>>,
+        6 prev_kv: Bool,
+        7 watch_id: Int,
+        8 fragment: Bool,
     }
-    event { 1 "type" Choice(&["PUT", "DELETE"]), 2 "kv" Nested(key_value), 3 "prev_kv" Nested(key_value) }
-
-    grant_request { 1 "TTL" Int, 2 "ID" Int }
-    lease { 1 "ID" Int, 2 "keys" Bool }
-    lease_response { 1 "header" HEADER, 2 "ID" Int, 3 "TTL" Int, 4 "grantedTTL" Int, 5 "keys" List(&Bytes) }
-    leases_response { 1 "header" HEADER, 2 "leases" List(&Nested(lease)) }
-
-    lock_request { 1 "name" Bytes, 2 "lease" Int }
-    lock_response { 1 "header" HEADER, 2 "key" Bytes }
-    unlock_request { 1 "key" Bytes }
-    campaign_request { 1 "name" Bytes, 2 "lease" Int, 3 "value" Bytes }
-    campaign_response { 1 "header" HEADER, 2 "leader" Nested(leader_key) }
-    leader_key { 1 "name" Bytes, 2 "key" Bytes, 3 "rev" Int, 4 "lease" Int }
-    proclaim_request { 1 "leader" Nested(leader_key), 2 "value" Bytes }
-    leader_request { 1 "name" Bytes }
-    leader_response { 1 "header" HEADER, 2 "kv" Nested(key_value) }
-
-    members_request { 1 "linearizable" Bool }
-    members_response { 1 "header" HEADER, 2 "members" List(&Nested(member)) }
-    member { 1 "ID" Unsigned, 2 "name" Text, 3 "peerURLs" List(&Text), 4 "clientURLs" List(&Text), 5 "isLearner" Bool }
-    status_response {
-        1 "header" HEADER, 2 "version" Text, 3 "dbSize" Int, 4 "leader" Unsigned, 5 "raftIndex" Unsigned, 6 "raftTerm" Unsigned,
-        7 "raftAppliedIndex" Unsigned, 8 "errors" List(&Text), 9 "dbSizeInUse" Int, 10 "isLearner" Bool, 11 "storageVersion" Text
+    WatchCancelRequest { 1 watch_id: Int }
+    WatchResponse {
+        1 header: Header,
+        2 watch_id: Int,
+        3 created: Bool,
+        4 canceled: Bool,
+        5 compact_revision: Int,
+        6 cancel_reason: Text,
+        7 fragment: Bool,
+        11 events: List<Nested<Event>>,
     }
-    alarm_request { 1 "action" Choice(&["GET", "ACTIVATE", "DEACTIVATE"]) }
-    alarm_response { 1 "header" HEADER, 2 "alarms" List(&Nested(alarm)) }
-    alarm { 1 "memberID" Unsigned, 2 "alarm" ALARM }
-    hash_response { 1 "header" HEADER, 2 "hash" Short, 3 "compact_revision" Int, 4 "hash_revision" Int }
-    snapshot_response { 1 "header" HEADER, 2 "remaining_bytes" Unsigned, 3 "blob" Bytes }
-    move_leader_request { 1 "targetID" Unsigned }
+    Event { 1 kind "type": Choice<EventType>, 2 kv: Nested<KeyValue>, 3 prev_kv: Nested<KeyValue> }
+}
 
-    authenticate_request { 1 "name" Text, 2 "password" Text }
-    authenticate_response { 1 "header" HEADER, 2 "token" Text }
-    auth_status_response { 1 "header" HEADER, 2 "enabled" Bool, 3 "authRevision" Unsigned }
+// The Lease service.
+messages! {
+    LeaseGrantRequest { 1 ttl "TTL": Int, 2 id "ID": Int }
+    /// The request to revoke or renew a lease, and an element of the list of leases.
+    LeaseId { 1 id "ID": Int }
+    /// The reply to a grant or a renewal.
+    LeaseResponse { 1 header: Header, 2 id "ID": Int, 3 ttl "TTL": Int }
+    LeaseTimeToLiveRequest { 1 id "ID": Int, 2 keys: Bool }
+    LeaseTimeToLiveResponse {
+        1 header: Header,
+        2 id "ID": Int,
+        3 ttl "TTL": Int,
+        4 granted_ttl "grantedTTL": Int,
+        5 keys: List<Bytes>,
+    }
+    LeaseLeasesResponse { 1 header: Header, 2 leases: List<Nested<LeaseId>> }
+}
+
+// The Lock and Election services.
+messages! {
+    LockRequest { 1 name: Bytes, 2 lease: Int }
+    LockResponse { 1 header: Header, 2 key: Bytes }
+    UnlockRequest { 1 key: Bytes }
+    CampaignRequest { 1 name: Bytes, 2 lease: Int, 3 value: Bytes }
+    CampaignResponse { 1 header: Header, 2 leader: Nested<LeaderKey> }
+    LeaderKey { 1 name: Bytes, 2 key: Bytes, 3 rev: Int, 4 lease: Int }
+    ProclaimRequest { 1 leader: Nested<LeaderKey>, 2 value: Bytes }
+    ResignRequest { 1 leader: Nested<LeaderKey> }
+    LeaderRequest { 1 name: Bytes }
+    LeaderResponse { 1 header: Header, 2 kv: Nested<KeyValue> }
+}
+
+// The Cluster service.
+messages! {
+    MemberListRequest { 1 linearizable: Bool }
+    MemberListResponse { 1 header: Header, 2 members: List<Nested<Member>> }
+    Member {
+        1 id "ID": Unsigned,
+        2 name: Text,
+        3 peer_urls "peerURLs": List<Text>,
+        4 client_urls "clientURLs": List<Text>,
+        5 is_learner "isLearner": Bool,
+    }
+}
+
+// The Maintenance service, and gRPC's health service.
+messages! {
+    StatusResponse {
+        1 header: Header,
+        2 version: Text,
+        3 db_size "dbSize": Int,
+        4 leader: Unsigned,
+        5 raft_index "raftIndex": Unsigned,
+        6 raft_term "raftTerm": Unsigned,
+        7 raft_applied_index "raftAppliedIndex": Unsigned,
+        8 errors: List<Text>,
+        9 db_size_in_use "dbSizeInUse": Int,
+        10 is_learner "isLearner": Bool,
+        11 storage_version "storageVersion": Text,
+    }
+    AlarmRequest { 1 action: Choice<AlarmAction> }
+    AlarmResponse { 1 header: Header, 2 alarms: List<Nested<AlarmMember>> }
+    AlarmMember { 1 member_id "memberID": Unsigned, 2 alarm: Choice<AlarmType> }
+    HashKvRequest { 1 revision: Int }
+    HashKvResponse { 1 header: Header, 2 hash: Short, 3 compact_revision: Int, 4 hash_revision: Int }
+    SnapshotResponse { 1 header: Header, 2 remaining_bytes: Unsigned, 3 blob: Bytes }
+    MoveLeaderRequest { 1 target_id "targetID": Unsigned }
+    HealthCheckResponse { 1 status: Choice<ServingStatus> }
+}
+
+// The Auth service.
+messages! {
+    AuthenticateRequest { 1 name: Text, 2 password: Text }
+    AuthenticateResponse { 1 header: Header, 2 token: Text }
+    AuthStatusResponse { 1 header: Header, 2 enabled: Bool, 3 auth_revision "authRevision": Unsigned }
+}
+
+// The records of etcd's snapshot files, beside `KeyValue`.
+messages! {
+    StoredLease { 1 id "ID": Int, 2 ttl "TTL": Int }
+    User { 1 name: Bytes, 2 password: Bytes, 3 roles: List<Text> }
+    Role { 1 name: Bytes, 2 key_permission "keyPermission": List<Nested<Permission>> }
+    Permission { 1 perm_type "permType": Choice<PermissionType>, 2 key: Bytes, 3 range_end: Bytes }
 }

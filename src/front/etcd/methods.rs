@@ -3,10 +3,10 @@
 use super::call::work::Handler;
 use super::kv::{self, transaction};
 use super::maintenance::{self, backup};
-use super::messages::{self, Schema};
+use super::messages::{self, Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 use super::status::{Code, Status};
-use super::wire::Fields;
-use super::{auth, election, lease};
+use super::wire::table::{Message as _, Schema};
+use super::{auth, cluster, election, lease, pages};
 use crate::RequestKind;
 
 pub struct Method {
@@ -34,46 +34,53 @@ macro_rules! methods {
     ($($grpc:literal $gateway:literal $kind:ident $shape:ident $(($($argument:expr),*))? $request:ident $reply:ident;)*) => {
         /// The most frequent calls come first.
         static METHODS: &[Method] = &[
-            $(Method { grpc: $grpc, gateway: $gateway, kind: RequestKind::$kind, shape: Shape::$shape $(($($argument),*))?, request: messages::$request, reply: messages::$reply },)*
+            $(Method {
+                grpc: $grpc,
+                gateway: $gateway,
+                kind: RequestKind::$kind,
+                shape: Shape::$shape $(($($argument),*))?,
+                request: messages::$request::schema,
+                reply: messages::$reply::schema,
+            },)*
         ];
     };
 }
 
 methods! {
-    "/etcdserverpb.KV/Range" "kv/range" Read Unary(kv::range) range_request range_response;
-    "/etcdserverpb.KV/Put" "kv/put" Write Unary(transaction::put) put_request put_response;
-    "/etcdserverpb.KV/Txn" "kv/txn" Write Unary(transaction::transact) txn_request txn_response;
-    "/etcdserverpb.KV/DeleteRange" "kv/deleterange" Write Unary(transaction::delete) delete_request delete_response;
-    "/etcdserverpb.KV/Compact" "kv/compaction" Write Unary(kv::compact) revision_request header_only;
-    "/etcdserverpb.Watch/Watch" "watch" Watch Watch watch_request watch_response;
-    "/etcdserverpb.Lease/LeaseGrant" "lease/grant" Lease Unary(lease::grant) grant_request lease_response;
-    "/etcdserverpb.Lease/LeaseRevoke" "lease/revoke" Lease Unary(lease::revoke) lease header_only;
-    "/etcdserverpb.Lease/LeaseKeepAlive" "lease/keepalive" Lease KeepAlive lease lease_response;
-    "/etcdserverpb.Lease/LeaseTimeToLive" "lease/timetolive" Lease Unary(lease::time_to_live) lease lease_response;
-    "/etcdserverpb.Lease/LeaseLeases" "lease/leases" Lease Unary(lease::list) empty leases_response;
-    "/v3lockpb.Lock/Lock" "lock/lock" Write Unary(election::lock) lock_request lock_response;
-    "/v3lockpb.Lock/Unlock" "lock/unlock" Write Unary(election::unlock) unlock_request header_only;
-    "/v3electionpb.Election/Campaign" "election/campaign" Write Unary(election::campaign) campaign_request campaign_response;
-    "/v3electionpb.Election/Proclaim" "election/proclaim" Write Unary(election::proclaim) proclaim_request header_only;
-    "/v3electionpb.Election/Leader" "election/leader" Read Unary(election::leader) leader_request leader_response;
-    "/v3electionpb.Election/Observe" "election/observe" Watch Repeated(election::observe) leader_request leader_response;
-    "/v3electionpb.Election/Resign" "election/resign" Write Unary(election::resign) proclaim_request header_only;
-    "/etcdserverpb.Cluster/MemberList" "cluster/member/list" Other Unary(maintenance::members) members_request members_response;
-    "/etcdserverpb.Maintenance/Status" "maintenance/status" Other Unary(maintenance::status) empty status_response;
-    "/etcdserverpb.Maintenance/Alarm" "maintenance/alarm" Other Unary(maintenance::alarm) alarm_request alarm_response;
-    "/etcdserverpb.Maintenance/Defragment" "maintenance/defragment" Other Unary(maintenance::defragment) empty header_only;
-    "/etcdserverpb.Maintenance/Hash" "maintenance/hash" Other Unary(maintenance::hash) empty hash_response;
-    "/etcdserverpb.Maintenance/HashKV" "maintenance/hashkv" Other Unary(maintenance::hash) revision_request hash_response;
-    "/etcdserverpb.Maintenance/MoveLeader" "maintenance/transfer-leadership" Other Unary(maintenance::move_leader) move_leader_request header_only;
-    "/etcdserverpb.Maintenance/Snapshot" "maintenance/snapshot" Other Repeated(backup::save) empty snapshot_response;
-    "/etcdserverpb.Auth/Authenticate" "auth/authenticate" Other Unary(auth::authenticate) authenticate_request authenticate_response;
-    "/etcdserverpb.Auth/AuthStatus" "auth/status" Other Unary(auth::status) empty auth_status_response;
-    "/grpc.health.v1.Health/Check" "" Other Unary(maintenance::check_health) empty empty;
-    "/version" "" Other Page("application/json", maintenance::version_page) empty empty;
-    "/health" "" Other Page("application/json", maintenance::health_page) empty empty;
-    "/livez" "" Other Page("text/plain; charset=utf-8", maintenance::live_page) empty empty;
-    "/readyz" "" Other Page("text/plain; charset=utf-8", maintenance::ready_page) empty empty;
-    "/metrics" "" Other Page("text/plain; version=0.0.4; charset=utf-8", maintenance::metrics_page) empty empty;
+    "/etcdserverpb.KV/Range" "kv/range" Read Unary(kv::range) RangeRequest RangeResponse;
+    "/etcdserverpb.KV/Put" "kv/put" Write Unary(transaction::put) PutRequest PutResponse;
+    "/etcdserverpb.KV/Txn" "kv/txn" Write Unary(transaction::transact) TxnRequest TxnResponse;
+    "/etcdserverpb.KV/DeleteRange" "kv/deleterange" Write Unary(transaction::delete) DeleteRangeRequest DeleteRangeResponse;
+    "/etcdserverpb.KV/Compact" "kv/compaction" Write Unary(kv::compact) CompactionRequest HeaderResponse;
+    "/etcdserverpb.Watch/Watch" "watch" Watch Watch WatchRequest WatchResponse;
+    "/etcdserverpb.Lease/LeaseGrant" "lease/grant" Lease Unary(lease::grant) LeaseGrantRequest LeaseResponse;
+    "/etcdserverpb.Lease/LeaseRevoke" "lease/revoke" Lease Unary(lease::revoke) LeaseId HeaderResponse;
+    "/etcdserverpb.Lease/LeaseKeepAlive" "lease/keepalive" Lease KeepAlive LeaseId LeaseResponse;
+    "/etcdserverpb.Lease/LeaseTimeToLive" "lease/timetolive" Lease Unary(lease::time_to_live) LeaseTimeToLiveRequest LeaseTimeToLiveResponse;
+    "/etcdserverpb.Lease/LeaseLeases" "lease/leases" Lease Unary(lease::list) Empty LeaseLeasesResponse;
+    "/v3lockpb.Lock/Lock" "lock/lock" Write Unary(election::lock) LockRequest LockResponse;
+    "/v3lockpb.Lock/Unlock" "lock/unlock" Write Unary(election::unlock) UnlockRequest HeaderResponse;
+    "/v3electionpb.Election/Campaign" "election/campaign" Write Unary(election::campaign) CampaignRequest CampaignResponse;
+    "/v3electionpb.Election/Proclaim" "election/proclaim" Write Unary(election::proclaim) ProclaimRequest HeaderResponse;
+    "/v3electionpb.Election/Leader" "election/leader" Read Unary(election::leader) LeaderRequest LeaderResponse;
+    "/v3electionpb.Election/Observe" "election/observe" Watch Repeated(election::observe) LeaderRequest LeaderResponse;
+    "/v3electionpb.Election/Resign" "election/resign" Write Unary(election::resign) ResignRequest HeaderResponse;
+    "/etcdserverpb.Cluster/MemberList" "cluster/member/list" Other Unary(cluster::members) MemberListRequest MemberListResponse;
+    "/etcdserverpb.Maintenance/Status" "maintenance/status" Other Unary(maintenance::status) Empty StatusResponse;
+    "/etcdserverpb.Maintenance/Alarm" "maintenance/alarm" Other Unary(maintenance::alarm) AlarmRequest AlarmResponse;
+    "/etcdserverpb.Maintenance/Defragment" "maintenance/defragment" Other Unary(maintenance::defragment) Empty HeaderResponse;
+    "/etcdserverpb.Maintenance/Hash" "maintenance/hash" Other Unary(maintenance::hash) Empty HashKvResponse;
+    "/etcdserverpb.Maintenance/HashKV" "maintenance/hashkv" Other Unary(maintenance::hash) HashKvRequest HashKvResponse;
+    "/etcdserverpb.Maintenance/MoveLeader" "maintenance/transfer-leadership" Other Unary(maintenance::move_leader) MoveLeaderRequest HeaderResponse;
+    "/etcdserverpb.Maintenance/Snapshot" "maintenance/snapshot" Other Repeated(backup::save) Empty SnapshotResponse;
+    "/etcdserverpb.Auth/Authenticate" "auth/authenticate" Other Unary(auth::authenticate) AuthenticateRequest AuthenticateResponse;
+    "/etcdserverpb.Auth/AuthStatus" "auth/status" Other Unary(auth::status) Empty AuthStatusResponse;
+    "/grpc.health.v1.Health/Check" "" Other Unary(pages::check_health) Empty HealthCheckResponse;
+    "/version" "" Other Page("application/json", pages::version) Empty Empty;
+    "/health" "" Other Page("application/json", pages::health) Empty Empty;
+    "/livez" "" Other Page("text/plain; charset=utf-8", pages::live) Empty Empty;
+    "/readyz" "" Other Page("text/plain; charset=utf-8", pages::ready) Empty Empty;
+    "/metrics" "" Other Page("text/plain; version=0.0.4; charset=utf-8", pages::metrics) Empty Empty;
 }
 
 /// The calls that raftkv's own commands replace: the start of their paths in gRPC and in the gateway, and the command.
@@ -122,15 +129,11 @@ impl Method {
 
     /// The first key of a request to the KV service, or nothing.
     pub fn first_key<'a>(&self, request: &'a [u8]) -> &'a [u8] {
-        let field = |message, wanted| {
-            Fields(message).find(|(number, _)| *number == wanted).and_then(|(_, value)| value.bytes())
-        };
-        let of_operation = |operation| field(Fields(operation).next()?.1.bytes()?, 1);
         let key = match self.gateway {
-            "kv/range" | "kv/put" | "kv/deleterange" => field(request, 1),
-            "kv/txn" => {
-                field(request, 1).map_or_else(|| of_operation(field(request, 2)?), |comparison| field(comparison, 3))
-            }
+            "kv/range" => RangeRequest::decode(request).ok().map(|range| range.key),
+            "kv/put" => PutRequest::decode(request).ok().map(|put| put.key),
+            "kv/deleterange" => DeleteRangeRequest::decode(request).ok().map(|delete| delete.key),
+            "kv/txn" => first_key_of_transaction(request),
             _ => None,
         };
         key.unwrap_or_default()
@@ -155,5 +158,18 @@ impl Method {
     pub fn ignores_token(&self) -> bool {
         matches!(self.gateway, "auth/authenticate" | "cluster/member/list")
             || matches!(self.grpc, "/version" | "/health" | "/livez" | "/readyz")
+    }
+}
+
+fn first_key_of_transaction(request: &[u8]) -> Option<&[u8]> {
+    let transaction = TxnRequest::decode(request).ok()?;
+    if let Some(comparison) = transaction.compare.iter().next() {
+        return Some(Compare::decode(comparison).ok()?.key);
+    }
+    let operation = RequestOp::decode(transaction.success.iter().next()?).ok()?;
+    match (operation.request_range, operation.request_put) {
+        (Some(range), _) => Some(RangeRequest::decode(range).ok()?.key),
+        (_, Some(put)) => Some(PutRequest::decode(put).ok()?.key),
+        _ => Some(DeleteRangeRequest::decode(operation.request_delete_range?).ok()?.key),
     }
 }

@@ -1,26 +1,29 @@
 //! The etcd v3 API: gRPC and its JSON gateway on one port (C-89 to C-92).
 //!
 //! ```text
-//! http::Transport --> calls --> call --> a method's handler --> context --> the service, or the pinned store
-//!                 <--------- reply <--- listing, events <--- the history
+//! http::Transport --> call --> a method's handler --> call::Context --> the service, or the pinned store
+//!                 <-- call::Reply <-- a listing of keys, or events <--- the history
 //! ```
+//!
+//! [`messages`] and `methods` are the tables of the API, and `call` runs one call. The handlers are sorted by etcd's
+//! services: `kv`, `watch`, `lease`, `election`, `cluster`, `maintenance` and `auth`.
 //!
 //! The service's responses only mark a call as ready. All handlers run in [`FrontEnd::take`], where one pin of the store serves a connection's calls.
 
 mod auth;
-mod bolt;
 mod call;
+mod cluster;
 mod election;
 mod kv;
 mod lease;
 pub mod limits;
 mod maintenance;
-mod messages;
+pub mod messages;
 mod methods;
-pub mod snapshot;
+mod pages;
 mod status;
 mod watch;
-mod wire;
+pub mod wire;
 
 use std::sync::atomic::AtomicBool;
 use std::sync::Arc;

@@ -7,6 +7,7 @@ use engine::replica::WriteResult;
 use engine::service::Refusal;
 use protocol::reply::Reason;
 
+use super::wire::table::Malformed;
 use crate::requests::{ErrorKind, RequestKind};
 
 /// A gRPC status code.
@@ -70,7 +71,7 @@ statuses! {
     NO_LEADER_KEY = Unknown, "\"leader\" field must be provided";
     SESSION_EXPIRED = Unknown, "mutex: session is expired";
 
-    MALFORMED = InvalidArgument, "raftkv: the request is not a valid protobuf message, and was not executed";
+    UNKNOWN_COMPARISON = InvalidArgument, "raftkv: a comparison has an unknown result or target; the request was not executed";
     NO_MESSAGE = Internal, "raftkv: the request ended without a complete message, and was not executed";
     COMPRESSED = Unimplemented, "raftkv: compressed requests are not supported: turn compression off in the client";
     KEY_TOO_LONG = InvalidArgument, "raftkv: a key is longer than 4 KiB or key-bytes-max; the request was not executed";
@@ -154,6 +155,13 @@ impl Status {
             _ => format!("%{byte:02X}").into_bytes(),
         };
         self.text.bytes().take(1024).flat_map(encode).collect()
+    }
+}
+
+impl From<Malformed> for Status {
+    #[cold]
+    fn from(malformed: Malformed) -> Status {
+        Status::new(Code::InvalidArgument, format!("raftkv: {malformed}; the request was not executed"))
     }
 }
 

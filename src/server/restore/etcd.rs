@@ -1,14 +1,18 @@
 //! Recognises and reads a snapshot of etcd, for `snapshot restore`, `inspect` and `verify`.
 
+mod bolt;
+mod buckets;
+
 use std::fmt;
 use std::io::{Cursor, IsTerminal as _, Read, Write as _};
 use std::path::Path;
 
 use engine::disk::Disk;
-use front::etcd::snapshot::{self, EtcdSnapshot, ReadError, RECOGNISED_BY};
 use serde_json::{json, Value};
 
 use super::RestoreError;
+use bolt::{is_bolt, ReadError, RECOGNISED_BY};
+pub use buckets::{read as read_buckets, EtcdSnapshot};
 
 /// Progress is shown each time this many more bytes have been read.
 const PROGRESS_BYTES: u64 = 64 << 20;
@@ -25,7 +29,7 @@ pub struct EtcdSummary {
 /// Reads and checks the whole file. Returns `None` if it is not in etcd's format, or cannot be opened.
 pub fn read(disk: &Disk, path: &Path) -> Result<Option<EtcdSnapshot>, RestoreError> {
     let mut start = [0; RECOGNISED_BY];
-    let is_etcd = |file: &engine::disk::File| file.read_at(0, &mut start).is_ok() && snapshot::is_bolt(&start);
+    let is_etcd = |file: &engine::disk::File| file.read_at(0, &mut start).is_ok() && is_bolt(&start);
     let Some(file) = disk.open_to_read(path).ok().filter(is_etcd) else { return Ok(None) };
     let (bytes, mut read, shows_progress) =
         (file.size().map_err(RestoreError::io("read", path))?, 0, std::io::stderr().is_terminal());
@@ -38,7 +42,7 @@ pub fn read(disk: &Disk, path: &Path) -> Result<Option<EtcdSnapshot>, RestoreErr
         }
         file.read_at(offset, buffer)
     };
-    snapshot::read(&mut read_at, bytes).map(Some).map_err(|error| match error {
+    read_buckets(&mut read_at, bytes).map(Some).map_err(|error| match error {
         ReadError::Io(error) => RestoreError::io("read", path)(error),
         ReadError::Damaged(0, why) => RestoreError::EtcdDamaged(format!("{} is damaged: {why}", path.display())),
         ReadError::Damaged(offset, why) => {
@@ -57,7 +61,7 @@ pub fn refuse_stream(mut stream: Box<dyn Read>) -> Result<Box<dyn Read>, Restore
         .take(RECOGNISED_BY as u64)
         .read_to_end(&mut start)
         .map_err(RestoreError::io("read", Path::new("the input")))?;
-    if snapshot::is_bolt(&start) {
+    if is_bolt(&start) {
         return Err(RestoreError::EtcdStream);
     }
     Ok(Box::new(Cursor::new(start).chain(stream)))

@@ -96,7 +96,7 @@ fn no_damage_to_a_file_of_etcd_causes_a_panic() {
             buffer.copy_from_slice(&bytes[offset as usize..][..buffer.len()]);
             Ok(())
         };
-        refused += u32::from(front::etcd::snapshot::read(&mut read_at, bytes.len() as u64).is_err());
+        refused += u32::from(raftkv::restore::etcd::read_buckets(&mut read_at, bytes.len() as u64).is_err());
         bytes[at] = before;
     }
     assert!(refused > 0);

@@ -17,7 +17,8 @@ use protocol::transaction::TransactionBuilder;
 use protocol::users::Rights;
 use protocol::{Entry, Index, NodeId, RequestId, Sequence, SessionId, UserId};
 
-use crate::etcd::kv::keys::{Header, KeyRange};
+use crate::etcd::cluster::Header;
+use crate::etcd::kv::keys::KeyRange;
 use crate::etcd::status::Status;
 use crate::etcd::{limits, Shared};
 use crate::http::StreamId;

@@ -19,10 +19,10 @@ use self::reply::Reply;
 use self::work::{Task, Work};
 use crate::etcd::auth::Recognised;
 use crate::etcd::limits::{COLLECTED_BYTES_MAX, PIECE_BYTES, REFUSAL_DELAY_MS, STALL_MS};
+use crate::etcd::messages::RangeRequest;
 use crate::etcd::methods::{Method, Shape};
 use crate::etcd::status::Status;
 use crate::etcd::wire::json;
-use crate::etcd::wire::{Fields, Value};
 use crate::http::{ErrorCode, Head, StreamId, Transport};
 use crate::RequestKind;
 
@@ -107,10 +107,7 @@ impl Call {
         if !matches!(self.work.operation, Operation::Done) || !self.headers.is_grpc {
             return None;
         }
-        match Fields(self.inbox.peek()?).next()? {
-            (1, Value::Bytes(key)) => Some(key),
-            _ => None,
-        }
+        RangeRequest::decode(self.inbox.peek()?).ok().map(|range| range.key)
     }
 
     /// Whether the call waits for flow control.

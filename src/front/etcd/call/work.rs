@@ -6,8 +6,8 @@ use protocol::Index;
 
 use super::context::{Context, Halt, Operation};
 use super::reply::Reply;
+use crate::etcd::cluster::Header;
 use crate::etcd::election::Waiter;
-use crate::etcd::kv::keys::Header;
 use crate::etcd::kv::listing::Listing;
 use crate::etcd::kv::outcome::Node;
 use crate::etcd::lease::keep_alive::Renewals;

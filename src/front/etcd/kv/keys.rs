@@ -1,24 +1,15 @@
-//! The parts that many messages of the etcd API share.
+//! Keys and ranges of keys, in etcd's form and in the store's.
 
 use std::borrow::Cow;
 
 use engine::kv::Found;
-use protocol::{ClusterId, Index, NodeId, Term};
 
+use crate::etcd::messages::KeyValue;
 use crate::etcd::wire::{Encode, Sink};
 
-/// `ResponseHeader`, which is field 1 of every reply.
-#[derive(Clone, Copy, Debug)]
-pub struct Header {
-    pub cluster: ClusterId,
-    pub node: NodeId,
-    pub revision: Index,
-    pub term: Term,
-}
-
-/// `KeyValue`.
+/// A key with one of its versions.
 #[derive(Clone, Copy)]
-pub struct KeyValue<'a> {
+pub struct StoredKey<'a> {
     pub key: &'a [u8],
     pub found: Found<'a>,
 }
@@ -37,22 +28,7 @@ pub struct Span {
     pub to: Vec<u8>,
 }
 
-/// The id by which etcd clients know a node. They take 0 for no member.
-pub fn member_id(node: NodeId) -> u64 {
-    u64::from(node.0) + 1
-}
-
-impl Encode for Header {
-    #[inline]
-    fn encode(&self, out: &mut impl Sink) {
-        out.number(1, self.cluster.0);
-        out.number(2, member_id(self.node));
-        out.number(3, self.revision.0);
-        out.number(4, self.term.0);
-    }
-}
-
-impl KeyValue<'_> {
+impl StoredKey<'_> {
     #[inline]
     pub fn without_value(mut self, is_omitted: bool) -> Self {
         self.found.versioned.value = if is_omitted { &[] } else { self.found.versioned.value };
@@ -60,16 +36,19 @@ impl KeyValue<'_> {
     }
 }
 
-impl Encode for KeyValue<'_> {
+impl Encode for StoredKey<'_> {
+    type Message = KeyValue;
+
     #[inline]
     fn encode(&self, out: &mut impl Sink) {
         let Found { versioned, ends } = self.found;
-        out.bytes(1, self.key);
-        out.number(2, versioned.create_revision.0);
-        out.number(3, versioned.revision.0);
-        out.number(4, versioned.version);
-        out.bytes(5, versioned.value);
-        out.number(6, ends.lease_name());
+        KeyValue::write(out)
+            .key(self.key)
+            .create_revision(versioned.create_revision)
+            .mod_revision(versioned.revision)
+            .version(versioned.version)
+            .value(versioned.value)
+            .lease(ends.lease_name());
     }
 }
 

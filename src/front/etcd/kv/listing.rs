@@ -7,18 +7,21 @@ use engine::kv::{upper_bound, Found, Item};
 use engine::service::ranges::walk;
 use protocol::Index;
 
-use super::keys::{KeyRange, KeyValue, Span};
+use super::keys::{KeyRange, Span, StoredKey};
+use super::past_revision;
 use crate::etcd::call::context::{Context, Halt};
 use crate::etcd::limits::{COLLECTED_BYTES_MAX, VISITS_PER_STEP};
+use crate::etcd::messages::{DeleteRangeResponse, PutResponse, RangeRequest, RangeResponse, SortOrder, SortTarget};
 use crate::etcd::status::Status;
-use crate::etcd::wire::{Message, Sink};
+use crate::etcd::wire::table::View;
+use crate::etcd::wire::Sink;
 
 /// The memory that a sorted key takes beside its bytes.
 const RANKED_BYTES: usize = 128;
 
-/// `RangeRequest`.
+/// A checked `RangeRequest`.
 #[derive(Clone, Copy, Debug)]
-pub struct RangeRequest<'a> {
+pub struct RangeQuery<'a> {
     pub range: KeyRange<'a>,
     /// The past revision to read, if any.
     pub revision: Option<Index>,
@@ -42,17 +45,17 @@ pub struct Options {
 
 #[derive(Clone, Copy, Debug)]
 pub struct Order {
-    pub by: Property,
+    pub by: SortTarget,
     pub is_descending: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Property {
-    Key,
-    Version,
-    Created,
-    Modified,
-    Value,
+/// The part of a reply that a listing fills.
+#[derive(Clone, Copy, Debug)]
+pub enum Listed {
+    Range,
+    /// The previous value of a put.
+    Overwritten,
+    Deleted,
 }
 
 /// A key in its sorted place. Keys that are equal in the sorted property stay in ascending order.
@@ -74,8 +77,7 @@ pub struct Listing {
     /// The parts of the range in ascending order, each with the revision at which it is read.
     parts: Vec<(Span, Index)>,
     options: Options,
-    /// The number of the field that holds the keys.
-    field: u32,
+    listed: Listed,
     stage: Stage,
     /// The part that is being walked, and the key at which the walk continues.
     position: (usize, Vec<u8>),
@@ -100,39 +102,49 @@ enum Stage {
     Measured,
 }
 
-impl<'a> RangeRequest<'a> {
+impl<'a> RangeQuery<'a> {
     #[inline]
-    pub fn decode(bytes: &'a [u8]) -> Result<RangeRequest<'a>, Status> {
-        use Property::*;
-        let message = Message::<13>::decode(bytes)?;
-        let range = KeyRange { key: message.bytes(1), end: message.bytes(2) };
-        if range.key.is_empty() {
+    pub fn of(request: &View<'a, RangeRequest>) -> Result<RangeQuery<'a>, Status> {
+        if request.key.is_empty() {
             return Err(Status::EMPTY_KEY);
         }
-        let by = *usize::try_from(message.int(6))
-            .ok()
-            .and_then(|by| [Key, Version, Created, Modified, Value].get(by))
-            .ok_or(Status::INVALID_SORT)?;
-        let order = match (message.int(5), by) {
-            (0 | 1, Key) => None,
-            (order @ 0..=2, by) => Some(Order { by, is_descending: order == 2 }),
-            _ => return Err(Status::INVALID_SORT),
-        };
-        let limit = u64::try_from(message.int(3)).ok().filter(|limit| *limit > 0).unwrap_or(u64::MAX);
-        let bounds =
-            |number| [message.int(number), if message.flag(number + 1) { message.int(number + 1) } else { i64::MAX }];
-        let sorts_first_keys = order.is_some() && ![5, 10, 11, 12, 13].into_iter().any(|number| message.flag(number));
+        let (direction, by) = request.sort_order.zip(request.sort_target).ok_or(Status::INVALID_SORT)?;
+        let is_descending = direction == SortOrder::Descend;
+        let is_default_order = by == SortTarget::Key && !is_descending;
+
+        let modified = [request.min_mod_revision, request.max_mod_revision];
+        let created = [request.min_create_revision, request.max_create_revision];
+        let has_revision_filters = modified != [0, 0] || created != [0, 0];
+        let bounds = |[least, most]: [i64; 2]| [least, if most == 0 { i64::MAX } else { most }];
+
+        let limit = if request.limit > 0 { request.limit.cast_unsigned() } else { u64::MAX };
+        let sorts_first_keys = !is_default_order && direction == SortOrder::None && !has_revision_filters;
         let options = Options {
             limit,
-            order,
+            order: (!is_default_order).then_some(Order { by, is_descending }),
             candidates: if sorts_first_keys { limit.saturating_add(1) } else { u64::MAX },
-            keys_only: message.flag(8),
-            count_only: message.flag(9),
-            modified: bounds(10),
-            created: bounds(12),
+            keys_only: request.keys_only,
+            count_only: request.count_only,
+            modified: bounds(modified),
+            created: bounds(created),
         };
-        let revision = u64::try_from(message.int(4)).ok().filter(|revision| *revision > 0).map(Index);
-        Ok(RangeRequest { range, revision, is_serializable: message.flag(7), options })
+        Ok(RangeQuery {
+            range: KeyRange { key: request.key, end: request.range_end },
+            revision: past_revision(request.revision),
+            is_serializable: request.serializable,
+            options,
+        })
+    }
+}
+
+impl Listed {
+    #[inline]
+    fn write(self, stored: &StoredKey<'_>, out: &mut impl Sink) {
+        match self {
+            Listed::Range => _ = RangeResponse::write(out).kvs(stored),
+            Listed::Overwritten => _ = PutResponse::write(out).prev_kv(stored),
+            Listed::Deleted => _ = DeleteRangeResponse::write(out).prev_kvs(stored),
+        }
     }
 }
 
@@ -163,13 +175,13 @@ impl Options {
 }
 
 impl Listing {
-    pub fn new(parts: Vec<(Span, Index)>, options: Options, field: u32) -> Box<Listing> {
+    pub fn new(parts: Vec<(Span, Index)>, options: Options, listed: Listed) -> Box<Listing> {
         let position = (0, parts.first().map(|(span, _)| span.from.clone()).unwrap_or_default());
         let (stage, sorted) = (Stage::Measuring, BTreeSet::new());
         Box::new(Listing {
             parts,
             options,
-            field,
+            listed,
             stage,
             position,
             count: 0,
@@ -209,7 +221,7 @@ impl Listing {
             let mut is_page_full = false;
             while let Some((Item { key, versioned }, ends)) = range.next_with_expiry() {
                 is_page_full =
-                    !self.add(KeyValue { key, found: Found { versioned, ends } }, revision)? && was_measuring;
+                    !self.add(StoredKey { key, found: Found { versioned, ends } }, revision)? && was_measuring;
                 if is_page_full {
                     self.count_rest(key, context);
                     break;
@@ -227,19 +239,17 @@ impl Listing {
 
     /// Takes the next key of the walk. Returns false if the page was full before it.
     #[inline]
-    fn add(&mut self, key_value: KeyValue<'_>, revision: Index) -> Result<bool, Status> {
+    fn add(&mut self, stored: StoredKey<'_>, revision: Index) -> Result<bool, Status> {
         self.count += 1;
-        if self.stage != Stage::Measuring
-            || !self.options.lists(&key_value.found)
-            || self.count > self.options.candidates
+        if self.stage != Stage::Measuring || !self.options.lists(&stored.found) || self.count > self.options.candidates
         {
             return Ok(true);
         }
         self.matches += 1;
         let mut encoded_len = 0;
-        encoded_len.message(self.field, &key_value.without_value(self.options.keys_only));
+        self.listed.write(&stored.without_value(self.options.keys_only), &mut encoded_len);
         match self.options.order {
-            Some(order) => self.sort(order, key_value, revision, encoded_len)?,
+            Some(order) => self.sort(order, stored, revision, encoded_len)?,
             None if self.has_more() => return Ok(false),
             None => self.bytes += encoded_len,
         }
@@ -249,16 +259,16 @@ impl Listing {
     fn sort(
         &mut self,
         order: Order,
-        KeyValue { key, found }: KeyValue<'_>,
+        StoredKey { key, found }: StoredKey<'_>,
         revision: Index,
         encoded_len: usize,
     ) -> Result<(), Status> {
         let (number, bytes) = match order.by {
-            Property::Key => (0, key),
-            Property::Value => (0, found.versioned.value),
-            Property::Version => (found.versioned.version, &[][..]),
-            Property::Created => (found.versioned.create_revision.0, &[][..]),
-            Property::Modified => (found.versioned.revision.0, &[][..]),
+            SortTarget::Key => (0, key),
+            SortTarget::Value => (0, found.versioned.value),
+            SortTarget::Version => (found.versioned.version, &[][..]),
+            SortTarget::Create => (found.versioned.create_revision.0, &[][..]),
+            SortTarget::Mod => (found.versioned.revision.0, &[][..]),
         };
         let rank = if order.is_descending {
             Rank::Descending(Reverse((number, bytes.to_vec())))
@@ -306,11 +316,12 @@ impl Listing {
     /// Appends the next piece of a measured listing.
     pub fn write(&mut self, context: &mut Context<'_>, out: &mut Vec<u8>) -> Result<(), Halt> {
         let (history, start, mut visited) = (context.history()?, out.len(), 0);
-        let (options, field, end) = (self.options, self.field, start + self.bytes.min(context.piece_bytes()));
+        let Listing { options, listed, .. } = *self;
+        let end = start + self.bytes.min(context.piece_bytes());
         while out.len() < end && visited < VISITS_PER_STEP {
             if let Some(ranked) = self.sorted.pop_first() {
                 let found = history.at(ranked.revision)?.found(&ranked.key).expect("a past revision does not change");
-                out.message(field, &KeyValue { key: &ranked.key, found }.without_value(options.keys_only));
+                listed.write(&StoredKey { key: &ranked.key, found }.without_value(options.keys_only), out);
                 (self.sorted_bytes, visited) = (self.sorted_bytes - ranked.held(), visited + 4);
                 continue;
             }
@@ -320,7 +331,7 @@ impl Listing {
             let walked = walk(range, VISITS_PER_STEP, |Item { key, versioned }, ends| {
                 let (has_room, found) = (out.len() < end, Found { versioned, ends });
                 if has_room && options.lists(&found) {
-                    out.message(field, &KeyValue { key, found }.without_value(options.keys_only));
+                    listed.write(&StoredKey { key, found }.without_value(options.keys_only), out);
                 }
                 has_room
             });

@@ -1,4 +1,4 @@
-//! The calls of the KV service that only read or compact. Those that may write are in [`self::transaction`].
+//! The calls of the KV service that only read or compact. Those that may write are in [`transaction`].
 
 pub mod keys;
 pub mod listing;
@@ -12,31 +12,22 @@ use protocol::command::Command;
 use protocol::history::HistoryAction;
 use protocol::Index;
 
-use self::keys::KeyValue;
-use self::listing::{Listing, RangeRequest};
+use self::keys::StoredKey;
+use self::listing::{Listed, Listing, RangeQuery};
 use crate::etcd::call::context::{Context, Halt, Operation};
 use crate::etcd::call::reply::{List, Reply};
 use crate::etcd::call::work::{Task, Work};
+use crate::etcd::messages::{CompactionRequest, HeaderResponse, RangeRequest, RangeResponse};
 use crate::etcd::status::Status;
-use crate::etcd::wire::{Fields, Message, Sink};
-
-/// A field of `RangeRequest`.
-const SERIALIZABLE: u32 = 7;
-/// The fields of `RangeResponse`.
-pub const KEYS: u32 = 2;
-pub const MORE: u32 = 3;
-pub const COUNT: u32 = 4;
 
 pub fn range(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    // Most reads wait for a permit first. They are decoded only once, afterwards.
-    if matches!(work.operation, Operation::None) && Fields(request).all(|(field, _)| field != SERIALIZABLE) {
+    let request = RangeRequest::decode(request)?;
+    if !request.serializable {
         work.confirm(context)?;
     }
-    let request = RangeRequest::decode(request)?;
+    let request = RangeQuery::of(&request)?;
     if request.is_serializable {
         context.check_unconfirmed_read(request.range)?;
-    } else {
-        work.confirm(context)?;
     }
     context.check_read(request.range)?;
     let is_listing = matches!(work.task, Task::Listing(..));
@@ -46,7 +37,7 @@ pub fn range(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: 
     if !is_listing {
         let revision = readable(context, request.revision)?;
         work.task = Task::Listing(
-            Listing::new(vec![(request.range.span(), revision)], request.options, KEYS),
+            Listing::new(vec![(request.range.span(), revision)], request.options, Listed::Range),
             context.header(),
         );
     }
@@ -60,20 +51,13 @@ pub fn range(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: 
         other => other?,
     }
     let Task::Listing(listing, header) = std::mem::take(&mut work.task) else { unreachable!("set above") };
-    reply.bytes.message(1, &header);
-    reply.bytes.number(MORE, listing.has_more());
-    reply.bytes.number(COUNT, listing.count);
+    RangeResponse::write(&mut reply.bytes).header(&header).more(listing.has_more()).count(listing.count);
     reply.append(context, List::Keys(listing))
 }
 
 /// Reads a single key without a listing. Returns false if its value is too large to be copied before the client can take it.
 #[inline]
-fn get(
-    context: &mut Context<'_>,
-    request: &RangeRequest<'_>,
-    work: &mut Work,
-    reply: &mut Reply,
-) -> Result<bool, Halt> {
+fn get(context: &mut Context<'_>, request: &RangeQuery<'_>, work: &mut Work, reply: &mut Reply) -> Result<bool, Halt> {
     let (key, history) = (request.range.key, context.history()?);
     let found = match request.revision {
         None => context.pinned.found(key),
@@ -85,11 +69,11 @@ fn get(
     if found.is_some_and(|found| found.versioned.value.len() > context.piece_bytes()) {
         return Ok(false);
     }
-    reply.bytes.message(1, &context.header());
+    let mut response = RangeResponse::write(&mut reply.bytes).header(&context.header());
     if let Some(found) = found.filter(|found| request.options.lists(found)) {
-        reply.bytes.message(KEYS, &KeyValue { key, found }.without_value(request.options.keys_only));
+        response = response.kvs(&StoredKey { key, found }.without_value(request.options.keys_only));
     }
-    reply.bytes.number(COUNT, found.is_some());
+    response.count(u64::from(found.is_some()));
     Ok(true)
 }
 
@@ -112,6 +96,12 @@ fn wait_for_expiry(
     Ok(())
 }
 
+/// Returns the revision that a request names. A number below 1 stands for the current state.
+#[inline]
+pub fn past_revision(revision: i64) -> Option<Index> {
+    (revision > 0).then_some(Index(revision.cast_unsigned()))
+}
+
 /// Returns the revision to read: `past` if it can be read, or else the store revision.
 pub fn readable(context: &mut Context<'_>, past: Option<Index>) -> Result<Index, Status> {
     let (compacted, current) = (context.history()?.bounds().compacted, context.revision());
@@ -123,7 +113,7 @@ pub fn readable(context: &mut Context<'_>, past: Option<Index>) -> Result<Index,
 }
 
 pub fn compact(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    let revision = Index(u64::try_from(Message::<1>::decode(request)?.int(1)).map_err(|_| Status::COMPACTED)?);
+    let revision = Index(u64::try_from(CompactionRequest::decode(request)?.revision).map_err(|_| Status::COMPACTED)?);
     work.confirm(context)?;
     if let Operation::None = work.operation {
         readable(context, Some(revision))?;
@@ -134,6 +124,6 @@ pub fn compact(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply
             other => return Err(other.failure()),
         }
     }
-    reply.bytes.message(1, &context.header());
+    HeaderResponse::write(&mut reply.bytes).header(&context.header());
     Ok(())
 }

@@ -6,13 +6,15 @@
 use protocol::transaction::{Results, StepResult};
 use protocol::Index;
 
-use super::keys::{Header, KeyRange, Span};
-use super::listing::{Listing, Options};
+use super::keys::{KeyRange, Span};
+use super::listing::{Listed, Listing, Options};
 use super::transaction::Request;
-use super::{COUNT, KEYS, MORE};
 use crate::etcd::call::context::{Context, Executed, Halt};
 use crate::etcd::call::reply::{List, Reply};
+use crate::etcd::cluster::Header;
+use crate::etcd::messages::{DeleteRangeResponse, PutResponse, RangeResponse, ResponseOp, TxnResponse};
 use crate::etcd::status::Status;
+use crate::etcd::wire::table::Begin;
 use crate::etcd::wire::Sink;
 
 /// The reply to one operation.
@@ -103,15 +105,15 @@ impl Node {
     /// Writes all fields but the lists.
     #[inline]
     fn put_fields(&self, out: &mut impl Sink) {
-        out.message(1, &self.header);
-        match (&self.body, &self.listing) {
-            (Body::Range, Some(listing)) => {
-                out.number(MORE, listing.has_more());
-                out.number(COUNT, listing.count);
+        let header = &self.header;
+        match self.body {
+            Body::Range => {
+                let listing = self.listing.as_ref().expect("a range has a listing");
+                RangeResponse::write(out).header(header).more(listing.has_more()).count(listing.count);
             }
-            (Body::Delete { count }, _) => out.number(2, *count),
-            (Body::Transaction { held, .. }, _) => out.number(2, *held),
-            _ => {}
+            Body::Put => _ = PutResponse::write(out).header(header),
+            Body::Delete { count } => _ = DeleteRangeResponse::write(out).header(header).deleted(count),
+            Body::Transaction { held, .. } => _ = TxnResponse::write(out).header(header).succeeded(held),
         }
     }
 
@@ -123,17 +125,22 @@ impl Node {
             let nested = node.put_wrappers(&mut length);
             length += nested;
         }
-        let field = match self.body {
-            Body::Range => 1,
-            Body::Put => 2,
-            Body::Delete { .. } => 3,
-            Body::Transaction { .. } => 4,
-        };
-        let mut operation = length;
-        operation.begin(field, length);
-        out.begin(3, operation);
-        out.begin(field, length);
+        let mut operation_length = length;
+        self.begin_operation(length, &mut operation_length);
+        TxnResponse::write(out).responses(Begin(operation_length));
+        self.begin_operation(length, out);
         length
+    }
+
+    /// Begins the field of a `ResponseOp` that holds this reply of `length` bytes.
+    fn begin_operation(&self, length: usize, out: &mut impl Sink) {
+        let operation = ResponseOp::write(out);
+        match self.body {
+            Body::Range => operation.response_range(Begin(length)),
+            Body::Put => operation.response_put(Begin(length)),
+            Body::Delete { .. } => operation.response_delete_range(Begin(length)),
+            Body::Transaction { .. } => operation.response_txn(Begin(length)),
+        };
     }
 }
 
@@ -143,14 +150,16 @@ impl<'a> Builder<'a, '_, '_> {
     fn node(&mut self, request: Request<'a>, held: Option<bool>) -> Result<Node, Status> {
         let (body, listing) = match (request, next_result(&mut self.results, request, held)) {
             (Request::Range(read), _) => {
-                (Body::Range, Some(self.listing(read.range, read.revision, read.options, KEYS)?))
+                (Body::Range, Some(self.listing(read.range, read.revision, read.options, Listed::Range)?))
             }
-            (Request::Put(put), _) => {
-                (Body::Put, self.write(KeyRange::single(put.key), put.wants_previous.then_some(2), true)?)
-            }
-            (Request::Delete { range, wants_previous }, count) => {
-                (Body::Delete { count }, self.write(range, (wants_previous && count > 0).then_some(3), count > 0)?)
-            }
+            (Request::Put(put), _) => (
+                Body::Put,
+                self.write(KeyRange::single(put.key), put.wants_previous.then_some(Listed::Overwritten), true)?,
+            ),
+            (Request::Delete { range, wants_previous }, count) => (
+                Body::Delete { count },
+                self.write(range, (wants_previous && count > 0).then_some(Listed::Deleted), count > 0)?,
+            ),
             (Request::Transaction(transaction), held) => {
                 let nodes = Request::branch(transaction, held == 1).map(|request| self.node(request?, None));
                 (Body::Transaction { held: held == 1, nodes: nodes.collect::<Result<_, _>>()? }, None)
@@ -159,15 +168,15 @@ impl<'a> Builder<'a, '_, '_> {
         Ok(Node { header: self.context.header_at(Index(0)), has_changed: self.has_changed, body, listing })
     }
 
-    /// Passes a write. Returns its previous values if the reply has a `field` for them.
+    /// Passes a write. Returns its previous values if the reply lists them.
     #[inline]
     fn write(
         &mut self,
         range: KeyRange<'_>,
-        field: Option<u32>,
+        listed: Option<Listed>,
         changes: bool,
     ) -> Result<Option<Box<Listing>>, Status> {
-        let previous = field.map(|field| self.listing(range, None, Options::ALL, field)).transpose()?;
+        let previous = listed.map(|listed| self.listing(range, None, Options::ALL, listed)).transpose()?;
         (self.position, self.has_changed) = (self.position + 1, self.has_changed || changes);
         Ok(previous)
     }
@@ -177,7 +186,7 @@ impl<'a> Builder<'a, '_, '_> {
         range: KeyRange<'_>,
         past: Option<Index>,
         options: Options,
-        field: u32,
+        listed: Listed,
     ) -> Result<Box<Listing>, Status> {
         self.context.check_read(range)?;
         let Executed { held, revision, ref results } = *self.executed;
@@ -191,7 +200,7 @@ impl<'a> Builder<'a, '_, '_> {
             None if later.iter().any(|write| write.overlaps(range)) => split(range.span(), earlier, revision),
             _ => vec![(range.span(), past.unwrap_or(revision))],
         };
-        Ok(Listing::new(parts, options, field))
+        Ok(Listing::new(parts, options, listed))
     }
 }
 

@@ -13,31 +13,33 @@ use protocol::transaction::{
 use protocol::Index;
 
 use super::keys::KeyRange;
-use super::listing::RangeRequest;
+use super::listing::RangeQuery;
 use super::outcome::Node;
 use crate::etcd::call::context::{Context, Executed, Halt, Operation};
 use crate::etcd::call::reply::Reply;
 use crate::etcd::call::work::{Task, Work};
 use crate::etcd::limits::{OPERATIONS_MAX, WRITE_BYTES_MAX};
+use crate::etcd::messages::{
+    self, Compare, CompareResult, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+};
 use crate::etcd::status::Status;
-use crate::etcd::wire::{repeated, Fields, Message};
+use crate::etcd::wire::table::Elements;
 
-/// The fields of `TxnRequest`.
-const COMPARISONS: u32 = 1;
-const SUCCESS: u32 = 2;
-const FAILURE: u32 = 3;
-
-/// `RequestOp`.
+/// A checked `RequestOp`.
 #[derive(Clone, Copy, Debug)]
 pub enum Request<'a> {
-    Range(RangeRequest<'a>),
+    Range(RangeQuery<'a>),
     Put(Put<'a>),
-    Delete {
-        range: KeyRange<'a>,
-        wants_previous: bool,
-    },
-    /// An encoded `TxnRequest`.
-    Transaction(&'a [u8]),
+    Delete { range: KeyRange<'a>, wants_previous: bool },
+    Transaction(Transaction<'a>),
+}
+
+/// The operations of a transaction are decoded only when they are visited.
+#[derive(Clone, Copy, Debug)]
+pub struct Transaction<'a> {
+    compare: Elements<'a>,
+    success: Elements<'a>,
+    failure: Elements<'a>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -143,44 +145,58 @@ pub fn run(
 
 impl<'a> Request<'a> {
     /// The operations of one branch of a `TxnRequest`.
-    pub fn branch(transaction: &'a [u8], is_success: bool) -> impl Iterator<Item = Result<Request<'a>, Status>> {
-        repeated(transaction, if is_success { SUCCESS } else { FAILURE }).map(|operation| {
-            let operation = Message::<4>::decode(operation)?;
-            match (1..=4).find_map(|number| Some((number, operation.nested(number)?))) {
-                Some((1, request)) => RangeRequest::decode(request).map(Request::Range),
-                Some((2, request)) => Request::put(request),
-                Some((3, request)) => Request::delete(request),
-                Some((_, request)) => Request::transaction(request),
-                None => Err(Status::KEY_NOT_FOUND),
-            }
-        })
+    pub fn branch(transaction: Transaction<'a>, is_success: bool) -> impl Iterator<Item = Result<Request<'a>, Status>> {
+        let operations = if is_success { transaction.success } else { transaction.failure };
+        operations.iter().map(Request::operation)
+    }
+
+    #[inline]
+    fn operation(bytes: &'a [u8]) -> Result<Request<'a>, Status> {
+        let operation = RequestOp::decode(bytes)?;
+        if let Some(range) = operation.request_range {
+            return RangeQuery::of(&RangeRequest::decode(range)?).map(Request::Range);
+        }
+        if let Some(put) = operation.request_put {
+            return Request::put(put);
+        }
+        if let Some(delete) = operation.request_delete_range {
+            return Request::delete(delete);
+        }
+        // etcd reports an empty operation with this text.
+        Request::transaction(operation.request_txn.ok_or(Status::KEY_NOT_FOUND)?)
     }
 
     #[inline]
     fn put(bytes: &'a [u8]) -> Result<Request<'a>, Status> {
-        let message = Message::<6>::decode(bytes)?;
-        let (key, value, keeps_value) = (message.bytes(1), message.bytes(2), message.flag(5));
-        let lease = match (message.int(3), message.flag(6)) {
-            _ if key.is_empty() => return Err(Status::EMPTY_KEY),
-            _ if keeps_value && !value.is_empty() => return Err(Status::VALUE_PROVIDED),
+        let put = PutRequest::decode(bytes)?;
+        let lease = match (put.lease, put.ignore_lease) {
+            _ if put.key.is_empty() => return Err(Status::EMPTY_KEY),
+            _ if put.ignore_value && !put.value.is_empty() => return Err(Status::VALUE_PROVIDED),
             (0, true) => Ttl::AsBefore,
             (_, true) => return Err(Status::LEASE_PROVIDED),
             (0, false) => Ttl::Forever,
             (name, false) => Ttl::Named(name.cast_unsigned()),
         };
-        Ok(Request::Put(Put { key, value: (!keeps_value).then_some(value), lease, wants_previous: message.flag(4) }))
+        let value = (!put.ignore_value).then_some(put.value);
+        Ok(Request::Put(Put { key: put.key, value, lease, wants_previous: put.prev_kv }))
     }
 
     fn delete(bytes: &'a [u8]) -> Result<Request<'a>, Status> {
-        let message = Message::<3>::decode(bytes)?;
-        let range = KeyRange { key: message.bytes(1), end: message.bytes(2) };
-        (!range.key.is_empty())
-            .then_some(Request::Delete { range, wants_previous: message.flag(3) })
-            .ok_or(Status::EMPTY_KEY)
+        let delete = DeleteRangeRequest::decode(bytes)?;
+        if delete.key.is_empty() {
+            return Err(Status::EMPTY_KEY);
+        }
+        let range = KeyRange { key: delete.key, end: delete.range_end };
+        Ok(Request::Delete { range, wants_previous: delete.prev_kv })
     }
 
     fn transaction(bytes: &'a [u8]) -> Result<Request<'a>, Status> {
-        Message::<0>::decode(bytes).map(|_| Request::Transaction(bytes))
+        let request = TxnRequest::decode(bytes)?;
+        Ok(Request::Transaction(Transaction {
+            compare: request.compare,
+            success: request.success,
+            failure: request.failure,
+        }))
     }
 }
 
@@ -204,25 +220,24 @@ impl Compiler<'_, '_> {
         Ok(())
     }
 
-    /// `room` is the number of operations that a list may have at this `depth`.
+    /// `operations_max` is the number of operations that a list may have at this `depth`.
     fn transaction(
         &mut self,
-        transaction: &[u8],
-        (depth, room): (usize, usize),
+        transaction: Transaction<'_>,
+        (depth, operations_max): (usize, usize),
         builder: &mut TransactionBuilder,
     ) -> Result<(), Status> {
-        let mut counts = [0; 4];
-        Fields(transaction).for_each(|(number, _)| counts[if number <= FAILURE { number as usize } else { 0 }] += 1);
-        let room = room.checked_sub(counts[1].max(counts[2]).max(counts[3])).ok_or(Status::TOO_MANY_OPERATIONS)?;
+        let longest_list = transaction.compare.count.max(transaction.success.count).max(transaction.failure.count);
+        let operations_max = operations_max.checked_sub(longest_list).ok_or(Status::TOO_MANY_OPERATIONS)?;
         if depth >= NESTING_MAX {
             return Err(Status::TOO_DEEP);
         }
-        repeated(transaction, COMPARISONS).try_for_each(|comparison| compare(self.context, comparison, builder))?;
+        transaction.compare.iter().try_for_each(|comparison| compare(self.context, comparison, builder))?;
         for request in Request::branch(transaction, true) {
-            self.step(request?, (depth, room), &mut |step| builder.then(step))?;
+            self.step(request?, (depth, operations_max), &mut |step| builder.then(step))?;
         }
         for request in Request::branch(transaction, false) {
-            self.step(request?, (depth, room), &mut |step| builder.otherwise(step))?;
+            self.step(request?, (depth, operations_max), &mut |step| builder.otherwise(step))?;
         }
         Ok(())
     }
@@ -232,12 +247,12 @@ impl Compiler<'_, '_> {
     fn step(
         &mut self,
         request: Request<'_>,
-        (depth, room): (usize, usize),
+        (depth, operations_max): (usize, usize),
         add: &mut dyn FnMut(Step<'_>) -> bool,
     ) -> Result<(), Status> {
         let mut nested = TransactionBuilder::default();
         let fits = match request {
-            Request::Range(RangeRequest { range, revision, is_serializable, .. }) => {
+            Request::Range(RangeQuery { range, revision, is_serializable, .. }) => {
                 self.context.check_read(check_bounds(range)?)?;
                 if is_serializable {
                     self.context.check_unconfirmed_read(range)?;
@@ -266,7 +281,7 @@ impl Compiler<'_, '_> {
             }
             Request::Transaction(transaction) => {
                 self.is_linearizable = true;
-                self.transaction(transaction, (depth + 1, room), &mut nested)?;
+                self.transaction(transaction, (depth + 1, operations_max), &mut nested)?;
                 add(Step::new(Action::Nested(nested.transaction())))
             }
         };
@@ -286,14 +301,20 @@ impl Compiler<'_, '_> {
 
 /// Adds the conditions of one `Compare`.
 fn compare(context: &mut Context<'_>, bytes: &[u8], builder: &mut TransactionBuilder) -> Result<(), Status> {
-    use Comparison::*;
-    let message = Message::<8>::decode(bytes)?;
-    let range = check_bounds(KeyRange { key: message.bytes(3), end: repeated(bytes, 64).last().unwrap_or_default() })?;
+    use messages::CompareTarget as Target;
+    let compare = Compare::decode(bytes)?;
+    let range = check_bounds(KeyRange { key: compare.key, end: compare.range_end })?;
     context.check_read(range)?;
-    let is = *usize::try_from(message.int(1))
-        .ok()
-        .and_then(|is| [Equal, Greater, Less, Unequal].get(is))
-        .ok_or(Status::MALFORMED)?;
+    let (result, target) = compare.result.zip(compare.target).ok_or(Status::UNKNOWN_COMPARISON)?;
+    if range.key.is_empty() {
+        return Err(Status::EMPTY_KEY);
+    }
+    let is = match result {
+        CompareResult::Equal => Comparison::Equal,
+        CompareResult::Greater => Comparison::Greater,
+        CompareResult::Less => Comparison::Less,
+        CompareResult::NotEqual => Comparison::Unequal,
+    };
     let mut add = |fact, is| {
         let condition = Condition { key: range.key, fact, is };
         let fits = if range.end.is_empty() {
@@ -303,22 +324,23 @@ fn compare(context: &mut Context<'_>, bytes: &[u8], builder: &mut TransactionBui
         };
         fits.then_some(()).ok_or(Status::TOO_DEEP)
     };
-    let target = usize::try_from(message.int(2)).ok().filter(|target| *target <= 4).ok_or(Status::MALFORMED)?;
-    let operand = message.int(4 + target);
-    match (target, u64::try_from(operand)) {
-        _ if range.key.is_empty() => Err(Status::EMPTY_KEY),
-        (0, Ok(version)) => add(CompareTarget::Version(version), is),
-        (1, Ok(revision)) => add(CompareTarget::CreateRevision(Index(revision)), is),
-        (2, Ok(revision)) => add(CompareTarget::Revision(Index(revision)), is),
-        // Every key's number is above a negative one.
-        (0..=2, Err(_)) if matches!(is, Greater | Unequal) => add(CompareTarget::Version(u64::MAX), Less),
-        (0..=2, Err(_)) => add(CompareTarget::Version(0), Less),
+    let fact = match target {
+        Target::Version => u64::try_from(compare.version).map(CompareTarget::Version),
+        Target::Create => u64::try_from(compare.create_revision).map(Index).map(CompareTarget::CreateRevision),
+        Target::Mod => u64::try_from(compare.mod_revision).map(Index).map(CompareTarget::Revision),
+        Target::Value => Ok(CompareTarget::Value(compare.value)),
+        Target::Lease => Ok(CompareTarget::LeaseName(compare.lease.cast_unsigned())),
+    };
+    match (fact, is) {
+        // The operand is negative, and so below the number of every key. The comparison holds always or never.
+        (Err(_), Comparison::Greater | Comparison::Unequal) => add(CompareTarget::Version(u64::MAX), Comparison::Less),
+        (Err(_), _) => add(CompareTarget::Version(0), Comparison::Less),
         // No comparison with the value of a missing key holds.
-        (3, _) if is == Unequal => {
-            add(CompareTarget::Version(0), Greater).and_then(|()| add(CompareTarget::Value(message.bytes(7)), is))
+        (Ok(fact @ CompareTarget::Value(_)), Comparison::Unequal) => {
+            add(CompareTarget::Version(0), Comparison::Greater)?;
+            add(fact, is)
         }
-        (3, _) => add(CompareTarget::Value(message.bytes(7)), is),
-        _ => add(CompareTarget::LeaseName(operand.cast_unsigned()), is),
+        (Ok(fact), _) => add(fact, is),
     }
 }
 
@@ -340,7 +362,7 @@ pub fn check_sizes(context: &Context<'_>, key: &[u8], value: &[u8]) -> Result<()
 
 impl<'a> Written<'a> {
     /// Collects the writes of both branches. Fails if one run of the transaction could put a key and also put or delete it again.
-    fn of(transaction: &'a [u8]) -> Result<Written<'a>, Status> {
+    fn of(transaction: Transaction<'a>) -> Result<Written<'a>, Status> {
         let mut both = Written::default();
         for is_success in [true, false] {
             let mut branch = Written::default();

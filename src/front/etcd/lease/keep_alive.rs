@@ -12,8 +12,8 @@ use protocol::reply::{OpenLease, Reason};
 use crate::etcd::call::context::{Context, Halt, Operation};
 use crate::etcd::call::reply::Reply;
 use crate::etcd::limits::RENEWALS_PER_STREAM_MAX;
+use crate::etcd::messages::{LeaseId, LeaseResponse};
 use crate::etcd::status::Status;
-use crate::etcd::wire::{Message, Sink};
 
 #[derive(Default)]
 pub struct Renewals {
@@ -43,7 +43,7 @@ impl Renewals {
     }
 
     pub fn request(&mut self, context: &Context<'_>, request: &[u8]) -> Result<(), Halt> {
-        let name = Message::<1>::decode(request)?.int(1).cast_unsigned();
+        let name = LeaseId::decode(request)?.id.cast_unsigned();
         self.renewals.push_back(Renewal {
             name,
             deadline: context.deadline(),
@@ -73,9 +73,7 @@ impl Renewals {
         let Some(&Renewal { name, seconds: Some(seconds), .. }) = self.renewals.front() else { return Err(Halt::Wait) };
         self.renewals.pop_front();
         self.answered += 1;
-        reply.bytes.message(1, &context.header());
-        reply.bytes.number(2, name);
-        reply.bytes.number(3, seconds);
+        LeaseResponse::write(&mut reply.bytes).header(&context.header()).id(name).ttl(seconds);
         Ok(())
     }
 }

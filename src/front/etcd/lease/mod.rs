@@ -13,21 +13,26 @@ use crate::etcd::call::reply::Reply;
 use crate::etcd::call::work::{Task, Work};
 use crate::etcd::kv::keys::KeyRange;
 use crate::etcd::limits::COLLECTED_BYTES_MAX;
+use crate::etcd::messages::{
+    HeaderResponse, LeaseGrantRequest, LeaseId, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse,
+};
 use crate::etcd::status::Status;
-use crate::etcd::wire::{Message, Sink};
+use crate::etcd::wire::{Encode, Sink};
+
+/// A lease in the list of all leases.
+struct Listed(u64);
 
 pub fn grant(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    let request = Message::<2>::decode(request)?;
+    let request = LeaseGrantRequest::decode(request)?;
     let name = match work.task {
         Task::Lease(name) => name,
-        _ if request.flag(2) => request.int(2).cast_unsigned(),
+        _ if request.id != 0 => request.id.cast_unsigned(),
         _ => random_name(context),
     };
     work.task = Task::Lease(name);
-    let seconds = open(context, &mut work.operation, name, request.int(1))?;
-    reply.bytes.message(1, &context.header());
-    reply.bytes.number(2, name);
-    reply.bytes.number(3, seconds);
+    let seconds = open(context, &mut work.operation, name, request.ttl)?;
+    LeaseResponse::write(&mut reply.bytes).header(&context.header()).id(name).ttl(seconds);
     Ok(())
 }
 
@@ -53,15 +58,15 @@ pub fn revoke(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply:
     let id = match work.task {
         Task::Lease(id) => id,
         _ => {
-            let query =
-                NamedLeaseQuery::Lease { name: Message::<1>::decode(request)?.int(1).cast_unsigned(), keys_from: None };
+            let query = NamedLeaseQuery::Lease { name: LeaseId::decode(request)?.id.cast_unsigned(), keys_from: None };
             context.leases(&mut work.operation, 0, &query)?.lease.ok_or(Status::LEASE_NOT_FOUND)?.id.0
         }
     };
     work.task = Task::Lease(id);
     match context.write(&mut work.operation, &Command::CloseLease { lease: SessionId(id) })? {
         Operation::Written(WriteResult::Done(Outcome::SessionClosed, revision)) => {
-            reply.bytes.message(1, &context.header_at(context.history()?.store_revision_at(revision)));
+            let revision = context.history()?.store_revision_at(revision);
+            HeaderResponse::write(&mut reply.bytes).header(&context.header_at(revision));
             Ok(())
         }
         other => Err(other.failure()),
@@ -69,18 +74,18 @@ pub fn revoke(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply:
 }
 
 pub fn time_to_live(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    let request = Message::<2>::decode(request)?;
-    let name = request.int(1).cast_unsigned();
+    let request = LeaseTimeToLiveRequest::decode(request)?;
+    let name = request.id.cast_unsigned();
     if let Task::New = work.task {
         work.task = Task::LeaseKeys(Vec::new(), Box::default());
     }
     let Task::LeaseKeys(keys, from) = &mut work.task else { unreachable!("set above") };
     let lease = loop {
-        let query = NamedLeaseQuery::Lease { name, keys_from: request.flag(2).then(|| from.clone()) };
+        let query = NamedLeaseQuery::Lease { name, keys_from: request.keys.then(|| from.clone()) };
         let found = context.leases(&mut work.operation, 0, &query)?;
         for key in &found.keys {
             context.check_read(KeyRange::single(key))?;
-            keys.bytes(5, key);
+            LeaseTimeToLiveResponse::write(keys).keys(key);
         }
         match found.keys.last() {
             _ if keys.len() > COLLECTED_BYTES_MAX => return Err(Status::TOO_MANY_LEASE_KEYS.into()),
@@ -90,24 +95,29 @@ pub fn time_to_live(context: &mut Context<'_>, request: &[u8], work: &mut Work, 
             _ => break found.lease,
         }
     };
-    reply.bytes.message(1, &context.header());
-    reply.bytes.number(2, name);
-    reply.bytes.number(3, lease.as_ref().map_or((-1_i64).cast_unsigned(), |lease| lease.left_ms / 1_000));
-    if let Some(lease) = lease {
-        reply.bytes.number(4, lease.ttl_ms / 1_000);
-        reply.bytes.raw(keys);
-    }
+    let response = LeaseTimeToLiveResponse::write(&mut reply.bytes).header(&context.header()).id(name);
+    let Some(lease) = lease else {
+        response.ttl(-1_i64);
+        return Ok(());
+    };
+    response.ttl(lease.left_ms / 1_000).granted_ttl(lease.ttl_ms / 1_000);
+    reply.bytes.raw(keys);
     Ok(())
 }
 
 pub fn list(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let names = context.leases(&mut work.operation, 0, &NamedLeaseQuery::Names)?.names;
-    reply.bytes.message(1, &context.header());
+    let mut response = LeaseLeasesResponse::write(&mut reply.bytes).header(&context.header());
     for name in names {
-        let mut length = 0;
-        length.number(1, name);
-        reply.bytes.begin(2, length);
-        reply.bytes.number(1, name);
+        response = response.leases(&Listed(name));
     }
     Ok(())
+}
+
+impl Encode for Listed {
+    type Message = LeaseId;
+
+    fn encode(&self, out: &mut impl Sink) {
+        LeaseId::write(out).id(self.0);
+    }
 }

@@ -9,8 +9,8 @@ use crate::etcd::call::context::{Context, Halt, Operation};
 use crate::etcd::call::reply::Reply;
 use crate::etcd::call::work::{Task, Work};
 use crate::etcd::limits::SNAPSHOT_WAIT_MS;
+use crate::etcd::messages::SnapshotResponse;
 use crate::etcd::status::{Code, Status};
-use crate::etcd::wire::Sink;
 use crate::BackupRead;
 
 /// Has the node take a snapshot that contains every acknowledged write, and replies with its next part.
@@ -39,9 +39,7 @@ pub fn save(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Re
         other => return Err(other.failure()),
     };
     work.task = if remaining_bytes > 0 { Task::Saving(Some(ticket)) } else { Task::Finished };
-    reply.bytes.message(1, &context.header());
-    reply.bytes.number(2, remaining_bytes);
-    reply.bytes.bytes(3, &bytes);
+    SnapshotResponse::write(&mut reply.bytes).header(&context.header()).remaining_bytes(remaining_bytes).blob(&bytes);
     Ok(())
 }
 

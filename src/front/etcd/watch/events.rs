@@ -6,13 +6,11 @@ use engine::kv::{History, LoggedChange};
 use protocol::Index;
 
 use crate::etcd::call::context::{Context, Halt};
-use crate::etcd::kv::keys::{KeyValue, Span};
+use crate::etcd::kv::keys::{Span, StoredKey};
 use crate::etcd::limits::{VISITS_PER_STEP, WRITE_BYTES_MAX};
+use crate::etcd::messages::{self, EventType, KeyValue, WatchResponse};
 use crate::etcd::status::Status;
 use crate::etcd::wire::{Encode, Sink};
-
-/// The field `events` of `WatchResponse`.
-const FIELD: u32 = 11;
 
 /// The changes that a watch wants.
 #[derive(Clone, Debug)]
@@ -44,7 +42,6 @@ pub struct Events {
     pub bytes: usize,
 }
 
-/// `Event`.
 struct Event<'a> {
     change: LoggedChange<'a>,
     has_previous: bool,
@@ -76,7 +73,7 @@ impl Events {
                 visited += 1;
                 if let Some(event) = filter.event(change) {
                     *next = if *bytes == 0 { before } else { *next };
-                    bytes.message(FIELD, &event);
+                    WatchResponse::write(bytes).events(&event);
                     *last = change.revision;
                 }
                 true
@@ -95,7 +92,7 @@ impl Events {
         visit(context.history()?, &mut self.next, self.last, |change, _| {
             let has_room = out.len() < end && visited < VISITS_PER_STEP;
             if let Some(event) = self.filter.event(change).filter(|_| has_room) {
-                out.message(FIELD, &event);
+                WatchResponse::write(out).events(&event);
             }
             visited += 1;
             has_room
@@ -145,24 +142,24 @@ impl Filter {
 }
 
 impl Encode for Event<'_> {
+    type Message = messages::Event;
+
     fn encode(&self, out: &mut impl Sink) {
         let key = self.change.key();
-        match self.change.written() {
-            Some(found) => out.message(2, &KeyValue { key, found }),
-            None => {
-                out.number(1, true);
-                out.message(2, &Removed(self.change));
-            }
-        }
+        let event = match self.change.written() {
+            Some(found) => messages::Event::write(out).kv(&StoredKey { key, found }),
+            None => messages::Event::write(out).kind(EventType::Delete).kv(&Removed(self.change)),
+        };
         if let Some(found) = self.has_previous.then(|| self.change.previous()).flatten() {
-            out.message(3, &KeyValue { key, found });
+            event.prev_kv(&StoredKey { key, found });
         }
     }
 }
 
 impl Encode for Removed<'_> {
+    type Message = KeyValue;
+
     fn encode(&self, out: &mut impl Sink) {
-        out.bytes(1, self.0.key());
-        out.number(3, self.0.revision.0);
+        KeyValue::write(out).key(self.0.key()).mod_revision(self.0.revision);
     }
 }

@@ -17,16 +17,8 @@ use self::events::{Cursor, Events, Filter};
 use crate::etcd::call::context::{tag, Context, Halt};
 use crate::etcd::call::reply::{List, Reply};
 use crate::etcd::kv::keys::KeyRange;
+use crate::etcd::messages::{self, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::etcd::status::{Code, Status};
-use crate::etcd::wire::{values, Message, Sink, Value};
-
-/// The fields of `WatchResponse`.
-const ID: u32 = 2;
-const CREATED: u32 = 3;
-const CANCELED: u32 = 4;
-const COMPACT_REVISION: u32 = 5;
-const CANCEL_REASON: u32 = 6;
-const FRAGMENT: u32 = 7;
 
 /// The id in replies that are about the whole stream, or about a watch that was refused.
 const NO_WATCH: i64 = -1;
@@ -77,16 +69,16 @@ impl Watches {
 
     /// Takes a `WatchRequest`, which may have a reply.
     pub fn request(&mut self, context: &mut Context<'_>, request: &[u8], reply: &mut Reply) -> Result<(), Halt> {
-        let request = Message::<3>::decode(request)?;
-        if let Some(create) = request.nested(1) {
+        let request = WatchRequest::decode(request)?;
+        if let Some(create) = request.create_request {
             return self.create(context, create, reply);
         }
-        let cancel = request.nested(2).map(Message::<1>::decode).transpose()?;
-        if let Some(&number) = cancel.and_then(|cancel| self.numbers.get(&cancel.int(1))) {
+        let cancel = request.cancel_request.map(WatchCancelRequest::decode).transpose()?;
+        if let Some(&number) = cancel.and_then(|cancel| self.numbers.get(&cancel.watch_id)) {
             let revision = context.revision();
             self.cancel(context, number, revision, reply);
         }
-        self.wants_progress |= request.nested(3).is_some();
+        self.wants_progress |= request.progress_request.is_some();
         Ok(())
     }
 
@@ -122,12 +114,13 @@ impl Watches {
                 Err(Halt::Failed(status)) if status == Status::COMPACTED => {
                     reply.bytes.truncate(empty);
                     self.cancel(context, number, Index(0), reply);
-                    reply.bytes.number(COMPACT_REVISION, context.history()?.bounds().compacted.0.max(1));
+                    let compacted = context.history()?.bounds().compacted.max(Index(1));
+                    WatchResponse::write(&mut reply.bytes).compact_revision(compacted);
                 }
                 Err(Halt::Failed(status)) if status.code == Code::PermissionDenied => {
                     let revision = context.revision();
                     self.cancel(context, number, revision, reply);
-                    reply.bytes.bytes(CANCEL_REASON, DENIED.as_bytes());
+                    WatchResponse::write(&mut reply.bytes).cancel_reason(DENIED);
                 }
                 other => other?,
             }
@@ -147,14 +140,14 @@ impl Watches {
     }
 
     fn create(&mut self, context: &mut Context<'_>, request: &[u8], reply: &mut Reply) -> Result<(), Halt> {
-        let (message, current) = (Message::<8>::decode(request)?, context.revision());
-        let range = KeyRange {
-            key: Some(message.bytes(1)).filter(|key| !key.is_empty()).unwrap_or(&[0]),
-            end: message.bytes(2),
-        };
-        let (span, number) = (range.span(), self.last_number.checked_add(1).ok_or(Status::TOO_MANY_REQUESTS)?);
+        let request = WatchCreateRequest::decode(request)?;
+        let current = context.revision();
+        // No key is empty, so the first possible key stands in for an empty one.
+        let range = KeyRange { key: if request.key.is_empty() { &[0] } else { request.key }, end: request.range_end };
+        let span = range.span();
+        let number = self.last_number.checked_add(1).ok_or(Status::TOO_MANY_REQUESTS)?;
         context.history()?;
-        let refusal = match message.int(7) {
+        let refusal = match request.watch_id {
             _ if context.check_read(range).is_err() => Some(DENIED.into()),
             _ if !span.contains(&span.from) => Some("mvcc: watcher range is empty".into()),
             id if id != 0 && self.numbers.contains_key(&id) => {
@@ -167,19 +160,20 @@ impl Watches {
         };
         if let Some(reason) = refusal {
             begin(context, current, NO_WATCH, reply);
-            [CREATED, CANCELED].into_iter().for_each(|field| reply.bytes.number(field, true));
-            reply.bytes.bytes(CANCEL_REASON, reason.as_bytes());
+            WatchResponse::write(&mut reply.bytes).created(true).canceled(true).cancel_reason(&reason);
             return Ok(());
         }
-        let id = if message.flag(7) { message.int(7) } else { self.unused_id() };
-        let before_start = if message.flag(3) { Index(message.int(3).max(1).cast_unsigned() - 1) } else { current };
-        let lacks = |filter| values(request, 5).flat_map(Value::numbers).all(|own| own != filter);
+        let id = if request.watch_id != 0 { request.watch_id } else { self.unused_id() };
+        let before_start = match request.start_revision {
+            0 => current,
+            start => Index(start.max(1).cast_unsigned() - 1),
+        };
         let filter = Filter {
             span,
-            has_puts: lacks(0),
-            has_deletes: lacks(1),
-            has_previous: message.flag(6),
-            may_split: message.flag(8),
+            has_puts: !request.filters.contains(messages::Filter::NoPut),
+            has_deletes: !request.filters.contains(messages::Filter::NoDelete),
+            has_previous: request.prev_kv,
+            may_split: request.fragment,
         };
         let watch = Watch {
             id,
@@ -187,7 +181,7 @@ impl Watches {
             before_start,
             sent: Cursor { revision: before_start, skip: 0 },
             changed: current,
-            checks_left: message.flag(4).then(|| checks_per_notification(context)),
+            checks_left: request.progress_notify.then(|| checks_per_notification(context)),
             is_subscribed: true,
             is_due: true,
         };
@@ -197,7 +191,7 @@ impl Watches {
         self.last_number = number;
         self.announced = self.announced.max(before_start.min(current));
         begin(context, before_start.min(current).max(Index(1)), id, reply);
-        reply.bytes.number(CREATED, true);
+        WatchResponse::write(&mut reply.bytes).created(true);
         Ok(())
     }
 
@@ -213,7 +207,7 @@ impl Watches {
         self.measuring.take_if(|_| self.due.front() == Some(&number));
         context.unsubscribe(number);
         begin(context, revision, id, reply);
-        reply.bytes.number(CANCELED, true);
+        WatchResponse::write(&mut reply.bytes).canceled(true);
     }
 
     /// Does one step for a due watch, which may write a reply.
@@ -251,7 +245,7 @@ impl Watches {
                 watch.id,
                 reply,
             );
-            reply.bytes.number(FRAGMENT, events.end.skip > 0);
+            WatchResponse::write(&mut reply.bytes).fragment(events.end.skip > 0);
             reply.append(context, List::Events(Box::new(events)))?;
         }
         Ok(())
@@ -299,6 +293,5 @@ fn checks_per_notification(context: &Context<'_>) -> u64 {
 }
 
 fn begin(context: &Context<'_>, revision: Index, id: i64, reply: &mut Reply) {
-    reply.bytes.message(1, &context.header_at(revision));
-    reply.bytes.number(ID, id.cast_unsigned());
+    WatchResponse::write(&mut reply.bytes).header(&context.header_at(revision)).watch_id(id);
 }

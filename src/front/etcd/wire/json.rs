@@ -8,8 +8,8 @@ use base64::engine::DecodePaddingMode;
 use base64::prelude::{Engine as _, BASE64_STANDARD};
 use serde_json::Value as Json;
 
+use super::table::{Field, Kind, Schema};
 use super::{values, Sink, Value};
-use crate::etcd::messages::{Field, Kind, Schema};
 use crate::etcd::status::{Code, Status};
 
 const ANY_PADDING: GeneralPurposeConfig =
@@ -43,9 +43,9 @@ fn message(json: &Json, name: &str, schema: &Schema) -> Result<Vec<u8>, Status> 
         };
         let field = schema
             .iter()
-            .find(|field| field.1 == key)
-            .or_else(|| schema.iter().find(|field| letters(field.1) == letters(key)));
-        if let Some(&Field(number, name, kind)) = field.filter(|_| !value.is_null()) {
+            .find(|field| field.name == key)
+            .or_else(|| schema.iter().find(|field| letters(field.name) == letters(key)));
+        if let Some(&Field { number, name, kind }) = field.filter(|_| !value.is_null()) {
             put(value, (number, name, kind), &mut out)?;
         }
     }
@@ -63,7 +63,12 @@ fn put(json: &Json, (number, name, kind): (u32, &str, Kind), out: &mut Vec<u8>) 
                 .iter()
                 .try_for_each(|json| put(json, (number, name, *kind), out))
         }
-        Kind::Nested(schema) => return message(json, name, schema()).map(|message| out.message(number, &message)),
+        Kind::Nested(schema) => {
+            let nested = message(json, name, schema())?;
+            out.begin(number, nested.len());
+            out.raw(&nested);
+            return Ok(());
+        }
         Kind::Text => {
             return json.as_str().map(|text| out.bytes(number, text.as_bytes())).ok_or_else(|| expected("a string"))
         }
@@ -95,7 +100,7 @@ fn put(json: &Json, (number, name, kind): (u32, &str, Kind), out: &mut Vec<u8>) 
 /// Appends one of the server's own messages as JSON. Fields that the message omits are omitted, because clients test their presence.
 pub fn encode(message: &[u8], schema: &Schema, out: &mut Vec<u8>) {
     out.push(b'{');
-    for &Field(number, name, kind) in schema {
+    for &Field { number, name, kind } in schema {
         let mut values = values(message, number).peekable();
         if values.peek().is_none() {
             continue;
@@ -124,6 +129,7 @@ fn encode_value(value: Value<'_>, kind: Kind, out: &mut Vec<u8>) {
         (Value::Number(number), Kind::Short) => write!(out, "{number}"),
         (Value::Number(number), Kind::Choice(names)) => write!(out, "\"{}\"", names[number as usize]),
         (Value::Number(number), _) => write!(out, "\"{number}\""),
+        (Value::Fixed, _) => unreachable!("the server writes no such field"),
     };
 }
 

@@ -1,74 +1,39 @@
 //! The protobuf wire format. Messages are read in place and written straight to their buffer.
+//!
+//! This module knows fields only by number. [`table`] gives them their names and types, and the rest of the port uses
+//! only those.
 
-pub mod json;
-
-use crate::etcd::status::Status;
-
-/// The fields of a message that have numbers up to `N`, except that only the last of a repeated field is kept.
-#[derive(Clone, Copy)]
-pub struct Message<'a, const N: usize>([Option<Value<'a>>; N]);
+pub(super) mod json;
+pub mod table;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Value<'a> {
     Number(u64),
     Bytes(&'a [u8]),
+    /// A number of 32 or 64 bits. No message of etcd has such a field, so it is only ever skipped.
+    Fixed,
 }
 
-/// An iterator over the fields of a message, with their numbers. It ends early at a malformed field, which [`Message::decode`] reports.
+/// An iterator over the fields of a message, with their numbers. It ends early at a malformed field, and then holds the
+/// bytes from that field on.
 #[derive(Clone)]
 pub struct Fields<'a>(pub &'a [u8]);
 
-impl<'a, const N: usize> Message<'a, N> {
-    #[inline]
-    pub fn decode(bytes: &'a [u8]) -> Result<Self, Status> {
-        let (mut message, mut fields) = ([None; N], Fields(bytes));
-        for (number, value) in &mut fields {
-            if let Some(field) = message.get_mut(number as usize - 1) {
-                *field = Some(value);
-            }
-        }
-        fields.0.is_empty().then_some(Message(message)).ok_or(Status::MALFORMED)
-    }
-
-    #[inline]
-    pub fn int(&self, number: usize) -> i64 {
-        match self.0[number - 1] {
-            Some(Value::Number(value)) => value.cast_signed(),
-            _ => 0,
-        }
-    }
-
-    #[inline]
-    pub fn flag(&self, number: usize) -> bool {
-        self.int(number) != 0
-    }
-
-    #[inline]
-    pub fn bytes(&self, number: usize) -> &'a [u8] {
-        self.nested(number).unwrap_or_default()
-    }
-
-    /// Returns a field that holds a message, if it is present.
-    #[inline]
-    pub fn nested(&self, number: usize) -> Option<&'a [u8]> {
-        self.0[number - 1].and_then(Value::bytes)
-    }
-}
-
 impl<'a> Value<'a> {
     #[inline]
-    pub fn bytes(self) -> Option<&'a [u8]> {
+    fn bytes(self) -> Option<&'a [u8]> {
         match self {
             Value::Bytes(bytes) => Some(bytes),
-            Value::Number(_) => None,
+            _ => None,
         }
     }
 
     /// The numbers of a repeated field's occurrence, which may be packed.
-    pub fn numbers(self) -> impl Iterator<Item = u64> + 'a {
+    fn numbers(self) -> impl Iterator<Item = u64> + 'a {
         let (single, mut packed) = match self {
             Value::Number(number) => (Some(number), &[][..]),
             Value::Bytes(packed) => (None, packed),
+            Value::Fixed => (None, &[][..]),
         };
         single.into_iter().chain(std::iter::from_fn(move || varint(&mut packed)))
     }
@@ -83,11 +48,11 @@ impl<'a> Iterator for Fields<'a> {
         let key = varint(&mut rest)?;
         let value = match key & 7 {
             0 => Value::Number(varint(&mut rest)?),
-            1 => rest.split_off(..8).map(|_| Value::Number(0))?,
+            1 => rest.split_off(..8).map(|_| Value::Fixed)?,
             2 => varint(&mut rest)
                 .and_then(|length| rest.split_off(..usize::try_from(length).ok()?))
                 .map(Value::Bytes)?,
-            5 => rest.split_off(..4).map(|_| Value::Number(0))?,
+            5 => rest.split_off(..4).map(|_| Value::Fixed)?,
             _ => return None,
         };
         let number = u32::try_from(key >> 3).ok().filter(|number| *number > 0)?;
@@ -98,14 +63,8 @@ impl<'a> Iterator for Fields<'a> {
 
 /// All occurrences of a field.
 #[inline]
-pub fn values(message: &[u8], number: u32) -> impl Iterator<Item = Value<'_>> + Clone {
+fn values(message: &[u8], number: u32) -> impl Iterator<Item = Value<'_>> + Clone {
     Fields(message).filter(move |(own, _)| *own == number).map(|(_, value)| value)
-}
-
-/// The elements of a repeated field of messages or bytes.
-#[inline]
-pub fn repeated(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> + Clone {
-    values(message, number).filter_map(Value::bytes)
 }
 
 #[inline]
@@ -121,7 +80,8 @@ fn varint(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// A destination for fields: a buffer, or a `usize` that counts their bytes. The same code therefore measures and writes a message.
+/// A destination for fields: a buffer, or a `usize` that counts their bytes. The same code therefore measures and writes
+/// a message.
 pub trait Sink {
     fn varint(&mut self, number: u64);
 
@@ -129,8 +89,7 @@ pub trait Sink {
 
     /// Writes a number, unless it is 0, which is the default.
     #[inline]
-    fn number(&mut self, field: u32, value: impl Into<u64>) {
-        let value = value.into();
+    fn number(&mut self, field: u32, value: u64) {
         if value != 0 {
             self.varint(u64::from(field) << 3);
             self.varint(value);
@@ -167,6 +126,9 @@ pub trait Sink {
 
 /// A message that can be written.
 pub trait Encode {
+    /// The entry of the table that the bytes follow.
+    type Message;
+
     fn encode(&self, out: &mut impl Sink);
 }
 
@@ -203,12 +165,5 @@ impl Sink for usize {
         message.encode(&mut length);
         self.begin(field, length);
         *self += length;
-    }
-}
-
-/// A message that is already encoded.
-impl Encode for Vec<u8> {
-    fn encode(&self, out: &mut impl Sink) {
-        out.raw(self);
     }
 }

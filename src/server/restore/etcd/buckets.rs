@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use engine::limits::{KEY_BYTES_MAX, NAMED_LEASES_MAX, STORED_VALUE_BYTES_MAX};
 use engine::service::ranges::prefix_end;
 use engine::snapshot::{ForeignKey, ForeignState};
+use front::etcd::messages::{KeyValue, Permission, PermissionType, Role, StoredLease, User};
+use front::etcd::wire::table::{Malformed, View};
 use protocol::users::is_name;
 use protocol::Index;
 
-use super::bolt::File;
-pub use super::bolt::{is_bolt, ReadAt, ReadError, RECOGNISED_BY};
-use super::wire::{repeated, Message};
+use super::bolt::{File, ReadAt, ReadError};
 
 /// The contents of a snapshot.
 #[derive(Debug, Default)]
@@ -26,16 +26,16 @@ pub fn read(read_at: ReadAt<'_>, bytes: u64) -> Result<EtcdSnapshot, ReadError> 
         (File::open(read_at, bytes)?, ForeignState { revision: Index(1), ..ForeignState::default() });
     // Each change is stored under its revision, an underscore and a sequence number. A removal has one more byte.
     let has_keys = file.bucket("key", &mut |position, key_value| {
-        let message = decode::<6>(key_value)?;
+        let record = KeyValue::decode(key_value)?;
         state.revision = state.revision.max(revision(position)?);
         if position.len() > 17 {
-            state.keys.remove(message.bytes(1));
+            state.keys.remove(record.key);
             return Ok(());
         }
         let [create_revision, revision, version, lease] =
-            [2, 3, 4, 6].map(|number| message.int(number).cast_unsigned());
+            [record.create_revision, record.mod_revision, record.version, record.lease].map(i64::cast_unsigned);
         let (create_revision, revision) = (Index(create_revision), Index(revision));
-        if message.bytes(1).is_empty()
+        if record.key.is_empty()
             || version == 0
             || !(Index(1)..=revision).contains(&create_revision)
             || revision > state.revision
@@ -43,8 +43,8 @@ pub fn read(read_at: ReadAt<'_>, bytes: u64) -> Result<EtcdSnapshot, ReadError> 
             return Err(ReadError::Damaged(0, "a key has impossible revisions"));
         }
         state.keys.insert(
-            message.bytes(1).to_vec(),
-            ForeignKey { value: message.bytes(5).to_vec(), revision, create_revision, version, lease },
+            record.key.to_vec(),
+            ForeignKey { value: record.value.to_vec(), revision, create_revision, version, lease },
         );
         Ok(())
     })?;
@@ -59,12 +59,9 @@ pub fn read(read_at: ReadAt<'_>, bytes: u64) -> Result<EtcdSnapshot, ReadError> 
         Ok(())
     })?;
     file.bucket("lease", &mut |_, lease| {
-        let lease = decode::<2>(lease)?;
-        state.leases.extend(
-            lease
-                .flag(1)
-                .then(|| (lease.int(1).cast_unsigned(), lease.int(2).max(0).cast_unsigned().saturating_mul(1_000))),
-        );
+        let lease = StoredLease::decode(lease)?;
+        let ttl_ms = lease.ttl.max(0).cast_unsigned().saturating_mul(1_000);
+        state.leases.extend((lease.id != 0).then_some((lease.id.cast_unsigned(), ttl_ms)));
         Ok(())
     })?;
     check_limits(&state)?;
@@ -105,14 +102,14 @@ fn user_commands(file: &mut File<'_>) -> Result<Vec<String>, ReadError> {
             commands.push(format!("# the user \"{}\" needs another name", name.escape_ascii()));
             return Ok(());
         };
-        commands.push(format!(
-            "raftkv user add {name}{}",
-            if decode::<2>(user)?.bytes(2).is_empty() { " --no-password" } else { "" }
-        ));
-        for role in repeated(user, 3) {
+        let user = User::decode(user)?;
+        let option = if user.password.is_empty() { " --no-password" } else { "" };
+        commands.push(format!("raftkv user add {name}{option}"));
+        for role in user.roles.iter() {
             commands.extend((role == b"root").then(|| format!("raftkv user grant {name} admin ''")));
-            for permission in roles.get(role).into_iter().flat_map(|role| repeated(role, 2)) {
-                commands.push(grant(name, &decode(permission)?));
+            let Some(role) = roles.get(role) else { continue };
+            for permission in Role::decode(role)?.key_permission.iter() {
+                commands.push(grant(name, &Permission::decode(permission)?));
             }
         }
         Ok(())
@@ -121,9 +118,13 @@ fn user_commands(file: &mut File<'_>) -> Result<Vec<String>, ReadError> {
     Ok(commands)
 }
 
-fn grant(user: &str, permission: &Message<'_, 3>) -> String {
-    let rights = ["read", "write"].get(permission.int(1) as usize).unwrap_or(&"read,write");
-    let prefix = match (permission.bytes(2), permission.bytes(3)) {
+fn grant(user: &str, permission: &View<'_, Permission>) -> String {
+    let rights = match permission.perm_type {
+        Some(PermissionType::Read) => "read",
+        Some(PermissionType::Write) => "write",
+        _ => "read,write",
+    };
+    let prefix = match (permission.key, permission.range_end) {
         ([] | [0], [0]) => &[][..],
         (key, end) if !end.is_empty() && end == prefix_end(key) && is_plain(key) => key,
         (key, end) => {
@@ -142,8 +143,10 @@ fn is_plain(text: &[u8]) -> bool {
     text.iter().all(|byte| byte.is_ascii_alphanumeric() || b"/._-@+=".contains(byte)) && !text.starts_with(b"-")
 }
 
-fn decode<const N: usize>(bytes: &[u8]) -> Result<Message<'_, N>, ReadError> {
-    Message::decode(bytes).map_err(|_| ReadError::Damaged(0, "a record is not valid protobuf"))
+impl From<Malformed> for ReadError {
+    fn from(_: Malformed) -> ReadError {
+        ReadError::Damaged(0, "a record is not valid protobuf")
+    }
 }
 
 fn revision(position: &[u8]) -> Result<Index, ReadError> {

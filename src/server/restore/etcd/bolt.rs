@@ -35,7 +35,7 @@ pub type ReadAt<'a> = &'a mut dyn FnMut(u64, &mut [u8]) -> io::Result<()>;
 /// Takes a key and its value.
 type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), ReadError>;
 
-pub struct File<'a> {
+pub(super) struct File<'a> {
     read_at: ReadAt<'a>,
     page_bytes: u64,
     /// Whether each page has been read.
