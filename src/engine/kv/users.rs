@@ -8,6 +8,7 @@ mod recent;
 mod tests;
 mod tokens;
 
+use protocol::keys::ends_within_prefix;
 use protocol::users::{Account, Grant, Rights, User, UserList, UserTable, DEFAULT_NAME};
 use protocol::{Index, UserId};
 
@@ -166,9 +167,5 @@ impl Users {
 
 /// Whether `from` and all keys in `from..to` begin with `prefix`.
 fn covers(prefix: &[u8], from: &[u8], to: &[u8]) -> bool {
-    let ends_within = match prefix.iter().rposition(|byte| *byte != u8::MAX) {
-        None => true, // no key sorts after the keys with this prefix
-        Some(last) => !to.is_empty() && to.iter().le(prefix[..last].iter().chain(&[prefix[last] + 1])),
-    };
-    from.starts_with(prefix) && sabotage!(RangeCheckedAtItsStart, ends_within, true)
+    from.starts_with(prefix) && sabotage!(RangeCheckedAtItsStart, ends_within_prefix(to, prefix), true)
 }

@@ -39,12 +39,6 @@ pub fn walk<'a>(range: Range<'a>, visited_max: u64, mut accept: impl FnMut(Item<
     Walked { resume, visited: range.looked() }
 }
 
-/// The first key after all keys that start with `prefix`, or an empty one if there is none.
-pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
-    let Some(last) = prefix.iter().rposition(|byte| *byte < u8::MAX) else { return Vec::new() };
-    [&prefix[..last], &[prefix[last] + 1]].concat()
-}
-
 /// A key's expiry with the time that is left at `log_time`.
 pub(super) fn expiry_at(ends: Expiry, log_time: LogTime) -> KeyExpiry {
     let left_ms = if let Expiry::At(time) = ends { time.0.saturating_sub(log_time.0) } else { 0 };

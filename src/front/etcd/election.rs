@@ -1,12 +1,12 @@
 //! The Lock and Election services. They use the keys of etcd's client recipes, so both kinds of client can compete for one name.
 //!
-//! A contender creates the key `NAME/LEASE` with its lease. The key that was created first holds the lock or leads. Every other contender watches
-//! the key that was created just before its own.
+//! [`protocol::locks`] describes the keys. Every contender but the first watches the key that was created just before its
+//! own. As in etcd, it waits for every key under the name, whatever its form.
 
 use engine::kv::Found;
-use engine::service::ranges::prefix_end;
 use engine::service::Response;
 use protocol::command::{Command, Operation as Change};
+use protocol::locks;
 use protocol::transaction::{CompareTarget, Comparison, Condition, Step, TransactionBuilder, Ttl};
 use protocol::{Index, UserId};
 
@@ -123,7 +123,7 @@ fn contend(
         lease::open(context, &mut work.operation, waiter.lease, DEFAULT_LEASE_SECONDS)?;
         waiter.has_lease = true;
     }
-    let key = [&waiter.prefix.from, format!("{:x}", waiter.lease).as_bytes()].concat();
+    let key = locks::key_of_named_lease(name, waiter.lease);
     let own = match waiter.revision {
         Some(revision) => revision,
         None => waiter.claim(context, &mut work.operation, &key, value)?,
@@ -173,9 +173,8 @@ impl Waiter {
 
     fn of<'t>(task: &'t mut Task, name: &[u8]) -> &'t mut Waiter {
         if let Task::New = task {
-            let from = [name, b"/"].concat();
-            *task =
-                Task::Waiting(Box::new(Waiter { prefix: Span { to: prefix_end(&from), from }, ..Waiter::default() }));
+            let (from, to) = locks::range(name);
+            *task = Task::Waiting(Box::new(Waiter { prefix: Span { from, to }, ..Waiter::default() }));
         }
         let Task::Waiting(waiter) = task else { unreachable!("set above") };
         waiter

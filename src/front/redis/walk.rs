@@ -12,7 +12,8 @@ use super::{locked, Context, Step};
 use crate::resp::{glob, Arguments, Version, Writer};
 use engine::kv::Item;
 use engine::limits;
-use engine::service::ranges::{self, prefix_end, upper_bound};
+use engine::service::ranges::{self, upper_bound};
+use protocol::keys::prefix_end;
 
 /// An iteration over a key range of one database, with the results collected so far.
 #[derive(Debug, Default)]

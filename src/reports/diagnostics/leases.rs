@@ -57,29 +57,3 @@ pub struct Contender {
     pub user: Option<String>,
     pub host: Option<String>,
 }
-
-/// Returns the name of the lock that `key` contends for, if any. Native and etcd clients both append a slash and the hexadecimal id of the
-/// key's own lease to the name. `etcd_id` is 0 unless an etcd client has opened the lease.
-pub fn lock_name(key: &[u8], lease: u64, etcd_id: u64) -> Option<&[u8]> {
-    let slash = key.iter().rposition(|byte| *byte == b'/')?;
-    let digits = std::str::from_utf8(&key[slash + 1..]).ok()?;
-    let is_own = match etcd_id {
-        0 => digits.len() == 16 && u64::from_str_radix(digits, 16) == Ok(lease),
-        _ => u64::from_str_radix(digits, 16) == Ok(etcd_id),
-    };
-    is_own.then_some(&key[..slash])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_key_contends_for_a_lock_only_if_it_names_its_own_lease() {
-        assert_eq!(lock_name(b"jobs/night/000000000000002a", 42, 0), Some(&b"jobs/night"[..]));
-        assert_eq!(lock_name(b"job/694d77aa9e38260f", 42, 0x694d_77aa_9e38_260f), Some(&b"job"[..]));
-        for key in [&b"services/2a"[..], b"job/000000000000002b", b"000000000000002a", b"job/", b"job/\xff"] {
-            assert_eq!(lock_name(key, 42, 0), None, "{key:?}");
-        }
-    }
-}

@@ -21,7 +21,7 @@ pub use activity::{Activity, BusyClient, HotKey, Top};
 pub use clients::{ClientGroup, Clients};
 pub use fitness::{Fitness, Machine, PeerDistance};
 pub use keys::{KeyDetails, KeyEntry, KeyPage, Version};
-pub use leases::{lock_name, Contender, Lease, LeasePage, Lock, Locks};
+pub use leases::{Contender, Lease, LeasePage, Lock, Locks};
 pub use memory::memory_limit;
 pub use overview::{Event, EventKind, NodeDetails, NodeOverview, Overview, Percentiles, Problem, Sample, WriteStages};
 pub use query::Query;

@@ -1,5 +1,7 @@
 //! Leases, locks and elections, at a follower.
 
+use std::time::Duration;
+
 use serde_json::json;
 use support::wait_for;
 
@@ -55,4 +57,30 @@ fn leases_locks_and_elections_work_at_a_follower() {
     assert_eq!(text(&observer.result()["kv"]["value"]), "second");
     etcd.call("election/resign", json!({ "leader": leader }));
     assert_eq!(etcd.try_call("election/proclaim", json!({ "leader": leader })), Err("election: not leader".to_owned()));
+}
+
+#[test]
+fn a_native_lock_waits_for_an_etcd_client_whatever_its_lease_id() {
+    let cluster = start("etcd-shared-lock", 1, Setup::default());
+    let mut etcd = Gateway::connect(&cluster, 0);
+    let settings = client::Settings::new(vec![cluster.ports.client(0)]);
+    let lease = client::Lease::open(settings.clone(), LONG).expect("a lease");
+    let is_free = || client::Lock::acquire(&settings, &lease, b"L", b"", Duration::ZERO).expect("an answer").is_some();
+    let listed = || String::from_utf8(cluster.cli(&["lock", "list"]).stdout).expect("text");
+
+    // Ordinary keys under the name do not hold the lock, even with a lease.
+    etcd.call("lease/grant", json!({ "ID": 5, "TTL": 3_600 }));
+    for number in 6..300 {
+        etcd.call("kv/put", json!({ "key": b64(format!("L/{number}")), "lease": 5 * (number % 2) }));
+    }
+    assert!(is_free());
+
+    for (id, key) in [(0x1a_2b3c, "L/1a2b3c"), (-0x2a, "L/-2a"), (i64::MAX, "L/7fffffffffffffff")] {
+        etcd.call("lease/grant", json!({ "ID": id, "TTL": 3_600 }));
+        etcd.call("kv/put", json!({ "key": b64(key), "value": b64("holder"), "lease": id }));
+        assert!(!is_free(), "{key}");
+        assert!(listed().contains("holder"), "{key}: {}", listed());
+        etcd.call("lease/revoke", json!({ "ID": id }));
+        assert!(is_free(), "{key}");
+    }
 }

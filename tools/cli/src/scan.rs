@@ -13,13 +13,7 @@ use crate::{exit, json, output, records, text, ttl};
 /// Returns the range of keys with `prefix`, intersected with `from..to`. An empty upper bound means unbounded.
 pub(crate) fn range(prefix: &[u8], from: Option<Vec<u8>>, to: Option<Vec<u8>>) -> (Vec<u8>, Vec<u8>) {
     let from = from.unwrap_or_default().max(prefix.to_vec());
-    let mut end = prefix.to_vec();
-    while end.last() == Some(&0xff) {
-        end.pop();
-    }
-    if let Some(last) = end.last_mut() {
-        *last += 1;
-    }
+    let end = protocol::keys::prefix_end(prefix);
     let to = match to {
         Some(to) if end.is_empty() || to < end => to,
         _ => end,

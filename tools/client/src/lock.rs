@@ -6,8 +6,9 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use protocol::command::Operation;
-use protocol::reply::{Effect, Status};
-use protocol::transaction::{CompareTarget, Comparison, Condition, Step, Ttl};
+use protocol::locks::{self, Claim};
+use protocol::reply::{Effect, Reason, Status};
+use protocol::transaction::{Action, CompareTarget, Comparison, Condition, Step, StepResult, TransactionBuilder, Ttl};
 use protocol::watch::Start;
 use protocol::Index;
 
@@ -17,6 +18,9 @@ use crate::driver::Settings;
 use crate::error::Error;
 use crate::lease::{lost, Lease, POLL_INTERVAL};
 use crate::watch::{Event, Watch, WatchOptions};
+
+/// The number of keys whose leases one request checks. So many of the longest keys fit into a transaction.
+const CHECKED_KEYS_MAX: usize = 128;
 
 /// A held lock or a won election. Dropping the value releases the lock.
 ///
@@ -58,7 +62,7 @@ impl<'s> Lock<'s> {
     ) -> Result<Option<Self>, Error> {
         let mut client = Client::with_access(settings.clone(), lease.access().clone())
             .map_err(|error| Error::cannot_wait(&error))?;
-        let key = [name, format!("/{:016x}", lease.id().0).as_bytes()].concat();
+        let key = locks::key(name, lease.id());
         if lease.is_being_removed(&key) {
             return Err(taken());
         }
@@ -228,16 +232,44 @@ pub fn holder(client: &mut Client, name: &[u8]) -> Result<Option<(Vec<u8>, Index
 
 /// Returns the keys of the holder and all waiters, oldest first, and the revision of the scan.
 fn holders(client: &mut Client, name: &[u8]) -> Result<(Vec<ScanItem>, Index), Error> {
-    let (from, to) = ([name, b"/"].concat(), [name, b"0"].concat());
+    let (from, to) = locks::range(name);
     let mut scan = client.scan(ScanOptions { from, to, ..ScanOptions::default() })?;
-    let mut items = scan.by_ref().collect::<Result<Vec<_>, _>>()?;
+    let items = scan.by_ref().collect::<Result<Vec<_>, _>>()?;
     let revision = scan.revision().unwrap_or_default();
-    // Skip keys that do not end in a lease id, such as those of a nested lock NAME/MORE.
-    let is_lease_key =
-        |key: &[u8]| key.len() == name.len() + 17 && key[name.len() + 1..].iter().all(u8::is_ascii_hexdigit);
-    items.retain(|item| is_lease_key(&item.key));
-    items.sort_by_key(|item| item.entry.create_revision);
-    Ok((items, revision))
+    drop(scan);
+    let mut contenders = Vec::new();
+    let mut unsure = Vec::new();
+    for item in items {
+        // The range also has the keys of nested locks, such as NAME/MORE.
+        let Some(claim) = Claim::of(&item.key).filter(|claim| claim.name() == name) else { continue };
+        match claim.required_lease() {
+            None => contenders.push(item),
+            Some(lease) => unsure.push((item, lease)),
+        }
+    }
+    for keys in unsure.chunks(CHECKED_KEYS_MAX) {
+        contenders.extend(with_their_named_leases(client, keys)?);
+    }
+    contenders.sort_by_key(|item| item.entry.create_revision);
+    Ok((contenders, revision))
+}
+
+/// Returns those of the keys that belong to the lease with the given name.
+fn with_their_named_leases(client: &mut Client, keys: &[(ScanItem, u64)]) -> Result<Vec<ScanItem>, Error> {
+    let mut checks = TransactionBuilder::default();
+    for (ScanItem { key, .. }, lease) in keys {
+        let mut check = TransactionBuilder::default();
+        check.condition(Condition { key, fact: CompareTarget::LeaseName(*lease), is: Comparison::Equal });
+        checks.then(Step::new(Action::Nested(check.transaction())));
+    }
+    let decision = match client.read_transaction(checks.transaction()) {
+        // A server that does not know the request has no named leases either.
+        Err(error) if error.reason == Reason::Unsupported => return Ok(Vec::new()),
+        decision => decision?,
+    };
+    let results = decision.results().ok_or_else(|| Error::unexpected("a read has no results"))?;
+    let checked = keys.iter().zip(results).filter(|(_, result)| *result == StepResult::Nested { held: true });
+    Ok(checked.map(|((item, _), _)| item.clone()).collect())
 }
 
 /// Creates the lease's key for a lock and returns the key's create revision.

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::keys::prefix_end;
+
 use super::{WatchId, WatchedRange};
 use crate::kv::Changes;
 use crate::limits;
-use crate::service::ranges::prefix_end;
 
 /// Watches grouped by range. Most ranges are a single key or a prefix.
 #[derive(Debug, Default)]

@@ -36,9 +36,8 @@ pub fn grant(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: 
     Ok(())
 }
 
-/// Returns a positive id.
 pub fn random_name(context: &mut Context<'_>) -> u64 {
-    (context.scratch.random.draw() >> 1).max(1)
+    protocol::locks::lease_name_from(context.scratch.random.draw())
 }
 
 /// Opens a lease. Returns its time to live in seconds, which may have been raised to the minimum.

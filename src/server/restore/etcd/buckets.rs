@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use engine::limits::{KEY_BYTES_MAX, NAMED_LEASES_MAX, STORED_VALUE_BYTES_MAX};
-use engine::service::ranges::prefix_end;
 use engine::snapshot::{ForeignKey, ForeignState};
 use front::etcd::messages::{KeyValue, Permission, PermissionType, Role, StoredLease, User};
 use front::etcd::wire::table::{Malformed, View};
+use protocol::keys::prefix_end;
 use protocol::users::is_name;
 use protocol::Index;
 

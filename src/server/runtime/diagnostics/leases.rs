@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use diagnostics::{lock_name, Contender, Lease, LeasePage, Lock, Locks, Text};
+use diagnostics::{Contender, Lease, LeasePage, Lock, Locks, Text};
 use engine::kv::Reader;
 use engine::limits::diagnostics::{LEASE_SEARCH_MS, LEASE_VISITS_PER_STEP, PAGE_BYTES};
 use engine::replica::Replica;
 use engine::service::Refusal;
 use engine::time::{Span, Time};
+use protocol::locks::{self, Claim};
 use protocol::reply::{OpenLease, Reason};
 use protocol::{SessionId, UserId};
 
@@ -44,7 +45,8 @@ fn step(replica: &Replica, after: u64, selection: KeySelection) -> Vec<LeaseWith
         let keys = keys
             .take(if selection == KeySelection::First { FIRST_KEYS } else { LEASE_VISITS_PER_STEP })
             .inspect(|_| visits += 1);
-        let keys = keys.filter(|key| selection == KeySelection::First || lock_name(key, lease.id.0, etcd_id).is_some());
+        let is_contender = |key| Claim::of(key).is_some_and(|claim| claim.is_made_by(lease.id, etcd_id));
+        let keys = keys.filter(|key| selection == KeySelection::First || is_contender(key));
         let keys = keys.take_while(|key| {
             let fits = bytes < 2 * PAGE_BYTES;
             bytes += key.len();
@@ -132,12 +134,12 @@ pub(super) fn locks(process: &Process, reader: &mut Reader, asker: &mut Asker) -
     let (mut queues, mut search) = (Queues::default(), Search::new(process, 0, KeySelection::Contenders));
     while let Some(leases) = search.step()? {
         let pinned = reader.pin();
-        for LeaseWithKeys { lease, user, etcd_id, keys } in leases {
+        for LeaseWithKeys { lease, user, keys, .. } in leases {
             let is_visible = (user == asker.user && user != UserId::ANONYMOUS) || asker.users.is_admin(asker.user);
             for key in keys {
-                let name = lock_name(&key.0, lease.id.0, etcd_id).expect("only contenders were selected");
-                let is_readable =
-                    asker.check_read(pinned.users(), &[name, b"/"].concat(), &[name, b"0"].concat()).is_ok();
+                let name = Claim::of(&key.0).expect("only contenders were selected").name();
+                let (from, to) = locks::range(name);
+                let is_readable = asker.check_read(pinned.users(), &from, &to).is_ok();
                 let Some(found) = pinned.get(&key.0).filter(|_| is_readable) else { continue };
                 let (value, user) = (
                     Text::start_of(found.value, VALUE_BYTES),
