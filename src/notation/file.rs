@@ -2,23 +2,23 @@
 
 use std::borrow::Cow;
 
+use crate::Encoding;
+
 /// A decoding error: the line number, starting at 1, and the cause.
 pub type DecodeError = (usize, String);
 
 /// Decodes a UTF-8 or UTF-16 file, with or without a byte-order mark, and with any style of line endings.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, DecodeError> {
-    let text = match bytes {
+    match bytes {
         [0x1f, 0x8b, ..] => return Err((1, "this file is gzip; decompress it first".to_owned())),
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
             return Err((1, "this file is UTF-32; save it as UTF-8".to_owned()));
         }
-        [0xff, 0xfe, rest @ ..] => Cow::Owned(utf16(rest, u16::from_le_bytes)?),
-        [0xfe, 0xff, rest @ ..] => Cow::Owned(utf16(rest, u16::from_be_bytes)?),
-        // UTF-16 without a byte-order mark is detected by assuming that the first character is ASCII.
-        [first, 0, ..] if *first != 0 => Cow::Owned(utf16(bytes, u16::from_le_bytes)?),
-        [0, second, ..] if *second != 0 => Cow::Owned(utf16(bytes, u16::from_be_bytes)?),
-        [0xef, 0xbb, 0xbf, rest @ ..] => Cow::Borrowed(utf8(rest)?),
-        _ => Cow::Borrowed(utf8(bytes)?),
+        _ => {}
+    }
+    let text = match Encoding::of(bytes) {
+        Encoding::Utf8 => Cow::Borrowed(without_mark(utf8(bytes)?)),
+        encoding => Cow::Owned(without_mark(&utf16(bytes, encoding)?).to_owned()),
     };
     let has_other_line_ends = text.contains('\r') && !text.contains('\n') || text.contains("\r\r\n");
     let normalised = || text.replace("\r\r\n", "\n").replace("\r\n", "\n").replace('\r', "\n");
@@ -34,10 +34,15 @@ fn utf8(bytes: &[u8]) -> Result<&str, DecodeError> {
     })
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, DecodeError> {
-    let units = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
-    let text: Result<String, _> = char::decode_utf16(units).collect();
-    let whole = text.ok().filter(|text| bytes.len().is_multiple_of(2) && !text.contains('\0'));
+fn without_mark(text: &str) -> &str {
+    text.strip_prefix('\u{feff}').unwrap_or(text)
+}
+
+fn utf16(bytes: &[u8], encoding: Encoding) -> Result<String, DecodeError> {
+    let mut rest = bytes.to_vec();
+    let mut text = Vec::new();
+    encoding.convert(&mut rest, &mut text);
+    let whole = String::from_utf8(text).ok().filter(|text| rest.is_empty() && !text.contains('\0'));
     whole.ok_or_else(|| (1, "this file seems to be UTF-16, but parts of it are invalid; save it as UTF-8".to_owned()))
 }
 

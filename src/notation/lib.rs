@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests of paths create files")]
 
 mod amount;
+mod encoding;
 mod environment;
 mod file;
 mod flag;
@@ -16,6 +17,7 @@ mod size;
 mod time;
 mod truth;
 
+pub use encoding::Encoding;
 pub use environment::{forget_empty_variables, forget_variables_of_clients, set_variable_of};
 pub use file::decode;
 pub use flag::{variable_or_flag, FlagReader};

@@ -4,6 +4,8 @@ use std::cell::Cell;
 use std::io::{self, Read};
 use std::rc::Rc;
 
+use notation::Encoding;
+
 use super::Fault;
 
 /// The size of one read.
@@ -12,12 +14,6 @@ const CHUNK_BYTES: usize = 64 * 1024;
 const RECORD_BYTES_MAX: u64 = 8 << 20;
 /// The byte-order mark that Windows programs put before UTF-8 text.
 const MARK: &[u8] = "\u{feff}".as_bytes();
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Encoding {
-    Utf8,
-    Utf16 { is_big_endian: bool },
-}
 
 /// The read position. Shared, because the JSON parser borrows the reader while its records are processed.
 #[derive(Debug)]
@@ -195,18 +191,14 @@ impl<R: Read> TextReader<R> {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(()),
             read => self.has_ended = read? == 0,
         }
-        // Detecting the encoding takes two UTF-16 code units.
-        if self.encoding.is_none() && self.raw.len() < 4 && !self.has_ended {
+        if self.encoding.is_none() && self.raw.len() < Encoding::DETECTED_BY && !self.has_ended {
             return Ok(());
         }
-        let encoding = *self.encoding.get_or_insert_with(|| encoding_of(&self.raw));
+        let encoding = *self.encoding.get_or_insert_with(|| Encoding::of(&self.raw));
         self.text.clear();
         self.next = 0;
-        self.wrong = match encoding {
-            Encoding::Utf8 => take_utf8(&mut self.raw, &mut self.text),
-            Encoding::Utf16 { is_big_endian } => take_utf16(&mut self.raw, &mut self.text, is_big_endian),
-        };
-        if self.has_ended && self.wrong.is_none() {
+        let is_valid = encoding.convert(&mut self.raw, &mut self.text);
+        if !is_valid || self.has_ended {
             self.wrong = self.raw.first().copied();
         }
         Ok(())
@@ -233,43 +225,4 @@ impl<R: Read> Read for TextReader<R> {
         self.skip();
         Ok(1)
     }
-}
-
-/// Detects the encoding from the byte-order mark, or from the zero bytes of the first two characters.
-fn encoding_of(head: &[u8]) -> Encoding {
-    match head {
-        [0xff, 0xfe, ..] | [1..=255, 0, 1..=255, 0, ..] => Encoding::Utf16 { is_big_endian: false },
-        [0xfe, 0xff, ..] | [0, 1..=255, 0, 1..=255, ..] => Encoding::Utf16 { is_big_endian: true },
-        _ => Encoding::Utf8,
-    }
-}
-
-/// Moves complete characters from `raw` to `text`. Returns the first invalid byte, if there is one.
-fn take_utf8(raw: &mut Vec<u8>, text: &mut Vec<u8>) -> Option<u8> {
-    let Err(error) = std::str::from_utf8(raw) else {
-        text.append(raw);
-        return None;
-    };
-    text.extend(raw.drain(..error.valid_up_to()));
-    error.error_len().map(|_| raw[0])
-}
-
-fn take_utf16(raw: &mut Vec<u8>, text: &mut Vec<u8>, is_big_endian: bool) -> Option<u8> {
-    let unit = |pair: &[u8]| {
-        let pair = [pair[0], pair[1]];
-        if is_big_endian {
-            u16::from_be_bytes(pair)
-        } else {
-            u16::from_le_bytes(pair)
-        }
-    };
-    let mut taken = 0;
-    for letter in char::decode_utf16(raw.chunks_exact(2).map(unit)) {
-        let Ok(letter) = letter else { break };
-        text.extend(letter.encode_utf8(&mut [0; 4]).bytes());
-        taken += 2 * letter.len_utf16();
-    }
-    raw.drain(..taken);
-    // An incomplete character may be completed by the next read.
-    raw.get(3).map(|_| raw[0])
 }
