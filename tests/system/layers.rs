@@ -295,6 +295,15 @@ fn the_engine_names_no_client_protocol() {
 }
 
 #[test]
+fn only_the_engine_decides_who_may_read_c61() {
+    for (module, file) in sources().into_iter().filter(|(module, _)| ["front", "runtime"].contains(&module.as_str())) {
+        let text = fs::read_to_string(&file).expect("a listed source file can be read");
+        let found = shipped_lines(&text).find(|(_, line)| line.contains("Rights::READ"));
+        assert_eq!(found, None, "{}: `{module}` must ask `Caller::may_read`", file.display());
+    }
+}
+
+#[test]
 fn unsafe_stays_in_the_modules_that_need_it() {
     let mut wrong = Vec::new();
     for (_, file) in sources() {

@@ -11,7 +11,7 @@ use protocol::users::NAME_BYTES_MAX;
 use protocol::UserId;
 
 use super::reads::ReadKind;
-use super::{Call, Connection, Refusal, Respond, Response, Service, Tag};
+use super::{Call, Connection, Identity, Keys, Refusal, Respond, Response, Service, Tag};
 use crate::kv::Users;
 use crate::limits;
 use crate::replica::{ConnectionId, KnownUsers, Standing};
@@ -37,8 +37,8 @@ pub struct PendingLogin {
 /// The result of verifying a password.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verification {
-    /// The user's id and name, or `None` for the user `default` without a password.
-    Accepted(Option<(UserId, String)>),
+    /// Holds [`Identity::NONE`] for the user `default` without a password.
+    Accepted(Identity),
     /// There is no such user with this password.
     Wrong,
     /// The password was not verified, because too many logins are waiting.
@@ -87,6 +87,13 @@ impl Service {
             return Err(Refusal::not_now(Reason::Forming, text));
         }
         Ok(())
+    }
+
+    /// The further check for a front end that reads the store without a permit. The users of that state may be out of
+    /// date, so those in this node's log must allow the read too (C-59).
+    pub fn check_unconfirmed_read(&mut self, connection: &mut Connection, keys: Keys<'_>) -> Result<(), Refusal> {
+        self.check_knows_users()?;
+        connection.caller.check_read(&self.known_users().users, keys)
     }
 
     /// Starts a login. The front end must take no more input from the connection until it gets [`Response::Login`].
@@ -154,7 +161,7 @@ impl Refusal {
     }
 
     #[cold]
-    pub fn may_not_read(users: &Users, user: UserId) -> Refusal {
+    pub(super) fn may_not_read(users: &Users, user: UserId) -> Refusal {
         Refusal::denied(users, user, |name| format!("user {name} may not read this key, or not all of this range"))
     }
 

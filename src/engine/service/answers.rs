@@ -172,7 +172,8 @@ impl Service {
             Due::View(read, view) if pinned.at_view(view).is_none() => self.look_up(read, connection, pinned, respond),
             // The view is newer than the state that authorised the scan, so its first page is authorised again.
             Due::View(mut read, view) => {
-                let is_permitted = read.kind.is_permitted(pinned.users(), connection.caller.user(pinned.users()));
+                let user = connection.caller.user_of(read.login, pinned.users());
+                let is_permitted = read.kind.is_permitted(pinned.users(), user);
                 match &mut read.kind {
                     ReadKind::Transaction(pending) => pending.view = Some(view),
                     ReadKind::Scan(scan) if is_permitted => scan.view = Some(view),
@@ -242,7 +243,8 @@ impl Service {
     /// Executes a read that has its permit or needs none. Some reads need another round trip to the replica, and keep their credit.
     fn look_up(&mut self, mut read: Read, connection: &mut Connection, pinned: &Pinned<'_>, respond: Respond<'_>) {
         let users = sabotage!(ReadAuthorisedEarly, pinned.users(), &*self.known.users);
-        let (user, revision, tag) = (connection.caller.user(users), pinned.applied(), read.tag);
+        let user = connection.caller.user_of(read.login, users);
+        let (revision, tag) = (pinned.applied(), read.tag);
         match &mut read.kind {
             kind if !kind.is_permitted(users, user) => {
                 respond(tag, Response::Refused(Refusal::may_not_read(users, user)))
@@ -290,7 +292,7 @@ impl Service {
             }
             ReadKind::Watch(watch) => {
                 let (id, (range, start)) = (WatchId::new(read.connection, tag), &**watch);
-                self.begin_watch(id, range.clone(), *start, revision);
+                self.begin_watch(id, read.login, range.clone(), *start, revision);
                 self.deliver(id, connection, pinned, respond);
             }
             ReadKind::Leases(after) if self.reads.lease_pages < limits::LEASE_PAGES_MAX => {
@@ -306,7 +308,8 @@ impl Service {
             ReadKind::Users => {
                 // Listing other users is administration, so the newest users decide.
                 let users = &self.known_users().users;
-                respond(tag, Response::Users { users: users.list(connection.caller.user(users)), revision });
+                let users = users.list(connection.caller.user_of(read.login, users));
+                respond(tag, Response::Users { users, revision });
             }
             ReadKind::Login(login) => {
                 let pending = PendingLogin { is_confirmed: true, ..login.pending };

@@ -1,9 +1,11 @@
-//! The identity of the client on a connection.
+//! The identity of the client on a connection, and the one rule for what a user may read (C-61).
 
 use core::net::{IpAddr, SocketAddr};
 
+use protocol::users::Rights;
 use protocol::UserId;
 
+use super::Refusal;
 use crate::kv::Users;
 
 /// A connection's credentials and the user that they resolve to.
@@ -14,10 +16,48 @@ pub struct Caller {
     /// The names in the client's verified certificate. The first name that matches a user is used.
     names: Vec<String>,
     is_local: bool,
-    /// The user who logged in with a password, which overrides the certificate. The id detects that the user was deleted and recreated.
-    login: Option<(UserId, String)>,
+    /// The login of the current request, which overrides the certificate.
+    login: Identity,
     /// The cached user, with the digest of the user table in which it was resolved.
     resolved: Option<(u64, UserId)>,
+}
+
+/// The user who has logged in with a password, if any. A read or a watch keeps the identity with which it was made,
+/// because a connection from a proxy carries the calls of several users at once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Identity {
+    user: UserId,
+    /// The checksum of the user's name. The id may come from an entry that is later truncated, and then go to another
+    /// user.
+    name: u32,
+}
+
+/// The keys that a read names.
+#[derive(Clone, Copy, Debug)]
+pub enum Keys<'a> {
+    One(&'a [u8]),
+    /// A start and an exclusive end, which is empty if there is none.
+    Range(&'a [u8], &'a [u8]),
+}
+
+impl Identity {
+    pub const NONE: Identity = Identity { user: UserId::ANONYMOUS, name: 0 };
+
+    pub fn new(user: UserId, name: &str) -> Identity {
+        Identity { user, name: crc32c::crc32c(name.as_bytes()) }
+    }
+}
+
+impl Keys<'_> {
+    pub const ALL: Keys<'static> = Keys::Range(&[], &[]);
+
+    #[inline]
+    pub(super) fn may_be_read_by(self, users: &Users, user: UserId) -> bool {
+        match self {
+            Keys::One(key) => users.may(user, Rights::READ, key),
+            Keys::Range(from, to) => users.may_range(user, Rights::READ, from, to),
+        }
+    }
 }
 
 impl Caller {
@@ -36,14 +76,23 @@ impl Caller {
         self.address.map(|address| address.ip().to_canonical())
     }
 
-    /// Records the user whose password was verified. `None` clears the login.
-    pub fn set_login(&mut self, login: Option<(UserId, String)>) {
-        (self.login, self.resolved) = (login, None);
+    /// Sets the login of the requests that follow.
+    #[inline]
+    pub fn set_login(&mut self, login: Identity) {
+        if self.login != login {
+            self.login = login;
+            self.resolved = None;
+        }
+    }
+
+    #[inline]
+    pub fn login(&self) -> Identity {
+        self.login
     }
 
     /// Whether the client has presented any credentials.
     pub fn has_credentials(&self) -> bool {
-        self.is_local || !self.names.is_empty() || self.login.is_some()
+        self.is_local || !self.names.is_empty() || self.login != Identity::NONE
     }
 
     /// Resolves the client's user in `users`. If a user matching the certificate is added later, an open connection becomes that user.
@@ -51,21 +100,47 @@ impl Caller {
     pub fn user(&mut self, users: &Users) -> UserId {
         match self.resolved {
             Some((digest, user)) if digest == users.digest() => user,
-            _ => self.resolved.insert((users.digest(), self.resolve(users))).1,
+            _ => self.resolved.insert((users.digest(), self.resolve(self.login, users))).1,
         }
     }
 
+    /// Resolves the user of a request that was made with `login`.
+    #[inline]
+    pub(super) fn user_of(&mut self, login: Identity, users: &Users) -> UserId {
+        if login == self.login {
+            return self.user(users);
+        }
+        self.resolve(login, users)
+    }
+
+    /// Whether `users` allow the client to read these keys. A front end that reads the store itself must ask this with
+    /// the users of the state that it reads (C-59).
+    #[inline]
+    pub fn may_read(&mut self, users: &Users, keys: Keys<'_>) -> bool {
+        keys.may_be_read_by(users, self.user(users))
+    }
+
+    /// Like [`Caller::may_read`], with the reason for a refusal.
+    pub fn check_read(&mut self, users: &Users, keys: Keys<'_>) -> Result<(), Refusal> {
+        if self.may_read(users, keys) {
+            return Ok(());
+        }
+        Err(Refusal::may_not_read(users, self.user(users)))
+    }
+
     #[cold]
-    fn resolve(&self, users: &Users) -> UserId {
+    fn resolve(&self, login: Identity, users: &Users) -> UserId {
         let id_of = |name: &String| users.named(name).map(|account| account.user.id);
-        let user = match &self.login {
+        let user = match login {
             // While no users are configured, entries carry no user id, so that earlier versions can read the log.
             _ if users.are_initial() => None,
-            Some((user, name)) => {
-                users.named(name).filter(|account| account.user.id == *user && account.user.has_password).map(|_| *user)
+            Identity::NONE if self.is_local => Some(UserId::LOCAL),
+            Identity::NONE => self.names.iter().find_map(id_of),
+            _ => {
+                let user = users.account(login.user).map(|account| &account.user);
+                let user = user.filter(|user| user.has_password && Identity::new(user.id, &user.name) == login);
+                user.map(|user| user.id)
             }
-            None if self.is_local => Some(UserId::LOCAL),
-            None => self.names.iter().find_map(id_of),
         };
         user.unwrap_or(UserId::ANONYMOUS)
     }

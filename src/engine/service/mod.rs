@@ -45,7 +45,7 @@ use crate::replica::{ConnectionId, KnownUsers, Published, ReplyTo, Request};
 use crate::time::Time;
 pub use access::{Login, PendingLogin, Verification};
 pub use answers::Answer;
-pub use caller::Caller;
+pub use caller::{Caller, Identity, Keys};
 pub use checks::SizeLimits;
 pub use overdue::is_overdue;
 pub use reads::{Permitted, Query};

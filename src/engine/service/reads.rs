@@ -8,7 +8,6 @@ use protocol::command::Command;
 use protocol::reply::Reason;
 use protocol::request::{ReadMode, Scan, ViewId};
 use protocol::transaction::Transaction;
-use protocol::users::Rights;
 use protocol::watch::{Start, Watch};
 use protocol::{ClusterId, Index, NodeId, SessionId, UserId};
 
@@ -16,7 +15,7 @@ use super::answers::Due;
 use super::ranges::PendingScan;
 use super::transactions::PendingTransaction;
 use super::watches::WatchedRange;
-use super::{checks, Answer, Call, Connection, Login, Refusal, Service, Tag};
+use super::{checks, Answer, Call, Connection, Identity, Keys, Login, Refusal, Service, Tag};
 use crate::kv::{NamedLeaseQuery, Users};
 use crate::node::receipt::{self, What};
 use crate::replica::{ConnectionId, KnownUsers, ReplyTo, Request};
@@ -68,6 +67,7 @@ pub enum Permitted {
 pub(super) struct Read {
     pub(super) connection: ConnectionId,
     pub(super) tag: Tag,
+    pub(super) login: Identity,
     pub(super) kind: ReadKind,
     pub(super) deadline: Time,
     /// The read waits for the removal of a key whose time to live has passed (C-50).
@@ -195,7 +195,14 @@ impl Service {
     #[inline]
     pub(super) fn begin_read(&mut self, connection: &mut Connection, call: Call, kind: ReadKind) -> Read {
         self.take_credit(connection);
-        Read { connection: connection.id, tag: call.tag, kind, deadline: call.deadline, removes_overdue: false }
+        Read {
+            connection: connection.id,
+            tag: call.tag,
+            login: connection.caller.login(),
+            kind,
+            deadline: call.deadline,
+            removes_overdue: false,
+        }
     }
 
     /// Requests one permit for all collected reads.
@@ -349,9 +356,9 @@ impl ReadKind {
     #[inline]
     pub(super) fn is_permitted(&self, users: &Users, user: UserId) -> bool {
         match self {
-            ReadKind::Get(key) | ReadKind::Expiry(key) => users.may(user, Rights::READ, key),
-            ReadKind::Scan(scan) => users.may_range(user, Rights::READ, &scan.from, &scan.to),
-            ReadKind::Versions(versions) => users.may(user, Rights::READ, &versions.0),
+            ReadKind::Get(key) | ReadKind::Expiry(key) => Keys::One(key).may_be_read_by(users, user),
+            ReadKind::Scan(scan) => Keys::Range(&scan.from, &scan.to).may_be_read_by(users, user),
+            ReadKind::Versions(versions) => Keys::One(&versions.0).may_be_read_by(users, user),
             ReadKind::Transaction(pending) => users.may_read_all(user, &pending.command()),
             ReadKind::Watch(watch) => watch.0.is_permitted(users, user),
             ReadKind::History

@@ -13,12 +13,11 @@ mod delivery;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use protocol::users::Rights;
 use protocol::watch::{self, Part, Start};
 use protocol::{Index, RequestId, UserId};
 
 use super::ranges::{upper_bound, walk};
-use super::{Respond, Tag};
+use super::{Caller, Identity, Keys, Respond, Tag};
 use crate::kv::{Changes, Pinned, Users};
 use crate::limits;
 use crate::replica::{ConnectionId, RecentChanges};
@@ -49,6 +48,7 @@ pub(super) struct Watches {
 #[derive(Debug)]
 struct Watch {
     range: Arc<WatchedRange>,
+    login: Identity,
     stage: Stage,
     /// All changes up to at least this point have been sent.
     delivered: Cursor,
@@ -135,7 +135,7 @@ impl WatchedRange {
     }
 
     pub(super) fn is_permitted(&self, users: &Users, user: UserId) -> bool {
-        users.may_range(user, Rights::READ, &self.from, &self.to)
+        Keys::Range(&self.from, &self.to).may_be_read_by(users, user)
     }
 
     fn key_bytes(&self) -> usize {
@@ -174,9 +174,14 @@ impl Watches {
         }
     }
 
-    /// Whether the watch exists and the user may not read its range.
-    pub(super) fn is_denied(&self, id: WatchId, users: &Users, user: UserId) -> bool {
-        !users.are_initial() && self.watches.get(&id).is_some_and(|watch| !watch.range.is_permitted(users, user))
+    /// Returns the user of the watch if that user may not read its range.
+    pub(super) fn denied_user(&self, id: WatchId, caller: &mut Caller, users: &Users) -> Option<UserId> {
+        if users.are_initial() {
+            return None;
+        }
+        let watch = self.watches.get(&id)?;
+        let user = caller.user_of(watch.login, users);
+        (!watch.range.is_permitted(users, user)).then_some(user)
     }
 
     /// The watches of a connection.
@@ -190,7 +195,7 @@ impl Watches {
     }
 
     /// Starts a watch. `permitted` is the revision of its read permit; all entries committed before the request are already published.
-    pub(super) fn begin(&mut self, id: WatchId, range: WatchedRange, start: Start, permitted: Index) {
+    pub(super) fn begin(&mut self, id: WatchId, login: Identity, range: WatchedRange, start: Start, permitted: Index) {
         let reading = Stage::Reading(Reading { next: Some(range.from.clone()), page: None });
         let (stage, delivered) = match start {
             Start::Now => (Stage::Behind, permitted),
@@ -205,7 +210,7 @@ impl Watches {
         }
         self.key_bytes += range.key_bytes();
         self.index.add(&range);
-        self.watches.insert(id, Watch { range: Arc::new(range), stage, delivered: Cursor::after(delivered) });
+        self.watches.insert(id, Watch { range: Arc::new(range), login, stage, delivered: Cursor::after(delivered) });
     }
 
     pub(super) fn end(&mut self, id: WatchId) -> bool {

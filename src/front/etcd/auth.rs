@@ -10,7 +10,7 @@ use base64::prelude::{Engine as _, BASE64_URL_SAFE_NO_PAD};
 use engine::kv::Outcome;
 use engine::limits::TOKEN_MS;
 use engine::replica::WriteResult;
-use engine::service::Route;
+use engine::service::{Identity, Route};
 use protocol::command::Command;
 use protocol::users::{Account, UserAction, UserChange};
 use protocol::{LogTime, UserId};
@@ -34,7 +34,7 @@ pub struct Recognised {
     token: Vec<u8>,
     /// The digest of the users that the token was checked against.
     users: u64,
-    valid: Option<(UserId, LogTime)>,
+    valid: Option<(Identity, LogTime)>,
 }
 
 /// A login in progress. The token is made before the password is verified, so it is invalid if the password has changed in between.
@@ -46,12 +46,9 @@ pub struct Login {
 }
 
 impl Recognised {
-    /// Returns the user of a call's token. A token counts as invalid only after a read permit, because another node may have just issued it.
+    /// Returns the login of a call's token. A token counts as invalid only after a read permit, because another node may have just issued it.
     #[inline]
-    pub fn user(&mut self, context: &mut Context<'_>, token: &[u8], work: &mut Work) -> Result<Option<UserId>, Halt> {
-        if token.is_empty() {
-            return Ok(None);
-        }
+    pub fn login(&mut self, context: &mut Context<'_>, token: &[u8], work: &mut Work) -> Result<Identity, Halt> {
         let users = context.pinned.users();
         if self.token != token || self.users != users.digest() {
             *self = Recognised { token: token.to_vec(), users: users.digest(), valid: check(context, token) };
@@ -61,7 +58,7 @@ impl Recognised {
             work.confirm(context)?;
         }
         (valid.is_some() || !users.is_restricted())
-            .then_some(valid.map(|(user, _)| user))
+            .then_some(valid.map_or(Identity::NONE, |(login, _)| login))
             .ok_or(Status::INVALID_TOKEN.into())
     }
 }
@@ -138,11 +135,13 @@ impl Login {
     }
 }
 
-/// Returns the user and the expiry of a token that the pinned state knows.
-fn check(context: &Context<'_>, token: &[u8]) -> Option<(UserId, LogTime)> {
+/// Returns the login and the expiry of a token that the pinned state knows.
+fn check(context: &Context<'_>, token: &[u8]) -> Option<(Identity, LogTime)> {
     let user = UserId(decimal(token.split(|byte| *byte == b'.').next()?)?.try_into().ok()?);
     let users = context.pinned.users();
-    Some((user, users.tokens().expiry_of(user, &hash(context, users.account(user)?, token))?))
+    let account = users.account(user)?;
+    let expiry = users.tokens().expiry_of(user, &hash(context, account, token))?;
+    Some((Identity::new(user, &account.user.name), expiry))
 }
 
 fn hash(context: &Context<'_>, account: &Account, token: &[u8]) -> [u8; 32] {

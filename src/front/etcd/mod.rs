@@ -30,7 +30,7 @@ use std::sync::Arc;
 
 use engine::limits::{CLIENT_OUT_BYTES_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX};
 use engine::random::SplitMix64;
-use engine::service::{Response, Service, Tag};
+use engine::service::{Identity, Response, Service, Tag};
 use engine::time::{Span, Time};
 use protocol::{NodeId, UserId};
 
@@ -92,10 +92,8 @@ pub(crate) struct Client {
     transport: Transport,
     calls: Calls,
     recognised: auth::Recognised,
-    /// The login that the connection's `Caller` has, if that is known. Each call runs with the login of its own token.
-    login: Option<Option<UserId>>,
-    /// The user of the last valid token. Between calls the connection counts as that user's, so that it is not closed for lack of a login.
-    last_user: Option<UserId>,
+    /// The login of the last valid token. Between calls the connection has it, so that it is not closed for lack of a login.
+    last_login: Identity,
 }
 
 impl Shared {
@@ -224,9 +222,11 @@ impl FrontEnd {
             let Some(stream) = client.calls.ready.pop_front() else { break };
             let Some(call) = client.calls.open.get_mut(stream) else { continue };
             (call.is_ready, line.room) = (false, pool.room());
-            let result = call.admit(&mut context, &mut client.recognised).and_then(|user| {
-                client.last_user = user.or(client.last_user);
-                log_in(&mut client.login, user, &mut context);
+            let result = call.admit(&mut context, &mut client.recognised).and_then(|login| {
+                if login != Identity::NONE {
+                    client.last_login = login;
+                }
+                context.connection.caller.set_login(login);
                 call.run(&mut context, &mut line)
             });
             let result = result.or_else(|halt| {
@@ -257,7 +257,7 @@ impl FrontEnd {
             }
             pool.end(client.calls.open.remove(stream).expect("it has just run"), &mut context);
         }
-        log_in(&mut client.login, client.last_user, &mut context);
+        context.connection.caller.set_login(client.last_login);
         halted
     }
 }
@@ -268,16 +268,12 @@ impl Client {
             transport: Transport::Unknown,
             calls: Calls::default(),
             recognised: Default::default(),
-            login: Some(None),
-            last_user: None,
+            last_login: Identity::NONE,
         }
     }
 
     #[inline]
     pub(crate) fn respond(&mut self, tag: Tag, response: Response<'_>) -> After {
-        if let Response::Login(_) = response {
-            self.login = None;
-        }
         if self.calls.respond(tag, response) {
             return After::Read;
         }
@@ -298,13 +294,5 @@ impl Client {
             return After::Read;
         }
         After::Nothing
-    }
-}
-
-/// Gives the connection the login of `user`, unless it has that login already.
-#[inline]
-fn log_in(current: &mut Option<Option<UserId>>, user: Option<UserId>, context: &mut Context<'_>) {
-    if current.replace(user) != Some(user) {
-        context.connection.caller.set_login(user.map(|user| (user, context.pinned.users().name_of(user).to_owned())));
     }
 }

@@ -1,7 +1,7 @@
 //! AUTH, and permission checks for reads. Writes are authorised when they are applied (C-59).
 
 use protocol::reply::Reason;
-use protocol::users::{is_name, Rights, DEFAULT_NAME};
+use protocol::users::{is_name, DEFAULT_NAME};
 use protocol::{RequestId, UserId};
 
 use super::call::Call;
@@ -9,7 +9,7 @@ use super::errors::{self, Done, Halt};
 use super::table::Command;
 use super::{Context, Step};
 use crate::resp::Arguments;
-use engine::kv::Users;
+use engine::service::Keys;
 
 /// The state of the login attempt made by the command at the front of the read buffer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -84,34 +84,31 @@ impl Call<'_, '_> {
         }
         self.permitted()?;
         self.client.has_caught_up = true;
-        Ok(self.reader().1)
+        Ok(self.turn.connection.caller.user(self.turn.pinned.users()))
     }
 
     /// Refuses the compiled command unless the user may read all of its keys.
     pub(super) fn check_reads(&mut self) -> Done {
         let users = self.turn.pinned.users();
-        let user = self.turn.connection.caller.user(users);
-        let may_read = |key| users.may(user, Rights::READ, key);
-        if may_read(&[]) || self.scratch.program.instructions().all(|one| may_read(one.key)) {
+        let caller = &mut self.turn.connection.caller;
+        let mut may_read = |keys| caller.may_read(users, keys);
+        if may_read(Keys::ALL) || self.scratch.program.instructions().all(|one| may_read(Keys::One(one.key))) {
             return Ok(());
         }
-        Err(Halt::failed(format!("NOPERM user {} may not read one of these keys", users.name_of(user))))
+        Err(self.denied("one of these keys"))
     }
 
     pub(super) fn check_range(&mut self, from: &[u8], to: &[u8]) -> Done {
-        let (users, user) = self.reader();
-        if users.may_range(user, Rights::READ, from, to) {
+        if self.turn.connection.caller.may_read(self.turn.pinned.users(), Keys::Range(from, to)) {
             return Ok(());
         }
-        let name = users.name_of(user);
-        Err(Halt::failed(format!(
-            "NOPERM user {name} may not read all of this range; begin the pattern with a permitted prefix"
-        )))
+        Err(self.denied("all of this range; begin the pattern with a permitted prefix"))
     }
 
-    /// Returns the user table from the current view of the store, and the id of the connection's user.
-    fn reader(&mut self) -> (&Users, UserId) {
+    #[cold]
+    fn denied(&mut self, keys: &str) -> Halt {
         let users = self.turn.pinned.users();
-        (users, self.turn.connection.caller.user(users))
+        let name = users.name_of(self.turn.connection.caller.user(users));
+        Halt::failed(format!("NOPERM user {name} may not read {keys}"))
     }
 }

@@ -81,7 +81,7 @@ pub(super) fn reset(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Done {
     let client = &mut *call.client;
     (client.choices, client.transaction, client.watched) = (Choices::default(), None, ProgramBuilder::default());
     client.subscriptions.clear();
-    call.turn.connection.caller.set_login(None);
+    call.turn.connection.caller.set_login(engine::service::Identity::NONE);
     call.edit_info(|info| info.name = None);
     call.out().status("RESET");
     Ok(())

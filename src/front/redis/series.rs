@@ -5,6 +5,7 @@
 //! the first write's sync and then for a read permit. A series that contains a read also accepts writes other than SET. A series never writes
 //! a key twice, so watches see every value.
 
+use engine::service::Keys;
 use protocol::message::Capacity;
 use protocol::program::{Instruction, Op, ProgramBuilder, Property, Test, When};
 use protocol::users::Rights;
@@ -143,7 +144,7 @@ impl Call<'_, '_> {
         let users = &self.turn.service.known_users().users;
         let (user, mut read_bytes) = (self.turn.connection.caller.user(users), series.read_bytes);
         for Instruction { key, op, .. } in own.instructions() {
-            let is_denied = op.reads() && !users.may(user, Rights::READ, key)
+            let is_denied = op.reads() && !self.turn.connection.caller.may_read(users, Keys::One(key))
                 || op.writes() && !users.may(user, Rights::WRITE, key);
             if is_denied || needs_own_entry(op) || op.writes() && series.written.contains(&crc32c::crc32c(key)) {
                 return false;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use engine::audit::Audited;
 use engine::limits;
 use engine::replica::Published;
-use engine::service::{Caller, Verification};
+use engine::service::{Caller, Identity, Verification};
 use engine::time::{Span, Time};
 use protocol::password::PasswordHash;
 use protocol::UserId;
@@ -120,7 +120,7 @@ impl Passwords {
         let users = self.published.users.known().users;
         let account = users.named(&attempt.name)?;
         let Some(hash) = &account.password else {
-            return (account.user.id == UserId::DEFAULT).then_some(Verification::Accepted(None));
+            return (account.user.id == UserId::DEFAULT).then_some(Verification::Accepted(Identity::NONE));
         };
         let tag = *lock(&self.recognised).get(hash)?;
         let (mut suspects, asker) =
@@ -134,7 +134,7 @@ impl Passwords {
             suspects.insert(asker, now + Span::millis(limits::LOGIN_SUSPECT_MS));
         }
         engine::sabotage!(AnyPasswordRecognised, is_same, true)
-            .then(|| Verification::Accepted(Some((account.user.id, attempt.name.clone()))))
+            .then(|| Verification::Accepted(Identity::new(account.user.id, &attempt.name)))
     }
 
     fn hash(&self, attempt: &Attempt) -> Verification {
@@ -147,7 +147,7 @@ impl Passwords {
                 recognised.clear(); // most entries belong to passwords that have since changed
             }
             recognised.insert(hash, hmac::sign(&self.key, &attempt.password));
-            return Verification::Accepted(Some((account.user.id, attempt.name.clone())));
+            return Verification::Accepted(Identity::new(account.user.id, &attempt.name));
         }
         // Do not log an unknown name: it may be a password typed into the wrong field.
         let name = if account.is_some() { &attempt.name } else { "(unknown)" };
@@ -224,7 +224,7 @@ mod tests {
             passwords.verify_next();
             results.recv().expect("a result")
         };
-        let accepted = Verification::Accepted(Some((UserId(2), "app".to_owned())));
+        let accepted = Verification::Accepted(Identity::new(UserId(2), "app"));
         set_password(&passwords, b"old");
         assert_eq!(hashed("app", b"old"), accepted);
         assert_eq!(ask(&passwords, 1, "app", b"old").ok(), Some(accepted.clone()));
@@ -233,7 +233,7 @@ mod tests {
         assert_eq!(ask(&passwords, 2, "app", b"old").ok(), Some(accepted.clone()));
         set_password(&passwords, b"new");
         assert_eq!([hashed("app", b"old"), hashed("app", b"new")], [Verification::Wrong, accepted]);
-        assert_eq!(ask(&passwords, 1, "default", b"any").ok(), Some(Verification::Accepted(None)));
+        assert_eq!(ask(&passwords, 1, "default", b"any").ok(), Some(Verification::Accepted(Identity::NONE)));
     }
 
     #[test]
@@ -246,7 +246,7 @@ mod tests {
         assert_eq!(guesses[guesses.len() - 1].try_recv(), Ok(Verification::Busy));
         passwords.verify_next();
         passwords.verify_next();
-        assert!(matches!(honest.try_recv(), Ok(Verification::Accepted(Some(_)))));
+        assert!(matches!(honest.try_recv(), Ok(Verification::Accepted(login)) if login != Identity::NONE));
     }
 
     #[cfg(debug_assertions)]

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use engine::limits::memory::Budgets;
 use engine::replica::{ConnectionId, Published};
-use engine::service::{Caller, Login, Refusal, Tag, Verification};
+use engine::service::{Caller, Identity, Login, Refusal, Tag, Verification};
 use engine::time::{Span, Time};
 use front::{redis, BackupRead, Closed, Host, Received, Settings};
 use protocol::members::Members;
@@ -122,7 +122,10 @@ impl Host for MemoryHost {
         let Some(published) = &self.published else { return Some(Verification::Wrong) };
         let users = published.users.known().users;
         let account = users.named(&name).filter(|account| account.password.is_some_and(|hash| hash.verify(&password)));
-        Some(account.map_or(Verification::Wrong, |account| Verification::Accepted(Some((account.user.id, name)))))
+        Some(
+            account
+                .map_or(Verification::Wrong, |account| Verification::Accepted(Identity::new(account.user.id, &name))),
+        )
     }
 
     fn read_backup(&mut self, read: BackupRead) {

@@ -11,7 +11,7 @@ use crate::kv::{Changes, Pinned};
 use crate::limits;
 use crate::replica::{RecentChanges, Request};
 use crate::service::answers::Due;
-use crate::service::{Answer, Connection, Refusal, Respond, Response, Service, Tag};
+use crate::service::{Answer, Connection, Identity, Refusal, Respond, Response, Service, Tag};
 use crate::time::{Span, Time};
 
 /// The state of a periodic check, made with a read permit, that this node has not missed any committed change.
@@ -61,12 +61,19 @@ impl Service {
         self.due.extend(ids.into_iter().map(|id| Answer(Due::Watch(id))));
     }
 
-    pub(in crate::service) fn begin_watch(&mut self, id: WatchId, range: WatchedRange, start: Start, permitted: Index) {
+    pub(in crate::service) fn begin_watch(
+        &mut self,
+        id: WatchId,
+        login: Identity,
+        range: WatchedRange,
+        start: Start,
+        permitted: Index,
+    ) {
         if self.watches.is_empty() {
             self.push_uncredited(Request::Watch { io_loop: self.io_loop, is_on: true });
             self.progress.next = Some(self.now);
         }
-        self.watches.begin(id, range, start, permitted);
+        self.watches.begin(id, login, range, start, permitted);
     }
 
     pub(in crate::service) fn end_watch(&mut self, id: WatchId) -> bool {
@@ -114,13 +121,13 @@ impl Service {
         pinned: &Pinned<'_>,
         respond: Respond<'_>,
     ) -> bool {
-        let user = connection.caller.user(pinned.users());
-        let is_denied = sabotage!(WatchOutlivesPermission, self.watches.is_denied(id, pinned.users(), user), false);
-        if is_denied {
-            self.end_watch(id);
-            respond(id.tag(), Response::Refused(Refusal::may_not_read(pinned.users(), user)));
-        }
-        !is_denied
+        let users = pinned.users();
+        let denied =
+            sabotage!(WatchOutlivesPermission, self.watches.denied_user(id, &mut connection.caller, users), None);
+        let Some(user) = denied else { return true };
+        self.end_watch(id);
+        respond(id.tag(), Response::Refused(Refusal::may_not_read(users, user)));
+        false
     }
 
     pub(in crate::service) fn check_watch_progress(&mut self) {

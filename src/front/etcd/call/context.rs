@@ -3,7 +3,7 @@
 //! A call's handler is an ordinary function that is run again whenever something has happened. An operation such as [`Context::write`] starts its
 //! work the first time and halts the handler. When the handler reaches the same operation again, it gets the result.
 
-use engine::kv::{History, NamedLeaseQuery, NamedLeases, Pinned, Users};
+use engine::kv::{History, NamedLeaseQuery, NamedLeases, Pinned};
 use engine::node::snapshot_server::BackupPart;
 use engine::random::SplitMix64;
 use engine::replica::{NotLed, WriteResult};
@@ -14,7 +14,6 @@ use protocol::forward::ForwardResult;
 use protocol::reply::Reason;
 use protocol::request::ReadMode;
 use protocol::transaction::TransactionBuilder;
-use protocol::users::Rights;
 use protocol::{Entry, Index, NodeId, RequestId, Sequence, SessionId, UserId};
 
 use crate::etcd::cluster::Header;
@@ -178,15 +177,6 @@ pub fn tag(stream: StreamId, number: u32) -> Tag {
     RequestId(u64::from(number) << 32 | u64::from(stream))
 }
 
-#[inline]
-fn check_read(users: &Users, user: UserId, range: KeyRange<'_>) -> Result<(), Status> {
-    let is_permitted = match range.end {
-        [] => users.may(user, Rights::READ, range.key),
-        _ => users.may_range(user, Rights::READ, range.key, &range.to()),
-    };
-    is_permitted.then_some(()).ok_or(Status::PERMISSION_DENIED)
-}
-
 impl<'a> Context<'a> {
     /// A reply up to this size is built at once. A larger one is written from the store in pieces of this size.
     #[inline]
@@ -225,14 +215,12 @@ impl<'a> Context<'a> {
 
     #[inline]
     pub fn check_read(&mut self, range: KeyRange<'_>) -> Result<(), Status> {
-        check_read(self.pinned.users(), self.user(), range)
+        let is_permitted = self.connection.caller.may_read(self.pinned.users(), range.keys());
+        is_permitted.then_some(()).ok_or(Status::PERMISSION_DENIED)
     }
 
-    /// The further check for a read without a permit. The pinned users may be out of date, so those in this node's log must allow it too (C-59).
     pub fn check_unconfirmed_read(&mut self, range: KeyRange<'_>) -> Result<(), Status> {
-        self.service.check_knows_users()?;
-        let users = &self.service.known_users().users;
-        check_read(users, self.connection.caller.user(users), range)
+        Ok(self.service.check_unconfirmed_read(self.connection, range.keys())?)
     }
 
     /// The parameters of an operation that begins now.

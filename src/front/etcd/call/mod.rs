@@ -9,8 +9,8 @@ pub mod work;
 
 use std::sync::atomic::Ordering;
 
+use engine::service::Identity;
 use engine::time::{Span, Time};
-use protocol::UserId;
 
 use self::context::{Context, Halt, Operation};
 use self::headers::Headers;
@@ -39,8 +39,8 @@ pub struct Call {
     pub failure: Option<Status>,
     pub inbox: Inbox,
     pub work: Work,
-    /// The user of the call's token, once the token has been checked.
-    pub login: Option<Option<UserId>>,
+    /// The login of the call's token, once the token has been checked.
+    pub login: Option<Identity>,
     reply: Reply,
     /// The protobuf of a reply that is being collected for its conversion to JSON.
     collected: Option<Vec<u8>>,
@@ -120,9 +120,9 @@ impl Call {
         self.stalled_since.is_some_and(|since| now.since(since) >= limit)
     }
 
-    /// Checks what must hold before the call begins, and returns the user of its token.
+    /// Checks what must hold before the call begins, and returns the login of its token.
     #[inline]
-    pub fn admit(&mut self, context: &mut Context<'_>, recognised: &mut Recognised) -> Result<Option<UserId>, Halt> {
+    pub fn admit(&mut self, context: &mut Context<'_>, recognised: &mut Recognised) -> Result<Identity, Halt> {
         (context.stream, context.timeout) = (self.stream, self.headers.timeout());
         self.failure.take().map_or(Ok(()), Err)?;
         if self.login.is_none() {
@@ -136,10 +136,13 @@ impl Call {
                 self.wait_for_start(context)?;
             }
             let has_token = !self.headers.token.is_empty() && !self.method.is_some_and(Method::ignores_token);
-            self.login =
-                Some(if has_token { recognised.user(context, &self.headers.token, &mut self.work)? } else { None });
+            self.login = Some(if has_token {
+                recognised.login(context, &self.headers.token, &mut self.work)?
+            } else {
+                Identity::NONE
+            });
         }
-        Ok(self.login.flatten())
+        Ok(self.login.unwrap_or_default())
     }
 
     /// Waits until a node that has just started has applied its log and has history. A watch would otherwise begin at an old revision.
@@ -197,7 +200,7 @@ impl Call {
         self.reply.clear();
         self.reply.bytes.extend(body.bytes());
         // A further error can only reset the stream.
-        (self.collected, self.login, self.is_answered, self.is_mid_message) = (None, Some(None), true, true);
+        (self.collected, self.login, self.is_answered, self.is_mid_message) = (None, Some(Identity::NONE), true, true);
         self.run(context, line)
     }
 

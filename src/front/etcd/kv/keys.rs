@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use engine::kv::Found;
+use engine::service::Keys;
 
 use crate::etcd::messages::KeyValue;
 use crate::etcd::wire::{Encode, Sink};
@@ -63,6 +64,15 @@ impl<'a> KeyRange<'a> {
             [] => [self.key, &[0]].concat().into(),
             [0] => Cow::Borrowed(&[]),
             end => end.into(),
+        }
+    }
+
+    #[inline]
+    pub fn keys(self) -> Keys<'a> {
+        match self.end {
+            [] => Keys::One(self.key),
+            [0] => Keys::Range(self.key, &[]),
+            end => Keys::Range(self.key, end),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Authentication for every page but the probes. The pages are open while the user `default` has all permissions. Otherwise they need the
 //! certificate or password of a user, and any user will do (C-63).
 
-use engine::service::{Caller, Verification};
+use engine::service::{Caller, Identity, Verification};
 use engine::time::Time;
 use front::BARRED;
 use protocol::UserId;
@@ -36,11 +36,11 @@ pub(super) fn admit(
         }
     };
     let (status, why) = match verification {
-        Verification::Accepted(login @ Some(_)) => {
+        Verification::Accepted(login) if login != Identity::NONE => {
             caller.set_login(login);
             return Some(Ok(caller));
         }
-        Verification::Accepted(None) | Verification::Wrong => {
+        Verification::Accepted(_) | Verification::Wrong => {
             (Status::Unauthorized, "this page needs the name and password, or the certificate, of a user")
         }
         Verification::Busy => (Status::Unavailable, "too many logins are pending: try again in a moment"),

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use engine::kv::Users;
-use engine::service::{Caller, Refusal};
+use engine::service::{Caller, Keys, Refusal};
 use protocol::reply::{Reason, Role};
-use protocol::users::Rights;
 use protocol::UserId;
 
 use crate::runtime::process::Process;
@@ -46,17 +45,10 @@ impl Asker {
     /// Checks a read of `from..to` in a state whose users are `pinned`. As for any read without a permit, the newest users must allow it too (C-59).
     pub(super) fn check_read(&mut self, pinned: &Users, from: &[u8], to: &[u8]) -> Result<(), Refusal> {
         self.check_knows_users()?;
-        for users in [pinned, &self.users] {
-            let user = self.caller.user(users);
-            if !users.may_range(user, Rights::READ, from, to) {
-                return Err(Refusal::may_not_read(users, user));
-            }
-        }
-        Ok(())
+        [pinned, &self.users].into_iter().try_for_each(|users| self.caller.check_read(users, Keys::Range(from, to)))
     }
 
     pub(super) fn may_read(&mut self, pinned: &Users, key: &[u8]) -> bool {
-        !self.lacks_users
-            && [pinned, &self.users].into_iter().all(|users| users.may(self.caller.user(users), Rights::READ, key))
+        !self.lacks_users && [pinned, &self.users].into_iter().all(|users| self.caller.may_read(users, Keys::One(key)))
     }
 }

@@ -95,7 +95,7 @@ impl<S: Server> Player<S> {
             ["user", name, rights, prefix] => self.server.add_user(name, rights, prefix),
             ["restrict"] => self.server.restrict(),
             ["GET" | "HEAD" | "POST" | "OPTIONS", ..] => replies.push(self.ask_gateway(request)),
-            _ => self.call(request),
+            _ => request.split(" & ").for_each(|call| self.call(call)),
         }
         let mut received = Vec::new();
         loop {
