@@ -11,6 +11,7 @@
 
 mod access;
 mod changes;
+mod cursor;
 mod digest;
 #[cfg(all(test, not(loom)))]
 mod digest_tests;
@@ -62,6 +63,7 @@ use sessions::Sessions;
 use view::Purpose;
 
 pub use changes::{Changes, RecordedChange};
+pub use cursor::{Cursor, Revised};
 pub use history::{Bounds, HistorySize, KeyChange};
 pub use named_leases::{NamedLeaseQuery, NamedLeases};
 pub use numbers::integer;

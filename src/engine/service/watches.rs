@@ -18,10 +18,10 @@ use protocol::{Index, RequestId, UserId};
 
 use super::ranges::{upper_bound, walk};
 use super::{Caller, Identity, Keys, Respond, Tag};
-use crate::kv::{Changes, Pinned, Users};
+use crate::kv::{Changes, Cursor, Pinned, Users};
 use crate::limits;
 use crate::replica::{ConnectionId, RecentChanges};
-use batch::{Cursor, EventBatch, SharedBatch, Sources};
+use batch::{EventBatch, SharedBatch, Sources};
 use by_range::ByRange;
 pub(super) use delivery::Progress;
 

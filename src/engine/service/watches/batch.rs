@@ -8,19 +8,10 @@ use protocol::watch::{Change, Happened, Part};
 use protocol::Index;
 
 use super::{Hit, WatchId, WatchedRange};
-use crate::kv::{LoggedChange, Pinned, RecordedChange};
+use crate::kv::{Cursor, LoggedChange, Pinned, RecordedChange, Revised};
 use crate::limits;
 use crate::replica::RecentChanges;
 use crate::service::{Events, Respond, Response};
-
-/// A point in the sequence of all changes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Cursor {
-    /// All changes up to this revision are before the cursor.
-    pub(super) revision: Index,
-    /// The number of changes of the next revision that are before the cursor. This is 0 unless that revision is too large for one batch.
-    skip: u64,
-}
 
 /// The places where changes are found.
 pub(super) struct Sources<'a> {
@@ -55,16 +46,9 @@ pub(super) struct SharedBatch {
 }
 
 /// A change in one of the [`Sources`].
-trait Event {
-    fn revision(&self) -> Index;
+trait Event: Revised {
     fn key(&self) -> &[u8];
     fn add_to(&self, batch: &mut EventBatch, range: &WatchedRange);
-}
-
-impl Cursor {
-    pub(super) fn after(revision: Index) -> Cursor {
-        Cursor { revision, skip: 0 }
-    }
 }
 
 impl SharedBatch {
@@ -89,7 +73,7 @@ impl SharedBatch {
 
     pub(super) fn send(&self, id: WatchId, respond: Respond<'_>) {
         // A batch that ends inside a revision completes nothing.
-        let part = if self.end.skip == 0 { Part::Changes } else { Part::More };
+        let part = if self.end.is_inside_revision() { Part::More } else { Part::Changes };
         if part == Part::Changes || !self.batch.is_empty() {
             let events = self.batch.events(part, self.end.revision);
             respond(id.tag, Response::Events(Events { serial: Some(self.serial), ..events }));
@@ -122,66 +106,75 @@ impl EventBatch {
         if after >= up_to {
             return Some(from);
         }
-        let stopped_at = if range.with_previous || !recent.goes_back_to(after) {
+        let end = if range.with_previous || !recent.goes_back_to(after) {
             let history = sabotage!(HistoryUnusedByWatches, sources.pinned.history(), None)?;
             // The changes at the compaction revision have no previous values.
             if range.with_previous && after < history.bounds().compacted {
                 return None;
             }
             up_to = up_to.min(sources.pinned.applied());
-            let stopped_at = self.fill(history.changes_after(after, from.skip, up_to)?, from, range, wants);
+            let end = self.fill(history.changes_after(after, from.skip, up_to)?, from, up_to, range, wants);
             *sources.scanned += self.visited;
             crate::mark!("service: watch served from the history");
-            stopped_at
+            end
         } else if let Some(Hit { block, first, last }) = hit {
             let block = recent.blocks_after(after).take(1).filter(|changes| changes.up_to() == block);
             // A cursor counts changes from the start of their revision.
             let changes = block.flat_map(|changes| {
                 (changes.first_after(changes.at(first).revision.previous())..=last).map(|place| changes.at(place))
             });
-            self.fill(changes, from, range, wants)
+            self.fill(changes, from, up_to, range, wants)
         } else {
             // One revision is never spread over two blocks.
             let mut skip = from.skip as usize;
             let changes = recent.blocks_after(after).flat_map(|changes| {
                 (changes.first_after(after) + std::mem::take(&mut skip)..changes.len()).map(|place| changes.at(place))
             });
-            self.fill(changes, from, range, wants)
+            self.fill(changes, from, up_to, range, wants)
         };
-        Some(stopped_at.unwrap_or(if up_to > after { Cursor::after(up_to) } else { from }))
+        Some(end)
     }
 
-    /// Adds changes until the batch is full, and then returns the point reached. A revision is split only if it is very large (C-45).
+    /// Adds changes until the batch is full, and returns the point reached. A revision is split only if it is very large (C-45).
     fn fill(
         &mut self,
         changes: impl Iterator<Item = impl Event>,
         from: Cursor,
+        up_to: Index,
         range: &WatchedRange,
         wants: impl Fn(&[u8], Index) -> bool,
-    ) -> Option<Cursor> {
-        // `cursor` is before `change`. The other two are the batch's totals at the start of the cursor's next revision.
-        let (mut cursor, mut visited, mut bytes) = (from, 0, 0);
-        for change in changes {
-            if change.revision() > cursor.revision.next() {
-                (cursor, visited, bytes) =
-                    (Cursor::after(change.revision().previous()), self.visited, self.encoded.len());
+    ) -> Cursor {
+        // The batch's totals at the start of the current revision.
+        let (mut visited, mut bytes) = (0, 0);
+        from.walk(changes, up_to, |change, before| {
+            if !before.is_inside_revision() {
+                if self.is_full() {
+                    return false;
+                }
+                visited = self.visited;
+                bytes = self.encoded.len();
             }
             let is_too_large = self.visited - visited >= limits::PAGE_VISITED_KEYS_MAX
                 || self.encoded.len() - bytes >= limits::WATCH_REVISION_BYTES_MAX;
-            if is_too_large || cursor.skip == 0 && self.is_full() {
-                return Some(cursor);
+            if is_too_large {
+                return false;
             }
-            (cursor.skip, self.visited) = (cursor.skip + 1, self.visited + 1);
-            if !range.has(change.key()) || !wants(change.key(), change.revision()) {
-                continue;
+            self.visited += 1;
+            if range.has(change.key()) && wants(change.key(), change.revision()) {
+                self.add(&change, range);
             }
-            if range.revisions_only {
-                self.changed = Some((self.changed.map_or(change.revision(), |(first, _)| first), change.revision()));
-            } else {
-                change.add_to(self, range);
-            }
+            true
+        })
+    }
+
+    #[inline]
+    fn add(&mut self, change: &impl Event, range: &WatchedRange) {
+        if range.revisions_only {
+            let first = self.changed.map_or(change.revision(), |(first, _)| first);
+            self.changed = Some((first, change.revision()));
+        } else {
+            change.add_to(self, range);
         }
-        None
     }
 
     /// Adds a current key of the range, unless the page is full.
@@ -222,10 +215,6 @@ impl EventBatch {
 }
 
 impl Event for RecordedChange<'_> {
-    fn revision(&self) -> Index {
-        self.revision
-    }
-
     fn key(&self) -> &[u8] {
         self.key
     }
@@ -237,10 +226,6 @@ impl Event for RecordedChange<'_> {
 }
 
 impl Event for LoggedChange<'_> {
-    fn revision(&self) -> Index {
-        self.revision
-    }
-
     fn key(&self) -> &[u8] {
         LoggedChange::key(self)
     }

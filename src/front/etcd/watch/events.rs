@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use engine::kv::{History, LoggedChange};
+use engine::kv::{Cursor, History, LoggedChange};
 use protocol::Index;
 
 use crate::etcd::call::context::{Context, Halt};
@@ -21,13 +21,6 @@ pub struct Filter {
     pub has_previous: bool,
     /// A large revision may be split over several replies.
     pub may_split: bool,
-}
-
-/// A point in the sequence of all changes: after all changes up to `revision`, and after `skip` changes of the next revision.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Cursor {
-    pub revision: Index,
-    pub skip: u64,
 }
 
 pub struct Events {
@@ -105,28 +98,20 @@ impl Events {
     }
 }
 
-/// Passes the changes from `cursor` on to `accept`, each with the point before it, until `accept` rejects one. Moves `cursor` along.
+/// Moves `cursor` through the history, as [`Cursor::walk`] does.
 fn visit<'h>(
     history: History<'h>,
     cursor: &mut Cursor,
     up_to: Index,
-    mut accept: impl FnMut(LoggedChange<'h>, Cursor) -> bool,
+    accept: impl FnMut(LoggedChange<'h>, Cursor) -> bool,
 ) -> Result<(), Status> {
     let bounds = history.bounds();
     if cursor.revision.next() >= bounds.compacted && cursor.revision.next() < bounds.first() {
         // The store was empty when its history began.
         cursor.revision = bounds.first().previous();
     }
-    for change in history.changes_after(cursor.revision, cursor.skip, up_to).ok_or(Status::COMPACTED)? {
-        if change.revision > cursor.revision.next() {
-            *cursor = Cursor { revision: change.revision.previous(), skip: 0 };
-        }
-        if !accept(change, *cursor) {
-            return Ok(());
-        }
-        cursor.skip += 1;
-    }
-    *cursor = Cursor { revision: cursor.revision.max(up_to), skip: 0 };
+    let changes = history.changes_after(cursor.revision, cursor.skip, up_to).ok_or(Status::COMPACTED)?;
+    *cursor = cursor.walk(changes, up_to, accept);
     Ok(())
 }
 

@@ -8,12 +8,13 @@ pub mod events;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use engine::kv::Cursor;
 use engine::service::Response;
 use engine::time::Span;
 use protocol::reply::Reason;
 use protocol::Index;
 
-use self::events::{Cursor, Events, Filter};
+use self::events::{Events, Filter};
 use crate::etcd::call::context::{tag, Context, Halt};
 use crate::etcd::call::reply::{List, Reply};
 use crate::etcd::kv::keys::KeyRange;
@@ -64,7 +65,10 @@ impl Watches {
 
     /// Whether the last reply was a fragment. Clients join fragments only if no other reply comes between them.
     pub fn is_between_fragments(&self) -> bool {
-        self.due.front().and_then(|number| self.watches.get(number)).is_some_and(|watch| watch.sent.skip > 0)
+        self.due
+            .front()
+            .and_then(|number| self.watches.get(number))
+            .is_some_and(|watch| watch.sent.is_inside_revision())
     }
 
     /// Takes a `WatchRequest`, which may have a reply.
@@ -179,7 +183,7 @@ impl Watches {
             id,
             filter: Arc::new(filter),
             before_start,
-            sent: Cursor { revision: before_start, skip: 0 },
+            sent: Cursor::after(before_start),
             changed: current,
             checks_left: request.progress_notify.then(|| checks_per_notification(context)),
             is_subscribed: true,
@@ -228,7 +232,7 @@ impl Watches {
                 watch.checks_left.map(|left| if left == 0 { checks_per_notification(context) } else { left });
             return Ok(());
         }
-        let is_continued = watch.sent.skip > 0;
+        let is_continued = watch.sent.is_inside_revision();
         let (events, up_to) =
             self.measuring.get_or_insert_with(|| (Events::after(watch.sent, watch.filter.clone()), watch.changed));
         events.measure(context, *up_to)?;
@@ -245,7 +249,7 @@ impl Watches {
                 watch.id,
                 reply,
             );
-            WatchResponse::write(&mut reply.bytes).fragment(events.end.skip > 0);
+            WatchResponse::write(&mut reply.bytes).fragment(events.end.is_inside_revision());
             reply.append(context, List::Events(Box::new(events)))?;
         }
         Ok(())
