@@ -14,7 +14,7 @@ pub mod buffers;
 mod connections;
 pub mod etcd;
 mod host;
-mod http;
+pub mod http;
 #[cfg(test)]
 #[path = "../../tests/support/src/memory.rs"]
 mod memory;

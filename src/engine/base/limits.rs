@@ -532,8 +532,6 @@ pub const DISK_BYTES_PER_SYNC: u64 = 2 * SEGMENT_FILL_BYTES;
 pub const ADMIN_CONNECTIONS_MAX: usize = 32;
 /// Longest request head, in bytes. A browser's request with cookies is a tenth of this.
 pub const ADMIN_HEAD_BYTES_MAX: usize = 8 * 1024;
-/// Maximum number of header lines in a request.
-pub const ADMIN_HEADERS_MAX: usize = 64;
 /// Reads from one admin connection before the other connections are served.
 pub const ADMIN_READS_PER_TURN: usize = 16;
 /// Timeout for receiving a request head, counted from its first byte or from the start of the connection, in milliseconds.

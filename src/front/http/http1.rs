@@ -2,9 +2,8 @@
 
 use std::io::Write as _;
 
-use super::{decimal, Event, Head, Requests, Stop, StreamId, HEAD_BYTES_MAX};
+use super::{BadHead, Event, Framing, Head, RequestHead, Requests, Stop, StreamId, HEAD_BYTES_MAX};
 
-const HEADERS_MAX: usize = 64;
 /// The longest line in a chunked body.
 const LINE_BYTES_MAX: usize = 1024;
 
@@ -80,52 +79,38 @@ impl Connection {
     }
 
     fn head(&mut self, input: &[u8], requests: &mut impl Requests, out: &mut Vec<u8>) -> Result<(usize, Body), Stop> {
-        let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
-        let mut request = httparse::Request::new(&mut headers);
-        let taken = match request.parse(&input[..input.len().min(HEAD_BYTES_MAX)]) {
-            Ok(httparse::Status::Complete(taken)) => taken,
-            Ok(httparse::Status::Partial) if input.len() < HEAD_BYTES_MAX => return Err(Stop::Needs(input.len() + 1)),
-            Ok(httparse::Status::Partial) | Err(httparse::Error::TooManyHeaders) => {
-                return Err(self.refuse(431, "a request may have at most 64 headers and 64 KiB of them\n", out));
-            }
-            Err(_) => return Err(self.refuse(400, "this port serves etcd clients, with gRPC or HTTP/1.1\n", out)),
-        };
-        requests.header(b":method", request.method.unwrap_or_default().as_bytes());
-        requests.header(b":path", request.path.unwrap_or_default().as_bytes());
-        self.is_http_1_0 = request.version == Some(0);
-        self.is_last = self.is_http_1_0;
-        let mut body = None;
-        for httparse::Header { name, value } in request.headers {
-            let name = name.to_ascii_lowercase();
-            match name.as_str() {
-                "content-length" | "transfer-encoding" => {
-                    let framing = match decimal(value) {
-                        Some(length) if name == "content-length" => {
-                            Some(if length == 0 { Body::Ended } else { Body::Bytes(length) })
-                        }
-                        _ => (name == "transfer-encoding" && value.eq_ignore_ascii_case(b"chunked"))
-                            .then_some(Body::ChunkSize),
-                    };
-                    if std::mem::replace(&mut body, framing).is_some() || framing.is_none() {
-                        return Err(self.refuse(
-                            400,
-                            "give either one Content-Length or Transfer-Encoding: chunked\n",
-                            out,
-                        ));
-                    }
-                }
-                "connection" => self.is_last |= value.eq_ignore_ascii_case(b"close"),
+        let head = RequestHead::parse(input, HEAD_BYTES_MAX).map_err(|bad| self.refuse(bad, out))?;
+        let head = head.ok_or(Stop::Needs(input.len() + 1))?;
+        requests.header(b":method", head.method.as_bytes());
+        requests.header(b":path", head.target.as_bytes());
+        head.authority.into_iter().for_each(|authority| requests.header(b":authority", authority));
+        for (name, value) in head.headers() {
+            match name.to_ascii_lowercase().as_str() {
+                "content-length" | "transfer-encoding" | "connection" | "host" => {}
                 "expect" => out.extend_from_slice(b"HTTP/1.1 100 Continue\r\n\r\n"),
-                "host" => requests.header(b":authority", value),
-                _ => requests.header(name.as_bytes(), value),
+                name => requests.header(name.as_bytes(), value),
             }
         }
-        (self.stream, self.is_responding) = (self.stream % (StreamId::MAX / 2) + 1, true);
+        self.is_http_1_0 = head.is_http_1_0;
+        // HTTP/1.0 can end a streamed response only by closing the connection.
+        self.is_last = !head.keep_alive || head.is_http_1_0;
+        self.is_responding = true;
+        self.stream = self.stream % (StreamId::MAX / 2) + 1;
         requests.event(self.stream, Event::Opened);
-        Ok((taken, body.unwrap_or_default()))
+        let body = match head.body {
+            Framing::Length(0) => Body::Ended,
+            Framing::Length(length) => Body::Bytes(length),
+            Framing::Chunked => Body::ChunkSize,
+        };
+        Ok((head.len, body))
     }
 
-    fn refuse(&mut self, status: u16, why: &str, out: &mut Vec<u8>) -> Stop {
+    fn refuse(&mut self, bad: BadHead, out: &mut Vec<u8>) -> Stop {
+        let (status, why) = match bad {
+            BadHead::TooLarge => (431, "a request may have at most 64 headers and 64 KiB of them\n"),
+            BadHead::AmbiguousBody => (400, "give either one Content-Length or Transfer-Encoding: chunked\n"),
+            BadHead::Version | BadHead::Malformed => (400, "this port serves etcd clients, with gRPC or HTTP/1.1\n"),
+        };
         self.is_last = true;
         self.send_head(Head { status, content_type: "text/plain", length: Some(why.len()) }, out);
         self.send_data(why.as_bytes(), out);

@@ -1,16 +1,18 @@
 //! The server side of HTTP/2 and HTTP/1.1, without sockets or clocks (C-90).
 //!
-//! A [`Transport`] turns input into [`Event`]s of numbered streams, and writes their responses. HTTP/1.1 has one stream at a time.
+//! A `Transport` turns input into `Event`s of numbered streams, and writes their responses. HTTP/1.1 has one stream at a time.
 
 mod hpack;
 mod http1;
 mod http2;
 mod huffman;
+mod request;
 mod streams;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use http2::ErrorCode;
+pub use request::{BadHead, Framing, NamedHost, RequestHead, HEADERS_MAX};
 pub(crate) use streams::Streams;
 
 /// The longest request head or header block.

@@ -1,14 +1,12 @@
 //! The headers of a request that matter to a call.
 
-use core::net::IpAddr;
-
 use engine::time::Span;
 
 use crate::etcd::limits::TIMEOUT_MS;
 use crate::etcd::methods::{Method, Shape};
 use crate::etcd::status::{Code, Status};
 use crate::etcd::Settings;
-use crate::http::decimal;
+use crate::http::{decimal, NamedHost};
 
 const TEXT_BYTES_MAX: usize = 256;
 
@@ -20,6 +18,8 @@ pub struct Headers {
     pub is_grpc: bool,
     is_post: bool,
     is_get: bool,
+    /// The request is like a GET, but its response has no body.
+    pub is_head: bool,
     has_origin: bool,
     /// The client wants the call to fail while there is no leader.
     pub needs_leader: bool,
@@ -37,7 +37,11 @@ impl Headers {
         match name {
             b":path" => copy(&mut self.path),
             b":authority" | b"host" => copy(&mut self.host),
-            b":method" => (self.is_post, self.is_get) = (value == b"POST", value == b"GET"),
+            b":method" => {
+                self.is_post = value == b"POST";
+                self.is_get = value == b"GET";
+                self.is_head = value == b"HEAD";
+            }
             b"content-type" => self.is_grpc = value.starts_with(b"application/grpc"),
             b"grpc-timeout" => self.timeout = timeout(value),
             b"token" | b"authorization" => copy(&mut self.token),
@@ -69,15 +73,19 @@ impl Headers {
                 "raftkv: requests from web pages, which have an Origin header, are refused",
             ));
         }
-        // A web page can make its own host name resolve to loopback. With TLS, the certificate would not match that name.
-        if !self.is_grpc && settings.is_loopback_only && !settings.has_tls && !is_local(&self.host) {
+        // With TLS, the certificate would not match the name of another site.
+        if !self.is_grpc
+            && settings.is_loopback_only
+            && !settings.has_tls
+            && NamedHost::of(&self.host) == NamedHost::Name
+        {
             return Err(Status::new(
                 Code::PermissionDenied,
                 "raftkv: this port listens on loopback, so the Host must be localhost or an IP address",
             ));
         }
         let method = Method::find(&self.path, self.is_grpc)?;
-        let is_allowed = self.is_post || self.is_get && matches!(method.shape, Shape::Page(..));
+        let is_allowed = self.is_post || (self.is_get || self.is_head) && matches!(method.shape, Shape::Page(..));
         is_allowed.then_some(method).ok_or(Status::new(Code::Unimplemented, "raftkv: this path requires POST"))
     }
 }
@@ -90,11 +98,4 @@ fn timeout(value: &[u8]) -> Option<Span> {
         .find(|(name, _)| name == unit)?
         .1;
     Some(Span(decimal(digits)?.saturating_mul(nanos)))
-}
-
-fn is_local(authority: &[u8]) -> bool {
-    let authority = String::from_utf8_lossy(authority);
-    let host =
-        authority.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')).map_or(&*authority, |(host, _)| host);
-    host.is_empty() || host.eq_ignore_ascii_case("localhost") || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
 }

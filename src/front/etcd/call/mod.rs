@@ -290,7 +290,7 @@ impl Call {
             return Ok(());
         }
         self.send_head(self.head(), line);
-        while !self.reply.is_empty() {
+        while !self.headers.is_head && !self.reply.is_empty() {
             let window = line.transport.window(self.stream);
             self.stalled_since = (window == 0).then(|| self.stalled_since.unwrap_or(context.service.now()));
             if window == 0 || line.out.len() >= line.out_max {

@@ -1,4 +1,4 @@
-//! A minimal HTTP server: parses GET and HEAD requests and encodes responses.
+//! A minimal HTTP server: accepts GET and HEAD requests and encodes responses.
 
 mod connection;
 
@@ -6,7 +6,7 @@ use std::fmt;
 
 use base64::prelude::{Engine as _, BASE64_STANDARD};
 use engine::limits;
-use httparse::Header;
+use front::http::{BadHead, Framing, NamedHost, RequestHead};
 
 pub use connection::{Connection, Turn};
 
@@ -27,8 +27,7 @@ pub struct Request {
     pub path: String,
     /// The part of the target after the question mark.
     pub query: String,
-    /// The Host header, without its port.
-    pub host: String,
+    pub host: NamedHost,
     /// Whether a header shows that a proxy has passed the request on.
     pub is_proxied: bool,
     /// Whether the method is HEAD, whose response has no body.
@@ -76,119 +75,38 @@ const TEXT: &str = "text/plain; charset=utf-8";
 
 /// Parses a request at the start of `bytes`.
 pub fn parse(bytes: &[u8]) -> Parsed {
-    let mut headers = [httparse::EMPTY_HEADER; limits::ADMIN_HEADERS_MAX];
-    let mut head = httparse::Request::new(&mut headers);
-    match head.parse(bytes) {
-        Ok(httparse::Status::Complete(len)) => validate(&head, len),
-        Ok(httparse::Status::Partial) if bytes.len() < limits::ADMIN_HEAD_BYTES_MAX => Parsed::Incomplete,
-        Ok(httparse::Status::Partial) | Err(httparse::Error::TooManyHeaders) => Parsed::Refused(Status::HeadTooLarge),
-        Err(httparse::Error::Version) => Parsed::Refused(Status::VersionNotSupported),
-        Err(_) => Parsed::Refused(Status::BadRequest),
+    match RequestHead::parse(bytes, limits::ADMIN_HEAD_BYTES_MAX) {
+        Ok(Some(head)) => request(&head).map_or_else(Parsed::Refused, Parsed::Request),
+        Ok(None) => Parsed::Incomplete,
+        Err(BadHead::TooLarge) => Parsed::Refused(Status::HeadTooLarge),
+        Err(BadHead::Version) => Parsed::Refused(Status::VersionNotSupported),
+        Err(BadHead::Malformed | BadHead::AmbiguousBody) => Parsed::Refused(Status::BadRequest),
     }
 }
 
-fn validate(head: &httparse::Request<'_, '_>, len: usize) -> Parsed {
-    let is_1_1 = head.version == Some(1);
-    if !has_one_host(head.headers, is_1_1) {
-        return Parsed::Refused(Status::BadRequest);
+fn request(head: &RequestHead<'_>) -> Result<Request, Status> {
+    // HTTP/1.1 requires the header. The etcd port has never insisted on it, and so cannot begin to.
+    if !head.is_http_1_0 && head.values("host").next().is_none() {
+        return Err(Status::BadRequest);
     }
-    let has_body = match framing(head.headers, is_1_1) {
-        Some(body) => body == Body::Some,
-        None => return Parsed::Refused(Status::BadRequest),
-    };
-    let is_head = match head.method {
-        Some("GET") => false,
-        Some("HEAD") => true,
-        _ => return Parsed::Refused(Status::MethodNotAllowed),
-    };
-    if has_body {
-        return Parsed::Refused(Status::ContentTooLarge);
+    if !matches!(head.method, "GET" | "HEAD") {
+        return Err(Status::MethodNotAllowed);
     }
-    let Some(path) = path(head.path.unwrap_or_default()) else { return Parsed::Refused(Status::BadRequest) };
-    let says =
-        |word: &str| elements(head.headers, "connection").any(|element| element.eq_ignore_ascii_case(word.as_bytes()));
-    let keep_alive = !says("close") && (is_1_1 || says("keep-alive"));
-    let (path, query) = path.split_once('?').unwrap_or((path, ""));
-    let host = String::from_utf8_lossy(values(head.headers, "host").next().unwrap_or_default());
-    Parsed::Request(Request {
+    if head.body != Framing::Length(0) {
+        return Err(Status::ContentTooLarge);
+    }
+    let (path, query) = head.target.split_once('?').unwrap_or((head.target, ""));
+    let proxy_headers = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
+    Ok(Request {
         path: path.to_owned(),
         query: query.to_owned(),
-        is_proxied: ["forwarded", "via", "x-forwarded-for", "x-real-ip"]
-            .into_iter()
-            .any(|name| values(head.headers, name).next().is_some()),
-        host: host.rsplit_once(':').filter(|(_, port)| !port.contains(']')).map_or(&*host, |(name, _)| name).to_owned(),
-        is_head,
-        keep_alive,
-        len,
-        login: values(head.headers, "authorization").find_map(Basic::parse),
+        host: NamedHost::of(head.authority.unwrap_or_default()),
+        is_proxied: proxy_headers.into_iter().any(|name| head.values(name).next().is_some()),
+        is_head: head.method == "HEAD",
+        keep_alive: head.keep_alive,
+        len: head.len,
+        login: head.values("authorization").find_map(Basic::parse),
     })
-}
-
-/// Whether a request has a body; the server reads none.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Body {
-    None,
-    Some,
-}
-
-/// Returns the values of all headers called `name`, in order.
-fn values<'a>(fields: &'a [Header<'a>], name: &'a str) -> impl Iterator<Item = &'a [u8]> {
-    fields.iter().filter(move |header| header.name.eq_ignore_ascii_case(name)).map(|header| header.value)
-}
-
-/// Returns the elements of a list-valued header. Repeated headers form one list (RFC 9110, section 5.3).
-fn elements<'a>(fields: &'a [Header<'a>], name: &'a str) -> impl Iterator<Item = &'a [u8]> {
-    values(fields, name).flat_map(|value| value.split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
-}
-
-/// Checks for exactly one valid Host header, which only HTTP/1.0 may omit (RFC 9112, section 3.2).
-fn has_one_host(fields: &[Header<'_>], is_1_1: bool) -> bool {
-    let mut hosts = values(fields, "host");
-    match (hosts.next(), hosts.next()) {
-        (None, _) => !is_1_1,
-        (Some(host), None) => host.is_empty() || is_host_port(host),
-        (Some(_), Some(_)) => false,
-    }
-}
-
-/// Returns true for `host` or `host:port`, where the host is a name, an address, or `[address]`.
-fn is_host_port(bytes: &[u8]) -> bool {
-    let host_end = match bytes.iter().position(|byte| *byte == b']') {
-        Some(end) if bytes[0] == b'[' => end + 1,
-        Some(_) => return false,
-        None => bytes.iter().position(|byte| *byte == b':').unwrap_or(bytes.len()),
-    };
-    let (host, port) = bytes.split_at(host_end);
-    let is_host_byte = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+,;=:[]".contains(byte);
-    let is_port = port.is_empty() || port[0] == b':' && port[1..].iter().all(u8::is_ascii_digit);
-    !host.is_empty() && host.iter().all(is_host_byte) && is_port
-}
-
-/// Determines whether the request has a body. Returns `None` if its length is ambiguous (RFC 9112, section 6).
-fn framing(fields: &[Header<'_>], is_1_1: bool) -> Option<Body> {
-    let mut lengths = elements(fields, "content-length");
-    let length = lengths.next();
-    let is_number = |length: &[u8]| !length.is_empty() && length.iter().all(u8::is_ascii_digit);
-    if length.is_some_and(|length| !is_number(length)) || lengths.any(|other| Some(other) != length) {
-        return None;
-    }
-    match elements(fields, "transfer-encoding").last() {
-        None if length.is_none_or(|length| length.iter().all(|digit| *digit == b'0')) => Some(Body::None),
-        None => Some(Body::Some),
-        Some(last) if is_1_1 && length.is_none() && last.eq_ignore_ascii_case(b"chunked") => Some(Body::Some),
-        Some(_) => None,
-    }
-}
-
-/// Returns the path of a request target in origin form (`/metrics`) or absolute form (`http://host:port/metrics`).
-fn path(target: &str) -> Option<&str> {
-    const SCHEME: &str = "http://";
-    if target.starts_with('/') {
-        return Some(target);
-    }
-    let (scheme, rest) = target.split_at_checked(SCHEME.len())?;
-    let (host_port, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-    (scheme.eq_ignore_ascii_case(SCHEME) && is_host_port(host_port.as_bytes())).then_some(path)
 }
 
 impl Basic {
@@ -295,7 +213,7 @@ mod tests {
         let request = Request {
             path: "/metrics".to_owned(),
             query: "x=1".to_owned(),
-            host: "h".to_owned(),
+            host: NamedHost::Name,
             is_proxied: false,
             is_head: false,
             keep_alive: true,
@@ -336,7 +254,7 @@ mod tests {
         );
         assert_eq!(refused("GET /metrics HTTP/7.3\r\n"), Status::VersionNotSupported);
         assert_eq!(refused("\x16\x03\x01"), Status::BadRequest);
-        let many = format!("GET / HTTP/1.1\r\n{}\r\n", "a: b\r\n".repeat(limits::ADMIN_HEADERS_MAX + 1));
+        let many = format!("GET / HTTP/1.1\r\n{}\r\n", "a: b\r\n".repeat(front::http::HEADERS_MAX + 1));
         assert_eq!(refused(&many), Status::HeadTooLarge);
         let long = format!("GET /{}", "x".repeat(limits::ADMIN_HEAD_BYTES_MAX));
         assert_eq!(refused(&long), Status::HeadTooLarge);

@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use base64::prelude::{Engine as _, BASE64_STANDARD};
 use diagnostics::Query;
 use engine::service::{Caller, Refusal};
+use front::http::NamedHost;
 use protocol::reply::Reason;
 
 use crate::net::http::{Answer, Request, Status};
@@ -53,7 +54,7 @@ pub(super) fn ask(
     };
     // Operators open the admin port to their monitoring, which must not thereby get the keys.
     let is_open = matches!(query, Query::Overview { .. }) || process.config.shows_data_to_anyone;
-    if !is_open && !caller.has_credentials() && (request.is_proxied || !is_local(caller.host(), &request.host)) {
+    if !is_open && !caller.has_credentials() && (request.is_proxied || !is_local(caller.host(), request.host)) {
         let why = "keys and clients are shown only to a browser that opens this page at localhost, presents a certificate, or logs in \
                    once `default` is restricted; `dashboard-data = true` shows them to all who reach this port\n";
         return Some(Answer::text(Status::Forbidden, why.to_owned()));
@@ -65,11 +66,9 @@ pub(super) fn ask(
         .map(|refusal| answer(Err(refusal)))
 }
 
-/// Whether a request comes from this machine, and names it. A web site can point its own name at 127.0.0.1, but the browser then sends that name.
-fn is_local(client: Option<IpAddr>, named: &str) -> bool {
-    let is_loopback = |address: IpAddr| address.to_canonical().is_loopback();
-    let named = named.trim_matches(['[', ']']);
-    client.is_some_and(is_loopback) && (named.eq_ignore_ascii_case("localhost") || named.parse().is_ok_and(is_loopback))
+/// Whether a request comes from this machine, and names it.
+fn is_local(client: Option<IpAddr>, named: NamedHost) -> bool {
+    client.is_some_and(|address| address.is_loopback()) && named == NamedHost::Loopback
 }
 
 fn answer(report: Reported) -> Answer {
@@ -94,10 +93,11 @@ mod tests {
     fn a_local_request_comes_from_loopback_and_names_it_c93() {
         let [here, elsewhere] = [[127, 0, 0, 1], [10, 0, 0, 1]].map(|address| Some(IpAddr::from(address)));
         for named in ["localhost", "127.0.0.1", "[::1]"] {
-            assert!(is_local(here, named) && !is_local(elsewhere, named), "{named}");
+            let host = NamedHost::of(named.as_bytes());
+            assert!(is_local(here, host) && !is_local(elsewhere, host), "{named}");
         }
-        for named in ["", "site.example", "localhost.example", "127.0.0.1.example"] {
-            assert!(!is_local(here, named), "{named}");
+        for named in ["", "10.0.0.1", "site.example", "localhost.example", "127.0.0.1.example"] {
+            assert!(!is_local(here, NamedHost::of(named.as_bytes())), "{named}");
         }
     }
 }
