@@ -6,6 +6,7 @@ use engine::node::snapshot_server::Ticket;
 use engine::replica::ConnectionId;
 use engine::service::{Caller, Login, Refusal, Tag, Verification};
 use engine::time::Time;
+use health::Vitals;
 use protocol::members::Members;
 use protocol::reply::NodeStatus;
 use protocol::request::LogLevel;
@@ -39,6 +40,8 @@ pub trait Host {
     fn diagnose(&mut self, id: ConnectionId, tag: Tag, caller: &Caller, query: &str) -> Result<(), Refusal>;
 
     fn status(&self) -> NodeStatus;
+
+    fn vitals(&self) -> Vitals;
 
     fn members(&self) -> Members;
 

@@ -46,7 +46,10 @@ const MODULES: &[(&str, &[&str])] = &[
     ("service", &["audit", "protocol", "limits", "time", "kv", "replica", "node"]),
     (
         "front",
-        &["protocol", "limits", "time", "random", "pool", "metrics", "kv", "replica", "snapshot", "node", "service"],
+        &[
+            "protocol", "health", "limits", "time", "random", "pool", "metrics", "kv", "replica", "snapshot", "node",
+            "service",
+        ],
     ),
     (
         "runtime",

@@ -1,5 +1,6 @@
 //! The pages beside the gateway, and gRPC's health service.
 
+use health::{Kind, Probe};
 use protocol::message::Capacity;
 
 use super::call::context::{Context, Halt};
@@ -11,7 +12,7 @@ use super::status::{Code, Status};
 use super::wire::Sink;
 
 pub fn check_health(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    let is_ready = context.history.is_some() && context.service.published().ready().is_ok();
+    let is_ready = context.history.is_some() && check(context, Probe::Ready).is_ok();
     let status = if is_ready { ServingStatus::Serving } else { ServingStatus::NotServing };
     HealthCheckResponse::write(&mut reply.bytes).status(status);
     Ok(())
@@ -34,15 +35,16 @@ pub fn health(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut 
     Ok(())
 }
 
-/// Succeeds if a linearizable read would.
+/// Succeeds if the node is ready, and a read at this port would succeed too.
 pub fn ready(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    context.service.published().leader().ok_or(Status::NO_LEADER)?;
+    check(context, Probe::Ready)?;
     work.confirm(context)?;
     context.history()?;
     live(context, &[], work, reply)
 }
 
-pub fn live(_: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+pub fn live(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+    check(context, Probe::Live)?;
     reply.bytes.raw(b"ok\n");
     Ok(())
 }
@@ -51,4 +53,11 @@ pub fn metrics(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Re
     context.service.check_logged_in(context.connection)?;
     reply.bytes.raw(context.host.metrics().as_bytes());
     Ok(())
+}
+
+fn check(context: &Context<'_>, probe: Probe) -> Result<(), Status> {
+    context.host.vitals().answer(probe).map_err(|finding| match finding.kind {
+        Kind::NoLeader | Kind::NotFormed => Status::NO_LEADER,
+        _ => Status::new(Code::Unavailable, format!("raftkv: {}", finding.text)),
+    })
 }

@@ -5,9 +5,11 @@
 mod cluster;
 mod finding;
 mod peers;
+mod probe;
 mod voters;
 
 pub use cluster::{committed, judge, Node};
 pub use finding::{named, Finding, Kind};
 pub use peers::{peers_difference, Peer};
+pub use probe::{Probe, Vitals};
 pub use voters::Voters;

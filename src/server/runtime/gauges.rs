@@ -78,8 +78,11 @@ impl Gauges {
         self.raft_turned.store(now.0, Ordering::Relaxed);
     }
 
-    pub(super) fn raft_turned(&self) -> Time {
-        Time(self.raft_turned.load(Ordering::Relaxed))
+    /// Returns the seconds for which the raft thread has hung, if it has. It never sleeps for long, and a panic would end
+    /// the process.
+    pub(super) fn raft_hung_for(&self, now: Time) -> Option<u64> {
+        let silent_ms = now.since(Time(self.raft_turned.load(Ordering::Relaxed))).as_millis();
+        (silent_ms > engine::limits::RAFT_SILENT_MS).then_some(silent_ms / 1000)
     }
 
     /// Publishes the peers' gauges. Peers beyond `MEMBERS_MAX` are ignored.

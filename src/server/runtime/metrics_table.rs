@@ -65,10 +65,10 @@ pub(super) const TABLE: &[Row] = &[
     gauge(
         "ready",
         "1 = /readyz succeeds: a leader is known, and this node has caught up and is not waiting to become a voter.",
-        |process, _| is(process.ready().is_ok()),
+        |process, now| is(process.ready(now).is_ok()),
     ),
     gauge("problem", "1 = this node reports a problem of this kind, in its status or at /readyz.", |process, now| {
-        let findings = [process.findings(now), Vec::from_iter(process.ready().err())].concat();
+        let findings = [process.findings(now), Vec::from_iter(process.ready(now).err())].concat();
         let has =
             |kind: &health::Kind| (kind.name().to_owned(), findings.iter().any(|finding| finding.kind == *kind).into());
         Value::By("kind", health::Kind::ALL.iter().filter(|kind| kind.is_reported_by_nodes()).map(has).collect())

@@ -11,7 +11,7 @@ use engine::random::SplitMix64;
 use engine::replica::Published;
 use engine::time::Time;
 use front::{etcd, redis, Protocol};
-use health::{Finding, Kind};
+use health::{Finding, Kind, Probe, Vitals};
 use protocol::members::Members;
 use protocol::reply::{Build, NodeStatus};
 
@@ -183,9 +183,16 @@ impl Process {
         members
     }
 
-    /// Like [`Published::ready`], but a process that is stopping is not ready.
-    pub(super) fn ready(&self) -> Result<(), Finding> {
-        self.stopping().map_or_else(|| self.published.ready(), Err)
+    pub(super) fn vitals(&self, now: Time) -> Vitals {
+        Vitals {
+            hung_for: self.gauges.raft_hung_for(now),
+            is_stopping: self.gauges.is_stopping(),
+            replica: self.published.ready(),
+        }
+    }
+
+    pub(super) fn ready(&self, now: Time) -> Result<(), Finding> {
+        self.vitals(now).answer(Probe::Ready)
     }
 
     fn stopping(&self) -> Option<Finding> {

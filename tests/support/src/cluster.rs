@@ -118,7 +118,10 @@ impl MemoryCluster {
     pub fn settle(&mut self) {
         let mut is_busy = true;
         while is_busy {
-            is_busy = (0..self.nodes.len()).fold(false, |is_busy, node| self.run(node) || is_busy);
+            is_busy = false;
+            for node in 0..self.nodes.len() {
+                is_busy |= self.run(node);
+            }
         }
     }
 

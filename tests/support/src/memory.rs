@@ -12,6 +12,7 @@ use engine::replica::{ConnectionId, Published};
 use engine::service::{Caller, Identity, Login, Refusal, Tag, Verification};
 use engine::time::{Span, Time};
 use front::{redis, BackupRead, Closed, Host, Received, Settings};
+use health::Vitals;
 use protocol::members::Members;
 use protocol::reply::{NodeStatus, Reason};
 use protocol::request::LogLevel;
@@ -43,6 +44,8 @@ pub struct MemoryHost {
     pub sockets: Vec<MemorySocket>,
     /// The state of the node's replica. Without it, the host knows no member and no password.
     pub published: Option<Arc<Published>>,
+    /// See [`Vitals::hung_for`].
+    pub hung_for: Option<u64>,
     /// The requests for parts of a snapshot file that have no result yet.
     pub backup_reads: Vec<BackupRead>,
 }
@@ -138,6 +141,11 @@ impl Host for MemoryHost {
 
     fn status(&self) -> NodeStatus {
         NodeStatus::default()
+    }
+
+    fn vitals(&self) -> Vitals {
+        let replica = self.published.as_ref().map_or(Ok(()), |published| published.ready());
+        Vitals { hung_for: self.hung_for, is_stopping: false, replica }
     }
 
     fn members(&self) -> Members {

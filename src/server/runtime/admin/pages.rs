@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use engine::limits;
 use engine::service::Caller;
-use engine::time::{Span, Time};
+use engine::time::Time;
+use health::{Finding, Probe};
 use protocol::reply::NodeStatus;
 
-use super::super::gauges::Gauges;
 use super::super::process::Process;
 use super::{dashboard, metrics};
 use crate::net::http::{Answer, Request, Status};
@@ -53,8 +52,8 @@ impl Pages {
                 let content_type = "text/plain; version=0.0.4; charset=utf-8";
                 Answer::new(Status::Ok, content_type, metrics::text(&self.process, now))
             }
-            "/livez" => probe_answer(live(&self.process.gauges, now)),
-            "/readyz" => probe_answer(self.process.ready().map_err(|finding| finding.text)),
+            "/livez" => probe_answer(self.process.vitals(now).answer(Probe::Live)),
+            "/readyz" => probe_answer(self.process.vitals(now).answer(Probe::Ready)),
             "/status" => {
                 let body = format!("{}\n", (self.status_as_json)(&self.process.status(now)));
                 Answer::new(Status::Ok, "application/json", body)
@@ -80,35 +79,29 @@ fn refusal(path: &str, port: Port, origin: Origin<'_>, policy: Option<&Policy>) 
     Some(Answer::text(status, format!("{why}\n")))
 }
 
-fn probe_answer(probe_answer: Result<(), String>) -> Answer {
-    match probe_answer {
+fn probe_answer(result: Result<(), Finding>) -> Answer {
+    match result {
         Ok(()) => Answer::text(Status::Ok, "ok\n".to_owned()),
-        Err(why) => Answer::text(Status::Unavailable, format!("{why}\n")),
+        Err(finding) => Answer::text(Status::Unavailable, format!("{}\n", finding.text)),
     }
-}
-
-/// Checks that the raft thread has run recently. That thread never sleeps for long, so a long gap means a hang. A panic would exit the process.
-fn live(gauges: &Gauges, now: Time) -> Result<(), String> {
-    let silent = now.since(gauges.raft_turned());
-    if silent > Span::millis(limits::RAFT_SILENT_MS) {
-        return Err(format!("the raft thread has made no progress for {} s", silent.as_millis() / 1000));
-    }
-    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
+    use engine::limits;
+    use engine::time::Span;
+
     use super::*;
+    use crate::runtime::gauges::Gauges;
 
     #[test]
     fn alive_until_the_raft_thread_is_silent_for_too_long() {
         let gauges = Gauges::new(Time(0), 1, 16);
         let silent = Time(0) + Span::millis(limits::RAFT_SILENT_MS);
-        assert_eq!(live(&gauges, silent), Ok(()));
-        let why = live(&gauges, silent + Span::millis(1)).expect_err("hangs");
-        assert!(why.starts_with("the raft thread has made no progress for "), "{why}");
+        assert_eq!(gauges.raft_hung_for(silent), None);
+        assert_eq!(gauges.raft_hung_for(silent + Span::millis(1)), Some(limits::RAFT_SILENT_MS / 1000));
         gauges.set_raft_turned(silent);
-        assert_eq!(live(&gauges, silent + Span::millis(1)), Ok(()));
+        assert_eq!(gauges.raft_hung_for(silent + Span::millis(1)), None);
     }
 
     #[test]
@@ -140,7 +133,7 @@ mod tests {
 
     #[test]
     fn a_probe_answer_has_a_status_and_the_reason() {
-        let answer = probe_answer(Err("stopping".to_owned()));
+        let answer = probe_answer(Err(Finding::new(health::Kind::Stopping, "stopping")));
         assert!(matches!(answer.status, Status::Unavailable));
         assert_eq!(answer.body, "stopping\n");
         assert!(matches!(probe_answer(Ok(())).status, Status::Ok));

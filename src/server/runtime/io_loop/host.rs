@@ -12,6 +12,7 @@ use engine::replica::ConnectionId;
 use engine::service::{Caller, Login, PendingLogin, Refusal, Tag, Verification};
 use engine::time::Time;
 use front::{Accepted, BackupRead, Closed, Host, Received};
+use health::Vitals;
 use log::info;
 use mio::Poll;
 use protocol::members::Members;
@@ -168,6 +169,10 @@ impl Host for IoHost {
 
     fn status(&self) -> NodeStatus {
         self.process.status(system::now())
+    }
+
+    fn vitals(&self) -> Vitals {
+        self.process.vitals(system::now())
     }
 
     fn members(&self) -> Members {
