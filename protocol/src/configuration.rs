@@ -5,6 +5,8 @@ use crate::ids::{Incarnation, NodeId};
 
 /// The feature level that membership changes need.
 pub const MEMBERS_LEVEL: u32 = 2;
+/// The first feature level that is part of the replicated state, so that the result of an entry can depend on it.
+pub const RECORDED_LEVEL: u32 = 7;
 
 /// The members of a cluster. A configuration takes effect as soon as its entry is in the log, committed or not.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

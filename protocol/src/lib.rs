@@ -76,4 +76,6 @@ pub const VERSION_MAX: u16 = 1;
 /// 5. Nodes report which runs of a server process a leader has accepted ([`starts`]), forward programs with Unix times and choose a
 ///    random id for a restored cluster. No log entry requires this level.
 /// 6. History, transactions over ranges, nested transactions and named leases.
-pub const FEATURE_LEVEL: u32 = 6;
+/// 7. The state records its level ([`configuration::RECORDED_LEVEL`]). Named leases are extended after an election, and
+///    attaching a key to one needs permission to write its other keys.
+pub const FEATURE_LEVEL: u32 = 7;

@@ -40,6 +40,7 @@ mod restarts;
 mod service;
 mod settings;
 mod snapshots;
+mod stored;
 mod tls;
 mod transcripts;
 mod upgrade;

@@ -119,6 +119,8 @@ pub const KEYS_PER_LEASE_MAX: usize = 1024;
 pub const NAMED_LEASES_MAX: usize = 256 * 1024;
 /// The longest time to live of a named lease, about 285 years.
 pub const NAMED_LEASE_MS_MAX: u64 = 9_000_000_000_000;
+/// An election extends a named lease to its TTL, or to this if that is less (C-87).
+pub const LEASE_EXTENSION_MS_MAX: u64 = 60_000;
 /// Maximum number of expired keys that one entry removes (C-50). Removing them takes a few hundred microseconds.
 pub const KEYS_EXPIRED_PER_ENTRY: usize = 1024;
 /// Bytes of transaction results that a session stores to answer retries. A lock operation needs a few dozen bytes at most.

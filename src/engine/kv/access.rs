@@ -1,10 +1,12 @@
 //! Permission checks in the store. Entries are authorised when they are applied (C-59).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use protocol::command::Command;
+use protocol::configuration::RECORDED_LEVEL;
 use protocol::users::{Rights, UserAction, UserChange};
-use protocol::{Entry, Index, SessionId};
+use protocol::{Entry, Index, SessionId, UserId};
 
 use super::sessions::Origin;
 use super::{Executed, Outcome, Store, Users};
@@ -30,7 +32,7 @@ impl Store {
         // A retried write gets its original result, even if permissions have changed since (C-24).
         if sabotage!(
             WriteNotAuthorised,
-            !self.users.permit(origin.user, command, &self.sessions) || !self.may_close(origin, command),
+            !self.users.permit(origin.user, command, &self.sessions) || !self.may_use_named_leases(origin, command),
             false
         ) {
             return Some(self.execute_once(revision, origin, |_, _| (Outcome::Denied, None)));
@@ -39,13 +41,21 @@ impl Store {
         Some(self.execute_once(revision, origin, |_, users| (change_users(users, revision, origin, change), None)))
     }
 
-    /// Whether the user may remove the keys of the named lease that the command closes, if it closes one. Such a lease belongs to no user (C-87).
-    fn may_close(&self, Origin { session, user, .. }: Origin, command: &Command<'_>) -> bool {
-        let lease = match *command {
-            Command::CloseLease { lease } => lease,
-            Command::CloseSession => session,
-            _ => return true,
-        };
+    /// Whether the user may write all keys of the named leases that the command closes or attaches keys to. Such a lease
+    /// belongs to no user, and a foreign key on it would keep its holder from closing it (C-87).
+    fn may_use_named_leases(&self, Origin { session, user, .. }: Origin, command: &Command<'_>) -> bool {
+        match *command {
+            Command::CloseLease { lease } => self.may_write_keys_of(user, lease),
+            Command::CloseSession => self.may_write_keys_of(user, session),
+            Command::Transaction(_) if self.level >= RECORDED_LEVEL => {
+                let named = command.accesses().filter_map(|access| self.expiries.named_expiry(access.ttl)?.lease());
+                named.collect::<BTreeSet<_>>().into_iter().all(|lease| self.may_write_keys_of(user, lease))
+            }
+            _ => true,
+        }
+    }
+
+    fn may_write_keys_of(&self, user: UserId, lease: SessionId) -> bool {
         let keys = || self.expiries.keys_of_named(lease, b"");
         let Some((first, last)) = keys().next().zip(keys().next_back()) else { return true };
         self.users.may_range(user, Rights::WRITE, first, &[last, b"\0"].concat())

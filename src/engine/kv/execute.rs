@@ -6,6 +6,8 @@
 use std::sync::Arc;
 
 use protocol::command::Command;
+use protocol::configuration::RECORDED_LEVEL;
+use protocol::history::HISTORY_LEVEL;
 use protocol::transaction::{Transaction, Ttl};
 use protocol::{Index, LogTime, SessionId};
 
@@ -19,6 +21,8 @@ pub(super) enum Unfinished {
     Transaction(Progress),
     /// The command has this reply, but some keys of the leases that it closed are not removed yet.
     Closing(Reply),
+    /// The leases that follow this one in the order of expiry are not extended yet.
+    Extending((LogTime, SessionId)),
 }
 
 impl Store {
@@ -44,6 +48,22 @@ impl Store {
             return self.remove_closed(revision, origin.log_time, reply);
         }
         Some(reply)
+    }
+
+    /// Executes a slice of the first entry of a leader that has replaced a failed one. It extends the named leases,
+    /// because their holders may need some time to find that leader (C-87).
+    pub fn extend_leases(&mut self, log_time: LogTime) {
+        if self.level < RECORDED_LEVEL {
+            return;
+        }
+        let after = match self.unfinished.take().map(|unfinished| *unfinished) {
+            None => (log_time, SessionId(0)),
+            Some(Unfinished::Extending(after)) => after,
+            Some(_) => unreachable!("an entry is continued with its own command"),
+        };
+        if let Some(last) = self.sessions.extend_leases(log_time, after, &mut self.allowance) {
+            self.pause(Unfinished::Extending(last));
+        }
     }
 
     /// Like [`Store::execute_slice`], but executes the whole entry.
@@ -107,14 +127,14 @@ impl Store {
             }
             Command::History(action) => {
                 let is_empty = self.keys == 0;
-                self.has_history_level = true;
+                self.level = self.level.max(HISTORY_LEVEL);
                 let change = |keys: &mut Applying<'_>, _: &mut _| (keys.change_history(*action, is_empty), None);
                 return Some(Reply::Executed(self.execute_once(revision, origin, change)));
             }
             Command::Transaction(transaction)
                 if transaction.is_extended() && self.sessions.is_new(origin, revision) =>
             {
-                self.has_history_level = true;
+                self.level = self.level.max(HISTORY_LEVEL);
                 return self.continue_transaction(revision, origin, transaction, Progress::default());
             }
             _ => return Some(Reply::Executed(self.execute_once(revision, origin, |keys, _| keys.execute(command)))),
@@ -158,7 +178,9 @@ impl Store {
         let outcome = self.sessions.open(revision, origin, Some(Lease::new(ttl_ms, name)));
         if outcome != Outcome::SessionsFull {
             self.expiries.open(SessionId(revision.0), name);
-            self.has_history_level |= name != 0;
+            if name != 0 {
+                self.level = self.level.max(HISTORY_LEVEL);
+            }
         }
         outcome
     }

@@ -165,6 +165,36 @@ fn all_keys_of_a_lease_are_removed_at_one_revision_c52() {
 
 /// A lease that is used too late is reported as expired, and none of its keys remain.
 #[test]
+fn leases_are_extended_in_slices_and_their_snapshot_records_say_so_c87() {
+    let mut log = Log::default();
+    log.store.reach_level(Index(1), 7);
+    log.store.set_slice_keys(2);
+    let native = log.lease(10_000);
+    for (name, ttl_ms) in [(1, 5_000), (2, 10_000), (3, 10_000), (4, 20_000)] {
+        log.entry(Origin::default(), &Command::OpenNamedLease { name, ttl_ms });
+    }
+    let (now, mut slices) = (LogTime(6_000), 0);
+    while slices == 0 || log.store.is_unfinished() {
+        log.store.extend_leases(now);
+        log.store.publish(log.store.applied());
+        slices += 1;
+    }
+    let left: Vec<u64> =
+        log.store.leases(UserId::LOCAL, SessionId(native.0 - 1), now).map(|lease| lease.left_ms).collect();
+    assert_eq!(left, [4_000, 0, 10_000, 10_000, 20_000], "a native and an overdue lease stay as they are");
+    assert!(slices > 1);
+
+    let decode = |session: &Arc<Session>| {
+        let mut record = Vec::new();
+        session.encode(&mut record);
+        Session::decode(&record).expect("a valid record")
+    };
+    let restored = Sessions::restore(log.store.capture_sessions().iter().map(decode).collect());
+    assert_eq!(restored.capture(), log.store.capture_sessions());
+    assert_eq!(restored.digest(), log.store.sessions().digest());
+}
+
+#[test]
 fn a_write_with_an_expired_lease_creates_nothing_c52() {
     let mut log = Log::default();
     let session = log.lease(10_000);

@@ -54,6 +54,7 @@ use execute::Unfinished;
 pub use expiries::Deadlines;
 use expiries::Expiries;
 use protocol::command::SINGLE_WRITE_LEVEL;
+use protocol::configuration::RECORDED_LEVEL;
 use protocol::reply::OpenLease;
 pub use protocol::reply::{Item, Versioned};
 use protocol::request::ViewId;
@@ -95,8 +96,8 @@ pub struct Store {
     /// The number of keys that ranges and closed leases may visit between two publications, and how many of those are left.
     slice_keys: u64,
     allowance: u64,
-    /// See [`Features::has_history_level`].
-    has_history_level: bool,
+    /// See [`Features::level`].
+    level: u32,
 }
 
 impl Default for Store {
@@ -126,7 +127,7 @@ impl Store {
         let index = restored.position.id.index;
         assert!(index == restored.built.applied(), "a list of {} at position {index}", restored.built.applied());
         let mut built = restored.built;
-        (self.keys, self.has_history_level, self.unfinished) = (built.keys(), built.has_history_level, None);
+        (self.keys, self.level, self.unfinished) = (built.keys(), built.level, None);
         self.expiries = built.take_expiries();
         self.sessions.replace(restored.sessions);
         self.open_leases();
@@ -145,6 +146,14 @@ impl Store {
         if level >= SINGLE_WRITE_LEVEL {
             self.sessions.enable_singles(revision);
         }
+        if level >= RECORDED_LEVEL {
+            self.level = self.level.max(level);
+        }
+    }
+
+    /// See [`Features::level`]. A rule that changes the result of an entry applies only from the level that has it.
+    pub fn level(&self) -> u32 {
+        self.level
     }
 
     /// Lists one page of the leases with ids above `after`, as of `log_time`. Administrators see all leases; other users see the leases
@@ -209,7 +218,7 @@ impl Store {
     /// The properties that decide which versions of raftkv can read this state.
     pub fn features(&self) -> Features {
         let has_expiry = !self.expiries.is_empty() || self.sessions.has_transacted() || self.sessions.has_singles();
-        Features { has_expiry, has_history_level: self.has_history_level, history: self.history_bounds() }
+        Features { has_expiry, level: self.level, history: self.history_bounds() }
     }
 
     /// Registers every lease in the expiry index. Leases without keys appear only in the session table.
@@ -322,7 +331,7 @@ impl Store {
     }
 
     fn over(mut built: Built, sessions: Sessions, users: Arc<Users>) -> Self {
-        let (keys, expiries, has_history_level) = (built.keys(), built.take_expiries(), built.has_history_level);
+        let (keys, expiries, level) = (built.keys(), built.take_expiries(), built.level);
         let (list, slice_keys) = (skiplist::Writer::over(built), crate::limits::SLICE_KEYS);
         let mut store = Self {
             list,
@@ -334,7 +343,7 @@ impl Store {
             unfinished: None,
             slice_keys,
             allowance: slice_keys,
-            has_history_level,
+            level,
         };
         store.list.users().put(&store.users);
         store.open_leases();

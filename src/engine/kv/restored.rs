@@ -13,8 +13,9 @@ use super::{Bounds, Built, Session, Users};
 pub struct Features {
     /// Some keys expire, or some sessions hold data that snapshot versions below 3 cannot represent.
     pub has_expiry: bool,
-    /// The state may hold data of the feature level of history, which needs snapshot version 5.
-    pub has_history_level: bool,
+    /// The feature level that the state needs, or 0 if that is below the level of history. The state reaches the level
+    /// of history when it first uses it, and a higher one when the log records it.
+    pub level: u32,
     /// The bounds of the history, if it is on.
     pub history: Option<Bounds>,
 }

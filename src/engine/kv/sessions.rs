@@ -240,10 +240,13 @@ impl Sessions {
 
     /// Records a use of the session, which postpones its expiry.
     fn renew(leases: &mut BTreeSet<(LogTime, SessionId)>, session: &mut Session, log_time: LogTime) {
-        if session.is_lease() && session.last_use != log_time {
-            leases.remove(&(session.expiry(), session.id));
-            session.last_use = log_time;
-            leases.insert((session.expiry(), session.id));
+        if let Some(lease) = &mut session.lease {
+            lease.is_extended = false;
+            if session.last_use != log_time {
+                leases.remove(&(session.expiry(), session.id));
+                session.last_use = log_time;
+                leases.insert((session.expiry(), session.id));
+            }
         }
         session.last_use = log_time;
     }
@@ -406,6 +409,11 @@ impl Session {
         self.lease.map_or(0, |lease| lease.name)
     }
 
+    /// Whether the session is a lease that an election has extended since its last renewal.
+    pub(super) fn is_extended(&self) -> bool {
+        self.lease.is_some_and(|lease| lease.is_extended)
+    }
+
     /// The session's id: the index of the entry that opened it.
     pub fn id(&self) -> SessionId {
         self.id
@@ -452,7 +460,7 @@ impl Session {
         }
         digest::hash([
             hash ^ self.lease_name(),
-            self.lease.map_or(0, Lease::ttl_ms),
+            self.lease.map_or(0, Lease::word),
             self.step_results.digest,
             self.user.0.into(),
         ])

@@ -263,11 +263,12 @@ impl Raft {
         assert_eq!(self.durable_hard_state, self.hard_state, "a leader's term and vote are durable");
         self.timers.early = None;
         self.timers.booting = false;
+        let is_transfer = matches!(&self.role, Role::Candidate(campaign) if campaign.is_transfer);
         let leader = Leader::new(now, self);
         self.role = Role::Leader(leader);
         self.reconfigure(now);
         // Entries of older terms are committed only together with a later entry of the current term (paper section 5.4.2).
-        self.append_noop(now);
+        self.append_noop(now, is_transfer);
     }
 
     /// Becomes a follower in `term`, which is the current term or a newer one.

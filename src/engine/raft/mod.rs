@@ -53,6 +53,7 @@ pub use ready::{
     Append, AppendSequence, ChangeRefused, FetchSnapshot, Input, Installed, LogRead, LogReadResult, Proposal,
     ProposeError, ReadLog, ReadPurpose, ReadRefused, ReadState, Ready, Recovered, Settings, Stop, TermRun, Tuning,
 };
+pub use replication::AFTER_TRANSFER;
 
 /// Maximum bytes of entries that one `ready` returns for applying. At least one entry is returned.
 const APPLY_BYTES_MAX: usize = 1024 * 1024;

@@ -1,7 +1,9 @@
 //! Log replication: sending entries as a leader, accepting them as a follower, and committing them (paper sections 5.3 and 5.4).
 
 use protocol::message::{AppendEntries, AppendReply, Message, RejectHint};
-use protocol::{Chain, Entry, EntryHeader, EntryId, EntryKind, Incarnation, Index, NodeId, Position, Round, Term};
+use protocol::{
+    Chain, Entry, EntryHeader, EntryId, EntryKind, Incarnation, Index, NodeId, Position, Round, Sequence, Term,
+};
 
 use super::progress::{Progress, State};
 use super::ready::{LogRead, LogReadResult, Proposal, ProposeError, ReadLog, ReadPurpose};
@@ -11,6 +13,9 @@ use crate::time::Time;
 
 /// The size of an entry excluding its body, in bytes.
 pub(super) const HEADER_BYTES: usize = 64;
+
+/// The sequence number of a leader's first entry if its predecessor has handed over, so that no client was cut off.
+pub const AFTER_TRANSFER: Sequence = Sequence(1);
 
 impl Raft {
     /// Appends an entry to the leader's log, and sets its log time (C-25) and chain value (C-8).
@@ -50,8 +55,9 @@ impl Raft {
         Ok(id)
     }
 
-    pub(super) fn append_noop(&mut self, now: Time) {
-        self.append_as_leader(now, Proposal::own(EntryKind::Noop, Vec::new()))
+    pub(super) fn append_noop(&mut self, now: Time, is_transfer: bool) {
+        let sequence = if is_transfer { AFTER_TRANSFER } else { Sequence(0) };
+        self.append_as_leader(now, Proposal { sequence, ..Proposal::own(EntryKind::Noop, Vec::new()) })
             .expect("a new leader has nothing uncommitted of its own");
     }
 

@@ -12,7 +12,7 @@ use crate::exit;
 use crate::kv::sessions::Origin;
 use crate::kv::{Outcome, Reply, Store};
 use crate::limits;
-use crate::raft::Raft;
+use crate::raft::{Raft, AFTER_TRANSFER};
 use crate::time::Time;
 
 impl Replica {
@@ -157,6 +157,9 @@ fn execute(
     match (kind, command) {
         (EntryKind::Noop, _) => {
             store.pass(log_time);
+            if sequence != AFTER_TRANSFER {
+                store.extend_leases(log_time);
+            }
             Ok(None)
         }
         // Raft has used this configuration since the entry was appended.

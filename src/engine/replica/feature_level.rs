@@ -3,13 +3,13 @@
 use protocol::command::KEEP_LEASES_LEVEL;
 use protocol::configuration::Configuration;
 use protocol::format::Member;
-use protocol::history::HISTORY_LEVEL;
 use protocol::reply::Reason;
 use protocol::users::USERS_LEVEL;
+use protocol::FEATURE_LEVEL;
 
 use super::effects::NotChanged;
 use super::{Phase, Replica};
-use crate::raft::ChangeRefused;
+use crate::raft::{ChangeRefused, Raft};
 use crate::time::Time;
 
 /// The result of an attempt to raise the feature level.
@@ -25,6 +25,36 @@ impl Replica {
     /// Applies `cluster-level = hold`, which stops this node from raising the level so that an upgrade can be rolled back.
     pub fn set_level_held(&mut self, is_held: bool) {
         self.is_level_held = is_held;
+    }
+
+    /// Makes this node raise the feature level without a request that needs it.
+    pub fn want_newest_level(&mut self) {
+        self.is_newest_level_wanted = true;
+    }
+
+    /// Raises the feature level if this node leads and no request would do so. Returns whether it has appended an entry.
+    pub(super) fn raise_level_if_due(&mut self, now: Time) -> bool {
+        let Some(raft) = self.raft().filter(|raft| raft.is_leader()) else { return false };
+        let current = raft.configuration();
+        let may_reach_newest = || self.is_newest_level_wanted && !self.is_level_held && self.all_support(FEATURE_LEVEL);
+        let level = if current.level < FEATURE_LEVEL && may_reach_newest() {
+            FEATURE_LEVEL
+        } else {
+            // A restored cluster begins at level 0, whatever its state needs.
+            self.store.level()
+        };
+        let is_recorded = |raft: &Raft| raft.configuration().level >= level;
+        !is_recorded(raft) && self.raise_level(now, level).is_ok() && self.raft().is_some_and(is_recorded)
+    }
+
+    /// Whether every member is connected and supports `level`. A level that no request needs waits for this, because a
+    /// disconnected member may run an older version, and would be locked out.
+    pub(super) fn all_support(&self, level: u32) -> bool {
+        let supports = |member: &Member| {
+            member.id == self.settings.id
+                || self.formation.is_disk_connected(member) && self.formation.supports_level(member.id, level)
+        };
+        self.raft().is_some_and(|raft| raft.configuration().members().all(supports))
     }
 
     /// Leader only: ensures that the log records `level` before it holds an entry that needs that level (C-36, C-49). An error is the
@@ -53,7 +83,7 @@ impl Replica {
         // must be compacted.
         let is_needed = next.level <= KEEP_LEASES_LEVEL && self.store.next_expiry().is_some()
             || next.level <= USERS_LEVEL && !self.store.users().are_initial()
-            || next.level <= HISTORY_LEVEL && self.store.features().has_history_level;
+            || next.level <= self.store.level();
         if self.is_level_held && !is_needed {
             return Err(NotChanged::LevelHeld);
         }

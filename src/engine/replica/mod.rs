@@ -136,6 +136,8 @@ pub struct Replica {
     is_stopping: bool,
     /// The operator has forbidden raising the feature level (`cluster-level = hold`).
     is_level_held: bool,
+    /// As the leader, this node raises the feature level as soon as all members support it.
+    is_newest_level_wanted: bool,
     /// The number of entries between two digest comparisons.
     digest_interval: u64,
     /// The leader as of the last call to [`Replica::effects`].
@@ -200,6 +202,7 @@ impl Replica {
             watching: WatchState::default(),
             is_stopping: false,
             is_level_held: false,
+            is_newest_level_wanted: false,
             digest_interval: limits::DIGEST_INTERVAL,
             leader: None,
             clock: Clock::default(),
@@ -345,6 +348,7 @@ impl Replica {
             self.maintain_members(now, effects);
             self.check_starts(effects);
             effects.more |= self.remove_expired_if_due(now);
+            effects.more |= self.raise_level_if_due(now);
             self.trim_history_if_due(now, effects);
             self.answer_reads(effects);
             self.announce_watches(effects);

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use protocol::command::Command;
 use protocol::forward::{ForwardResult, Write, FORWARD_LEVEL};
+use protocol::history::HISTORY_LEVEL;
 use protocol::message::{Envelope, Message};
 use protocol::program::DATED_LEVEL;
 use protocol::reply::Reason;
@@ -106,7 +107,7 @@ impl Replica {
             return;
         };
         // An older leader would not keep a write within its term.
-        let may_tag = queue == 0 && self.store.features().has_history_level;
+        let may_tag = queue == 0 && self.store.level() >= HISTORY_LEVEL;
         while let Some((number, mut write, body_checksum)) = self.relay.queues[queue].send(may_tag) {
             let number = number + self.relay.queues[queue].term_offset();
             if leader == self.settings.id {
@@ -190,6 +191,8 @@ impl Replica {
     ) {
         let connection = ConnectionId { slot: from.0, generation: term.0 as u32 };
         let number = if write.session == SessionId(0) { number | write.sequence.0 & WAITS_FOR_APPLY } else { number };
+        // Only the etcd port waits for its writes to be applied, and the leader itself may not have that port.
+        self.is_newest_level_wanted |= number & WAITS_FOR_APPLY != 0;
         let reply_to = ReplyTo { io_loop: RELAY, connection, request: RequestId(number) };
         let (Write { user, session, sequence, body }, deadline) = (write, now + Span::millis(WRITE_MS));
         self.relay.proposed += 1;

@@ -2,7 +2,6 @@
 //! single write. Otherwise it opens an ordinary session.
 
 use protocol::command::{Command, SINGLE_WRITE_LEVEL};
-use protocol::format::Member;
 use protocol::message::Capacity;
 use protocol::EntryKind;
 
@@ -53,11 +52,7 @@ impl Replica {
         if self.store.sessions().has_capacity_for_single() {
             return Offer::Single;
         }
-        // An ordinary write must not raise the level and lock out a disconnected member, which may run an older version.
-        let is_disk_connected =
-            |member: &Member| member.id == self.settings.id || self.formation.is_disk_connected(member);
-        let are_all_connected = raft.configuration().members().all(is_disk_connected);
-        let may_rise = are_all_connected && raft.applied_configuration().level < SINGLE_WRITE_LEVEL;
+        let may_rise = raft.applied_configuration().level < SINGLE_WRITE_LEVEL && self.all_support(SINGLE_WRITE_LEVEL);
         if may_rise && self.raise_level(now, SINGLE_WRITE_LEVEL).is_ok() {
             Offer::NotYet
         } else {

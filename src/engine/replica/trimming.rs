@@ -12,7 +12,7 @@ use protocol::{EntryId, EntryKind, UserId};
 use super::feature_level::Raised;
 use super::{Effects, Phase, Replica};
 use crate::limits;
-use crate::raft::{Proposal, Raft};
+use crate::raft::Proposal;
 use crate::time::{Span, Time};
 
 /// The number of a forwarded compaction. No queued write has it, so the leader's reply is ignored.
@@ -49,9 +49,10 @@ impl Replica {
         self.trimming.bytes_max = bytes;
     }
 
-    /// Makes this node turn history on whenever it is off.
-    pub fn want_history(&mut self) {
+    /// Prepares the cluster for this node's etcd port, which needs history and the rules of the newest feature level.
+    pub fn serve_etcd(&mut self) {
         self.trimming.is_wanted = true;
+        self.want_newest_level();
     }
 
     /// Proposes a compaction if the history is too large.
@@ -59,11 +60,6 @@ impl Replica {
         self.trimming.next = Time::NEVER;
         if self.trimming.is_wanted && self.store.history_bounds().is_none() {
             return self.ask_for_history(now, effects);
-        }
-        // A restored cluster begins at level 0, although its state has history.
-        let is_level_low = |raft: &Raft| raft.is_leader() && raft.configuration().level < HISTORY_LEVEL;
-        if self.raft().is_some_and(is_level_low) && self.store.history_bounds().is_some() {
-            effects.more |= self.raise_level(now, HISTORY_LEVEL).is_ok() && !self.raft().is_some_and(is_level_low);
         }
         let (Phase::Member(raft), Some(_)) = (&self.phase, self.store.history_bounds()) else { return };
         let own_limit =

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use protocol::command::Command;
 use protocol::format::{ClusterIdentity, Member};
+use protocol::history::HISTORY_LEVEL;
 use protocol::transaction::Expiry;
 use protocol::{ClusterId, EntryId, Incarnation, Index, LogTime, NodeId, Position, SessionId, Term};
 
@@ -69,7 +70,7 @@ impl ForeignState {
             configuration: None,
             features: Features {
                 has_expiry: true,
-                has_history_level: true,
+                level: HISTORY_LEVEL,
                 history: Some(Bounds::default().restarted_at(index, LOG_TIME)),
             },
             users: Default::default(),

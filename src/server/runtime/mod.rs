@@ -148,7 +148,7 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     let settings = config.of_replica(incarnation, &starts, formation, former, system::random).map_err(cannot_start)?;
     let mut replica = Replica::new(now, settings, recovered, store);
     if config.listen_etcd.is_some() {
-        replica.want_history();
+        replica.serve_etcd();
     }
     let process = Arc::new(Process::new(config, disk, build(hooks.commit), now, replica.published(), files));
     process.events.add(::diagnostics::EventKind::Other, format!("node {} started", process.config.id));

@@ -159,6 +159,7 @@ impl Node {
             locals.push(Box::new(RedisClient::new(own("redis"))));
         }
         if profile.etcd {
+            replica.want_newest_level();
             locals.push(Box::new(EtcdClient::new(own("etcd"))));
         }
         self.process = Some(Process {

@@ -26,7 +26,7 @@ pub const SNAPSHOT: &[u8] = b"a snapshot";
 /// The step in which time passes.
 const TICK: Span = Span::millis(10);
 /// The io thread of the writes that the test itself proposes. No node has it, so their replies are dropped.
-const NO_IO_LOOP: u16 = 1;
+pub const NO_IO_LOOP: u16 = 1;
 
 pub struct MemoryCluster {
     pub now: Time,
@@ -153,7 +153,7 @@ impl Node {
         let store = Store::new();
         let reader = store.reader();
         let mut replica = Replica::new(Time(0), replica_settings(id, size), recovered, store);
-        replica.want_history();
+        replica.serve_etcd();
         let node = NodeId(id);
         let etcd = Arc::new(etcd::Shared::new(etcd::Settings { node, ..Default::default() }));
         let settings = Settings { node, etcd, ..unlimited(1024) };

@@ -4,11 +4,14 @@
 //! entry (C-50), or by the next request sent in its session.
 
 use std::ops::Bound;
+use std::sync::Arc;
 
 use protocol::{LogTime, SessionId, UserId};
 
 use super::{is_shared, Origin, Session, Sessions};
 use crate::limits;
+
+const EXTENDED_BIT: u32 = 63;
 
 /// The additional state of a session that is a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,17 +19,31 @@ pub(in crate::kv) struct Lease {
     ttl_ms: u64,
     /// The name of a named lease (C-87), or 0.
     pub(super) name: u64,
+    /// An election has extended the lease since its last renewal.
+    pub(super) is_extended: bool,
 }
 
 impl Lease {
     /// Creates a lease. The time to live is clamped to the allowed range.
     pub(in crate::kv) fn new(ttl_ms: u64, name: u64) -> Lease {
         let longest = if name == 0 { *limits::LEASE_MS.end() } else { limits::NAMED_LEASE_MS_MAX };
-        Lease { ttl_ms: ttl_ms.clamp(*limits::LEASE_MS.start(), longest), name }
+        Lease { ttl_ms: ttl_ms.clamp(*limits::LEASE_MS.start(), longest), name, is_extended: false }
     }
 
     pub(super) fn ttl_ms(self) -> u64 {
         self.ttl_ms
+    }
+
+    /// The TTL and [`Lease::is_extended`] in one word, as they are stored and hashed.
+    pub(super) fn word(self) -> u64 {
+        self.ttl_ms | u64::from(self.is_extended) << EXTENDED_BIT
+    }
+
+    /// The inverse of [`Lease::word`]. Returns `None` if no lease has this word.
+    pub(super) fn from_word(word: u64, name: u64) -> Option<Lease> {
+        let is_extended = word >> EXTENDED_BIT != 0;
+        let lease = Lease { is_extended, ..Lease::new(word & !(1 << EXTENDED_BIT), name) };
+        (lease.word() == word).then_some(lease)
     }
 }
 
@@ -65,6 +82,41 @@ impl Sessions {
             self.keep(Origin { session: id, log_time, ..Origin::default() });
         }
         is_alive
+    }
+
+    /// Extends the named leases that follow `after` in the order of expiry, and deducts each one that it visits from
+    /// `allowance`. Returns the place to continue from if the allowance has run out.
+    pub(in crate::kv) fn extend_leases(
+        &mut self,
+        log_time: LogTime,
+        mut after: (LogTime, SessionId),
+        allowance: &mut u64,
+    ) -> Option<(LogTime, SessionId)> {
+        let horizon = LogTime(log_time.0.saturating_add(limits::LEASE_EXTENSION_MS_MAX));
+        loop {
+            let next = self.leases.range((Bound::Excluded(after), Bound::Unbounded)).next();
+            let next = *next.filter(|(expiry, _)| *expiry < horizon)?;
+            let Some(left) = allowance.checked_sub(1) else { return Some(after) };
+            (*allowance, after) = (left, next);
+            self.extend_lease(next.1, log_time);
+        }
+    }
+
+    /// A lease is extended only once between two renewals. Otherwise frequent elections would keep a dead one for ever.
+    fn extend_lease(&mut self, id: SessionId, log_time: LogTime) {
+        let session = self.open.get_mut(&id).expect("a lease is an open session");
+        let Some(lease) = session.lease.filter(|lease| lease.name != 0 && !lease.is_extended) else { return };
+        let expiry = LogTime(log_time.0.saturating_add(lease.ttl_ms.min(limits::LEASE_EXTENSION_MS_MAX)));
+        if expiry <= session.expiry() {
+            return;
+        }
+        let session = Arc::make_mut(session);
+        self.digest = self.digest.wrapping_sub(session.hash());
+        self.leases.remove(&(session.expiry(), id));
+        session.last_use = LogTime(expiry.0 - lease.ttl_ms);
+        session.lease = Some(Lease { is_extended: true, ..lease });
+        self.leases.insert((expiry, id));
+        self.digest = self.digest.wrapping_add(session.hash());
     }
 
     /// The leases with an id above `after` that the user may see, each with its time to live in milliseconds and its expiry.

@@ -15,7 +15,7 @@
 //! | 4 | a lease's TTL in milliseconds, or 0; all bits are set for a named lease (version 5) |
 //! | 4 | user; 0 in version 3 |
 //! | 4 | number of transactions |
-//! | 8, 8 | only for a named lease: its name, and its TTL in milliseconds |
+//! | 8, 8 | only for a named lease: its name, and its TTL in milliseconds, with bit 63 set if an election has extended it (version 6) |
 //! | 12 + n each | in order of execution: sequence (8), bytes (4), results as in a reply |
 //!
 //! A single-write session (version 3) has the highest bit of its id set, and one result. One record with that bit has no result. Its id is
@@ -80,7 +80,7 @@ impl Session {
             kept.encode(out);
         }
         if self.has_more() {
-            let (name, ttl_ms) = (self.lease_name(), self.lease.map_or(0, Lease::ttl_ms));
+            let (name, ttl_ms) = (self.lease_name(), self.lease.map_or(0, Lease::word));
             out.extend_from_slice(&(if name == 0 { ttl_ms as u32 } else { NAMED }).to_le_bytes());
             out.extend_from_slice(&self.user.0.to_le_bytes());
             out.extend_from_slice(&(self.step_results.results.len() as u32).to_le_bytes());
@@ -136,7 +136,9 @@ impl Session {
             let (named, after) = rest.split_at_checked(NAMED_BYTES).filter(|(named, _)| u64_at(named, 0) != 0)?;
             (name, ttl_ms, rest) = (u64_at(named, 0), u64_at(named, 8), after);
         }
-        self.lease = (ttl_ms != 0 || name != 0).then(|| Lease::new(ttl_ms, name));
+        if ttl_ms != 0 || name != 0 {
+            self.lease = Some(Lease::from_word(ttl_ms, name)?);
+        }
         self.user = UserId(u32::from_le_bytes(head[4..8].try_into().ok()?));
         for _ in 0..u32::from_le_bytes(head[8..].try_into().ok()?) {
             let (head, after) = rest.split_at_checked(STEP_RESULTS_HEAD_BYTES)?;
@@ -149,8 +151,7 @@ impl Session {
             }
             rest = after;
         }
-        let is_valid = self.lease.is_none_or(|lease| lease.ttl_ms() == ttl_ms);
-        (rest.is_empty() && is_valid && self.has_more()).then_some(())
+        (rest.is_empty() && self.has_more()).then_some(())
     }
 
     /// The results within the window, ordered by sequence number.

@@ -39,7 +39,7 @@ pub struct Builder {
     /// The nodes of the history that are not linked yet.
     unlinked: BTreeMap<Box<[u8]>, NonNull<Node>>,
     is_consistent: bool,
-    has_history_level: bool,
+    level: u32,
 }
 
 /// A finished list at some revision that is not published yet. Dropping it frees the list, in time proportional to its size.
@@ -52,7 +52,7 @@ pub struct Built {
     expiries: Expiries,
     log: ChangeLog,
     is_consistent: bool,
-    pub(in crate::kv) has_history_level: bool,
+    pub(in crate::kv) level: u32,
 }
 
 // SAFETY: the pointers refer to memory that only this builder reads, and nothing in the builder is bound to a thread.
@@ -90,7 +90,7 @@ impl Builder {
             log,
             unlinked: BTreeMap::new(),
             is_consistent: true,
-            has_history_level: features.has_history_level,
+            level: features.level,
         }
     }
 
@@ -175,18 +175,8 @@ impl Builder {
         let own = mem::replace(&mut self.own, Unpublished(None));
         own.as_ref().list().publish(applied.0);
         let (fingers, expiries) = (mem::take(&mut self.fingers), mem::take(&mut self.expiries));
-        let Builder { keys, digest, is_consistent, has_history_level, .. } = self;
-        Built {
-            own,
-            fingers,
-            applied,
-            keys,
-            digest,
-            expiries,
-            log: mem::take(&mut self.log),
-            is_consistent,
-            has_history_level,
-        }
+        let Builder { keys, digest, is_consistent, level, .. } = self;
+        Built { own, fingers, applied, keys, digest, expiries, log: mem::take(&mut self.log), is_consistent, level }
     }
 
     /// Links the history's nodes before `key`, or all of them. They belong to removed keys. Returns the history's node for `key` itself.

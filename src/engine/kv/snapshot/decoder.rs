@@ -4,18 +4,23 @@ use std::mem;
 use std::sync::Arc;
 
 use byteorder::{ByteOrder, LittleEndian};
+use bytes::Buf;
 use protocol::configuration::Configuration;
+use protocol::configuration::RECORDED_LEVEL;
 use protocol::format::ClusterIdentity;
+use protocol::history::HISTORY_LEVEL;
 use protocol::transaction::Expiry;
 use protocol::users::UserTable;
 use protocol::watch::Happened;
+use protocol::FEATURE_LEVEL;
 use protocol::{Chain, EntryId, Incarnation, Index, LogTime, NodeId, Position, Sequence, SessionId, Term};
 
 use super::records::{read_bounds, Items, KeyChanges, BOUNDS_BYTES};
 use super::{block_checksum, fold, header_checksum, Damaged, Footer, Header, Kind, Reason};
 use super::{
     BLOCK_BODY_BYTES_MAX, END_MAGIC, FOOTER_BODY_BYTES, FOOTER_BYTES, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC, VERSION,
-    VERSION_WITHOUT_CONFIGURATION, VERSION_WITHOUT_EXPIRY, VERSION_WITHOUT_HISTORY, VERSION_WITHOUT_USERS,
+    VERSION_WITHOUT_CONFIGURATION, VERSION_WITHOUT_EXPIRY, VERSION_WITHOUT_HISTORY, VERSION_WITHOUT_LEVEL,
+    VERSION_WITHOUT_USERS,
 };
 use crate::kv::users::Tokens;
 use crate::kv::{Features, Found, Session, Users, Versioned};
@@ -189,7 +194,12 @@ impl Decoder {
         let (identity, configuration) = identity.split_at(first);
         self.features = Features {
             has_expiry: version >= VERSION_WITHOUT_USERS,
-            has_history_level: version > VERSION_WITHOUT_HISTORY,
+            // From version 6, the block of users has the exact level.
+            level: match version {
+                ..=VERSION_WITHOUT_HISTORY => 0,
+                VERSION_WITHOUT_LEVEL => HISTORY_LEVEL,
+                _ => RECORDED_LEVEL,
+            },
             history: None,
         };
         let header = Header { features: self.features, ..read_header(fixed, identity, configuration)? };
@@ -204,12 +214,16 @@ impl Decoder {
 
     fn users<'a>(&mut self, count: u64, mut body: &[u8]) -> Result<Piece<'a>, Reason> {
         let mut tokens = Default::default();
-        if self.features.has_history_level {
+        if self.features.level >= HISTORY_LEVEL {
             let history = body.split_off(..BOUNDS_BYTES).and_then(read_bounds);
             let history =
                 history.filter(|history| history.is_none_or(|bounds| bounds.first() <= self.position.id.index));
             self.features.history = history.ok_or(Reason::Field("bounds of the history"))?;
             tokens = Tokens::decode(&mut body).ok_or(Reason::Field("tokens"))?;
+        }
+        if self.features.level >= RECORDED_LEVEL {
+            let level = body.try_get_u32_le().ok().filter(|level| (RECORDED_LEVEL..=FEATURE_LEVEL).contains(level));
+            self.features.level = level.ok_or(Reason::Field("feature level"))?;
         }
         let table = UserTable::decode(body).ok().filter(|table| count == 1 && table.revision <= self.position.id.index);
         let users = table.and_then(|table| match table.revision {
@@ -264,7 +278,7 @@ impl Decoder {
 
     fn check(&self, key: &[u8], Found { versioned, ends }: Found<'_>) -> Result<(), Reason> {
         if ends != Expiry::Never && !self.features.has_expiry
-            || ends.lease_name() != 0 && !self.features.has_history_level
+            || ends.lease_name() != 0 && self.features.level < HISTORY_LEVEL
         {
             return Err(Reason::Field("expiry of a key"));
         }
@@ -332,7 +346,8 @@ impl Decoder {
         while let Some((record, rest)) = split_record(body) {
             let session = Session::decode(record).map_err(|_| Reason::Field("session"))?;
             let is_known = (self.features.has_expiry || !session.id().is_single())
-                && (self.features.has_history_level || session.lease_name() == 0);
+                && (self.features.level >= HISTORY_LEVEL || session.lease_name() == 0)
+                && (self.features.level >= RECORDED_LEVEL || !session.is_extended());
             if session.number() <= last || session.id().revision() > self.position.id.index || !is_known {
                 return Err(Reason::Field("id of a session"));
             }
@@ -342,7 +357,7 @@ impl Decoder {
         }
         let total = self.sessions + count;
         // Single-write sessions and their floor come after all other sessions.
-        let named = if self.features.has_history_level { limits::NAMED_LEASES_MAX } else { 0 };
+        let named = if self.features.level >= HISTORY_LEVEL { limits::NAMED_LEASES_MAX } else { 0 };
         let most = limits::SESSIONS_MAX + named + if last.0.is_single() { limits::SINGLES_MAX + 1 } else { 0 };
         let fits = count <= limits::SNAPSHOT_BLOCK_KEYS as u64 && total <= most as u64;
         if !body.is_empty() || sessions.len() as u64 != count || !fits {

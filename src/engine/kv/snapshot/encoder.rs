@@ -2,7 +2,8 @@
 
 use byteorder::{ByteOrder, LittleEndian};
 use bytes::BufMut;
-use protocol::configuration::Configuration;
+use protocol::configuration::{Configuration, RECORDED_LEVEL};
+use protocol::history::HISTORY_LEVEL;
 use protocol::transaction::Expiry;
 use protocol::users::USERS_LEVEL;
 
@@ -10,7 +11,8 @@ use super::records::{put_bounds, put_change, put_item};
 use super::{block_checksum, fold, header_checksum, Footer, Header, Kind};
 use super::{
     END_MAGIC, FOOTER_BODY_BYTES, FOOTER_BYTES, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC, VERSION,
-    VERSION_WITHOUT_CONFIGURATION, VERSION_WITHOUT_EXPIRY, VERSION_WITHOUT_HISTORY, VERSION_WITHOUT_USERS,
+    VERSION_WITHOUT_CONFIGURATION, VERSION_WITHOUT_EXPIRY, VERSION_WITHOUT_HISTORY, VERSION_WITHOUT_LEVEL,
+    VERSION_WITHOUT_USERS,
 };
 use crate::kv::{Item, KeyChange, Session};
 use crate::limits;
@@ -34,7 +36,8 @@ impl Encoder {
         let has_users =
             !header.users.are_initial() || configuration.is_some_and(|members| members.level >= USERS_LEVEL);
         let version = match configuration {
-            _ if header.features.has_history_level => VERSION,
+            _ if header.features.level >= RECORDED_LEVEL => VERSION,
+            _ if header.features.level >= HISTORY_LEVEL => VERSION_WITHOUT_LEVEL,
             _ if has_users => VERSION_WITHOUT_HISTORY,
             _ if header.features.has_expiry => VERSION_WITHOUT_USERS,
             Some(_) => VERSION_WITHOUT_EXPIRY,
@@ -67,6 +70,9 @@ impl Encoder {
                 if version > VERSION_WITHOUT_HISTORY {
                     put_bounds(out, header.features.history);
                     header.users.tokens().encode(out);
+                }
+                if version > VERSION_WITHOUT_LEVEL {
+                    out.put_u32_le(header.features.level);
                 }
                 table.encode(out);
             });

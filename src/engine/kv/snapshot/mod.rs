@@ -19,9 +19,7 @@
 //! | 88 | n | cluster identity, as on the wire, with the initial members |
 //! | 88 + n | m | configuration, as in log entries: the members at the position, if they have changed |
 //!
-//! The format version is 5 if the state has used history, ranges in transactions or named leases. Otherwise it is 4 if
-//! the snapshot has users or the feature level is at least 4. Otherwise it is 3 if there are expiring keys or
-//! newer kinds of session data. Otherwise it is 2 if there is a configuration, and 1 if there is none.
+//! A file has the lowest version that can hold its state; `docs/internals/formats.md` lists what each version adds.
 //!
 //! In every version, the first 20 bytes and the checksum keep their layout, and the header has at least 89 and at most 88 +
 //! [`limits::SNAPSHOT_IDENTITY_BYTES_MAX`] bytes. A later version can therefore be distinguished from damage.
@@ -55,6 +53,8 @@
 //! | 4 | 4 | log time in seconds since which the history is complete |
 //! | 8 | 8 | compaction revision |
 //! | 16 | 8 | revision at which history was turned on |
+//!
+//! The login tokens follow the bounds. From version 6, the feature level of the state (4 bytes) follows the tokens.
 //!
 //! | offset | size | change, in the order in which the changes were made |
 //! |---|---|---|
@@ -109,7 +109,9 @@ pub const FOOTER_BYTES: usize = HEAD_BYTES + FOOTER_BODY_BYTES;
 const MAGIC: &[u8; 8] = b"RKVSNAP\n";
 const END_MAGIC: &[u8; 8] = b"RKVSEND\n";
 /// The newest version of the file format.
-pub const VERSION: u32 = 5;
+pub const VERSION: u32 = 6;
+/// The version of a snapshot that does not state the feature level of its state.
+const VERSION_WITHOUT_LEVEL: u32 = 5;
 /// The version of a snapshot without the bounds of a history.
 const VERSION_WITHOUT_HISTORY: u32 = 4;
 /// The version of a snapshot without a block of users.

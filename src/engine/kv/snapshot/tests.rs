@@ -189,11 +189,11 @@ fn every_flipped_bit_is_refused() {
 #[test]
 fn a_later_version_is_reported_with_its_number() {
     let mut bytes = small();
-    bytes[8] = 6;
+    bytes[8] = super::VERSION as u8 + 1;
     let length = u32::from_le_bytes(bytes[12..16].try_into().expect("four")) as usize;
     let checksum = super::header_checksum(&bytes[..length]);
     bytes[16..20].copy_from_slice(&checksum.to_le_bytes());
-    assert_eq!(decode(&bytes).expect_err("another version").reason, Reason::Version(6));
+    assert_eq!(decode(&bytes).expect_err("another version").reason, Reason::Version(super::VERSION + 1));
 }
 
 /// A membership change raises the format version, so that older releases refuse the file instead of assuming the initial members (C-36).
@@ -351,5 +351,15 @@ fn users_are_the_first_block_of_version_4_and_no_damage_of_them_passes() {
         let mut flipped = bytes.clone();
         flipped[at] ^= 1;
         assert!(decode(&flipped).is_err() && decode(&bytes[..at]).is_err(), "{at}");
+    }
+}
+
+#[test]
+fn the_level_of_the_state_decides_between_versions_5_and_6_c36() {
+    for (level, version) in [(6, 5), (7, 6)] {
+        let header = Header { features: crate::kv::Features { has_expiry: true, level, history: None }, ..header() };
+        let mut bytes = Vec::new();
+        Encoder::begin(&header, &mut bytes).finish(&mut bytes);
+        assert_eq!((bytes[8], decode(&bytes).expect("it is whole").header), (version, header));
     }
 }

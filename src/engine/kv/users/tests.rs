@@ -248,6 +248,20 @@ fn closing_a_named_lease_needs_permission_for_its_keys_c87() {
 }
 
 #[test]
+fn from_level_7_attaching_to_a_named_lease_needs_permission_for_its_keys_c87() {
+    const DONE: Outcome = Outcome::TransactionResult { held: true };
+    for (level, foreign) in [(6, DONE), (7, Outcome::Denied)] {
+        let mut log = Log::restricted();
+        log.0.reach_level(Index(1), level);
+        let lease = log.open(BOB, &Command::OpenNamedLease { name: 7, ttl_ms: 60_000 });
+        let mut attach =
+            |user, key, ttl| log.transact(user, |builder| builder.then(Step::change(update(key)).with_ttl(ttl)));
+        assert_eq!([b"b/1", b"b/2"].map(|key| attach(BOB, key, Ttl::Named(7))), [DONE; 2]);
+        assert_eq!([Ttl::Named(7), Ttl::With(lease)].map(|ttl| attach(ANN, b"a/1", ttl)), [foreign; 2]);
+    }
+}
+
+#[test]
 fn a_revocation_that_would_not_take_the_right_away_is_refused() {
     let mut log = Log::restricted();
     log.change(ROOT, "ann", Grant(BOTH, b"a/x/"));

@@ -445,6 +445,27 @@ fn the_first_change_waits_for_all_versions_c36() {
     assert!(refused.to_string().contains("older than this cluster allows"), "{refused}");
 }
 
+#[test]
+fn the_newest_level_waits_for_every_member_and_for_the_end_of_a_hold_c36() {
+    let mut rig = Rig::led(3);
+    let level_after_a_while = |rig: &mut Rig| {
+        rig.pass(Span::millis(50));
+        rig.replicas[1].store().level()
+    };
+    let old = protocol::format::Hello { feature_level: 6, ..rig.replicas[2].hello() };
+    rig.replicas[0].step(rig.now, Input::Connected(old));
+    rig.replicas[0].want_newest_level();
+    assert_eq!(level_after_a_while(&mut rig), 0, "a member is older");
+    rig.cut_off(2);
+    assert_eq!(level_after_a_while(&mut rig), 0, "a member may be older");
+    rig.replicas[0].set_level_held(true);
+    rig.connect(0, 2).expect("upgraded");
+    assert_eq!(level_after_a_while(&mut rig), 0, "the level is held");
+    rig.replicas[0].set_level_held(false);
+    rig.settle();
+    assert_eq!(level_after_a_while(&mut rig), protocol::FEATURE_LEVEL);
+}
+
 /// A node that lost its data directory returns with wrong settings, and is unreachable at the addresses that it advertises.
 #[test]
 fn a_new_disk_is_known_at_the_address_of_the_lost_one_c37() {

@@ -46,14 +46,15 @@ fn a_later_version_is_refused() {
     let file = Disk::virtual_(rig.disk.clone()).open(&path(&second)).expect("it is there");
     let mut header = [0; 20];
     file.read_at(0, &mut header).expect("it can be read");
-    header[8] = 6;
+    let later = crate::kv::snapshot::VERSION + 1;
+    header[8] = later as u8;
     let mut whole = vec![0; u32::from_le_bytes(header[12..16].try_into().expect("four")) as usize];
     file.read_at(0, &mut whole).expect("it can be read");
     let checksum = crc32c::crc32c_append(crc32c::crc32c(&header[..16]), &whole[20..]);
     header[16..].copy_from_slice(&checksum.to_le_bytes());
     file.write_at(0, &header).expect("it can be written");
     let error = rig.open().expect_err("it is not thrown away");
-    assert_eq!((error.exit_code(), error.to_string().contains("version 6")), (78, true), "{error}");
+    assert_eq!((error.exit_code(), error.to_string().contains(&format!("version {later}"))), (78, true), "{error}");
 }
 
 fn name(path: &Path) -> String {

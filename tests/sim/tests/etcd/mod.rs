@@ -26,6 +26,7 @@
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "transcripts are files, and etcd is a process")]
 
 mod connection;
+mod elections;
 mod probes;
 mod script;
 mod servers;

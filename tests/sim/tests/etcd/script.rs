@@ -20,7 +20,7 @@ pub struct Step {
 }
 
 pub struct Player<S> {
-    server: S,
+    pub server: S,
     socket: Socket,
     connection: Connection,
     /// The open calls, by stream id.

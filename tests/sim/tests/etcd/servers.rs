@@ -43,7 +43,9 @@ pub trait Server {
 }
 
 pub struct Raftkv {
-    cluster: MemoryCluster,
+    pub cluster: MemoryCluster,
+    /// The node to which the client connects.
+    node: usize,
     sockets: Vec<cluster::Socket>,
     reader: Reader,
     /// The revision of the empty store, and then those of all changes. etcd counts the same revisions from 1.
@@ -59,10 +61,13 @@ pub struct Etcd {
 
 impl Raftkv {
     pub fn new() -> Raftkv {
-        let cluster = MemoryCluster::new(1);
-        let mut reader = cluster.nodes[0].replica.store().reader();
+        Raftkv::at(0, MemoryCluster::new(1))
+    }
+
+    pub fn at(node: usize, cluster: MemoryCluster) -> Raftkv {
+        let mut reader = cluster.nodes[node].replica.store().reader();
         let first = reader.pin().history().expect("history is on").store_revision();
-        Raftkv { cluster, sockets: Vec::new(), reader, revisions: vec![first.0 as i64] }
+        Raftkv { cluster, node, sockets: Vec::new(), reader, revisions: vec![first.0 as i64] }
     }
 
     fn change_user(&mut self, name: &str, action: UserAction<'_>) {
@@ -72,7 +77,7 @@ impl Raftkv {
 
 impl Server for Raftkv {
     fn connect(&mut self) -> Socket {
-        self.sockets.push(self.cluster.connect(0, Protocol::Etcd));
+        self.sockets.push(self.cluster.connect(self.node, Protocol::Etcd));
         self.sockets.len() - 1
     }
 

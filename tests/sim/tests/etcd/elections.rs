@@ -1,0 +1,68 @@
+//! The etcd port during elections and without a majority. The client is at node 1, and node 0 leads at first.
+
+use engine::kv::NamedLeaseQuery;
+use engine::replica::{Input, ReplyTo, Request};
+use engine::time::Span;
+use protocol::NodeId;
+use support::cluster::{MemoryCluster, NO_IO_LOOP};
+
+use super::script::Player;
+use super::servers::Raftkv;
+
+type Client = Player<Raftkv>;
+
+fn client() -> Client {
+    Player::new(Raftkv::at(1, MemoryCluster::new(3)))
+}
+
+fn leader(cluster: &MemoryCluster) -> usize {
+    let leads = |node: &usize| cluster.nodes[*node].replica.published().leader() == Some(NodeId(*node as u32));
+    (0..cluster.nodes.len()).filter(|node| !cluster.nodes[*node].is_cut_off).find(leads).expect("a node leads")
+}
+
+/// Cuts the leader off until the other nodes have elected one of them.
+fn replace_leader(cluster: &mut MemoryCluster) {
+    let old = leader(cluster);
+    for is_cut_off in [true, false] {
+        cluster.nodes[old].is_cut_off = is_cut_off;
+        cluster.pass(Span::secs(1));
+    }
+    assert_ne!(leader(cluster), old);
+}
+
+fn seconds_left(client: &Client, name: u64) -> u64 {
+    let cluster = &client.server.cluster;
+    let replica = &cluster.nodes[leader(cluster)].replica;
+    let query = NamedLeaseQuery::Lease { name, keys_from: None };
+    let found = replica.store().named_leases(&query, replica.published().log_time(cluster.now));
+    found.lease.expect("the lease is open").left_ms / 1_000
+}
+
+#[test]
+fn an_election_extends_a_lease_once_between_two_renewals_c87() {
+    let mut client = client();
+    client.play("Lease/LeaseGrant TTL=30 ID=1 & Lease/LeaseGrant TTL=70 ID=2 & Lease/LeaseGrant TTL=200 ID=3");
+    client.play("wait 20");
+    replace_leader(&mut client.server.cluster);
+    let [short, long, longest] = [1, 2, 3].map(|lease| seconds_left(&client, lease));
+    assert!((27..30).contains(&short) && (57..60).contains(&long) && longest < 180, "{short} {long} {longest}");
+
+    client.play("k: Lease/LeaseKeepAlive ID=1");
+    client.play("wait 20");
+    replace_leader(&mut client.server.cluster);
+    let [renewed, silent] = [1, 2].map(|lease| seconds_left(&client, lease));
+    assert!(renewed >= 27 && silent < 40, "{renewed} {silent}");
+}
+
+#[test]
+fn a_transfer_extends_no_lease_c87() {
+    let mut client = client();
+    client.play("Lease/LeaseGrant TTL=30 ID=1");
+    client.play("wait 20");
+    let cluster = &mut client.server.cluster;
+    let reply_to = ReplyTo { io_loop: NO_IO_LOOP, ..ReplyTo::default() };
+    cluster.nodes[0].replica.step(cluster.now, Input::Request(Request::Lead { reply_to, member: Some(NodeId(2)) }));
+    cluster.pass(Span::millis(100));
+    assert_eq!(leader(cluster), 2);
+    assert!(seconds_left(&client, 1) < 10);
+}
