@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::net::SocketAddr;
 
+use protocol::command::Command;
 use protocol::Index;
 
 /// An audited action whose result is not known yet.
@@ -19,5 +20,15 @@ impl Audited {
     /// Writes the audit line. `revision` is the index of the action's log entry, or the node's applied index if the action has no entry.
     pub fn end(self, result: &str, revision: Index) {
         log::info!("{} result={result} revision={revision}", self.0);
+    }
+}
+
+/// The name under which a command is audited, if it is an administrative action.
+#[inline]
+pub(crate) fn action_of(command: &Command<'_>) -> Option<String> {
+    match command {
+        Command::ChangeUsers(change) => Some(change.to_string()),
+        Command::History(action) => Some(action.to_string()),
+        _ => None,
     }
 }

@@ -43,6 +43,9 @@ pub trait Host {
 
     fn vitals(&self) -> Vitals;
 
+    /// The size at which the state takes no further data.
+    fn state_bytes_max(&self) -> u64;
+
     fn members(&self) -> Members;
 
     /// The metrics, in the text format of Prometheus.

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use engine::kv::Reader;
 use engine::metrics::Recorder;
-use engine::replica::Published;
+use engine::replica::{ConnectionId, Published};
 use engine::service::{Connection, Response, Service, Tag};
 use engine::time::Time;
 
 use crate::buffers::{Input, Output};
+use crate::http::StreamId;
 use crate::sampler::Sampler;
 use crate::{etcd, native, redis, Host, Settings};
 
@@ -59,6 +60,8 @@ pub(crate) enum Step {
     Needs(usize),
     /// Like `Needs`, but the front end has work left, so it gets another turn even if no input arrives.
     Continues(usize),
+    /// Like `Needs`, but some of the front end's work is `Paused`. Pings and cancellations must still be read.
+    Retries(usize),
     /// The connection waits for a response. Handling that response returns [`After::Read`], which resumes the connection.
     Waits,
     /// The connection waits until another request may be in flight, or until the request batch or its output buffer has capacity.
@@ -133,7 +136,7 @@ impl FrontEnds {
         FrontEnds {
             native: native::FrontEnd::new(settings.node, published, native),
             redis: redis::FrontEnd::new(settings.redis.clone(), settings.seed, settings.wall_clock, redis),
-            etcd: etcd::FrontEnd::new(settings.etcd.clone(), !settings.seed, settings.budgets.front_end, etcd),
+            etcd: etcd::FrontEnd::new(settings.etcd.clone(), !settings.seed, etcd),
         }
     }
 
@@ -173,6 +176,32 @@ impl FrontEnds {
         if let State::Etcd(client) = state {
             self.etcd.stop(client, out);
         }
+    }
+
+    /// Tells a client why its connection is about to be closed, if its protocol can.
+    pub(crate) fn dismiss(state: &mut State, why: &str, out: &mut Vec<u8>) {
+        if let State::Etcd(client) = state {
+            client.go_away(why, out);
+        }
+    }
+
+    /// Applies the front end's own timeouts.
+    pub(crate) fn sweep(&self, state: &mut State, service: &Service) -> After {
+        match state {
+            State::Etcd(client) => self.etcd.sweep(client, service),
+            _ => After::Nothing,
+        }
+    }
+
+    /// Takes the next request that has waited for memory and now has it. Pass it to [`State::resume`].
+    #[inline]
+    pub(crate) fn next_admitted(&mut self) -> Option<(ConnectionId, StreamId)> {
+        self.etcd.next_admitted()
+    }
+
+    /// Whether a request waits for memory. No event reports that another thread has freed some.
+    pub(crate) fn waits_for_memory(&self) -> bool {
+        self.etcd.waits_for_memory()
     }
 
     /// Submits the requests that belong to no connection.
@@ -252,11 +281,10 @@ impl State {
         matches!(self, State::Etcd(client) if client.has_calls())
     }
 
-    /// Applies the front end's own timeouts.
-    pub(crate) fn sweep(&mut self, now: Time) -> After {
-        match self {
-            State::Etcd(client) => client.sweep(now),
-            _ => After::Nothing,
+    /// Lets a request from [`FrontEnds::next_admitted`] continue.
+    pub(crate) fn resume(&mut self, stream: StreamId) {
+        if let State::Etcd(client) = self {
+            client.resume(stream);
         }
     }
 

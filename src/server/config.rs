@@ -166,6 +166,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         shows_data_to_anyone: settings.dashboard_data == Some(true),
         redis,
         listen_etcd,
+        etcd_allowed_hosts: settings.etcd_allowed_hosts.clone().map_or_else(Vec::new, |names| names.0),
         etcd_progress_interval: Span::millis(bounded(typed, "etcd-progress-interval", progress, progress.0)?.0),
         listen_probes: probes,
         is_insecure: typed.settings.insecure == Some(true),

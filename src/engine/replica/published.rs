@@ -208,6 +208,11 @@ impl Published {
         u32::try_from(self.leader.load(Ordering::Relaxed)).ok().map(NodeId)
     }
 
+    /// The time since which no leader is known.
+    pub fn leaderless_since(&self) -> Option<Time> {
+        Some(Time(self.leaderless_since.load(Ordering::Relaxed))).filter(|since| *since != Time::NEVER)
+    }
+
     /// The leader's commit index, as last received in this term. On a leader, its own commit index.
     pub fn leader_commit(&self) -> Option<Index> {
         Some(Index(self.leader_commit.load(Ordering::Relaxed))).filter(|index| *index > Index(0))

@@ -5,6 +5,7 @@ use protocol::forward;
 use protocol::{Sequence, SessionId, UserId};
 
 use super::{Call, Connection, Refusal, Service};
+use crate::audit;
 use crate::kv::Reader;
 use crate::limits;
 use crate::node::receipt::What;
@@ -52,19 +53,10 @@ impl Service {
     ) -> Result<(), Refusal> {
         self.check_write(connection, command, &write, reader)?;
         let user = self.writer(connection).ok_or_else(|| self.refuse_while_catching_up())?;
-        let audited = match command {
-            Command::ChangeUsers(change) => self.begin_audit(connection, change.to_string()),
-            Command::History(action) => self.begin_audit(connection, action.to_string()),
-            Command::KeepLeases(leases) => {
-                leases
-                    .take(limits::diagnostics::LEASES_PER_CONNECTION_MAX)
-                    .for_each(|lease| connection.note_lease(lease));
-                None
-            }
-            _ => None,
-        };
-        let reply_to = self.audited_reply_to(connection, call.tag, audited);
-        self.enqueue(connection, reply_to, call, user, write);
+        if let Command::KeepLeases(leases) = command {
+            leases.take(limits::diagnostics::LEASES_PER_CONNECTION_MAX).for_each(|lease| connection.note_lease(lease));
+        }
+        let reply_to = self.submit_audited(connection, call, user, write, Some(command));
         // The replica does not trace these commands.
         if call.explain
             && !matches!(
@@ -81,6 +73,22 @@ impl Service {
     #[inline]
     pub fn submit_as(&mut self, connection: &mut Connection, call: Call, user: UserId, write: Write<'_>) {
         self.enqueue(connection, self.reply_to(connection.id, call.tag), call, user, write);
+    }
+
+    /// Like [`Service::submit_as`], and audits the decoded `command` if it is administrative. Returns the address of its completion.
+    #[inline]
+    pub fn submit_audited(
+        &mut self,
+        connection: &mut Connection,
+        call: Call,
+        user: UserId,
+        write: Write<'_>,
+        command: Option<&Command<'_>>,
+    ) -> ReplyTo {
+        let audited = command.and_then(audit::action_of).and_then(|action| self.begin_audit(connection, action));
+        let reply_to = self.audited_reply_to(connection, call.tag, audited);
+        self.enqueue(connection, reply_to, call, user, write);
+        reply_to
     }
 
     #[inline]

@@ -173,6 +173,7 @@ impl Connections {
         self.service.set_time(now);
         self.encode_answers(host);
         self.announce_leader();
+        self.resume_admitted();
         self.resume_paused(host);
         self.measured(Measure::DecodeUs, !self.readable.is_empty(), host, Self::read_clients);
         self.permit_by_lease(host);
@@ -228,7 +229,8 @@ impl Connections {
     /// The longest time that the host may sleep if the loop is not busy, or `None` if there is no limit.
     pub fn sleep_max(&self, clock: impl FnOnce() -> Time) -> Option<Span> {
         // Paused connections are polled, because no event reports that a buffer was freed or that fewer bytes are uncommitted.
-        let interval = Span::millis(if self.paused.is_empty() { limits::SWEEP_MS } else { limits::PAUSED_POLL_MS });
+        let must_poll = !self.paused.is_empty() || self.front_ends.waits_for_memory();
+        let interval = Span::millis(if must_poll { limits::PAUSED_POLL_MS } else { limits::SWEEP_MS });
         match self.service.next_deadline() {
             Time::NEVER => (!self.clients.is_empty()).then_some(interval),
             deadline => Some(deadline.since(clock()).min(interval)),

@@ -42,6 +42,15 @@ impl Connections {
         }
     }
 
+    /// Resumes the requests that have got the memory that they waited for.
+    pub(super) fn resume_admitted(&mut self) {
+        while let Some((id, stream)) = self.front_ends.next_admitted() {
+            let Some(client) = self.clients.get_mut(id) else { continue };
+            client.state.resume(stream);
+            client.note_readable(&mut self.readable);
+        }
+    }
+
     pub(super) fn pause(&mut self, id: ConnectionId) {
         if self.clients.get_mut(id).is_some_and(|client| !std::mem::replace(&mut client.is_paused, true)) {
             self.paused.push_back(id);
@@ -62,13 +71,11 @@ impl Connections {
         let mut requests_left = limits::CLIENT_FRAMES_PER_TURN;
         for reads in 0.. {
             let step = self.take_input(id, &mut requests_left, host)?;
+            let step = self.plan_next_turn(id, step)?;
             let client = self.clients.get_mut(id)?;
-            if let Step::Continues(_) = step {
-                client.note_readable(&mut self.readable);
-            }
             match step {
-                Step::Needs(_) | Step::Continues(_) if client.is_drained && !client.is_ending => self.note_drained(id),
-                Step::Needs(bytes) | Step::Continues(bytes) if reads < limits::CLIENT_READS_PER_TURN => {
+                Step::Needs(_) if client.is_drained && !client.is_ending => self.note_drained(id),
+                Step::Needs(bytes) if reads < limits::CLIENT_READS_PER_TURN => {
                     client.state.will_receive();
                     let Some(buffer) = client.input.reserve(&mut self.buffers, bytes) else {
                         client.is_starved = true;
@@ -95,7 +102,9 @@ impl Connections {
                         }
                     }
                 }
-                Step::Needs(_) | Step::Continues(_) | Step::Again => client.note_readable(&mut self.readable),
+                Step::Needs(_) | Step::Continues(_) | Step::Retries(_) | Step::Again => {
+                    client.note_readable(&mut self.readable)
+                }
                 Step::Waits => {}
                 Step::Paused => {
                     self.pause(id);
@@ -119,6 +128,23 @@ impl Connections {
             break;
         }
         None
+    }
+
+    /// Gives another turn to a front end that needs input but also has work left. Returns the step for its input.
+    #[inline]
+    fn plan_next_turn(&mut self, id: ConnectionId, step: Step) -> Option<Step> {
+        match step {
+            Step::Continues(bytes) => {
+                self.clients.get_mut(id)?.note_readable(&mut self.readable);
+                Some(Step::Needs(bytes))
+            }
+            Step::Retries(bytes) => {
+                self.recorder.add(Counter::CreditsPaused, (!self.clients.get_mut(id)?.is_paused).into());
+                self.pause(id);
+                Some(Step::Needs(bytes))
+            }
+            other => Some(other),
+        }
     }
 
     /// Lets the connection's front end take requests from the buffered input.

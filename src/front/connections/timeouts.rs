@@ -5,8 +5,10 @@ use engine::metrics::Counter;
 use engine::time::Span;
 
 use super::Connections;
-use crate::protocols::Pressure;
-use crate::Host;
+use crate::protocols::{FrontEnds, Pressure};
+use crate::{Host, BARRED};
+
+const NO_LOGIN: &str = "this cluster needs a login, and the connection has had none";
 
 impl Connections {
     /// Checks all connections, at most once a second.
@@ -24,12 +26,14 @@ impl Connections {
         let is_restricted = self.service.known_users().users.is_restricted();
         let (mut late, mut unauthenticated) = (Vec::new(), Vec::new());
         for client in self.clients.iter_mut() {
-            let after = client.state.sweep(now);
+            let after = self.front_ends.sweep(&mut client.state, &self.service);
             client.apply(after, &mut self.readable);
             let waits_for_us = client.is_paused && !client.is_starved;
             let is_barred = client.needs_restricted_default && !is_restricted && !client.state.is_greeting();
-            if client.input_deadline <= now && !waits_for_us || client.output_deadline <= output_cutoff || is_barred {
-                late.push(client.id());
+            if is_barred {
+                late.push((client.id(), BARRED));
+            } else if client.input_deadline <= now && !waits_for_us || client.output_deadline <= output_cutoff {
+                late.push((client.id(), "the client is too slow to send its request or to read its replies"));
             } else if self.service.must_log_in(&mut client.connection) {
                 unauthenticated.push((client.opened, client.id()));
             }
@@ -37,9 +41,13 @@ impl Connections {
         unauthenticated.sort_by_key(|(opened, _)| *opened);
         let overdue = unauthenticated.partition_point(|(opened, _)| *opened + self.settings.login_timeout <= now);
         let surplus = unauthenticated.len().saturating_sub(limits::UNAUTHENTICATED_CONNECTIONS_MAX);
-        late.extend(unauthenticated.iter().take(overdue.max(surplus)).map(|(_, id)| *id));
-        for id in late {
+        late.extend(unauthenticated.iter().take(overdue.max(surplus)).map(|(_, id)| (*id, NO_LOGIN)));
+        for (id, why) in late {
             self.recorder.count(Counter::ClientConnectionsRefused);
+            if let Some(client) = self.clients.get_mut(id) {
+                FrontEnds::dismiss(&mut client.state, why, client.output.out());
+                self.flush_client(id, host);
+            }
             self.close(id, host);
         }
         self.buffers.settle();

@@ -4,14 +4,16 @@
 //! restore or a new password therefore invalidates the token.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use base64::prelude::{Engine as _, BASE64_URL_SAFE_NO_PAD};
 use engine::kv::Outcome;
 use engine::limits::TOKEN_MS;
 use engine::replica::WriteResult;
 use engine::service::{Identity, Route};
+use engine::time::Time;
 use protocol::command::Command;
+use protocol::password::PasswordHash;
 use protocol::users::{Account, UserAction, UserChange};
 use protocol::{LogTime, UserId};
 use ring::digest::{Context as Hasher, SHA256};
@@ -24,9 +26,22 @@ use super::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateRespo
 use super::status::{Code, Status};
 use crate::http::decimal;
 
-/// The token that this node has last issued to each user. It is handed out again, so that frequent logins need no entry each.
+/// The token that this node has last issued to each user. It is handed out again, so that frequent logins need no entry
+/// each, and a burst of them does not displace its own tokens.
 #[derive(Debug, Default)]
-pub struct Issued(Mutex<BTreeMap<UserId, String>>);
+pub struct Issued(Mutex<BTreeMap<UserId, IssuedToken>>);
+
+#[derive(Debug)]
+struct IssuedToken {
+    token: String,
+    hash: [u8; 32],
+    /// Until this time, the entry that stores the token may still be on its way.
+    pending_until: Time,
+}
+
+/// The password hash of a call's login, if it has one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Password(Option<PasswordHash>);
 
 /// The last valid token of a connection.
 #[derive(Default)]
@@ -37,7 +52,7 @@ pub struct Recognised {
     valid: Option<(Identity, LogTime)>,
 }
 
-/// A login in progress. The token is made before the password is verified, so it is invalid if the password has changed in between.
+/// A login in progress. The token is made before the password is verified, so that a change of the password in between is noticed.
 pub struct Login {
     user: Option<UserId>,
     token: String,
@@ -79,27 +94,9 @@ pub fn authenticate(context: &mut Context<'_>, request: &[u8], work: &mut Work, 
         })?;
         login.is_verified = true;
     }
-    let (user, issued) = (login.user.ok_or(Status::AUTH_FAILED)?, &context.shared.issued.0);
-    let is_fresh = |token: &&String| {
-        check(context, token.as_bytes()).is_some_and(|(_, expiry)| expiry.0 > log_time(context).0 + TOKEN_MS / 2)
-    };
-    let earlier = issued.lock().unwrap_or_else(PoisonError::into_inner).get(&user).filter(is_fresh).cloned();
-    let token = match earlier {
-        Some(token) => token,
-        None => {
-            let stored = work.operation.result(|| {
-                context.encode(&Command::ChangeUsers(UserChange { name, action: UserAction::AddToken(&login.hash) }));
-                context.submit(0, Route::ForwardAndApply, Some(UserId::LOCAL))
-            })?;
-            let Operation::Written(WriteResult::Done(Outcome::Updated, _)) = stored else {
-                return Err(stored.failure());
-            };
-            let mut issued = issued.lock().unwrap_or_else(PoisonError::into_inner);
-            issued.retain(|user, _| context.pinned.users().account(*user).is_some());
-            issued.insert(user, login.token.clone());
-            login.token.clone()
-        }
-    };
+    let user = login.user.ok_or(Status::AUTH_FAILED)?;
+    let token = login.issue(context, &mut work.operation, user, name)?;
+    context.connection.caller.set_login(Identity::new(user, name));
     AuthenticateResponse::write(&mut reply.bytes).header(&context.header()).token(&token);
     Ok(())
 }
@@ -114,7 +111,75 @@ pub fn status(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut 
     Ok(())
 }
 
+impl Password {
+    pub fn of_login(context: &mut Context<'_>) -> Password {
+        let has_token = context.connection.caller.login() != Identity::NONE;
+        let account = context.pinned.users().account(context.user()).filter(|_| has_token);
+        Password(account.and_then(|account| account.password))
+    }
+}
+
+impl Issued {
+    fn tokens(&self) -> MutexGuard<'_, BTreeMap<UserId, IssuedToken>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 impl Login {
+    /// Returns a stored token for a user whose password has been verified.
+    fn issue(
+        &self,
+        context: &mut Context<'_>,
+        operation: &mut Operation,
+        user: UserId,
+        name: &str,
+    ) -> Result<String, Halt> {
+        let shared = context.shared;
+        if let Operation::None = operation {
+            let mut issued = shared.issued.tokens();
+            if let Some(token) = self.reuse(context, user, issued.get(&user))? {
+                return Ok(token);
+            }
+            context.encode(&Command::ChangeUsers(UserChange { name, action: UserAction::AddToken(&self.hash) }));
+            context.submit(0, Route::ForwardAndApply, Some(UserId::LOCAL))?;
+            *operation = Operation::Started;
+            issued.retain(|user, _| context.pinned.users().account(*user).is_some());
+            issued.insert(
+                user,
+                IssuedToken { token: self.token.clone(), hash: self.hash, pending_until: context.deadline() },
+            );
+        }
+        let failure = match operation.result(|| Ok(())) {
+            Ok(Operation::Written(WriteResult::Done(Outcome::Updated, _))) => return Ok(self.token.clone()),
+            Err(Halt::Wait) => return Err(Halt::Wait),
+            Ok(other) => other.failure(),
+            Err(refusal) => refusal,
+        };
+        shared.issued.tokens().retain(|_, issued| issued.hash != self.hash);
+        Err(failure)
+    }
+
+    /// Returns the user's `earlier` token if it is still good, and pauses while another login stores it.
+    fn reuse(
+        &self,
+        context: &Context<'_>,
+        user: UserId,
+        earlier: Option<&IssuedToken>,
+    ) -> Result<Option<String>, Halt> {
+        let account = context.pinned.users().account(user).ok_or(Status::AUTH_FAILED)?;
+        if hash(context, account, self.token.as_bytes()) != self.hash {
+            return Err(Status::AUTH_FAILED.into());
+        }
+        let is_for_this_password =
+            |earlier: &&IssuedToken| hash(context, account, earlier.token.as_bytes()) == earlier.hash;
+        let Some(earlier) = earlier.filter(is_for_this_password) else { return Ok(None) };
+        match check(context, earlier.token.as_bytes()) {
+            Some((_, expiry)) => Ok((expiry.0 > log_time(context).0 + TOKEN_MS / 2).then(|| earlier.token.clone())),
+            None if context.service.now() < earlier.pending_until => Err(Halt::Paused),
+            None => Ok(None),
+        }
+    }
+
     fn begin(context: &Context<'_>, name: &str) -> Result<Login, Status> {
         let users = context.pinned.users();
         let Some(account) = users.named(name).filter(|account| account.password.is_some()) else {

@@ -15,7 +15,7 @@ choices! {
     EventType { Put "PUT", Delete "DELETE" }
     AlarmAction { Get "GET", Activate "ACTIVATE", Deactivate "DEACTIVATE" }
     AlarmType { None "NONE", NoSpace "NOSPACE", Corrupt "CORRUPT" }
-    ServingStatus { Unknown "UNKNOWN", Serving "SERVING", NotServing "NOT_SERVING" }
+    ServingStatus { Unknown "UNKNOWN", Serving "SERVING", NotServing "NOT_SERVING", ServiceUnknown "SERVICE_UNKNOWN" }
     PermissionType { Read "READ", Write "WRITE", ReadWrite "READWRITE" }
 }
 
@@ -167,14 +167,16 @@ messages! {
         9 db_size_in_use "dbSizeInUse": Int,
         10 is_learner "isLearner": Bool,
         11 storage_version "storageVersion": Text,
+        12 db_size_quota "dbSizeQuota": Int,
     }
     AlarmRequest { 1 action: Choice<AlarmAction> }
     AlarmResponse { 1 header: Header, 2 alarms: List<Nested<AlarmMember>> }
     AlarmMember { 1 member_id "memberID": Unsigned, 2 alarm: Choice<AlarmType> }
     HashKvRequest { 1 revision: Int }
     HashKvResponse { 1 header: Header, 2 hash: Short, 3 compact_revision: Int, 4 hash_revision: Int }
-    SnapshotResponse { 1 header: Header, 2 remaining_bytes: Unsigned, 3 blob: Bytes }
+    SnapshotResponse { 1 header: Header, 2 remaining_bytes: Unsigned, 3 blob: Bytes, 4 version: Text }
     MoveLeaderRequest { 1 target_id "targetID": Unsigned }
+    HealthCheckRequest { 1 service: Text }
     HealthCheckResponse { 1 status: Choice<ServingStatus> }
 }
 

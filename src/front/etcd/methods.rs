@@ -75,13 +75,24 @@ methods! {
     "/etcdserverpb.Maintenance/Snapshot" "maintenance/snapshot" Other Repeated(backup::save) Empty SnapshotResponse;
     "/etcdserverpb.Auth/Authenticate" "auth/authenticate" Other Unary(auth::authenticate) AuthenticateRequest AuthenticateResponse;
     "/etcdserverpb.Auth/AuthStatus" "auth/status" Other Unary(auth::status) Empty AuthStatusResponse;
-    "/grpc.health.v1.Health/Check" "" Other Unary(pages::check_health) Empty HealthCheckResponse;
+    "/grpc.health.v1.Health/Check" "" Other Unary(pages::check_health) HealthCheckRequest HealthCheckResponse;
+    "/grpc.health.v1.Health/Watch" "" Other Repeated(pages::watch_health) HealthCheckRequest HealthCheckResponse;
     "/version" "" Other Page("application/json", pages::version) Empty Empty;
-    "/health" "" Other Page("application/json", pages::health) Empty Empty;
-    "/livez" "" Other Page("text/plain; charset=utf-8", pages::live) Empty Empty;
-    "/readyz" "" Other Page("text/plain; charset=utf-8", pages::ready) Empty Empty;
+    "/health" "" Other Page("application/json", pages::probe) Empty Empty;
+    "/livez" "" Other Page("text/plain; charset=utf-8", pages::probe) Empty Empty;
+    "/readyz" "" Other Page("text/plain; charset=utf-8", pages::probe) Empty Empty;
     "/metrics" "" Other Page("text/plain; version=0.0.4; charset=utf-8", pages::metrics) Empty Empty;
 }
+
+/// The answer to the HTTP method OPTIONS, on any path.
+pub static OPTIONS: Method = Method {
+    grpc: "*",
+    gateway: "",
+    kind: RequestKind::Other,
+    shape: Shape::Page("text/plain", pages::options),
+    request: messages::Empty::schema,
+    reply: messages::Empty::schema,
+};
 
 /// The calls that raftkv's own commands replace: the start of their paths in gRPC and in the gateway, and the command.
 const REPLACED: [(&str, &str, &str); 2] = [
@@ -110,8 +121,10 @@ impl Method {
             .filter(|call| !call.is_empty());
         // Older clients have the lease calls under `kv/`.
         let call = call.map(|call| call.strip_prefix("kv/").filter(|call| call.starts_with("lease/")).unwrap_or(call));
+        // A single check of a probe follows its path.
+        let page = ["/livez", "/readyz"].into_iter().find(|probe| path.starts_with(probe)).unwrap_or(path);
         let is_named =
-            |method: &&Method| !is_grpc && (Some(method.gateway) == call || is_page(method) && method.grpc == path);
+            |method: &&Method| !is_grpc && (Some(method.gateway) == call || is_page(method) && method.grpc == page);
         METHODS.iter().find(is_named).ok_or_else(|| {
             match REPLACED
                 .iter()
@@ -156,8 +169,7 @@ impl Method {
 
     /// Whether the method can be called with a token that is no longer valid.
     pub fn ignores_token(&self) -> bool {
-        matches!(self.gateway, "auth/authenticate" | "cluster/member/list")
-            || matches!(self.grpc, "/version" | "/health" | "/livez" | "/readyz")
+        matches!(self.gateway, "" | "auth/authenticate" | "cluster/member/list")
     }
 }
 

@@ -30,17 +30,22 @@ use std::sync::Arc;
 
 use engine::limits::{CLIENT_OUT_BYTES_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX};
 use engine::random::SplitMix64;
+use engine::replica::{ConnectionId, Published};
 use engine::service::{Identity, Response, Service, Tag};
 use engine::time::{Span, Time};
-use protocol::{NodeId, UserId};
+use protocol::NodeId;
 
-use crate::http::{Stop, Transport};
+use crate::http::{Stop, StreamId, Transport};
 use crate::protocols::{After, Pressure, Step, Turn};
 use crate::requests::Counts;
 use crate::Protocol;
 use crate::BARRED;
+use call::admission::Sweep;
+use call::budget::Budget;
 use call::context::{Context, Halt, Scratch};
-use call::open::{wake, Calls, Intake, Pool};
+use call::open::{wake, Calls, Intake};
+use call::pool::Pool;
+use call::work::Task;
 use call::{Call, Line};
 pub use methods::paths;
 use status::{Code, Status};
@@ -52,8 +57,13 @@ pub struct Settings {
     pub port_offset: i32,
     pub has_tls: bool,
     pub is_loopback_only: bool,
+    /// The names that a gateway request may have as its Host although the port is on loopback. `*` allows all.
+    pub allowed_hosts: Vec<String>,
+    /// The memory for the unfinished calls of all io threads.
+    pub budget_bytes: usize,
     /// The interval between the progress notifications of a quiet watch.
     pub progress_interval: Span,
+    pub election_timeout: Span,
     /// [`limits::PIECE_BYTES`], except in tests.
     pub piece_bytes: usize,
 }
@@ -65,16 +75,20 @@ impl Default for Settings {
             port_offset: 0,
             has_tls: false,
             is_loopback_only: false,
+            allowed_hosts: Vec::new(),
+            budget_bytes: limits::COLLECTED_BYTES_MAX,
             progress_interval: Span::millis(limits::PROGRESS_INTERVAL_MS),
+            election_timeout: Span::secs(1),
             piece_bytes: limits::PIECE_BYTES,
         }
     }
 }
 
 /// The state that all io threads share.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Shared {
     settings: Settings,
+    budget: Arc<Budget>,
     issued: auth::Issued,
     /// The node has caught up with its cluster since it was started.
     has_caught_up: AtomicBool,
@@ -92,24 +106,36 @@ pub(crate) struct Client {
     transport: Transport,
     calls: Calls,
     recognised: auth::Recognised,
-    /// The login of the last valid token. Between calls the connection has it, so that it is not closed for lack of a login.
+    /// The last valid login. Between calls the connection has it, so that it is not closed for lack of a login.
     last_login: Identity,
 }
 
 impl Shared {
     pub fn new(settings: Settings) -> Shared {
-        Shared { settings, ..Shared::default() }
+        let budget = Arc::new(Budget::new(settings.budget_bytes));
+        Shared { settings, budget, issued: auth::Issued::default(), has_caught_up: AtomicBool::new(false) }
+    }
+
+    fn gives_up_on_leader_at(&self, published: &Published) -> Option<Time> {
+        Some(published.leaderless_since()? + self.settings.election_timeout.times(3))
+    }
+}
+
+impl Default for Shared {
+    fn default() -> Shared {
+        Shared::new(Settings::default())
     }
 }
 
 impl FrontEnd {
-    pub(crate) fn new(shared: Arc<Shared>, seed: u64, held_max: usize, counts: Counts) -> FrontEnd {
+    pub(crate) fn new(shared: Arc<Shared>, seed: u64, counts: Counts) -> FrontEnd {
         let scratch = Scratch { transaction: Default::default(), command: Vec::new(), random: SplitMix64::new(seed) };
-        FrontEnd { shared, scratch, counts, pool: Pool::new(held_max.max(limits::HELD_BYTES_MIN)), is_stopping: false }
+        FrontEnd { pool: Pool::new(Arc::clone(&shared.budget)), shared, scratch, counts, is_stopping: false }
     }
 
     pub(crate) fn close(&mut self, client: &Client) {
         client.calls.open.values().chain(&client.calls.reset).for_each(|call| self.pool.forget(call));
+        self.pool.report();
     }
 
     /// Takes the buffered input and runs the calls that can continue.
@@ -120,6 +146,7 @@ impl FrontEnd {
             let halt = if had_calls { self.run_calls(client, turn) } else { None };
             return match (taken, halt) {
                 (step @ (Step::Close | Step::OtherProtocol), _) => step,
+                (Step::Needs(bytes), Some(Halt::Paused)) => Step::Retries(bytes),
                 (_, Some(Halt::Paused)) => Step::Paused,
                 (Step::Needs(bytes), Some(_)) => Step::Continues(bytes),
                 (_, Some(_)) => Step::Again,
@@ -133,17 +160,47 @@ impl FrontEnd {
     /// Ends the calls that would never end by themselves, and refuses new ones.
     pub(crate) fn stop(&mut self, client: &mut Client, out: &mut Vec<u8>) {
         self.is_stopping = true;
-        client.transport.go_away(out);
-        client.calls.fail(&Status::STOPPED, Call::is_open_ended);
+        client.go_away("the server is stopping", out);
+        // No socket is read any more, so an incomplete request would never end either.
+        let is_endless = |call: &Call| call.is_open_ended() || !call.inbox.is_ended;
+        client.calls.fail(|call| is_endless(call).then_some(Status::STOPPED));
+    }
+
+    /// Fails the calls that have waited too long, and lets the streams that report the node's health look again.
+    pub(crate) fn sweep(&self, client: &mut Client, service: &Service) -> After {
+        let (now, calls) = (service.now(), &mut client.calls);
+        let sweep = Sweep {
+            now,
+            has_given_up_on_leader: self.shared.gives_up_on_leader_at(service.published()).is_some_and(|at| at <= now),
+            is_memory_wanted: calls.open.values().any(|call| call.inbox.is_reserved())
+                && self.shared.budget.has_waiting(),
+        };
+        for call in calls.open.values_mut().filter(|call| matches!(call.work.task, Task::Reporting(_))) {
+            wake(call, &mut calls.ready);
+        }
+        if calls.fail(|call| call.overdue(sweep)) {
+            return After::Read;
+        }
+        After::Nothing
+    }
+
+    #[inline]
+    pub(crate) fn next_admitted(&mut self) -> Option<(ConnectionId, StreamId)> {
+        self.pool.next_admitted()
+    }
+
+    pub(crate) fn waits_for_memory(&self) -> bool {
+        self.pool.has_waiting()
     }
 
     #[inline]
     pub(crate) fn end_turn(&mut self, service: &mut Service) {
         self.pool.submit_withdrawals(service);
+        self.pool.report();
     }
 
     pub(crate) fn is_busy(&self, service: &Service) -> bool {
-        !self.pool.withdrawals.is_empty() && service.may_write()
+        self.pool.is_busy(service)
     }
 
     pub(crate) fn release_memory(&mut self) {
@@ -217,31 +274,32 @@ impl FrontEnd {
             CLIENT_OUT_BYTES_MAX.saturating_sub(turn.output.unsent().len())
         };
         let (out, mut halted) = (turn.output.out(), None);
-        let mut line = Line { out_max: out.len() + room, out, transport: &mut client.transport, room: 0 };
+        let mut line = Line { out_max: out.len() + room, out, transport: &mut client.transport, pool };
         for _ in 0..client.calls.ready.len() {
             let Some(stream) = client.calls.ready.pop_front() else { break };
             let Some(call) = client.calls.open.get_mut(stream) else { continue };
-            (call.is_ready, line.room) = (false, pool.room());
+            call.is_ready = false;
             let result = call.admit(&mut context, &mut client.recognised).and_then(|login| {
-                if login != Identity::NONE {
-                    client.last_login = login;
-                }
                 context.connection.caller.set_login(login);
-                call.run(&mut context, &mut line)
+                let result = call.run(&mut context, &mut line);
+                // This is the login of the call's token, or the one that Authenticate has just made.
+                let login = context.connection.caller.login();
+                client.last_login = if login == Identity::NONE { client.last_login } else { login };
+                result
             });
             let result = result.or_else(|halt| {
                 let status = match halt {
                     Halt::Failed(status)
-                        if status == Status::PERMISSION_DENIED && context.user() == UserId::ANONYMOUS =>
+                        if status == Status::PERMISSION_DENIED && !context.connection.caller.has_credentials() =>
                     {
                         Status::USER_EMPTY
                     }
                     Halt::Failed(status) => status,
-                    _ if !pool.may_keep(call) => Status::REPLY_NOT_HELD,
+                    _ if !line.pool.may_keep(call) => Status::REPLY_NOT_HELD,
                     halt => return Err(halt),
                 };
                 self.counts.errors(status.kind(call.kind()), 1);
-                call.fail(&status, &mut context, &mut line).inspect_err(|_| pool.count(call))
+                call.fail(&status, &mut context, &mut line).inspect_err(|_| line.pool.count(call))
             });
             if let Err(halt) = result {
                 if !matches!(halt, Halt::Wait)
@@ -255,7 +313,7 @@ impl FrontEnd {
             if turn.sampler.is_due() {
                 turn.sampler.add(context.service, context.connection, Protocol::Etcd, call.kind(), call.first_key());
             }
-            pool.end(client.calls.open.remove(stream).expect("it has just run"), &mut context);
+            line.pool.end(client.calls.open.remove(stream).expect("it has just run"), &mut context);
         }
         context.connection.caller.set_login(client.last_login);
         halted
@@ -288,11 +346,14 @@ impl Client {
         self.calls.open.len() > 0
     }
 
-    /// Fails the calls that have waited too long for their client.
-    pub(crate) fn sweep(&mut self, now: Time) -> After {
-        if self.calls.fail(&Status::TIMED_OUT, |call| call.is_overdue(now)) {
-            return After::Read;
+    /// Lets a call continue that has waited for memory.
+    pub(crate) fn resume(&mut self, stream: StreamId) {
+        if let Some(call) = self.calls.open.get_mut(stream) {
+            wake(call, &mut self.calls.ready);
         }
-        After::Nothing
+    }
+
+    pub(crate) fn go_away(&mut self, why: &str, out: &mut Vec<u8>) {
+        self.transport.go_away(why, out);
     }
 }

@@ -1,21 +1,42 @@
-//! The pages beside the gateway, and gRPC's health service.
+//! The pages beside the gateway, and gRPC's health service. The request of a page is its path and query.
 
-use health::{Kind, Probe};
-use protocol::message::Capacity;
+use health::{Kind, Probe, Question};
 
 use super::call::context::{Context, Halt};
 use super::call::reply::Reply;
-use super::call::work::Work;
+use super::call::work::{Task, Work};
 use super::maintenance::API_VERSION;
-use super::messages::{HealthCheckResponse, ServingStatus};
+use super::messages::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
 use super::status::{Code, Status};
 use super::wire::Sink;
 
-pub fn check_health(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    let is_ready = context.history.is_some() && check(context, Probe::Ready).is_ok();
-    let status = if is_ready { ServingStatus::Serving } else { ServingStatus::NotServing };
+pub fn check_health(context: &mut Context<'_>, request: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+    let status = serving_status(context, request)?;
+    if status == ServingStatus::ServiceUnknown {
+        return Err(Status::UNKNOWN_SERVICE.into());
+    }
     HealthCheckResponse::write(&mut reply.bytes).status(status);
     Ok(())
+}
+
+/// Reports the status whenever it has changed. The call is run once a second.
+pub fn watch_health(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+    let status = serving_status(context, request)?;
+    if matches!(work.task, Task::Reporting(last) if last == status) {
+        return Err(Halt::Wait);
+    }
+    work.task = Task::Reporting(status);
+    HealthCheckResponse::write(&mut reply.bytes).status(status);
+    Ok(())
+}
+
+/// As in etcd, the only service is the whole server, whose name is empty.
+fn serving_status(context: &Context<'_>, request: &[u8]) -> Result<ServingStatus, Status> {
+    if !HealthCheckRequest::decode(request)?.service.is_empty() {
+        return Ok(ServingStatus::ServiceUnknown);
+    }
+    let is_ready = context.history.is_some() && context.host.vitals().answer(Probe::Ready).is_ok();
+    Ok(if is_ready { ServingStatus::Serving } else { ServingStatus::NotServing })
 }
 
 pub fn version(_: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
@@ -26,38 +47,47 @@ pub fn version(_: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -
     Ok(())
 }
 
-pub fn health(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    ready(context, &[], work, &mut Reply::default())?;
-    if context.service.published().capacity() != Capacity::Enough {
-        return Err(Status { code: Code::Unavailable, ..Status::NO_SPACE }.into());
+/// Answers `/health`, `/livez` and `/readyz`. At this port, a node is ready only if a read would succeed too.
+pub fn probe(context: &mut Context<'_>, target: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+    let question = question(target).ok_or(Status::new(Code::NotFound, "raftkv: there is no such check"))?;
+    context.host.vitals().answer_question(question).map_err(|finding| match finding.kind {
+        Kind::NoLeader | Kind::NotFormed => Status::NO_LEADER,
+        Kind::WritesRefused => Status { code: Code::Unavailable, ..Status::NO_SPACE },
+        _ => Status::new(Code::Unavailable, format!("raftkv: {}", finding.text)),
+    })?;
+    if question.probe == Probe::Ready {
+        work.confirm(context)?;
+        context.history()?;
     }
-    reply.bytes.raw(br#"{"health":"true","reason":""}"#);
+    reply.bytes.raw(if question.is_json { health::HEALTHY.as_bytes() } else { b"ok\n" });
     Ok(())
 }
 
-/// Succeeds if the node is ready, and a read at this port would succeed too.
-pub fn ready(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    check(context, Probe::Ready)?;
-    work.confirm(context)?;
-    context.history()?;
-    live(context, &[], work, reply)
-}
-
-pub fn live(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    check(context, Probe::Live)?;
-    reply.bytes.raw(b"ok\n");
-    Ok(())
+/// The members that the error of a request for `target` has besides the usual ones, each followed by a comma.
+pub fn failure_fields(target: &[u8], status: &Status) -> String {
+    if !question(target).is_some_and(|question| question.is_json) {
+        return String::new();
+    }
+    let reason = match &status.text {
+        text if *text == Status::NO_LEADER.text => health::NO_LEADER,
+        text if *text == Status::NO_SPACE.text => health::NO_SPACE,
+        text => text,
+    };
+    format!(r#""health":"false","reason":{},"#, serde_json::Value::from(reason))
 }
 
 pub fn metrics(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    context.service.check_logged_in(context.connection)?;
     reply.bytes.raw(context.host.metrics().as_bytes());
     Ok(())
 }
 
-fn check(context: &Context<'_>, probe: Probe) -> Result<(), Status> {
-    context.host.vitals().answer(probe).map_err(|finding| match finding.kind {
-        Kind::NoLeader | Kind::NotFormed => Status::NO_LEADER,
-        _ => Status::new(Code::Unavailable, format!("raftkv: {}", finding.text)),
-    })
+/// Answers OPTIONS, by which load balancers test that the port is open.
+pub fn options(_: &mut Context<'_>, _: &[u8], _: &mut Work, _: &mut Reply) -> Result<(), Halt> {
+    Ok(())
+}
+
+fn question(target: &[u8]) -> Option<Question> {
+    let target = str::from_utf8(target).ok()?;
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    Question::of(path, query)
 }

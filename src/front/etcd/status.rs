@@ -15,6 +15,7 @@ use crate::requests::{ErrorKind, RequestKind};
 pub enum Code {
     Unknown = 2,
     InvalidArgument = 3,
+    DeadlineExceeded = 4,
     NotFound = 5,
     PermissionDenied = 7,
     ResourceExhausted = 8,
@@ -66,6 +67,8 @@ statuses! {
     AUTH_NOT_ENABLED = FailedPrecondition, "etcdserver: authentication is not enabled";
     INVALID_TOKEN = Unauthenticated, "etcdserver: invalid auth token";
     PERMISSION_DENIED = PermissionDenied, "etcdserver: permission denied";
+    DEADLINE_EXCEEDED = DeadlineExceeded, "context deadline exceeded";
+    UNKNOWN_SERVICE = NotFound, "unknown service";
     NOT_ELECTED = Unknown, "election: not leader";
     NOBODY_ELECTED = Unknown, "election: no leader";
     NO_LEADER_KEY = Unknown, "\"leader\" field must be provided";
@@ -73,6 +76,7 @@ statuses! {
 
     UNKNOWN_COMPARISON = InvalidArgument, "raftkv: a comparison has an unknown result or target; the request was not executed";
     NO_MESSAGE = Internal, "raftkv: the request ended without a complete message, and was not executed";
+    REQUEST_STALLED = Unavailable, "raftkv: the request took 30 s to arrive, or paused for 5 s while others waited; it was not executed";
     COMPRESSED = Unimplemented, "raftkv: compressed requests are not supported: turn compression off in the client";
     KEY_TOO_LONG = InvalidArgument, "raftkv: a key is longer than 4 KiB or key-bytes-max; the request was not executed";
     TOO_DEEP = InvalidArgument, "raftkv: a transaction may have 15 levels and 4,096 operations; the request was not executed";
@@ -80,7 +84,6 @@ statuses! {
     SORT_TOO_LARGE = ResourceExhausted, "raftkv: too many keys to sort: give a limit, or a smaller range";
     TOO_MANY_LEASE_KEYS = ResourceExhausted, "raftkv: the lease has too many keys to list: ask without its keys";
     REPLY_ABOVE_2_GIB = ResourceExhausted, "raftkv: the reply is larger than gRPC allows, but any write was executed: give a limit";
-    REPLY_TOO_LARGE = ResourceExhausted, "raftkv: the reply is too large for JSON, but any write was executed: give a limit, or use gRPC";
     REPLY_COMPACTED = Unavailable, "raftkv: the revision was compacted before the reply was read, but any write was executed";
     REPLY_NOT_HELD = ResourceExhausted, "raftkv: the node holds too many unread replies, but any write was executed: make fewer large calls at once";
 }
@@ -90,14 +93,23 @@ impl Status {
         Status { code, text: text.into() }
     }
 
+    pub fn reply_too_large(bytes: usize, bytes_max: usize) -> Status {
+        let why = format!(
+            "raftkv: the reply of {bytes} bytes is too large for JSON, for which this node has {bytes_max} now, \
+             but any write was executed: give a limit, or use gRPC"
+        );
+        Status::new(Code::ResourceExhausted, why)
+    }
+
     /// Classifies the failure of a request.
     pub fn kind(&self, request: RequestKind) -> ErrorKind {
         match self.code {
             _ if *self == Status::TIMED_OUT && request == RequestKind::Write => ErrorKind::UnknownOutcome,
+            Code::DeadlineExceeded if request == RequestKind::Write => ErrorKind::UnknownOutcome,
             _ if *self == Status::NO_SPACE => ErrorKind::NoSpace,
             _ if [Status::USER_EMPTY, Status::AUTH_FAILED].contains(self) => ErrorKind::Denied,
             Code::PermissionDenied | Code::Unauthenticated => ErrorKind::Denied,
-            Code::Unavailable | Code::ResourceExhausted => ErrorKind::Unavailable,
+            Code::Unavailable | Code::ResourceExhausted | Code::DeadlineExceeded => ErrorKind::Unavailable,
             _ => ErrorKind::Invalid,
         }
     }
@@ -145,6 +157,7 @@ impl Status {
             Code::Unknown | Code::Internal => 500,
             Code::Unimplemented => 501,
             Code::Unavailable => 503,
+            Code::DeadlineExceeded => 504,
         }
     }
 

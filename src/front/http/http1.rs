@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use super::{BadHead, Event, Framing, Head, RequestHead, Requests, Stop, StreamId, HEAD_BYTES_MAX};
+use super::{BadHead, Event, Framing, Head, RequestHead, Requests, Stop, StreamId, HEAD_BYTES_MAX, INITIAL_WINDOW};
 
 /// The longest line in a chunked body.
 const LINE_BYTES_MAX: usize = 1024;
@@ -11,6 +11,8 @@ const LINE_BYTES_MAX: usize = 1024;
 pub(crate) struct Connection {
     stream: StreamId,
     body: Body,
+    /// The bytes of the body that may still be taken. A body whose response has ended is dropped without a limit.
+    window: usize,
     is_responding: bool,
     is_chunked: bool,
     /// The connection is closed after the current response.
@@ -48,8 +50,10 @@ impl Connection {
             _ if input.is_empty() => return Err(Stop::Needs(1)),
             Body::Ended if self.is_responding => return Err(Stop::Waits),
             Body::Ended => self.head(input, requests, out)?,
+            Body::Bytes(_) | Body::Chunk(_) if self.window == 0 => return Err(Stop::Waits),
             Body::Bytes(left) | Body::Chunk(left) => {
-                let taken = left.min(input.len() as u64);
+                let taken = left.min(input.len().min(self.window) as u64);
+                self.window -= taken as usize;
                 requests.event(self.stream, Event::Data(&input[..taken as usize]));
                 let next = match (self.body, left - taken) {
                     (Body::Bytes(_), 0) => Body::Ended,
@@ -86,7 +90,7 @@ impl Connection {
         head.authority.into_iter().for_each(|authority| requests.header(b":authority", authority));
         for (name, value) in head.headers() {
             match name.to_ascii_lowercase().as_str() {
-                "content-length" | "transfer-encoding" | "connection" | "host" => {}
+                "transfer-encoding" | "connection" | "host" => {}
                 "expect" => out.extend_from_slice(b"HTTP/1.1 100 Continue\r\n\r\n"),
                 name => requests.header(name.as_bytes(), value),
             }
@@ -95,6 +99,7 @@ impl Connection {
         // HTTP/1.0 can end a streamed response only by closing the connection.
         self.is_last = !head.keep_alive || head.is_http_1_0;
         self.is_responding = true;
+        self.window = INITIAL_WINDOW;
         self.stream = self.stream % (StreamId::MAX / 2) + 1;
         requests.event(self.stream, Event::Opened);
         let body = match head.body {
@@ -145,6 +150,13 @@ impl Connection {
         // An empty chunk ends the body.
         self.send_data(&[], out);
         self.is_responding = false;
+        self.window = usize::MAX;
+    }
+
+    pub(super) fn open_window(&mut self, bytes: usize) {
+        if self.window < bytes {
+            self.window = bytes.max(INITIAL_WINDOW);
+        }
     }
 
     pub(super) fn abort(&mut self) {
@@ -152,7 +164,8 @@ impl Connection {
     }
 }
 
-fn reason(status: u16) -> &'static str {
+/// The phrase that follows a status code.
+pub(crate) fn reason(status: u16) -> &'static str {
     match status {
         200 => "OK",
         400 => "Bad Request",
@@ -164,6 +177,7 @@ fn reason(status: u16) -> &'static str {
         431 => "Request Header Fields Too Large",
         501 => "Not Implemented",
         503 => "Service Unavailable",
+        504 => "Gateway Timeout",
         _ => "Internal Server Error",
     }
 }

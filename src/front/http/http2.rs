@@ -4,17 +4,21 @@
 //! iteration. No input is taken while too much output is unread, which bounds the answers to PING and SETTINGS. A stream that the client resets
 //! is forgotten at once, and any work that it has started keeps its credit until it ends.
 
-use super::{decimal, hpack, Event, Head, Requests, Stop, StreamId, Streams, HEAD_BYTES_MAX};
+use super::{
+    decimal, hpack, Event, Head, Requests, Stop, StreamId, Streams, HEAD_BYTES_MAX, INITIAL_WINDOW, STREAMS_MAX,
+};
 
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 pub(super) const FRAME_HEAD_BYTES: usize = 9;
 /// The largest frame payload in both directions, which is the protocol's default.
 const PAYLOAD_BYTES_MAX: usize = 16 * 1024;
-pub(super) const STREAMS_MAX: usize = 4096;
-/// The receive window of a stream. It holds the largest request, so that unary calls need no WINDOW_UPDATE.
-const STREAM_WINDOW: u32 = 4 << 20;
+/// The most streams, including those that are about to be refused. No limit is announced, because gRPC libraries would
+/// queue further calls behind watches that never end.
+pub(super) const TRACKED_STREAMS_MAX: usize = 2 * STREAMS_MAX;
 const CONNECTION_WINDOW: u32 = 16 << 20;
 const DEFAULT_WINDOW: u32 = 65_535;
+/// A client uses the default window until it has read this side's settings.
+const WINDOW_MIN: i64 = INITIAL_WINDOW as i64 - DEFAULT_WINDOW as i64;
 const WINDOW_MAX: i64 = i32::MAX as i64;
 
 pub(super) mod kind {
@@ -38,7 +42,6 @@ const HAS_PRIORITY: u8 = 0x20;
 
 const HEADER_TABLE_SIZE: u16 = 1;
 const ENABLE_PUSH: u16 = 2;
-const MAX_CONCURRENT_STREAMS: u16 = 3;
 const INITIAL_WINDOW_SIZE: u16 = 4;
 const MAX_FRAME_SIZE: u16 = 5;
 const MAX_HEADER_LIST_SIZE: u16 = 6;
@@ -79,9 +82,7 @@ pub(crate) struct Connection {
 
 struct Stream {
     send_window: i64,
-    /// The received bytes for which the stream's window has not been renewed, and how many of them are consumed.
-    received: u32,
-    released: u32,
+    receive_window: i64,
     /// The bytes that the request's `content-length` still promises.
     expected: Option<u64>,
     is_ended: bool,
@@ -108,11 +109,7 @@ struct HeaderCheck {
 
 impl Connection {
     pub(super) fn new(out: &mut Vec<u8>) -> Connection {
-        let settings = [
-            (MAX_CONCURRENT_STREAMS, STREAMS_MAX as u32),
-            (INITIAL_WINDOW_SIZE, STREAM_WINDOW),
-            (MAX_HEADER_LIST_SIZE, HEAD_BYTES_MAX as u32),
-        ];
+        let settings = [(INITIAL_WINDOW_SIZE, INITIAL_WINDOW as u32), (MAX_HEADER_LIST_SIZE, HEAD_BYTES_MAX as u32)];
         put_head(out, kind::SETTINGS, 0, 0, 6 * settings.len());
         for (name, value) in settings {
             out.extend(name.to_be_bytes().into_iter().chain(value.to_be_bytes()));
@@ -337,13 +334,12 @@ impl Connection {
         self.last_stream = id;
         if !check.is_request() {
             self.refuse(id, ErrorCode::Protocol, requests, out);
-        } else if self.streams.len() >= STREAMS_MAX || self.is_going_away {
+        } else if self.streams.len() >= TRACKED_STREAMS_MAX || self.is_going_away {
             self.refuse(id, ErrorCode::RefusedStream, requests, out);
         } else {
             let stream = Stream {
                 send_window: self.initial_send_window,
-                received: 0,
-                released: 0,
+                receive_window: INITIAL_WINDOW as i64,
                 expected: check.content_length,
                 is_ended: false,
             };
@@ -377,11 +373,10 @@ impl Connection {
                 Ok(())
             };
         };
-        stream.received += payload.len() as u32;
-        stream.released += (payload.len() - data.len()) as u32;
+        stream.receive_window -= payload.len() as i64;
         let error = match stream.expected.map(|expected| expected.checked_sub(data.len() as u64)) {
             _ if stream.is_ended => ErrorCode::StreamClosed,
-            _ if stream.received > STREAM_WINDOW => ErrorCode::FlowControl,
+            _ if stream.receive_window < WINDOW_MIN => ErrorCode::FlowControl,
             Some(None) => ErrorCode::Protocol,
             expected => {
                 stream.expected = expected.flatten();
@@ -450,13 +445,12 @@ impl Connection {
         put_frame(out, kind::RST_STREAM, 0, id, &(code as u32).to_be_bytes());
     }
 
-    pub(super) fn release(&mut self, id: StreamId, bytes: usize, out: &mut Vec<u8>) {
-        let Some(stream) = self.streams.get_mut(id) else { return };
-        stream.released += bytes as u32;
-        if stream.released >= STREAM_WINDOW / 4 {
-            stream.received -= stream.released;
-            put_frame(out, kind::WINDOW_UPDATE, 0, id, &std::mem::take(&mut stream.released).to_be_bytes());
-        }
+    pub(super) fn open_window(&mut self, id: StreamId, bytes: usize, out: &mut Vec<u8>) {
+        let is_short = |stream: &&mut Stream| !stream.is_ended && stream.receive_window < bytes as i64;
+        let Some(stream) = self.streams.get_mut(id).filter(is_short) else { return };
+        let window = bytes.max(INITIAL_WINDOW) as i64;
+        let increment = window - std::mem::replace(&mut stream.receive_window, window);
+        put_frame(out, kind::WINDOW_UPDATE, 0, id, &(increment as u32).to_be_bytes());
     }
 
     pub(super) fn go_away(&mut self, code: ErrorCode, why: &str, out: &mut Vec<u8>) {

@@ -11,12 +11,19 @@ mod streams;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use http1::reason;
 pub(crate) use http2::ErrorCode;
+pub(crate) use request::host_of;
 pub use request::{BadHead, Framing, NamedHost, RequestHead, HEADERS_MAX};
 pub(crate) use streams::Streams;
 
 /// The longest request head or header block.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
+
+/// The bytes of a request's body that a client may send before the server asks for more.
+pub(crate) const INITIAL_WINDOW: usize = 32 * 1024;
+/// The most open streams of a connection. The receiver of the requests refuses further ones, so that it can say why.
+pub(crate) const STREAMS_MAX: usize = 16_384;
 
 pub(crate) type StreamId = u32;
 
@@ -53,7 +60,7 @@ pub(crate) enum Event<'a> {
 pub(crate) enum Stop {
     /// The input must have this many bytes.
     Needs(usize),
-    /// The next request must wait for the end of the current response.
+    /// The next request must wait for the end of the current response, or the rest of a body for its window.
     Waits,
     /// The connection is to be closed. The output may have an explanation.
     Close,
@@ -161,17 +168,20 @@ impl Transport {
         }
     }
 
-    /// Lets the client send this many more bytes on a stream.
-    pub(crate) fn release(&mut self, stream: StreamId, bytes: usize, out: &mut Vec<u8>) {
-        if let Transport::Http2(connection) = self {
-            connection.release(stream, bytes, out);
+    /// Makes sure that the client may send `bytes` more on a stream. A window that is too small grows to at least
+    /// [`INITIAL_WINDOW`].
+    pub(crate) fn open_window(&mut self, stream: StreamId, bytes: usize, out: &mut Vec<u8>) {
+        match self {
+            Transport::Http2(connection) => connection.open_window(stream, bytes, out),
+            Transport::Http1(connection) => connection.open_window(bytes),
+            Transport::Unknown => {}
         }
     }
 
     /// Tells the client that no further stream will be served.
-    pub(crate) fn go_away(&mut self, out: &mut Vec<u8>) {
+    pub(crate) fn go_away(&mut self, why: &str, out: &mut Vec<u8>) {
         if let Transport::Http2(connection) = self {
-            connection.go_away(ErrorCode::None, "the server is stopping", out);
+            connection.go_away(ErrorCode::None, why, out);
         }
     }
 }

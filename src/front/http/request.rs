@@ -70,7 +70,10 @@ impl<'a> RequestHead<'a> {
         let is_http_1_0 = request.version == Some(0);
         let host = host(request.headers)?;
         let body = framing(request.headers, is_http_1_0).ok_or(BadHead::AmbiguousBody)?;
-        let (authority, target) = split_target(request.path.unwrap_or_default()).ok_or(BadHead::Malformed)?;
+        let (authority, target) = match (request.method, request.path.unwrap_or_default()) {
+            (Some("OPTIONS"), "*") => (None, "/"),
+            (_, target) => split_target(target).ok_or(BadHead::Malformed)?,
+        };
         let says = |word: &str| {
             elements(request.headers, "connection").any(|element| element.eq_ignore_ascii_case(word.as_bytes()))
         };
@@ -110,6 +113,11 @@ impl NamedHost {
             Some(_) => NamedHost::OtherAddress,
         }
     }
+}
+
+/// Returns the host of an authority, without its port.
+pub(crate) fn host_of(authority: &[u8]) -> &[u8] {
+    split_authority(authority).0
 }
 
 fn values<'a, 'h>(headers: &'h [Header<'a>], name: &'h str) -> impl Iterator<Item = &'a [u8]> + 'h {

@@ -2,7 +2,7 @@
 
 use engine::random::SplitMix64;
 
-use super::http2::{kind, put_frame, END_HEADERS, END_STREAM, FRAME_HEAD_BYTES, PREFACE, STREAMS_MAX};
+use super::http2::{kind, put_frame, END_HEADERS, END_STREAM, FRAME_HEAD_BYTES, PREFACE, TRACKED_STREAMS_MAX};
 use super::*;
 
 /// `:method: POST`, `:scheme: http` and `:path: /`.
@@ -119,7 +119,7 @@ fn endless_header_blocks_and_too_many_streams_are_refused_c90() {
     assert!(rig.seen.0.len() < 40 && rig.error() == (kind::RST_STREAM, ErrorCode::Protocol as u8));
 
     let mut rig = Rig::http2();
-    for stream in (1..).step_by(2).take(STREAMS_MAX + 1) {
+    for stream in (1..).step_by(2).take(TRACKED_STREAMS_MAX + 1) {
         assert!(rig.out.is_empty());
         rig.frame(kind::HEADERS, END_HEADERS, stream, POST);
     }

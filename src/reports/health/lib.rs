@@ -11,5 +11,5 @@ mod voters;
 pub use cluster::{committed, judge, Node};
 pub use finding::{named, Finding, Kind};
 pub use peers::{peers_difference, Peer};
-pub use probe::{Probe, Vitals};
+pub use probe::{Probe, Question, Vitals, HEALTHY, NO_LEADER, NO_SPACE};
 pub use voters::Voters;

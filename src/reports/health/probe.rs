@@ -2,6 +2,11 @@
 
 use crate::{Finding, Kind};
 
+/// The body of a successful `/health`, and the reasons by which etcd's users know its two common failures.
+pub const HEALTHY: &str = r#"{"health":"true","reason":""}"#;
+pub const NO_LEADER: &str = "RAFT NO LEADER";
+pub const NO_SPACE: &str = "ALARM NOSPACE";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Probe {
     /// Whether the process makes progress. If not, only a restart helps.
@@ -10,17 +15,66 @@ pub enum Probe {
     Ready,
 }
 
+/// A request for `/health`, `/livez` or `/readyz`, with etcd's parameters and single checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Question {
+    pub probe: Probe,
+    needs_space: bool,
+    needs_vote: bool,
+    /// The answer is that of `/health`.
+    pub is_json: bool,
+}
+
 /// The facts from which the probes are answered.
 #[derive(Clone, Debug)]
 pub struct Vitals {
     /// The seconds for which the raft thread has hung, if it has.
     pub hung_for: Option<u64>,
     pub is_stopping: bool,
+    /// The node refuses writes for lack of memory or disk space.
+    pub is_full: bool,
+    pub is_learner: bool,
     /// Whether the replica knows a leader, has caught up, and has its vote.
     pub replica: Result<(), Finding>,
 }
 
+impl Question {
+    /// Returns `None` if the path is not that of a probe.
+    pub fn of(path: &str, query: &str) -> Option<Question> {
+        let has = |parameter: &str| query.split('&').any(|own| own == parameter);
+        let plain = |probe| Question { probe, needs_space: false, needs_vote: false, is_json: false };
+        let ready_unless = |is_live| plain(if is_live { Probe::Live } else { Probe::Ready });
+        Some(match path {
+            "/health" => Question {
+                needs_space: !has("exclude=NOSPACE"),
+                is_json: true,
+                ..ready_unless(has("serializable=true"))
+            },
+            "/readyz" => ready_unless(has("exclude=linearizable_read")),
+            "/readyz/linearizable_read" => plain(Probe::Ready),
+            "/readyz/non_learner" => Question { needs_vote: true, ..plain(Probe::Live) },
+            // A node that finds its data corrupt exits (C-43), so one that answers has passed that check.
+            "/livez" | "/livez/serializable_read" | "/readyz/serializable_read" | "/readyz/data_corruption" => {
+                plain(Probe::Live)
+            }
+            _ => return None,
+        })
+    }
+}
+
 impl Vitals {
+    pub fn answer_question(self, question: Question) -> Result<(), Finding> {
+        let Vitals { is_full, is_learner, .. } = self;
+        self.answer(question.probe)?;
+        if question.needs_space && is_full {
+            return Err(Finding::new(Kind::WritesRefused, "writes are refused for lack of memory or disk space"));
+        }
+        if question.needs_vote && is_learner {
+            return Err(Finding::new(Kind::CatchingUp, "this node is a learner"));
+        }
+        Ok(())
+    }
+
     pub fn answer(self, probe: Probe) -> Result<(), Finding> {
         // The replica's state is that of the moment at which its thread stopped, so it proves nothing.
         if let Some(seconds) = self.hung_for {
@@ -44,10 +98,32 @@ mod tests {
     #[test]
     fn a_hang_fails_both_probes_and_other_problems_only_readiness() {
         let passes = |vitals: Vitals| [Probe::Live, Probe::Ready].map(|probe| vitals.clone().answer(probe).is_ok());
-        let well = Vitals { hung_for: None, is_stopping: false, replica: Ok(()) };
+        let well = Vitals { hung_for: None, is_stopping: false, is_full: false, is_learner: false, replica: Ok(()) };
         assert_eq!(passes(well.clone()), [true, true]);
         assert_eq!(passes(Vitals { hung_for: Some(30), ..well.clone() }), [false, false]);
         assert_eq!(passes(Vitals { is_stopping: true, ..well.clone() }), [true, false]);
         assert_eq!(passes(Vitals { replica: Err(Finding::new(Kind::NoLeader, "")), ..well }), [true, false]);
+    }
+
+    #[test]
+    fn the_parameters_of_etcd_narrow_a_probe_c63() {
+        let well = Vitals { hung_for: None, is_stopping: false, is_full: false, is_learner: false, replica: Ok(()) };
+        let full = Vitals { is_full: true, ..well.clone() };
+        let learner = Vitals { is_learner: true, ..well.clone() };
+        let alone = Vitals { replica: Err(Finding::new(Kind::NoLeader, "")), ..well };
+        for (path, query, passes) in [
+            ("/health", "", [false, true, false]),
+            ("/health", "exclude=NOSPACE", [true, true, false]),
+            ("/health", "serializable=true", [false, true, true]),
+            ("/health", "exclude=CORRUPT&exclude=NOSPACE&serializable=true", [true, true, true]),
+            ("/readyz", "verbose", [true, true, false]),
+            ("/readyz", "exclude=linearizable_read", [true, true, true]),
+            ("/readyz/non_learner", "", [true, false, true]),
+        ] {
+            let question = Question::of(path, query).expect("a probe");
+            let answers = [&full, &learner, &alone].map(|vitals| vitals.clone().answer_question(question).is_ok());
+            assert_eq!(answers, passes, "{path}?{query}");
+        }
+        assert_eq!(Question::of("/readyz/other", ""), None);
     }
 }

@@ -6,7 +6,7 @@ use notation::{Millis, Notation, Peers, Size};
 
 use super::logging::LogSinks;
 use super::tls::{ClientCerts, TlsVersion};
-use super::value::{read, reader, Addresses, ClusterLevel, Id, Listen, OptionalTimeout, Rate, Reads};
+use super::value::{read, reader, Addresses, ClusterLevel, Id, Listen, Names, OptionalTimeout, Rate, Reads};
 use crate::net::tls::Mode;
 
 /// Declares the settings and generates the methods that enumerate them.
@@ -107,6 +107,9 @@ settings! {
     /// Interval between the progress notifications of a quiet etcd watch that asks for them [default: 5s]
     #[arg(long, env = "RAFTKV_ETCD_PROGRESS_INTERVAL", value_parser = reader::<Millis>("etcd-progress-interval"), value_name = "TIME")]
     etcd_progress_interval: Millis,
+    /// Host names that JSON requests may use, such as a proxy's, if the etcd port is on loopback; `*` allows all [default: none]
+    #[arg(long, env = "RAFTKV_ETCD_ALLOWED_HOSTS", value_parser = reader::<Names>("etcd-allowed-hosts"), value_name = "NAME,...")]
+    etcd_allowed_hosts: Names,
     /// Address to listen on for standalone and Sentinel Redis clients; by convention the client port + 3 [default: off]
     #[arg(long, env = "RAFTKV_LISTEN_REDIS", value_parser = reader::<Listen>("listen-redis"), value_name = "HOST:PORT")]
     listen_redis: Listen,

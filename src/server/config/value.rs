@@ -106,6 +106,10 @@ pub(super) fn reader<T: Notation + Clone + Send + Sync + 'static>(
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Addresses(pub Vec<String>);
 
+/// A list of names, in any supported list syntax, or `none`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Names(pub Vec<String>);
+
 /// A timeout that can be disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OptionalTimeout {
@@ -181,6 +185,22 @@ impl Notation for Reads {
             ReadsBy::Round => "round".to_owned(),
             ReadsBy::Lease => "lease".to_owned(),
         }
+    }
+}
+
+impl Notation for Names {
+    const IS_LIST: bool = true;
+
+    fn read(text: &str) -> Result<Self, ParseError> {
+        let text = plain(text);
+        Ok(Names(items(&text).into_iter().filter(|name| *name != "none").map(str::to_owned).collect()))
+    }
+
+    fn show(&self) -> String {
+        if self.0.is_empty() {
+            return "none".to_owned();
+        }
+        self.0.join(",")
     }
 }
 

@@ -187,6 +187,8 @@ impl Process {
         Vitals {
             hung_for: self.gauges.raft_hung_for(now),
             is_stopping: self.gauges.is_stopping(),
+            is_full: self.published.capacity() != protocol::message::Capacity::Enough,
+            is_learner: self.published.role() == protocol::reply::Role::Learner,
             replica: self.published.ready(),
         }
     }

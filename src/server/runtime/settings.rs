@@ -51,6 +51,7 @@ pub struct Config {
     /// The listen address for etcd clients; `None` disables it.
     pub listen_etcd: Option<ListenAt>,
     pub etcd_progress_interval: Span,
+    pub etcd_allowed_hosts: Vec<String>,
     /// The listen address for `/livez` and `/readyz` only; `None` disables it.
     pub listen_probes: Option<ListenAt>,
     /// Whether `--insecure` is set, which declares the network trusted.
@@ -187,7 +188,10 @@ impl Config {
             port_offset: self.port_offset(self.listen_etcd.as_ref()),
             has_tls: matches!(self.tls_mode(), Mode::Prefer | Mode::Require),
             is_loopback_only: addresses.all(|address| address.ip().to_canonical().is_loopback()),
+            allowed_hosts: self.etcd_allowed_hosts.clone(),
+            budget_bytes: self.budgets.front_end * usize::from(self.io_threads),
             progress_interval: self.etcd_progress_interval,
+            election_timeout: self.election_timeout_min,
             piece_bytes: etcd::limits::PIECE_BYTES,
         }
     }
@@ -232,6 +236,7 @@ impl Config {
             ("redis-leader-wait", self.redis.leader_wait != new.redis.leader_wait),
             ("redis-flush-db0", self.redis.may_flush_db0 != new.redis.may_flush_db0),
             ("listen-etcd", etcd(self) != etcd(new)),
+            ("etcd-allowed-hosts", self.etcd_allowed_hosts != new.etcd_allowed_hosts),
             ("etcd-progress-interval", self.etcd_progress_interval != new.etcd_progress_interval),
             ("listen-probes", probes(self) != probes(new)),
             ("tls", self.tls_mode() != new.tls_mode()),

@@ -66,9 +66,13 @@ impl MemoryCluster {
     }
 
     pub fn connect(&mut self, node: usize, protocol: Protocol) -> Socket {
+        self.connect_as(node, protocol, Caller::default())
+    }
+
+    pub fn connect_as(&mut self, node: usize, protocol: Protocol, caller: Caller) -> Socket {
         let Node { front, host, .. } = &mut self.nodes[node];
         let id = host.connect().id;
-        front.open(self.now, Accepted { id, protocol, caller: Caller::default(), needs_restricted_default: false });
+        front.open(self.now, Accepted { id, protocol, caller, needs_restricted_default: false });
         Socket { node, id }
     }
 
@@ -155,8 +159,10 @@ impl Node {
         let mut replica = Replica::new(Time(0), replica_settings(id, size), recovered, store);
         replica.serve_etcd();
         let node = NodeId(id);
-        let etcd = Arc::new(etcd::Shared::new(etcd::Settings { node, ..Default::default() }));
-        let settings = Settings { node, etcd, ..unlimited(1024) };
+        // The etcd port has the least memory that it can have.
+        let etcd = Arc::new(etcd::Shared::new(etcd::Settings { node, budget_bytes: 0, ..Default::default() }));
+        let login_timeout = Span::secs(5);
+        let settings = Settings { node, etcd, login_timeout, ..unlimited(1024) };
         let buffers = Pool::new(1 << 26).buffers();
         let front = Connections::new(settings, replica.published(), reader, buffers, Metrics::default().recorder());
         let host = MemoryHost { published: Some(replica.published()), ..MemoryHost::default() };

@@ -145,7 +145,11 @@ impl Host for MemoryHost {
 
     fn vitals(&self) -> Vitals {
         let replica = self.published.as_ref().map_or(Ok(()), |published| published.ready());
-        Vitals { hung_for: self.hung_for, is_stopping: false, replica }
+        Vitals { hung_for: self.hung_for, is_stopping: false, is_full: false, is_learner: false, replica }
+    }
+
+    fn state_bytes_max(&self) -> u64 {
+        Budgets::UNLIMITED.state
     }
 
     fn members(&self) -> Members {

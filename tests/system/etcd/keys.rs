@@ -106,7 +106,11 @@ fn the_largest_request_is_replicated_and_readable_at_the_native_port() {
 
 #[test]
 fn the_gateway_explains_bad_requests_and_refuses_web_pages() {
-    let cluster = start("etcd-gateway", 1, Setup::default());
+    let cluster = start(
+        "etcd-gateway",
+        1,
+        Setup { flags: vec!["--etcd-allowed-hosts=proxy.example".into()], ..Setup::default() },
+    );
     let mut etcd = Gateway::connect(&cluster, 0);
     for (line, headers, body, status, said) in [
         ("GET /version", "Host: localhost:1\r\n", "{}", 200, r#""etcdserver":"3.6.0""#),
@@ -114,11 +118,18 @@ fn the_gateway_explains_bad_requests_and_refuses_web_pages() {
         ("GET /metrics", "Host: [::1]:1\r\n", "", 200, "raftkv_build_info"),
         ("POST /v3/cluster/member/list", "", "", 200, &format!(r#""clientURLs":["http://{}"]"#, cluster.ports.etcd(0))),
         ("POST /v3/maintenance/status", "", "\u{feff}{}", 200, r#""leader":"1""#),
-        ("POST /v3/kv/put", "", r#"{"key":"not base64!"}"#, 400, r#"\"key\" of the request must be in base64"#),
+        (
+            "POST /v3/kv/put",
+            "",
+            r#"{"key":"not base64!"}"#,
+            400,
+            r#"\"key\" of the request must be a string in base64"#,
+        ),
         ("POST /v3/kv/put", "", r#"{"key":"#, 400, "incomplete"),
         ("POST /v3/kv/put", "", "", 400, "etcdserver: key is not provided"),
         ("POST /v3/kv/put", "Origin: http://example.com\r\n", r#"{"key":"YQ=="}"#, 403, "web pages"),
-        ("POST /v3/kv/put", "Host: example.com\r\n", r#"{"key":"YQ=="}"#, 403, "loopback"),
+        ("POST /v3/kv/put", "Host: example.com\r\n", r#"{"key":"YQ=="}"#, 403, "etcd-allowed-hosts"),
+        ("GET /version", "Host: Proxy.example:80\r\n", "", 200, "etcdserver"),
         ("GET /v3/kv/put", "", r#"{"key":"YQ=="}"#, 501, "POST"),
         ("POST /v3/auth/user/add", "", "{}", 501, "`raftkv user`"),
         ("POST /v2/keys", "", "", 404, "/v3/"),

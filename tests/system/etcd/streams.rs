@@ -86,7 +86,7 @@ fn a_large_revision_is_split_only_on_request_c91() {
     let cluster = start("etcd-fragment", 1, Setup::default());
     let mut etcd = Gateway::connect(&cluster, 0);
     for key in ["a", "b", "c"] {
-        etcd.put(key, &"v".repeat(800_000));
+        etcd.put(key, &"v".repeat(700_000));
     }
     let removed = revision(&etcd.call("kv/deleterange", json!({ "key": b64("a"), "range_end": b64("z") })));
     for (fragment, expected) in [(false, vec![("abc", false)]), (true, vec![("ab", true), ("c", false)])] {
@@ -112,7 +112,7 @@ fn no_reply_comes_between_the_fragments_of_a_revision_c91() {
     let cluster = start("etcd-fragments", 1, Setup::default());
     let mut etcd = Gateway::connect(&cluster, 0);
     for key in ["a", "b", "c"] {
-        etcd.put(key, &"v".repeat(800_000));
+        etcd.put(key, &"v".repeat(700_000));
     }
     let request = create(json!({ "key": b64("a"), "range_end": b64("z"), "prev_kv": true, "fragment": true }));
     let mut watches = Gateway::connect(&cluster, 0).stream("watch", &[request.clone(), request]);

@@ -79,3 +79,15 @@ fn a_token_is_valid_at_every_node_until_the_password_changes_c92() {
     cluster.wait_caught_up();
     assert_eq!(etcd.try_call("kv/range", put("app/k")), refused("invalid auth token"));
 }
+
+#[test]
+fn a_compaction_is_audited_c64() {
+    let cluster = start("etcd-audit", 1, Setup::default());
+    let mut etcd = Gateway::connect(&cluster, 0);
+    let written = etcd.put("key", "value");
+    etcd.call("kv/compaction", json!({ "revision": written }));
+    let is_audited =
+        |line: &str| line.contains("user=default") && line.contains("compact") && line.contains("result=done");
+    let log = || std::fs::read_to_string(cluster.dir.join("node-0.err")).expect("a log");
+    support::wait_for(super::LONG, "the audit line", || log().lines().any(is_audited).then_some(()));
+}

@@ -229,6 +229,11 @@ impl<'a> Context<'a> {
         Call::new(tag(self.stream, number), self.deadline())
     }
 
+    /// The time at which this node has had no leader for three election timeouts, or `None` while it has one.
+    pub fn gives_up_on_leader_at(&self) -> Option<Time> {
+        self.shared.gives_up_on_leader_at(self.service.published())
+    }
+
     pub fn deadline(&self) -> Time {
         self.service.now() + self.timeout
     }
@@ -253,13 +258,25 @@ impl<'a> Context<'a> {
     /// Starts the command in [`Scratch::command`], as the call's user unless another is given.
     #[inline]
     pub fn submit(&mut self, number: u32, route: Route, user: Option<UserId>) -> Result<(), Halt> {
+        self.submit_audited(number, route, user, None)
+    }
+
+    /// Like [`Context::submit`]. If the decoded `command` is administrative, its result gets a line in the audit log.
+    #[inline]
+    fn submit_audited(
+        &mut self,
+        number: u32,
+        route: Route,
+        user: Option<UserId>,
+        command: Option<&Command<'_>>,
+    ) -> Result<(), Halt> {
         self.history()?;
         self.service.may_write().then_some(()).ok_or(Halt::Paused)?;
         let user = user.or_else(|| self.service.writer(self.connection)).ok_or(Status::NO_LEADER)?;
         let (call, body) = (self.call(number), &self.scratch.command[..]);
         let write =
             Write { body, checksum: Entry::checksum(body), session: SessionId(0), sequence: Sequence(0), route };
-        self.service.submit_as(self.connection, call, user, write);
+        self.service.submit_audited(self.connection, call, user, write, command);
         Ok(())
     }
 
@@ -272,7 +289,7 @@ impl<'a> Context<'a> {
     pub fn write(&mut self, operation: &mut Operation, command: &Command<'_>) -> Result<Operation, Halt> {
         operation.result(|| {
             self.encode(command);
-            self.submit(0, Route::ForwardAndApply, None)
+            self.submit_audited(0, Route::ForwardAndApply, None, Some(command))
         })
     }
 

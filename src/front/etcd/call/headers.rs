@@ -2,28 +2,30 @@
 
 use engine::time::Span;
 
-use crate::etcd::limits::TIMEOUT_MS;
-use crate::etcd::methods::{Method, Shape};
+use crate::etcd::methods::{Method, Shape, OPTIONS};
 use crate::etcd::status::{Code, Status};
 use crate::etcd::Settings;
-use crate::http::{decimal, NamedHost};
+use crate::http::{decimal, host_of, NamedHost};
 
 const TEXT_BYTES_MAX: usize = 256;
 
 #[derive(Default)]
 pub struct Headers {
-    path: Vec<u8>,
+    /// The path, with its query.
+    pub path: Vec<u8>,
     host: Vec<u8>,
     pub token: Vec<u8>,
     pub is_grpc: bool,
     is_post: bool,
     is_get: bool,
+    is_options: bool,
     /// The request is like a GET, but its response has no body.
     pub is_head: bool,
     has_origin: bool,
     /// The client wants the call to fail while there is no leader.
     pub needs_leader: bool,
-    timeout: Option<Span>,
+    pub timeout: Option<Span>,
+    pub content_length: Option<u64>,
 }
 
 impl Headers {
@@ -41,8 +43,10 @@ impl Headers {
                 self.is_post = value == b"POST";
                 self.is_get = value == b"GET";
                 self.is_head = value == b"HEAD";
+                self.is_options = value == b"OPTIONS";
             }
             b"content-type" => self.is_grpc = value.starts_with(b"application/grpc"),
+            b"content-length" => self.content_length = decimal(value),
             b"grpc-timeout" => self.timeout = timeout(value),
             b"token" | b"authorization" => copy(&mut self.token),
             b"hasleader" | b"grpc-metadata-hasleader" => self.needs_leader = value == b"true",
@@ -59,11 +63,6 @@ impl Headers {
         *self = Headers { path, host, token, ..Headers::default() };
     }
 
-    #[inline]
-    pub fn timeout(&self) -> Span {
-        self.timeout.unwrap_or(Span(u64::MAX)).min(Span::millis(TIMEOUT_MS))
-    }
-
     /// Returns the method to call, unless the request could come from a web page of another site.
     #[inline]
     pub fn method(&self, settings: &Settings) -> Result<&'static Method, Status> {
@@ -73,29 +72,39 @@ impl Headers {
                 "raftkv: requests from web pages, which have an Origin header, are refused",
             ));
         }
-        // With TLS, the certificate would not match the name of another site.
-        if !self.is_grpc
-            && settings.is_loopback_only
-            && !settings.has_tls
-            && NamedHost::of(&self.host) == NamedHost::Name
-        {
-            return Err(Status::new(
-                Code::PermissionDenied,
-                "raftkv: this port listens on loopback, so the Host must be localhost or an IP address",
-            ));
+        if !self.is_grpc && !self.is_host_allowed(settings) {
+            let why = "raftkv: this port listens on loopback, so the Host must be localhost or an IP address; \
+                       to allow a name, such as that of a proxy, add it to the setting etcd-allowed-hosts";
+            return Err(Status::new(Code::PermissionDenied, why));
+        }
+        if self.is_options {
+            return Ok(&OPTIONS);
         }
         let method = Method::find(&self.path, self.is_grpc)?;
         let is_allowed = self.is_post || (self.is_get || self.is_head) && matches!(method.shape, Shape::Page(..));
         is_allowed.then_some(method).ok_or(Status::new(Code::Unimplemented, "raftkv: this path requires POST"))
     }
+
+    fn is_host_allowed(&self, settings: &Settings) -> bool {
+        // With TLS, the certificate would not match the name of another site.
+        let is_guarded = settings.is_loopback_only && !settings.has_tls && NamedHost::of(&self.host) == NamedHost::Name;
+        let allows = |name: &String| name == "*" || name.as_bytes().eq_ignore_ascii_case(host_of(&self.host));
+        !is_guarded || settings.allowed_hosts.iter().any(allows)
+    }
 }
 
-/// Parses the value of `grpc-timeout`.
+/// Parses the value of `grpc-timeout`. A timeout of more than a year counts as none.
 fn timeout(value: &[u8]) -> Option<Span> {
+    const YEAR: Span = Span::secs(365 * 24 * 3_600);
     let (unit, digits) = value.split_last()?;
-    let nanos = [(b'n', 1), (b'u', 1_000), (b'm', 1_000_000), (b'S', 1_000_000_000)]
-        .into_iter()
-        .find(|(name, _)| name == unit)?
-        .1;
-    Some(Span(decimal(digits)?.saturating_mul(nanos)))
+    let unit = match unit {
+        b'n' => Span(1),
+        b'u' => Span(1_000),
+        b'm' => Span::millis(1),
+        b'S' => Span::secs(1),
+        b'M' => Span::secs(60),
+        b'H' => Span::secs(3_600),
+        _ => return None,
+    };
+    decimal(digits)?.checked_mul(unit.0).map(Span).filter(|timeout| *timeout <= YEAR)
 }

@@ -1,9 +1,13 @@
 //! The request messages of one call.
 
+use engine::time::Time;
+
+use super::budget::Reservation;
 use crate::etcd::limits::{JSON_BYTES_MAX, MESSAGE_BYTES_MAX, STREAMED_BYTES_MAX};
 use crate::etcd::methods::{Method, Shape};
 use crate::etcd::status::{Code, Status};
 use crate::etcd::wire::json;
+use crate::http::INITIAL_WINDOW;
 
 /// A gRPC message begins with a flag for compression and its length.
 pub const PREFIX_BYTES: usize = 5;
@@ -16,11 +20,19 @@ pub struct Inbox {
     /// The first message of a JSON body as protobuf, and the length of its text.
     converted: Option<(Vec<u8>, usize)>,
     pub is_ended: bool,
+    /// The memory for a large request, once the call has asked for it.
+    pub reservation: Option<Reservation>,
+    /// The time of the last progress of a request whose memory is reserved.
+    pub progressed: Option<Time>,
+    /// The body has changed since the window of its stream was last checked.
+    pub has_changed: bool,
 }
 
 impl Inbox {
     #[inline]
-    pub fn push(&mut self, data: &[u8], is_grpc: bool) -> Result<(), Status> {
+    pub fn push(&mut self, now: Time, data: &[u8], is_grpc: bool) -> Result<(), Status> {
+        self.progressed = self.progressed.and(Some(now));
+        self.has_changed = true;
         if self.taken > self.body.len() / 2 {
             self.body.drain(..std::mem::take(&mut self.taken));
         }
@@ -29,9 +41,43 @@ impl Inbox {
         (is_grpc || self.body.len() - self.taken <= JSON_BYTES_MAX).then_some(()).ok_or(Status::TOO_LARGE)
     }
 
+    /// The memory that no reservation covers.
     #[inline]
     pub fn held(&self) -> usize {
+        if self.is_reserved() {
+            return 0;
+        }
         self.body.len() + self.converted.as_ref().map_or(0, |(message, _)| message.len())
+    }
+
+    #[inline]
+    pub fn is_reserved(&self) -> bool {
+        self.progressed.is_some()
+    }
+
+    /// Begins to use an admitted reservation, for a request of which `missing` bytes have not arrived.
+    pub fn begin_reservation(&mut self, now: Time, missing: usize) {
+        self.progressed = Some(now);
+        self.body.reserve_exact(missing);
+    }
+
+    pub fn end_reservation(&mut self) {
+        (self.reservation, self.progressed) = (None, None);
+    }
+
+    /// Returns the length that the first message may have in the body, and how much of that has not arrived.
+    pub fn expected(&self, is_grpc: bool, content_length: Option<u64>) -> Result<(usize, usize), Status> {
+        let body = &self.body[self.taken..];
+        let length = match (body.first_chunk::<PREFIX_BYTES>(), content_length) {
+            (Some(&[_, length @ ..]), _) if is_grpc => PREFIX_BYTES + u32::from_be_bytes(length) as usize,
+            _ if is_grpc => PREFIX_BYTES,
+            (_, Some(length)) if length > JSON_BYTES_MAX as u64 => return Err(Status::TOO_LARGE),
+            (_, Some(length)) => length as usize,
+            // The byte after the limit shows that a body in chunks is too large.
+            _ if body.len() >= INITIAL_WINDOW / 2 => JSON_BYTES_MAX + 1,
+            _ => INITIAL_WINDOW,
+        };
+        Ok((length, length.saturating_sub(body.len())))
     }
 
     /// The unchecked bytes of the first gRPC message.
@@ -81,11 +127,10 @@ impl Inbox {
         Ok(self.converted.as_ref().map(|(message, _)| &message[..]))
     }
 
-    /// Drops the first message, which has `length` bytes. Returns the number of bytes that it had in the body.
-    pub fn pop(&mut self, length: usize) -> usize {
-        let bytes = self.converted.take().map_or(PREFIX_BYTES + length, |(_, text)| text);
-        self.taken += bytes;
-        bytes
+    /// Drops the first message, which has `length` bytes.
+    pub fn pop(&mut self, length: usize) {
+        self.taken += self.converted.take().map_or(PREFIX_BYTES + length, |(_, text)| text);
+        self.has_changed = true;
     }
 
     /// Empties the inbox. A small buffer is kept.
@@ -94,5 +139,6 @@ impl Inbox {
         self.body.clear();
         self.body.shrink_to(4 * 1024);
         (self.taken, self.converted, self.is_ended) = (0, None, false);
+        self.end_reservation();
     }
 }

@@ -1,27 +1,30 @@
 //! One call, from its request to its status. gRPC and the gateway differ only in how messages are framed.
 
+pub mod admission;
+pub mod budget;
 pub mod context;
 pub mod headers;
 pub mod inbox;
 pub mod open;
+pub mod pool;
 pub mod reply;
 pub mod work;
 
-use std::sync::atomic::Ordering;
-
 use engine::service::Identity;
-use engine::time::{Span, Time};
+use engine::time::Time;
 
 use self::context::{Context, Halt, Operation};
 use self::headers::Headers;
 use self::inbox::{Inbox, PREFIX_BYTES};
+use self::pool::Pool;
 use self::reply::Reply;
 use self::work::{Task, Work};
-use crate::etcd::auth::Recognised;
-use crate::etcd::limits::{COLLECTED_BYTES_MAX, PIECE_BYTES, REFUSAL_DELAY_MS, STALL_MS};
+use crate::etcd::limits::{COLLECTED_BYTES_MAX, PIECE_BYTES};
 use crate::etcd::messages::RangeRequest;
 use crate::etcd::methods::{Method, Shape};
+use crate::etcd::pages;
 use crate::etcd::status::Status;
+use crate::etcd::watch::Watches;
 use crate::etcd::wire::json;
 use crate::http::{ErrorCode, Head, StreamId, Transport};
 use crate::RequestKind;
@@ -37,6 +40,10 @@ pub struct Call {
     pub method: Option<&'static Method>,
     /// The reason for which the call is to be ended.
     pub failure: Option<Status>,
+    /// The time at which the client stops waiting. The call does nothing after it.
+    pub deadline: Option<Time>,
+    /// The call's operation is its wait for a leader.
+    is_held: bool,
     pub inbox: Inbox,
     pub work: Work,
     /// The login of the call's token, once the token has been checked.
@@ -62,8 +69,7 @@ pub struct Line<'a> {
     pub out: &'a mut Vec<u8>,
     /// The length of `out` at which calls must pause.
     pub out_max: usize,
-    /// The memory that a reply may take in addition to what is held.
-    pub room: usize,
+    pub pool: &'a mut Pool,
 }
 
 impl Call {
@@ -74,7 +80,7 @@ impl Call {
         self.inbox.clear();
         self.reply.clear();
         (self.failure, self.login, self.collected, self.stalled_since, self.counted) = Default::default();
-        (self.is_answered, self.has_head, self.is_mid_message, self.is_ready) = Default::default();
+        (self.is_answered, self.has_head, self.is_mid_message, self.is_ready, self.is_held) = Default::default();
     }
 
     #[inline]
@@ -115,50 +121,6 @@ impl Call {
         !self.reply.is_empty()
     }
 
-    pub fn is_overdue(&self, now: Time) -> bool {
-        let limit = Span::millis(if self.failure.is_some() { REFUSAL_DELAY_MS } else { STALL_MS });
-        self.stalled_since.is_some_and(|since| now.since(since) >= limit)
-    }
-
-    /// Checks what must hold before the call begins, and returns the login of its token.
-    #[inline]
-    pub fn admit(&mut self, context: &mut Context<'_>, recognised: &mut Recognised) -> Result<Identity, Halt> {
-        (context.stream, context.timeout) = (self.stream, self.headers.timeout());
-        self.failure.take().map_or(Ok(()), Err)?;
-        if self.login.is_none() {
-            if self.headers.needs_leader && context.service.published().leader().is_none() {
-                return Err(Status::NO_LEADER.into());
-            }
-            // A call that has asked for a permit must take it, even if another call has seen the node catch up since.
-            let may_begin =
-                context.shared.has_caught_up.load(Ordering::Acquire) && matches!(self.work.operation, Operation::None);
-            if !may_begin && self.method.is_some_and(Method::needs_state) {
-                self.wait_for_start(context)?;
-            }
-            let has_token = !self.headers.token.is_empty() && !self.method.is_some_and(Method::ignores_token);
-            self.login = Some(if has_token {
-                recognised.login(context, &self.headers.token, &mut self.work)?
-            } else {
-                Identity::NONE
-            });
-        }
-        Ok(self.login.unwrap_or_default())
-    }
-
-    /// Waits until a node that has just started has applied its log and has history. A watch would otherwise begin at an old revision.
-    #[cold]
-    fn wait_for_start(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
-        let now = context.service.now();
-        if context.history.is_none() && now.since(*self.stalled_since.get_or_insert(now)) < context.timeout {
-            return Err(Halt::Paused);
-        }
-        self.stalled_since = None;
-        context.history()?;
-        self.work.confirm(context)?;
-        context.shared.has_caught_up.store(true, Ordering::Release);
-        Ok(())
-    }
-
     /// Runs an admitted call until it halts, or has ended well.
     #[inline]
     pub fn run(&mut self, context: &mut Context<'_>, line: &mut Line<'_>) -> Result<(), Halt> {
@@ -195,10 +157,15 @@ impl Call {
             line.transport.finish(self.stream, (!self.has_head).then_some(GRPC), &trailers, line.out);
             return Ok(());
         }
-        let body = if self.has_head { json::stream_error(status) } else { json::error(status) } + "\n";
+        let body = if self.has_head {
+            json::stream_error(status)
+        } else {
+            json::error(status, &pages::failure_fields(&self.headers.path, status))
+        } + "\n";
         self.send_head(Head { status: status.http(), content_type: JSON, length: Some(body.len()) }, line);
         self.reply.clear();
         self.reply.bytes.extend(body.bytes());
+        self.deadline = None;
         // A further error can only reset the stream.
         (self.collected, self.login, self.is_answered, self.is_mid_message) = (None, Some(Identity::NONE), true, true);
         self.run(context, line)
@@ -222,9 +189,10 @@ impl Call {
                 .ok_or(Status::REPLY_ABOVE_2_GIB)?;
             self.reply.bytes[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
         } else if !matches!(method.shape, Shape::Page(..)) {
-            (length <= line.room.clamp(PIECE_BYTES, COLLECTED_BYTES_MAX))
-                .then_some(())
-                .ok_or(Status::REPLY_TOO_LARGE)?;
+            let bytes_max = line.pool.room().clamp(PIECE_BYTES, COLLECTED_BYTES_MAX);
+            if length > bytes_max {
+                return Err(Status::reply_too_large(length, bytes_max).into());
+            }
             self.collected = Some(Vec::new());
         }
         Ok(())
@@ -233,16 +201,22 @@ impl Call {
     /// Runs the method's handler once.
     #[inline]
     fn handle(&mut self, context: &mut Context<'_>, method: &Method, line: &mut Line<'_>) -> Result<(), Halt> {
+        if method.takes_stream() && self.inbox.has_changed && self.inbox.first(method, self.headers.is_grpc)?.is_none()
+        {
+            self.await_messages(line)?;
+        }
         let (is_ended, work, reply) = (self.inbox.is_ended, &mut self.work, &mut self.reply);
         let request = self.inbox.first(method, self.headers.is_grpc)?;
         match (method.shape, &work.task) {
             (Shape::Unary(handler) | Shape::Repeated(handler) | Shape::Page(_, handler), _) => {
-                self.stalled_since = request.is_none().then(|| self.stalled_since.unwrap_or(context.service.now()));
-                handler(context, request.ok_or(Halt::Wait)?, work, reply)?;
+                let Some(request) = request else { return self.await_request(context, line) };
+                let is_page = matches!(method.shape, Shape::Page(..));
+                self.stalled_since = None;
+                handler(context, if is_page { &self.headers.path } else { request }, work, reply)?;
                 self.is_answered = !method.is_stream() || matches!(work.task, Task::Finished);
                 return Ok(());
             }
-            (Shape::Watch, Task::New) => work.task = Task::Watching(Box::default()),
+            (Shape::Watch, Task::New) => work.task = Task::Watching(Box::new(Watches::new(context))),
             (Shape::KeepAlive, Task::New) => work.task = Task::Renewing(Box::default()),
             _ => {}
         }
@@ -260,7 +234,7 @@ impl Call {
             _ => unreachable!("the task was set above"),
         }
         if let Some(length) = request.map(<[u8]>::len) {
-            line.transport.release(self.stream, self.inbox.pop(length), line.out);
+            self.inbox.pop(length);
         }
         Ok(())
     }

@@ -11,6 +11,7 @@ use crate::etcd::election::Waiter;
 use crate::etcd::kv::listing::Listing;
 use crate::etcd::kv::outcome::Node;
 use crate::etcd::lease::keep_alive::Renewals;
+use crate::etcd::messages::ServingStatus;
 use crate::etcd::watch::Watches;
 use crate::http::StreamId;
 
@@ -45,6 +46,8 @@ pub enum Task {
     TakingSnapshot,
     /// A snapshot is being sent. The download has its ticket once the first part was read.
     Saving(Option<Ticket>),
+    /// A stream of gRPC's health service has last reported this status.
+    Reporting(ServingStatus),
     /// A stream has made its last reply.
     Finished,
     Login(Box<crate::etcd::auth::Login>),

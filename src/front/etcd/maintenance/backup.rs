@@ -39,7 +39,11 @@ pub fn save(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Re
         other => return Err(other.failure()),
     };
     work.task = if remaining_bytes > 0 { Task::Saving(Some(ticket)) } else { Task::Finished };
-    SnapshotResponse::write(&mut reply.bytes).header(&context.header()).remaining_bytes(remaining_bytes).blob(&bytes);
+    SnapshotResponse::write(&mut reply.bytes)
+        .header(&context.header())
+        .remaining_bytes(remaining_bytes)
+        .blob(&bytes)
+        .version(super::API_VERSION);
     Ok(())
 }
 

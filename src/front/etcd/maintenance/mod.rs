@@ -42,7 +42,8 @@ pub fn status(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Rep
     response
         .db_size_in_use(published.state().bytes)
         .is_learner(published.role() == Role::Learner)
-        .storage_version(API_VERSION);
+        .storage_version(API_VERSION)
+        .db_size_quota(context.host.state_bytes_max());
     Ok(())
 }
 

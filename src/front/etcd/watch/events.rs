@@ -12,6 +12,10 @@ use crate::etcd::messages::{self, EventType, KeyValue, WatchResponse};
 use crate::etcd::status::Status;
 use crate::etcd::wire::{Encode, Sink};
 
+/// The most that the events of a fragment may take. Clients use etcd's limit for a request as their own limit, and the
+/// reply has a header too.
+const FRAGMENT_BYTES_MAX: usize = WRITE_BYTES_MAX - 128;
+
 /// The changes that a watch wants.
 #[derive(Clone, Debug)]
 pub struct Filter {
@@ -25,6 +29,8 @@ pub struct Filter {
 
 pub struct Events {
     filter: Arc<Filter>,
+    /// The reply may have several revisions.
+    may_join: bool,
     /// The next change to write.
     next: Cursor,
     /// The end of the measured changes.
@@ -44,31 +50,32 @@ struct Event<'a> {
 struct Removed<'a>(LoggedChange<'a>);
 
 impl Events {
-    pub fn after(start: Cursor, filter: Arc<Filter>) -> Events {
-        Events { filter, next: start, end: start, last: Index(0), bytes: 0 }
+    pub fn after(start: Cursor, filter: Arc<Filter>, may_join: bool) -> Events {
+        Events { filter, may_join, next: start, end: start, last: Index(0), bytes: 0 }
     }
 
     /// Adds the changes up to `up_to`, or fewer if they fill a reply. Yields if a revision has very many changes.
     pub fn measure(&mut self, context: &mut Context<'_>, up_to: Index) -> Result<(), Halt> {
         loop {
             let (allowance, mut visited) = (context.allowance()?, 0);
-            let Events { filter, next, end, last, bytes } = self;
+            let Events { filter, may_join, next, end, last, bytes } = self;
+            let joined_bytes_max = if *may_join { context.piece_bytes() / 2 } else { 1 };
             let mut is_complete = true;
             visit(context.history()?, end, up_to, |change, before| {
-                let is_full = match before.skip {
-                    0 => *bytes >= context.piece_bytes() / 2 || visited >= allowance,
-                    _ => filter.may_split && *bytes >= WRITE_BYTES_MAX,
-                };
+                let is_full = !before.is_inside_revision() && (*bytes >= joined_bytes_max || visited >= allowance);
                 is_complete = is_full || visited < allowance;
                 if is_full || !is_complete {
                     return false;
                 }
                 visited += 1;
-                if let Some(event) = filter.event(change) {
-                    *next = if *bytes == 0 { before } else { *next };
-                    WatchResponse::write(bytes).events(&event);
-                    *last = change.revision;
+                let Some(event) = filter.event(change) else { return true };
+                let mut grown = *bytes;
+                WatchResponse::write(&mut grown).events(&event);
+                if filter.may_split && *bytes > 0 && grown > FRAGMENT_BYTES_MAX {
+                    return false;
                 }
+                *next = if *bytes == 0 { before } else { *next };
+                (*bytes, *last) = (grown, change.revision);
                 true
             })?;
             context.service.scanned(visited + 1);

@@ -15,18 +15,24 @@ use protocol::reply::Reason;
 use protocol::Index;
 
 use self::events::{Events, Filter};
+use crate::etcd::auth::Password;
 use crate::etcd::call::context::{tag, Context, Halt};
 use crate::etcd::call::reply::{List, Reply};
 use crate::etcd::kv::keys::KeyRange;
+use crate::etcd::limits::FAR_BEHIND_REVISIONS;
 use crate::etcd::messages::{self, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::etcd::status::{Code, Status};
 
 /// The id in replies that are about the whole stream, or about a watch that was refused.
 const NO_WATCH: i64 = -1;
 const DENIED: &str = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
+const INVALID_TOKEN: &str = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
 
 #[derive(Default)]
 pub struct Watches {
+    /// The password for which the stream's token was issued, or `None` if the token is invalid. The stream outlives the
+    /// expiry of its token, but creates no watch after a change of the password.
+    password: Option<Password>,
     /// The watches by the number in their tags, which is never reused, and that number by the id that the client knows.
     watches: BTreeMap<u32, Watch>,
     numbers: BTreeMap<i64, u32>,
@@ -39,7 +45,7 @@ pub struct Watches {
     wants_progress: bool,
     /// The highest revision that a header has told the client to resume after.
     announced: Index,
-    /// The node has been unable to confirm a leader.
+    /// The node knows a leader, but has been unable to reach it.
     pub has_lost_leader: bool,
 }
 
@@ -48,6 +54,8 @@ struct Watch {
     filter: Arc<Filter>,
     /// The revision before the first one that the client wants.
     before_start: Index,
+    /// The store revision when the watch was created. Earlier revisions may share a reply.
+    created: Index,
     /// The changes before this point have been sent, or do not concern the watch.
     sent: Cursor,
     /// The last revision that may have changed the range.
@@ -59,6 +67,14 @@ struct Watch {
 }
 
 impl Watches {
+    pub fn new(context: &mut Context<'_>) -> Watches {
+        Watches { password: Some(Password::of_login(context)), ..Watches::default() }
+    }
+
+    pub fn with_invalid_token() -> Watches {
+        Watches::default()
+    }
+
     pub fn numbers(&self) -> impl Iterator<Item = u32> + '_ {
         self.watches.keys().copied()
     }
@@ -100,7 +116,7 @@ impl Watches {
             }
             Response::Refused(refusal) => {
                 watch.is_subscribed = false;
-                self.has_lost_leader |= refusal.reason() != Reason::Denied;
+                self.has_lost_leader |= refusal.reason() == Reason::Deadline;
             }
             _ => {}
         }
@@ -152,6 +168,8 @@ impl Watches {
         let number = self.last_number.checked_add(1).ok_or(Status::TOO_MANY_REQUESTS)?;
         context.history()?;
         let refusal = match request.watch_id {
+            _ if self.password != Some(Password::of_login(context)) => Some(INVALID_TOKEN.into()),
+            _ if request.start_revision < 0 => Some(Status::COMPACTED.text),
             _ if context.check_read(range).is_err() => Some(DENIED.into()),
             _ if !span.contains(&span.from) => Some("mvcc: watcher range is empty".into()),
             id if id != 0 && self.numbers.contains_key(&id) => {
@@ -170,7 +188,7 @@ impl Watches {
         let id = if request.watch_id != 0 { request.watch_id } else { self.unused_id() };
         let before_start = match request.start_revision {
             0 => current,
-            start => Index(start.max(1).cast_unsigned() - 1),
+            start => Index(start.cast_unsigned() - 1),
         };
         let filter = Filter {
             span,
@@ -183,6 +201,7 @@ impl Watches {
             id,
             filter: Arc::new(filter),
             before_start,
+            created: current,
             sent: Cursor::after(before_start),
             changed: current,
             checks_left: request.progress_notify.then(|| checks_per_notification(context)),
@@ -233,8 +252,7 @@ impl Watches {
             return Ok(());
         }
         let is_continued = watch.sent.is_inside_revision();
-        let (events, up_to) =
-            self.measuring.get_or_insert_with(|| (Events::after(watch.sent, watch.filter.clone()), watch.changed));
+        let (events, up_to) = self.measuring.get_or_insert_with(|| watch.next_events());
         events.measure(context, *up_to)?;
         let (events, _) = self.measuring.take().expect("inserted above");
         watch.sent = events.end;
@@ -278,6 +296,15 @@ impl Watches {
 }
 
 impl Watch {
+    /// Begins the next reply, and returns the last revision that it may have. A watch that keeps up gets one revision
+    /// in each reply, because some programs read only a reply's first event.
+    fn next_events(&self) -> (Events, Index) {
+        let is_resuming = self.sent.revision < self.created;
+        let is_far_behind = self.changed.0 - self.sent.revision.0 > FAR_BEHIND_REVISIONS;
+        let events = Events::after(self.sent, self.filter.clone(), is_resuming || is_far_behind);
+        (events, if is_resuming { self.created } else { self.changed })
+    }
+
     fn is_behind(&self) -> bool {
         self.sent.revision < self.changed
     }

@@ -89,7 +89,8 @@ fn request(head: &RequestHead<'_>) -> Result<Request, Status> {
     if !head.is_http_1_0 && head.values("host").next().is_none() {
         return Err(Status::BadRequest);
     }
-    if !matches!(head.method, "GET" | "HEAD") {
+    // HAProxy's checks send OPTIONS unless they are told otherwise, and it is answered like GET.
+    if !matches!(head.method, "GET" | "HEAD" | "OPTIONS") {
         return Err(Status::MethodNotAllowed);
     }
     if head.body != Framing::Length(0) {
@@ -146,7 +147,7 @@ impl Status {
         match self {
             Status::Unauthorized | Status::Forbidden => "this page requires authorization",
             Status::NotFound => "there is no such page",
-            Status::MethodNotAllowed => "only GET and HEAD are supported",
+            Status::MethodNotAllowed => "only GET, HEAD and OPTIONS are supported",
             Status::ContentTooLarge => "a request must not have a body",
             Status::HeadTooLarge => "the request headers are too large",
             Status::VersionNotSupported => "only HTTP/1.0 and HTTP/1.1 are supported",
@@ -176,7 +177,7 @@ impl Answer {
         let policy = policy.map_or_else(String::new, |policy| format!("Content-Security-Policy: {policy}\r\n"));
         let connection = if keep_alive { "keep-alive" } else { "close" };
         let field = match status {
-            Status::MethodNotAllowed => "Allow: GET, HEAD\r\n",
+            Status::MethodNotAllowed => "Allow: GET, HEAD, OPTIONS\r\n",
             Status::Unauthorized => "WWW-Authenticate: Basic realm=\"raftkv\"\r\n",
             _ => "",
         };
@@ -316,6 +317,6 @@ mod tests {
         assert!(text.contains("Content-Length: 3\r\n") && text.ends_with("Connection: close\r\n\r\n"), "{text}");
         let mut out = Vec::new();
         Answer::refusal(Status::MethodNotAllowed).write(false, false, &mut out);
-        assert!(String::from_utf8(out).expect("text").contains("\r\nAllow: GET, HEAD\r\n"));
+        assert!(String::from_utf8(out).expect("text").contains("\r\nAllow: GET, HEAD, OPTIONS\r\n"));
     }
 }

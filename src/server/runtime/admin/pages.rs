@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use engine::service::Caller;
 use engine::time::Time;
-use health::{Finding, Probe};
+use health::{Finding, Kind, Question};
 use protocol::reply::NodeStatus;
 
 use super::super::process::Process;
@@ -37,8 +37,11 @@ impl Pages {
         if let Some(refusal) = refusal(path, stream.port(), stream.origin(), policy) {
             return Some(refusal);
         }
-        let admitted = if matches!(path, "/livez" | "/readyz") { Ok(Caller::default()) } else { admit()? };
-        match admitted {
+        if let Some(question) = Question::of(path, &request.query) {
+            let result = self.process.vitals(now).answer_question(question);
+            return Some(if question.is_json { health_answer(result) } else { probe_answer(result) });
+        }
+        match admit()? {
             Ok(caller) if path.starts_with("/api/") => ask(caller),
             Ok(_) => Some(self.page(now, path)),
             Err(refusal) => Some(refusal),
@@ -52,26 +55,25 @@ impl Pages {
                 let content_type = "text/plain; version=0.0.4; charset=utf-8";
                 Answer::new(Status::Ok, content_type, metrics::text(&self.process, now))
             }
-            "/livez" => probe_answer(self.process.vitals(now).answer(Probe::Live)),
-            "/readyz" => probe_answer(self.process.vitals(now).answer(Probe::Ready)),
             "/status" => {
                 let body = format!("{}\n", (self.status_as_json)(&self.process.status(now)));
                 Answer::new(Status::Ok, "application/json", body)
             }
             _ => Answer::text(
                 Status::NotFound,
-                "not found; the pages are / (the dashboard), /metrics, /livez, /readyz and /status\n".to_owned(),
+                "not found; the pages are / (the dashboard), /metrics, /livez, /readyz, /health and /status\n"
+                    .to_owned(),
             ),
         }
     }
 }
 
-/// Refuses a request whose port or transport is not allowed. Anyone may request `/livez` and `/readyz`. The other pages have the same
+/// Refuses a request whose port or transport is not allowed. Anyone may request the probes. The other pages have the same
 /// TLS requirements as the client port (C-63).
 fn refusal(path: &str, port: Port, origin: Origin<'_>, policy: Option<&Policy>) -> Option<Answer> {
     let (status, why) = match origin {
-        _ if engine::sabotage!(ProbesNeedCertificate, matches!(path, "/livez" | "/readyz"), false) => return None,
-        _ if port == Port::Probes => (Status::NotFound, "not found; this port serves only /livez and /readyz"),
+        _ if engine::sabotage!(ProbesNeedCertificate, Question::of(path, "").is_some(), false) => return None,
+        _ if port == Port::Probes => (Status::NotFound, "not found; this port serves only /livez, /readyz and /health"),
         Origin::Plain if policy?.mode == Mode::Require => (Status::Forbidden, "this page needs https"),
         Origin::Tls if policy?.requires_client_certs => (Status::Forbidden, "this page needs a client certificate"),
         _ => return None,
@@ -84,6 +86,17 @@ fn probe_answer(result: Result<(), Finding>) -> Answer {
         Ok(()) => Answer::text(Status::Ok, "ok\n".to_owned()),
         Err(finding) => Answer::text(Status::Unavailable, format!("{}\n", finding.text)),
     }
+}
+
+fn health_answer(result: Result<(), Finding>) -> Answer {
+    let Err(finding) = result else { return Answer::new(Status::Ok, "application/json", health::HEALTHY.to_owned()) };
+    let reason = match finding.kind {
+        Kind::NoLeader | Kind::NotFormed => health::NO_LEADER,
+        Kind::WritesRefused => health::NO_SPACE,
+        _ => &finding.text,
+    };
+    let body = serde_json::json!({ "health": "false", "reason": reason });
+    Answer::new(Status::Unavailable, "application/json", body.to_string())
 }
 
 #[cfg(test)]
@@ -118,7 +131,7 @@ mod tests {
             for path in ["/metrics", "/status", "/", "/api/keys"] {
                 assert_eq!((answered(path, Port::Admin), answered(path, Port::Probes)), (shown, [false; 3]));
             }
-            for path in ["/livez", "/readyz"] {
+            for path in ["/livez", "/readyz", "/health", "/readyz/linearizable_read"] {
                 assert_eq!((answered(path, Port::Admin), answered(path, Port::Probes)), ([true; 3], [true; 3]));
             }
         }
@@ -133,7 +146,7 @@ mod tests {
 
     #[test]
     fn a_probe_answer_has_a_status_and_the_reason() {
-        let answer = probe_answer(Err(Finding::new(health::Kind::Stopping, "stopping")));
+        let answer = probe_answer(Err(Finding::new(Kind::Stopping, "stopping")));
         assert!(matches!(answer.status, Status::Unavailable));
         assert_eq!(answer.body, "stopping\n");
         assert!(matches!(probe_answer(Ok(())).status, Status::Ok));

@@ -175,6 +175,10 @@ impl Host for IoHost {
         self.process.vitals(system::now())
     }
 
+    fn state_bytes_max(&self) -> u64 {
+        self.process.live.state_bytes_max()
+    }
+
     fn members(&self) -> Members {
         self.process.members(system::now())
     }

@@ -66,3 +66,34 @@ fn a_transfer_extends_no_lease_c87() {
     assert_eq!(leader(cluster), 2);
     assert!(seconds_left(&client, 1) < 10);
 }
+
+#[test]
+fn a_call_that_needs_a_leader_is_held_through_an_election_unless_it_is_cancelled_c91() {
+    let mut client = client();
+    let set_cut_off = |client: &mut Client, nodes: [bool; 3]| {
+        client.server.cluster.nodes.iter_mut().zip(nodes).for_each(|(node, is_cut_off)| node.is_cut_off = is_cut_off);
+    };
+    set_cut_off(&mut client, [true, false, true]);
+    while client.server.cluster.nodes[1].replica.published().leader().is_some() {
+        client.server.cluster.pass(Span::millis(10));
+    }
+    assert_eq!(client.play("w: (hasleader) Watch/Watch create{key=\"a\" range_end=\"z\"}"), [""; 0]);
+    assert_eq!(client.play("p: (hasleader) KV/Put key=\"cancelled\""), [""; 0]);
+    client.play("p: reset");
+    set_cut_off(&mut client, [true, false, false]);
+    assert_eq!(client.play("wait 3"), ["w: @1 created=true"]);
+    let replies = client.play("KV/Put key=\"later\"").concat();
+    assert!(replies.contains("later") && !replies.contains("cancelled"), "{replies}");
+}
+
+#[test]
+fn idle_streams_that_need_a_leader_end_when_the_node_gives_up_on_one_c91() {
+    let mut client = client();
+    client.play("Lease/LeaseGrant TTL=600 ID=1");
+    client.play("k: (hasleader) Lease/LeaseKeepAlive ID=1 & patient: Lease/LeaseKeepAlive ID=1");
+    client.play("w: (hasleader) Watch/Watch progress{}");
+    client.server.cluster.nodes[1].is_cut_off = true;
+    assert_eq!(client.play("wait 3"), [""; 0]);
+    assert_eq!(client.play("wait 4"), ["k: error 14 etcdserver: no leader", "w: error 14 etcdserver: no leader"]);
+    assert_eq!(client.play("(hasleader) KV/Put key=\"a\""), ["error 14 etcdserver: no leader"]);
+}

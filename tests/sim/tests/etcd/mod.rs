@@ -9,10 +9,12 @@
 //! > w: Watch/Watch create{...}   opens the stream `w`, whose replies may follow any later step
 //! > w: cancel{}                          a further request; `w: close` ends the requests, and `w: reset` cancels the call
 //! > (alice) KV/Range key="a"             a call with the token of alice's last login; `(hasleader)` sets that header
+//! > (2S) KV/Range key="a"                a call with this `grpc-timeout`, which the client does not enforce
 //! > KV/Range key="a" & KV/Range key="b"  calls that are sent together
 //! > GET /version                         a request to the gateway, with a JSON body after the path
 //! > wait 3                               lets seconds pass
 //! > user alice read,write a/             adds a user whose password is its name; `> restrict` then requires a login
+//! > password alice                       changes a password
 //! differs: ROW                           the next step differs on purpose, as this row of "Differences" explains
 //! - ...                                  etcd's reply
 //! + ...                                  raftkv's reply
@@ -27,6 +29,7 @@
 
 mod connection;
 mod elections;
+mod load;
 mod probes;
 mod script;
 mod servers;

@@ -93,6 +93,7 @@ impl<S: Server> Player<S> {
         match request.splitn(4, ' ').collect::<Vec<_>>()[..] {
             ["wait", seconds] => self.server.wait(seconds.parse().expect("a number of seconds")),
             ["user", name, rights, prefix] => self.server.add_user(name, rights, prefix),
+            ["password", name] => self.server.change_password(name),
             ["restrict"] => self.server.restrict(),
             ["GET" | "HEAD" | "POST" | "OPTIONS", ..] => replies.push(self.ask_gateway(request)),
             _ => request.split(" & ").for_each(|call| self.call(call)),
@@ -134,6 +135,7 @@ impl<S: Server> Player<S> {
         let header = match option {
             "" => None,
             "hasleader" => Some(("hasleader", &b"true"[..])),
+            _ if option.starts_with(char::is_numeric) => Some(("grpc-timeout", option.as_bytes())),
             user => Some(("token", self.tokens.get(user).map_or(user.as_bytes(), Vec::as_slice))),
         };
         let (name, fields) = request.split_once(' ').unwrap_or((request, ""));

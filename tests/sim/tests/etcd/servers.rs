@@ -28,6 +28,8 @@ pub trait Server {
     /// Adds a user whose password is its name. `rights` is `read`, `write` or `read,write`.
     fn add_user(&mut self, name: &str, rights: &str, prefix: &str);
 
+    fn change_password(&mut self, name: &str);
+
     /// Adds the administrator `root`, and takes all permissions from clients that do not log in.
     fn restrict(&mut self);
 
@@ -101,6 +103,10 @@ impl Server for Raftkv {
         let rights = named.fold(Rights::NONE, |all, (right, _)| all.with(right));
         self.change_user(name, UserAction::Add(Some(PasswordHash::new(name.as_bytes(), [0; 16]).as_bytes())));
         self.change_user(name, UserAction::Grant(rights, prefix.as_bytes()));
+    }
+
+    fn change_password(&mut self, name: &str) {
+        self.change_user(name, UserAction::SetPassword(Some(PasswordHash::new(b"changed", [0; 16]).as_bytes())));
     }
 
     fn restrict(&mut self) {
@@ -184,6 +190,14 @@ impl Server for Etcd {
     fn add_user(&mut self, name: &str, rights: &str, prefix: &str) {
         self.add_user_with_role(name);
         assert!(self.control(&format!("role grant-permission {name} --prefix {} {prefix}", rights.replace(',', ""))));
+    }
+
+    fn change_password(&mut self, name: &str) {
+        let mut etcdctl = Program::new("etcdctl");
+        etcdctl.args(["--endpoints", &self.address, "--user=root:root", "user", "passwd", name, "--interactive=false"]);
+        let mut etcdctl = etcdctl.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("etcdctl is installed");
+        etcdctl.stdin.take().expect("a pipe").write_all(b"changed\n").expect("etcdctl reads");
+        assert!(etcdctl.wait().expect("etcdctl ends").success());
     }
 
     fn restrict(&mut self) {

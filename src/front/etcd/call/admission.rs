@@ -1,0 +1,159 @@
+//! The conditions under which a call may begin and continue: its deadline, a leader, a login, and memory for its request.
+
+use std::sync::atomic::Ordering;
+
+use engine::service::{Call as ServiceCall, Identity};
+use engine::time::{Span, Time};
+
+use super::context::{Context, Halt, Operation};
+use super::work::Task;
+use super::{Call, Line};
+use crate::etcd::auth::Recognised;
+use crate::etcd::limits::{REFUSAL_DELAY_MS, RESERVED_SILENCE_MS, STALL_MS, TIMEOUT_MS};
+use crate::etcd::methods::{Method, Shape};
+use crate::etcd::status::Status;
+use crate::etcd::watch::Watches;
+use crate::http::INITIAL_WINDOW;
+
+/// The facts by which all calls are judged once a second.
+#[derive(Clone, Copy)]
+pub struct Sweep {
+    pub now: Time,
+    pub has_given_up_on_leader: bool,
+    /// Some request waits for a reservation.
+    pub is_memory_wanted: bool,
+}
+
+impl Call {
+    /// Checks what must hold before the call runs, and returns the login of its token.
+    #[inline]
+    pub fn admit(&mut self, context: &mut Context<'_>, recognised: &mut Recognised) -> Result<Identity, Halt> {
+        let now = context.service.now();
+        context.stream = self.stream;
+        context.timeout = self.deadline.unwrap_or(Time::NEVER).since(now).min(Span::millis(TIMEOUT_MS));
+        self.failure.take().map_or(Ok(()), Err)?;
+        if self.is_late(now) {
+            return Err(Status::DEADLINE_EXCEEDED.into());
+        }
+        if let Some(login) = self.login {
+            return Ok(login);
+        }
+        if self.headers.needs_leader {
+            self.wait_for_leader(context)?;
+        }
+        // A call that has asked for a permit must take it, even if another call has seen the node catch up since.
+        let may_begin =
+            context.shared.has_caught_up.load(Ordering::Acquire) && matches!(self.work.operation, Operation::None);
+        if !may_begin && self.method.is_some_and(Method::needs_state) {
+            self.wait_for_start(context)?;
+        }
+        let has_token = !self.headers.token.is_empty() && !self.method.is_some_and(Method::ignores_token);
+        let login = if has_token { self.log_in(context, recognised)? } else { Identity::NONE };
+        Ok(*self.login.insert(login))
+    }
+
+    /// Returns the reason to end a call that has waited for too long, if it has.
+    pub fn overdue(&self, sweep: Sweep) -> Option<Status> {
+        let has_passed =
+            |since: Option<Time>, ms| since.is_some_and(|since| sweep.now.since(since) >= Span::millis(ms));
+        let is_stalled =
+            has_passed(self.stalled_since, if self.failure.is_some() { REFUSAL_DELAY_MS } else { STALL_MS });
+        let is_silent = !self.inbox.is_ended && has_passed(self.inbox.progressed, RESERVED_SILENCE_MS);
+        let needs_leader = self.headers.needs_leader && self.method.is_some_and(Method::is_stream);
+        if self.is_late(sweep.now) {
+            return Some(Status::DEADLINE_EXCEEDED);
+        }
+        if needs_leader && sweep.has_given_up_on_leader && !self.is_answered {
+            return Some(Status::NO_LEADER);
+        }
+        if is_stalled && self.has_output() {
+            return Some(Status::TIMED_OUT);
+        }
+        (is_stalled || is_silent && sweep.is_memory_wanted).then_some(Status::REQUEST_STALLED)
+    }
+
+    /// Lets the client send the rest of its only request, once there is memory for all of it.
+    #[cold]
+    pub(super) fn await_request(&mut self, context: &mut Context<'_>, line: &mut Line<'_>) -> Result<(), Halt> {
+        let now = context.service.now();
+        let (length, missing) = self.inbox.expected(self.headers.is_grpc, self.headers.content_length)?;
+        if length > INITIAL_WINDOW && !self.inbox.is_reserved() {
+            context.service.check_logged_in(context.connection)?;
+            // JSON is held beside its protobuf.
+            let bytes = if self.headers.is_grpc { length } else { 2 * length };
+            let reserve = || line.pool.reserve(bytes, context.connection.id, self.stream);
+            self.stalled_since = None;
+            if !self.inbox.reservation.get_or_insert_with(reserve).is_admitted() {
+                return Err(Halt::Wait);
+            }
+            self.inbox.begin_reservation(now, missing);
+        }
+        self.stalled_since.get_or_insert(now);
+        line.transport.open_window(self.stream, missing, line.out);
+        Err(Halt::Wait)
+    }
+
+    /// Lets the client of a stream send its next messages, which are small.
+    pub(super) fn await_messages(&mut self, line: &mut Line<'_>) -> Result<(), Status> {
+        self.inbox.has_changed = false;
+        let missing = if self.headers.is_grpc { self.inbox.expected(true, None)?.1 } else { 0 };
+        line.transport.open_window(self.stream, missing.max(INITIAL_WINDOW / 2), line.out);
+        Ok(())
+    }
+
+    #[inline]
+    fn is_late(&self, now: Time) -> bool {
+        self.deadline.is_some_and(|deadline| deadline <= now)
+    }
+
+    /// Holds the call during an election. Clients take `no leader` as final, and they reconnect just when a leader has died.
+    fn wait_for_leader(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
+        let gives_up_at = context.gives_up_on_leader_at();
+        if !self.is_held && (gives_up_at.is_none() || !matches!(self.work.operation, Operation::None)) {
+            return Ok(());
+        }
+        self.is_held = true;
+        // A read permit is granted as soon as there is a leader.
+        let start = || {
+            let Some(until) = gives_up_at.filter(|until| *until > context.service.now()) else {
+                return Err(Status::NO_LEADER.into());
+            };
+            context.check_credit()?;
+            context.service.permit(context.connection, ServiceCall::new(context.call(0).tag, until));
+            Ok(())
+        };
+        match self.work.operation.result(start) {
+            Err(Halt::Failed(_)) if gives_up_at.is_some() => return Err(Status::NO_LEADER.into()),
+            Ok(_) | Err(Halt::Failed(_)) => self.is_held = false,
+            Err(halt) => return Err(halt),
+        }
+        Ok(())
+    }
+
+    /// Waits until a node that has just started has applied its log and has history. A watch would otherwise begin at an old revision.
+    #[cold]
+    fn wait_for_start(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
+        let now = context.service.now();
+        if context.history.is_none() && now.since(*self.stalled_since.get_or_insert(now)) < context.timeout {
+            return Err(Halt::Paused);
+        }
+        self.stalled_since = None;
+        context.history()?;
+        self.work.confirm(context)?;
+        context.shared.has_caught_up.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    #[inline]
+    fn log_in(&mut self, context: &mut Context<'_>, recognised: &mut Recognised) -> Result<Identity, Halt> {
+        let is_watch = self.method.is_some_and(|method| matches!(method.shape, Shape::Watch));
+        match recognised.login(context, &self.headers.token, &mut self.work) {
+            // Clients give up all watches of a stream that fails, so each watch is refused instead.
+            Err(Halt::Failed(status)) if is_watch && status == Status::INVALID_TOKEN => {
+                self.work.task = Task::Watching(Box::new(Watches::with_invalid_token()));
+                Ok(Identity::NONE)
+            }
+            other => other,
+        }
+    }
+}

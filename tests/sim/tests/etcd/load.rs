@@ -1,0 +1,130 @@
+//! The etcd port under many calls at once.
+
+use engine::time::Span;
+use front::Protocol;
+use support::cluster::MemoryCluster;
+use support::grpc::Message;
+
+use super::connection::{Connection, Received};
+use super::script::Player;
+use super::servers::{Raftkv, Server};
+
+const PUT: &str = "/etcdserverpb.KV/Put";
+
+/// Exchanges bytes until the server is silent.
+fn exchange(server: &mut Raftkv, socket: usize, connection: &mut Connection) -> Vec<(u32, Received)> {
+    let mut received = Vec::new();
+    loop {
+        let input = server.exchange(socket, &connection.take_output());
+        if input.is_empty() {
+            return received;
+        }
+        connection.take_input(&input, &mut received);
+    }
+}
+
+fn statuses(received: Vec<(u32, Received)>) -> Vec<(u8, String)> {
+    let status = |(_, received)| match received {
+        Received::Status(code, text) => Some((code, text)),
+        Received::Message(_) => None,
+    };
+    received.into_iter().filter_map(status).collect()
+}
+
+fn put_large(connection: &mut Connection, count: usize) {
+    for _ in 0..count {
+        let stream = connection.open(PUT, None);
+        connection.send(stream, &Message::default().with_bytes(1, "key").with_bytes(2, vec![0; 1_000_000]));
+        connection.close(stream);
+    }
+}
+
+#[test]
+fn large_requests_beyond_the_budget_wait_their_turn_c90() {
+    let (mut server, mut connection) = (Raftkv::new(), Connection::new());
+    let socket = server.connect();
+    put_large(&mut connection, 48);
+    assert_eq!(statuses(exchange(&mut server, socket, &mut connection)), vec![(0, String::new()); 48]);
+}
+
+#[test]
+fn a_sender_that_stalls_on_its_reservation_makes_way_c90() {
+    let mut server = Raftkv::new();
+    let [(frozen, mut frozen_calls), (socket, mut calls)] = [(); 2].map(|()| (server.connect(), Connection::new()));
+    exchange(&mut server, frozen, &mut frozen_calls);
+    put_large(&mut frozen_calls, 6);
+    let mut input = server.exchange(frozen, &frozen_calls.take_output());
+
+    put_large(&mut calls, 1);
+    let small = calls.open(PUT, None);
+    calls.send(small, &Message::default().with_bytes(1, "small"));
+    calls.close(small);
+    assert_eq!(statuses(exchange(&mut server, socket, &mut calls)).len(), 1, "only the small request passes");
+    server.wait(6);
+    assert_eq!(statuses(exchange(&mut server, socket, &mut calls)), [(0, String::new())]);
+
+    let mut received = Vec::new();
+    input.extend(server.exchange(frozen, &[]));
+    frozen_calls.take_input(&input, &mut received);
+    assert!(statuses(received).first().is_some_and(|(_, text)| text.ends_with("it was not executed")));
+}
+
+#[test]
+fn a_call_above_the_limit_of_streams_is_refused_with_that_limit_c90() {
+    let (mut server, mut connection) = (Raftkv::new(), Connection::new());
+    let socket = server.connect();
+    for _ in 0..16_385 {
+        connection.open("/etcdserverpb.Watch/Watch", None);
+    }
+    let refusals = statuses(exchange(&mut server, socket, &mut connection));
+    assert!(matches!(&refusals[..], [(8, text)] if text.contains("16384 open calls")), "{refusals:?}");
+}
+
+#[test]
+fn a_burst_of_logins_shares_one_token_c92() {
+    let mut client = Player::new(Raftkv::new());
+    client.play("user app read,write app/");
+    client.play("restrict");
+    let before = client.server.cluster.nodes[0].replica.store().applied();
+    let replies = client.play(&["Auth/Authenticate name=\"app\" password=\"app\""; 3].join(" & "));
+    assert_eq!(replies, ["@1 token=*"; 3]);
+    assert_eq!(client.server.cluster.nodes[0].replica.store().applied(), before.next());
+}
+
+#[test]
+fn only_a_connection_without_a_login_is_closed_and_it_is_told_why_c62() {
+    let mut client = Player::new(Raftkv::new());
+    let anonymous = client.server.connect();
+    client.server.exchange(anonymous, &Connection::new().take_output());
+    client.play("user app read,write app/");
+    client.play("restrict");
+    client.play("Auth/Authenticate name=\"app\" password=\"app\"");
+    client.play("wait 9");
+    assert_eq!(client.play("(app) KV/Put key=\"app/key\""), ["@2"]);
+    let goodbye = client.server.exchange(anonymous, &[]);
+    assert!(goodbye.ends_with(b"needs a login, and the connection has had none"), "{}", goodbye.escape_ascii());
+}
+
+#[test]
+fn json_of_any_shape_is_refused_with_its_cause_c90() {
+    let mut cluster = MemoryCluster::new(1);
+    let operations = format!(r#"{{"success":[{}]}}"#, [r#"{"request_put":{"key":"YQ=="}}"#; 88_000].join(","));
+    let nested = format!("{}{{}}{}", r#"{"success":[{"request_txn":"#.repeat(500), "}]}".repeat(500));
+    for (body, cause) in [(operations, "too many operations"), (nested, "nested more than 64 messages deep")] {
+        let socket = cluster.connect(0, Protocol::Etcd);
+        let request = format!("POST /v3/kv/txn HTTP/1.1\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        cluster.send(socket, request.as_bytes());
+        cluster.pass(Span::millis(100));
+        let response = String::from_utf8(cluster.receive(socket)).expect("text");
+        assert!(response.starts_with("HTTP/1.1 400") && response.contains(cause), "{response}");
+    }
+}
+
+#[test]
+fn a_watch_that_keeps_up_gets_one_revision_in_each_reply_c91() {
+    let mut client = Player::new(Raftkv::new());
+    client.play("w: Watch/Watch create{key=\"a\"}");
+    let replies = client.play(&["KV/Put key=\"a\""; 3].join(" & "));
+    let events: Vec<usize> = replies.iter().map(|reply| reply.matches("events{").count()).collect();
+    assert_eq!(events, [1, 1, 1, 0, 0, 0]);
+}
