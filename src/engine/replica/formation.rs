@@ -391,7 +391,7 @@ impl Formation {
 
     /// The newest refusal of each node that has no connection, and when that was.
     pub(super) fn refusals(&self) -> Vec<(Time, String)> {
-        self.refusals.values().cloned().collect()
+        self.refusals.values().chain(&self.rivals.late_claim).cloned().collect()
     }
 
     /// Detects that this node has lost its data directory and then formed a one-node cluster, because its settings name no other member. The

@@ -250,8 +250,8 @@ impl Replica {
 
     /// Records the HELLO of a node that has dialled this node, whether or not the caller is admitted.
     pub fn called(&mut self, now: Time, hello: &Hello) {
-        if self.formation.note_caller(now, hello) {
-            self.outbox.warnings.extend(self.formation.obstacle().cloned());
+        if let Some(warning) = self.formation.note_caller(now, hello) {
+            self.outbox.warnings.push(warning);
             self.names_changed = true;
         }
     }
@@ -597,6 +597,7 @@ impl Replica {
                 leader: raft.leader(),
                 leader_commit: raft.leader_commit(),
                 needs_snapshot: raft.needs_snapshot(),
+                is_second_cluster: self.formation.is_shadow(),
                 awaits_vote: sabotage!(ReadyBeforeVote, raft.awaits_vote(), false),
                 commit: raft.commit_index(),
                 applied: self.store.applied(),

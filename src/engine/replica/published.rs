@@ -35,6 +35,7 @@ pub struct Published {
     leader_commit: AtomicU64,
     needs_snapshot: AtomicBool,
     awaits_vote: AtomicBool,
+    is_second_cluster: AtomicBool,
     commit: AtomicU64,
     log_time: AtomicU64,
     log_time_at: AtomicU64,
@@ -99,6 +100,8 @@ pub(crate) struct Numbers {
     pub(crate) leader_commit: Option<Index>,
     pub(crate) needs_snapshot: bool,
     pub(crate) awaits_vote: bool,
+    /// The node has formed a second cluster by mistake, and serves no clients (C-40).
+    pub(crate) is_second_cluster: bool,
     pub(crate) commit: Index,
     pub(crate) applied: Index,
     pub(crate) durable: Index,
@@ -151,6 +154,7 @@ impl Published {
             leader_commit: AtomicU64::new(0),
             needs_snapshot: AtomicBool::new(false),
             awaits_vote: AtomicBool::new(false),
+            is_second_cluster: AtomicBool::new(false),
             commit: AtomicU64::new(0),
             log_time: AtomicU64::new(0),
             log_time_at: AtomicU64::new(now.0),
@@ -314,6 +318,9 @@ impl Published {
     /// Checks that the node is ready, so that a rolling restart may stop the next node. A ready node has caught up, and is a voter if it is
     /// meant to become one.
     pub fn ready(&self) -> Result<(), Finding> {
+        if self.is_second_cluster.load(Ordering::Relaxed) {
+            return Err(Finding::new(Kind::Refused, self.why_not_formed()));
+        }
         self.caught_up()?;
         match self.awaits_vote.load(Ordering::Relaxed) {
             true => Err(Finding::new(Kind::CatchingUp, "catching up: this node's vote is not committed yet")),
@@ -470,6 +477,7 @@ impl Published {
         self.term.store(numbers.term.0, Ordering::Relaxed);
         self.leader_commit.store(numbers.leader_commit.unwrap_or_default().0, Ordering::Relaxed);
         self.awaits_vote.store(numbers.awaits_vote, Ordering::Relaxed);
+        self.is_second_cluster.store(numbers.is_second_cluster, Ordering::Relaxed);
         self.needs_snapshot.store(numbers.needs_snapshot, Ordering::Relaxed);
         self.commit.store(numbers.commit.0, Ordering::Relaxed);
         self.applied.store(numbers.applied.0, Ordering::Relaxed);

@@ -17,6 +17,8 @@ pub(super) struct Rivals {
     claim: Option<(Time, String)>,
     /// When this process joined a newly formed cluster.
     founded: Option<Time>,
+    /// When a rival last dialled this node after its first minute, and the problem to report.
+    pub(super) late_claim: Option<(Time, String)>,
 }
 
 impl Rivals {
@@ -32,7 +34,7 @@ impl Rivals {
 
 impl Formation {
     /// Completes the member list in the HELLO for `to`, which this node dials. The order is: this node, `to`, all other members, and finally
-    /// the leader a second time.
+    /// the leader a second time, because earlier versions give way only to a cluster that has one.
     pub(in crate::replica) fn address(&self, hello: &mut Hello, to: NodeId, leader: Option<NodeId>) {
         let member = |id| self.members.iter().find(move |member| member.id == id);
         let Some(called) = member(to).filter(|_| self.identity().is_some()) else { return };
@@ -46,10 +48,10 @@ impl Formation {
         self.rivals.founded = is_founder.then_some(now);
     }
 
-    /// Checks whether a dialling node belongs to an older cluster of the same nodes. Returns true if this node must then not form or serve one.
-    pub(in crate::replica) fn note_caller(&mut self, now: Time, hello: &Hello) -> bool {
+    /// Checks whether a dialling node belongs to an older cluster of the same nodes. Returns the message for the operator if so.
+    pub(in crate::replica) fn note_caller(&mut self, now: Time, hello: &Hello) -> Option<String> {
         if !sabotage!(FoundersIgnoreRival, self.is_rival(hello), false) {
-            return false;
+            return None;
         }
         let address = hello.initial_members.iter().find(|member| member.id == hello.node);
         let caller = format!(
@@ -63,17 +65,28 @@ impl Formation {
                 "no new cluster is formed: {caller}. Mount the original volumes of these nodes, or wait until that cluster \
                  admits their new data directories. To form a new cluster instead, stop that cluster's node"
             );
-            self.rivals.claim = Some((now + Span::millis(limits::WAITING_KEPT_MS), why));
-            return true;
+            self.rivals.claim = Some((now + Span::millis(limits::WAITING_KEPT_MS), why.clone()));
+            return Some(why);
         }
         let is_new = self.rivals.founded.is_some_and(|at| now.since(at) < Span::millis(limits::NEW_CLUSTER_GRACE_MS));
-        if is_new && names_leader(&hello.initial_members) {
+        // The older cluster need not have a leader, because these nodes may have been its majority.
+        if is_new {
             self.shadowed_by = Some(format!(
                 "this node has formed a second cluster, and serves no clients: {caller}. Stop the nodes of this cluster, and mount \
-                 their volumes, or remove their data directories and start them with --join"
+                 their volumes. If those are lost, remove the new data directories and start with --join, or use `raftkv recover` \
+                 if that cluster has no majority left"
             ));
         }
-        self.is_shadow()
+        if self.is_shadow() {
+            return self.shadowed_by.clone();
+        }
+        // One forgotten machine must not stop a cluster that is in use.
+        let problem = format!(
+            "this may be a second cluster: {caller}. If these nodes have lost their volumes, stop them, and mount the volumes \
+             or use `raftkv recover` on that cluster's nodes. If that cluster is retired, stop its node"
+        );
+        self.rivals.late_claim = Some((now, problem.clone()));
+        Some(problem)
     }
 
     /// Unblocks formation once the older cluster has stopped dialling this node. Returns whether formation was unblocked.
@@ -97,8 +110,4 @@ impl Formation {
             && !hello.initial_members.iter().any(names_this_disk)
             && 2 * founders.iter().filter(is_claimed).count() > founders.len()
     }
-}
-
-fn names_leader(members: &[Member]) -> bool {
-    members.split_last().is_some_and(|(last, others)| others.iter().any(|member| member.id == last.id))
 }

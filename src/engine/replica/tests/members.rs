@@ -289,8 +289,8 @@ fn founders_wait_while_another_cluster_claims_most_of_them_c40() {
 }
 
 #[test]
-fn a_new_cluster_gives_way_to_a_led_one_in_its_first_minute_c40() {
-    for (age_s, has_leader, serves) in [(59, true, false), (59, false, true), (61, true, true)] {
+fn a_new_cluster_gives_way_in_its_first_minute_and_reports_a_later_claim_c40() {
+    for (age_s, has_leader, serves) in [(59, true, false), (59, false, false), (61, true, true), (61, false, true)] {
         let mut rig = Rig::led(3);
         (0..20 * age_s).for_each(|_| rig.pass(Span::millis(50)));
         rig.replicas[0].called(rig.now, &rival(&[0, 1, 2], has_leader));
@@ -298,6 +298,11 @@ fn a_new_cluster_gives_way_to_a_led_one_in_its_first_minute_c40() {
         rig.settle();
         let refused = WriteResult::NotExecuted { reason: Reason::Forming, leader: None };
         assert_eq!(rig.take_done() != [write(1, refused, true)], serves, "{age_s} s, {has_leader}");
+        let published = rig.replicas[0].published();
+        assert_eq!(published.ready().is_ok(), serves);
+        let is_reported = |at| published.notes(at).iter().any(|note| note.contains("a second cluster"));
+        assert!(is_reported(rig.now));
+        assert_eq!(is_reported(rig.now + Span::secs(10)), !serves, "the old member has stopped calling");
     }
 }
 
@@ -535,6 +540,7 @@ fn a_node_that_another_cluster_expects_serves_no_clients_c40() {
     assert_eq!(alone.take_done(), [write(1, refused, true)]);
     let why = alone.replicas[0].published().why_not_formed();
     assert!(why.contains("lists it as a member with another data directory"), "{why}");
+    assert_eq!(alone.replicas[0].published().ready().map_err(|finding| finding.text), Err(why));
 }
 
 #[test]
