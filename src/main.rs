@@ -15,7 +15,7 @@ use raftkv::config::{self, ConfigCommand, IdentityArgs, ServeArgs};
 use raftkv::inspect;
 use raftkv::logging;
 use raftkv::recover;
-use raftkv::restore::{self, NewNode, RestoreError, Source};
+use raftkv::restore::{self, etcd, NewNode, RestoreError, Source};
 use raftkv::runtime::{self, Hooks};
 use raftkv::system;
 
@@ -65,6 +65,8 @@ enum SnapshotVerb {
         file: PathBuf,
         #[command(flatten)]
         node: IdentityArgs,
+        #[command(flatten)]
+        etcd: etcd::RestoreArgs,
     },
     /// Make a node write a snapshot to its data directory now
     Take(cli::TakeArgs),
@@ -72,11 +74,15 @@ enum SnapshotVerb {
     Inspect {
         /// Snapshot file from `snapshot save` or from a node's data directory; - = standard input
         file: PathBuf,
+        #[command(flatten)]
+        etcd: etcd::ReadArgs,
     },
     /// Verify every checksum of a snapshot file; exit code 9 if it is damaged
     Verify {
         /// Snapshot file from `snapshot save` or from a node's data directory; - = standard input
         file: PathBuf,
+        #[command(flatten)]
+        etcd: etcd::ReadArgs,
     },
 }
 
@@ -357,10 +363,10 @@ fn run_snapshot(verb: &SnapshotVerb, globals: &cli::Globals) -> ExitCode {
     let as_json = globals.output == cli::Output::Json;
     match verb {
         SnapshotVerb::Save(arguments) => cli::save_snapshot(arguments, globals, check_snapshot),
-        SnapshotVerb::Restore { file, node } => restore(file, node, globals),
+        SnapshotVerb::Restore { file, node, etcd } => restore(file, node, *etcd, globals),
         SnapshotVerb::Take(arguments) => cli::take_snapshot(arguments, globals),
-        SnapshotVerb::Inspect { file } => inspect::run(file, false, as_json).into(),
-        SnapshotVerb::Verify { file } => inspect::run(file, true, as_json).into(),
+        SnapshotVerb::Inspect { file, etcd } => inspect::run(file, false, *etcd, as_json).into(),
+        SnapshotVerb::Verify { file, etcd } => inspect::run(file, true, *etcd, as_json).into(),
     }
 }
 
@@ -373,7 +379,7 @@ fn check_snapshot() -> cli::SnapshotCheck {
     })
 }
 
-fn restore(file: &Path, node: &IdentityArgs, globals: &cli::Globals) -> ExitCode {
+fn restore(file: &Path, node: &IdentityArgs, etcd: etcd::RestoreArgs, globals: &cli::Globals) -> ExitCode {
     let as_json = globals.output == cli::Output::Json;
     let identity = match config::identity(node.clone(), restore::has_diverged) {
         Ok(identity) => identity,
@@ -381,7 +387,7 @@ fn restore(file: &Path, node: &IdentityArgs, globals: &cli::Globals) -> ExitCode
     };
     let config::Identity { id, data, members } = identity.clone();
     let source = Source::open(file).map_err(RestoreError::Disk);
-    match source.and_then(|source| restore::restore(source, &NewNode { id, data, members }, system::random)) {
+    match source.and_then(|source| restore::restore(source, &NewNode { id, data, members }, etcd, system::random)) {
         Ok(restored) if as_json => cli::print(&restored.json().to_string()),
         Ok(restored) => {
             let next = identity.next_step(node.config.as_deref());

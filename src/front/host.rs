@@ -2,7 +2,7 @@
 
 use std::io;
 
-use engine::node::snapshot_server::Ticket;
+use engine::node::download::WantedPart;
 use engine::replica::ConnectionId;
 use engine::service::{Caller, Login, Refusal, Tag, Verification};
 use engine::time::Time;
@@ -58,12 +58,12 @@ pub trait Host {
     fn snapshot_failure(&self) -> Option<String>;
 }
 
-/// A call's request for the next part of its download, or for the first part of the newest snapshot.
+/// A call's request for a part of its download.
 #[derive(Clone, Debug)]
 pub struct BackupRead {
     pub connection: ConnectionId,
     pub tag: Tag,
-    pub ticket: Option<Ticket>,
+    pub wanted: WantedPart,
 }
 
 /// The result of one read.

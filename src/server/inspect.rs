@@ -8,20 +8,20 @@ use engine::snapshot::{self, Report, SnapshotError};
 use jiff::Timestamp;
 use serde_json::json;
 
-use crate::restore::etcd::{self, EtcdSummary};
+use crate::restore::etcd::{self, EtcdSummary, ReadArgs};
 use crate::restore::Source;
 
 /// Prints a snapshot file's metadata or the reason why the file is unusable. Returns the exit code, which is 9 for a damaged file.
 /// A pipe is always read to the end.
-pub fn run(file: &Path, reads_all: bool, as_json: bool) -> u8 {
+pub fn run(file: &Path, reads_all: bool, args: ReadArgs, as_json: bool) -> u8 {
     let (source, of_etcd) = match Source::open(file).map_err(SnapshotError::Disk) {
         Ok(Source::Stream(stream)) => match etcd::refuse_stream(stream) {
             Ok(stream) => (Ok(Source::Stream(stream)), Ok(None)),
             Err(error) => return refuse(error.code(), &error.to_string(), &error.hint(), as_json),
         },
-        source => (source, etcd::read(&Disk::real(), file)),
+        source => (source, etcd::read(&Disk::real(), file, args)),
     };
-    match of_etcd.map(|snapshot| snapshot.as_ref().map(EtcdSummary::of)) {
+    match of_etcd.map(|snapshot| snapshot.as_ref().map(|snapshot| EtcdSummary::of(snapshot, args))) {
         Ok(None) => {}
         Ok(Some(summary)) if as_json => return print(&json!({ "ok": true, "etcd": summary.json() }).to_string()),
         Ok(Some(summary)) => return print(&summary.to_string()),

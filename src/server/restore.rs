@@ -6,26 +6,32 @@
 
 pub mod damaged;
 mod diverged;
+mod error;
 pub mod etcd;
+mod restored;
 
-use std::fmt;
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use engine::disk::{DirLock, Disk, Failed, LockError};
-use engine::snapshot::{read_stream, Backup, SnapshotError, Summary, Taker};
-use engine::wal::{self, Directory, WalError};
+use engine::replica;
+use engine::snapshot::{read_stream, Backup, Jump, Taker};
+use engine::wal::{self, Directory};
 use log::warn;
 use protocol::format::{ClusterIdentity, Member};
-use protocol::{ClusterId, NodeId};
+use protocol::NodeId;
 
 pub use diverged::{mark as mark_diverged, mark_removed, mark_stale};
+pub use error::RestoreError;
+pub use restored::{Origin, RestoredNode};
 
 /// The marker file of a restore in progress.
 const MARKER: &str = "RESTORING";
 /// The temporary copy of a streamed backup, kept until it has been verified and rewritten.
 const SPOOL: &str = "RESTORING.source";
+/// The temporary snapshot that a snapshot of etcd, or a backup with a log, is converted to.
+const CONVERTED: &str = "RESTORING.converted";
 /// The name prefixes of a node's files.
 const NODE_FILES: [&str; 3] = ["meta-", "log-", "snapshot-"];
 /// The name prefix of log segments, which only a server writes.
@@ -66,82 +72,11 @@ pub struct NewNode {
     pub members: Vec<Member>,
 }
 
-/// The result of a restore.
-#[derive(Clone, Debug)]
-pub struct RestoredNode {
-    /// A summary of the backup.
-    pub source: Summary,
-    /// The provisional id of the cluster that the node will form. The id is the same on all initial members.
-    pub cluster: ClusterId,
-    /// Set if the source was a snapshot of etcd.
-    pub etcd: Option<etcd::EtcdSummary>,
-}
-
-impl RestoredNode {
-    /// Returns true if the restore repaired a diverged node by replacing its state. Such a node stays in its cluster.
-    pub fn is_replaced_state(&self) -> bool {
-        self.cluster == self.source.cluster
-    }
-
-    pub fn json(&self) -> serde_json::Value {
-        let Summary { cluster, position, keys, sessions, .. } = self.source;
-        let mut object = serde_json::json!({
-            "ok": true, "cluster": format!("{:016x}", self.cluster.0), "from_cluster": format!("{:016x}", cluster.0),
-            "revision": position.id.index.0, "keys": keys, "sessions": sessions,
-        });
-        if let Some(etcd) = &self.etcd {
-            object["etcd"] = etcd.json();
-        }
-        object
-    }
-}
-
-impl fmt::Display for RestoredNode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Summary { cluster, position, keys, .. } = self.source;
-        if let Some(etcd) = &self.etcd {
-            return write!(f, "restored {etcd}");
-        }
-        if self.is_replaced_state() {
-            return write!(f, "replaced this node's state by {keys} keys as of revision {}", position.id.index);
-        }
-        write!(
-            f,
-            "restored {keys} keys as of revision {} of cluster {:016x}, for a new cluster whose id will begin with {:04x}",
-            position.id.index, cluster.0, self.cluster.0 >> 48
-        )
-    }
-}
-
-/// An error from a restore. Any partial output has been removed, or is marked so that a server refuses to start on it.
-#[derive(Debug)]
-pub enum RestoreError {
-    /// The backup is unusable, or the snapshot cannot be written.
-    Snapshot(SnapshotError),
-    /// The meta files cannot be written.
-    Meta(WalError),
-    /// The directory already contains this file of a node.
-    HasData(PathBuf),
-    /// The node has diverged (C-43), but the backup is from another cluster.
-    OtherCluster(ClusterId),
-    /// The node has diverged, but the backup is older than the node's own snapshot at this path.
-    TooOld(PathBuf),
-    /// A server or another restore is using the directory.
-    InUse(PathBuf),
-    /// The file is in etcd's format, but damaged.
-    EtcdDamaged(String),
-    /// The snapshot of etcd exceeds a limit.
-    EtcdUnsupported(String),
-    /// A snapshot of etcd was given as a pipe.
-    EtcdStream,
-    /// Any other I/O error.
-    Disk(Failed),
-}
-
 /// Creates a node's data directory from a backup. All files are durable on return. `random` supplies system entropy.
 pub fn restore(
     source: Source,
     node: &NewNode,
+    args: etcd::RestoreArgs,
     random: impl Fn() -> io::Result<u64>,
 ) -> Result<RestoredNode, RestoreError> {
     if let Source::File(path) = &source {
@@ -154,7 +89,7 @@ pub fn restore(
     }
     let random = || random().map_err(RestoreError::io("draw", Path::new("a random number")));
     let place = first_existing(&node.data);
-    restore_on(&Disk::real(), source, node, [random()?, random()?], &|dir| give_to_owner_of(&place, dir))
+    restore_on(&Disk::real(), source, node, args, [random()?, random()?], &|dir| give_to_owner_of(&place, dir))
 }
 
 /// Restores on `disk`. `set_owner` is called on the directory just before the marker is removed, to set the files' owner.
@@ -162,56 +97,68 @@ fn restore_on(
     disk: &Disk,
     source: Source,
     node: &NewNode,
+    args: etcd::RestoreArgs,
     random: [u64; 2],
     set_owner: &dyn Fn(&Path) -> io::Result<()>,
 ) -> Result<RestoredNode, RestoreError> {
     let dir = node.data.as_path();
-    // Verify a file before writing anything. A stream is verified after it has been spooled.
+    let converted = dir.join(CONVERTED);
+    // A file is verified before anything is written. A stream is verified while it is spooled.
     let verified = match &source {
-        Source::File(path) => match etcd::read(disk, path)? {
-            Some(snapshot) => return restore_etcd(disk, snapshot, node, random, set_owner),
+        Source::File(path) => match etcd::read(disk, path, args.read)? {
+            Some(snapshot) => {
+                let origin = Origin::Etcd(etcd::EtcdSummary::of(&snapshot, args.read), args.jump());
+                let convert =
+                    move || snapshot.state.write(disk, &converted).and_then(|_| Backup::open(disk, &converted));
+                disk.create_dir(dir)?;
+                return create(disk, || Ok((convert()?, origin)), node, random, set_owner);
+            }
             None => Some(Backup::open(disk, path)?),
         },
         Source::Stream(_) => None,
     };
+    let backup = || {
+        let backup = verified.map_or_else(|| spool(disk, dir, source), Ok)?;
+        args.bump_revision.map_or(Ok(backup), |_| Err(RestoreError::NotEtcd))
+    };
     disk.create_dir(dir)?;
     if diverged::is_marked(disk, dir) {
         remove(disk, dir, SPOOL)?;
-        let backup = verified.map_or_else(|| spool(disk, dir, source), Ok)?;
-        let replaced = diverged::replace_state(disk, &backup, node.id, dir, random);
+        let replaced = backup().and_then(|backup| diverged::replace_state(disk, &backup, node.id, dir, random));
         remove(disk, dir, SPOOL)?;
         let replaced = replaced?;
         set_owner(dir).map_err(RestoreError::io("change the owner of the files in", dir))?;
         return diverged::unmark(disk, dir).map(|()| replaced);
     }
-    create(disk, || verified.map_or_else(|| spool(disk, dir, source), Ok), node, random, set_owner)
+    let plain = || {
+        let backup = backup()?;
+        Ok(match backup.log() {
+            Some(log) => (backup.apply_log(&converted, replica::replay)?, Origin::Survivor(log)),
+            None if is_beside_log(disk, backup.path()) => (backup, Origin::DataDirectory),
+            None => (backup, Origin::Backup),
+        })
+    };
+    create(disk, plain, node, random, set_owner)
 }
 
-/// Converts a snapshot of etcd to a backup in the directory, and restores that.
-fn restore_etcd(
-    disk: &Disk,
-    snapshot: etcd::EtcdSnapshot,
-    node: &NewNode,
-    random: [u64; 2],
-    set_owner: &dyn Fn(&Path) -> io::Result<()>,
-) -> Result<RestoredNode, RestoreError> {
-    let (etcd, path) = (Some(etcd::EtcdSummary::of(&snapshot)), node.data.join(SPOOL));
-    disk.create_dir(&node.data)?;
-    let convert = move || Ok(snapshot.state.write(disk, &path).and_then(|_| Backup::open(disk, &path))?);
-    create(disk, convert, node, random, set_owner).map(|restored| RestoredNode { etcd, ..restored })
+/// Whether the file is one of a node's own, in a directory that also has the node's log.
+fn is_beside_log(disk: &Disk, file: &Path) -> bool {
+    let dir = file.parent().filter(|dir| *dir != Path::new("")).unwrap_or(Path::new("."));
+    let has_log = || disk.list(dir).is_ok_and(|names| names.iter().any(|name| begins_with(name, &[LOG_FILES])));
+    file.file_name().is_some_and(|name| is_node_file(Path::new(name))) && has_log()
 }
 
 /// Makes a new node in its existing directory, from the backup that `backup` returns. A failure leaves no file behind.
 fn create(
     disk: &Disk,
-    backup: impl FnOnce() -> Result<Backup, RestoreError>,
+    backup: impl FnOnce() -> Result<(Backup, Origin), RestoreError>,
     node: &NewNode,
     random: [u64; 2],
     set_owner: &dyn Fn(&Path) -> io::Result<()>,
 ) -> Result<RestoredNode, RestoreError> {
     let dir = node.data.as_path();
     let lock = begin(disk, dir)?; // from here on, a server refuses to start on the directory
-    let made = backup().and_then(|backup| make(disk, &backup, node, lock.clone(), random, set_owner));
+    let made = backup().and_then(|backup| make(disk, backup, node, lock.clone(), random, set_owner));
     if made.is_err() {
         // If the cleanup fails too, the marker remains, and the next start explains what to do.
         let _ = clear(disk, dir).and_then(|()| remove(disk, dir, MARKER));
@@ -259,25 +206,27 @@ fn spool(disk: &Disk, dir: &Path, source: Source) -> Result<Backup, RestoreError
 /// Writes the node's files. Removing the marker at the end commits the restore.
 fn make(
     disk: &Disk,
-    backup: &Backup,
+    (backup, origin): (Backup, Origin),
     node: &NewNode,
     lock: DirLock,
     random: [u64; 2],
     set_owner: &dyn Fn(&Path) -> io::Result<()>,
 ) -> Result<RestoredNode, RestoreError> {
     let dir = node.data.as_path();
-    let beginning = backup.restore_point(&node.members);
+    let jump = if let Origin::Etcd(_, jump) = origin { Jump::Fixed(jump) } else { Jump::Growing };
+    let beginning = backup.restore_point(&node.members, jump);
     let mut directory = Directory::open_locked(disk, dir, lock, &wal::Options::new(node.id, random[0]))?;
     directory.set_restored(beginning.position.id.term)?;
     let taker = Taker { node: node.id, incarnation: directory.meta().incarnation };
     backup.write(&beginning, taker, random[1], dir)?;
     remove(disk, dir, SPOOL)?;
+    remove(disk, dir, CONVERTED)?;
     remove(disk, dir, damaged::MOVED)?; // the node now belongs to another cluster
     set_owner(dir).map_err(RestoreError::io("change the owner of the files in", dir))?;
     disk.sync_dir(dir).map_err(RestoreError::io("sync", dir))?;
     remove(disk, dir, MARKER)?;
     disk.sync_dir(dir).map_err(RestoreError::io("sync", dir))?;
-    Ok(RestoredNode { source: backup.summary(), cluster: beginning.identity.cluster, etcd: None })
+    Ok(RestoredNode { source: backup.summary(), cluster: beginning.identity.cluster, origin })
 }
 
 /// Returns `dir` if it exists, or else its nearest existing ancestor.
@@ -305,7 +254,7 @@ fn give_to_owner_of(place: &Path, dir: &Path) -> io::Result<()> {
 /// Removes everything that an earlier restore wrote, except the marker.
 fn clear(disk: &Disk, dir: &Path) -> Result<(), RestoreError> {
     let names = disk.list(dir).map_err(RestoreError::io("list", dir))?;
-    for name in names.iter().filter(|name| begins_with(name, &NODE_FILES) || *name == Path::new(SPOOL)) {
+    for name in names.iter().filter(|name| is_node_file(name) || begins_with(name, &[SPOOL, CONVERTED])) {
         let path = dir.join(name);
         disk.unlink(&path).map_err(RestoreError::io("remove", &path))?;
     }
@@ -393,110 +342,6 @@ pub fn formation(dir: &Path, members: &[Member], beginning: &ClusterIdentity) ->
     warn!("--peers has different addresses than this node was restored with; using the restored list: {list}");
     Ok(beginning.clone())
 }
-
-impl RestoreError {
-    /// To be used as `.map_err(RestoreError::io("sync", path))`.
-    fn io<'a>(operation: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> RestoreError + 'a {
-        move |source| RestoreError::Disk(Failed::to(operation, path)(source))
-    }
-
-    /// Returns the machine-readable error code and the exit code.
-    pub fn code(&self) -> (&'static str, u8) {
-        match self {
-            RestoreError::Snapshot(SnapshotError::Damaged { .. }) | RestoreError::EtcdDamaged(_) => ("DAMAGED", 9),
-            RestoreError::EtcdUnsupported(_) => ("TOO_LARGE", 2),
-            RestoreError::EtcdStream => ("USAGE", 2),
-            RestoreError::HasData(_) => ("HAS_DATA", 4),
-            RestoreError::OtherCluster(_) => ("OTHER_CLUSTER", 4),
-            RestoreError::TooOld(_) => ("TOO_OLD", 4),
-            RestoreError::InUse(_) => ("IN_USE", 4),
-            _ if self.is_full() => ("NO_SPACE", 8),
-            _ => ("LOCAL", 1),
-        }
-    }
-
-    /// Returns the remedy to show to the operator.
-    pub fn hint(&self) -> String {
-        match self {
-            // A saved backup is readable by its owner only.
-            RestoreError::Snapshot(SnapshotError::Disk(failed))
-                if failed.source.kind() == io::ErrorKind::PermissionDenied =>
-            {
-                "restore it as root: the node's files will belong to the owner of their directory".to_owned()
-            }
-            RestoreError::Snapshot(error) => error.hint().to_owned(),
-            RestoreError::HasData(_) => {
-                "name an empty or a new directory; to replace that node's data permanently, move its directory away"
-                    .to_owned()
-            }
-            RestoreError::OtherCluster(_) | RestoreError::TooOld(_) => {
-                "take a new snapshot from the cluster's other nodes with `raftkv snapshot save`".to_owned()
-            }
-            RestoreError::EtcdDamaged(_) => "take a new snapshot with `etcdctl snapshot save`".to_owned(),
-            RestoreError::EtcdUnsupported(_) => "remove that from etcd, and take a new snapshot".to_owned(),
-            RestoreError::EtcdStream => "save it to a file, and name that file".to_owned(),
-            RestoreError::InUse(_) => "stop the server, or name another directory".to_owned(),
-            _ if self.is_full() => "free some space, or name a directory on another disk".to_owned(),
-            _ => "see the system's message above".to_owned(),
-        }
-    }
-
-    fn is_full(&self) -> bool {
-        match self {
-            RestoreError::Snapshot(error) => error.is_no_space(),
-            RestoreError::Meta(error) => error.is_no_space(),
-            RestoreError::Disk(failed) => failed.is_full(),
-            _ => false,
-        }
-    }
-}
-
-impl From<Failed> for RestoreError {
-    fn from(failed: Failed) -> Self {
-        RestoreError::Disk(failed)
-    }
-}
-
-impl From<SnapshotError> for RestoreError {
-    fn from(error: SnapshotError) -> Self {
-        RestoreError::Snapshot(error)
-    }
-}
-
-impl From<WalError> for RestoreError {
-    fn from(error: WalError) -> Self {
-        match error {
-            WalError::Locked { dir } => RestoreError::InUse(dir),
-            error => RestoreError::Meta(error),
-        }
-    }
-}
-
-impl fmt::Display for RestoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            RestoreError::Snapshot(error) => error.fmt(f),
-            RestoreError::Meta(error) => error.fmt(f),
-            RestoreError::HasData(file) => {
-                write!(f, "the directory already contains a node's data: {}", file.display())
-            }
-            RestoreError::OtherCluster(cluster) => {
-                write!(f, "cannot replace the node's state: this snapshot is from another cluster, {:016x}", cluster.0)
-            }
-            RestoreError::TooOld(own) => {
-                write!(f, "cannot replace the node's state: this snapshot is older than {}", own.display())
-            }
-            RestoreError::InUse(dir) => write!(f, "{} is in use by a running server or restore", dir.display()),
-            RestoreError::EtcdDamaged(text) | RestoreError::EtcdUnsupported(text) => f.write_str(text),
-            RestoreError::EtcdStream => {
-                f.write_str("the input is a snapshot of etcd, which cannot be read from a pipe")
-            }
-            RestoreError::Disk(failed) => failed.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for RestoreError {}
 
 #[cfg(test)]
 mod tests;

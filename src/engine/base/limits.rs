@@ -657,6 +657,9 @@ pub const SNAPSHOTS_DAMAGED_KEPT: usize = 2;
 /// Revisions skipped between a backup and the first write of a cluster restored from it. This is more than the old cluster can have
 /// assigned since the backup (115 days at 100,000 writes per second). Even after thousands of restores, revisions fit in a JSON number.
 pub const RESTORE_REVISIONS_SKIPPED: u64 = 1_000_000_000_000;
+/// Revisions skipped by the restore of a snapshot of etcd, unless the operator gives a number. Some clients of etcd keep revisions in 32
+/// bits, so this is less than 2^31.
+pub const RESTORE_ETCD_REVISIONS_SKIPPED: u64 = 1_000_000_000;
 /// Additional revisions that a restore skips for each millisecond of the backup's age. Two restores of the same backup therefore never
 /// assign the same revision (C-42). A year adds 3 * 10^12.
 pub const RESTORE_REVISIONS_PER_MS: u64 = 100;

@@ -9,6 +9,9 @@
 //! id XOR provisional id:  | 16 zero bits | 10 random bits, not all zero | 38 bits: ticks from the backup's log time to the formation |
 //! ```
 //!
+//! A provisional id that ends with 38 zero bits means that the restore has fixed the jump of the revisions. Those bits of the real id are
+//! then random too, and the log begins at the provisional index.
+//!
 //! Earlier versions form the cluster with the provisional id, and its log begins at the provisional position.
 
 use protocol::{Chain, ClusterId, EntryId, Index, LogTime, Position};
@@ -26,10 +29,22 @@ const RANDOM_BITS: u32 = 10;
 
 /// Draws the id of a cluster that forms at `wall_clock` from a backup taken at `log_time`.
 pub fn draw(provisional: ClusterId, log_time: LogTime, wall_clock: LogTime, random: u64) -> ClusterId {
-    let ticks = (wall_clock.0.saturating_sub(log_time.0) / TICK_MS).min(TICKS_MAX);
+    let ticks = match has_fixed_jump(provisional) {
+        true => random >> RANDOM_BITS & TICKS_MAX,
+        false => (wall_clock.0.saturating_sub(log_time.0) / TICK_MS).min(TICKS_MAX),
+    };
     let random = 1 + random % ((1 << RANDOM_BITS) - 1);
     let drawn = Some(provisional.0 ^ (random << TICK_BITS | ticks)).filter(|id| *id != 0);
     sabotage!(RestoreRepeats, drawn.map_or(provisional, ClusterId), provisional)
+}
+
+/// Marks a provisional id, so that the time until the formation adds no revisions.
+pub fn with_fixed_jump(provisional: ClusterId) -> ClusterId {
+    ClusterId((provisional.0 & !TICKS_MAX).max(TICKS_MAX + 1))
+}
+
+fn has_fixed_jump(provisional: ClusterId) -> bool {
+    provisional.0 & TICKS_MAX == 0
 }
 
 /// Whether `cluster` can be the real id of a cluster whose nodes were restored with the id `provisional`.
@@ -42,7 +57,8 @@ pub fn position((provisional, at): (ClusterId, Position), cluster: ClusterId) ->
     if cluster == provisional {
         return at;
     }
-    let skipped = ((provisional.0 ^ cluster.0) & TICKS_MAX) * TICK_MS * RESTORE_REVISIONS_PER_MS;
+    let ticks = if has_fixed_jump(provisional) { 0 } else { (provisional.0 ^ cluster.0) & TICKS_MAX };
+    let skipped = ticks * TICK_MS * RESTORE_REVISIONS_PER_MS;
     let id = EntryId { index: Index(at.id.index.0 + skipped), ..at.id };
     Position { id, chain: Chain(fold(Chain::origin(cluster).0, &at.chain.0.to_le_bytes())), ..at }
 }
@@ -62,6 +78,15 @@ mod tests {
         assert!([0, u64::MAX].map(formed).iter().all(|id| *id != PROVISIONAL && becomes(PROVISIONAL, *id)));
         assert!(!becomes(PROVISIONAL, ClusterId(0x1123_3344_5566_7788)));
         assert_eq!(position((PROVISIONAL, at), PROVISIONAL), at, "an earlier version has formed the cluster");
+    }
+
+    #[test]
+    fn a_fixed_jump_does_not_grow_and_each_formation_has_its_own_id_c42() {
+        let fixed = with_fixed_jump(PROVISIONAL);
+        let at = Position::origin(fixed);
+        let [first, second] = [7, 7 << 20].map(|random| draw(fixed, at.log_time, LogTime(86_400_000), random));
+        assert!(first != second && becomes(fixed, first) && becomes(fixed, second));
+        assert_eq!([first, second].map(|cluster| position((fixed, at), cluster).id), [at.id; 2]);
     }
 
     #[cfg(debug_assertions)]

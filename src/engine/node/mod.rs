@@ -6,6 +6,7 @@ pub mod arena;
 mod backup_files;
 pub mod dial;
 pub mod disk_demand;
+pub mod download;
 pub mod greeting;
 pub mod links;
 pub mod log_reads;

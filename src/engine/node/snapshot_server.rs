@@ -6,16 +6,18 @@ use std::sync::Arc;
 
 use log::warn;
 use protocol::snapshot::{Chunk, Fetch, Gone, GoneReason, Transfer};
-use protocol::{Chain, EntryId, Frame, Index, NodeId, Term};
+use protocol::{Chain, Frame, Index, NodeId, Term};
 
 use super::backup_files::Backups;
+use super::download::{BackupPart, Download, Ticket, WantedPart};
 use super::pace::Throttle;
 use super::snapshot_worker::Shared;
 use crate::limits;
 use crate::metrics::Counter;
 use crate::replica::Input;
-use crate::snapshot::{padding, Checked, Rechecks, SnapshotSender, Snapshots, StreamVerifier, Summary};
+use crate::snapshot::{Checked, Rechecks, SnapshotSender, Snapshots, Summary};
 use crate::time::{Span, Time};
+use crate::wal::LogReader;
 
 const BUSY: &str = "too many snapshots are being fetched from this node";
 
@@ -32,29 +34,14 @@ pub struct SnapshotServer {
     backup_throttle: Throttle,
     rechecks: Rechecks,
     backups: Backups,
-    downloads: Vec<Download>,
+    downloads: Vec<OpenDownload>,
 }
 
 /// The backup of an etcd client. Its socket stays with an io thread, which asks for one part at a time.
-struct Download {
+struct OpenDownload {
     ticket: Ticket,
     connection: Connection,
-    index: Index,
-    offset: u64,
-    /// The client cannot check the file, so the server does.
-    verifier: StreamVerifier,
-}
-
-/// Names a download when its next part is asked for. Dropping all copies of the ticket gives the download up.
-#[derive(Clone, Debug, Default)]
-pub struct Ticket(Arc<()>);
-
-/// The next bytes of a snapshot file.
-#[derive(Debug)]
-pub struct BackupPart {
-    pub ticket: Ticket,
-    pub remaining_bytes: u64,
-    pub bytes: Vec<u8>,
+    download: Download,
 }
 
 /// The state of one connection that fetches a snapshot. Return it to [`SnapshotServer::close`].
@@ -153,35 +140,47 @@ impl SnapshotServer {
         self.backup_throttle.due()
     }
 
-    /// Reads the next part of a [`Download`], or the first part of the newest snapshot if there is no ticket.
+    /// Reads a part of an etcd client's backup.
     pub fn read_backup(
         &mut self,
         now: Time,
-        ticket: Option<Ticket>,
+        wanted: WantedPart,
+        log: &LogReader,
         shared: &mut Shared,
     ) -> Result<BackupPart, String> {
-        let mut download = match ticket {
-            Some(Ticket(ticket)) => {
-                let position = self.downloads.iter().position(|download| Arc::ptr_eq(&download.ticket.0, &ticket));
+        let mut open = match wanted {
+            WantedPart::Snapshot => self.open_download(now, Download::of_snapshot(shared)?)?,
+            WantedPart::SnapshotAndLog(cluster) => {
+                self.open_download(now, Download::with_log(cluster, log, shared)?)?
+            }
+            WantedPart::Next(Ticket(ticket)) => {
+                let position = self.downloads.iter().position(|open| Arc::ptr_eq(&open.ticket.0, &ticket));
                 self.downloads.swap_remove(position.ok_or("the download was idle for too long")?)
             }
-            None => {
-                let (ticket, index, offset, verifier) = Default::default();
-                Download { ticket, connection: self.open(now, None, &mut Vec::new()), index, offset, verifier }
-            }
         };
-        let part = download.read(&self.backups, shared);
+        let part = open.download.read(log, shared).map(|part| BackupPart { ticket: open.ticket.clone(), ..part });
         let bytes = part.as_ref().map_or(0, |part| part.bytes.len() as u64);
         shared.recorder.add(Counter::SnapshotBytesSent, bytes);
         self.backup_throttle.spend(now, bytes, &mut shared.pace);
         if part.as_ref().is_ok_and(|part| part.remaining_bytes > 0) {
-            download.connection.deadline = now + Span::millis(limits::SNAPSHOT_IDLE_MS);
-            self.downloads.push(download);
+            open.connection.deadline = now + Span::millis(limits::SNAPSHOT_IDLE_MS);
+            self.downloads.push(open);
         } else {
-            shared.recorder.add(Counter::BackupsSent, part.is_ok().into());
-            self.close(download.connection);
+            // The file of a node that is cut off may be outdated, so it must not silence the alert for missing backups.
+            let is_backup = part.is_ok() && !open.download.has_log();
+            shared.recorder.add(Counter::BackupsSent, is_backup.into());
+            self.close(open.connection);
         }
         part
+    }
+
+    fn open_download(&mut self, now: Time, download: Download) -> Result<OpenDownload, String> {
+        let connection = self.open(now, None, &mut Vec::new());
+        if connection.is_refused {
+            self.close(connection);
+            return Err(BUSY.to_owned());
+        }
+        Ok(OpenDownload { ticket: Ticket::default(), connection, download })
     }
 
     /// Continues verifying a file that a peer has fetched repeatedly, and closes idle downloads and backup files. Returns when to call this again.
@@ -219,7 +218,7 @@ impl SnapshotServer {
 
     fn close_idle_downloads(&mut self, now: Time) {
         let is_idle =
-            |download: &Download| download.connection.deadline <= now || Arc::strong_count(&download.ticket.0) == 1;
+            |download: &OpenDownload| download.connection.deadline <= now || Arc::strong_count(&download.ticket.0) == 1;
         while let Some(position) = self.downloads.iter().position(is_idle) {
             let idle = self.downloads.swap_remove(position);
             self.close(idle.connection);
@@ -232,34 +231,6 @@ impl SnapshotServer {
         } else {
             &mut self.clients
         }
-    }
-}
-
-impl Download {
-    /// Reads the next part. The last one ends with the padding that etcd's clients require.
-    fn read(&mut self, backups: &Backups, shared: &mut Shared) -> Result<BackupPart, String> {
-        if self.connection.is_refused {
-            return Err(BUSY.to_owned());
-        }
-        let last = EntryId { index: self.index, term: Term(0) };
-        let mut fetch = Fetch { last, chain: Chain(0), offset: self.offset, bytes_max: u32::MAX };
-        self.connection.find_backup(&mut fetch, &shared.snapshots, backups);
-        let (summary, mut bytes) = self.connection.read(&fetch, shared).map_err(|(_, why)| why)?;
-        (self.index, self.offset) = (fetch.last.index, self.offset + bytes.len() as u64);
-        let (is_last, mut padding) = (self.offset == summary.bytes, padding(summary.bytes));
-        if self.verifier.push(&bytes).is_err() || is_last != self.verifier.is_whole() {
-            let why = format!("the snapshot at index {} is damaged on this node's disk", self.index);
-            shared.damaged(self.index, why.clone());
-            return Err(why);
-        }
-        if is_last {
-            bytes.append(&mut padding);
-        }
-        Ok(BackupPart {
-            ticket: self.ticket.clone(),
-            remaining_bytes: summary.bytes - self.offset + padding.len() as u64,
-            bytes,
-        })
     }
 }
 

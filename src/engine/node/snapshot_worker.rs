@@ -44,6 +44,7 @@ pub struct SnapshotWorker {
 /// The snapshot files, and the outputs of the tasks that work on them.
 pub struct Shared {
     pub snapshots: Snapshots,
+    pub(super) taker: Taker,
     pub recorder: Recorder,
     /// The rate limit. The caller reports the log's activity to it.
     pub pace: Pace,
@@ -55,8 +56,14 @@ impl SnapshotWorker {
     /// Creates an idle worker. Snapshots are written from the state that `reader` reads.
     pub fn new(snapshots: Snapshots, reader: Reader, options: SnapshotOptions, recorder: Recorder) -> SnapshotWorker {
         SnapshotWorker {
-            shared: Shared { snapshots, recorder, pace: Pace::new(options.bytes_per_second), inputs: Vec::new() },
-            writer: SnapshotWriter::new(reader, options.taker),
+            shared: Shared {
+                snapshots,
+                taker: options.taker,
+                recorder,
+                pace: Pace::new(options.bytes_per_second),
+                inputs: Vec::new(),
+            },
+            writer: SnapshotWriter::new(reader),
             server: SnapshotServer::default(),
             fetcher: SnapshotFetcher::new(options.chunk_bytes),
             retired: Vec::new(),

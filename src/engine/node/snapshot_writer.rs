@@ -8,26 +8,25 @@ use super::snapshot_worker::Shared;
 use crate::kv::Reader;
 use crate::metrics::Counter;
 use crate::replica::{Input, NotTaken, SnapshotFile, TakeSnapshot};
-use crate::snapshot::{IncrementalWriter, Progress, SnapshotError, Summary, Taker};
+use crate::snapshot::{IncrementalWriter, Progress, SnapshotError, Summary};
 use crate::time::Time;
 
 /// Writes one snapshot at a time.
 pub struct SnapshotWriter {
     reader: Reader,
-    taker: Taker,
     throttle: Throttle,
     active: Option<IncrementalWriter>,
 }
 
 impl SnapshotWriter {
-    pub(super) fn new(reader: Reader, taker: Taker) -> SnapshotWriter {
-        SnapshotWriter { reader, taker, throttle: Throttle::default(), active: None }
+    pub(super) fn new(reader: Reader) -> SnapshotWriter {
+        SnapshotWriter { reader, throttle: Throttle::default(), active: None }
     }
 
     /// Starts a snapshot. Panics if one is in progress; the replica requests only one at a time.
     pub fn begin(&mut self, wanted: TakeSnapshot, shared: &mut Shared) {
         assert!(self.active.is_none(), "one snapshot is taken at a time");
-        match IncrementalWriter::begin(&shared.snapshots, self.taker, wanted.contents, wanted.view) {
+        match IncrementalWriter::begin(&shared.snapshots, shared.taker, wanted.contents, wanted.view) {
             Ok(taking) => self.active = Some(taking),
             Err(error) => shared.inputs.push(Input::SnapshotTaken(Err(not_taken(&error)))),
         }

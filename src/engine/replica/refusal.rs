@@ -190,7 +190,8 @@ impl fmt::Display for Refusal {
             ),
             Refusal::OtherBackup { node, own, .. } => write!(
                 f,
-                "refused node {node}: it was restored from another snapshot than node {own}; restore both from the same file"
+                "refused node {node}: it was restored from another snapshot than node {own}, or with another --bump-revision; \
+                 restore both from the same file"
             ),
             Refusal::OtherCluster { node, theirs, own, ours } => write!(
                 f,

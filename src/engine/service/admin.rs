@@ -7,7 +7,7 @@ use protocol::{Index, NodeId, RequestId};
 
 use super::{checks, Call, Connection, Refusal, Service, Tag};
 use crate::audit::Audited;
-use crate::kv::{Executed, Outcome};
+use crate::kv::{Executed, Outcome, Users};
 use crate::replica::{Change, Completion, ConnectionId, NotChanged, NotLed, ReplyTo, Request, Standing, WriteResult};
 
 /// The connection id that marks a `ReplyTo` as an alias for an audited request. No real connection has this id.
@@ -62,6 +62,17 @@ impl Service {
             audited.end("permitted", self.published.applied());
         }
         Ok(())
+    }
+
+    /// Like [`Service::authorise`], but with users that are newer than those which this node has applied.
+    pub fn authorise_by(&mut self, connection: &mut Connection, users: &Users, action: &str) -> Result<(), Refusal> {
+        let user = connection.caller.user(users);
+        let is_admin = users.is_admin(user);
+        if !users.is_unauthenticated(user) {
+            let audited = Audited::begin(users.name_of(user), connection.caller.address, action.to_owned());
+            audited.end(if is_admin { "permitted" } else { "denied" }, self.published.applied());
+        }
+        is_admin.then_some(()).ok_or_else(|| Refusal::not_admin(users, user))
     }
 
     /// Starts an audit record. Unauthenticated clients get none, because they could flood the server log.

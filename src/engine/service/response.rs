@@ -11,7 +11,7 @@ use protocol::{Index, NodeId};
 
 use super::Tag;
 use crate::kv::NamedLeases;
-use crate::node::snapshot_server::BackupPart;
+use crate::node::download::BackupPart;
 use crate::replica::{NotChanged, NotLed, SnapshotFile, WriteResult};
 
 /// The function through which a front end receives responses.

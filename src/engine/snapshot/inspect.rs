@@ -8,21 +8,23 @@ use protocol::LogTime;
 use serde_json::{json, Value};
 
 use crate::disk::Disk;
-use crate::kv::snapshot::{Header, Piece};
+use crate::kv::snapshot::Header;
 
+use super::backup_file::{self, Verified};
 use super::reader::SnapshotReader;
-use super::{read_stream, SnapshotError, Summary};
+use super::{LogTail, SnapshotError, Summary};
 
 /// A description of a snapshot file.
 #[derive(Clone, Debug)]
 pub struct Report {
     header: Header,
     summary: Summary,
+    log: Option<LogTail>,
     /// The whole file was read and checked.
     verified: bool,
 }
 
-/// Reads header and footer of `file`.
+/// Reads header and footer of `file`. A file from the etcd port is read whole, because its footer is not at its end.
 pub fn inspect(file: &Path) -> Result<Report, SnapshotError> {
     inspect_on(&Disk::real(), file)
 }
@@ -34,31 +36,30 @@ pub fn verify(file: &Path) -> Result<Report, SnapshotError> {
 
 /// Reads and checks a whole stream. `name` is used in error messages.
 pub fn verify_stream(stream: impl Read, name: &Path) -> Result<Report, SnapshotError> {
-    let (header, footer) = read_stream(stream, name, |_| Ok::<_, SnapshotError>(()))?;
-    Ok(Report { summary: Summary::new(&header, &footer), header, verified: true })
+    backup_file::verify_stream(stream, name, |_| Ok(())).map(Report::of)
 }
 
 pub(super) fn inspect_on(disk: &Disk, file: &Path) -> Result<Report, SnapshotError> {
-    let header = SnapshotReader::open_backup(disk, file.to_owned())?.header()?;
-    let summary = SnapshotReader::open_backup(disk, file.to_owned())?.summary()?;
-    Ok(Report { header, summary, verified: false })
+    if backup_file::is_from_etcd_port(disk, file)? {
+        return verify_on(disk, file);
+    }
+    let header = SnapshotReader::open(disk, file.to_owned())?.header()?;
+    let summary = SnapshotReader::open(disk, file.to_owned())?.summary()?;
+    Ok(Report { header, summary, log: None, verified: false })
 }
 
 pub(super) fn verify_on(disk: &Disk, file: &Path) -> Result<Report, SnapshotError> {
-    let mut reader = SnapshotReader::open_backup(disk, file.to_owned())?;
-    let header = reader.header()?;
-    loop {
-        if let Piece::End(footer) = reader.next()? {
-            let summary = Summary::new(&header, &footer);
-            return Ok(Report { header, summary, verified: true });
-        }
-    }
+    backup_file::read_file(disk, file, &mut |_| Ok(())).map(Report::of)
 }
 
 impl Report {
-    /// The log time of the snapshot's last entry.
+    fn of(Verified { header, footer, log }: Verified) -> Report {
+        Report { summary: Summary::new(&header, &footer), header, log, verified: true }
+    }
+
+    /// The log time of the backup's last entry.
     pub fn log_time(&self) -> LogTime {
-        self.summary.position.log_time
+        self.log.map_or(self.summary.position, |log| log.last).log_time
     }
 
     pub fn json(&self) -> Value {
@@ -77,6 +78,7 @@ impl Report {
             "sessions": sessions,
             "bytes": bytes,
             "hash": format!("{hash:016x}"),
+            "log": self.log.map(|log| json!({ "entries": log.entries, "last_index": log.last.id.index.0 })),
         })
     }
 }
@@ -94,6 +96,10 @@ impl fmt::Display for Report {
         writeln!(f, "sessions     {sessions}")?;
         writeln!(f, "bytes        {bytes}")?;
         writeln!(f, "hash         {hash:016x}")?;
+        if let Some(LogTail { entries, last }) = self.log {
+            writeln!(f, "log          {entries} further entries, up to index {}", last.id.index)?;
+            writeln!(f, "             (the node had no majority; a restore applies them all)")?;
+        }
         match self.verified {
             true => write!(f, "every byte was read, and the file is intact"),
             false => write!(f, "header and footer only: `raftkv snapshot verify` reads it all"),

@@ -13,6 +13,7 @@
 //! A file gets its final name once it is fully synced, and is used once the directory is synced too. The header is authoritative, and the name
 //! only repeats its index. Layout: [`crate::kv::snapshot`].
 
+mod backup_file;
 mod blocking_writer;
 mod error;
 mod foreign;
@@ -20,7 +21,6 @@ mod inspect;
 mod loader;
 mod offline;
 mod output;
-mod padding;
 mod reader;
 mod receiver;
 mod restore;
@@ -35,21 +35,22 @@ use std::path::{Path, PathBuf};
 use protocol::{ClusterId, Index, Position};
 
 use crate::disk::Disk;
+use crate::kv::snapshot::Header;
 use crate::kv::{provisional, Restored};
 use crate::limits;
 
 use reader::SnapshotReader;
 
+pub use backup_file::{prelude, read_stream, LogTail, Trailer};
 pub use error::SnapshotError;
 pub use foreign::{ForeignKey, ForeignState};
 pub use inspect::{inspect, verify, verify_stream, Report};
 pub use loader::SnapshotLoader;
 pub use offline::{load, write, Newest};
-pub use padding::padding;
 pub use receiver::{Offer, SnapshotReceiver};
-pub use restore::{is_restore_point, Backup, RestorePoint};
+pub use restore::{is_restore_point, Backup, Jump, RestorePoint};
 pub use sender::{Checked, Rechecks, SnapshotSender};
-pub use verifier::{read_stream, StreamVerifier};
+pub use verifier::StreamVerifier;
 pub use writer::{IncrementalWriter, Taker};
 
 /// The result of one step of a snapshot operation.
@@ -152,6 +153,11 @@ impl Snapshots {
 
     pub fn newest(&self) -> Option<Summary> {
         self.kept.last().map(|kept| kept.summary)
+    }
+
+    /// Reads the header of the snapshot at `index`.
+    pub fn header(&self, index: Index) -> Result<Header, SnapshotError> {
+        SnapshotReader::open(&self.disk, self.find(index)?.path.clone())?.header()
     }
 
     /// All snapshots, oldest first.

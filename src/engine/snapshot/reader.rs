@@ -6,7 +6,6 @@ use crate::disk::{Disk, File};
 use crate::kv::snapshot::{Damaged, Decoder, Header, Piece, Reason, FOOTER_BYTES};
 
 use super::error::READ;
-use super::padding::without_padding;
 use super::{SnapshotError, Summary};
 
 /// An open snapshot file being read sequentially.
@@ -25,11 +24,10 @@ impl SnapshotReader {
         Self::over(file, path)
     }
 
-    /// Opens a file that may have been saved through the etcd port.
-    pub(super) fn open_backup(disk: &Disk, path: PathBuf) -> Result<Self, SnapshotError> {
+    /// Opens the snapshot of `bytes` bytes at the start of a file that may have a trailer.
+    pub(super) fn open_start(disk: &Disk, path: PathBuf, bytes: u64) -> Result<Self, SnapshotError> {
         let reader = Self::open(disk, path)?;
-        let bytes = without_padding(&reader.file, reader.bytes).map_err(SnapshotError::io(READ, &reader.path))?;
-        Ok(Self { bytes, ..reader })
+        Ok(Self { bytes: bytes.min(reader.bytes), ..reader })
     }
 
     /// Starts reading `file` from its beginning.

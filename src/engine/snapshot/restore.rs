@@ -9,16 +9,18 @@ use std::sync::Arc;
 
 use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Member};
-use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, Position, Term};
+use protocol::{Chain, ClusterId, Entry, EntryId, Incarnation, Index, Position, Term};
 
 use crate::disk::Disk;
-use crate::kv::provisional;
 use crate::kv::snapshot::{fold, Damaged, Header, Piece, Reason};
+use crate::kv::{provisional, Store};
 use crate::limits;
 
+use super::backup_file::{self, Part, Verified};
 use super::blocking_writer::BlockingWriter;
+use super::loader::PartialState;
 use super::reader::SnapshotReader;
-use super::{SnapshotError, Summary, Taker, PREFIX};
+use super::{offline, LogTail, SnapshotError, Summary, Taker, PREFIX};
 
 /// A fully verified snapshot file of any cluster.
 #[derive(Debug)]
@@ -27,6 +29,16 @@ pub struct Backup {
     path: PathBuf,
     header: Header,
     summary: Summary,
+    log: Option<LogTail>,
+}
+
+/// How far the revisions of a restored cluster begin above those of its backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Jump {
+    /// So far that neither the backup's cluster nor an earlier restore can have reached them.
+    Growing,
+    /// By this many revisions.
+    Fixed(u64),
 }
 
 /// The starting point of a restored cluster. It is identical on all nodes that are restored from the same file with the same members.
@@ -43,19 +55,51 @@ pub struct RestorePoint {
 impl Backup {
     /// Reads and verifies a whole file.
     pub fn open(disk: &Disk, path: &Path) -> Result<Backup, SnapshotError> {
-        let mut reader = SnapshotReader::open_backup(disk, path.to_owned())?;
-        let header = reader.header()?;
-        let EntryId { term, index } = header.position.id;
+        let Verified { header, footer, log } = backup_file::read_file(disk, path, &mut |_| Ok(()))?;
+        let EntryId { term, index } = log.map_or(header.position, |log| log.last).id;
         if term == Term(0) || !(1..u64::MAX / 2).contains(&index.0) {
             let damaged = Damaged { offset: 0, reason: Reason::Field("position") };
             return Err(SnapshotError::damaged(path, damaged));
         }
-        loop {
-            if let Piece::End(footer) = reader.next()? {
-                let summary = Summary::new(&header, &footer);
-                return Ok(Backup { disk: disk.clone(), path: path.to_owned(), header, summary });
-            }
-        }
+        let summary = Summary::new(&header, &footer);
+        Ok(Backup { disk: disk.clone(), path: path.to_owned(), header, summary, log })
+    }
+
+    /// The entries after the snapshot, if the backup is from a node without a majority.
+    pub fn log(&self) -> Option<LogTail> {
+        self.log
+    }
+
+    /// Executes the entries of [`Backup::log`] with `apply`, and writes the resulting state to `path` as a plain backup.
+    /// Every node converts the same file to the same bytes.
+    pub fn apply_log(
+        &self,
+        path: &Path,
+        apply: fn(&mut Store, &[Entry]) -> Result<(), String>,
+    ) -> Result<Backup, SnapshotError> {
+        let damaged = |reason| SnapshotError::damaged(&self.path, Damaged { offset: self.summary.bytes, reason });
+        let load = |state: &mut PartialState| std::mem::take(state).finish().map(Store::restore).map_err(damaged);
+        let mut state = PartialState::default();
+        let mut store = None;
+        let verified = backup_file::read_file(&self.disk, &self.path, &mut |part| {
+            let entry = match part {
+                Part::Snapshot(piece) => {
+                    state.add(piece);
+                    return Ok(());
+                }
+                Part::Entry(entry) => entry,
+            };
+            let store = match &mut store {
+                Some(store) => store,
+                None => store.insert(load(&mut state)?),
+            };
+            apply(store, &[entry]).map_err(|_| damaged(Reason::Field("log entry, or one of a newer version")))
+        })?;
+        let store = store.map_or_else(|| load(&mut state), Ok)?;
+        let position = verified.log.map_or(verified.header.position, |log| log.last);
+        let header = Header { position, features: store.features(), users: store.users().clone(), ..verified.header };
+        offline::write(&self.disk, path, &header, &store)?;
+        Backup::open(&self.disk, path)
     }
 
     pub fn path(&self) -> &Path {
@@ -78,14 +122,23 @@ impl Backup {
     }
 
     /// The starting point of a new cluster of `members` that has this snapshot's state.
-    pub fn restore_point(&self, members: &[Member]) -> RestorePoint {
-        let mark = Incarnation(self.summary.hash.max(1));
+    pub fn restore_point(&self, members: &[Member], jump: Jump) -> RestorePoint {
+        let (hash, skipped) = match jump {
+            Jump::Growing => (self.summary.hash, limits::RESTORE_REVISIONS_SKIPPED),
+            // Nodes that differ in the jump must not form a cluster. The history begins at a revision that the backup
+            // lacks, because a watch from its first revision would otherwise miss the changes of that revision.
+            Jump::Fixed(jump) => (fold(self.summary.hash, &jump.to_le_bytes()), jump.max(1)),
+        };
+        let mark = Incarnation(hash.max(1));
         let mut members: Vec<Member> =
             members.iter().map(|member| Member { incarnation: mark, ..member.clone() }).collect();
         members.sort();
-        let cluster = cluster_of(&members);
+        let cluster = match jump {
+            Jump::Growing => cluster_of(&members),
+            Jump::Fixed(_) => provisional::with_fixed_jump(cluster_of(&members)),
+        };
         let Position { id, chain, log_time } = self.header.position;
-        let index = Index(id.index.0 + limits::RESTORE_REVISIONS_SKIPPED);
+        let index = Index(id.index.0 + skipped);
         let chain = Chain(fold(Chain::origin(cluster).0, &chain.0.to_le_bytes()));
         let position = Position { id: EntryId { index, ..id }, chain, log_time };
         RestorePoint { identity: ClusterIdentity { cluster, members }, position, configuration: None }
@@ -100,6 +153,7 @@ impl Backup {
         boot: u64,
         dir: &Path,
     ) -> Result<Summary, SnapshotError> {
+        assert!(self.log.is_none(), "the log is applied first");
         let RestorePoint { identity, position, configuration } = restore_point.clone();
         let path = dir.join(format!("{PREFIX}{:016x}", position.id.index.0));
         let (node, incarnation, mut features) = (taker.node, taker.incarnation, self.header.features);
@@ -117,7 +171,7 @@ impl Backup {
             features,
             users: self.header.users.clone(),
         };
-        let mut reader = SnapshotReader::open_backup(&self.disk, self.path.clone())?;
+        let mut reader = SnapshotReader::open_start(&self.disk, self.path.clone(), self.summary.bytes)?;
         let mut blocking_writer = BlockingWriter::create(&self.disk, &path, &header)?;
         loop {
             match reader.next()? {
@@ -139,8 +193,9 @@ impl Backup {
 /// members have the same placeholder disk id, and the cluster id is derived from the member list.
 pub fn is_restore_point(identity: &ClusterIdentity) -> bool {
     let mark = identity.members.first().map(|member| member.incarnation);
+    let derived = cluster_of(&identity.members);
     identity.members.iter().all(|member| Some(member.incarnation) == mark)
-        && identity.cluster == cluster_of(&identity.members)
+        && [derived, provisional::with_fixed_jump(derived)].contains(&identity.cluster)
 }
 
 /// Maps the position of a snapshot with this cluster identity to the log of `cluster`. Returns `None` if the snapshot belongs to another cluster.

@@ -1,12 +1,6 @@
 //! Incremental verification of a snapshot that arrives as a stream of bytes.
 
-use std::io::{ErrorKind, Read};
-use std::path::Path;
-
-use super::error::READ;
-use super::{padding, SnapshotError};
-use crate::kv::snapshot::{Damaged, Decoder, Footer, Header, Piece, Reason};
-use crate::limits;
+use crate::kv::snapshot::{Damaged, Decoder, Footer, Header, Piece};
 
 /// Verifies a snapshot file incrementally, starting at its first byte.
 #[derive(Debug, Default)]
@@ -54,14 +48,6 @@ impl StreamVerifier {
         self.decoder = decoder;
     }
 
-    /// Refuses any bytes after the footer, unless `matches` holds for the padding and those bytes.
-    fn check_rest(&self, matches: fn(&[u8], &[u8]) -> bool) -> Result<(), Damaged> {
-        let is_wrong = |footer: &&Footer| !self.pending.is_empty() && !matches(&padding(footer.bytes), &self.pending);
-        self.footer()
-            .filter(is_wrong)
-            .map_or(Ok(()), |footer| Err(Damaged { offset: footer.bytes, reason: Reason::Trailing }))
-    }
-
     /// The file's header, once it has arrived.
     pub(super) fn header(&self) -> Option<&Header> {
         self.header.as_ref()
@@ -71,29 +57,6 @@ impl StreamVerifier {
     pub(super) fn footer(&self) -> Option<&Footer> {
         self.footer.as_ref()
     }
-}
-
-/// Reads and verifies a snapshot from a stream, stopping at the first error. Passes the bytes to `keep`. `name` is used in error messages.
-pub fn read_stream<E: From<SnapshotError>>(
-    mut stream: impl Read,
-    name: &Path,
-    mut keep: impl FnMut(&[u8]) -> Result<(), E>,
-) -> Result<(Header, Footer), E> {
-    let (mut verifier, mut buffer) = (StreamVerifier::default(), vec![0; limits::SNAPSHOT_BLOCK_BYTES]);
-    let damaged = |damaged| SnapshotError::damaged(name, damaged);
-    loop {
-        let bytes = match stream.read(&mut buffer) {
-            Ok(0) => break,
-            Ok(read) => &buffer[..read],
-            Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-            Err(error) => return Err(SnapshotError::io(READ, name)(error).into()),
-        };
-        verifier.push(bytes).map_err(damaged)?;
-        verifier.check_rest(<[u8]>::starts_with).map_err(damaged)?;
-        keep(bytes)?;
-    }
-    verifier.check_rest(<[u8]>::eq).map_err(damaged)?;
-    Ok(verifier.header.zip(verifier.footer).ok_or_else(|| damaged(verifier.decoder.truncated()))?)
 }
 
 /// Stores the piece if it is the header or the footer.

@@ -180,6 +180,11 @@ impl Found {
 }
 
 impl LogReader {
+    /// The index of the last durable entry.
+    pub fn last(&self) -> Index {
+        Index(self.view.last.load(Ordering::Acquire)) // pairs with `publish`
+    }
+
     /// Reads durable entries starting at `from`, up to `bytes_max` bytes including headers, but at least one entry. `previous` is the entry
     /// that the caller expects before `from`. `previous_chain` is checked too, if given.
     pub fn read(

@@ -2,7 +2,7 @@
 
 use engine::limits;
 use engine::metrics::Counter;
-use engine::node::snapshot_server::BackupPart;
+use engine::node::download::BackupPart;
 use engine::replica::ConnectionId;
 use engine::service::{Answer, PendingLogin, Refusal, Response, Service, Tag, Verification};
 use engine::time::{Span, Time};

@@ -162,9 +162,9 @@ impl Method {
         matches!(self.shape, Shape::Watch | Shape::KeepAlive)
     }
 
-    /// Whether the method is about the replicated state rather than about the node.
+    /// Whether the method is about the replicated state rather than about the node. Snapshot also works without a leader.
     pub fn needs_state(&self) -> bool {
-        !matches!(self.gateway, "" | "maintenance/status" | "cluster/member/list")
+        !matches!(self.gateway, "" | "maintenance/status" | "maintenance/snapshot" | "cluster/member/list")
     }
 
     /// Whether the method can be called with a token that is no longer valid.

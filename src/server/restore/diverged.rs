@@ -10,7 +10,7 @@ use engine::wal::{self, Directory};
 use log::error;
 use protocol::NodeId;
 
-use super::{remove, RestoreError, RestoredNode};
+use super::{remove, Origin, RestoreError, RestoredNode};
 
 /// The marker file of a diverged node. Its contents describe the divergence.
 pub(super) const MARKER: &str = "DIVERGED";
@@ -75,6 +75,9 @@ pub(super) fn replace_state(
     dir: &Path,
     random: [u64; 2],
 ) -> Result<RestoredNode, RestoreError> {
+    if backup.log().is_some() {
+        return Err(RestoreError::Uncertain);
+    }
     let directory = Directory::open(disk, dir, &wal::Options::new(node, random[0]))?;
     let source = backup.summary();
     let identity = directory.meta().identity.clone().filter(|identity| identity.cluster == source.cluster);
@@ -95,7 +98,7 @@ pub(super) fn replace_state(
     disk.sync_dir(dir).map_err(RestoreError::io("sync", dir))?;
     // Remove the old snapshots last: even after an interruption, the log needs a snapshot at least as new as they are.
     others.iter().try_for_each(unlink)?;
-    Ok(RestoredNode { source, cluster: source.cluster, etcd: None })
+    Ok(RestoredNode { source, cluster: source.cluster, origin: Origin::Backup })
 }
 
 /// Removes the marker, allowing the node to start. The new state must already be durable.

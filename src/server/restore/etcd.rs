@@ -8,14 +8,37 @@ use std::io::{Cursor, IsTerminal as _, Read, Write as _};
 use std::path::Path;
 
 use engine::disk::Disk;
+use engine::limits::RESTORE_ETCD_REVISIONS_SKIPPED;
 use serde_json::{json, Value};
 
 use super::RestoreError;
+pub use bolt::Hash;
 use bolt::{is_bolt, ReadError, RECOGNISED_BY};
 pub use buckets::{read as read_buckets, EtcdSnapshot};
 
 /// Progress is shown each time this many more bytes have been read.
 const PROGRESS_BYTES: u64 = 64 << 20;
+
+/// The largest jump of the revisions. With any revision that etcd can reach, the sum fits a signed number of 64 bits.
+const JUMP_MAX: u64 = 1_000_000_000_000_000_000;
+
+/// The option of all commands that read a snapshot of etcd.
+#[derive(clap::Args, Clone, Copy, Debug, Default)]
+pub struct ReadArgs {
+    /// Accept a file of etcd without a valid SHA-256, such as a member's own `db`; it may lack writes or be damaged
+    #[arg(long)]
+    pub skip_hash_check: bool,
+}
+
+/// The options for restoring a snapshot of etcd.
+#[derive(clap::Args, Clone, Copy, Debug, Default)]
+pub struct RestoreArgs {
+    /// For a snapshot of etcd: the number of revisions to skip; 0 only for the first restore from a stopped etcd [default: 1000000000]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..=JUMP_MAX))]
+    pub bump_revision: Option<u64>,
+    #[command(flatten)]
+    pub read: ReadArgs,
+}
 
 /// The contents of a snapshot of etcd, for people.
 #[derive(Clone, Debug)]
@@ -24,10 +47,17 @@ pub struct EtcdSummary {
     keys: usize,
     leases: usize,
     user_commands: Vec<String>,
+    is_hash_checked: bool,
+}
+
+impl RestoreArgs {
+    pub fn jump(self) -> u64 {
+        self.bump_revision.unwrap_or(RESTORE_ETCD_REVISIONS_SKIPPED)
+    }
 }
 
 /// Reads and checks the whole file. Returns `None` if it is not in etcd's format, or cannot be opened.
-pub fn read(disk: &Disk, path: &Path) -> Result<Option<EtcdSnapshot>, RestoreError> {
+pub fn read(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<EtcdSnapshot>, RestoreError> {
     let mut start = [0; RECOGNISED_BY];
     let is_etcd = |file: &engine::disk::File| file.read_at(0, &mut start).is_ok() && is_bolt(&start);
     let Some(file) = disk.open_to_read(path).ok().filter(is_etcd) else { return Ok(None) };
@@ -42,7 +72,9 @@ pub fn read(disk: &Disk, path: &Path) -> Result<Option<EtcdSnapshot>, RestoreErr
         }
         file.read_at(offset, buffer)
     };
-    read_buckets(&mut read_at, bytes).map(Some).map_err(|error| match error {
+    let hash = if args.skip_hash_check { Hash::Ignored } else { Hash::Required };
+    read_buckets(&mut read_at, bytes, hash).map(Some).map_err(|error| match error {
+        ReadError::NoHash => RestoreError::EtcdWithoutHash(path.to_owned()),
         ReadError::Io(error) => RestoreError::io("read", path)(error),
         ReadError::Damaged(0, why) => RestoreError::EtcdDamaged(format!("{} is damaged: {why}", path.display())),
         ReadError::Damaged(offset, why) => {
@@ -68,23 +100,31 @@ pub fn refuse_stream(mut stream: Box<dyn Read>) -> Result<Box<dyn Read>, Restore
 }
 
 impl EtcdSummary {
-    pub fn of(EtcdSnapshot { state, user_commands }: &EtcdSnapshot) -> EtcdSummary {
+    pub fn of(EtcdSnapshot { state, user_commands }: &EtcdSnapshot, args: ReadArgs) -> EtcdSummary {
         EtcdSummary {
             revision: state.revision.0,
             keys: state.keys.len(),
             leases: state.leases.len(),
             user_commands: user_commands.clone(),
+            is_hash_checked: !args.skip_hash_check,
         }
     }
 
     pub fn json(&self) -> Value {
-        json!({ "revision": self.revision, "keys": self.keys, "leases": self.leases, "user_commands": self.user_commands })
+        json!({
+            "revision": self.revision, "keys": self.keys, "leases": self.leases, "user_commands": self.user_commands,
+            "hash_checked": self.is_hash_checked,
+        })
     }
 }
 
 impl fmt::Display for EtcdSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "a snapshot of etcd at revision {}; keys: {}, leases: {}", self.revision, self.keys, self.leases)?;
+        if !self.is_hash_checked {
+            write!(f, "\nwarning: no SHA-256 was checked, so the file may be damaged. A member's own file")?;
+            write!(f, "\nalso lacks the writes that are only in etcd's log, unless etcd stopped cleanly.")?;
+        }
         if !self.user_commands.is_empty() {
             write!(f, "\nAuthentication was on in etcd, but users are not carried over, so every client may")?;
             write!(

@@ -7,11 +7,11 @@ use engine::disk::VirtualDisk;
 use engine::kv::sessions::Origin;
 use engine::kv::{Contents, Restored, Store};
 use engine::limits;
-use engine::snapshot::{self, Progress, Snapshots};
+use engine::snapshot::{self, Progress, SnapshotError, Snapshots};
 use engine::wal::Wal;
 use protocol::command::Command;
 use protocol::format::HardState;
-use protocol::{Chain, EntryId, Incarnation, Index, LogTime, Position, Sequence, SessionId, Term};
+use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, LogTime, Position, Sequence, SessionId, Term};
 
 use super::*;
 
@@ -67,7 +67,7 @@ fn backup(disk: &VirtualDisk, boot: u64) -> (Store, PathBuf) {
 }
 
 fn run(disk: &VirtualDisk, source: Source, node: &NewNode) -> Result<RestoredNode, RestoreError> {
-    restore_on(&Disk::virtual_(disk.clone()), source, node, [node.id.0.into(), 5], &|_| Ok(()))
+    restore_on(&Disk::virtual_(disk.clone()), source, node, Default::default(), [node.id.0.into(), 5], &|_| Ok(()))
 }
 
 fn names(disk: &VirtualDisk) -> Vec<String> {
@@ -315,7 +315,7 @@ fn a_start_forms_what_was_restored_and_refuses_other_nodes_c42() {
     let (_, file) = backup(&disk, 1);
     let beginning = |members: &[Member]| {
         let backup = Backup::open(&Disk::virtual_(disk.clone()), &file).expect("a good one");
-        backup.restore_point(members).identity
+        backup.restore_point(members, Jump::Growing).identity
     };
     let (three, alone) = (beginning(&node(0).members), beginning(&node(0).members[..1]));
     let forms = |members: &[Member], beginning| formation(Path::new("/new"), members, beginning);
@@ -348,7 +348,7 @@ fn restored_files_get_the_owner_of_their_directory() {
     let _ = std::os::unix::fs::chown(&home, Some(12_345), Some(12_346));
     let owner = |path: &Path| std::fs::metadata(path).map(|found| (found.uid(), found.gid())).expect("it is there");
     for data in [home.join("new/data"), home.clone()] {
-        restore(Source::File(source.clone()), &NewNode { data: data.clone(), ..node(0) }, || Ok(9))
+        restore(Source::File(source.clone()), &NewNode { data: data.clone(), ..node(0) }, Default::default(), || Ok(9))
             .expect("it is restored");
         let files: Vec<_> = std::fs::read_dir(&data).expect("a directory").map(|file| file.expect("a file")).collect();
         assert!(files.len() >= 4, "{files:?}");

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use engine::kv::Store;
 use engine::metrics::Metrics;
-use engine::node::snapshot_server::BackupPart;
+use engine::node::download::BackupPart;
 use engine::pool::Pool;
 use engine::raft::{self, Tuning};
 use engine::replica::{self, ConnectionId, Effects, Input, Recovered, Replica, ReplyTo, Request, SnapshotFile};
@@ -195,7 +195,7 @@ impl Node {
             front.complete(completion);
         }
         for read in std::mem::take(&mut host.backup_reads) {
-            let part = BackupPart { ticket: Default::default(), remaining_bytes: 0, bytes: SNAPSHOT.to_vec() };
+            let part = BackupPart { bytes: SNAPSHOT.to_vec(), ..BackupPart::default() };
             front.finish_backup_read(read, Ok(part), host);
         }
         front.write(now, host);

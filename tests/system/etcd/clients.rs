@@ -71,6 +71,16 @@ impl Gateway {
         self
     }
 
+    /// Makes a call with one request and a stream of replies. Returns the message if it fails before its first reply.
+    pub(super) fn try_stream(mut self, path: &str, request: Value) -> Result<Gateway, String> {
+        self.send(path, &request);
+        if !self.stream.fill_buf().expect("a response").starts_with(b"HTTP/1.1 200") {
+            return Err(self.receive().expect_err("an error"));
+        }
+        while !self.line().is_empty() {}
+        Ok(self)
+    }
+
     /// Sends a part of a stream's request. An empty part ends the request.
     pub(super) fn send_chunk(&mut self, text: &str) {
         self.stream.get_mut().write_all(format!("{:x}\r\n{text}\r\n", text.len()).as_bytes()).expect("sent");

@@ -7,6 +7,7 @@ mod keys;
 mod leases;
 mod migration;
 mod streams;
+mod survivor;
 mod users;
 
 use std::time::Duration;

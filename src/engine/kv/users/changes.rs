@@ -73,7 +73,7 @@ impl Users {
 
     /// Predicts the table after these entries are applied, or returns `None` if they do not change it. The prediction ignores the session
     /// table, so it may include a change that will be refused, for example because its session has expired.
-    pub(in crate::kv) fn predict<'e>(&self, entries: impl Iterator<Item = &'e Entry>) -> Option<Users> {
+    pub fn predict<'e>(&self, entries: impl Iterator<Item = &'e Entry>) -> Option<Users> {
         let (mut predicted, mut numbers) = (None, BTreeSet::new());
         for Entry { header: EntryHeader { id, session, sequence, user, log_time, .. }, body } in entries {
             let Ok(Command::ChangeUsers(change)) = Command::decode(body) else { continue };

@@ -83,24 +83,60 @@ fn a_file_of_another_length_is_refused() {
     assert!(matches!(error, SnapshotError::Damaged { damaged, .. } if damaged == trailing));
 }
 
+/// Whether `inspect`, `verify` and `verify` of a pipe accept these bytes.
+fn is_accepted(bytes: &[u8]) -> [bool; 3] {
+    let (disk, file) = (Disk::virtual_(VirtualDisk::new()), dir().join("backup"));
+    disk.create(&file).and_then(|file| file.write_at(0, bytes)).expect("the disk works");
+    [inspect::inspect_on(&disk, &file), inspect::verify_on(&disk, &file), inspect::verify_stream(bytes, &file)]
+        .map(|read| read.is_ok())
+}
+
+fn with_trailer(bytes: &[u8]) -> Vec<u8> {
+    let mut trailer = Trailer::default();
+    trailer.update(bytes);
+    assert_eq!(trailer.finish().len() as u64, Trailer::size_after(bytes.len() as u64));
+    [bytes, &trailer.finish()].concat()
+}
+
 #[test]
-fn a_backup_may_have_intact_padding_for_etcd_clients() {
+fn a_backup_for_etcd_clients_ends_with_its_hash_or_with_the_earlier_padding() {
     let (rig, [_, second], _) = two();
     let whole = rig.disk.contents(&path(&second)).expect("it is there");
-    let (disk, padded) = (Disk::virtual_(VirtualDisk::new()), [&whole[..], &padding(second.bytes)].concat());
-    assert_eq!(padded.len() % 512, 32);
-    let check = |name: &str, bytes: &[u8]| {
-        let file = dir().join(name);
-        disk.create(&file).and_then(|file| file.write_at(0, bytes)).expect("the disk works");
-        [inspect::inspect_on(&disk, &file), inspect::verify_on(&disk, &file), inspect::verify_stream(bytes, &file)]
-            .map(|read| read.is_ok())
-    };
-    assert_eq!(check("padded", &padded), [true; 3]);
-    assert_eq!(check("cut", &padded[..padded.len() - 1]), [false; 3]);
-    for at in [whole.len(), padded.len() - 9, padded.len() - 8] {
-        let mut flipped = padded.clone();
+    let hashed = with_trailer(&whole);
+    let (content, hash) = hashed.split_at(hashed.len() - 32);
+    assert_eq!(ring::digest::digest(&ring::digest::SHA256, content).as_ref(), hash);
+    let zeros = vec![0; whole.len().wrapping_neg() % 512];
+    let earlier = [&whole[..], &zeros, b"padded for etcd clients\n", &second.bytes.to_le_bytes()].concat();
+    for padded in [hashed, earlier] {
+        assert_eq!(padded.len() % 512, 32);
+        assert_eq!(is_accepted(&padded), [true; 3]);
+        assert_eq!(is_accepted(&padded[..padded.len() - 1]), [false; 3]);
+        assert_eq!(is_accepted(&[&padded[..], b"\n"].concat()), [false; 3]);
+        for at in whole.len()..padded.len() {
+            let mut flipped = padded.clone();
+            flipped[at] ^= 1;
+            assert_eq!(is_accepted(&flipped), [false; 3], "{at}");
+        }
+    }
+}
+
+/// A file that ended after its snapshot would look like a whole backup, and silently lack the writes of the log.
+#[test]
+fn a_backup_with_a_log_is_refused_wherever_it_is_cut_or_changed() {
+    let (rig, [_, second], _) = two();
+    let whole = rig.disk.contents(&path(&second)).expect("it is there");
+    let entry = protocol::Entry::after(&second.position, Term(9), protocol::EntryKind::Command, &b"a body"[..]);
+    let log = [&entry.header.encode()[..], &entry.body].concat();
+    let content = [&prelude(log.len() as u64)[..], &whole, &log].concat();
+    let backup = with_trailer(&content);
+    assert_eq!(is_accepted(&backup), [true; 3]);
+    for at in (0..20).chain(content.len() - log.len() - 1..backup.len()) {
+        assert_eq!(is_accepted(&backup[..at]), [false; 3], "cut at {at}");
+    }
+    for at in (0..20).chain(content.len() - log.len()..content.len()) {
+        let mut flipped = content.clone();
         flipped[at] ^= 1;
-        assert_eq!(check(&format!("flipped-{at}"), &flipped), [false; 3]);
+        assert_eq!(is_accepted(&with_trailer(&flipped)), [false; 3], "changed at {at}, with a matching hash");
     }
 }
 

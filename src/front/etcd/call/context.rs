@@ -4,7 +4,7 @@
 //! work the first time and halts the handler. When the handler reaches the same operation again, it gets the result.
 
 use engine::kv::{History, NamedLeaseQuery, NamedLeases, Pinned};
-use engine::node::snapshot_server::BackupPart;
+use engine::node::download::BackupPart;
 use engine::random::SplitMix64;
 use engine::replica::{NotLed, WriteResult};
 use engine::service::{Call, Connection, Query, Refusal, Response, Route, Service, Tag, Write};

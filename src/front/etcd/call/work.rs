@@ -1,6 +1,5 @@
 //! The state of a call between two runs of its handler.
 
-use engine::node::snapshot_server::Ticket;
 use engine::service::Response;
 use protocol::Index;
 
@@ -43,9 +42,7 @@ pub enum Task {
         from: Vec<u8>,
         hash: u32,
     },
-    TakingSnapshot,
-    /// A snapshot is being sent. The download has its ticket once the first part was read.
-    Saving(Option<Ticket>),
+    Saving(Box<crate::etcd::maintenance::backup::Save>),
     /// A stream of gRPC's health service has last reported this status.
     Reporting(ServingStatus),
     /// A stream has made its last reply.

@@ -1,9 +1,10 @@
-//! The Snapshot call, which sends a snapshot of this node in raftkv's format.
+//! The Snapshot call, which sends a snapshot of this node in raftkv's format (C-42).
 
-use engine::node::snapshot_server::BackupPart;
-use engine::service::Call;
-use engine::time::Span;
-use protocol::reply::Reason;
+use engine::kv::Users;
+use engine::node::download::{BackupPart, WantedPart};
+use engine::service::{Call, Identity};
+use engine::time::{Span, Time};
+use protocol::reply::{Reason, Role};
 
 use crate::etcd::call::context::{Context, Halt, Operation};
 use crate::etcd::call::reply::Reply;
@@ -13,38 +14,138 @@ use crate::etcd::messages::SnapshotResponse;
 use crate::etcd::status::{Code, Status};
 use crate::BackupRead;
 
-/// Has the node take a snapshot that contains every acknowledged write, and replies with its next part.
+/// The state of a Snapshot call.
+pub enum Save {
+    /// The call waits for a read permit until this time.
+    Confirming(Time),
+    Taking,
+    Sending(WantedPart),
+    /// The node has no majority, and sends its log too. The log is read for its users before the first byte is sent.
+    SendingLog {
+        wanted: WantedPart,
+        is_authorised: bool,
+    },
+}
+
+/// Has the node take a snapshot that contains every acknowledged write, and replies with its next part. A node without a
+/// majority sends all that it has instead.
 pub fn save(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    let is_new = matches!(work.task, Task::New);
-    context.service.authorise(context.connection, is_new.then(|| "snapshot save".to_owned()))?;
-    if is_new {
-        work.task = Task::TakingSnapshot;
+    if let Task::New = work.task {
+        context.service.check_logged_in(context.connection)?;
+        work.task = Task::Saving(Box::new(Save::Confirming(Time::NEVER)));
     }
-    work.confirm(context)?;
-    if let Task::TakingSnapshot = work.task {
-        take_snapshot(context, &mut work.operation)?;
-        work.task = Task::Saving(None);
+    let Task::Saving(save) = &mut work.task else { unreachable!("set above") };
+    let BackupPart { remaining_bytes, bytes, .. } = loop {
+        if let Some(part) = save.step(context, &mut work.operation)? {
+            break part;
+        }
+    };
+    if remaining_bytes == 0 {
+        work.task = Task::Finished;
     }
-    let Task::Saving(ticket) = &work.task else { unreachable!("set above") };
-    let start = || {
-        context.host.read_backup(BackupRead {
-            connection: context.connection.id,
-            tag: context.call(0).tag,
-            ticket: ticket.clone(),
-        });
-        Ok(())
-    };
-    let BackupPart { ticket, remaining_bytes, bytes } = match work.operation.result(start)? {
-        Operation::BackupPart(part) => (*part).map_err(|why| failed(&why))?,
-        other => return Err(other.failure()),
-    };
-    work.task = if remaining_bytes > 0 { Task::Saving(Some(ticket)) } else { Task::Finished };
     SnapshotResponse::write(&mut reply.bytes)
         .header(&context.header())
         .remaining_bytes(remaining_bytes)
         .blob(&bytes)
         .version(super::API_VERSION);
     Ok(())
+}
+
+impl Save {
+    /// Completes one operation. Returns the part to send, if that operation has read one.
+    fn step(&mut self, context: &mut Context<'_>, operation: &mut Operation) -> Result<Option<BackupPart>, Halt> {
+        match self {
+            Save::Confirming(until) => *self = confirm(context, operation, until)?,
+            Save::Taking => {
+                take_snapshot(context, operation)?;
+                *self = Save::Sending(WantedPart::Snapshot);
+            }
+            Save::Sending(wanted) => {
+                context.service.authorise(context.connection, None)?;
+                return read_part(context, operation, wanted).map(Some);
+            }
+            Save::SendingLog { wanted, is_authorised } => {
+                // Only a leader can change the users after those in the log.
+                if context.service.published().leader().is_some() {
+                    context.service.authorise(context.connection, None)?;
+                }
+                let part = read_part(context, operation, wanted)?;
+                if *is_authorised {
+                    return Ok(Some(part));
+                }
+                if let Some(users) = &part.users {
+                    authorise_by_log(context, users)?;
+                    *is_authorised = true;
+                }
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Waits for a read permit, or until the node gives up on a leader. Returns the next state.
+fn confirm(context: &mut Context<'_>, operation: &mut Operation, until: &mut Time) -> Result<Save, Halt> {
+    let now = context.service.now();
+    let gives_up_at = context.gives_up_on_leader_at();
+    if matches!(operation, Operation::None) && gives_up_at.is_some_and(|at| at <= now) {
+        return without_majority(context);
+    }
+    let start = || {
+        context.check_credit()?;
+        *until = gives_up_at.unwrap_or(context.deadline());
+        context.service.permit(context.connection, Call::new(context.call(0).tag, *until));
+        Ok(())
+    };
+    match operation.result(start) {
+        Ok(_) => {
+            context.service.authorise(context.connection, Some("snapshot save".to_owned()))?;
+            Ok(Save::Taking)
+        }
+        Err(Halt::Failed(_)) if gives_up_at.is_some() && now >= *until => Ok(Save::Confirming(Time::NEVER)),
+        Err(Halt::Failed(_)) if context.service.published().cluster().0 == 0 => without_majority(context),
+        Err(halt) => Err(halt),
+    }
+}
+
+/// Refuses at a node whose data may be far older than that of the other survivors.
+fn without_majority(context: &Context<'_>) -> Result<Save, Halt> {
+    let published = context.service.published();
+    if published.cluster().0 == 0 {
+        return Err(failed("this node belongs to no cluster yet, or has set its data aside").into());
+    }
+    if published.role() == Role::Learner || published.needs_snapshot() {
+        return Err(failed("this node has no leader, and is a learner or lacks a part of the log").into());
+    }
+    Ok(Save::SendingLog { wanted: WantedPart::SnapshotAndLog(published.cluster()), is_authorised: false })
+}
+
+fn authorise_by_log(context: &mut Context<'_>, users: &Users) -> Result<(), Halt> {
+    // The token was checked against the applied users, and a new password in the log invalidates it.
+    let user = context.connection.caller.user(users);
+    let [applied, newest] = [context.pinned.users(), users].map(|users| users.account(user).map(|own| &own.password));
+    if context.connection.caller.login() != Identity::NONE && applied != newest {
+        return Err(Status::INVALID_TOKEN.into());
+    }
+    Ok(context.service.authorise_by(context.connection, users, "snapshot save without a majority")?)
+}
+
+/// Reads the part `wanted`, and replaces that with the next one.
+fn read_part(
+    context: &mut Context<'_>,
+    operation: &mut Operation,
+    wanted: &mut WantedPart,
+) -> Result<BackupPart, Halt> {
+    let start = || {
+        let read = BackupRead { connection: context.connection.id, tag: context.call(0).tag, wanted: wanted.clone() };
+        context.host.read_backup(read);
+        Ok(())
+    };
+    let part = match operation.result(start)? {
+        Operation::BackupPart(part) => (*part).map_err(|why| failed(&why))?,
+        other => return Err(other.failure()),
+    };
+    *wanted = WantedPart::Next(part.ticket.clone());
+    Ok(part)
 }
 
 fn take_snapshot(context: &mut Context<'_>, operation: &mut Operation) -> Result<(), Halt> {

@@ -25,8 +25,18 @@ pub enum ReadError {
     Io(io::Error),
     /// The file is not a whole snapshot of etcd. Holds the offset and the defect.
     Damaged(u64, &'static str),
+    /// The size of the file shows that it does not end with a hash.
+    NoHash,
     /// The file is intact, but raftkv cannot hold what this text names.
     Unsupported(String),
+}
+
+/// Whether a file must end with a valid SHA-256.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Hash {
+    #[default]
+    Required,
+    Ignored,
 }
 
 /// Fills the buffer with the file's bytes at this offset.
@@ -49,14 +59,20 @@ pub fn is_bolt(start: &[u8]) -> bool {
 }
 
 impl<'a> File<'a> {
-    pub fn open(read_at: ReadAt<'a>, bytes: u64) -> Result<File<'a>, ReadError> {
-        let bytes = if bytes % 512 == HASH_BYTES { check_hash(read_at, bytes - HASH_BYTES)? } else { bytes };
+    pub fn open(read_at: ReadAt<'a>, bytes: u64, hash: Hash) -> Result<File<'a>, ReadError> {
+        let has_hash = bytes % 512 == HASH_BYTES;
+        if has_hash && hash == Hash::Required {
+            check_hash(read_at, bytes - HASH_BYTES)?;
+        }
         let first = meta(read_at, 0, bytes)?.ok_or(ReadError::Damaged(0, "the first page is invalid"))?;
         let second = meta(read_at, first.page_bytes, bytes)?.filter(|second| second.page_bytes == first.page_bytes);
         let Meta { page_bytes, root, pages, .. } =
             second.filter(|second| second.transaction > first.transaction).unwrap_or(first);
         if pages > bytes / page_bytes {
             return Err(ReadError::Damaged(bytes, "the file ends early"));
+        }
+        if !has_hash && hash == Hash::Required {
+            return Err(ReadError::NoHash);
         }
         let (mut file, mut buckets) =
             (File { read_at, page_bytes, is_read: vec![false; pages as usize], buckets: Vec::new() }, Vec::new());
@@ -137,8 +153,8 @@ fn meta(read_at: ReadAt<'_>, offset: u64, file_bytes: u64) -> Result<Option<Meta
     }))
 }
 
-/// Checks the hash that follows the first `bytes` of the file, and returns `bytes`.
-fn check_hash(read_at: ReadAt<'_>, bytes: u64) -> Result<u64, ReadError> {
+/// Checks the hash that follows the first `bytes` of the file.
+fn check_hash(read_at: ReadAt<'_>, bytes: u64) -> Result<(), ReadError> {
     let (mut hasher, mut buffer, mut stored) = (Hasher::new(&SHA256), vec![0; 1 << 20], [0; HASH_BYTES as usize]);
     for offset in (0..bytes).step_by(buffer.len()) {
         let piece = &mut buffer[..(bytes - offset).min(1 << 20) as usize];
@@ -147,7 +163,7 @@ fn check_hash(read_at: ReadAt<'_>, bytes: u64) -> Result<u64, ReadError> {
     }
     read_at(bytes, &mut stored).map_err(ReadError::Io)?;
     (hasher.finish().as_ref() == stored)
-        .then_some(bytes)
+        .then_some(())
         .ok_or(ReadError::Damaged(bytes, "the SHA-256 at the end does not match"))
 }
 

@@ -10,7 +10,7 @@ use protocol::keys::prefix_end;
 use protocol::users::is_name;
 use protocol::Index;
 
-use super::bolt::{File, ReadAt, ReadError};
+use super::bolt::{File, Hash, ReadAt, ReadError};
 
 /// The contents of a snapshot.
 #[derive(Debug, Default)]
@@ -21,13 +21,17 @@ pub struct EtcdSnapshot {
 }
 
 /// Reads and checks a whole file of `bytes` bytes.
-pub fn read(read_at: ReadAt<'_>, bytes: u64) -> Result<EtcdSnapshot, ReadError> {
+pub fn read(read_at: ReadAt<'_>, bytes: u64, hash: Hash) -> Result<EtcdSnapshot, ReadError> {
     let (mut file, mut state) =
-        (File::open(read_at, bytes)?, ForeignState { revision: Index(1), ..ForeignState::default() });
+        (File::open(read_at, bytes, hash)?, ForeignState { revision: Index(1), ..ForeignState::default() });
     // Each change is stored under its revision, an underscore and a sequence number. A removal has one more byte.
     let has_keys = file.bucket("key", &mut |position, key_value| {
         let record = KeyValue::decode(key_value)?;
         state.revision = state.revision.max(revision(position)?);
+        // etcd's own `--bump-revision` leaves an empty record, of which only the revision counts.
+        if key_value.is_empty() {
+            return Ok(());
+        }
         if position.len() > 17 {
             state.keys.remove(record.key);
             return Ok(());

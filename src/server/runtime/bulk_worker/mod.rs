@@ -38,7 +38,7 @@ use crate::system;
 use disk_space::SpaceMonitor;
 pub(super) use fetching::Fetch;
 use fetching::Fetching;
-pub(super) use serving::PartWanted;
+pub(super) use serving::PartRequest;
 use serving::{Requester, Serving};
 
 /// A job that the raft thread sends to the bulk worker.
@@ -66,7 +66,7 @@ pub(super) enum Download {
     /// A native client's connection is handed over.
     Connection(PeerConnection, Caller),
     /// An etcd client's connection has other calls too, so its io thread asks for one part at a time.
-    Part(PartWanted),
+    Part(PartRequest),
 }
 
 pub(super) struct BulkWorker {
@@ -249,10 +249,11 @@ impl BulkWorker {
 
     /// Advances every task in progress by one step. Returns when the next step is due.
     fn turn(&mut self, now: Time) -> Time {
-        let Self { snapshots, space_monitor, serving, fetching, process, .. } = self;
+        let Self { snapshots, space_monitor, serving, fetching, process, reader, .. } = self;
         snapshots.shared.pace.observe(now, || log_totals(&process.metrics));
         let turns = [
             space_monitor.turn(now, snapshots),
+            serving.read_part(now, reader, snapshots),
             serving.turn(now, snapshots),
             fetching.turn(now, snapshots),
             snapshots.step(now), // processes the data just received

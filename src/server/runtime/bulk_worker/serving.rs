@@ -5,11 +5,13 @@ use std::io;
 use std::sync::Arc;
 
 use engine::limits;
-use engine::node::snapshot_server::{self, BackupPart, Ticket};
+use engine::node::download::{BackupPart, WantedPart};
+use engine::node::snapshot_server;
 use engine::node::snapshot_worker::SnapshotWorker;
 use engine::replica::Published;
 use engine::service::Caller;
 use engine::time::Time;
+use engine::wal::LogReader;
 use log::{warn, Level};
 use mio::event::Event;
 use mio::Registry;
@@ -27,12 +29,12 @@ pub(crate) struct Serving {
     links: Sockets<Served>,
     /// Throttles log lines about closed connections, because a node whose fetch fails retries every two seconds.
     close_log: LogThrottle,
-    parts: VecDeque<PartWanted>,
+    parts: VecDeque<PartRequest>,
 }
 
 /// An io thread's request for the next part of a download, or for the first part of a new one.
-pub(in crate::runtime) struct PartWanted {
-    pub(in crate::runtime) ticket: Option<Ticket>,
+pub(in crate::runtime) struct PartRequest {
+    pub(in crate::runtime) wanted: WantedPart,
     pub(in crate::runtime) report: Box<dyn FnOnce(Result<BackupPart, String>) + Send>,
 }
 
@@ -91,11 +93,12 @@ impl Serving {
     }
 
     /// Queues a request for a part. Only new downloads are refused when too many wait.
-    pub(super) fn add_part(&mut self, wanted: PartWanted) {
-        if wanted.ticket.is_none() && self.parts.len() >= limits::BACKUPS_WAITING_MAX {
-            return (wanted.report)(Err("too many snapshots are being fetched from this node".to_owned()));
+    pub(super) fn add_part(&mut self, request: PartRequest) {
+        let is_new = !matches!(request.wanted, WantedPart::Next(_));
+        if is_new && self.parts.len() >= limits::BACKUPS_WAITING_MAX {
+            return (request.report)(Err("too many snapshots are being fetched from this node".to_owned()));
         }
-        self.parts.push_back(wanted);
+        self.parts.push_back(request);
     }
 
     /// Records a readiness event.
@@ -107,7 +110,7 @@ impl Serving {
 
     /// Sends one chunk on each connection that requests one. Returns when to call again if no poll event arrives.
     pub(super) fn turn(&mut self, now: Time, snapshots: &mut SnapshotWorker) -> Time {
-        let mut next = self.read_part(now, snapshots);
+        let mut next = Time::NEVER;
         let keys: Vec<Key> = self.links.iter().map(|(key, _)| key).collect();
         for key in keys {
             match self.links[key].turn(now, snapshots) {
@@ -131,11 +134,12 @@ impl Serving {
     }
 
     /// Reads the part that has waited longest, if the rate limit allows. Returns when to read the next.
-    fn read_part(&mut self, now: Time, SnapshotWorker { server, shared, .. }: &mut SnapshotWorker) -> Time {
-        if let Some(PartWanted { ticket, report }) =
+    pub(super) fn read_part(&mut self, now: Time, log: &LogReader, snapshots: &mut SnapshotWorker) -> Time {
+        let SnapshotWorker { server, shared, .. } = snapshots;
+        if let Some(PartRequest { wanted, report }) =
             (server.backup_due() <= now).then(|| self.parts.pop_front()).flatten()
         {
-            report(server.read_backup(now, ticket, shared));
+            report(server.read_backup(now, wanted, log, shared));
         }
         self.parts.front().map_or(Time::NEVER, |_| server.backup_due())
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use engine::limits;
 use engine::mailbox::{Parking, Sender};
 use engine::metrics::{Counter, Recorder};
-use engine::node::snapshot_server::BackupPart;
+use engine::node::download::BackupPart;
 use engine::replica::ConnectionId;
 use engine::service::{Caller, Login, PendingLogin, Refusal, Tag, Verification};
 use engine::time::Time;
@@ -29,7 +29,7 @@ use crate::net::sockets::Sockets;
 use crate::net::stream::{Origin, Stream};
 use crate::net::tls::Session;
 use crate::runtime::admin;
-use crate::runtime::bulk_worker::{Download, PartWanted};
+use crate::runtime::bulk_worker::{Download, PartRequest};
 use crate::runtime::diagnostics::Reported;
 use crate::runtime::passwords::{caller_of, Attempt};
 use crate::runtime::process::Process;
@@ -149,10 +149,10 @@ impl Host for IoHost {
         self.process.passwords.verify(system::now(), Attempt { name, password, address }, report)
     }
 
-    fn read_backup(&mut self, mut read: BackupRead) {
-        let ticket = read.ticket.take();
+    fn read_backup(&mut self, read: BackupRead) {
+        let wanted = read.wanted.clone();
         let report = Box::new(self.reporter(move |part| Finished::BackupRead(read, part)));
-        self.backups.batch().push(Download::Part(PartWanted { ticket, report }));
+        self.backups.batch().push(Download::Part(PartRequest { wanted, report }));
     }
 
     fn diagnose(&mut self, id: ConnectionId, tag: Tag, caller: &Caller, query: &str) -> Result<(), Refusal> {

@@ -1,0 +1,96 @@
+//! The Snapshot call at a node without a majority (C-42).
+
+use base64::prelude::{Engine as _, BASE64_STANDARD};
+use serde_json::{json, Value};
+use support::wait_for;
+
+use super::migration::restore;
+use super::{b64, int, pairs, start, start_all, start_node, Gateway, LONG};
+use crate::harness::{Cluster, Setup};
+
+/// Returns the file, or the message of the error.
+fn save(cluster: &Cluster, node: usize) -> Result<Vec<u8>, String> {
+    let etcd = wait_for(LONG, "the port is open", || Gateway::try_connect(cluster, node));
+    let mut replies = etcd.try_stream("maintenance/snapshot", json!({}))?;
+    let mut file = Vec::new();
+    let mut size = None;
+    loop {
+        let reply = replies.result();
+        file.extend(BASE64_STANDARD.decode(reply["blob"].as_str().expect("no part is empty")).expect("base64"));
+        let remaining = int(&reply["remaining_bytes"]) as usize;
+        assert_eq!(*size.get_or_insert(file.len() + remaining), file.len() + remaining);
+        if remaining == 0 {
+            return Ok(file);
+        }
+    }
+}
+
+fn all_keys(cluster: &Cluster, node: usize) -> Value {
+    Gateway::connect(cluster, node).call("kv/range", json!({ "key": "AA==", "range_end": "AA==" }))["kvs"].clone()
+}
+
+/// Restores the file on three nodes, which form a cluster only if each converts it to the same bytes.
+fn restored(name: &str, file: &[u8]) -> Cluster {
+    let mut cluster = Cluster::prepare(name, 3, Setup::default());
+    let path = cluster.dir.join("last.db");
+    std::fs::write(&path, file).expect("a file");
+    for node in 0..3 {
+        let output = restore(&cluster, node, &path);
+        assert!(String::from_utf8_lossy(&output.stdout).contains("from a node without a majority"), "{output:?}");
+    }
+    start_all(&mut cluster);
+    cluster
+}
+
+fn succeed(cluster: &Cluster, line: &str) {
+    let output = cluster.cli(&line.split(' ').chain(["--timeout=60s"]).collect::<Vec<_>>());
+    assert!(output.status.success(), "{line}: {output:?}");
+}
+
+#[test]
+fn a_survivor_sends_its_snapshot_and_its_whole_log_c42() {
+    let mut cluster = start("etcd-survivor", 3, Setup::default());
+    let mut etcd = Gateway::connect(&cluster, 0);
+    etcd.put("in-snapshot", "1");
+    succeed(&cluster, "snapshot take --node 0");
+    let lease = etcd.call("lease/grant", json!({ "TTL": 3_600 }))["ID"].clone();
+    etcd.call("kv/put", json!({ "key": b64("leased"), "lease": lease }));
+    // The log takes several replies.
+    (0..4).for_each(|number| _ = etcd.put(&format!("large-{number}"), &"v".repeat(400_000)));
+    let before = all_keys(&cluster, 0);
+    cluster.wait_caught_up();
+    (1..3).for_each(|node| cluster.kill(node));
+
+    let file = save(&cluster, 0).expect("a file");
+    assert!(all_keys(&restored("etcd-survivor-new", &file), 1) == before);
+}
+
+/// A node that restarts without a majority applies nothing, so all its writes are only in its log.
+#[test]
+fn a_restarted_survivor_without_a_snapshot_sends_the_writes_that_it_has_not_applied_c42() {
+    let mut cluster = start("etcd-survivor-restarted", 3, Setup::default());
+    Gateway::connect(&cluster, 0).put("k", "acknowledged");
+    cluster.wait_caught_up();
+    (0..3).for_each(|node| cluster.kill(node));
+    std::fs::remove_dir_all(cluster.data(1)).expect("a directory");
+    (0..2).for_each(|node| start_node(&mut cluster, node));
+
+    assert!(save(&cluster, 1).is_err_and(|why| why.contains("belongs to no cluster yet")));
+    let file = save(&cluster, 0).expect("a file");
+    assert_eq!(pairs(&all_keys(&restored("etcd-survivor-restarted-new", &file), 2)), "k=acknowledged");
+}
+
+/// The applied state of the restarted node is empty, and would let everyone save.
+#[test]
+fn a_survivor_checks_the_users_in_its_log_c42() {
+    let mut cluster = start("etcd-survivor-users", 3, Setup::default());
+    let password = cluster.dir.join("password").display().to_string();
+    std::fs::write(&password, "a-long-enough-password").expect("a file");
+    succeed(&cluster, &format!("user add root --new-password-file {password}"));
+    succeed(&cluster, "user grant root admin ");
+    succeed(&cluster, "user revoke default admin ");
+    cluster.wait_caught_up();
+    (0..3).for_each(|node| cluster.kill(node));
+    start_node(&mut cluster, 0);
+    assert_eq!(save(&cluster, 0), Err("etcdserver: permission denied".to_owned()));
+}
