@@ -13,6 +13,7 @@
 mod access;
 mod call;
 mod client_list;
+mod command;
 mod compiler;
 mod connection;
 mod cursors;

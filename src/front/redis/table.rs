@@ -1,19 +1,20 @@
-//! The table of all commands, and COMMAND, which lists them.
+//! The table of all commands.
 
 use protocol::program::Property;
 
 use super::call::Call;
 use super::compiler::Unit::{Millis, Seconds, UnixMillis, UnixSeconds};
-use super::compiler::{take, Compiler, Keyword};
+use super::compiler::{Compiler, Keyword};
 use super::errors::{self, Done, Halt};
 use super::shape::Shape;
 use super::strings::read_property;
 use super::subscriptions::Kind::{Channel, Pattern};
 use super::{
-    access, client_list, connection, info, keys, scripts, strings, subscriptions, topology, transaction, walk, Step,
+    access, client_list, command, connection, info, keys, scripts, strings, subscriptions, topology, transaction, walk,
+    Step,
 };
 use crate::requests::RequestKind;
-use crate::resp::{glob, Arguments, Writer};
+use crate::resp::Arguments;
 use Run::{Alone, Control, Local, Pipelined, Read, Write};
 
 pub(super) type Compile = fn(&mut Compiler<'_>, Arguments<'_>) -> Done<Shape>;
@@ -24,9 +25,9 @@ pub(super) struct Command {
     /// The name, encoded by [`packed`].
     id: u128,
     /// The number of words, including the name. A negative arity `-n` means at least `n` words.
-    arity: i8,
+    pub(super) arity: i8,
     /// Positions of the first and the last key, and the step between keys: cluster clients route by them.
-    keys: [i8; 3],
+    pub(super) keys: [i8; 3],
     pub(super) run: Run,
     /// The label under which the metrics count the command.
     pub(super) kind: RequestKind,
@@ -48,7 +49,7 @@ pub(super) enum Run {
     Control(Handler),
 }
 
-const NONE: [i8; 3] = [0, 0, 0];
+pub(super) const NONE: [i8; 3] = [0, 0, 0];
 const ONE: [i8; 3] = [1, 1, 1];
 const ALL: [i8; 3] = [1, -1, 1];
 const PAIRS: [i8; 3] = [1, -1, 2];
@@ -132,7 +133,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row("quit", -1, NONE, Control(connection::quit)),
     row("reset", 1, NONE, Control(connection::reset)),
     row("client", -2, NONE, Local(client_list::client)),
-    row("command", -1, NONE, Local(command)),
+    row("command", -1, NONE, Local(command::command)),
     row("info", -1, NONE, Local(info::info)),
     row("config", -2, NONE, Local(info::config)),
     row("time", 1, NONE, Local(info::time)),
@@ -175,62 +176,4 @@ const fn packed(mut name: &[u8]) -> u128 {
         name = rest;
     }
     id
-}
-
-fn command(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
-    let (subcommand, mut out) = (arguments.next().unwrap_or(b"info"), call.out());
-    match (Keyword::of(subcommand).bytes(), arguments.len()) {
-        (b"count", 0) => out.integer(COMMANDS.len() as i64),
-        (b"list", 0) => COMMANDS.iter().fold(out.array(COMMANDS.len()), |out, command| out.bulk(command.name)),
-        (b"list", 3) => {
-            let listed = filtered(arguments)?;
-            listed.iter().fold(out.array(listed.len()), |out, command| out.bulk(command.name))
-        }
-        (b"info", 0) => COMMANDS.iter().map(Some).fold(out.array(COMMANDS.len()), describe),
-        (b"info", count) => arguments.map(named).fold(out.array(count), describe),
-        (b"docs", count) => {
-            let asked: Vec<_> =
-                if count == 0 { COMMANDS.iter().collect() } else { arguments.filter_map(named).collect() };
-            asked.iter().fold(out.map(asked.len()), |out, command| {
-                let group = if command.keys == NONE { "server" } else { "string" };
-                out.bulk(command.name).fields(&[
-                    ("summary", "See docs/clients/redis.md."),
-                    ("since", "7.0.0"),
-                    ("group", group),
-                ])
-            })
-        }
-        _ => return Err(errors::unknown_subcommand(subcommand, "COMMAND COUNT, LIST, INFO and DOCS")),
-    };
-    Ok(())
-}
-
-/// The commands that `FILTERBY kind value` selects. There are no modules, and the only categories are read and write.
-fn filtered(mut arguments: Arguments<'_>) -> Done<Vec<&'static Command>> {
-    let [word, kind, value] = take(&mut arguments)?;
-    let value = value.to_ascii_lowercase();
-    let is_wanted: fn(&Command, &[u8]) -> bool = match (Keyword::of(word).bytes(), Keyword::of(kind).bytes()) {
-        (b"filterby", b"pattern") => |command, pattern| glob::matches(pattern, command.name.as_bytes()),
-        (b"filterby", b"aclcat") => {
-            |command, category| matches!((command.run, category), (Read(_), b"read") | (Write(_), b"write"))
-        }
-        (b"filterby", b"module") => |_, _| false,
-        _ => return Err(errors::SYNTAX),
-    };
-    Ok(COMMANDS.iter().filter(|command| is_wanted(command, &value)).collect())
-}
-
-fn describe<'w, 'o>(out: &'w mut Writer<'o>, command: Option<&Command>) -> &'w mut Writer<'o> {
-    let Some(command) = command else { return out.null() };
-    out.array(10).bulk(command.name).integer(command.arity.into());
-    match command.run {
-        Read(_) => out.array(1).status("readonly"),
-        // A script's keys follow their count, so no position describes them.
-        Write(_) if command.name.starts_with("eval") => out.array(2).status("write").status("movablekeys"),
-        Write(_) => out.array(1).status("write"),
-        _ => out.array(0),
-    };
-    let out = command.keys.into_iter().fold(out, |out, position| out.integer(position.into()));
-    // Categories, tips, key specifications, subcommands.
-    out.array(0).array(0).array(0).array(0)
 }

@@ -274,10 +274,19 @@ fn own_commands_show_revisions_and_execute_once() {
 
 #[test]
 fn every_command_is_documented() {
-    let words: Vec<_> = include_str!("../../../docs/clients/redis.md").split([' ', ',', '`', '\n']).collect();
-    for name in Rig::new().ask(0, "COMMAND LIST").to_uppercase().trim_matches(['[', ']']).split(' ') {
+    let words: Vec<_> = include_str!("../../../docs/clients/redis.md").split([' ', ',', '`', '\n', '(', ')']).collect();
+    for name in Rig::new().ask(0, "COMMAND LIST").to_uppercase().trim_matches(['[', ']']).split([' ', '|']) {
         assert!(words.contains(&name), "{name}");
     }
+}
+
+#[test]
+fn subcommands_are_listed_and_described() {
+    let mut rig = Rig::new();
+    rig.check("COMMAND LIST FILTERBY PATTERN config*", "[config config|get]");
+    assert!(rig.ask(0, "COMMAND INFO CONFIG|GET").starts_with("[[config|get :-3 "));
+    assert!(rig.ask(0, "COMMAND INFO config").contains("[[config|get :-3 "));
+    rig.check("COMMAND INFO config|set", "[nil]");
 }
 
 #[test]
