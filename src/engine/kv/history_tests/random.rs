@@ -162,7 +162,7 @@ impl Run {
                 previous: change.previous.clone().filter(|_| change.revision > first),
                 ..change.clone()
             });
-            let is_complete = after + 1 >= first || after.max(compacted) == 0;
+            let is_complete = after + 1 >= first || after <= 1 && compacted == 0;
             let changes = history.changes_after(Index(after), 0, pinned.applied());
             assert_eq!(
                 changes.map(|changes| changes.map(read).collect::<Vec<_>>()),

@@ -77,11 +77,11 @@ impl<'a> History<'a> {
     /// Returns the changes after `revision` and up to `up_to`, without the first `skip` of them. Returns `None` if some are compacted.
     ///
     /// A history that began with an empty store has all changes after revision 0, as far as a client that knows no key can tell.
+    /// The same holds for revision 1, which is the first leader's no-op. At any later revision, a key may have existed.
     pub fn changes_after(&self, revision: Index, skip: u64, up_to: Index) -> Option<LoggedChanges<'a>> {
         let first = self.bounds.first();
-        if sabotage!(CompactedChangesSkipped, revision.next() < first, false)
-            && revision.max(self.bounds.compacted) > Index(0)
-        {
+        let is_from_start = revision <= Index(1) && self.bounds.compacted == Index(0);
+        if sabotage!(CompactedChangesSkipped, revision.next() < first, false) && !is_from_start {
             return None;
         }
         let mut cursor =
