@@ -9,7 +9,7 @@ pub mod tls;
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
 /// Longest value, in bytes: a value must fit in one frame and one pool buffer, and must not delay a heartbeat.
 pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
-/// Longest value that the store holds. Values above [`VALUE_BYTES_MAX`] come only from etcd clients, and so from feature level 6 on.
+/// Longest value that the store holds. Values above [`VALUE_BYTES_MAX`] come only in extended transactions, and so from feature level 6 on.
 pub const STORED_VALUE_BYTES_MAX: usize = 1536 * 1024;
 /// Longest value that is parsed as a number, in bytes: enough for any 64-bit number and some leading zeroes. Without this limit, a batch
 /// of 128 increments could make every node read 128 MiB to apply one entry.
@@ -561,8 +561,9 @@ pub const RAFT_SILENT_MS: u64 = 3 * RAFT_SLEEP_MS_MAX;
 // --- buffers and connections of clients (pool, net) ---
 
 /// Read buffer sizes, in bytes. The first holds one socket read, and the second a deep pipeline of small requests. The third is an
-/// intermediate size. The last holds the largest request plus the start of the next.
-pub const POOL_CLASS_BYTES: [usize; 4] = [16 * 1024, 64 * 1024, 256 * 1024, 1024 * 1024 + 64 * 1024];
+/// intermediate size. The last two hold a request with the longest usual or stored value, plus the start of the next.
+pub const POOL_CLASS_BYTES: [usize; 5] =
+    [16 * 1024, 64 * 1024, 256 * 1024, VALUE_BYTES_MAX + 64 * 1024, STORED_VALUE_BYTES_MAX + 64 * 1024];
 
 // --- clients (net/connection.rs, server/io_loop) ---
 

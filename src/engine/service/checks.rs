@@ -24,6 +24,15 @@ impl SizeLimits {
     pub const LARGEST: SizeLimits =
         SizeLimits { key_bytes_max: limits::KEY_BYTES_MAX, value_bytes_max: limits::VALUE_BYTES_MAX };
 
+    /// The longest value in an extended transaction, such as that of an etcd client or of an import. Every member can
+    /// store it, because such a transaction needs feature level 6. A lowered `value-bytes-max` applies here too.
+    pub fn extended_value_bytes_max(self) -> usize {
+        match self.value_bytes_max {
+            limits::VALUE_BYTES_MAX => limits::STORED_VALUE_BYTES_MAX,
+            lowered => lowered,
+        }
+    }
+
     /// Whether the access could create a key that is too long.
     fn exceeds_key_limit(self, access: &Access<'_>) -> bool {
         access.key.len() > self.key_bytes_max && access.kind.may_create()
@@ -39,10 +48,14 @@ impl Service {
         reader: &mut Reader,
     ) -> Result<(), Refusal> {
         check_command(command, write)?;
+        let value_bytes_max = match command {
+            Command::Transaction(transaction) if transaction.is_extended() => self.sizes.extended_value_bytes_max(),
+            _ => self.sizes.value_bytes_max,
+        };
         let (mut bytes, mut has_long_key) = (0, false);
         for access in command.accesses() {
             check_access(&access)?;
-            if access.kind.writes() && access.value.len() > self.sizes.value_bytes_max {
+            if access.kind.writes() && access.value.len() > value_bytes_max {
                 return Err(Refusal::invalid(Reason::ValueTooLarge, "the value is longer than this server accepts"));
             }
             if !matches!(access.kind, AccessKind::Read | AccessKind::SetTtl) {
@@ -50,7 +63,7 @@ impl Service {
             }
             has_long_key |= self.sizes.exceeds_key_limit(&access);
         }
-        if bytes > limits::KEY_BYTES_MAX + self.sizes.value_bytes_max {
+        if bytes > limits::KEY_BYTES_MAX + value_bytes_max {
             return Err(Refusal::invalid(Reason::ValueTooLarge, "the request is longer than one key and one value"));
         }
         if has_long_key {

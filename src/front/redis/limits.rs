@@ -14,7 +14,7 @@ pub const MEMORY: FrontEndMemory = FrontEndMemory {
 /// Default of `redis-leader-wait`, in milliseconds: longer than an election after a crash, shorter than most clients' timeouts.
 pub const LEADER_WAIT_MS: u64 = 1_500;
 /// Longest command, in bytes: the size of the largest read buffer.
-pub const COMMAND_BYTES_MAX: usize = POOL_CLASS_BYTES[POOL_CLASS_BYTES.len() - 1];
+pub const COMMAND_BYTES_MAX: usize = POOL_CLASS_BYTES[3];
 /// An oversized argument of up to this many bytes is skipped, and a longer argument closes the connection. This is Redis' own limit.
 pub const SKIPPED_ARGUMENT_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// The maximum length in bytes of an inline command, and of any command from a client that still has to log in. Equals the smallest read buffer.

@@ -17,7 +17,7 @@ fn an_exhausted_pool_refuses_and_recovers() {
     assert_eq!(pool.used(), pool.budget());
     out.pop();
     assert!(buffers.take(1).is_some());
-    assert!(buffers.take(POOL_CLASS_BYTES[3] + 1).is_none(), "no class is that large");
+    assert!(buffers.take(POOL_CLASS_BYTES[4] + 1).is_none(), "no class is that large");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use engine::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use engine::limits::KEY_BYTES_MAX;
 use engine::service::{Query, Route};
 use protocol::command::{Command, Operation as Change};
 use protocol::request::ReadMode;
@@ -355,9 +355,7 @@ pub fn check_sizes(context: &Context<'_>, key: &[u8], value: &[u8]) -> Result<()
     if key.len() > sizes.key_bytes_max {
         return Err(Status::KEY_TOO_LONG);
     }
-    (value.len() <= if sizes.value_bytes_max == VALUE_BYTES_MAX { WRITE_BYTES_MAX } else { sizes.value_bytes_max })
-        .then_some(())
-        .ok_or(Status::TOO_LARGE)
+    (value.len() <= sizes.extended_value_bytes_max()).then_some(()).ok_or(Status::TOO_LARGE)
 }
 
 impl<'a> Written<'a> {
