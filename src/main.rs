@@ -253,6 +253,11 @@ fn main() -> ExitCode {
         Err(error) => error.exit(),
     };
     let as_json = globals.output == cli::Output::Json;
+    // A node's settings have their own check, which keeps a path that already holds data.
+    let has_settings = matches!(command, Command::Serve(_) | Command::Config(_));
+    if let Some(Err(code)) = (!has_settings).then(|| cli::check_paths(&globals, last_command(&matches))) {
+        return code;
+    }
     if let Some(Err(code)) =
         command.connects(&globals).then(|| cli::apply_profile(&mut globals, last_command(&matches)))
     {

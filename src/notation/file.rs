@@ -1,11 +1,21 @@
-//! Decodes text files in the encodings that common editors use.
+//! Reads small files, and decodes text files in the encodings that common editors use.
 
 use std::borrow::Cow;
+use std::io::{self, ErrorKind, Read};
 
 use crate::Encoding;
 
 /// A decoding error: the line number, starting at 1, and the cause.
 pub type DecodeError = (usize, String);
+
+/// Reads a whole file or pipe of at most `mib` MiB. A larger one fails with [`ErrorKind::FileTooLarge`], and is not read to its end.
+pub fn read_at_most(input: impl Read, mib: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if input.take((mib << 20) + 1).read_to_end(&mut bytes)? as u64 > mib << 20 {
+        return Err(io::Error::new(ErrorKind::FileTooLarge, format!("it is larger than {mib} MiB")));
+    }
+    Ok(bytes)
+}
 
 /// Decodes a UTF-8 or UTF-16 file, with or without a byte-order mark, and with any style of line endings.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, DecodeError> {

@@ -10,24 +10,28 @@ mod environment;
 mod file;
 mod flag;
 mod list;
+mod not_toml;
 mod path;
 mod peers;
 mod plain;
 mod size;
 mod time;
 mod truth;
+mod unprintable;
 
 pub use encoding::Encoding;
 pub use environment::{forget_empty_variables, forget_variables_of_clients, set_variable_of};
-pub use file::decode;
+pub use file::{decode, read_at_most};
 pub use flag::{variable_or_flag, FlagReader};
 pub use list::items;
-pub use path::{existing_or_intended, intended_path, Intended};
+pub use not_toml::not_toml;
+pub use path::{behind_links, existing_or_intended, intended_path, refuse_url, Intended};
 pub use peers::{conflict, Peers};
 pub use plain::{look_alike, plain, quoted, unquoted};
 pub use size::Size;
 pub use time::{duration, Millis};
 pub use truth::truth;
+pub use unprintable::{is_unprintable, printable_json};
 
 use std::path::PathBuf;
 

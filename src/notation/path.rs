@@ -1,6 +1,7 @@
 //! Interprets paths as a shell would.
 
 use std::ffi::OsStr;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use super::unquoted;
@@ -29,6 +30,7 @@ pub fn intended_path(text: &str, home: Option<&OsStr>, is_variable: bool) -> Res
     if is_variable && path.rsplit_once(" #").is_some_and(|(_, comment)| !comment.contains('/')) {
         return wrong("seems to end with a comment; in an environment file, a comment must be on its own line");
     }
+    refuse_url(path)?;
     if path.starts_with("file:") {
         return wrong("is a URL; write only the path");
     }
@@ -75,6 +77,31 @@ pub fn existing_or_intended(path: &Path, is_variable: bool) -> Result<PathBuf, S
     intended_path(text, std::env::var_os("HOME").as_deref(), is_variable).map(|intended| intended.path)
 }
 
+/// Refuses a URL such as `s3://bucket/x`, or a remote path such as `host:/x`. Both are valid local paths, so a command would
+/// otherwise create a directory named `s3:` and report success.
+pub fn refuse_url(path: &str) -> Result<(), String> {
+    let is_remote = path.split_once('/').is_some_and(|(first, _)| first.len() > 1 && first.ends_with(':'));
+    if is_remote {
+        let path = path.escape_debug();
+        return Err(format!("`{path}` is a URL or a remote path, but raftkv uses only local files"));
+    }
+    Ok(())
+}
+
+/// Follows `path` while it is a symbolic link, even to a file that does not exist yet. A file that is replaced or rotated by a
+/// rename needs this, because a rename would act on the link.
+pub fn behind_links(path: &Path) -> io::Result<PathBuf> {
+    // The system refuses a cycle here, and a link that another user has planted in a shared directory.
+    if let Some(error) = path.metadata().err().filter(|error| error.kind() != ErrorKind::NotFound) {
+        return Err(error);
+    }
+    let mut path = path.to_owned();
+    while let Ok(target) = path.read_link() {
+        path = path.parent().unwrap_or(Path::new("")).join(target);
+    }
+    Ok(path)
+}
+
 /// Finds a part of `path` enclosed in `begin` and `end`, such as an unexpanded command substitution or Kubernetes variable.
 fn enclosed<'a>(path: &'a str, begin: &str, end: char) -> Option<&'a str> {
     let start = path.find(begin)?;
@@ -117,6 +144,8 @@ mod tests {
             ("/mnt/disk #2/kv", "/mnt/disk #2/kv", None),
             ("a b/cost$", "a b/cost$", None),
             ("100%/a(b)", "100%/a(b)", None),
+            ("12:00/a:/b", "12:00/a:/b", None),
+            ("./s3:/bucket", "./s3:/bucket", None),
             ("kv\r", "kv", Some("a line end")),
             (" kv", "kv", Some("white space")),
             ("\"/var/lib/kv\"", "/var/lib/kv", Some("quotes")),
@@ -129,6 +158,17 @@ mod tests {
         ] {
             assert_eq!(read(text), Ok((path.to_owned(), beside)), "{text:?}");
         }
+    }
+
+    #[test]
+    fn links_are_followed_to_a_missing_file_but_not_in_a_cycle() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let at = |name| dir.path().join(name);
+        for (link, target) in [("first", "second"), ("second", "missing"), ("cycle", "cycle")] {
+            std::os::unix::fs::symlink(target, at(link)).expect("a link");
+        }
+        assert_eq!(behind_links(&at("first")).ok(), Some(at("missing")));
+        assert!(behind_links(&at("cycle")).is_err());
     }
 
     #[test]
@@ -146,6 +186,8 @@ mod tests {
             ("/srv/kv # data", "comment"),
             ("a\nb", "line break"),
             ("file:///srv/kv", "URL"),
+            ("s3://bucket/kv", "URL"),
+            ("backup@db1:/srv/kv", "remote path"),
         ] {
             let why = read(text).expect_err(text);
             assert!(why.contains(words), "{text}: {why}");

@@ -488,7 +488,7 @@ fn watching(cluster: &Cluster) -> Command {
 }
 
 /// Opens a pseudo-terminal. Returns the master, which the test reads, and the slave, which a process writes to.
-fn terminal() -> (std::fs::File, std::fs::File) {
+pub(crate) fn terminal() -> (std::fs::File, std::fs::File) {
     // Not `openpty`: a node that another test starts meanwhile would inherit both ends, and keep the terminal open.
     let screen = std::fs::File::options().read(true).write(true).custom_flags(libc::O_NOCTTY).open("/dev/ptmx");
     let screen = screen.expect("a terminal can be had");

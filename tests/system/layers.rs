@@ -25,7 +25,7 @@ const MODULES: &[(&str, &[&str])] = &[
     ("metrics", &["limits", "time"]),
     ("supervisor", &["time"]),
     ("system", &["limits", "time", "exit", "logging"]),
-    ("logging", &["limits", "time", "exit", "seccomp", "background"]),
+    ("logging", &["limits", "time", "exit", "seccomp", "background", "notation"]),
     ("raft", &["protocol", "time", "limits", "random"]),
     ("kv", &["protocol", "pool", "limits"]),
     ("wal", &["protocol", "disk", "limits", "random", "exit"]),

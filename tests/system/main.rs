@@ -30,6 +30,7 @@ mod members;
 mod memory;
 mod names;
 mod operators;
+mod paths;
 mod protocol;
 mod protocol_page;
 mod published;

@@ -10,6 +10,10 @@ use crate::{peers_difference, Finding, Kind, Peer};
 /// The number of entries that a healthy node may lag. Some lag is normal, because the nodes are not polled at the same moment.
 const BEHIND_MAX: u64 = 10_000;
 
+/// The status counter of a node that is open to everyone. It is not a note, because earlier clients take a note that they
+/// do not know for a problem.
+pub const OPEN_COUNTER: &str = "open_to_everyone";
+
 /// A node as a client sees it.
 #[derive(Clone, Debug)]
 pub struct Node {
@@ -73,7 +77,7 @@ pub fn judge(nodes: &[Node]) -> Vec<Finding> {
     if findings.is_empty() && !statuses.iter().copied().any(is_formed) {
         findings.push(Finding::new(Kind::NotFormed, "the cluster is not formed yet"));
     }
-    findings.extend(settings(&statuses));
+    findings.extend(settings(&statuses).into_iter().chain(open(&statuses)));
     findings.sort_by_key(|finding| finding.kind);
     findings
 }
@@ -131,6 +135,14 @@ fn settings(statuses: &[&NodeStatus]) -> Vec<Finding> {
     differences.chain(restarts.into_iter().map(restart)).collect()
 }
 
+/// Finds the nodes at which anyone on the network can write.
+fn open(statuses: &[&NodeStatus]) -> Option<Finding> {
+    let is_open = |status: &&&NodeStatus| status.counters.iter().any(|(name, _)| name == OPEN_COUNTER);
+    let nodes: Vec<u32> = statuses.iter().filter(is_open).map(|status| status.id.0).collect();
+    let text = "open to everyone: clients on other machines can write without a login or a certificate";
+    (!nodes.is_empty()).then(|| Finding { nodes, ..Finding::new(Kind::OpenToEveryone, text) })
+}
+
 /// Finds initial members that cannot form a cluster because their `peers` settings differ. Joining nodes list only themselves and are skipped.
 fn differing_peers(statuses: &[&NodeStatus]) -> Option<Finding> {
     fn peers(status: &NodeStatus) -> Vec<Peer<'_>> {
@@ -184,7 +196,8 @@ fn leaderless(nodes: &[Node], statuses: &[&NodeStatus]) -> Option<Finding> {
         Some(leader) => format!("no leader answers; the other nodes follow node {leader}"),
         None => "no leader".to_owned(),
     };
-    Some(Finding::new(Kind::NoLeader, text))
+    let remedy = "start the other nodes; if their data is lost for good, `raftkv recover` saves what is left";
+    Some(Finding { remedy: (answer < quorum).then_some(remedy), ..Finding::new(Kind::NoLeader, text) })
 }
 
 /// Reports the nodes that returned no status. Such a node denied access, is down, or is reachable from other nodes but not from this client.

@@ -77,12 +77,15 @@ kinds! {
     RestartNeeded = "restart_needed";
     /// The size limit of the history leaves less than ten minutes of it.
     HistoryShort = "history_short";
+    /// A node listens beyond loopback, and lets clients write without a login or a certificate.
+    OpenToEveryone = "open_to_everyone";
 }
 
 impl Kind {
     /// Whether this kind is a warning. Warnings do not make `raftkv status` fail, because the cluster serves all requests meanwhile.
     pub fn is_warning(self) -> bool {
-        matches!(self, Kind::ReloadFailed | Kind::SettingDiffers | Kind::RestartNeeded | Kind::HistoryShort)
+        use Kind::*;
+        matches!(self, ReloadFailed | SettingDiffers | RestartNeeded | HistoryShort | OpenToEveryone)
     }
 
     /// Whether a node can detect this kind by itself. The other kinds require a client that queries all nodes.
@@ -90,7 +93,15 @@ impl Kind {
         use Kind::*;
         !matches!(
             self,
-            MajorityLost | Denied | Down | Unreachable | PeersDiffer | Other | SettingDiffers | RestartNeeded
+            MajorityLost
+                | Denied
+                | Down
+                | Unreachable
+                | PeersDiffer
+                | Other
+                | SettingDiffers
+                | RestartNeeded
+                | OpenToEveryone
         )
     }
 
@@ -101,6 +112,7 @@ impl Kind {
             Kind::NotConnected => "check the network and the peer addresses",
             Kind::Paused => "look for a slow disk, follower or leader, or a snapshot in progress",
             Kind::HistoryShort => "raise history-bytes-max, or state-bytes-max if the keys nearly fill it",
+            Kind::OpenToEveryone => "unless the whole network is trusted, set up users or require TLS",
             Kind::StateFull => "remove keys, or give all nodes more memory",
             _ => return None,
         })

@@ -8,7 +8,7 @@ mod peers;
 mod probe;
 mod voters;
 
-pub use cluster::{committed, judge, Node};
+pub use cluster::{committed, judge, Node, OPEN_COUNTER};
 pub use finding::{named, Finding, Kind};
 pub use peers::{peers_difference, Peer};
 pub use probe::{Probe, Question, Vitals, HEALTHY, NO_LEADER, NO_SPACE};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
 use clap::ArgMatches;
-use notation::{decode, existing_or_intended, look_alike, unquoted};
+use notation::{decode, existing_or_intended, look_alike, not_toml, read_at_most, unquoted};
 use toml::de::{DeTable, DeValue};
 
 use super::{ConfigError, Settings};
@@ -154,7 +154,8 @@ pub(super) fn variable(key: &str) -> String {
 
 fn read_file(path: &Path) -> Result<MergedSettings, ConfigError> {
     let refused = |what: String| ConfigError::Refused(what);
-    let bytes = std::fs::read(path)
+    let bytes = std::fs::File::open(path)
+        .and_then(|file| read_at_most(file, 1))
         .map_err(|error| refused(format!("cannot read configuration file {}: {error}", path.display())))?;
     let text = decode(&bytes).map_err(|(line, why)| refused(format!("{}:{line}: {why}", path.display())))?;
     parse(path, &text).map_err(refused)
@@ -168,9 +169,9 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<MergedSettings, String> {
         let span = error.span().unwrap_or_default();
         let subject = text.get(span.clone()).filter(|_| error.message() == "duplicate key");
         format!(
-            "{}: this is not TOML: {}{}{}",
+            "{}: {}{}{}",
             at(span.start),
-            error.message(),
+            not_toml(text, span.start, error.message()),
             subject.map_or_else(String::new, |key| format!(" `{key}`")),
             hint(text.lines().nth(line(span.start) - 1).unwrap_or_default())
         )

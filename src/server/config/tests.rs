@@ -422,3 +422,34 @@ fn table_of_settings() -> String {
     ));
     text
 }
+
+#[test]
+fn text_without_quotes_is_shown_with_them() {
+    for (line, quoted) in [
+        ("log = info", r#"log = "info""#),
+        ("log=warn # quiet", r#"log = "warn""#),
+        ("name = node-1", r#"name = "node-1""#),
+        ("name = tokyo", r#"name = "tokyo""#),
+        ("election-timeout = 2s", r#"election-timeout = "2s""#),
+        ("listen-client = 127.0.0.1:7400", r#"listen-client = "127.0.0.1:7400""#),
+        ("listen-client = [::1]:7400", r#"listen-client = "[::1]:7400""#),
+        ("data = /var/lib/raftkv", r#"data = "/var/lib/raftkv""#),
+        ("join = [db1:7401, db2:7401]", r#"join = ["db1:7401", "db2:7401"]"#),
+    ] {
+        let why = super::source::parse("node.toml".as_ref(), &format!("id = 0\n{line}\n")).expect_err(line);
+        assert_eq!(why, format!("node.toml:2: this is not TOML: text needs quotes, as in `{quoted}`"));
+    }
+}
+
+#[test]
+fn a_node_knows_whether_other_machines_can_connect_without_a_certificate() {
+    for (flag, admits) in
+        [("--listen-admin", false), ("--listen-client", true), ("--listen-etcd", true), ("--listen-redis", true)]
+    {
+        for host in ["0.0.0.0", "127.0.0.1"] {
+            let config =
+                typed(&["--id", "0", "--data", "d", "--insecure", flag, &format!("{host}:7409")]).expect("valid");
+            assert_eq!(config.admits_any_host(), admits && host == "0.0.0.0", "{flag} {host}");
+        }
+    }
+}

@@ -71,6 +71,9 @@ impl LogFile {
     ) -> io::Result<LogFile> {
         let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
         let open = Open::new(&path, rotation).map_err(named)?;
+        // A rotation would rename a link, and the log would leave the volume that the link leads to.
+        let is_rotated = rotation != Rotation::Never && path.is_file();
+        let path = if is_rotated { notation::behind_links(&path).map_err(named)? } else { path };
         let rotated = Rotated::new(&path, keep);
         let mut file = LogFile {
             rotated,

@@ -86,9 +86,9 @@ fn render_field(field: Field, width: usize, line: &Line<'_>, out: &mut Vec<u8>) 
     out.resize(out.len() + width.saturating_sub(written), b' ');
 }
 
-/// Escapes control characters except tabs (`\n`, `\r`, `\u{1b}`, ...), so that a client cannot forge a log line.
+/// Escapes direction marks and control characters except tabs (`\n`, `\r`, `\u{1b}`, ...), so that a client cannot forge a log line.
 fn escape(text: &str, out: &mut Vec<u8>) {
-    let is_control = |c: char| c.is_control() && c != '\t';
+    let is_control = |c: char| notation::is_unprintable(c) && c != '\t';
     if !text.chars().any(is_control) {
         return out.extend_from_slice(text.as_bytes());
     }
@@ -126,7 +126,10 @@ pub(super) fn render_json(line: &Line<'_>, out: &mut Vec<u8>) {
 }
 
 fn json_string(text: &str, out: &mut Vec<u8>) {
-    serde_json::to_writer(out, text).expect("a string can be written to memory");
+    if text.is_ascii() {
+        return serde_json::to_writer(out, text).expect("a string can be written to memory");
+    }
+    out.extend_from_slice(notation::printable_json(&serde_json::Value::from(text).to_string()).as_bytes());
 }
 
 /// Converts nanoseconds since the epoch to a UTC date. An out-of-range value yields the epoch.

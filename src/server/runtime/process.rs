@@ -135,6 +135,8 @@ impl Process {
         counters
             .extend(published.digests.own().map(|(index, digest)| (format!("state_digest_at_{}", index.0), digest)));
         counters.extend(self.live.counters(&self.config));
+        let is_open = self.config.admits_any_host() && !published.users.known().users.is_restricted();
+        counters.extend(is_open.then(|| (health::OPEN_COUNTER.to_owned(), 1)));
         let mut status = NodeStatus {
             id: self.config.id,
             name: self.config.name.clone(),

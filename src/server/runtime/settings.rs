@@ -119,6 +119,17 @@ impl Config {
         self.tls.as_ref().map_or(Mode::Off, |tls| tls.credentials.policy.mode)
     }
 
+    /// Whether clients on other machines can connect without a certificate, and then act as the user `default` (C-60).
+    pub fn admits_any_host(&self) -> bool {
+        let places =
+            [&self.listen_client].into_iter().chain(&self.listen_etcd).chain(self.redis.listen.iter().flatten());
+        let mut addresses = places.flat_map(|at| at.addresses.iter().flatten());
+        let policy = self.tls.as_ref().map(|tls| &tls.credentials.policy);
+        let needs_certificate =
+            policy.is_some_and(|policy| policy.mode == Mode::Require && policy.requires_client_certs);
+        self.is_insecure && !needs_certificate && addresses.any(|address| !address.ip().to_canonical().is_loopback())
+    }
+
     /// Returns the error for the first listen address whose host name does not resolve yet.
     pub fn unknown_name(&self) -> Option<&str> {
         let admin = self.listen_admin.as_ref().map(|admin| &admin.at);

@@ -1,7 +1,6 @@
 //! The flags for TLS and logins, and the hints when access is denied.
 
 use std::fs::File;
-use std::io::Read as _;
 use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::panic::AssertUnwindSafe;
@@ -17,8 +16,6 @@ use crate::report::Report;
 
 /// The help heading of these flags.
 pub(crate) const HEADING: &str = "Access options";
-/// The size limit for a PEM or password file. A system's complete CA bundle is about a quarter of this.
-const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Flags of every command that connects. The three PEM flags have the same ids and types as the settings that override them in `serve`.
 #[derive(Args, Clone, Debug, Default)]
@@ -199,18 +196,13 @@ impl AccessArgs {
     }
 }
 
-/// Reads the small file given with `flag`.
+/// Reads the small file given with `flag`. A system's complete CA bundle is about a quarter of the limit.
 pub(crate) fn read(flag: &str, path: &Path) -> Result<Vec<u8>, Report> {
     if path.to_string_lossy().contains("-----BEGIN") {
         return Err(Report::usage(format!("{flag} and its variable take the name of a file, not its contents")));
     }
     let path = existing_or_intended(path, true).map_err(|why| Report::usage(format!("{flag}: {why}")))?;
-    let mut bytes = Vec::new();
-    let read = File::open(&path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    match read.map_err(|error| invalid(flag, &path, error))? as u64 {
-        0..=FILE_BYTES_MAX => Ok(bytes),
-        _ => Err(invalid(flag, &path, "it is larger than 1 MiB")),
-    }
+    File::open(&path).and_then(|file| notation::read_at_most(file, 1)).map_err(|error| invalid(flag, &path, error))
 }
 
 /// Reads a PEM file and converts it to UTF-8. A binary file is returned unchanged, so that the PEM parser reports the error.

@@ -13,6 +13,7 @@ use protocol::{Sequence, SessionId};
 use crate::access::AccessArgs;
 use crate::certificate::CertificateArgs;
 use crate::history::HistoryVerb;
+use crate::lease::LeaseId;
 use crate::usage::UsageArgs;
 use crate::user::UserVerb;
 use crate::{examples, lease};
@@ -312,8 +313,8 @@ pub struct ExpiryArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     pub ttl: Option<TtlArg>,
     /// Attach the key to this lease (see `lease open`); the key expires with it
-    #[arg(long = "lease", alias = "owner", value_name = "LEASE", conflicts_with = "ttl", value_parser = clap::value_parser!(u64).range(1..))]
-    pub owner: Option<u64>,
+    #[arg(long = "lease", alias = "owner", value_name = "LEASE", conflicts_with = "ttl")]
+    pub owner: Option<LeaseId>,
 }
 
 /// A time to live as given on the command line.
@@ -395,16 +396,16 @@ pub enum LeaseVerb {
     /// Renew a lease for its full time to live
     #[command(before_help = examples::LEASE)]
     Keep {
-        /// Lease id
+        /// Lease id, or the hexadecimal id that etcd clients know
         #[arg(value_name = "LEASE")]
-        session: u64,
+        session: LeaseId,
     },
     /// Close a lease and remove its keys
     #[command(before_help = examples::LEASE)]
     Close {
-        /// Lease id
+        /// Lease id, or the hexadecimal id that etcd clients know
         #[arg(value_name = "LEASE")]
-        session: u64,
+        session: LeaseId,
     },
     /// List the open leases with their remaining time, users, hosts and keys
     #[command(before_help = examples::LEASE)]
@@ -509,6 +510,13 @@ pub enum MemberVerb {
     /// Show all members, and how many failures the cluster tolerates
     #[command(before_help = examples::MEMBER)]
     List,
+    /// Fail with exit code 4 if the cluster has a member that a smaller deployment would stop
+    #[command(before_help = examples::MEMBER)]
+    Check {
+        /// The number of nodes that stay. The check also passes if no node reports its members, so that it cannot block a repair
+        #[arg(long, value_name = "N")]
+        ids_below: u32,
+    },
     /// Transfer leadership to another node, with minimal interruption
     #[command(before_help = examples::MEMBER)]
     Lead {

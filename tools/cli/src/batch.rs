@@ -27,6 +27,9 @@ struct Line {
 const HINT_TOO_LARGE: &str =
     "a batch's keys and values together must not exceed the size of one maximum key and value: split the batch";
 
+/// The input is not read beyond keys and values of this size. The server checks the exact limit.
+const BYTES_MAX: usize = 16 << 20;
+
 enum LineOperation {
     Put,
     Update,
@@ -71,8 +74,14 @@ fn refused(error: &client::Error, lines: &[Line]) -> Report {
 
 fn parse(input: impl Read) -> Result<Vec<Line>, String> {
     let mut lines = Vec::new();
+    let mut bytes = 0;
     let mut take = |fields: Fields| {
-        lines.push(line_of(&fields)?);
+        let line = line_of(&fields)?;
+        bytes += line.key.len() + line.value.len();
+        lines.push(line);
+        if bytes > BYTES_MAX {
+            return Err(HINT_TOO_LARGE.to_owned());
+        }
         if lines.len() > BATCH_OPERATIONS_MAX {
             return Err(format!("a batch has at most {BATCH_OPERATIONS_MAX} operations"));
         }

@@ -3,8 +3,14 @@
 
 use std::fmt::Write as _;
 
-/// Encodes `text` on one line, escaping control characters.
+use notation::is_unprintable;
+
+/// Encodes `text` on one line, escaping control characters and direction marks.
 pub(crate) fn encode(text: &str) -> String {
+    encode_with(text, is_unprintable)
+}
+
+fn encode_with(text: &str, is_escaped: fn(char) -> bool) -> String {
     let mut line = "$'".to_owned();
     for letter in text.chars() {
         match letter {
@@ -13,7 +19,7 @@ pub(crate) fn encode(text: &str) -> String {
             '\t' => line.push_str("\\t"),
             '\\' => line.push_str("\\\\"),
             '\'' => line.push_str("\\'"),
-            _ if letter.is_control() => {
+            _ if is_escaped(letter) => {
                 for byte in letter.encode_utf8(&mut [0; 4]).bytes() {
                     let _ = write!(line, "\\x{byte:02x}");
                 }
@@ -27,7 +33,7 @@ pub(crate) fn encode(text: &str) -> String {
 
 /// Whether `text` should be shown in this notation. Text with a NUL is excluded, because a shell ends an argument there.
 pub(crate) fn is_needed(text: &str) -> bool {
-    text.chars().any(char::is_control) && !text.contains('\0')
+    text.contains(is_unprintable) && !text.contains('\0')
 }
 
 /// Decodes a line produced by [`encode`]. Returns `None` for any other text, even if it looks similar.
@@ -51,7 +57,10 @@ pub(crate) fn decode(line: &str) -> Option<String> {
         });
     }
     let text = String::from_utf8(bytes).ok()?;
-    (is_needed(&text) && encode(&text) == line).then_some(text)
+    // Earlier versions escaped only control characters.
+    let is_encoded_with =
+        |is_escaped: fn(char) -> bool| text.contains(is_escaped) && encode_with(&text, is_escaped) == line;
+    (is_needed(&text) && (is_encoded_with(is_unprintable) || is_encoded_with(char::is_control))).then_some(text)
 }
 
 #[cfg(test)]

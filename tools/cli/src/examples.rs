@@ -276,6 +276,7 @@ Examples:
   raftkv dev status                  one line per node of the local cluster
   raftkv dev stop                    stop all nodes, and keep their data
   raftkv explain remove hello        microseconds per stage and per node
+  raftkv member check --ids-below 3  fail if node 3 or higher is a member
   raftkv member move 2 --client db4:7400 --peer db4:7401
                                      node 2 has moved to another machine
   raftkv member promote 3            make learner 3 a voter

@@ -16,7 +16,7 @@ use crate::{exit, json, output, snapshot, table, text};
 /// Sends a write to the leader (with `--no-redirect`, to the given endpoint) and a read to the first node that answers. Connections
 /// are opened beforehand and no session is used, so the timings include no redirect, connection setup or session setup.
 pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &ExplainVerb) -> Result<ExitCode, Report> {
-    let (key, value) = text::parse_both(verb.key(), verb.value().unwrap_or_default()).map_err(Report::usage)?;
+    let (key, value) = text::parse_both(verb.key(), verb.value().unwrap_or_default())?;
     let key = key.bytes;
     let (request, did) = match verb {
         ExplainVerb::Put { .. } => (Request::Write(Command::Put { key: &key, value: &value }), "created"),

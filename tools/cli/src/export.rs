@@ -20,7 +20,7 @@ use crate::{exit, json, output, text, ttl};
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ExportArgs) -> Result<ExitCode, Report> {
-    let prefix = arguments.prefix.as_deref().map(text::parse_key).transpose().map_err(Report::usage)?;
+    let prefix = arguments.prefix.as_deref().map(text::parse_key).transpose()?;
     let (from, to) = range(&prefix.unwrap_or_default().bytes, None, None);
     let mut options = ScanOptions { from, to, ..ScanOptions::default() };
     let mut before = None;
@@ -86,7 +86,8 @@ fn write_all(
                 return Err(report);
             }
         };
-        whole(writeln!(out, "{}", json::record(&item.key, &item.entry.value, ttl::ttl_and_owner(scan.last_expiry()))))?;
+        let record = json::record(&item.key, &item.entry.value, ttl::ttl_and_owner(scan.last_expiry()));
+        whole(output::write_line(&mut out, &record))?;
         count += 1;
         bytes += item.entry.value.len() as u64;
         progress.show(count, || bytes);

@@ -79,7 +79,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &HistoryVerb) ->
 }
 
 fn show(client: &mut Client, globals: &Globals, key: &str, limit: usize) -> Result<ExitCode, Report> {
-    let key = text::parse_key(key).map_err(Report::usage)?.bytes;
+    let key = text::parse_key(key)?.bytes;
     let (mut versions, mut out) = (client.versions(&key), BufWriter::new(std::io::stdout().lock()));
     // The first revision is the highest, so it decides the width of the column.
     let (mut width, mut oldest) = (None, None);
@@ -101,7 +101,7 @@ fn show(client: &mut Client, globals: &Globals, key: &str, limit: usize) -> Resu
                 format!("{heading}{:>width$}  {}", revision.0, change(version))
             }
         };
-        output::check(writeln!(out, "{line}"))?;
+        output::check(output::write_line(&mut out, &line))?;
         oldest = Some(version);
     }
     output::check(out.flush())?;

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::Duration;
 
-use client::{Client, Completion, Error, Operation, Step, Submission, Token, TransactionBuilder, Ttl};
+use client::{Action, Client, Completion, Error, Operation, Step, Submission, Token, TransactionBuilder, Ttl};
 use protocol::command::Command;
 use protocol::reply::{Effect, Status};
 use protocol::request::Request;
@@ -27,6 +27,8 @@ const DEPTH_BYTES: usize = 4 * 1024 * 1024;
 /// The number of chunks read ahead, each of at most [`CHUNK_BYTES`].
 const CHUNKS: usize = 4;
 const CHUNK_BYTES: usize = 256 * 1024;
+/// A longer value, as etcd clients can store, needs an extended transaction.
+const USUAL_VALUE_BYTES_MAX: usize = 1024 * 1024;
 /// The default timeout per record, long enough for an import to survive elections.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of duplicate keys named in the output.
@@ -183,12 +185,18 @@ impl Import<'_> {
         let mut builder = TransactionBuilder::default();
         // A TTL of 0 becomes 1 ms, so that a key that was about to expire still replaces any existing value.
         let expiry = pair.ttl_ms.map(|ms| Ttl::For(ms.max(1))).or(pair.was_owned.then_some(Ttl::Forever));
-        let command = match expiry {
-            Some(expiry) => {
-                builder.then(Step::change(operation).with_ttl(expiry));
-                Command::Transaction(builder.transaction())
-            }
-            None => operation.into(),
+        let step = Step::change(operation).with_ttl(expiry.unwrap_or(Ttl::AsBefore));
+        let command = if value.len() > USUAL_VALUE_BYTES_MAX {
+            // Nesting makes the transaction an extended one.
+            let mut nested = TransactionBuilder::default();
+            nested.then(step);
+            builder.then(Step::new(Action::Nested(nested.transaction())));
+            Command::Transaction(builder.transaction())
+        } else if expiry.is_some() {
+            builder.then(step);
+            Command::Transaction(builder.transaction())
+        } else {
+            operation.into()
         };
         self.tally.were_owned += u64::from(pair.was_owned);
         let submission = Submission::new(Token(number), Request::Write(command));

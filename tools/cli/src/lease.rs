@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
+use std::str::FromStr;
 use std::time::Duration;
 
 use client::{Client, Error, OpenLease, Reason, SessionId};
@@ -13,6 +14,43 @@ use crate::args::{Globals, LeaseVerb, Output};
 use crate::report::Report;
 use crate::reports::Source;
 use crate::{exit, output, status, table, text};
+
+/// A lease's id as it was typed. Sixteen decimal digits can be an id of either kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaseId {
+    own: Option<u64>,
+    etcd: Option<u64>,
+}
+
+impl FromStr for LeaseId {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<LeaseId, Self::Err> {
+        let own: Option<u64> = text.parse().ok();
+        // etcdctl and `lease list` show etcd's ids with 16 digits.
+        let is_padded = text.len() == 16;
+        let hexadecimal = u64::from_str_radix(text.strip_prefix("0x").unwrap_or(text), 16).ok();
+        let id = LeaseId {
+            own: own.filter(|_| !(is_padded && text.starts_with('0'))),
+            etcd: hexadecimal.filter(|_| is_padded || own.is_none()),
+        };
+        id.own.or(id.etcd).filter(|number| *number > 0).map(|_| id).ok_or("write an id that `raftkv lease list` shows")
+    }
+}
+
+impl LeaseId {
+    /// Returns raftkv's own id. An id of etcd is looked up in the list of leases.
+    pub(crate) fn resolve(self, client: &mut Client, globals: &Globals) -> Result<SessionId, Report> {
+        let Some(etcd) = self.etcd.map(|id| format!("{id:016x}")) else {
+            return Ok(SessionId(self.own.expect("the id is of one kind or the other")));
+        };
+        let mut found = None;
+        each_lease(client, globals, |lease| {
+            found = found.or((lease.etcd_id.as_ref() == Some(&etcd)).then_some(lease.id))
+        })?;
+        found.or(self.own).map(SessionId).ok_or_else(|| not_found(&etcd))
+    }
+}
 
 pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &LeaseVerb) -> Result<ExitCode, Report> {
     let failed = |error: Error| Report::of(&error, "lease");
@@ -29,12 +67,14 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &LeaseVerb) -> R
             return Ok(ExitCode::from(exit::DONE));
         }
         LeaseVerb::Keep { session } => {
-            client.keep_lease(SessionId(*session)).map_err(|error| missing(*session, &error))?;
-            (*session, "kept", format!("lease {session} renewed"))
+            let session = session.resolve(client, globals)?;
+            client.keep_lease(session).map_err(|error| missing(session, &error))?;
+            (session.0, "kept", format!("lease {session} renewed"))
         }
         LeaseVerb::Close { session } => {
-            client.close_lease(SessionId(*session)).map_err(|error| missing(*session, &error))?;
-            (*session, "closed", format!("lease {session} closed; its keys were removed"))
+            let session = session.resolve(client, globals)?;
+            client.close_lease(session).map_err(|error| missing(session, &error))?;
+            (session.0, "closed", format!("lease {session} closed; its keys were removed"))
         }
     };
     output::done(globals, &text, &json!({ "ok": true, "did": did, "session": id }))
@@ -43,21 +83,23 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &LeaseVerb) -> R
 /// Returns the users, hosts and keys of the leases. The list is shown without them if the node has an older version or is too busy.
 fn details(client: &mut Client, globals: &Globals, leases: &[OpenLease]) -> BTreeMap<u64, Lease> {
     let mut details = BTreeMap::new();
-    let mut read = || -> Result<(), Report> {
-        let mut source = Source::choose(client, globals)?;
-        loop {
-            let after = details.last_key_value().map_or(0, |(id, _)| *id);
-            let LeasePage { leases, has_more } = source.ask(&Query::Leases { after })?;
-            details.extend(leases.into_iter().map(|lease| (lease.id, lease)));
-            if !has_more || details.last_key_value().is_none_or(|(id, _)| *id <= after) {
-                return Ok(());
-            }
-        }
-    };
+    let mut read = || each_lease(client, globals, |lease| drop(details.insert(lease.id, lease)));
     if let Some(Err(report)) = (!leases.is_empty()).then(&mut read) {
         output::note(globals, &format!("users, hosts and key names are not shown: {}", report.what));
     }
     details
+}
+
+fn each_lease(client: &mut Client, globals: &Globals, mut take: impl FnMut(Lease)) -> Result<(), Report> {
+    let mut source = Source::choose(client, globals)?;
+    let mut after = 0;
+    loop {
+        let LeasePage { leases, has_more } = source.ask(&Query::Leases { after })?;
+        let next = leases.last().map(|lease| lease.id).filter(|last| has_more && *last > after);
+        leases.into_iter().for_each(&mut take);
+        let Some(next) = next else { return Ok(()) };
+        after = next;
+    }
 }
 
 fn list(leases: &[OpenLease], details: &BTreeMap<u64, Lease>, output: Output) -> String {
@@ -100,10 +142,14 @@ fn list(leases: &[OpenLease], details: &BTreeMap<u64, Lease>, output: Output) ->
 }
 
 /// Reports a failed lease operation. An expired lease is reported as not found, because a retry cannot help.
-fn missing(session: u64, error: &Error) -> Report {
+fn missing(session: SessionId, error: &Error) -> Report {
     if error.reason != Reason::SessionExpired {
         return Report::of(error, "lease");
     }
+    not_found(&session.to_string())
+}
+
+fn not_found(session: &str) -> Report {
     let what = format!("lease {session} has expired, was closed, or never existed");
     Report::new("SESSION_EXPIRED", exit::NOT_FOUND, what, "`raftkv lease open` opens a new lease")
 }
@@ -125,5 +171,24 @@ pub(crate) fn millis(text: &str) -> Result<u64, String> {
     match read {
         Ok(Millis(ms)) => Ok(ms),
         Err(_) => Err(format!("`{typed}` is not a time; write 30s, 5m or 2h")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_is_decimal_or_one_of_etcd() {
+        for (text, own, etcd) in [
+            ("40", Some(40), None),
+            ("694d7a1c3f0e2b93", None, Some(0x694d_7a1c_3f0e_2b93)),
+            ("0x1234", None, Some(0x1234)),
+            ("0000000000001234", None, Some(0x1234)),
+            ("1000000000000040", Some(1_000_000_000_000_040), Some(0x1000_0000_0000_0040)),
+        ] {
+            assert_eq!(text.parse(), Ok(LeaseId { own, etcd }));
+        }
+        assert!(["", "lock", "0"].iter().all(|text| text.parse::<LeaseId>().is_err()));
     }
 }

@@ -5,6 +5,7 @@
     reason = "a command line has clocks, processes and files"
 )]
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 mod access;
@@ -77,6 +78,8 @@ const LOCAL_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long all endpoints must be unreachable before a command fails.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(2);
 
+const HINT_URL: &str = "name a local path, or `-` and a pipe to a program such as rclone; `./` makes this a local name";
+
 /// Prints a usage error as JSON and returns the exit code.
 pub fn usage_as_json(what: &str) -> ExitCode {
     Report::usage(what).show(Output::Json)
@@ -101,6 +104,16 @@ pub fn status_as_json(status: &protocol::reply::NodeStatus) -> String {
 /// Fills in the endpoints and credentials from the profile. On failure, prints the error and returns the exit code.
 pub fn apply_profile(globals: &mut Globals, matches: &clap::ArgMatches) -> Result<(), ExitCode> {
     profile::apply(globals, matches).map_err(|report| report.show(globals.output))
+}
+
+/// Refuses a URL in any argument that is a path. On failure, prints the error and returns the exit code.
+pub fn check_paths(globals: &Globals, matches: &clap::ArgMatches) -> Result<(), ExitCode> {
+    let is_typed = |id: &&str| matches.value_source(id) == Some(clap::parser::ValueSource::CommandLine);
+    let typed = matches.ids().map(clap::Id::as_str).filter(is_typed);
+    let mut paths = typed.filter_map(|id| matches.try_get_many::<PathBuf>(id).ok().flatten()).flatten();
+    paths
+        .try_for_each(|path| notation::refuse_url(&path.to_string_lossy()))
+        .map_err(|why| Report::usage(why).with_hint(HINT_URL).show(globals.output))
 }
 
 /// Runs one client command. `whole` builds the complete command line of the binary, which only `completion` and `man` need.
@@ -162,10 +175,12 @@ fn ask(client: &mut Client, command: ClientCommand, globals: &Globals) -> Result
     match command {
         ClientCommand::Explain(verb) => explain::run(client, globals, &verb),
         ClientCommand::Put { key, value, lasts } => {
-            verbs::write(client, globals, Verb::Put, &key, Some(&value), lasts.lasts())
+            let ttl = lasts.resolve(client, globals)?;
+            verbs::write(client, globals, Verb::Put, &key, Some(&value), ttl)
         }
         ClientCommand::Update { key, value, lasts } => {
-            verbs::write(client, globals, Verb::Update, &key, Some(&value), lasts.lasts())
+            let ttl = lasts.resolve(client, globals)?;
+            verbs::write(client, globals, Verb::Update, &key, Some(&value), ttl)
         }
         ClientCommand::Remove { key: None, prefix, dry_run, .. } => {
             verbs::remove_prefix(client, globals, &prefix.unwrap_or_default(), dry_run)

@@ -29,7 +29,7 @@ pub(crate) fn lock(globals: &Globals, arguments: &LockArgs) -> Result<ExitCode, 
         }
         false => {}
     }
-    let name = text::parse_key(&arguments.name).map_err(Report::usage)?.bytes;
+    let name = text::parse_key(&arguments.name)?.bytes;
     let who = format!("process {} of {}", std::process::id(), host());
     let wanted = LockRequest { name: &name, value: who.as_bytes(), ttl: arguments.ttl, wait: arguments.wait };
     let settings = settings_of(globals, endpoints_of_one_cluster(globals)?);
@@ -53,9 +53,9 @@ pub(crate) fn lock(globals: &Globals, arguments: &LockArgs) -> Result<ExitCode, 
 }
 
 pub(crate) fn elect(globals: &Globals, arguments: &ElectArgs) -> Result<ExitCode, Report> {
-    let name = text::parse_key(&arguments.name).map_err(Report::usage)?.bytes;
+    let name = text::parse_key(&arguments.name)?.bytes;
     let Some(value) = &arguments.value else { return show_leader(globals, &name) };
-    let value = text::parse(value).map_err(Report::usage)?;
+    let value = text::parse(value)?;
     let wanted = LockRequest { name: &name, value: &value, ttl: arguments.ttl, wait: None };
     let settings = settings_of(globals, endpoints_of_one_cluster(globals)?);
     let access = globals.access.load()?;

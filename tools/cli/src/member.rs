@@ -32,6 +32,7 @@ pub(crate) fn run(
 ) -> Result<ExitCode, Report> {
     match verb {
         MemberVerb::List => list(client, globals, only_known)?,
+        MemberVerb::Check { ids_below } => return check(client, globals, *ids_below),
         MemberVerb::Lead { node } => {
             let subject = node.map_or_else(|| "lead".to_owned(), |node| format!("node {node}"));
             let leader = client.lead(node.map(NodeId)).map_err(|error| Report::of(&error, &subject))?;
@@ -54,6 +55,26 @@ pub(crate) fn run(
         }
     }
     Ok(ExitCode::from(exit::DONE))
+}
+
+/// Fails if a member's id is `ids_below` or higher.
+fn check(client: &mut Client, globals: &Globals, ids_below: u32) -> Result<ExitCode, Report> {
+    let reports = client.status_all();
+    let statuses = reports.iter().filter_map(|report| report.status.as_ref().ok());
+    // A removed node may still list itself, so only the node with the newest log counts.
+    let newest =
+        statuses.filter(|status| status.cluster.0 != 0).max_by_key(|status| (status.term, status.durable_index));
+    let Some(newest) = newest else {
+        let object = json!({ "ok": true, "checked": false });
+        return output::show(globals, "not checked: no member answers, or access is denied", &object);
+    };
+    let beyond: Vec<u32> = newest.members.iter().map(|member| member.id.0).filter(|id| *id >= ids_below).collect();
+    if beyond.is_empty() {
+        let object = json!({ "ok": true, "checked": true });
+        return output::show(globals, &format!("all members have ids below {ids_below}"), &object);
+    }
+    let what = format!("the cluster still has {}, which would be stopped", health::named(&beyond));
+    Err(Report::new("STILL_MEMBERS", exit::CONFLICT, what, "run `raftkv member remove` for each of them first"))
 }
 
 /// The state of the cluster, combined from the replies of all nodes.

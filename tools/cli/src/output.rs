@@ -32,7 +32,7 @@ pub(crate) fn note(globals: &Globals, text: &str) {
         Output::Text => format!("note: {text}"),
         Output::Json => serde_json::json!({ "note": text }).to_string(),
     };
-    let _ = writeln!(io::stderr(), "{line}");
+    let _ = write_line(&mut io::stderr(), &line);
 }
 
 pub(crate) fn line(text: &str) -> Result<(), Report> {
@@ -66,7 +66,12 @@ pub(crate) fn show(globals: &Globals, text: &str, object: &Value) -> Result<Exit
 /// Writes one line and returns any I/O error to the caller.
 pub(crate) fn try_line(text: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
-    writeln!(out, "{text}").and_then(|()| out.flush())
+    write_line(&mut out, text).and_then(|()| out.flush())
+}
+
+/// Writes a line of JSON or of text. Users' text is escaped where a line of text is made, but JSON may still have direction marks.
+pub(crate) fn write_line(out: &mut impl Write, line: &str) -> io::Result<()> {
+    writeln!(out, "{}", notation::printable_json(line))
 }
 
 fn or_report<T>(written: io::Result<T>, report: impl FnOnce(&io::Error) -> Report) -> Result<T, Report> {

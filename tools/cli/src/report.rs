@@ -1,6 +1,5 @@
 //! Error output: three lines of text (what happened, whether it took effect, what to do), or one JSON object.
 
-use std::io::Write as _;
 use std::process::ExitCode;
 
 use client::{Cause, Denial, Error, More, NodeReport};
@@ -9,7 +8,7 @@ use protocol::Index;
 use serde_json::json;
 
 use crate::args::Output;
-use crate::{access, exit, text};
+use crate::{access, exit, output, text};
 
 /// An error, ready to be printed.
 #[derive(Debug)]
@@ -144,7 +143,7 @@ impl Report {
             Output::Json => self.json(),
         };
         // A failure to write to standard error cannot be reported; the exit code is still returned.
-        let _ = writeln!(std::io::stderr(), "{text}");
+        let _ = output::write_line(&mut std::io::stderr(), &text);
         ExitCode::from(self.exit)
     }
 
@@ -266,7 +265,9 @@ fn hint(error: &Error) -> String {
         _ if error.cause == Cause::Unreachable => {
             "is a cluster running? `raftkv dev` starts a local one; --endpoints or RAFTKV_ENDPOINTS selects another"
         }
-        _ if error.cause == Cause::Incompatible => "check that the address is a client port, not a peer port",
+        _ if error.cause == Cause::Incompatible => {
+            "raftkv's commands need the client port (`listen-client`, 7400 by default), not the etcd, Redis, admin or peer port"
+        }
         _ if error.cause == Cause::Deadline || error.reason == Reason::Deadline => {
             "`raftkv status` shows the cluster's health; --timeout allows more time"
         }

@@ -29,7 +29,7 @@ pub(crate) fn note_pattern(globals: &Globals, typed: Option<&str>) {
 }
 
 fn options(arguments: &ScanArgs) -> Result<ScanOptions, Report> {
-    let part = |typed: &Option<String>| typed.as_deref().map(text::parse_key).transpose().map_err(Report::usage);
+    let part = |typed: &Option<String>| typed.as_deref().map(text::parse_key).transpose();
     let typed = [&arguments.prefix, &arguments.from, &arguments.to];
     if typed.iter().filter(|part| part.as_deref() == Some("-")).count() > 1 {
         return Err(Report::usage("only one of PREFIX, --from and --to can be standard input"));
@@ -93,7 +93,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ScanArgs) 
             )
             .to_string(),
         };
-        output::check(writeln!(out, "{line}"))?;
+        output::check(output::write_line(&mut out, &line))?;
     }
     if is_empty {
         note_pattern(globals, arguments.prefix.as_deref());

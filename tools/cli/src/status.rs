@@ -257,6 +257,15 @@ mod tests {
         assert!(view::text(&rows, false).starts_with("`tls-client-certs` differs"));
     }
 
+    #[test]
+    fn a_cluster_that_is_open_to_everyone_gets_a_warning() {
+        let open =
+            |id, role| changed(node(id, role), |status| status.counters.push((health::OPEN_COUNTER.to_owned(), 1)));
+        let rows = rows(&[open(0, Role::Leader), open(1, Role::Follower), node(2, Role::Follower)], true);
+        assert_eq!(problems(&rows), Vec::<String>::new());
+        assert!(view::text(&rows, false).starts_with("nodes 0, 1: open to everyone"));
+    }
+
     fn reporting(report: NodeReport, findings: &[(health::Kind, &str)]) -> NodeReport {
         changed(report, |status| {
             Finding::report(findings.iter().map(|(kind, text)| Finding::new(*kind, *text)).collect(), status)
@@ -336,6 +345,7 @@ mod tests {
         let known = rows(&reports, true);
         assert_eq!(known.iter().map(|row| row.id).collect::<Vec<_>>(), [Some(0), Some(1), Some(2)]);
         assert_eq!(problems(&known), ["no leader: 1 of 3 nodes answered, a quorum is 2", "down: nodes 1, 2"]);
+        assert!(view::text(&known, false).contains("`raftkv recover`"));
         assert_eq!(rows(&reports, false).len(), 4);
         let object = as_json(&known);
         assert_eq!(object["nodes"][1]["role"], "down");

@@ -1,5 +1,7 @@
 //! Text tables with aligned columns.
 
+use std::io::IsTerminal as _;
+
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
 pub(crate) const COLUMNS: usize = 80;
@@ -29,8 +31,19 @@ pub(crate) fn render(heading: &[&str], right: &[usize], rows: &[Vec<String>]) ->
     std::iter::once(head).chain(rows.iter().cloned()).map(|row| line(&row)).collect()
 }
 
-/// Like [`render`], but without the last line end, and within 80 columns. The widest columns of text lose the middle of their longest cells.
-pub(crate) fn fitted(heading: &[&str], right: &[usize], mut rows: Vec<Vec<String>>) -> String {
+/// Whether long text is shortened to fit. A pipe gets whole cells, because a program such as grep looks for whole keys.
+pub(crate) fn is_shortened() -> bool {
+    std::io::stdout().is_terminal()
+}
+
+/// Like [`render`], but without the last line end, and within 80 columns on a terminal.
+pub(crate) fn fitted(heading: &[&str], right: &[usize], rows: Vec<Vec<String>>) -> String {
+    let rows = if is_shortened() { shortened(heading, right, rows) } else { rows };
+    render(heading, right, &rows).trim_end().to_owned()
+}
+
+/// The widest columns of text lose the middle of their longest cells, until the table fits into 80 columns.
+fn shortened(heading: &[&str], right: &[usize], mut rows: Vec<Vec<String>>) -> Vec<Vec<String>> {
     let width = |column: usize| rows.iter().map(|row| row[column].width()).fold(heading[column].len(), usize::max);
     let mut widths: Vec<usize> = (0..heading.len()).map(width).collect();
     while widths.iter().map(|width| width + 2).sum::<usize>() > COLUMNS + 2 {
@@ -40,7 +53,7 @@ pub(crate) fn fitted(heading: &[&str], right: &[usize], mut rows: Vec<Vec<String
         widths[widest] -= 1;
     }
     rows.iter_mut().flat_map(|row| row.iter_mut().zip(&widths)).for_each(|(cell, width)| *cell = cut(cell, *width));
-    render(heading, right, &rows).trim_end().to_owned()
+    rows
 }
 
 /// Shortens a text to `width` columns by replacing its middle with dots.
@@ -63,6 +76,10 @@ pub(crate) fn cut(text: &str, width: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn fitted(heading: &[&str], right: &[usize], rows: Vec<Vec<String>>) -> String {
+        render(heading, right, &shortened(heading, right, rows))
+    }
 
     #[test]
     fn wide_characters_count_as_two_columns() {

@@ -1,16 +1,21 @@
 //! The command-line notation of keys and values: plain text, `-` for standard input, `@file`, `hex:`, `b64:`, `$'..'` for text with
 //! line breaks, and `text:` to escape those prefixes.
 
-use std::io::Read;
+use std::fs::File;
+use std::io::{self, ErrorKind};
 
-use notation::{decode, intended_path};
+use notation::{decode, intended_path, is_unprintable, read_at_most, refuse_url};
 
-use crate::{digits, escaped};
+use crate::report::Report;
+use crate::{digits, escaped, exit};
 
 /// The maximum number of characters of a key shown in a message. Valid keys have at most 4 KiB.
 const NAME_CHARS_MAX: usize = 4096;
 /// The maximum number of characters of invalid input quoted in an error message.
 const EXCERPT_CHARS_MAX: usize = 80;
+
+/// No key or value is read beyond this many MiB. The server checks the exact limits, which depend on its settings.
+const READ_MIB_MAX: u64 = 2;
 
 /// A key parsed from the command line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,7 +27,7 @@ pub(crate) struct Key {
 }
 
 /// Parses a key. For text from a file or pipe, strips the line ending and byte-order mark that `echo` and editors add.
-pub(crate) fn parse_key(typed: &str) -> Result<Key, String> {
+pub(crate) fn parse_key(typed: &str) -> Result<Key, Report> {
     let given = parse(typed)?;
     let line = if typed == "-" || typed.starts_with('@') { saved_line(&given) } else { None };
     Ok(match line {
@@ -49,26 +54,30 @@ fn saved_line(given: &[u8]) -> Option<String> {
 }
 
 /// Parses a value in any notation.
-pub(crate) fn parse(typed: &str) -> Result<Vec<u8>, String> {
-    if typed == "-" {
-        let mut bytes = Vec::new();
-        let read = std::io::stdin().lock().read_to_end(&mut bytes);
-        return read.map(|_| bytes).map_err(|error| format!("standard input cannot be read: {error}"));
-    }
-    if let Some(path) = typed.strip_prefix('@') {
-        return read_file(path).map_err(|error| {
-            format!("the file `{path}` cannot be read: {error}; use `text:{typed}` for literal text")
-        });
-    }
-    parse_line(typed)
+pub(crate) fn parse(typed: &str) -> Result<Vec<u8>, Report> {
+    let (read, name, remedy) = match typed.strip_prefix('@') {
+        Some(path) => (read_file(path), format!("the file `{path}`"), format!("; use `text:{typed}` for literal text")),
+        None if typed == "-" => (read_at_most(io::stdin(), READ_MIB_MAX), "standard input".to_owned(), String::new()),
+        None => return parse_line(typed).map_err(Report::usage),
+    };
+    read.map_err(|error| match error.kind() {
+        ErrorKind::FileTooLarge => {
+            let what = format!("{name} is larger than any key or value");
+            Report::new("TOO_LARGE", exit::LIMIT, what, "a key has at most 4 KiB, a value 1 MiB: split it")
+        }
+        _ => Report::usage(format!("{name} cannot be read: {error}{remedy}")),
+    })
 }
 
 /// Reads the file with this literal name, or else expands the path: shells do not expand the `~` in `@~/app.toml`.
-fn read_file(path: &str) -> std::io::Result<Vec<u8>> {
-    std::fs::read(path).or_else(|error| match intended_path(path, std::env::var_os("HOME").as_deref(), false) {
-        Ok(intended) if intended.beside.is_some() => std::fs::read(intended.path).map_err(|_| error),
-        _ => Err(error),
-    })
+fn read_file(path: &str) -> io::Result<Vec<u8>> {
+    refuse_url(path).map_err(io::Error::other)?;
+    let file =
+        File::open(path).or_else(|error| match intended_path(path, std::env::var_os("HOME").as_deref(), false) {
+            Ok(intended) if intended.beside.is_some() => File::open(intended.path).map_err(|_| error),
+            _ => Err(error),
+        });
+    read_at_most(file?, READ_MIB_MAX)
 }
 
 /// Parses the notations that [`show`] prints, which are all except `-` and `@file`.
@@ -88,9 +97,9 @@ pub(crate) fn parse_line(typed: &str) -> Result<Vec<u8>, String> {
 }
 
 /// Parses a key and a value. Only one of them can come from standard input.
-pub(crate) fn parse_both(key: &str, value: &str) -> Result<(Key, Vec<u8>), String> {
+pub(crate) fn parse_both(key: &str, value: &str) -> Result<(Key, Vec<u8>), Report> {
     if key == "-" && value == "-" {
-        return Err("key and value cannot both be standard input; `text:-` is the text `-`".to_owned());
+        return Err(Report::usage("key and value cannot both be standard input; `text:-` is the text `-`"));
     }
     Ok((parse_key(key)?, parse(value)?))
 }
@@ -105,6 +114,13 @@ pub(crate) fn show(bytes: &[u8]) -> String {
         Ok(text) => text.to_owned(),
         Err(_) => hex(bytes),
     }
+}
+
+/// Formats a whole value for a terminal. Text keeps its lines and tabs, unless it has other unprintable characters too.
+pub(crate) fn on_terminal(value: &[u8]) -> String {
+    let is_harmless =
+        |text: &&str| !text.lines().any(|line| line.contains(|letter| letter != '\t' && is_unprintable(letter)));
+    str::from_utf8(value).ok().filter(is_harmless).map_or_else(|| show(value), str::to_owned)
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -154,11 +170,11 @@ pub(crate) fn wrap(line: &str, columns: usize) -> String {
     text
 }
 
-/// Escapes control characters, so that the text cannot control a terminal or forge a line.
+/// Escapes control characters and direction marks, so that the text cannot control a terminal or forge a line.
 pub(crate) fn printable(text: &str) -> String {
     let mut printable = String::with_capacity(text.len());
     for letter in text.chars() {
-        match letter.is_control() {
+        match is_unprintable(letter) {
             true => printable.extend(letter.escape_default()),
             false => printable.push(letter),
         }
@@ -203,25 +219,25 @@ mod tests {
             (r"text:$'a\nb'", br"$'a\nb'"),
         ];
         for (typed, expected) in table {
-            assert_eq!(parse(typed).as_deref(), Ok(expected), "{typed}");
+            assert_eq!(parse(typed).ok().as_deref(), Some(expected), "{typed}");
         }
     }
 
     #[test]
     fn malformed_forms_are_refused_with_words() {
         for typed in ["hex:0", "hex:0g", "b64:?", "@/no/such/file"] {
-            let error = parse(typed).expect_err(typed);
+            let error = parse(typed).expect_err(typed).what;
             assert!(error.contains(typed.trim_start_matches('@')), "{error}");
         }
         let long = format!("b64:{}", "?".repeat(300_000));
-        assert!(parse(&long).expect_err("no letters").len() < 200);
+        assert!(parse(&long).expect_err("no letters").what.len() < 200);
     }
 
     #[test]
     fn standard_input_is_read_once() {
-        assert!(parse_both("-", "-").expect_err("twice").contains("both"));
+        assert!(parse_both("-", "-").expect_err("twice").what.contains("both"));
         let key = Key { bytes: b"k".to_vec(), as_given: None };
-        assert_eq!(parse_both("k", "text:-"), Ok((key, b"-".to_vec())));
+        assert_eq!(parse_both("k", "text:-").ok(), Some((key, b"-".to_vec())));
     }
 
     #[test]
@@ -248,9 +264,9 @@ mod tests {
             let key = parse_key(&typed).expect("it can be read");
             assert_eq!(key.bytes, expected.unwrap_or(content));
             assert_eq!(key.as_given.as_deref(), expected.map(|_| content));
-            assert_eq!(parse(&typed).as_deref(), Ok(content));
+            assert_eq!(parse(&typed).ok().as_deref(), Some(content));
         }
-        assert_eq!(parse_key("a\n").map(|key| key.bytes), Ok(b"a\n".to_vec()), "typed, it is meant");
+        assert_eq!(parse_key("a\n").ok().map(|key| key.bytes), Some(b"a\n".to_vec()), "typed, it is meant");
     }
 
     #[test]
@@ -267,6 +283,7 @@ mod tests {
             (br"$'a\n'", r"text:$'a\n'"),
             (br"$'a", r"text:$'a"),
             (b" a", "text: a"),
+            ("a\u{202e}b".as_bytes(), r"$'a\xe2\x80\xaeb'"),
             (b"a\0b\n", "hex:6100620a"),
             (&[0, 255], "hex:00ff"),
         ] {
@@ -281,7 +298,7 @@ mod tests {
             any::<Vec<u8>>(), any::<String>().prop_map(String::into_bytes), r"(text:|hex:|\$'|-|@|\\n|'|\n){0,6}".prop_map(String::into_bytes),
         ]) {
             let shown = show(&bytes);
-            prop_assert!(!shown.chars().any(char::is_control));
+            prop_assert!(!shown.contains(is_unprintable));
             prop_assert!(!shown.starts_with(['-', '@']) || is_negative_number(&shown), "{}", shown);
             prop_assert_eq!(parse_line(&shown), Ok(bytes));
         }

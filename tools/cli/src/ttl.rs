@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use client::{
-    Action, Client, Condition, Decision, Error, Expiry, KeyExpiry, More, Operation, Reason, SessionId, Status, Step,
-    StepResult, TransactionBuilder, Ttl, Written,
+    Action, Client, Condition, Decision, Error, Expiry, KeyExpiry, More, Operation, Reason, Status, Step, StepResult,
+    TransactionBuilder, Ttl, Written,
 };
 use protocol::reply::{Effect, RefusedOperation};
 use protocol::Index;
@@ -16,13 +16,13 @@ use crate::{exit, json, output, status, text};
 
 impl ExpiryArgs {
     /// Converts the flags to the expiry of a write.
-    pub(crate) fn lasts(&self) -> Ttl {
-        match (self.ttl, self.owner) {
-            (_, Some(owner)) => Ttl::With(SessionId(owner)),
+    pub(crate) fn resolve(&self, client: &mut Client, globals: &Globals) -> Result<Ttl, Report> {
+        Ok(match (self.ttl, self.owner) {
+            (_, Some(owner)) => Ttl::With(owner.resolve(client, globals)?),
             (Some(TtlArg::Never), None) => Ttl::Forever,
             (Some(TtlArg::For(ms)), None) => Ttl::For(ms),
             (None, None) => Ttl::AsBefore,
-        }
+        })
     }
 }
 
@@ -66,10 +66,10 @@ pub(crate) fn remove_unchanged(client: &mut Client, key: &[u8], revision: Index)
 
 /// Shows or changes a key's time to live.
 pub(crate) fn ttl(client: &mut Client, globals: &Globals, key: &str, ttl: Option<TtlArg>) -> Result<ExitCode, Report> {
-    let key = text::parse_key(key).map_err(Report::usage)?.bytes;
+    let key = text::parse_key(key)?.bytes;
     let failed = |error: Error| Report::of(&error, &text::name(&key));
     if let Some(ttl) = ttl {
-        let lasts = ExpiryArgs { ttl: Some(ttl), owner: None }.lasts();
+        let lasts = ExpiryArgs { ttl: Some(ttl), owner: None }.resolve(client, globals)?;
         let keep = Step { action: Action::Keep { key: &key }, lasts, may_be_refused: false };
         let decision = steps(client, &[], &[keep], &[]).map_err(failed)?;
         let (words, ttl_ms) = match ttl {

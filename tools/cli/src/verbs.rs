@@ -28,8 +28,7 @@ pub(crate) fn write(
     value: Option<&str>,
     lasts: Ttl,
 ) -> Result<ExitCode, Report> {
-    let (Key { bytes: key, as_given }, value) =
-        text::parse_both(key, value.unwrap_or_default()).map_err(Report::usage)?;
+    let (Key { bytes: key, as_given }, value) = text::parse_both(key, value.unwrap_or_default())?;
     let written = match verb {
         Verb::Put if lasts != Ttl::AsBefore => ttl::change(client, Operation::Put { key: &key, value: &value }, lasts),
         Verb::Update if lasts != Ttl::AsBefore => {
@@ -64,7 +63,7 @@ pub(crate) fn remove_unchanged(
     key: &str,
     revision: u64,
 ) -> Result<ExitCode, Report> {
-    let key = text::parse_key(key).map_err(Report::usage)?.bytes;
+    let key = text::parse_key(key)?.bytes;
     let removed = ttl::remove_unchanged(client, &key, Index(revision));
     let revision = removed.map_err(|error| Report::of(&error, &text::name(&key)))?;
     show_written(globals, "removed", &key, Written { created: false, revision })
@@ -77,7 +76,7 @@ pub(crate) fn remove_prefix(
     typed: &str,
     dry_run: bool,
 ) -> Result<ExitCode, Report> {
-    let prefix = text::parse_key(typed).map_err(Report::usage)?.bytes;
+    let prefix = text::parse_key(typed)?.bytes;
     if prefix.is_empty() {
         let hint = "to remove all keys on purpose, use a \"remove_range\" step in `raftkv transaction`";
         return Err(Report::usage("the prefix is empty, which would remove all keys").with_hint(hint));
@@ -113,14 +112,14 @@ pub(crate) fn cas(
     revision: u64,
     value: &str,
 ) -> Result<ExitCode, Report> {
-    let (Key { bytes: key, .. }, value) = text::parse_both(key, value).map_err(Report::usage)?;
+    let (Key { bytes: key, .. }, value) = text::parse_both(key, value)?;
     let written = client.compare_and_set(&key, Index(revision), &value);
     let written = written.map_err(|error| Report::of(&error, &text::name(&key)))?;
     show_written(globals, if written.created { "created" } else { "updated" }, &key, written)
 }
 
 pub(crate) fn increment(client: &mut Client, globals: &Globals, key: &str, by: i64) -> Result<ExitCode, Report> {
-    let key = text::parse_key(key).map_err(Report::usage)?.bytes;
+    let key = text::parse_key(key)?.bytes;
     let (sum, written) = client.increment(&key, by).map_err(|error| Report::of(&error, &text::name(&key)))?;
     let revision = written.revision.0;
     // `sum_text` is for JSON readers, such as jq, that lose precision above 2^53.
@@ -137,7 +136,7 @@ fn show_written(globals: &Globals, did: &str, key: &[u8], written: Written) -> R
 }
 
 pub(crate) fn get(client: &mut Client, globals: &Globals, key: &str, at: Option<Index>) -> Result<ExitCode, Report> {
-    let Key { bytes: mut key, as_given } = text::parse_key(key).map_err(Report::usage)?;
+    let Key { bytes: mut key, as_given } = text::parse_key(key)?;
     let mut get = |key: &[u8]| {
         let entry = match at {
             Some(revision) if !key.is_empty() => client.get_at(key, revision),
@@ -163,12 +162,11 @@ pub(crate) fn get(client: &mut Client, globals: &Globals, key: &str, at: Option<
         return Err(Report::new("NOT_FOUND", exit::NOT_FOUND, what, hint));
     };
     match globals.output {
+        Output::Text if std::io::stdout().is_terminal() => output::line(&text::on_terminal(&entry.value))?,
+        // A pipe gets the exact bytes, without a newline.
         Output::Text => {
             let mut out = std::io::stdout().lock();
-            // A pipe gets the exact bytes. A terminal also gets a newline, so that the prompt starts on its own line.
-            let newline: &[u8] = if out.is_terminal() { b"\n" } else { b"" };
-            let written = out.write_all(&entry.value).and_then(|()| out.write_all(newline)).and_then(|()| out.flush());
-            output::check(written)?;
+            output::check(out.write_all(&entry.value).and_then(|()| out.flush()))?;
         }
         Output::Json => {
             let object = json::with_entry(json!({ "ok": true, "key": json::from_bytes(&key) }), &entry);

@@ -30,7 +30,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 pub(crate) fn run(globals: &Globals, arguments: &WatchArgs) -> Result<ExitCode, Report> {
     let endpoints = endpoints_of_one_cluster(globals)?;
-    let prefix = arguments.prefix.as_deref().map(text::parse_key).transpose().map_err(Report::usage)?;
+    let prefix = arguments.prefix.as_deref().map(text::parse_key).transpose()?;
     let (from, to) = range(&prefix.unwrap_or_default().bytes, None, None);
     let has_command = !arguments.command.is_empty();
     let start = match arguments.from {

@@ -97,9 +97,16 @@ impl Pair {
 
     /// Replaces each file by a rename, so that a node watching the files never reads a partial one.
     fn replace(&self, issued: &Issued) -> io::Result<()> {
-        let new = Self::of(&self.dir, &format!(".new-{}", std::process::id()));
+        let key = notation::behind_links(&self.key)?;
+        let certificate = notation::behind_links(&self.certificate)?;
+        let beside = |path: &Path, end: &str| path.with_file_name(format!(".new-{}.{end}", std::process::id()));
+        let new = Self { dir: self.dir.clone(), certificate: beside(&certificate, "crt"), key: beside(&key, "key") };
         new.create(issued)?;
-        let moved = fs::rename(&new.key, &self.key).and_then(|()| fs::rename(&new.certificate, &self.certificate));
+        let rename = |from: &Path, to: &Path| {
+            fs::rename(from, to)?;
+            File::open(to.parent().expect("a file is in a directory"))?.sync_all()
+        };
+        let moved = rename(&new.key, &key).and_then(|()| rename(&new.certificate, &certificate));
         moved.inspect_err(|_| [&new.key, &new.certificate].into_iter().for_each(|path| discard(path)))
     }
 }

@@ -23,7 +23,7 @@ const OTHERS: &[(&[u8], &str, &str)] = &[
 ];
 const GZIP: &[u8] = &[0x1f, 0x8b];
 /// The magic bytes of a raftkv snapshot.
-const SNAPSHOT: &[u8] = b"RKVSNAP\n";
+const SNAPSHOT: &[u8] = b"RKVSNAP";
 /// The length of the longest magic byte sequence above.
 const MAGIC_BYTES: u64 = 8;
 
@@ -88,7 +88,7 @@ pub(super) fn unpacked<'a>(mut input: impl Read + 'a) -> Result<Box<dyn Read + '
     if let Some((_, what, program)) = OTHERS.iter().find(|(sign, ..)| head.starts_with(sign)) {
         return Err(Fault::new(1, format!("the input is {what}; use `{program} FILE | raftkv ...`")));
     }
-    if head == SNAPSHOT {
+    if head.starts_with(SNAPSHOT) {
         return Err(Fault::new(1, "the input is a raftkv snapshot; see `raftkv snapshot --help`"));
     }
     let is_gzip = head.starts_with(GZIP);

@@ -8,7 +8,7 @@ use crate::{digits, text};
 /// The longest key that any server accepts.
 const KEY_BYTES_MAX: usize = 4 * 1024;
 /// The longest value that any server accepts.
-const VALUE_BYTES_MAX: usize = 1024 * 1024;
+const VALUE_BYTES_MAX: usize = 1536 * 1024;
 /// The metadata fields in the output of `get -o json` and `scan -o json`. They always appear together.
 const HISTORY: &[&str] = &["revision", "create_revision", "version"];
 

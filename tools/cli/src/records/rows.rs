@@ -3,6 +3,8 @@
 
 use std::io::Read;
 
+use notation::is_unprintable;
+
 use super::letters::TextReader;
 use super::{Fault, Fields};
 use crate::text;
@@ -48,8 +50,11 @@ impl Rows {
     fn parse(&mut self, row: &str) -> Result<(Vec<u8>, Vec<u8>), String> {
         let Some((key, value)) = row.split_once('\t') else { return Err(super::no_record(row)) };
         let other = |why: &str| format!("{why}, so this is not the output of `raftkv scan`; convert it to JSON");
+        // Earlier versions wrote direction marks as they are.
+        let has_raw_mark =
+            !value.contains('\t') && row.contains(|letter: char| !letter.is_control() && is_unprintable(letter));
         let (key, value) = (text::parse_line(key)?, text::parse_line(value)?);
-        if write(&key, &value) != row {
+        if !has_raw_mark && write(&key, &value) != row {
             return Err(other("the row is a heading, has a quoted cell, or has more than one tab"));
         }
         if !self.last_key.is_empty() && key <= self.last_key {

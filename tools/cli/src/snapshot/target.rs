@@ -41,6 +41,7 @@ impl Target {
                 path.display()
             )));
         }
+        let path = notation::behind_links(path).map_err(|error| not_written(path, &error))?;
         let mut partial = path.as_os_str().to_owned();
         partial.push(".partial");
         let partial = PathBuf::from(partial);
@@ -50,7 +51,7 @@ impl Target {
             }
             _ => not_written(&partial, &error),
         })?;
-        Ok(Target::File { path: path.to_owned(), partial, file })
+        Ok(Target::File { path, partial, file })
     }
 
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Report> {
@@ -109,6 +110,8 @@ impl Target {
 fn lock(path: &Path) -> io::Result<File> {
     loop {
         let mut options = OpenOptions::new();
+        // A link with this name would make the backup overwrite another file, and then take that link's place.
+        options.custom_flags(libc::O_NOFOLLOW);
         let file = options.write(true).create(true).truncate(false).mode(0o600).open(path)?;
         flock(&file, FlockOperation::NonBlockingLockExclusive)?;
         // The previous lock holder may have finished and renamed the file in the meantime.
@@ -172,6 +175,20 @@ mod tests {
         assert_eq!(std::fs::read(&path).expect("a file"), b"new");
         assert_eq!(std::fs::metadata(&path).expect("a file").mode() & 0o777, 0o600);
         assert_eq!(names(dir.path()), ["backup"]);
+    }
+
+    #[test]
+    fn a_link_stays_and_the_file_behind_it_is_replaced() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let at = |name| dir.path().join(name);
+        std::fs::write(at("backup"), "old").expect("a file");
+        for link in ["latest", "other.partial"] {
+            std::os::unix::fs::symlink("backup", at(link)).expect("a link");
+        }
+        let mut target = Target::open(&at("latest")).expect("it can be written");
+        target.write(b"new").and_then(|()| target.finish()).expect("it can be written");
+        assert!(Target::open(&at("other")).is_err());
+        assert!(at("latest").is_symlink() && std::fs::read(at("backup")).expect("a file") == b"new");
     }
 
     #[test]

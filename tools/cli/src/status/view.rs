@@ -124,11 +124,14 @@ pub(crate) fn uptime(ms: u64) -> String {
     }
 }
 
-/// Wraps a sentence at spaces and indents the continuation lines. Overlong words are shortened in the middle. Control characters are
+/// Wraps a sentence at spaces and indents the continuation lines. Overlong words are shortened in the middle. Unprintable characters are
 /// removed, because part of the text comes from the nodes.
 fn wrap(sentence: &str) -> String {
     let clean = |word: &str| {
-        cut(&word.chars().filter(|letter| !letter.is_control()).collect::<String>(), COLUMNS - text::INDENT.len())
+        cut(
+            &word.chars().filter(|letter| !notation::is_unprintable(*letter)).collect::<String>(),
+            COLUMNS - text::INDENT.len(),
+        )
     };
     text::wrap(&sentence.split_whitespace().map(clean).collect::<Vec<_>>().join(" "), COLUMNS)
 }
