@@ -92,6 +92,10 @@ class Pod:
                 os.chown(directory, 0, self.spec["securityContext"]["fsGroup"])
                 directory.chmod(0o2775)
                 self.volumes[volume["name"]] = directory
+            elif "emptyDir" in volume:
+                directory = self.volumes[volume["name"]] = self.kubelet.work / "volumes" / f"{self.uid}-{volume['name']}"
+                directory.mkdir()
+                directory.chmod(0o777)
         return True
 
     def secret(self, name):

@@ -22,8 +22,11 @@ class Release:
     def install(self, *values):
         self.helm("install", "raftkv", CHART, "--set", ",".join(["image.repository=raftkv", "image.tag=test", *values]))
 
-    def upgrade(self, *values):
-        self.helm("upgrade", "raftkv", CHART, "--reuse-values", "--set", ",".join(values))
+    def upgrade(self, *values, options=()):
+        output(self.attempt_upgrade(*values, options=options))
+
+    def attempt_upgrade(self, *values, options=()):
+        return attempt("helm", "--namespace", self.namespace, "upgrade", "raftkv", CHART, "--reuse-values", "--set", ",".join(values), *options)
 
     def uninstall(self):
         self.helm("uninstall", "raftkv")
@@ -66,13 +69,14 @@ class Release:
         return sorted(name.split("/")[1] for name in self.kubectl("get", "pvc", "-o", "name").split())
 
     def back_up(self):
-        """Runs the CronJob once. Its first attempt must succeed."""
+        """Runs the CronJob once. Its first attempt must succeed. Returns its pod."""
         job = f"backup-{next(self.jobs)}"
         self.kubectl("create", "job", job, "--from=cronjob/raftkv-backup")
         finished = lambda: [pod for pod in self.world.kubelet.history(self.namespace) if pod.name.startswith(f"{job}-") and pod.exit_codes]
         pod = until("the job's pod exits", finished)[0]
         assert pod.exit_codes == [0], f"the backup exited with {pod.exit_codes}:\n{pod.log.read_text()}"
         self.kubectl("wait", "--for=condition=Complete", f"job/{job}", "--timeout=60s")
+        return pod
 
     def assert_no_crashes(self, exempt=()):
         """Checks that each pod's node ran once, and exited with 0 if it was stopped."""

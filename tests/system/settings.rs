@@ -198,3 +198,16 @@ fn direct_io_can_be_turned_off_and_on_and_the_node_says_which_it_uses() {
         cluster.kill(0);
     }
 }
+
+/// The chart refuses a setting that is not in its list.
+#[test]
+fn the_helm_chart_lists_every_setting() {
+    let template = shown("config template", &[]);
+    let lines = template.lines().filter(|line| !line.starts_with("# "));
+    let mut keys: Vec<&str> =
+        lines.filter_map(|line| Some(line.trim_start_matches('#').split_once(" = ")?.0)).collect();
+    keys.sort_unstable();
+    keys.dedup();
+    let listed: Vec<&str> = include_str!("../../packaging/helm/raftkv/files/settings.txt").lines().collect();
+    assert_eq!(listed, keys, "update packaging/helm/raftkv/files/settings.txt");
+}

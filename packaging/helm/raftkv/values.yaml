@@ -1,9 +1,14 @@
 # docs/operating/kubernetes.md describes the procedures. You must set `image`, and either `tls.secretName` or `insecure`.
 
+# For a parent chart, whose dependency has `condition: raftkv.enabled`. This chart does not read it.
+enabled: true
+
 image:
   # An image built from packaging/Containerfile.
   repository: ""
   tag: ""
+  # Pins the image, as sha256:... The tag is then optional.
+  digest: ""
   pullPolicy: IfNotPresent
   # Names of secrets for the registry.
   pullSecrets: []
@@ -35,11 +40,18 @@ redisCluster:
   # Port 7404, for Redis Cluster clients.
   enabled: false
 etcd:
-  # Port 7405, for etcd clients and the HTTP API. It turns history on.
+  # The port for etcd clients and the HTTP API. It turns history on.
   enabled: false
+  # Use 2379 for clients that expect etcd's port.
+  port: 7405
 
 # Further settings by their names in docs/reference/settings.md, such as `election-timeout: 2s`.
 settings: {}
+# Further variables of the nodes, in the form of a container's `env`.
+extraEnv: []
+
+# The user and group id of all pods. Choose it before the installation. `platform` leaves it to the platform, as OpenShift requires.
+userId: 65532
 
 # A node derives the capacity of the store from its memory limit: 1Gi holds 768 MiB. A CPU limit would delay heartbeats, so there is none.
 resources:
@@ -55,6 +67,8 @@ storage:
 
 # required: no two nodes run on one host. preferred: they may, as on a test cluster with one host.
 spreadOverHosts: required
+# The nodes' affinity. The rule of `spreadOverHosts` is added to it.
+affinity: {}
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
@@ -68,6 +82,8 @@ clusterDomain: cluster.local
 listenHost: 0.0.0.0
 
 service:
+  # ClusterIP, NodePort or LoadBalancer. Only etcd clients and plain Redis clients can work from outside.
+  type: ClusterIP
   annotations: {}
 
 networkPolicy:
@@ -76,7 +92,7 @@ networkPolicy:
   # NetworkPolicy peers that may use the other ports, besides the pods of this release. Empty means everyone.
   from: []
 
-# The credentials of the backup job and of `helm test`. Backups need admin permission on all keys.
+# The credentials of the backup job, of `helm test`, and of the check before `replicas` is lowered. Backups need admin permission on all keys.
 client:
   # A secret with a client's tls.crt and tls.key.
   tlsSecretName: ""
@@ -85,7 +101,7 @@ client:
 
 backup:
   enabled: false
-  # An existing PersistentVolumeClaim, which therefore outlives the release.
+  # An existing PersistentVolumeClaim, which therefore outlives the release. It is optional with `upload`.
   claimName: ""
   schedule: "17 * * * *"
   # The number of backups to keep.
@@ -94,10 +110,16 @@ backup:
   timeoutSeconds: 3000
   resources:
     requests: {cpu: 100m, memory: 128Mi}
+  # A container that runs after each backup, and finds the files in /backups. It needs at least an `image`.
+  upload: {}
+  # Further volumes, which that container can mount.
+  volumes: []
 
 restore:
   # A file on `backup.claimName` from which the nodes fill their empty volumes. Unset it once they are ready.
   file: ""
+  # Further options of `raftkv snapshot restore`, such as --bump-revision=0.
+  options: []
 
 # These two objects need the Prometheus operator. Its selectors must match their `labels`.
 serviceMonitor:

@@ -1,5 +1,5 @@
 """Runs the CronJob's pod, also while a node does not answer, and restores its backup into a new installation."""
-import os, signal
+import json, os, pathlib, signal
 from release import Release
 from support import check, run, same, until
 
@@ -30,6 +30,17 @@ def test(world):
         release.back_up()
         os.kill(pid, signal.SIGCONT)
         assert backups()[-1] not in seen, "there is no new backup"
+
+    with check("a container uploads the backup, without a claim"):
+        # The test's only image has no program that uploads, so the test looks at the container's mount.
+        upload = {"image": "raftkv:test", "args": ["--version"]}
+        release.upgrade("backup.claimName=", options=["--set-json", f"backup.upload={json.dumps(upload)}"])
+        pod = release.back_up()
+        ((mounted, target, is_read_only),) = pod.container.spec["mounts"]
+        same((pod.container.argv[1:], target, is_read_only), (["--version"], "/backups", True))
+        (uploaded,) = pathlib.Path(mounted).glob("*.snap")
+        assert uploaded.parent != volume, "the job has used the claim"
+        run(world.binary, "snapshot", "verify", uploaded)
 
     with check("a restore into empty volumes"):
         release.await_healthy(3)

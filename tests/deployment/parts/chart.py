@@ -1,5 +1,5 @@
 """Lints, renders and packages the chart, and checks that it refuses invalid values. This needs only helm."""
-import json, re, tarfile
+import json, re, shutil, tarfile
 from support import CHART, REPOSITORY, attempt, check, refused, run, same
 
 IMAGE = {"image": {"repository": "raftkv", "tag": "test"}}
@@ -7,20 +7,27 @@ PLAIN = IMAGE | {"insecure": True}
 TLS = IMAGE | {"tls": {"secretName": "nodes"}}
 ON = {"enabled": True}
 BACKUP = {"backup": ON | {"claimName": "backups"}}
+DIGEST = "sha256:" + "0" * 64
+OTHER_ZONE = {"topologyKey": "topology.kubernetes.io/zone", "labelSelector": {"matchLabels": {"app": "other"}}}
+UPLOAD = {"image": "rclone", "args": ["copy", "/backups", "store:backups"], "volumeMounts": [{"name": "scratch", "mountPath": "/tmp"}]}
 VALID = {
+    "platform": PLAIN | {"userId": "platform", "image": {"repository": "raftkv", "digest": DIGEST}, "service": {"type": "LoadBalancer"},
+                         "backup": ON | {"upload": UPLOAD, "volumes": [{"name": "scratch", "emptyDir": {}}]}},
     "plain": PLAIN,
     "tls": TLS,
     "single": PLAIN | {"replicas": 1, "founders": 1, "spreadOverHosts": "preferred", "networkPolicy": {"enabled": False}},
     "stopped": PLAIN | {"replicas": 0},
-    "restore": TLS | {"restore": {"file": "a backup.snap"}, "backup": {"claimName": "backups"}},
+    "restore": TLS | {"restore": {"file": "a backup.snap", "options": ["--bump-revision=0"]}, "backup": {"claimName": "backups"}},
     "passwords": IMAGE | BACKUP | {"tls": {"secretName": "nodes", "clientCerts": "optional"}, "client": {"loginSecretName": "admin"},
                                    "serviceMonitor": ON | {"loginSecretName": "prometheus"}},
     "accept": PLAIN | BACKUP | {"tls": {"secretName": "nodes", "mode": "accept"}, "serviceMonitor": ON},
     "everything": TLS | BACKUP | {
         "image": {"repository": "raftkv", "tag": 20260101, "pullSecrets": ["registry"]}, "replicas": 7, "founders": 5, "fullnameOverride": "n" * 45,
-        "redis": ON, "redisCluster": ON, "etcd": ON, "clusterDomain": "example.test", "listenHost": "[::]", "storage": {"className": "ssd"},
+        "redis": ON, "redisCluster": ON, "etcd": ON | {"port": 2379}, "clusterDomain": "example.test", "listenHost": "[::]", "storage": {"className": "ssd"},
         "settings": {"election-timeout": "2s", "snapshot-log-bytes": 100000000, "direct-io": False}, "client": {"tlsSecretName": "admin"},
         "nodeSelector": {"disk": "ssd"}, "tolerations": [{"key": "storage", "operator": "Exists"}], "priorityClassName": "system-cluster-critical",
+        "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [OTHER_ZONE]}}, "userId": 1000650000,
+        "extraEnv": [{"name": "RAFTKV_NAME", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}}],
         "podLabels": {"team": "a"}, "podAnnotations": {"note": "1"}, "service": {"annotations": {"note": "true"}},
         "networkPolicy": {"from": [{"namespaceSelector": {"matchLabels": {"team": "a"}}}]},
         "serviceMonitor": ON | {"tlsSecretName": "prometheus", "labels": {"release": "a"}}, "prometheusRule": ON | {"labels": {"release": "a"}}},
@@ -35,6 +42,12 @@ INVALID = [
     (PLAIN | {"replicas": "three"}, "replicas"),
     (PLAIN | {"resources": {"limits": None}}, "limits"),
     (PLAIN | {"settings": {"peers": "0=a:1/a:2"}}, "settings.peers is set by the chart"),
+    (PLAIN | {"settings": {"election-timout": "2s"}}, "settings.election-timout is not a setting"),
+    (PLAIN | {"extraEnv": [{"name": "RAFTKV_PEERS", "value": ""}]}, "extraEnv has RAFTKV_PEERS"),
+    (PLAIN | {"etcd": {"port": 7400}}, "etcd.port"),
+    (PLAIN | {"userId": 0}, "userId"),
+    (PLAIN | {"image": {"repository": "raftkv", "digest": "latest"}}, "digest"),
+    (PLAIN | {"backup": ON | {"upload": {"args": ["copy"]}}}, "set backup.upload.image"),
     (PLAIN | {"fullnameOverride": "n" * 46}, "at most 45"),
     (PLAIN | {"backup": ON}, "set backup.claimName"),
     (PLAIN | {"backup": {"keep": 0}}, "keep"),
@@ -59,8 +72,22 @@ def test(world):
         for values, reason in INVALID:
             refused(attempt("helm", "template", "db", CHART, "--values", "-", stdin=json.dumps(values)), reason)
 
-    with check("`replicas` changes nothing else"):
-        same(render(TLS | {"replicas": 5}), render(TLS).replace("replicas: 3", "replicas: 5"))
+    with check("`replicas` changes nothing else but its check"):
+        same(render(TLS | {"replicas": 5}), render(TLS).replace("replicas: 3", "replicas: 5").replace('below","3"', 'below","5"'))
+
+    with check("the values that an earlier chart lacks may be missing, as after --reuse-values"):
+        later = dict.fromkeys(["enabled", "extraEnv", "userId", "affinity"]) | {
+            "image": IMAGE["image"] | {"digest": None}, "etcd": ON | {"port": None}, "service": {"type": None},
+            "backup": BACKUP["backup"] | {"upload": None, "volumes": None}, "restore": {"file": "a", "options": None}}
+        same(render(PLAIN | later), render(PLAIN | BACKUP | {"etcd": ON, "restore": {"file": "a"}}))
+
+    with check("a parent chart turns it on and off"):
+        parent = world.work / "parent"
+        shutil.copytree(CHART, parent / "charts/raftkv")
+        dependency = {"name": "raftkv", "version": "*", "condition": "raftkv.enabled"}
+        (parent / "Chart.yaml").write_text(json.dumps({"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": [dependency]}))
+        values = PLAIN | {"settings": {"log": "warn"}}
+        same(["StatefulSet" in render({"raftkv": values | {"enabled": enabled}}, chart=parent) for enabled in (True, False)], [True, False])
 
     with check("numbers keep their digits"):
         text = render(VALID["everything"])

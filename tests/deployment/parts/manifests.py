@@ -1,6 +1,6 @@
 """Has kube-apiserver validate the rendered manifests strictly, and under the `restricted` Pod Security Standard."""
 import json, re
-from parts.chart import ALERTS, VALID, render
+from parts.chart import ALERTS, DIGEST, OTHER_ZONE, VALID, render
 from support import attempt, check, refused, run, same, until
 
 
@@ -66,6 +66,17 @@ def test(world):
     with check("the PrometheusRule has the rules of alerts.yml"):
         rules = [rule for group in kinds["PrometheusRule"]["spec"]["groups"] for rule in group["rules"]]
         same([(rule["alert"], rule["expr"]) for rule in rules], re.findall(r"alert: (.*)\n(?:\s*#.*\n)*\s*expr: (.*)", ALERTS.read_text()))
+
+    with check("the values for the image, the user, the affinity, the variables and the service reach their objects"):
+        pod = kinds["StatefulSet"]["spec"]["template"]["spec"]
+        apart = pod["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+        same((apart[0], apart[1]["topologyKey"], pod["securityContext"]["runAsUser"]), (OTHER_ZONE, "kubernetes.io/hostname", 1000650000))
+        variables = {variable["name"]: variable for variable in pod["containers"][0]["env"]}
+        same((variables["RAFTKV_LISTEN_ETCD"]["value"], "valueFrom" in variables["RAFTKV_NAME"]), ("[::]:2379", True))
+        platform = {(item["kind"], item["metadata"]["name"]): item["spec"] for item in objects["platform"]}
+        pod = platform["StatefulSet", "db-raftkv"]["template"]["spec"]
+        same((pod["containers"][0]["image"], "runAsUser" in pod["securityContext"]), (f"raftkv@{DIGEST}", False))
+        same(platform["Service", "db-raftkv"]["type"], "LoadBalancer")
 
     with check("each service port is the port of its container"):
         ports = {port["name"]: port["containerPort"] for port in kinds["StatefulSet"]["spec"]["template"]["spec"]["containers"][0]["ports"]}

@@ -1,7 +1,7 @@
 """Grows and shrinks a cluster and deletes its volumes, all under writes, with the procedures of docs/operating/kubernetes.md."""
 from clients import http_get
 from release import Release
-from support import check, same, until
+from support import attempt, check, refused, same, until
 
 REFUSED = 78  # the exit code of a node that was removed
 
@@ -31,6 +31,18 @@ def test(world):
         release.upgrade("replicas=5")
         release.await_healthy(5)
 
+    with check("neither a rollback nor an upgrade takes away the pods of members"), client.writing():
+        grown = release.pods()
+        refused(attempt("helm", "--namespace", release.namespace, "rollback", "raftkv", "1"), "raftkv-members-check")
+        refused(release.attempt_upgrade("replicas=3"), "raftkv-members-check")
+        same(release.pods(), grown)
+        checks = [pod for pod in world.kubelet.history(release.namespace) if pod.name == "raftkv-members-check"]
+        same(["still has nodes 3, 4" in pod.log.read_text() for pod in checks], [True, True])
+        release.helm("rollback", "raftkv", "2")
+
+    with check("`status` warns that the cluster is open to everyone"):
+        assert "open to everyone" in client.run("status")
+
     with check("5 to 3 nodes, beginning with the leader"), client.writing():
         removed = [release.pods()[node] for node in (4, 3)]
         release.execute("member", "lead", "4")
@@ -43,8 +55,11 @@ def test(world):
         same(release.claims(), [f"data-raftkv-{node}" for node in range(5)])
         release.kubectl("delete", "pvc", "data-raftkv-3", "data-raftkv-4")
 
-    with check("3 to 5 nodes with kubectl, which reuses the removed ids"), client.writing():
-        release.kubectl("scale", "statefulset/raftkv", "--replicas=5")
+    with check("3 to 5 nodes, which reuses the removed ids, after a `kubectl scale`"), client.writing():
+        release.kubectl("scale", "statefulset/raftkv", "--replicas=4")
+        release.await_healthy(4)
+        refused(release.attempt_upgrade("replicas=5"), "conflict")
+        release.upgrade("replicas=5", options=["--force-conflicts"])
         release.await_healthy(5)
         same({node: release.pods()[node] for node in founders}, founders)
 

@@ -7,8 +7,8 @@
 {{- with .Values }}
 {{- $replicas := int .replicas }}
 {{- $founders := int .founders }}
-{{- if not (and .image.repository .image.tag) }}
-  {{- fail "set image.repository and image.tag to an image built from packaging/Containerfile" }}
+{{- if not (and .image.repository (or .image.tag .image.digest)) }}
+  {{- fail "set image.repository, and image.tag or image.digest, to an image built from packaging/Containerfile" }}
 {{- end }}
 {{- if not (or .insecure (and .tls.secretName (eq .tls.mode "require"))) }}
   {{- fail "set tls.secretName with tls.mode=require, or set insecure=true to admit anyone who can connect" }}
@@ -19,7 +19,18 @@
 {{- if and (eq $founders 1) (gt $replicas 1) }}
   {{- fail "a single founder cannot grow, because it would form a second cluster after losing its volume; restore a backup into a new release" }}
 {{- end }}
-{{- if and (or .backup.enabled .restore.file) (not .backup.claimName) }}
+{{- range $key, $_ := .settings }}
+  {{- if not (has $key ($.Files.Lines "files/settings.txt")) }}
+    {{- fail (printf "settings.%s is not a setting of raftkv; `raftkv config template` lists them" $key) }}
+  {{- end }}
+{{- end }}
+{{- if has (int .etcd.port) (list 7400 7401 7402 7403 7404) }}
+  {{- fail "etcd.port must not be one of raftkv's other ports, 7400 to 7404" }}
+{{- end }}
+{{- if and .backup.upload (not (get .backup.upload "image")) }}
+  {{- fail "set backup.upload.image" }}
+{{- end }}
+{{- if and (or (and .backup.enabled (not .backup.upload)) .restore.file) (not .backup.claimName) }}
   {{- fail "set backup.claimName to the PersistentVolumeClaim that holds the backups" }}
 {{- end }}
 {{- if and .restore.file (gt $replicas $founders) }}

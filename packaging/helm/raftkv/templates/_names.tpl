@@ -1,3 +1,5 @@
+{{/* `helm upgrade --reuse-values` does not add the defaults of a newer chart, so a template must tolerate a missing value that was added later. */}}
+
 {{- define "raftkv.name" -}}
 {{- .Values.fullnameOverride | default (ternary .Release.Name (printf "%s-raftkv" .Release.Name) (contains "raftkv" .Release.Name)) -}}
 {{- end }}
@@ -27,7 +29,7 @@ redis: 7403
 redis-cluster: 7404
 {{- end }}
 {{- if .Values.etcd.enabled }}
-etcd: 7405
+etcd: {{ .Values.etcd.port | default 7405 | int }}
 {{- end }}
 {{- end }}
 

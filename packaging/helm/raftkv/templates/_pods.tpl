@@ -5,9 +5,12 @@ automountServiceAccountToken: false
 enableServiceLinks: false
 securityContext:
   runAsNonRoot: true
-  runAsUser: 65532
-  runAsGroup: 65532
-  fsGroup: 65532
+  {{- if ne (toString .Values.userId) "platform" }}
+  {{- $id := .Values.userId | default 65532 | int }}
+  runAsUser: {{ $id }}
+  runAsGroup: {{ $id }}
+  fsGroup: {{ $id }}
+  {{- end }}
   # The default would make the data files accessible to the group at every start.
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
@@ -25,7 +28,10 @@ imagePullSecrets:
 {{- end }}
 
 {{- define "raftkv.container" -}}
-image: {{ printf "%s:%s" .Values.image.repository (include "raftkv.text" .Values.image.tag) | quote }}
+{{- $image := .Values.image.repository }}
+{{- with .Values.image.tag }}{{ $image = printf "%s:%s" $image (include "raftkv.text" .) }}{{ end }}
+{{- with .Values.image.digest }}{{ $image = printf "%s@%s" $image . }}{{ end -}}
+image: {{ quote $image }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext:
@@ -62,9 +68,27 @@ securityContext:
   {{- if hasKey $settings $key }}{{ fail (printf "settings.%s is set by the chart; use the chart's own values" $key) }}{{ end }}
   {{- $_ = set $settings $key $value }}
 {{- end }}
+{{- $names := list }}
 {{- range $key, $value := $settings }}
-- {name: RAFTKV_{{ $key | upper | replace "-" "_" }}, value: {{ include "raftkv.text" $value | quote }}}
+{{- $name := printf "RAFTKV_%s" ($key | upper | replace "-" "_") }}
+{{- $names = append $names $name }}
+- {name: {{ $name }}, value: {{ include "raftkv.text" $value | quote }}}
 {{- end }}
+{{- range .Values.extraEnv }}
+{{- if has .name $names }}{{ fail (printf "extraEnv has %s, which the chart or `settings` sets too" .name) }}{{ end }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* The operator's affinity, with the rule that keeps the nodes on separate hosts. */}}
+{{- define "raftkv.affinity" -}}
+{{- $affinity := .Values.affinity | default dict | deepCopy }}
+{{- $apart := $affinity.podAntiAffinity | default dict }}
+{{- $rule := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "raftkv.nodeLabels" . | fromYaml)) }}
+{{- if eq .Values.spreadOverHosts "preferred" }}{{ $rule = dict "weight" 100 "podAffinityTerm" $rule }}{{ end }}
+{{- $kind := printf "%sDuringSchedulingIgnoredDuringExecution" .Values.spreadOverHosts }}
+{{- $_ := set $apart $kind (append (get $apart $kind | default list) $rule) }}
+{{- set $affinity "podAntiAffinity" $apart | toYaml }}
 {{- end }}
 
 {{/* Not empty if the backup job, the test and Prometheus connect with TLS. In the mode `accept`, some nodes may not have TLS yet. */}}
@@ -101,4 +125,23 @@ securityContext:
       {{- with .Values.client.tlsSecretName }}
       - secret: {name: {{ quote . }}, items: [{key: tls.crt, path: tls.crt}, {key: tls.key, path: tls.key}]}
       {{- end }}
+{{- end }}
+
+{{/* The specification of a pod that runs one client command. Takes `root`, the container's `name` and its `args`. */}}
+{{- define "raftkv.clientPod" -}}
+{{ include "raftkv.pod" .root }}
+restartPolicy: Never
+containers:
+  - name: {{ .name }}
+    {{- include "raftkv.container" .root | nindent 4 }}
+    args: {{ toJson .args }}
+    env: {{- include "raftkv.clientEnv" .root | nindent 6 }}
+    resources:
+      requests: {cpu: 100m, memory: 64Mi}
+      limits: {memory: 64Mi}
+{{- if include "raftkv.clientsUseTls" .root }}
+    volumeMounts:
+      - {name: tls, mountPath: /etc/raftkv/tls, readOnly: true}
+volumes: {{- include "raftkv.clientVolume" .root | nindent 2 }}
+{{- end }}
 {{- end }}

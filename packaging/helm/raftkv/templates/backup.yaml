@@ -20,7 +20,8 @@ spec:
         spec:
           {{- include "raftkv.pod" . | nindent 10 }}
           restartPolicy: Never
-          containers:
+          # Init containers run first, so an upload sees only complete backups.
+          {{ if .Values.backup.upload }}initContainers{{ else }}containers{{ end }}:
             - name: backup
               {{- include "raftkv.container" . | nindent 14 }}
               args: [snapshot, save, --to, /backups, --keep, {{ int .Values.backup.keep | quote }}]
@@ -31,9 +32,22 @@ spec:
                 {{- if include "raftkv.clientsUseTls" . }}
                 - {name: tls, mountPath: /etc/raftkv/tls, readOnly: true}
                 {{- end }}
+          {{- with .Values.backup.upload }}
+          {{- $defaults := pick (include "raftkv.container" $ | fromYaml) "securityContext" "terminationMessagePolicy" }}
+          {{- $mounts := append (.volumeMounts | default list) (dict "name" "backups" "mountPath" "/backups" "readOnly" true) }}
+          containers:
+            - {{ mergeOverwrite (dict "name" "upload") $defaults (deepCopy .) (dict "volumeMounts" $mounts) | toJson }}
+          {{- end }}
           volumes:
             - name: backups
-              persistentVolumeClaim: {claimName: {{ quote .Values.backup.claimName }}}
+              {{- with .Values.backup.claimName }}
+              persistentVolumeClaim: {claimName: {{ quote . }}}
+              {{- else }}
+              emptyDir: {}
+              {{- end }}
+            {{- range .Values.backup.volumes }}
+            - {{ toJson . }}
+            {{- end }}
             {{- if include "raftkv.clientsUseTls" . }}
             {{- include "raftkv.clientVolume" . | nindent 12 }}
             {{- end }}

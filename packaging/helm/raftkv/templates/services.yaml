@@ -27,6 +27,7 @@ metadata:
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
+  type: {{ .Values.service.type | default "ClusterIP" }}
   selector: {{- include "raftkv.nodeLabels" . | nindent 4 }}
   ports:
     {{- range $name, $port := include "raftkv.clientPorts" . | fromYaml }}

@@ -25,14 +25,7 @@ spec:
       {{- include "raftkv.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: 60
       {{- $nodes := dict "matchLabels" (include "raftkv.nodeLabels" . | fromYaml) }}
-      {{- $sameHost := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $nodes }}
-      affinity:
-        podAntiAffinity:
-          {{- if eq .Values.spreadOverHosts "required" }}
-          requiredDuringSchedulingIgnoredDuringExecution: {{- list $sameHost | toYaml | nindent 12 }}
-          {{- else }}
-          preferredDuringSchedulingIgnoredDuringExecution: {{- dict "weight" 100 "podAffinityTerm" $sameHost | list | toYaml | nindent 12 }}
-          {{- end }}
+      affinity: {{- include "raftkv.affinity" . | nindent 8 }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
@@ -42,7 +35,7 @@ spec:
       initContainers:
         - name: restore
           {{- include "raftkv.container" . | nindent 10 }}
-          args: [snapshot, restore, {{ printf "/backups/%s" .Values.restore.file | quote }}]
+          args: {{ concat (list "snapshot" "restore" (printf "/backups/%s" .Values.restore.file)) (.Values.restore.options | default list) | toJson }}
           env: {{- include "raftkv.nodeEnv" . | trim | nindent 12 }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:

@@ -9,19 +9,4 @@ metadata:
     app.kubernetes.io/component: test
   annotations:
     helm.sh/hook: test
-spec:
-  {{- include "raftkv.pod" . | nindent 2 }}
-  restartPolicy: Never
-  containers:
-    - name: status
-      {{- include "raftkv.container" . | nindent 6 }}
-      args: [status]
-      env: {{- include "raftkv.clientEnv" . | nindent 8 }}
-      resources:
-        requests: {cpu: 100m, memory: 64Mi}
-        limits: {memory: 64Mi}
-  {{- if include "raftkv.clientsUseTls" . }}
-      volumeMounts:
-        - {name: tls, mountPath: /etc/raftkv/tls, readOnly: true}
-  volumes: {{- include "raftkv.clientVolume" . | nindent 4 }}
-  {{- end }}
+spec: {{- include "raftkv.clientPod" (dict "root" . "name" "status" "args" (list "status")) | nindent 2 }}
