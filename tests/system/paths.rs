@@ -68,7 +68,7 @@ fn the_log_is_rotated_behind_its_link() {
     let (link, volume) = (cluster.dir.join("linked.log"), cluster.dir.join("volume"));
     fs::create_dir(&volume).and_then(|()| fs::write(volume.join("log"), "x\n".repeat(1 << 20))).expect("a file");
     symlink(volume.join("log"), &link).expect("a link");
-    cluster.set_flags(&["--log-file", link.to_str().expect("UTF-8"), "--log-rotate", "1MiB"]);
+    cluster.set_flags(&["--log-sinks", &format!("file={},rotate=1MiB", link.display())]);
     cluster.start_all();
     let is_rotated = || fs::read_dir(&volume).expect("a directory").count() > 1;
     wait_for(std::time::Duration::from_secs(60), "the log is rotated", || is_rotated().then_some(()));

@@ -121,7 +121,10 @@ impl FrontEnd {
             (Stage::Backup, Some(kind)) if kind != Some(Kind::Login) => return Err(self.authorise_backup(turn)),
             _ => {}
         }
-        let value_bytes_max = turn.service.sizes().extended_value_bytes_max();
+        let value_bytes_max = match kind {
+            None | Some(Some(Kind::Write)) => turn.service.sizes().extended_value_bytes_max(),
+            Some(_) => turn.service.sizes().value_bytes_max,
+        };
         let mut bytes_max = frame::client_frame_bytes_max(limits::KEY_BYTES_MAX, value_bytes_max);
         if turn.service.must_log_in(turn.connection) {
             bytes_max = bytes_max.min(limits::UNAUTHENTICATED_REQUEST_BYTES_MAX);

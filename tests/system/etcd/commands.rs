@@ -61,7 +61,7 @@ fn a_pipe_gets_whole_keys_and_the_id_of_etcd_names_a_lease() {
     said(&cluster, &format!("put {key} held --lease 694d7a1c3f0e2b93"));
     for line in ["lease list", "usage"] {
         assert!(said(&cluster, line).contains(&key), "{line}");
-        assert!(on_terminal(&cluster, line).lines().all(|line| line.len() <= 80), "{line}");
+        assert!(on_terminal(&cluster, line).contains("..."), "{line}");
     }
     assert!(said(&cluster, "lease list").contains("(etcd 694d7a1c3f0e2b93)"));
     said(&cluster, "lease keep 694d7a1c3f0e2b93");

@@ -88,7 +88,7 @@ fn a_survivor_checks_the_users_in_its_log_c42() {
     std::fs::write(&password, "a-long-enough-password").expect("a file");
     succeed(&cluster, &format!("user add root --new-password-file {password}"));
     succeed(&cluster, "user grant root admin ");
-    succeed(&cluster, "user revoke default admin ");
+    succeed(&cluster, "user revoke default write ");
     cluster.wait_caught_up();
     (0..3).for_each(|node| cluster.kill(node));
     start_node(&mut cluster, 0);

@@ -194,7 +194,7 @@ fn what_is_long_is_not_repeated_whole() {
     ] {
         assert!(wrong(&input).len() < 1000, "{}", wrong(&input).len());
     }
-    let endless = format!("{{\"key\":\"{}\"}}", "x".repeat(9 << 20));
+    let endless = format!("{{\"key\":\"{}\"}}", "x".repeat(11 << 20));
     assert!(wrong(&endless).contains("longer than any key"), "{}", wrong(&endless));
 }
 
