@@ -82,6 +82,10 @@ fn a_cluster_grows_loses_a_disk_and_shrinks_while_it_is_written_to() {
         load.wait_for_more(500, LONG);
     }
     assert_eq!(list(&cluster)["failures_tolerated"], 2);
+    let check =
+        |endpoints: &str, below| cluster.cli_at(endpoints, &["member", "check", "--ids-below", below]).status.code();
+    let endpoints = cluster.endpoints();
+    assert_eq!([check(&endpoints, "4"), check(&endpoints, "5"), check("unix:/nonexistent", "4")], [4, 0, 0].map(Some));
     let dry_run = member(&cluster, &["remove", "4", "--dry-run"]);
     assert!(dry_run.contains("now:  voters 0, 1, 2, 3, 4; 2 further"), "{dry_run}");
     assert!(dry_run.contains("then: voters 0, 1, 2, 3; 1 further"), "{dry_run}");

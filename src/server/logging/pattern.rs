@@ -87,7 +87,7 @@ fn render_field(field: Field, width: usize, line: &Line<'_>, out: &mut Vec<u8>) 
 }
 
 /// Escapes direction marks and control characters except tabs (`\n`, `\r`, `\u{1b}`, ...), so that a client cannot forge a log line.
-fn escape(text: &str, out: &mut Vec<u8>) {
+pub(super) fn escape(text: &str, out: &mut Vec<u8>) {
     let is_control = |c: char| notation::is_unprintable(c) && c != '\t';
     if !text.chars().any(is_control) {
         return out.extend_from_slice(text.as_bytes());
@@ -125,7 +125,7 @@ pub(super) fn render_json(line: &Line<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(b"}\n");
 }
 
-fn json_string(text: &str, out: &mut Vec<u8>) {
+pub(super) fn json_string(text: &str, out: &mut Vec<u8>) {
     if text.is_ascii() {
         return serde_json::to_writer(out, text).expect("a string can be written to memory");
     }

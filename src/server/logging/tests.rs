@@ -391,3 +391,11 @@ fn a_full_device_loses_lines_and_counts_them() {
     assert!(super::counters().lost >= lost + 10);
     assert_eq!(bench.read("log").lines().count(), 10, "the other sink has them all");
 }
+
+#[test]
+fn a_direction_mark_is_escaped_in_text_and_in_json() {
+    let (mut text, mut json) = (Vec::new(), Vec::new());
+    super::pattern::escape("a\u{202e}b", &mut text);
+    super::pattern::json_string("a\u{202e}b", &mut json);
+    assert_eq!((&text[..], &json[..]), (&br"a\u{202e}b"[..], &br#""a\u202eb""#[..]));
+}

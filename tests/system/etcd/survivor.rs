@@ -92,5 +92,8 @@ fn a_survivor_checks_the_users_in_its_log_c42() {
     cluster.wait_caught_up();
     (0..3).for_each(|node| cluster.kill(node));
     start_node(&mut cluster, 0);
-    assert_eq!(save(&cluster, 0), Err("etcdserver: permission denied".to_owned()));
+    assert_eq!(save(&cluster, 0), Err("etcdserver: user name is empty".to_owned()));
+    let log = || std::fs::read_to_string(cluster.dir.join("node-0.err")).expect("a log");
+    let is_denial = |line: &str| line.contains("snapshot save without a majority") && line.contains("denied");
+    wait_for(LONG, "the audit line", || log().lines().any(is_denial).then_some(()));
 }

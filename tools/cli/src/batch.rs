@@ -218,4 +218,11 @@ mod tests {
             assert!(error.contains(word), "{text}: {error}");
         }
     }
+
+    #[test]
+    fn a_batch_far_above_the_limit_is_not_read_to_its_end() {
+        let line = format!("{{\"op\":\"put\",\"key\":\"k\",\"value\":\"{}\"}}\n", "v".repeat(1 << 20));
+        let why = parse(line.repeat(20).as_bytes()).err().expect("too large");
+        assert!(why.starts_with("line 16: "), "{why}");
+    }
 }
