@@ -8,7 +8,8 @@ use crate::Encoding;
 /// A decoding error: the line number, starting at 1, and the cause.
 pub type DecodeError = (usize, String);
 
-/// Reads a whole file or pipe of at most `mib` MiB. A larger one fails with [`ErrorKind::FileTooLarge`], and is not read to its end.
+/// Reads a whole file or pipe of at most `mib` MiB. A larger one fails with [`ErrorKind::FileTooLarge`], and is not
+/// read to its end.
 pub fn read_at_most(input: impl Read, mib: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if input.take((mib << 20) + 1).read_to_end(&mut bytes)? as u64 > mib << 20 {

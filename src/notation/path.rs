@@ -77,8 +77,8 @@ pub fn existing_or_intended(path: &Path, is_variable: bool) -> Result<PathBuf, S
     intended_path(text, std::env::var_os("HOME").as_deref(), is_variable).map(|intended| intended.path)
 }
 
-/// Refuses a URL such as `s3://bucket/x`, or a remote path such as `host:/x`. Both are valid local paths, so a command would
-/// otherwise create a directory named `s3:` and report success.
+/// Refuses a URL such as `s3://bucket/x`, or a remote path such as `host:/x`. Both are valid local paths, so a command
+/// would otherwise create a directory named `s3:` and report success.
 pub fn refuse_url(path: &str) -> Result<(), String> {
     let is_remote = path.split_once('/').is_some_and(|(first, _)| first.len() > 1 && first.ends_with(':'));
     if is_remote {
@@ -88,8 +88,8 @@ pub fn refuse_url(path: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Follows `path` while it is a symbolic link, even to a file that does not exist yet. A file that is replaced or rotated by a
-/// rename needs this, because a rename would act on the link.
+/// Follows `path` while it is a symbolic link, even to a file that does not exist yet. A file that is replaced or
+/// rotated by a rename needs this, because a rename would act on the link.
 pub fn behind_links(path: &Path) -> io::Result<PathBuf> {
     // The system refuses a cycle here, and a link that another user has planted in a shared directory.
     if let Some(error) = path.metadata().err().filter(|error| error.kind() != ErrorKind::NotFound) {

@@ -9,7 +9,8 @@ pub mod tls;
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
 /// Longest value, in bytes: a value must fit in one frame and one pool buffer, and must not delay a heartbeat.
 pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
-/// Longest value that the store holds. Values above [`VALUE_BYTES_MAX`] come only in extended transactions, and so from feature level 6 on.
+/// Longest value that the store holds. Values above [`VALUE_BYTES_MAX`] come only in extended transactions, and so from
+/// feature level 6 on.
 pub const STORED_VALUE_BYTES_MAX: usize = 1536 * 1024;
 /// Longest value that is parsed as a number, in bytes: enough for any 64-bit number and some leading zeroes. Without this limit, a batch
 /// of 128 increments could make every node read 128 MiB to apply one entry.
@@ -658,8 +659,8 @@ pub const SNAPSHOTS_DAMAGED_KEPT: usize = 2;
 /// Revisions skipped between a backup and the first write of a cluster restored from it. This is more than the old cluster can have
 /// assigned since the backup (115 days at 100,000 writes per second). Even after thousands of restores, revisions fit in a JSON number.
 pub const RESTORE_REVISIONS_SKIPPED: u64 = 1_000_000_000_000;
-/// Revisions skipped by the restore of a snapshot of etcd, unless the operator gives a number. Some clients of etcd keep revisions in 32
-/// bits, so this is less than 2^31.
+/// Revisions skipped by the restore of a snapshot of etcd, unless the operator gives a number. Some clients of etcd
+/// keep revisions in 32 bits, so this is less than 2^31.
 pub const RESTORE_ETCD_REVISIONS_SKIPPED: u64 = 1_000_000_000;
 /// Additional revisions that a restore skips for each millisecond of the backup's age. Two restores of the same backup therefore never
 /// assign the same revision (C-42). A year adds 3 * 10^12.

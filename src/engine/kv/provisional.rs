@@ -9,8 +9,8 @@
 //! id XOR provisional id:  | 16 zero bits | 10 random bits, not all zero | 38 bits: ticks from the backup's log time to the formation |
 //! ```
 //!
-//! A provisional id that ends with 38 zero bits means that the restore has fixed the jump of the revisions. Those bits of the real id are
-//! then random too, and the log begins at the provisional index.
+//! A provisional id that ends with 38 zero bits means that the restore has fixed the jump of the revisions. Those bits
+//! of the real id are then random too, and the log begins at the provisional index.
 //!
 //! Earlier versions form the cluster with the provisional id, and its log begins at the provisional position.
 

@@ -70,8 +70,8 @@ impl Backup {
         self.log
     }
 
-    /// Executes the entries of [`Backup::log`] with `apply`, and writes the resulting state to `path` as a plain backup.
-    /// Every node converts the same file to the same bytes.
+    /// Executes the entries of [`Backup::log`] with `apply`, and writes the resulting state to `path` as a plain
+    /// backup. Every node converts the same file to the same bytes.
     pub fn apply_log(
         &self,
         path: &Path,

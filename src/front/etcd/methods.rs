@@ -162,7 +162,8 @@ impl Method {
         matches!(self.shape, Shape::Watch | Shape::KeepAlive)
     }
 
-    /// Whether the method is about the replicated state rather than about the node. Snapshot also works without a leader.
+    /// Whether the method is about the replicated state rather than about the node. Snapshot also works without a
+    /// leader.
     pub fn needs_state(&self) -> bool {
         !matches!(self.gateway, "" | "maintenance/status" | "maintenance/snapshot" | "cluster/member/list")
     }

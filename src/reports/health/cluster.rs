@@ -10,8 +10,8 @@ use crate::{peers_difference, Finding, Kind, Peer};
 /// The number of entries that a healthy node may lag. Some lag is normal, because the nodes are not polled at the same moment.
 const BEHIND_MAX: u64 = 10_000;
 
-/// The status counter of a node that is open to everyone. It is not a note, because earlier clients take a note that they
-/// do not know for a problem.
+/// The status counter of a node that is open to everyone. It is not a note, because earlier clients take a note that
+/// they do not know for a problem.
 pub const OPEN_COUNTER: &str = "open_to_everyone";
 
 /// A node as a client sees it.

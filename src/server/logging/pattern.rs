@@ -86,7 +86,8 @@ fn render_field(field: Field, width: usize, line: &Line<'_>, out: &mut Vec<u8>) 
     out.resize(out.len() + width.saturating_sub(written), b' ');
 }
 
-/// Escapes direction marks and control characters except tabs (`\n`, `\r`, `\u{1b}`, ...), so that a client cannot forge a log line.
+/// Escapes direction marks and control characters except tabs (`\n`, `\r`, `\u{1b}`, ...), so that a client cannot
+/// forge a log line.
 pub(super) fn escape(text: &str, out: &mut Vec<u8>) {
     let is_control = |c: char| notation::is_unprintable(c) && c != '\t';
     if !text.chars().any(is_control) {

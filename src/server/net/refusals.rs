@@ -120,8 +120,8 @@ impl Refusals {
         self.refused(now, port, cause, 1, || format!("closed a connection from {}", stream.remote()));
     }
 
-    /// Records a connection whose first bytes are not the protocol of its port. A TLS client and a native client get a reply, because a silent
-    /// close would look like a node that is shutting down.
+    /// Records a connection whose first bytes are not the protocol of its port. A TLS client and a native client get a
+    /// reply, because a silent close would look like a node that is shutting down.
     pub fn wrong_protocol(&self, now: Time, cause: Cause, stream: &mut Stream) {
         if cause == Cause::Tls {
             send_refusal(stream, Reason::Malformed, "the node has `tls = off`");

@@ -33,7 +33,8 @@ pub struct ReadArgs {
 /// The options for restoring a snapshot of etcd.
 #[derive(clap::Args, Clone, Copy, Debug, Default)]
 pub struct RestoreArgs {
-    /// For a snapshot of etcd: the number of revisions to skip; 0 only for the first restore from a stopped etcd [default: 1000000000]
+    /// For a snapshot of etcd: the number of revisions to skip; 0 only for the first restore from a stopped etcd
+    /// [default: 1000000000]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..=JUMP_MAX))]
     pub bump_revision: Option<u64>,
     #[command(flatten)]

@@ -34,11 +34,11 @@ def test(world):
     with check("neither a rollback nor an upgrade takes away the pods of members"), client.writing():
         grown = release.pods()
         refused(attempt("helm", "--namespace", release.namespace, "rollback", "raftkv", "1"), "raftkv-members-check")
+        release.helm("rollback", "raftkv", "2")  # the refused rollback blocks upgrades until then
         refused(release.attempt_upgrade("replicas=3"), "raftkv-members-check")
         same(release.pods(), grown)
         checks = [pod for pod in world.kubelet.history(release.namespace) if pod.name == "raftkv-members-check"]
-        same(["still has nodes 3, 4" in pod.log.read_text() for pod in checks], [True, True])
-        release.helm("rollback", "raftkv", "2")
+        same(["still has nodes 3, 4" in pod.log.read_text() for pod in checks], [True, False, True])
 
     with check("`status` warns that the cluster is open to everyone"):
         assert "open to everyone" in client.run("status")

@@ -34,7 +34,8 @@ fn on_terminal(cluster: &Cluster, line: &str) -> String {
     String::from_utf8(shown).expect("UTF-8")
 }
 
-/// The second value has the longest record, because JSON needs six bytes for each of its bytes. The target has no etcd port.
+/// The second value has the longest record, because JSON needs six bytes for each of its bytes. The target has no etcd
+/// port.
 #[test]
 fn the_largest_values_survive_export_and_import() {
     let source = start("commands-export", 1, Setup::default());

@@ -513,7 +513,8 @@ pub enum MemberVerb {
     /// Fail with exit code 4 if the cluster has a member that a smaller deployment would stop
     #[command(before_help = examples::MEMBER)]
     Check {
-        /// The number of nodes that stay. The check also passes if no node reports its members, so that it cannot block a repair
+        /// The number of nodes that stay. The check also passes if no node reports its members, so that it cannot block
+        /// a repair
         #[arg(long, value_name = "N")]
         ids_below: u32,
     },

@@ -69,7 +69,8 @@ pub(crate) fn try_line(text: &str) -> io::Result<()> {
     write_line(&mut out, text).and_then(|()| out.flush())
 }
 
-/// Writes a line of JSON or of text. Users' text is escaped where a line of text is made, but JSON may still have direction marks.
+/// Writes a line of JSON or of text. Users' text is escaped where a line of text is made, but JSON may still have
+/// direction marks.
 pub(crate) fn write_line(out: &mut impl Write, line: &str) -> io::Result<()> {
     writeln!(out, "{}", notation::printable_json(line))
 }

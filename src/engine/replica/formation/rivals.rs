@@ -48,7 +48,8 @@ impl Formation {
         self.rivals.founded = is_founder.then_some(now);
     }
 
-    /// Checks whether a dialling node belongs to an older cluster of the same nodes. Returns the message for the operator if so.
+    /// Checks whether a dialling node belongs to an older cluster of the same nodes. Returns the message for the
+    /// operator if so.
     pub(in crate::replica) fn note_caller(&mut self, now: Time, hello: &Hello) -> Option<String> {
         if !sabotage!(FoundersIgnoreRival, self.is_rival(hello), false) {
             return None;

@@ -27,8 +27,8 @@ pub enum Save {
     },
 }
 
-/// Has the node take a snapshot that contains every acknowledged write, and replies with its next part. A node without a
-/// majority sends all that it has instead.
+/// Has the node take a snapshot that contains every acknowledged write, and replies with its next part. A node without
+/// a majority sends all that it has instead.
 pub fn save(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     if let Task::New = work.task {
         context.service.check_logged_in(context.connection)?;

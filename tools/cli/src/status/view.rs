@@ -124,8 +124,8 @@ pub(crate) fn uptime(ms: u64) -> String {
     }
 }
 
-/// Wraps a sentence at spaces and indents the continuation lines. Overlong words are shortened in the middle. Unprintable characters are
-/// removed, because part of the text comes from the nodes.
+/// Wraps a sentence at spaces and indents the continuation lines. Overlong words are shortened in the middle.
+/// Unprintable characters are removed, because part of the text comes from the nodes.
 fn wrap(sentence: &str) -> String {
     let clean = |word: &str| {
         cut(
