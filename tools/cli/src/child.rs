@@ -61,7 +61,7 @@ impl<'a> Launcher<'a> {
     pub(crate) fn start(&self, prepare: impl FnOnce(&mut Command) -> &mut Command) -> Result<Job<'_>, Report> {
         let (program, arguments) = self.command.split_first().expect("there is a command");
         let mut command = Command::new(program);
-        signals::bind_to_parent(prepare(&mut command).args(arguments).process_group(0));
+        signals::bind_to_parent(prepare(&mut command).args(arguments));
         if self.ignores_children {
             let ignore = || {
                 // SAFETY: the call takes numbers, and may be made between fork and exec.
@@ -72,9 +72,8 @@ impl<'a> Launcher<'a> {
             unsafe { command.pre_exec(ignore) };
         }
         #[allow(clippy::zombie_processes, reason = "`Job::reap` waits for every child")]
-        let mut child = command.spawn().map_err(|error| cannot_run(self.command, &error))?;
+        let mut child = self.guardian.spawn(command).map_err(|error| cannot_run(self.command, &error))?;
         let group = child.id().cast_signed();
-        self.guardian.guard(Some(group));
         Ok(Job { guardian: &self.guardian, group, status: None, input: child.stdin.take(), terminal: None })
     }
 }
@@ -170,7 +169,7 @@ impl Job<'_> {
 impl Drop for Job<'_> {
     fn drop(&mut self) {
         self.take_terminal_back();
-        self.guardian.guard(None);
+        self.guardian.release();
     }
 }
 

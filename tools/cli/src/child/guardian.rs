@@ -2,6 +2,9 @@
 //! command's own process. Without the helper, the command's children would keep running alongside the next holder of the lock.
 
 use std::io::{self, PipeReader, PipeWriter, Read as _, Write as _};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Child, Command};
 use std::time::Duration;
 
 use libc::pid_t;
@@ -31,10 +34,29 @@ impl Guardian {
         }
     }
 
-    /// Sets the process group to terminate if this process dies.
-    pub(super) fn guard(&self, group: Option<pid_t>) {
+    /// Starts `command` in a new process group, which is terminated if this process dies. The new process reports its
+    /// id itself, before it runs the program: this process may be killed before `spawn` returns.
+    pub(super) fn spawn(&self, mut command: Command) -> io::Result<Child> {
+        let pipe = self.pipe.as_ref().expect("open until the drop").as_raw_fd();
+        let report = move || {
+            // SAFETY: the calls may be made between fork and exec, and `write` reads only `group`. It fails only if the
+            // guardian was killed, and its SIGPIPE must not end the command then.
+            unsafe {
+                let group = libc::getpid().to_ne_bytes();
+                let before = libc::signal(libc::SIGPIPE, libc::SIG_IGN);
+                libc::write(pipe, group.as_ptr().cast(), group.len());
+                libc::signal(libc::SIGPIPE, before);
+            }
+            Ok(())
+        };
+        // SAFETY: the closure allocates nothing and takes no lock.
+        unsafe { command.process_group(0).pre_exec(report) }.spawn().inspect_err(|_| self.release())
+    }
+
+    /// Forgets the process group, whose id may be reused.
+    pub(super) fn release(&self) {
         if let Some(mut pipe) = self.pipe.as_ref() {
-            let _ = pipe.write_all(&group.unwrap_or(0).to_ne_bytes()); // fails only if the guardian was killed
+            let _ = pipe.write_all(&pid_t::to_ne_bytes(0)); // fails only if the guardian was killed
         }
     }
 }
