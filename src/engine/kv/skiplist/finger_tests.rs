@@ -11,13 +11,15 @@ use protocol::Index;
 
 type Model = BTreeMap<Vec<u8>, u64>;
 
-/// Generates a mix of keys: arbitrary bytes, common prefixes shorter and longer than 24 bytes, trailing zeroes, and short keys.
+/// Generates a mix of keys: arbitrary bytes, common prefixes of up to 70 bytes, trailing zeroes, and short keys.
 fn key(number: u64) -> Vec<u8> {
-    match number % 5 {
+    match number % 7 {
         0 => number.wrapping_mul(0x9E37_79B9_7F4A_7C15).to_be_bytes().repeat(2),
         1 => format!("customers/{number:08}").into_bytes(),
         2 => format!("customers/of/the/year/{number:06}").into_bytes(),
         3 => [format!("zeroes/{}", number / 100).into_bytes(), vec![0; number as usize % 100 / 5]].concat(),
+        4 => format!("/registry/pods/namespace-{}/a-deployment-{:04}", number % 3, number / 7).into_bytes(),
+        5 => format!("{}{}", "/long".repeat(10 + number as usize % 5), number / 35).into_bytes(),
         _ => format!("{number:x}").into_bytes(),
     }
 }

@@ -18,12 +18,19 @@ use crate::kv::sync::FINGER_HEIGHT;
 /// Maximum number of fingers per chunk. A chunk is an array, so an insertion moves half of its fingers on average.
 pub(super) const CHUNK: usize = if cfg!(loom) { 2 } else { 31 };
 
+/// The most bytes at the start of a chunk's keys that a search skips because all of those keys share them.
+const SHARED_BYTES_MAX: usize = 56;
+const PREFIX_BYTES: usize = size_of::<u64>();
+/// The words in the sequel of a chunk's first key, and in that of a finger.
+const LONG: usize = (SHARED_BYTES_MAX - PREFIX_BYTES) / size_of::<u64>();
+const SHORT: usize = 2;
+
 /// All linked nodes that are taller than [`FINGER_HEIGHT`], in the order of their keys.
 pub(super) struct Fingers {
     /// [`Wanted::prefix`] of each chunk's first key.
     firsts: Vec<u64>,
-    /// Bytes 8 to 23 of each chunk's first key.
-    sequels: Vec<Sequel>,
+    /// The following bytes of each chunk's first key, up to [`SHARED_BYTES_MAX`].
+    sequels: Vec<Sequel<LONG>>,
     /// The chunks, none of which is empty.
     chunks: Vec<Owned>,
     /// The allocator for chunks. Like the nodes, they use huge pages once there are many.
@@ -36,21 +43,19 @@ pub(super) struct Fingers {
 // SAFETY: only the owner of the list reads the fingers, and nothing in them is bound to a thread.
 unsafe impl Send for Fingers {}
 
-/// Bytes 8 to 23 of a key, padded with zeroes. When the first eight bytes are equal (as in `sessions/...`), these bytes order the keys
-/// without a read of their nodes. They are kept in a separate array, so that other searches do not load them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Sequel([u8; 16]);
+/// Further bytes of a key as big-endian words, padded with zeroes. When the first eight bytes are equal (as in
+/// `/registry/pods/...`), these order the keys without a read of their nodes. They are kept in a separate array, so that
+/// other searches do not load them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Sequel<const WORDS: usize>([u64; WORDS]);
 
-impl Sequel {
-    fn of(key: &[u8]) -> Self {
-        let (mut sequel, rest) = (Self::default(), key.get(size_of::<u64>()..).unwrap_or_default());
-        let len = rest.len().min(sequel.0.len());
-        sequel.0[..len].copy_from_slice(&rest[..len]);
-        sequel
-    }
-
-    fn number(self) -> u128 {
-        u128::from_be_bytes(self.0)
+impl<const WORDS: usize> Sequel<WORDS> {
+    #[inline]
+    fn of(key: &[u8], from: usize) -> Self {
+        let (mut words, rest) = ([[0; 8]; WORDS], key.get(from..).unwrap_or_default());
+        let len = rest.len().min(size_of::<Self>());
+        words.as_flattened_mut()[..len].copy_from_slice(&rest[..len]);
+        Sequel(words.map(u64::from_be_bytes))
     }
 }
 
@@ -61,7 +66,10 @@ struct Chunk {
     prefixes: [u64; CHUNK],
     nodes: [NonNull<Node>; CHUNK],
     heights: [u8; CHUNK],
-    sequels: [Sequel; CHUNK],
+    /// The offset of the sequels in their keys. If it is above [`PREFIX_BYTES`], all keys begin with that much of `shared`.
+    offset: u8,
+    shared: [u8; SHARED_BYTES_MAX],
+    sequels: [Sequel<SHORT>; CHUNK],
 }
 
 /// An initialised chunk, in a block that its [`Fingers`] owns exclusively.
@@ -130,7 +138,9 @@ impl Fingers {
             }
         }
         self.chunks[place.chunk].insert(place.at, wanted.prefix(), node);
-        self.note_first(place.chunk);
+        if place.at == 0 {
+            self.note_first(place.chunk);
+        }
     }
 
     /// Removes the finger of a node, if the node is tall enough to have one.
@@ -149,7 +159,9 @@ impl Fingers {
             self.drop_chunk(place.chunk);
             return;
         }
-        self.note_first(place.chunk);
+        if place.at == 0 {
+            self.note_first(place.chunk);
+        }
         // Merge neighbouring chunks that are nearly empty.
         self.join(place.chunk);
         if let Some(previous) = place.chunk.checked_sub(1) {
@@ -175,7 +187,9 @@ impl Fingers {
             prefixes: [0; CHUNK],
             nodes: [any; CHUNK],
             heights: [0; CHUNK],
-            sequels: [Sequel::default(); CHUNK],
+            offset: PREFIX_BYTES as u8,
+            shared: [0; SHARED_BYTES_MAX],
+            sequels: [Sequel([0; SHORT]); CHUNK],
         };
         // SAFETY: we own the block exclusively, and it has the size and alignment of a chunk.
         unsafe { chunk.as_ptr().write(empty) };
@@ -183,13 +197,17 @@ impl Fingers {
     }
 
     fn insert_chunk(&mut self, at: usize, chunk: Owned) {
-        self.firsts.insert(at, chunk.prefixes[0]);
-        self.sequels.insert(at, chunk.sequels[0]);
+        self.firsts.insert(at, 0);
+        self.sequels.insert(at, Sequel([0; LONG]));
         self.chunks.insert(at, chunk);
+        if self.chunks[at].len > 0 {
+            self.note_first(at);
+        }
     }
 
     fn note_first(&mut self, chunk: usize) {
-        (self.firsts[chunk], self.sequels[chunk]) = (self.chunks[chunk].prefixes[0], self.chunks[chunk].sequels[0]);
+        self.firsts[chunk] = self.chunks[chunk].prefixes[0];
+        self.sequels[chunk] = Sequel::of(self.chunks[chunk].node(0).key(), PREFIX_BYTES);
     }
 
     fn drop_chunk(&mut self, chunk: usize) {
@@ -243,19 +261,24 @@ impl Fingers {
 
     /// Counts the chunks whose first key is before the wanted key.
     fn count_chunks_before(&self, wanted: &Wanted<'_>) -> usize {
-        count_before(&self.firsts, &self.sequels, |chunk| self.chunks[chunk].node(0), wanted, &self.guesses[0])
+        let node = |chunk: usize| self.chunks[chunk].node(0);
+        count_before(&self.firsts, (&self.sequels, PREFIX_BYTES), node, wanted, &self.guesses[0])
     }
 
     #[cfg(all(test, not(loom)))]
     pub(super) fn keys(&self) -> Vec<Vec<u8>> {
         let nodes = self.chunks.iter().enumerate().flat_map(|(number, chunk)| {
-            assert_eq!((chunk.prefixes[0], chunk.sequels[0]), (self.firsts[number], self.sequels[number]));
-            (0..chunk.len).map(|at| (chunk.prefixes[at], chunk.sequels[at], chunk.node(at)))
+            let first = (chunk.prefixes[0], Sequel::of(chunk.node(0).key(), PREFIX_BYTES));
+            assert_eq!(first, (self.firsts[number], self.sequels[number]));
+            (0..chunk.len).map(move |at| (chunk, at))
         });
         nodes
-            .map(|(prefix, sequel, node)| {
-                assert_eq!((prefix, sequel), (Wanted::new(node.key()).prefix(), Sequel::of(node.key())));
-                node.key().to_vec()
+            .map(|(chunk, at)| {
+                let key = chunk.node(at).key();
+                assert!(chunk.is_shared_by(key));
+                assert_eq!(chunk.prefixes[at], Wanted::new(key).prefix());
+                assert_eq!(chunk.sequels[at], Sequel::of(key, chunk.offset.into()));
+                key.to_vec()
             })
             .collect()
     }
@@ -283,8 +306,32 @@ impl Chunk {
         });
     }
 
+    /// Counts the keys before the wanted key, which must be after the first.
     fn count_before(&self, wanted: &Wanted<'_>, guess: &Cell<usize>) -> usize {
-        count_before(&self.prefixes[..self.len], &self.sequels, |at| self.node(at), wanted, guess)
+        if self.prefixes[0] == wanted.prefix() && !self.is_shared_by(wanted.key()) {
+            return self.len;
+        }
+        count_before(&self.prefixes[..self.len], (&self.sequels, self.offset.into()), |at| self.node(at), wanted, guess)
+    }
+
+    /// Whether a sequel of `key` can be compared with those of this chunk.
+    #[inline]
+    fn is_shared_by(&self, key: &[u8]) -> bool {
+        let offset = usize::from(self.offset);
+        offset == PREFIX_BYTES || key.starts_with(&self.shared[..offset])
+    }
+
+    /// Begins the sequels after the bytes that all keys share. This reads every node, but few insertions need it.
+    fn align_sequels(&mut self) {
+        let Some(last) = self.len.checked_sub(1) else { return };
+        let (first, mut shared) = (self.node(0).key(), [0; SHARED_BYTES_MAX]);
+        let pairs = first.iter().zip(self.node(last).key()).take(SHARED_BYTES_MAX);
+        let len = pairs.take_while(|(first, last)| first == last).count();
+        shared[..len].copy_from_slice(&first[..len]);
+        (self.offset, self.shared) = (len.max(PREFIX_BYTES) as u8, shared);
+        for at in 0..self.len {
+            self.sequels[at] = Sequel::of(self.node(at).key(), self.offset.into());
+        }
     }
 
     fn insert(&mut self, at: usize, prefix: u64, node: NodeRef<'_>) {
@@ -292,10 +339,13 @@ impl Chunk {
         self.nodes.copy_within(at..self.len, at + 1);
         self.heights.copy_within(at..self.len, at + 1);
         self.sequels.copy_within(at..self.len, at + 1);
-        self.sequels[at] = Sequel::of(node.key());
+        self.sequels[at] = Sequel::of(node.key(), self.offset.into());
         let height = u8::try_from(node.height()).expect("LEVELS fits");
         (self.prefixes[at], self.nodes[at], self.heights[at]) = (prefix, node.pointer(), height);
         self.len += 1;
+        if self.len == 1 || !self.is_shared_by(node.key()) {
+            self.align_sequels();
+        }
     }
 
     fn remove(&mut self, at: usize) {
@@ -310,6 +360,7 @@ impl Chunk {
     fn split_off(&mut self, kept: usize, rest: &mut Self) {
         rest.append_from(self, kept);
         self.len = kept;
+        self.align_sequels();
     }
 
     fn append(&mut self, other: &Self) {
@@ -321,8 +372,8 @@ impl Chunk {
         self.prefixes[self.len..len].copy_from_slice(&other.prefixes[first..other.len]);
         self.nodes[self.len..len].copy_from_slice(&other.nodes[first..other.len]);
         self.heights[self.len..len].copy_from_slice(&other.heights[first..other.len]);
-        self.sequels[self.len..len].copy_from_slice(&other.sequels[first..other.len]);
         self.len = len;
+        self.align_sequels();
     }
 }
 
@@ -363,21 +414,22 @@ impl DerefMut for Owned {
     }
 }
 
-/// Counts the keys before the wanted key. The two sorted slices hold the first 24 bytes of each key, and a full key is read only if these
-/// bytes match the wanted key's. The previous result is tried first, because keys with a common prefix often arrive in order, for example
-/// during an import or when they expire.
-fn count_before<'a>(
+/// Counts the keys before the wanted key. Of keys with the wanted prefix, `sequels` has the bytes from `offset` on, and
+/// the bytes in between are those of the wanted key. A full key is read only if its sequel matches too. The previous
+/// result is tried first, because keys with a common prefix often arrive in order, for example during an import.
+fn count_before<'a, const WORDS: usize>(
     prefixes: &[u64],
-    sequels: &[Sequel],
+    (sequels, offset): (&[Sequel<WORDS>], usize),
     node: impl Fn(usize) -> NodeRef<'a>,
     wanted: &Wanted<'_>,
     guess: &Cell<usize>,
 ) -> usize {
     let last = guess.get();
+    let mut own = None;
+    let mut own = || *own.get_or_insert_with(|| Sequel::of(wanted.key(), offset));
     if last > 0 && prefixes.get(last - 1) == Some(&wanted.prefix()) {
-        let (own, head) =
-            ((wanted.prefix(), Sequel::of(wanted.key()).number()), |at: usize| (prefixes[at], sequels[at].number()));
-        if head(last - 1) < own && (last == prefixes.len() || own < head(last)) {
+        let is_before_next = prefixes.get(last).is_none_or(|next| *next > wanted.prefix() || own() < sequels[last]);
+        if is_before_next && sequels[last - 1] < own() {
             return last;
         }
     }
@@ -386,13 +438,13 @@ fn count_before<'a>(
         return below;
     }
     let alike = &sequels[below..prefixes.partition_point(|prefix| *prefix <= wanted.prefix())];
-    let own = Sequel::of(wanted.key());
-    let less = alike.partition_point(|sequel| sequel.number() < own.number());
+    let own = own();
+    let less = alike.partition_point(|sequel| *sequel < own);
     if alike.get(less) != Some(&own) {
         guess.set(below + less);
         return below + less;
     }
-    let (mut from, mut to) = (below + less, below + alike.partition_point(|sequel| sequel.number() <= own.number()));
+    let (mut from, mut to) = (below + less, below + alike.partition_point(|sequel| *sequel <= own));
     while from < to {
         let middle = from.midpoint(to);
         if node(middle).key() < wanted.key() {

@@ -257,6 +257,16 @@ impl<'a> NodeRef<'a> {
         prefetch(tower.wrapping_add(level + 2).cast());
     }
 
+    /// Like [`NodeRef::prefetch`], for a comparison with `wanted`. Long keys that are near each other differ only late.
+    #[inline]
+    pub(super) fn prefetch_for(self, level: usize, wanted: &Wanted<'_>) {
+        self.prefetch(level);
+        if wanted.key.len() > 2 * size_of::<u64>() {
+            let key = self.node.as_ptr().wrapping_add(1).cast::<AtomicPtr<Node>>().wrapping_add(level + 1).cast::<i8>();
+            prefetch(key.wrapping_add(wanted.key.len().min(CACHE_LINE)));
+        }
+    }
+
     /// Prefetches the parts that are read when a search ends at this node: the key and the header of the newest version.
     #[inline]
     pub(super) fn prefetch_found(self) {

@@ -106,6 +106,6 @@ impl<'a, 'k> Lanes<'a, 'k> {
     fn load_next(&mut self, lane: usize) {
         let level = self.level[lane];
         self.next[lane] = self.node[lane].next(level);
-        self.next[lane].into_iter().for_each(|next| next.prefetch(level));
+        self.next[lane].into_iter().for_each(|next| next.prefetch_for(level, &self.wanted[lane]));
     }
 }
