@@ -177,6 +177,8 @@ pub const WATCH_WRITE_BYTES_MIN: usize = 2 * 1024;
 pub const WATCH_COPIES_PER_TURN: usize = 8;
 /// Capacity that each of an io thread's two event buffers keeps between uses, in bytes.
 pub const WATCH_BUFFER_BYTES_KEPT: usize = 2 * CLIENT_OUT_BYTES_MAX;
+/// A watch that is more revisions behind than this no longer counts as keeping up.
+pub const FAR_BEHIND_REVISIONS: u64 = 10_000;
 /// Interval between progress notifications for a watch, in milliseconds.
 pub const WATCH_PROGRESS_MS: u64 = 1_000;
 /// How long a node keeps serving watches without contact to a majority, in milliseconds (C-45).
@@ -625,6 +627,8 @@ pub const PAGE_VISITED_KEYS_MAX: u64 = 2 * PAGE_COUNTED_KEYS_MAX;
 /// Keys that an io thread examines for scans per iteration, which takes a few tens of milliseconds at most. The page that reaches the limit
 /// is completed, and further scans wait.
 pub const SCANNED_KEYS_PER_TURN: u64 = 64 * 1024;
+/// The keys that one connection may visit before the other connections have had their turn.
+pub const SCANNED_KEYS_PER_ROUND: u64 = 8 * 1024;
 /// Size of an arena block for small commands, in bytes. A block holds a few hundred commands.
 pub const ARENA_BYTES: usize = 64 * 1024;
 /// Maximum number of blocks that an arena tracks for reuse. This is enough for Raft's in-memory entries, uncommitted entries and batches in

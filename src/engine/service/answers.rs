@@ -145,14 +145,14 @@ impl Service {
                 self.read_stopwatch.answered(connection.id, read.tag);
                 assert!(applied >= index, "a read was permitted at {index}, but only {applied} is published");
                 let has_output = !matches!(read.kind, ReadKind::Permit | ReadKind::Login(_));
-                if has_output && !has_capacity || read.is_scan() && !self.may_scan() {
+                if has_output && !has_capacity || read.is_scan() && !self.may_scan(connection) {
                     crate::mark!("service: read postponed");
                     connection.postponed.push_back(Answer(Due::Read(read, index)));
                 } else {
                     self.look_up(read, connection, pinned, respond);
                 }
             }
-            Due::Watch(id) if has_capacity && (self.may_scan() || self.watches.is_live(id)) => {
+            Due::Watch(id) if has_capacity && (self.may_scan(connection) || !self.watches.scans(id)) => {
                 self.deliver(id, connection, pinned, respond)
             }
             Due::Watch(id) => {
@@ -164,6 +164,7 @@ impl Service {
             }
             Due::Progress(_) => {}
             Due::Unwatched(id, reason) => {
+                self.watches.send_position(id, respond);
                 if self.end_watch(id) {
                     respond(id.tag(), Response::Refused(read_refusal(reason, None)));
                 }
@@ -192,13 +193,14 @@ impl Service {
         }
     }
 
-    /// Takes the connection's oldest postponed answer. Returns `None` if that answer is a scan or a watch, and this iteration's scan budget is used up.
+    /// Takes the connection's oldest postponed answer. Returns `None` if that answer has to wait for the scan budget.
     pub fn next_postponed(&self, connection: &mut Connection) -> Option<Answer> {
-        let must_wait = match &connection.postponed.front()?.0 {
-            Due::Read(read, _) => read.is_scan() && !self.may_scan(),
-            _ => !self.may_scan(),
+        let scans = match &connection.postponed.front()?.0 {
+            Due::Read(read, _) => read.is_scan(),
+            Due::Watch(id) => self.watches.scans(*id),
+            _ => false,
         };
-        if must_wait {
+        if scans && !self.may_scan(connection) {
             return None;
         }
         connection.postponed.pop_front()
@@ -241,7 +243,17 @@ impl Service {
     }
 
     /// Executes a read that has its permit or needs none. Some reads need another round trip to the replica, and keep their credit.
-    fn look_up(&mut self, mut read: Read, connection: &mut Connection, pinned: &Pinned<'_>, respond: Respond<'_>) {
+    #[inline]
+    fn look_up(&mut self, read: Read, connection: &mut Connection, pinned: &Pinned<'_>, respond: Respond<'_>) {
+        if !read.is_scan() {
+            return self.execute(read, connection, pinned, respond);
+        }
+        let before = self.scans.visited;
+        self.execute(read, connection, pinned, respond);
+        self.scans.charge(&mut connection.share, self.scans.visited - before);
+    }
+
+    fn execute(&mut self, mut read: Read, connection: &mut Connection, pinned: &Pinned<'_>, respond: Respond<'_>) {
         let users = sabotage!(ReadAuthorisedEarly, pinned.users(), &*self.known.users);
         let user = connection.caller.user_of(read.login, users);
         let (revision, tag) = (pinned.applied(), read.tag);

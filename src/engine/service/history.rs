@@ -45,7 +45,7 @@ impl Service {
             }
             Ok(page)
         });
-        self.scanned(page.as_ref().map_or(0, |page| page.changes.len() as u64));
+        self.scans.visited += page.as_ref().map_or(0, |page| page.changes.len() as u64);
         page.map_or_else(Response::Refused, |versions| Response::Versions { versions, revision: pinned.applied() })
     }
 

@@ -25,6 +25,7 @@ mod overdue;
 pub mod ranges;
 mod reads;
 mod response;
+mod scans;
 #[cfg(test)]
 mod tests;
 mod transactions;
@@ -76,6 +77,7 @@ pub struct Connection {
     postponed: VecDeque<Answer>,
     /// The last few leases that the client has opened or renewed.
     leases: Vec<SessionId>,
+    share: scans::Share,
 }
 
 /// The requests in flight of one io thread.
@@ -95,8 +97,7 @@ pub struct Service {
     keys: Arena,
     reads: reads::Reads,
     overdue: overdue::Overdue,
-    /// The number of keys that scans have visited in this iteration.
-    scanned: u64,
+    scans: scans::Scans,
     counts: RangeCounts,
     watches: watches::Watches,
     progress: watches::Progress,
@@ -140,7 +141,7 @@ impl Service {
             keys: Arena::default(),
             reads: reads::Reads::default(),
             overdue: overdue::Overdue::default(),
-            scanned: 0,
+            scans: scans::Scans::default(),
             counts: RangeCounts::default(),
             watches: watches::Watches::default(),
             progress: watches::Progress::default(),
@@ -207,7 +208,7 @@ impl Service {
 
     /// Completes the batch for the replica. Call this once per iteration, after all input has been decoded.
     pub fn end_turn(&mut self) {
-        self.scanned = 0;
+        self.scans.end_turn();
         self.check_watch_progress();
         self.remove_overdue();
         self.request_permit();
@@ -299,7 +300,14 @@ impl Call {
 
 impl Connection {
     pub fn new(id: ConnectionId, caller: Caller) -> Connection {
-        Connection { id, caller, in_flight: 0, postponed: VecDeque::new(), leases: Vec::new() }
+        Connection {
+            id,
+            caller,
+            in_flight: 0,
+            postponed: VecDeque::new(),
+            leases: Vec::new(),
+            share: Default::default(),
+        }
     }
 
     /// Records that the client has opened or renewed a lease, so that operators can see whose lease it is.

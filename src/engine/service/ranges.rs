@@ -70,18 +70,6 @@ struct PageBuilder<'a> {
 }
 
 impl Service {
-    /// Whether this iteration's scan budget allows another step. The budget keeps long scans from delaying other connections.
-    #[inline]
-    pub fn may_scan(&self) -> bool {
-        self.scanned < limits::SCANNED_KEYS_PER_TURN
-    }
-
-    /// Charges visited keys to the scan budget.
-    #[inline]
-    pub fn scanned(&mut self, keys: u64) {
-        self.scanned += keys;
-    }
-
     /// The remembered sizes of ranges that are being listed page by page.
     pub fn range_counts(&mut self) -> &mut RangeCounts {
         &mut self.counts
@@ -116,7 +104,7 @@ impl Service {
         let mut built = PageBuilder::default();
         let Walked { resume, visited } =
             walk(range, limits::PAGE_VISITED_KEYS_MAX, |item, ends| built.add(scan, item, ends));
-        self.scanned(visited);
+        self.scans.visited += visited;
         match (scan.view, resume) {
             (None, None) => {}
             (None, Some(_)) if scan.revision.is_some() => {}

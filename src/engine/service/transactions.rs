@@ -66,7 +66,7 @@ impl Service {
                 kv::read(&transaction, (pinned, state), (&mut pending.walks, &mut self.counts), &mut allowance);
             (result, state.revision())
         });
-        self.scanned(limits::PAGE_VISITED_KEYS_MAX - allowance);
+        self.scans.visited += limits::PAGE_VISITED_KEYS_MAX - allowance;
         match (read, pending.view) {
             (Some((Ok((Outcome::TransactionResult { held }, results)), revision)), _) => {
                 respond(tag, Response::Transaction { held, revision, results: &results, effect: Effect::None });

@@ -35,6 +35,8 @@ pub(super) struct WatchId {
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     watches: BTreeMap<WatchId, Watch>,
+    /// The watches that get events, and not only revisions.
+    of_events: BTreeSet<WatchId>,
     index: ByRange,
     /// Recent changes. `None` until they have been requested and received from the replica.
     recent: Option<RecentChanges>,
@@ -153,7 +155,7 @@ impl Watches {
         let [first, last] = [0, u64::MAX].map(|request| WatchId::new(connection, RequestId(request)));
         self.watches.len() < limits::WATCHES_MAX
             && self.key_bytes + range.key_bytes() <= limits::WATCHED_KEY_BYTES_MAX
-            && (range.revisions_only || self.watches.range(first..=last).count() < limits::WATCHES_PER_CONNECTION_MAX)
+            && (range.revisions_only || self.of_events.range(first..=last).count() < limits::WATCHES_PER_CONNECTION_MAX)
             && self.index.has_capacity(range)
     }
 
@@ -161,8 +163,14 @@ impl Watches {
         self.watches.is_empty()
     }
 
-    pub(super) fn is_live(&self, id: WatchId) -> bool {
-        self.watches.get(&id).is_some_and(Watch::is_live)
+    /// Whether the watch's next batch is a scan of the keys or of the history. A watch that keeps up waits for no scan.
+    pub(super) fn scans(&self, id: WatchId) -> bool {
+        let (Some(watch), Some(recent)) = (self.watches.get(&id), &self.recent) else { return false };
+        match watch.stage {
+            Stage::Live { .. } => false,
+            Stage::Behind => recent.up_to().0.saturating_sub(watch.delivered.revision.0) > limits::FAR_BEHIND_REVISIONS,
+            Stage::Reading(_) => true,
+        }
     }
 
     /// The revision up to which the watch has received all changes.
@@ -209,6 +217,7 @@ impl Watches {
             self.forget(id, &old.range);
         }
         self.key_bytes += range.key_bytes();
+        self.of_events.extend((!range.revisions_only).then_some(id));
         self.index.add(&range);
         self.watches.insert(id, Watch { range: Arc::new(range), login, stage, delivered: Cursor::after(delivered) });
     }
@@ -227,6 +236,7 @@ impl Watches {
         self.key_bytes -= range.key_bytes();
         self.index.remove(id, range);
         self.waiting.remove(&id);
+        self.of_events.remove(&id);
     }
 
     /// Installs the buffer received from the replica. All watches are appended to `due`, so that each can resume from the new buffer.
@@ -292,6 +302,13 @@ impl Watches {
             self.waiting.insert(id);
         }
         next
+    }
+
+    /// Tells a watch of revisions that is about to end how far it has come.
+    pub(super) fn send_position(&self, id: WatchId, respond: Respond<'_>) {
+        if !self.of_events.contains(&id) {
+            self.send_progress(id, respond);
+        }
     }
 
     /// Sends an empty batch with the current revision if the watch is live. The buffer must include all committed entries.

@@ -178,7 +178,7 @@ impl Connections {
         self.measured(Measure::DecodeUs, !self.readable.is_empty(), host, Self::read_clients);
         self.permit_by_lease(host);
         self.encode_answers(host);
-        self.may_resume |= !self.service.may_scan();
+        self.may_resume |= self.service.are_scans_waiting();
         self.front_ends.end_turn(&mut self.service);
         self.service.end_turn();
     }

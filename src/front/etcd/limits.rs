@@ -34,8 +34,6 @@ pub const HELD_BYTES_MIN: usize = 4 * JSON_BYTES_MAX;
 pub const RESERVED_BYTES_MIN: usize = 2 * JSON_BYTES_MAX;
 /// A node admits one open call for this many bytes of its budget.
 pub const BUDGET_BYTES_PER_CALL: usize = 128;
-/// A watch that is more revisions behind than this gets several of them in one reply.
-pub const FAR_BEHIND_REVISIONS: u64 = 10_000;
 /// The number of renewals that one keep-alive stream has in flight.
 pub const RENEWALS_PER_STREAM_MAX: usize = 1024;
 /// The default interval between the progress notifications of a quiet watch.

@@ -45,6 +45,7 @@ messages! {
         13 max_create_revision: Int,
     }
     RangeResponse { 1 header: Header, 2 kvs: List<Nested<KeyValue>>, 3 more: Bool, 4 count: Int }
+    RangeStreamResponse { 1 range_response: Nested<RangeResponse> }
     PutRequest { 1 key: Bytes, 2 value: Bytes, 3 lease: Int, 4 prev_kv: Bool, 5 ignore_value: Bool, 6 ignore_lease: Bool }
     PutResponse { 1 header: Header, 2 prev_kv: Nested<KeyValue> }
     DeleteRangeRequest { 1 key: Bytes, 2 range_end: Bytes, 3 prev_kv: Bool }

@@ -51,6 +51,7 @@ methods! {
     "/etcdserverpb.KV/Put" "kv/put" Write Unary(transaction::put) PutRequest PutResponse;
     "/etcdserverpb.KV/Txn" "kv/txn" Write Unary(transaction::transact) TxnRequest TxnResponse;
     "/etcdserverpb.KV/DeleteRange" "kv/deleterange" Write Unary(transaction::delete) DeleteRangeRequest DeleteRangeResponse;
+    "/etcdserverpb.KV/RangeStream" "" Read Repeated(kv::range_stream) RangeRequest RangeStreamResponse;
     "/etcdserverpb.KV/Compact" "kv/compaction" Write Unary(kv::compact) CompactionRequest HeaderResponse;
     "/etcdserverpb.Watch/Watch" "watch" Watch Watch WatchRequest WatchResponse;
     "/etcdserverpb.Lease/LeaseGrant" "lease/grant" Lease Unary(lease::grant) LeaseGrantRequest LeaseResponse;
@@ -144,6 +145,7 @@ impl Method {
     pub fn first_key<'a>(&self, request: &'a [u8]) -> &'a [u8] {
         let key = match self.gateway {
             "kv/range" => RangeRequest::decode(request).ok().map(|range| range.key),
+            "" if self.kind == RequestKind::Read => RangeRequest::decode(request).ok().map(|range| range.key),
             "kv/put" => PutRequest::decode(request).ok().map(|put| put.key),
             "kv/deleterange" => DeleteRangeRequest::decode(request).ok().map(|delete| delete.key),
             "kv/txn" => first_key_of_transaction(request),
@@ -165,12 +167,18 @@ impl Method {
     /// Whether the method is about the replicated state rather than about the node. Snapshot also works without a
     /// leader.
     pub fn needs_state(&self) -> bool {
-        !matches!(self.gateway, "" | "maintenance/status" | "maintenance/snapshot" | "cluster/member/list")
+        !self.is_probe()
+            && !matches!(self.gateway, "maintenance/status" | "maintenance/snapshot" | "cluster/member/list")
     }
 
     /// Whether the method can be called with a token that is no longer valid.
     pub fn ignores_token(&self) -> bool {
-        matches!(self.gateway, "" | "auth/authenticate" | "cluster/member/list")
+        self.is_probe() || matches!(self.gateway, "auth/authenticate" | "cluster/member/list")
+    }
+
+    /// Whether the method is a page or belongs to gRPC's health service.
+    fn is_probe(&self) -> bool {
+        self.gateway.is_empty() && self.kind == RequestKind::Other
     }
 }
 

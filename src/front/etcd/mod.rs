@@ -45,7 +45,6 @@ use call::budget::Budget;
 use call::context::{Context, Halt, Scratch};
 use call::open::{wake, Calls, Intake};
 use call::pool::Pool;
-use call::work::Task;
 use call::{Call, Line};
 pub use methods::paths;
 use status::{Code, Status};
@@ -166,22 +165,18 @@ impl FrontEnd {
         client.calls.fail(|call| is_endless(call).then_some(Status::STOPPED));
     }
 
-    /// Fails the calls that have waited too long, and lets the streams that report the node's health look again.
+    /// Fails the calls that have waited too long, and wakes those that have something to do from time to time.
     pub(crate) fn sweep(&self, client: &mut Client, service: &Service) -> After {
         let (now, calls) = (service.now(), &mut client.calls);
-        let sweep = Sweep {
-            now,
-            has_given_up_on_leader: self.shared.gives_up_on_leader_at(service.published()).is_some_and(|at| at <= now),
-            is_memory_wanted: calls.open.values().any(|call| call.inbox.is_reserved())
-                && self.shared.budget.has_waiting(),
-        };
-        for call in calls.open.values_mut().filter(|call| matches!(call.work.task, Task::Reporting(_))) {
-            wake(call, &mut calls.ready);
+        let has_given_up_on_leader = self.shared.gives_up_on_leader_at(service.published()).is_some_and(|at| at <= now);
+        if now < calls.next_sweep && !has_given_up_on_leader {
+            return After::Nothing;
         }
-        if calls.fail(|call| call.overdue(sweep)) {
-            return After::Read;
+        calls.sweep(Sweep { now, has_given_up_on_leader, budget: &self.shared.budget });
+        if calls.ready.is_empty() {
+            return After::Nothing;
         }
-        After::Nothing
+        After::Read
     }
 
     #[inline]
@@ -316,6 +311,11 @@ impl FrontEnd {
             line.pool.end(client.calls.open.remove(stream).expect("it has just run"), &mut context);
         }
         context.connection.caller.set_login(client.last_login);
+        if let Some(Halt::Yield) = halted {
+            // The first call has had the connection's share of the scans, so the next one gets it next time.
+            client.calls.ready.rotate_left(1);
+        }
+        client.calls.next_sweep = Time(0);
         halted
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use engine::limits;
 use engine::metrics::Counter;
 use engine::replica::Published;
-use engine::service::{Refusal, Response, Service, Tag};
+use engine::service::{Connection, Refusal, Response, Service, Tag};
 use protocol::frame::{self, FrameError};
 use protocol::repeated::RepeatedEvents;
 use protocol::reply::Reason;
@@ -112,7 +112,8 @@ impl FrontEnd {
             return Err(Step::Again);
         }
         let kind = bytes.get(KIND_AT).map(|kind| Kind::from_wire(*kind).ok());
-        if !turn.pressure.allows(turn.connection, turn.output.unsent().len()) || !may_take(turn.service, kind.flatten())
+        if !turn.pressure.allows(turn.connection, turn.output.unsent().len())
+            || !may_take(turn.service, turn.connection, kind.flatten())
         {
             return Err(Step::Paused);
         }
@@ -170,14 +171,14 @@ impl FrontEnd {
 
 /// Whether the service can accept a request of this kind now (C-26). Kinds that are answered at once hold no resources, and are always accepted.
 #[inline]
-fn may_take(service: &Service, kind: Option<Kind>) -> bool {
+fn may_take(service: &Service, connection: &Connection, kind: Option<Kind>) -> bool {
     use Kind::*;
     match kind {
         Some(Write) => service.may_write(),
         Some(Get | GetEnd | Watch | SnapshotTake | Lead | MemberChange | Leases | Users | Login) => {
             service.credits() > 0
         }
-        Some(Scan) => service.credits() > 0 && service.may_scan() && !service.is_batch_full(),
+        Some(Scan) => service.credits() > 0 && service.may_scan(connection) && !service.is_batch_full(),
         Some(CloseView) => !service.is_batch_full(),
         _ => true,
     }

@@ -338,13 +338,13 @@ impl Call<'_, '_> {
     fn read(&mut self, shape: &Shape) -> Done {
         self.permitted()?;
         self.check_reads()?;
-        let Context { service, pinned, out, .. } = self.turn;
+        let Context { service, connection, pinned, out, .. } = self.turn;
         let (program, log_time) = (&self.scratch.program, service.published().log_time(service.now()));
         if program.count() > 1 {
-            if !service.may_scan() {
+            if !service.may_scan(connection) {
                 return Err(Halt::Step(Step::Again));
             }
-            service.scanned(program.count() as u64);
+            service.scanned(connection, program.count() as u64);
             pinned.warm(program.instructions().map(|one| one.key));
         }
         let (mut bytes, mut has_overdue, before) = (0, false, out.len());

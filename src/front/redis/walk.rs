@@ -60,7 +60,7 @@ impl Walk {
     fn over(call: &mut Call<'_, '_>, from: Vec<u8>, to: Vec<u8>) -> Done<Walk> {
         call.permitted()?;
         call.check_range(&from, &to)?;
-        if !call.turn.service.may_scan() {
+        if !call.turn.service.may_scan(call.turn.connection) {
             return Err(Halt::Step(Step::Again));
         }
         let prefix_len = call.prefix().len();
@@ -87,7 +87,7 @@ impl Walk {
             self.next = walked.resume.map(<[u8]>::to_vec).filter(|_| from.is_none());
             looked += walked.visited;
         }
-        turn.service.scanned(looked + steps / redis::MATCH_STEPS_PER_KEY);
+        turn.service.scanned(turn.connection, looked + steps / redis::MATCH_STEPS_PER_KEY);
     }
 
     /// Adds a key to the reply.

@@ -130,7 +130,7 @@ impl MemoryCluster {
     }
 
     /// Runs one iteration of a node's threads. Returns whether another one may have work.
-    fn run(&mut self, from: usize) -> bool {
+    pub fn run(&mut self, from: usize) -> bool {
         let mut effects = Effects::default();
         let is_busy = self.nodes[from].run(self.now, &mut effects);
         let sender = NodeId(from as u32);

@@ -1,6 +1,7 @@
 //! The index from keys to watches (C-47). A change costs one lookup per range that contains its key, however many watches share that range.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use protocol::keys::prefix_end;
 
@@ -11,8 +12,7 @@ use crate::limits;
 /// Watches grouped by range. Most ranges are a single key or a prefix.
 #[derive(Debug, Default)]
 pub(super) struct ByRange {
-    /// Prefix ranges, indexed by length and then by prefix.
-    prefixes: BTreeMap<usize, BTreeMap<Box<[u8]>, Group>>,
+    prefixes: BTreeMap<Box<[u8]>, Group>,
     keys: BTreeMap<Box<[u8]>, Group>,
     others: Vec<(WatchedRange, Group)>,
 }
@@ -53,13 +53,7 @@ impl ByRange {
         }
         match range.shape() {
             Shape::Key => drop(self.keys.remove(&range.from)),
-            Shape::Prefix => {
-                let prefixes = self.prefixes.get_mut(&range.from.len()).expect("the group is there");
-                prefixes.remove(&range.from);
-                if prefixes.is_empty() {
-                    self.prefixes.remove(&range.from.len());
-                }
-            }
+            Shape::Prefix => drop(self.prefixes.remove(&range.from)),
             Shape::Other => self.others.retain(|(other, _)| other != range),
         }
     }
@@ -85,18 +79,27 @@ impl ByRange {
         }
     }
 
-    fn each_group(&mut self, key: &[u8], visit: impl FnMut(&mut Group)) {
-        let prefixes =
-            self.prefixes.range_mut(..=key.len()).filter_map(|(length, groups)| groups.get_mut(&key[..*length]));
+    fn each_group(&mut self, key: &[u8], mut visit: impl FnMut(&mut Group)) {
         let others = self.others.iter_mut().filter(|(range, _)| range.has(key)).map(|(_, group)| group);
-        self.keys.get_mut(key).into_iter().chain(prefixes).chain(others).for_each(visit);
+        self.keys.get_mut(key).into_iter().chain(others).for_each(&mut visit);
+        // Each prefix of the key is at or before it. It is therefore also a prefix of the last entry that is.
+        let mut end = Bound::Included(key);
+        while let Some((last, group)) = self.prefixes.range_mut::<[u8], _>((Bound::Unbounded, end)).next_back() {
+            let shared = last.iter().zip(key).take_while(|(own, other)| own == other).count();
+            end = if shared == last.len() {
+                visit(group);
+                Bound::Excluded(&key[..shared])
+            } else {
+                Bound::Included(&key[..shared])
+            };
+        }
     }
 
     /// Returns the range's group, creating an empty one if necessary.
     fn group(&mut self, range: &WatchedRange) -> &mut Group {
         match range.shape() {
             Shape::Key => self.keys.entry(range.from.clone()).or_default(),
-            Shape::Prefix => self.prefixes.entry(range.from.len()).or_default().entry(range.from.clone()).or_default(),
+            Shape::Prefix => self.prefixes.entry(range.from.clone()).or_default(),
             Shape::Other => {
                 let place = self.others.iter().position(|(other, _)| other == range).unwrap_or(self.others.len());
                 if place == self.others.len() {

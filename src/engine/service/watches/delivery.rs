@@ -21,6 +21,10 @@ pub(in crate::service) struct Progress {
     token: Option<u64>,
     /// The time of the next request, while there are watches.
     next: Option<Time>,
+    /// The last check has succeeded.
+    is_confirmed: bool,
+    /// The digest of the users against which all watches were last checked.
+    users: u64,
 }
 
 impl Progress {
@@ -46,6 +50,11 @@ impl Service {
     /// The revision up to which the watch with this tag has received all changes, or `None` if there is no such watch.
     pub fn watch_position(&self, connection: &Connection, tag: Tag) -> Option<Index> {
         self.watches.position(WatchId::new(connection.id, tag))
+    }
+
+    /// Whether a majority has recently confirmed that the watches have missed no change.
+    pub fn are_watches_confirmed(&self) -> bool {
+        self.progress.is_confirmed
     }
 
     /// Takes applied changes, and returns an answer for each watch that they concern. The front end may delay these answers.
@@ -96,7 +105,10 @@ impl Service {
         if !self.may_watch(id, connection, pinned, respond) {
             return;
         }
-        match self.watches.send(id, pinned, &mut self.scanned, respond) {
+        let mut visited = 0;
+        let next = self.watches.send(id, pinned, &mut visited, respond);
+        self.scanned(connection, visited);
+        match next {
             Next::Wait => {}
             Next::Continue => connection.postponed.push_back(Answer(Due::Watch(id))),
             Next::NeedsHistory => {
@@ -134,15 +146,25 @@ impl Service {
         if self.now >= self.progress.next_check() {
             let (token, deadline) = (self.next_token(), self.now + Span::millis(limits::WATCH_SILENCE_MS));
             self.batch.requests.push(Request::Read { io_loop: self.io_loop, token, deadline });
-            self.progress =
-                Progress { token: Some(token), next: Some(self.now + Span::millis(limits::WATCH_PROGRESS_MS)) };
+            self.progress.token = Some(token);
+            self.progress.next = Some(self.now + Span::millis(limits::WATCH_PROGRESS_MS));
         }
     }
 
-    /// Queues a progress report for every watch. If the read permit was refused, queues the end of every watch instead.
+    /// Queues the progress reports. If the read permit was refused, queues the end of every watch instead.
+    ///
+    /// A watch of revisions gets a report only after a change of the users, which may have to end it. Its front end asks
+    /// for its position when it needs that, so such a watch costs nothing while it is idle.
     pub(in crate::service) fn report_progress(&mut self, refusal: Option<Reason>) {
-        self.progress.token = None;
+        let known = self.known_users();
+        let users = if known.are_foreseen { 0 } else { known.users.digest() };
+        let have_users_changed = std::mem::replace(&mut self.progress.users, users) != users;
+        (self.progress.token, self.progress.is_confirmed) = (None, refusal.is_none());
         let answer = |id| Answer(refusal.map_or(Due::Progress(id), |reason| Due::Unwatched(id, reason)));
-        self.due.extend(self.watches.ids().map(answer));
+        if refusal.is_some() || have_users_changed {
+            self.due.extend(self.watches.ids().map(answer));
+        } else {
+            self.due.extend(self.watches.of_events.iter().copied().map(answer));
+        }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use engine::service::{Call as ServiceCall, Identity};
 use engine::time::{Span, Time};
 
+use super::budget::Budget;
 use super::context::{Context, Halt, Operation};
 use super::work::Task;
 use super::{Call, Line};
@@ -17,11 +18,10 @@ use crate::http::INITIAL_WINDOW;
 
 /// The facts by which all calls are judged once a second.
 #[derive(Clone, Copy)]
-pub struct Sweep {
+pub struct Sweep<'a> {
     pub now: Time,
     pub has_given_up_on_leader: bool,
-    /// Some request waits for a reservation.
-    pub is_memory_wanted: bool,
+    pub budget: &'a Budget,
 }
 
 impl Call {
@@ -53,7 +53,7 @@ impl Call {
     }
 
     /// Returns the reason to end a call that has waited for too long, if it has.
-    pub fn overdue(&self, sweep: Sweep) -> Option<Status> {
+    pub fn overdue(&self, sweep: Sweep<'_>) -> Option<Status> {
         let has_passed =
             |since: Option<Time>, ms| since.is_some_and(|since| sweep.now.since(since) >= Span::millis(ms));
         let is_stalled =
@@ -69,7 +69,12 @@ impl Call {
         if is_stalled && self.has_output() {
             return Some(Status::TIMED_OUT);
         }
-        (is_stalled || is_silent && sweep.is_memory_wanted).then_some(Status::REQUEST_STALLED)
+        (is_stalled || is_silent && sweep.budget.has_waiting()).then_some(Status::REQUEST_STALLED)
+    }
+
+    /// The earliest time at which the call may be overdue or have work, unless it runs before.
+    pub fn next_sweep(&self) -> Time {
+        self.deadline.into_iter().chain(self.stalled_since).fold(self.work.timer(), Time::min)
     }
 
     /// Lets the client send the rest of its only request, once there is memory for all of it.

@@ -243,9 +243,14 @@ impl<'a> Context<'a> {
         (self.service.credits() > 0 && !self.service.is_batch_full()).then_some(()).ok_or(Halt::Paused)
     }
 
-    /// Returns the number of keys or changes that a call may visit now. The caller reports its visits to [`Service::scanned`].
+    /// Returns the number of keys or changes that a call may visit now. The caller reports its visits to [`Context::scanned`].
     pub fn allowance(&self) -> Result<u64, Halt> {
-        self.service.may_scan().then_some(limits::VISITS_PER_STEP).ok_or(Halt::Yield)
+        self.service.may_scan(self.connection).then_some(limits::VISITS_PER_STEP).ok_or(Halt::Yield)
+    }
+
+    #[inline]
+    pub fn scanned(&mut self, visits: u64) {
+        self.service.scanned(self.connection, visits);
     }
 
     /// Waits until the local state is known to be up to date.

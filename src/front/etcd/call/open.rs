@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use engine::service::{Response, Tag};
 use engine::time::Time;
 
+use super::admission::Sweep;
 use super::context::split_tag;
 use super::headers::Headers;
 use super::pool::{exhausted, Pool};
@@ -23,6 +24,8 @@ pub struct Calls {
     /// The calls that their client has reset, until their work is ended.
     #[allow(clippy::vec_box, reason = "calls move between collections, and are large")]
     pub reset: Vec<Box<Call>>,
+    /// No call has a timeout or a timer before this time, so idle streams cost nothing.
+    pub next_sweep: Time,
     /// The headers of the next call.
     headers: Headers,
 }
@@ -50,14 +53,25 @@ impl Calls {
         call.work.respond(number, response) && wake(call, &mut self.ready)
     }
 
-    /// Fails the calls for which `failure` returns a status. Returns whether any call can continue.
-    pub fn fail(&mut self, failure: impl Fn(&Call) -> Option<Status>) -> bool {
+    /// Fails the calls for which `failure` returns a status.
+    pub fn fail(&mut self, failure: impl Fn(&Call) -> Option<Status>) {
         for call in self.open.values_mut() {
             let Some(status) = failure(call) else { continue };
             call.failure.get_or_insert(status);
             wake(call, &mut self.ready);
         }
-        !self.ready.is_empty()
+    }
+
+    pub fn sweep(&mut self, sweep: Sweep<'_>) {
+        self.next_sweep = Time::NEVER;
+        for call in self.open.values_mut() {
+            let overdue = call.overdue(sweep);
+            if overdue.is_some() || call.work.timer() <= sweep.now {
+                call.failure = call.failure.take().or(overdue);
+                wake(call, &mut self.ready);
+            }
+            self.next_sweep = self.next_sweep.min(call.next_sweep());
+        }
     }
 }
 
@@ -89,6 +103,7 @@ impl Intake<'_> {
         }
         self.counts.requests(call.kind(), 1);
         self.calls.open.push(stream, call);
+        self.calls.next_sweep = Time(0);
     }
 }
 
@@ -100,7 +115,7 @@ impl Requests for Intake<'_> {
 
     #[inline]
     fn event(&mut self, stream: StreamId, event: Event<'_>) {
-        let Calls { open, ready, reset, headers } = self.calls;
+        let Calls { open, ready, reset, headers, .. } = self.calls;
         match (event, open.get_mut(stream)) {
             (Event::Opened, _) => self.open(stream),
             (Event::Reset, _) => {

@@ -1,6 +1,7 @@
 //! The state of a call between two runs of its handler.
 
 use engine::service::Response;
+use engine::time::Time;
 use protocol::Index;
 
 use super::context::{Context, Halt, Operation};
@@ -32,6 +33,8 @@ pub enum Task {
     /// A read waits for the removal of its expired key, or has done so.
     Expiring,
     Listing(Box<Listing>, Header),
+    /// A measured listing is being sent in several messages.
+    Streaming(Box<Listing>, Header),
     Replying(Box<Node>),
     /// The name or the id of the lease that is being granted or revoked.
     Lease(u64),
@@ -77,6 +80,15 @@ impl Work {
         true
     }
 
+    /// The time from which the call wants to be run again, once a second.
+    pub fn timer(&self) -> Time {
+        match &self.task {
+            Task::Reporting(_) => Time(0),
+            Task::Watching(watches) => watches.timer(),
+            _ => Time::NEVER,
+        }
+    }
+
     /// Ends the call's watches, and prepares for another call.
     #[inline]
     pub fn end(&mut self, stream: StreamId, context: &mut Context<'_>) {
@@ -93,7 +105,7 @@ impl Work {
     #[inline]
     pub fn held(&self) -> usize {
         match &self.task {
-            Task::Listing(listing, _) => listing.held(),
+            Task::Listing(listing, _) | Task::Streaming(listing, _) => listing.held(),
             Task::Replying(node) => node.held(),
             Task::LeaseKeys(keys, _) => keys.len(),
             _ => 0,

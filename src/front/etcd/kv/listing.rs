@@ -164,6 +164,11 @@ impl Options {
         Options { limit: 1, order: Some(order), created, ..Options::ALL }
     }
 
+    /// Whether the keys are listed in ascending order, and whatever their revisions.
+    pub fn is_plain(&self) -> bool {
+        self.order.is_none() && [self.modified, self.created] == [Options::ALL.modified, Options::ALL.created]
+    }
+
     /// Whether a key is listed, unless the limit is reached.
     #[inline]
     pub fn lists(&self, found: &Found<'_>) -> bool {
@@ -227,7 +232,7 @@ impl Listing {
                     break;
                 }
             }
-            context.service.scanned(range.looked() + 1);
+            context.scanned(range.looked() + 1);
             match range.rest() {
                 _ if is_page_full => {}
                 Some(key) => self.position.1 = key.to_vec(),
@@ -342,7 +347,7 @@ impl Listing {
             }
         }
         self.bytes -= out.len() - start;
-        context.service.scanned(visited);
+        context.scanned(visited);
         Ok(())
     }
 }

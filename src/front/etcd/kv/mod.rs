@@ -17,10 +17,53 @@ use self::listing::{Listed, Listing, RangeQuery};
 use crate::etcd::call::context::{Context, Halt, Operation};
 use crate::etcd::call::reply::{List, Reply};
 use crate::etcd::call::work::{Task, Work};
-use crate::etcd::messages::{CompactionRequest, HeaderResponse, RangeRequest, RangeResponse};
-use crate::etcd::status::Status;
+use crate::etcd::cluster::Header;
+use crate::etcd::messages::{CompactionRequest, HeaderResponse, RangeRequest, RangeResponse, RangeStreamResponse};
+use crate::etcd::status::{Code, Status};
+use crate::etcd::wire::table::Begin;
 
 pub fn range(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+    let request = admit(context, request, work)?;
+    let is_listing = matches!(work.task, Task::Listing(..));
+    if !is_listing && request.range.end.is_empty() && get(context, &request, work, reply)? {
+        return Ok(());
+    }
+    let (listing, header) = measure(context, &request, work)?;
+    RangeResponse::write(&mut reply.bytes).header(&header).more(listing.has_more()).count(listing.count);
+    reply.append(context, List::Keys(listing))
+}
+
+/// Sends the reply of a Range in several messages, of which only the last has more than keys.
+pub fn range_stream(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+    let request = admit(context, request, work)?;
+    if !request.options.is_plain() {
+        let why = "raftkv: RangeStream lists keys only in ascending order and without revision filters: use Range";
+        return Err(Status::new(Code::Unimplemented, why).into());
+    }
+    if !matches!(work.task, Task::Streaming(..)) {
+        let (listing, header) = measure(context, &request, work)?;
+        work.task = Task::Streaming(listing, header);
+    }
+    let Task::Streaming(listing, header) = &mut work.task else { unreachable!("set above") };
+    let mut part = std::mem::take(&mut context.scratch.command);
+    part.clear();
+    while part.is_empty() && listing.bytes > 0 {
+        context.allowance()?;
+        listing.write(context, &mut part)?;
+    }
+    if listing.bytes == 0 {
+        RangeResponse::write(&mut part).header(&*header).more(listing.has_more()).count(listing.count);
+        work.task = Task::Finished;
+    }
+    RangeStreamResponse::write(&mut reply.bytes).range_response(Begin(part.len()));
+    reply.bytes.extend_from_slice(&part);
+    context.scratch.command = part;
+    Ok(())
+}
+
+/// Checks a request for a range, and waits until the state is recent enough for it.
+#[inline]
+fn admit<'r>(context: &mut Context<'_>, request: &'r [u8], work: &mut Work) -> Result<RangeQuery<'r>, Halt> {
     let request = RangeRequest::decode(request)?;
     if !request.serializable {
         work.confirm(context)?;
@@ -30,11 +73,16 @@ pub fn range(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: 
         context.check_unconfirmed_read(request.range)?;
     }
     context.check_read(request.range)?;
-    let is_listing = matches!(work.task, Task::Listing(..));
-    if !is_listing && request.range.end.is_empty() && get(context, &request, work, reply)? {
-        return Ok(());
-    }
-    if !is_listing {
+    Ok(request)
+}
+
+/// Counts the keys of a range and their size. Returns them with the header of the moment at which that began.
+fn measure(
+    context: &mut Context<'_>,
+    request: &RangeQuery<'_>,
+    work: &mut Work,
+) -> Result<(Box<Listing>, Header), Halt> {
+    if !matches!(work.task, Task::Listing(..)) {
         let revision = readable(context, request.revision)?;
         work.task = Task::Listing(
             Listing::new(vec![(request.range.span(), revision)], request.options, Listed::Range),
@@ -51,8 +99,7 @@ pub fn range(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: 
         other => other?,
     }
     let Task::Listing(listing, header) = std::mem::take(&mut work.task) else { unreachable!("set above") };
-    RangeResponse::write(&mut reply.bytes).header(&header).more(listing.has_more()).count(listing.count);
-    reply.append(context, List::Keys(listing))
+    Ok((listing, header))
 }
 
 /// Reads a single key without a listing. Returns false if its value is too large to be copied before the client can take it.

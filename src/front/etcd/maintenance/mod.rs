@@ -100,7 +100,7 @@ pub fn hash(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &
             }
             has_room
         });
-        context.service.scanned(walked.visited.max(cost));
+        context.scanned(walked.visited.max(cost));
         let Some(key) = walked.resume else { break };
         *from = key.to_vec();
     }

@@ -29,8 +29,8 @@ pub struct Filter {
 
 pub struct Events {
     filter: Arc<Filter>,
-    /// The reply may have several revisions.
-    may_join: bool,
+    /// The watch keeps up. Its reply then has one revision, and waits for no scan unless that revision is very large.
+    is_live: bool,
     /// The next change to write.
     next: Cursor,
     /// The end of the measured changes.
@@ -50,16 +50,17 @@ struct Event<'a> {
 struct Removed<'a>(LoggedChange<'a>);
 
 impl Events {
-    pub fn after(start: Cursor, filter: Arc<Filter>, may_join: bool) -> Events {
-        Events { filter, may_join, next: start, end: start, last: Index(0), bytes: 0 }
+    pub fn after(start: Cursor, filter: Arc<Filter>, is_live: bool) -> Events {
+        Events { filter, is_live, next: start, end: start, last: Index(0), bytes: 0 }
     }
 
     /// Adds the changes up to `up_to`, or fewer if they fill a reply. Yields if a revision has very many changes.
     pub fn measure(&mut self, context: &mut Context<'_>, up_to: Index) -> Result<(), Halt> {
         loop {
-            let (allowance, mut visited) = (context.allowance()?, 0);
-            let Events { filter, may_join, next, end, last, bytes } = self;
-            let joined_bytes_max = if *may_join { context.piece_bytes() / 2 } else { 1 };
+            let is_scan = !self.is_live || self.end != self.next && self.end.is_inside_revision();
+            let (allowance, mut visited) = (if is_scan { context.allowance()? } else { VISITS_PER_STEP }, 0);
+            let Events { filter, is_live, next, end, last, bytes } = self;
+            let joined_bytes_max = if *is_live { 1 } else { context.piece_bytes() / 2 };
             let mut is_complete = true;
             visit(context.history()?, end, up_to, |change, before| {
                 let is_full = !before.is_inside_revision() && (*bytes >= joined_bytes_max || visited >= allowance);
@@ -78,7 +79,9 @@ impl Events {
                 (*bytes, *last) = (grown, change.revision);
                 true
             })?;
-            context.service.scanned(visited + 1);
+            if is_scan {
+                context.scanned(visited + 1);
+            }
             if is_complete {
                 return Ok(());
             }
@@ -97,7 +100,9 @@ impl Events {
             visited += 1;
             has_room
         })?;
-        context.service.scanned(visited);
+        if !self.is_live || visited >= VISITS_PER_STEP {
+            context.scanned(visited);
+        }
         // A compaction at an event's own revision takes its previous value away, so the measured size no longer holds.
         let is_short = self.next.revision >= self.last && out.len() - start < self.bytes;
         self.bytes = self.bytes.checked_sub(out.len() - start).filter(|_| !is_short).ok_or(Status::COMPACTED)?;

@@ -5,12 +5,13 @@
 
 pub mod events;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use engine::kv::Cursor;
+use engine::limits::{FAR_BEHIND_REVISIONS, SWEEP_MS};
 use engine::service::Response;
-use engine::time::Span;
+use engine::time::{Span, Time};
 use protocol::reply::Reason;
 use protocol::Index;
 
@@ -19,7 +20,6 @@ use crate::etcd::auth::Password;
 use crate::etcd::call::context::{tag, Context, Halt};
 use crate::etcd::call::reply::{List, Reply};
 use crate::etcd::kv::keys::KeyRange;
-use crate::etcd::limits::FAR_BEHIND_REVISIONS;
 use crate::etcd::messages::{self, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::etcd::status::{Code, Status};
 
@@ -42,6 +42,8 @@ pub struct Watches {
     due: VecDeque<u32>,
     /// The events of the first due watch, while they are being measured up to this revision.
     measuring: Option<(Events, Index)>,
+    /// The watches that want progress notifications, each by a time that is not after that of its next one.
+    quiet: BTreeSet<(Time, u32)>,
     wants_progress: bool,
     /// The highest revision that a header has told the client to resume after.
     announced: Index,
@@ -60,8 +62,9 @@ struct Watch {
     sent: Cursor,
     /// The last revision that may have changed the range.
     changed: Index,
-    /// The number of checks without a change until the next progress notification, if the client wants those.
-    checks_left: Option<u64>,
+    /// The time of the next progress notification unless an event comes first, and the watch's time in `quiet`.
+    notify_at: Time,
+    listed_at: Time,
     is_subscribed: bool,
     is_due: bool,
 }
@@ -85,6 +88,14 @@ impl Watches {
             .front()
             .and_then(|number| self.watches.get(number))
             .is_some_and(|watch| watch.sent.is_inside_revision())
+    }
+
+    /// The time from which the stream may have a progress reply to send.
+    pub fn timer(&self) -> Time {
+        if self.wants_progress {
+            return Time(0);
+        }
+        self.quiet.first().map_or(Time::NEVER, |(at, _)| *at)
     }
 
     /// Takes a `WatchRequest`, which may have a reply.
@@ -112,7 +123,6 @@ impl Watches {
                     watch.sent.revision = watch.sent.revision.max(unchanged);
                 }
                 watch.changed = watch.changed.max(events.changed.unwrap_or_default().1);
-                watch.checks_left = watch.checks_left.map(|left| left.saturating_sub(events.changed.is_none().into()));
             }
             Response::Refused(refusal) => {
                 watch.is_subscribed = false;
@@ -156,7 +166,33 @@ impl Watches {
                 return Ok(());
             }
         }
+        while self.quiet.first().is_some_and(|(at, _)| *at <= context.service.now()) {
+            self.notify_first(context, reply)?;
+            if reply.len() > empty {
+                return Ok(());
+            }
+        }
         self.progress(context, reply)
+    }
+
+    /// Sends the first of the quiet watches its progress, unless it has had an event since it was listed.
+    fn notify_first(&mut self, context: &mut Context<'_>, reply: &mut Reply) -> Result<(), Halt> {
+        let history = context.history()?;
+        let Some((_, number)) = self.quiet.pop_first() else { return Ok(()) };
+        let watch = self.watches.get_mut(&number).expect("a cancelled watch is not listed");
+        if watch.notify_at <= context.service.now() {
+            watch.notify_at = next_notification(context);
+            let position = context.service.watch_position(context.connection, tag(context.stream, number));
+            let position = position.filter(|_| context.service.are_watches_confirmed()).unwrap_or_default();
+            let revision = history.store_revision_at(position);
+            if (watch.before_start..=position).contains(&revision) {
+                begin(context, revision, watch.id, reply);
+                self.announced = self.announced.max(revision);
+            }
+        }
+        watch.listed_at = watch.notify_at;
+        self.quiet.insert((watch.listed_at, number));
+        Ok(())
     }
 
     fn create(&mut self, context: &mut Context<'_>, request: &[u8], reply: &mut Reply) -> Result<(), Halt> {
@@ -197,6 +233,8 @@ impl Watches {
             has_previous: request.prev_kv,
             may_split: request.fragment,
         };
+        let notify_at = next_notification(context);
+        self.quiet.extend(request.progress_notify.then_some((notify_at, number)));
         let watch = Watch {
             id,
             filter: Arc::new(filter),
@@ -204,7 +242,8 @@ impl Watches {
             created: current,
             sent: Cursor::after(before_start),
             changed: current,
-            checks_left: request.progress_notify.then(|| checks_per_notification(context)),
+            notify_at,
+            listed_at: notify_at,
             is_subscribed: true,
             is_due: true,
         };
@@ -225,7 +264,8 @@ impl Watches {
     }
 
     fn cancel(&mut self, context: &mut Context<'_>, number: u32, revision: Index, reply: &mut Reply) {
-        let Some(Watch { id, .. }) = self.watches.remove(&number) else { return };
+        let Some(Watch { id, listed_at, .. }) = self.watches.remove(&number) else { return };
+        self.quiet.remove(&(listed_at, number));
         self.numbers.remove(&id);
         self.measuring.take_if(|_| self.due.front() == Some(&number));
         context.unsubscribe(number);
@@ -242,13 +282,6 @@ impl Watches {
             (watch.is_subscribed, watch.changed) = (true, watch.changed.max(context.revision()));
         }
         if !watch.is_behind() {
-            let revision = context.history()?.store_revision_at(watch.sent.revision);
-            if watch.is_quiet() && (watch.before_start..=watch.sent.revision).contains(&revision) {
-                begin(context, revision, watch.id, reply);
-                self.announced = self.announced.max(revision);
-            }
-            watch.checks_left =
-                watch.checks_left.map(|left| if left == 0 { checks_per_notification(context) } else { left });
             return Ok(());
         }
         let is_continued = watch.sent.is_inside_revision();
@@ -260,7 +293,7 @@ impl Watches {
             // A client may resume after the header's revision, so the header must not name a revision that has further events.
             let revision = if events.bytes > 0 { events.last.min(events.end.revision) } else { events.end.revision };
             self.announced = self.announced.max(revision);
-            watch.checks_left = watch.checks_left.map(|_| checks_per_notification(context));
+            watch.notify_at = next_notification(context);
             begin(
                 context,
                 engine::sabotage!(WatchHeaderRunsAhead, revision, context.pinned.applied()),
@@ -301,7 +334,7 @@ impl Watch {
     fn next_events(&self) -> (Events, Index) {
         let is_resuming = self.sent.revision < self.created;
         let is_far_behind = self.changed.0 - self.sent.revision.0 > FAR_BEHIND_REVISIONS;
-        let events = Events::after(self.sent, self.filter.clone(), is_resuming || is_far_behind);
+        let events = Events::after(self.sent, self.filter.clone(), !is_resuming && !is_far_behind);
         (events, if is_resuming { self.created } else { self.changed })
     }
 
@@ -309,18 +342,14 @@ impl Watch {
         self.sent.revision < self.changed
     }
 
-    fn is_quiet(&self) -> bool {
-        self.checks_left == Some(0)
-    }
-
     fn has_work(&self) -> bool {
-        self.is_behind() || self.is_quiet() || !self.is_subscribed
+        self.is_behind() || !self.is_subscribed
     }
 }
 
-/// The service checks a quiet watch once a second.
-fn checks_per_notification(context: &Context<'_>) -> u64 {
-    context.shared.settings.progress_interval.0.div_ceil(Span::secs(1).0)
+/// Timers are checked once a second, so the check that is nearest to the end of the interval must find this one due.
+fn next_notification(context: &Context<'_>) -> Time {
+    context.service.now() + Span(context.shared.settings.progress_interval.0 - Span::millis(SWEEP_MS / 2).0)
 }
 
 fn begin(context: &Context<'_>, revision: Index, id: i64, reply: &mut Reply) {

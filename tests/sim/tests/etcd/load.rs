@@ -2,6 +2,8 @@
 
 use engine::time::Span;
 use front::Protocol;
+use protocol::command::{Command, Operation};
+use protocol::transaction::{Step, TransactionBuilder};
 use support::cluster::MemoryCluster;
 use support::grpc::Message;
 
@@ -127,4 +129,39 @@ fn a_watch_that_keeps_up_gets_one_revision_in_each_reply_c91() {
     let replies = client.play(&["KV/Put key=\"a\""; 3].join(" & "));
     let events: Vec<usize> = replies.iter().map(|reply| reply.matches("events{").count()).collect();
     assert_eq!(events, [1, 1, 1, 0, 0, 0]);
+}
+
+#[test]
+fn events_and_other_scans_do_not_wait_for_the_counts_of_another_connection_c26() {
+    let mut client = Player::new(Raftkv::new());
+    for batch in 0..10_u32 {
+        let mut builder = TransactionBuilder::default();
+        let keys: Vec<String> = (0..4_000).map(|number| format!("k/{batch}/{number}")).collect();
+        assert!(keys.iter().all(|key| builder.then(Step::change(Operation::Update { key: key.as_bytes(), value: b"" }))));
+        client.server.cluster.execute(&Command::Transaction(builder.transaction()));
+    }
+    let [counter, other] = [(); 2].map(|()| client.server.cluster.connect(0, Protocol::Etcd));
+    let [mut counts, mut calls] = [(); 2].map(|()| Connection::new());
+    let range = |from: &str| Message::default().with_bytes(1, from).with_bytes(2, "k0").with_number(9, 1);
+    let call = |connection: &mut Connection, path, request: Message| {
+        let stream = connection.open(path, None);
+        connection.send(stream, &request);
+        connection.close(stream);
+    };
+    call(&mut calls, "/etcdserverpb.Watch/Watch", Message::default().with_bytes(1, Message::default().with_bytes(1, "w")));
+    let cluster = &mut client.server.cluster;
+    cluster.send(other, &calls.take_output());
+    cluster.pass(Span::millis(10));
+    calls.take_input(&cluster.receive(other), &mut Vec::new());
+
+    (0..20).for_each(|_| call(&mut counts, "/etcdserverpb.KV/Range", range("k/")));
+    call(&mut calls, PUT, Message::default().with_bytes(1, "w"));
+    call(&mut calls, "/etcdserverpb.KV/Range", range("k/9"));
+    cluster.send(counter, &counts.take_output());
+    cluster.send(other, &calls.take_output());
+    (0..10).for_each(|_| _ = cluster.run(0));
+    let mut received = Vec::new();
+    calls.take_input(&cluster.receive(other), &mut received);
+    let replies = received.iter().filter(|(_, received)| matches!(received, Received::Message(_)));
+    assert_eq!(replies.count(), 3, "the put, its event and the short count take a few iterations");
 }

@@ -1,0 +1,90 @@
+//! The budget that keeps long scans from delaying other work, and shares it fairly between connections (C-26).
+//!
+//! Scans proceed in *rounds*, in each of which a connection has the same share. A round takes as many iterations as the
+//! connections need to use their shares. None can therefore starve another, in whatever order the loop serves them.
+
+use super::{Connection, Service};
+use crate::limits::{SCANNED_KEYS_PER_ROUND, SCANNED_KEYS_PER_TURN};
+
+#[derive(Debug, Default)]
+pub(super) struct Scans {
+    round: u64,
+    /// The keys that all scans have visited in this iteration.
+    pub(super) visited: u64,
+    /// Some connection has used its share of this round.
+    has_waiting: bool,
+}
+
+/// The keys that one connection has visited in a round.
+#[derive(Debug, Default)]
+pub(super) struct Share {
+    round: u64,
+    visited: u64,
+}
+
+impl Scans {
+    pub(super) fn end_turn(&mut self) {
+        // With budget left over, every connection that wanted to scan has had its share.
+        if std::mem::take(&mut self.visited) < SCANNED_KEYS_PER_TURN {
+            self.round += 1;
+            self.has_waiting = false;
+        }
+    }
+
+    /// Charges a connection for keys that are already counted in `visited`.
+    #[inline]
+    pub(super) fn charge(&mut self, share: &mut Share, keys: u64) {
+        let before = if share.round == self.round { share.visited } else { 0 };
+        *share = Share { round: self.round, visited: before + keys };
+        self.has_waiting |= share.visited >= SCANNED_KEYS_PER_ROUND;
+    }
+
+    #[inline]
+    fn allows(&self, share: &Share) -> bool {
+        self.visited < SCANNED_KEYS_PER_TURN && (share.round != self.round || share.visited < SCANNED_KEYS_PER_ROUND)
+    }
+}
+
+impl Service {
+    /// Whether the connection may take another step of a scan in this iteration.
+    #[inline]
+    pub fn may_scan(&self, connection: &Connection) -> bool {
+        self.scans.allows(&connection.share)
+    }
+
+    /// Charges the keys that a front end has visited for a connection.
+    #[inline]
+    pub fn scanned(&mut self, connection: &mut Connection, keys: u64) {
+        self.scans.visited += keys;
+        self.scans.charge(&mut connection.share, keys);
+    }
+
+    /// Whether some connection may have been kept from scanning in this iteration.
+    pub fn are_scans_waiting(&self) -> bool {
+        self.scans.has_waiting || self.scans.visited >= SCANNED_KEYS_PER_TURN
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_that_are_always_served_in_one_order_get_equal_shares_c26() {
+        let mut scans = Scans::default();
+        let mut connections: Vec<(Share, u64)> = (0..30).map(|_| Default::default()).collect();
+        for _ in 0..100 {
+            for (share, steps) in &mut connections {
+                while scans.allows(share) {
+                    scans.visited += SCANNED_KEYS_PER_ROUND;
+                    scans.charge(share, SCANNED_KEYS_PER_ROUND);
+                    *steps += 1;
+                }
+            }
+            scans.end_turn();
+        }
+        let steps = connections.iter().map(|(_, steps)| *steps);
+        let (least, most) = (steps.clone().min().expect("some"), steps.max().expect("some"));
+        assert!(least >= 20 && most - least <= 1, "{least} to {most} steps");
+    }
+}
