@@ -20,9 +20,10 @@ use protocol::command::Command;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::reply::{Effect, Reason, Reply, ReplyBody, ReplyHeader, Status};
 use protocol::request::{Request, RequestHeader};
+use protocol::users::{Rights, UserAction, UserChange};
 use protocol::{
     frame, Chain, ClusterId, Entry, EntryHeader, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position,
-    RequestId, Sequence, SessionId, Term,
+    RequestId, Sequence, SessionId, Term, UserId,
 };
 use support::{grpc, resp, rig};
 
@@ -47,7 +48,7 @@ pub struct Case {
     pub times: [u64; 2],
 }
 
-pub const CASES: [Case; 19] = [
+pub const CASES: [Case; 20] = [
     Case { name: "decode-request", ready: decode_request, times: [1_000, 3_000] },
     Case { name: "encode-reply", ready: encode_reply, times: [1_000, 5_000] },
     Case { name: "entry-header", ready: entry_header, times: [1_000, 5_000] },
@@ -58,6 +59,7 @@ pub const CASES: [Case; 19] = [
     Case { name: "list-update", ready: list_update, times: [1_000, 10_000] },
     Case { name: "list-get", ready: list_get, times: [1_000, 10_000] },
     Case { name: "apply-session", ready: apply_session, times: [1_000, 5_000] },
+    Case { name: "apply-as-user", ready: apply_as_user, times: [1_000, 5_000] },
     Case { name: "wal-append", ready: wal_append, times: [1_600, 3_200] },
     Case { name: "wal-group-of-1", ready: wal_group_of_1, times: [200, 1_000] },
     Case { name: "recover-entry", ready: recover_entry, times: [2_000, 6_000] },
@@ -253,6 +255,35 @@ fn apply_session() -> Run {
             let command = Command::decode(black_box(&body)).expect("a command");
             let revision = Index(opened.0 + number);
             black_box(store.execute(revision, origin(Sequence(number)), &command));
+            if number % BATCH == 0 {
+                store.publish(revision);
+            }
+        }
+    })
+}
+
+/// Updates a key as a user who may write only two prefixes.
+fn apply_as_user() -> Run {
+    let mut store = filled(KEYS);
+    let (own, mut revision) = (key(0), store.applied());
+    for (name, action) in [
+        ("app", UserAction::Add(None)),
+        ("app", UserAction::Grant(Rights::WRITE, b"another/")),
+        ("app", UserAction::Grant(Rights::WRITE, &own[..3])),
+        ("root", UserAction::Add(None)),
+        ("root", UserAction::Grant(Rights::ADMIN, b"")),
+        ("default", UserAction::Revoke(Rights::ALL, b"")),
+    ] {
+        revision = revision.next();
+        let origin = Origin { user: UserId::LOCAL, ..Origin::default() };
+        store.execute(revision, origin, &Command::ChangeUsers(UserChange { name, action }));
+    }
+    let origin = Origin { user: UserId(2), ..Origin::default() };
+    assert!(store.users().is_restricted() && store.users().may(origin.user, Rights::WRITE, &key(KEYS - 1)));
+    Box::new(move |times| {
+        for number in 1..=times {
+            revision = revision.next();
+            black_box(store.execute(revision, origin, &update(&key(mixed(number) % KEYS))));
             if number % BATCH == 0 {
                 store.publish(revision);
             }

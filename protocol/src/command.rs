@@ -5,6 +5,7 @@ use crate::error::DecodeError;
 use crate::history::{HistoryAction, HISTORY_LEVEL};
 use crate::ids::{Index, Sequence, SessionId};
 use crate::program::{Program, PROGRAM_LEVEL};
+use crate::roles::{AuthChange, ROLES_LEVEL};
 use crate::transaction::Transaction;
 use crate::users::{UserChange, USERS_LEVEL};
 
@@ -113,6 +114,8 @@ pub enum Command<'a> {
         /// The time to live, in milliseconds of log time.
         ttl_ms: u64,
     },
+    /// Changes the roles, or whether clients must log in.
+    ChangeAuth(AuthChange<'a>),
 }
 
 /// A change to one key, either alone or as part of a batch. Each variant corresponds to the [`Command`] of the same name.
@@ -199,10 +202,14 @@ impl Leases<'_> {
 /// Returns the feature level that all members need for an encoded command. See [`Command::level`].
 pub fn level_of(encoded: &[u8]) -> u32 {
     match encoded.first() {
+        Some(kind) if *kind <= crate::codec::LAST_OF_LEVEL_0 => 0,
+        // The level of this rare command depends on its kind of password hash.
+        Some(&crate::codec::CHANGE_USERS) => Command::decode(encoded).map_or(USERS_LEVEL, |command| command.level()),
+        Some(kind) if *kind > crate::codec::LAST_OF_LEVEL_6 => ROLES_LEVEL,
         Some(kind) if *kind > crate::codec::LAST_OF_LEVEL_4 => HISTORY_LEVEL,
         Some(kind) if *kind > crate::codec::LAST_OF_LEVEL_3 => 4,
-        Some(kind) if *kind > crate::codec::LAST_OF_LEVEL_0 => 3,
-        _ => 0,
+        Some(_) => 3,
+        None => 0,
     }
 }
 
@@ -215,7 +222,8 @@ impl<'a> Command<'a> {
             Self::Transaction(_) | Self::OpenLease { .. } | Self::RemoveEnded => 3,
             Self::KeepLeases(_) | Self::CloseLease { .. } => KEEP_LEASES_LEVEL,
             Self::OfferSession => SINGLE_WRITE_LEVEL,
-            Self::ChangeUsers(_) => USERS_LEVEL,
+            Self::ChangeUsers(change) if !change.sets_bcrypt_password() => USERS_LEVEL,
+            Self::ChangeUsers(_) | Self::ChangeAuth(_) => ROLES_LEVEL,
             Self::Program(_) | Self::DatedProgram(_) => PROGRAM_LEVEL,
             _ => 0,
         }

@@ -49,6 +49,7 @@ pub mod receipt;
 pub mod repeated;
 pub mod reply;
 pub mod request;
+pub mod roles;
 pub mod snapshot;
 pub mod starts;
 mod text;
@@ -77,5 +78,6 @@ pub const VERSION_MAX: u16 = 1;
 ///    random id for a restored cluster. No log entry requires this level.
 /// 6. History, transactions over ranges, nested transactions and named leases.
 /// 7. The state records its level ([`configuration::RECORDED_LEVEL`]). Named leases are extended after an election, and
-///    attaching a key to one needs permission to write its other keys.
+///    attaching a key to one needs permission to write its other keys. There are [`roles`] and bcrypt passwords, and
+///    adjacent permissions add up.
 pub const FEATURE_LEVEL: u32 = 7;

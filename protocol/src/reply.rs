@@ -15,7 +15,7 @@ use crate::users::UserList;
 pub enum Status {
     /// The request succeeded.
     Ok = 200,
-    /// The request succeeded and created a key, session, lease or user.
+    /// The request succeeded and created a key, session, lease, user or role.
     Created = 201,
     /// The request must be sent to the leader.
     Redirect = 302,
@@ -117,7 +117,7 @@ pub enum Reason {
     LoginFailed = 34,
     /// The change would leave no administrator who can log in.
     LastAdministrator = 35,
-    /// The maximum number of users or permissions has been reached.
+    /// The maximum number of users, roles or permissions has been reached.
     TooManyUsers = 36,
     /// The permission cannot be revoked, because the user either lacks it on this prefix or holds it through a grant on a shorter prefix.
     NotGranted = 37,
@@ -131,6 +131,18 @@ pub enum Reason {
     FutureRevision = 41,
     /// The request needs history, which is off.
     HistoryOff = 42,
+    /// There is no role with this name.
+    NoRole = 43,
+    /// The role cannot be revoked, because the user does not hold it.
+    RoleNotGranted = 44,
+    /// The permission cannot be revoked, because the role has none on exactly this range.
+    PermissionNotGranted = 45,
+    /// Authentication cannot be enabled, because there is no user `root`.
+    NoRootUser = 46,
+    /// Authentication cannot be enabled, because the user `root` does not hold the role `root`.
+    NoRootRole = 47,
+    /// While `default` is restricted, the role `root` cannot be removed, and the user `root` must keep it.
+    RootNeeded = 48,
     /// A reason that this version does not know, sent by a newer server.
     Other = 0xffff,
 }
@@ -224,6 +236,9 @@ pub enum ReplyBody<'a> {
     Versions(Versions<'a>),
     /// The extent of the history.
     History(HistoryStatus),
+    /// The roles, sorted by name. An administrator sees all of them. Any other caller sees only those that apply to that
+    /// caller, without their other users.
+    Roles(Vec<crate::roles::Role>),
 }
 
 /// An open lease. A lease owns keys, which are removed when it expires or is closed.

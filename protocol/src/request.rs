@@ -136,6 +136,8 @@ pub enum Request<'a> {
         /// The name of the report, with any parameters as in a URL.
         query: &'a str,
     },
+    /// Reads the list of [roles](crate::roles::Role). Older servers refuse this request as unsupported.
+    Roles,
 }
 
 /// A decoded request frame.

@@ -103,6 +103,13 @@ pub fn is_name(name: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(fits)
 }
 
+impl UserChange<'_> {
+    pub(crate) fn sets_bcrypt_password(&self) -> bool {
+        let (UserAction::Add(Some(hash)) | UserAction::SetPassword(Some(hash))) = self.action else { return false };
+        PasswordHash::from_bytes(hash).is_some_and(|hash| hash.to_bcrypt().is_some())
+    }
+}
+
 impl Rights {
     /// The empty set.
     pub const NONE: Rights = Rights(0);

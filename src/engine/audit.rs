@@ -28,6 +28,7 @@ impl Audited {
 pub(crate) fn action_of(command: &Command<'_>) -> Option<String> {
     match command {
         Command::ChangeUsers(change) => Some(change.to_string()),
+        Command::ChangeAuth(change) => Some(change.to_string()),
         Command::History(action) => Some(action.to_string()),
         _ => None,
     }

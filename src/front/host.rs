@@ -4,10 +4,11 @@ use std::io;
 
 use engine::node::download::WantedPart;
 use engine::replica::ConnectionId;
-use engine::service::{Caller, Login, Refusal, Tag, Verification};
+use engine::service::{Call, Caller, Login, Refusal, Tag, Verification};
 use engine::time::Time;
 use health::Vitals;
 use protocol::members::Members;
+use protocol::password::PasswordHash;
 use protocol::reply::NodeStatus;
 use protocol::request::LogLevel;
 
@@ -31,6 +32,9 @@ pub trait Host {
     /// Verifies a password. If that takes time, this returns `None` and the result goes to
     /// [`Connections::finish_login`](crate::Connections::finish_login).
     fn verify(&mut self, login: Login) -> Option<Verification>;
+
+    /// Starts to hash a new password. The result goes to [`Connections::finish_hashing`](crate::Connections::finish_hashing).
+    fn hash_password(&mut self, new: NewPassword);
 
     /// Starts to read a part of a snapshot file. The result goes to [`Connections::finish_backup_read`](crate::Connections::finish_backup_read).
     fn read_backup(&mut self, read: BackupRead);
@@ -64,6 +68,22 @@ pub struct BackupRead {
     pub connection: ConnectionId,
     pub tag: Tag,
     pub wanted: WantedPart,
+}
+
+/// A password that a call wants hashed with bcrypt.
+pub struct NewPassword {
+    pub connection: ConnectionId,
+    pub call: Call,
+    pub password: Box<[u8]>,
+    pub cost: u32,
+    pub salt: [u8; 16],
+}
+
+impl NewPassword {
+    /// Computes the hash, which takes tens of milliseconds at the default cost.
+    pub fn hash(&self) -> PasswordHash {
+        PasswordHash::with_bcrypt(&self.password, self.cost, self.salt).expect("the setting is within the bounds")
+    }
 }
 
 /// The result of one read.

@@ -26,7 +26,7 @@ pub mod resp;
 mod sampler;
 
 pub use connections::{Accepted, ClientInfo, Connections, Settings};
-pub use host::{BackupRead, Closed, Host, Received};
+pub use host::{BackupRead, Closed, Host, NewPassword, Received};
 pub use protocols::{Protocol, BARRED};
 pub use requests::{RequestCounts, RequestKind};
 pub use sampler::{SampledRequest, Samples};

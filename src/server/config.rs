@@ -136,6 +136,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let redis = listen::redis(typed, &mut warnings)?;
     let listen_etcd = listen::etcd(typed, &mut warnings)?;
     let progress = settings.etcd_progress_interval.unwrap_or(Millis(front::etcd::limits::PROGRESS_INTERVAL_MS));
+    let bcrypt_cost = settings.bcrypt_cost.unwrap_or(front::etcd::limits::BCRYPT_COST);
     let shape = limits::memory::Shape {
         io_threads,
         members: members.len(),
@@ -168,6 +169,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         listen_etcd,
         etcd_allowed_hosts: settings.etcd_allowed_hosts.clone().map_or_else(Vec::new, |names| names.0),
         etcd_progress_interval: Span::millis(bounded(typed, "etcd-progress-interval", progress, progress.0)?.0),
+        bcrypt_cost: bounded(typed, "bcrypt-cost", bcrypt_cost, bcrypt_cost.into())?,
         listen_probes: probes,
         is_insecure: typed.settings.insecure == Some(true),
         tls,

@@ -1,23 +1,27 @@
 #!/usr/bin/env python3
 """Sends the same random requests to etcd and to raftkv, and compares the replies. Exits with 0 if there is no difference.
 
-    compare.py ETCD RAFTKV [--sequences N] [--seed N]
+    compare.py ETCD RAFTKV [--sequences N] [--seed N] [--auth]
 
 Both are HOST:PORT of a gateway on loopback, and lose all their keys. etcd's revisions have no gaps, so raftkv's are mapped to them.
-Each sequence ends with a watch over all its changes.
+Each sequence ends with a watch over all its changes. With --auth, the requests manage users and roles, log in, and try keys; both
+servers then lose their users too.
 """
-import argparse, base64, http.client, json, random, sys
+import argparse, base64, collections, http.client, json, random, sys
 
 parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
 parser.add_argument("etcd")
 parser.add_argument("raftkv")
 parser.add_argument("--sequences", type=int, default=200)
 parser.add_argument("--seed", type=int, default=1)
+parser.add_argument("--auth", action="store_true")
 arguments = parser.parse_args()
 if not all(address.startswith("127.") for address in (arguments.etcd, arguments.raftkv)):
     parser.error("both must be on loopback")
 
 REQUESTS_PER_SEQUENCE = 20
+AUTH_REQUESTS_PER_SEQUENCE = 60
+PASSWORDS = ["1", "2"]
 KEYS = [b"a", b"a\0", b"ab", b"b", b"c", b"d", b"\xff"]
 LEASES = [1, 2, 3]
 ALL = {"key": "AA==", "range_end": "AA=="}
@@ -26,6 +30,8 @@ REVISIONS = {"revision", "create_revision", "mod_revision", "start_revision", "m
 connections = [http.client.HTTPConnection(address, timeout=30) for address in (arguments.etcd, arguments.raftkv)]
 to_raftkv, to_etcd = {0: 0}, {0: 0}
 revisions = []  # etcd's, since the start of the sequence
+answers = collections.Counter()  # the results of the requests of --auth
+logins = {}  # the tokens of both servers, by user
 
 
 def b64(data):
@@ -45,11 +51,13 @@ def mapped(value, table):
             for name, field in value.items() if name not in ("cluster_id", "member_id", "raft_term", "error")}
 
 
-def call(path, request):
+def call(path, request, tokens=("", "")):
     replies = []
-    for connection, own in zip(connections, (request, mapped(request, to_raftkv))):
-        connection.request("POST", f"/v3/{path}", json.dumps(own))
+    for connection, own, token in zip(connections, (request, mapped(request, to_raftkv)), tokens):
+        connection.request("POST", f"/v3/{path}", json.dumps(own), {"Authorization": token} if token else {})
         replies.append(json.load(connection.getresponse()))
+    if all("token" in reply for reply in replies):
+        logins[request["name"]] = [reply.pop("token") for reply in replies]
     if all("header" in reply for reply in replies):
         theirs, ours = (int(reply["header"]["revision"]) for reply in replies)
         if theirs not in to_raftkv and ours not in to_etcd:
@@ -130,9 +138,72 @@ def events(address, start, last):
     return seen
 
 
+def auth_request(is_enabled, ends):
+    """Avoids the rows `logins` and `passwords` of "Differences", and what etcd 3.6 does differently from 3.4."""
+    user, role = dice.choice(["root", "ann", "ann", "bob"]), dice.choice(["root", "one", "one", "two", "two"])
+    any_user, any_role = dice.choice([user] * 8 + ["cert", "no body"]), dice.choice([role] * 8 + ["", "no role"])
+    password, key = dice.choice(PASSWORDS), dice.choice(list(ends))
+    # etcd adds a repeated grant instead of replacing it if the role has another range with that key. So each key has one end.
+    keys = {"key": b64(key), "range_end": b64(ends[key])}
+    tried = dice.choice([{"key": b64(first), "range_end": b64(end)} for first in KEYS for end in ends_for(first)])
+    requests = [
+        (3, "auth/user/add", {"name": dice.choice([user] * 8 + [""]), "password": password}),
+        (1, "auth/user/add", {"name": "cert", "options": {"no_password": True}}),
+        (1, "auth/user/delete", {"name": any_user}), (1, "auth/user/changepw", {"name": user, "password": password}),
+        (4, "auth/user/grant", {"user": any_user, "role": any_role}), (1, "auth/user/revoke", {"name": any_user, "role": any_role}),
+        (2, "auth/user/get", {"name": any_user}), (1, "auth/user/list", {}), (1, "auth/role/list", {}),
+        (2, "auth/role/add", {"name": dice.choice([role] * 8 + [""])}), (1, "auth/role/delete", {"role": any_role}),
+        (2 * (any_role != "root"), "auth/role/get", {"role": any_role}),
+        (6, "auth/role/grant", {"name": any_role, "perm": {"permType": dice.choice([0, 1, 2, 2]), **keys}}),
+        (2, "auth/role/revoke", {"role": any_role, **dice.choice([keys, keys, tried])}),
+        (1 if is_enabled else 8, "auth/enable", {}), (0.3, "auth/disable", {}),
+        (8 * is_enabled, "auth/authenticate", {"name": user, "password": password}),
+        (8 * is_enabled, "kv/range", tried), (3 * is_enabled, "kv/put", {"key": tried["key"]}),
+        (3 * is_enabled, "kv/deleterange", {**tried, **some(0.3, prev_kv=True)})]
+    return dice.choices([request[1:] for request in requests], [request[0] for request in requests])[0]
+
+
+def ends_for(key):
+    return [b"", b"\0"] + [end for end in KEYS if end > key]
+
+
+def log_in(user):
+    any("header" in call("auth/authenticate", {"name": user, "password": password}) for password in PASSWORDS)
+
+
+def auth_sequence():
+    ends, is_enabled = {key: dice.choice(ends_for(key)) for key in [b"\0"] + KEYS}, False
+    # Most sequences begin with users and roles, so that they soon reach permission checks.
+    for user, role in [("root", "root"), ("ann", "one"), ("ann", "two")]:
+        for path, request in [("user/add", {"name": user, "password": "1"}), ("role/add", {"name": role}), ("user/grant", {"user": user, "role": role})]:
+            if dice.random() < 0.85:
+                call(f"auth/{path}", request)
+    for _ in range(AUTH_REQUESTS_PER_SEQUENCE):
+        path, request = auth_request(is_enabled, ends)
+        user = dice.choice(["ann"] * 6 + ["root", "bob", ""] if path.startswith("kv/") else ["root"] * 6 + ["ann", "bob", ""])
+        if is_enabled and user and (user not in logins or dice.random() < 0.1):
+            log_in(user)
+        reply = call(path, request, logins.get(user, ("", "")) if path != "auth/authenticate" else ("", ""))
+        answers[reply.get("message", "OK")] += 1
+        if path in ("auth/enable", "auth/disable") and "header" in reply and is_enabled != (path == "auth/enable"):
+            is_enabled = not is_enabled
+            logins.clear()
+    if is_enabled:
+        log_in("root")
+        call("auth/disable", {}, logins["root"])
+        logins.clear()
+    for user in call("auth/user/list", {}).get("users", []):
+        call("auth/user/delete", {"name": user})
+    for role in call("auth/role/list", {}).get("roles", []):
+        call("auth/role/delete", {"role": role})
+
+
 for number in range(arguments.seed, arguments.seed + arguments.sequences):
     dice, revisions = random.Random(number), []
     call("kv/deleterange", ALL)
+    if arguments.auth:
+        auth_sequence()
+        continue
     for _ in range(REQUESTS_PER_SEQUENCE):
         path, make = dice.choice([("kv/put", put_request)] * 6 + [("kv/txn", transaction)] * 6 + [("kv/range", range_request)] * 4 + [
             ("kv/deleterange", delete_request), ("lease/grant", lambda: {"ID": dice.choice(LEASES), "TTL": 3600}),
@@ -143,4 +214,6 @@ for number in range(arguments.seed, arguments.seed + arguments.sequences):
     if len(revisions) > 1:
         start, last = revisions[1], revisions[-1]
         compared("watch", start, events(arguments.etcd, start, last), events(arguments.raftkv, to_raftkv[start], to_raftkv[last]))
-print(f"{arguments.sequences} sequences of {REQUESTS_PER_SEQUENCE} requests: no difference")
+for answer, count in answers.most_common():
+    print(f"{count:7} {answer}")
+print(f"{arguments.sequences} sequences of {AUTH_REQUESTS_PER_SEQUENCE if arguments.auth else REQUESTS_PER_SEQUENCE} requests: no difference")

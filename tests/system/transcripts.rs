@@ -195,6 +195,11 @@ fn history_and_ranges() {
     transcript("history.txt", Some(&Cluster::start("transcripts-history", 1)), &[0]);
 }
 
+#[test]
+fn roles_and_their_users() {
+    transcript("roles.txt", Some(&Cluster::start("transcripts-roles", 1)), &[0]);
+}
+
 /// A follower's errors name the leader. Without a majority there is no leader.
 #[test]
 fn errors_of_a_node_that_does_not_lead() {

@@ -22,6 +22,7 @@ use crate::error::DecodeError;
 use crate::history::HistoryAction;
 use crate::ids::{Sequence, SessionId};
 use crate::program::{Op, Program, Property};
+use crate::roles::AuthChange;
 use crate::transaction::Transaction;
 use crate::users::UserChange;
 use crate::wire::{next_checked, put_count, Fields};
@@ -47,13 +48,14 @@ const REMOVE_ENDED: u8 = 13;
 const KEEP_LEASES: u8 = 14;
 const CLOSE_LEASE: u8 = 15;
 pub(crate) const OFFER_SESSION: u8 = 16;
-const CHANGE_USERS: u8 = 17;
+pub(crate) const CHANGE_USERS: u8 = 17;
 const PROGRAM: u8 = 20;
 pub(crate) const DATED_PROGRAM: u8 = 21;
 /// A transaction that earlier versions cannot read: see [`Transaction::is_extended`].
 const EXTENDED_TRANSACTION: u8 = 22;
 const HISTORY: u8 = 23;
-const OPEN_NAMED_LEASE: u8 = 24;
+pub(crate) const OPEN_NAMED_LEASE: u8 = 24;
+const CHANGE_AUTH: u8 = 25;
 
 impl<'a> Command<'a> {
     /// Returns the number of bytes that [`Command::encode`] appends.
@@ -71,6 +73,7 @@ impl<'a> Command<'a> {
             Self::KeepLeases(leases) => COMMAND_HEADER_BYTES + leases.encoded.len(),
             Self::QueryOutcome { .. } => COMMAND_HEADER_BYTES + QUERY_BYTES,
             Self::ChangeUsers(change) => COMMAND_HEADER_BYTES + change.encoded_len(),
+            Self::ChangeAuth(change) => COMMAND_HEADER_BYTES + change.encoded_len(),
             _ => self.operation().map_or(0, |operation| operation.encoded_len()),
         }
     }
@@ -97,6 +100,10 @@ impl<'a> Command<'a> {
             Self::RemoveEnded => put_head(out, REMOVE_ENDED, 0, 0),
             Self::ChangeUsers(change) => {
                 put_head(out, CHANGE_USERS, 0, 0);
+                change.encode(out);
+            }
+            Self::ChangeAuth(change) => {
+                put_head(out, CHANGE_AUTH, 0, 0);
                 change.encode(out);
             }
             Self::OpenLease { ttl_ms } => {
@@ -161,9 +168,9 @@ impl<'a> Command<'a> {
         encoded.first() == Some(&OFFER_SESSION)
     }
 
-    /// Whether this encoded command is [`Command::ChangeUsers`].
+    /// Whether this encoded command is [`Command::ChangeUsers`] or [`Command::ChangeAuth`].
     pub fn changes_users(encoded: &[u8]) -> bool {
-        encoded.first() == Some(&CHANGE_USERS)
+        matches!(encoded.first(), Some(&(CHANGE_USERS | CHANGE_AUTH)))
     }
 
     /// Appends a [`Command::KeepLeases`] that renews `leases`.
@@ -176,7 +183,7 @@ impl<'a> Command<'a> {
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new(bytes);
         let kind = fields.u8("command kind")?;
-        if !(PUT..=CHANGE_USERS).contains(&kind) && !(PROGRAM..=OPEN_NAMED_LEASE).contains(&kind) {
+        if !(PUT..=CHANGE_USERS).contains(&kind) && !(PROGRAM..=CHANGE_AUTH).contains(&kind) {
             return Err(DecodeError::UnknownCommand(kind));
         }
         if (PUT..=INCREMENT).contains(&kind) {
@@ -224,6 +231,7 @@ impl<'a> Command<'a> {
             KEEP_ALIVE => Self::KeepAlive,
             REMOVE_ENDED => Self::RemoveEnded,
             CHANGE_USERS => Self::ChangeUsers(UserChange::decode(&mut fields)?),
+            CHANGE_AUTH => Self::ChangeAuth(AuthChange::decode(&mut fields)?),
             HISTORY => Self::History(HistoryAction::decode(&mut fields)?),
             OPEN_NAMED_LEASE => match fields.u64("lease name")? {
                 0 => return Err(DecodeError::Value { field: "lease name", value: 0 }),

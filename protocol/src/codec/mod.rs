@@ -14,6 +14,7 @@ mod receipt;
 mod reply;
 mod request;
 mod results;
+mod roles;
 mod snapshot;
 mod status;
 mod transaction;
@@ -21,6 +22,7 @@ mod users;
 mod watch;
 
 pub(crate) use command::{
-    DATED_PROGRAM as LAST_OF_LEVEL_4, OFFER_SESSION as LAST_OF_LEVEL_3, QUERY_OUTCOME as LAST_OF_LEVEL_0,
+    CHANGE_USERS, DATED_PROGRAM as LAST_OF_LEVEL_4, OFFER_SESSION as LAST_OF_LEVEL_3,
+    OPEN_NAMED_LEASE as LAST_OF_LEVEL_6, QUERY_OUTCOME as LAST_OF_LEVEL_0,
 };
 pub(crate) use transaction::{Part, Parts};

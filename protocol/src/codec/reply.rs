@@ -16,6 +16,7 @@ use crate::reply::{
     ReplyHeader, SessionTerms, Status, TakenSnapshot, Versioned,
 };
 use crate::request::ViewId;
+use crate::roles;
 use crate::transaction::{Expiry, TransactionResult};
 use crate::users::UserList;
 use crate::wire::{bytes_len, put_bytes, put_list, Fields};
@@ -52,6 +53,7 @@ const LEASES: u8 = 13;
 const USERS: u8 = 14;
 const VERSIONS: u8 = 15;
 const HISTORY: u8 = 16;
+const ROLES: u8 = 17;
 /// Bytes of an open lease.
 const LEASE_BYTES: usize = 32;
 /// The size of an encoded `KeyExpiry`.
@@ -83,7 +85,7 @@ impl Status {
 
 impl Reason {
     /// All reasons except [`Reason::Other`].
-    pub const ALL: [Self; 43] = [
+    pub const ALL: [Self; 49] = [
         Self::None,
         Self::NotLeader,
         Self::NoLeader,
@@ -127,6 +129,12 @@ impl Reason {
         Self::Compacted,
         Self::FutureRevision,
         Self::HistoryOff,
+        Self::NoRole,
+        Self::RoleNotGranted,
+        Self::PermissionNotGranted,
+        Self::NoRootUser,
+        Self::NoRootRole,
+        Self::RootNeeded,
     ];
 
     /// Returns the reason with this number, or [`Reason::Other`] if the number is unknown. The status and effect are enough to handle such a reply.
@@ -230,6 +238,7 @@ impl<'a> ReplyBody<'a> {
             Self::Users(_) => USERS,
             Self::Versions(_) => VERSIONS,
             Self::History(_) => HISTORY,
+            Self::Roles(_) => ROLES,
         }
     }
 
@@ -251,6 +260,7 @@ impl<'a> ReplyBody<'a> {
             Self::Leases(leases) => 4 + leases.len() * LEASE_BYTES,
             Self::Users(users) => users.encoded_len(),
             Self::Versions(versions) => versions.encoded_len(),
+            Self::Roles(roles) => roles::Role::list_len(roles),
             Self::History(_) => super::history::STATUS_BYTES,
         }
     }
@@ -272,6 +282,7 @@ impl<'a> ReplyBody<'a> {
             Self::KeyEnd(end) => end.encode(out),
             Self::Users(users) => users.encode(out),
             Self::Versions(versions) => versions.encode(out),
+            Self::Roles(roles) => roles::Role::encode_list(roles, out),
             Self::History(status) => status.encode(out),
             Self::Leases(leases) => put_list(out, leases, |out, lease| lease.encode(out)),
         }
@@ -294,6 +305,7 @@ impl<'a> ReplyBody<'a> {
             LEASES => fields.list(LEASE_BYTES, "leases", OpenLease::decode).map(Self::Leases),
             VERSIONS => Versions::decode(fields).map(Self::Versions),
             HISTORY => HistoryStatus::decode(fields).map(Self::History),
+            ROLES => roles::Role::decode_list(fields).map(Self::Roles),
             USERS => UserList::decode(fields).map(Self::Users),
             MEMBERS => Members::decode(fields).map(|members| Self::Members(Box::new(members))),
             other => Err(DecodeError::Value { field: "body kind", value: other.into() }),

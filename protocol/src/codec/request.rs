@@ -41,6 +41,7 @@ const SCAN_VERSIONS: u8 = 2;
 const SCAN_HISTORY: u8 = 3;
 const SCAN_TRANSACTION: u8 = 4;
 const SCAN_DIAGNOSTICS: u8 = 5;
+const SCAN_ROLES: u8 = 6;
 
 impl ReadMode {
     /// The mode with this number.
@@ -85,7 +86,7 @@ impl<'a> Request<'a> {
             Self::Write(_) => Kind::Write,
             Self::Get { .. } => Kind::Get,
             Self::GetEnd { .. } => Kind::GetEnd,
-            Self::Scan(_) | Self::ScanWithExpiry(_) | Self::ScanAt { .. } => Kind::Scan,
+            Self::Scan(_) | Self::ScanWithExpiry(_) | Self::ScanAt { .. } | Self::Roles => Kind::Scan,
             Self::Versions { .. } | Self::History | Self::ReadTransaction(_) | Self::Diagnostics { .. } => Kind::Scan,
             Self::CloseView(_) => Kind::CloseView,
             Self::Watch(_) | Self::WatchWithPrevious(_) => Kind::Watch,
@@ -126,6 +127,7 @@ impl<'a> Request<'a> {
                     put_bytes(out, key);
                 }
                 Self::History => out.put_slice(&[0, SCAN_HISTORY, 0, 0]),
+                Self::Roles => out.put_slice(&[0, SCAN_ROLES, 0, 0]),
                 Self::ReadTransaction(transaction) => {
                     out.put_slice(&[0, SCAN_TRANSACTION, 0, 0]);
                     transaction.encode(out);
@@ -209,7 +211,7 @@ impl<'a> Request<'a> {
             Self::Scan(scan) | Self::ScanWithExpiry(scan) => REQUEST_HEADER_BYTES + scan.encoded_len(),
             Self::ScanAt { scan, .. } => REQUEST_HEADER_BYTES + scan.encoded_len() + 8,
             Self::Versions { key, .. } => REQUEST_HEADER_BYTES + 12 + bytes_len(key),
-            Self::History => REQUEST_HEADER_BYTES + 4,
+            Self::History | Self::Roles => REQUEST_HEADER_BYTES + 4,
             Self::Diagnostics { query } => REQUEST_HEADER_BYTES + 4 + bytes_len(query),
             Self::ReadTransaction(transaction) => REQUEST_HEADER_BYTES + 4 + transaction.encoded_len(),
             Self::CloseView(_) => REQUEST_HEADER_BYTES + VIEW_BYTES,
@@ -352,6 +354,7 @@ fn decode_scan<'a>(fields: &mut Fields<'a>) -> Result<Request<'a>, DecodeError> 
         },
         (SCAN_VERSIONS, 0) => Request::Versions { revision: Index(fields.u64("revision")?), key: fields.bytes("key")? },
         (SCAN_HISTORY, 0) => Request::History,
+        (SCAN_ROLES, 0) => Request::Roles,
         (SCAN_DIAGNOSTICS, 0) => Request::Diagnostics { query: fields.text("query")? },
         (SCAN_TRANSACTION, 0) => {
             let encoded = fields.take(fields.rest().len(), "transaction")?;

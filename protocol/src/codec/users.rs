@@ -143,7 +143,7 @@ impl UserTable {
     }
 }
 
-fn name<'a>(fields: &mut Fields<'a>) -> Result<&'a str, DecodeError> {
+pub(super) fn name<'a>(fields: &mut Fields<'a>) -> Result<&'a str, DecodeError> {
     let name = fields.text("user name")?;
     let wrong = DecodeError::Value { field: "length or characters of a user name", value: name.len() as u64 };
     is_name(name).then_some(name).ok_or(wrong)

@@ -185,7 +185,7 @@ fn invalid_commands_are_refused() {
     assert_eq!(refused_command("history_on", 16, 1), DecodeError::Reserved("compaction revision"));
     assert_eq!(refused_command("history_off", 16, 1), DecodeError::Reserved("compaction revision"));
     assert_eq!(refused_command("open_named_lease", 12, 0), invalid("lease name", 0));
-    assert_eq!(refused_command("open_named_lease", 0, 25), DecodeError::UnknownCommand(25));
+    assert_eq!(refused_command("open_named_lease", 0, 99), DecodeError::UnknownCommand(99));
 }
 
 #[test]
@@ -234,7 +234,7 @@ fn unknown_forms_and_flags_of_reads_are_refused_as_unsupported() {
     let (flags, form) = (32, 33);
     let reserved = DecodeError::Reserved("scan reserved");
     assert_eq!(reserved.reason(), Reason::Unsupported);
-    assert_eq!(refused_payload("history_status", form, 6), reserved);
+    assert_eq!(refused_payload("history_status", form, 99), reserved);
     assert_eq!(refused_payload("history_status", form + 1, 1), reserved);
     assert_eq!(refused_payload("scan_at", flags, 1), reserved, "a scan at a revision has no view");
     for name in ["versions", "history_status", "read_transaction"] {

@@ -6,6 +6,7 @@ mod common;
 mod hello;
 mod history;
 mod refusals;
+mod roles;
 mod vectors;
 
 /// The amount of work for a test: `small` by default, `full` with `RAFTKV_AMOUNT=full`.

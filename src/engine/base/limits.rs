@@ -22,9 +22,12 @@ pub const COPIED_COMMAND_BYTES_MAX: usize = 4 * 1024;
 
 /// Maximum number of users. Every change copies the user table on the raft thread.
 pub const USERS_MAX: usize = 4096;
-/// Maximum number of prefixes on which a user has permissions. Each prefix is compared with every key in the user's requests.
+/// Maximum number of prefixes on which a user has permissions. Fixed by the feature level.
 pub const GRANTS_PER_USER_MAX: usize = 256;
-/// Maximum size of the encoded user table, in bytes. The table must fit in one snapshot block and in one reply.
+/// Maximum number of roles, in all and per user. Each key of a request is looked up in each of its user's roles.
+pub const ROLES_MAX: usize = 4096;
+pub const ROLES_PER_USER_MAX: usize = 256;
+/// Maximum size of the encoded users and roles together, in bytes. They must fit in one snapshot block and in one reply.
 pub const USERS_BYTES_MAX: usize = 768 * 1024;
 /// Maximum number of login tokens, in all and per user. A new token displaces the oldest. Fixed by the feature level.
 pub const TOKENS_MAX: usize = 4096;

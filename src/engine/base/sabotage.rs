@@ -179,6 +179,7 @@ mod switch {
         StartForgetsUsers, "start-forgets-users", "a restarted node uses the permissions in its snapshot and ignores later changes in its log (C-59)";
         LastAdministratorGoes, "last-administrator-goes", "a change to the users is accepted although it leaves no administrator (C-60)";
         RangeCheckedAtItsStart, "range-checked-at-its-start", "permissions are checked only for the first key of a range (C-61)";
+        RoleKeepsPermission, "role-keeps-permission", "the users of a role keep a permission that the role has lost (C-110)";
         AnyPasswordRecognised, "any-password-recognised", "after a user's first login, any password is accepted (C-62)";
         AuditNeedsItsClient, "audit-needs-its-client", "no audit line is written if an administrator disconnects before the reply (C-64)";
         // snapshots

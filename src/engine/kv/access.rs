@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use protocol::command::Command;
 use protocol::configuration::RECORDED_LEVEL;
-use protocol::users::{Rights, UserAction, UserChange};
+use protocol::users::Rights;
 use protocol::{Entry, Index, SessionId, UserId};
 
+use super::operations::Applying;
 use super::sessions::Origin;
 use super::{Executed, Outcome, Store, Users};
 
@@ -32,13 +33,14 @@ impl Store {
         // A retried write gets its original result, even if permissions have changed since (C-24).
         if sabotage!(
             WriteNotAuthorised,
-            !self.users.permit(origin.user, command, &self.sessions) || !self.may_use_named_leases(origin, command),
+            !self.users.permit(origin.user, command, &self.sessions, self.level)
+                || !self.may_use_named_leases(origin, command),
             false
         ) {
             return Some(self.execute_once(revision, origin, |_, _| (Outcome::Denied, None)));
         }
-        let Command::ChangeUsers(change) = command else { return None };
-        Some(self.execute_once(revision, origin, |_, users| (change_users(users, revision, origin, change), None)))
+        let change = |_: &mut Applying<'_>, users: &mut _| (change_users(users, revision, origin, command), None);
+        Users::are_changed_by(command).then(|| self.execute_once(revision, origin, change))
     }
 
     /// Whether the user may write all keys of the named leases that the command closes or attaches keys to. Such a lease
@@ -55,11 +57,17 @@ impl Store {
         }
     }
 
+    /// A lease can have any number of keys, so this looks at only one key in each of the user's permissions.
     fn may_write_keys_of(&self, user: UserId, lease: SessionId) -> bool {
-        let keys = || self.expiries.keys_of_named(lease, b"");
-        let Some((first, last)) = keys().next().zip(keys().next_back()) else { return true };
-        self.users.may_range(user, Rights::WRITE, first, &[last, b"\0"].concat())
-            || keys().all(|key| self.users.may(user, Rights::WRITE, key))
+        let mut from: &[u8] = &[];
+        while let Some(key) = self.expiries.keys_of_named(lease, from).next() {
+            match self.users.permitted_until(user, Rights::WRITE, key) {
+                None => return false,
+                Some([]) => return true,
+                Some(end) => from = end,
+            }
+        }
+        true
     }
 
     /// Whether the user has the permissions to use the session. Any use renews a session, and so could keep a lease's locks held. The owner
@@ -71,14 +79,12 @@ impl Store {
     }
 }
 
-fn change_users(users: &mut Arc<Users>, revision: Index, origin: Origin, change: &UserChange<'_>) -> Outcome {
-    match users.changed((revision, origin.log_time), origin.user, change) {
-        Ok(changed) => *users = Arc::new(changed),
-        Err(refusal) => return refusal,
-    }
-    match change.action {
-        UserAction::Add(_) => Outcome::Created,
-        UserAction::Remove => Outcome::Removed,
-        _ => Outcome::Updated,
+fn change_users(users: &mut Arc<Users>, revision: Index, origin: Origin, command: &Command<'_>) -> Outcome {
+    match users.changed((revision, origin.log_time), origin.user, command) {
+        Ok((changed, outcome)) => {
+            *users = Arc::new(changed);
+            outcome
+        }
+        Err(refusal) => refusal,
     }
 }

@@ -93,7 +93,7 @@ impl Store {
         if self.sessions.is_overdue_lease(origin.session, origin.log_time) {
             self.expire_lease(origin.session);
         }
-        if !self.users.are_initial() || matches!(command, Command::ChangeUsers(_)) {
+        if !self.users.are_initial() || Users::are_changed_by(command) {
             if let Some(executed) = self.guard(revision, origin, command) {
                 return Some(Reply::Executed(executed));
             }

@@ -212,6 +212,12 @@ impl Executed {
                 UsersRefusal::TooMany => Reason::TooManyUsers,
                 UsersRefusal::NotGranted => Reason::NotGranted,
                 UsersRefusal::BuiltIn => Reason::BuiltIn,
+                UsersRefusal::NoRole => Reason::NoRole,
+                UsersRefusal::RoleNotGranted => Reason::RoleNotGranted,
+                UsersRefusal::PermissionNotGranted => Reason::PermissionNotGranted,
+                UsersRefusal::NoRootUser => Reason::NoRootUser,
+                UsersRefusal::NoRootRole => Reason::NoRootRole,
+                UsersRefusal::RootNeeded => Reason::RootNeeded,
             }),
             Outcome::HistoryRefused(why) => {
                 let (status, reason) = why.status().expect("it is about a revision");

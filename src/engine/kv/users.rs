@@ -1,30 +1,41 @@
-//! Users and their permissions, which are replicated state (C-59 to C-61). A user table is immutable and an entry replaces it as a whole,
-//! so readers and snapshots can share it without a lock.
+//! Users, roles and their permissions, which are replicated state (C-59 to C-61, C-110). The tables are immutable and an
+//! entry replaces them as a whole, so readers and snapshots can share them without a lock.
 
 mod changes;
 mod needs;
+mod permissions;
 mod recent;
+mod roles;
 #[cfg(all(test, not(loom)))]
 mod tests;
 mod tokens;
 
+use std::sync::Arc;
+
 use protocol::keys::ends_within_prefix;
+use protocol::roles::{Role, ROOT_NAME};
 use protocol::users::{Account, Grant, Rights, User, UserList, UserTable, DEFAULT_NAME};
 use protocol::{Index, UserId};
 
 use super::digest;
 use crate::limits;
+use changes::Draft;
 pub use changes::UsersRefusal;
+use permissions::Permissions;
 pub(super) use recent::RecentUsers;
 pub use tokens::Tokens;
 
-/// All users at one revision.
+/// All users and roles at one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Users {
     table: UserTable,
+    /// The roles, sorted by name.
+    roles: Vec<Role>,
     tokens: Tokens,
     /// The users' part of the state's digest. The value is 0 for the initial table, so that the digest matches that of earlier versions.
     digest: u64,
+    /// The permissions in `table` and `roles`, in the form in which they are checked.
+    permissions: Arc<Permissions>,
     /// The rights that every client has on all keys. Most requests need no further check.
     public: Rights,
 }
@@ -36,30 +47,45 @@ impl Default for Users {
         let user = User { id: UserId::DEFAULT, name: DEFAULT_NAME.to_owned(), has_password: false, grants };
         let accounts = vec![Account { user, password: None }];
         let table = UserTable { revision: Index(0), next: UserId(UserId::DEFAULT.0 + 1), accounts };
-        Self { table, tokens: Tokens::default(), digest: 0, public: Rights::ALL }
+        Self { digest: 0, ..Self::of(table, Vec::new()).expect("one user is within the limits") }
     }
 }
 
 impl Users {
-    /// Wraps a user table. Returns `None` if the table exceeds a size limit.
-    pub fn of(table: UserTable) -> Option<Self> {
-        Self::with_tokens(table, Tokens::default())
+    /// Joins a user table and its roles. Returns `None` if they exceed a size limit, or do not belong together.
+    pub fn of(table: UserTable, roles: Vec<Role>) -> Option<Self> {
+        Self::with_tokens(table, roles, Tokens::default())
     }
 
-    pub(super) fn with_tokens(table: UserTable, tokens: Tokens) -> Option<Self> {
+    pub(super) fn with_tokens(table: UserTable, roles: Vec<Role>, tokens: Tokens) -> Option<Self> {
+        let has_account = |user: &UserId| table.accounts.binary_search_by_key(user, |account| account.user.id).is_ok();
+        let is_sound = |role: &Role| role.users.iter().all(has_account) && (!role.is_implicit || role.is_root());
+        roles.iter().all(is_sound).then(|| Self::of_draft(Draft { table, roles, tokens }, None))?
+    }
+
+    /// Returns `None` if the draft exceeds a size limit. `permissions` are the draft's, if they are known.
+    fn of_draft(Draft { table, roles, tokens }: Draft, permissions: Option<Arc<Permissions>>) -> Option<Self> {
         let mut encoded = Vec::new();
         table.encode(&mut encoded);
-        let fits = encoded.len() <= limits::USERS_BYTES_MAX
+        // Without roles, the size and the digest are those of earlier versions.
+        let mut encoded_roles = Vec::new();
+        if !roles.is_empty() {
+            Role::encode_list(&roles, &mut encoded_roles);
+        }
+        let fits = encoded.len() + encoded_roles.len() <= limits::USERS_BYTES_MAX
             && table.accounts.len() <= limits::USERS_MAX
-            && table.accounts.iter().all(|account| account.user.grants.len() <= limits::GRANTS_PER_USER_MAX);
+            && table.accounts.iter().all(|account| account.user.grants.len() <= limits::GRANTS_PER_USER_MAX)
+            && roles_fit(&roles);
+        if !fits {
+            return None;
+        }
         if !tokens.is_empty() {
             tokens.encode(&mut encoded);
         }
-        let digest = digest::hash([digest::of_bytes(&encoded), 0, 0, 0]);
-        let users = Self { table, tokens, digest, public: Rights::NONE };
-        let on_all_keys = users.grants(UserId::ANONYMOUS).find(|grant| grant.prefix.is_empty());
-        let public = on_all_keys.map_or(Rights::NONE, |grant| grant.rights);
-        fits.then_some(Self { public, ..users })
+        let of_roles = if roles.is_empty() { 0 } else { digest::of_bytes(&encoded_roles) };
+        let digest = digest::hash([digest::of_bytes(&encoded), of_roles, 0, 0]);
+        let permissions = permissions.unwrap_or_else(|| Arc::new(Permissions::of(&table.accounts, &roles)));
+        Some(Self { table, roles, tokens, digest, public: permissions.public(), permissions })
     }
 
     /// The table, for a snapshot.
@@ -67,11 +93,20 @@ impl Users {
         &self.table
     }
 
+    /// All roles, sorted by name.
+    pub fn roles(&self) -> &[Role] {
+        &self.roles
+    }
+
+    pub fn role(&self, name: &str) -> Option<&Role> {
+        self.roles.binary_search_by_key(&name, |role| &role.name).ok().map(|place| &self.roles[place])
+    }
+
     pub fn tokens(&self) -> &Tokens {
         &self.tokens
     }
 
-    /// The revision of the last entry that changed a user.
+    /// The revision of the last entry that changed a user or a role.
     pub fn revision(&self) -> Index {
         self.table.revision
     }
@@ -104,27 +139,51 @@ impl Users {
         }
     }
 
-    /// Whether the user has these rights on a key.
+    /// Whether the user has `right`, which is read or write, on a key.
     #[inline]
-    pub fn may(&self, user: UserId, rights: Rights, key: &[u8]) -> bool {
-        self.public.contains(rights) || self.rights(user, |prefix| key.starts_with(prefix)).contains(rights)
+    pub fn may(&self, user: UserId, right: Rights, key: &[u8]) -> bool {
+        self.public.contains(right) || self.permitted_until(user, right, key).is_some()
     }
 
-    /// Whether the user has these rights on a prefix common to all keys in `from..to`. An empty `to` means no upper bound.
+    /// Whether the user has `right`, which is read or write, on all keys in `from..to`. An empty `to` means no end.
     #[inline]
-    pub fn may_range(&self, user: UserId, rights: Rights, from: &[u8], to: &[u8]) -> bool {
-        self.public.contains(rights) || self.rights(user, |prefix| covers(prefix, from, to)).contains(rights)
+    pub fn may_range(&self, user: UserId, right: Rights, from: &[u8], to: &[u8]) -> bool {
+        self.public.contains(right) || self.permissions.held_by(user).covers(right, from, to)
+    }
+
+    /// If the user has `right` on `key`, returns a greater key up to which it has that right on all keys. The result is
+    /// empty if the permission has no end.
+    #[inline]
+    pub(super) fn permitted_until(&self, user: UserId, right: Rights, key: &[u8]) -> Option<&[u8]> {
+        self.permissions.held_by(user).until(right, key)
+    }
+
+    /// The rule for the ranges in entries below [`protocol::roles::ROLES_LEVEL`]: one prefix must cover all their keys.
+    fn may_range_by_prefix(&self, user: UserId, right: Rights, from: &[u8], to: &[u8]) -> bool {
+        let mut grants = self.accounts_of(user).flat_map(|account| &account.user.grants);
+        self.permissions.held_by(user).everywhere.contains(right)
+            || grants.any(|grant| grant.rights.contains(right) && covers(&grant.prefix, from, to))
     }
 
     /// Whether the user has one of these rights on some key.
     #[inline]
     pub fn may_somewhere(&self, user: UserId, rights: Rights) -> bool {
-        self.public.intersects(rights) || self.rights(user, |_| true).intersects(rights)
+        self.public.intersects(rights) || self.permissions.held_by(user).somewhere.intersects(rights)
     }
 
     /// Whether the user has the admin right on all keys.
     pub fn is_admin(&self, user: UserId) -> bool {
-        self.may(user, Rights::ADMIN, &[])
+        self.permissions.held_by(user).everywhere.contains(Rights::ADMIN)
+    }
+
+    /// Whether this is the user `root`, and it holds the role `root`. Its name alone gives a user no privilege.
+    pub fn is_root(&self, user: UserId) -> bool {
+        self.role(ROOT_NAME).is_some_and(|role| role.is_held_by(user)) && self.name_of(user) == ROOT_NAME
+    }
+
+    /// Whether this user must keep the role `root` (C-111).
+    fn is_needed_root(&self, user: UserId) -> bool {
+        self.is_restricted() && self.is_root(user)
     }
 
     /// Whether `user` is the anonymous user (a client that has not logged in) and has no permissions at all.
@@ -143,6 +202,19 @@ impl Users {
         UserList { caller, users }
     }
 
+    /// Lists the roles that `caller` may see.
+    pub fn list_roles(&self, caller: UserId) -> Vec<Role> {
+        if self.is_admin(caller) {
+            return self.roles.clone();
+        }
+        let own = |role: &Role| {
+            let mut role = role.clone();
+            role.users.retain(|user| self.accounts_of(caller).any(|account| account.user.id == *user));
+            (!role.users.is_empty()).then_some(role)
+        };
+        self.roles.iter().filter_map(own).collect()
+    }
+
     pub fn account(&self, user: UserId) -> Option<&Account> {
         let accounts = &self.table.accounts;
         accounts.binary_search_by_key(&user, |account| account.user.id).ok().map(|place| &accounts[place])
@@ -154,15 +226,17 @@ impl Users {
         let open = self.table.accounts.first().filter(|default| default.password.is_none() && user != UserId::DEFAULT);
         open.into_iter().chain(self.account(user))
     }
+}
 
-    fn grants(&self, user: UserId) -> impl Iterator<Item = &Grant> {
-        self.accounts_of(user).flat_map(|account| &account.user.grants)
+/// Whether the number of roles, and that of each user's roles, are within their limits.
+fn roles_fit(roles: &[Role]) -> bool {
+    if roles.len() <= limits::ROLES_PER_USER_MAX {
+        return true;
     }
-
-    fn rights(&self, user: UserId, applies: impl Fn(&[u8]) -> bool) -> Rights {
-        let own = if user == UserId::LOCAL { Rights::ALL } else { Rights::NONE };
-        self.grants(user).filter(|grant| applies(&grant.prefix)).fold(own, |all, grant| all.with(grant.rights))
-    }
+    let mut holders: Vec<UserId> = roles.iter().flat_map(|role| &role.users).copied().collect();
+    holders.sort_unstable();
+    roles.len() <= limits::ROLES_MAX
+        && holders.chunk_by(UserId::eq).all(|same| same.len() <= limits::ROLES_PER_USER_MAX)
 }
 
 /// Whether `from` and all keys in `from..to` begin with `prefix`.

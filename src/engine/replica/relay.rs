@@ -19,7 +19,6 @@ use protocol::history::HISTORY_LEVEL;
 use protocol::message::{Envelope, Message};
 use protocol::program::DATED_LEVEL;
 use protocol::reply::Reason;
-use protocol::users::{UserAction, UserChange};
 use protocol::{Entry, EntryHeader, Index, NodeId, RequestId, SessionId, Term};
 
 use super::{as_of, Completion, ConnectionId, Effects, Phase, Replica, ReplyTo, Request, WriteResult};
@@ -209,7 +208,7 @@ fn may_be_forwarded(command: &Command<'_>) -> bool {
             Batch(_) | Transaction(_) | Program(_) | DatedProgram(_) | History(_) | OpenSession | CloseSession
         )
         || matches!(command, OpenNamedLease { .. } | KeepLeases(_) | CloseLease { .. })
-        || matches!(command, ChangeUsers(UserChange { action: UserAction::AddToken(_), .. }))
+        || matches!(command, ChangeUsers(_) | ChangeAuth(_))
 }
 
 /// Returns the result to send to the forwarding node. There is none if that node takes the result from the write's committed entry.

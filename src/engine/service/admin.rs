@@ -1,12 +1,13 @@
 //! Administrative requests, and their lines in the audit log (C-64).
 
+use protocol::command::Command;
 use protocol::forward::ForwardResult;
 use protocol::members::{MemberAction, MemberChange};
 use protocol::reply::{Effect, Reason};
 use protocol::{Index, NodeId, RequestId};
 
 use super::{checks, Call, Connection, Refusal, Service, Tag};
-use crate::audit::Audited;
+use crate::audit::{self, Audited};
 use crate::kv::{Executed, Outcome, Users};
 use crate::replica::{Change, Completion, ConnectionId, NotChanged, NotLed, ReplyTo, Request, Standing, WriteResult};
 
@@ -73,6 +74,15 @@ impl Service {
             audited.end(if is_admin { "permitted" } else { "denied" }, self.published.applied());
         }
         is_admin.then_some(()).ok_or_else(|| Refusal::not_admin(users, user))
+    }
+
+    /// Like [`Service::authorise`], for a front end that checks its caller before it submits a command, if it has one.
+    pub fn authorise_command(
+        &mut self,
+        connection: &mut Connection,
+        command: Option<&Command<'_>>,
+    ) -> Result<(), Refusal> {
+        self.authorise(connection, command.and_then(audit::action_of))
     }
 
     /// Starts an audit record. Unauthenticated clients get none, because they could flood the server log.

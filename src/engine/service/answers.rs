@@ -323,6 +323,11 @@ impl Service {
                 let users = users.list(connection.caller.user_of(read.login, users));
                 respond(tag, Response::Users { users, revision });
             }
+            ReadKind::Roles => {
+                let users = &self.known_users().users;
+                let roles = users.list_roles(connection.caller.user_of(read.login, users));
+                respond(tag, Response::Roles { roles, revision });
+            }
             ReadKind::Login(login) => {
                 let pending = PendingLogin { is_confirmed: true, ..login.pending };
                 self.logins.push(Login { pending, ..Login::clone(login) });

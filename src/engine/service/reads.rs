@@ -53,6 +53,7 @@ pub enum Query<'a> {
     /// One page of the leases with an id above this one.
     Leases(SessionId),
     Users,
+    Roles,
 }
 
 /// The source of an iteration's read permit, with the number of reads that it covers.
@@ -87,6 +88,7 @@ pub(super) enum ReadKind {
     Leases(SessionId),
     NamedLeases(Box<NamedLeaseQuery>),
     Users,
+    Roles,
     Login(Box<Login>),
     /// Only the permit is wanted. The front end reads the store itself.
     Permit,
@@ -269,6 +271,7 @@ impl Service {
                 self.check_logged_in(connection).map(|()| ReadKind::NamedLeases(Box::new(query.clone())))?
             }
             Query::Users => ReadKind::Users,
+            Query::Roles => ReadKind::Roles,
         })
     }
 
@@ -280,7 +283,7 @@ impl Service {
         kind: &ReadKind,
         mode: ReadMode,
     ) -> Result<(), Refusal> {
-        if mode == ReadMode::Local && !matches!(kind, ReadKind::Leases(_) | ReadKind::Users) {
+        if mode == ReadMode::Local && !matches!(kind, ReadKind::Leases(_) | ReadKind::Users | ReadKind::Roles) {
             self.check_knows_users()?;
         }
         let KnownUsers { users, are_foreseen, .. } = self.known_users();
@@ -365,6 +368,7 @@ impl ReadKind {
             | ReadKind::Leases(_)
             | ReadKind::NamedLeases(_)
             | ReadKind::Users
+            | ReadKind::Roles
             | ReadKind::Login(_)
             | ReadKind::Permit => true,
         }

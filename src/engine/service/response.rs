@@ -4,7 +4,9 @@ use std::borrow::Cow;
 
 use protocol::forward::ForwardResult;
 use protocol::history::{HistoryStatus, Versions};
+use protocol::password::PasswordHash;
 use protocol::reply::{Effect, KeyExpiry, OpenLease, Page, Reason, Versioned};
+use protocol::roles::Role;
 use protocol::users::UserList;
 use protocol::watch::Part;
 use protocol::{Index, NodeId};
@@ -64,6 +66,10 @@ pub enum Response<'a> {
         users: UserList,
         revision: Index,
     },
+    Roles {
+        roles: Vec<Role>,
+        revision: Index,
+    },
     Versions {
         versions: Versions<'a>,
         revision: Index,
@@ -73,6 +79,8 @@ pub enum Response<'a> {
         revision: Index,
     },
     Login(Result<(), Refusal>),
+    /// The hash of a new password, or `None` if too many passwords were waiting.
+    PasswordHash(Option<PasswordHash>),
     Snapshot(Result<SnapshotFile, Reason>),
     BackupPart(Result<BackupPart, String>),
     /// A report for operators, in JSON.

@@ -61,7 +61,11 @@ impl Service {
         if call.explain
             && !matches!(
                 command,
-                Command::Transaction(_) | Command::OfferSession | Command::ChangeUsers(_) | Command::History(_)
+                Command::Transaction(_)
+                    | Command::OfferSession
+                    | Command::ChangeUsers(_)
+                    | Command::ChangeAuth(_)
+                    | Command::History(_)
             )
         {
             self.explain_last(reply_to, What::Write, self.now);

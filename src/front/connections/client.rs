@@ -14,6 +14,9 @@ pub(super) struct Client {
     pub(super) input: Input,
     pub(super) output: Output,
     pub(super) opened: Time,
+    /// The time from which the login timeout counts, or `None` if the last sweep found that no login is needed. An old
+    /// connection that loses its permissions thus has as long to log in as a new one.
+    pub(super) unauthenticated_since: Option<Time>,
     pub(super) needs_restricted_default: bool,
     /// The deadline for the handshake, or for the rest of a request that has started to arrive.
     pub(super) input_deadline: Time,
@@ -58,6 +61,7 @@ impl Client {
             input: Input::default(),
             output: Output::default(),
             opened: now,
+            unauthenticated_since: Some(now),
             needs_restricted_default,
             input_deadline: Time::NEVER,
             output_deadline: Time::NEVER,

@@ -57,6 +57,20 @@ impl Rig {
         self.front.readable(id, false);
     }
 
+    /// Takes all permissions from clients that do not log in.
+    fn restrict(&mut self) {
+        let changes = [
+            ("root", UserAction::Add(None)),
+            ("root", UserAction::Grant(Rights::ADMIN, b"")),
+            ("default", UserAction::Revoke(Rights::ALL, b"")),
+        ];
+        for (revision, (name, action)) in (1..).zip(changes) {
+            let origin = Origin { user: UserId::LOCAL, ..Origin::default() };
+            self.store.execute(Index(revision), origin, &Command::ChangeUsers(UserChange { name, action }));
+        }
+        self.front.service().published().users.set(self.store.users().clone(), false);
+    }
+
     /// Runs one iteration, and returns its requests for the replica.
     fn turn(&mut self) -> Vec<Request> {
         let mut requests = Vec::new();
@@ -197,16 +211,7 @@ fn an_unknown_outcome_is_504_and_a_write_that_was_not_executed_is_503_c23() {
 #[test]
 fn a_write_in_a_session_that_is_too_long_to_read_is_not_called_denied_c59() {
     let mut rig = Rig::new();
-    let changes = [
-        ("root", UserAction::Add(None)),
-        ("root", UserAction::Grant(Rights::ADMIN, b"")),
-        ("default", UserAction::Revoke(Rights::ALL, b"")),
-    ];
-    for (revision, (name, action)) in (1..).zip(changes) {
-        let origin = Origin { user: UserId::LOCAL, ..Origin::default() };
-        rig.store.execute(Index(revision), origin, &Command::ChangeUsers(UserChange { name, action }));
-    }
-    rig.front.service().published().users.set(rig.store.users().clone(), false);
+    rig.restrict();
     for (session, reason) in [(0, Reason::Denied), (1 << 56, Reason::SessionExpired)] {
         let (id, mut frame) = (rig.client(), Vec::new());
         let write = Wire::Write(Command::Put { key: b"a", value: &[0; limits::UNAUTHENTICATED_REQUEST_BYTES_MAX] });
@@ -214,6 +219,20 @@ fn a_write_in_a_session_that_is_too_long_to_read_is_not_called_denied_c59() {
         rig.send(id, &frame);
         rig.turn();
         assert_eq!((rig.reply(id).reason, rig.host.socket(id).is_closed), (reason, true));
+    }
+}
+
+#[test]
+fn an_old_connection_that_loses_its_permissions_has_time_to_log_in_c62() {
+    let mut rig = Rig::with(Settings { login_timeout: Span::secs(10), ..unlimited(1) }, 1 << 24);
+    let id = rig.client();
+    rig.host.now = Time(0) + Span::secs(59);
+    rig.turn();
+    rig.restrict();
+    for (seconds, is_closed) in [(60, false), (69, false), (70, true)] {
+        rig.host.now = Time(0) + Span::secs(seconds);
+        rig.turn();
+        assert_eq!(rig.host.socket(id).is_closed, is_closed, "after {seconds} s");
     }
 }
 

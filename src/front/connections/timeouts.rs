@@ -35,11 +35,13 @@ impl Connections {
             } else if client.input_deadline <= now && !waits_for_us || client.output_deadline <= output_cutoff {
                 late.push((client.id(), "the client is too slow to send its request or to read its replies"));
             } else if self.service.must_log_in(&mut client.connection) {
-                unauthenticated.push((client.opened, client.id()));
+                unauthenticated.push((*client.unauthenticated_since.get_or_insert(now), client.id()));
+            } else {
+                client.unauthenticated_since = None;
             }
         }
-        unauthenticated.sort_by_key(|(opened, _)| *opened);
-        let overdue = unauthenticated.partition_point(|(opened, _)| *opened + self.settings.login_timeout <= now);
+        unauthenticated.sort_by_key(|(since, _)| *since);
+        let overdue = unauthenticated.partition_point(|(since, _)| *since + self.settings.login_timeout <= now);
         let surplus = unauthenticated.len().saturating_sub(limits::UNAUTHENTICATED_CONNECTIONS_MAX);
         late.extend(unauthenticated.iter().take(overdue.max(surplus)).map(|(_, id)| (*id, NO_LOGIN)));
         for (id, why) in late {

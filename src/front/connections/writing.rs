@@ -7,6 +7,7 @@ use engine::replica::ConnectionId;
 use engine::service::{Answer, PendingLogin, Refusal, Response, Service, Tag, Verification};
 use engine::time::{Span, Time};
 use log::debug;
+use protocol::password::PasswordHash;
 
 use super::{Client, Connections};
 use crate::protocols::{After, Pressure};
@@ -31,6 +32,11 @@ impl Connections {
         });
         client.apply(after, &mut self.readable);
         self.unsent.note(client);
+    }
+
+    /// Delivers the result of [`Host::hash_password`], which is `None` if the host was too busy.
+    pub fn finish_hashing(&mut self, id: ConnectionId, tag: Tag, hash: Option<PasswordHash>, host: &dyn Host) {
+        self.respond(id, tag, Response::PasswordHash(hash), host);
     }
 
     /// Delivers the result of [`Host::read_backup`].

@@ -1,7 +1,11 @@
-//! Logins and their tokens (C-92).
+//! The Auth service. This file has logins and their tokens (C-92), and its modules manage users and roles.
 //!
 //! A token is a user's id and 32 random bytes. The cluster stores only a hash, which also covers the cluster's id and the user's password hash. A
 //! restore or a new password therefore invalidates the token.
+
+pub mod admin;
+pub mod roles;
+pub mod users;
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -23,7 +27,7 @@ use super::call::context::{Context, Halt, Operation};
 use super::call::reply::Reply;
 use super::call::work::{Task, Work};
 use super::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
-use super::status::{Code, Status};
+use super::status::Status;
 use crate::http::decimal;
 
 /// The token that this node has last issued to each user. It is handed out again, so that frequent logins need no entry
@@ -188,8 +192,7 @@ impl Login {
             return users.is_restricted().then_some(unknown).ok_or(Status::AUTH_NOT_ENABLED);
         };
         let random = ring::rand::generate::<[u8; 32]>(&SystemRandom::new());
-        let random = random
-            .map_err(|_| Status::new(Code::Unavailable, "raftkv: the system gave no random numbers: try again"))?;
+        let random = random.map_err(|_| Status::NO_RANDOMNESS)?;
         let token = format!("{}.{}", account.user.id.0, BASE64_URL_SAFE_NO_PAD.encode(random.expose()));
         Ok(Login {
             user: Some(account.user.id),

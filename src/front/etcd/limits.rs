@@ -38,6 +38,8 @@ pub const BUDGET_BYTES_PER_CALL: usize = 128;
 pub const RENEWALS_PER_STREAM_MAX: usize = 1024;
 /// The default interval between the progress notifications of a quiet watch.
 pub const PROGRESS_INTERVAL_MS: u64 = 5_000;
+/// The default cost of new bcrypt hashes.
+pub const BCRYPT_COST: u32 = 10;
 /// The time to live of the lease that a lock or a campaign gets if it names none.
 pub const DEFAULT_LEASE_SECONDS: i64 = 60;
 

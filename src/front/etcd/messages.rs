@@ -186,12 +186,32 @@ messages! {
     AuthenticateRequest { 1 name: Text, 2 password: Text }
     AuthenticateResponse { 1 header: Header, 2 token: Text }
     AuthStatusResponse { 1 header: Header, 2 enabled: Bool, 3 auth_revision "authRevision": Unsigned }
+    AuthUserAddRequest {
+        1 name: Text,
+        2 password: Text,
+        3 options: Nested<UserAddOptions>,
+        4 hashed_password "hashedPassword": Text,
+    }
+    UserAddOptions { 1 no_password: Bool }
+    AuthUserChangePasswordRequest { 1 name: Text, 2 password: Text, 3 hashed_password "hashedPassword": Text }
+    /// The request to get or delete a user, or to add a role.
+    AuthNameRequest { 1 name: Text }
+    /// The request to get or delete a role.
+    AuthRoleRequest { 1 role: Text }
+    AuthUserGrantRoleRequest { 1 user: Text, 2 role: Text }
+    AuthUserRevokeRoleRequest { 1 name: Text, 2 role: Text }
+    AuthRoleGrantPermissionRequest { 1 name: Text, 2 perm: Nested<Permission> }
+    AuthRoleRevokePermissionRequest { 1 role: Text, 2 key: Bytes, 3 range_end: Bytes }
+    Permission { 1 perm_type "permType": Choice<PermissionType>, 2 key: Bytes, 3 range_end: Bytes }
+    AuthUserListResponse { 1 header: Header, 2 users: List<Text> }
+    /// The list of all roles, or of one user's.
+    AuthRolesResponse { 1 header: Header, 2 roles: List<Text> }
+    AuthRoleGetResponse { 1 header: Header, 2 perm: List<Nested<Permission>> }
 }
 
 // The records of etcd's snapshot files, beside `KeyValue`.
 messages! {
     StoredLease { 1 id "ID": Int, 2 ttl "TTL": Int }
-    User { 1 name: Bytes, 2 password: Bytes, 3 roles: List<Text> }
+    User { 1 name: Bytes, 2 password: Bytes, 3 roles: List<Text>, 4 options: Nested<UserAddOptions> }
     Role { 1 name: Bytes, 2 key_permission "keyPermission": List<Nested<Permission>> }
-    Permission { 1 perm_type "permType": Choice<PermissionType>, 2 key: Bytes, 3 range_end: Bytes }
 }

@@ -1,5 +1,6 @@
 //! The table of methods, with their paths in gRPC and in the gateway.
 
+use super::auth::{admin, roles, users};
 use super::call::work::Handler;
 use super::kv::{self, transaction};
 use super::maintenance::{self, backup};
@@ -76,6 +77,21 @@ methods! {
     "/etcdserverpb.Maintenance/Snapshot" "maintenance/snapshot" Other Repeated(backup::save) Empty SnapshotResponse;
     "/etcdserverpb.Auth/Authenticate" "auth/authenticate" Other Unary(auth::authenticate) AuthenticateRequest AuthenticateResponse;
     "/etcdserverpb.Auth/AuthStatus" "auth/status" Other Unary(auth::status) Empty AuthStatusResponse;
+    "/etcdserverpb.Auth/AuthEnable" "auth/enable" Write Unary(admin::enable) Empty HeaderResponse;
+    "/etcdserverpb.Auth/AuthDisable" "auth/disable" Write Unary(admin::disable) Empty HeaderResponse;
+    "/etcdserverpb.Auth/UserAdd" "auth/user/add" Write Unary(users::add) AuthUserAddRequest HeaderResponse;
+    "/etcdserverpb.Auth/UserGet" "auth/user/get" Other Unary(users::get) AuthNameRequest AuthRolesResponse;
+    "/etcdserverpb.Auth/UserList" "auth/user/list" Other Unary(users::list) Empty AuthUserListResponse;
+    "/etcdserverpb.Auth/UserDelete" "auth/user/delete" Write Unary(users::delete) AuthNameRequest HeaderResponse;
+    "/etcdserverpb.Auth/UserChangePassword" "auth/user/changepw" Write Unary(users::change_password) AuthUserChangePasswordRequest HeaderResponse;
+    "/etcdserverpb.Auth/UserGrantRole" "auth/user/grant" Write Unary(users::grant_role) AuthUserGrantRoleRequest HeaderResponse;
+    "/etcdserverpb.Auth/UserRevokeRole" "auth/user/revoke" Write Unary(users::revoke_role) AuthUserRevokeRoleRequest HeaderResponse;
+    "/etcdserverpb.Auth/RoleAdd" "auth/role/add" Write Unary(roles::add) AuthNameRequest HeaderResponse;
+    "/etcdserverpb.Auth/RoleGet" "auth/role/get" Other Unary(roles::get) AuthRoleRequest AuthRoleGetResponse;
+    "/etcdserverpb.Auth/RoleList" "auth/role/list" Other Unary(roles::list) Empty AuthRolesResponse;
+    "/etcdserverpb.Auth/RoleDelete" "auth/role/delete" Write Unary(roles::delete) AuthRoleRequest HeaderResponse;
+    "/etcdserverpb.Auth/RoleGrantPermission" "auth/role/grant" Write Unary(roles::grant) AuthRoleGrantPermissionRequest HeaderResponse;
+    "/etcdserverpb.Auth/RoleRevokePermission" "auth/role/revoke" Write Unary(roles::revoke) AuthRoleRevokePermissionRequest HeaderResponse;
     "/grpc.health.v1.Health/Check" "" Other Unary(pages::check_health) HealthCheckRequest HealthCheckResponse;
     "/grpc.health.v1.Health/Watch" "" Other Repeated(pages::watch_health) HealthCheckRequest HealthCheckResponse;
     "/version" "" Other Page("application/json", pages::version) Empty Empty;
@@ -96,10 +112,8 @@ pub static OPTIONS: Method = Method {
 };
 
 /// The calls that raftkv's own commands replace: the start of their paths in gRPC and in the gateway, and the command.
-const REPLACED: [(&str, &str, &str); 2] = [
-    ("/etcdserverpb.Auth/", "auth/", "users and their permissions are managed with `raftkv user`"),
-    ("/etcdserverpb.Cluster/", "cluster/", "members are managed with `raftkv member`"),
-];
+const REPLACED: [(&str, &str, &str); 1] =
+    [("/etcdserverpb.Cluster/", "cluster/", "members are managed with `raftkv member`")];
 
 /// The gRPC paths of all methods, and the paths of the pages.
 pub fn paths() -> impl Iterator<Item = &'static str> {

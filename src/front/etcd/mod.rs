@@ -63,6 +63,8 @@ pub struct Settings {
     /// The interval between the progress notifications of a quiet watch.
     pub progress_interval: Span,
     pub election_timeout: Span,
+    /// The cost with which new passwords are hashed.
+    pub bcrypt_cost: u32,
     /// [`limits::PIECE_BYTES`], except in tests.
     pub piece_bytes: usize,
 }
@@ -78,6 +80,7 @@ impl Default for Settings {
             budget_bytes: limits::COLLECTED_BYTES_MAX,
             progress_interval: Span::millis(limits::PROGRESS_INTERVAL_MS),
             election_timeout: Span::secs(1),
+            bcrypt_cost: limits::BCRYPT_COST,
             piece_bytes: limits::PIECE_BYTES,
         }
     }

@@ -55,6 +55,7 @@ impl FrontEnd {
             Response::Events(events) => self.events(out, request, events),
             Response::Leases { leases, revision } => body(out, request, revision, ReplyBody::Leases(leases)),
             Response::Users { users, revision } => body(out, request, revision, ReplyBody::Users(users)),
+            Response::Roles { roles, revision } => body(out, request, revision, ReplyBody::Roles(roles)),
             Response::Versions { versions, revision } => body(out, request, revision, ReplyBody::Versions(versions)),
             Response::History { status, revision } => body(out, request, revision, ReplyBody::History(status)),
             Response::Login(Ok(())) => ok(out, request),
@@ -65,7 +66,11 @@ impl FrontEnd {
             Response::Snapshot(result) => self.snapshot(out, request, result, host),
             Response::LeaderTransfer(result) => leader_transfer(out, request, result, &self.published),
             Response::MemberChange(result) => member_change(out, request, result, &self.published),
-            Response::Permit | Response::Forwarded(_) | Response::NamedLeases(_) | Response::BackupPart(_) => {
+            Response::Permit
+            | Response::Forwarded(_)
+            | Response::NamedLeases(_)
+            | Response::BackupPart(_)
+            | Response::PasswordHash(_) => {
                 unreachable!("the native protocol does not ask for this")
             }
         }

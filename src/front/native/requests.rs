@@ -92,6 +92,7 @@ impl Context<'_> {
             Request::WatchWithPrevious(watch) => Query::Watch { watch, with_previous: true },
             Request::Leases { after } => Query::Leases(after),
             Request::Users => Query::Users,
+            Request::Roles => Query::Roles,
             ref other => return self.start_other(call, other).map(|()| None),
         };
         self.service.read(self.connection, call, query, read_mode)

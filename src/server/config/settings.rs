@@ -7,7 +7,7 @@ use notation::{Millis, Notation, Peers, Size};
 use super::logging::LogSinks;
 use super::tls::{ClientCerts, TlsVersion};
 use super::value::{read, reader, Addresses, ClusterLevel, Id, Listen, Names, OptionalTimeout, Rate, Reads};
-use crate::net::tls::Mode;
+use crate::net::tls::{Mode, UserNames};
 
 /// Declares the settings and generates the methods that enumerate them.
 macro_rules! settings {
@@ -110,6 +110,9 @@ settings! {
     /// Host names that JSON requests may use, such as a proxy's, if the etcd port is on loopback; `*` allows all [default: none]
     #[arg(long, env = "RAFTKV_ETCD_ALLOWED_HOSTS", value_parser = reader::<Names>("etcd-allowed-hosts"), value_name = "NAME,...")]
     etcd_allowed_hosts: Names,
+    /// Cost of the bcrypt hashes of passwords that are set through the etcd port, from 4 to 14 [default: 10]
+    #[arg(long, env = "RAFTKV_BCRYPT_COST", value_parser = reader::<u32>("bcrypt-cost"), value_name = "N")]
+    bcrypt_cost: u32,
     /// Address to listen on for standalone and Sentinel Redis clients; by convention the client port + 3 [default: off]
     #[arg(long, env = "RAFTKV_LISTEN_REDIS", value_parser = reader::<Listen>("listen-redis"), value_name = "HOST:PORT")]
     listen_redis: Listen,
@@ -163,6 +166,9 @@ settings! {
     /// Whether a certificate is `required` or `optional` for TLS clients [default: required]
     #[arg(long, env = "RAFTKV_TLS_CLIENT_CERTS", value_parser = reader::<ClientCerts>("tls-client-certs"), value_name = "MODE")]
     tls_client_certs: ClientCerts,
+    /// Which names in a client's certificate identify a user: `all`, `common-name` or `none` [default: all]
+    #[arg(long, env = "RAFTKV_TLS_USER_NAMES", value_parser = reader::<UserNames>("tls-user-names"), value_name = "WHICH")]
+    tls_user_names: UserNames,
     /// PEM file with the CAs that issue client certificates [default: the same as --tls-ca]
     #[arg(long, env = "RAFTKV_TLS_CLIENT_CA", value_name = "FILE")]
     tls_client_ca: PathBuf,

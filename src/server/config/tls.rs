@@ -13,7 +13,7 @@ use rustls::pki_types::{DnsName, UnixTime};
 use super::source::MergedSettings;
 use super::{absent, paths, ConfigError, Settings};
 use crate::net::port::Port;
-use crate::net::tls::{Contents, Credentials, FileError, Files, Mode, Policy};
+use crate::net::tls::{Contents, Credentials, FileError, Files, Mode, Policy, UserNames};
 use crate::runtime::TlsConfig;
 
 /// Whether a TLS client must present a certificate.
@@ -66,6 +66,7 @@ pub(super) fn load(
         mode: mode(settings),
         cluster_name: cluster_name(typed)?,
         requires_client_certs: settings.tls_client_certs != Some(ClientCerts::Optional),
+        user_names: settings.tls_user_names.unwrap_or_default(),
         allows_tls12: settings.tls_version_min == Some(TlsVersion::V12),
     };
     let files = files(typed, id, warnings)?;
@@ -147,6 +148,25 @@ impl Notation for ClientCerts {
 
     fn show(&self) -> String {
         format!("{self:?}").to_lowercase()
+    }
+}
+
+impl Notation for UserNames {
+    fn read(text: &str) -> Result<Self, ParseError> {
+        match plain(text).to_ascii_lowercase().as_str() {
+            "all" => Ok(UserNames::All),
+            "common-name" | "cn" => Ok(UserNames::CommonName),
+            "none" | "off" => Ok(UserNames::None),
+            other => Err(ParseError::Shape(format!("`{other}` is none of `all`, `common-name` and `none`"))),
+        }
+    }
+
+    fn show(&self) -> String {
+        match self {
+            UserNames::All => "all".to_owned(),
+            UserNames::CommonName => "common-name".to_owned(),
+            UserNames::None => "none".to_owned(),
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::fmt;
 use clap::builder::TypedValueParser;
 use engine::limits::{self, SizeLimits};
 use notation::{items, plain, truth, variable_or_flag, Millis, Notation, ParseError, Size};
+use protocol::password::BCRYPT_COSTS;
 
 use crate::runtime::ReadsBy;
 
@@ -51,6 +52,7 @@ impl Bounds {
             "id" => things(0, limits::NODE_ID_MAX.into(), ""),
             "io-threads" => things(1, limits::IO_THREADS_MAX.into(), " threads"),
             "credits" => things(limits::CREDITS_MIN.into(), limits::CREDITS_MAX.into(), " requests"),
+            "bcrypt-cost" => things((*BCRYPT_COSTS.start()).into(), (*BCRYPT_COSTS.end()).into(), ""),
             "election-timeout" | "heartbeat" => {
                 Some(Bounds { min: 1, max: limits::ELECTION_TIMEOUT_MS_MAX, unit: Unit::Millis })
             }

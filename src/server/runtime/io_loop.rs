@@ -154,6 +154,7 @@ impl IoLoop {
         while let Some(finished) = self.host.next_finished() {
             match finished {
                 Finished::Login(login, result) => self.connections.finish_login(login, result, &self.host),
+                Finished::Hash(id, tag, hash) => self.connections.finish_hashing(id, tag, hash, &self.host),
                 Finished::BackupRead(read, part) => self.connections.finish_backup_read(read, part, &self.host),
                 Finished::Report(id, tag, report) => self.connections.finish_diagnostics(id, tag, report, &self.host),
             }

@@ -1,5 +1,5 @@
-//! The passwords thread. It verifies one Argon2id hash at a time, so logins use at most one core and 64 MiB (C-62). A password that has
-//! been verified once is recognised by a fast keyed hash on the calling thread.
+//! The passwords thread. It computes one slow hash at a time, so logins and new passwords use at most one core and 64 MiB
+//! (C-62). A password that has been verified once is recognised by a fast keyed hash on the calling thread.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -7,10 +7,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
 use engine::audit::Audited;
+use engine::kv::Users;
 use engine::limits;
 use engine::replica::Published;
 use engine::service::{Caller, Identity, Verification};
 use engine::time::{Span, Time};
+use front::NewPassword;
 use protocol::password::PasswordHash;
 use protocol::UserId;
 use ring::hmac;
@@ -25,7 +27,7 @@ pub(super) struct Passwords {
     published: Arc<Published>,
     /// The random key of the fast hash. The key never leaves the process.
     key: hmac::Key,
-    /// Fast hashes of verified passwords. The map's key is the stored Argon2id hash, so an old password is not recognised after a change.
+    /// Fast hashes of verified passwords. The map's key is the stored slow hash, so an old password is not recognised after a change.
     recognised: Mutex<BTreeMap<PasswordHash, hmac::Tag>>,
     /// Hosts that recently sent a wrong password, by host and user. Until the stored time, that host's logins as that user need the slow hash.
     /// Otherwise an attacker could test guesses quickly against `recognised`.
@@ -42,12 +44,14 @@ pub(super) struct Attempt {
 }
 
 struct Waiting {
-    attempt: Attempt,
-    deadline: Time,
-    on_result: Box<dyn FnOnce(Verification) + Send>,
+    host: Option<IpAddr>,
+    job: Job,
 }
 
-/// Pending logins. Hosts are served round-robin, so a host that floods the queue delays another host's login by at most one hash.
+/// Does the work and reports its result. Without the thread's state, it reports that the queue is full.
+type Job = Box<dyn FnOnce(Option<&Passwords>) + Send>;
+
+/// Pending logins and new passwords. Hosts are served round-robin, so a host that floods the queue delays another host's login by at most one hash.
 #[derive(Default)]
 struct Queue {
     hosts: VecDeque<(Option<IpAddr>, VecDeque<Waiting>)>,
@@ -66,7 +70,7 @@ pub(super) fn caller_of(stream: &Stream) -> Caller {
 /// Starts the passwords thread, which is never joined.
 pub(super) fn spawn(process: Arc<Process>) -> io::Result<()> {
     let run = move || loop {
-        process.passwords.verify_next();
+        process.passwords.run_next();
     };
     std::thread::Builder::new().name("passwords".to_owned()).spawn(run).map(drop)
 }
@@ -97,23 +101,50 @@ impl Passwords {
             return Some(result);
         }
         let deadline = now + Span::millis(limits::LOGIN_WAIT_MS);
-        let pushed_out = lock(&self.queue).push(Waiting { attempt, deadline, on_result: Box::new(on_result) });
-        self.has_work.notify_one();
-        if let Some(waiting) = pushed_out {
-            (waiting.on_result)(Verification::Busy);
-        }
+        let address = attempt.address;
+        let job = move |passwords: Option<&Passwords>| {
+            on_result(passwords.map_or(Verification::Busy, |passwords| passwords.verify_queued(&attempt, deadline)));
+        };
+        self.enqueue(address, Box::new(job));
         None
     }
 
-    /// Waits for the next queued login and verifies it.
-    fn verify_next(&self) {
+    /// Hashes a new password. `on_result` may run on any thread, and gets `None` if the password has waited too long.
+    pub(super) fn hash_new(
+        &self,
+        address: Option<SocketAddr>,
+        new: NewPassword,
+        on_result: impl FnOnce(Option<PasswordHash>) + Send + 'static,
+    ) {
+        let job = move |passwords: Option<&Passwords>| {
+            let is_in_time = passwords.is_some() && system::now() <= new.call.deadline;
+            on_result(is_in_time.then(|| new.hash()));
+        };
+        self.enqueue(address, Box::new(job));
+    }
+
+    fn enqueue(&self, address: Option<SocketAddr>, job: Job) {
+        let pushed_out = lock(&self.queue).push(Waiting { host: address.map(|address| address.ip()), job });
+        self.has_work.notify_one();
+        if let Some(Waiting { job, .. }) = pushed_out {
+            job(None);
+        }
+    }
+
+    /// Waits for the next job and runs it.
+    fn run_next(&self) {
         let queue = self.has_work.wait_while(lock(&self.queue), |queue| queue.len == 0);
         let next = queue.unwrap_or_else(PoisonError::into_inner).pop();
-        let Some(Waiting { attempt, deadline, on_result }) = next else { return };
+        if let Some(Waiting { job, .. }) = next {
+            job(Some(self));
+        }
+    }
+
+    fn verify_queued(&self, attempt: &Attempt, deadline: Time) -> Verification {
         // Try the fast hash again, because after a failover many queued logins have the same password.
         let now = system::now();
-        let result = self.recognise(now, &attempt).or((deadline < now).then_some(Verification::Busy));
-        on_result(result.unwrap_or_else(|| self.hash(&attempt)));
+        let result = self.recognise(now, attempt).or((deadline < now).then_some(Verification::Busy));
+        result.unwrap_or_else(|| self.hash(attempt))
     }
 
     fn recognise(&self, now: Time, attempt: &Attempt) -> Option<Verification> {
@@ -140,8 +171,9 @@ impl Passwords {
     fn hash(&self, attempt: &Attempt) -> Verification {
         let users = self.published.users.known().users;
         let account = users.named(&attempt.name);
-        let hash = account.and_then(|account| account.password).unwrap_or_else(PasswordHash::decoy);
-        if let (true, Some(account)) = (hash.verify(&attempt.password), account) {
+        let own = account.and_then(|account| account.password);
+        let hash = own.unwrap_or_else(|| self.decoy(&users, &attempt.name));
+        if let (true, Some(account)) = (hash.verify(&attempt.password) && own.is_some(), account) {
             let mut recognised = lock(&self.recognised);
             if recognised.len() >= 2 * limits::USERS_MAX {
                 recognised.clear(); // most entries belong to passwords that have since changed
@@ -154,12 +186,21 @@ impl Passwords {
         Audited::begin(name, attempt.address, "login").end("refused", self.published.applied());
         Verification::Wrong
     }
+
+    /// Returns a hash that is as slow as a real user's, for a name without a password. Hashes differ in kind and cost, so
+    /// it is one of theirs, and always the same for one name.
+    fn decoy(&self, users: &Users, name: &str) -> PasswordHash {
+        let hashes: Vec<PasswordHash> = users.table().accounts.iter().filter_map(|account| account.password).collect();
+        let tag = hmac::sign(&self.key, name.as_bytes());
+        let choice = usize::from_le_bytes(*tag.as_ref().first_chunk().expect("a tag has 32 bytes"));
+        choice.checked_rem(hashes.len()).map_or_else(PasswordHash::decoy, |place| hashes[place])
+    }
 }
 
 impl Queue {
     /// Queues a login. If the queue is full, evicts and returns the newest login of the host with the most pending logins.
     fn push(&mut self, waiting: Waiting) -> Option<Waiting> {
-        let host = waiting.attempt.address.map(|address| address.ip());
+        let host = waiting.host;
         match self.hosts.iter_mut().find(|(other, _)| *other == host) {
             Some((_, logins)) => logins.push_back(waiting),
             None => self.hosts.push_back((host, [waiting].into())),
@@ -221,7 +262,7 @@ mod tests {
         let passwords = Passwords::new(Arc::new(Published::new(Time(0))));
         let hashed = |name, password| {
             let results = ask(&passwords, 1, name, password).expect_err("it needs a hash");
-            passwords.verify_next();
+            passwords.run_next();
             results.recv().expect("a result")
         };
         let accepted = Verification::Accepted(Identity::new(UserId(2), "app"));
@@ -244,8 +285,8 @@ mod tests {
         let guesses: Vec<_> = (0..limits::LOGINS_WAITING_MAX).map(guess).collect();
         let honest = ask(&passwords, 2, "app", b"right").expect_err("it waits");
         assert_eq!(guesses[guesses.len() - 1].try_recv(), Ok(Verification::Busy));
-        passwords.verify_next();
-        passwords.verify_next();
+        passwords.run_next();
+        passwords.run_next();
         assert!(matches!(honest.try_recv(), Ok(Verification::Accepted(login)) if login != Identity::NONE));
     }
 

@@ -52,6 +52,7 @@ pub struct Config {
     pub listen_etcd: Option<ListenAt>,
     pub etcd_progress_interval: Span,
     pub etcd_allowed_hosts: Vec<String>,
+    pub bcrypt_cost: u32,
     /// The listen address for `/livez` and `/readyz` only; `None` disables it.
     pub listen_probes: Option<ListenAt>,
     /// Whether `--insecure` is set, which declares the network trusted.
@@ -203,6 +204,7 @@ impl Config {
             budget_bytes: self.budgets.front_end * usize::from(self.io_threads),
             progress_interval: self.etcd_progress_interval,
             election_timeout: self.election_timeout_min,
+            bcrypt_cost: self.bcrypt_cost,
             piece_bytes: etcd::limits::PIECE_BYTES,
         }
     }
@@ -249,6 +251,7 @@ impl Config {
             ("listen-etcd", etcd(self) != etcd(new)),
             ("etcd-allowed-hosts", self.etcd_allowed_hosts != new.etcd_allowed_hosts),
             ("etcd-progress-interval", self.etcd_progress_interval != new.etcd_progress_interval),
+            ("bcrypt-cost", self.bcrypt_cost != new.bcrypt_cost),
             ("listen-probes", probes(self) != probes(new)),
             ("tls", self.tls_mode() != new.tls_mode()),
             ("insecure", self.is_insecure != new.is_insecure),
@@ -288,7 +291,7 @@ pub struct TlsConfig {
 }
 
 impl TlsConfig {
-    fn differences(&self, new: &TlsConfig) -> [(&'static str, bool); 8] {
+    fn differences(&self, new: &TlsConfig) -> [(&'static str, bool); 9] {
         let (policy, new_policy) = (&self.credentials.policy, &new.credentials.policy);
         [
             ("tls-cert", self.files.cert != new.files.cert),
@@ -297,6 +300,7 @@ impl TlsConfig {
             ("tls-client-ca", self.files.client_ca != new.files.client_ca),
             ("tls-crl", self.files.crl != new.files.crl),
             ("tls-cluster-name", policy.cluster_name != new_policy.cluster_name),
+            ("tls-user-names", policy.user_names != new_policy.user_names),
             ("tls-client-certs", policy.requires_client_certs != new_policy.requires_client_certs),
             ("tls-version-min", policy.allows_tls12 != new_policy.allows_tls12),
         ]

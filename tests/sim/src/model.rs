@@ -129,6 +129,10 @@ impl Model {
                 self.permissions.change(revision.0, header.user, change);
                 Outcome::Updated
             }
+            Command::ChangeAuth(change) => {
+                self.permissions.change_roles(revision.0, header.user, change);
+                Outcome::Updated
+            }
             Command::QueryOutcome { session, sequence } if session.is_single() => {
                 return Reply::Fate(match self.single(*session, sequence.0, header, |_| Outcome::Never) {
                     Executed { outcome: Outcome::Never, .. } => Fate::Never,

@@ -1,5 +1,6 @@
-//! A client whose permissions change under load (C-59). It alternates between two roles: an administrator who adds and removes the user
-//! `tenant` and changes its rights, and that user, who writes, reads and watches one key. All other clients in the run are administrators.
+//! A client whose permissions change under load (C-59, C-110). It alternates between two identities. One is an administrator
+//! who adds and removes the user `tenant` and two roles, and changes their rights. The other is that user, who writes and
+//! reads one key, and scans and watches a range around it. All other clients in the run are administrators.
 
 use client::machine::{ConnectionId, EndpointId, Time};
 use engine::kv::{self, Outcome};
@@ -7,6 +8,7 @@ use engine::service::Caller;
 use protocol::command::Command;
 use protocol::reply::{Effect, Reason, Reply, Status};
 use protocol::request::{ReadMode, Request, RequestHeader, Scan};
+use protocol::roles::AuthChange;
 use protocol::users::{Rights, UserAction, UserChange};
 use protocol::watch::{Events, Start, Watch};
 use protocol::{split, ClusterId, Kind, RequestId, UserId};
@@ -21,6 +23,8 @@ use crate::random::Random;
 pub const TENANT_KEY: &[u8] = b"~~t";
 const RANGE_END: &[u8] = b"~~u";
 const NAME: &str = "tenant";
+/// The names and ranges of the roles. Together they cover the tenant's range, and the first has the tenant's key.
+const ROLES: [(&str, &[u8], &[u8]); 2] = [("low", TENANT_KEY, b"~~tm"), ("high", b"~~tm", RANGE_END)];
 /// An endpoint id that the client state machine never uses.
 const ENDPOINT: EndpointId = EndpointId(u32::MAX - 1);
 const PAUSE: u64 = 40_000_000;
@@ -53,8 +57,22 @@ pub struct Permissions {
     setup: usize,
     added: u32,
     tenant: Option<(UserId, Rights)>,
-    /// Each change of the tenant's rights, with the revision at which it takes effect. Before the first change, the tenant has all rights.
-    history: Vec<(u64, Rights)>,
+    /// The state of each of [`ROLES`], if it exists.
+    roles: [Option<Role>; 2],
+    /// What the tenant may read from each revision on. Before the first, it may read everything.
+    history: Vec<(u64, Readable)>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Role {
+    rights: Rights,
+    is_held: bool,
+}
+
+#[derive(Clone, Copy)]
+struct Readable {
+    key: bool,
+    range: bool,
 }
 
 impl Tenant {
@@ -131,15 +149,34 @@ impl Tenant {
     }
 
     fn change(&mut self, permissions: &Permissions) -> Command<'static> {
+        if permissions.tenant.is_some() && self.random.chance(600) {
+            return Command::ChangeAuth(self.change_role(permissions));
+        }
         let rights = self.random.pick(&[Rights::READ, Rights::WRITE]);
         let action = match self.random.below(12) {
             _ if permissions.tenant.is_none() => UserAction::Add(None),
             0 => UserAction::Remove,
-            1..=4 => UserAction::Revoke(rights, TENANT_KEY),
+            1..=6 => UserAction::Revoke(rights, TENANT_KEY),
             _ => UserAction::Grant(rights, TENANT_KEY),
         };
         let (name, action) = SETUP.get(permissions.setup).copied().unwrap_or((NAME, action));
         Command::ChangeUsers(UserChange { name, action })
+    }
+
+    fn change_role(&mut self, permissions: &Permissions) -> AuthChange<'static> {
+        let which = self.random.pick(&[0, 0, 1]);
+        let (role, key, end) = ROLES[which];
+        let rights = self.random.pick(&[Rights::READ, Rights::WRITE, Rights::READ.with(Rights::WRITE)]);
+        match (permissions.roles[which], self.random.below(8)) {
+            (None, _) => AuthChange::AddRole { role },
+            (Some(Role { is_held: false, .. }), _) => AuthChange::GrantRole { role, user: NAME },
+            (Some(Role { rights: Rights::NONE, .. }), _) | (_, 0..=1) => {
+                AuthChange::GrantPermission { role, rights, key, end }
+            }
+            (_, 2) => AuthChange::RemoveRole { role },
+            (_, 3) => AuthChange::RevokeRole { role, user: NAME },
+            _ => AuthChange::RevokePermission { role, key, end },
+        }
     }
 
     pub fn receive(&mut self, connection: ConnectionId, bytes: &[u8], oracle: &Oracle) {
@@ -149,15 +186,16 @@ impl Tenant {
         if connection != self.connection || connection.life.is_multiple_of(2) {
             return;
         }
-        let may_read = |revision| oracle.model.permissions.rights_at(revision).contains(Rights::READ);
+        let readable = |revision| oracle.model.permissions.readable_at(revision);
         let Ok(Reply { header, .. }) = reply else {
             let events = Events::decode(&frame).expect("the client understands what the server sends");
-            if !(events.revision.0..=oracle.commit_index()).any(may_read) {
+            if !(events.revision.0..=oracle.commit_index()).any(|revision| readable(revision).range) {
                 violated("C-59: a watch ends with its permission", u32::MAX, format!("{events:?}"));
             }
             return;
         };
         let (kind, floor) = self.asked[header.request.0 as usize];
+        let may_read = |revision| if kind == Kind::Get { readable(revision).key } else { readable(revision).range };
         let is_right = match kind {
             Kind::Write if header.revision.0 > 0 => {
                 let reply = oracle.model.reply(header.revision.0);
@@ -188,7 +226,7 @@ impl Permissions {
     /// Whether `user` is denied this command.
     pub fn deny(&self, user: UserId, command: &Command<'_>) -> bool {
         let is_tenants = command.operation().is_some_and(|operation| operation.key() == TENANT_KEY);
-        let may_write = self.tenant.is_some_and(|(id, rights)| id == user && rights.contains(Rights::WRITE));
+        let may_write = self.tenant.is_some_and(|(id, _)| id == user) && self.rights_in(0).contains(Rights::WRITE);
         (is_tenants || matches!(command, Command::Program(_)))
             && self.are_restricted()
             && user != UserId::LOCAL
@@ -207,19 +245,53 @@ impl Permissions {
                     self.added += 1;
                     Some((UserId(2 + self.added), Rights::NONE))
                 }
-                (UserAction::Remove, _) => None,
+                (UserAction::Remove, _) => {
+                    self.roles.iter_mut().flatten().for_each(|role| role.is_held = false);
+                    None
+                }
                 (UserAction::Grant(more, _), Some((id, rights))) => Some((id, rights.with(more))),
                 (UserAction::Revoke(less, _), Some((id, rights))) => Some((id, rights.without(less))),
                 (_, tenant) => tenant,
             };
         }
-        if self.setup == SETUP.len() {
-            self.history.push((revision, self.tenant.map_or(Rights::NONE, |(_, rights)| rights)));
+        self.record(revision);
+    }
+
+    /// Like [`Permissions::change`], for a change to the roles.
+    pub fn change_roles(&mut self, revision: u64, user: UserId, change: &AuthChange<'_>) {
+        if user != UserId::LOCAL {
+            return;
+        }
+        let has_tenant = self.tenant.is_some();
+        for ((name, ..), state) in ROLES.into_iter().zip(&mut self.roles) {
+            match (*change, state.as_mut()) {
+                (AuthChange::AddRole { role }, None) if role == name => *state = Some(Role::default()),
+                (AuthChange::RemoveRole { role }, _) if role == name => *state = None,
+                (AuthChange::GrantPermission { role, rights, .. }, Some(own)) if role == name => own.rights = rights,
+                (AuthChange::RevokePermission { role, .. }, Some(own)) if role == name => own.rights = Rights::NONE,
+                (AuthChange::GrantRole { role, .. }, Some(own)) if role == name => own.is_held = has_tenant,
+                (AuthChange::RevokeRole { role, .. }, Some(own)) if role == name => own.is_held = false,
+                _ => {}
+            }
+        }
+        self.record(revision);
+    }
+
+    fn record(&mut self, revision: u64) {
+        if self.are_restricted() {
+            let [low, high] = [0, 1].map(|which| self.rights_in(which).contains(Rights::READ));
+            self.history.push((revision, Readable { key: low, range: low && high }));
         }
     }
 
-    fn rights_at(&self, revision: u64) -> Rights {
+    /// The tenant's rights in the range of one of [`ROLES`].
+    fn rights_in(&self, which: usize) -> Rights {
+        let own = self.tenant.map_or(Rights::NONE, |(_, rights)| rights);
+        self.roles[which].filter(|role| role.is_held).map_or(own, |role| own.with(role.rights))
+    }
+
+    fn readable_at(&self, revision: u64) -> Readable {
         let after = self.history.partition_point(|(from, _)| *from <= revision);
-        self.history[..after].last().map_or(Rights::ALL, |(_, rights)| *rights)
+        self.history[..after].last().map_or(Readable { key: true, range: true }, |(_, readable)| *readable)
     }
 }

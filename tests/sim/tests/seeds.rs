@@ -168,6 +168,15 @@ mod sabotage {
     }
 
     #[test]
+    fn sabotage_of_roles_is_found() {
+        assert_found(
+            Bug::RoleKeepsPermission,
+            "C-59",
+            (0..60).map(|seed| Profile { users: true, ..Profile::calm(seed) }),
+        );
+    }
+
+    #[test]
     fn sabotage_of_etcd_clients_is_found() {
         let seeds = || {
             (0..500)

@@ -198,6 +198,9 @@ impl Node {
             let part = BackupPart { bytes: SNAPSHOT.to_vec(), ..BackupPart::default() };
             front.finish_backup_read(read, Ok(part), host);
         }
+        for (connection, tag, hash) in std::mem::take(&mut host.hashes) {
+            front.finish_hashing(connection, tag, Some(hash), host);
+        }
         front.write(now, host);
         has_stored || effects.more || front.is_busy()
     }

@@ -11,9 +11,10 @@ use engine::limits::memory::Budgets;
 use engine::replica::{ConnectionId, Published};
 use engine::service::{Caller, Identity, Login, Refusal, Tag, Verification};
 use engine::time::{Span, Time};
-use front::{redis, BackupRead, Closed, Host, Received, Settings};
+use front::{redis, BackupRead, Closed, Host, NewPassword, Received, Settings};
 use health::Vitals;
 use protocol::members::Members;
+use protocol::password::{PasswordHash, BCRYPT_COSTS};
 use protocol::reply::{NodeStatus, Reason};
 use protocol::request::LogLevel;
 use protocol::NodeId;
@@ -48,6 +49,8 @@ pub struct MemoryHost {
     pub hung_for: Option<u64>,
     /// The requests for parts of a snapshot file that have no result yet.
     pub backup_reads: Vec<BackupRead>,
+    /// The hashes of new passwords that have not been delivered yet.
+    pub hashes: Vec<(ConnectionId, Tag, PasswordHash)>,
 }
 
 #[derive(Debug, Default)]
@@ -129,6 +132,11 @@ impl Host for MemoryHost {
             account
                 .map_or(Verification::Wrong, |account| Verification::Accepted(Identity::new(account.user.id, &name))),
         )
+    }
+
+    fn hash_password(&mut self, new: NewPassword) {
+        let cheapest = NewPassword { cost: *BCRYPT_COSTS.start(), ..new };
+        self.hashes.push((cheapest.connection, cheapest.call.tag, cheapest.hash()));
     }
 
     fn read_backup(&mut self, read: BackupRead) {

@@ -53,6 +53,13 @@ impl Gateway {
         self.try_call(path, request).expect("the call succeeds")
     }
 
+    /// Makes the later calls as this user.
+    #[track_caller]
+    pub(super) fn log_in(&mut self, name: &str, password: &str) {
+        let reply = self.call("auth/authenticate", json!({ "name": name, "password": password }));
+        self.headers = format!("Authorization: {}\r\n", reply["token"].as_str().expect("a token"));
+    }
+
     /// Returns the revision of the write.
     #[track_caller]
     pub(super) fn put(&mut self, key: &str, value: &str) -> i64 {

@@ -7,6 +7,7 @@ mod faults;
 mod keys;
 mod leases;
 mod migration;
+mod roles;
 mod streams;
 mod survivor;
 mod users;

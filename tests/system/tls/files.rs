@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
-use raftkv::net::tls::{user_names, Validity};
+use raftkv::net::tls::{user_names, UserNames, Validity};
 use rcgen::{date_time_ymd, GeneralSubtree, NameConstraints};
 
 use super::pki::{ca_params, load, load_as, node_params, params, Identity};
@@ -143,6 +143,13 @@ fn an_expired_certificate_that_the_path_does_not_need_is_no_problem() {
 }
 
 #[test]
+fn the_setting_chooses_which_names_identify_a_user() {
+    let chain = Identity::ca().issue(params("app", &["root"]), |_| {}).chain();
+    let names = [UserNames::All, UserNames::CommonName, UserNames::None].map(|which| user_names(&chain, &[], which));
+    assert_eq!(names.map(|names| names.expect("a chain").join(" ")), ["app root", "app", ""]);
+}
+
+#[test]
 fn a_confined_issuer_names_no_user_outside_its_domain() {
     let team = Identity::ca().issue(ca_params("team"), |params| {
         let permitted_subtrees = vec![GeneralSubtree::DnsName("team.example".to_owned())];
@@ -150,8 +157,12 @@ fn a_confined_issuer_names_no_user_outside_its_domain() {
     });
     let names = |common_name| {
         let chain = team.issue(params(common_name, &["app.team.example"]), |_| {}).chain();
-        let names = user_names(&chain, &[]).expect("a chain");
-        assert_eq!(user_names(&chain[..1], &chain[1..2]).as_ref(), Some(&names), "the issuer is trusted directly");
+        let names = user_names(&chain, &[], UserNames::All).expect("a chain");
+        assert_eq!(
+            user_names(&chain[..1], &chain[1..2], UserNames::All).as_ref(),
+            Some(&names),
+            "the issuer is trusted directly"
+        );
         names
     };
     for outside in ["admin", "admin.ops.example", "myteam.example", "root@x.team.example"] {

@@ -150,7 +150,13 @@ impl Identity {
 
 fn policy() -> Policy {
     let cluster_name = "raftkv".try_into().expect("a name");
-    Policy { mode: Mode::Require, cluster_name, requires_client_certs: true, allows_tls12: false }
+    Policy {
+        mode: Mode::Require,
+        cluster_name,
+        requires_client_certs: true,
+        user_names: Default::default(),
+        allows_tls12: false,
+    }
 }
 
 /// Loads files with these contents: certificate, key and CA certificates.

@@ -14,6 +14,7 @@ use crate::access::AccessArgs;
 use crate::certificate::CertificateArgs;
 use crate::history::HistoryVerb;
 use crate::lease::LeaseId;
+use crate::role::RoleVerb;
 use crate::usage::UsageArgs;
 use crate::user::UserVerb;
 use crate::{examples, lease};
@@ -271,6 +272,9 @@ pub enum ClientCommand {
     /// Show or change users and their permissions
     #[command(subcommand, before_help = examples::USER)]
     User(UserVerb),
+    /// Show or change roles, which are permissions that users share
+    #[command(subcommand, before_help = examples::ROLE)]
+    Role(RoleVerb),
     /// Create a CA, and certificates for nodes and users
     #[command(before_help = examples::CERTIFICATE)]
     Certificate(CertificateArgs),

@@ -226,6 +226,15 @@ Every client has the permissions of `default`, initially all. To restrict them:
   raftkv user grant root admin ''
   raftkv user revoke default read,write ''";
 
+pub(crate) const ROLE: &str = "\
+Examples:
+  raftkv role add web
+  raftkv role grant web read,write sessions/
+  raftkv role grant web read --key flags
+  raftkv role grant web read --from shard/0 --to shard/8
+  raftkv user grant-role app1 web
+  raftkv role list";
+
 pub(crate) const USER_PASSWORD: &str = "\
 Examples:
   raftkv user add app1               prompts for the password

@@ -40,6 +40,7 @@ mod progress;
 mod records;
 mod report;
 mod reports;
+mod role;
 mod scan;
 mod screen;
 mod signals;
@@ -212,6 +213,7 @@ fn ask(client: &mut Client, command: ClientCommand, globals: &Globals) -> Result
         ClientCommand::Verify => verify::run(client, globals, globals.endpoints.is_empty()),
         ClientCommand::Log(verb) => log_level::run(client, globals, &verb, globals.endpoints.is_empty()),
         ClientCommand::Member(verb) => member::run(client, globals, &verb, globals.endpoints.is_empty()),
+        ClientCommand::Role(verb) => role::run(client, globals, &verb),
         ClientCommand::User(verb) => user::run(client, globals, &verb),
         ClientCommand::Dev(_)
         | ClientCommand::Certificate(_)

@@ -1,6 +1,6 @@
 //! `raftkv user`: manages users and their permissions.
 
-mod view;
+pub(crate) mod view;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -13,7 +13,8 @@ use serde_json::json;
 
 use crate::args::Globals;
 use crate::report::Report;
-use crate::{examples, exit, output, password, text};
+use crate::{examples, exit, output, password, role, text};
+use view::Listing;
 
 #[derive(Subcommand, Clone, Debug)]
 pub enum UserVerb {
@@ -36,6 +37,12 @@ pub enum UserVerb {
     /// Revoke rights on a prefix and on all longer prefixes that start with it
     #[command(before_help = examples::USER)]
     Revoke(Permission),
+    /// Give a user a role; the role `root` is admin on all keys
+    #[command(before_help = examples::ROLE)]
+    GrantRole(Assignment),
+    /// Take a role from a user
+    #[command(before_help = examples::ROLE)]
+    RevokeRole(Assignment),
     /// Show the users and their permissions
     #[command(before_help = examples::USER)]
     List,
@@ -74,10 +81,21 @@ pub struct Permission {
     prefix: String,
 }
 
+/// Arguments of `user grant-role` and `user revoke-role`.
+#[derive(Args, Clone, Debug)]
+pub struct Assignment {
+    /// User name
+    #[arg(value_parser = parse_name)]
+    name: String,
+    /// Role name
+    #[arg(value_parser = parse_name)]
+    role: String,
+}
+
 pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &UserVerb) -> Result<ExitCode, Report> {
     let (name, did, what, written) = match verb {
         UserVerb::List | UserVerb::Whoami => {
-            let list = client.users().map_err(|error| Report::of(&error, "user"))?;
+            let list = Listing::fetch(client).map_err(|error| Report::of(&error, "user"))?;
             let show = if matches!(verb, UserVerb::List) { view::list } else { view::caller };
             return output::line(&show(&list, globals.output)).map(|()| ExitCode::from(exit::DONE));
         }
@@ -107,10 +125,16 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &UserVerb) -> Re
                 client.revoke(name, *rights, &prefix),
             )
         }
+        UserVerb::GrantRole(Assignment { name, role }) => {
+            (name, "granted", format!("the role {role} to"), client.grant_role(name, role))
+        }
+        UserVerb::RevokeRole(Assignment { name, role }) => {
+            (name, "revoked", format!("the role {role} from"), client.revoke_role(name, role))
+        }
     };
     let revision = written.map_err(|error| refused(&error, name))?.revision;
     // The change has been applied even if the notes cannot be fetched.
-    let notes = client.users().map(|list| view::notes(&list, Some(name))).unwrap_or_default();
+    let notes = Listing::fetch(client).map(|list| view::notes(&list, Some(name))).unwrap_or_default();
     let text = view::noted(&format!("{did} {what} {name} (revision {revision})"), &notes);
     let object = json!({ "ok": true, "did": did, "user": name, "revision": revision.0, "notes": notes });
     output::done(globals, &text, &object)
@@ -159,6 +183,7 @@ fn refused(error: &Error, name: &str) -> Report {
                 Reason::LastAdministrator => {
                     "first run `raftkv user add NAME` with a password, then `raftkv user grant NAME admin ''`"
                 }
+                Reason::NoRole => role::NO_ROLE_HINT,
                 Reason::BuiltIn => "`raftkv user revoke default read,write ''` removes its permissions",
                 _ => "`raftkv user list` shows the users and their permissions",
             };
@@ -175,7 +200,7 @@ pub(crate) fn parse_name(text: &str) -> Result<String, String> {
         .ok_or_else(|| format!("a name has 1 to {NAME_BYTES_MAX} characters from A-Z a-z 0-9 . _ - @ : / +"))
 }
 
-fn parse_rights(text: &str) -> Result<Rights, String> {
+pub(crate) fn parse_rights(text: &str) -> Result<Rights, String> {
     let right =
         |word: &str| Rights::NAMED.iter().find(|(_, name)| name.eq_ignore_ascii_case(word)).map(|named| named.0);
     let rights = items(text).into_iter().try_fold(Rights::NONE, |all, word| Some(all.with(right(word)?)));
@@ -185,7 +210,7 @@ fn parse_rights(text: &str) -> Result<Rights, String> {
 }
 
 /// Parses a key prefix. A trailing `*`, as in Redis or shell patterns, is rejected because it would silently match almost no keys.
-fn parse_prefix(typed: &str) -> Result<Vec<u8>, Report> {
+pub(crate) fn parse_prefix(typed: &str) -> Result<Vec<u8>, Report> {
     if let Some(meant) = typed.strip_suffix('*').filter(|_| !typed.starts_with("text:")) {
         let hint = format!("write '{meant}'; 'text:{typed}' matches keys with a literal `*`");
         return Err(Report::usage("a prefix is not a pattern and needs no `*`").with_hint(&hint));

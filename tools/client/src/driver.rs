@@ -243,6 +243,7 @@ impl Pipeline {
             | Request::ReadTransaction(_)
             | Request::CloseView(_)
             | Request::Users
+            | Request::Roles
             | Request::Status => Kind::Read,
             _ => Kind::Repeatable,
         };
@@ -466,6 +467,7 @@ impl Pipeline {
             | Request::Scan(_)
             | Request::ScanWithExpiry(_)
             | Request::Leases { .. }
+            | Request::Roles
             | Request::Users => (deadline_ms - READ_ANSWER_MS.min(deadline_ms / 8)).max(1),
             _ => deadline_ms,
         };

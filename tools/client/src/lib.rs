@@ -64,6 +64,7 @@ mod names;
 #[doc(hidden)]
 pub mod pem;
 mod queue;
+mod roles;
 #[cfg(all(feature = "sabotage", debug_assertions))]
 pub mod sabotage;
 mod socket;
@@ -99,6 +100,7 @@ pub use protocol::reply::{
     Reply, ReplyBody, Role, Status, TakenSnapshot,
 };
 pub use protocol::request::{LogLevel, ReadMode, Request};
+pub use protocol::roles::{KeyRange, Permission, Role as UserRole};
 pub use protocol::transaction::{
     Action, CompareTarget, Comparison, Condition, Expiry, RangeRead, Results, Step, StepResult, Transaction,
     TransactionBuilder, Ttl,

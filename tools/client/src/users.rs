@@ -50,11 +50,7 @@ impl Client {
     }
 
     fn change_user(&mut self, name: &str, action: UserAction<'_>) -> Result<Written, Error> {
-        if !is_name(name) {
-            return Err(invalid_change(&format!(
-                "a user's name has 1 to {NAME_BYTES_MAX} of A-Z a-z 0-9 . _ - @ : / +"
-            )));
-        }
+        check_name("user", name)?;
         if let UserAction::Grant(rights, prefix) | UserAction::Revoke(rights, prefix) = action {
             if rights == Rights::NONE || prefix.len() > PREFIX_BYTES_MAX {
                 return Err(invalid_change(&format!(
@@ -64,6 +60,12 @@ impl Client {
         }
         self.write(Command::ChangeUsers(UserChange { name, action }))
     }
+}
+
+/// Returns the name of a user or a role, if it is valid.
+pub(crate) fn check_name<'a>(of: &str, name: &'a str) -> Result<&'a str, Error> {
+    let invalid = || invalid_change(&format!("a {of}'s name has 1 to {NAME_BYTES_MAX} of A-Z a-z 0-9 . _ - @ : / +"));
+    is_name(name).then_some(name).ok_or_else(invalid)
 }
 
 fn hash(password: &[u8]) -> Result<PasswordHash, Error> {
@@ -77,6 +79,6 @@ fn hash(password: &[u8]) -> Result<PasswordHash, Error> {
 }
 
 /// Returns the error for an invalid change, which is not sent.
-fn invalid_change(why: &str) -> Error {
+pub(crate) fn invalid_change(why: &str) -> Error {
     Error { status: Status::BadRequest, effect: Effect::None, ..Error::unexpected(why) }
 }

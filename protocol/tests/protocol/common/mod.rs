@@ -100,6 +100,7 @@ pub enum OwnedRequest {
     Versions(Vec<u8>, u64),
     History,
     Diagnostics(String),
+    Roles,
     /// The transaction is encoded as a command.
     ReadTransaction(Vec<u8>),
     CloseView(ViewId),
@@ -148,6 +149,7 @@ pub enum OwnedBody {
     /// The compaction revision, the start of the next page, and the versions.
     Versions(u64, u64, Vec<OwnedHappened>),
     History(HistoryStatus),
+    Roles(Vec<raftkv_protocol::roles::Role>),
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -363,6 +365,7 @@ impl OwnedRequest {
             }
             Self::Versions(key, revision) => Request::Versions { key, revision: Index(*revision) },
             Self::History => Request::History,
+            Self::Roles => Request::Roles,
             Self::Diagnostics(query) => Request::Diagnostics { query },
             Self::ReadTransaction(encoded) => Request::ReadTransaction(decoded_transaction(encoded)),
             Self::CloseView(view) => Request::CloseView(*view),
@@ -431,6 +434,7 @@ impl OwnedRequest {
             }
             Request::Versions { key, revision } => Self::Versions(key.to_vec(), revision.0),
             Request::History => Self::History,
+            Request::Roles => Self::Roles,
             Request::Diagnostics { query } => Self::Diagnostics(query.to_owned()),
             Request::ReadTransaction(transaction) => {
                 Self::ReadTransaction(encoded_command(Command::Transaction(transaction)))
@@ -491,6 +495,7 @@ impl OwnedReply {
                 resume: Index(*resume),
                 changes: changes.iter().map(|(kind, versioned)| changes::happened(*kind, versioned)).collect(),
             }),
+            OwnedBody::Roles(roles) => ReplyBody::Roles(roles.clone()),
             OwnedBody::History(status) => ReplyBody::History(*status),
             OwnedBody::Leases(leases) => ReplyBody::Leases(leases.clone()),
         };
@@ -529,6 +534,7 @@ impl OwnedReply {
             ReplyBody::Versions(page) => {
                 OwnedBody::Versions(page.compacted.0, page.resume.0, page.changes.iter().map(owned_happened).collect())
             }
+            ReplyBody::Roles(roles) => OwnedBody::Roles(roles.clone()),
             ReplyBody::History(status) => OwnedBody::History(*status),
             ReplyBody::Leases(leases) => OwnedBody::Leases(leases.clone()),
             other => panic!("{other:?} has no sample"),
@@ -679,6 +685,7 @@ fn request(kind: Kind) -> BoxedStrategy<OwnedRequest> {
             }),
             (key(), any::<u64>()).prop_map(|(key, revision)| OwnedRequest::Versions(key, revision)),
             Just(OwnedRequest::History),
+            Just(OwnedRequest::Roles),
             ".{0,40}".prop_map(OwnedRequest::Diagnostics),
             transaction().prop_map(OwnedRequest::ReadTransaction),
         ]
@@ -861,6 +868,7 @@ fn body() -> impl Strategy<Value = OwnedBody> {
         (any::<(u64, u64)>(), vec(version(1..5), 0..5))
             .prop_map(|((compacted, resume), changes)| OwnedBody::Versions(compacted, resume, changes)),
         history_status().prop_map(OwnedBody::History),
+        "[a-z]{1,9}".prop_map(|name| OwnedBody::Roles(vec![raftkv_protocol::roles::Role::new(&name)])),
         (any::<u32>(), entry_id(), any::<u64>()).prop_map(|(node, last, bytes)| OwnedBody::Snapshot(TakenSnapshot {
             node: NodeId(node),
             last,

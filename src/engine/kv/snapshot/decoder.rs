@@ -9,6 +9,7 @@ use protocol::configuration::Configuration;
 use protocol::configuration::RECORDED_LEVEL;
 use protocol::format::ClusterIdentity;
 use protocol::history::HISTORY_LEVEL;
+use protocol::roles::Role;
 use protocol::transaction::Expiry;
 use protocol::users::UserTable;
 use protocol::watch::Happened;
@@ -214,6 +215,7 @@ impl Decoder {
 
     fn users<'a>(&mut self, count: u64, mut body: &[u8]) -> Result<Piece<'a>, Reason> {
         let mut tokens = Default::default();
+        let mut roles = Vec::new();
         if self.features.level >= HISTORY_LEVEL {
             let history = body.split_off(..BOUNDS_BYTES).and_then(read_bounds);
             let history =
@@ -224,13 +226,15 @@ impl Decoder {
         if self.features.level >= RECORDED_LEVEL {
             let level = body.try_get_u32_le().ok().filter(|level| (RECORDED_LEVEL..=FEATURE_LEVEL).contains(level));
             self.features.level = level.ok_or(Reason::Field("feature level"))?;
+            roles = Role::take_list(&mut body).map_err(|_| Reason::Field("roles"))?;
         }
         let table = UserTable::decode(body).ok().filter(|table| count == 1 && table.revision <= self.position.id.index);
         let users = table.and_then(|table| match table.revision {
+            Index(0) if !roles.is_empty() => None,
             Index(0) => {
                 Some(Users::default()).filter(|initial| *initial.table() == table && *initial.tokens() == tokens)
             }
-            _ => Users::with_tokens(table, tokens),
+            _ => Users::with_tokens(table, roles, tokens),
         });
         let users = Arc::new(users.ok_or(Reason::Field("users"))?);
         Ok(Piece::Header(Header {

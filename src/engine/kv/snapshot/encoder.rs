@@ -4,6 +4,7 @@ use byteorder::{ByteOrder, LittleEndian};
 use bytes::BufMut;
 use protocol::configuration::{Configuration, RECORDED_LEVEL};
 use protocol::history::HISTORY_LEVEL;
+use protocol::roles::Role;
 use protocol::transaction::Expiry;
 use protocol::users::USERS_LEVEL;
 
@@ -43,6 +44,7 @@ impl Encoder {
             Some(_) => VERSION_WITHOUT_EXPIRY,
             None => VERSION_WITHOUT_CONFIGURATION,
         };
+        assert!(version == VERSION || header.users.roles().is_empty(), "a state with roles has recorded its level");
         out.put_u32_le(version);
         out.put_u32_le((HEADER_FIXED_BYTES + identity + changed) as u32);
         out.put_u32_le(0);
@@ -73,6 +75,7 @@ impl Encoder {
                 }
                 if version > VERSION_WITHOUT_LEVEL {
                     out.put_u32_le(header.features.level);
+                    Role::encode_list(header.users.roles(), out);
                 }
                 table.encode(out);
             });

@@ -54,7 +54,8 @@
 //! | 8 | 8 | compaction revision |
 //! | 16 | 8 | revision at which history was turned on |
 //!
-//! The login tokens follow the bounds. From version 6, the feature level of the state (4 bytes) follows the tokens.
+//! The login tokens follow the bounds. From version 6, the feature level of the state (4 bytes) and the roles
+//! ([`protocol::roles::Role::encode_list`]) follow the tokens.
 //!
 //! | offset | size | change, in the order in which the changes were made |
 //! |---|---|---|

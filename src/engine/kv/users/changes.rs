@@ -4,11 +4,19 @@ use std::collections::BTreeSet;
 
 use protocol::command::Command;
 use protocol::password::PasswordHash;
-use protocol::users::{Account, Grant, Rights, User, UserAction, UserChange};
+use protocol::roles::{AuthChange, Role};
+use protocol::users::{Account, Grant, Rights, User, UserAction, UserChange, UserTable};
 use protocol::{Entry, EntryHeader, Index, LogTime, SessionId, UserId};
 
-use super::Users;
+use super::{Tokens, Users};
 use crate::kv::Outcome;
+
+/// A copy of the tables that a change modifies, before the limits are checked.
+pub(super) struct Draft {
+    pub(super) table: UserTable,
+    pub(super) roles: Vec<Role>,
+    pub(super) tokens: Tokens,
+}
 
 /// The reason why a user change is refused, other than a duplicate or unknown name. The discriminants are stored in snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -22,53 +30,71 @@ pub enum UsersRefusal {
     NotGranted = 3,
     /// `default` cannot be removed.
     BuiltIn = 4,
+    /// No role of this name has been added.
+    NoRole = 5,
+    RoleNotGranted = 6,
+    PermissionNotGranted = 7,
+    /// Authentication cannot be enabled without the user `root`, or if that user lacks the role `root`.
+    NoRootUser = 8,
+    NoRootRole = 9,
+    /// The user `root` would lose the role `root` while `default` is restricted (C-111).
+    RootNeeded = 10,
 }
 
 impl UsersRefusal {
-    pub(in crate::kv) const ALL: [Self; 4] = [Self::LastAdministrator, Self::TooMany, Self::NotGranted, Self::BuiltIn];
+    pub(in crate::kv) const ALL: [Self; 10] = [
+        Self::LastAdministrator,
+        Self::TooMany,
+        Self::NotGranted,
+        Self::BuiltIn,
+        Self::NoRole,
+        Self::RoleNotGranted,
+        Self::PermissionNotGranted,
+        Self::NoRootUser,
+        Self::NoRootRole,
+        Self::RootNeeded,
+    ];
+}
+
+impl From<UsersRefusal> for Outcome {
+    fn from(refusal: UsersRefusal) -> Outcome {
+        Outcome::UsersRefused(refusal)
+    }
 }
 
 impl Users {
-    /// Applies `change`, requested by administrator `by` in the entry at `revision`. Returns the new table or the refusal.
+    /// Whether [`Users::changed`] takes this command.
+    #[inline]
+    pub(in crate::kv) fn are_changed_by(command: &Command<'_>) -> bool {
+        matches!(command, Command::ChangeUsers(_) | Command::ChangeAuth(_))
+    }
+
+    /// Applies a change that the administrator `by` has requested in the entry at `revision`. Returns the new users
+    /// with the outcome, or the refusal.
     pub(in crate::kv) fn changed(
         &self,
         (revision, log_time): (Index, LogTime),
         by: UserId,
-        change: &UserChange<'_>,
-    ) -> Result<Users, Outcome> {
-        let refused = Outcome::UsersRefused;
-        let (mut table, mut tokens) = (self.table.clone(), self.tokens.clone());
-        table.revision = revision;
-        match (change.action, table.accounts.iter().position(|account| account.user.name == change.name)) {
-            (UserAction::Add(_), Some(_)) => return Err(Outcome::Exists),
-            (UserAction::Add(hash), None) => {
-                let (id, password) = (table.next, hash.and_then(PasswordHash::from_bytes));
-                table.next = UserId(id.0.checked_add(1).ok_or(refused(UsersRefusal::TooMany))?);
-                let user =
-                    User { id, name: change.name.to_owned(), has_password: password.is_some(), grants: Vec::new() };
-                table.accounts.push(Account { user, password });
-            }
-            (UserAction::Remove, Some(0)) => return Err(refused(UsersRefusal::BuiltIn)),
-            (UserAction::Remove, Some(place)) => drop(table.accounts.remove(place)),
-            (UserAction::SetPassword(hash), Some(place)) => {
-                let account = &mut table.accounts[place];
-                account.password = hash.and_then(PasswordHash::from_bytes);
-                account.user.has_password = account.password.is_some();
-            }
-            (UserAction::Grant(rights, prefix), Some(place)) => {
-                grant(&mut table.accounts[place].user.grants, rights, prefix)
-            }
-            (UserAction::Revoke(rights, prefix), Some(place)) => {
-                revoke(&mut table.accounts[place].user.grants, rights, prefix).map_err(refused)?;
-            }
-            (UserAction::AddToken(hash), Some(place)) => tokens.add(table.accounts[place].user.id, *hash, log_time),
-            _ => return Err(Outcome::NotFound),
-        }
-        let users = Users::with_tokens(table, tokens).ok_or(refused(UsersRefusal::TooMany))?;
+        command: &Command<'_>,
+    ) -> Result<(Users, Outcome), Outcome> {
+        let table = UserTable { revision, ..self.table.clone() };
+        let mut draft = Draft { table, roles: self.roles.clone(), tokens: self.tokens.clone() };
+        let outcome = match command {
+            Command::ChangeUsers(change) => draft.change_user(self, log_time, change)?,
+            Command::ChangeAuth(change) => draft.change_auth(self, change)?,
+            _ => unreachable!("no other command changes users"),
+        };
+        let keeps_permissions = match command {
+            Command::ChangeUsers(UserChange { action: UserAction::AddToken(_), .. }) => true,
+            Command::ChangeAuth(AuthChange::RevokePermission { .. }) => sabotage!(RoleKeepsPermission, false, true),
+            _ => false,
+        };
+        let permissions = keeps_permissions.then(|| self.permissions.clone());
+        let users = Users::of_draft(draft, permissions).ok_or(UsersRefusal::TooMany)?;
         if sabotage!(LastAdministratorGoes, !users.have_administrator(self, by), false) {
-            return Err(refused(UsersRefusal::LastAdministrator));
+            return Err(UsersRefusal::LastAdministrator.into());
         }
-        Ok(users)
+        Ok((users, outcome))
     }
 
     /// Predicts the table after these entries are applied, or returns `None` if they do not change it. The prediction ignores the session
@@ -76,24 +102,69 @@ impl Users {
     pub fn predict<'e>(&self, entries: impl Iterator<Item = &'e Entry>) -> Option<Users> {
         let (mut predicted, mut numbers) = (None, BTreeSet::new());
         for Entry { header: EntryHeader { id, session, sequence, user, log_time, .. }, body } in entries {
-            let Ok(Command::ChangeUsers(change)) = Command::decode(body) else { continue };
+            let Some(command) = Command::decode(body).ok().filter(Users::are_changed_by) else { continue };
             let users = predicted.as_ref().unwrap_or(self);
             let is_first = *session == SessionId(0) || numbers.insert((user, session, sequence));
             if is_first && users.is_admin(*user) {
-                predicted = users.changed((id.index, *log_time), *user, &change).ok().or(predicted);
+                let changed = users.changed((id.index, *log_time), *user, &command);
+                predicted = changed.ok().map(|(users, _)| users).or(predicted);
             }
         }
         predicted
     }
 
-    /// Whether this table has an administrator who is known to be able to log in. Normally that requires a password, with two exceptions.
-    /// If `by` had no password in `before`, then `by` logged in with a certificate and can do so again. If the change comes through the Unix
-    /// socket, any administrator counts, because the socket remains available for recovery.
+    /// Whether this table has an administrator who is known to be able to log in. Normally that requires a password,
+    /// with three exceptions:
+    ///
+    /// - If `by` had no password in `before`, then `by` logged in with a certificate and can do so again.
+    /// - If the user `root` with the role `root` had no password, it is meant to have a certificate, as in etcd.
+    /// - If the change comes through the Unix socket, any administrator counts, because the socket remains available.
     fn have_administrator(&self, before: &Users, by: UserId) -> bool {
-        let has_certificate = before.account(by).is_some_and(|account| account.password.is_none());
-        let can_log_in = |user: &User| user.has_password || by == UserId::LOCAL || user.id == by && has_certificate;
+        let had_no_password = |user| before.account(user).is_some_and(|account| account.password.is_none());
+        let has_certificate = |user| (user == by || self.is_root(user)) && had_no_password(user);
+        let can_log_in = |user: &User| user.has_password || by == UserId::LOCAL || has_certificate(user.id);
         let mut others = self.table.accounts[1..].iter().map(|account| &account.user);
         self.is_admin(UserId::ANONYMOUS) || others.any(|user| self.is_admin(user.id) && can_log_in(user))
+    }
+}
+
+impl Draft {
+    /// Applies `change` to this copy of `before`.
+    fn change_user(&mut self, before: &Users, log_time: LogTime, change: &UserChange<'_>) -> Result<Outcome, Outcome> {
+        let accounts = &mut self.table.accounts;
+        match (change.action, accounts.iter().position(|account| account.user.name == change.name)) {
+            (UserAction::Add(_), Some(_)) => return Err(Outcome::Exists),
+            (UserAction::Add(hash), None) => {
+                let id = self.table.next;
+                self.table.next = UserId(id.0.checked_add(1).ok_or(UsersRefusal::TooMany)?);
+                let password = hash.and_then(PasswordHash::from_bytes);
+                let user =
+                    User { id, name: change.name.to_owned(), has_password: password.is_some(), grants: Vec::new() };
+                accounts.push(Account { user, password });
+                return Ok(Outcome::Created);
+            }
+            (UserAction::Remove, Some(0)) => Err(UsersRefusal::BuiltIn)?,
+            (UserAction::Remove, Some(place)) => {
+                let user = accounts.remove(place).user.id;
+                if before.is_needed_root(user) {
+                    Err(UsersRefusal::RootNeeded)?;
+                }
+                self.revoke_roles(user, |_| true);
+                return Ok(Outcome::Removed);
+            }
+            (UserAction::SetPassword(hash), Some(place)) => {
+                let account = &mut accounts[place];
+                account.password = hash.and_then(PasswordHash::from_bytes);
+                account.user.has_password = account.password.is_some();
+            }
+            (UserAction::Grant(rights, prefix), Some(place)) => grant(&mut accounts[place].user.grants, rights, prefix),
+            (UserAction::Revoke(rights, prefix), Some(place)) => {
+                revoke(&mut accounts[place].user.grants, rights, prefix)?
+            }
+            (UserAction::AddToken(hash), Some(place)) => self.tokens.add(accounts[place].user.id, *hash, log_time),
+            _ => return Err(Outcome::NotFound),
+        }
+        Ok(Outcome::Updated)
     }
 }
 

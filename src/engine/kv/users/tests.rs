@@ -1,5 +1,7 @@
 //! Tests of users and permissions in a store, entry by entry.
 
+mod roles;
+
 use proptest::prelude::*;
 use protocol::command::{BatchBuilder, Command, Operation};
 use protocol::password::PasswordHash;

@@ -11,6 +11,7 @@ use engine::service::{Call, Connection, Query, Refusal, Response, Route, Service
 use engine::time::{Span, Time};
 use protocol::command::Command;
 use protocol::forward::ForwardResult;
+use protocol::password::PasswordHash;
 use protocol::reply::Reason;
 use protocol::request::ReadMode;
 use protocol::transaction::TransactionBuilder;
@@ -51,6 +52,7 @@ pub enum Operation {
     Transferred(Result<NodeId, NotLed>),
     SnapshotTaken(Result<(), Reason>),
     BackupPart(Box<Result<BackupPart, String>>),
+    PasswordHashed(Option<Box<PasswordHash>>),
 }
 
 /// An executed transaction.
@@ -120,6 +122,7 @@ impl Operation {
             Response::LeaderTransfer(result) => Operation::Transferred(result),
             Response::Snapshot(result) => Operation::SnapshotTaken(result.map(drop)),
             Response::BackupPart(part) => Operation::BackupPart(Box::new(part)),
+            Response::PasswordHash(hash) => Operation::PasswordHashed(hash.map(Box::new)),
             _ => Operation::Done,
         }
     }

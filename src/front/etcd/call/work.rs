@@ -2,6 +2,7 @@
 
 use engine::service::Response;
 use engine::time::Time;
+use protocol::password::PasswordHash;
 use protocol::Index;
 
 use super::context::{Context, Halt, Operation};
@@ -51,6 +52,8 @@ pub enum Task {
     /// A stream has made its last reply.
     Finished,
     Login(Box<crate::etcd::auth::Login>),
+    /// The hash of the password that the call sets.
+    PasswordHashed(Box<PasswordHash>),
     Waiting(Box<Waiter>),
     Watching(Box<Watches>),
     Renewing(Box<Renewals>),

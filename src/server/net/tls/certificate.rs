@@ -13,6 +13,18 @@ pub struct Validity {
     pub not_after: i64,
 }
 
+/// The names in a client's certificate that may identify a user.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum UserNames {
+    /// The common name, then the DNS, URI and email alternative names.
+    #[default]
+    All,
+    /// Only the common name. If there are several, the last one counts, as in etcd.
+    CommonName,
+    /// A certificate admits a client, but only a password identifies a user.
+    None,
+}
+
 impl Validity {
     pub(super) fn of(der: &[u8]) -> Option<Validity> {
         let validity = parse(der)?.tbs_certificate.validity;
@@ -67,8 +79,13 @@ pub fn names(der: &[u8]) -> Vec<String> {
 /// A CA may have name constraints, but path validation does not apply them to the common name or to other kinds of alternative name. A CA
 /// limited to one DNS domain could therefore issue a certificate for any user. This function prevents that by dropping each name that
 /// an issuer's constraints do not allow. The issuers are the intermediates in `chain` and the `trusted` CAs that the chain refers to.
-pub fn user_names<C: AsRef<[u8]>>(chain: &[C], trusted: &[C]) -> Option<Vec<String>> {
-    let mut names = names(chain.first()?.as_ref());
+pub fn user_names<C: AsRef<[u8]>>(chain: &[C], trusted: &[C], which: UserNames) -> Option<Vec<String>> {
+    let own = chain.first()?.as_ref();
+    let mut names = match which {
+        UserNames::All => names(own),
+        UserNames::CommonName => common_name(own).into_iter().collect(),
+        UserNames::None => Vec::new(),
+    };
     let chain: Vec<_> = chain.iter().filter_map(|der| parse(der.as_ref())).collect();
     let is_named =
         |ca: &X509Certificate<'_>| chain.iter().any(|issued| issued.issuer().as_raw() == ca.subject().as_raw());
@@ -86,6 +103,10 @@ pub fn user_names<C: AsRef<[u8]>>(chain: &[C], trusted: &[C]) -> Option<Vec<Stri
         });
     }
     Some(names)
+}
+
+fn common_name(der: &[u8]) -> Option<String> {
+    parse(der)?.subject().iter_common_name().last()?.as_str().ok().map(str::to_owned)
 }
 
 /// Returns true if `name` is a DNS name within a constraint's domain. A leading dot excludes the domain itself.

@@ -101,7 +101,9 @@ impl Credentials {
             Port::Admin | Port::Probes => &self.for_admin,
             _ => &self.for_clients,
         };
-        stream.secure(|socket| Ok(Session::accept(socket, config.clone())?.trusting(self.constrained.clone())))
+        stream.secure(|socket| {
+            Ok(Session::accept(socket, config.clone())?.trusting(self.constrained.clone(), self.policy.user_names))
+        })
     }
 
     /// Upgrades an outgoing stream to another node to TLS.

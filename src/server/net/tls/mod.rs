@@ -19,7 +19,7 @@ use std::path::PathBuf;
 
 use rustls::pki_types::DnsName;
 
-pub use certificate::{user_names, Validity};
+pub use certificate::{user_names, UserNames, Validity};
 pub use credentials::Credentials;
 pub use errors::explain;
 pub use material::{Contents, Material};
@@ -50,6 +50,8 @@ pub struct Policy {
     pub cluster_name: DnsName<'static>,
     /// Whether a TLS client must present a certificate.
     pub requires_client_certs: bool,
+    /// The `tls-user-names` setting.
+    pub user_names: UserNames,
     /// Whether clients may use TLS 1.2. Nodes always use TLS 1.3.
     pub allows_tls12: bool,
 }

@@ -41,6 +41,7 @@ pub struct Session {
     names: Option<Vec<String>>,
     /// The trusted CAs that have name constraints. They are kept here because the other side need not send them in its chain.
     constrained: Arc<[CertificateDer<'static>]>,
+    user_names: certificate::UserNames,
     has_failed: bool,
 }
 
@@ -95,12 +96,18 @@ impl Session {
             allowance,
             names: None,
             constrained: Arc::default(),
+            user_names: Default::default(),
             has_failed: false,
         }
     }
 
-    /// Sets the name-constrained CAs that may have issued the other side's certificate.
-    pub(super) fn trusting(mut self, constrained: Arc<[CertificateDer<'static>]>) -> Session {
+    /// Sets the name-constrained CAs that may have issued the other side's certificate, and which of its names count.
+    pub(super) fn trusting(
+        mut self,
+        constrained: Arc<[CertificateDer<'static>]>,
+        names: certificate::UserNames,
+    ) -> Session {
+        self.user_names = names;
         self.constrained = constrained;
         self
     }
@@ -124,7 +131,7 @@ impl Session {
     pub(in crate::net) fn handshake(&mut self) -> io::Result<bool> {
         while self.flush()? {
             if !self.state().is_handshaking() {
-                self.names = certificate::user_names(self.chain(), &self.constrained);
+                self.names = certificate::user_names(self.chain(), &self.constrained, self.user_names);
                 return Ok(true);
             }
             if self.allowance == 0 {

@@ -126,7 +126,13 @@ mod tests {
             (Mode::Require, true, [false, false, true]),
         ] {
             let cluster_name = "raftkv".try_into().expect("a name");
-            let policy = Policy { mode, cluster_name, requires_client_certs, allows_tls12: false };
+            let policy = Policy {
+                mode,
+                cluster_name,
+                requires_client_certs,
+                user_names: Default::default(),
+                allows_tls12: false,
+            };
             let answered = |path, port| origins.map(|origin| refusal(path, port, origin, Some(&policy)).is_none());
             for path in ["/metrics", "/status", "/", "/api/keys"] {
                 assert_eq!((answered(path, Port::Admin), answered(path, Port::Probes)), (shown, [false; 3]));

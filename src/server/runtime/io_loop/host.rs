@@ -11,11 +11,12 @@ use engine::node::download::BackupPart;
 use engine::replica::ConnectionId;
 use engine::service::{Caller, Login, PendingLogin, Refusal, Tag, Verification};
 use engine::time::Time;
-use front::{Accepted, BackupRead, Closed, Host, Received};
+use front::{Accepted, BackupRead, Closed, Host, NewPassword, Received};
 use health::Vitals;
 use log::info;
 use mio::Poll;
 use protocol::members::Members;
+use protocol::password::PasswordHash;
 use protocol::reply::{NodeStatus, Reason};
 use protocol::request::LogLevel;
 
@@ -39,6 +40,7 @@ use crate::{logging, system};
 /// The result of work that another thread has done for a connection.
 pub(super) enum Finished {
     Login(PendingLogin, Verification),
+    Hash(ConnectionId, Tag, Option<PasswordHash>),
     BackupRead(BackupRead, Result<BackupPart, String>),
     Report(ConnectionId, Tag, Reported),
 }
@@ -51,7 +53,7 @@ pub(super) struct IoHost {
     pub(super) recorder: Recorder,
     /// Passes downloads of snapshots to the bulk worker, which has the files.
     pub(super) backups: Sender<Vec<Download>>,
-    /// Each connection has at most one login or query in flight, and each download one read, which bounds the channel.
+    /// Each connection has at most one login or query in flight, and each call one read or hash, which bounds the channel.
     finished: (crossbeam_channel::Sender<Finished>, crossbeam_channel::Receiver<Finished>),
     parking: Arc<Parking>,
 }
@@ -147,6 +149,12 @@ impl Host for IoHost {
         let address = caller_of(&self.sockets[pending.connection]).address;
         let report = self.reporter(move |result| Finished::Login(pending, result));
         self.process.passwords.verify(system::now(), Attempt { name, password, address }, report)
+    }
+
+    fn hash_password(&mut self, new: NewPassword) {
+        let (id, tag) = (new.connection, new.call.tag);
+        let address = caller_of(&self.sockets[id]).address;
+        self.process.passwords.hash_new(address, new, self.reporter(move |hash| Finished::Hash(id, tag, hash)));
     }
 
     fn read_backup(&mut self, read: BackupRead) {

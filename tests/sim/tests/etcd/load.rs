@@ -137,7 +137,9 @@ fn events_and_other_scans_do_not_wait_for_the_counts_of_another_connection_c26()
     for batch in 0..10_u32 {
         let mut builder = TransactionBuilder::default();
         let keys: Vec<String> = (0..4_000).map(|number| format!("k/{batch}/{number}")).collect();
-        assert!(keys.iter().all(|key| builder.then(Step::change(Operation::Update { key: key.as_bytes(), value: b"" }))));
+        assert!(keys
+            .iter()
+            .all(|key| builder.then(Step::change(Operation::Update { key: key.as_bytes(), value: b"" }))));
         client.server.cluster.execute(&Command::Transaction(builder.transaction()));
     }
     let [counter, other] = [(); 2].map(|()| client.server.cluster.connect(0, Protocol::Etcd));
@@ -148,7 +150,11 @@ fn events_and_other_scans_do_not_wait_for_the_counts_of_another_connection_c26()
         connection.send(stream, &request);
         connection.close(stream);
     };
-    call(&mut calls, "/etcdserverpb.Watch/Watch", Message::default().with_bytes(1, Message::default().with_bytes(1, "w")));
+    call(
+        &mut calls,
+        "/etcdserverpb.Watch/Watch",
+        Message::default().with_bytes(1, Message::default().with_bytes(1, "w")),
+    );
     let cluster = &mut client.server.cluster;
     cluster.send(other, &calls.take_output());
     cluster.pass(Span::millis(10));
