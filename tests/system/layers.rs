@@ -209,7 +209,8 @@ fn named_modules(line: &str, may_name_engine: bool) -> Vec<String> {
     let prefixes: &[&str] = if may_name_engine { &["crate::", "engine::", "raftkv::"] } else { &[] };
     for prefix in prefixes {
         for (position, _) in line.match_indices(prefix) {
-            if line[..position].chars().next_back().is_some_and(is_word) {
+            // After a quote, the path is text, such as the name of a logger.
+            if line[..position].chars().next_back().is_some_and(|c| is_word(c) || c == '"') {
                 continue;
             }
             let rest = &line[position + prefix.len()..];
@@ -328,5 +329,6 @@ fn the_import_check_sees_a_forbidden_import() {
     assert_eq!(named_modules("use crate::{wal::Wal, time::Time};", true), ["wal", "time"]);
     assert_eq!(named_modules("    let x = protocol::Term(1);", true), ["protocol"]);
     assert_eq!(named_modules("use crate::runtime::Io;", false), Vec::<String>::new());
+    assert_eq!(named_modules(r#"("raftkv::runtime", "raftkv::server"),"#, true), Vec::<String>::new());
     assert_eq!(shipped_lines("a\n#[cfg(test)]\nb").count(), 1);
 }
