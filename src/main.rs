@@ -7,11 +7,11 @@ use std::sync::LazyLock;
 
 use clap::error::ErrorKind;
 use clap::{ArgMatches, CommandFactory, FromArgMatches as _, Parser, Subcommand};
+use config::{ConfigCommand, IdentityArgs, ServeArgs};
 use engine::snapshot;
 use notation::{forget_empty_variables, forget_variables_of_clients};
 use protocol::reply::Build;
 use protocol::Index;
-use raftkv::config::{self, ConfigCommand, IdentityArgs, ServeArgs};
 use raftkv::inspect;
 use raftkv::logging;
 use raftkv::recover;

@@ -1,9 +1,8 @@
-//! The raftkv server: threads, sockets, TLS, settings, logging, backup and recovery around the engine.
+//! The raftkv server: threads, sockets, TLS, logging, backup and recovery around the engine.
 //!
 //! See `docs/internals/architecture.md` for an overview.
 
 pub mod background;
-pub mod config;
 pub mod inspect;
 pub mod logging;
 pub mod net;

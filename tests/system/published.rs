@@ -1,5 +1,6 @@
 //! Checks the published crates and the install commands. `cargo package -p raftkv-protocol -p raftkv-client` must work.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
@@ -62,4 +63,15 @@ fn commands_that_install_take_the_tested_versions_and_flags() {
     let flags = std::fs::read_to_string(root.join(".cargo/config.toml")).expect("the flags of a clone");
     let flag = "force-frame-pointers=yes";
     assert!(flags.contains(flag) && from_url.starts_with(&format!("RUSTFLAGS=-C{flag} ")), "{from_url}");
+}
+
+/// Cargo unifies features over the selected packages. If they differ, a switch between the two commands rebuilds the crate and all its dependents.
+#[test]
+fn building_the_workspace_enables_the_same_features_as_building_the_program() {
+    let tree = ["tree", "--offline", "--edges=normal,build", "--prefix=none", "--no-dedupe", "--format={p} {f}"];
+    let of_program = cargo(&tree);
+    let of_workspace = cargo(&[&tree[..], &["--workspace"]].concat());
+    let of_workspace: BTreeSet<&str> = of_workspace.lines().collect();
+    let rebuilt: BTreeSet<&str> = of_program.lines().filter(|line| !of_workspace.contains(line)).collect();
+    assert!(of_program.lines().count() > 100 && rebuilt.is_empty(), "{rebuilt:#?}");
 }

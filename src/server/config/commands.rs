@@ -8,9 +8,10 @@ use serde_json::{json, Map, Value};
 use super::logging::LogSinks;
 use super::source::{MergedSettings, ServeArgs};
 use super::template::{descriptions, template, toml_value};
+use super::tls::TlsMode;
 use super::{check, preflight, ConfigError};
-use crate::logging::Output;
-use crate::runtime::Config;
+use raftkv::logging::Output;
+use raftkv::runtime::Config;
 
 /// The subcommands of `raftkv config`. None needs a running server.
 #[derive(Subcommand, Clone, Debug)]
@@ -106,7 +107,11 @@ fn summary(config: &Config) -> String {
     };
     let probes = config.listen_probes.as_ref().map(|at| format!("\n  probes   {at}"));
     let tls = config.tls.as_ref().map(|tls| {
-        format!("\n  tls      {}, valid until {}", config.tls_mode().show(), tls.credentials.material.validity.end())
+        format!(
+            "\n  tls      {}, valid until {}",
+            TlsMode(config.tls_mode()).show(),
+            tls.credentials.material.validity.end()
+        )
     });
     warnings.chain([summary]).chain(probes).chain(tls).chain([state, memory]).collect()
 }
@@ -125,7 +130,7 @@ fn summary_as_json(config: &Config) -> Value {
         "ok": true,
         "id": config.id.0,
         "warnings": config.warnings,
-        "tls": config.tls_mode().show(),
+        "tls": TlsMode(config.tls_mode()).show(),
         "tls_expiry": config.tls.as_ref().map(|tls| tls.credentials.material.validity.not_after),
         "state_bytes_max": config.state_bytes_max,
         "memory_bytes_max": holders.iter().map(|holder| holder.bytes).sum::<u64>(),
@@ -159,7 +164,7 @@ fn effective(typed: &MergedSettings, config: &Config) -> Vec<Effective> {
             "listen-admin" => {
                 Some(config.listen_admin.as_ref().map_or_else(|| "off".to_owned(), |admin| admin.at.name.clone()))
             }
-            "tls" => Some(config.tls_mode().show()),
+            "tls" => Some(TlsMode(config.tls_mode()).show()),
             "advertise-client" => Some(own.client_address.clone()),
             "advertise-peer" => Some(own.peer_address.clone()),
             "io-threads" => Some(config.io_threads.to_string()),

@@ -12,9 +12,9 @@ use protocol::{Incarnation, NodeId};
 use super::machine::{find_route, is_local, look_up, Route};
 use super::source::MergedSettings;
 use super::{bounded, refuse, tls, ConfigError, Listen, Settings};
-use crate::net::listen::{joined, ListenAt};
-use crate::net::port::Port;
-use crate::runtime::{AdminListen, RedisConfig};
+use raftkv::net::listen::{joined, ListenAt};
+use raftkv::net::port::Port;
+use raftkv::runtime::{AdminListen, RedisConfig};
 
 pub(super) struct ListenAddresses {
     pub(super) client: ListenAt,

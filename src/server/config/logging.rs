@@ -11,7 +11,7 @@ use protocol::NodeId;
 
 use super::source::MergedSettings;
 use super::{paths, refuse, ConfigError};
-use crate::logging::{parse_level, FilterError, Form, Options, Output, PatternError, Rotation, Sink};
+use raftkv::logging::{parse_level, FilterError, Form, Options, Output, PatternError, Rotation, Sink};
 
 /// A list of sinks and their options, separated by commas or semicolons. Each sink starts with `console` or `file=PATH`, optionally
 /// followed by `level=LEVEL` and `json`. Files also accept `rotate=SIZE`, `rotate=hour`, `rotate=day`, `keep=N` and `gzip`.

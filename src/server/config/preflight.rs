@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
 
 use super::ConfigError;
-use crate::runtime::Config;
+use raftkv::runtime::Config;
 
 /// Rejects two listeners on the same port.
 pub(super) fn check_ports(config: &Config) -> Result<(), ConfigError> {

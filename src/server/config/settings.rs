@@ -5,9 +5,8 @@ use std::path::PathBuf;
 use notation::{Millis, Notation, Peers, Size};
 
 use super::logging::LogSinks;
-use super::tls::{ClientCerts, TlsVersion};
+use super::tls::{ClientCerts, TlsMode, TlsUserNames, TlsVersion};
 use super::value::{read, reader, Addresses, ClusterLevel, Id, Listen, Names, OptionalTimeout, Rate, Reads};
-use crate::net::tls::{Mode, UserNames};
 
 /// Declares the settings and generates the methods that enumerate them.
 macro_rules! settings {
@@ -149,8 +148,8 @@ settings! {
     insecure: bool,
     /// `off`: no TLS; `accept`: accept TLS and plain connections; `prefer`: also use TLS to connect to peers; `require`: only TLS
     /// [default: require with --tls-cert, else off]
-    #[arg(long, env = "RAFTKV_TLS", value_parser = reader::<Mode>("tls"), value_name = "MODE")]
-    tls: Mode,
+    #[arg(long, env = "RAFTKV_TLS", value_parser = reader::<TlsMode>("tls"), value_name = "MODE")]
+    tls: TlsMode,
     /// PEM file with this node's certificate, followed by its intermediates. {id} is replaced by the node id
     #[arg(long, env = "RAFTKV_TLS_CERT", value_name = "FILE")]
     tls_cert: PathBuf,
@@ -167,8 +166,8 @@ settings! {
     #[arg(long, env = "RAFTKV_TLS_CLIENT_CERTS", value_parser = reader::<ClientCerts>("tls-client-certs"), value_name = "MODE")]
     tls_client_certs: ClientCerts,
     /// Which names in a client's certificate identify a user: `all`, `common-name` or `none` [default: all]
-    #[arg(long, env = "RAFTKV_TLS_USER_NAMES", value_parser = reader::<UserNames>("tls-user-names"), value_name = "WHICH")]
-    tls_user_names: UserNames,
+    #[arg(long, env = "RAFTKV_TLS_USER_NAMES", value_parser = reader::<TlsUserNames>("tls-user-names"), value_name = "WHICH")]
+    tls_user_names: TlsUserNames,
     /// PEM file with the CAs that issue client certificates [default: the same as --tls-ca]
     #[arg(long, env = "RAFTKV_TLS_CLIENT_CA", value_name = "FILE")]
     tls_client_ca: PathBuf,

@@ -3,7 +3,7 @@
 use clap::Command;
 
 use super::settings::Settings;
-use crate::runtime::RELOADABLE;
+use raftkv::runtime::RELOADABLE;
 
 /// The documentation of one setting.
 pub(super) struct Description {

@@ -5,7 +5,7 @@ use std::path::Path;
 use clap::{Args, CommandFactory, Parser};
 
 use super::*;
-use crate::logging::Sink;
+use raftkv::logging::Sink;
 
 #[derive(Parser)]
 struct Serve {
@@ -182,7 +182,7 @@ fn the_template_is_valid_and_shows_the_defaults() {
 
 #[test]
 fn the_page_of_settings_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/settings.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference/settings.md");
     let page = std::fs::read_to_string(&path).expect("the page");
     let (begin, end) = ("<!-- settings -->\n", "<!-- end of settings -->");
     let (before, rest) = page.split_once(begin).expect("a mark");

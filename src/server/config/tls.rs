@@ -12,9 +12,9 @@ use rustls::pki_types::{DnsName, UnixTime};
 
 use super::source::MergedSettings;
 use super::{absent, paths, ConfigError, Settings};
-use crate::net::port::Port;
-use crate::net::tls::{Contents, Credentials, FileError, Files, Mode, Policy, UserNames};
-use crate::runtime::TlsConfig;
+use raftkv::net::port::Port;
+use raftkv::net::tls::{Contents, Credentials, FileError, Files, Mode, Policy, UserNames};
+use raftkv::runtime::TlsConfig;
 
 /// Whether a TLS client must present a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +38,8 @@ pub enum TlsVersion {
 /// because the user's shell may set RAFTKV_TLS_CA for client commands.
 fn mode(settings: &Settings) -> Mode {
     let has_files = settings.tls_cert.is_some() || settings.tls_key.is_some();
-    settings.tls.unwrap_or(if has_files { Mode::Require } else { Mode::Off })
+    let default = if has_files { Mode::Require } else { Mode::Off };
+    settings.tls.map_or(default, |TlsMode(mode)| mode)
 }
 
 /// Returns why the port is unprotected, or `None` if it exposes nothing or requires TLS. A port that requires TLS counts as protected,
@@ -66,7 +67,7 @@ pub(super) fn load(
         mode: mode(settings),
         cluster_name: cluster_name(typed)?,
         requires_client_certs: settings.tls_client_certs != Some(ClientCerts::Optional),
-        user_names: settings.tls_user_names.unwrap_or_default(),
+        user_names: settings.tls_user_names.map(|names| names.0).unwrap_or_default(),
         allows_tls12: settings.tls_version_min == Some(TlsVersion::V12),
     };
     let files = files(typed, id, warnings)?;
@@ -119,13 +120,17 @@ fn client_host(own: &Member) -> Option<String> {
     Some(address.ip().map_or_else(|| address.host.to_owned(), |ip| ip.to_string()))
 }
 
-impl Notation for Mode {
+/// The value of the `tls` setting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TlsMode(pub Mode);
+
+impl Notation for TlsMode {
     fn read(text: &str) -> Result<Self, ParseError> {
         match (plain(text).to_ascii_lowercase().as_str(), truth(text)) {
-            (_, Ok(false)) => Ok(Mode::Off),
-            ("accept", _) => Ok(Mode::Accept),
-            ("prefer", _) => Ok(Mode::Prefer),
-            ("require" | "required", _) | (_, Ok(true)) => Ok(Mode::Require),
+            (_, Ok(false)) => Ok(TlsMode(Mode::Off)),
+            ("accept", _) => Ok(TlsMode(Mode::Accept)),
+            ("prefer", _) => Ok(TlsMode(Mode::Prefer)),
+            ("require" | "required", _) | (_, Ok(true)) => Ok(TlsMode(Mode::Require)),
             (other, _) => {
                 Err(ParseError::Shape(format!("`{other}` is none of `off`, `accept`, `prefer` and `require`")))
             }
@@ -133,7 +138,7 @@ impl Notation for Mode {
     }
 
     fn show(&self) -> String {
-        format!("{self:?}").to_lowercase()
+        format!("{:?}", self.0).to_lowercase()
     }
 }
 
@@ -151,18 +156,22 @@ impl Notation for ClientCerts {
     }
 }
 
-impl Notation for UserNames {
+/// The value of the `tls-user-names` setting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TlsUserNames(pub UserNames);
+
+impl Notation for TlsUserNames {
     fn read(text: &str) -> Result<Self, ParseError> {
         match plain(text).to_ascii_lowercase().as_str() {
-            "all" => Ok(UserNames::All),
-            "common-name" | "cn" => Ok(UserNames::CommonName),
-            "none" | "off" => Ok(UserNames::None),
+            "all" => Ok(TlsUserNames(UserNames::All)),
+            "common-name" | "cn" => Ok(TlsUserNames(UserNames::CommonName)),
+            "none" | "off" => Ok(TlsUserNames(UserNames::None)),
             other => Err(ParseError::Shape(format!("`{other}` is none of `all`, `common-name` and `none`"))),
         }
     }
 
     fn show(&self) -> String {
-        match self {
+        match self.0 {
             UserNames::All => "all".to_owned(),
             UserNames::CommonName => "common-name".to_owned(),
             UserNames::None => "none".to_owned(),

@@ -7,7 +7,7 @@ use engine::limits::{self, SizeLimits};
 use notation::{items, plain, truth, variable_or_flag, Millis, Notation, ParseError, Size};
 use protocol::password::BCRYPT_COSTS;
 
-use crate::runtime::ReadsBy;
+use raftkv::runtime::ReadsBy;
 
 /// The value of the `id` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

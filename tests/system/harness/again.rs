@@ -3,7 +3,7 @@
 use std::process::{Command, Stdio};
 
 use clap::Parser;
-use raftkv::config::{self, ServeArgs};
+use config::ServeArgs;
 use raftkv::runtime::{self, Hooks};
 
 use super::Cluster;

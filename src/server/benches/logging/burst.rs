@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use client::{Client, Settings};
+use config::ServeArgs;
 use log::info;
-use raftkv::config::{self, ServeArgs};
 use support::{wait_for, Ports};
 
 /// The environment variable that selects the role of a process.

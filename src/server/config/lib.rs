@@ -28,14 +28,14 @@ pub use notation::{Millis, Peers, Size};
 use protocol::format::Member;
 use protocol::NodeId;
 
-use crate::runtime::{Config, ReadsBy};
 pub use commands::{run, ConfigCommand};
 pub use identity::{endpoints, identity, Identity, IdentityArgs};
 pub use logging::LogSinks;
+use raftkv::runtime::{Config, ReadsBy};
 pub use settings::Settings;
 use source::MergedSettings;
 pub use source::{Origin, ServeArgs};
-pub use tls::{ClientCerts, TlsVersion};
+pub use tls::{ClientCerts, TlsMode, TlsVersion};
 use value::Bounds;
 pub use value::{Addresses, ClusterLevel, Id, Listen, OptionalTimeout};
 
