@@ -340,11 +340,10 @@ fn truncating_a_mapped_log_exits_the_process_with_74() {
     let away = (leader + 1) % 3;
     cluster.kill(away);
     // More than the leader keeps in memory, so that the follower's entries are read from the log.
-    let value = cluster.dir.join("value");
-    std::fs::write(&value, vec![b'v'; 1 << 20]).expect("a file for the value");
+    let value = vec![b'v'; 1 << 20];
+    let mut client = cluster.library(LONG).expect("it needs no login");
     for number in 0..80 {
-        let written = cluster.cli(&["update", &format!("k{number}"), &format!("@{}", value.display())]);
-        assert!(written.status.success(), "{}", text(&written.stderr));
+        client.update(format!("k{number}").as_bytes(), &value).expect("it is written");
     }
     for item in std::fs::read_dir(cluster.data(leader)).expect("the data directory") {
         let path = item.expect("a file").path();

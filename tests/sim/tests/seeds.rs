@@ -104,12 +104,24 @@ fn scenarios_and_their_sabotage() {
 
 #[cfg(debug_assertions)]
 mod sabotage {
+    use std::collections::BTreeSet;
+    use std::sync::Mutex;
+
     use engine::sabotage::{arm, Bug};
     use engine::time::Span;
 
     use super::*;
     use raftkv_sim::hunt;
     use raftkv_sim::shrink::{invariant, shrink};
+
+    /// Asserts that a profile passes without a bug. Most bugs are found by the same few seeds, so each profile is run only once.
+    fn assert_passes(profile: Profile) {
+        static TAKEN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+        let is_new = TAKEN.lock().expect("nothing panics under the lock").insert(format!("{profile:?}"));
+        if is_new {
+            runs::run(profile).expect("without the bug nothing is wrong");
+        }
+    }
 
     #[test]
     fn sabotage_of_redis_clients_is_found() {
@@ -118,8 +130,7 @@ mod sabotage {
             let found =
                 (0..500).map(Profile::short).find(|profile| profile.redis && runs::run(profile.clone()).is_err());
             arm(None);
-            runs::run(found.unwrap_or_else(|| panic!("no seed finds {bug:?}")))
-                .expect("without the bug nothing is wrong");
+            assert_passes(found.unwrap_or_else(|| panic!("no seed finds {bug:?}")));
         }
     }
 
@@ -129,7 +140,7 @@ mod sabotage {
         let (line, profile) = profiles.find_map(fails).unwrap_or_else(|| panic!("no seed finds {bug:?}"));
         println!("seed {} finds {bug:?}", profile.seed);
         assert!(line.contains(contract), "{bug:?}: {line}");
-        runs::run(profile).expect("without the bug nothing is wrong");
+        assert_passes(profile);
     }
 
     #[test]
@@ -198,7 +209,7 @@ mod sabotage {
             arm(None);
             let profile = found.unwrap_or_else(|| panic!("no seed finds {bug:?}"));
             println!("seed {} finds {bug:?}", profile.seed);
-            runs::run(profile).expect("without the bug nothing is wrong");
+            assert_passes(profile);
         }
     }
 

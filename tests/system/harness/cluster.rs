@@ -8,6 +8,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use client::{Client, Role, Settings};
+use protocol::reply::NodeStatus;
 use serde_json::Value;
 use support::{wait_for, Ports};
 
@@ -46,6 +47,12 @@ pub struct Cluster {
     pub client_flags: Vec<String>,
     setup: Setup,
     children: Vec<Option<Child>>,
+}
+
+struct Progress {
+    is_leader: bool,
+    commit: u64,
+    applied: u64,
 }
 
 impl Cluster {
@@ -228,13 +235,17 @@ impl Cluster {
             .unwrap_or_default()
     }
 
+    /// Returns a client of the library, unless the cluster needs the credentials in `client_flags`. Polls should use it, because starting
+    /// a process costs twenty times as much.
+    pub fn library(&self, timeout: Duration) -> Option<Client> {
+        let endpoints = (0..self.size).map(|node| self.ports.client(node)).collect();
+        let settings = Settings { timeout, ..Settings::new(endpoints) };
+        self.client_flags.is_empty().then(|| Client::new(settings).expect("a client"))
+    }
+
     pub fn leader(&self) -> Option<usize> {
-        if self.client_flags.is_empty() {
-            // Use the library, because tests poll this and starting a process costs twenty times as much.
-            let endpoints = (0..self.size).map(|node| self.ports.client(node)).collect();
-            let settings = Settings { timeout: Duration::from_secs(1), ..Settings::new(endpoints) };
-            let reports = Client::new(settings).expect("a client").status_all();
-            let leaders = reports.into_iter().filter_map(|report| report.status.ok());
+        if let Some(mut client) = self.library(Duration::from_secs(1)) {
+            let leaders = client.status_all().into_iter().filter_map(|report| report.status.ok());
             let newest = leaders.filter(|status| status.role == Role::Leader).max_by_key(|status| status.term);
             return newest.map(|status| status.id.0 as usize);
         }
@@ -252,20 +263,35 @@ impl Cluster {
     /// the snapshot's last index. The function therefore begins with a linearizable read, which waits for a current commit index (C-18).
     pub fn wait_caught_up(&self) {
         wait_for(Duration::from_secs(60), "a linearizable read", || {
-            let code = self.cli(&["get", "no such key"]).status.code();
-            matches!(code, Some(0 | 3)).then_some(())
+            let is_answered = match self.library(Duration::from_secs(5)) {
+                Some(mut client) => client.get(b"no such key").is_ok(),
+                None => matches!(self.cli(&["get", "no such key"]).status.code(), Some(0 | 3)),
+            };
+            is_answered.then_some(())
         });
         wait_for(Duration::from_secs(60), "all nodes catch up", || {
-            let status = self.status();
-            let commit = status
-                .iter()
-                .filter(|node| node["role"] == "leader")
-                .map(|node| node["commit_index"].as_u64())
-                .max()??;
-            let all =
-                status.len() == self.size && status.iter().all(|node| node["applied_index"].as_u64() >= Some(commit));
-            all.then_some(())
+            let nodes = self.progress()?;
+            let commit = nodes.iter().filter(|node| node.is_leader).map(|node| node.commit).max()?;
+            (nodes.len() == self.size && nodes.iter().all(|node| node.applied >= commit)).then_some(())
         });
+    }
+
+    /// Returns the progress of every node, or `None` if a node does not answer.
+    fn progress(&self) -> Option<Vec<Progress>> {
+        let Some(mut client) = self.library(Duration::from_secs(1)) else {
+            let of_json = |node: &Value| {
+                let commit = node["commit_index"].as_u64()?;
+                let applied = node["applied_index"].as_u64()?;
+                Some(Progress { is_leader: node["role"] == "leader", commit, applied })
+            };
+            return self.status().iter().map(of_json).collect();
+        };
+        let of_status = |status: NodeStatus| Progress {
+            is_leader: status.role == Role::Leader,
+            commit: status.commit_index.0,
+            applied: status.applied_index.0,
+        };
+        client.status_all().into_iter().map(|report| report.status.ok().map(of_status)).collect()
     }
 
     /// Returns a node's local state, as `export --local` prints it.
