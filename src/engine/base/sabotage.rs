@@ -40,6 +40,7 @@ pub use switch::*;
 #[cfg(debug_assertions)]
 mod switch {
     use std::cell::Cell;
+    use std::panic::{catch_unwind, AssertUnwindSafe};
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     macro_rules! bugs {
@@ -270,13 +271,18 @@ mod switch {
         HERE.set(bug);
     }
 
-    /// Runs a test with a bug armed in this thread. Panics if the test passes.
+    /// Runs a test with a bug armed in this thread. Panics unless the test fails with a message that cites `rule`, such as "C-59": any
+    /// other panic may come from the test's setup or from the planted code, and would not show that the rule is checked.
     #[track_caller]
-    pub fn must_fail(test: fn(), bug: Bug) {
+    pub fn must_fail(test: impl FnOnce(), bug: Bug, rule: &str) {
+        assert!(bug.breaks().contains(rule), "{} does not break {rule}", bug.name());
         arm(Some(bug));
-        let result = std::panic::catch_unwind(test);
+        let result = catch_unwind(AssertUnwindSafe(test));
         arm(None);
-        assert!(result.is_err(), "the test does not notice {}", bug.name());
+        let Err(panic) = result else { panic!("the test does not notice {}", bug.name()) };
+        let formatted = panic.downcast_ref::<String>().map(String::as_str);
+        let message = formatted.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or_default();
+        assert!(message.contains(rule), "with {}, the test fails without citing {rule}: {message}", bug.name());
     }
 
     /// Arms a bug in the whole process.
@@ -288,5 +294,22 @@ mod switch {
     #[inline]
     pub fn is_armed(bug: Bug) -> bool {
         HERE.get() == Some(bug) || EVERYWHERE.load(Ordering::Relaxed) == bug as usize + 1
+    }
+}
+
+#[cfg(all(test, debug_assertions))]
+mod tests {
+    use super::{must_fail, Bug};
+
+    #[test]
+    #[should_panic(expected = "the test fails without citing C-53: the setup is broken")]
+    fn a_panic_for_another_reason_does_not_count() {
+        must_fail(|| panic!("the setup is broken"), Bug::FloorStays, "C-53");
+    }
+
+    #[test]
+    #[should_panic(expected = "the test does not notice floor-stays")]
+    fn a_test_that_passes_does_not_count() {
+        must_fail(|| {}, Bug::FloorStays, "C-53");
     }
 }

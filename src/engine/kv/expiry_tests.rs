@@ -588,11 +588,19 @@ mod model {
             };
             let (outcome, results) = self.model.execute(&command);
             assert_eq!(self.log.entry(Origin::default(), &command), outcome, "{command:?}");
-            assert_eq!(self.log.store.take_results().as_deref(), results.as_deref(), "{command:?}");
+            assert_eq!(
+                self.log.store.take_results().as_deref(),
+                results.as_deref(),
+                "C-44, C-48: the results differ for {command:?}"
+            );
             let (store, model) = (&self.log.store, &self.model);
             for key in KEYS {
                 let expected = model.keys.get(key).map(|held| (held.versioned(), held.ends));
-                assert_eq!(store.get(key).zip(store.ends(key)), expected, "{command:?}");
+                assert_eq!(
+                    store.get(key).zip(store.ends(key)),
+                    expected,
+                    "C-50, C-52: the keys differ after {command:?}"
+                );
             }
             assert!(self.log.keys().iter().eq(model.keys.keys()), "{command:?}");
             assert_eq!(
@@ -678,8 +686,10 @@ mod model {
     #[test]
     fn sabotage_of_expiry_is_noticed() {
         use crate::sabotage::{must_fail, Bug};
-        for bug in [Bug::EndedKeyFound, Bug::OwnedKeyStays, Bug::OverdueSessionKept] {
-            must_fail(expiry_leases_and_transactions_agree_with_the_model, bug);
+        for (bug, rule) in
+            [(Bug::EndedKeyFound, "C-50"), (Bug::OwnedKeyStays, "C-52"), (Bug::OverdueSessionKept, "C-44")]
+        {
+            must_fail(expiry_leases_and_transactions_agree_with_the_model, bug, rule);
         }
     }
 }

@@ -74,7 +74,11 @@ mod tests {
         let at = Position { log_time: LogTime(5_000), ..Position::origin(PROVISIONAL) };
         let formed = |ms| draw(PROVISIONAL, at.log_time, LogTime(ms), 7);
         let first_revision = |ms| position((PROVISIONAL, at), formed(ms)).id.index.0;
-        assert_eq!([0, 5_000, 6_000, 5_000 + 86_400_000].map(first_revision), [0, 0, 100_000, 8_640_000_000]);
+        assert_eq!(
+            [0, 5_000, 6_000, 5_000 + 86_400_000].map(first_revision),
+            [0, 0, 100_000, 8_640_000_000],
+            "C-42: a later restore must begin at later revisions"
+        );
         assert!([0, u64::MAX].map(formed).iter().all(|id| *id != PROVISIONAL && becomes(PROVISIONAL, *id)));
         assert!(!becomes(PROVISIONAL, ClusterId(0x1123_3344_5566_7788)));
         assert_eq!(position((PROVISIONAL, at), PROVISIONAL), at, "an earlier version has formed the cluster");
@@ -93,6 +97,10 @@ mod tests {
     #[test]
     fn sabotage_of_the_drawn_id_is_noticed() {
         use crate::sabotage::{must_fail, Bug};
-        must_fail(a_later_formation_begins_a_hundred_revisions_further_for_each_millisecond_c42, Bug::RestoreRepeats);
+        must_fail(
+            a_later_formation_begins_a_hundred_revisions_further_for_each_millisecond_c42,
+            Bug::RestoreRepeats,
+            "C-42",
+        );
     }
 }

@@ -338,7 +338,11 @@ mod tests {
         let (last, hour) = (1_700_000_000_000, 3_600_000);
         for wall in [last - hour, last, last + hour] {
             let mut clock = LogClock::new(Time(0), LogTime(last), false, LogTime(wall), Span::secs(10));
-            assert_eq!(clock.advance(Time(0) + Span::secs(10)), LogTime(last + 10_000));
+            assert_eq!(
+                clock.advance(Time(0) + Span::secs(10)),
+                LogTime(last + 10_000),
+                "C-25: log time must run at the rate of real time"
+            );
         }
     }
 
@@ -367,7 +371,7 @@ mod tests {
         assert_eq!(passed(60_000, 0..0, 0..0), 60_000);
         // All machines sleep, or no peer replies, for half a minute. Only an election timeout of that time counts.
         let slept = passed(60_000, 10_000..40_000, 0..0);
-        assert!((30_000..=31_100).contains(&slept), "{slept}");
+        assert!((30_000..=31_100).contains(&slept), "C-51: {slept} ms of log time have passed");
         // Rounds are confirmed, and the disks hang.
         let stuck = passed(60_000, 0..0, 10_000..40_000);
         assert!((30_000..=32_100).contains(&stuck), "{stuck}");
@@ -377,7 +381,11 @@ mod tests {
     #[test]
     fn sabotage_of_log_time_is_noticed() {
         use crate::sabotage::{must_fail, Bug};
-        must_fail(log_time_advances_only_while_a_majority_makes_progress_c51, Bug::LogTimeWithoutMajority);
-        must_fail(log_time_runs_at_the_rate_of_real_time_whatever_the_wall_clock_says_c25, Bug::LogTimeCatchesUp);
+        must_fail(log_time_advances_only_while_a_majority_makes_progress_c51, Bug::LogTimeWithoutMajority, "C-51");
+        must_fail(
+            log_time_runs_at_the_rate_of_real_time_whatever_the_wall_clock_says_c25,
+            Bug::LogTimeCatchesUp,
+            "C-25",
+        );
     }
 }

@@ -130,7 +130,10 @@ mod tests {
         let recovered = Recovered { identity: Some(identity), log, snapshot: None, user_changes: vec![entry] };
         let replica = Replica::new(Time(0), Settings::for_tests(), recovered, Store::new());
         let known = replica.published.users.known();
-        assert!(known.are_foreseen && known.users.named("app").is_some() && replica.store.users().are_initial());
+        assert!(
+            known.are_foreseen && known.users.named("app").is_some() && replica.store.users().are_initial(),
+            "C-59: the users in the log must be known before they are applied"
+        );
     }
 
     #[cfg(debug_assertions)]
@@ -139,6 +142,7 @@ mod tests {
         crate::sabotage::must_fail(
             a_node_that_restarts_knows_the_users_in_its_log_c59,
             crate::sabotage::Bug::StartForgetsUsers,
+            "C-59",
         );
     }
 }

@@ -168,7 +168,11 @@ fn the_read_lease_is_checked_by_a_clock_that_is_read_after_the_request_c18() {
     let mut rig = Rig::new();
     rig.service.published.read_lease.set(Some(Time(10)));
     rig.read(1, Query::Get(b"a"));
-    assert_eq!(rig.service.permit_by_lease(|| Time(10)), Some(Permitted::ByRound(1)));
+    assert_eq!(
+        rig.service.permit_by_lease(|| Time(10)),
+        Some(Permitted::ByRound(1)),
+        "C-18: the read lease has expired"
+    );
     assert!(rig.service.due.is_empty() && rig.service.published.read_lease.take_wanted());
     rig.end_turn();
     assert_eq!(rig.service.permit_by_lease(|| Time(10)), None);
@@ -179,7 +183,7 @@ fn the_read_lease_is_checked_by_a_clock_that_is_read_after_the_request_c18() {
 #[test]
 fn sabotage_of_the_leases_clock_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
-    must_fail(the_read_lease_is_checked_by_a_clock_that_is_read_after_the_request_c18, Bug::LeaseByEarlyClock);
+    must_fail(the_read_lease_is_checked_by_a_clock_that_is_read_after_the_request_c18, Bug::LeaseByEarlyClock, "C-18");
 }
 
 #[test]

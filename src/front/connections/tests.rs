@@ -297,7 +297,7 @@ fn a_client_that_does_not_read_is_sent_nothing_and_misses_nothing_c47() {
     for revision in 1..=100 {
         rig.change(revision, 100_000);
         let unsent = rig.front.clients.get_mut(id).expect("it is open").output.unsent().len();
-        assert!(unsent < limits::CLIENT_OUT_BYTES_MAX + 101_000, "{unsent} bytes are kept for it");
+        assert!(unsent < limits::CLIENT_OUT_BYTES_MAX + 101_000, "C-47: {unsent} bytes are kept for it");
     }
     assert!(!rig.front.is_busy(), "the loop may sleep meanwhile");
     rig.read_changes(id, 4, 100);
@@ -307,5 +307,5 @@ fn a_client_that_does_not_read_is_sent_nothing_and_misses_nothing_c47() {
 #[test]
 fn sabotage_of_slow_watchers_is_noticed() {
     use engine::sabotage::{must_fail, Bug};
-    must_fail(a_client_that_does_not_read_is_sent_nothing_and_misses_nothing_c47, Bug::UnreadWatchIsTold);
+    must_fail(a_client_that_does_not_read_is_sent_nothing_and_misses_nothing_c47, Bug::UnreadWatchIsTold, "C-47");
 }

@@ -261,7 +261,7 @@ mod tests {
     fn only_the_current_password_is_recognised_without_hashing_c62() {
         let passwords = Passwords::new(Arc::new(Published::new(Time(0))));
         let hashed = |name, password| {
-            let results = ask(&passwords, 1, name, password).expect_err("it needs a hash");
+            let results = ask(&passwords, 1, name, password).expect_err("C-62: it needs a hash");
             passwords.run_next();
             results.recv().expect("a result")
         };
@@ -294,6 +294,6 @@ mod tests {
     #[test]
     fn sabotage_of_passwords_is_noticed() {
         use engine::sabotage::{must_fail, Bug};
-        must_fail(only_the_current_password_is_recognised_without_hashing_c62, Bug::AnyPasswordRecognised);
+        must_fail(only_the_current_password_is_recognised_without_hashing_c62, Bug::AnyPasswordRecognised, "C-62");
     }
 }

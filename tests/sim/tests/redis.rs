@@ -14,7 +14,7 @@ fn a_read_sees_the_writes_before_it_and_none_after_c65() {
         "SET x 1; GET x; DEL x; GET x; INCR x; PING; INCR x; NO; GET x",
         "+OK; 1; :1; nil; :1; +PONG; :2; -ERR...; 2",
     );
-    rig.check("SET y 1; GET y", "+OK; 1");
+    rig.check_rule("C-65", "SET y 1; GET y", "+OK; 1");
     let counted: Vec<_> = (1..=100).map(|n| format!(":{n}")).collect();
     rig.check(&["INCR more-than-credits"; 100].join("; "), &counted.join("; "));
     rig.check(
@@ -29,7 +29,7 @@ fn each_packet_needs_its_own_read_permit_c65() {
     let mut rig = Rig::new();
     rig.check("GET x", "nil");
     rig.refusal = Some(Reason::NoLeader);
-    rig.check("GET x; PING; DBSIZE", "-ERR unavailable...; +PONG; -ERR unavailable...");
+    rig.check_rule("C-65", "GET x; PING; DBSIZE", "-ERR unavailable...; +PONG; -ERR unavailable...");
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn watch_compares_revisions_c66() {
     for (meanwhile, expected) in [("SET k v", "nil"), ("SET k v PX 5", "nil"), ("SETNX k w", "[:1]")] {
         rig.check("WATCH j k", "+OK");
         rig.ask(1, meanwhile);
-        rig.check("MULTI; INCR n; EXEC", &format!("+OK; +QUEUED; {expected}"));
+        rig.check_rule("C-66", "MULTI; INCR n; EXEC", &format!("+OK; +QUEUED; {expected}"));
     }
     rig.check("WATCH k", "+OK");
     rig.log_time = LogTime(5);
@@ -83,7 +83,11 @@ fn a_transaction_beyond_its_bounds_writes_nothing_c66() {
 fn each_write_gets_its_own_error_and_the_connection_stays_c67() {
     let mut rig = Rig::new();
     rig.result = Some(ForwardResult::Unknown(Reason::LeaderChanged));
-    rig.check(&format!("{}PING", "INCR n; ".repeat(8)), &format!("{}+PONG", "-ERR outcome unknown...; ".repeat(8)));
+    rig.check_rule(
+        "C-67",
+        &format!("{}PING", "INCR n; ".repeat(8)),
+        &format!("{}+PONG", "-ERR outcome unknown...; ".repeat(8)),
+    );
     assert!(!rig.is_closed);
 }
 
@@ -103,7 +107,10 @@ fn loading_answers_only_a_command_that_is_alone_c68() {
             ["INCR n; INCR n", "SET a 1; SET b 1", "INCR n; GET n", "GET n; INCR n", "DEL n; MULTI; DEL n; EXEC"]
         {
             let replies = Rig::refusing(reason).ask(0, pipeline);
-            assert!(replies.matches("-ERR unavailable").count() == 2 && !replies.contains("LOADING"), "{replies}");
+            assert!(
+                replies.matches("-ERR unavailable").count() == 2 && !replies.contains("LOADING"),
+                "C-68: {replies}"
+            );
         }
         let mut rig = Rig::new();
         rig.refusal = Some(reason);
@@ -166,7 +173,7 @@ fn a_client_may_stall_within_its_pipeline_c68() {
 fn databases_are_prefixes_c70() {
     let mut rig = Rig::new();
     rig.check("MSET k 0 @db16/k 0; SELECT 10; SET k 10; MULTI; SELECT 1; SET k 1; EXEC; GET k", "...[+OK +OK]; 1");
-    assert_eq!(rig.store.get(b"@db1/k").map(|found| found.value), Some(&b"1"[..]));
+    assert_eq!(rig.store.get(b"@db1/k").map(|found| found.value), Some(&b"1"[..]), "C-70: database 1 must be a prefix");
     rig.fill("many", 20);
     rig.check("DBSIZE; KEYS *19999; SELECT 16", ":20001; [many19999]; -ERR...");
     assert_replies(&rig.ask(1, "DBSIZE; SCAN 0; FLUSHDB"), ":2; [0 [@db16/k k]]; -ERR...redis-flush-db0");
@@ -184,7 +191,7 @@ fn scripts_are_known_by_their_normalised_text_c71() {
     let sha = rig.ask(1, &format!("SCRIPT LOAD {text}"));
     rig.check(&format!("SET k me; EVAL {text} 1 k you; EVALSHA {sha} 1 k me; GET k"), "+OK; :0; :1; nil");
     for other in [text.replace("==", "~="), format!("--[[]]error()\n{text}"), text.replace("GET", "G\tET")] {
-        rig.check(&format!("EVAL {other} 1 k me"), "-ERR...DELEX...transactions...");
+        rig.check_rule("C-71", &format!("EVAL {other} 1 k me"), "-ERR...DELEX...transactions...");
     }
     rig.check("MULTI; SET k 1; EVAL unknown 1 k; EXEC; GET k", "...-EXECABORT...; nil");
     rig.check(&format!("SCRIPT FLUSH; SCRIPT EXISTS {sha}; EVALSHA {sha} 1 k me"), "+OK; [:0]; -NOSCRIPT...");
@@ -193,7 +200,7 @@ fn scripts_are_known_by_their_normalised_text_c71() {
 #[test]
 fn wall_clock_times_become_relative_c72() {
     let (mut rig, at) = (Rig::new(), WALL_CLOCK_MS / 1000 + 60);
-    rig.check(&format!("SET k 1 EXAT {at}; PTTL k; EXPIRETIME k"), &format!("+OK; :60000; :{at}"));
+    rig.check_rule("C-72", &format!("SET k 1 EXAT {at}; PTTL k; EXPIRETIME k"), &format!("+OK; :60000; :{at}"));
     rig.check(
         "EXPIRE k 9 NX; EXPIRE k 9 GT; EXPIRE k 9 XX LT; INCR k; SET k 5 KEEPTTL; TTL k",
         ":0; :0; :1; :2; +OK; :9",
@@ -216,7 +223,11 @@ fn a_cursor_serves_every_connection_and_stays_in_its_range_c73() {
     }
     assert_eq!((&*cursor, keys), ("0", (0..1000).map(|n| format!("b/{n:05}")).collect()));
     let (foreign, _) = rig.scan(0, "0 MATCH a/*");
-    assert_eq!(rig.scan(1, &format!("{foreign} MATCH b/* COUNT 1")).1, ["b/00001"]);
+    assert_eq!(
+        rig.scan(1, &format!("{foreign} MATCH b/* COUNT 1")).1,
+        ["b/00001"],
+        "C-73: the scan must stay in its range"
+    );
     rig.check("SCAN 999999", "-ERR invalid cursor...");
 }
 
@@ -230,9 +241,11 @@ fn refusals_have_the_words_that_clients_look_for_c74() {
         rig.check(promise, "-ERR ...");
     }
     rig.check("HELLO 3; GET k; CONFIG GET appendonly", "{server redis...proto :3...}; _; {appendonly yes}");
-    assert!(rig
-        .send(0, b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1048577\r\n")
-        .starts_with(b"-ERR an argument is longer than 1048576 bytes"));
+    assert!(
+        rig.send(0, b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1048577\r\n")
+            .starts_with(b"-ERR an argument is longer than 1048576 bytes"),
+        "C-74: the length must be refused at once"
+    );
     assert!(rig.send(0, &[b'v'; 1_048_577]).is_empty());
     assert_eq!(rig.send(0, b"\r\nPING\r\n"), b"+PONG\r\n", "the connection stays");
     assert!(
@@ -293,17 +306,17 @@ fn subcommands_are_listed_and_described() {
 #[cfg(debug_assertions)]
 fn sabotage_of_each_rule_is_noticed() {
     use engine::sabotage::{must_fail, Bug};
-    must_fail(a_read_sees_the_writes_before_it_and_none_after_c65, Bug::ReadOvertakesWrite);
-    must_fail(a_read_waits_for_one_entry_that_removes_its_overdue_keys_c50, Bug::OverdueKeyRead);
-    must_fail(each_packet_needs_its_own_read_permit_c65, Bug::PermitOutlivesPacket);
-    must_fail(watch_compares_revisions_c66, Bug::ProgramTestHolds);
-    must_fail(each_write_gets_its_own_error_and_the_connection_stays_c67, Bug::UnknownIsLoading);
-    must_fail(loading_answers_only_a_command_that_is_alone_c68, Bug::PipelineIsLoading);
-    must_fail(databases_are_prefixes_c70, Bug::SelectIgnored);
-    must_fail(scripts_are_known_by_their_normalised_text_c71, Bug::AnyScriptRuns);
-    must_fail(wall_clock_times_become_relative_c72, Bug::WallTimeKept);
-    must_fail(a_cursor_serves_every_connection_and_stays_in_its_range_c73, Bug::CursorLeavesRange);
-    must_fail(refusals_have_the_words_that_clients_look_for_c74, Bug::LengthNotChecked);
+    must_fail(a_read_sees_the_writes_before_it_and_none_after_c65, Bug::ReadOvertakesWrite, "C-65");
+    must_fail(a_read_waits_for_one_entry_that_removes_its_overdue_keys_c50, Bug::OverdueKeyRead, "C-50");
+    must_fail(each_packet_needs_its_own_read_permit_c65, Bug::PermitOutlivesPacket, "C-65");
+    must_fail(watch_compares_revisions_c66, Bug::ProgramTestHolds, "C-66");
+    must_fail(each_write_gets_its_own_error_and_the_connection_stays_c67, Bug::UnknownIsLoading, "C-67");
+    must_fail(loading_answers_only_a_command_that_is_alone_c68, Bug::PipelineIsLoading, "C-68");
+    must_fail(databases_are_prefixes_c70, Bug::SelectIgnored, "C-70");
+    must_fail(scripts_are_known_by_their_normalised_text_c71, Bug::AnyScriptRuns, "C-71");
+    must_fail(wall_clock_times_become_relative_c72, Bug::WallTimeKept, "C-72");
+    must_fail(a_cursor_serves_every_connection_and_stays_in_its_range_c73, Bug::CursorLeavesRange, "C-73");
+    must_fail(refusals_have_the_words_that_clients_look_for_c74, Bug::LengthNotChecked, "C-74");
 }
 
 #[test]
@@ -370,7 +383,7 @@ fn a_read_waits_for_one_entry_that_removes_its_overdue_keys_c50() {
     let mut rig = Rig::new();
     rig.check("SET a 1 PX 5; SET b 1 PX 5; SET c 1 PX 5; SET d 1 PX 5; SET later 1 PX 6", "+OK...");
     rig.log_time = LogTime(5);
-    rig.check("GET later; MGET a later b; EXISTS a b", "1; [nil 1 nil]; :0");
+    rig.check_rule("C-50", "GET later; MGET a later b; EXISTS a b", "1; [nil 1 nil]; :0");
     assert_eq!(rig.store.applied(), Index(2), "other reads cost no entry");
     rig.check("WATCH c; MULTI; INCR n; EXEC", "+OK; +OK; +QUEUED; [:1]");
     rig.result = Some(ForwardResult::NotExecuted(Reason::NoSpace));

@@ -82,9 +82,10 @@ pub fn reply(input: &mut impl BufRead) -> io::Result<String> {
 /// Asserts that the replies match `expected`, in which `...` matches any text.
 #[track_caller]
 pub fn assert_replies(replies: &str, expected: &str) {
+    assert!(replies_match(replies, expected), "\n{replies:.2000}\nis not\n{expected}");
+}
+
+pub(crate) fn replies_match(replies: &str, expected: &str) -> bool {
     let pattern = expected.replace('[', "\\[").replace("...", "*");
-    assert!(
-        front::resp::glob::matches(pattern.as_bytes(), replies.as_bytes()),
-        "\n{replies:.2000}\nis not\n{expected}"
-    );
+    front::resp::glob::matches(pattern.as_bytes(), replies.as_bytes())
 }

@@ -175,6 +175,13 @@ impl Rig {
         resp::assert_replies(&self.ask(0, commands), expected);
     }
 
+    /// Like [`Rig::check`], but a failure cites `rule`, as `must_fail` requires.
+    #[track_caller]
+    pub fn check_rule(&mut self, rule: &str, commands: &str, expected: &str) {
+        let replies = self.ask(0, commands);
+        assert!(resp::replies_match(&replies, expected), "{rule}:\n{replies:.2000}\nis not\n{expected}");
+    }
+
     pub fn refusing(reason: Reason) -> Rig {
         let mut rig = Rig::new();
         (rig.refusal, rig.result) = (Some(reason), Some(ForwardResult::NotExecuted(reason)));

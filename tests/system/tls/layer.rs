@@ -66,7 +66,11 @@ fn drain(stream: &mut Stream, size: usize, all: &mut Vec<u8>) {
 fn no_hello_is_taken_for_tls_c54() {
     let frames = Port::Peers.protocol_kind();
     for length in 0..=protocol::format::Hello::FRAME_BYTES_MAX as u32 - 4 {
-        assert_eq!(tls::begins(frames, &length.to_le_bytes()[..3]), Some(false), "{length}");
+        assert_eq!(
+            tls::begins(frames, &length.to_le_bytes()[..3]),
+            Some(false),
+            "C-54: a frame of {length} bytes is taken for TLS"
+        );
     }
     assert_eq!([0, 1, 2, 3].map(|n| tls::begins(frames, &[0x16, 3, 1][..n])), [None, None, None, Some(true)]);
     assert_eq!([b"\x16", b"G"].map(|first| tls::begins(Port::Admin.protocol_kind(), first)), [Some(true), Some(false)]);
@@ -77,7 +81,11 @@ fn decrypted_bytes_keep_a_stream_readable_c55() {
     let (mut one, mut other) = pair();
     one.write_all(b"firstsecnd").expect("one record");
     let mut into = [0; 5];
-    assert_eq!((next(&mut other, &mut into).expect("a read"), &into), (Received::More(5), b"first"));
+    assert_eq!(
+        (next(&mut other, &mut into).expect("a read"), &into),
+        (Received::More(5), b"first"),
+        "C-55: the stream must stay readable"
+    );
     assert_eq!((other.receive(&mut into).expect("a read"), &into), (Received::More(5), b"secnd"));
     assert_eq!(other.receive(&mut into).expect("a read"), Received::Nothing);
 }
@@ -144,7 +152,7 @@ fn a_handshake_has_at_most_16_kib_c56() {
         visit(&ca, &ca.issue(node_params(), |params| params.subject_alt_names.push(name)))
     };
     padded(14_500).expect("it fits");
-    assert_eq!(padded(16_000).expect_err("too long").to_string(), "the handshake is longer than 16384 bytes");
+    assert_eq!(padded(16_000).expect_err("C-56: too long").to_string(), "the handshake is longer than 16384 bytes");
 }
 
 #[test]
@@ -157,7 +165,7 @@ fn a_node_dials_only_nodes_c57() {
     };
     dial(&ca.node()).expect("a node");
     for (what, other) in bad::anywhere(&ca).into_iter().chain(bad::for_peers(&ca)) {
-        let words = tls::explain(&dial(&other).expect_err(what));
+        let words = tls::explain(&dial(&other).expect_err(&format!("C-57: {what}")));
         assert!(words.starts_with("its certificate "), "{what}: {words}");
     }
 }
@@ -184,7 +192,7 @@ fn a_renewed_node_works_with_both_cas_until_the_former_is_retired_c58() {
     let renewed = behind.renewed(new.node().material(&new, None)).renewed(new.node().material(&new, None));
     let (ahead, retired) = (revoked(&new).credentials(&new, None), renewed.without_former());
     let both_ways = |one, other| [nodes(one, other).is_ok(), nodes(other, one).is_ok()];
-    assert_eq!(both_ways(&renewed, &behind), [true; 2]);
+    assert_eq!(both_ways(&renewed, &behind), [true; 2], "C-58: both CAs must be trusted");
     assert_eq!(both_ways(&renewed, &ahead), [true; 2], "the old list says nothing about the new authority's serials");
     assert_eq!(both_ways(&retired, &renewed), [true; 2]);
     assert_eq!(both_ways(&retired, &behind), [false; 2]);
@@ -223,9 +231,9 @@ fn a_revoked_intermediate_is_not_trusted() {
 #[test]
 fn sabotage_of_each_rule_is_noticed() {
     use engine::sabotage::{must_fail, Bug};
-    must_fail(no_hello_is_taken_for_tls_c54, Bug::FirstByteMeansTls);
-    must_fail(decrypted_bytes_keep_a_stream_readable_c55, Bug::DecryptedIsForgotten);
-    must_fail(a_handshake_has_at_most_16_kib_c56, Bug::HandshakeUnbounded);
-    must_fail(a_node_dials_only_nodes_c57, Bug::AnyCertificateIsNode);
-    must_fail(a_renewed_node_works_with_both_cas_until_the_former_is_retired_c58, Bug::FormerAuthorityDropped);
+    must_fail(no_hello_is_taken_for_tls_c54, Bug::FirstByteMeansTls, "C-54");
+    must_fail(decrypted_bytes_keep_a_stream_readable_c55, Bug::DecryptedIsForgotten, "C-55");
+    must_fail(a_handshake_has_at_most_16_kib_c56, Bug::HandshakeUnbounded, "C-56");
+    must_fail(a_node_dials_only_nodes_c57, Bug::AnyCertificateIsNode, "C-57");
+    must_fail(a_renewed_node_works_with_both_cas_until_the_former_is_retired_c58, Bug::FormerAuthorityDropped, "C-58");
 }

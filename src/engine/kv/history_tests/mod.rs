@@ -193,7 +193,11 @@ fn a_restored_cluster_begins_its_history_at_its_first_revision_c80() {
     restored.position.id.index = Index(1_000);
     let store = Store::restore(restored);
     let (status, mut reader) = (store.history_status(), store.reader());
-    assert_eq!((status.compacted, status.revision, status.changes, store.keys()), (Index(1_000), Index(1_000), 0, 3));
+    assert_eq!(
+        (status.compacted, status.revision, status.changes, store.keys()),
+        (Index(1_000), Index(1_000), 0, 3),
+        "C-80: the history must begin at the restored revision"
+    );
     assert!(reader.pin().history().unwrap().changes_after(Index(900), 0, Index(1_000)).is_none());
 }
 
@@ -203,6 +207,7 @@ fn sabotage_of_a_restored_history_is_noticed() {
     crate::sabotage::must_fail(
         a_restored_cluster_begins_its_history_at_its_first_revision_c80,
         crate::sabotage::Bug::RestoreKeepsBounds,
+        "C-80",
     );
 }
 

@@ -127,25 +127,41 @@ impl Run {
             );
         };
         let (outcome, results) = self.model.execute(&command, origin.log_time);
-        assert_eq!(reply, Reply::Executed(Executed { outcome, revision }), "{command:?}");
-        assert_eq!(self.store.take_results().as_deref(), results.as_deref(), "{command:?}");
+        assert_eq!(reply, Reply::Executed(Executed { outcome, revision }), "C-80: the outcome differs for {command:?}");
+        assert_eq!(
+            self.store.take_results().as_deref(),
+            results.as_deref(),
+            "C-86: the results differ for {command:?}"
+        );
         self.store.publish(revision);
         self.twin.execute(revision, origin, &command);
         self.twin.publish(revision);
-        assert_eq!((self.store.digest(), self.store.keys()), (self.twin.digest(), self.model.keys.len() as u64));
+        assert_eq!(
+            (self.store.digest(), self.store.keys()),
+            (self.twin.digest(), self.model.keys.len() as u64),
+            "C-83, C-85: the twin differs"
+        );
     }
 
     fn check_history(&mut self, pinned: &Pinned<'_>) {
-        assert_eq!(keys_of(pinned.current()), self.model.keys);
+        assert_eq!(keys_of(pinned.current()), self.model.keys, "C-87: the current keys differ");
         let (after, key) = (self.recent_revision(), self.pick(&KEYS[..8]));
         let (model, history) = (&self.model, pinned.history());
         assert_eq!(history.map(|history| (history.bounds().compacted.0, history.bounds().enabled_at.0)), model.bounds);
         let (Some(history), Some((compacted, enabled_at))) = (history, model.bounds) else { return };
         let first = compacted.max(enabled_at);
         let store_revision = model.changes.last().map_or(0, |change| change.revision).max(first);
-        assert_eq!([history.store_revision().0, self.store.history_status().revision.0], [store_revision; 2]);
+        assert_eq!(
+            [history.store_revision().0, self.store.history_status().revision.0],
+            [store_revision; 2],
+            "C-81: the store revision differs"
+        );
         for revision in [after.0, compacted, compacted.saturating_sub(1)] {
-            assert_eq!(history.at(Index(revision)).map(keys_of), model.at(revision), "at {revision}");
+            assert_eq!(
+                history.at(Index(revision)).map(keys_of),
+                model.at(revision),
+                "C-80, C-84: the keys differ at revision {revision}"
+            );
         }
         let read = |change: LoggedChange<'_>| Change {
             revision: change.revision.0,
@@ -167,7 +183,7 @@ impl Run {
             assert_eq!(
                 changes.map(|changes| changes.map(read).collect::<Vec<_>>()),
                 is_complete.then(|| expected.collect()),
-                "after {after}"
+                "C-80, C-88: the changes after revision {after} differ"
             );
         }
         let mut expected: Vec<&Change> = model.changes.iter().rev().filter(|change| change.key == key).collect();
@@ -191,7 +207,7 @@ impl Run {
             Ok(held) => (Outcome::TransactionResult { held }, expected),
             Err((position, why)) => (Outcome::TransactionRefused { position, why }, Vec::new()),
         };
-        assert_eq!(result, expected);
+        assert_eq!(result, expected, "C-84: the result of a read differs");
     }
 
     /// Sometimes advances a snapshot. When it is complete, continues with a store that is loaded from it and has replayed the later entries.
@@ -270,13 +286,23 @@ fn the_store_equals_a_map_of_all_revisions_c80() {
 #[test]
 fn sabotage_of_history_and_ranges_is_noticed() {
     use crate::sabotage::{must_fail, Bug::*};
-    let of_history =
-        [SnapshotWithoutBase, ChangeAtBoundLost, CompactionGoesBack, CompactedRevisionRead, OldKeysBeforeHistory];
-    let of_reads =
-        [StoreRevisionIsApplied, SnapshotSkipsCompacted, JumpsTooFar, CountOfOtherRevision, CompactedChangesSkipped];
-    for bug in
-        of_history.into_iter().chain(of_reads).chain([RangeRemovedInPart, RangeIgnoresSteps, NamedLeaseResetsKey])
-    {
-        must_fail(|| (0..100).for_each(run), bug);
+    // Each search begins at a seed that finds its bug. If a change of the generator moves that seed, the search only
+    // takes longer.
+    for (bug, rule, first_seed) in [
+        (SnapshotWithoutBase, "C-80", 0),
+        (ChangeAtBoundLost, "C-80", 0),
+        (CompactionGoesBack, "C-80", 0),
+        (CompactedRevisionRead, "C-80", 0),
+        (OldKeysBeforeHistory, "C-80", 29),
+        (StoreRevisionIsApplied, "C-81", 0),
+        (SnapshotSkipsCompacted, "C-83", 0),
+        (JumpsTooFar, "C-84", 0),
+        (CountOfOtherRevision, "C-84", 0),
+        (CompactedChangesSkipped, "C-88", 0),
+        (RangeRemovedInPart, "C-85", 0),
+        (RangeIgnoresSteps, "C-86", 0),
+        (NamedLeaseResetsKey, "C-87", 0),
+    ] {
+        must_fail(|| (first_seed..first_seed + 100).for_each(run), bug, rule);
     }
 }

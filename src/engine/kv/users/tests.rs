@@ -101,7 +101,11 @@ fn a_session_belongs_to_its_user_c59() {
     };
     for other in [BOB, ROOT] {
         for (sequence, command) in [(1, update(b"b/1").into()), (0, Command::KeepAlive), (0, Command::CloseSession)] {
-            assert_eq!(log.numbered(other, session, sequence, &command), Outcome::SessionExpired);
+            assert_eq!(
+                log.numbered(other, session, sequence, &command),
+                Outcome::SessionExpired,
+                "C-59: the session is another user's"
+            );
         }
         assert_eq!(log.ask(other, &Command::QueryOutcome { session, sequence: Sequence(1) }), Outcome::Denied);
         assert_eq!(log.ask(other, &Command::CloseLease { lease }), Outcome::Denied);
@@ -141,7 +145,11 @@ fn an_id_is_never_reused_c59() {
         [Outcome::Removed, Outcome::Created]
     );
     log.change(ROOT, "bob", Grant(BOTH, b"b/"));
-    assert_eq!([BOB, UserId(5)].map(|user| log.ask(user, &update(b"b/1").into())), [Outcome::Denied, Outcome::Created]);
+    assert_eq!(
+        [BOB, UserId(5)].map(|user| log.ask(user, &update(b"b/1").into())),
+        [Outcome::Denied, Outcome::Created],
+        "C-59: the removed user's id must be denied"
+    );
 }
 
 #[test]
@@ -171,7 +179,11 @@ fn adding_users_changes_nothing_and_an_administrator_always_remains_c60() {
     log.change(anybody, "root", Add(None));
     assert_eq!([anybody, ROOT].map(|user| log.ask(user, &update(b"k").into())), [Outcome::Created, Outcome::Updated]);
     assert_eq!(log.ask(ROOT, &Command::CloseLease { lease }), Outcome::SessionClosed);
-    assert_eq!([Revoke(Rights::READ, b""), password].map(|action| log.change(ROOT, "default", action)), [LAST; 2]);
+    assert_eq!(
+        [Revoke(Rights::READ, b""), password].map(|action| log.change(ROOT, "default", action)),
+        [LAST; 2],
+        "C-60: an administrator must remain"
+    );
     log.change(anybody, "root", Grant(Rights::ADMIN, b""));
     assert_eq!(log.change(anybody, "default", password), LAST, "nothing shows that root has a certificate");
     log.change(anybody, "root", password);
@@ -205,7 +217,11 @@ fn a_request_needs_its_permission_for_everything_that_it_names_c61() {
     assert_eq!((refused, log.0.keys()), ([Outcome::Denied; 7], 0));
     assert_eq!(log.ask(ANN, &update(b"inbox/1").into()), Outcome::Created);
     let may = |to: &str| log.0.users().may_range(ANN, Rights::READ, b"a/", to.as_bytes());
-    assert_eq!(["a/x", "a0", "a0\0", ""].map(may), [true, true, false, false]);
+    assert_eq!(
+        ["a/x", "a0", "a0\0", ""].map(may),
+        [true, true, false, false],
+        "C-61: the whole range needs the permission"
+    );
 }
 
 #[test]
@@ -306,8 +322,8 @@ proptest! {
 #[test]
 fn sabotage_of_users_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
-    must_fail(an_id_is_never_reused_c59, Bug::WriteNotAuthorised);
-    must_fail(a_session_belongs_to_its_user_c59, Bug::ForeignSessionUsed);
-    must_fail(adding_users_changes_nothing_and_an_administrator_always_remains_c60, Bug::LastAdministratorGoes);
-    must_fail(a_request_needs_its_permission_for_everything_that_it_names_c61, Bug::RangeCheckedAtItsStart);
+    must_fail(an_id_is_never_reused_c59, Bug::WriteNotAuthorised, "C-59");
+    must_fail(a_session_belongs_to_its_user_c59, Bug::ForeignSessionUsed, "C-59");
+    must_fail(adding_users_changes_nothing_and_an_administrator_always_remains_c60, Bug::LastAdministratorGoes, "C-60");
+    must_fail(a_request_needs_its_permission_for_everything_that_it_names_c61, Bug::RangeCheckedAtItsStart, "C-61");
 }

@@ -128,8 +128,8 @@ fn a_stray_disk_does_not_take_the_place_of_a_members() {
     let (member, _) = rig.accept(rig.hello(2, 1));
     let stray = Hello { incarnation: Incarnation(9), ..rig.hello(2, 1) };
     let (_, answer) = rig.accept(stray);
+    assert_eq!(rig.links.of(NodeId(2)), Some(member), "C-31: the member must keep its connection");
     assert_eq!(refusal(&answer), "this node is already connected with another data directory");
-    assert_eq!(rig.links.of(NodeId(2)), Some(member));
 }
 
 /// Node 2 requests a vote and disconnects. Before the reply is sent, node 2 connects with its former data directory, whose log is shorter.
@@ -148,7 +148,7 @@ fn a_vote_never_reaches_another_disk_of_the_candidate_c31() {
         let request = Envelope { cluster: ClusterId(7), incarnation, from, to: NodeId(1), term: Term(1), message };
         rig.replica.step(rig.now, Input::Peer(request));
         rig.links.closed(rig.now, key, &mut rig.replica);
-        assert!(!former_connects(&mut rig), "Raft holds the answer");
+        assert!(!former_connects(&mut rig), "C-31: Raft holds the answer");
         assert!(!rig.replica.has_vote_for_other_disk(&rig.hello(2, 1)), "the candidate itself may come back");
 
         let mut effects = Effects::default();
@@ -176,6 +176,7 @@ const ORIGINAL: Target = Target::Original(NodeId(2));
 fn the_original_is_the_process_at_the_recorded_address_c77() {
     let mut rig = Rig::new();
     let (_, answer) = rig.accept(elsewhere(&rig, 4));
+    assert_eq!(answer.1, LinkAction::Close, "C-77: the original may still run");
     assert!(refusal(&answer).contains("it is at a new address"));
     assert!(rig.calls().contains(&ORIGINAL));
     rig.dial(ORIGINAL, rig.hello(2, 3));
@@ -192,7 +193,11 @@ fn a_process_that_no_leader_has_accepted_is_answered_after_the_probe_c77() {
     for (at_the_address, is_admitted) in [(4, true), (3, false)] {
         let mut rig = Rig::new();
         let (key, answer) = rig.call_in(rig.hello(2, 4));
-        assert_eq!((answer.0, rig.links.stage(key), rig.links.late(rig.now)), (None, Some(Stage::Held), vec![]));
+        assert_eq!(
+            (answer.0, rig.links.stage(key), rig.links.late(rig.now)),
+            (None, Some(Stage::Held), vec![]),
+            "C-77: the caller must wait for the probe"
+        );
         assert!(rig.calls().contains(&ORIGINAL));
         rig.dial(ORIGINAL, rig.hello(2, at_the_address));
         assert_eq!(rig.links.late(rig.now), [key]);
@@ -314,8 +319,12 @@ fn a_node_is_probed_at_its_advertised_address_c37() {
 #[test]
 fn sabotage_of_the_connections_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
-    must_fail(a_stray_disk_does_not_take_the_place_of_a_members, Bug::StrayTakesPlace);
-    must_fail(a_vote_never_reaches_another_disk_of_the_candidate_c31, Bug::VoteReachesOtherDisk);
-    must_fail(the_original_is_the_process_at_the_recorded_address_c77, Bug::FirstCallerIsOriginal);
-    must_fail(a_process_that_no_leader_has_accepted_is_answered_after_the_probe_c77, Bug::FirstCallerIsOriginal);
+    must_fail(a_stray_disk_does_not_take_the_place_of_a_members, Bug::StrayTakesPlace, "C-31");
+    must_fail(a_vote_never_reaches_another_disk_of_the_candidate_c31, Bug::VoteReachesOtherDisk, "C-31");
+    must_fail(the_original_is_the_process_at_the_recorded_address_c77, Bug::FirstCallerIsOriginal, "C-77");
+    must_fail(
+        a_process_that_no_leader_has_accepted_is_answered_after_the_probe_c77,
+        Bug::FirstCallerIsOriginal,
+        "C-77",
+    );
 }

@@ -344,7 +344,7 @@ fn nodes_that_have_lost_their_data_form_no_cluster_c34() {
     let [mut zero, one, two] = [0, 1, 2].map(damaged);
     for other in [&one, &two] {
         let refusal = Refusal::NoCluster { node: other.id, own: zero.id };
-        assert_eq!(zero.admit(&other.hello()), Err(refusal), "each waits for a cluster");
+        assert_eq!(zero.admit(&other.hello()), Err(refusal), "C-34: each waits for a cluster");
     }
     assert_eq!(zero.create(None), None);
     // Nor does a new node form one with them.
@@ -357,7 +357,7 @@ fn nodes_that_have_lost_their_data_form_no_cluster_c34() {
 #[test]
 fn sabotage_of_the_formation_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
-    must_fail(nodes_that_have_lost_their_data_form_no_cluster_c34, Bug::DamagedFormsCluster);
+    must_fail(nodes_that_have_lost_their_data_form_no_cluster_c34, Bug::DamagedFormsCluster, "C-34");
 }
 
 /// The node connected before the membership change, so it sends no new HELLO.

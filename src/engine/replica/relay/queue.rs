@@ -388,7 +388,10 @@ mod tests {
         push(&mut queue);
         apply(&mut queue, OLD.term, Sequence(0));
         apply(&mut queue, OLD.term, tags[0]);
-        assert!(sent(&mut queue, Time(0), NEW).is_empty() && sent(&mut queue, later, NEW).is_empty());
+        assert!(
+            sent(&mut queue, Time(0), NEW).is_empty() && sent(&mut queue, later, NEW).is_empty(),
+            "C-89: a tagged write must wait until its term has ended"
+        );
         assert_eq!(ended(&mut queue, later), [ForwardResult::One(protocol::transaction::StepResult::Created)]);
         apply(&mut queue, NEW.term, Sequence(0));
         assert_eq!(sent(&mut queue, later, NEW), [1, 2, 3]);
@@ -410,14 +413,14 @@ mod tests {
     #[test]
     fn sabotage_of_tags_is_noticed() {
         use crate::sabotage::{must_fail, Bug};
-        must_fail(the_log_settles_tagged_writes_whose_leader_is_gone_c89, Bug::TaggedWriteResentEarly);
+        must_fail(the_log_settles_tagged_writes_whose_leader_is_gone_c89, Bug::TaggedWriteResentEarly, "C-89");
     }
 
     #[test]
     fn writes_without_a_result_are_never_resent_c69() {
         let mut queue = in_flight();
         queue.disconnected(OLD.leader);
-        assert_eq!(sent(&mut queue, Time(0), OLD), [2]);
+        assert_eq!(sent(&mut queue, Time(0), OLD), [2], "C-69: only the unsent write may be sent");
         assert_eq!(ended(&mut queue, Time(0)), [UNKNOWN; 2]);
 
         let mut queue = in_flight();
@@ -433,7 +436,11 @@ mod tests {
         let mut queue = in_flight();
         assert_eq!(ended(&mut queue, DEADLINE), [], "a leader has more time");
         assert!(!queue.update_route(Time(0), None));
-        assert_eq!((ended(&mut queue, Time(0)), queue.next_deadline()), (vec![], DEADLINE));
+        assert_eq!(
+            (ended(&mut queue, Time(0)), queue.next_deadline()),
+            (vec![], DEADLINE),
+            "C-68: the writes must wait for a leader"
+        );
         let unknown = ForwardResult::Unknown(Reason::Deadline);
         assert_eq!(
             ended(&mut queue, DEADLINE),
@@ -446,8 +453,8 @@ mod tests {
     #[cfg(debug_assertions)]
     fn sabotage_of_forwarding_is_noticed() {
         use crate::sabotage::{must_fail, Bug};
-        must_fail(writes_without_a_result_are_never_resent_c69, Bug::ForwardedTwice);
-        must_fail(only_a_write_that_was_not_sent_is_certainly_not_executed_c68, Bug::LeaderNotAwaited);
+        must_fail(writes_without_a_result_are_never_resent_c69, Bug::ForwardedTwice, "C-69");
+        must_fail(only_a_write_that_was_not_sent_is_certainly_not_executed_c68, Bug::LeaderNotAwaited, "C-68");
     }
 
     #[test]

@@ -182,7 +182,7 @@ fn an_idle_leader_logs_the_time_after_a_tenth_of_the_nearest_deadline_c51() {
         rig.wait(Span::millis(silence_ms - 50));
         assert_eq!(rig.applied(), written, "a key of {ttl_ms} ms");
         rig.wait(Span::millis(100));
-        assert_eq!(rig.applied(), written.next(), "a key of {ttl_ms} ms");
+        assert_eq!(rig.applied(), written.next(), "C-51: a key of {ttl_ms} ms");
     }
 }
 
@@ -203,7 +203,7 @@ fn a_leader_without_a_successor_logs_the_time_before_it_stops_c51() {
 #[test]
 fn sabotage_of_the_logged_time_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
-    must_fail(an_idle_leader_logs_the_time_after_a_tenth_of_the_nearest_deadline_c51, Bug::IdleTimeNotLogged);
+    must_fail(an_idle_leader_logs_the_time_after_a_tenth_of_the_nearest_deadline_c51, Bug::IdleTimeNotLogged, "C-51");
 }
 
 #[test]

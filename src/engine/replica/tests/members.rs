@@ -187,7 +187,7 @@ fn an_uncommitted_admission_lets_no_node_join_c32() {
     for _ in 0..4 {
         rig.pass(Span::millis(50));
     }
-    assert_eq!(rig.replicas[3].hello().cluster, ClusterId(0), "it belongs to no cluster");
+    assert_eq!(rig.replicas[3].hello().cluster, ClusterId(0), "C-32: it belongs to no cluster");
 }
 
 #[test]
@@ -229,7 +229,7 @@ fn the_time_to_mount_a_volume_begins_when_the_empty_disk_appears_c33() {
     (0..200).for_each(|_| rig.pass(Span::millis(50)));
     let call_for = |rig: &mut Rig, calls| {
         for _ in 0..calls {
-            rig.connect(0, 2).expect_err("its disk is another one");
+            rig.connect(0, 2).expect_err("C-33: its disk is another one");
             rig.pass(Span::millis(200));
         }
     };
@@ -261,7 +261,10 @@ fn a_node_that_is_due_to_vote_is_ready_only_with_its_vote_c32() {
         for _ in 0..40 {
             rig.pass(Span::millis(50));
             let is_ready = rig.replicas[3].published().ready().is_ok();
-            assert!(!is_ready || !is_to_vote || rig.replicas[3].is_committed_voter());
+            assert!(
+                !is_ready || !is_to_vote || rig.replicas[3].is_committed_voter(),
+                "C-32: the node is ready before it votes"
+            );
         }
         assert_eq!(rig.replicas[3].published().ready(), Ok(()));
     }
@@ -281,7 +284,7 @@ fn founders_wait_while_another_cluster_claims_most_of_them_c40() {
         let mut rig = Rig::unformed(3);
         rig.replicas[0].called(rig.now, &rival(claimed, false));
         rig.pass(Span::secs(9));
-        assert_eq!(rig.replicas[0].raft().is_none(), waits);
+        assert_eq!(rig.replicas[0].raft().is_none(), waits, "C-40: the founders must wait for their rival");
         assert_eq!(rig.replicas[0].published().why_not_formed().contains("node 5 of cluster"), waits);
         rig.pass(Span::secs(1));
         assert!(rig.replicas[0].raft().is_some(), "it has stopped calling");
@@ -320,7 +323,7 @@ fn a_removed_node_is_notified_and_exits_c35() {
     assert_eq!(rig.change(0, remove(5)), done(Err(NotChanged::OtherDisk)), "the schedule of C-29");
     assert_eq!(rig.change(0, remove(102)), done(Ok(())));
     assert_eq!(rig.change(0, remove(102)), done(Ok(())), "a repetition");
-    let refused = rig.replicas[0].admit(&rig.replicas[2].hello()).expect_err("removed");
+    let refused = rig.replicas[0].admit(&rig.replicas[2].hello()).expect_err("C-35: removed");
     assert_eq!(refused.reason(), Reason::Removed);
     let (by, reason, text) = (Some(NodeId(0)), refused.reason(), refused.to_string());
     rig.replicas[2].step(rig.now, Input::TurnedAway { by, reason, text });
@@ -356,7 +359,7 @@ fn an_uncommitted_removal_is_not_reported_to_the_node_c35() {
     rig.cut.extend([1, 2]);
     rig.change(0, MemberChange::Remove { node: NodeId(2), incarnation: Incarnation(102) });
     assert_eq!(rig.voters(0), [(0, 100), (1, 101)]);
-    assert_eq!(rig.replicas[0].admit(&rig.replicas[2].hello()), Ok(()));
+    assert_eq!(rig.replicas[0].admit(&rig.replicas[2].hello()), Ok(()), "C-35: the removal is not committed yet");
 }
 
 /// The node is removed before it learns that it was admitted.
@@ -442,7 +445,11 @@ fn the_first_change_waits_for_all_versions_c36() {
         let moved = Member { client_address: "elsewhere:1".to_owned(), ..member(id, disk) };
         MemberChange::Move { member: moved }
     };
-    assert_eq!(rig.change(0, move_to(2, 102)), done(Err(NotChanged::OldVersion(NodeId(1)))));
+    assert_eq!(
+        rig.change(0, move_to(2, 102)),
+        done(Err(NotChanged::OldVersion(NodeId(1)))),
+        "C-36: one member's version is too old"
+    );
     rig.connect(0, 1).expect("upgraded");
     assert_eq!(rig.change(0, move_to(2, 102)), done(Ok(())));
     assert_eq!(rig.replicas[1].published().client_address(NodeId(2)).as_deref(), Some("elsewhere:1"));
@@ -537,7 +544,7 @@ fn a_node_that_another_cluster_expects_serves_no_clients_c40() {
     alone.write(0, 1, TIMEOUT);
     alone.settle();
     let refused = WriteResult::NotExecuted { reason: Reason::Forming, leader: None };
-    assert_eq!(alone.take_done(), [write(1, refused, true)]);
+    assert_eq!(alone.take_done(), [write(1, refused, true)], "C-40: the node must serve no client");
     let why = alone.replicas[0].published().why_not_formed();
     assert!(why.contains("lists it as a member with another data directory"), "{why}");
     assert_eq!(alone.replicas[0].published().ready().map_err(|finding| finding.text), Err(why));
@@ -570,12 +577,12 @@ fn a_dry_run_changes_nothing() {
 #[test]
 fn sabotage_of_the_members_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
-    must_fail(an_uncommitted_admission_lets_no_node_join_c32, Bug::AdmittedEarly);
-    must_fail(an_uncommitted_removal_is_not_reported_to_the_node_c35, Bug::RemovedEarly);
-    must_fail(a_removed_node_is_notified_and_exits_c35, Bug::RemovedIsHeard);
-    must_fail(the_first_change_waits_for_all_versions_c36, Bug::OldVersionIgnored);
-    must_fail(a_node_that_another_cluster_expects_serves_no_clients_c40, Bug::SecondClusterServes);
-    must_fail(founders_wait_while_another_cluster_claims_most_of_them_c40, Bug::FoundersIgnoreRival);
-    must_fail(the_time_to_mount_a_volume_begins_when_the_empty_disk_appears_c33, Bug::ReplacedWithoutDelay);
-    must_fail(a_node_that_is_due_to_vote_is_ready_only_with_its_vote_c32, Bug::ReadyBeforeVote);
+    must_fail(an_uncommitted_admission_lets_no_node_join_c32, Bug::AdmittedEarly, "C-32");
+    must_fail(an_uncommitted_removal_is_not_reported_to_the_node_c35, Bug::RemovedEarly, "C-35");
+    must_fail(a_removed_node_is_notified_and_exits_c35, Bug::RemovedIsHeard, "C-35");
+    must_fail(the_first_change_waits_for_all_versions_c36, Bug::OldVersionIgnored, "C-36");
+    must_fail(a_node_that_another_cluster_expects_serves_no_clients_c40, Bug::SecondClusterServes, "C-40");
+    must_fail(founders_wait_while_another_cluster_claims_most_of_them_c40, Bug::FoundersIgnoreRival, "C-40");
+    must_fail(the_time_to_mount_a_volume_begins_when_the_empty_disk_appears_c33, Bug::ReplacedWithoutDelay, "C-33");
+    must_fail(a_node_that_is_due_to_vote_is_ready_only_with_its_vote_c32, Bug::ReadyBeforeVote, "C-32");
 }

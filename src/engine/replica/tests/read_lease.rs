@@ -116,7 +116,7 @@ fn the_echo_of_an_older_version_is_no_promise_c14() {
     rig.meet_older(0, 1);
     assert!(rig.gets_lease(), "by node 2");
     rig.meet_older(0, 2);
-    assert!(!rig.gets_lease());
+    assert!(!rig.gets_lease(), "C-14: an older version promises nothing");
 }
 
 /// More entries are committed at once than one batch applies, and the followers receive the full commit index.
@@ -136,7 +136,10 @@ fn the_lease_rests_while_committed_entries_are_not_applied_c18() {
     let envelope = Envelope { term, ..rig.replicas[1].formation.envelope(NodeId(0), reply) };
     rig.replicas[0].step(rig.now, Input::Peer(envelope));
     rig.replicas[0].effects(rig.now, &mut Effects::default());
-    assert!(rig.replicas[0].store.applied() < matched && !rig.has_lease(0));
+    assert!(
+        rig.replicas[0].store.applied() < matched && !rig.has_lease(0),
+        "C-18: committed entries are not applied yet"
+    );
     rig.settle();
     assert!(rig.replicas[0].store.applied() == matched && rig.has_lease(0));
 }
@@ -159,6 +162,6 @@ fn the_lease_is_withdrawn_before_timeout_now_leaves_c39() {
 #[test]
 fn sabotage_of_the_read_lease_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
-    must_fail(the_echo_of_an_older_version_is_no_promise_c14, Bug::OldVersionPromises);
-    must_fail(the_lease_rests_while_committed_entries_are_not_applied_c18, Bug::LeaseBeforeApplied);
+    must_fail(the_echo_of_an_older_version_is_no_promise_c14, Bug::OldVersionPromises, "C-14");
+    must_fail(the_lease_rests_while_committed_entries_are_not_applied_c18, Bug::LeaseBeforeApplied, "C-18");
 }

@@ -38,9 +38,13 @@ fn effects_of_leader(rig: &mut Rig) -> Effects {
 fn only_a_leader_stops_a_process_that_lacks_an_accepted_start_c38() {
     let rig = cluster();
     let copy = process(&rig, 2, &[1, 7]);
-    assert_eq!(rig.replicas[0].admit(&copy), Err(Refusal::Outrun(NodeId(2))));
+    assert_eq!(rig.replicas[0].admit(&copy), Err(Refusal::Outrun(NodeId(2))), "C-38: the leader must refuse the copy");
     let held = rig.replicas[1].admit(&copy).expect_err("the follower has recorded start 2");
-    assert_eq!((held.reason(), held), (Reason::None, Refusal::MissingStart(NodeId(2))));
+    assert_eq!(
+        (held.reason(), held),
+        (Reason::None, Refusal::MissingStart(NodeId(2))),
+        "C-38: a follower must not stop the copy"
+    );
     let begun_anew = process(&rig, 2, &[7]);
     assert_eq!(rig.replicas[0].admit(&begun_anew), Ok(()), "a list of one start proves nothing");
 }
@@ -52,7 +56,7 @@ fn a_copy_that_no_leader_accepts_does_not_lock_the_original_out_c38() {
     let copy = process(&rig, 2, &[1, 2, 7]);
     rig.replicas[1].step(rig.now, Input::Connected(copy));
     rig.pass(Span::millis(50));
-    assert_eq!(rig.replicas[1].admit(&process(&rig, 2, &[1, 2, 3])), Ok(()));
+    assert_eq!(rig.replicas[1].admit(&process(&rig, 2, &[1, 2, 3])), Ok(()), "C-38: the original must be admitted");
 }
 
 /// A node's third start was accepted while the current leader was away. That leader has since admitted a copy made before the third start.
@@ -99,7 +103,11 @@ fn a_follower_is_rolled_back_only_if_it_rejects_a_later_probe_c78() {
     for is_later in [false, true] {
         let reply = sent_by(&rig, 2, 0, Message::AppendReply(AppendReply { round, reject, ..AppendReply::default() }));
         rig.replicas[0].step(rig.now, reply);
-        assert_eq!(effects_of_leader(&mut rig).disconnect == [NodeId(2)], is_later);
+        assert_eq!(
+            effects_of_leader(&mut rig).disconnect == [NodeId(2)],
+            is_later,
+            "C-78: only a later probe shows a rollback"
+        );
         rig.now += rig.replicas[0].settings.tuning.heartbeat;
         round = match &effects_of_leader(&mut rig).messages[0].message {
             Message::AppendEntries(heartbeat) => heartbeat.round,
@@ -117,7 +125,7 @@ fn a_leader_whose_follower_holds_more_of_its_term_is_stale_c78() {
     let matched = rig.replicas[0].raft().expect("formed").last().index.next();
     let reply = sent_by(&rig, 1, 0, Message::AppendReply(AppendReply { matched, ..AppendReply::default() }));
     rig.replicas[0].step(rig.now, reply);
-    let stop = effects_of_leader(&mut rig).stop.expect("it ends");
+    let stop = effects_of_leader(&mut rig).stop.expect("C-78: it ends");
     assert_eq!((stop.exit_code, stop.mark), (78, Some(Mark::Stale)));
 }
 
@@ -125,9 +133,9 @@ fn a_leader_whose_follower_holds_more_of_its_term_is_stale_c78() {
 #[test]
 fn sabotage_of_the_checks_for_copies_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
-    must_fail(only_a_leader_stops_a_process_that_lacks_an_accepted_start_c38, Bug::OldDiskAccepted);
-    must_fail(only_a_leader_stops_a_process_that_lacks_an_accepted_start_c38, Bug::FollowerEndsCopy);
-    must_fail(a_copy_that_no_leader_accepts_does_not_lock_the_original_out_c38, Bug::UnacceptedStartRecorded);
-    must_fail(a_follower_is_rolled_back_only_if_it_rejects_a_later_probe_c78, Bug::RollbackIgnored);
-    must_fail(a_leader_whose_follower_holds_more_of_its_term_is_stale_c78, Bug::RollbackIgnored);
+    must_fail(only_a_leader_stops_a_process_that_lacks_an_accepted_start_c38, Bug::OldDiskAccepted, "C-38");
+    must_fail(only_a_leader_stops_a_process_that_lacks_an_accepted_start_c38, Bug::FollowerEndsCopy, "C-38");
+    must_fail(a_copy_that_no_leader_accepts_does_not_lock_the_original_out_c38, Bug::UnacceptedStartRecorded, "C-38");
+    must_fail(a_follower_is_rolled_back_only_if_it_rejects_a_later_probe_c78, Bug::RollbackIgnored, "C-78");
+    must_fail(a_leader_whose_follower_holds_more_of_its_term_is_stale_c78, Bug::RollbackIgnored, "C-78");
 }

@@ -33,7 +33,7 @@ fn a_read_is_authorised_by_the_state_that_it_returns_c59() {
         let token = rig.end_turn();
         restrict(&mut rig.store);
         rig.permit(token, true);
-        assert_eq!(rig.responses(0), DENIED);
+        assert_eq!(rig.responses(0), DENIED, "C-59: the read must be denied");
     }
 }
 
@@ -63,7 +63,7 @@ fn a_watch_gets_no_change_from_after_its_revocation_c59() {
     restrict(&mut rig.store);
     rig.service.complete(Completion::Changes(Arc::new(rig.store.take_changes())));
     rig.answer(true);
-    assert_eq!(rig.responses(0), DENIED);
+    assert_eq!(rig.responses(0), DENIED, "C-59: the watch must be denied");
     assert!(rig.service.watches.is_empty());
 }
 
@@ -85,7 +85,7 @@ fn an_action_is_audited_even_if_its_client_has_gone_c64() {
     let (result, same_tag) =
         (WriteResult::Unknown { reason: Reason::Deadline }, rig.service.reply_to(ID, RequestId(1)));
     rig.service.complete(Completion::Write { reply_to: same_tag, result, credit: false });
-    assert_eq!(rig.service.audited.len(), 1, "another request with the same tag does not complete it");
+    assert_eq!(rig.service.audited.len(), 1, "C-64: another request with the same tag does not complete it");
     rig.service.complete(Completion::Write { reply_to, result, credit: true });
     assert!(rig.service.audited.is_empty());
 }
@@ -94,7 +94,7 @@ fn an_action_is_audited_even_if_its_client_has_gone_c64() {
 #[test]
 fn sabotage_of_access_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
-    must_fail(a_read_is_authorised_by_the_state_that_it_returns_c59, Bug::ReadAuthorisedEarly);
-    must_fail(a_watch_gets_no_change_from_after_its_revocation_c59, Bug::WatchOutlivesPermission);
-    must_fail(an_action_is_audited_even_if_its_client_has_gone_c64, Bug::AuditNeedsItsClient);
+    must_fail(a_read_is_authorised_by_the_state_that_it_returns_c59, Bug::ReadAuthorisedEarly, "C-59");
+    must_fail(a_watch_gets_no_change_from_after_its_revocation_c59, Bug::WatchOutlivesPermission, "C-59");
+    must_fail(an_action_is_audited_even_if_its_client_has_gone_c64, Bug::AuditNeedsItsClient, "C-64");
 }

@@ -295,7 +295,7 @@ fn a_watch_catches_up_from_the_history_until_that_is_compacted_c88() {
     rig.execute(&Command::History(HistoryAction::Compact(Index(4))));
     rig.restart();
     rig.watch(1, b"", b"", Start::After(Index(3)));
-    assert_eq!(rig.delivered(1), changes(6, &["-a", "c"]), "the removal at the compaction revision is reported");
+    assert_eq!(rig.delivered(1), changes(6, &["-a", "c"]), "C-88: the removal at the compaction revision is reported");
     rig.watch(2, b"", b"", Start::After(Index(2)));
     assert_eq!(rig.delivered(2)[0].0, Part::First);
 }
@@ -304,7 +304,7 @@ fn a_watch_catches_up_from_the_history_until_that_is_compacted_c88() {
 #[test]
 fn sabotage_of_catching_up_is_noticed() {
     let bug = crate::sabotage::Bug::HistoryUnusedByWatches;
-    crate::sabotage::must_fail(a_watch_catches_up_from_the_history_until_that_is_compacted_c88, bug);
+    crate::sabotage::must_fail(a_watch_catches_up_from_the_history_until_that_is_compacted_c88, bug, "C-88");
 }
 
 #[test]

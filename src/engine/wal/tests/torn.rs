@@ -184,7 +184,10 @@ fn a_damaged_segment_is_dropped_once_a_snapshot_covers_it_c34() {
                 other.options = rig.options.clone();
                 let next = begins[sequence as usize];
                 if next > covered as u64 + 1 {
-                    assert!(matches!(other.open(), Err(WalError::Damaged { .. })), "segment {sequence}, {covered}");
+                    assert!(
+                        matches!(other.open(), Err(WalError::Damaged { .. })),
+                        "C-34: segment {sequence}, {covered}"
+                    );
                     refused += 1;
                     continue;
                 }
@@ -205,7 +208,7 @@ fn a_damaged_segment_is_dropped_once_a_snapshot_covers_it_c34() {
 #[test]
 fn sabotage_of_a_damaged_log_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
-    must_fail(a_damaged_segment_is_dropped_once_a_snapshot_covers_it_c34, Bug::UncoveredLossDropped);
+    must_fail(a_damaged_segment_is_dropped_once_a_snapshot_covers_it_c34, Bug::UncoveredLossDropped, "C-34");
 }
 
 /// Only the end of an entry's body is left of the last write. That must count as a torn tail, so that the node rejoins by itself (C-34).

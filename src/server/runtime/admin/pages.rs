@@ -138,7 +138,11 @@ mod tests {
                 assert_eq!((answered(path, Port::Admin), answered(path, Port::Probes)), (shown, [false; 3]));
             }
             for path in ["/livez", "/readyz", "/health", "/readyz/linearizable_read"] {
-                assert_eq!((answered(path, Port::Admin), answered(path, Port::Probes)), ([true; 3], [true; 3]));
+                assert_eq!(
+                    (answered(path, Port::Admin), answered(path, Port::Probes)),
+                    ([true; 3], [true; 3]),
+                    "C-63: probes must be open"
+                );
             }
         }
     }
@@ -147,7 +151,7 @@ mod tests {
     #[test]
     fn sabotage_of_probes_is_noticed() {
         use engine::sabotage::{must_fail, Bug};
-        must_fail(probes_are_open_and_other_pages_follow_the_port_for_clients_c63, Bug::ProbesNeedCertificate);
+        must_fail(probes_are_open_and_other_pages_follow_the_port_for_clients_c63, Bug::ProbesNeedCertificate, "C-63");
     }
 
     #[test]

@@ -94,7 +94,11 @@ fn a_lease_counts_from_the_beginning_of_the_echoed_round_and_leaves_a_margin_c14
     echo(&mut net, 1, 0);
     assert_eq!((net.commit(0), net.raft(0).lease_until()), (1, None), "an echo without a span promises nothing");
     echo(&mut net, 1, SPAN.half().as_micros());
-    assert_eq!(net.raft(0).lease_until(), Some(begun + RELIED.half()));
+    assert_eq!(
+        net.raft(0).lease_until(),
+        Some(begun + RELIED.half()),
+        "C-14: the read lease must count from the echoed round, less the margin"
+    );
     echo(&mut net, 1, u64::MAX);
     assert_eq!(net.raft(0).lease_until(), Some(begun + RELIED), "no more than was asked for");
 }
@@ -104,7 +108,7 @@ fn no_lease_before_an_entry_of_the_own_term_is_committed_c18() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[1]), |_| {});
     request_lease(&mut net);
     echo(&mut net, 1, SPAN.as_micros());
-    assert!(!has_lease(&net));
+    assert!(!has_lease(&net), "C-18: no entry of this term is committed");
     echo(&mut net, 2, 0);
     assert!(has_lease(&net));
 }
@@ -113,7 +117,7 @@ fn no_lease_before_an_entry_of_the_own_term_is_committed_c18() {
 fn a_span_is_promised_once_it_is_durable_and_never_a_longer_one_c14() {
     let mut net = Net::lone(3, Image::of_terms(&[1]));
     net.node_mut(0).disk_held = true;
-    assert_eq!(ask(&mut net, 1, u64::MAX), Span::ZERO);
+    assert_eq!(ask(&mut net, 1, u64::MAX), Span::ZERO, "C-14: the span is not durable yet");
     net.release_disk(0);
     assert_eq!(net.node(0).durable.hard_state.lease_span_us, SPAN.as_micros());
     assert_eq!(ask(&mut net, 2, u64::MAX), SPAN);
@@ -123,12 +127,12 @@ fn a_span_is_promised_once_it_is_durable_and_never_a_longer_one_c14() {
 #[test]
 fn a_promise_outlasts_the_leaders_connection_and_its_term_c14() {
     let mut net = promised();
-    assert!(!grants(&mut net, 2));
+    assert!(!grants(&mut net, 2), "C-14: the promise is in force");
     net.send(2, 0, 2, reply(0, 0));
     net.run(ALMOST);
     assert_eq!(net.term(0), 2);
     assert!(!grants(&mut net, 2) && !grants(&mut net, 3));
-    assert_eq!(net.raft(0).campaigns(), 0, "nor does it vote for itself");
+    assert_eq!(net.raft(0).campaigns(), 0, "C-14: nor does it vote for itself");
     net.run(Span(1));
     assert!(grants(&mut net, 2));
 }
@@ -139,7 +143,7 @@ fn a_start_waits_the_stored_span_out_c14() {
     net.crash(0);
     net.restart(0);
     net.run(ALMOST);
-    assert!(!grants(&mut net, 2));
+    assert!(!grants(&mut net, 2), "C-14: the stored promise is in force");
     assert_eq!(net.raft(0).campaigns(), 0);
     net.run(Span(1));
     assert!(grants(&mut net, 2));
@@ -196,7 +200,7 @@ fn there_is_no_lease_for_the_rest_of_the_term_c39() {
     let mut net = leased(3);
     net.held.insert((0, 2));
     assert!(transfer(&mut net, 2));
-    assert!(!has_lease(&net));
+    assert!(!has_lease(&net), "C-39: a transfer must end the read lease");
     net.run(ET + HB);
     assert_eq!((net.leader(), net.raft(0).transferring()), (Some(0), None));
     request_lease(&mut net);
@@ -217,7 +221,7 @@ fn only_promises_of_the_voters_in_force_count_c14() {
         request_lease(&mut net);
         assert!(has_lease(&net), "by the promise of node 1");
         change(&mut net, 0, voters, learners).expect("it leads");
-        assert_eq!(has_lease(&net), lasts, "{voters:?} {learners:?}");
+        assert_eq!(has_lease(&net), lasts, "C-14: {voters:?} {learners:?}");
     }
 }
 
@@ -235,14 +239,14 @@ fn the_only_voter_needs_no_clock_until_there_is_another_c14() {
 fn sabotage_of_the_lease_is_noticed() {
     use engine::sabotage::{must_fail, Bug};
     for bug in [Bug::LeaseByUnechoedRound, Bug::LeaseWithoutMargin] {
-        must_fail(a_lease_counts_from_the_beginning_of_the_echoed_round_and_leaves_a_margin_c14, bug);
+        must_fail(a_lease_counts_from_the_beginning_of_the_echoed_round_and_leaves_a_margin_c14, bug, "C-14");
     }
     for bug in [Bug::VoteDespitePromise, Bug::CampaignDespitePromise] {
-        must_fail(a_promise_outlasts_the_leaders_connection_and_its_term_c14, bug);
+        must_fail(a_promise_outlasts_the_leaders_connection_and_its_term_c14, bug, "C-14");
     }
-    must_fail(no_lease_before_an_entry_of_the_own_term_is_committed_c18, Bug::LeaseBeforeOwnCommit);
-    must_fail(a_span_is_promised_once_it_is_durable_and_never_a_longer_one_c14, Bug::PromiseBeforeDurable);
-    must_fail(a_start_waits_the_stored_span_out_c14, Bug::PromiseEndsAtStart);
-    must_fail(there_is_no_lease_for_the_rest_of_the_term_c39, Bug::LeaseSurvivesTransfer);
-    must_fail(only_promises_of_the_voters_in_force_count_c14, Bug::LeaseByLearners);
+    must_fail(no_lease_before_an_entry_of_the_own_term_is_committed_c18, Bug::LeaseBeforeOwnCommit, "C-18");
+    must_fail(a_span_is_promised_once_it_is_durable_and_never_a_longer_one_c14, Bug::PromiseBeforeDurable, "C-14");
+    must_fail(a_start_waits_the_stored_span_out_c14, Bug::PromiseEndsAtStart, "C-14");
+    must_fail(there_is_no_lease_for_the_rest_of_the_term_c39, Bug::LeaseSurvivesTransfer, "C-39");
+    must_fail(only_promises_of_the_voters_in_force_count_c14, Bug::LeaseByLearners, "C-14");
 }

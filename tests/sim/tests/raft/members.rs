@@ -42,7 +42,7 @@ fn a_configuration_counts_until_its_entry_is_cut_off_c28() {
     net.unsilence(0);
     net.run(ET);
     net.assert_converged();
-    assert_eq!(voters(&net, 0), [0, 1, 2]);
+    assert_eq!(voters(&net, 0), [0, 1, 2], "C-28: the truncated change must be undone");
     assert!(net.raft(0).is_configuration_committed());
 }
 
@@ -66,7 +66,11 @@ fn a_start_finds_the_members_in_its_log_c28() {
 #[test]
 fn a_new_leader_changes_nothing_before_it_has_committed_in_its_term_c29() {
     let mut net = Net::lone_leader(4, Image::of_terms(&[1, 1]), |_| {});
-    assert_eq!(change(&mut net, 0, &[0, 1, 2], &[]), Err(ChangeRefused::Busy));
+    assert_eq!(
+        change(&mut net, 0, &[0, 1, 2], &[]),
+        Err(ChangeRefused::Busy),
+        "C-29: no entry of this term is committed"
+    );
     let term = net.term(0);
     for puppet in [1, 2] {
         net.send(puppet, 0, term, reply(1, 3));
@@ -83,7 +87,11 @@ fn one_change_at_a_time_c29() {
     net.silence(2);
     net.silence(3);
     change(&mut net, 0, &[0, 1, 2, 3], &[]).expect("it leads");
-    assert_eq!(change(&mut net, 0, &[0, 1, 2], &[]), Err(ChangeRefused::Busy));
+    assert_eq!(
+        change(&mut net, 0, &[0, 1, 2], &[]),
+        Err(ChangeRefused::Busy),
+        "C-29: the first change is not committed"
+    );
     assert_eq!(change(&mut net, 4, &[0, 1, 2], &[]), Err(ChangeRefused::NotLeader { leader: Some(NodeId(0)) }));
     for id in 1..4 {
         net.unsilence(id);
@@ -162,7 +170,7 @@ fn a_leader_is_followed_even_if_unknown_but_only_replies_of_members_count_c30() 
     let Input::Message(granted) = of_new_disk(Message::PreVoteReply { granted: true }) else { unreachable!() };
     net.input(0, Input::Message(Envelope { term: Term(6), ..granted }));
     net.settle();
-    assert_eq!(net.term(0), 5, "one vote of three, its own");
+    assert_eq!(net.term(0), 5, "C-30: one vote of three, its own");
     net.send(1, 0, 6, Message::PreVoteReply { granted: true });
     net.settle();
     assert_eq!(net.term(0), 6);
@@ -284,8 +292,8 @@ fn a_cluster_grows_from_one_to_seven_and_shrinks_to_three() {
 #[test]
 fn sabotage_of_the_members_is_noticed() {
     use engine::sabotage::{must_fail, Bug};
-    must_fail(a_configuration_counts_until_its_entry_is_cut_off_c28, Bug::ConfigurationOutlivesEntry);
-    must_fail(a_new_leader_changes_nothing_before_it_has_committed_in_its_term_c29, Bug::ChangeBeforeOwnCommit);
-    must_fail(one_change_at_a_time_c29, Bug::TwoChangesAtOnce);
-    must_fail(a_leader_is_followed_even_if_unknown_but_only_replies_of_members_count_c30, Bug::StrangersCount);
+    must_fail(a_configuration_counts_until_its_entry_is_cut_off_c28, Bug::ConfigurationOutlivesEntry, "C-28");
+    must_fail(a_new_leader_changes_nothing_before_it_has_committed_in_its_term_c29, Bug::ChangeBeforeOwnCommit, "C-29");
+    must_fail(one_change_at_a_time_c29, Bug::TwoChangesAtOnce, "C-29");
+    must_fail(a_leader_is_followed_even_if_unknown_but_only_replies_of_members_count_c30, Bug::StrangersCount, "C-30");
 }

@@ -51,7 +51,7 @@ fn a_copy_gets_the_first_result_for_five_minutes_and_is_refused_afterwards_c53()
     assert_eq!(log.increment(id, u64::MAX), Reply::Executed(sum(1, 2)));
     assert_eq!(log.query(id, 7), Fate::Executed(sum(2, 3)));
     log.now.0 += 1;
-    assert!(log.is_refused(id, u64::MAX));
+    assert!(log.is_refused(id, u64::MAX), "C-53: a copy must be refused once its result is evicted");
     log.reload();
     assert!(log.is_refused(id, 7));
     assert_eq!((log.query(id, 7), log.sum()), (Fate::SessionExpired, &b"2"[..]));
@@ -154,5 +154,5 @@ proptest! {
 #[test]
 fn sabotage_of_the_floor_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
-    must_fail(a_copy_gets_the_first_result_for_five_minutes_and_is_refused_afterwards_c53, Bug::FloorStays);
+    must_fail(a_copy_gets_the_first_result_for_five_minutes_and_is_refused_afterwards_c53, Bug::FloorStays, "C-53");
 }
