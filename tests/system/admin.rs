@@ -242,8 +242,7 @@ fn each_alert_has_a_test_and_all_series_of_alerts_and_plots_exist() {
 
 #[test]
 fn promtool_finds_nothing_wrong() {
-    if Command::new("promtool").arg("--version").output().is_err() {
-        println!("SKIPPED promtool: not installed (Debian's package prometheus has it)");
+    if !support::is_installed_for("alerts and metrics", "promtool") {
         return;
     }
     let tested = Command::new("promtool").args(["test", "rules", "alerts.test.yml"]).current_dir(MONITORING).output();

@@ -155,8 +155,8 @@ fn a_comparison_takes_turns_and_writes_a_page() {
 
 /// Returns the names of the databases in `peers` that are installed.
 fn installed(peers: &[(&'static str, &str)]) -> Vec<&'static str> {
-    let is_there = |program: &str| Command::new(program).arg("--version").output().is_ok();
-    peers.iter().filter(|(_, program)| is_there(program)).map(|(peer, _)| *peer).collect()
+    let is_there = |(peer, program): &&(&str, &str)| support::is_installed_for(&format!("bench of {peer}"), program);
+    peers.iter().filter(is_there).map(|(peer, _)| *peer).collect()
 }
 
 #[test]
@@ -180,7 +180,6 @@ fn stores_hold_the_stated_keys_and_no_others_when_they_are_read() {
 #[ignore = "it measures for many seconds: .ci/long runs it"]
 fn the_generator_is_calibrated_against_redis_benchmark() {
     if installed(&[("redis", "redis-server"), ("redis", "redis-benchmark")]).len() < 2 {
-        eprintln!("SKIPPED the_generator_is_calibrated_against_redis_benchmark: Redis is not installed");
         return;
     }
     let report = own_report("calibrate --with redis --loads update:4x4,get:4 --duration 0.5 --repeats 2");

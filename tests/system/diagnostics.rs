@@ -136,13 +136,11 @@ fn clients_top_and_locks_cover_all_nodes_and_protocols_c93() {
         [&lease["user"], &lease["host"], &lease["first_keys"][0]],
         [&json!("default"), &json!("127.0.0.1"), &holder["key"]]
     );
-    if Command::new("etcdctl").arg("version").output().is_ok() {
+    if support::is_installed_for("the lock of etcdctl", "etcdctl") {
         let _etcd = Running::start("etcdctl", &["--endpoints", &cluster.ports.etcd(follower), "lock", "of-etcd"]);
         until(&cluster, &["lock", "list"], |locks| {
             locks["locks"][1]["name"] == "of-etcd" && locks["locks"][1]["holder"]["host"] == "127.0.0.1"
         });
-    } else {
-        println!("SKIPPED the lock of etcdctl: it is not installed");
     }
 
     let address = json!([redis.local_addr().expect("it is bound")]);

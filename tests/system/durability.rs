@@ -165,12 +165,7 @@ fn attach(cluster: &Cluster, node: usize) -> Child {
 }
 
 fn have_strace() -> bool {
-    let found = Command::new("strace").arg("-V").stdout(Stdio::null()).stderr(Stdio::null()).status();
-    let have = found.is_ok_and(|status| status.success());
-    if !have {
-        println!("SKIPPED strace order check: strace is not installed");
-    }
-    have
+    support::is_installed_for("the order of syncs and replies", "strace")
 }
 
 /// Writes `count` keys sequentially to a traced three-node cluster, and checks the traces.

@@ -85,7 +85,7 @@ fn start(kind: Kind) -> Option<(Cluster, Mounts)> {
     let mounts = Mounts((0..3).map(|node| cluster.data(node)).collect());
     let mounted = unshare_mounts().and_then(|()| mounts.0.iter().try_for_each(|at| kind.mount(at)));
     if let Err(why) = mounted {
-        println!("SKIPPED full disks on {}: {why}", kind.name);
+        support::skip(&format!("full disks on {}", kind.name), &why);
         return None;
     }
     cluster.start_all();
@@ -218,7 +218,7 @@ fn a_snapshot_without_free_space_reports_the_cause_everywhere() {
     let mounts = Mounts(vec![cluster.data(0)]);
     let small = Kind { name: "tmpfs", mib: 30, is_direct: false };
     if let Err(why) = unshare_mounts().and_then(|()| small.mount(&mounts.0[0])) {
-        return println!("SKIPPED snapshots without room: {why}");
+        return support::skip("snapshots without free space", &why);
     }
     cluster.start_all();
     cluster.wait_for_leader();

@@ -171,7 +171,7 @@ fn dumps_core(flags: &[&str]) -> bool {
 #[test]
 fn core_dumps_can_be_forbidden() {
     if !dumps_core(&[]) {
-        return println!("SKIPPED: this system writes no core dumps");
+        return support::skip("core dumps", "this system writes none");
     }
     assert!(!dumps_core(&["--core-dumps=false"]));
 }

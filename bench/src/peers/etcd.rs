@@ -170,8 +170,9 @@ mod tests {
     fn etcdctl_reads_what_the_driver_has_written() {
         for program in ["etcd", "etcdctl"] {
             if version_of(program, PACKAGE).is_err() {
-                eprintln!("SKIPPED etcdctl_reads_what_the_driver_has_written: {program} is not installed");
-                return;
+                // The test harness would swallow the output of `eprintln!`.
+                let line = format!("SKIPPED bench of etcd: {program} is not installed\n");
+                return std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()).unwrap();
             }
         }
         let dir = std::env::temp_dir().join(format!("raftkv-bench-etcd-{}", std::process::id()));

@@ -10,6 +10,7 @@ mod ports;
 pub mod resp;
 pub mod rig;
 
+use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 pub use ports::Ports;
@@ -39,4 +40,20 @@ pub fn amount<T>(small: T, full: T) -> T {
 /// The seed for randomised tests. The property tests use the same seed: fixed in `.cargo/config.toml`, fresh in `.ci/long`.
 pub fn seed() -> u64 {
     std::env::var("PROPTEST_RNG_SEED").map_or(1, |seed| seed.parse().expect("PROPTEST_RNG_SEED is a number"))
+}
+
+/// Reports that `check` cannot run on this machine. The gate fails on such a line, unless `.ci/steps` allows it.
+pub fn skip(check: &str, reason: &str) {
+    // The test harness would swallow the output of `eprintln!`, because the test passes.
+    std::io::stderr().write_all(format!("SKIPPED {check}: {reason}\n").as_bytes()).expect("standard error is open");
+}
+
+/// Returns whether `program` is installed. If it is not, reports that `check` is skipped.
+pub fn is_installed_for(check: &str, program: &str) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let is_installed = std::env::split_paths(&path).any(|folder| folder.join(program).is_file());
+    if !is_installed {
+        skip(check, &format!("{program} is not installed"));
+    }
+    is_installed
 }

@@ -25,8 +25,8 @@ fn said(cluster: &Cluster, node: usize, line: &str) -> String {
 
 #[test]
 fn etcdctl_writes_watches_locks_and_saves_a_snapshot_that_can_be_restored() {
-    if Command::new("etcdctl").arg("version").output().is_err() {
-        return println!("SKIPPED etcdctl: not installed (Debian's package etcd-client has it)");
+    if !support::is_installed_for("the commands of etcdctl", "etcdctl") {
+        return;
     }
     let cluster = start("etcdctl", 3, Setup::default());
     assert_eq!(said(&cluster, 0, "put k 1"), "OK");

@@ -31,6 +31,9 @@ fn must_pass(command: &mut Command) {
     let output = command.output().expect("the test runs");
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success() && said.contains(" 1 passed"), "{said}");
+    for (check, reason) in said.lines().filter_map(|line| line.split_once("SKIPPED ")?.1.split_once(": ")) {
+        support::skip(check, reason);
+    }
 }
 
 /// Returns true in a process that runs only this test. In the original test process, starts such a process and returns false once it has passed.
@@ -57,7 +60,7 @@ pub fn in_own_network(setup: &str) -> bool {
     };
     match in_namespaces("true").output() {
         Ok(output) if output.status.success() => must_pass(&mut in_namespaces(r#"exec "$0" "$@""#)),
-        _ => println!("SKIPPED: this test needs unshare, ip, and the right to run `{setup}` in a network of its own"),
+        _ => support::skip("network namespaces", &format!("a test needs unshare, ip, and the right to run `{setup}`")),
     }
     false
 }

@@ -65,8 +65,7 @@ fn sighup_reopens_the_log_files() {
 /// Checks the order of system calls: the compressed copy is synced and renamed, the directory is synced, and only then is the original removed.
 #[test]
 fn a_rotated_file_is_removed_only_after_its_compressed_copy_is_durable() {
-    if Command::new("strace").arg("-V").stdout(Stdio::null()).stderr(Stdio::null()).status().is_err() {
-        println!("SKIPPED order of a compression's syncs: strace is not installed");
+    if !support::is_installed_for("the order of a compression's syncs", "strace") {
         return;
     }
     let name = "log-gzip-order";

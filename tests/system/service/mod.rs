@@ -17,11 +17,7 @@ use launcher::Service;
 use unit::{Filter, Unit};
 
 fn is_possible() -> bool {
-    let is_there = Command::new("systemd-analyze").arg("--version").output().is_ok();
-    if !is_there {
-        println!("SKIPPED service: systemd-analyze is not installed (Debian's package systemd has it)");
-    }
-    is_there
+    support::is_installed_for("the systemd unit", "systemd-analyze")
 }
 
 fn shipped_unit() -> Unit {
@@ -122,11 +118,9 @@ fn fill_in(settings: &str, ports: &Ports) -> String {
 }
 
 #[test]
+#[ignore = "it needs the installed package: `.ci/long package` runs it"]
 fn the_installed_package_starts_serves_and_restarts() {
-    let Some(root) = std::env::var_os("RAFTKV_SERVICE_ROOT").map(PathBuf::from) else {
-        println!("SKIPPED installed package: RAFTKV_SERVICE_ROOT names no root (.ci/package makes one)");
-        return;
-    };
+    let root = PathBuf::from(std::env::var_os("RAFTKV_SERVICE_ROOT").expect("RAFTKV_SERVICE_ROOT names a root"));
     let unit = Unit::read(&root.join("lib/systemd/system/raftkv.service"));
     let command: Vec<String> = unit.value("ExecStart").split(' ').map(str::to_owned).collect();
     let passwd = fs::read_to_string(root.join("etc/passwd")).expect("the root's users");

@@ -55,7 +55,9 @@ pub(super) mod tests {
         let output = std::process::Command::new("stat").args(["-f", "-c", "%t"]).arg(dir).output().unwrap();
         let is_fit = matches!(output.stdout.trim_ascii(), b"ef53" | b"58465342");
         if !is_fit {
-            println!("SKIPPED direct writes: {} is on neither ext4 nor XFS", dir.display());
+            // The test harness would swallow the output of `eprintln!`.
+            let line = format!("SKIPPED direct writes: {} is on neither ext4 nor XFS\n", dir.display());
+            std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()).unwrap();
         }
         is_fit
     }

@@ -53,11 +53,9 @@ fn histories_with_known_results() {
 }
 
 #[test]
+#[ignore = "it needs porcupine's histories: see docs/internals/testing.md"]
 fn external_histories() {
-    let Some(folder) = std::env::var_os("RAFTKV_HISTORIES") else {
-        println!("SKIPPED external histories: RAFTKV_HISTORIES names no folder with histories and verdicts");
-        return;
-    };
+    let folder = std::env::var_os("RAFTKV_HISTORIES").expect("RAFTKV_HISTORIES names a folder");
     let cases = external::cases(Path::new(&folder));
     assert!(!cases.is_empty(), "no histories in {}", Path::new(&folder).display());
     let mut wrong = Vec::new();
