@@ -320,8 +320,8 @@ fn processor_time() -> Duration {
     Duration::from_nanos(nanos.expect("the first number is the time on a processor"))
 }
 
-/// Returns the git tree hash of `engine/`, which identifies the sources that were searched.
+/// Returns the git tree hash of `src/engine`, which identifies the sources that were searched.
 fn sources() -> String {
-    let output = std::process::Command::new("git").args(["rev-parse", "--short=7", "HEAD:engine"]).output();
+    let output = std::process::Command::new("git").args(["rev-parse", "--short=7", "HEAD:src/engine"]).output();
     output.map_or_else(|_| "unknown".to_owned(), |output| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

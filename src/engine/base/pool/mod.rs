@@ -11,7 +11,7 @@
 //!
 //! A growing heap uses spans that a background thread has pre-faulted ([`keep_spans_ahead`]).
 //!
-//! The feature `global-memory` replaces all three levels with the global allocator. It exists for benchmark comparisons (`tools/long
+//! The feature `global-memory` replaces all three levels with the global allocator. It exists for benchmark comparisons (`.ci/long
 //! pool`) and is never shipped.
 
 #[cfg(not(feature = "global-memory"))]
