@@ -33,7 +33,8 @@ static STATIC_TABLE: [(&str, &str); 61] = [
 pub(super) const STATUS_200: usize = 8;
 pub(super) const CONTENT_TYPE: usize = 31;
 
-pub(super) struct Decoder {
+/// The state that the header blocks of one connection share. It is public for its fuzz target.
+pub struct Decoder {
     /// The dynamic table, newest first: where the name, the value and the next entry begin in `bytes`.
     entries: VecDeque<[usize; 3]>,
     bytes: Vec<u8>,
@@ -43,6 +44,12 @@ pub(super) struct Decoder {
     literal: Vec<u8>,
 }
 
+impl Default for Decoder {
+    fn default() -> Decoder {
+        Decoder::new()
+    }
+}
+
 impl Decoder {
     pub(super) fn new() -> Decoder {
         Decoder { entries: VecDeque::new(), bytes: Vec::new(), size: 0, size_max: TABLE_BYTES_MAX, literal: Vec::new() }
@@ -50,7 +57,7 @@ impl Decoder {
 
     /// Passes each header of a block to `take`. Returns `None` if the block is invalid, after which the decoder is unusable.
     #[inline]
-    pub(super) fn decode(&mut self, mut block: &[u8], mut take: impl FnMut(&[u8], &[u8])) -> Option<()> {
+    pub fn decode(&mut self, mut block: &[u8], mut take: impl FnMut(&[u8], &[u8])) -> Option<()> {
         while block.first().is_some_and(|first| first & 0xe0 == 0x20) {
             self.size_max = integer(&mut block, 5).filter(|size| *size <= TABLE_BYTES_MAX)?;
             self.evict(0);

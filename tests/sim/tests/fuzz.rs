@@ -1,38 +1,10 @@
-//! Runs the fuzz targets on random inputs and on the committed corpus, so that bugs found by libFuzzer stay fixed.
-#![allow(clippy::disallowed_methods, reason = "the corpus is files")]
-
-use std::path::Path;
-
-use engine::random::SplitMix64;
-
-/// Generates a plausible input: random bytes mixed with small numbers, 0x00 and 0xff.
-fn input(random: &mut SplitMix64) -> Vec<u8> {
-    let length = random.draw() % 400;
-    let byte = |_| match random.draw().to_le_bytes() {
-        [kind, noise, ..] if kind % 8 < 3 => noise,
-        [kind, noise, ..] if kind % 8 < 6 => noise % 8,
-        [kind, ..] if kind % 8 == 6 => 0,
-        _ => 0xff,
-    };
-    (0..length).map(byte).collect()
-}
-
-fn run(name: &str, target: fn(&[u8]), cases: usize) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus").join(name);
-    let files = std::fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
-    let corpus: Vec<_> = files.map(|file| std::fs::read(file.expect("a file").path()).expect("an input")).collect();
-    assert!(!corpus.is_empty(), "{name} has a corpus");
-    let mut random = SplitMix64::new(support::seed());
-    for input in corpus.into_iter().chain((0..cases).map(|_| input(&mut random))) {
-        assert!(std::panic::catch_unwind(|| target(&input)).is_ok(), "{name} fails on {input:?}");
-    }
-}
+//! Runs the fuzz targets on random inputs and on the committed corpus.
 
 macro_rules! targets {
     ($($target:ident: $cases:literal,)*) => {$(
         #[test]
         fn $target() {
-            run(stringify!($target), support::fuzz::$target, support::amount($cases / 4, $cases));
+            support::fuzz::replay(stringify!($target), support::fuzz::$target, support::amount($cases / 4, $cases));
         }
     )*};
 }
@@ -49,4 +21,5 @@ targets! {
     etcd_json: 1_000,
     etcd_calls: 1_000,
     etcd_frames: 2_000,
+    hpack: 20_000,
 }

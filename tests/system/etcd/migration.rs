@@ -198,3 +198,13 @@ fn a_damaged_snapshot_is_not_saved_and_the_next_attempt_takes_a_new_one() {
     assert!(save().says("is damaged"));
     support::wait_for(super::LONG, "a new snapshot is saved", || save().is_ok().then_some(()));
 }
+
+#[test]
+fn a_changed_snapshot_of_etcd_is_refused_or_becomes_a_valid_backup() {
+    let target = |data: &[u8]| {
+        support::fuzz::etcd_snapshot(data, |file, bytes| {
+            Some(raftkv::restore::etcd::read_buckets(file, bytes).ok()?.state)
+        });
+    };
+    support::fuzz::replay("etcd_snapshot", target, support::amount(500, 20_000));
+}

@@ -1,17 +1,23 @@
 //! The fuzz targets. Each accepts arbitrary bytes, and must neither panic nor use memory out of proportion to its input.
-//! `fuzz/fuzz_targets` runs them under libFuzzer; `tests/sim/tests/fuzz.rs` runs them on random inputs and on the corpus.
+//! `fuzz/fuzz_targets` runs them under libFuzzer; the tests [`replay`] their corpus and random inputs.
 
 mod disk;
 mod etcd;
+mod etcd_snapshot;
 mod frames;
+mod hpack;
 mod raft;
 mod redis;
+mod replay;
 
 pub use disk::{log_recovery, meta, snapshot};
 pub use etcd::{etcd_calls, etcd_frames, etcd_json};
+pub use etcd_snapshot::etcd_snapshot;
 pub use frames::{client_frame, peer_frame};
+pub use hpack::hpack;
 pub use raft::raft_step;
 pub use redis::{redis_commands, resp_parser};
+pub use replay::replay;
 
 /// A cursor over the fuzzer's input. Reading a byte past the end yields zero.
 struct Input<'a>(&'a [u8]);
