@@ -10,6 +10,7 @@ mod migration;
 mod roles;
 mod streams;
 mod survivor;
+mod upgrade;
 mod users;
 
 use std::time::Duration;

@@ -1,0 +1,157 @@
+//! A rolling upgrade from 0.3.0, and back, while etcd clients write and watch. `.ci/upgrade` builds that release and runs this.
+
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use serde_json::{json, Value};
+use support::wait_for;
+
+use super::{b64, int, pairs, revision, wait_until_ready, Gateway, LONG};
+use crate::harness::load::Load;
+use crate::harness::{raftkv, Cluster, Setup};
+
+/// The key that the etcd clients overwrite. Its version counts their writes.
+const COUNTED: &str = "counted";
+const LEASE: i64 = 7;
+
+/// What the clients know about the store.
+struct Known {
+    /// The revision at which the key `past` had its first value.
+    past: i64,
+    /// The acknowledged writes of [`COUNTED`].
+    writes: i64,
+}
+
+#[test]
+#[ignore = "needs the program of the third release in RAFTKV_THIRD_RELEASE: .ci/upgrade builds it"]
+fn history_leases_and_watches_survive_an_upgrade_and_a_downgrade_under_load() {
+    let old = std::env::var("RAFTKV_THIRD_RELEASE").expect("RAFTKV_THIRD_RELEASE names a program");
+    let mut cluster = Cluster::prepare("upgrade-third", 3, Setup::default());
+    (0..3).for_each(|node| start(&mut cluster, node, &old, "auto"));
+    (0..3).for_each(|node| wait_until_ready(&cluster, node));
+    let mut etcd = Gateway::connect(&cluster, 0);
+    let mut known = Known { past: etcd.put("past", "first"), writes: 0 };
+    etcd.put("past", "second");
+    etcd.call("lease/grant", json!({ "ID": LEASE, "TTL": 3600 }));
+    etcd.call("kv/put", json!({ "key": b64("leased"), "value": b64("v"), "lease": LEASE }));
+    let backup = cluster.dir.join("backup");
+    succeed(&old, &cluster, &["snapshot", "save", backup.to_str().expect("text")]);
+
+    let load = Load::paced(&cluster, "native", 16);
+    for (program, level, reached) in [(raftkv(), "hold", 6), (&old, "auto", 6), (raftkv(), "auto", 7)] {
+        for node in 0..3 {
+            // Each version must load the other's snapshot, and replay the other's entries after it.
+            succeed(program, &cluster, &["snapshot", "take", "--node", &node.to_string()]);
+            load.wait_for_more(200, LONG);
+            known.writes += replace_under_writes(&mut cluster, node, program, level);
+            check(&cluster, node, &known);
+        }
+        let is_reached = || cluster.status().iter().all(|node| node["feature_level"] == reached);
+        wait_for(LONG, &format!("feature level {reached}"), || is_reached().then_some(()));
+    }
+    load.finish().check(&cluster);
+    succeed(raftkv(), &cluster, &["verify"]);
+    succeed(raftkv(), &cluster, &["snapshot", "verify", backup.to_str().expect("text")]);
+    let mut etcd = Gateway::connect(&cluster, 1);
+    etcd.call("lease/revoke", json!({ "ID": LEASE }));
+    assert_eq!(pairs(&etcd.call("kv/range", json!({ "key": b64("leased") }))["kvs"]), "");
+
+    cluster.wait_caught_up();
+    cluster.kill(0);
+    start(&mut cluster, 0, &old, "auto");
+    assert_eq!(cluster.wait_exit(0, LONG), Some(78), "0.3.0 must refuse the data of level 7");
+}
+
+fn start(cluster: &mut Cluster, node: usize, program: &str, level: &str) {
+    let mut command = Command::new(program);
+    command.args(cluster.command(node).get_args());
+    command.args(["--listen-etcd", &cluster.ports.etcd(node), "--cluster-level", level]);
+    cluster.start_as(node, command);
+}
+
+#[track_caller]
+fn succeed(program: &str, cluster: &Cluster, arguments: &[&str]) {
+    let mut command = Command::new(program);
+    command.args(["--endpoints", &cluster.endpoints(), "--timeout=60s"]).args(arguments);
+    let output = command.output().expect("it runs");
+    assert!(output.status.success(), "{arguments:?}: {output:?}");
+}
+
+/// Restarts `node` as `program`, while clients of the other nodes write and watch. No write may fail, and the watcher must get each once.
+/// Returns the number of writes.
+fn replace_under_writes(cluster: &mut Cluster, node: usize, program: &str, level: &str) -> i64 {
+    let others = [1, 2].map(|offset| (node + offset) % 3);
+    let before = Gateway::connect(cluster, others[0]).call("kv/range", json!({ "key": b64(COUNTED) }));
+    let mut watch = watch_from(cluster, others[0], revision(&before) + 1);
+    let writers: Vec<Gateway> = others.iter().cycle().take(4).map(|other| Gateway::connect(cluster, *other)).collect();
+    let writes = AtomicI64::new(0);
+    let is_done = AtomicBool::new(false);
+    let wait_for_more = || {
+        let until = writes.load(Ordering::Relaxed) + 50;
+        wait_for(LONG, "writes go on", || (writes.load(Ordering::Relaxed) >= until).then_some(()));
+    };
+    std::thread::scope(|scope| {
+        for mut writer in writers {
+            let (writes, is_done) = (&writes, &is_done);
+            scope.spawn(move || {
+                while !is_done.load(Ordering::Relaxed) {
+                    writer.put(COUNTED, "v");
+                    writes.fetch_add(1, Ordering::Relaxed);
+                }
+            });
+        }
+        // The scope waits for the writers, so they must also stop if this thread panics.
+        let _stop = SetOnDrop(&is_done);
+        wait_for_more();
+        cluster.signal(node, libc::SIGTERM);
+        assert_eq!(cluster.wait_exit(node, LONG), Some(0));
+        wait_for_more();
+        start(cluster, node, program, level);
+        wait_until_ready(cluster, node);
+        wait_for_more();
+    });
+    let writes = writes.into_inner();
+    let version = int(&before["kvs"][0]["version"]);
+    assert_versions(&mut watch, version + 1..=version + writes);
+    writes
+}
+
+struct SetOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Checks that a node that has just changed its version has the current keys, the lease and the whole history.
+fn check(cluster: &Cluster, node: usize, known: &Known) {
+    let mut etcd = Gateway::connect(cluster, node);
+    let counted = etcd.call("kv/range", json!({ "key": b64(COUNTED) }));
+    assert_eq!(int(&counted["kvs"][0]["version"]), known.writes);
+    let past = etcd.call("kv/range", json!({ "key": b64("past"), "revision": known.past }));
+    assert_eq!(pairs(&past["kvs"]), "past=first");
+    let lease = etcd.call("lease/timetolive", json!({ "ID": LEASE, "keys": true }));
+    assert!(int(&lease["TTL"]) > 0 && lease["keys"] == json!([b64("leased")]), "{lease}");
+    assert_versions(&mut watch_from(cluster, node, known.past), 1..=known.writes);
+}
+
+fn watch_from(cluster: &Cluster, node: usize, revision: i64) -> Gateway {
+    let request = json!({ "create_request": { "key": b64(COUNTED), "start_revision": revision } });
+    let mut watch = Gateway::connect(cluster, node).stream("watch", &[request]);
+    assert_eq!(watch.result()["created"], true);
+    watch
+}
+
+fn assert_versions(watch: &mut Gateway, expected: std::ops::RangeInclusive<i64>) {
+    let next_events = || {
+        let reply = watch.result();
+        assert_eq!(reply["canceled"], Value::Null, "{reply}");
+        reply["events"].as_array().cloned().unwrap_or_default()
+    };
+    let mut events = std::iter::repeat_with(next_events).flatten();
+    for version in expected {
+        let event = events.next().expect("the stream is endless");
+        assert_eq!(int(&event["kv"]["version"]), version, "{event}");
+    }
+}
