@@ -46,6 +46,7 @@ mod tls;
 mod transcripts;
 mod upgrade;
 mod users;
+mod versions;
 mod watch;
 
 // The client's example uses this crate name.
