@@ -91,8 +91,8 @@ fn an_endless_file_is_refused_at_its_limit() {
 
 #[test]
 fn the_manual_s_recipe_uploads_an_encrypted_backup_and_names_no_failed_one() {
-    if ["age", "rclone"].iter().any(|program| Command::new(program).arg("--version").output().is_err()) {
-        return println!("SKIPPED the backup recipe: it needs age and rclone");
+    if !["age", "rclone"].iter().all(|program| support::is_installed_for("the backup recipe", program)) {
+        return;
     }
     let page = include_str!("../../docs/operating/backup.md");
     let between = |start, end| page.split_once(start).and_then(|(_, rest)| rest.split_once(end)).expect(start).0;

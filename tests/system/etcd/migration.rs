@@ -202,9 +202,7 @@ fn a_damaged_snapshot_is_not_saved_and_the_next_attempt_takes_a_new_one() {
 #[test]
 fn a_changed_snapshot_of_etcd_is_refused_or_becomes_a_valid_backup() {
     let target = |data: &[u8]| {
-        support::fuzz::etcd_snapshot(data, |file, bytes| {
-            Some(raftkv::restore::etcd::read_buckets(file, bytes).ok()?.state)
-        });
+        support::fuzz::etcd_snapshot(data, |file, bytes| Some(read_buckets(file, bytes, Hash::Ignored).ok()?.state));
     };
     support::fuzz::replay("etcd_snapshot", target, support::amount(500, 20_000));
 }
