@@ -53,8 +53,8 @@ fn each_change_to_a_role_applies_to_its_users_at_once_c110() {
         assert_eq!(log.auth(ANN, taking), Outcome::Denied);
         let before = log.0.digest();
         log.auth(ROOT, taking);
-        assert_ne!(log.0.digest(), before);
-        assert_eq!(log.ask(ANN, &update(key).into()), Outcome::Denied, "{taking}");
+        assert_ne!(log.0.digest(), before, "C-110: {taking}");
+        assert_eq!(log.ask(ANN, &update(key).into()), Outcome::Denied, "C-110: {taking}");
     }
     assert_eq!(log.auth(ROOT, AddRole { role }), Outcome::Created);
     assert_eq!(log.0.users().roles(), [Role::new(role)], "a new role of the same name has no users");
@@ -81,7 +81,7 @@ fn adjacent_prefixes_add_up_only_in_the_entries_of_level_7_c110() {
         log.0.reach_level(Index(1), level);
         log.change(ROOT, "ann", Grant(BOTH, b"a0"));
         let ends = [&b"a0"[..], b"a1", b"a1\0"];
-        assert_eq!(ends.map(|to| log.remove_range(ANN, b"a/", to)), [DONE, across, Outcome::Denied]);
+        assert_eq!(ends.map(|to| log.remove_range(ANN, b"a/", to)), [DONE, across, Outcome::Denied], "C-110");
     }
 }
 
@@ -227,6 +227,6 @@ proptest! {
 #[test]
 fn sabotage_of_roles_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
-    must_fail(each_change_to_a_role_applies_to_its_users_at_once_c110, Bug::RoleKeepsPermission);
-    must_fail(adjacent_prefixes_add_up_only_in_the_entries_of_level_7_c110, Bug::RangeCheckedAtItsStart);
+    must_fail(each_change_to_a_role_applies_to_its_users_at_once_c110, Bug::RoleKeepsPermission, "C-110");
+    must_fail(adjacent_prefixes_add_up_only_in_the_entries_of_level_7_c110, Bug::RangeCheckedAtItsStart, "C-110");
 }
