@@ -1,5 +1,7 @@
 //! The entry point of raftkv: parses the command line and dispatches to the subcommands.
 
+mod as_etcd;
+
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -160,7 +162,9 @@ Examples:
   raftkv config template > raftkv.toml    all settings with their defaults
   raftkv config check --config raftkv.toml --id 0
                                           exit code 78 if the file is invalid
-  raftkv config show --config raftkv.toml --id 0 --origin";
+  raftkv config show --config raftkv.toml --id 0 --origin
+  raftkv config etcd --config-file etcd.yml
+                                          what etcd's settings become";
 
 const BENCH_EXAMPLES: &str = "\
 Examples:
@@ -240,11 +244,14 @@ cluster; only its state is replaced.";
 
 fn main() -> ExitCode {
     let empty = forget_empty_variables();
-    if std::env::args_os().nth(1).is_some_and(|command| command == "serve" || command == "config") {
-        forget_variables_of_clients();
-    }
     system::fail_beyond_file_size_limit();
     let typed: Vec<OsString> = std::env::args_os().collect();
+    if typed.first().and_then(|program| Path::new(program).file_name()).is_some_and(|name| name == "etcd") {
+        return as_etcd::etcd(typed[1..].to_vec(), &empty);
+    }
+    if typed.get(1).is_some_and(|command| command == "serve" || command == "config") {
+        forget_variables_of_clients();
+    }
     let (Line { mut globals, command }, matches) = match parse(&typed) {
         Ok(parsed) => parsed,
         Err(error) if error.use_stderr() && wants_json(typed.iter().cloned()) => {
@@ -390,7 +397,7 @@ fn restore(file: &Path, node: &IdentityArgs, etcd: etcd::RestoreArgs, globals: &
         Ok(identity) => identity,
         Err(error) => return refuse(error.exit_code(), "CONFIG", &error.to_string(), as_json),
     };
-    let config::Identity { id, data, members } = identity.clone();
+    let config::Identity { id, node_dir: data, members, .. } = identity.clone();
     let source = Source::open(file).map_err(RestoreError::Disk);
     match source.and_then(|source| restore::restore(source, &NewNode { id, data, members }, etcd, system::random)) {
         Ok(restored) if as_json => cli::print(&restored.json().to_string()),

@@ -22,7 +22,10 @@ pub const BARRED: &str =
 pub enum Protocol {
     Native,
     Redis(redis::Mode),
+    /// etcd's API. A client that begins with a HELLO gets the native protocol instead (C-121).
     Etcd,
+    /// The pages of the etcd port, without its calls.
+    EtcdPages,
 }
 
 /// Everything that a front end may use while it takes input from one connection.
@@ -99,6 +102,8 @@ pub(crate) enum State {
     Native(native::Client),
     Redis(Box<redis::Client>),
     Etcd(Box<etcd::Client>),
+    /// A connection to the etcd port, before its first bytes have shown the protocol.
+    EtcdOrNative,
 }
 
 impl Protocol {
@@ -113,15 +118,21 @@ impl Protocol {
         match self {
             Protocol::Native => 0,
             Protocol::Redis(_) => 1,
-            Protocol::Etcd => 2,
+            Protocol::Etcd | Protocol::EtcdPages => 2,
         }
+    }
+
+    /// Tells a HELLO from HTTP and TLS. A HELLO begins with its length, whose third byte is 0. Returns `None` if that
+    /// byte has not arrived.
+    pub fn is_native(first_bytes: &[u8]) -> Option<bool> {
+        first_bytes.get(2).map(|third| *third == 0)
     }
 
     /// The message for a client whose address has too many connections.
     pub fn too_many_connections(self) -> Option<&'static [u8]> {
         match self {
             // Released clients treat a refused HELLO as a version mismatch, and would not retry.
-            Protocol::Native | Protocol::Etcd => None,
+            Protocol::Native | Protocol::Etcd | Protocol::EtcdPages => None,
             Protocol::Redis(_) => {
                 Some(b"-ERR max number of clients reached for this address (clients-per-address)\r\n")
             }
@@ -151,7 +162,8 @@ impl FrontEnds {
     ) -> (State, After) {
         match protocol {
             Protocol::Native => (State::Native(native::Client::default()), After::Nothing),
-            Protocol::Etcd => (State::Etcd(Box::new(etcd::Client::new())), After::Nothing),
+            Protocol::Etcd => (State::EtcdOrNative, After::Nothing),
+            Protocol::EtcdPages => (State::Etcd(Box::new(etcd::Client::for_pages())), After::Nothing),
             Protocol::Redis(mode) => {
                 let state = State::Redis(Box::new(self.redis.open(now, mode, connection.caller.address)));
                 if !is_barred {
@@ -165,7 +177,7 @@ impl FrontEnds {
 
     pub(crate) fn close(&mut self, state: &State) {
         match state {
-            State::Native(_) => {}
+            State::Native(_) | State::EtcdOrNative => {}
             State::Redis(client) => self.redis.close(client),
             State::Etcd(client) => self.etcd.close(client),
         }
@@ -221,7 +233,19 @@ impl FrontEnds {
             State::Native(client) => self.native.take(client, turn),
             State::Redis(client) => self.redis.take(client, turn),
             State::Etcd(client) => self.etcd.take(client, turn),
+            State::EtcdOrNative => self.take_first_bytes(state, turn),
         }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn take_first_bytes(&mut self, state: &mut State, turn: &mut Turn<'_>) -> Step {
+        *state = match Protocol::is_native(turn.input.untaken()) {
+            Some(true) => State::Native(native::Client::default()),
+            Some(false) => State::Etcd(Box::new(etcd::Client::new())),
+            None => return Step::Needs(turn.input.untaken().len() + 1),
+        };
+        self.take(state, turn)
     }
 
     /// Encodes a response. `has_input` is true if the client may have sent bytes that are not processed yet.
@@ -239,6 +263,7 @@ impl FrontEnds {
             State::Native(client) => self.native.respond(client, tag, response, host, out),
             State::Redis(client) => self.redis.respond(client, response, has_input, out),
             State::Etcd(client) => client.respond(tag, response),
+            State::EtcdOrNative => After::Nothing,
         }
     }
 
@@ -263,7 +288,7 @@ impl State {
         match self {
             State::Native(_) => Protocol::Native,
             State::Redis(client) => client.protocol(),
-            State::Etcd(_) => Protocol::Etcd,
+            State::Etcd(_) | State::EtcdOrNative => Protocol::Etcd,
         }
     }
 
@@ -273,6 +298,7 @@ impl State {
             State::Native(client) => client.is_greeting(),
             State::Redis(_) => false,
             State::Etcd(client) => client.is_greeting(),
+            State::EtcdOrNative => true,
         }
     }
 

@@ -4,6 +4,7 @@
 
 pub mod background;
 pub mod inspect;
+pub mod layout;
 pub mod logging;
 pub mod net;
 pub mod recover;

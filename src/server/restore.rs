@@ -280,6 +280,11 @@ pub fn is_log_or_meta(name: &Path) -> bool {
     begins_with(name, &[LOG_FILES, "meta-"]) && name.extension().is_none()
 }
 
+/// Returns true for a name that shows that its directory is a node's, also if that node has no data at the moment.
+pub fn is_sign_of_node(name: &Path) -> bool {
+    is_log_or_meta(name) || [MARKER, damaged::MOVED, damaged::ASIDE].iter().any(|sign| name == Path::new(sign))
+}
+
 fn begins_with(name: &Path, beginnings: &[&str]) -> bool {
     name.to_str().is_some_and(|name| beginnings.iter().any(|beginning| name.starts_with(beginning)))
 }

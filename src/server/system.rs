@@ -1,9 +1,12 @@
 //! Kernel services for the server's threads: clocks, entropy and signals. The deterministic code in `engine` takes these values as arguments.
 #![allow(clippy::disallowed_types, reason = "this is where clocks are")]
 
+use std::ffi::OsStr;
 use std::io;
 use std::mem::MaybeUninit;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 
 use engine::limits;
 use engine::time::{Span, Time};
@@ -16,12 +19,18 @@ pub fn now() -> Time {
     Time(at.tv_sec as u64 * 1_000_000_000 + at.tv_nsec as u64)
 }
 
-/// Re-executes the program with the same command line and pid. Returns only on failure.
+/// Re-executes the program with the same name, command line and pid. Returns only on failure.
 pub fn restart() -> io::Error {
-    match std::env::current_exe() {
-        Ok(program) => std::process::Command::new(program).args(std::env::args_os().skip(1)).exec(),
-        Err(error) => error,
-    }
+    let program = match std::env::current_exe() {
+        Ok(program) => program,
+        Err(error) => return error,
+    };
+    // The first argument decides whether the program acts as etcd, and `ps` shows the name of the link that was executed.
+    let link = Path::new(OsStr::from_bytes(rustix::param::linux_execfn().to_bytes()));
+    let is_same = link.canonicalize().is_ok_and(|target| target == program);
+    let mut arguments = std::env::args_os();
+    let name = arguments.next().unwrap_or_default();
+    std::process::Command::new(if is_same { link } else { &program }).arg0(name).args(arguments).exec()
 }
 
 /// Returns milliseconds since the Unix epoch, for dates and for the timestamps of Raft entries (C-25). Timeouts use [`now`] instead.

@@ -34,8 +34,9 @@ const MODULES: &[(&str, &[&str])] = &[
     ("replica", &["health", "raft", "kv", "protocol", "time", "limits", "exit"]),
     ("snapshot", &["kv", "disk", "protocol", "limits", "exit"]),
     ("restore", &["protocol", "disk", "limits", "wal", "replica", "snapshot", "front"]),
+    ("layout", &["disk", "restore", "notation"]),
     ("inspect", &["disk", "snapshot", "restore"]),
-    ("recover", &["protocol", "disk", "kv", "wal", "replica", "snapshot", "restore", "notation"]),
+    ("recover", &["protocol", "disk", "kv", "wal", "replica", "snapshot", "restore", "layout", "notation"]),
     (
         "node",
         &[
@@ -82,6 +83,8 @@ const MODULES: &[(&str, &[&str])] = &[
             "health",
             "diagnostics",
             "system",
+            "layout",
+            "client",
         ],
     ),
     (
@@ -98,6 +101,7 @@ const MODULES: &[(&str, &[&str])] = &[
             "client",
             "notation",
             "diagnostics",
+            "layout",
         ],
     ),
     (
@@ -165,7 +169,7 @@ fn rust_files(folder: &Path, out: &mut Vec<PathBuf>) {
 
 /// Every shipped source file with the module that it belongs to. Files named `tests` or `*_tests` are skipped.
 fn sources() -> Vec<(String, PathBuf)> {
-    let mut sources = vec![("main".to_owned(), root().join("src/main.rs"))];
+    let mut sources = Vec::from(["src/main.rs", "src/as_etcd.rs"].map(|file| ("main".to_owned(), root().join(file))));
     for (module, folder) in MEMBERS {
         let mut files = Vec::new();
         rust_files(&root().join(folder), &mut files);
@@ -314,7 +318,8 @@ fn unsafe_stays_in_the_modules_that_need_it() {
         let below = file.strip_prefix(root()).expect("listed below the root").to_string_lossy().into_owned();
         let text = fs::read_to_string(&file).expect("a listed source file can be read");
         for (number, line) in shipped_lines(&text) {
-            let found = line.split(|c| !is_word(c)).any(|word| word == "unsafe");
+            // etcd has a flag `unsafe-no-fsync`.
+            let found = line.split(|c| !is_word(c) && c != '-').any(|word| word == "unsafe");
             if found && !UNSAFE.iter().any(|(path, _)| below.starts_with(path)) {
                 wrong.push(format!("{below}:{number}: unsafe outside the modules that need it"));
             }

@@ -11,7 +11,7 @@ pub const MESSAGE_BYTES_MAX: usize = WRITE_BYTES_MAX + 512 * 1024;
 pub const JSON_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 2 * 3;
 /// The largest message of a stream, which is a watch or a keep-alive.
 pub const STREAMED_BYTES_MAX: usize = 64 * 1024;
-/// The most comparisons, and the most operations in each branch, of one transaction.
+/// The default for the most comparisons, and the most operations in each branch, of one transaction.
 pub const OPERATIONS_MAX: usize = 128;
 /// How long a call waits for a leader, or for a step in the cluster, unless its client gives up sooner.
 pub const TIMEOUT_MS: u64 = 7_000;

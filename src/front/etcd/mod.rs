@@ -46,6 +46,7 @@ use call::context::{Context, Halt, Scratch};
 use call::open::{wake, Calls, Intake};
 use call::pool::Pool;
 use call::{Call, Line};
+pub use maintenance::API_VERSION;
 pub use methods::paths;
 use status::{Code, Status};
 
@@ -55,6 +56,11 @@ pub struct Settings {
     /// The offset from a member's client port to its etcd port, which must be the same on all members.
     pub port_offset: i32,
     pub has_tls: bool,
+    pub has_gateway: bool,
+    /// The most comparisons, and the most operations in each branch, of one transaction.
+    pub operations_max: usize,
+    /// The largest request that writes.
+    pub request_bytes_max: usize,
     pub is_loopback_only: bool,
     /// The names that a gateway request may have as its Host although the port is on loopback. `*` allows all.
     pub allowed_hosts: Vec<String>,
@@ -75,6 +81,9 @@ impl Default for Settings {
             node: NodeId::default(),
             port_offset: 0,
             has_tls: false,
+            has_gateway: true,
+            operations_max: limits::OPERATIONS_MAX,
+            request_bytes_max: limits::WRITE_BYTES_MAX,
             is_loopback_only: false,
             allowed_hosts: Vec::new(),
             budget_bytes: limits::COLLECTED_BYTES_MAX,
@@ -324,6 +333,13 @@ impl FrontEnd {
 }
 
 impl Client {
+    /// Creates a client that gets only the pages.
+    pub(crate) fn for_pages() -> Client {
+        let mut client = Client::new();
+        client.calls.has_only_pages = true;
+        client
+    }
+
     pub(crate) fn new() -> Client {
         Client {
             transport: Transport::Unknown,

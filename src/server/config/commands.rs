@@ -1,5 +1,7 @@
 //! The `raftkv config` commands: print a template, check a configuration, and show the effective settings.
 
+use std::ffi::OsString;
+
 use clap::{ArgMatches, Subcommand};
 use engine::limits::{self, memory::Holder, memory::Shape};
 use notation::{Notation as _, Peers, Size};
@@ -9,7 +11,7 @@ use super::logging::LogSinks;
 use super::source::{MergedSettings, ServeArgs};
 use super::template::{descriptions, template, toml_value};
 use super::tls::TlsMode;
-use super::{check, preflight, ConfigError};
+use super::{check, preflight, ConfigError, EtcdArgs};
 use raftkv::logging::Output;
 use raftkv::runtime::Config;
 
@@ -35,6 +37,12 @@ pub enum ConfigCommand {
         /// The file, flags and variables to read.
         #[command(flatten)]
         args: Box<ServeArgs>,
+    },
+    /// Check etcd's flags and variables, and show the settings that they become
+    Etcd {
+        /// The flags that `etcd` would get
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "FLAG")]
+        flags: Vec<OsString>,
     },
 }
 
@@ -73,6 +81,19 @@ pub fn run(
             let config = check(&typed)?;
             let effective = effective(&super::identity::of_this_node(&typed)?.1, &config);
             Ok(if as_json { show_as_json(&effective).to_string() } else { show(&effective, origin) })
+        }
+        ConfigCommand::Etcd { flags } => {
+            let typed = MergedSettings::read(ServeArgs::of_etcd(EtcdArgs::new(flags), empty)?)?;
+            let config = check(&typed)?;
+            preflight::check_ports(&config)?;
+            let effective = effective(&typed, &config);
+            let warnings = config.warnings.iter().map(|warning| format!("# warning: {warning}\n"));
+            Ok(match as_json {
+                true => {
+                    json!({ "ok": true, "settings": show_as_json(&effective), "warnings": config.warnings }).to_string()
+                }
+                false => warnings.chain([show(&effective, true)]).collect(),
+            })
         }
     }
 }
@@ -159,11 +180,12 @@ fn effective(typed: &MergedSettings, config: &Config) -> Vec<Effective> {
             "id" => Some(config.id.to_string()),
             "data" => Some(config.data.display().to_string()),
             "peers" if config.join.is_empty() => Some(Peers(config.members.clone()).show()),
-            "listen-client" => Some(config.listen_client.name.clone()),
-            "listen-peer" => Some(config.listen_peer.name.clone()),
+            "listen-client" => Some(config.listen_client.name()).filter(|name| !name.is_empty()),
+            "listen-peer" => Some(config.listen_peer.name()),
             "listen-admin" => {
-                Some(config.listen_admin.as_ref().map_or_else(|| "off".to_owned(), |admin| admin.at.name.clone()))
+                Some(config.listen_admin.as_ref().map_or_else(|| "off".to_owned(), |admin| admin.at.name()))
             }
+            "tls-version-min" if config.listen_etcd.is_none() => typed_value.or(Some("1.3".to_owned())),
             "tls" => Some(TlsMode(config.tls_mode()).show()),
             "advertise-client" => Some(own.client_address.clone()),
             "advertise-peer" => Some(own.peer_address.clone()),

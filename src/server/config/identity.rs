@@ -11,6 +11,7 @@ use protocol::NodeId;
 use super::source::{MergedSettings, ServeArgs};
 use super::value::{reader, Addresses, Id, Listen};
 use super::{absent, machine, members, paths, ConfigError, Settings};
+use raftkv::layout::{self, Layout};
 
 /// The identity settings as flags. A `--config` file may also contain other settings.
 #[derive(Clone, Debug, clap::Args)]
@@ -48,6 +49,8 @@ impl IdentityArgs {
 pub struct Identity {
     pub id: NodeId,
     pub data: PathBuf,
+    /// The directory with the node's files, which is `data` or inside it.
+    pub node_dir: PathBuf,
     /// All members, this one included, sorted by id.
     pub members: Vec<Member>,
 }
@@ -60,7 +63,7 @@ pub fn identity(args: IdentityArgs, has_diverged: fn(&Path) -> bool) -> Result<I
     let (id, own) = of_this_node(&typed)?;
     let identity = Identity::of(id, &own, &mut Vec::new())?;
     // A diverged node stays in its cluster. Any other restore creates a new cluster.
-    if own.settings.join.is_some() && !has_diverged(&identity.data) {
+    if own.settings.join.is_some() && !has_diverged(&identity.node_dir) {
         let cause =
             typed.settings.join.as_ref().map_or("a node that is not in `peers`".to_owned(), |_| typed.name("join"));
         return Err(ConfigError::Refused(format!(
@@ -110,6 +113,7 @@ pub(super) fn of_this_node(typed: &MergedSettings) -> Result<(NodeId, MergedSett
         &mut settings.listen_admin,
         &mut settings.listen_probes,
         &mut settings.listen_etcd,
+        &mut settings.listen_metrics,
         &mut settings.listen_redis,
         &mut settings.listen_redis_cluster,
     ];
@@ -144,7 +148,7 @@ fn ordinal(host: &str) -> Option<u32> {
 impl Identity {
     /// Returns instructions for starting the restored node, with a command to paste. `config` is the `--config` file, if any.
     pub fn next_step(&self, config: Option<&Path>) -> String {
-        let Identity { id, data, members } = self;
+        let Identity { id, data, members, .. } = self;
         let mut command = format!("raftkv serve --id {id} --data {}", quoted(&data.display().to_string()));
         match config {
             Some(file) => command.push_str(&format!(" --config {}", quoted(&file.display().to_string()))),
@@ -171,7 +175,9 @@ impl Identity {
         let data = settings.data.as_ref().ok_or_else(|| absent(typed, "data", "this node's data directory"))?;
         let members = members(id, typed, warnings)?;
         let data = paths::path(typed, "data", data, id, paths::holds_data, warnings)?;
-        Ok(Identity { id, data, members })
+        let if_new = if typed.etcd.is_some() { Layout::Member } else { Layout::Flat };
+        let node_dir = layout::node_dir(&data, if_new).map_err(ConfigError::Refused)?;
+        Ok(Identity { id, data, node_dir, members })
     }
 }
 

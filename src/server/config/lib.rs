@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a configuration is a file of a machine")]
 
 mod commands;
+mod etcd;
 mod identity;
 mod listen;
 mod logging;
@@ -29,9 +30,10 @@ use protocol::format::Member;
 use protocol::NodeId;
 
 pub use commands::{run, ConfigCommand};
+pub use etcd::{help as etcd_help, EtcdArgs};
 pub use identity::{endpoints, identity, Identity, IdentityArgs};
 pub use logging::LogSinks;
-use raftkv::runtime::{Config, ReadsBy};
+use raftkv::runtime::{Config, EtcdMember, ReadsBy};
 pub use settings::Settings;
 use source::MergedSettings;
 pub use source::{Origin, ServeArgs};
@@ -120,7 +122,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let (id, typed) = &identity::of_this_node(typed)?;
     let settings = &typed.settings;
     let mut warnings = typed.warnings.clone();
-    let Identity { id, data, members } = Identity::of(*id, typed, &mut warnings)?;
+    let Identity { id, data, node_dir, members } = Identity::of(*id, typed, &mut warnings)?;
     let listen::ListenAddresses { client, peer, admin, probes } =
         listen::listen_addresses(typed, id, &members, &mut warnings)?;
     let (election_timeout_min, heartbeat) = timeouts(typed, &mut warnings)?;
@@ -137,6 +139,8 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let listen_etcd = listen::etcd(typed, &mut warnings)?;
     let progress = settings.etcd_progress_interval.unwrap_or(Millis(front::etcd::limits::PROGRESS_INTERVAL_MS));
     let bcrypt_cost = settings.bcrypt_cost.unwrap_or(front::etcd::limits::BCRYPT_COST);
+    let operations = settings.etcd_operations_max.unwrap_or(front::etcd::limits::OPERATIONS_MAX as u32);
+    let request = settings.etcd_request_bytes_max.unwrap_or(Size(front::etcd::limits::WRITE_BYTES_MAX as u64));
     let shape = limits::memory::Shape {
         io_threads,
         members: members.len(),
@@ -146,7 +150,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         front_end: redis.memory(listen_etcd.is_some()),
     };
     let budgets = memory.map_or(Budgets::UNLIMITED, |memory| Budgets::within(memory, &shape));
-    let state_bytes_max = settings.state_bytes_max.or(Some(Size(budgets.state)));
+    let state_bytes_max = Some(quota(typed, budgets.state, &mut warnings));
     let state_bytes_max = size(typed, "state-bytes-max", state_bytes_max, limits::STATE_BYTES)?;
     let history_bytes_max =
         settings.history_bytes_max.or(Some(Size((state_bytes_max / 4).min(limits::HISTORY_BYTES.default))));
@@ -160,7 +164,8 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     }
     Ok(Config {
         id,
-        data,
+        data: node_dir,
+        etcd: typed.etcd.as_ref().map(|etcd| EtcdMember { data_dir: data, ..etcd.member.clone() }),
         listen_client: client,
         listen_peer: peer,
         listen_admin: admin,
@@ -168,6 +173,10 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         redis,
         listen_etcd,
         etcd_allowed_hosts: settings.etcd_allowed_hosts.clone().map_or_else(Vec::new, |names| names.0),
+        listen_metrics: listen::metrics(typed, &mut warnings)?,
+        has_etcd_gateway: typed.etcd.as_ref().is_none_or(|etcd| etcd.has_gateway),
+        etcd_operations_max: bounded(typed, "etcd-operations-max", operations, operations.into())? as usize,
+        etcd_request_bytes_max: bounded(typed, "etcd-request-bytes-max", request, request.0)?.0 as usize,
         etcd_progress_interval: Span::millis(bounded(typed, "etcd-progress-interval", progress, progress.0)?.0),
         bcrypt_cost: bounded(typed, "bcrypt-cost", bcrypt_cost, bcrypt_cost.into())?,
         listen_probes: probes,
@@ -202,6 +211,19 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         reads_by: settings.reads.map_or(ReadsBy::Auto, |reads| reads.0),
         warnings,
     })
+}
+
+/// Returns the limit of the state, for which the memory allows `possible` bytes.
+fn quota(typed: &MergedSettings, possible: u64, warnings: &mut Vec<String>) -> Size {
+    match typed.settings.state_bytes_max {
+        // etcd's quota is for a file, and deployers choose it whatever the memory.
+        Some(Size(quota)) if quota > possible && typed.is_etcds("state-bytes-max") => {
+            let (source, mib) = (typed.name("state-bytes-max"), possible >> 20);
+            warnings.push(format!("{source} is more than the memory allows; the state is limited to {mib} MiB"));
+            Size(possible)
+        }
+        given => given.unwrap_or(Size(possible)),
+    }
 }
 
 /// Like [`missing`], but if the setting's environment variable is set and empty, the error mentions that.

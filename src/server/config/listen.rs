@@ -5,14 +5,14 @@ use std::net::{IpAddr, SocketAddr};
 use client::Address;
 use engine::limits;
 use engine::time::Span;
-use notation::{plain, Millis};
+use notation::{items, plain, Millis};
 use protocol::format::Member;
 use protocol::{Incarnation, NodeId};
 
 use super::machine::{find_route, is_local, look_up, Route};
 use super::source::MergedSettings;
 use super::{bounded, refuse, tls, ConfigError, Listen, Settings};
-use raftkv::net::listen::{joined, ListenAt};
+use raftkv::net::listen::{joined, Endpoint, ListenAt};
 use raftkv::net::port::Port;
 use raftkv::runtime::{AdminListen, RedisConfig};
 
@@ -38,7 +38,10 @@ pub(super) fn listen_addresses(
         Some(text) => resolve(typed, kind, key, text, &others, warnings),
         None => resolve(typed, kind, origin_of(settings, key), listed, &others, warnings),
     };
-    let client = listed(Port::Clients, "listen-client", &settings.listen_client, &own.client_address)?;
+    let client = match (&typed.etcd, &settings.listen_client) {
+        (Some(_), None) => ListenAt::default(),
+        (_, given) => listed(Port::Clients, "listen-client", given, &own.client_address)?,
+    };
     let peer = listed(Port::Peers, "listen-peer", &settings.listen_peer, &own.peer_address)?;
     let admin = admin(typed, &client, members, warnings)?;
     let probes = match &settings.listen_probes {
@@ -61,7 +64,7 @@ fn origin_of<'a>(settings: &Settings, key: &'a str) -> &'a str {
     }
 }
 
-/// Resolves the listen address `text` on this machine. `others` holds the peer addresses of the other members.
+/// Resolves the list of listen addresses `text` on this machine. `others` holds the peer addresses of the other members.
 fn resolve(
     typed: &MergedSettings,
     kind: Port,
@@ -70,11 +73,57 @@ fn resolve(
     others: &[&str],
     warnings: &mut Vec<String>,
 ) -> Result<ListenAt, ConfigError> {
-    let setting = typed.name(key);
     let text = plain(text);
-    let address = Address::parse(&text).map_err(|why| ConfigError::Refused(format!("{setting}: {why}")))?;
+    let mut entries = items(&text);
+    // A single address with a space in it gets an error that quotes all of it.
+    if !text.contains([',', ';']) && entries.iter().any(|entry| Address::parse(entry).is_err()) || entries.is_empty() {
+        entries = vec![&text];
+    }
+    let mut endpoints: Vec<Endpoint> = Vec::new();
+    for entry in entries {
+        let (address, is_plain) = tls::scheme(typed, kind, key, entry)?;
+        let (addresses, exposed) = find(typed, key, address, others, warnings)?;
+        let is_exposed = addresses.as_ref().is_ok_and(|addresses| are_exposed(addresses));
+        match tls::why_unguarded(&typed.settings, kind, is_plain).filter(|_| is_exposed) {
+            Some(_) if typed.settings.insecure == Some(true) => {}
+            // A deployer that writes `http://` has decided that the network is trusted.
+            Some(_) if typed.is_etcds(key) => {
+                warnings.push(format!("{exposed} is open to other machines, without TLS"))
+            }
+            Some(why) => {
+                return refuse(format!(
+                    "{exposed} is reachable from other machines, and {why}; \
+                     if that network is trusted, add --insecure, or `insecure = true` to the file"
+                ));
+            }
+            None => {}
+        }
+        // `localhost` and 127.0.0.1 are often both listed.
+        let is_listed = |address: &SocketAddr| {
+            let mut same_kind = endpoints.iter().filter(|earlier| earlier.is_plain == is_plain);
+            address.port() != 0 && same_kind.any(|earlier| earlier.addresses.iter().flatten().any(|own| own == address))
+        };
+        let addresses = addresses.map(|all| all.into_iter().filter(|address| !is_listed(address)).collect::<Vec<_>>());
+        endpoints.push(Endpoint { name: entry.to_owned(), addresses, is_plain });
+    }
+    Ok(ListenAt(endpoints))
+}
+
+/// The addresses of a name or the reason why there are none yet, and the subject of a message that says that they are exposed.
+type Found = (Result<Vec<SocketAddr>, String>, String);
+
+/// Finds the addresses of one `host:port` on this machine.
+fn find(
+    typed: &MergedSettings,
+    key: &str,
+    text: &str,
+    others: &[&str],
+    warnings: &mut Vec<String>,
+) -> Result<Found, ConfigError> {
+    let setting = typed.name(key);
+    let address = Address::parse(text).map_err(|why| ConfigError::Refused(format!("{setting}: {why}")))?;
     let (host, port) = (address.host, address.port);
-    let mut addresses = look_up(&text);
+    let mut addresses = look_up(text);
     let mut exposed = format!("{setting} {text}");
     let mut warning = None;
     let hidden = addresses.as_ref().ok().filter(|addresses| !are_exposed(addresses)).map(|addresses| addresses[0].ip());
@@ -105,14 +154,6 @@ fn resolve(
         }
         _ => {}
     }
-    let needs_guard =
-        addresses.as_ref().is_ok_and(|addresses| are_exposed(addresses)) && typed.settings.insecure != Some(true);
-    if let Some(why) = tls::why_unguarded(&typed.settings, kind).filter(|_| needs_guard) {
-        return refuse(format!(
-            "{exposed} is reachable from other machines, and {why}; \
-             if that network is trusted, add --insecure, or `insecure = true` to the file"
-        ));
-    }
     let addresses = addresses.map_err(|why| format!("{setting}: {why}"));
     warning = warning.or(match &addresses {
         Err(why) => Some(format!("{why}; the node will wait for it at startup")),
@@ -121,7 +162,7 @@ fn resolve(
     });
     // Both ports usually have the same host, so warn only once.
     warnings.extend(warning.filter(|warning| !warnings.contains(warning)));
-    Ok(ListenAt { name: text.into_owned(), addresses })
+    Ok((addresses, exposed))
 }
 
 /// Returns true if any of the addresses is not a loopback address.
@@ -181,16 +222,15 @@ fn admin(
         None => {}
     }
     let port = |address: &str| Address::parse(address).map(|address| address.port);
-    let wanted = match port(&client.name).expect("it was parsed before") {
+    let Some(first) = client.0.first() else { return Ok(None) };
+    let wanted = match port(&first.name).expect("it was parsed before") {
         0 => Some(0), // if the system picks the client port, it picks this port too
         port => port.checked_add(2),
     };
     let mut taken = members.iter().flat_map(|member| [&member.client_address, &member.peer_address]);
     let free = wanted.filter(|wanted| !taken.any(|address| port(address) == Ok(*wanted)));
-    Ok(free.map(|port| {
-        let address = SocketAddr::from(([127, 0, 0, 1], port));
-        AdminListen { at: ListenAt { name: address.to_string(), addresses: Ok(vec![address]) }, is_asked_for: false }
-    }))
+    let at = free.map(|port| resolve(typed, Port::Admin, "listen-admin", &format!("127.0.0.1:{port}"), &[], warnings));
+    Ok(at.transpose()?.map(|at| AdminListen { at, is_asked_for: false }))
 }
 
 /// Returns the Redis settings. The Redis ports are off by default.
@@ -217,6 +257,16 @@ pub(super) fn etcd(typed: &MergedSettings, warnings: &mut Vec<String>) -> Result
     resolve(typed, Port::Etcd, "listen-etcd", text, &[], warnings).map(Some)
 }
 
+/// Returns the address of the metrics port, which is off by default.
+pub(super) fn metrics(typed: &MergedSettings, warnings: &mut Vec<String>) -> Result<Option<ListenAt>, ConfigError> {
+    let Some(Listen::At(text)) = &typed.settings.listen_metrics else { return Ok(None) };
+    if !matches!(typed.settings.listen_etcd, Some(Listen::At(_))) {
+        let setting = typed.name("listen-metrics");
+        return refuse(format!("{setting} has the pages of the etcd port: set --listen-etcd, or use --listen-admin"));
+    }
+    resolve(typed, Port::Metrics, "listen-metrics", text, &[], warnings).map(Some)
+}
+
 /// Returns the sole member of a cluster configured without `--peers`.
 pub(super) fn alone(id: NodeId, typed: &MergedSettings, warnings: &mut Vec<String>) -> Result<Member, ConfigError> {
     let Settings { advertise_client, advertise_peer, listen_client, listen_peer, .. } = &typed.settings;
@@ -226,9 +276,10 @@ pub(super) fn alone(id: NodeId, typed: &MergedSettings, warnings: &mut Vec<Strin
             return advertised(typed, &format!("advertise-{kind}"), address);
         }
         let Some(listen) = listen else { return Ok(format!("127.0.0.1:{port}")) };
-        let listen = plain(listen);
-        let Some(address) = Address::parse(&listen).ok().filter(Address::is_unspecified) else {
-            return Ok(listen.into_owned());
+        let listed = plain(listen);
+        let listen = items(&listed).first().copied().unwrap_or(&listed);
+        let Some(address) = Address::parse(listen).ok().filter(Address::is_unspecified) else {
+            return Ok(listen.to_owned());
         };
         let own = format!("127.0.0.1:{}", address.port);
         let name = typed.name(&format!("listen-{kind}"));

@@ -42,7 +42,7 @@ pub(super) fn path(
     Ok(intended.path)
 }
 
-/// Returns true if the directory contains a node's meta files.
+/// Returns true if the directory contains a node's meta files, or a member in etcd's layout.
 pub(super) fn holds_data(directory: &Path) -> bool {
-    ["meta-a", "meta-b"].iter().any(|name| directory.join(name).exists())
+    ["meta-a", "meta-b", "member"].iter().any(|name| directory.join(name).exists())
 }

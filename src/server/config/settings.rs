@@ -36,10 +36,16 @@ macro_rules! settings {
                 None
             }
 
+            pub(super) fn unset(&mut self, name: &str) {
+                $(if name == key(stringify!($name)) {
+                    self.$name = None;
+                })*
+            }
+
             /// Returns true if the file may give this setting as a TOML array.
             pub(super) fn is_list(name: &str) -> bool {
                 $(if name == key(stringify!($name)) {
-                    return <$type as Notation>::IS_LIST;
+                    return <$type as Notation>::IS_LIST || name.starts_with("listen-");
                 })*
                 false
             }
@@ -103,6 +109,15 @@ settings! {
     /// Address to listen on for etcd clients, which turns history on; by convention the client port + 5 [default: off]
     #[arg(long, env = "RAFTKV_LISTEN_ETCD", value_parser = reader::<Listen>("listen-etcd"), value_name = "HOST:PORT")]
     listen_etcd: Listen,
+    /// HTTP address for only the etcd port's /metrics, /health, /livez and /readyz, without a login [default: off]
+    #[arg(long, env = "RAFTKV_LISTEN_METRICS", value_parser = reader::<Listen>("listen-metrics"), value_name = "HOST:PORT")]
+    listen_metrics: Listen,
+    /// Maximum comparisons, and operations per branch, in an etcd transaction, up to 4096 [default: 128]
+    #[arg(long, env = "RAFTKV_ETCD_OPERATIONS_MAX", value_parser = reader::<u32>("etcd-operations-max"), value_name = "N")]
+    etcd_operations_max: u32,
+    /// Maximum size of an etcd request that writes; it can only be lowered [default: 1536KiB]
+    #[arg(long, env = "RAFTKV_ETCD_REQUEST_BYTES_MAX", value_parser = reader::<Size>("etcd-request-bytes-max"), value_name = "SIZE")]
+    etcd_request_bytes_max: Size,
     /// Interval between the progress notifications of a quiet etcd watch that asks for them [default: 5s]
     #[arg(long, env = "RAFTKV_ETCD_PROGRESS_INTERVAL", value_parser = reader::<Millis>("etcd-progress-interval"), value_name = "TIME")]
     etcd_progress_interval: Millis,
@@ -159,6 +174,12 @@ settings! {
     /// PEM file with the CAs that issue node certificates
     #[arg(long, env = "RAFTKV_TLS_CA", value_name = "FILE")]
     tls_ca: PathBuf,
+    /// PEM file with a separate certificate to present to clients [default: the same as --tls-cert]
+    #[arg(long, env = "RAFTKV_TLS_SERVER_CERT", value_name = "FILE")]
+    tls_server_cert: PathBuf,
+    /// PEM file with the private key of --tls-server-cert
+    #[arg(long, env = "RAFTKV_TLS_SERVER_KEY", value_name = "FILE")]
+    tls_server_key: PathBuf,
     /// DNS name that identifies node certificates; every node's certificate must have it, and no other certificate may [default: raftkv]
     #[arg(long, env = "RAFTKV_TLS_CLUSTER_NAME", value_name = "NAME")]
     tls_cluster_name: String,
@@ -174,7 +195,7 @@ settings! {
     /// PEM file with revocation lists for node and client certificates
     #[arg(long, env = "RAFTKV_TLS_CRL", value_name = "FILE")]
     tls_crl: PathBuf,
-    /// Minimum TLS version for clients, 1.2 or 1.3; nodes always use 1.3 [default: 1.3]
+    /// Minimum TLS version for clients, 1.2 or 1.3; nodes always use 1.3 [default: 1.3, but 1.2 at the etcd port]
     #[arg(long, env = "RAFTKV_TLS_VERSION_MIN", value_parser = reader::<TlsVersion>("tls-version-min"), value_name = "VERSION")]
     tls_version_min: TlsVersion,
     /// Log level: error, warn, info, debug, trace, or a filter such as `info,raft=debug` [default: info]

@@ -5,10 +5,11 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
-use clap::ArgMatches;
+use clap::{ArgMatches, Args as _, FromArgMatches as _};
 use notation::{decode, existing_or_intended, look_alike, not_toml, read_at_most, unquoted};
 use toml::de::{DeTable, DeValue};
 
+use super::etcd::{self, EtcdArgs, EtcdOnly};
 use super::{ConfigError, Settings};
 
 /// The flag that names the configuration file. It is not a valid key inside the file.
@@ -32,6 +33,9 @@ pub struct ServeArgs {
     /// Unknown variables whose names closely resemble that of a setting.
     #[arg(skip)]
     misspelt: Vec<String>,
+    /// Present if the program was started as etcd.
+    #[arg(skip)]
+    pub etcd: Option<EtcdArgs>,
 }
 
 impl ServeArgs {
@@ -42,7 +46,20 @@ impl ServeArgs {
         variables: Vec<String>,
         empty: Vec<String>,
     ) -> ServeArgs {
-        ServeArgs { config, settings, variables, empty, misspelt: Vec::new() }
+        ServeArgs { config, settings, variables, empty, misspelt: Vec::new(), etcd: None }
+    }
+
+    /// Creates the arguments of a program that was started as etcd. raftkv's own settings come only from variables.
+    pub fn of_etcd(flags: EtcdArgs, empty: &[String]) -> Result<ServeArgs, ConfigError> {
+        let refused = |error: clap::Error| {
+            let text = error.to_string();
+            ConfigError::Refused(text.lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned())
+        };
+        let matches =
+            ServeArgs::augment_args(clap::Command::new("etcd")).try_get_matches_from(["etcd"]).map_err(refused)?;
+        let mut args = ServeArgs::from_arg_matches(&matches).map_err(refused)?;
+        args.note_variables(&matches, empty);
+        Ok(ServeArgs { etcd: Some(flags), ..args })
     }
 
     /// Records which settings came from environment variables, and which variables are `empty`. `matches` is the parsed command
@@ -68,6 +85,8 @@ pub enum Origin {
         /// The line number, starting at 1.
         line: usize,
     },
+    /// A flag, variable or key of etcd, as the user wrote it.
+    Etcd(String),
     /// The setting was not given.
     Default,
 }
@@ -80,6 +99,8 @@ pub(super) struct MergedSettings {
     empty: Vec<String>,
     /// Warnings about the sources themselves.
     pub(super) warnings: Vec<String>,
+    /// Present under etcd's flags.
+    pub(super) etcd: Option<EtcdOnly>,
 }
 
 impl MergedSettings {
@@ -104,7 +125,24 @@ impl MergedSettings {
         typed.empty = args.empty;
         let meant = |name: String| misspelt(&name).map(|meant| format!("{name} is not read; did you mean {meant}?"));
         typed.warnings = args.misspelt.into_iter().filter_map(meant).collect();
-        Ok(typed)
+        match &args.etcd {
+            Some(flags) => etcd::merge(typed, flags),
+            None => Ok(typed),
+        }
+    }
+
+    pub(super) fn set_origin(&mut self, key: &str, origin: Origin) {
+        self.origins.insert(key.to_owned(), origin);
+    }
+
+    pub(super) fn unset(&mut self, key: &str) {
+        self.settings.unset(key);
+        self.origins.remove(key);
+    }
+
+    /// Returns true if one of etcd's flags has set the setting.
+    pub(super) fn is_etcds(&self, key: &str) -> bool {
+        matches!(self.origin(key), Origin::Etcd(_))
     }
 
     /// Returns the source of the setting.
@@ -131,6 +169,7 @@ impl MergedSettings {
         match origin {
             Origin::File { .. } => format!("{key} ({origin})"),
             Origin::Variable => variable(key),
+            Origin::Etcd(source) => source,
             Origin::Flag | Origin::Default => format!("--{key}"),
         }
     }
@@ -142,6 +181,7 @@ impl fmt::Display for Origin {
             Origin::Flag => f.write_str("flag"),
             Origin::Variable => f.write_str("variable"),
             Origin::File { path, line } => write!(f, "{}:{line}", path.display()),
+            Origin::Etcd(source) => f.write_str(source),
             Origin::Default => f.write_str("default"),
         }
     }

@@ -30,6 +30,9 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("tls-cert", "/etc/raftkv/node.crt"),
     ("tls-key", "/etc/raftkv/node.key"),
     ("tls-ca", "/etc/raftkv/ca.crt"),
+    ("tls-server-cert", "/etc/raftkv/server.crt"),
+    ("tls-server-key", "/etc/raftkv/server.key"),
+    ("tls-version-min", "1.3"),
     ("tls-client-ca", "/etc/raftkv/client-ca.crt"),
     ("tls-crl", "/etc/raftkv/revoked.crl"),
     ("state-bytes-max", "8GiB"),
@@ -121,7 +124,7 @@ fn example(description: &Description) -> &str {
         .expect("a setting without a default value has an example; add it to EXAMPLES")
 }
 
-fn wrap(text: &str, width: usize) -> Vec<String> {
+pub(super) fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split(' ') {
         let line = lines.last_mut().expect("begun with one");

@@ -390,7 +390,7 @@ fn an_empty_pattern_is_refused() {
 fn a_node_waits_until_its_own_name_has_an_address() {
     let known = three(&[]).expect("valid");
     let mut unknown = known.clone();
-    unknown.listen_client.addresses = Err("kv-0:7400 has no address".to_owned());
+    unknown.listen_client.0[0].addresses = Err("kv-0:7400 has no address".to_owned());
     let mut loads =
         [Err(ConfigError::NotYet("which node?".to_owned())), Ok(unknown.clone()), Ok(unknown), Ok(known)].into_iter();
     let (mut reported, mut rests) = (Vec::new(), 0);

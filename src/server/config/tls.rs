@@ -11,10 +11,12 @@ use protocol::NodeId;
 use rustls::pki_types::{DnsName, UnixTime};
 
 use super::source::MergedSettings;
-use super::{absent, paths, ConfigError, Settings};
+use super::{absent, paths, refuse, ConfigError, Settings};
 use raftkv::net::port::Port;
-use raftkv::net::tls::{Contents, Credentials, FileError, Files, Mode, Policy, UserNames};
-use raftkv::runtime::TlsConfig;
+use raftkv::net::tls::{
+    is_loopback, Contents, Credentials, FileError, Files, KeyPair, Material, Mode, NodeRule, Policy, UserNames,
+};
+use raftkv::runtime::{CertifiedHosts, TlsConfig, Url};
 
 /// Whether a TLS client must present a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,17 +39,41 @@ pub enum TlsVersion {
 /// Returns the `tls` setting. The default is `require` if a certificate or key is set, and `off` otherwise. A CA alone does not enable TLS,
 /// because the user's shell may set RAFTKV_TLS_CA for client commands.
 fn mode(settings: &Settings) -> Mode {
-    let has_files = settings.tls_cert.is_some() || settings.tls_key.is_some();
+    let has_files =
+        [&settings.tls_cert, &settings.tls_key, &settings.tls_server_cert].iter().any(|file| file.is_some());
     let default = if has_files { Mode::Require } else { Mode::Off };
     settings.tls.map_or(default, |TlsMode(mode)| mode)
 }
 
+/// Splits the scheme off one listen address of the setting `key`. Returns `host:port`, and whether it never uses TLS.
+pub(super) fn scheme<'a>(
+    typed: &MergedSettings,
+    port: Port,
+    key: &str,
+    entry: &'a str,
+) -> Result<(&'a str, bool), ConfigError> {
+    let settings = &typed.settings;
+    let has_certificate = match port {
+        _ if typed.etcd.is_none() => mode(settings) != Mode::Off,
+        Port::Peers => settings.tls_cert.is_some(),
+        _ => settings.tls_server_cert.is_some(),
+    };
+    match entry.split_once("://").filter(|_| matches!(port, Port::Etcd | Port::Metrics)) {
+        Some(("http", address)) => Ok((address, true)),
+        Some(("https", address)) if mode(settings) == Mode::Require => Ok((address, false)),
+        Some(("https", _)) => refuse(format!("{} {entry} needs a certificate and `tls = require`", typed.name(key))),
+        _ => Ok((entry, !has_certificate || port == Port::Metrics)),
+    }
+}
+
 /// Returns why the port is unprotected, or `None` if it exposes nothing or requires TLS. A port that requires TLS counts as protected,
 /// because remote clients then need a certificate for as long as the user `default` has all permissions.
-pub(super) fn why_unguarded(settings: &Settings, port: Port) -> Option<&'static str> {
+pub(super) fn why_unguarded(settings: &Settings, port: Port, is_plain: bool) -> Option<&'static str> {
     match (port, mode(settings)) {
-        (Port::Probes, _) | (_, Mode::Require) => None,
+        (Port::Probes | Port::Metrics, _) => None,
         (_, Mode::Off) => Some("nothing is encrypted or authenticated without --tls-cert"),
+        _ if is_plain => Some("it has no TLS"),
+        (_, Mode::Require) => None,
         (_, Mode::Accept | Mode::Prefer) => Some("plain connections are accepted until --tls is `require`"),
     }
 }
@@ -59,36 +85,72 @@ pub(super) fn load(
     members: &[Member],
     warnings: &mut Vec<String>,
 ) -> Result<Option<TlsConfig>, ConfigError> {
-    let settings = &typed.settings;
-    if mode(settings) == Mode::Off {
+    if mode(&typed.settings) == Mode::Off {
         return Ok(None);
     }
-    let policy = Policy {
-        mode: mode(settings),
-        cluster_name: cluster_name(typed)?,
-        requires_client_certs: settings.tls_client_certs != Some(ClientCerts::Optional),
-        user_names: settings.tls_user_names.map(|names| names.0).unwrap_or_default(),
-        allows_tls12: settings.tls_version_min == Some(TlsVersion::V12),
-    };
+    let policy = policy(typed)?;
     let files = files(typed, id, warnings)?;
     let refused =
         |FileError { key, path, why }| ConfigError::Refused(format!("{} {}: {why}", typed.name(key), path.display()));
-    let material = Contents::read(&files).and_then(|contents| contents.check(&policy.cluster_name)).map_err(refused)?;
+    let material = Contents::read(&files).and_then(|contents| contents.check(&policy.nodes)).map_err(refused)?;
     warnings.extend(material.validity.warning(UnixTime::now().as_secs() as i64));
-    let host = members.iter().find(|member| member.id == id).and_then(client_host);
-    if let Some(host) = host.as_ref().filter(|host| !material.is_valid_for(host)) {
+    let hosts = hosts(typed, members.iter().find(|member| member.id == id));
+    check_hosts(typed, &hosts, &material, warnings)?;
+    for (key, path) in files.keys() {
+        if path.metadata().is_ok_and(|key| key.permissions().mode() & 0o004 != 0) {
+            warnings.push(format!("{} {} can be read by every user: `chmod o-r` it", typed.name(key), path.display()));
+        }
+    }
+    Ok(Some(TlsConfig { files, hosts, credentials: Arc::new(Credentials::new(policy, material)) }))
+}
+
+fn policy(typed: &MergedSettings) -> Result<Policy, ConfigError> {
+    let settings = &typed.settings;
+    let nodes = match &typed.etcd {
+        Some(etcd) => NodeRule::Host { allows_loopback: is_loopback(Url::first(&etcd.member.peer_urls).host()) },
+        None => NodeRule::ClusterName(cluster_name(typed)?),
+    };
+    Ok(Policy {
+        mode: mode(settings),
+        nodes,
+        asks_for_client_certs: typed.etcd.is_none() || settings.tls_client_ca.is_some(),
+        requires_client_certs: settings.tls_client_certs != Some(ClientCerts::Optional),
+        user_names: settings.tls_user_names.map(|names| names.0).unwrap_or_default(),
+        allows_tls12: settings.tls_version_min.map(|version| version == TlsVersion::V12),
+        restrictions: typed.etcd.as_ref().map(|etcd| etcd.restrictions.clone()).unwrap_or_default(),
+    })
+}
+
+fn hosts(typed: &MergedSettings, own: Option<&Member>) -> CertifiedHosts {
+    let Some(etcd) = &typed.etcd else {
+        return CertifiedHosts { for_clients: own.and_then(client_host), for_peers: None };
+    };
+    let settings = &typed.settings;
+    let for_clients = etcd.member.client_urls.iter().find(|url| url.is_https && settings.tls_server_cert.is_some());
+    let for_peers = Some(Url::first(&etcd.member.peer_urls)).filter(|url| url.is_https);
+    let [for_clients, for_peers] = [for_clients, for_peers].map(|url| url.map(|url| url.host().to_owned()));
+    CertifiedHosts { for_clients, for_peers }
+}
+
+fn check_hosts(
+    typed: &MergedSettings,
+    hosts: &CertifiedHosts,
+    material: &Material,
+    warnings: &mut Vec<String>,
+) -> Result<(), ConfigError> {
+    if let Some(host) = hosts.for_clients.as_ref().filter(|host| !material.is_valid_for(host)) {
         warnings.push(format!(
             "the TLS certificate does not name {host}: clients that connect to this address will reject it"
         ));
     }
-    if files.key.metadata().is_ok_and(|key| key.permissions().mode() & 0o004 != 0) {
-        warnings.push(format!(
-            "{} {} can be read by every user: `chmod o-r` it",
-            typed.name("tls-key"),
-            files.key.display()
-        ));
+    let Some(host) = hosts.for_peers.as_ref().filter(|host| !material.is_node_of(host)) else { return Ok(()) };
+    let why =
+        format!("{} does not cover {host}, the host of the peer URL: other members refuse it", typed.name("tls-cert"));
+    if typed.etcd.as_ref().is_some_and(|etcd| etcd.member.initial_cluster.len() > 1) {
+        return refuse(why);
     }
-    Ok(Some(TlsConfig { files, host, credentials: Arc::new(Credentials::new(policy, material)) }))
+    warnings.push(why);
+    Ok(())
 }
 
 fn cluster_name(typed: &MergedSettings) -> Result<DnsName<'static>, ConfigError> {
@@ -105,13 +167,26 @@ fn files(typed: &MergedSettings, id: NodeId, warnings: &mut Vec<String>) -> Resu
         given.as_ref().map(|given| paths::path(typed, key, given, id, Path::exists, warnings)).transpose()
     };
     let mut needed = |key, given, what| path(key, given)?.ok_or_else(|| absent(typed, key, what));
-    Ok(Files {
-        cert: needed("tls-cert", &settings.tls_cert, "this node's certificate, which TLS needs")?,
-        key: needed("tls-key", &settings.tls_key, "the private key of this node's certificate")?,
-        ca: needed("tls-ca", &settings.tls_ca, "the CA that issues the nodes' certificates")?,
-        client_ca: path("tls-client-ca", &settings.tls_client_ca)?,
-        crl: path("tls-crl", &settings.tls_crl)?,
-    })
+    let mut node = None;
+    if typed.etcd.is_none() || settings.tls_cert.is_some() {
+        let cert = needed("tls-cert", &settings.tls_cert, "this node's certificate, which TLS needs")?;
+        let key = needed("tls-key", &settings.tls_key, "the private key of this node's certificate")?;
+        let ca = needed("tls-ca", &settings.tls_ca, "the CA that issues the nodes' certificates")?;
+        node = Some((KeyPair { cert, key }, ca));
+    }
+    let mut server = None;
+    if settings.tls_server_cert.is_some() || settings.tls_server_key.is_some() {
+        let cert = needed("tls-server-cert", &settings.tls_server_cert, "the certificate of --tls-server-key")?;
+        let key = needed("tls-server-key", &settings.tls_server_key, "the private key of --tls-server-cert")?;
+        server = Some(KeyPair { cert, key });
+    }
+    let client_ca = path("tls-client-ca", &settings.tls_client_ca)?;
+    let client_crl = typed.etcd.as_ref().and_then(|etcd| etcd.client_crl.clone());
+    let mut crls = Vec::new();
+    for (key, given) in [("tls-crl", &settings.tls_crl), ("client-crl-file", &client_crl)] {
+        crls.extend(path(key, given)?.map(|path| (key, path)));
+    }
+    Ok(Files { node, server, client_ca, crls })
 }
 
 /// Returns the host that clients verify in this node's certificate when they are redirected to it as the leader.

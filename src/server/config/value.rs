@@ -17,12 +17,12 @@ pub enum Id {
     OfHostName,
 }
 
-/// `HOST:PORT`, or `off`.
+/// A list of `HOST:PORT`, or `off`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Listen {
     /// Do not listen.
     Off,
-    /// Listen on this address.
+    /// Listen on these addresses.
     At(String),
 }
 
@@ -59,6 +59,10 @@ impl Bounds {
             // This also limits how long a read waits for its read permit, even while there is a leader.
             "redis-leader-wait" => Some(Bounds { min: 100, max: limits::REQUEST_DEADLINE_MS_MAX, unit: Unit::Millis }),
             "etcd-progress-interval" => Some(Bounds { min: 1_000, max: 3_600_000, unit: Unit::Millis }),
+            "etcd-operations-max" => things(1, protocol::transaction::STEPS_MAX as u64, " operations"),
+            "etcd-request-bytes-max" => {
+                Some(Bounds { min: 1, max: front::etcd::limits::WRITE_BYTES_MAX as u64, unit: Unit::Bytes })
+            }
             "replace-lost-disk" => Some(Bounds {
                 min: limits::REPLACE_LOST_DISK_MS_MIN,
                 max: limits::REPLACE_LOST_DISK_MS_MAX,

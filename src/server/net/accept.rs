@@ -52,7 +52,12 @@ pub struct TransitGuard {
 
 #[derive(Debug)]
 enum Listener {
-    Tcp(Port, TcpListener),
+    Tcp {
+        port: Port,
+        socket: TcpListener,
+        /// Whether the socket never has TLS, and so needs no handshake thread.
+        is_plain: bool,
+    },
     Local(LocalListener),
 }
 
@@ -66,7 +71,12 @@ impl Default for Listeners {
 impl Listeners {
     /// Wraps sockets that are already listening.
     pub fn new(port: Port, sockets: Vec<TcpListener>) -> Listeners {
-        Listeners::of(sockets.into_iter().map(|socket| Listener::Tcp(port, socket)).collect())
+        Listeners::of(sockets.into_iter().map(|socket| Listener::Tcp { port, socket, is_plain: false }).collect())
+    }
+
+    /// Like [`Listeners::new`], for sockets that never have TLS.
+    pub fn plain(port: Port, sockets: Vec<TcpListener>) -> Listeners {
+        Listeners::of(sockets.into_iter().map(|socket| Listener::Tcp { port, socket, is_plain: true }).collect())
     }
 
     /// Wraps the Unix socket in the data directory.
@@ -85,11 +95,12 @@ impl Listeners {
         self.due = self.due.min(other.due);
     }
 
-    /// Removes and returns the TCP sockets, so that another thread can accept on them. That thread sends the accepted connections over
+    /// Removes and returns the sockets that may have TLS, so that another thread can accept on them. That thread sends the accepted connections over
     /// `link`, and `self` returns them like its own connections. Call this before [`Listeners::register`].
     pub fn divert(&mut self, link: Receiver<Vec<(Stream, TransitGuard)>>) -> Listeners {
         self.link = Some(link);
-        Listeners::of(self.sockets.extract_if(.., |listener| matches!(listener, Listener::Tcp(..))).collect())
+        let may_have_tls = |listener: &mut Listener| matches!(listener, Listener::Tcp { is_plain: false, .. });
+        Listeners::of(self.sockets.extract_if(.., may_have_tls).collect())
     }
 
     /// Returns true if another thread has sent connections. The event loop must check this before sleeping.
@@ -100,7 +111,7 @@ impl Listeners {
     /// Registers all sockets for read readiness under one token.
     pub fn register(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
         self.sockets.iter_mut().try_for_each(|listener| match listener {
-            Listener::Tcp(_, socket) => registry.register(socket, token, Interest::READABLE),
+            Listener::Tcp { socket, .. } => registry.register(socket, token, Interest::READABLE),
             Listener::Local(local) => registry.register(&mut local.socket, token, Interest::READABLE),
         })
     }
@@ -168,7 +179,7 @@ impl Listeners {
     /// Returns the bound TCP addresses of a port.
     pub fn addresses(&self, port: Port) -> io::Result<Vec<SocketAddr>> {
         let address = |listener: &Listener| match listener {
-            Listener::Tcp(of, socket) if *of == port => Some(socket.local_addr()),
+            Listener::Tcp { port: of, socket, .. } if *of == port => Some(socket.local_addr()),
             _ => None,
         };
         self.sockets.iter().filter_map(address).collect()
@@ -196,7 +207,9 @@ impl InTransit {
 impl Listener {
     fn accept(&self) -> io::Result<Stream> {
         match self {
-            Listener::Tcp(port, socket) => socket.accept().map(|(socket, from)| Stream::plain(socket, *port, from)),
+            Listener::Tcp { port, socket, .. } => {
+                socket.accept().map(|(socket, from)| Stream::plain(socket, *port, from))
+            }
             Listener::Local(local) => local.socket.accept().map(|(socket, _)| Stream::local(socket)),
         }
     }

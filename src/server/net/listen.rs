@@ -13,22 +13,50 @@ use socket2::{Domain, Protocol, Socket, Type};
 use super::accept::Listeners;
 use super::port::Port;
 
-/// The configured listen address of one port.
+/// The configured listen addresses of one port.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ListenAt(pub Vec<Endpoint>);
+
+/// One entry of a list of listen addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ListenAt {
-    /// The `host:port` given in the settings.
+pub struct Endpoint {
+    /// The entry as it was given in the settings.
     pub name: String,
-    /// The resolved addresses (at least one), or the reason why the name does not resolve yet.
+    /// The resolved addresses that no earlier entry has, or the reason why the name does not resolve yet.
     pub addresses: Result<Vec<SocketAddr>, String>,
+    /// Whether the endpoint never uses TLS. Otherwise the setting `tls` applies (C-121).
+    pub is_plain: bool,
+}
+
+impl ListenAt {
+    /// Returns the list as it was given in the settings.
+    pub fn name(&self) -> String {
+        self.0.iter().map(|endpoint| endpoint.name.as_str()).collect::<Vec<_>>().join(",")
+    }
+
+    /// Returns the addresses that are resolved.
+    pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> + '_ {
+        self.0.iter().flat_map(|endpoint| endpoint.addresses.iter().flatten().copied())
+    }
+
+    /// Returns why a name does not resolve yet.
+    pub fn unknown_name(&self) -> Option<&str> {
+        self.0.iter().find_map(|endpoint| endpoint.addresses.as_ref().err()).map(String::as_str)
+    }
+
+    pub fn has_tls(&self) -> bool {
+        self.0.iter().any(|endpoint| !endpoint.is_plain)
+    }
 }
 
 impl fmt::Display for ListenAt {
-    /// Writes the addresses, or the name if it is unresolved.
+    /// Writes the addresses, or the name of those that are unresolved.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.addresses {
-            Ok(addresses) => f.write_str(&joined(addresses)),
-            Err(_) => write!(f, "{} (not known yet)", self.name),
-        }
+        let shown = self.0.iter().map(|endpoint| match &endpoint.addresses {
+            Ok(addresses) => joined(addresses),
+            Err(_) => format!("{} (not known yet)", endpoint.name),
+        });
+        f.write_str(&shown.collect::<Vec<_>>().join(" and "))
     }
 }
 
@@ -37,8 +65,17 @@ pub fn joined(addresses: &[SocketAddr]) -> String {
     addresses.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(" and ")
 }
 
-/// Listens on every address of `at` that belongs to this machine. Fails if there is none.
+/// Listens on every endpoint of `at`.
 pub fn listen(kind: Port, at: &ListenAt) -> Result<Listeners, StartError> {
+    let mut listeners = Listeners::default();
+    for endpoint in &at.0 {
+        listeners.extend(listen_at(kind, endpoint)?);
+    }
+    Ok(listeners)
+}
+
+/// Listens on every address of `at` that belongs to this machine. Fails if there is none.
+fn listen_at(kind: Port, at: &Endpoint) -> Result<Listeners, StartError> {
     let audience = kind.audience();
     let refused = |exit_code, text| Err(StartError { exit_code, text });
     let addresses = match &at.addresses {
@@ -80,7 +117,7 @@ pub fn listen(kind: Port, at: &ListenAt) -> Result<Listeners, StartError> {
         ),
         (_, absent) => {
             absent.into_iter().for_each(|text| info!("{text}"));
-            Ok(Listeners::new(kind, listeners))
+            Ok(if at.is_plain { Listeners::plain(kind, listeners) } else { Listeners::new(kind, listeners) })
         }
     }
 }
@@ -109,7 +146,7 @@ mod tests {
 
     fn at(addresses: &[&str]) -> ListenAt {
         let addresses = addresses.iter().map(|address| address.parse().expect("an address")).collect();
-        ListenAt { name: "localhost:0".to_owned(), addresses: Ok(addresses) }
+        ListenAt(vec![Endpoint { name: "localhost:0".to_owned(), addresses: Ok(addresses), is_plain: true }])
     }
 
     #[test]

@@ -16,7 +16,10 @@ pub enum Port {
     /// The port for standalone and Sentinel Redis clients.
     Redis,
     RedisCluster,
+    /// The port for etcd clients, which also answers the native protocol.
     Etcd,
+    /// The port that serves only the metrics and health pages of the etcd port.
+    Metrics,
 }
 
 /// The application protocol of a port, with or without TLS.
@@ -30,6 +33,8 @@ pub enum PortProtocol {
         /// allowed or refused one by one.
         refusal: Option<&'static str>,
     },
+    /// HTTP or raftkv's frames, which the first bytes tell apart.
+    HttpOrFrames,
 }
 
 const RESP: PortProtocol =
@@ -39,10 +44,29 @@ const HTTP: PortProtocol = PortProtocol::Text {
     refusal: Some("HTTP/1.1 400 Bad Request\r\nContent-Length: 34\r\nConnection: close\r\n\r\nthis port needs TLS: use https://\n"),
 };
 
+impl PortProtocol {
+    /// Returns the protocol of a plain connection that begins with these bytes.
+    pub fn narrowed(self, first_bytes: &[u8]) -> PortProtocol {
+        match self {
+            PortProtocol::HttpOrFrames if Protocol::is_native(first_bytes) == Some(true) => PortProtocol::Frames,
+            PortProtocol::HttpOrFrames => HTTP,
+            other => other,
+        }
+    }
+}
+
 impl Port {
     /// All ports, in declaration order.
-    pub const ALL: &[Port] =
-        &[Port::Clients, Port::Peers, Port::Admin, Port::Probes, Port::Redis, Port::RedisCluster, Port::Etcd];
+    pub const ALL: &[Port] = &[
+        Port::Clients,
+        Port::Peers,
+        Port::Admin,
+        Port::Probes,
+        Port::Redis,
+        Port::RedisCluster,
+        Port::Etcd,
+        Port::Metrics,
+    ];
 
     fn row(self) -> (&'static str, PortProtocol) {
         match self {
@@ -52,7 +76,8 @@ impl Port {
             Port::Probes => ("probes", PortProtocol::Text { refusal: None }),
             Port::Redis => ("Redis clients", RESP),
             Port::RedisCluster => ("Redis Cluster clients", RESP),
-            Port::Etcd => ("etcd clients", HTTP),
+            Port::Etcd => ("etcd clients", PortProtocol::HttpOrFrames),
+            Port::Metrics => ("metrics", HTTP),
         }
     }
 
@@ -72,6 +97,7 @@ impl Port {
             Port::Redis => Some(Protocol::Redis(Mode::Plain)),
             Port::RedisCluster => Some(Protocol::Redis(Mode::Cluster)),
             Port::Etcd => Some(Protocol::Etcd),
+            Port::Metrics => Some(Protocol::EtcdPages),
             Port::Peers | Port::Admin | Port::Probes => None,
         }
     }

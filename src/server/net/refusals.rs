@@ -97,7 +97,9 @@ impl Cause {
                 "it sent HTTP; /metrics, /livez, /readyz and /status are at the admin port (`listen-admin`), and etcd clients need \
                  `listen-etcd`"
             }
-            (Cause::OtherProtocol, Port::Etcd) => "it sent neither gRPC nor HTTP; raftkv's own commands use the client port (`listen-client`)",
+            (Cause::OtherProtocol, Port::Etcd) => "it sent neither gRPC, HTTP nor raftkv's protocol; check what else uses this port",
+            (Cause::OtherProtocol, Port::Metrics) => "it did not send HTTP; this port has only metrics and health pages",
+            (Cause::Tls, Port::Etcd | Port::Metrics) => "it used TLS, but this address has none; use http://, or give the address a certificate",
             (Cause::Tls, _) => "it used TLS, but this node has `tls = off`; give this node a certificate, or turn TLS off at the other end",
             (Cause::Plain, Port::Peers) => "it did not use TLS; all nodes need `tls = prefer` before one has `require`",
             (Cause::Plain, _) => "it did not use TLS, but this node has `tls = require`; turn TLS on in that client",

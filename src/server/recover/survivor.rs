@@ -11,6 +11,7 @@ use protocol::format::{ClusterIdentity, Member};
 use protocol::{Entry, Position};
 
 use super::RecoverError;
+use crate::layout::{self, Layout};
 use crate::restore::{self, damaged};
 
 /// A stopped node's data directory, locked and opened read-only.
@@ -27,6 +28,7 @@ pub(super) struct Survivor {
 impl Survivor {
     /// Reads and verifies the snapshot and the log.
     pub(super) fn open(disk: &Disk, dir: &Path) -> Result<Survivor, RecoverError> {
+        let dir = &layout::node_dir(dir, Layout::Flat).map_err(RecoverError::Unfit)?;
         // A node that is waiting for a new copy keeps its old files in a subdirectory (C-34).
         let aside = dir.join(damaged::ASIDE);
         match Self::open_at(disk, dir) {

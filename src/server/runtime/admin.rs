@@ -41,7 +41,7 @@ pub(super) fn spawn(
     status_as_json: fn(&NodeStatus) -> String,
 ) -> io::Result<()> {
     let (addresses, probes) = (listeners.addresses(Port::Admin)?, listeners.addresses(Port::Probes)?);
-    let scheme = if process.certificates.is_some() { "https" } else { "http" };
+    let scheme = if process.config.admin_policy().is_some() { "https" } else { "http" };
     let (place, recorder) = (Place::in_poll()?, process.recorder());
     handshakes::spawn_for(&place, Port::Admin, &mut listeners, &process)?;
     let admin = AdminLoop::new(place, listeners, Pages { process, status_as_json }, recorder)?;

@@ -11,20 +11,19 @@ use log::info;
 use protocol::{ClusterId, NodeId};
 
 use super::process::Process;
-use super::settings::TlsConfig;
+use super::settings::{CertifiedHosts, TlsConfig};
 use crate::logging::lock;
 use crate::logging::throttle::LogThrottle;
 use crate::net::blocking::Blocking;
 use crate::net::stream::Stream;
-use crate::net::tls::{Contents, Credentials, FileError, Files, Mode};
+use crate::net::tls::{Contents, Credentials, FileError, Files};
 use crate::system;
 
 /// The credentials in use, shared by all threads that perform TLS handshakes.
 pub(super) struct Certificates {
     /// Held throughout a change, to serialise SIGHUP reloads with the certificates thread.
     files: Mutex<Files>,
-    /// See [`TlsConfig::host`].
-    host: Option<String>,
+    hosts: CertifiedHosts,
     /// Held only briefly, to copy or replace the state.
     state: Mutex<State>,
 }
@@ -56,7 +55,7 @@ pub(super) fn spawn(process: Arc<Process>) -> io::Result<()> {
 impl Certificates {
     pub(super) fn new(config: &TlsConfig) -> Certificates {
         let state = State { credentials: config.credentials.clone(), reloads: 0, failure: None, awaited: None };
-        Certificates { files: Mutex::new(config.files.clone()), host: config.host.clone(), state: Mutex::new(state) }
+        Certificates { files: Mutex::new(config.files.clone()), hosts: config.hosts.clone(), state: Mutex::new(state) }
     }
 
     pub(super) fn state(&self) -> State {
@@ -71,7 +70,7 @@ impl Certificates {
     /// Starts connecting to another node, with TLS if the mode is `prefer` or `require`.
     pub(super) fn dial(&self, address: SocketAddr) -> io::Result<Stream> {
         let (stream, credentials) = (Stream::dial(address)?, self.credentials());
-        if credentials.policy.mode < Mode::Prefer {
+        if !credentials.dials_with_tls() {
             return Ok(stream);
         }
         credentials.dial(stream)
@@ -94,9 +93,9 @@ impl Certificates {
         if let Some(named) = named {
             files.clone_from(named);
         }
-        let renewed = renew(&self.credentials(), &files, self.host.as_deref());
+        let renewed = renew(&self.credentials(), &files, &self.hosts);
         if !matches!(renewed, Ok(Some(_))) {
-            let lists = files.crl.as_deref().filter(|_| renewed.is_err());
+            let lists = renewed.is_err().then_some(&*files);
             if let Some(credentials) = self.credentials().with_newer_lists(lists) {
                 lock(&self.state).credentials = Arc::new(credentials);
             }
@@ -135,18 +134,23 @@ impl Certificates {
 }
 
 /// Builds new credentials from the files. Returns `None` if the files are unchanged.
-fn renew(credentials: &Credentials, files: &Files, host: Option<&str>) -> Result<Option<Credentials>, FileError> {
+fn renew(credentials: &Credentials, files: &Files, hosts: &CertifiedHosts) -> Result<Option<Credentials>, FileError> {
     let contents = Contents::read(files)?;
     if contents == credentials.material.contents {
         return Ok(None);
     }
-    let material = contents.check(&credentials.policy.cluster_name)?;
-    if let Some(host) = host.filter(|host| credentials.material.is_valid_for(host) && !material.is_valid_for(host)) {
+    let (old, material) = (&credentials.material, contents.check(&credentials.policy.nodes)?);
+    let node_cert = files.node.as_ref().map(|(own, _)| ("tls-cert", &own.cert));
+    let server_cert = files.server.as_ref().map(|own| ("tls-server-cert", &own.cert)).or(node_cert);
+    let for_clients = hosts.for_clients.as_ref().filter(|host| old.is_valid_for(host) && !material.is_valid_for(host));
+    let for_peers = hosts.for_peers.as_ref().filter(|host| old.is_node_of(host) && !material.is_node_of(host));
+    for (lost, cert, others) in [(for_clients, server_cert, "clients"), (for_peers, node_cert, "nodes")] {
+        let Some((host, (key, path))) = lost.zip(cert) else { continue };
         let why = format!(
-            "the certificate no longer names {host}, so clients would refuse it; issue it with `--host {host}`, or restart the node \
+            "the certificate no longer names {host}, so {others} would refuse it; issue it with `--host {host}`, or restart the node \
              if that is intended"
         );
-        return Err(FileError { key: "tls-cert", path: files.cert.clone(), why });
+        return Err(FileError { key, path: path.clone(), why });
     }
     Ok(Some(credentials.renewed(material)))
 }

@@ -1,6 +1,6 @@
 //! Opens the data directory at startup: first the reserved space, then the node's files ([`engine::node::startup`]). Also restarts the process.
 
-use engine::disk::Disk;
+use engine::disk::{Disk, Failed};
 use engine::exit;
 use engine::node::startup::{self, Storage, StorageError};
 use engine::replica::Stop;
@@ -10,7 +10,8 @@ use protocol::format::ClusterIdentity;
 
 use super::process::Process;
 use super::settings::Config;
-use super::StartError;
+use super::{EtcdMember, StartError};
+use crate::layout;
 use crate::restore;
 use crate::restore::damaged::{self, FormerIdentity};
 use crate::system;
@@ -43,10 +44,15 @@ pub(super) struct Opened {
 pub(super) fn open(config: &Config) -> Result<Opened, StartError> {
     let refused = |text| StartError { exit_code: exit::REFUSED, text };
     let dir = &config.data;
-    let disk = Disk::anchored(dir, restore::is_log_or_meta).map_err(|failed| {
+    let failed = |failed: Failed| {
         let error = wal::WalError::from(failed);
         StartError { exit_code: error.exit_code(), text: error.to_string() }
-    })?;
+    };
+    let is_new = |member: &&EtcdMember| *dir != member.data_dir && !dir.exists();
+    if let Some(member) = config.etcd.as_ref().filter(is_new) {
+        layout::create(&member.data_dir, |_| Ok(())).map_err(failed)?;
+    }
+    let disk = Disk::anchored(dir, restore::is_log_or_meta).map_err(failed)?;
     restore::refuse_unfinished(&disk, dir).map_err(refused)?;
     let mut options = wal::Options::new(config.id, system::random().map_err(super::cannot_start)?);
     options.segment_bytes = config.segment_bytes;

@@ -252,11 +252,12 @@ impl HandshakeLoop {
 
     fn admit_plain(&mut self, key: Key) {
         let stream = &mut self.pending[key].stream;
-        match stream.port().protocol_kind() {
+        let mut first = [0; 3];
+        match stream.port().protocol_kind().narrowed(peek(stream, &mut first).unwrap_or_default()) {
             _ if self.process.config.tls_mode() < Mode::Require => return self.hand_over(key),
             PortProtocol::Text { refusal: None } => return self.hand_over(key),
             PortProtocol::Text { refusal: Some(text) } => drop(stream.write(text.as_bytes())),
-            PortProtocol::Frames => {
+            PortProtocol::Frames | PortProtocol::HttpOrFrames => {
                 refusals::send_refusal(stream, Reason::TlsRequired, "the node accepts only TLS (`tls = require`)")
             }
         }
@@ -327,7 +328,10 @@ impl HandshakeLoop {
 
 /// Peeks at the first bytes to detect TLS. Returns `None` if too few have arrived.
 fn is_tls(stream: &Stream) -> Option<bool> {
-    let mut first = [0; 3];
-    let n = stream.tcp()?.peek(&mut first).ok()?;
-    tls::begins(stream.port().protocol_kind(), &first[..n])
+    tls::begins(stream.port().protocol_kind(), peek(stream, &mut [0; 3])?)
+}
+
+fn peek<'a>(stream: &Stream, into: &'a mut [u8]) -> Option<&'a [u8]> {
+    let bytes = stream.tcp()?.peek(into).ok()?;
+    Some(&into[..bytes])
 }

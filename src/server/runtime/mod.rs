@@ -31,6 +31,7 @@ mod certificates;
 mod data_directory;
 mod diagnostics;
 mod errands;
+mod etcd_member;
 mod events;
 mod gauges;
 mod handshakes;
@@ -60,6 +61,7 @@ pub use engine::replica::ReadsBy;
 use engine::replica::Replica;
 use engine::snapshot::Taker;
 use engine::time::Span;
+pub use front::etcd::API_VERSION as ETCD_VERSION;
 use log::{info, warn};
 use protocol::reply::NodeStatus;
 
@@ -72,13 +74,14 @@ use crate::supervisor::Supervisor;
 use crate::system;
 pub use build::build;
 use bulk_worker::BulkWorker;
+pub use etcd_member::{EtcdMember, InitialMember, Url};
 use io_loop::IoThreads;
 use names::Names;
 use peers::Peers;
 use process::Process;
 use raft_loop::RaftLoop;
 use running::Server;
-pub use settings::{AdminListen, Config, RedisConfig, TlsConfig, RELOADABLE};
+pub use settings::{AdminListen, CertifiedHosts, Config, RedisConfig, TlsConfig, RELOADABLE};
 use threads::Place;
 use wal_loop::WalLoop;
 
@@ -158,7 +161,8 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
         chunk_bytes: limits::SNAPSHOT_CHUNK_BYTES_MAX,
     };
     let snapshots = SnapshotWorker::new(snapshots, snapshot_reader, snapshot_options, process.recorder());
-    let addresses = [for_clients.addresses(Port::Clients), for_peers.addresses(Port::Peers)];
+    let client_port = if process.config.listen_client.0.is_empty() { Port::Etcd } else { Port::Clients };
+    let addresses = [for_clients.addresses(client_port), for_peers.addresses(Port::Peers)];
 
     let (handover_done, handed_over) = std::sync::mpsc::channel();
 
@@ -236,7 +240,7 @@ fn listen_clients(config: &Config) -> Result<Listeners, StartError> {
     for (port, at) in [Port::Redis, Port::RedisCluster]
         .into_iter()
         .zip(&config.redis.listen)
-        .chain([(Port::Etcd, &config.listen_etcd)])
+        .chain([(Port::Etcd, &config.listen_etcd), (Port::Metrics, &config.listen_metrics)])
     {
         let Some(at) = at else { continue };
         listeners.extend(listen(port, at)?);

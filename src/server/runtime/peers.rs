@@ -38,7 +38,7 @@ use crate::net::port::Port;
 use crate::net::refusals::Cause;
 use crate::net::sockets::{Key, Ready, Socket, Sockets};
 use crate::net::stream::Stream;
-use crate::net::tls::{self, Mode};
+use crate::net::tls;
 use crate::system;
 use greeting::refusal_in;
 use watch::Watch;
@@ -95,6 +95,8 @@ enum PeerError {
     Refused(Refusal),
     /// The data is malformed. The string describes the error.
     Malformed(String),
+    /// The peer's certificate does not entitle it to this host, which its HELLO claims.
+    Uncertified(String),
 }
 
 impl Peers {
@@ -109,7 +111,8 @@ impl Peers {
         let dialler = handshakes::spawn_for(place, Port::Peers, &mut listeners, &process)?;
         Ok(Peers {
             connections: Sockets::new(place.wait.registry().try_clone()?, listeners)?,
-            dialler: dialler.filter(|_| process.config.tls_mode() >= Mode::Prefer),
+            dialler: dialler
+                .filter(|_| process.config.tls.as_ref().is_some_and(|tls| tls.credentials.dials_with_tls())),
             links: Links::new(own, process.config.members.clone(), &process.config.join, seed),
             watches: BTreeMap::new(),
             readable: Vec::new(),
@@ -396,6 +399,11 @@ impl Peers {
                 self.carry_out(now, key, action, replica);
             }
             Err(PeerError::Malformed(why)) => return self.close_malformed(now, key, replica, &why),
+            Err(PeerError::Uncertified(host)) => {
+                let why = format!("its certificate does not cover `{host}`, or that host of its peer URL is loopback");
+                self.complain(now, format!("closed a peer connection: {why}"));
+                return self.close(now, key, replica, &why);
+            }
         }
         match turn {
             Turn::Drained => {}
@@ -437,7 +445,14 @@ impl Peers {
                 }
                 self.watch(node).lost();
                 self.recorder.count(Counter::PeerConnections);
-                info!("connected with node {node}");
+                // Bitnami's scripts wait for etcd's words, to learn that the node is still a member.
+                let as_etcd = self
+                    .process
+                    .config
+                    .etcd
+                    .as_ref()
+                    .map(|_| ": established TCP streaming connection with remote peer");
+                info!("connected with node {node}{}", as_etcd.unwrap_or_default());
                 self.add_event(node, "are connected");
             }
             // Move the connection from this thread's poll to the bulk worker's.

@@ -26,6 +26,7 @@ use super::slow_disk::SlowDisk;
 use crate::background::{Background, Task};
 use crate::logging;
 use crate::net::hosts::Hosts;
+use crate::net::port::Port;
 use crate::net::refusals::Cause;
 use crate::net::stream::{Origin, Remote, Stream};
 
@@ -118,7 +119,9 @@ impl Process {
     /// Returns true if this client must be refused while the user `default` has all permissions (C-60).
     pub(super) fn needs_restricted_default(&self, stream: &Stream) -> bool {
         let is_remote = matches!(stream.remote(), Remote::At(address) if !address.ip().to_canonical().is_loopback());
-        is_remote && stream.origin() == Origin::Tls && !self.config.is_insecure
+        // Under etcd's flags, `https` without a CA for clients is open to everyone, as it is in etcd.
+        let is_open = stream.port() == Port::Metrics || stream.port() == Port::Etcd && self.config.etcd.is_some();
+        is_remote && stream.origin() == Origin::Tls && !self.config.is_insecure && !is_open
     }
 
     /// Creates a metrics recorder for one thread.

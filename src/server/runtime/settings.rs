@@ -15,9 +15,10 @@ use front::{etcd, redis};
 use protocol::format::{ClusterIdentity, Life, Member};
 use protocol::{ClusterId, Incarnation, NodeId};
 
+use super::EtcdMember;
 use crate::logging;
-use crate::net::listen::ListenAt;
-use crate::net::tls::{Credentials, Files, Mode};
+use crate::net::listen::{Endpoint, ListenAt};
+use crate::net::tls::{Credentials, Files, Mode, Policy};
 use crate::restore::damaged::FormerIdentity;
 use crate::system;
 
@@ -27,7 +28,10 @@ pub struct Config {
     pub id: NodeId,
     /// A human-readable name; may be empty.
     pub name: String,
+    /// The directory with the node's files (C-123).
     pub data: PathBuf,
+    /// Present if the node was started with etcd's flags.
+    pub etcd: Option<EtcdMember>,
     /// The initial members, including this node, sorted by id. Their disk ids (`incarnation`) are not known yet and are 0.
     pub members: Vec<Member>,
     /// Addresses of an existing cluster to join. If empty, the node may form a new cluster.
@@ -41,6 +45,7 @@ pub struct Config {
     pub is_level_held: bool,
     /// How the leader confirms its leadership for linearizable reads (C-14).
     pub reads_by: ReadsBy,
+    /// Empty under etcd's flags, where the etcd port serves native clients too.
     pub listen_client: ListenAt,
     pub listen_peer: ListenAt,
     /// The listen address for the dashboard, `/metrics`, `/livez`, `/readyz` and `/status`; `None` disables it.
@@ -50,6 +55,11 @@ pub struct Config {
     pub redis: RedisConfig,
     /// The listen address for etcd clients; `None` disables it.
     pub listen_etcd: Option<ListenAt>,
+    /// The listen address for the metrics and health pages of the etcd port; `None` disables it.
+    pub listen_metrics: Option<ListenAt>,
+    pub has_etcd_gateway: bool,
+    pub etcd_operations_max: usize,
+    pub etcd_request_bytes_max: usize,
     pub etcd_progress_interval: Span,
     pub etcd_allowed_hosts: Vec<String>,
     pub bcrypt_cost: u32,
@@ -110,6 +120,8 @@ pub const RELOADABLE: &[&str] = &[
     "tls-cert",
     "tls-key",
     "tls-ca",
+    "tls-server-cert",
+    "tls-server-key",
     "tls-client-ca",
     "tls-crl",
 ];
@@ -124,24 +136,39 @@ impl Config {
     pub fn admits_any_host(&self) -> bool {
         let places =
             [&self.listen_client].into_iter().chain(&self.listen_etcd).chain(self.redis.listen.iter().flatten());
-        let mut addresses = places.flat_map(|at| at.addresses.iter().flatten());
         let policy = self.tls.as_ref().map(|tls| &tls.credentials.policy);
         let needs_certificate =
             policy.is_some_and(|policy| policy.mode == Mode::Require && policy.requires_client_certs);
-        self.is_insecure && !needs_certificate && addresses.any(|address| !address.ip().to_canonical().is_loopback())
+        let is_open = |endpoint: &Endpoint| {
+            let is_exposed = endpoint.addresses.iter().flatten().any(|at| !at.ip().to_canonical().is_loopback());
+            is_exposed && (endpoint.is_plain || !needs_certificate)
+        };
+        (self.is_insecure || self.etcd.is_some()) && places.flat_map(|at| &at.0).any(is_open)
+    }
+
+    /// The TLS policy of the admin port, unless that port has no TLS.
+    pub(super) fn admin_policy(&self) -> Option<&Policy> {
+        let has_tls = self.listen_admin.as_ref().is_some_and(|admin| admin.at.has_tls());
+        self.tls.as_ref().filter(|_| has_tls).map(|tls| &tls.credentials.policy)
+    }
+
+    /// Returns each port's setting, with its addresses if the port is on.
+    pub fn listeners(&self) -> [(&'static str, Option<&ListenAt>); 8] {
+        [
+            ("listen-client", Some(&self.listen_client)),
+            ("listen-peer", Some(&self.listen_peer)),
+            ("listen-admin", self.listen_admin.as_ref().map(|admin| &admin.at)),
+            ("listen-probes", self.listen_probes.as_ref()),
+            ("listen-redis", self.redis.listen[0].as_ref()),
+            ("listen-redis-cluster", self.redis.listen[1].as_ref()),
+            ("listen-etcd", self.listen_etcd.as_ref()),
+            ("listen-metrics", self.listen_metrics.as_ref()),
+        ]
     }
 
     /// Returns the error for the first listen address whose host name does not resolve yet.
     pub fn unknown_name(&self) -> Option<&str> {
-        let admin = self.listen_admin.as_ref().map(|admin| &admin.at);
-        let places = [Some(&self.listen_client), Some(&self.listen_peer), admin, self.listen_probes.as_ref()];
-        places
-            .into_iter()
-            .flatten()
-            .chain(self.redis.listen.iter().flatten())
-            .chain(&self.listen_etcd)
-            .find_map(|place| place.addresses.as_ref().err())
-            .map(String::as_str)
+        self.listeners().into_iter().find_map(|(_, at)| at?.unknown_name())
     }
 
     /// Builds the replica's settings, including the cluster that the node would create. That cluster is `formation` for a restored node, and
@@ -188,17 +215,22 @@ impl Config {
 
     /// The offset from the client port to another port, or 0 if that port is off.
     fn port_offset(&self, at: Option<&ListenAt>) -> i32 {
-        let port = |at: &ListenAt| Some(i32::from(at.addresses.as_ref().ok()?.first()?.port()));
-        at.and_then(|at| Some(port(at)? - port(&self.listen_client)?)).unwrap_or(0)
+        let port = |at: &ListenAt| Some(i32::from(at.addresses().next()?.port()));
+        // Under etcd's flags, a member's client address is at its etcd port.
+        let for_clients = if self.etcd.is_some() { self.listen_etcd.as_ref() } else { Some(&self.listen_client) };
+        at.and_then(|at| Some(port(at)? - port(for_clients?)?)).unwrap_or(0)
     }
 
     /// Builds the settings of the etcd front end.
     pub(super) fn of_etcd(&self) -> etcd::Settings {
-        let mut addresses = self.listen_etcd.iter().flat_map(|at| at.addresses.iter().flatten());
+        let mut addresses = self.listen_etcd.iter().flat_map(ListenAt::addresses);
         etcd::Settings {
             node: self.id,
             port_offset: self.port_offset(self.listen_etcd.as_ref()),
-            has_tls: matches!(self.tls_mode(), Mode::Prefer | Mode::Require),
+            has_tls: self.tls_mode() >= Mode::Prefer && self.listen_etcd.as_ref().is_some_and(ListenAt::has_tls),
+            has_gateway: self.has_etcd_gateway,
+            operations_max: self.etcd_operations_max,
+            request_bytes_max: self.etcd_request_bytes_max,
             is_loopback_only: addresses.all(|address| address.ip().to_canonical().is_loopback()),
             allowed_hosts: self.etcd_allowed_hosts.clone(),
             budget_bytes: self.budgets.front_end * usize::from(self.io_threads),
@@ -226,10 +258,6 @@ impl Config {
     /// Returns the keys of the settings that differ in `new`. A setting is omitted if it changed just because its default depends on another
     /// changed setting.
     pub(super) fn differences(&self, new: &Config) -> Vec<&'static str> {
-        let admin = |config: &Config| config.listen_admin.as_ref().map(|admin| admin.at.name.clone());
-        let probes = |config: &Config| config.listen_probes.as_ref().map(|at| at.name.clone());
-        let redis = |config: &Config, port: usize| config.redis.listen[port].as_ref().map(|at| at.name.clone());
-        let etcd = |config: &Config| config.listen_etcd.as_ref().map(|at| at.name.clone());
         let differs = [
             ("id", self.id != new.id),
             ("name", self.name != new.name),
@@ -241,18 +269,13 @@ impl Config {
             ("dashboard-data", self.shows_data_to_anyone != new.shows_data_to_anyone),
             ("cluster-level", self.is_level_held != new.is_level_held),
             ("reads", self.reads_by != new.reads_by),
-            ("listen-client", self.listen_client.name != new.listen_client.name),
-            ("listen-peer", self.listen_peer.name != new.listen_peer.name),
-            ("listen-admin", admin(self) != admin(new)),
-            ("listen-redis", redis(self, 0) != redis(new, 0)),
-            ("listen-redis-cluster", redis(self, 1) != redis(new, 1)),
             ("redis-leader-wait", self.redis.leader_wait != new.redis.leader_wait),
             ("redis-flush-db0", self.redis.may_flush_db0 != new.redis.may_flush_db0),
-            ("listen-etcd", etcd(self) != etcd(new)),
             ("etcd-allowed-hosts", self.etcd_allowed_hosts != new.etcd_allowed_hosts),
+            ("etcd-operations-max", self.etcd_operations_max != new.etcd_operations_max),
+            ("etcd-request-bytes-max", self.etcd_request_bytes_max != new.etcd_request_bytes_max),
             ("etcd-progress-interval", self.etcd_progress_interval != new.etcd_progress_interval),
             ("bcrypt-cost", self.bcrypt_cost != new.bcrypt_cost),
-            ("listen-probes", probes(self) != probes(new)),
             ("tls", self.tls_mode() != new.tls_mode()),
             ("insecure", self.is_insecure != new.is_insecure),
             ("io-threads", self.io_threads != new.io_threads),
@@ -276,7 +299,10 @@ impl Config {
             ("snapshot-bytes-per-second", self.snapshot_bytes_per_second != new.snapshot_bytes_per_second),
         ];
         let of_tls = self.tls.iter().zip(&new.tls).flat_map(|(old, new)| old.differences(new));
-        differs.into_iter().chain(of_tls).filter(|(_, differs)| *differs).map(|(key, _)| key).collect()
+        let listeners = std::iter::zip(self.listeners(), new.listeners());
+        let of_ports =
+            listeners.map(|((key, old), (_, new))| (key, old.map(ListenAt::name) != new.map(ListenAt::name)));
+        differs.into_iter().chain(of_ports).chain(of_tls).filter(|(_, differs)| *differs).map(|(key, _)| key).collect()
     }
 }
 
@@ -284,26 +310,34 @@ impl Config {
 #[derive(Clone, Debug)]
 pub struct TlsConfig {
     pub files: Files,
-    /// The host in this node's client address. Clients expect it in the node's certificate.
-    pub host: Option<String>,
+    pub hosts: CertifiedHosts,
     /// The credentials built from the files.
     pub credentials: Arc<Credentials>,
 }
 
+/// The hosts that others expect in this node's certificates.
+#[derive(Clone, Debug)]
+pub struct CertifiedHosts {
+    /// The host of the node's client address.
+    pub for_clients: Option<String>,
+    /// The host of the node's peer URL, under etcd's flags.
+    pub for_peers: Option<String>,
+}
+
 impl TlsConfig {
-    fn differences(&self, new: &TlsConfig) -> [(&'static str, bool); 9] {
+    fn differences(&self, new: &TlsConfig) -> Vec<(&'static str, bool)> {
         let (policy, new_policy) = (&self.credentials.policy, &new.credentials.policy);
-        [
-            ("tls-cert", self.files.cert != new.files.cert),
-            ("tls-key", self.files.key != new.files.key),
-            ("tls-ca", self.files.ca != new.files.ca),
-            ("tls-client-ca", self.files.client_ca != new.files.client_ca),
-            ("tls-crl", self.files.crl != new.files.crl),
-            ("tls-cluster-name", policy.cluster_name != new_policy.cluster_name),
+        let (files, new_files) = (self.files.all(), new.files.all());
+        let changed = files.iter().map(|file| (file.0, !new_files.contains(file)));
+        let added = new_files.iter().map(|(key, _)| (*key, files.iter().all(|(old, _)| old != key)));
+        let of_policy = [
+            ("tls-cluster-name", policy.nodes != new_policy.nodes),
             ("tls-user-names", policy.user_names != new_policy.user_names),
             ("tls-client-certs", policy.requires_client_certs != new_policy.requires_client_certs),
             ("tls-version-min", policy.allows_tls12 != new_policy.allows_tls12),
-        ]
+            ("allowed names or cipher suites", policy.restrictions != new_policy.restrictions),
+        ];
+        changed.chain(added).chain(of_policy).collect()
     }
 }
 

@@ -3,7 +3,7 @@
 mod bad;
 mod files;
 mod layer;
-mod pki;
+pub mod pki;
 mod ports;
 mod remote;
 mod running;

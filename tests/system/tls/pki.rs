@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
-use raftkv::net::tls::{Contents, Credentials, FileError, Files, Material, Mode, Policy};
+use raftkv::net::tls::{Contents, Credentials, FileError, Files, Material, Mode, NodeRule, Policy};
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{date_time_ymd, BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rustls::pki_types::pem::PemObject as _;
@@ -150,13 +150,7 @@ impl Identity {
 
 fn policy() -> Policy {
     let cluster_name = "raftkv".try_into().expect("a name");
-    Policy {
-        mode: Mode::Require,
-        cluster_name,
-        requires_client_certs: true,
-        user_names: Default::default(),
-        allows_tls12: false,
-    }
+    Policy::new(Mode::Require, NodeRule::ClusterName(cluster_name))
 }
 
 /// Loads files with these contents: certificate, key and CA certificates.
@@ -175,8 +169,9 @@ pub fn load_as(
         dir.path().join(name)
     };
     let (cert, key, ca) = (file("cert", cert.as_ref()), file("key", key.as_ref()), file("ca", ca.as_ref()));
-    let files = Files { cert, key, ca, client_ca: None, crl: revoked.map(|list| file("crl", list.as_bytes())) };
-    Contents::read(&files)?.check(&cluster.try_into().expect("a name"))
+    let crls = revoked.iter().map(|list| ("tls-crl", file("crl", list.as_bytes()))).collect();
+    let files = Files { node: Some((raftkv::net::tls::KeyPair { cert, key }, ca)), crls, ..Files::default() };
+    Contents::read(&files)?.check(&NodeRule::ClusterName(cluster.try_into().expect("a name")))
 }
 
 #[allow(deprecated, reason = "the server has no post-quantum key exchange either")]

@@ -17,12 +17,15 @@ pub(crate) enum Socket<T, U> {
 
 /// The socket's name in a node's data directory.
 const SOCKET_NAME: &str = "raftkv.sock";
+/// The place of a node's files in a data directory that was created with etcd's flags.
+const MEMBER_DIR: &str = "member/raftkv";
 /// The longest path that `sockaddr_un` holds on Linux.
 const PATH_BYTES_MAX: usize = 107;
 
 /// Connects to the socket at `path`, or to the socket inside `path` if it is a data directory. The path may have any length.
 pub(crate) fn connect_unix(path: &Path) -> io::Result<mio::net::UnixStream> {
-    let path = if path.is_dir() { path.join(SOCKET_NAME) } else { path.to_owned() };
+    let dir = [path.join(MEMBER_DIR), path.to_owned()].into_iter().find(|dir| dir.is_dir());
+    let path = dir.map_or_else(|| path.to_owned(), |dir| dir.join(SOCKET_NAME));
     let connected = match (path.parent(), path.file_name()) {
         (Some(dir), Some(name)) if path.as_os_str().len() > PATH_BYTES_MAX => File::open(dir).and_then(|dir| {
             mio::net::UnixStream::connect(Path::new(&format!("/proc/self/fd/{}", dir.as_raw_fd())).join(name))

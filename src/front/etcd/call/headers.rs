@@ -65,14 +65,14 @@ impl Headers {
 
     /// Returns the method to call, unless the request could come from a web page of another site.
     #[inline]
-    pub fn method(&self, settings: &Settings) -> Result<&'static Method, Status> {
+    pub fn method(&self, settings: &Settings, has_only_pages: bool) -> Result<&'static Method, Status> {
         if self.has_origin {
             return Err(Status::new(
                 Code::PermissionDenied,
                 "raftkv: requests from web pages, which have an Origin header, are refused",
             ));
         }
-        if !self.is_grpc && !self.is_host_allowed(settings) {
+        if !self.is_grpc && !has_only_pages && !self.is_host_allowed(settings) {
             let why = "raftkv: this port listens on loopback, so the Host must be localhost or an IP address; \
                        to allow a name, such as that of a proxy, add it to the setting etcd-allowed-hosts";
             return Err(Status::new(Code::PermissionDenied, why));
@@ -81,7 +81,14 @@ impl Headers {
             return Ok(&OPTIONS);
         }
         let method = Method::find(&self.path, self.is_grpc)?;
-        let is_allowed = self.is_post || (self.is_get || self.is_head) && matches!(method.shape, Shape::Page(..));
+        let is_page = matches!(method.shape, Shape::Page(..));
+        if !is_page && (has_only_pages || !self.is_grpc && !settings.has_gateway) {
+            return Err(Status::new(
+                Code::NotFound,
+                "raftkv: this address has only metrics and health pages over HTTP",
+            ));
+        }
+        let is_allowed = self.is_post || (self.is_get || self.is_head) && is_page;
         is_allowed.then_some(method).ok_or(Status::new(Code::Unimplemented, "raftkv: this path requires POST"))
     }
 

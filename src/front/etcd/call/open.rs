@@ -26,6 +26,8 @@ pub struct Calls {
     pub reset: Vec<Box<Call>>,
     /// No call has a timeout or a timer before this time, so idle streams cost nothing.
     pub next_sweep: Time,
+    /// The connection is to the metrics port.
+    pub has_only_pages: bool,
     /// The headers of the next call.
     headers: Headers,
 }
@@ -84,7 +86,7 @@ impl Intake<'_> {
             return Err(exhausted(&format!("a connection may have {STREAMS_MAX} open calls: open another one")));
         }
         self.pool.check_calls()?;
-        headers.method(self.settings)
+        headers.method(self.settings, self.calls.has_only_pages)
     }
 
     #[inline]

@@ -18,7 +18,7 @@ use super::outcome::Node;
 use crate::etcd::call::context::{Context, Executed, Halt, Operation};
 use crate::etcd::call::reply::Reply;
 use crate::etcd::call::work::{Task, Work};
-use crate::etcd::limits::{OPERATIONS_MAX, WRITE_BYTES_MAX};
+use crate::etcd::limits::WRITE_BYTES_MAX;
 use crate::etcd::messages::{
     self, Compare, CompareResult, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
@@ -90,7 +90,7 @@ fn execute(
             let executed = run(context, &mut work.operation, |context, builder| {
                 let mut compiler = Compiler { context, writes: 0, is_linearizable: false };
                 compiler.compile(request, builder)?;
-                if compiler.writes > 0 && bytes > WRITE_BYTES_MAX {
+                if compiler.writes > 0 && bytes > compiler.context.shared.settings.request_bytes_max {
                     return Err(Status::TOO_LARGE);
                 }
                 Ok((compiler.writes == 0).then_some(if compiler.is_linearizable {
@@ -213,7 +213,7 @@ impl Compiler<'_, '_> {
         let Request::Transaction(transaction) = request else {
             return self.step(request, (0, 0), &mut |step| builder.then(step));
         };
-        self.transaction(transaction, (0, OPERATIONS_MAX), builder)?;
+        self.transaction(transaction, (0, self.context.shared.settings.operations_max), builder)?;
         if self.writes > 1 {
             Written::of(transaction)?;
         }

@@ -1,7 +1,10 @@
 //! Extracts fields from certificates, without verifying them.
 
+use std::net::IpAddr;
+
 use engine::limits::tls::EXPIRY_WARNING_S;
 use jiff::Timestamp;
+use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer as _, GeneralName, GeneralSubtree, NameConstraints, X509Certificate};
 
 /// The validity period of a certificate, in seconds since the Unix epoch.
@@ -57,6 +60,45 @@ pub fn has_dns_name(der: &[u8], wanted: &str) -> bool {
     let is_wanted =
         |name: &GeneralName<'_>| matches!(name, GeneralName::DNSName(name) if name.eq_ignore_ascii_case(wanted));
     parse(der).is_some_and(|certificate| alternative_names(&certificate).iter().any(is_wanted))
+}
+
+/// Returns true if an alternative name covers `host`, as a client would check it.
+pub fn covers(der: &CertificateDer<'_>, host: &str) -> bool {
+    let host = host.split('%').next().unwrap_or_default();
+    let (Ok(certificate), Ok(name)) = (der.try_into(), host.try_into()) else { return false };
+    rustls::client::verify_server_name(&certificate, &name).is_ok()
+}
+
+/// Returns true if the certificate names a host. Loopback counts only if `allows_loopback`.
+pub fn has_host(der: &[u8], allows_loopback: bool) -> bool {
+    let host = |name: &GeneralName<'_>| match name {
+        GeneralName::DNSName(name) => Some((*name).to_owned()),
+        GeneralName::IPAddress(bytes) => {
+            let ip = <[u8; 4]>::try_from(*bytes)
+                .map(IpAddr::from)
+                .or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
+            Some(ip.ok()?.to_string())
+        }
+        _ => None,
+    };
+    let counts = |host: String| allows_loopback || !is_loopback(&host);
+    parse(der).is_some_and(|certificate| alternative_names(&certificate).iter().filter_map(host).any(counts))
+}
+
+/// Returns true for a host that names no particular machine, because every machine is that host to itself.
+pub fn is_loopback(host: &str) -> bool {
+    let is_local_name = |label: &str| label.eq_ignore_ascii_case("localhost") || label == "ip6-localhost";
+    match host.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
+        Ok(ip) => ip.is_loopback() || ip.is_unspecified(),
+        Err(_) => host.split('.').any(is_local_name),
+    }
+}
+
+pub fn has_common_name(der: &[u8], wanted: &[String]) -> bool {
+    // Go reads the last of several common names.
+    let certificate = parse(der);
+    let name = certificate.as_ref().and_then(|own| own.subject().iter_common_name().last()?.as_str().ok());
+    wanted.iter().any(|wanted| Some(wanted.as_str()) == name)
 }
 
 /// Returns the common name, then the DNS, URI and email alternative names.

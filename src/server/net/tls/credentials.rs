@@ -4,25 +4,24 @@
 //! its old certificate, besides trusting the old CA. In each handshake both nodes list the CAs that they trust, and each presents its newest
 //! certificate from a CA on the other's list.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, io};
 
 use engine::limits::tls::CA_CERTIFICATES_MAX;
 use rustls::client::{ResolvesClientCert, Resumption};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
+use rustls::server::{ClientHello, NoClientAuth, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig, SignatureScheme, SupportedProtocolVersion};
 
-use super::material::{read_revocations, Identity, Material};
-use super::pem::PemFile;
+use super::material::{read_crls, read_revocations, Identity, Material};
 use super::revocations::Revocations;
 use super::verifier::{hint, verify_issued, ClientVerifier, NodeVerifier, Trust, TrustedCa, PROVIDER};
-use super::{Policy, Session};
+use super::{certificate, Files, Mode, NodeRule, Policy, Session};
 use crate::net::port::Port;
-use crate::net::stream::Stream;
+use crate::net::stream::{Remote, Stream};
 
 const ONLY_TLS13: &[&SupportedProtocolVersion] = &[&rustls::version::TLS13];
 
@@ -41,11 +40,11 @@ pub struct Credentials {
     for_clients: Arc<ServerConfig>,
     for_etcd: Arc<ServerConfig>,
     for_admin: Arc<ServerConfig>,
-    for_peers: Arc<ServerConfig>,
-    for_dials: Arc<ClientConfig>,
+    /// The configurations for accepting and for dialling nodes. `None` if nodes use no TLS.
+    for_peers: Option<(Arc<ServerConfig>, Arc<ClientConfig>)>,
 }
 
-/// A node's certificates, newest first. Never empty.
+/// A node's certificates, newest first. Empty only if nodes use no TLS.
 #[derive(Debug)]
 struct Identities(Vec<Identity>);
 
@@ -74,11 +73,10 @@ impl Credentials {
         self.trusting(self.material.trust.clone(), self.newer_lists.clone())
     }
 
-    /// Returns credentials that also apply the revocation lists in `file`. A list can never add trust, so it is safe to apply while the other
+    /// Returns credentials that also apply the revocation lists in `files`. A list can never add trust, so it is safe to apply while the other
     /// TLS files are still being replaced. Returns `None` if the lists are unchanged or unreadable.
-    pub fn with_newer_lists(&self, file: Option<&Path>) -> Option<Credentials> {
-        let lists =
-            file.map(|path| read_revocations(&PemFile::read("tls-crl", path)?)).transpose().ok()?.unwrap_or_default();
+    pub fn with_newer_lists(&self, files: Option<&Files>) -> Option<Credentials> {
+        let lists = files.map(|files| read_revocations(&read_crls(files)?)).transpose().ok()?.unwrap_or_default();
         (lists != self.newer_lists).then(|| self.trusting(self.trust.clone(), lists))
     }
 
@@ -96,8 +94,8 @@ impl Credentials {
     /// Upgrades an accepted stream to TLS, using the configuration of its port.
     pub fn accept(&self, stream: Stream) -> io::Result<Stream> {
         let config = match stream.port() {
-            Port::Peers => &self.for_peers,
-            Port::Etcd => &self.for_etcd,
+            Port::Peers => &self.for_peers.as_ref().ok_or(io::ErrorKind::Unsupported)?.0,
+            Port::Etcd | Port::Metrics => &self.for_etcd,
             Port::Admin | Port::Probes => &self.for_admin,
             _ => &self.for_clients,
         };
@@ -108,8 +106,27 @@ impl Credentials {
 
     /// Upgrades an outgoing stream to another node to TLS.
     pub fn dial(&self, stream: Stream) -> io::Result<Stream> {
-        let name = ServerName::DnsName(self.policy.cluster_name.clone());
-        stream.secure(|socket| Session::dial(socket, self.for_dials.clone(), name))
+        let (_, config) = self.for_peers.as_ref().ok_or(io::ErrorKind::Unsupported)?;
+        let name = match (&self.policy.nodes, stream.remote()) {
+            (NodeRule::ClusterName(name), _) => ServerName::DnsName(name.clone()),
+            (NodeRule::Host { .. }, Remote::At(address)) => ServerName::IpAddress(address.ip().into()),
+            (NodeRule::Host { .. }, Remote::Local) => return Err(io::ErrorKind::Unsupported.into()),
+        };
+        stream.secure(|socket| Session::dial(socket, config.clone(), name))
+    }
+
+    /// Returns true if this node uses TLS to connect to other nodes.
+    pub fn dials_with_tls(&self) -> bool {
+        self.policy.mode >= Mode::Prefer && self.for_peers.is_some()
+    }
+
+    /// Returns true if the other side of `stream` may be the node at `host` (C-122).
+    pub fn admits_host(&self, stream: &Stream, host: &str) -> bool {
+        let (NodeRule::Host { allows_loopback }, Some(session)) = (&self.policy.nodes, stream.tls()) else {
+            return true;
+        };
+        let counts = *allows_loopback || !certificate::is_loopback(host);
+        counts && session.chain().first().is_some_and(|own| certificate::covers(own, host))
     }
 
     fn trusting(&self, trust: Trust, newer_lists: Vec<Arc<Revocations>>) -> Credentials {
@@ -123,33 +140,36 @@ impl Credentials {
         material: Arc<Material>,
         earlier: &[Identity],
     ) -> Credentials {
-        let identities = Arc::new(Identities::new(&material.identity, earlier, &trust.ca_certs));
+        let identities = Arc::new(Identities::new(material.identity.as_ref(), earlier, &trust.ca_certs));
         let revocations = [&trust.revocations[..], &newer_lists].concat();
         let trust_in = |ca_certs: &[TrustedCa]| Trust { ca_certs: ca_certs.to_vec(), revocations: revocations.clone() };
-        let nodes = Arc::new(NodeVerifier::new(trust_in(&trust.ca_certs), policy.cluster_name.clone()));
-        let mut for_dials = ClientConfig::builder_with_provider(PROVIDER.clone())
-            .with_protocol_versions(ONLY_TLS13)
-            .expect("the provider has TLS 1.3")
-            .dangerous()
-            .with_custom_certificate_verifier(nodes.clone())
-            .with_client_cert_resolver(identities.clone());
-        for_dials.resumption = Resumption::disabled();
+        let allowed = policy.restrictions.peers.clone();
+        let nodes = Arc::new(NodeVerifier::new(trust_in(&trust.ca_certs), policy.nodes.clone(), allowed));
         let ca_certs = material.client_ca_certs.as_ref().unwrap_or(&trust.ca_certs);
-        let for_others = |is_mandatory| {
-            let clients = ClientVerifier::new(trust_in(ca_certs), is_mandatory);
-            let versions = if policy.allows_tls12 { rustls::ALL_VERSIONS } else { ONLY_TLS13 };
-            server(versions, Arc::new(clients), Arc::new(SingleCertAndKey::from(material.identity.key.clone())))
+        let for_others = |is_mandatory, allows_tls12| {
+            let clients: Arc<dyn ClientCertVerifier> = match policy.asks_for_client_certs {
+                true => {
+                    Arc::new(ClientVerifier::new(trust_in(ca_certs), is_mandatory, policy.restrictions.clients.clone()))
+                }
+                false => Arc::new(NoClientAuth),
+            };
+            let versions = if allows_tls12 { rustls::ALL_VERSIONS } else { ONLY_TLS13 };
+            server(&policy, versions, clients, Arc::new(SingleCertAndKey::from(material.server.clone())))
         };
-        let for_clients = for_others(policy.requires_client_certs);
-        let mut for_etcd = ServerConfig::clone(&for_clients);
+        let allows_tls12 = policy.allows_tls12 == Some(true);
+        // Clients that are built on etcd's Go packages up to 3.5.7 offer nothing newer than TLS 1.2.
+        let mut for_etcd = for_others(policy.requires_client_certs, policy.allows_tls12 != Some(false));
         for_etcd.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        let for_peers = || {
+            let accepting = server(&policy, ONLY_TLS13, nodes.clone(), identities.clone());
+            (Arc::new(accepting), Arc::new(dialler(nodes.clone(), identities.clone())))
+        };
         Credentials {
             constrained: ca_certs.iter().filter_map(TrustedCa::constrained).collect(),
-            for_clients,
+            for_clients: Arc::new(for_others(policy.requires_client_certs, allows_tls12)),
             for_etcd: Arc::new(for_etcd),
-            for_admin: for_others(false), // probes need no certificate (C-63)
-            for_peers: server(ONLY_TLS13, nodes, identities.clone()),
-            for_dials: Arc::new(for_dials),
+            for_admin: Arc::new(for_others(false, allows_tls12)), // probes need no certificate (C-63)
+            for_peers: material.identity.is_some().then(for_peers),
             policy,
             material,
             trust,
@@ -167,24 +187,40 @@ impl fmt::Debug for Credentials {
 
 /// Builds a server configuration. Resumption is disabled, because a resumed session would outlive its certificate's revocation.
 fn server(
+    policy: &Policy,
     versions: &[&'static SupportedProtocolVersion],
     verifier: Arc<dyn ClientCertVerifier>,
     own: Arc<dyn ResolvesServerCert>,
-) -> Arc<ServerConfig> {
-    let mut config = ServerConfig::builder_with_provider(PROVIDER.clone())
+) -> ServerConfig {
+    let mut provider = CryptoProvider::clone(&PROVIDER);
+    if let Some(allowed) = &policy.restrictions.tls12_suites {
+        provider.cipher_suites.retain(|suite| suite.tls13().is_some() || allowed.contains(&suite.suite()));
+    }
+    let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(versions)
-        .expect("the provider has both versions")
+        .expect("the provider has TLS 1.3")
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(own);
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
-    Arc::new(config)
+    config
+}
+
+fn dialler(nodes: Arc<NodeVerifier>, identities: Arc<Identities>) -> ClientConfig {
+    let mut config = ClientConfig::builder_with_provider(PROVIDER.clone())
+        .with_protocol_versions(ONLY_TLS13)
+        .expect("the provider has TLS 1.3")
+        .dangerous()
+        .with_custom_certificate_verifier(nodes)
+        .with_client_cert_resolver(identities);
+    config.resumption = Resumption::disabled();
+    config
 }
 
 impl Identities {
     /// Keeps the newest certificate from each `trusted` CA.
-    fn new(newest: &Identity, earlier: &[Identity], trusted: &[TrustedCa]) -> Identities {
-        let mut kept = vec![newest.clone()];
+    fn new(newest: Option<&Identity>, earlier: &[Identity], trusted: &[TrustedCa]) -> Identities {
+        let mut kept: Vec<Identity> = newest.into_iter().cloned().collect();
         for identity in earlier {
             let is_uncovered =
                 |issuer| trusted.contains(issuer) && !kept.iter().any(|newer| newer.issuers.contains(issuer));

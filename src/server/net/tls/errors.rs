@@ -36,6 +36,10 @@ pub fn describe_certificate_error(error: &CertificateError) -> String {
             "has a signature that does not verify: another CA of the same name, or a wrong or weak key".to_owned()
         }
         NotValidForName => "lacks the cluster's name (tls-cluster-name)".to_owned(),
+        ApplicationVerificationFailure => "has none of the allowed common names or host names".to_owned(),
+        NotValidForNameContext { .. } => {
+            "does not cover the host of a peer URL; a client certificate is no node's".to_owned()
+        }
         InvalidPurpose | InvalidPurposeContext { .. } => {
             "has the wrong extended key usage: nodes need serverAuth, clients clientAuth".to_owned()
         }

@@ -18,8 +18,9 @@ mod verifier;
 use std::path::PathBuf;
 
 use rustls::pki_types::DnsName;
+use rustls::CipherSuite;
 
-pub use certificate::{user_names, UserNames, Validity};
+pub use certificate::{is_loopback, user_names, UserNames, Validity};
 pub use credentials::Credentials;
 pub use errors::explain;
 pub use material::{Contents, Material};
@@ -46,29 +47,95 @@ pub enum Mode {
 pub struct Policy {
     /// The `tls` setting.
     pub mode: Mode,
-    /// The DNS name that identifies node certificates.
-    pub cluster_name: DnsName<'static>,
+    pub nodes: NodeRule,
+    /// Whether there is a CA for clients. Under etcd's flags, that of the nodes does not stand in for it.
+    pub asks_for_client_certs: bool,
     /// Whether a TLS client must present a certificate.
     pub requires_client_certs: bool,
     /// The `tls-user-names` setting.
     pub user_names: UserNames,
-    /// Whether clients may use TLS 1.2. Nodes always use TLS 1.3.
-    pub allows_tls12: bool,
+    /// Whether clients may use TLS 1.2. `None` allows it only at the etcd port. Nodes always use TLS 1.3.
+    pub allows_tls12: Option<bool>,
+    pub restrictions: Restrictions,
 }
 
-/// The paths of the TLS files.
+/// What makes a server certificate of the nodes' CA that of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NodeRule {
+    /// It has this DNS name (C-57).
+    ClusterName(DnsName<'static>),
+    /// It covers the host of the node's peer URL (C-122).
+    Host {
+        /// Whether this node's own peer URL is on loopback. Only then does a loopback host count.
+        allows_loopback: bool,
+    },
+}
+
+/// The restrictions that only etcd's flags can set.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Restrictions {
+    pub clients: AllowedNames,
+    pub peers: AllowedNames,
+    /// The suites that TLS 1.2 may use. `None` allows all.
+    pub tls12_suites: Option<Vec<CipherSuite>>,
+}
+
+/// The names of which a certificate must have one. An empty list restricts nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AllowedNames {
+    pub common_names: Vec<String>,
+    pub hosts: Vec<String>,
+}
+
+/// The paths of the TLS files. `node` or `server` is present.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Files {
-    /// The node's certificate, then its intermediates.
-    pub cert: PathBuf,
-    /// The node's private key.
-    pub key: PathBuf,
-    /// The CAs that issue node certificates.
-    pub ca: PathBuf,
+    /// The certificate for other nodes, and the CAs that issue such certificates. `None` means that nodes use no TLS.
+    pub node: Option<(KeyPair, PathBuf)>,
+    /// The certificate for clients. `None` means the same as for nodes.
+    pub server: Option<KeyPair>,
     /// The CAs that issue client certificates. `None` means the same as for nodes.
     pub client_ca: Option<PathBuf>,
-    /// Revocation lists.
-    pub crl: Option<PathBuf>,
+    /// Files of revocation lists, each with the setting that names it.
+    pub crls: Vec<(&'static str, PathBuf)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyPair {
+    /// The certificate, then its intermediates.
+    pub cert: PathBuf,
+    pub key: PathBuf,
+}
+
+impl Policy {
+    /// Returns the policy of a node whose other TLS settings have their defaults.
+    pub fn new(mode: Mode, nodes: NodeRule) -> Policy {
+        Policy {
+            mode,
+            nodes,
+            asks_for_client_certs: true,
+            requires_client_certs: true,
+            user_names: UserNames::default(),
+            allows_tls12: None,
+            restrictions: Restrictions::default(),
+        }
+    }
+}
+
+impl Files {
+    /// Returns every path, with the setting that names it.
+    pub fn all(&self) -> Vec<(&'static str, &PathBuf)> {
+        let node =
+            self.node.iter().flat_map(|(own, ca)| [("tls-cert", &own.cert), ("tls-key", &own.key), ("tls-ca", ca)]);
+        let server = self.server.iter().flat_map(|own| [("tls-server-cert", &own.cert), ("tls-server-key", &own.key)]);
+        let client_ca = self.client_ca.iter().map(|path| ("tls-client-ca", path));
+        node.chain(server).chain(client_ca).chain(self.crls.iter().map(|(key, path)| (*key, path))).collect()
+    }
+
+    /// Returns the paths of the private keys, with the settings that name them.
+    pub fn keys(&self) -> impl Iterator<Item = (&'static str, &PathBuf)> {
+        self.all().into_iter().filter(|(key, _)| key.ends_with("-key"))
+    }
 }
 
 /// Returns whether a connection starts with TLS, or `None` if more bytes are needed to decide.
@@ -76,8 +143,9 @@ pub fn begins(protocol_kind: PortProtocol, first_bytes: &[u8]) -> Option<bool> {
     const HANDSHAKE: u8 = 0x16;
     match (protocol_kind, first_bytes) {
         (_, []) | (PortProtocol::Frames, [HANDSHAKE] | [HANDSHAKE, _]) => None,
+        (PortProtocol::HttpOrFrames, [_] | [_, _]) => None,
         // A HELLO begins with its length, which is below 65,536. In TLS the third byte is the minor version.
-        (PortProtocol::Frames, [HANDSHAKE, _, third, ..]) => {
+        (PortProtocol::Frames | PortProtocol::HttpOrFrames, [HANDSHAKE, _, third, ..]) => {
             Some(engine::sabotage!(FirstByteMeansTls, *third != 0, true))
         }
         (_, [first, ..]) => Some(*first == HANDSHAKE),

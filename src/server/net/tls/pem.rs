@@ -39,6 +39,11 @@ impl PemFile {
         client::pem::sections(&self.bytes, what).map_err(|why| self.error(why))
     }
 
+    /// Returns the contents if they are one object in DER, which begins with a long sequence.
+    pub fn der(&self) -> Option<&[u8]> {
+        matches!(self.bytes[..], [0x30, 0x80..=0x84, ..]).then_some(&self.bytes)
+    }
+
     pub fn error(&self, why: impl Into<String>) -> FileError {
         FileError { key: self.key, path: self.path.clone(), why: why.into() }
     }

@@ -1,4 +1,4 @@
-//! Certificate verification for nodes (C-57) and clients.
+//! Certificate verification for nodes (C-57, C-122) and clients.
 
 use std::sync::{Arc, LazyLock};
 
@@ -7,13 +7,14 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::ring::{cipher_suite, kx_group};
 use rustls::crypto::{self, CryptoProvider};
-use rustls::pki_types::{CertificateDer, DnsName, ServerName, TrustAnchor, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 
 use super::certificate;
 use super::revocations::Revocations;
+use super::{AllowedNames, NodeRule};
 
 /// The cryptographic algorithms of all ports (C-56). Nodes prefer AES-128-GCM, which is the cheapest.
 pub static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
@@ -44,7 +45,8 @@ pub struct Trust {
 #[derive(Debug)]
 pub struct NodeVerifier {
     trust: Trust,
-    cluster_name: DnsName<'static>,
+    rule: NodeRule,
+    allowed: AllowedNames,
     hints: Vec<DistinguishedName>,
 }
 
@@ -54,6 +56,7 @@ pub struct ClientVerifier {
     /// The chain verifier, or `None` if all CAs are revoked.
     chains: Option<Arc<dyn ClientCertVerifier>>,
     is_mandatory: bool,
+    allowed: AllowedNames,
 }
 
 /// Returns the distinguished name by which a node announces in a handshake that it trusts `ca`. The name contains a hash of the CA's subject
@@ -125,11 +128,34 @@ impl Trust {
     }
 }
 
+impl NodeRule {
+    /// Checks what the handshake can check. The host that a node claims is known only from its HELLO.
+    fn check(&self, own: &CertificateDer<'_>) -> Result<(), Error> {
+        let error = match self {
+            NodeRule::ClusterName(name) if certificate::has_dns_name(own, name.as_ref()) => return Ok(()),
+            NodeRule::Host { allows_loopback } if certificate::has_host(own, *allows_loopback) => return Ok(()),
+            NodeRule::ClusterName(_) => CertificateError::NotValidForName,
+            NodeRule::Host { .. } => CertificateError::NotValidForNameContext {
+                expected: ServerName::IpAddress(std::net::Ipv4Addr::UNSPECIFIED.into()),
+                presented: certificate::names(own),
+            },
+        };
+        Err(error.into())
+    }
+}
+
+impl AllowedNames {
+    fn check(&self, own: &CertificateDer<'_>) -> Result<(), Error> {
+        let has_common_name = self.common_names.is_empty() || certificate::has_common_name(own, &self.common_names);
+        let has_host = self.hosts.is_empty() || self.hosts.iter().any(|host| certificate::covers(own, host));
+        (has_common_name && has_host).then_some(()).ok_or(CertificateError::ApplicationVerificationFailure.into())
+    }
+}
+
 impl NodeVerifier {
-    /// Creates a verifier that requires the DNS name `cluster_name`.
-    pub fn new(trust: Trust, cluster_name: DnsName<'static>) -> NodeVerifier {
+    pub fn new(trust: Trust, rule: NodeRule, allowed: AllowedNames) -> NodeVerifier {
         let trust = trust.without_revoked();
-        NodeVerifier { hints: trust.ca_certs.iter().map(hint).collect(), trust, cluster_name }
+        NodeVerifier { hints: trust.ca_certs.iter().map(hint).collect(), trust, rule, allowed }
     }
 
     /// Checks a node's chain.
@@ -140,20 +166,19 @@ impl NodeVerifier {
         now: UnixTime,
     ) -> Result<(), Error> {
         verify_issued(&self.trust.ca_certs, own, intermediates, now)?;
-        if !engine::sabotage!(AnyCertificateIsNode, certificate::has_dns_name(own, self.cluster_name.as_ref()), true) {
-            return Err(CertificateError::NotValidForName.into());
-        }
+        engine::sabotage!(AnyCertificateIsNode, self.rule.check(own), Ok::<(), Error>(()))?;
+        self.allowed.check(own)?;
         self.trust.refuse_revoked(own, intermediates)
     }
 }
 
 impl ClientVerifier {
     /// Creates a verifier. A missing certificate is rejected only if `is_mandatory`; an invalid certificate is always rejected.
-    pub fn new(trust: Trust, is_mandatory: bool) -> ClientVerifier {
+    pub fn new(trust: Trust, is_mandatory: bool, allowed: AllowedNames) -> ClientVerifier {
         let trust = trust.without_revoked();
         let roots = Arc::new(roots(&trust.ca_certs));
         let chains = WebPkiClientVerifier::builder_with_provider(roots, PROVIDER.clone()).build();
-        ClientVerifier { trust, chains: chains.ok(), is_mandatory }
+        ClientVerifier { trust, chains: chains.ok(), is_mandatory, allowed }
     }
 }
 
@@ -224,6 +249,7 @@ impl ClientCertVerifier for ClientVerifier {
     ) -> Result<ClientCertVerified, Error> {
         let verified =
             self.chains.as_ref().ok_or(CertificateError::Revoked)?.verify_client_cert(own, intermediates, now)?;
+        self.allowed.check(own)?;
         self.trust.refuse_revoked(own, intermediates).map(|()| verified)
     }
 

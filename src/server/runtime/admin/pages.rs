@@ -32,8 +32,7 @@ impl Pages {
         admit: impl FnOnce() -> Option<Result<Caller, Answer>>,
         ask: impl FnOnce(Caller) -> Option<Answer>,
     ) -> Option<Answer> {
-        let (path, policy) =
-            (request.path.as_str(), self.process.config.tls.as_ref().map(|tls| &tls.credentials.policy));
+        let (path, policy) = (request.path.as_str(), self.process.config.admin_policy());
         if let Some(refusal) = refusal(path, stream.port(), stream.origin(), policy) {
             return Some(refusal);
         }
@@ -125,14 +124,8 @@ mod tests {
             (Mode::Require, false, [false, true, true]),
             (Mode::Require, true, [false, false, true]),
         ] {
-            let cluster_name = "raftkv".try_into().expect("a name");
-            let policy = Policy {
-                mode,
-                cluster_name,
-                requires_client_certs,
-                user_names: Default::default(),
-                allows_tls12: false,
-            };
+            let nodes = crate::net::tls::NodeRule::Host { allows_loopback: true };
+            let policy = Policy { requires_client_certs, ..Policy::new(mode, nodes) };
             let answered = |path, port| origins.map(|origin| refusal(path, port, origin, Some(&policy)).is_none());
             for path in ["/metrics", "/status", "/", "/api/keys"] {
                 assert_eq!((answered(path, Port::Admin), answered(path, Port::Probes)), (shown, [false; 3]));

@@ -1,5 +1,6 @@
 //! Encodes and decodes the HELLO exchange between nodes. [`engine::node::links`] makes the decisions.
 
+use client::Address;
 use engine::limits;
 use engine::node::links::{Answered, Stage};
 use engine::replica::Replica;
@@ -11,6 +12,8 @@ use super::{note, PeerError, Peers};
 use crate::net::port::Port;
 use crate::net::refusals::Cause;
 use crate::net::sockets::Key;
+use crate::net::stream::Stream;
+use crate::runtime::process::Process;
 
 impl Peers {
     /// Processes one frame from a connection that is not yet admitted. Returns false if no complete frame has arrived.
@@ -38,12 +41,16 @@ impl Peers {
         let Some(frame) = frame else { return Ok(false) };
         let answered = if let Stage::HelloSent(_) = stage {
             let answer = HelloReply::decode(&frame).map_err(|error| malformed(&error))?;
+            if let HelloReply::Accepted(hello) = &answer {
+                check_host(&self.process, socket.stream(), hello)?;
+            }
             self.links.answer(now, key, answer, replica)
         } else {
             let hello = Hello::decode(&frame).map_err(|error| malformed(&error))?;
             if hello.purpose == Purpose::Client {
                 self.process.gauges.refusals.closed(now, Port::Peers, Cause::OtherPort, socket.stream());
             }
+            check_host(&self.process, socket.stream(), &hello)?;
             self.links.hello(now, key, hello, replica)
         };
         self.answer(now, key, answered, replica);
@@ -74,6 +81,21 @@ impl Peers {
         }
         self.close(now, key, replica, why);
     }
+}
+
+/// Checks that a node's certificate covers the host that it claims in its HELLO (C-122).
+fn check_host(process: &Process, stream: &Stream, hello: &Hello) -> Result<(), PeerError> {
+    let Some(certificates) = process.certificates.as_ref().filter(|_| process.config.etcd.is_some()) else {
+        return Ok(());
+    };
+    let own = hello.initial_members.iter().find(|member| member.id == hello.node);
+    let host = own.and_then(|member| Address::parse(&member.peer_address).ok()).map_or("", |address| address.host);
+    // A node that only fetches a snapshot or a report need not name its address.
+    let must_name_host = own.is_some() || hello.purpose == Purpose::Peer;
+    if must_name_host && !certificates.credentials().admits_host(stream, host) {
+        return Err(PeerError::Uncertified(host.to_owned()));
+    }
+    Ok(())
 }
 
 /// Decodes the frame as a refusal, if it is one.

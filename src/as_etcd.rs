@@ -1,0 +1,46 @@
+//! The program under the name `etcd`.
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use config::{EtcdArgs, ServeArgs};
+use raftkv::runtime::ETCD_VERSION;
+
+use crate::{refuse, serve, COMMIT};
+
+const USAGE: &str = "\
+Usage: etcd [FLAGS]
+
+This is raftkv, started as etcd. Each flag is also a variable (ETCD_NAME), and
+a key in the YAML file of --config-file. RAFTKV_* variables work beside them.
+`raftkv config etcd FLAGS` shows the settings that the flags become.
+";
+
+/// Runs a node with etcd's flags. `empty` lists raftkv's variables that are set but empty.
+pub fn etcd(words: Vec<OsString>, empty: &[String]) -> ExitCode {
+    let flags = EtcdArgs::new(words);
+    if flags.has_switch("version") {
+        return cli::print(&version());
+    }
+    if flags.has_switch("help") || flags.has_switch("h") {
+        return cli::print(&format!("{USAGE}{}", config::etcd_help()));
+    }
+    match ServeArgs::of_etcd(flags, empty) {
+        Ok(args) => serve(args, false),
+        Err(error) => refuse(error.exit_code(), "CONFIG", &error.to_string(), false),
+    }
+}
+
+/// Returns etcd's lines, which deployers parse, and one that names raftkv.
+fn version() -> String {
+    let architecture = match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    };
+    let own = env!("CARGO_PKG_VERSION");
+    format!(
+        "etcd Version: {ETCD_VERSION}\nGit SHA: {COMMIT}\nGo Version: none\nGo OS/Arch: linux/{architecture}\n\
+         raftkv Version: {own}"
+    )
+}

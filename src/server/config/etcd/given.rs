@@ -1,0 +1,205 @@
+//! Collects etcd's flags from the command line, the environment or the file, and applies the table to them.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::Path;
+
+use notation::{existing_or_intended, unquoted};
+
+use super::table::{nearest, Rule, Takes};
+use super::{go, yaml};
+use crate::{refuse, ConfigError};
+
+const PREFIX: &str = "ETCD_";
+
+/// The command line and the environment of a program that was started as etcd.
+#[derive(Clone, Debug, Default)]
+pub struct EtcdArgs {
+    /// The arguments after the program's name.
+    pub(super) words: Vec<OsString>,
+    pub(super) variables: Vec<(OsString, OsString)>,
+}
+
+/// A flag's value, before it is parsed.
+#[derive(Clone, Debug)]
+pub(super) struct Value {
+    pub(super) text: String,
+    /// The flag as the user wrote it: `--name`, `ETCD_NAME` or `name (etcd.yml:3)`.
+    pub(super) source: String,
+}
+
+/// The honoured flags that have a value.
+#[derive(Debug, Default)]
+pub(super) struct Given {
+    values: BTreeMap<String, Value>,
+    /// The names of everything that has no effect. Their values are dropped at once, because they may be passwords.
+    pub(super) ignored: Vec<String>,
+    pub(super) has_file: bool,
+}
+
+impl EtcdArgs {
+    /// Takes these arguments, and the variables of this process.
+    pub fn new(words: Vec<OsString>) -> EtcdArgs {
+        let is_etcds = |(name, _): &(OsString, OsString)| name.as_encoded_bytes().starts_with(PREFIX.as_bytes());
+        EtcdArgs { words, variables: std::env::vars_os().filter(is_etcds).collect() }
+    }
+
+    /// Returns true if the command line has this switch, such as `version`.
+    pub fn has_switch(&self, name: &str) -> bool {
+        let is_switch =
+            |word: &str| flag_in(word).is_some_and(|flag| flag == (name, None) || flag == (name, Some("true")));
+        self.words.iter().filter_map(|word| word.to_str()).any(is_switch)
+    }
+
+    /// Returns the flags by their names. As in Go, the last of a repeated flag holds.
+    fn flags(&self) -> Result<BTreeMap<String, Value>, ConfigError> {
+        let usage = |text: String| ConfigError::Usage(text);
+        let as_text = |word| OsString::into_string(word).map_err(|_| usage("an argument is not UTF-8".to_owned()));
+        let words = self.words.iter().cloned().map(as_text).collect::<Result<Vec<String>, _>>()?;
+        let mut words = words.strip_suffix(&["--".to_owned()]).unwrap_or(&words).iter().peekable();
+        let mut flags = BTreeMap::new();
+        while let Some(word) = words.next() {
+            let (name, attached) = flag_in(word).ok_or_else(|| usage(not_a_flag(word)))?;
+            let rule = Rule::of(name).ok_or_else(|| usage(unknown(&format!("--{}", name.escape_debug()), name)))?;
+            let text = match (attached, rule.takes()) {
+                (Some(text), _) => text,
+                (None, Some(Takes::Switch)) => "true",
+                (None, Some(Takes::Value)) => words.next().ok_or_else(|| usage(format!("--{name} needs a value")))?,
+                // etcd takes no other arguments, so a word that is no flag can only be this flag's value.
+                (None, None) => words.next_if(|next| flag_in(next).is_none()).map_or("true", String::as_str),
+            };
+            let source = format!("--{}", name.escape_debug());
+            flags.insert(name.to_owned(), Value { text: text.trim().to_owned(), source });
+        }
+        Ok(flags)
+    }
+
+    /// Returns the variables by the names of their flags. As in etcd, an empty variable counts as unset.
+    fn variables(&self) -> Result<Vec<(String, Value)>, ConfigError> {
+        let mut variables = Vec::new();
+        for (variable, text) in &self.variables {
+            let variable = variable.to_string_lossy();
+            let name = variable[PREFIX.len()..].to_lowercase().replace('_', "-");
+            let source = variable.escape_debug().to_string();
+            if text.to_str().is_none() && Rule::of(&name).is_some() {
+                return refuse(format!("{source} is not UTF-8"));
+            }
+            let text = unquoted(&text.to_string_lossy()).to_owned();
+            if !text.is_empty() {
+                variables.push((name, Value { text, source }));
+            }
+        }
+        Ok(variables)
+    }
+}
+
+impl Given {
+    pub(super) fn read(args: &EtcdArgs) -> Result<Given, ConfigError> {
+        let mut flags = args.flags()?;
+        let variables = args.variables()?;
+        let in_variable = || variables.iter().find(|(name, _)| name == "config-file").map(|(_, file)| file);
+        let file = flags.get("config-file").or_else(in_variable).filter(|file| !file.text.is_empty()).cloned();
+        let mut given = Given { has_file: file.is_some(), ..Given::default() };
+        if let Some(file) = file {
+            let replaced = flags.into_iter().chain(variables).filter(|(name, _)| name != "config-file");
+            given.ignored.extend(replaced.map(|(_, value)| value.source));
+            return given.read_file(&file).map(|()| given);
+        }
+        for (name, value) in variables {
+            let is_honoured = Rule::of(&name).is_some_and(|rule| rule.takes().is_some());
+            match flags.get(&name) {
+                Some(flag) if is_honoured && flag.text != value.text => {
+                    return refuse(format!("{} and {} differ: remove one of them", flag.source, value.source));
+                }
+                _ => flags.insert(name, value),
+            };
+        }
+        flags.into_iter().try_for_each(|(name, value)| given.add(&name, value))?;
+        Ok(given)
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&Value> {
+        debug_assert!(Rule::of(name).is_some_and(|rule| matches!(rule, Rule::Honoured(..))), "{name}");
+        self.values.get(name)
+    }
+
+    /// Parses the flag, if it is given. An error names the flag as the user wrote it.
+    pub(super) fn parsed<T>(
+        &self,
+        name: &str,
+        parse: impl FnOnce(&str) -> Result<T, String>,
+    ) -> Result<Option<T>, ConfigError> {
+        self.get(name).map(|value| value.parse(parse)).transpose()
+    }
+
+    pub(super) fn is_on(&self, name: &str) -> Result<bool, ConfigError> {
+        Ok(self.parsed(name, go::boolean)? == Some(true))
+    }
+
+    /// Returns the flag's name for a message, also if the flag is not given.
+    pub(super) fn source(&self, name: &str) -> String {
+        self.get(name).map_or_else(|| format!("--{name}"), |value| value.source.clone())
+    }
+
+    fn read_file(&mut self, file: &Value) -> Result<(), ConfigError> {
+        let is_variable = file.source.starts_with(PREFIX);
+        let path = file.parse(|text| existing_or_intended(Path::new(text), is_variable))?;
+        for (name, value) in yaml::read(&path).map_err(ConfigError::Refused)? {
+            // The sample files of old versions list keys that are gone, without values.
+            if Rule::of(&name).is_none() && !value.text.is_empty() {
+                return refuse(unknown(&value.source, &name));
+            }
+            if let Some(other) = self.values.get(&name).filter(|_| !value.text.is_empty()) {
+                return refuse(format!("{} repeats {}: remove one of them", value.source, other.source));
+            }
+            self.add(&name, value)?;
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, name: &str, value: Value) -> Result<(), ConfigError> {
+        match Rule::of(name) {
+            _ if value.text.is_empty() => {}
+            Some(Rule::Honoured(..)) => drop(self.values.insert(name.to_owned(), value)),
+            Some(Rule::Ignored(_)) | None => self.ignored.push(value.source),
+            Some(Rule::Refused(takes, accepted, remedy)) => {
+                let is_on = match takes {
+                    Takes::Switch => value.parse(go::boolean)?,
+                    Takes::Value => !accepted.iter().any(|accepted| accepted.eq_ignore_ascii_case(&value.text)),
+                };
+                if is_on {
+                    return refuse(format!("{} cannot be honoured: {remedy}", value.source));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Value {
+    pub(super) fn parse<T>(&self, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, ConfigError> {
+        parse(&self.text).map_err(|why| ConfigError::Refused(format!("{}: {why}", self.source)))
+    }
+}
+
+/// Splits `-name`, `--name` or `--name=value`. Go treats one dash and two alike.
+fn flag_in(word: &str) -> Option<(&str, Option<&str>)> {
+    let flag = word.strip_prefix("--").or_else(|| word.strip_prefix('-'))?;
+    let is_name = flag.starts_with(|first: char| first.is_ascii_alphabetic());
+    is_name.then(|| flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value))))
+}
+
+fn not_a_flag(word: &str) -> String {
+    match word {
+        "gateway" | "grpc-proxy" => format!("raftkv has no `etcd {word}`; etcd's own program can run it"),
+        "true" | "false" => format!("`{word}` is not a flag; join it to its flag, as in --client-cert-auth={word}"),
+        _ => format!("`{}` is not a flag; `etcd --help` lists them", word.escape_debug()),
+    }
+}
+
+fn unknown(source: &str, name: &str) -> String {
+    match nearest(&name.to_lowercase().replace('_', "-")) {
+        Some(meant) => format!("{source} is not among the flags of etcd 3.4 to 3.6; did you mean `{meant}`?"),
+        None => format!("{source} is not among the flags of etcd 3.4 to 3.6; `etcd --help` lists them"),
+    }
+}

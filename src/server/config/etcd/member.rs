@@ -1,0 +1,117 @@
+//! The flags that name this member and its cluster.
+
+use std::path::PathBuf;
+
+use client::Address;
+use notation::Peers;
+use protocol::format::Member;
+use protocol::{Incarnation, NodeId};
+
+use super::given::Given;
+use super::go;
+use crate::value::Id;
+use crate::{refuse, ConfigError, Settings};
+use raftkv::runtime::{EtcdMember, InitialMember, Url};
+
+pub(super) const CLIENT_URL: &str = "http://localhost:2379";
+pub(super) const PEER_URL: &str = "http://localhost:2380";
+
+pub(super) fn name(given: &Given) -> &str {
+    given.get("name").map_or("default", |name| &name.text)
+}
+
+/// Validates each flag by itself. Whether `--initial-cluster` fits this member matters only for an empty directory.
+pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
+    let name = name(given);
+    let lacks_advertised = given.get("advertise-client-urls").is_none() && !given.has_file;
+    if let Some(listen) = given.get("listen-client-urls").filter(|_| lacks_advertised) {
+        return refuse(format!("{} needs --advertise-client-urls, at which clients reach this member", listen.source));
+    }
+    let peer_urls = urls(given, "initial-advertise-peer-urls", PEER_URL)?;
+    let alone = || vec![InitialMember { name: name.to_owned(), peer_urls: peer_urls.clone() }];
+    let initial_cluster = given.parsed("initial-cluster", initial_cluster)?.unwrap_or_else(alone);
+    let is_existing = given.parsed("initial-cluster-state", |state| match state {
+        "new" => Ok(false),
+        "existing" => Ok(true),
+        other => Err(format!("`{}` is neither `new` nor `existing`", other.escape_debug())),
+    })?;
+    let learners_max = given.parsed("max-learners", go::unsigned)?.unwrap_or(1);
+    Ok(EtcdMember {
+        data_dir: given.get("data-dir").map_or_else(|| format!("{name}.etcd").into(), |dir| PathBuf::from(&dir.text)),
+        client_urls: urls(given, "advertise-client-urls", CLIENT_URL)?,
+        peer_urls,
+        initial_cluster,
+        is_existing: is_existing == Some(true),
+        forces_new_cluster: given.is_on("force-new-cluster")?,
+        learners_max: usize::try_from(learners_max).unwrap_or(usize::MAX),
+    })
+}
+
+/// Returns the URLs of a flag, or `default` if that is not empty.
+pub(super) fn urls(given: &Given, flag: &str, default: &str) -> Result<Vec<Url>, ConfigError> {
+    let parse = |text: &str| go::words(text).iter().map(|text| url(text)).collect::<Result<Vec<Url>, String>>();
+    let urls = given.parsed(flag, parse)?.filter(|urls| !urls.is_empty());
+    Ok(urls.unwrap_or_else(|| parse(default).expect("the defaults are URLs")))
+}
+
+fn url(text: &str) -> Result<Url, String> {
+    let shown = text.escape_debug();
+    let (scheme, address) = text.split_once("://").unwrap_or(("", text));
+    let is_https = match scheme.to_ascii_lowercase().as_str() {
+        "http" => false,
+        "https" => true,
+        _ if text.starts_with("unix") => return Err(format!("`{shown}` is a Unix socket; use http:// or https://")),
+        _ => return Err(format!("`{shown}` is not a URL such as https://10.0.0.1:2379")),
+    };
+    if address.contains(['/', '?', '#', '@']) {
+        return Err("a URL must have only a scheme, a host and a port, and no `/` at its end".to_owned());
+    }
+    // Go listens on all addresses if the host is empty.
+    let address = if address.starts_with(':') { format!("[::]{address}") } else { address.to_owned() };
+    Address::parse(&address).map_err(|why| why.escape_debug().to_string())?;
+    Ok(Url { text: text.to_owned(), is_https, address })
+}
+
+/// Parses `NAME=URL,...`. A name that repeats has several URLs.
+fn initial_cluster(text: &str) -> Result<Vec<InitialMember>, String> {
+    let mut members: Vec<InitialMember> = Vec::new();
+    for entry in go::phrases(text) {
+        let malformed = || format!("`{}` is not NAME=URL, such as a=https://10.0.0.1:2380", entry.escape_debug());
+        let (name, peer_url) = entry.split_once('=').ok_or_else(malformed)?;
+        let (name, peer_url) = (name.trim(), url(peer_url.trim())?);
+        let has_url = |member: &&InitialMember| member.peer_urls.iter().any(|url| url.address == peer_url.address);
+        if members.iter().any(|member| has_url(&member)) {
+            return Err(format!("{} is listed twice", peer_url.text));
+        }
+        match members.iter_mut().find(|member| member.name == name) {
+            Some(member) => member.peer_urls.push(peer_url),
+            None => members.push(InitialMember { name: name.to_owned(), peer_urls: vec![peer_url] }),
+        }
+    }
+    if members.is_empty() {
+        return Err("it lists no member".to_owned());
+    }
+    members.sort_by(|one, other| Url::first(&one.peer_urls).address.cmp(&Url::first(&other.peer_urls).address));
+    Ok(members)
+}
+
+/// Sets the node's id and the initial members. A founder's id is its rank. The flags do not name the client addresses
+/// of the other members, so each is assumed to have this member's distance between its two ports.
+pub(super) fn place(member: &EtcdMember, settings: &mut Settings) {
+    let own = &Url::first(&member.peer_urls).address;
+    let mut addresses: Vec<&String> =
+        member.initial_cluster.iter().map(|member| &Url::first(&member.peer_urls).address).collect();
+    if !addresses.contains(&own) {
+        addresses = vec![own];
+    }
+    let port = |address: &str| Address::parse(address).map_or(0, |address| address.port);
+    let offset = port(&member.client_urls[0].address).wrapping_sub(port(own));
+    let founder = |(id, address): (u32, &&String)| {
+        let host = address.rsplit_once(':').map_or("", |(host, _)| host);
+        let client_address = format!("{host}:{}", port(address).wrapping_add(offset));
+        Member { id: NodeId(id), incarnation: Incarnation(0), client_address, peer_address: (*address).clone() }
+    };
+    let founders: Vec<Member> = (0..).zip(&addresses).map(founder).collect();
+    settings.id = founders.iter().find(|founder| founder.peer_address == *own).map(|founder| Id::Number(founder.id.0));
+    settings.peers = Some(Peers(founders));
+}

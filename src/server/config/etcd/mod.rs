@@ -1,0 +1,220 @@
+//! Translates etcd's flags, variables and file into raftkv's settings, for a program that is started as `etcd` (C-120).
+//!
+//! ```text
+//! command line --+
+//! ETCD_*       --+--> Given --> Settings, which are validated like any others
+//! YAML file    --+    (table)   EtcdOnly, for which raftkv has no setting
+//! ```
+
+mod given;
+mod go;
+mod logging;
+mod member;
+mod table;
+#[cfg(test)]
+mod tests;
+mod tls;
+mod yaml;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use client::Address;
+use jiff::SignedDuration;
+use notation::{Millis, Size};
+
+use super::source::{MergedSettings, Origin};
+use super::value::{Bounds, Listen, Names, OptionalTimeout};
+use super::{refuse, ConfigError, Settings};
+pub use given::EtcdArgs;
+use given::Given;
+use raftkv::net::tls::Restrictions;
+use raftkv::runtime::{EtcdMember, Url};
+pub use table::help;
+
+/// The settings that only etcd's flags set. The shell of an operator may have some of their variables for commands.
+const OWNED: [&str; 19] = [
+    "id",
+    "data",
+    "name",
+    "peers",
+    "join",
+    "advertise-client",
+    "advertise-peer",
+    "listen-peer",
+    "listen-etcd",
+    "listen-metrics",
+    "tls",
+    "tls-cert",
+    "tls-key",
+    "tls-ca",
+    "tls-server-cert",
+    "tls-server-key",
+    "tls-client-ca",
+    "tls-client-certs",
+    "tls-cluster-name",
+];
+
+/// kubeadm's startup probe allows a member about 250 s, which must cover this wait and the transfer of the data.
+const REPLACE_LOST_DISK: Millis = Millis(60_000);
+
+/// What etcd's flags say beyond raftkv's settings.
+#[derive(Clone, Debug)]
+pub(super) struct EtcdOnly {
+    pub(super) member: EtcdMember,
+    pub(super) restrictions: Restrictions,
+    pub(super) client_crl: Option<PathBuf>,
+    pub(super) has_gateway: bool,
+}
+
+struct Translation<'a> {
+    given: &'a Given,
+    settings: Settings,
+    own: EtcdOnly,
+    /// The flag that stands for each setting, as the user wrote it.
+    sources: BTreeMap<&'static str, String>,
+    warnings: Vec<String>,
+}
+
+/// Adds etcd's flags to the settings from raftkv's variables. These hold, except for [`OWNED`] settings, because a
+/// deployer writes the flags and an operator often cannot change them.
+pub(super) fn merge(mut typed: MergedSettings, args: &EtcdArgs) -> Result<MergedSettings, ConfigError> {
+    let given = Given::read(args)?;
+    let Translation { settings, own, sources, warnings, .. } = translate(&given)?;
+    let mut ignored = given.ignored.clone();
+    for key in OWNED {
+        if typed.origin(key) != Origin::Default {
+            ignored.push(typed.name(key));
+            typed.unset(key);
+        }
+    }
+    for (key, source) in sources {
+        if typed.origin(key) == Origin::Default {
+            typed.set_origin(key, Origin::Etcd(source));
+        }
+    }
+    let has_log_file = typed.settings.log_file.is_some();
+    let log_sinks = settings.log_sinks.clone().filter(|_| !has_log_file);
+    typed.settings = typed.settings.or(Settings { log_sinks, ..settings });
+    typed.etcd = Some(own);
+    typed.warnings.extend(warnings);
+    if !ignored.is_empty() {
+        typed.warnings.push(format!("raftkv ignores {}", ignored.join(", ")));
+    }
+    Ok(typed)
+}
+
+fn translate(given: &Given) -> Result<Translation<'_>, ConfigError> {
+    let member = member::read(given)?;
+    let settings = Settings {
+        name: Some(member::name(given).to_owned()),
+        data: Some(member.data_dir.clone()),
+        listen_admin: Some(Listen::Off),
+        replace_lost_disk: Some(OptionalTimeout::For(REPLACE_LOST_DISK)),
+        ..Settings::default()
+    };
+    let has_gateway = given.parsed("enable-grpc-gateway", go::boolean)? != Some(false);
+    let own = EtcdOnly { member: member.clone(), restrictions: Restrictions::default(), client_crl: None, has_gateway };
+    let mut translation = Translation { given, settings, own, sources: BTreeMap::new(), warnings: Vec::new() };
+    member::place(&member, &mut translation.settings);
+    for (key, flag) in [("name", "name"), ("data", "data-dir"), ("id", "initial-cluster"), ("peers", "initial-cluster")]
+    {
+        translation.sources.insert(key, given.source(flag));
+    }
+    translation.listeners()?;
+    translation.peer_tls(&member)?;
+    translation.tls_restrictions()?;
+    translation.limits()?;
+    translation.logging()?;
+    Ok(translation)
+}
+
+impl Translation<'_> {
+    fn listeners(&mut self) -> Result<(), ConfigError> {
+        let given = self.given;
+        let mut for_clients = member::urls(given, "listen-client-urls", member::CLIENT_URL)?;
+        for_clients.extend(member::urls(given, "listen-client-http-urls", "")?);
+        let for_metrics = member::urls(given, "listen-metrics-urls", "")?;
+        let for_peers = member::urls(given, "listen-peer-urls", member::PEER_URL)?;
+        let with_schemes = |urls: &[Url]| {
+            let spell = |url: &Url| format!("{}://{}", if url.is_https { "https" } else { "http" }, url.address);
+            (!urls.is_empty()).then(|| Listen::At(urls.iter().map(spell).collect::<Vec<_>>().join(",")))
+        };
+        self.settings.listen_etcd = with_schemes(&for_clients);
+        self.settings.listen_metrics = with_schemes(&for_metrics);
+        self.settings.listen_peer = Some(for_peers.iter().map(|url| &url.address[..]).collect::<Vec<_>>().join(","));
+        self.sources.insert("listen-etcd", given.source("listen-client-urls"));
+        self.sources.insert("listen-peer", given.source("listen-peer-urls"));
+        self.note("listen-metrics", "listen-metrics-urls");
+        self.allowed_hosts(&for_clients)?;
+        self.client_tls(for_clients.iter().chain(&for_metrics).any(|url| url.is_https))
+    }
+
+    /// Translates `--host-whitelist`, which in etcd guards the plain ones of `urls`.
+    fn allowed_hosts(&mut self, urls: &[Url]) -> Result<(), ConfigError> {
+        let Some(hosts) = self.given.get("host-whitelist") else { return Ok(()) };
+        let names = go::words(&hosts.text);
+        let is_guarded = |url: &Url| !url.is_https && Address::parse(&url.address).is_ok_and(is_on_loopback);
+        let is_moot = names.iter().any(|name| name == "*") || urls.iter().all(|url| url.is_https);
+        if !is_moot && !urls.iter().all(is_guarded) {
+            let remedy = "raftkv checks the Host only if all client URLs are plain and on loopback; use TLS instead";
+            return refuse(format!("{} cannot be honoured: {remedy}", hosts.source));
+        }
+        self.settings.etcd_allowed_hosts = Some(Names(names));
+        self.note("etcd-allowed-hosts", "host-whitelist");
+        Ok(())
+    }
+
+    fn limits(&mut self) -> Result<(), ConfigError> {
+        let given = self.given;
+        self.settings.heartbeat = given.parsed("heartbeat-interval", go::unsigned)?.map(Millis);
+        self.sources.insert("heartbeat", given.source("heartbeat-interval"));
+        self.settings.election_timeout = given.parsed("election-timeout", go::unsigned)?.map(Millis);
+        self.note("election-timeout", "election-timeout");
+        // In etcd, a negative quota means none.
+        let quota = |text: &str| go::integer(text).map(|bytes| u64::try_from(bytes).unwrap_or(0));
+        self.settings.state_bytes_max = self.bounded("state-bytes-max", "quota-backend-bytes", quota)?.map(Size);
+        let operations = self.bounded("etcd-operations-max", "max-txn-ops", go::unsigned)?;
+        self.settings.etcd_operations_max = operations.and_then(|count| u32::try_from(count).ok());
+        let bytes = self.bounded("etcd-request-bytes-max", "max-request-bytes", go::unsigned)?;
+        self.settings.etcd_request_bytes_max = bytes.map(Size);
+        let cost = self.bounded("bcrypt-cost", "bcrypt-cost", go::unsigned)?;
+        self.settings.bcrypt_cost = cost.and_then(|cost| u32::try_from(cost).ok());
+        // etcd's file has durations in nanoseconds.
+        let bare = given.has_file.then(|| SignedDuration::from_nanos(1));
+        for flag in ["experimental-watch-progress-notify-interval", "watch-progress-notify-interval"] {
+            let interval = self.bounded("etcd-progress-interval", flag, |text| Ok(go::duration(text, bare)?.0))?;
+            self.settings.etcd_progress_interval = interval.map(Millis).or(self.settings.etcd_progress_interval);
+        }
+        Ok(())
+    }
+
+    /// Returns the number in `flag`, moved into the bounds of the setting `key`. As in etcd, 0 stands for the default.
+    fn bounded(
+        &mut self,
+        key: &'static str,
+        flag: &str,
+        parse: impl FnOnce(&str) -> Result<u64, String>,
+    ) -> Result<Option<u64>, ConfigError> {
+        let Some(wanted) = self.given.parsed(flag, parse)?.filter(|number| *number != 0) else { return Ok(None) };
+        let bounds = Bounds::of(key).expect("a setting that is checked so has bounds");
+        let possible = wanted.clamp(bounds.min, bounds.max);
+        if possible != wanted {
+            let source = self.given.source(flag);
+            self.warnings.push(format!("{source} is beyond raftkv's limits, {bounds}; the nearest limit applies"));
+        }
+        self.note(key, flag);
+        Ok(Some(possible))
+    }
+
+    /// Records that the setting `key` comes from `flag`, if that is given.
+    fn note(&mut self, key: &'static str, flag: &str) {
+        if let Some(value) = self.given.get(flag) {
+            self.sources.insert(key, value.source.clone());
+        }
+    }
+}
+
+fn is_on_loopback(address: Address<'_>) -> bool {
+    address.ip().map_or(address.host == "localhost", |ip| ip.is_loopback())
+}

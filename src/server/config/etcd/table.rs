@@ -1,0 +1,185 @@
+//! The table of the flags of etcd 3.4 to 3.6. It decides alone whether a flag, its variable and its key in the file are
+//! honoured, ignored or refused (C-120).
+
+use Rule::{Honoured, Ignored, Refused};
+use Takes::{Switch, Value};
+
+use crate::template::wrap;
+
+/// Flags that are treated alike.
+pub(super) struct Row {
+    /// The names, separated by spaces. Only an ignored name may end with `*`, which stands for any ending.
+    pub(super) names: &'static str,
+    pub(super) rule: Rule,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Rule {
+    /// The text says what the flag does in raftkv.
+    Honoured(Takes, &'static str),
+    /// The text names the subject.
+    Ignored(&'static str),
+    /// The flag is refused with this remedy, unless it is false, empty or has one of the listed values.
+    Refused(Takes, &'static [&'static str], &'static str),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Takes {
+    /// A boolean, which is true without a value. The value must follow `=`.
+    Switch,
+    Value,
+}
+
+const fn row(names: &'static str, rule: Rule) -> Row {
+    Row { names, rule }
+}
+
+/// The first row that matches a name holds.
+pub(super) const TABLE: &[Row] = &[
+    row("config-file", Honoured(Value, "a YAML file that replaces all other flags and `ETCD_*` variables")),
+    row("name", Honoured(Value, "`name`")),
+    row("data-dir", Honoured(Value, "`data`, which is `member/raftkv` in a new directory")),
+    row(
+        "initial-advertise-peer-urls advertise-client-urls initial-cluster initial-cluster-state max-learners",
+        Honoured(Value, "as in etcd; all peer URLs must have the same scheme"),
+    ),
+    row("force-new-cluster", Honoured(Switch, "a recovery in place, as a cluster of one")),
+    row("listen-client-urls listen-client-http-urls", Honoured(Value, "`listen-etcd`; each serves gRPC and HTTP")),
+    row("listen-peer-urls", Honoured(Value, "`listen-peer`")),
+    row("listen-metrics-urls", Honoured(Value, "`listen-metrics`")),
+    row("enable-grpc-gateway", Honoured(Switch, "as in etcd")),
+    row(
+        "host-whitelist",
+        Honoured(Value, "`etcd-allowed-hosts`; refused if a plain URL is beyond loopback or beside `https`"),
+    ),
+    row("heartbeat-interval election-timeout", Honoured(Value, "`heartbeat`, `election-timeout`")),
+    row(
+        "quota-backend-bytes",
+        Honoured(Value, "`state-bytes-max`, at most what the memory allows, which is also the default"),
+    ),
+    row(
+        "max-txn-ops max-request-bytes",
+        Honoured(Value, "`etcd-operations-max` up to 4,096, `etcd-request-bytes-max` up to 1.5 MiB"),
+    ),
+    row(
+        "watch-progress-notify-interval experimental-watch-progress-notify-interval",
+        Honoured(Value, "`etcd-progress-interval`, from 1 s to 1 h"),
+    ),
+    row("cert-file key-file trusted-ca-file", Honoured(Value, "`tls-server-cert`, `tls-server-key`, `tls-client-ca`")),
+    row("peer-cert-file peer-key-file peer-trusted-ca-file", Honoured(Value, "`tls-cert`, `tls-key`, `tls-ca`")),
+    row(
+        "client-cert-auth peer-client-cert-auth",
+        Honoured(Switch, "`tls-user-names = common-name` for clients; a CA file alone makes certificates mandatory"),
+    ),
+    row("client-crl-file peer-crl-file", Honoured(Value, "PEM or DER; each list applies to clients and peers")),
+    row(
+        "client-cert-allowed-cn client-cert-allowed-hostname peer-cert-allowed-cn peer-cert-allowed-hostname",
+        Honoured(Value, "as in etcd"),
+    ),
+    row("bcrypt-cost", Honoured(Value, "`bcrypt-cost`, up to 14")),
+    row("tls-min-version", Honoured(Value, "`tls-version-min`")),
+    row("cipher-suites", Honoured(Value, "restricts TLS 1.2, which has only ECDHE with AES-GCM or ChaCha20")),
+    row(
+        "log-level log-outputs log-format",
+        Honoured(Value, "`log`, `log-sinks`; the default is text on standard error"),
+    ),
+    row("debug enable-log-rotation", Honoured(Switch, "`log`, `log-sinks`")),
+    row("log-rotation-config-json", Honoured(Value, "`maxsize`, `maxbackups` and `compress` are used")),
+    row(
+        "discovery discovery-srv discovery-endpoints discovery-token",
+        Refused(Value, &[], "raftkv has no discovery; list the members in --initial-cluster"),
+    ),
+    row("wal-dir", Refused(Value, &[], "the log is kept in the data directory; put that on the fast disk")),
+    row("auto-tls peer-auto-tls", Refused(Switch, &[], "create certificates, for example with `raftkv certificate`")),
+    row("tls-max-version", Refused(Value, &["TLS1.3"], "nodes always use TLS 1.3 with each other")),
+    row("enable-v2", Refused(Switch, &[], "raftkv has only the v3 API")),
+    row("experimental-enable-v2v3", Refused(Value, &[], "raftkv has only the v3 API")),
+    row("proxy", Refused(Value, &["off"], "raftkv has no proxy; connect clients to the members")),
+    row(
+        "snapshot-count snapshot-catchup-entries max-snapshots max-wals backend-* unsafe-no-fsync memory-mlock \
+         bootstrap-defrag-threshold-megabytes compaction-* corrupt-check-time compact-hash-check-time \
+         auto-compaction-mode auto-compaction-retention",
+        Ignored("storage"),
+    ),
+    row(
+        "initial-cluster-token initial-election-tick-advance pre-vote strict-reconfig-check downgrade-check-time \
+         discovery-* proxy-* v2-deprecation",
+        Ignored("cluster"),
+    ),
+    row(
+        "grpc-keepalive-* max-concurrent-streams raft-read-timeout raft-write-timeout socket-reuse-*",
+        Ignored("connections"),
+    ),
+    row("cors", Ignored("web pages, which are always refused")),
+    row(
+        "client-cert-file client-key-file peer-client-cert-file peer-client-key-file self-signed-cert-validity \
+         peer-skip-client-san-verification",
+        Ignored("certificates; a node dials with `--peer-cert-file`"),
+    ),
+    row("auth-token auth-token-ttl", Ignored("tokens, which stay raftkv's")),
+    row(
+        "logger log-output log-package-levels disable-log-sampling warning-* metrics enable-pprof \
+         enable-distributed-tracing distributed-tracing-*",
+        Ignored("diagnostics"),
+    ),
+    row("feature-gates experimental-*", Ignored("features")),
+];
+
+impl Row {
+    pub(super) fn names(&self) -> impl Iterator<Item = &'static str> {
+        self.names.split(' ')
+    }
+}
+
+impl Rule {
+    /// Returns the rule of a flag, if etcd has that flag.
+    pub(super) fn of(name: &str) -> Option<Rule> {
+        let matches = |known: &str| known.strip_suffix('*').map_or(known == name, |start| name.starts_with(start));
+        TABLE.iter().find(|row| row.names().any(matches)).map(|row| row.rule)
+    }
+
+    /// Returns `None` for an ignored flag, whose value is never looked at.
+    pub(super) fn takes(self) -> Option<Takes> {
+        match self {
+            Honoured(takes, _) | Refused(takes, ..) => Some(takes),
+            Ignored(_) => None,
+        }
+    }
+}
+
+/// Returns the flag that `typed` probably misspells.
+pub(super) fn nearest(typed: &str) -> Option<&'static str> {
+    let distance = |known: &&str| strsim::damerau_levenshtein(known, typed);
+    let nearest = TABLE.iter().flat_map(Row::names).min_by_key(distance)?;
+    (distance(&nearest) <= 2.max(typed.len() / 4)).then_some(nearest)
+}
+
+/// The titles of the manual's tables and of the sections of the help.
+pub(super) const TITLES: [&str; 3] = ["Honoured", "Refused when switched on", "Ignored"];
+
+/// Returns the flags and the explanation of each row that has this title, in Markdown.
+pub(super) fn rows(title: &str) -> impl Iterator<Item = (String, &'static str)> + '_ {
+    TABLE.iter().filter_map(move |row| {
+        let (section, accepted, text) = match row.rule {
+            Honoured(_, text) => (0, None, text),
+            Refused(_, accepted, text) => (1, accepted.first(), text),
+            Ignored(text) => (2, None, text),
+        };
+        let names: Vec<String> = row.names().map(|name| format!("`{name}`")).collect();
+        let unless = accepted.map(|value| format!(", unless `{value}`")).unwrap_or_default();
+        (TITLES[section] == title).then(|| (names.join(", ") + &unless, text))
+    })
+}
+
+/// Returns the table for `etcd --help`.
+pub fn help() -> String {
+    let mut lines = Vec::new();
+    for title in TITLES {
+        lines.push(format!("\n{title}:"));
+        for (flags, text) in rows(title) {
+            lines.extend(wrap(&flags.replace('`', ""), 78).iter().map(|line| format!("  {line}")));
+            lines.extend(wrap(text, 74).iter().map(|line| format!("      {line}")));
+        }
+    }
+    lines.join("\n")
+}

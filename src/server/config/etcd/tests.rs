@@ -1,0 +1,252 @@
+use std::path::Path;
+
+use engine::time::Span;
+
+use super::table::{rows, Rule, TABLE, TITLES};
+use super::*;
+use crate::{load, ServeArgs};
+use raftkv::runtime::Config;
+
+/// Loads a command line. Words such as `ETCD_NAME=a` are variables.
+fn load_with(line: &str, settings: Settings) -> Result<Config, ConfigError> {
+    let (variables, words): (Vec<&str>, Vec<&str>) =
+        line.split_whitespace().partition(|word| word.starts_with("ETCD_"));
+    let variables = variables.iter().filter_map(|word| word.split_once('='));
+    let flags = EtcdArgs {
+        words: words.into_iter().map(Into::into).collect(),
+        variables: variables.map(|(name, value)| (name.into(), value.into())).collect(),
+    };
+    let mut args = ServeArgs::new(None, settings, Settings::keys(), Vec::new());
+    args.etcd = Some(flags);
+    load(args)
+}
+
+#[track_caller]
+fn loaded(line: &str) -> Config {
+    load_with(line, Settings::default()).expect("valid")
+}
+
+#[track_caller]
+fn refused(line: &str) -> String {
+    load_with(line, Settings::default()).expect_err(line).to_string()
+}
+
+/// Loads a file with these contents. Messages call it `f`.
+fn in_file(bytes: impl AsRef<[u8]>, more: &str) -> Result<Config, String> {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("f");
+    std::fs::write(&file, bytes).expect("a file");
+    let loaded = load_with(&format!("--config-file {} {more}", file.display()), Settings::default());
+    loaded.map_err(|error| error.to_string().replace(&format!("{}/", dir.path().display()), ""))
+}
+
+fn without_warnings(config: Config) -> String {
+    format!("{:?}", Config { warnings: Vec::new(), ..config })
+}
+
+#[test]
+fn without_flags_the_node_is_etcds_default_member() {
+    let config = loaded("");
+    assert_eq!((config.name.as_str(), config.data.as_path()), ("default", Path::new("default.etcd/member/raftkv")));
+    assert_eq!(config.listen_etcd.expect("on").name(), "http://localhost:2379");
+    assert_eq!(config.listen_peer.name(), "localhost:2380");
+    assert!(config.listen_client.0.is_empty() && config.listen_admin.is_none() && config.tls.is_none());
+    assert_eq!((config.replace_lost_after, config.warnings), (Some(Span::secs(60)), Vec::new()));
+    let member = config.etcd.expect("under etcd's flags");
+    assert_eq!(member.initial_cluster[0].peer_urls, member.peer_urls);
+}
+
+#[test]
+fn flags_variables_and_files_give_the_same_settings_c120() {
+    let flags = "--name=b -data-dir /d --heartbeat-interval 0xfa -election-timeout=5000 --force-new-cluster \
+                 --initial-cluster=b=http://127.0.0.2:2,a=http://127.0.0.1:2,b=http://127.0.0.3:2 \
+                 --initial-advertise-peer-urls http://127.0.0.2:2,http://127.0.0.3:2 --initial-cluster-state existing \
+                 --experimental-watch-progress-notify-interval 1m30s --pre-vote --snapshot-count 5 --";
+    let variables = "ETCD_NAME='b' ETCD_DATA_DIR=\"/d\" ETCD_HEARTBEAT_INTERVAL=250 ETCD_ELECTION_TIMEOUT=5000 \
+                     ETCD_FORCE_NEW_CLUSTER=True ETCD_INITIAL_CLUSTER_STATE=existing ETCD_PROXY=off ETCD_WAL_DIR= \
+                     ETCD_INITIAL_CLUSTER=b=http://127.0.0.2:2,a=http://127.0.0.1:2,b=http://127.0.0.3:2 \
+                     ETCD_INITIAL_ADVERTISE_PEER_URLS=http://127.0.0.2:2,http://127.0.0.3:2 \
+                     ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL=90s";
+    let file = "# A member\n---\nName: 'b'\ndata-dir: /d\nheartbeat-interval: 250\nelection-timeout: \"5000\"\n\
+                force-new-cluster: yes\nproxy: off\nwal-dir:\nca-file: ~\ninitial-cluster-state: existing\n\
+                initial-cluster: >\n  b=http://127.0.0.2:2,\n  a=http://127.0.0.1:2,\n  b=http://127.0.0.3:2\n\
+                initial-advertise-peer-urls: [http://127.0.0.2:2, http://127.0.0.3:2]\n\
+                watch-progress-notify-interval: 90000000000\nsocket-options: {reuse-port: true}\n\
+                client-transport-security: &tls\n  auto-tls: false\npeer-transport-security:\n  <<: *tls\n";
+    let config = loaded(flags);
+    assert_eq!((config.heartbeat, config.etcd_progress_interval), (Span::millis(250), Span::secs(90)));
+    let member = config.etcd.clone().expect("under etcd's flags");
+    let listed: Vec<_> = member.initial_cluster.iter().map(|one| (one.name.as_str(), one.peer_urls.len())).collect();
+    assert_eq!((listed, member.is_existing, member.forces_new_cluster), (vec![("a", 1), ("b", 2)], true, true));
+    let wanted = without_warnings(config);
+    assert_eq!(without_warnings(loaded(variables)), wanted);
+    let utf16: Vec<u8> = format!("\u{feff}{file}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for bytes in [file.into(), file.replace('\n', "\r\n").into(), format!("\u{feff}{file}").into(), utf16] {
+        assert_eq!(in_file(&bytes, "--name other ETCD_DISCOVERY=x").map(without_warnings).as_ref(), Ok(&wanted));
+    }
+}
+
+#[test]
+fn what_is_ignored_is_named_once_and_without_its_value_c120() {
+    let config =
+        loaded("ETCD_ROOT_PASSWORD=secret --feature-gates=A=true --experimental-new 7 --auth-token jwt,secret");
+    assert_eq!(
+        config.warnings,
+        ["raftkv ignores --auth-token, --experimental-new, --feature-gates, ETCD_ROOT_PASSWORD"]
+    );
+    let config = in_file("name: a", "--name b ETCD_DATA_DIR=d").expect("valid");
+    assert_eq!(config.warnings, ["raftkv ignores --name, ETCD_DATA_DIR"]);
+}
+
+#[test]
+fn what_cannot_be_honoured_is_refused_by_name_with_a_remedy_c120() {
+    let https = "--listen-client-urls=https://localhost:1 --advertise-client-urls=https://localhost:1";
+    let with_key = format!("{https} --cert-file=c --key-file=k");
+    for (line, why) in [
+        ("--nmae=secret", "--nmae is not among the flags of etcd 3.4 to 3.6; did you mean `name`?"),
+        ("--name", "--name needs a value"),
+        ("--client-cert-auth false", "`false` is not a flag; join it"),
+        ("grpc-proxy start", "raftkv has no `etcd grpc-proxy`"),
+        ("--name=a ETCD_NAME=b", "--name and ETCD_NAME differ"),
+        ("ETCD_DISCOVERY_SRV=example.org", "ETCD_DISCOVERY_SRV cannot be honoured: raftkv has no discovery"),
+        ("--wal-dir /w", "--wal-dir cannot be honoured"),
+        ("--peer-auto-tls", "--peer-auto-tls cannot be honoured"),
+        ("--enable-v2=1", "--enable-v2 cannot be honoured"),
+        ("--experimental-enable-v2v3=/v2", "only the v3 API"),
+        ("--proxy=readonly", "--proxy cannot be honoured"),
+        ("--tls-max-version=TLS1.2", "--tls-max-version cannot be honoured"),
+        ("--listen-peer-urls unix://a:1", "--listen-peer-urls: `unix://a:1` is a Unix socket"),
+        ("--listen-peer-urls localhost:1", "is not a URL"),
+        ("--listen-peer-urls http://localhost", "is not host:port"),
+        ("--listen-peer-urls https://localhost:1", "give all peer URLs one scheme"),
+        ("--listen-client-urls http://localhost:1", "needs --advertise-client-urls"),
+        ("--initial-cluster a=http://a:1,b=http://a:1", "http://a:1 is listed twice"),
+        ("--listen-client-http-urls http://0.0.0.0:1 --host-whitelist a", "--host-whitelist cannot be honoured"),
+        ("--initial-cluster-state old", "neither `new` nor `existing`"),
+        ("ETCD_ELECTION_TIMEOUT=200", "ETCD_ELECTION_TIMEOUT 200ms is less than three times --heartbeat-interval"),
+        ("--quota-backend-bytes 8GB", "--quota-backend-bytes: `8GB` is not an integer"),
+        ("--cipher-suites TLS_RSA_WITH_AES_128_CBC_SHA", "raftkv has none of these"),
+        ("--cipher-suites ROT13", "`ROT13` is not a cipher suite"),
+        (https, "a client URL with https needs --cert-file"),
+        (&with_key, "--cert-file c: cannot read it"),
+        (&format!("{with_key} --client-cert-auth"), "--client-cert-auth needs --trusted-ca-file"),
+        (&format!("{with_key} --client-cert-allowed-hostname a"), "needs --trusted-ca-file"),
+    ] {
+        let said = refused(line);
+        assert!(said.contains(why) && !said.contains("secret"), "{line}: {said}");
+    }
+    loaded(
+        "--enable-v2=false --auto-tls=0 --proxy off --tls-max-version TLS1.3 --discovery= --discovery-fallback proxy",
+    );
+}
+
+#[test]
+fn a_file_that_cannot_be_read_is_refused_with_its_line() {
+    let laughs: String = (1..30).map(|level| format!("k{level}: &a{level} [*a{0}, *a{0}]\n", level - 1)).collect();
+    for (text, why) in [
+        ("name: a\ndata_dir: d", "data_dir (f:2) is not among the flags of etcd 3.4 to 3.6; did you mean `data-dir`?"),
+        ("name: a\nname: b", "name (f:2) repeats name (f:1)"),
+        ("name: a\n---\nname: b", "f:3: the file has a second document"),
+        ("name: a\n  b: c", "f:2: this is not YAML"),
+        ("ETCD_NAME=a", "this is a file of variables"),
+        ("name: {a: b}", "f:1: `name` is not a section"),
+        ("peer-transport-security:\n  auto-tls: true", "auto-tls (f:2) cannot be honoured"),
+        ("discovery-config:\n  endpoints: [a]", "endpoints (f:2) cannot be honoured"),
+        ("name: &a [*a]", "f:1:"),
+        (&"[".repeat(100), "nested deeper"),
+        (&format!("k0: &a0 ha\n{laughs}"), "more values than etcd has settings"),
+        (&" ".repeat(2 << 20), "larger than 1 MiB"),
+    ] {
+        let said = in_file(text, "").expect_err(why);
+        assert!(said.contains(why), "{why}: {said}");
+    }
+    assert_eq!(in_file("# nothing\n", "").expect("valid").name, "default");
+}
+
+#[test]
+fn limits_hold_as_far_as_formats_and_memory_allow() {
+    let config = loaded("--max-txn-ops 1000 --max-request-bytes 4096 --quota-backend-bytes 2097152");
+    let limits = (config.etcd_operations_max, config.etcd_request_bytes_max, config.state_bytes_max);
+    assert_eq!((limits, config.warnings), ((1000, 4096, 2 << 20), Vec::new()));
+    let config = loaded("--max-txn-ops 10000 --max-request-bytes 10485760 --quota-backend-bytes 0x4000000000000");
+    assert_eq!((config.etcd_operations_max, config.etcd_request_bytes_max), (4096, 1536 << 10));
+    assert_eq!(config.state_bytes_max, loaded("--quota-backend-bytes 0").state_bytes_max);
+    for (warning, flag) in config.warnings.iter().zip(["--max-txn-ops is", "--max-request-bytes is", "--quota"]) {
+        assert!(warning.starts_with(flag), "{warning}");
+    }
+    assert_eq!(config.warnings.len(), 2 + usize::from(config.memory.is_some()));
+}
+
+#[test]
+fn raftkvs_variables_hold_unless_they_would_make_another_node() {
+    let settings = Settings {
+        log: Some("raft=debug".to_owned()),
+        listen_admin: Some(Listen::At("127.0.0.1:7402".to_owned())),
+        data: Some("elsewhere".into()),
+        tls_cert: Some("client.crt".into()),
+        ..Settings::default()
+    };
+    let config = load_with("--log-level warn --data-dir d", settings).expect("valid");
+    assert!(config.logging.filter.to_string().contains("raft=debug") && config.listen_admin.is_some());
+    assert_eq!(config.data, Path::new("d/member/raftkv"));
+    assert_eq!(config.warnings, ["raftkv ignores RAFTKV_DATA, RAFTKV_TLS_CERT"]);
+}
+
+#[test]
+fn an_http_url_opens_only_its_own_listener_c121() {
+    let open = "--listen-client-urls http://0.0.0.0:2379 --advertise-client-urls http://localhost:2379";
+    assert!(loaded(open).warnings[0].contains("0.0.0.0:2379 is open to other machines"));
+    let admin = Settings { listen_admin: Some(Listen::At("0.0.0.0:7402".to_owned())), ..Settings::default() };
+    assert!(load_with(open, admin).is_err_and(|why| why.to_string().starts_with("RAFTKV_LISTEN_ADMIN")));
+    let unused = loaded("--trusted-ca-file ca --client-cert-auth").warnings;
+    assert_eq!(unused, ["no client URL has https, so these protect nothing: --trusted-ca-file, --client-cert-auth"]);
+}
+
+#[test]
+fn log_flags_become_sinks() {
+    let line = r#"--log-outputs stdout,stderr,e.log --log-format json --enable-log-rotation
+                  --log-rotation-config-json {"maxsize":5,"maxage":1,"maxbackups":3,"compress":true}"#;
+    let sinks = crate::LogSinks(loaded(line).logging.sinks);
+    assert_eq!(sinks.to_string(), "console,json,file=e.log,json,rotate=5MiB,keep=3,gzip");
+}
+
+#[test]
+fn no_flag_that_restricts_access_is_ignored_c120() {
+    for side in ["client", "peer"] {
+        for flag in ["cert-allowed-cn", "cert-allowed-hostname", "crl-file"].map(|flag| format!("{side}-{flag}")) {
+            assert!(Rule::of(&flag).is_some_and(|rule| rule.takes().is_some()), "{flag}");
+        }
+    }
+    let mut names: Vec<&str> = TABLE.iter().flat_map(|row| row.names()).collect();
+    names.sort_unstable();
+    assert!(names.windows(2).all(|pair| pair[0] != pair[1]));
+    assert!(TABLE.iter().all(|row| matches!(row.rule, Rule::Ignored(_)) || !row.names.contains('*')));
+}
+
+#[test]
+fn the_table_knows_every_flag_of_the_installed_etcd() {
+    let Ok(output) = std::process::Command::new("etcd").arg("--help").output() else {
+        return println!("SKIPPED etcd: not installed");
+    };
+    let help = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let flags: Vec<&str> = help.lines().filter_map(|line| line.strip_prefix("  --")?.split(' ').next()).collect();
+    assert!(flags.len() > 50, "{help}");
+    assert_eq!(flags.into_iter().filter(|flag| Rule::of(flag).is_none()).collect::<Vec<_>>(), [""; 0]);
+}
+
+#[test]
+fn the_page_of_etcds_flags_is_up_to_date() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference/etcd-flags.md");
+    let page = std::fs::read_to_string(&path).expect("the page");
+    let (before, _) = page.split_once("<!-- generated -->\n").expect("a mark");
+    let mut wanted = format!("{before}<!-- generated -->\n");
+    for (title, column) in TITLES.into_iter().zip(["in raftkv", "remedy", "subject"]) {
+        wanted.push_str(&format!("\n## {title}\n\n| flag | {column} |\n|---|---|\n"));
+        wanted.extend(rows(title).map(|(flags, text)| format!("| {flags} | {text} |\n")));
+    }
+    if std::env::var_os("RAFTKV_BLESS").is_some() {
+        std::fs::write(&path, &wanted).expect("written");
+    } else {
+        assert_eq!(page, wanted, "RAFTKV_BLESS=1 rewrites the page");
+    }
+}

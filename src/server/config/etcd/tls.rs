@@ -1,0 +1,155 @@
+//! Translates etcd's TLS flags (C-121).
+
+use std::path::PathBuf;
+
+use notation::Notation as _;
+use rustls::CipherSuite;
+
+use super::given::Given;
+use super::{go, member, Translation};
+use crate::tls::{ClientCerts, TlsUserNames, TlsVersion};
+use crate::{refuse, ConfigError};
+use raftkv::net::tls::{AllowedNames, Restrictions, UserNames};
+use raftkv::runtime::{EtcdMember, Url};
+
+/// The TLS 1.2 suites that raftkv has, by Go's names without `TLS_ECDHE_`.
+const SUITES: [(&str, CipherSuite); 8] = [
+    ("ECDSA_WITH_AES_128_GCM_SHA256", CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256),
+    ("ECDSA_WITH_AES_256_GCM_SHA384", CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384),
+    ("ECDSA_WITH_CHACHA20_POLY1305_SHA256", CipherSuite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256),
+    ("ECDSA_WITH_CHACHA20_POLY1305", CipherSuite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256),
+    ("RSA_WITH_AES_128_GCM_SHA256", CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256),
+    ("RSA_WITH_AES_256_GCM_SHA384", CipherSuite::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384),
+    ("RSA_WITH_CHACHA20_POLY1305_SHA256", CipherSuite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256),
+    ("RSA_WITH_CHACHA20_POLY1305", CipherSuite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256),
+];
+
+const OF_CLIENTS: [&str; 6] = [
+    "cert-file",
+    "key-file",
+    "trusted-ca-file",
+    "client-crl-file",
+    "client-cert-allowed-cn",
+    "client-cert-allowed-hostname",
+];
+const OF_PEERS: [&str; 6] = [
+    "peer-cert-file",
+    "peer-key-file",
+    "peer-trusted-ca-file",
+    "peer-crl-file",
+    "peer-cert-allowed-cn",
+    "peer-cert-allowed-hostname",
+];
+
+impl Translation<'_> {
+    /// Translates the flags of the client URLs. `is_used` says whether any of them has `https`.
+    pub(super) fn client_tls(&mut self, is_used: bool) -> Result<(), ConfigError> {
+        let given = self.given;
+        let requires_certs = given.is_on("client-cert-auth")?;
+        let names = if requires_certs { UserNames::CommonName } else { UserNames::None };
+        self.settings.tls_user_names = Some(TlsUserNames(names));
+        self.note("tls-user-names", "client-cert-auth");
+        if !is_used {
+            self.unused(&OF_CLIENTS, requires_certs.then_some("client-cert-auth"), "client");
+            return Ok(());
+        }
+        self.settings.tls_server_cert = Some(self.required("tls-server-cert", "cert-file", "client")?);
+        self.settings.tls_server_key = Some(self.required("tls-server-key", "key-file", "client")?);
+        self.settings.tls_client_ca = self.path("tls-client-ca", "trusted-ca-file");
+        self.own.client_crl = self.path("client-crl-file", "client-crl-file");
+        if self.settings.tls_client_ca.is_some() {
+            return Ok(());
+        }
+        let restriction = OF_CLIENTS[3..].iter().copied().find(|flag| given.get(flag).is_some());
+        if let Some(flag) = restriction.or(requires_certs.then_some("client-cert-auth")) {
+            return refuse(format!("{} needs --trusted-ca-file, the CA of the clients", given.source(flag)));
+        }
+        self.settings.tls_client_certs = Some(ClientCerts::Optional);
+        self.note("tls-client-certs", "trusted-ca-file");
+        Ok(())
+    }
+
+    /// Translates the flags of the peer URLs, which must all have one scheme: a plain listener would admit any node.
+    pub(super) fn peer_tls(&mut self, member: &EtcdMember) -> Result<(), ConfigError> {
+        let given = self.given;
+        let own = Url::first(&member.peer_urls);
+        let listed = member.initial_cluster.iter().flat_map(|member| member.peer_urls.clone()).collect();
+        for (flag, urls) in [
+            ("initial-advertise-peer-urls", member.peer_urls.clone()),
+            ("listen-peer-urls", member::urls(given, "listen-peer-urls", member::PEER_URL)?),
+            ("initial-cluster", listed),
+        ] {
+            if let Some(other) = urls.iter().find(|url| url.is_https != own.is_https) {
+                let (source, other, own) = (given.source(flag), &other.text, &own.text);
+                return refuse(format!(
+                    "{source} has {other}, but this member is {own}: give all peer URLs one scheme"
+                ));
+            }
+        }
+        let requires_certs = given.is_on("peer-client-cert-auth")?;
+        if !own.is_https {
+            self.unused(&OF_PEERS, requires_certs.then_some("peer-client-cert-auth"), "peer");
+            return Ok(());
+        }
+        self.settings.tls_cert = Some(self.required("tls-cert", "peer-cert-file", "peer")?);
+        self.settings.tls_key = Some(self.required("tls-key", "peer-key-file", "peer")?);
+        self.settings.tls_ca = Some(self.required("tls-ca", "peer-trusted-ca-file", "peer")?);
+        self.settings.tls_crl = self.path("tls-crl", "peer-crl-file");
+        Ok(())
+    }
+
+    pub(super) fn tls_restrictions(&mut self) -> Result<(), ConfigError> {
+        let given = self.given;
+        let version = |text: &str| TlsVersion::read(text).map_err(|_| "it must be TLS1.2 or TLS1.3".to_owned());
+        self.settings.tls_version_min = given.parsed("tls-min-version", version)?;
+        self.note("tls-version-min", "tls-min-version");
+        self.own.restrictions = Restrictions {
+            clients: allowed(given, "client-cert-allowed-cn", "client-cert-allowed-hostname"),
+            peers: allowed(given, "peer-cert-allowed-cn", "peer-cert-allowed-hostname"),
+            tls12_suites: given.parsed("cipher-suites", suites)?,
+        };
+        Ok(())
+    }
+
+    fn path(&mut self, key: &'static str, flag: &str) -> Option<PathBuf> {
+        self.note(key, flag);
+        self.given.get(flag).map(|value| PathBuf::from(&value.text))
+    }
+
+    fn required(&mut self, key: &'static str, flag: &str, side: &str) -> Result<PathBuf, ConfigError> {
+        self.path(key, flag).ok_or_else(|| ConfigError::Refused(format!("a {side} URL with https needs --{flag}")))
+    }
+
+    /// Warns of TLS flags that protect nothing. etcd starts with them too.
+    fn unused(&mut self, flags: &[&str], switch: Option<&str>, side: &str) {
+        let given = flags.iter().copied().chain(switch).filter_map(|flag| self.given.get(flag));
+        let sources: Vec<&str> = given.map(|value| value.source.as_str()).collect();
+        if !sources.is_empty() {
+            self.warnings.push(format!("no {side} URL has https, so these protect nothing: {}", sources.join(", ")));
+        }
+    }
+}
+
+fn allowed(given: &Given, common_names: &str, hosts: &str) -> AllowedNames {
+    let list = |flag| given.get(flag).map(|value| go::phrases(&value.text)).unwrap_or_default();
+    AllowedNames { common_names: list(common_names), hosts: list(hosts) }
+}
+
+/// Returns those of the listed suites that raftkv has. As in Go, the list does not apply to TLS 1.3.
+fn suites(text: &str) -> Result<Vec<CipherSuite>, String> {
+    let names = go::words(text);
+    let is_tls13 = |name: &String| name.starts_with("TLS_AES_") || name.starts_with("TLS_CHACHA20_");
+    let is_older = |name: &String| {
+        let has_old_cipher = ["_CBC_", "_RC4_"].iter().any(|cipher| name.contains(cipher));
+        name.starts_with("TLS_RSA_WITH_") || name.starts_with("TLS_ECDHE_") && has_old_cipher
+    };
+    let mut suites = Vec::new();
+    for name in names.iter().filter(|name| !is_tls13(name) && !is_older(name)) {
+        let known = SUITES.iter().find(|(known, _)| name.strip_prefix("TLS_ECDHE_") == Some(known));
+        suites.push(known.ok_or_else(|| format!("`{}` is not a cipher suite", name.escape_debug()))?.1);
+    }
+    if suites.is_empty() && names.iter().any(is_older) {
+        return Err("raftkv has none of these; add one with ECDHE and AES-GCM or ChaCha20".to_owned());
+    }
+    Ok(suites)
+}

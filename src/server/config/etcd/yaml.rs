@@ -1,0 +1,200 @@
+//! Reads etcd's `--config-file` into flags. Scalars keep their text, so they are parsed like the values of flags.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::rc::Rc;
+
+use notation::{decode, look_alike, plain, read_at_most};
+use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, StrInput};
+
+use super::given::Value;
+
+const FILE_MIB_MAX: u64 = 1;
+/// etcd's file has sections with lists. One more level is left for a section that is merged into another.
+const DEPTH_MAX: usize = 4;
+/// The limit on what aliases expand to.
+const EXPANDED_BYTES_MAX: usize = 2 << 20;
+
+/// The line of an error, and its cause.
+type Failure = (usize, String);
+
+enum Node {
+    /// A scalar, or the items of a list joined by commas. Null is empty.
+    Text(String),
+    Map(Vec<Entry>),
+}
+
+struct Entry {
+    key: String,
+    line: usize,
+    value: Rc<Node>,
+}
+
+struct Reader<'a> {
+    parser: Parser<'a, StrInput<'a>>,
+    anchors: BTreeMap<usize, Rc<Node>>,
+    expanded: usize,
+}
+
+/// Returns the file's values by the names of their flags. An error names the file, the line and the cause.
+pub(super) fn read(path: &Path) -> Result<Vec<(String, Value)>, String> {
+    let bytes = std::fs::File::open(path).and_then(|file| read_at_most(file, FILE_MIB_MAX));
+    let bytes = bytes.map_err(|error| format!("cannot read configuration file {}: {error}", path.display()))?;
+    let flags = decode(&bytes).and_then(|text| {
+        let hinted = |(line, why): Failure| (line, why + &hint(text.lines().nth(line - 1).unwrap_or_default()));
+        parse(&text, path).map_err(hinted)
+    });
+    flags.map_err(|(line, why)| format!("{}:{line}: {why}", path.display()))
+}
+
+fn parse(text: &str, path: &Path) -> Result<Vec<(String, Value)>, Failure> {
+    let mut reader = Reader { parser: Parser::new_from_str(text), anchors: BTreeMap::new(), expanded: 0 };
+    let mut flags = Vec::new();
+    loop {
+        let (event, line) = reader.next()?;
+        match event {
+            Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd => continue,
+            Event::StreamEnd => return Ok(flags),
+            _ => {}
+        }
+        match &*reader.node(event, line, 0)? {
+            Node::Text(text) if text.is_empty() => {}
+            Node::Text(_) => return Err((line, "etcd's file has lines such as `name: default`".to_owned())),
+            Node::Map(_) if !flags.is_empty() => return Err((line, "the file has a second document".to_owned())),
+            Node::Map(entries) => reader.flatten(entries, "", path, &mut flags)?,
+        }
+    }
+}
+
+impl<'a> Reader<'a> {
+    fn next(&mut self) -> Result<(Event<'a>, usize), Failure> {
+        let not_yaml = |error: ScanError| (error.marker().line().max(1), format!("this is not YAML: {}", error.info()));
+        let next = self.parser.next().transpose().map_err(not_yaml)?;
+        Ok(next.map_or((Event::StreamEnd, 1), |(event, span)| (event, span.start.line().max(1))))
+    }
+
+    /// Reads the node that begins with `event`.
+    fn node(&mut self, event: Event<'a>, line: usize, depth: usize) -> Result<Rc<Node>, Failure> {
+        let (anchor, node) = match event {
+            _ if depth > DEPTH_MAX => return Err((line, "this is nested deeper than any setting".to_owned())),
+            Event::Alias(anchor) => {
+                return self.anchors.get(&anchor).cloned().ok_or((line, "this alias refers to itself".to_owned()));
+            }
+            Event::Scalar(text, style, anchor, _) => {
+                let is_null = style == ScalarStyle::Plain && matches!(&*text, "~" | "null" | "Null" | "NULL");
+                (anchor, Node::Text(if is_null { String::new() } else { text.trim().to_owned() }))
+            }
+            Event::SequenceStart(anchor, _) => (anchor, self.list(depth)?),
+            Event::MappingStart(anchor, _) => (anchor, self.map(depth)?),
+            _ => return Err((line, "a value is missing".to_owned())),
+        };
+        let node = Rc::new(node);
+        self.anchors.insert(anchor, node.clone());
+        Ok(node)
+    }
+
+    fn text(&mut self, event: Event<'a>, line: usize, depth: usize) -> Result<String, Failure> {
+        match &*self.node(event, line, depth)? {
+            Node::Text(text) => self.expand(text, line),
+            Node::Map(_) => Err((line, "a section is not allowed here".to_owned())),
+        }
+    }
+
+    fn list(&mut self, depth: usize) -> Result<Node, Failure> {
+        let mut items = Vec::new();
+        loop {
+            match self.next()? {
+                (Event::SequenceEnd, _) => return Ok(Node::Text(items.join(","))),
+                (event, line) => items.push(self.text(event, line, depth + 1)?),
+            }
+        }
+    }
+
+    fn map(&mut self, depth: usize) -> Result<Node, Failure> {
+        let mut entries = Vec::new();
+        loop {
+            let (event, line) = self.next()?;
+            if event == Event::MappingEnd {
+                return Ok(Node::Map(entries));
+            }
+            // Go matches keys whatever their case.
+            let key = self.text(event, line, depth + 1)?.to_lowercase();
+            let (event, value_line) = self.next()?;
+            let value = self.node(event, value_line, depth + 1)?;
+            entries.push(Entry { key, line, value });
+        }
+    }
+
+    /// Copies text that an alias may repeat many times.
+    fn expand(&mut self, text: &str, line: usize) -> Result<String, Failure> {
+        self.expanded += text.len() + size_of::<Value>();
+        let fits = self.expanded <= EXPANDED_BYTES_MAX;
+        fits.then(|| text.to_owned()).ok_or((line, "the file has more values than etcd has settings".to_owned()))
+    }
+
+    /// Adds the entries of `section`, which is empty at the top, to `flags`.
+    fn flatten(
+        &mut self,
+        entries: &[Entry],
+        section: &str,
+        path: &Path,
+        flags: &mut Vec<(String, Value)>,
+    ) -> Result<(), Failure> {
+        let merged = entries.iter().filter(|entry| entry.key == "<<").flat_map(|entry| match &*entry.value {
+            Node::Map(merged) => &merged[..],
+            Node::Text(_) => std::slice::from_ref(entry),
+        });
+        let own: BTreeMap<&str, ()> = entries.iter().map(|entry| (entry.key.as_str(), ())).collect();
+        let inherited = merged.filter(|entry| entry.key == "<<" || !own.contains_key(entry.key.as_str()));
+        for Entry { key, line, value } in entries.iter().filter(|entry| entry.key != "<<").chain(inherited) {
+            let key = self.expand(key, *line)?;
+            match &**value {
+                Node::Map(inner) if section.is_empty() && SECTIONS.contains(&key.as_str()) => {
+                    self.flatten(inner, &key, path, flags)?;
+                }
+                Node::Map(inner) if inner.is_empty() => {}
+                Node::Map(_) => {
+                    return Err((*line, format!("`{}` is not a section of etcd's file", key.escape_debug())))
+                }
+                Node::Text(text) => {
+                    let source = format!("{} ({}:{line})", key.escape_debug(), path.display());
+                    flags.push((flag_of(section, &key), Value { text: self.expand(text, *line)?, source }));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+const SECTIONS: [&str; 4] =
+    ["client-transport-security", "peer-transport-security", "socket-options", "discovery-config"];
+
+/// Returns the flag that a key of a section stands for.
+fn flag_of(section: &str, key: &str) -> String {
+    let key = plain(key);
+    let prefix = match (section, &*key) {
+        ("client-transport-security", "allowed-cn" | "allowed-hostname") => "client-cert-",
+        ("client-transport-security", "crl-file") => "client-",
+        ("client-transport-security", "skip-client-san-verification") => "peer-",
+        ("peer-transport-security", "allowed-cn" | "allowed-hostname") => "peer-cert-",
+        ("peer-transport-security", _) => "peer-",
+        ("socket-options", _) => "socket-",
+        ("discovery-config", _) => "discovery-",
+        _ => "",
+    };
+    format!("{prefix}{key}")
+}
+
+/// Suggests the likely mistake in a line that cannot be read.
+fn hint(line: &str) -> String {
+    let start = line.trim_start();
+    match line.chars().find_map(look_alike) {
+        Some(letter) => format!("; the line contains {letter}"),
+        None if line.starts_with('\t') => "; indent with spaces, not tabs".to_owned(),
+        None if start.starts_with("ETCD_") || start.starts_with("export ") => {
+            "; this is a file of variables, which belongs into the environment".to_owned()
+        }
+        None if start.starts_with("```") => "; remove the lines with ```".to_owned(),
+        None => String::new(),
+    }
+}

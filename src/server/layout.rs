@@ -1,0 +1,200 @@
+//! Finds a node's files in a data directory, and creates the directory that etcd's deployers expect (C-123).
+//!
+//! ```text
+//! DATA/                  the node's files, if raftkv's own commands created it
+//! DATA/member/raftkv/    the node's files, if it was created under the name etcd or etcdutl
+//! DATA/member/wal/       empty; deployers take it for a sign that the member exists
+//! DATA/member/snap/db    text; it is another such sign, and makes a real etcd refuse the directory
+//! ```
+#![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a layout is the directories of a machine")]
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::path::{Path, PathBuf};
+
+use engine::disk::{Disk, Failed};
+use notation::quoted;
+use rustix::fs::{flock, FlockOperation};
+
+use crate::restore;
+
+const MEMBER: &str = "member";
+/// The directory that becomes [`MEMBER`] once it is complete.
+const UNFINISHED: &str = "member.tmp";
+const NODE: &str = "raftkv";
+const DATABASE: &str = "snap/db";
+/// The contents of [`DATABASE`]. The first line identifies the file.
+const NOT_A_DATABASE: [&str; 2] = [
+    "This member runs raftkv, whose data is in ../raftkv.\n",
+    "etcd cannot use it; `raftkv snapshot convert --to etcd` makes a file that etcd restores.\n",
+];
+
+/// Where a data directory has a node's files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Layout {
+    /// In the directory itself.
+    Flat,
+    /// In `member/raftkv`.
+    Member,
+}
+
+impl Layout {
+    pub fn node_dir(self, data: &Path) -> PathBuf {
+        match self {
+            Layout::Flat => data.to_owned(),
+            Layout::Member => data.join(MEMBER).join(NODE),
+        }
+    }
+}
+
+/// Returns the directory with the node's files, which has the layout `if_new` if there are none yet. Fails if `data` has
+/// the files of two nodes, or those of etcd. The error has the remedy.
+pub fn node_dir(data: &Path, if_new: Layout) -> Result<PathBuf, String> {
+    // Whoever opens a directory that cannot be listed reports that.
+    let is_flat = list(data).unwrap_or_default().iter().any(|name| restore::is_sign_of_node(name));
+    let (member, nested) = (data.join(MEMBER), Layout::Member.node_dir(data));
+    if !member.is_dir() || is_flat && !nested.is_dir() {
+        return Ok(if is_flat { Layout::Flat } else { if_new }.node_dir(data));
+    }
+    let [wal, snap] = ["wal", "snap"].map(|name| list(&member.join(name)));
+    let unknown = |error: io::Error| format!("cannot tell whether {} holds data: {error}", member.display());
+    let has_wal = wal.map_err(unknown)?.iter().any(|name| name.extension().is_some_and(|end| end == "wal"));
+    let has_database = snap.map_err(unknown)?.len() > usize::from(is_placeholder(&member));
+    match (is_flat, nested.is_dir()) {
+        (true, _) => Err(both(data, &nested)),
+        (false, true) if has_wal => Err(both(&member.join("wal"), &nested)),
+        (false, true) => Ok(nested),
+        (false, false) if has_wal || has_database => Err(of_etcd(data)),
+        (false, false) => Ok(if_new.node_dir(data)),
+    }
+}
+
+/// Creates `member` in `data` by one rename. `fill` first writes the node's files into the directory that it is given.
+pub fn create<T, E: From<Failed>>(data: &Path, fill: impl FnOnce(&Path) -> Result<T, E>) -> Result<T, E> {
+    let disk = Disk::real();
+    disk.create_dir(data)?;
+    // The lock leaves no file behind: some deployers take any file for a sign that the member exists.
+    let locked = File::open(data).map_err(Failed::to("open", data))?;
+    flock(&locked, FlockOperation::LockExclusive).map_err(|error| Failed::to("lock", data)(error.into()))?;
+    let (unfinished, member) = (data.join(UNFINISHED), data.join(MEMBER));
+    if unfinished.exists() {
+        fs::remove_dir_all(&unfinished).map_err(Failed::to("remove", &unfinished))?;
+    }
+    let build = || {
+        prepare(&disk, &unfinished)?;
+        let made = fill(&unfinished.join(NODE))?;
+        remove_remains(&member);
+        fs::rename(&unfinished, &member).map_err(Failed::to("create", &member))?;
+        disk.sync_dir(data).map_err(Failed::to("sync", data))?;
+        Ok(made)
+    };
+    build().inspect_err(|_| drop(fs::remove_dir_all(&unfinished)))
+}
+
+fn prepare(disk: &Disk, member: &Path) -> Result<(), Failed> {
+    disk.create_dir(member)?;
+    [NODE, "wal", "snap"].into_iter().try_for_each(|name| disk.create_dir(&member.join(name)))?;
+    let path = member.join(DATABASE);
+    let write = |mut file: File| file.write_all(NOT_A_DATABASE.concat().as_bytes()).and_then(|()| file.sync_all());
+    File::create(&path).and_then(write).map_err(Failed::to("write", &path))?;
+    disk.sync_dir(&member.join("snap")).map_err(Failed::to("sync", &path))
+}
+
+/// Removes what is left of `member` after someone has removed the node's files from it. Anything else stays, and makes
+/// the rename fail.
+fn remove_remains(member: &Path) {
+    if !member.join(NODE).exists() && is_placeholder(member) {
+        let _ = fs::remove_file(member.join(DATABASE));
+    }
+    if !member.join(NODE).exists() {
+        ["snap", "wal"].into_iter().for_each(|name| drop(fs::remove_dir(member.join(name))));
+    }
+}
+
+fn is_placeholder(member: &Path) -> bool {
+    let mut start = [0; NOT_A_DATABASE[0].len()];
+    let read = File::open(member.join(DATABASE)).and_then(|mut file| file.read_exact(&mut start));
+    read.is_ok() && start == NOT_A_DATABASE[0].as_bytes()
+}
+
+/// Returns the names in a directory. A missing directory has none.
+fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    match fs::read_dir(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        entries => entries?.map(|entry| Ok(entry?.file_name().into())).collect(),
+    }
+}
+
+fn both(one: &Path, other: &Path) -> String {
+    format!(
+        "both {} and {} hold a node's files: move the ones that are out of date away",
+        one.display(),
+        other.display()
+    )
+}
+
+fn of_etcd(data: &Path) -> String {
+    let shown = data.display().to_string();
+    let (dir, aside) = (quoted(&shown), quoted(&format!("{}.etcd", shown.trim_end_matches('/'))));
+    format!(
+        "{shown} holds the data of etcd, which raftkv cannot serve in place, and has left unchanged. All members must \
+         move together. member/snap/db alone lacks the latest writes, so start etcd again, stop its clients, and run:\n  \
+         etcdctl snapshot save etcd.db\n\
+         Then stop etcd everywhere, and run on each machine, with that file and the member's flags:\n  \
+         mv {dir} {aside}\n  \
+         etcdutl snapshot restore etcd.db --data-dir {dir} --name NAME \\\n    \
+         --initial-cluster LIST --initial-advertise-peer-urls URL\n\
+         That `etcdutl` must be a link to raftkv. With raftkv's own settings, use `raftkv snapshot restore` instead"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(files: &[&str], if_new: Layout) -> Result<String, String> {
+        let data = tempfile::tempdir().expect("a directory");
+        for file in files {
+            let path = data.path().join(file);
+            fs::create_dir_all(path.parent().expect("a parent")).and_then(|()| fs::write(path, "x")).expect("a file");
+        }
+        let dir = node_dir(data.path(), if_new)?;
+        Ok(dir.strip_prefix(data.path()).expect("inside").display().to_string())
+    }
+
+    #[test]
+    fn every_name_finds_the_files_that_exist_c123() {
+        for (if_new, new) in [(Layout::Flat, ""), (Layout::Member, "member/raftkv")] {
+            assert_eq!(found(&["lost+found/x", "config", "member.tmp/raftkv/meta-a"], if_new).as_deref(), Ok(new));
+            for flat in [&["meta-a"][..], &["RESTORING"], &["damaged/meta-a"], &["meta-a", "member/wal/0.wal"]] {
+                assert_eq!(found(flat, if_new).as_deref(), Ok(""), "{flat:?}");
+            }
+            assert_eq!(found(&["member/raftkv/meta-a", "member/snap/db"], if_new).as_deref(), Ok("member/raftkv"));
+            for other in ["meta-a", "member/wal/0.wal"] {
+                assert!(found(&["member/raftkv/meta-a", other], if_new).is_err_and(|why| why.starts_with("both")));
+            }
+            for of_etcd in ["member/wal/0.wal", "member/snap/db"] {
+                assert!(found(&[of_etcd], if_new).is_err_and(|why| why.contains("etcdctl snapshot save")));
+            }
+        }
+    }
+
+    #[test]
+    fn member_appears_complete_or_not_at_all_c123() {
+        let root = tempfile::tempdir().expect("a directory");
+        let data = root.path().join("var/etcd");
+        let fill = |dir: &Path| fs::write(dir.join("meta-a"), "x").map_err(Failed::to("write", dir));
+        let failed = create(&data, |dir| fill(dir).and_then(|()| fill(&dir.join("missing"))));
+        assert!(failed.is_err() && list(&data).expect("listed").is_empty());
+        // The second round finds what an operator leaves by removing only the node's files.
+        for _ in 0..2 {
+            create(&data, fill).expect("created");
+            assert!(create(&data, fill).is_err(), "a member is never replaced");
+            let node = node_dir(&data, Layout::Flat).expect("found");
+            assert!(node.join("meta-a").exists() && data.join("member/wal").is_dir());
+            assert!(is_placeholder(&data.join(MEMBER)));
+            fs::remove_dir_all(&node).expect("removed");
+            assert_eq!(node_dir(&data, Layout::Member), Ok(node));
+        }
+    }
+}
