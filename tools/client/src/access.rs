@@ -92,6 +92,11 @@ impl Access {
         self.login.as_ref().map(|login| login.user.as_str())
     }
 
+    /// The password of [`Self::user`], for a [`crate::Transport`] whose protocol has a login of its own.
+    pub fn password(&self) -> Option<&[u8]> {
+        self.login.as_ref().map(|login| login.password.as_slice())
+    }
+
     /// Appends the first frames of a [`crate::Transport`]: HELLO, and LOGIN if there is a [`Self::user`]. The node answers them in
     /// this order.
     pub fn greet(&self, hello: &Hello, out: &mut Vec<u8>) {

@@ -74,6 +74,13 @@ impl Tls {
         Ok(Self { server_name: Some(server_name(name).map_err(TlsError::ServerName)?), ..self })
     }
 
+    /// Offers an application protocol (ALPN) such as `h2`, for a [`crate::Transport`] to another port than the client port.
+    #[must_use]
+    pub fn with_application_protocol(mut self, name: &str) -> Self {
+        Arc::make_mut(&mut self.config).alpn_protocols = vec![name.as_bytes().to_vec()];
+        self
+    }
+
     /// Begins a handshake with `host`.
     pub(crate) fn connect(&self, host: &str) -> Result<ClientConnection, Denied> {
         let name = self.server_name.clone().map_or_else(|| server_name(host), Ok);
