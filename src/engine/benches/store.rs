@@ -1,13 +1,15 @@
 //! The store in isolation, on one thread: random inserts, then gets and updates of random keys. This measures the skip list and its memory.
 //!
 //! ```text
-//! cargo bench -p raftkv-engine --bench store -- [--keys N] [--value-bytes N] [--no-huge-pages] [--alike] [--one-by-one] [--crossbeam]
+//! cargo bench -p raftkv-engine --bench store -- [--keys N] [--value-bytes N] [--no-huge-pages] [--alike | --kubernetes]
+//!     [--one-by-one] [--crossbeam]
 //! ```
 //!
 //! Prints the CPU time per operation in nanoseconds, and the final resident size. To compare two builds, run them alternately.
 //!
 //! By default, keys differ in their first eight bytes, and lookups are prefetched sixteen at a time as in the server. With `--alike`, keys share
-//! their first eight bytes. `--one-by-one` disables the prefetching. `--crossbeam` measures that crate's skip list instead, which does less work
+//! their first eight bytes. With `--kubernetes`, they are those of pods, which share 25 of their 54 bytes.
+//! `--one-by-one` disables the prefetching. `--crossbeam` measures that crate's skip list instead, which does less work
 //! because it stores boxed keys and values without versions.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a benchmark reads files of the system")]
 
@@ -27,35 +29,53 @@ const OPERATIONS: u64 = 1_000_000;
 /// The number of commands per entry, and the number of gets each time the store is pinned.
 const BATCH: u64 = 16;
 
+/// The keys of a batch, each of `N` bytes.
+type Keys<const N: usize> = [[u8; N]; BATCH as usize];
+
 struct Settings {
     keys: u64,
     value_bytes: usize,
     /// All keys share their first eight bytes.
     alike: bool,
+    /// The keys are those of `raftkv bench kubernetes`.
+    kubernetes: bool,
     one_by_one: bool,
     crossbeam: bool,
 }
 
 fn main() {
     let settings = settings();
-    let line = if settings.crossbeam { crossbeam(&settings) } else { raftkv(&settings) };
+    let line = match settings.kubernetes {
+        true => measure(&settings, pod_key),
+        false => measure(&settings, |number| short_key(number, settings.alike)),
+    };
     let Settings { keys, value_bytes, .. } = settings;
     println!("keys {keys} value {value_bytes} B: {line}");
 }
 
-fn raftkv(settings: &Settings) -> String {
+fn measure<const N: usize>(settings: &Settings, key: impl Fn(u64) -> [u8; N]) -> String {
+    let keys = |numbers: &[u64]| std::array::from_fn(|at| key(numbers.get(at).copied().unwrap_or_default()));
+    if settings.crossbeam {
+        crossbeam(settings, keys)
+    } else {
+        raftkv(settings, keys)
+    }
+}
+
+fn raftkv<const N: usize>(settings: &Settings, keys: impl Fn(&[u64]) -> Keys<N>) -> String {
     let mut store = Store::new();
     let value = vec![7; settings.value_bytes];
     let put: Make = |key, value| Command::Put { key, value };
-    let insert = timed(&shuffled(settings.keys), |batch| write(settings, &mut store, batch, &value, put));
+    let insert =
+        timed(&shuffled(settings.keys), |batch| write(settings, &mut store, &keys(batch)[..batch.len()], &value, put));
     let some = some(settings);
     let mut reader = store.reader();
     let mut found = 0;
     let get = timed(&some, |batch| {
-        let keys = keys(settings, batch);
+        let keys = keys(batch);
         let pinned = reader.pin();
         if !settings.one_by_one {
-            pinned.warm(keys.iter().map(<[u8; 16]>::as_slice));
+            pinned.warm(keys.iter().map(<[u8; N]>::as_slice));
         }
         for key in &keys[..batch.len()] {
             found += pinned.get(key).map_or(0, |found| u64::from(found.value[0]));
@@ -63,7 +83,7 @@ fn raftkv(settings: &Settings) -> String {
     });
     assert_eq!(found, 7 * OPERATIONS, "every key is there");
     let update: Make = |key, value| Command::Update { key, value };
-    let update = timed(&some, |batch| write(settings, &mut store, batch, &value, update));
+    let update = timed(&some, |batch| write(settings, &mut store, &keys(batch)[..batch.len()], &value, update));
     let resident = resident_mib();
     let begun = processor_time();
     drop((reader, store));
@@ -71,11 +91,11 @@ fn raftkv(settings: &Settings) -> String {
     format!("insert {insert} ns, get {get} ns, update {update} ns, resident {resident} MiB, freed in {ended} ms")
 }
 
-fn crossbeam(settings: &Settings) -> String {
+fn crossbeam<const N: usize>(settings: &Settings, keys: impl Fn(&[u64]) -> Keys<N>) -> String {
     let map: SkipMap<Box<[u8]>, Box<[u8]>> = SkipMap::new();
     let value = vec![7; settings.value_bytes];
     let write = |batch: &[u64]| {
-        for key in &keys(settings, batch)[..batch.len()] {
+        for key in &keys(batch)[..batch.len()] {
             map.insert(Box::from(key.as_slice()), Box::from(value.as_slice()));
         }
     };
@@ -83,7 +103,7 @@ fn crossbeam(settings: &Settings) -> String {
     let some = some(settings);
     let mut found = 0;
     let get = timed(&some, |batch| {
-        for key in &keys(settings, batch)[..batch.len()] {
+        for key in &keys(batch)[..batch.len()] {
             found += map.get(key.as_slice()).map_or(0, |found| u64::from(found.value()[0]));
         }
     });
@@ -94,8 +114,14 @@ fn crossbeam(settings: &Settings) -> String {
 }
 
 fn settings() -> Settings {
-    let mut settings =
-        Settings { keys: 1_000_000, value_bytes: 256, alike: false, one_by_one: false, crossbeam: false };
+    let mut settings = Settings {
+        keys: 1_000_000,
+        value_bytes: 256,
+        alike: false,
+        kubernetes: false,
+        one_by_one: false,
+        crossbeam: false,
+    };
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         let mut number = || arguments.next().and_then(|text| text.parse().ok()).expect("a number follows");
@@ -103,6 +129,7 @@ fn settings() -> Settings {
             "--keys" => settings.keys = number(),
             "--value-bytes" => settings.value_bytes = number() as usize,
             "--alike" => settings.alike = true,
+            "--kubernetes" => settings.kubernetes = true,
             "--one-by-one" => settings.one_by_one = true,
             "--crossbeam" => settings.crossbeam = true,
             "--no-huge-pages" => forbid_huge_pages(),
@@ -134,12 +161,10 @@ fn processor_time() -> Duration {
 type Make = for<'a> fn(&'a [u8], &'a [u8]) -> Command<'a>;
 
 /// Applies a batch of commands as one entry.
-fn write(settings: &Settings, store: &mut Store, numbers: &[u64], value: &[u8], command: Make) {
+fn write<const N: usize>(settings: &Settings, store: &mut Store, keys: &[[u8; N]], value: &[u8], command: Make) {
     let revision = Index(store.applied().0 + 1);
-    let keys = keys(settings, numbers);
-    let keys = &keys[..numbers.len()];
     if !settings.one_by_one {
-        store.warm(keys.iter().map(<[u8; 16]>::as_slice));
+        store.warm(keys.iter().map(<[u8; N]>::as_slice));
     }
     for key in keys {
         store.apply(revision, &command(key, value));
@@ -147,16 +172,24 @@ fn write(settings: &Settings, store: &mut Store, numbers: &[u64], value: &[u8], 
     store.publish(revision);
 }
 
-fn keys(settings: &Settings, numbers: &[u64]) -> [[u8; 16]; BATCH as usize] {
-    std::array::from_fn(|position| {
-        let number = numbers.get(position).copied().unwrap_or_default().to_be_bytes();
-        let mut key = *b"key.............";
-        key[8..].copy_from_slice(&number);
-        if !settings.alike {
-            key.rotate_left(8);
+fn short_key(number: u64, is_alike: bool) -> [u8; 16] {
+    let mut key = *b"key.............";
+    key[8..].copy_from_slice(&number.to_be_bytes());
+    if !is_alike {
+        key.rotate_left(8);
+    }
+    key
+}
+
+fn pod_key(number: u64) -> [u8; 54] {
+    let mut key = *b"/registry/pods/namespace-../workload-........-........";
+    for (digits, mut number) in [(25..27, number), (37..45, mixed(number)), (46..54, number)] {
+        for digit in key[digits].iter_mut().rev() {
+            *digit = b"0123456789abcdef"[number as usize % 16];
+            number /= 16;
         }
-        key
-    })
+    }
+    key
 }
 
 /// Picks existing keys at random, and returns their key numbers.
