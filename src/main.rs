@@ -174,6 +174,7 @@ Examples:
   raftkv bench update --rate 5000    open loop at 5000 requests per second
   raftkv bench mix --ycsb b -c 64    a mix of reads and updates
   raftkv bench compare --repeats 5   compare with etcd and Redis, run locally
+  raftkv bench kubernetes --nodes 5000
   raftkv bench sweep get --report sweep.html
   raftkv bench limits                measure this machine's baseline limits
   raftkv bench storage --dir .       measure the disk; needs no cluster
@@ -365,6 +366,7 @@ fn measure(globals: &cli::Globals, run: impl FnOnce(&bench::Environment) -> Exit
     run(&bench::Environment {
         access,
         endpoints: cli::endpoints(globals),
+        has_named_endpoints: !globals.endpoints.is_empty(),
         timeout: globals.timeout(),
         json: globals.output == cli::Output::Json,
         fail: cli::not_measured,

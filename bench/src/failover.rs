@@ -218,6 +218,7 @@ fn under_load<T>(
         depth: args.load.depth as usize,
         rate: None,
         key_bytes: 16,
+        prefix: None,
         timeout: TIMEOUT,
         start,
         end: Some(start + LOAD),

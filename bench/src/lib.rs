@@ -8,22 +8,27 @@
 mod args;
 mod baseline;
 mod calibrate;
+mod certificates;
 mod child;
 mod compare;
 mod dialect;
 mod distribution;
 mod driver;
 mod edges;
+mod etcd_client;
 mod expiring;
 mod failover;
 mod figure;
 pub mod flamegraph;
 mod goals;
 mod html;
+mod interrupt;
+mod kubernetes;
 mod limits;
 mod load;
 mod machine;
 mod measured;
+mod own_keys;
 mod peers;
 mod probe;
 mod process;
@@ -51,13 +56,15 @@ use std::time::Duration;
 use clap::Subcommand;
 use protocol::reply::Effect;
 
-pub use load::{run as run_load, Load};
+pub use load::Load;
 pub use measured::Measured;
 pub use report::{Report, Run};
 
 use args::{LoadArgs, MixArgs};
 use expiring::{expiry, leases};
 use html::Page;
+use load::Target;
+use own_keys::OwnKeys;
 use workload::{Kind, Mix};
 
 /// Arguments of `raftkv bench`.
@@ -72,20 +79,26 @@ impl BenchArgs {
     /// Whether the benchmark uses a running cluster, instead of servers of its own.
     pub fn connects(&self) -> bool {
         use Workload::*;
-        matches!(self.workload, Put(_) | Update(_) | Get(_) | Mix(_) | Sweep(_))
+        match &self.workload {
+            Kubernetes(args) => args.may_connect(),
+            other => matches!(other, Put(_) | Update(_) | Get(_) | Mix(_) | Sweep(_)),
+        }
     }
 }
 
 #[derive(Subcommand, Clone, Debug)]
 enum Workload {
     /// Create new keys
-    Put(Reported<LoadArgs>),
+    Put(Shared<LoadArgs>),
     /// Overwrite random keys of a set, which is written first
-    Update(Reported<LoadArgs>),
+    Update(Shared<LoadArgs>),
     /// Read random keys of a set linearizably; the set is written first
-    Get(Reported<LoadArgs>),
+    Get(Shared<LoadArgs>),
     /// Read and update in a given proportion, or run a YCSB workload
-    Mix(Reported<MixArgs>),
+    Mix(Shared<MixArgs>),
+    /// Run the storage load of a Kubernetes cluster against etcd endpoints, or on local clusters of raftkv and etcd
+    #[command(before_help = kubernetes::EXAMPLES)]
+    Kubernetes(kubernetes::Args),
     /// Compare raftkv with the baseline, etcd and Redis; starts all of them locally
     Compare(Reported<compare::Args>),
     /// Check this load generator against the benchmark tools of Redis and etcd
@@ -105,7 +118,7 @@ enum Workload {
     #[command(name = "sessions", visible_alias = "leases", before_help = leases::EXAMPLES)]
     Leases(leases::Args),
     /// Measure latency at rising request rates, until the servers no longer keep up
-    Sweep(Reported<sweep::Args>),
+    Sweep(Shared<sweep::Args>),
     /// Measure this machine's limits: syncs, round trips, thread wake-ups and the baseline; needs no server
     Limits(limits::Args),
     /// Start a server with many keys, kill it and time its restart
@@ -123,10 +136,10 @@ impl Workload {
     /// Returns the path of the HTML report, if one was requested.
     fn page(&self) -> Option<&Path> {
         match self {
-            Workload::Put(args) | Workload::Update(args) | Workload::Get(args) => args.report.as_deref(),
-            Workload::Mix(args) => args.report.as_deref(),
+            Workload::Put(args) | Workload::Update(args) | Workload::Get(args) => args.own.report.as_deref(),
+            Workload::Mix(args) => args.own.report.as_deref(),
             Workload::Compare(args) => args.report.as_deref(),
-            Workload::Sweep(args) => args.report.as_deref(),
+            Workload::Sweep(args) => args.own.report.as_deref(),
             _ => None,
         }
     }
@@ -164,12 +177,53 @@ impl<A: clap::Args> Reported<A> {
     }
 }
 
+/// The flags of a benchmark that shares a running cluster with the keys of others.
+#[derive(clap::Args, Clone, Debug)]
+struct Shared<A: clap::Args> {
+    #[command(flatten)]
+    own: Reported<A>,
+    /// Leave the keys in the cluster, under the prefix ~b--/, where later runs with this flag use them again
+    #[arg(long)]
+    keep_keys: bool,
+}
+
+impl<A: clap::Args> Shared<A> {
+    /// Runs `measure` on the cluster of the command line, with keys that are removed afterwards.
+    fn on_cluster(&self, environment: &Environment, measure: impl FnOnce(&Target) -> ExitCode) -> ExitCode {
+        let target = match load::leader_first_with(&environment.endpoints, &environment.access, environment.timeout) {
+            Ok(target) => target,
+            Err(error) => return environment.failed(NOT_STARTED, &error, Effect::Unknown),
+        };
+        interrupt::defer();
+        let keys = match OwnKeys::claim(environment, self.keep_keys) {
+            Ok(keys) => keys,
+            Err(error) => return environment.failed(NOT_STARTED, &error, Effect::Unknown),
+        };
+        let prefix = keys.prefix;
+        let measured = measure(&Target { prefix: Some(prefix), ..target });
+        if self.keep_keys {
+            return measured;
+        }
+        match keys.remove() {
+            Ok(()) => measured,
+            Err(error) => {
+                let what = format!("the benchmark's keys remain until `raftkv remove --prefix '{prefix}'`");
+                environment.failed(&what, &error, Effect::Unknown)
+            }
+        }
+    }
+}
+
+const NOT_STARTED: &str = "the load could not be started";
+
 /// The target cluster and the output format, from the global command-line flags.
 #[derive(Clone, Debug)]
 pub struct Environment {
     /// The nodes' addresses, as `host:port`.
     pub endpoints: Vec<String>,
-    /// TLS and login settings for `endpoints`. Servers that a benchmark starts itself use neither.
+    /// Whether the user has named `endpoints`. Otherwise they are those of the local cluster of `raftkv dev`.
+    pub has_named_endpoints: bool,
+    /// TLS and login settings for `endpoints`. They do not apply to servers that a benchmark starts itself.
     pub access: client::Access,
     /// The timeout of each request.
     pub timeout: Duration,
@@ -184,8 +238,16 @@ impl Environment {
     fn ended(&self, measured: io::Result<()>) -> ExitCode {
         match measured {
             Ok(()) => ExitCode::SUCCESS,
-            Err(error) => (self.fail)("the benchmark failed", &error, Effect::Unknown, self.json),
+            Err(error) => self.failed("the benchmark failed", &error, Effect::Unknown),
         }
+    }
+
+    /// Prints an error, unless it only says that a signal has ended the work, and returns the exit code.
+    fn failed(&self, what: &str, error: &io::Error, effect: Effect) -> ExitCode {
+        if error.kind() == io::ErrorKind::Interrupted && interrupt::is_requested() {
+            return ExitCode::FAILURE;
+        }
+        (self.fail)(what, error, effect, self.json)
     }
 }
 
@@ -225,6 +287,12 @@ fn answered(report: &Report) -> io::Result<()> {
 }
 
 pub fn run(args: BenchArgs, environment: &Environment) -> ExitCode {
+    let code = run_workload(args, environment);
+    interrupt::resume();
+    code
+}
+
+fn run_workload(args: BenchArgs, environment: &Environment) -> ExitCode {
     let Environment { timeout, json, .. } = environment;
     let ended = |measured| environment.ended(measured);
     if let Some(Err(error)) = args.workload.page().map(html::check_writable) {
@@ -235,20 +303,23 @@ pub fn run(args: BenchArgs, environment: &Environment) -> ExitCode {
         limits::summary::summary(Path::new("."));
     }
     match args.workload {
-        Workload::Put(args) => run_load_of(&args, args.args.load("put", Mix::only(Kind::Create)), environment),
-        Workload::Update(args) => run_load_of(&args, args.args.load("update", Mix::only(Kind::Update)), environment),
-        Workload::Get(args) => run_load_of(&args, args.args.load("get", Mix::only(Kind::Read)), environment),
-        Workload::Mix(args) => run_load_of(&args, args.args.load(), environment),
+        Workload::Put(args) => run_load_of(&args, args.own.args.load("put", Mix::only(Kind::Create)), environment),
+        Workload::Update(args) => {
+            run_load_of(&args, args.own.args.load("update", Mix::only(Kind::Update)), environment)
+        }
+        Workload::Get(args) => run_load_of(&args, args.own.args.load("get", Mix::only(Kind::Read)), environment),
+        Workload::Mix(args) => run_load_of(&args, args.own.args.load(), environment),
         Workload::Compare(args) => {
             ended(compare::run(&args.args, *json, *timeout).and_then(|compared| {
                 args.write("raftkv compared with other stores", |page| page.comparison(&compared))
             }))
         }
         Workload::Calibrate(args) => ended(calibrate::run(&args, *json, *timeout)),
-        Workload::Sweep(args) => ended(
-            sweep::run(&args.args, environment)
-                .and_then(|swept| args.write("raftkv under rising load", |page| page.sweep(&swept))),
-        ),
+        Workload::Sweep(args) => args.on_cluster(environment, |target| {
+            let swept = sweep::run(&args.own.args, target, environment);
+            ended(swept.and_then(|swept| args.own.write("raftkv under rising load", |page| page.sweep(&swept))))
+        }),
+        Workload::Kubernetes(args) => kubernetes::run(&args, environment),
         Workload::Edges(args) => ended(edges::run(&args, *json, *timeout)),
         Workload::Failover(args) => ended(failover::run(&args, *json, *timeout)),
         Workload::Watch(args) => ended(watching::run(&args, *json, *timeout)),
@@ -263,16 +334,16 @@ pub fn run(args: BenchArgs, environment: &Environment) -> ExitCode {
 }
 
 /// Runs a load on the cluster given on the command line.
-fn run_load_of<A: clap::Args>(args: &Reported<A>, load: Load, environment: &Environment) -> ExitCode {
-    match load::run(&load, &environment.endpoints, &environment.access, environment.timeout) {
+fn run_load_of<A: clap::Args>(args: &Shared<A>, load: Load, environment: &Environment) -> ExitCode {
+    args.on_cluster(environment, |target| match load::run(&load, target, environment.timeout) {
         Ok(report) => {
             let text = || match environment.json {
                 true => report.json(),
                 false => report.text() + &limits::summary::foot(Path::new(".")),
             };
             let shown = answered(&report).and_then(|()| print(&text()));
-            environment.ended(shown.and_then(|()| args.write("raftkv under load", |page| page.report(&report))))
+            environment.ended(shown.and_then(|()| args.own.write("raftkv under load", |page| page.report(&report))))
         }
-        Err(error) => (environment.fail)("the load could not be started", &error, Effect::Unknown, environment.json),
-    }
+        Err(error) => environment.failed(NOT_STARTED, &error, Effect::Unknown),
+    })
 }

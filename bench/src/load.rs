@@ -14,7 +14,9 @@ use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
 use crate::dialect::{Dialect, Raftkv};
 use crate::distribution::{Distribution, Spread};
 use crate::driver::{drive, Dialer, Share};
+use crate::interrupt;
 use crate::measured::Measured;
+use crate::own_keys::Prefix;
 use crate::process::{Counted, Monitored, Usage};
 use crate::progress::Progress;
 use crate::random::mix;
@@ -81,12 +83,14 @@ pub(crate) struct Target {
     /// The servers' processes.
     pub(crate) monitored: Monitored,
     pub(crate) dialer: Dialer,
+    /// The prefix of the load's keys, on a cluster that is not the benchmark's own.
+    pub(crate) prefix: Option<Prefix>,
 }
 
 impl Target {
     /// Creates a target without TLS or login.
     pub(crate) fn plain(addresses: Vec<SocketAddr>, monitored: Monitored) -> Self {
-        Self { addresses, monitored, dialer: Dialer::default() }
+        Self { addresses, monitored, dialer: Dialer::default(), prefix: None }
     }
 }
 
@@ -100,16 +104,15 @@ const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(2);
 const FILLS_MAX: u32 = 7;
 const FILL_PAUSE: Duration = Duration::from_millis(500);
 
-/// Finds the leader, writes the key set if the load needs it, and measures the load.
-pub fn run(load: &Load, endpoints: &[String], access: &Access, timeout: Duration) -> io::Result<Report> {
-    let target = leader_first_with(endpoints, access, timeout)?;
+/// Writes the key set if the load needs it, and measures the load.
+pub(crate) fn run(load: &Load, target: &Target, timeout: Duration) -> io::Result<Report> {
     if load.mix.needs_keys() {
-        fill::<Raftkv>(load, &target, timeout)?;
+        fill::<Raftkv>(load, target, timeout)?;
     }
-    measure::<Raftkv>(load, &target, timeout)
+    measure::<Raftkv>(load, target, timeout)
 }
 
-/// Like [`run`], for a cluster that already has the key set.
+/// Finds the leader of a cluster that already has the key set, and measures the load.
 pub(crate) fn run_filled(load: &Load, endpoints: &[String], timeout: Duration) -> io::Result<Report> {
     measure::<Raftkv>(load, &leader_first(endpoints, timeout)?, timeout)
 }
@@ -126,16 +129,7 @@ pub(crate) fn leader_first(endpoints: &[String], timeout: Duration) -> io::Resul
 
 /// Like [`leader_first`], with TLS or a login.
 pub(crate) fn leader_first_with(endpoints: &[String], access: &Access, timeout: Duration) -> io::Result<Target> {
-    if endpoints.iter().any(|endpoint| client::socket_path(endpoint).is_some()) {
-        return Err(io::Error::new(
-            io::ErrorKind::InvalidInput,
-            "benchmarks use TCP: give host:port, not a Unix socket",
-        ));
-    }
-    let wrong = endpoints.iter().find_map(|endpoint| client::check_address(endpoint).err());
-    if let Some(wrong) = wrong {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, wrong));
-    }
+    check_endpoints(endpoints)?;
     let unreachable_patience = Some(UNREACHABLE_TIMEOUT.min(timeout));
     let mut client = Client::with_access(
         Settings { timeout, unreachable_patience, ..Settings::new(endpoints.to_vec()) },
@@ -156,7 +150,17 @@ pub(crate) fn leader_first_with(endpoints: &[String], access: &Access, timeout: 
     // Stage timings come from /metrics, which is read without TLS.
     let admin = admin.filter(|_| access.tls().is_none());
     let dialer = Dialer::new(access, statuses.iter().map(|(address, _)| address.as_str()));
-    Ok(Target { dialer, monitored: Monitored::listening(&addresses).with_stages_of(admin), addresses })
+    let monitored = Monitored::listening(&addresses).with_stages_of(admin);
+    Ok(Target { addresses, monitored, dialer, prefix: None })
+}
+
+/// Fails unless all endpoints have the form `host:port`.
+pub(crate) fn check_endpoints(endpoints: &[String]) -> io::Result<()> {
+    let wrong = |endpoint: &String| match client::socket_path(endpoint) {
+        Some(_) => Some("benchmarks use TCP: give host:port, not a Unix socket".to_owned()),
+        None => client::check_address(endpoint).err(),
+    };
+    endpoints.iter().find_map(wrong).map_or(Ok(()), |why| Err(io::Error::new(io::ErrorKind::InvalidInput, why)))
 }
 
 pub(crate) fn resolve(address: &str) -> io::Result<SocketAddr> {
@@ -171,7 +175,7 @@ pub(crate) fn fill<D: Dialect>(load: &Load, target: &Target, timeout: Duration) 
     let mut filled = fill_once::<D>(&load, target, timeout);
     let mut target = target.clone();
     for _ in 1..FILLS_MAX {
-        if filled.is_ok() {
+        if filled.is_ok() || interrupt::is_requested() {
             break;
         }
         if target.addresses.len() > 1 {
@@ -194,12 +198,13 @@ pub(crate) fn fill_once<D: Dialect>(load: &Load, target: &Target, timeout: Durat
         let filling = scope.spawn(|| drive::<D>(&whole, generator, &completed));
         let mut progress = Progress::new(&format!("{} keys", load.keys), Duration::ZERO);
         while progress.is_shown() && !filling.is_finished() {
-            std::thread::sleep(progress.pause());
+            std::thread::sleep(interrupt::NOTICED_WITHIN);
             progress.show_count(start.elapsed(), completed.load(Ordering::Relaxed), load.keys);
         }
         progress.clear();
         crate::join(filling)
     })?;
+    interrupt::check()?;
     if measured.completed() == load.keys {
         return Ok(Run { elapsed: start.elapsed(), measured, used: target.monitored.used_since(&before) });
     }
@@ -256,6 +261,7 @@ pub(crate) fn measure_once<D: Dialect>(load: &Load, target: &Target, timeout: Du
         }
         io::Result::Ok(())
     })?;
+    interrupt::check()?;
     if load.rate.is_none() && measured.completed_in_time() == 0 {
         // The servers stalled for the whole run. Extend the run to the last reply, because a throughput of 0 is useless for ratios.
         measured.extend_to_last_answer();
@@ -274,6 +280,7 @@ fn share(load: &Load, target: &Target, timeout: Duration, start: Instant, (threa
         depth: load.depth as usize,
         rate: load.rate.map(|rate| rate * own as f64 / connections as f64),
         key_bytes: load.key_bytes,
+        prefix: target.prefix,
         timeout,
         start,
         end: Some(start + load.duration),
@@ -284,10 +291,10 @@ fn share(load: &Load, target: &Target, timeout: Duration, start: Instant, (threa
 fn watch(load: &Load, target: &Target, start: Instant, completed: &[AtomicU64]) -> Usage {
     let end = start + load.duration;
     let mut progress = Progress::new(&load.name, load.duration);
-    std::thread::sleep(start.saturating_duration_since(Instant::now()));
+    interrupt::sleep_until(start);
     let before: Counted = target.monitored.count();
-    while let Some(left) = end.checked_duration_since(Instant::now()).filter(|left| !left.is_zero()) {
-        std::thread::sleep(progress.pause().min(left));
+    while Instant::now() < end && !interrupt::is_requested() {
+        interrupt::sleep_until(end.min(Instant::now() + interrupt::NOTICED_WITHIN));
         progress.show(start.elapsed(), completed.iter().map(|thread| thread.load(Ordering::Relaxed)).sum());
     }
     progress.clear();

@@ -1,6 +1,6 @@
 //! Resource usage of local processes, read from /proc: CPU time, memory, and disk writes and flushes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -182,18 +182,32 @@ fn disk_in(diskstats: &str, (major, minor): (u32, u32)) -> Option<(u64, u64)> {
     })
 }
 
+/// Returns the CPU time of a process, including that of its threads that have ended.
 fn cpu(pid: u32) -> Option<Duration> {
-    let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let ticks_per_second = rustix::param::clock_ticks_per_second();
-    Some(Duration::from_secs_f64(ticks_in(&text)? as f64 / ticks_per_second as f64))
+    let mut clock = 0;
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: each call writes only to the variable that it is given.
+    let is_read = unsafe {
+        libc::clock_getcpuclockid(pid.cast_signed(), &mut clock) == 0 && libc::clock_gettime(clock, &mut time) == 0
+    };
+    is_read.then(|| Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
 }
 
-/// Parses user plus system time from a process's `stat` file. The second field, the name, may contain any character.
-fn ticks_in(stat: &str) -> Option<u64> {
-    let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
-    let user: u64 = fields.nth(11)?.parse().ok()?;
-    let system: u64 = fields.next()?.parse().ok()?;
-    Some(user + system)
+/// Returns the name and the CPU time of each thread of a process, by thread id.
+pub(crate) fn threads(pid: u32) -> BTreeMap<u32, (String, Duration)> {
+    let thread = |task: fs::DirEntry| {
+        let id = task.file_name().to_str()?.parse().ok()?;
+        let name = fs::read_to_string(task.path().join("comm")).ok()?;
+        let times = fs::read_to_string(task.path().join("schedstat")).ok()?;
+        let running = Duration::from_nanos(times.split(' ').next()?.parse().ok()?);
+        Some((id, (name.trim_end().escape_default().to_string(), running)))
+    };
+    fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten().filter_map(thread).collect()
+}
+
+/// Returns the memory that the machine can give to new processes without swapping.
+pub(crate) fn available_memory() -> Option<u64> {
+    bytes_in(&fs::read_to_string("/proc/meminfo").ok()?, "MemAvailable:")
 }
 
 /// Resident bytes of a process.
@@ -207,7 +221,10 @@ pub(crate) fn peak_resident(pid: u32) -> Option<u64> {
 }
 
 fn bytes_in_status(pid: u32, name: &str) -> Option<u64> {
-    let text = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    bytes_in(&fs::read_to_string(format!("/proc/{pid}/status")).ok()?, name)
+}
+
+fn bytes_in(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     let kibibytes: u64 = line.split_whitespace().next()?.parse().ok()?;
     Some(kibibytes * 1024)
@@ -251,8 +268,6 @@ mod tests {
 
     #[test]
     fn fields_are_counted_from_the_right_place() {
-        let stat = "77 (a) b) S 1 2 3 4 5 6 7 8 9 10 120 34 0 0 20 0 1 0 5 1000 200";
-        assert_eq!(ticks_in(stat), Some(154));
         let disks = " 254 0 vda 1 2 3 4 5 6 70 8 9 10 11 12 13 14 15 160 17\n 254 1 vda1 1 2 3 4 5 6 7 8 9 10 11";
         assert_eq!(disk_in(disks, (254, 0)), Some((160, 70 * 512)));
         assert_eq!(disk_in(disks, (8, 0)), None);

@@ -19,20 +19,8 @@ impl Progress {
         Progress { name: name.to_owned(), whole, shown: None, is_shown }
     }
 
-    /// Returns how long to wait before the next update.
-    pub(crate) fn pause(&self) -> Duration {
-        if self.is_shown {
-            EVERY
-        } else {
-            Duration::MAX
-        }
-    }
-
     /// Shows the elapsed time and the current rate.
     pub(crate) fn show(&mut self, elapsed: Duration, completed: u64) {
-        if !self.is_shown {
-            return;
-        }
         let (at, whole) = (elapsed.as_secs_f64(), self.whole.as_secs_f64());
         self.write(&format!("{at:.1} of {whole:.1} s"), elapsed, completed);
     }
@@ -42,7 +30,20 @@ impl Progress {
         self.write(&format!("{:.0} %", completed as f64 * 100.0 / whole.max(1) as f64), elapsed, completed);
     }
 
+    /// Shows the count and the current rate, for work whose end is not known.
+    pub(crate) fn show_total(&mut self, elapsed: Duration, completed: u64) {
+        self.write(&completed.to_string(), elapsed, completed);
+    }
+
+    /// Whether the line is shown, and old enough to be drawn again.
+    fn is_due(&self, elapsed: Duration) -> bool {
+        self.is_shown && self.shown.is_none_or(|(then, _)| elapsed >= then + EVERY)
+    }
+
     fn write(&mut self, how_far: &str, elapsed: Duration, completed: u64) {
+        if !self.is_due(elapsed) {
+            return;
+        }
         let (then, before) = self.shown.unwrap_or_default();
         let rate = completed.saturating_sub(before) as f64 / elapsed.saturating_sub(then).as_secs_f64().max(1e-3);
         let name = &self.name;

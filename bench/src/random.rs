@@ -1,5 +1,7 @@
 //! A small pseudo-random number generator (SplitMix64), which is fast and good enough for choosing keys.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 /// The state of a SplitMix64 generator.
 #[derive(Clone, Debug)]
 pub(crate) struct Random(u64);
@@ -7,6 +9,12 @@ pub(crate) struct Random(u64);
 impl Random {
     pub(crate) fn new(seed: u64) -> Random {
         Random(mix(seed.wrapping_add(1)))
+    }
+
+    /// Creates a generator whose numbers differ from those of other processes and earlier calls.
+    pub(crate) fn unique() -> Random {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        Random::new(mix(now.as_nanos() as u64) ^ u64::from(std::process::id()))
     }
 
     /// Returns a uniformly distributed number.
@@ -18,6 +26,11 @@ impl Random {
     /// Returns a number below `end`, which must not be 0.
     pub(crate) fn below(&mut self, end: u64) -> u64 {
         ((u128::from(self.next()) * u128::from(end)) >> 64) as u64
+    }
+
+    pub(crate) fn letter_or_digit(&mut self) -> u8 {
+        const ALL: &[u8] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+        ALL[self.below(ALL.len() as u64) as usize]
     }
 
     /// Returns a number in [0, 1).

@@ -7,9 +7,9 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
-use client::{Cause, Client, Settings};
+use client::{Access, Cause, Client, Settings};
 use protocol::reply::{Status, TakenSnapshot};
 
 use crate::child::{tied_to_this_process, Children, Signal};
@@ -28,7 +28,11 @@ pub struct Servers {
     dir: PathBuf,
     /// Client and peer address of each node.
     addresses: Vec<(String, String)>,
+    /// The program to run, if it is not this one.
+    program: Option<PathBuf>,
     flags: Vec<String>,
+    /// What a client needs to connect.
+    access: Access,
     has_etcd: bool,
     children: Children,
 }
@@ -56,7 +60,33 @@ impl Servers {
         let free: Vec<String> = free_addresses(2 * nodes as usize)?.iter().map(SocketAddr::to_string).collect();
         let addresses = free.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect();
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        Ok(Servers { dir: dir.to_owned(), addresses, flags, has_etcd: false, children: Children::default() })
+        Ok(Servers {
+            dir: dir.to_owned(),
+            addresses,
+            program: None,
+            flags,
+            access: Access::default(),
+            has_etcd: false,
+            children: Children::default(),
+        })
+    }
+
+    /// Makes prepared nodes run `program` with an etcd port. `access` must suit their flags.
+    pub(crate) fn with_etcd_of(self, program: &Path, access: Access) -> Servers {
+        Servers { program: Some(program.to_owned()), access, has_etcd: true, ..self }
+    }
+
+    pub(crate) fn children(&mut self) -> &mut Children {
+        &mut self.children
+    }
+
+    /// Returns the address of each node's etcd port.
+    pub(crate) fn etcd_endpoints(&self) -> Vec<String> {
+        let above = |(client, _): &(String, String)| {
+            let client: SocketAddr = client.parse().expect("it was made from an address");
+            SocketAddr::new(client.ip(), client.port() + ETCD_PORT_ABOVE).to_string()
+        };
+        self.addresses.iter().map(above).collect()
     }
 
     /// Starts a node that is not running, without waiting for it to serve. Nodes must first be started in index order.
@@ -90,7 +120,7 @@ impl Servers {
 
     /// Creates a client whose timeout is long enough for the cluster to start.
     pub fn client(&self) -> io::Result<Client> {
-        Client::new(Settings { timeout: START_TIMEOUT, ..Settings::new(self.endpoints()) })
+        Client::with_access(Settings { timeout: START_TIMEOUT, ..Settings::new(self.endpoints()) }, self.access.clone())
     }
 
     /// Kills and restarts `node`. Returns the time from exec until the cluster answers a linearizable read, which is the node's
@@ -120,7 +150,7 @@ impl Servers {
         let member = |(id, (client, peer)): (usize, &(String, String))| format!("{id}={client}/{peer}");
         let peers: Vec<String> = self.addresses.iter().enumerate().map(member).collect();
         let log = File::create(self.dir.join(format!("node-{node}.log")))?;
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = Command::new(self.program.clone().map_or_else(std::env::current_exe, Ok)?);
         command
             .args(["serve", "--id", &node.to_string(), "--peers", &peers.join(","), "--data"])
             .arg(self.data(node))
@@ -128,8 +158,8 @@ impl Servers {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log);
-        if let (true, Ok(client)) = (self.has_etcd, self.addresses[node].0.parse::<SocketAddr>()) {
-            command.arg(format!("--listen-etcd={}:{}", client.ip(), client.port() + ETCD_PORT_ABOVE));
+        if self.has_etcd {
+            command.args(["--listen-etcd", &self.etcd_endpoints()[node]]);
         }
         tied_to_this_process(&mut command).spawn()
     }
@@ -168,8 +198,7 @@ static RESERVED: Mutex<VecDeque<UdpSocket>> = Mutex::new(VecDeque::new());
 /// Reserves `count` loopback addresses. For each address, both its port and the port + 2 are free, and no other benchmark has
 /// reserved the address.
 pub(crate) fn free_addresses(count: usize) -> io::Result<Vec<SocketAddr>> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let mut random = Random::new(now.as_nanos() as u64 ^ u64::from(std::process::id()));
+    let mut random = Random::unique();
     let mut held: Vec<[TcpListener; 2]> = Vec::new();
     let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
     for _ in 0..PORTS {

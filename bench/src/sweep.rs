@@ -10,7 +10,7 @@ use serde_json::{json, Value};
 use crate::args::ShapeArgs;
 use crate::dialect::Raftkv;
 use crate::limits::summary;
-use crate::load::{fill, leader_first_with, measure, Load};
+use crate::load::{self, measure, Load, Target};
 use crate::report::{Report, Run};
 use crate::workload::{Kind, Mix};
 use crate::Environment;
@@ -69,7 +69,7 @@ fn keeps_up(step: &Report) -> bool {
     step.failures() == 0 && step.per_second() >= KEEPS_UP * step.load.rate.unwrap_or(0.0)
 }
 
-pub(crate) fn run(args: &Args, environment: &Environment) -> io::Result<SweepResult> {
+pub(crate) fn run(args: &Args, target: &Target, environment: &Environment) -> io::Result<SweepResult> {
     let timeout = environment.timeout;
     let (name, mix) = match args.what {
         Operation::Put => ("put", Mix::only(Kind::Create)),
@@ -77,14 +77,10 @@ pub(crate) fn run(args: &Args, environment: &Environment) -> io::Result<SweepRes
         Operation::Get => ("get", Mix::only(Kind::Read)),
     };
     let load = Load { connections: args.connections, depth: args.depth, ..args.shape.load(name, mix) };
-    let target = leader_first_with(&environment.endpoints, &environment.access, timeout)?;
-    if load.mix.needs_keys() {
-        fill::<Raftkv>(&load, &target, timeout)?;
-    }
-    let peak = measure::<Raftkv>(&load, &target, timeout)?;
+    let peak = load::run(&load, target, timeout)?;
     crate::answered(&peak)?;
     let rates = args.parts.iter().map(|part| peak.per_second() * part / 100.0);
-    let steps = climb(rates, |rate| measure::<Raftkv>(&Load { rate: Some(rate), ..load.clone() }, &target, timeout))?;
+    let steps = climb(rates, |rate| measure::<Raftkv>(&Load { rate: Some(rate), ..load.clone() }, target, timeout))?;
     let swept = SweepResult { peak, steps };
     crate::print_report(environment.json, || as_json(&swept), || as_text(&swept) + &summary::foot(Path::new(".")));
     Ok(swept)

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::Arc;
 
 use crate::distribution::{Distribution, Picker};
+use crate::own_keys::{Prefix, PREFIX_BYTES};
 use crate::random::{mix, Random};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -215,7 +216,19 @@ impl Generator {
 /// The minimum key size: sixteen hexadecimal digits.
 pub const KEY_BYTES_MIN: usize = 16;
 
-/// Appends the key for `number`: sixteen hexadecimal digits, padded to `length` bytes.
+/// Appends the key for `number` on a cluster that may have other keys: `prefix` and eleven digits of six bits, padded to
+/// `length` bytes. Such keys have the same lengths and the same order as those of [`put_key`].
+pub(crate) fn put_prefixed_key(out: &mut Vec<u8>, prefix: Prefix, number: u64, length: usize) {
+    const DIGITS: &[u8; 64] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz~";
+    const PLACES: usize = KEY_BYTES_MIN - PREFIX_BYTES;
+    const { assert!(6 * PLACES >= u64::BITS as usize) };
+    let end = out.len() + length.max(KEY_BYTES_MIN);
+    out.extend_from_slice(&prefix.0);
+    out.extend((0..PLACES).rev().map(|place| DIGITS[(number >> (6 * place) & 63) as usize]));
+    out.resize(end, b'k');
+}
+
+/// Appends the key for `number` on a benchmark's own cluster: sixteen hexadecimal digits, padded to `length` bytes.
 pub(crate) fn put_key(out: &mut Vec<u8>, number: u64, length: usize) {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let start = out.len();
@@ -280,6 +293,18 @@ mod tests {
         };
         assert_eq!(key(0xabc, 18), b"0000000000000abckk");
         assert!(key(9, 20) < key(10, 20) && key(u64::MAX, 20) > key(u64::MAX - 1, 20));
+    }
+
+    #[test]
+    fn a_prefix_changes_neither_the_length_nor_the_order_of_keys() {
+        let key = |number, length| {
+            let mut key = Vec::new();
+            put_prefixed_key(&mut key, Prefix(*b"~b7k/"), number, length);
+            key
+        };
+        assert_eq!((key(65, 16), key(2, 18)), (b"~b7k/00000000011".to_vec(), b"~b7k/00000000002kk".to_vec()));
+        let numbers = (0..200).chain((8..64).map(|bit| 1 << bit)).chain([u64::MAX]);
+        assert!(numbers.map(|number| key(number, 16)).is_sorted_by(|lower, higher| lower < higher));
     }
 
     #[test]

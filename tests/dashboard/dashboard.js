@@ -108,7 +108,7 @@ withCluster("the views show usage, hot keys, clients and locks, also by keyboard
   await page.keep("clients");
   cluster.background("raftkv", "bench", "update", "--keys", 3, "--rate", 500, "--duration", 120);
   await page.view("Top");
-  await page.sees("section:has-text('Hottest keys') a", "0000000000000002");
+  await page.sees("section:has-text('Hottest keys') a", "/00000000002");
   await page.keep("top");
 
   await page.reload();
@@ -124,7 +124,7 @@ withCluster("the views show usage, hot keys, clients and locks, also by keyboard
   await page.keep("dark");
 
   const phone = await open(2, { viewport: { width: 360, height: 740 } });
-  for (const [view, text] of [["Cluster", "version"], ["Usage", "user:"], ["Top", "0000000000000002"], ["Clients", "etcd"], ["Leases", "nightly"], ["Keys", "pods"]]) {
+  for (const [view, text] of [["Cluster", "version"], ["Usage", "user:"], ["Top", "/00000000002"], ["Clients", "etcd"], ["Leases", "nightly"], ["Keys", "pods"]]) {
     await phone.view(view);
     await phone.sees("main > div:visible", text);
     assert.equal(await overflow(phone), 0, view);

@@ -194,8 +194,8 @@ fn a_growing_state_gets_prefaulted_memory() {
     };
     assert_eq!((spans("ready"), spans("late")), (0.0, 0.0), "a small state asks for nothing");
     wait_for(LONG, "spans that were ready", || {
-        let load = ["bench", "put", "-c", "8", "-d", "8", "--value-bytes", "4096", "--duration", "1", "--warm-up", "0"];
-        assert!(cluster.cli(&load).status.success());
+        let load = "bench put -c 8 -d 8 --value-bytes 4096 --duration 1 --warm-up 0 --keep-keys";
+        assert!(cluster.cli(&load.split(' ').collect::<Vec<_>>()).status.success());
         (spans("ready") >= 4.0 && spans("ready") > spans("late")).then_some(())
     });
     assert!(spans("late") >= 1.0, "nothing is touched before somebody asks");

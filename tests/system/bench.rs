@@ -3,9 +3,11 @@
 //! Assertions are about counts and about figures that must agree with each other. None depends on the machine's speed, or fails because
 //! of a stall of a second or two.
 
+use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use rustix::process::{kill_process, Pid, Signal};
 use serde_json::Value;
 use support::wait_for;
 
@@ -72,6 +74,40 @@ fn an_open_loop_sends_what_was_due_and_repeats_are_all_reported() {
 }
 
 #[test]
+fn loads_leave_other_keys_alone_and_remove_their_own_also_on_ctrl_c() {
+    let mut cluster = Cluster::prepare("bench-keys", 1, Setup::default());
+    // The removal must need no new feature level, and must fit the cluster's limits.
+    cluster.set_flags(&["--cluster-level", "hold", "--key-bytes-max", "64", "--value-bytes-max", "256"]);
+    cluster.start_all();
+    cluster.wait_for_leader();
+    for key in ["0000000000000001", "~b", "~b--/00000000001"] {
+        assert!(cluster.cli(&["put", key, "order 1"]).status.success());
+    }
+    let before = cluster.local_export(0);
+    for load in ["put -d 8", "get", "mix --ycsb d", "sweep update -c 1 --parts 10"] {
+        report(&cluster, &format!("{load} --duration 0.2"));
+        assert_eq!(cluster.local_export(0), before, "{load}");
+    }
+    let refused = cluster.cli(&["bench", "update", "--keep-keys"]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("keys that no benchmark wrote"), "{refused:?}");
+
+    let load = ["--endpoints", &cluster.endpoints(), "bench", "put", "-d", "8", "--duration", "600"];
+    let child = Command::new(raftkv()).args(load).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    let child = child.expect("it starts");
+    wait_for(Duration::from_secs(60), "new keys", || (cluster.status()[0]["keys"].as_u64() > Some(50)).then_some(()));
+    kill_process(Pid::from_child(&child), Signal::INT).expect("it runs still");
+    let ended = child.wait_with_output().expect("it ends");
+    assert!(ended.status.signal() == Some(libc::SIGINT) && ended.stderr.is_empty(), "{ended:?}");
+    assert_eq!(cluster.local_export(0), before);
+
+    assert!(cluster.cli(&["remove", "~b--/00000000001"]).status.success());
+    for _ in 0..2 {
+        report(&cluster, "get --keep-keys --duration 0.2");
+        assert_eq!(cluster.status()[0]["keys"], 2 + 1 + 500, "the user's keys, the marker and the set");
+    }
+}
+
+#[test]
 fn a_load_continues_at_the_next_leader() {
     let mut cluster = Cluster::start("bench-leader", 3);
     let load =
@@ -105,7 +141,6 @@ fn the_baseline_is_measured_without_a_server() {
     );
     for load in report["skeleton"].as_array().expect("loads") {
         assert!(load["completed"].as_u64() > Some(0) && load["failed"] == 0, "{load}");
-        // CPU time is counted in ticks of 10 ms, and a stalled run may get none.
         let run = &load["runs"][0];
         let seconds: Vec<f64> =
             run["server_cpu_seconds"].as_array().expect("a list").iter().filter_map(Value::as_f64).collect();

@@ -116,7 +116,7 @@ const MODULES: &[(&str, &[&str])] = &[
     ("client", &["protocol"]),
     ("notation", &["protocol", "client"]),
     ("cli", &["protocol", "health", "diagnostics", "client", "notation"]),
-    ("bench", &["protocol", "client", "notation"]),
+    ("bench", &["protocol", "client", "notation", "front"]),
 ];
 
 /// Crates that count as a whole; everything else is a module of the engine or of the server.

@@ -1,5 +1,7 @@
 //! The subset of HTTP/2 (RFC 9113) that gRPC calls need: frames, literal header fields and flow control.
 
+use front::etcd::wire::Sink as _;
+
 /// Size of a frame header.
 pub(super) const HEAD_BYTES: usize = 9;
 /// The client connection preface, sent before the first frame.
@@ -19,6 +21,7 @@ pub(super) mod kind {
     pub(in super::super) const PING: u8 = 6;
     pub(in super::super) const GOAWAY: u8 = 7;
     pub(in super::super) const WINDOW_UPDATE: u8 = 8;
+    pub(in super::super) const CONTINUATION: u8 = 9;
 }
 
 /// Frame flags. ACK and END_STREAM use the same bit.
@@ -27,12 +30,14 @@ pub(super) mod flag {
     pub(in super::super) const END_STREAM: u8 = 1;
     pub(in super::super) const END_HEADERS: u8 = 4;
     pub(in super::super) const PADDED: u8 = 8;
+    pub(in super::super) const PRIORITY: u8 = 32;
 }
 
 /// Identifiers in a SETTINGS frame.
 pub(super) mod setting {
     pub(in super::super) const HEADER_TABLE_SIZE: u16 = 1;
     pub(in super::super) const ENABLE_PUSH: u16 = 2;
+    pub(in super::super) const MAX_CONCURRENT_STREAMS: u16 = 3;
     pub(in super::super) const INITIAL_WINDOW_SIZE: u16 = 4;
 }
 
@@ -63,6 +68,17 @@ impl<'a> Frame<'a> {
         self.flags & flag != 0
     }
 
+    /// Returns the payload of a DATA or HEADERS frame without padding and priority, or `None` if it is too short for them.
+    pub(super) fn content(&self) -> Option<&'a [u8]> {
+        let mut content = self.payload;
+        if self.has(flag::PADDED) {
+            let padding = usize::from(*content.split_off_first()?);
+            content = &content[..content.len().checked_sub(padding)?];
+        }
+        let has_priority = self.kind == kind::HEADERS && self.has(flag::PRIORITY);
+        content.get(if has_priority { 5 } else { 0 }..)
+    }
+
     /// Returns the 31-bit increment of a WINDOW_UPDATE frame.
     pub(super) fn increment(&self) -> u32 {
         self.payload.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes) & WINDOW_MAX)
@@ -75,14 +91,20 @@ impl<'a> Frame<'a> {
     }
 }
 
-pub(super) fn put_head(out: &mut Vec<u8>, length: usize, kind: u8, flags: u8, stream: u32) {
+/// Returns whether `input` can be the beginning of a frame of this kind, or of any kind for `None`.
+pub(super) fn may_begin_frame(input: &[u8], kind: Option<u8>) -> bool {
+    let [a, b, c, own, ..] = *input else { return true };
+    u32::from_be_bytes([0, a, b, c]) as usize <= FRAME_BYTES_MAX && kind.is_none_or(|kind| kind == own)
+}
+
+pub(super) fn head(length: usize, kind: u8, flags: u8, stream: u32) -> [u8; HEAD_BYTES] {
     let length = u32::try_from(length).expect("frames are short").to_be_bytes();
-    out.extend_from_slice(&[length[1], length[2], length[3], kind, flags]);
-    out.extend_from_slice(&stream.to_be_bytes());
+    let stream = stream.to_be_bytes();
+    [length[1], length[2], length[3], kind, flags, stream[0], stream[1], stream[2], stream[3]]
 }
 
 pub(super) fn put_frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
-    put_head(out, payload.len(), kind, flags, stream);
+    out.extend_from_slice(&head(payload.len(), kind, flags, stream));
     out.extend_from_slice(payload);
 }
 
@@ -95,7 +117,7 @@ pub(super) fn put_greeting(out: &mut Vec<u8>) {
 }
 
 pub(super) fn put_settings(out: &mut Vec<u8>, settings: &[(u16, u32)]) {
-    put_head(out, 6 * settings.len(), kind::SETTINGS, 0, 0);
+    out.extend_from_slice(&head(6 * settings.len(), kind::SETTINGS, 0, 0));
     for (identifier, value) in settings {
         out.extend_from_slice(&identifier.to_be_bytes());
         out.extend_from_slice(&value.to_be_bytes());
@@ -104,7 +126,7 @@ pub(super) fn put_settings(out: &mut Vec<u8>, settings: &[(u16, u32)]) {
 
 /// Encodes the headers of a gRPC call (RFC 7541). Static table entries are sent by index, and all other text as non-indexed
 /// literals without Huffman coding.
-pub(super) fn call_headers(path: &str) -> Vec<u8> {
+pub(super) fn call_headers(path: &str, token: Option<&str>) -> Vec<u8> {
     const METHOD_POST: u8 = 0x83;
     const SCHEME_HTTP: u8 = 0x86;
     const HOST: &[u8] = &[0x01];
@@ -115,7 +137,7 @@ pub(super) fn call_headers(path: &str) -> Vec<u8> {
     let mut literal = |begin: &[u8], texts: &[&str]| {
         out.extend_from_slice(begin);
         for text in texts {
-            out.push(u8::try_from(text.len()).ok().filter(|length| *length < 127).expect("our own names are short"));
+            put_length(&mut out, text.len());
             out.extend_from_slice(text.as_bytes());
         }
     };
@@ -123,12 +145,35 @@ pub(super) fn call_headers(path: &str) -> Vec<u8> {
     literal(HOST, &["etcd"]);
     literal(CONTENT_TYPE, &["application/grpc"]);
     literal(NEW_NAME, &["te", "trailers"]);
+    if let Some(token) = token {
+        literal(NEW_NAME, &["token", token]);
+    }
     out
+}
+
+/// Appends the length of a literal: seven bits, and what exceeds them as a varint.
+fn put_length(out: &mut Vec<u8>, length: usize) {
+    const SHORT_MAX: usize = 127;
+    out.push(length.min(SHORT_MAX) as u8);
+    if let Some(rest) = length.checked_sub(SHORT_MAX) {
+        out.varint(rest as u64);
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_token_of_any_length_is_encoded() {
+        for length in [1, 126, 127, 128, 255, 900] {
+            let token = "t".repeat(length);
+            let mut last = Vec::new();
+            let mut decoder = front::http::hpack::Decoder::default();
+            decoder.decode(&call_headers("/a/b", Some(&token)), |_, value| last = value.to_vec()).expect("valid");
+            assert_eq!(last, token.as_bytes());
+        }
+    }
 
     #[test]
     fn frames_are_cut_out_of_bytes() {

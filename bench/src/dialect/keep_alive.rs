@@ -2,11 +2,12 @@
 
 use std::collections::VecDeque;
 
+use front::etcd::messages::{LeaseId, LeaseResponse};
 use protocol::command::{Command, Leases};
 use protocol::request::{Request as Wire, RequestHeader};
 use protocol::RequestId;
 
-use super::grpc::{each_field, Message, Stream};
+use super::grpc::{path, Channel, Method};
 use super::{Answer, Dialect, ProtocolError, Raftkv, Request, Step};
 use crate::workload::{number_of_key, Kind};
 
@@ -15,9 +16,12 @@ pub(crate) struct RaftkvKeepAlive(Raftkv);
 
 /// Keep-alives for etcd: a connection sends all of them on one streaming call, as etcd's client library does.
 pub(crate) struct EtcdKeepAlive {
-    stream: Stream,
+    channel: Channel<()>,
+    stream: u32,
     /// The slots of the keep-alives in flight. Responses arrive in request order.
     slots: VecDeque<u32>,
+    /// For each response that is not handed out yet, whether its lease is alive.
+    responses: VecDeque<bool>,
 }
 
 impl Dialect for RaftkvKeepAlive {
@@ -54,27 +58,29 @@ impl Dialect for EtcdKeepAlive {
     const VALUE_BYTES_MAX: u32 = 0;
 
     fn new() -> Self {
-        Self { stream: Stream::new(), slots: VecDeque::new() }
+        Self { channel: Channel::new(), stream: 0, slots: VecDeque::new(), responses: VecDeque::new() }
     }
 
     fn greet(&mut self, out: &mut Vec<u8>) {
-        self.stream.open("/etcdserverpb.Lease/LeaseKeepAlive", out);
+        self.channel.greet(out);
+        self.stream = self.channel.open(&Method::new(path::KEEP_ALIVE, None), (), out);
     }
 
     fn ask(&mut self, slot: u32, request: &Request<'_>, out: &mut Vec<u8>) {
         self.slots.push_back(slot);
-        self.stream.send(&Message::default().number(1, number_of_key(request.key)), out);
+        self.channel.send(self.stream, out, |out| {
+            LeaseId::write(out).id(number_of_key(request.key));
+        });
     }
 
     fn next(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Step, ProtocolError> {
-        // A field of LeaseKeepAliveResponse, which is 0 or missing if the lease has expired.
-        const TTL: u64 = 3;
-        let bytes = self.stream.take(input, out)?;
-        let Some(message) = self.stream.next_message() else {
+        let bytes = self.channel.take_streamed(input, out, |response| {
+            self.responses.push_back(LeaseResponse::decode(response)?.ttl > 0);
+            Ok(())
+        })?;
+        let Some(is_alive) = self.responses.pop_front() else {
             return Ok(if bytes == 0 { Step::More } else { Step::Consumed { bytes } });
         };
-        let mut is_alive = false;
-        each_field(message, |field, value| is_alive |= field == TTL && value > 0)?;
         let slot = self.slots.pop_front().ok_or_else(|| ProtocolError("a reply that matches no request".into()))?;
         let answer = if is_alive { Answer::Done } else { Answer::Failed("the lease is gone".to_owned()) };
         Ok(Step::Answered { bytes, slot, answer })

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use front::etcd::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
 use protocol::frame;
 use protocol::kind::Kind;
 use protocol::reply::Reply;
@@ -9,7 +10,7 @@ use protocol::request::{Request, RequestHeader};
 use protocol::watch::{Part, Watch};
 use protocol::RequestId;
 
-use super::grpc::{each_field, Message, Stream};
+use super::grpc::{path, Channel, Method};
 use super::{Dialect, ProtocolError, Raftkv, Step};
 
 /// Counts of the events that one connection has received.
@@ -94,35 +95,34 @@ impl Listener for RaftkvListener {
 pub(crate) struct EtcdListener {
     watches: u32,
     from: &'static [u8],
-    stream: Stream,
+    channel: Channel<()>,
 }
 
 impl Listener for EtcdListener {
     fn new(watches: u32, from: &'static [u8]) -> Self {
-        Self { watches, from, stream: Stream::new() }
+        Self { watches, from, channel: Channel::new() }
     }
 
     fn greet(&mut self, out: &mut Vec<u8>) {
-        self.stream.open("/etcdserverpb.Watch/Watch", out);
-        // WatchRequest { create_request { key, range_end } }; a 0 byte means the start or the end of the key space.
+        self.channel.greet(out);
+        let stream = self.channel.open(&Method::new(path::WATCH, None), (), out);
+        // A 0 byte means the start or the end of the key space.
         let from = if self.from.is_empty() { &[0] } else { self.from };
-        let create = Message::default().nested(1, &Message::default().bytes(1, from).bytes(2, &[0]));
-        (0..self.watches).for_each(|_| self.stream.send(&create, out));
+        let create = WatchCreateRequest::build(|create| create.key(from).range_end(&[0]));
+        for _ in 0..self.watches {
+            self.channel.send(stream, out, |out| {
+                WatchRequest::write(out).create_request(&create);
+            });
+        }
     }
 
     fn take(&mut self, input: &[u8], out: &mut Vec<u8>, counts: &mut WatchCounts) -> Result<usize, ProtocolError> {
-        // Fields of a WatchResponse.
-        const CREATED: u64 = 3;
-        const EVENT: u64 = 11;
-        let bytes = self.stream.take(input, out)?;
-        while let Some(message) = self.stream.next_message() {
-            each_field(message, |field, value| match field {
-                CREATED => counts.begun += value,
-                EVENT => counts.changes += 1,
-                _ => {}
-            })?;
-        }
-        Ok(bytes)
+        self.channel.take_streamed(input, out, |response| {
+            let response = WatchResponse::decode(response)?;
+            counts.begun += u64::from(response.created);
+            counts.changes += response.events.count as u64;
+            Ok(())
+        })
     }
 }
 
@@ -131,9 +131,11 @@ mod tests {
     use protocol::watch::{Change, Events, Happened};
     use protocol::Index;
 
-    use super::super::grpc::STREAM;
     use super::super::http2::{flag, kind, put_frame, put_settings};
     use super::*;
+
+    /// The id of a connection's first stream.
+    const STREAM: u32 = 1;
 
     /// Feeds `bytes` to the listener in chunks of `piece` bytes.
     fn feed(listener: &mut impl Listener, bytes: &[u8], piece: usize) -> WatchCounts {
@@ -163,7 +165,9 @@ mod tests {
         let messages = [&created[..], &delivered, &delivered].concat();
         messages.chunks(9).for_each(|piece| put_frame(&mut incoming, kind::DATA, 0, STREAM, piece));
         for piece in [1, 7, incoming.len()] {
-            assert_eq!(feed(&mut EtcdListener::new(1, b""), &incoming, piece), WatchCounts { begun: 1, changes: 4 });
+            let mut listener = EtcdListener::new(1, b"");
+            listener.greet(&mut Vec::new());
+            assert_eq!(feed(&mut listener, &incoming, piece), WatchCounts { begun: 1, changes: 4 });
         }
     }
 

@@ -2,7 +2,7 @@
 
 pub(crate) mod baseline;
 mod etcd;
-mod grpc;
+pub(crate) mod grpc;
 mod http2;
 mod keep_alive;
 mod listener;
@@ -11,7 +11,6 @@ mod redis;
 
 pub(crate) use baseline::Baseline;
 pub(crate) use etcd::Etcd;
-pub(crate) use grpc::Message;
 pub(crate) use keep_alive::{EtcdKeepAlive, RaftkvKeepAlive};
 pub(crate) use listener::{EtcdListener, Listener, RaftkvListener, WatchCounts};
 pub(crate) use raftkv::Raftkv;

@@ -113,7 +113,7 @@ impl<D: Dialect> Connection<D> {
         let _ = stream.socket().set_nodelay(true); // a failure only costs performance
         registry.register(stream.socket(), token, Interest::READABLE | Interest::WRITABLE)?;
         let (mut dialect, mut out) = (D::new(), Vec::new());
-        dialect.greet_as(&dialer.access, &mut out);
+        dialect.greet_as(dialer.access(), &mut out);
         let (slots, rest) = (Slots::default(), Vec::new());
         Ok(Self { stream, dialect, out, written: 0, rest, slots, leaving: None, dialled: now, has_begun: false })
     }
@@ -187,7 +187,7 @@ impl<D: Dialect> Connection<D> {
 }
 
 /// Whether the operation would block or the connection is still being established.
-fn is_not_yet(error: &io::Error) -> bool {
+pub(crate) fn is_not_yet(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::NotConnected)
 }
 

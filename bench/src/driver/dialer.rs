@@ -12,7 +12,7 @@ use crate::load::resolve;
 /// Opens connections. The default has neither TLS nor a login.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Dialer {
-    pub(super) access: Access,
+    access: Access,
     /// The host name that each address was resolved from. The server's certificate must match it.
     hosts: BTreeMap<SocketAddr, String>,
 }
@@ -23,8 +23,12 @@ impl Dialer {
         Self { access: access.clone(), hosts: endpoints.filter_map(host).collect() }
     }
 
+    pub(crate) fn access(&self) -> &Access {
+        &self.access
+    }
+
     /// Starts a non-blocking connect.
-    pub(super) fn dial(&self, address: SocketAddr) -> io::Result<Transport<TcpStream>> {
+    pub(crate) fn dial(&self, address: SocketAddr) -> io::Result<Transport<TcpStream>> {
         let host = self.hosts.get(&address).cloned().unwrap_or_else(|| address.ip().to_string());
         Transport::connect(&self.access, &host, address, TcpStream::connect)
     }

@@ -17,11 +17,14 @@ use std::time::{Duration, Instant};
 use mio::{Events, Poll, Token};
 
 use crate::dialect::{Answer, Dialect, Request};
+use crate::interrupt;
 use crate::measured::Measured;
-use crate::workload::{put_key, Generator, Kind, RequestSpec};
+use crate::own_keys::Prefix;
+use crate::workload::{put_key, put_prefixed_key, Generator, Kind, RequestSpec};
+pub(crate) use connection::is_not_yet;
 use connection::{Connection, Filled, InFlightRequest};
 pub(crate) use dialer::Dialer;
-use timer::Timer;
+pub(crate) use timer::Timer;
 
 /// One thread's share of a load.
 #[derive(Clone, Debug)]
@@ -35,6 +38,8 @@ pub(crate) struct Share {
     /// Requests per second over all of this thread's connections. If set, the load is an open loop.
     pub(crate) rate: Option<f64>,
     pub(crate) key_bytes: usize,
+    /// The prefix of the keys, on a cluster that is not the benchmark's own.
+    pub(crate) prefix: Option<Prefix>,
     /// A request fails, and its connection is closed, if no reply arrives within this time.
     pub(crate) timeout: Duration,
     /// The start of the measured interval.
@@ -152,6 +157,9 @@ impl<'a, D: Dialect> Driver<'a, D> {
                 result => result?,
             }
             self.tick();
+            if interrupt::is_requested() {
+                self.end = self.end.min(self.now);
+            }
             for _ in 0..self.unread.len() {
                 self.unread.pop_front().into_iter().for_each(|line| self.read(line, &mut buffer));
             }
@@ -180,6 +188,10 @@ impl<'a, D: Dialect> Driver<'a, D> {
     }
 
     fn has_ended(&self) -> bool {
+        if interrupt::is_requested() {
+            // A write in flight could create its key after the removal. The request timeout limits this wait.
+            return self.pending == 0;
+        }
         match (self.share.end, self.share.rate) {
             (None, _) => {
                 let is_silent = self.now > self.answered_at + nanos(self.share.timeout + GRACE);
@@ -327,7 +339,10 @@ impl<'a, D: Dialect> Driver<'a, D> {
             kind => kind,
         };
         self.key.clear();
-        put_key(&mut self.key, key, self.share.key_bytes);
+        match self.share.prefix {
+            Some(prefix) => put_prefixed_key(&mut self.key, prefix, key, self.share.key_bytes),
+            None => put_key(&mut self.key, key, self.share.key_bytes),
+        }
         let writes = matches!(kind, Kind::Create | Kind::Update);
         let value = if writes { &self.value[..self.value.len().min(value_bytes as usize)] } else { &[] };
         let slot = connection.slots.take(waiting);
@@ -422,6 +437,6 @@ impl<'a, D: Dialect> Driver<'a, D> {
     }
 }
 
-fn nanos(duration: Duration) -> u64 {
+pub(crate) fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

@@ -87,6 +87,7 @@ fn share(addresses: Vec<SocketAddr>) -> Share {
         depth: 1,
         rate: None,
         key_bytes: 16,
+        prefix: None,
         timeout: Duration::from_secs(5),
         start,
         end: Some(start + Duration::from_millis(300)),

@@ -9,11 +9,11 @@ use mio::{Interest, Registry, Token};
 use rustix::time::{timerfd_create, timerfd_settime, Itimerspec, Timespec};
 use rustix::time::{TimerfdClockId, TimerfdFlags, TimerfdTimerFlags};
 
-pub(super) struct Timer(OwnedFd);
+pub(crate) struct Timer(OwnedFd);
 
 impl Timer {
     /// Creates a timer that makes `token` readable when it fires.
-    pub(super) fn new(token: Token, registry: &Registry) -> io::Result<Timer> {
+    pub(crate) fn new(token: Token, registry: &Registry) -> io::Result<Timer> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let timer = Timer(timerfd_create(TimerfdClockId::Monotonic, flags)?);
         registry.register(&mut SourceFd(&timer.0.as_raw_fd()), token, Interest::READABLE)?;
@@ -21,7 +21,7 @@ impl Timer {
     }
 
     /// Arms the timer to fire once after `wait`.
-    pub(super) fn wake_after(&self, wait: Duration) -> io::Result<()> {
+    pub(crate) fn wake_after(&self, wait: Duration) -> io::Result<()> {
         let nanoseconds = wait.as_nanos().clamp(1, 1_000_000_000);
         let it_value =
             Timespec { tv_sec: (nanoseconds / 1_000_000_000) as i64, tv_nsec: (nanoseconds % 1_000_000_000) as i64 };

@@ -52,6 +52,7 @@ impl<'a> Background<'a> {
             depth,
             rate,
             key_bytes: KEY_BYTES_MIN,
+            prefix: None,
             timeout,
             start,
             end: None,

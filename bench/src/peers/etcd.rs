@@ -4,19 +4,20 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
 
 use super::cluster::Position;
 use super::{spawn, version_of, wait_until_served, TIMEOUT};
+use crate::certificates::Certificates;
 use crate::child::Children;
 use crate::load::Target;
 use crate::process::Monitored;
 use crate::servers::free_addresses;
 
-const PACKAGE: &str = "etcd-server";
+pub(crate) const PACKAGE: &str = "etcd-server";
 /// The timeout of a status request. Callers retry.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -29,9 +30,11 @@ pub(super) fn version() -> io::Result<String> {
 pub(crate) struct Nodes {
     dir: PathBuf,
     /// The client address of each node.
-    pub(super) clients: Vec<SocketAddr>,
+    pub(crate) clients: Vec<SocketAddr>,
     peers: Vec<SocketAddr>,
-    pub(super) children: Children,
+    program: PathBuf,
+    certificates: Option<Certificates>,
+    pub(crate) children: Children,
 }
 
 /// Starts `nodes` nodes with their files in `dir`. The leader's address is first in the target.
@@ -59,9 +62,20 @@ pub(super) fn leader_first(target: &Target) -> Target {
 
 impl Nodes {
     /// Allocates addresses without starting any node.
-    pub(super) fn prepare(dir: &Path, nodes: usize) -> io::Result<Nodes> {
-        let (dir, children) = (dir.to_owned(), Children::default());
-        Ok(Nodes { dir, clients: free_addresses(nodes)?, peers: free_addresses(nodes)?, children })
+    pub(crate) fn prepare(dir: &Path, nodes: usize) -> io::Result<Nodes> {
+        Ok(Nodes {
+            dir: dir.to_owned(),
+            clients: free_addresses(nodes)?,
+            peers: free_addresses(nodes)?,
+            program: "etcd".into(),
+            certificates: None,
+            children: Children::default(),
+        })
+    }
+
+    /// Makes prepared nodes run `program`. With `certificates`, they require TLS from clients and peers.
+    pub(crate) fn of(self, program: &Path, certificates: Option<Certificates>) -> Nodes {
+        Nodes { program: program.to_owned(), certificates, ..self }
     }
 
     /// Transfers leadership from `leader` to the next node.
@@ -78,26 +92,29 @@ impl Nodes {
     }
 
     /// Starts a node that is not running, without waiting for it to serve. Nodes must first be started in index order.
-    pub(super) fn start_node(&mut self, number: usize) -> io::Result<()> {
-        let member = |(number, peer): (usize, &SocketAddr)| format!("n{number}=http://{peer}");
+    pub(crate) fn start_node(&mut self, number: usize) -> io::Result<()> {
+        let scheme = if self.certificates.is_some() { "https" } else { "http" };
+        let member = |(number, peer): (usize, &SocketAddr)| format!("n{number}={scheme}://{peer}");
         let cluster = self.peers.iter().enumerate().map(member).collect::<Vec<_>>().join(",");
-        let child = node(&self.dir, number, self.clients[number], self.peers[number], &cluster)?;
-        self.children.place(number, child);
+        let client = format!("{scheme}://{}", self.clients[number]);
+        let peer = format!("{scheme}://{}", self.peers[number]);
+        let mut command = Command::new(&self.program);
+        command.args(["--name", &format!("n{number}"), "--data-dir"]).arg(self.dir.join(format!("n{number}")));
+        command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
+        command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+        command.args(["--initial-cluster", &cluster, "--initial-cluster-state", "new"]);
+        command.args(["--snapshot-count", "100000", "--log-level", "error", "--quota-backend-bytes", "8589934592"]);
+        if let Some(Certificates { ca, certificate, key, .. }) = &self.certificates {
+            for side in ["--", "--peer-"] {
+                command.arg(format!("{side}client-cert-auth")).arg(format!("{side}trusted-ca-file")).arg(ca);
+                command.arg(format!("{side}cert-file")).arg(certificate).arg(format!("{side}key-file")).arg(key);
+            }
+        }
+        let output = File::create(self.dir.join(format!("n{number}.said")))?;
+        command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
+        self.children.place(number, spawn(&mut command, PACKAGE)?);
         Ok(())
     }
-}
-
-fn node(dir: &Path, number: usize, client: SocketAddr, peer: SocketAddr, cluster: &str) -> io::Result<Child> {
-    let (client, peer) = (format!("http://{client}"), format!("http://{peer}"));
-    let mut command = Command::new("etcd");
-    command.args(["--name", &format!("n{number}"), "--data-dir"]).arg(dir.join(format!("n{number}")));
-    command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-    command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-    command.args(["--initial-cluster", cluster, "--initial-cluster-state", "new"]);
-    command.args(["--snapshot-count", "100000", "--log-level", "error", "--quota-backend-bytes", "8589934592"]);
-    let output = File::create(dir.join(format!("n{number}.said")))?;
-    command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
-    spawn(&mut command, PACKAGE)
 }
 
 impl Position {

@@ -1,7 +1,7 @@
 //! The stores under comparison ("peers"). They run as child processes, with the same load generator, workload and disk.
 
 pub(crate) mod cluster;
-mod etcd;
+pub(crate) mod etcd;
 mod redis;
 pub(crate) mod setup;
 
@@ -251,7 +251,7 @@ fn not_there(error: io::Error, command: &Command, package: &str) -> io::Error {
         return io::Error::new(error.kind(), format!("{program} cannot be started: {error}"));
     }
     let how = format!("`RUNLEVEL=1 apt-get install {package}` installs it without starting a service");
-    io::Error::new(io::ErrorKind::NotFound, format!("{program} is not installed; {how}, or leave it out of --against"))
+    io::Error::new(io::ErrorKind::NotFound, format!("{program} is not installed; {how}, or leave it out"))
 }
 
 /// Calls `ask` until it returns a value. Fails if a child exits or the time limit passes.

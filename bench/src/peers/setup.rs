@@ -1,16 +1,19 @@
 //! Creates leases and expiring keys before a measurement, using blocking calls. This setup is not timed.
 
-use std::io::{self, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::io;
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use client::{Client, Settings};
+use client::{Access, Client, Settings};
+use front::etcd::messages::{LeaseGrantRequest, TxnRequest};
 use protocol::command::Operation;
 use protocol::transaction::{self, TransactionBuilder, Ttl};
 
 use super::{Peer, Running, TIMEOUT};
-use crate::dialect::{Answer, Dialect as _, Etcd, Message, Step};
+use crate::dialect::grpc::path;
+use crate::etcd_client::messages::{self, Put};
+use crate::etcd_client::{Caller, Endpoints};
 
 /// The prefix of the expiring keys, which sorts after all keys of a load.
 pub(crate) const EXPIRING: &[u8] = b"x";
@@ -25,7 +28,7 @@ impl Running {
     pub(crate) fn grant_leases(&self, count: u64, ttl: Duration) -> io::Result<Vec<u64>> {
         let leader = self.leader();
         match self.peer {
-            Peer::Etcd => in_parallel(count, || EtcdCaller::dial(leader), |etcd, number| etcd.grant(number + 1, ttl)),
+            Peer::Etcd => in_parallel(count, || call_etcd(leader), |etcd, number| grant(etcd, number + 1, ttl)),
             _ => {
                 let open = |client: &mut Client, _| Ok(client.open_lease(ttl).map_err(io::Error::other)?.id.0);
                 in_parallel(count, || self.client(), open)
@@ -47,12 +50,12 @@ impl Running {
             return Ok(deadline);
         }
         let leader = self.leader();
-        let dial = || EtcdCaller::dial(leader);
+        let dial = || call_etcd(leader);
         let deadlines = in_parallel(keys.div_ceil(keys_per_lease), dial, |etcd, lease| {
             let (sent, ttl) = (Instant::now(), Duration::from_secs(left()?.as_secs() + 1));
-            etcd.grant(lease + 1, ttl).map(|_| sent + ttl)
+            grant(etcd, lease + 1, ttl).map(|_| sent + ttl)
         })?;
-        in_parallel(calls, dial, |etcd, call| left().and_then(|_| etcd.write_leased(keys_of(call), keys_per_lease)))?;
+        in_parallel(calls, dial, |etcd, call| left().and_then(|_| write_leased(etcd, keys_of(call), keys_per_lease)))?;
         Ok(deadlines.into_iter().fold(deadline, Instant::max))
     }
 
@@ -97,64 +100,25 @@ fn write_with_ttl(client: &mut Client, keys: Range<u64>, ttl: Duration) -> io::R
     client.transaction(builder.transaction()).map(drop).map_err(io::Error::other)
 }
 
-/// A blocking connection to etcd that makes one call at a time.
-struct EtcdCaller {
-    stream: TcpStream,
-    dialect: Etcd,
-    input: Vec<u8>,
-    out: Vec<u8>,
+/// Connects to the etcd node at `address`.
+fn call_etcd(address: SocketAddr) -> io::Result<Caller> {
+    Caller::connect(&Endpoints::new(&[address.to_string()], &Access::default(), TIMEOUT)?, 0)
 }
 
-impl EtcdCaller {
-    fn dial(address: SocketAddr) -> io::Result<EtcdCaller> {
-        let (stream, mut dialect, mut out) = (TcpStream::connect(address)?, Etcd::new(), Vec::new());
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        dialect.greet(&mut out);
-        Ok(EtcdCaller { stream, dialect, input: Vec::new(), out })
-    }
+/// Grants an etcd lease with this id and returns the id.
+fn grant(etcd: &mut Caller, id: u64, ttl: Duration) -> io::Result<u64> {
+    let encode = |out: &mut Vec<u8>| {
+        LeaseGrantRequest::write(out).ttl(ttl.as_secs()).id(id);
+    };
+    etcd.call(path::GRANT, encode, |_| Ok(id))
+}
 
-    /// Grants a lease with this id and returns the id.
-    fn grant(&mut self, id: u64, ttl: Duration) -> io::Result<u64> {
-        self.call("/etcdserverpb.Lease/LeaseGrant", &Message::default().number(1, ttl.as_secs()).number(2, id))?;
-        Ok(id)
-    }
-
-    fn write_leased(&mut self, keys: Range<u64>, keys_per_lease: u64) -> io::Result<()> {
-        // TxnRequest { success: [RequestOp { request_put { key, value, lease } }] }
-        let transaction = keys.fold(Message::default(), |transaction, key| {
-            let put =
-                Message::default().bytes(1, &expiring_key(key)).bytes(2, &VALUE).number(3, key / keys_per_lease + 1);
-            transaction.nested(2, &Message::default().nested(2, &put))
-        });
-        self.call("/etcdserverpb.KV/Txn", &transaction)
-    }
-
-    fn call(&mut self, path: &str, message: &Message) -> io::Result<()> {
-        self.dialect.call(0, path, message, &mut self.out);
-        loop {
-            match self.dialect.next(&self.input, &mut self.out).map_err(|broken| io::Error::other(broken.0))? {
-                Step::More => self.exchange()?,
-                Step::Consumed { bytes } => drop(self.input.drain(..bytes)),
-                Step::Answered { bytes, answer: Answer::Done, .. } => {
-                    self.input.drain(..bytes);
-                    return Ok(());
-                }
-                Step::Answered { .. } => return Err(io::Error::other(format!("etcd refused {path}"))),
-            }
+fn write_leased(etcd: &mut Caller, keys: Range<u64>, keys_per_lease: u64) -> io::Result<()> {
+    let encode = |out: &mut Vec<u8>| {
+        for key in keys.clone() {
+            let put = Put { key: &expiring_key(key), value: &VALUE, lease: (key / keys_per_lease + 1).cast_signed() };
+            TxnRequest::write(out).success(&messages::Operation::Put(put));
         }
-    }
-
-    /// Sends all output and waits for some input.
-    fn exchange(&mut self) -> io::Result<()> {
-        self.stream.write_all(&std::mem::take(&mut self.out))?;
-        let mut bytes = [0; 4096];
-        match self.stream.read(&mut bytes) {
-            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-            Ok(read) => self.input.extend_from_slice(&bytes[..read]),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-        Ok(())
-    }
+    };
+    etcd.call(path::TXN, encode, |_| Ok(()))
 }

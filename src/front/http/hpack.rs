@@ -33,7 +33,7 @@ static STATIC_TABLE: [(&str, &str); 61] = [
 pub(super) const STATUS_200: usize = 8;
 pub(super) const CONTENT_TYPE: usize = 31;
 
-/// The state that the header blocks of one connection share. It is public for its fuzz target.
+/// The state that the header blocks of one connection share. It is public for its fuzz target and the benchmark's client.
 pub struct Decoder {
     /// The dynamic table, newest first: where the name, the value and the next entry begin in `bytes`.
     entries: VecDeque<[usize; 3]>,

@@ -1,6 +1,7 @@
 //! The etcd port with real processes. `.ci/etcd` runs real clients against it, and compares it with etcd.
 
 mod as_etcd;
+mod bench;
 mod clients;
 mod commands;
 mod deployed;
