@@ -21,6 +21,9 @@ use raftkv::restore::{self, etcd, NewNode, RestoreError, Source};
 use raftkv::runtime::{self, Hooks};
 use raftkv::system;
 
+#[global_allocator]
+static ALLOCATOR: engine::pool::Allocator = engine::pool::Allocator;
+
 /// A strongly consistent, replicated key-value store on Raft
 #[derive(Parser)]
 #[command(name = "raftkv", version, long_version = LONG_VERSION.as_str(), before_help = EXAMPLES, subcommand_required = true, arg_required_else_help = true)]

@@ -71,12 +71,11 @@ tests:
         exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
   - interval: 1m
     input_series:
-      - {series: 'raftkv_state_bytes{job="raftkv-healthy"}', values: 95+0x10}
-      - {series: 'raftkv_state_bytes{job="raftkv-faulty"}', values: 95+0x10}
-      - {series: 'raftkv_history_bytes{job="raftkv-healthy"}', values: 25+0x10}
-      - {series: 'raftkv_history_bytes{job="raftkv-faulty"}', values: 5+0x10}
-      - {series: 'raftkv_state_limit_bytes{job="raftkv-healthy"}', values: 100+0x10}
-      - {series: 'raftkv_state_limit_bytes{job="raftkv-faulty"}', values: 100+0x10}
+      - {series: 'raftkv_memory_bytes{job="raftkv-healthy",part="keys"}', values: 70+0x10}
+      - {series: 'raftkv_memory_bytes{job="raftkv-faulty",part="keys"}', values: 90+0x10}
+      - {series: 'raftkv_memory_bytes{job="raftkv-healthy",part="history"}', values: 90+0x10}
+      - {series: 'raftkv_keys_limit_bytes{job="raftkv-healthy"}', values: 100+0x10}
+      - {series: 'raftkv_keys_limit_bytes{job="raftkv-faulty"}', values: 100+0x10}
     promql_expr_test:
       - expr: count by (job) (ALERTS{alertname="RaftkvStoreFilling", alertstate="firing"})
         eval_time: 10m

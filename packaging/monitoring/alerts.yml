@@ -61,12 +61,12 @@ groups:
           summary: "Log syncs on {{ $labels.instance }} take more than 100 ms."
           description: "Stop other users of the disk, or move the node to a faster one."
       - alert: RaftkvStoreFilling
-        expr: (raftkv_state_bytes - raftkv_history_bytes) / raftkv_state_limit_bytes > 0.8
+        expr: raftkv_memory_bytes{part="keys"} / ignoring (part) raftkv_keys_limit_bytes > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The keys on {{ $labels.instance }} take more than 80 % of `state-bytes-max`."
-          description: "Remove keys, or add memory and raise the limit."
+          summary: "The keys on {{ $labels.instance }} take more than 80 % of their limit."
+          description: "Remove keys, or add memory, and raise `state-bytes-max` if it is set."
       - alert: RaftkvWritesRefused
         expr: raftkv_room > 0
         for: 1m

@@ -42,6 +42,7 @@ pub mod keys;
 pub mod kind;
 pub mod locks;
 pub mod members;
+pub mod memory;
 pub mod message;
 pub mod password;
 pub mod program;

@@ -7,6 +7,7 @@ use engine::metrics::Recorder;
 use engine::replica::{ConnectionId, Published};
 use engine::service::{Connection, Response, Service, Tag};
 use engine::time::Time;
+use protocol::Index;
 
 use crate::buffers::{Input, Output};
 use crate::http::StreamId;
@@ -305,6 +306,12 @@ impl State {
     /// Whether the front end has calls that need further turns of [`FrontEnds::take`] to be answered.
     pub(crate) fn has_calls(&self) -> bool {
         matches!(self, State::Etcd(client) if client.has_calls())
+    }
+
+    /// The compaction revision that the front end's unfinished replies need, if any (C-97).
+    pub(crate) fn history_needed_after(&mut self) -> Option<Index> {
+        let State::Etcd(client) = self else { return None };
+        client.history_needed_after()
     }
 
     /// Lets a request from [`FrontEnds::next_admitted`] continue.

@@ -208,6 +208,17 @@ def racing_writers_and_replay():
 
 
 @check
+def every_update_is_seen() -> None:
+    """The updates replace 150 MB, so that a store with little memory has to discard history beside the watch."""
+    first = api("POST", f"{CORE}/configmaps", configmap("busy"))
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        seen = pool.submit(watch, f"{CORE}/configmaps?fieldSelector=metadata.name%3Dbusy&resourceVersion={rv(first)}", 750, 600)
+        done = [rv(api("PATCH", f"{CORE}/configmaps/busy", {"data": {"v": f"{i:04}" * 50_000}})) for i in range(750)]
+        same([(e["type"], e["object"]["metadata"].get("resourceVersion")) for e in seen.result()], [("MODIFIED", str(at)) for at in done])
+    api("DELETE", f"{CORE}/configmaps/busy")
+
+
+@check
 def consistent_list_from_cache():
     """Nobody writes secrets, so their cache learns the new revision only through a progress request."""
     def served():

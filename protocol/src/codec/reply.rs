@@ -85,7 +85,7 @@ impl Status {
 
 impl Reason {
     /// All reasons except [`Reason::Other`].
-    pub const ALL: [Self; 49] = [
+    pub const ALL: [Self; 50] = [
         Self::None,
         Self::NotLeader,
         Self::NoLeader,
@@ -135,6 +135,7 @@ impl Reason {
         Self::NoRootUser,
         Self::NoRootRole,
         Self::RootNeeded,
+        Self::RemovalTooLarge,
     ];
 
     /// Returns the reason with this number, or [`Reason::Other`] if the number is unknown. The status and effect are enough to handle such a reply.

@@ -682,6 +682,19 @@ fn frames_are_encoded_as_committed() {
 }
 
 #[test]
+fn the_report_of_memory_is_encoded_as_committed() {
+    use raftkv_protocol::memory::MemoryReport;
+    let report =
+        MemoryReport { memory: 128 << 20, state: 80 << 20, store: 96 << 20, keys: 90 << 20, is_disk_short: true };
+    let mut bytes = Vec::new();
+    report.encode(&mut bytes);
+    let (frame, _) = split(&bytes, 100).unwrap().unwrap();
+    assert_eq!(MemoryReport::decode(&frame), Ok(report));
+    let note = "Memory 128 MiB, state 80 MiB, store 96 MiB, keys 90 MiB; disk space is short.";
+    check("memory.txt", "The report of a member's memory.", &[Vector { name: "memory_report", note, bytes }]);
+}
+
+#[test]
 fn the_report_of_a_start_is_encoded_as_committed() {
     use raftkv_protocol::starts::StartReport;
     let start = raftkv_protocol::format::Start { count: 3, number: 9 };

@@ -62,9 +62,8 @@ pub const VIEWS_MAX: usize = 16;
 pub const VIEW_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Maximum number of snapshot views, in addition to client views: one being read and one being closed.
 pub const SNAPSHOT_VIEWS_MAX: usize = 2;
-/// Bytes of old versions (values overwritten while a snapshot is taken) that the snapshot may retain. Above this limit the snapshot is
-/// abandoned. If two snapshots in a row were abandoned, the third pauses writes instead (C-21).
-pub const SNAPSHOT_VIEW_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// Bytes of compacted changes that are kept for watches and replies that are behind, on a node with much memory (C-97).
+pub const HELD_HISTORY_BYTES_MAX: u64 = 2 << 30;
 /// Number of nodes of a replaced skip list that are freed before other bulk work runs. Freeing them takes about a millisecond.
 pub const REPLACED_LIST_STEPS: usize = 4 * 1024;
 /// Number of old versions that are unlinked or freed after each entry, which takes about ten microseconds. Each command in the entry
@@ -80,6 +79,8 @@ pub const RECLAIM_IDLE_MS: u64 = 5;
 pub const RECLAIM_BACKLOG_MAX: u64 = 128 * 1024;
 /// The number of keys that the raft thread visits for ranges and closed leases, before it attends to its peers again (C-85). Takes about 2 ms.
 pub const SLICE_KEYS: u64 = 4 * 1024;
+/// The removal of a range copies the keys of each slice, so a slice also ends after this many bytes of keys.
+pub const SLICE_KEY_BYTES: usize = 1024 * 1024;
 /// The number of paged listings for which an io thread remembers how many keys remain (C-84).
 pub const RANGE_COUNTS_MAX: usize = 256;
 /// `history-bytes-max`. The default is a quarter of `state-bytes-max`, or this default if that is less.
@@ -88,6 +89,12 @@ pub const HISTORY_BYTES: SizeLimits = SizeLimits { min: 64 << 10, default: 2 << 
 pub const HISTORY_TRIM_BYTES_MAX: u64 = 16 << 20;
 /// The shortest time between two automatic compactions that one node proposes.
 pub const HISTORY_TRIM_MS: u64 = 20;
+/// The same for a node that is behind. The compaction that it asks for may be in the log already.
+pub const HISTORY_TRIM_BEHIND_MS: u64 = 200;
+/// The default of `history-min-age`, in milliseconds.
+pub const HISTORY_MIN_AGE_MS: u64 = 3_600_000;
+/// Young changes are kept while the keys and the history together take at most this much more than the keys did at their peak (C-98).
+pub const HISTORY_YOUNG_BYTES: u64 = 2 << 30;
 /// The time after which a node that needs history asks for it again.
 pub const HISTORY_WANTED_MS: u64 = 100;
 /// `status` warns if the size limit leaves less history than this.

@@ -234,6 +234,28 @@ mod switch {
         NamedLeaseResetsKey, "named-lease-resets-key", "a write with the name of a lease resets the key's create revision (C-87)";
         CompactedChangesSkipped, "compacted-changes-skipped", "a watch whose changes are compacted continues without a reset (C-88)";
         HistoryUnusedByWatches, "history-unused-by-watches", "a watch gets a reset although the history has its changes (C-88)";
+        // memory
+        UnusedSpaceNotCounted, "unused-space-not-counted", "the ledger counts blocks instead of pages (C-94)";
+        WritesNeverWait, "writes-never-wait", "the leader accepts writes while memory is short (C-95)";
+        RemovalsWait, "removals-wait", "removals wait for memory like other writes (C-95)";
+        RemovalPassesItsConnection, "removal-passes-its-connection", "a removal passes an earlier write of its connection (C-95)";
+        EntryWaitsForTrim, "entry-waits-for-trim", "an entry waits for memory that only a later entry can free (C-95)";
+        RemovalNotCounted, "removal-not-counted", "the removal of a range is logged although it does not fit into memory (C-95)";
+        NeverDefragmented, "never-defragmented", "unused space in spans is never reclaimed (C-96)";
+        NoFloorForHistory, "no-floor-for-history", "a full store has no memory for history (C-97)";
+        ReadersHoldEverything, "readers-hold-everything", "a slow reader holds compacted changes although their memory is needed (C-97)";
+        YoungHistoryTrimmed, "young-history-trimmed", "young changes are discarded although memory is free (C-98)";
+        CompactAfterTrimFails, "compact-after-trim-fails", "etcd's Compact fails because the store has compacted itself further (C-98)";
+        MembersMemoryIgnored, "members-memory-ignored", "the leader ignores members that have less memory (C-98)";
+        ShedDigestCompared, "shed-digest-compared", "a node that has shed history compares its digest with others (C-99)";
+        OldVersionsAreKeys, "old-versions-are-keys", "the versions that a snapshot holds count towards the state's limit (C-21)";
+        SnapshotFreesNothing, "snapshot-frees-nothing", "nothing waits for a snapshot that holds too much memory (C-21)";
+        FullStoreGrows, "full-store-grows", "removals earn credit however far the store is above its limit (C-41)";
+        EpochIsRevision, "epoch-is-revision", "a busy reader keeps memory from being freed while no entry is applied (C-95)";
+        NoReserveForExpiry, "no-reserve-for-expiry", "no memory is set aside for the removal of keys that expire (C-95)";
+        MovedNodeUsed, "moved-node-used", "a change expires through a node that has been moved (C-96)";
+        ReadersHoldNothing, "readers-hold-nothing", "a compaction ends the watches and replies that are behind (C-97)";
+        ShedChangesResults, "shed-changes-results", "a node that has shed history refuses reads that other nodes accept (C-99)";
         // formation
         FormedByMajority, "formed-by-majority", "a cluster is formed before all its initial members are connected (C-17)";
         FormatLeavesEarly, "format-leaves-early", "the cluster identity is sent before it is durable (C-17)";

@@ -3,8 +3,6 @@
 use protocol::watch::{Change, Happened};
 use protocol::Index;
 
-use crate::limits;
-
 /// Changes in the order of their revisions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
@@ -78,13 +76,13 @@ pub struct RecordedChange<'a> {
 }
 
 impl Changes {
-    pub(super) fn note(&mut self, key: &[u8], what: Happened<'_>) {
+    pub(super) fn note(&mut self, key: &[u8], what: Happened<'_>, revision_bytes_max: usize) {
         let (revision, start) = (what.revision(), self.encoded.len());
         if revision > self.newest.0 {
             self.newest = (revision, start);
         } else if self.gap == Some(revision) {
             return;
-        } else if start - self.newest.1 > limits::RECORDED_REVISION_BYTES_MAX {
+        } else if start - self.newest.1 > revision_bytes_max {
             *self = Changes { newest: (revision, 0), gap: Some(revision), ..Changes::default() };
             return;
         }

@@ -19,6 +19,8 @@ pub(super) struct Expiries {
     closing: VecDeque<BTreeSet<Box<[u8]>>>,
     /// Memory used by the keys in `deadlines`, `owned` and `closing`.
     key_bytes: usize,
+    /// The number of those keys.
+    keys: u64,
     deadline_sum: u128,
 }
 
@@ -56,6 +58,7 @@ impl Expiries {
         };
         self.key_bytes += usize::from(is_there) * (PLACE_BYTES + key.len());
         self.key_bytes -= usize::from(was_there) * (PLACE_BYTES + key.len());
+        self.keys = self.keys + u64::from(is_there) - u64::from(was_there);
         let deadline = |ends, counts| match ends {
             Expiry::At(LogTime(time)) if counts => u128::from(time),
             _ => 0,
@@ -90,6 +93,7 @@ impl Expiries {
             match self.closing.front_mut()?.pop_first() {
                 Some(key) => {
                     self.key_bytes -= PLACE_BYTES + key.len();
+                    self.keys -= 1;
                     return Some(key);
                 }
                 None => self.closing.pop_front(),
@@ -152,7 +156,13 @@ impl Expiries {
         let (time, key) = self.deadlines.pop_first()?;
         self.deadline_sum -= u128::from(time.0);
         self.key_bytes -= PLACE_BYTES + key.len();
+        self.keys -= 1;
         Some(key)
+    }
+
+    /// The number of keys that have a deadline or a lease.
+    pub(super) fn keys(&self) -> u64 {
+        self.keys
     }
 
     /// Approximate memory use in bytes.
@@ -188,6 +198,6 @@ mod tests {
         expiries.close(SessionId(7));
         assert_eq!(std::iter::from_fn(|| expiries.pop_closed()).count(), 1);
         assert!(expiries.is_empty());
-        assert_eq!(expiries.bytes(), 0);
+        assert_eq!((expiries.bytes(), expiries.keys()), (0, 0));
     }
 }

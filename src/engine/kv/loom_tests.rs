@@ -181,6 +181,77 @@ fn a_view_that_is_opened_beside_a_pin() {
     });
 }
 
+/// Moves every node and version, and frees the originals unless the reader can still reach them. No revision is published meanwhile.
+fn move_all(store: &mut Store) {
+    store.begin_defragmenting(u64::MAX, u64::MAX);
+    (0..5).for_each(|_| store.defragment(100, true));
+}
+
+#[test]
+fn keys_that_are_moved_and_freed_under_a_walk() {
+    model(2, || {
+        let mut store = Store::new();
+        write(&mut store, &[update(b"a", &[1]), update(b"b", &[1])]);
+        let mut reader = store.reader();
+        let reading = thread::spawn(move || (0..2).for_each(|_| sees_whole_entries(&reader.pin())));
+        move_all(&mut store);
+        write(&mut store, &[update(b"a", &[2]), update(b"b", &[2])]);
+        reading.join().unwrap();
+    });
+}
+
+/// A store with history, in which each entry r from 2 to 5 has written the value [r] to "a".
+fn with_history() -> Store {
+    let mut store = Store::new();
+    store.execute(Index(1), Default::default(), &Command::History(protocol::history::HistoryAction::On));
+    store.publish(Index(1));
+    (2..=5).for_each(|revision| write(&mut store, &[update(b"a", &[revision])]));
+    store
+}
+
+/// Reads the oldest version that is held, which needs a jump, and the change after it.
+fn sees_the_held_history(pinned: &Pinned<'_>) {
+    let history = pinned.history().expect("it is on").held_from(Index(0));
+    let first = history.first().max(Index(2));
+    assert_eq!(value(history.at(first).expect("it is held").get(b"a")), Some(&[first.0 as u8][..]));
+    let change =
+        history.changes_after(first, 0, pinned.applied()).and_then(|mut changes| changes.next()).expect("it is held");
+    assert_eq!(
+        (change.key(), value(change.previous().map(|found| found.versioned))),
+        (&b"a"[..], Some(&[first.0 as u8][..]))
+    );
+}
+
+#[test]
+fn a_history_that_is_moved_under_its_reader() {
+    model(2, || {
+        let mut store = with_history();
+        let mut reader = store.reader();
+        let reading = thread::spawn(move || sees_the_held_history(&reader.pin()));
+        move_all(&mut store);
+        reading.join().unwrap();
+    });
+}
+
+#[test]
+fn held_changes_that_are_released_under_their_reader() {
+    model(3, || {
+        let mut store = with_history();
+        let mut reader = store.reader();
+        reader.hold_history(Some(Index(0)));
+        store.execute(
+            Index(6),
+            Default::default(),
+            &Command::History(protocol::history::HistoryAction::Compact(Index(4))),
+        );
+        store.publish(Index(6));
+        let reading = thread::spawn(move || sees_the_held_history(&reader.pin()));
+        store.limit_readers(ReaderLimits { held_bytes: 0, view_bytes: 0, is_snapshot_urgent: false });
+        (0..3).for_each(|_| store.reclaim());
+        reading.join().unwrap();
+    });
+}
+
 /// The last owner frees everything; loom reports any leak.
 #[test]
 fn the_store_is_dropped_before_its_reader() {

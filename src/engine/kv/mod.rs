@@ -25,6 +25,7 @@ mod history;
 mod history_tests;
 #[cfg(all(test, loom))]
 mod loom_tests;
+mod memory;
 #[cfg(all(test, not(loom)))]
 mod model_tests;
 mod named_leases;
@@ -65,7 +66,8 @@ use view::Purpose;
 
 pub use changes::{Changes, RecordedChange};
 pub use cursor::{Cursor, Revised};
-pub use history::{Bounds, HistorySize, KeyChange};
+pub use history::{Bounds, HistoryLimit, HistorySize, KeyChange};
+pub use memory::{ReaderLimits, RemovalCount, StoreMemory, REMOVAL_BYTES};
 pub use named_leases::{NamedLeaseQuery, NamedLeases};
 pub use numbers::integer;
 pub use operations::Found;
@@ -191,6 +193,11 @@ impl Store {
         self.list.record();
     }
 
+    /// Leaves out of the recorded changes each revision that has more than this many bytes of them.
+    pub fn limit_recording(&mut self, revision_bytes_max: usize) {
+        self.list.limit_recording(revision_bytes_max);
+    }
+
     /// Takes the key changes since the previous call. All of them are published. The list is empty if recording is off.
     pub fn take_changes(&mut self) -> Changes {
         self.list.take_changes()
@@ -276,8 +283,8 @@ impl Store {
         self.list.bytes() as u64 + self.expiries.bytes()
     }
 
-    /// The number of old versions and nodes waiting to be unlinked or freed, either because readers may need them or because
-    /// reclamation has not reached them. Versions held by views are not counted.
+    /// The number of old versions and nodes that [`Store::reclaim`] will unlink or free once the current pins have ended. What views,
+    /// snapshots and readers hold is not counted.
     pub fn backlog(&self) -> u64 {
         self.list.backlog() as u64
     }
@@ -302,12 +309,10 @@ impl Store {
         self.list.open_view(boot, Purpose::Client)
     }
 
-    /// Opens a view of the published revision for a snapshot. Snapshot views have their own slots and byte limit.
-    ///
-    /// A `blocking` view has no limit and is never abandoned. Instead, the caller must delay writes while
-    /// [`Store::snapshot_held_bytes`] is above [`crate::limits::SNAPSHOT_VIEW_BYTES_MAX`] (C-21).
-    pub fn open_snapshot_view(&mut self, boot: u64, blocking: bool) -> Result<ViewId, ViewsFull> {
-        self.list.open_view(boot, if blocking { Purpose::BlockingSnapshot } else { Purpose::Snapshot })
+    /// Opens a view of the published revision for a snapshot. Snapshot views have their own slots, and no byte limit: the caller delays
+    /// writes instead (C-21).
+    pub fn open_snapshot_view(&mut self, boot: u64) -> Result<ViewId, ViewsFull> {
+        self.list.open_view(boot, Purpose::Snapshot)
     }
 
     /// Whether a view is open: not closed, not abandoned, and its list was not replaced.
@@ -317,7 +322,7 @@ impl Store {
 
     /// Bytes of old versions that are retained only for open snapshot views.
     pub fn snapshot_held_bytes(&self) -> u64 {
-        self.list.snapshot_held_bytes() as u64
+        self.list.snapshot_held_bytes()
     }
 
     /// Closes a view. Returns false if it was already closed, or abandoned for holding too many bytes. Readers that found the view
@@ -350,13 +355,8 @@ impl Store {
         store
     }
 
-    /// Limits every view to `bytes`, on top of its own limit. Used while memory is scarce.
-    pub fn restrict_views(&mut self, bytes: usize) {
-        self.list.restrict_views(bytes);
-    }
-
-    /// Sets how many bytes of old versions a client view or a snapshot view may hold. This lets tests reach the limits
-    /// ([`crate::limits::VIEW_BYTES_MAX`], [`crate::limits::SNAPSHOT_VIEW_BYTES_MAX`]) with little memory.
+    /// Sets how many bytes of old versions a client view may hold. This lets tests reach [`crate::limits::VIEW_BYTES_MAX`] with little
+    /// memory.
     pub fn set_view_bytes_max(&mut self, bytes: usize) {
         self.list.set_view_bytes_max(bytes);
     }

@@ -186,7 +186,7 @@ fn replacing_a_list_closes_its_views() {
     let mut store = Store::new();
     write(&mut store, update(b"a", b"old"));
     let client = store.open_view(1).expect("the first");
-    let snapshot = store.open_snapshot_view(1, false).expect("the first");
+    let snapshot = store.open_snapshot_view(1).expect("the first");
     assert!(store.view_is_open(client) && store.view_is_open(snapshot));
     write(&mut store, update(b"a", b"newer"));
     assert!(store.views().held_bytes > 0);
@@ -211,36 +211,23 @@ fn replacing_a_list_closes_its_views() {
 }
 
 #[test]
-fn a_snapshot_s_view_has_places_and_a_limit_of_its_own() {
+fn a_snapshot_s_view_has_places_of_its_own_and_no_limit() {
     let mut store = Store::new();
     store.set_view_bytes_max(1_000);
     for key in 0..20u8 {
         write(&mut store, update(&[key], &[1; 100]));
     }
     while store.open_view(1).is_ok() {}
-    let first = store.open_snapshot_view(1, false).expect("clients take no places of snapshots");
+    let view = store.open_snapshot_view(1).expect("clients take no places of snapshots");
     assert_eq!(store.snapshot_held_bytes(), 0);
     for key in 0..20u8 {
         write(&mut store, update(&[key], &[2; 100]));
-        assert!(store.snapshot_held_bytes() <= 1_000);
     }
-    assert!(!store.view_is_open(first), "abandoned");
-    assert_eq!((store.snapshot_held_bytes(), store.views().snapshots_abandoned), (0, 1));
-    let blocking = store.open_snapshot_view(1, true).expect("there are two places");
-    for key in 0..20u8 {
-        write(&mut store, update(&[key], &[3; 100]));
-    }
-    assert!(store.view_is_open(blocking));
-    assert!(store.snapshot_held_bytes() > 2_000, "who opened it holds writes back");
+    assert!(store.snapshot_held_bytes() > 2_000, "its owner delays writes instead");
     let mut reader = store.reader();
-    assert!(reader
-        .pin()
-        .at_view(blocking)
-        .expect("open")
-        .range(b"", None)
-        .all(|item| item.versioned.value == [2; 100]));
-    assert!(store.close_view(blocking));
-    assert_eq!((store.snapshot_held_bytes(), store.views().snapshots_abandoned), (0, 1));
+    assert!(reader.pin().at_view(view).expect("open").range(b"", None).all(|item| item.versioned.value == [1; 100]));
+    assert!(store.close_view(view));
+    assert_eq!(store.snapshot_held_bytes(), 0);
 }
 
 #[test]

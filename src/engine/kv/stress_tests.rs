@@ -8,6 +8,7 @@ use protocol::Position;
 
 use super::*;
 use protocol::command::Command;
+use protocol::history::HistoryAction;
 
 const READERS: usize = 3;
 const KEYS: u64 = 16;
@@ -96,6 +97,14 @@ fn check<'a>(
     assert_eq!(seen, all(0).chain(all(1)).collect::<Vec<_>>(), "at {revision}");
 }
 
+/// Moves a few nodes and versions. A cycle moves all of them, and unmaps their span.
+fn keep_moving(store: &mut Store) {
+    if !store.is_defragmenting() && store.applied().0.is_multiple_of(16) {
+        store.begin_defragmenting(u64::MAX, u64::MAX);
+    }
+    store.defragment(40, true);
+}
+
 /// Stops the readers when it is dropped.
 struct Stop<'a>(&'a AtomicBool);
 
@@ -178,6 +187,7 @@ fn readers_beside_the_writer() {
                 continue;
             }
             apply(&mut store, revision);
+            keep_moving(&mut store);
             if revision.is_multiple_of(50) {
                 match view.take() {
                     Some(view) => assert!(store.close_view(view)),
@@ -198,6 +208,9 @@ fn readers_beside_the_writer() {
     });
     assert!(freed >= 30, "{freed} lists were replaced");
     // No readers remain, so everything is freed.
+    while store.is_defragmenting() {
+        store.defragment(100, false);
+    }
     for key in (0..KEYS).flat_map(names) {
         let revision = store.applied().next();
         store.apply(revision, &Command::Remove { key: &key });
@@ -211,4 +224,61 @@ fn readers_beside_the_writer() {
         assert_ne!((store.backlog(), store.views(), store.bytes()), before, "each two calls go on");
     }
     assert_eq!((store.bytes(), store.keys(), store.views()), (empty, 0, ViewCounts::default()));
+}
+
+/// Reads the oldest revision that is held and all changes since, and holds a little of the history.
+fn read_history(mut reader: Reader, pins: &AtomicU64, stop: &AtomicBool) {
+    let mut salt = 0;
+    while !stop.load(Ordering::Relaxed) {
+        salt += 7;
+        let pinned = reader.pin();
+        let history = pinned.history().expect("it is on").held_from(Index(0));
+        let first = history.first().max(Index(2 * KEYS)).min(pinned.applied());
+        let past = history.at(first).expect("it is held");
+        if first.0 >= 2 * KEYS {
+            check(first.0, salt, |key| past.get(key), past.range(b"", None));
+        }
+        for change in history.changes_after(first, 0, pinned.applied()).expect("they are held") {
+            assert!(names(change.revision.0 % KEYS).iter().any(|name| name == change.key()));
+            assert_eq!(
+                change.written().map(|found| number(found.versioned)),
+                expected(change.revision.0 % KEYS, change.revision.0)
+            );
+            assert!(change.previous().is_none_or(|previous| number(previous.versioned) == change.revision.0 - KEYS));
+        }
+        let compacted = history.bounds().compacted;
+        drop(pinned);
+        reader.hold_history(Some(compacted).filter(|_| salt % 3 == 0));
+        pins.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+#[test]
+fn readers_of_the_history_beside_moves_and_compactions_c96() {
+    let mut store = Store::new();
+    store.execute(Index(1), Default::default(), &Command::History(HistoryAction::On));
+    store.publish(Index(1));
+    store.limit_readers(ReaderLimits { held_bytes: 20_000, view_bytes: 0, is_snapshot_urgent: false });
+    let (stop, pins) = (AtomicBool::new(false), AtomicU64::new(0));
+    thread::scope(|scope| {
+        let _stop_readers = Stop(&stop);
+        let read = |reader| scope.spawn(|| read_history(reader, &pins, &stop));
+        let readers: Vec<_> = (0..READERS).map(|_| read(store.reader())).collect();
+        let mut revision = 1;
+        while (revision < ENTRIES / 2 || pins.load(Ordering::Relaxed) < PINS)
+            && !readers.iter().any(|reader| reader.is_finished())
+        {
+            revision += 1;
+            if revision.is_multiple_of(40) {
+                let compact = Command::History(HistoryAction::Compact(Index(revision.saturating_sub(150))));
+                store.execute(Index(revision), Default::default(), &compact);
+            }
+            apply(&mut store, revision);
+            keep_moving(&mut store);
+            if cfg!(miri) || store.backlog() > 100_000 {
+                thread::yield_now(); // a reader was interrupted within a pin
+            }
+        }
+    });
+    store.list.check_pointers();
 }

@@ -5,8 +5,8 @@
 //! 1. *Open.* An old version that only views still need stays linked in its key's list and is recorded here.
 //! 2. *Closing.* The table marks the view as closed, so new pins do not find it. A pin that found it open may still be reading at
 //!    its revision, and must not lose a version midway. Everything that the view needs therefore stays *linked*, and the view keeps
-//!    collecting versions, until every reader slot is above the revision at which the view was closed. A reader with such a slot
-//!    has loaded a later revision with acquire ordering, and therefore also sees that the view is closed.
+//!    collecting versions, until every reader slot is above the epoch in which the view was closed. A reader with such a slot
+//!    has loaded a later epoch with acquire ordering, and therefore also sees that the view is closed.
 //! 3. *Draining.* No reader uses the view. In bounded steps, its versions are passed to another view that needs them, or are
 //!    unlinked and retired like any other version. Its place in the table is then free.
 
@@ -26,10 +26,8 @@ pub struct ViewsFull;
 pub(super) enum Purpose {
     /// A paginated scan; holds at most [`limits::VIEW_BYTES_MAX`].
     Client,
-    /// A snapshot; holds at most [`limits::SNAPSHOT_VIEW_BYTES_MAX`].
+    /// A snapshot. The view is never abandoned; writes wait instead.
     Snapshot,
-    /// A snapshot that must succeed. The view is never abandoned; writes wait instead.
-    BlockingSnapshot,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,10 +36,8 @@ pub struct ViewCounts {
     pub open: usize,
     /// Bytes of old versions that are retained only for views, including views that are closing.
     pub held_bytes: u64,
-    /// Views that were closed because they held more than [`limits::VIEW_BYTES_MAX`].
+    /// Client views that were closed because they held too much.
     pub abandoned: u64,
-    /// Views of snapshots that were closed because they held more than [`limits::SNAPSHOT_VIEW_BYTES_MAX`].
-    pub snapshots_abandoned: u64,
 }
 
 /// Returns the slot of a view, if it is a snapshot view.
@@ -91,7 +87,7 @@ impl ViewTable {
     }
 
     /// Marks the view as closed. Relaxed ordering suffices, because every reader that must see this write synchronises with a later step of
-    /// the writer: the fence during reclamation, or the release store of `applied` or of a new root.
+    /// the writer: the fence during reclamation, or the release store of the epoch or of a new root.
     fn close(&self, view: ViewId) {
         self.place(view.serial).serial.store(0, Ordering::Relaxed);
     }
@@ -102,12 +98,8 @@ pub(super) struct Views<H> {
     places: [Option<View<H>>; VIEWS],
     opened: u64,
     abandoned: u64,
-    snapshots_abandoned: u64,
-    /// The byte limits for a client view and for a snapshot view.
-    bytes_max: usize,
-    snapshot_bytes_max: usize,
-    /// A lower limit for both kinds of view while memory is scarce.
-    pub(super) restriction: usize,
+    /// The byte limit for one client view.
+    pub(super) bytes_max: usize,
 }
 
 struct View<H> {
@@ -117,37 +109,23 @@ struct View<H> {
     held: Fifo<H>,
     /// Total size of the versions in `held`.
     bytes: usize,
-    /// The size of the compacted changes that a snapshot has yet to write.
-    change_bytes: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Open,
-    /// The view was closed at this applied revision.
+    /// The view was closed in this epoch.
     Closing(u64),
     Draining,
 }
 
 impl<H> Default for Views<H> {
     fn default() -> Self {
-        Self {
-            places: std::array::from_fn(|_| None),
-            opened: 0,
-            abandoned: 0,
-            snapshots_abandoned: 0,
-            bytes_max: limits::VIEW_BYTES_MAX,
-            snapshot_bytes_max: limits::SNAPSHOT_VIEW_BYTES_MAX,
-            restriction: usize::MAX,
-        }
+        Self { places: std::array::from_fn(|_| None), opened: 0, abandoned: 0, bytes_max: limits::VIEW_BYTES_MAX }
     }
 }
 
 impl<H> Views<H> {
-    pub(super) fn set_bytes_max(&mut self, bytes_max: usize) {
-        (self.bytes_max, self.snapshot_bytes_max) = (bytes_max, bytes_max);
-    }
-
     /// Opens a view. `prepare` is called with its slot before other threads can find it.
     pub(super) fn open(
         &mut self,
@@ -159,13 +137,12 @@ impl<H> Views<H> {
     ) -> Result<ViewId, ViewsFull> {
         let mut places = match purpose {
             Purpose::Client => 0..CLIENT_VIEWS,
-            Purpose::Snapshot | Purpose::BlockingSnapshot => CLIENT_VIEWS..VIEWS,
+            Purpose::Snapshot => CLIENT_VIEWS..VIEWS,
         };
         let place = places.find(|&place| self.places[place].is_none()).ok_or(ViewsFull)?;
         self.opened += 1;
         let id = ViewId { boot, revision: Index(revision), serial: self.opened * VIEWS as u64 + place as u64 };
-        self.places[place] =
-            Some(View { id, purpose, state: State::Open, held: Fifo::default(), bytes: 0, change_bytes: 0 });
+        self.places[place] = Some(View { id, purpose, state: State::Open, held: Fifo::default(), bytes: 0 });
         prepare(place);
         table.open(id);
         Ok(id)
@@ -177,11 +154,11 @@ impl<H> Views<H> {
     }
 
     /// Closes a view. Returns false if it was not open.
-    pub(super) fn close(&mut self, table: &ViewTable, id: ViewId, applied: u64) -> bool {
+    pub(super) fn close(&mut self, table: &ViewTable, id: ViewId, epoch: u64) -> bool {
         let place = &mut self.places[(id.serial % VIEWS as u64) as usize];
         match place {
             Some(view) if view.id == id && view.state == State::Open => {
-                view.state = State::Closing(applied);
+                view.state = State::Closing(epoch);
                 table.close(id);
                 true
             }
@@ -207,12 +184,34 @@ impl<H> Views<H> {
         views.max_by_key(|(_, view)| view.id.serial / VIEWS as u64).map(|(place, _)| place)
     }
 
-    /// Adds a version to the view in slot `place`. A view that exceeds its byte limit is abandoned, which closes it for its readers.
-    pub(super) fn hold(&mut self, table: &ViewTable, place: usize, held: H, bytes: usize, applied: u64) {
+    /// Adds a version to the view in slot `place`. A client view that exceeds its byte limit is abandoned.
+    pub(super) fn hold(&mut self, table: &ViewTable, place: usize, held: H, bytes: usize, epoch: u64) {
         let view = self.places[place].as_mut().expect("`needing` named it");
         view.held.push(held);
         view.bytes += bytes;
-        self.enforce_limit(table, place, applied);
+        if view.purpose == Purpose::Client && view.bytes > self.bytes_max {
+            let id = view.id;
+            self.abandon(table, id, epoch);
+        }
+    }
+
+    /// Abandons the largest client views, until the open ones hold at most `bytes` in all.
+    pub(super) fn limit_clients(&mut self, table: &ViewTable, bytes: u64, epoch: u64) {
+        loop {
+            let open = self.places[..CLIENT_VIEWS].iter().flatten().filter(|view| view.state == State::Open);
+            if open.clone().map(|view| view.bytes as u64).sum::<u64>() <= bytes {
+                return;
+            }
+            let largest = open.max_by_key(|view| view.bytes).expect("the sum is above 0").id;
+            self.abandon(table, largest, epoch);
+        }
+    }
+
+    fn abandon(&mut self, table: &ViewTable, id: ViewId, epoch: u64) {
+        if self.close(table, id, epoch) {
+            crate::mark!("kv: view abandoned");
+            self.abandoned += 1;
+        }
     }
 
     /// Returns the slots of the snapshot views that may still have a reader.
@@ -223,35 +222,7 @@ impl<H> Views<H> {
         (CLIENT_VIEWS..VIEWS).filter(move |slot| is_read[slot - CLIENT_VIEWS])
     }
 
-    /// Records the bytes of compacted changes that are kept for the snapshot view in slot `place`. They count towards its limit.
-    pub(super) fn hold_changes(&mut self, table: &ViewTable, place: usize, bytes: usize, applied: u64) {
-        self.places[place].as_mut().expect("`snapshot_slots` named it").change_bytes = bytes;
-        self.enforce_limit(table, place, applied);
-    }
-
-    fn enforce_limit(&mut self, table: &ViewTable, place: usize, applied: u64) {
-        let view = self.places[place].as_ref().expect("the slot is in use");
-        let (max, abandoned) = match view.purpose {
-            Purpose::Client => (self.bytes_max, &mut self.abandoned),
-            Purpose::Snapshot => (self.snapshot_bytes_max, &mut self.snapshots_abandoned),
-            Purpose::BlockingSnapshot => return,
-        };
-        if view.bytes + view.change_bytes > max.min(self.restriction) && view.state == State::Open {
-            let id = view.id;
-            *abandoned += 1;
-            match view.purpose {
-                Purpose::Client => {
-                    crate::mark!("kv: view abandoned");
-                }
-                Purpose::Snapshot | Purpose::BlockingSnapshot => {
-                    crate::mark!("kv: view of a snapshot abandoned");
-                }
-            }
-            self.close(table, id, applied);
-        }
-    }
-
-    /// Starts draining the closed views that no reader can still be using. `oldest` is the lowest reader slot, read after a fence.
+    /// Starts draining the closed views that no reader can still be using. `oldest` is the lowest epoch of any pin, read after a fence.
     pub(super) fn settle(&mut self, oldest: u64) {
         for place in &mut self.places {
             let Some(view) = place else { continue };
@@ -276,6 +247,11 @@ impl<H> Views<H> {
         None
     }
 
+    #[cfg(all(test, not(loom)))]
+    pub(super) fn held(&self) -> impl Iterator<Item = &H> {
+        self.places.iter().flatten().flat_map(|view| (0..).map_while(|position| view.held.get(position)))
+    }
+
     /// Whether any view is closing or draining.
     pub(super) fn any_closing(&self) -> bool {
         self.places.iter().flatten().any(|view| view.state != State::Open)
@@ -284,19 +260,15 @@ impl<H> Views<H> {
     /// Bytes held by open snapshot views.
     pub(super) fn snapshot_held_bytes(&self) -> usize {
         let views = self.places.iter().flatten();
-        views
-            .filter(|view| view.purpose != Purpose::Client && view.state == State::Open)
-            .map(|view| view.bytes + view.change_bytes)
-            .sum()
+        views.filter(|view| view.purpose != Purpose::Client && view.state == State::Open).map(|view| view.bytes).sum()
     }
 
     pub(super) fn counts(&self) -> ViewCounts {
         let views = self.places.iter().flatten();
         ViewCounts {
             open: views.clone().filter(|view| view.state == State::Open).count(),
-            held_bytes: views.map(|view| (view.bytes + view.change_bytes) as u64).sum(),
+            held_bytes: views.map(|view| view.bytes as u64).sum(),
             abandoned: self.abandoned,
-            snapshots_abandoned: self.snapshots_abandoned,
         }
     }
 }

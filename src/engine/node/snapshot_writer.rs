@@ -1,7 +1,7 @@
 //! Writes a snapshot while the state keeps changing. Each step writes one block, at a limited rate, which leaves disk and CPU time for
-//! log syncs and client reads.
+//! log syncs and client reads. The limit does not apply while the snapshot holds memory that is needed (C-21).
 
-use log::{info, warn};
+use log::info;
 
 use super::pace::Throttle;
 use super::snapshot_worker::Shared;
@@ -9,7 +9,10 @@ use crate::kv::Reader;
 use crate::metrics::Counter;
 use crate::replica::{Input, NotTaken, SnapshotFile, TakeSnapshot};
 use crate::snapshot::{IncrementalWriter, Progress, SnapshotError, Summary};
-use crate::time::Time;
+use crate::time::{Span, Time};
+
+/// A snapshot that waits for its rate limit checks this often whether it has become urgent.
+const URGENCY_CHECK: Span = Span::millis(50);
 
 /// Writes one snapshot at a time.
 pub struct SnapshotWriter {
@@ -40,8 +43,10 @@ impl SnapshotWriter {
     /// Writes one block. Returns when the next one is due.
     pub(super) fn step(&mut self, now: Time, shared: &mut Shared) -> Time {
         let Some(taking) = &mut self.active else { return Time::NEVER };
-        if now < self.throttle.due() {
-            return self.throttle.due();
+        if self.reader.is_snapshot_urgent() {
+            self.throttle = Throttle::default();
+        } else if now < self.throttle.due() {
+            return self.throttle.due().min(now + URGENCY_CHECK);
         }
         let before = taking.bytes();
         let result = taking.step(&mut shared.snapshots, &mut self.reader);
@@ -49,11 +54,12 @@ impl SnapshotWriter {
         self.throttle.spend(now, written, &mut shared.pace);
         shared.recorder.add(Counter::SnapshotBytesWritten, written);
         let end = match result {
-            Ok(Progress::More) => return self.throttle.due(),
+            Ok(Progress::More) if self.reader.is_snapshot_urgent() => return now,
+            Ok(Progress::More) => return self.throttle.due().min(now + URGENCY_CHECK),
             Ok(Progress::Done(summary)) => Ok(finished(&summary, shared)),
             Ok(Progress::Abandoned) => {
                 shared.recorder.count(Counter::SnapshotsAbandoned);
-                warn!("a snapshot was abandoned: values overwritten while it was being written used too much memory");
+                info!("a snapshot was abandoned, because a newer one from the leader has replaced the state");
                 Err(NotTaken::Abandoned)
             }
             Err(error) => Err(not_taken(&error)),

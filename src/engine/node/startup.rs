@@ -13,6 +13,7 @@ use protocol::{Incarnation, Position};
 use crate::disk::Disk;
 use crate::exit;
 use crate::kv::{Restored, Store};
+use crate::limits::memory::Budgets;
 use crate::raft;
 use crate::replica::{self, SnapshotFile};
 use crate::snapshot::{self, SnapshotError, Snapshots, Summary};
@@ -61,10 +62,11 @@ pub fn open(
     snapshots: &Disk,
     dir: &Path,
     mut options: wal::Options,
+    budgets: Budgets,
     run_both: RunBoth,
 ) -> Result<Storage, StorageError> {
     let directory = Directory::open(log, dir, &options).map_err(StorageError::Wal)?;
-    let mut snapshots = Snapshots::open(snapshots, dir).map_err(StorageError::Snapshot)?;
+    let mut snapshots = Snapshots::open(snapshots, dir).map_err(StorageError::Snapshot)?.within(budgets);
     let is_restored = directory.meta().is_restored();
     let (mut loaded, mut segments) = (None, None);
     run_both(&mut || loaded = Some(load(&directory, &mut snapshots, dir)), &mut || {

@@ -18,11 +18,9 @@ use crate::time::Time;
 impl Replica {
     /// Processes Raft's `Ready`: moves the I/O work into `effects` and applies the committed entries.
     pub(super) fn take_ready(&mut self, now: Time, effects: &mut Effects) {
-        let holds_too_much = self.snapshot_holds_too_much();
         let Phase::Member(raft) = &mut self.phase else { return };
         let mut ready = std::mem::take(&mut self.ready);
-        if holds_too_much && !raft.is_leader() {
-            crate::mark!("replica: entries held back for a snapshot");
+        if self.memory.is_apply_delayed {
             raft.ready_without_committed(now, &mut ready);
         } else {
             effects.more |= raft.ready_append_first(now, &mut ready);
@@ -91,6 +89,12 @@ impl Replica {
     /// the entry is only partly applied.
     fn apply(&mut self, entry: &Entry, command: Option<&Command<'_>>, effects: &mut Effects) -> Option<usize> {
         let id = entry.header.id;
+        if self.store.has_shed_history() && !self.store.is_unfinished() {
+            effects.stop = self.stop_for_shed_history(command);
+            if effects.stop.is_some() {
+                return Some(0);
+            }
+        }
         let reply = match self.execute(entry, command) {
             Ok(_) if self.store.is_unfinished() => return None,
             Ok(reply) => reply,

@@ -1,14 +1,33 @@
 //! Decides which writes are accepted while disk space or memory is low (C-41). Only the leader checks: an entry in the log is
 //! applied regardless of its effect on the state size.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
 use protocol::message::Capacity;
+use protocol::program::Op;
+use protocol::transaction::{Expiry, Ttl};
 
-use super::{Phase, Replica};
+use super::{Effects, Phase, Replica};
 use crate::kv::Store;
-use crate::limits::VIEWS_MAX;
+
+/// A store that has just become full still accepts updates that enlarge a value by this many bytes, such as the heartbeats of Kubernetes.
+const SMALL_GROWTH_BYTES: i64 = 1024;
+
+/// How far the keys are above a limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Fullness {
+    #[default]
+    Below,
+    /// By less than a thirty-second.
+    Full,
+    /// By a thirty-second or more. Nothing may make them larger.
+    Beyond,
+    /// By two thirty-seconds or more. For the limit of memory, this leaves no space for old versions.
+    Exhausted,
+}
 
 /// This node's own capacity for writes.
 #[derive(Clone, Copy, Debug)]
@@ -17,10 +36,10 @@ pub(super) struct OwnCapacity {
     disk: Capacity,
     /// The size limit of the state, in bytes.
     state_bytes_max: u64,
-    /// The size limit was reached, and too little has been removed since.
-    is_state_full: bool,
-    /// The bytes of old versions that each read view may pin. Set only while the state and its old versions exceed [`Replica::memory_ceiling`].
-    view_bytes_max: Option<u64>,
+    of_state: Fullness,
+    of_own_memory: Fullness,
+    /// On a leader, the fullness of the smallest member's memory. On other nodes, that of their own.
+    of_memory: Fullness,
     refused: u64,
 }
 
@@ -29,29 +48,48 @@ impl Default for OwnCapacity {
         Self {
             disk: Capacity::Enough,
             state_bytes_max: u64::MAX,
-            is_state_full: false,
-            view_bytes_max: None,
+            of_state: Fullness::Below,
+            of_own_memory: Fullness::Below,
+            of_memory: Fullness::Below,
             refused: 0,
         }
     }
 }
 
+impl Fullness {
+    /// The fullness that follows this one at a size of `bytes`. A full store must shrink by a thirty-second before it stops being full.
+    fn at(self, bytes: u64, limit: u64) -> Fullness {
+        let step = limit / 32;
+        match bytes.checked_sub(limit) {
+            Some(excess) if excess >= 2 * step => Fullness::Exhausted,
+            Some(excess) if excess >= step => Fullness::Beyond,
+            Some(_) => Fullness::Full,
+            None if self > Fullness::Below && bytes >= limit - step => Fullness::Full,
+            None => Fullness::Below,
+        }
+    }
+
+    fn capacity(self) -> Capacity {
+        match self {
+            Fullness::Below => Capacity::Enough,
+            Fullness::Full | Fullness::Beyond => Capacity::NoGrowth,
+            Fullness::Exhausted => Capacity::Removals,
+        }
+    }
+}
+
 impl OwnCapacity {
-    fn update(&mut self, state_bytes: u64) -> Capacity {
-        // Hysteresis: the state must shrink by a margin before it stops counting as full.
-        let margin = if self.is_state_full { self.state_bytes_max / 32 } else { 0 };
-        self.is_state_full = state_bytes >= self.state_bytes_max - margin;
-        self.disk.max(if self.is_state_full { Capacity::NoGrowth } else { Capacity::Enough })
+    pub(super) fn state_bytes_max(&self) -> u64 {
+        self.state_bytes_max
     }
 
     /// Whether the state has reached its size limit.
     pub(super) fn is_state_full(&self) -> bool {
-        self.is_state_full
+        self.of_state > Fullness::Below
     }
 
-    /// The bytes of old key versions that a read view may keep in memory, given the available memory.
-    pub(super) fn view_bytes_max(&self) -> u64 {
-        self.view_bytes_max.unwrap_or(u64::MAX)
+    pub(super) fn is_memory_full(&self) -> bool {
+        self.of_memory > Fullness::Below
     }
 
     pub(super) fn refused(&self) -> u64 {
@@ -61,6 +99,13 @@ impl OwnCapacity {
     /// Whether disk space is low, in which case the log is compacted sooner.
     pub(super) fn is_disk_short(&self) -> bool {
         self.disk != Capacity::Enough
+    }
+
+    /// The capacity for writes, given Raft's. A majority decides about disk space and `state-bytes-max`, but a member that runs out of
+    /// memory would stop, so the smallest decides about memory.
+    #[inline]
+    pub(super) fn for_writes(&self, of_raft: Capacity) -> Capacity {
+        of_raft.max(self.of_memory.capacity())
     }
 }
 
@@ -77,64 +122,102 @@ impl Replica {
         self.capacity.state_bytes_max = bytes;
     }
 
-    /// The memory limit in bytes for the state plus its old key versions. The same limit applies to the state plus a received snapshot.
-    pub(super) fn memory_ceiling(&self) -> u64 {
-        let budgets = &self.settings.budgets;
-        self.capacity.state_bytes_max.max(budgets.state).saturating_add(budgets.overdraft)
-    }
-
-    /// The bytes that the history may take before the state nears its size limit.
-    pub(super) fn memory_for_history(&self) -> u64 {
-        let bytes_max = self.capacity.state_bytes_max;
-        (bytes_max - bytes_max / 16).saturating_sub(self.bytes_without_history())
-    }
-
-    fn bytes_without_history(&self) -> u64 {
-        let history = self.store.history_size();
-        (self.store.bytes() + self.store.sessions().bytes()).saturating_sub(history.bytes + history.unfreed_bytes)
-    }
-
     /// Recomputes the capacity and passes it to Raft. Called once per batch of inputs.
-    pub(super) fn update_capacity(&mut self) {
-        let bytes = self.store.bytes() + self.store.sessions().bytes();
-        // History never makes a write fail, because it is compacted first (C-82). The ceiling applies if that cannot be done in time.
-        let capacity =
-            self.capacity.update(if bytes > self.memory_ceiling() { bytes } else { self.bytes_without_history() });
-        let share = self.settings.budgets.overdraft / VIEWS_MAX as u64;
-        self.capacity.view_bytes_max = (bytes > self.memory_ceiling()).then_some(share);
-        self.store.restrict_views(usize::try_from(self.capacity.view_bytes_max()).unwrap_or(usize::MAX));
+    pub(super) fn update_capacity(&mut self, effects: &mut Effects) {
+        let (used, own) = (self.memory.used, &mut self.capacity);
+        let was_full = own.is_state_full() || own.is_memory_full();
+        let keys = sabotage!(OldVersionsAreKeys, used.keys, used.keys + used.held);
+        own.of_state = own.of_state.at(keys, own.state_bytes_max).min(Fullness::Beyond);
+        own.of_own_memory = own.of_own_memory.at(used.fixed(), self.memory.own.keys);
+        own.of_memory = own.of_memory.at(used.fixed(), self.memory.binding.keys);
         if let Phase::Member(raft) = &mut self.phase {
-            raft.set_capacity(capacity);
+            raft.set_capacity(own.disk.max(own.of_state.max(own.of_own_memory).capacity()));
+        }
+        let is_full = own.is_state_full() || own.is_memory_full();
+        if is_full != was_full {
+            self.log_fullness(effects);
         }
     }
 
-    /// Whether there is capacity for this command. Costs one comparison while writes are unrestricted.
+    #[cold]
+    fn log_fullness(&self, effects: &mut Effects) {
+        let mib = |bytes: u64| format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20));
+        let (used, own) = (self.memory.used, &self.capacity);
+        let limit = match (own.is_state_full(), own.is_memory_full()) {
+            (true, _) => format!("state-bytes-max is {}", mib(own.state_bytes_max)),
+            (false, true) => format!(
+                "{} more are needed for their expiry and their search, in a member with {} of memory",
+                mib(used.reserve + used.overhead),
+                mib(self.memory.binding.memory)
+            ),
+            (false, false) => {
+                return effects.notices.push(format!("the store is no longer full: the keys take {}", mib(used.keys)));
+            }
+        };
+        effects.warnings.push(format!(
+            "the store is full: the keys take {}, and {limit}. Writes that enlarge it are refused until keys are removed",
+            mib(used.keys)
+        ));
+    }
+
+    /// Whether there is capacity for this command. Costs two comparisons while writes are unrestricted.
+    #[inline]
     pub(super) fn has_capacity_for(&mut self, body: &Bytes) -> bool {
         let Phase::Member(raft) = &self.phase else { return true };
-        let capacity = raft.capacity();
+        let capacity = self.capacity.for_writes(raft.capacity());
         if capacity == Capacity::Enough || !raft.is_leader() {
             return true;
         }
-        let fits = Command::decode(body).is_ok_and(|command| fits(capacity, &command, &self.store));
+        let fits = Command::decode(body).is_ok_and(|command| fits(capacity, self.fullness(), &command, &self.store));
         self.capacity.refused += u64::from(!fits);
         fits
     }
+
+    /// How full the store is, on a leader that restricts writes. A short disk counts as not full, because it leaves no margin.
+    fn fullness(&self) -> Fullness {
+        let of_state = Fullness::Full.at(self.memory.used.keys, self.memory.binding.state);
+        match of_state.max(self.capacity.of_memory) {
+            Fullness::Full if self.memory.binding.is_disk_short => Fullness::Below,
+            fullness => sabotage!(FullStoreGrows, fullness, fullness.min(Fullness::Full)),
+        }
+    }
 }
 
-fn fits(capacity: Capacity, command: &Command<'_>, store: &Store) -> bool {
-    let mut accesses = command.accesses().peekable();
-    match capacity {
-        Capacity::Enough => true,
-        // Each group must fit on its own, because the removals of another group may be skipped.
-        Capacity::NoGrowth => std::iter::from_fn(|| {
-            let group = accesses.peek()?.group;
-            let together = std::iter::from_fn(|| accesses.next_if(|access| access.group == group));
-            Some(together.map(|access| growth(&access, store)).sum::<Option<i64>>())
-        })
-        .all(|bytes| bytes.is_some_and(|bytes| bytes <= 0)),
-        Capacity::Removals => accesses.all(|access| access.kind == AccessKind::Remove || !access.kind.writes()),
-        Capacity::None => false,
+fn fits(capacity: Capacity, fullness: Fullness, command: &Command<'_>, store: &Store) -> bool {
+    let grows_at_most =
+        |bytes: i64| command.accesses().all(|access| growth(&access, store).is_some_and(|growth| growth <= bytes));
+    let only_updates = || command.accesses().all(|access| !access.kind.may_create() || store.get(access.key).is_some());
+    let opens_lease = matches!(command, Command::OpenLease { .. } | Command::OpenNamedLease { .. });
+    match (capacity, fullness) {
+        (Capacity::Enough, _) => true,
+        (Capacity::None, _) => false,
+        (_, Fullness::Beyond | Fullness::Exhausted) if opens_lease => false,
+        (Capacity::Removals, _) => {
+            command.accesses().all(|access| access.kind == AccessKind::Remove || !access.kind.writes())
+        }
+        (Capacity::NoGrowth, Fullness::Below) => frees_what_it_adds(command, store),
+        (Capacity::NoGrowth, Fullness::Full) => {
+            frees_what_it_adds(command, store) || only_updates() && grows_at_most(SMALL_GROWTH_BYTES)
+        }
+        (Capacity::NoGrowth, _) => grows_at_most(0) && !adds_expiry(command, store),
     }
+}
+
+/// Whether the command removes as many bytes as it writes. Each group must do so on its own, because the removals of another group may be skipped.
+fn frees_what_it_adds(command: &Command<'_>, store: &Store) -> bool {
+    let mut accesses = command.accesses().peekable();
+    while let Some(group) = accesses.peek().map(|access| access.group) {
+        let (mut sum, mut removed) = (0, BTreeSet::new());
+        while let Some(access) = accesses.next_if(|access| access.group == group) {
+            let Some(bytes) = growth(&access, store) else { return false };
+            let is_repeated = access.kind == AccessKind::Remove && access.to.is_none() && !removed.insert(access.key);
+            sum += if is_repeated { 0 } else { bytes };
+        }
+        if sum > 0 {
+            return false;
+        }
+    }
+    true
 }
 
 /// The bytes of keys and values that `access` adds to the state, excluding overhead, or `None` if the amount is not known in advance.
@@ -142,6 +225,8 @@ fn growth(access: &Access<'_>, store: &Store) -> Option<i64> {
     let bytes = |bytes: &[u8]| i64::try_from(bytes.len()).expect("a key and a value fit memory");
     let (key, value) = (bytes(access.key), bytes(access.value));
     Some(match (access.kind, store.get(access.key).map(|found| bytes(found.value))) {
+        // Only an append has a value.
+        (AccessKind::Copy, Some(_)) if value > 0 => value,
         (AccessKind::Copy, _) => return None,
         _ if access.to.is_some() => 0,
         (AccessKind::Remove, Some(before)) => -(key + before),
@@ -150,6 +235,19 @@ fn growth(access: &Access<'_>, store: &Store) -> Option<i64> {
         // Creating an existing key is refused, and a sum has only a few digits.
         _ => 0,
     })
+}
+
+/// Whether the command gives a deadline or a lease to a key that has neither. That takes a place in an index, and a reserve.
+fn adds_expiry(command: &Command<'_>, store: &Store) -> bool {
+    let has_none = |key: &[u8]| store.ends(key) == Some(Expiry::Never);
+    match command {
+        Command::Program(program) => {
+            program.keys().any(|(key, op)| matches!(op, Op::Set(_, 1..) | Op::Expire(1..)) && has_none(key))
+        }
+        _ => {
+            command.accesses().any(|access| !matches!(access.ttl, Ttl::AsBefore | Ttl::Forever) && has_none(access.key))
+        }
+    }
 }
 
 #[cfg(test)]
@@ -199,7 +297,11 @@ mod tests {
         ];
         for (command, refused_from) in table {
             for capacity in [Capacity::Enough, Capacity::NoGrowth, Capacity::Removals, Capacity::None] {
-                assert_eq!(fits(capacity, &command, &store), capacity < refused_from, "{command:?} with {capacity:?}");
+                assert_eq!(
+                    fits(capacity, Fullness::Below, &command, &store),
+                    capacity < refused_from,
+                    "{command:?} with {capacity:?}"
+                );
             }
         }
     }
@@ -221,16 +323,23 @@ mod tests {
             builder.push(Instruction { key: b"here", op, when: protocol::program::When::Always, reports: true });
             let command = Command::Program(builder.program().expect("one"));
             for capacity in [Capacity::Enough, Capacity::NoGrowth, Capacity::Removals, Capacity::None] {
-                assert_eq!(fits(capacity, &command, &store()), capacity < refused_from, "{op:?} with {capacity:?}");
+                assert_eq!(
+                    fits(capacity, Fullness::Below, &command, &store()),
+                    capacity < refused_from,
+                    "{op:?} with {capacity:?}"
+                );
             }
         }
     }
 
     #[test]
     fn a_full_state_must_shrink_by_a_margin() {
-        let mut own = OwnCapacity { state_bytes_max: 3_200, ..OwnCapacity::default() };
-        let capacities = [3_199, 3_200, 3_199, 3_100, 3_099, 3_199].map(|bytes| own.update(bytes));
-        let (enough, full) = (Capacity::Enough, Capacity::NoGrowth);
-        assert_eq!(capacities, [enough, full, full, full, enough, enough]);
+        use Fullness::*;
+        let mut fullness = Below;
+        let levels = [3_199, 3_200, 3_299, 3_300, 3_400, 3_100, 3_099, 3_199].map(|bytes| {
+            fullness = fullness.at(bytes, 3_200);
+            fullness
+        });
+        assert_eq!(levels, [Below, Full, Full, Beyond, Exhausted, Full, Below, Below]);
     }
 }

@@ -20,7 +20,7 @@ impl Replica {
     /// Takes a digest if one is due at `index`, which must be the last applied entry. Every node takes its digests at the same indexes.
     #[inline]
     pub(super) fn take_digest_if_due(&mut self, index: Index) {
-        if index.0 & (self.digest_interval - 1) != 0 || index == Index(0) {
+        if index.0 & (self.digest_interval - 1) != 0 || index == Index(0) || !self.is_comparable() {
             return;
         }
         let digest = Digest::new(self.store.digest());
@@ -30,9 +30,14 @@ impl Replica {
         self.published.digests.kept.set(index, digest);
     }
 
+    /// Whether this node has the same history as the others (C-99).
+    fn is_comparable(&self) -> bool {
+        sabotage!(ShedDigestCompared, !self.store.has_shed_history(), true)
+    }
+
     pub(super) fn publish_digest(&self, raft: &Raft) {
         let published = &self.published.digests;
-        if !self.store.is_unfinished() {
+        if !self.store.is_unfinished() && self.is_comparable() {
             published.newest.set(self.store.applied(), Digest::new(self.store.digest()));
         }
         published.equal.store(raft.equal_index().0, Ordering::Relaxed);

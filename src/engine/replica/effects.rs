@@ -6,6 +6,7 @@ use bytes::Bytes;
 use protocol::format::{ClusterIdentity, Hello, Life, Member, Start};
 use protocol::forward::{ForwardResult, Write};
 use protocol::members::MemberAction;
+use protocol::memory::MemoryReport;
 use protocol::message::{Capacity, Envelope};
 use protocol::reply::{OpenLease, Reason};
 use protocol::request::ViewId;
@@ -55,8 +56,6 @@ pub struct Settings {
     pub snapshot_log_bytes_min: u64,
     /// A snapshot is due once replaying the log would take this percentage of the time needed to load the state.
     pub snapshot_state_percent: u64,
-    /// The bytes of old key versions that a snapshot may keep in memory before writes pause. Applies to snapshots that cannot be abandoned (C-21).
-    pub snapshot_held_bytes_max: u64,
 }
 
 /// Another node's disk id, and its latest process start that this node has recorded.
@@ -248,6 +247,11 @@ pub enum Input {
         from: NodeId,
         report: StartReport,
     },
+    /// A peer reports what it can hold in memory. Delivered only from admitted connections (C-98).
+    MemoryReported {
+        from: NodeId,
+        report: MemoryReport,
+    },
     /// A peer connection is up: the peer's HELLO was admitted and ours was sent. A second connection replaces the first.
     Connected(Hello),
     /// The connection to the peer has closed.
@@ -309,7 +313,7 @@ pub enum Input {
 /// The reason why a snapshot was not taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NotTaken {
-    /// The snapshot's view was closed, because it pinned too many bytes or because an installed snapshot replaced the state (C-21).
+    /// The snapshot's view was closed, because an installed snapshot replaced the state (C-21).
     Abandoned,
     /// The disk has no space for the file. Holds a text for the operator.
     NoSpace(String),
@@ -352,6 +356,8 @@ pub struct Effects {
     pub messages: Vec<Envelope>,
     /// Reports that a leader has accepted a node's process start (C-38), each with its recipient. They may be sent at once.
     pub start_reports: Vec<(NodeId, StartReport)>,
+    /// Reports of this node's memory, each with its recipient. They may be sent at once.
+    pub memory_reports: Vec<(NodeId, MemoryReport)>,
     /// Replies, each with its io loop. The state that they refer to is already published.
     pub completions: Vec<(u16, Completion)>,
     /// Log reads for the bulk worker.
@@ -557,6 +563,7 @@ impl Effects {
         self.append = None;
         self.messages.clear();
         self.start_reports.clear();
+        self.memory_reports.clear();
         self.completions.clear();
         self.read_log.clear();
         self.take_snapshot = None;

@@ -30,6 +30,7 @@ mod formation;
 mod group_commit;
 mod lease_renewals;
 mod members;
+mod memory;
 mod pending;
 #[cfg(debug_assertions)]
 mod planted_bugs;
@@ -70,6 +71,7 @@ pub use effects::{
 };
 pub use formation::Waiting as WaitingNode;
 pub use members::changed;
+pub use memory::{Ledger, MemoryCounts, ProcessMemory};
 pub use published::{Published, Standing, StateSize};
 pub use read_lease::{ReadLease, ReadsBy};
 pub use recent_changes::RecentChanges;
@@ -86,6 +88,7 @@ use formation::{Formation, Sender};
 pub use group_commit::Hold;
 use lease_renewals::LeaseRenewals;
 use members::MembershipChanges;
+use memory::Memory;
 use pending::{Pending, Release};
 pub(crate) use published::{Names, Numbers};
 use reads::Reads;
@@ -121,6 +124,7 @@ pub struct Replica {
     snapshots: Snapshots,
     reclaim: Reclaim,
     capacity: OwnCapacity,
+    memory: Memory,
     transfer: Option<Transfer>,
     membership_changes: MembershipChanges,
     /// Schedules the removal of expired keys and leases.
@@ -193,6 +197,7 @@ impl Replica {
             snapshots: Snapshots::default(),
             reclaim: Reclaim::default(),
             capacity: OwnCapacity::default(),
+            memory: Memory::new(now, &settings.budgets),
             transfer: None,
             membership_changes: MembershipChanges::default(),
             expiry: ExpirySchedule::default(),
@@ -288,6 +293,7 @@ impl Replica {
             Input::Tick => self.tick(now),
             Input::Peer(envelope) => self.peer(now, envelope),
             Input::StartReported { from, report } => self.start_reported(from, report),
+            Input::MemoryReported { from, report } => self.memory_reported(from, report),
             Input::Connected(hello) => self.connected(now, &hello),
             Input::Disconnected(node) => self.disconnected(now, node),
             Input::Refused { hello, text } => self.refused(now, &hello, text),
@@ -336,9 +342,11 @@ impl Replica {
             self.names_changed |= self.formation.forget_rival(now);
             self.try_to_form(now, effects);
         } else {
+            self.manage_memory(now, effects);
+            self.update_capacity(effects);
+            self.propose_delayed(now);
             self.propose_waiting(now);
             self.waiting.group_commit.close(now);
-            self.update_capacity();
             self.ask_reads(now);
             self.renew_read_lease();
             self.take_ready(now, effects);
@@ -394,6 +402,7 @@ impl Replica {
             self.views.next_deadline(),
             self.snapshots.next_deadline(),
             self.reclaim.next_deadline(),
+            self.memory.next_deadline(),
             self.expiry.next,
             self.trimming.next,
             self.lease_renewals.due,
@@ -468,6 +477,7 @@ impl Replica {
             return self.refused(now, hello, refusal.to_string());
         }
         self.formation.connected(now, hello);
+        self.report_memory_to(node);
         self.clock.is_wanted = true;
         self.names_changed = true;
         if let (Phase::Member(raft), true) = (&mut self.phase, self.formation.has_member(node)) {
@@ -605,17 +615,21 @@ impl Replica {
                 keys: self.store.keys(),
                 deadlines: self.store.deadlines(),
                 sessions: self.store.sessions().counts(),
-                state: self.snapshots.size(self.store.bytes()),
-                capacity: raft.capacity(),
+                state: self.snapshots.size(&self.store),
+                capacity: self.capacity.for_writes(raft.capacity()),
                 is_state_full: self.capacity.is_state_full(),
+                is_memory_full: self.capacity.is_memory_full(),
                 refused: self.capacity.refused(),
-                paused: self.waiting.is_blocked() || self.relay.is_full() || self.snapshot_holds_writes_back(),
+                paused: self.waiting.is_blocked()
+                    || self.relay.is_full()
+                    || self.memory.admission.delayed.bytes() >= self.settings.budgets.uncommitted,
             };
             self.published.set_numbers(now, &numbers);
             self.published.history.set(&self.store, self.trimming.bytes_max);
             self.published.set_log_time(now, raft.log_time(now), self.snapshots.log_time());
             self.published.set_clock_offset(self.clock.applied);
             self.publish_digest(raft);
+            self.publish_memory();
         } else {
             self.published.set_paused(self.relay.is_full());
         }

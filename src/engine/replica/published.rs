@@ -16,6 +16,7 @@ use super::access::PublishedUsers;
 use super::digests::PublishedDigests;
 use super::formation::Waiting;
 use super::members::countdown;
+use super::memory::PublishedMemory;
 use super::published_history::PublishedHistory;
 use super::read_lease::ReadLease;
 use crate::kv::sessions::SessionCounts;
@@ -53,12 +54,14 @@ pub struct Published {
     sessions_expired: AtomicU64,
     requests_repeated: AtomicU64,
     state_bytes: AtomicU64,
+    repeated_bytes: AtomicU64,
     snapshot: AtomicU64,
     snapshot_log_bytes: AtomicU64,
     refused_messages: AtomicU64,
     paused: AtomicBool,
     capacity: AtomicU8,
     is_state_full: AtomicBool,
+    is_memory_full: AtomicBool,
     writes_refused: AtomicU64,
     /// The digests of the state (C-43).
     pub digests: PublishedDigests,
@@ -67,6 +70,7 @@ pub struct Published {
     /// The user table for logins, status and administration (C-59).
     pub users: PublishedUsers,
     pub(super) history: PublishedHistory,
+    pub memory: PublishedMemory,
     names: Mutex<Arc<Names>>,
 }
 
@@ -112,6 +116,7 @@ pub(crate) struct Numbers {
     pub(crate) paused: bool,
     pub(crate) capacity: Capacity,
     pub(crate) is_state_full: bool,
+    pub(crate) is_memory_full: bool,
     pub(crate) refused: u64,
 }
 
@@ -136,6 +141,8 @@ const NO_OFFSET: i64 = i64::MIN;
 pub struct StateSize {
     /// Bytes of keys, values and old versions that are not freed yet.
     pub bytes: u64,
+    /// Bytes of the history that are also values of existing keys. A snapshot file has them twice.
+    pub repeated: u64,
     /// The last index of the newest snapshot, or 0 if there is none.
     pub snapshot: Index,
     /// Bytes of entries applied since the newest snapshot was started.
@@ -170,17 +177,20 @@ impl Published {
             sessions_expired: AtomicU64::new(0),
             requests_repeated: AtomicU64::new(0),
             state_bytes: AtomicU64::new(0),
+            repeated_bytes: AtomicU64::new(0),
             snapshot: AtomicU64::new(0),
             snapshot_log_bytes: AtomicU64::new(0),
             refused_messages: AtomicU64::new(0),
             paused: AtomicBool::new(false),
             capacity: AtomicU8::new(Capacity::Enough as u8),
             is_state_full: AtomicBool::new(false),
+            is_memory_full: AtomicBool::new(false),
             writes_refused: AtomicU64::new(0),
             digests: PublishedDigests::default(),
             read_lease: ReadLease::default(),
             users: PublishedUsers::default(),
             history: PublishedHistory::default(),
+            memory: PublishedMemory::default(),
             names: Mutex::default(),
         }
     }
@@ -295,6 +305,7 @@ impl Published {
     pub fn state(&self) -> StateSize {
         StateSize {
             bytes: self.state_bytes.load(Ordering::Relaxed),
+            repeated: self.repeated_bytes.load(Ordering::Relaxed),
             snapshot: Index(self.snapshot.load(Ordering::Relaxed)),
             log_bytes: self.snapshot_log_bytes.load(Ordering::Relaxed),
         }
@@ -302,6 +313,12 @@ impl Published {
 
     pub fn history(&self, now: Time) -> HistoryStatus {
         self.history.get(self.log_time(now)).0
+    }
+
+    /// The compaction revision, or 0 if history is off.
+    #[inline]
+    pub fn compacted(&self) -> Index {
+        self.history.compacted()
     }
 
     /// Peer messages dropped because they named another cluster, incarnation or node.
@@ -445,6 +462,8 @@ impl Published {
         }
         if self.is_state_full() {
             find(Kind::StateFull, "the state has reached state-bytes-max");
+        } else if self.is_memory_full.load(Ordering::Relaxed) {
+            find(Kind::StateFull, "the keys fill the memory of the smallest member");
         }
         let refused = match self.capacity() {
             Capacity::Enough => None,
@@ -458,6 +477,7 @@ impl Published {
         if self.role() == Role::Leader {
             findings.extend(self.history.finding(self.log_time(now)));
         }
+        findings.extend(self.memory.finding());
         // A small lag resolves itself and is not reported. Clients detect lag by comparing the nodes.
         if self.needs_snapshot() || self.awaits_vote.load(Ordering::Relaxed) {
             findings.extend(self.ready().err().filter(|finding| finding.kind == Kind::CatchingUp));
@@ -490,11 +510,13 @@ impl Published {
         self.sessions_expired.store(numbers.sessions.expired, Ordering::Relaxed);
         self.requests_repeated.store(numbers.sessions.repeated, Ordering::Relaxed);
         self.state_bytes.store(numbers.state.bytes, Ordering::Relaxed);
+        self.repeated_bytes.store(numbers.state.repeated, Ordering::Relaxed);
         self.snapshot.store(numbers.state.snapshot.0, Ordering::Relaxed);
         self.snapshot_log_bytes.store(numbers.state.log_bytes, Ordering::Relaxed);
         self.paused.store(numbers.paused, Ordering::Relaxed);
         self.capacity.store(numbers.capacity as u8, Ordering::Relaxed);
         self.is_state_full.store(numbers.is_state_full, Ordering::Relaxed);
+        self.is_memory_full.store(numbers.is_memory_full, Ordering::Relaxed);
         self.writes_refused.store(numbers.refused, Ordering::Relaxed);
         self.leader.store(numbers.leader.map_or(NO_LEADER, |id| u64::from(id.0)), Ordering::Relaxed);
         match numbers.leader {
@@ -519,7 +541,7 @@ impl Published {
     }
 
     /// Sets only the pause flag, for use while the cluster is forming.
-    pub(super) fn set_paused(&self, is_paused: bool) {
+    pub fn set_paused(&self, is_paused: bool) {
         self.paused.store(is_paused, Ordering::Relaxed);
     }
 

@@ -33,6 +33,11 @@ impl PublishedHistory {
         (status, is_trimmed == 1)
     }
 
+    #[inline]
+    pub(super) fn compacted(&self) -> Index {
+        Index(self.0[1].load(Ordering::Relaxed))
+    }
+
     /// Returns a warning if the size limit leaves little history.
     pub(super) fn finding(&self, log_time: LogTime) -> Option<Finding> {
         let (HistoryStatus { seconds, .. }, is_trimmed) = self.get(log_time);

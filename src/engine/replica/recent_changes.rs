@@ -120,6 +120,7 @@ impl Replica {
                 after,
                 ..RecentChanges::after(self.store.applied())
             });
+            self.store.limit_recording(self.settings.budgets.recorded_revision());
             self.store.record();
         }
     }

@@ -1,6 +1,7 @@
 //! Handles requests from the io loops, including their deadlines and replies.
 
 use protocol::command::{self, Command};
+use protocol::history::HISTORY_LEVEL;
 use protocol::reply::Reason;
 use protocol::request::ViewId;
 use protocol::users::USERS_LEVEL;
@@ -8,6 +9,7 @@ use protocol::{EntryKind, Index, NodeId, UserId};
 
 use super::effects::{Completion, Effects, ReplyTo, Request, WriteResult};
 use super::feature_level::Raised;
+use super::memory::RemovalFit;
 use super::pending::Release;
 use super::reads::Reader;
 use super::relay::{Relayed, RELAY};
@@ -204,16 +206,16 @@ impl Replica {
             self.not_executed(write.reply_to, Reason::NotLeader, None);
             return None;
         }
+        if self.must_delay(&write) {
+            self.delay(write);
+            return None;
+        }
         if Command::is_dated(&write.proposal.body) {
             return self.propose_dated(now, write);
         }
         if let Some(result) = self.screen(&write.proposal) {
             self.answer_write(write.reply_to, result);
             return None;
-        }
-        // Pausing this node's io loops does not stop the clients of other nodes (C-21).
-        if write.reply_to.io_loop == RELAY && self.snapshot_holds_writes_back() {
-            return Some(write);
         }
         if !self.has_capacity_for(&write.proposal.body) {
             self.not_executed(write.reply_to, Reason::NoSpace, None);
@@ -225,6 +227,17 @@ impl Replica {
         if level > 0 {
             if Command::asks_for_offer(&write.proposal.body) {
                 return self.offer_session(now, write);
+            }
+            match if level >= HISTORY_LEVEL { self.removal_fit(&write.proposal.body) } else { RemovalFit::Fits } {
+                RemovalFit::Fits => {}
+                RemovalFit::Waits => {
+                    self.delay(write);
+                    return None;
+                }
+                RemovalFit::Refused(reason) => {
+                    self.not_executed(write.reply_to, reason, None);
+                    return None;
+                }
             }
             match self.raise_level(now, level) {
                 Ok(Raised::Recorded) => {}
@@ -241,6 +254,7 @@ impl Replica {
         };
         match raft.propose(now, write.proposal.clone()) {
             Ok(id) => {
+                self.memory.admission.charge(write.proposal.body.len());
                 self.waiting.group_commit.add(id.index);
                 self.pending.push(id, write.reply_to, write.deadline);
             }
@@ -255,7 +269,7 @@ impl Replica {
         None
     }
 
-    fn not_executed(&mut self, reply_to: ReplyTo, reason: Reason, leader: Option<NodeId>) {
+    pub(super) fn not_executed(&mut self, reply_to: ReplyTo, reason: Reason, leader: Option<NodeId>) {
         self.answer_write(reply_to, WriteResult::NotExecuted { reason, leader });
     }
 

@@ -14,13 +14,10 @@ use super::effects::{
 use super::snapshot_schedule::{load_cost, Replay, Schedule, Threshold};
 use super::{Phase, Replica, StateSize};
 use crate::exit;
-use crate::kv::{Contents, Restored};
+use crate::kv::{Contents, Restored, Store};
 use crate::limits;
 use crate::raft::{self, Installed, Raft};
 use crate::time::{Span, Time};
-
-/// After this many abandoned snapshots in a row, the next one is blocking: it is never abandoned, and holds writes back instead (C-21).
-const ABANDONED_MAX: u32 = 2;
 
 /// The newest snapshot, the snapshot in progress, and the clients that wait for one.
 #[derive(Debug, Default)]
@@ -34,8 +31,6 @@ pub(super) struct Snapshots {
     replay: Replay,
     schedule: Schedule,
     taking: Option<ActiveSnapshot>,
-    /// The number of snapshots abandoned since the last successful one.
-    abandoned: u32,
     /// The earliest time for the next attempt after a failure.
     not_before: Option<Time>,
     /// The number of snapshots that failed since the last successful one.
@@ -54,7 +49,6 @@ pub(super) struct Snapshots {
 #[derive(Debug)]
 struct ActiveSnapshot {
     view: ViewId,
-    is_blocking: bool,
     /// The entries that a start must still replay if the snapshot fails.
     replay: Replay,
     askers: Vec<Waiter>,
@@ -79,10 +73,12 @@ impl Snapshots {
         Self { applied, newest, is_forced: newest.is_none() && applied.id.index > Index(0), ..Self::default() }
     }
 
-    /// The [`StateSize`] to publish for a state of `bytes` bytes.
-    pub(super) fn size(&self, bytes: u64) -> StateSize {
+    /// The [`StateSize`] to publish.
+    pub(super) fn size(&self, store: &Store) -> StateSize {
         let snapshot = self.newest.map_or(Index(0), |newest| newest.position.id.index);
-        StateSize { bytes, snapshot, log_bytes: self.replay.bytes }
+        let history = store.history_size();
+        let repeated = history.bytes.saturating_sub(history.memory);
+        StateSize { bytes: store.bytes(), repeated, snapshot, log_bytes: self.replay.bytes }
     }
 
     pub(super) fn next_deadline(&self) -> Time {
@@ -137,6 +133,7 @@ impl Replica {
         if snapshots.taking.is_some()
             || empty
             || self.store.is_unfinished()
+            || self.store.has_shed_history()
             || snapshots.not_before.is_some()
             || effects.stop.is_some()
         {
@@ -158,8 +155,7 @@ impl Replica {
         if self.is_ahead_of_disk() && !threshold.is_far_exceeded_by(self.snapshots.replay) {
             return;
         }
-        let is_blocking = self.snapshots.abandoned >= ABANDONED_MAX;
-        let Ok(view) = self.store.open_snapshot_view(self.settings.boot, is_blocking) else {
+        let Ok(view) = self.store.open_snapshot_view(self.settings.boot) else {
             // The previous snapshot's view is still being closed.
             self.snapshots.not_before = Some(now + Span::millis(limits::SNAPSHOT_VIEW_RETRY_MS));
             return;
@@ -178,7 +174,7 @@ impl Replica {
         (self.snapshots.is_forced, self.snapshots.retry_at) = (false, None); // this snapshot serves as the retry
         let replay = std::mem::take(&mut self.snapshots.replay);
         let askers = std::mem::take(&mut self.snapshots.asked);
-        self.snapshots.taking = Some(ActiveSnapshot { view, is_blocking, replay, askers, is_superseded: false });
+        self.snapshots.taking = Some(ActiveSnapshot { view, replay, askers, is_superseded: false });
         sabotage!(SessionsCapturedLate: { return self.snapshots.late = Some(TakeSnapshot { contents, view }) });
         effects.take_snapshot = Some(TakeSnapshot { contents, view });
     }
@@ -197,7 +193,7 @@ impl Replica {
         }
         match result {
             Ok(file) => {
-                (self.snapshots.abandoned, self.snapshots.failures) = (0, 0);
+                self.snapshots.failures = 0;
                 if let (Phase::Member(raft), false) = (&mut self.phase, taking.is_superseded) {
                     raft.snapshot_taken(file.position, file.bytes);
                     (self.snapshots.newest, self.snapshots.damaged) = (Some(file), false);
@@ -205,10 +201,7 @@ impl Replica {
                 self.answer_askers(taking.askers, Ok(file));
             }
             // The clients get no reply yet, and wait for the next attempt.
-            Err(NotTaken::Abandoned) => {
-                self.snapshots.abandoned += u32::from(!taking.is_superseded);
-                self.snapshots.asked.extend(taking.askers);
-            }
+            Err(NotTaken::Abandoned) => self.snapshots.asked.extend(taking.askers),
             Err(NotTaken::NoSpace(text)) => self.snapshot_failed(now, taking.askers, Reason::NoSpace, &text),
             Err(NotTaken::Failed(text)) => self.snapshot_failed(now, taking.askers, Reason::None, &text),
         }
@@ -240,22 +233,6 @@ impl Replica {
         }
     }
 
-    /// Whether a blocking snapshot pins too many old versions (C-21). A leader then holds writes back. Any other node continues to
-    /// append entries, but applies none.
-    pub(super) fn snapshot_holds_too_much(&self) -> bool {
-        let bytes_max = self.settings.snapshot_held_bytes_max.min(self.capacity.view_bytes_max());
-        self.snapshots.taking.as_ref().is_some_and(|taking| taking.is_blocking)
-            && self.store.snapshot_held_bytes() > bytes_max
-    }
-
-    pub(super) fn snapshot_holds_writes_back(&self) -> bool {
-        let holds = self.snapshot_holds_too_much() && self.raft().is_some_and(Raft::is_leader);
-        if holds {
-            crate::mark!("replica: writes held back for a snapshot");
-        }
-        holds
-    }
-
     pub(super) fn expire_askers(&mut self, now: Time) {
         for asker in self.snapshots.take_askers(|asker| asker.deadline <= now) {
             self.answer_asker(asker.reply_to, Err(Reason::Deadline));
@@ -265,9 +242,7 @@ impl Replica {
     /// Passes Raft's request for a peer's snapshot on to the bulk worker.
     pub(super) fn fetch_snapshot(&mut self, now: Time, wanted: raft::FetchSnapshot, effects: &mut Effects) {
         let raft::FetchSnapshot { from, offer } = wanted;
-        // A restart is worth it only if it frees something.
-        let is_small = self.store.bytes() <= self.settings.budgets.overdraft;
-        let memory_max = if is_small { u64::MAX } else { self.memory_ceiling().saturating_sub(self.store.bytes()) };
+        let memory_max = self.memory.left_for_another_state();
         match (self.formation.peer_address(from).cloned(), &mut self.phase) {
             (Some(address), _) => {
                 let protocol::message::SnapshotOffer { last, chain, bytes } = offer;

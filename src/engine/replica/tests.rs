@@ -1,6 +1,6 @@
 //! Tests with in-memory clusters of replicas. Messages and appends are delivered at once unless a test holds them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::command::Command;
 use protocol::format::Member;
@@ -18,6 +18,7 @@ use crate::time::Span;
 mod changes;
 mod expiry;
 mod members;
+mod memory;
 mod read_lease;
 mod relay;
 mod snapshots;
@@ -42,6 +43,9 @@ struct Rig {
     /// States that were fetched and not needed.
     discarded: usize,
     warnings: Vec<String>,
+    notices: Vec<String>,
+    /// The most memory that each node's store has had after any batch.
+    peaks: BTreeMap<usize, u64>,
     /// The user of the proposed writes.
     user: protocol::UserId,
 }
@@ -100,6 +104,8 @@ impl Rig {
             retired: Vec::new(),
             discarded: 0,
             warnings: Vec::new(),
+            notices: Vec::new(),
+            peaks: BTreeMap::new(),
             user: protocol::UserId::ANONYMOUS,
         };
         for from in 0..n as usize {
@@ -147,12 +153,15 @@ impl Rig {
             busy = false;
             for node in 0..self.replicas.len() {
                 self.replicas[node].effects(self.now, &mut effects);
-                assert_eq!(effects.stop, None);
+                assert_eq!(effects.stop, None, "no node stops, also not for lack of memory (C-21, C-95)");
                 self.takes.extend(effects.take_snapshot.take().map(|take| (node, take)));
                 self.fetches.extend(effects.fetch_snapshot.take().map(|fetch| (node, fetch)));
                 self.retired.extend(effects.retired.take());
                 self.discarded += usize::from(effects.discarded.take().is_some());
                 self.warnings.append(&mut effects.warnings);
+                self.notices.append(&mut effects.notices);
+                let peak = self.peaks.entry(node).or_default();
+                *peak = self.replicas[node].store.memory().pages().max(*peak);
                 self.done.extend(effects.completions.drain(..).map(|(_, completion)| completion));
                 busy |= effects.more || effects.append.is_some() || !effects.messages.is_empty();
                 let mut messages = std::mem::take(&mut effects.messages);
@@ -169,6 +178,13 @@ impl Rig {
                     let (from, to) = (NodeId(node as u32), to.0 as usize);
                     if !self.cut.contains(&node) && !self.cut.contains(&to) {
                         self.replicas[to].step(self.now, Input::StartReported { from, report });
+                        busy = true;
+                    }
+                }
+                for (to, report) in effects.memory_reports.drain(..) {
+                    let (from, to) = (NodeId(node as u32), to.0 as usize);
+                    if !self.cut.contains(&node) && !self.cut.contains(&to) {
+                        self.replicas[to].step(self.now, Input::MemoryReported { from, report });
                         busy = true;
                     }
                 }
@@ -608,7 +624,6 @@ impl Settings {
             budgets: Budgets::UNLIMITED,
             snapshot_log_bytes_min: u64::MAX,
             snapshot_state_percent: 0,
-            snapshot_held_bytes_max: 1 << 20,
         }
     }
 }

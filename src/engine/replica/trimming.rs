@@ -1,16 +1,19 @@
 //! Keeps the history within its limits, by proposing compactions (C-82), and turns it on for a node that needs it.
 //!
-//! The leader applies its own `history-bytes-max`. Any node also asks for a compaction when the history takes memory that its keys need, so a
-//! follower with less memory than the leader is protected too. A compaction is an ordinary entry, so all nodes keep the same history.
+//! The leader applies its own `history-bytes-max` and `history-min-age`, within the memory of the smallest member (C-98). Any node also asks for
+//! a compaction when the history takes memory that it needs. A compaction is an ordinary entry, so all nodes keep the same history.
+
+use std::collections::VecDeque;
 
 use protocol::command::Command;
 use protocol::forward::Write;
 use protocol::history::{HistoryAction, HISTORY_LEVEL};
 use protocol::message::{Envelope, Message};
-use protocol::{EntryId, EntryKind, UserId};
+use protocol::{EntryId, EntryKind, Index, LogTime, UserId};
 
 use super::feature_level::Raised;
 use super::{Effects, Phase, Replica};
+use crate::kv::HistoryLimit;
 use crate::limits;
 use crate::raft::Proposal;
 use crate::time::{Span, Time};
@@ -18,26 +21,64 @@ use crate::time::{Span, Time};
 /// The number of a forwarded compaction. No queued write has it, so the leader's reply is ignored.
 const UNANSWERED: u64 = u64::MAX;
 
-#[derive(Clone, Copy, Debug)]
+/// How often the leader looks for changes that are no longer young.
+const AGE_CHECK: Span = Span::secs(1);
+/// The peak of the keys is kept for this many periods within `history-min-age`.
+const PERIODS: u64 = 16;
+
+#[derive(Debug)]
 pub(super) struct Trimming {
     /// The setting `history-bytes-max`.
     pub(super) bytes_max: u64,
+    /// The setting `history-min-age`, in milliseconds.
+    min_age_ms: u64,
+    peaks: Peaks,
     /// One of this node's ports needs history.
     is_wanted: bool,
     /// The last compaction that this node has appended as the leader.
     last: Option<EntryId>,
     not_before: Time,
+    next_age_check: Time,
     /// The time of the next attempt, if one is needed even without new entries.
     pub(super) next: Time,
+}
+
+/// The largest size of the keys in each period of log time.
+#[derive(Debug, Default)]
+struct Peaks {
+    /// The start of the current period, and its peak. `None` until the first size is noted.
+    current: Option<(LogTime, u64)>,
+    /// The end and the peak of earlier periods, oldest first.
+    past: VecDeque<(LogTime, u64)>,
+}
+
+impl Peaks {
+    fn note(&mut self, log_time: LogTime, bytes: u64, period_ms: u64) {
+        let (start, peak) = self.current.get_or_insert((log_time, bytes));
+        if log_time.0.saturating_sub(start.0) > period_ms {
+            self.past.push_back((log_time, *peak));
+            self.past.drain(..self.past.len().saturating_sub(PERIODS as usize + 1));
+            (*start, *peak) = (log_time, 0);
+        }
+        *peak = bytes.max(*peak);
+    }
+
+    fn since(&self, log_time: LogTime) -> u64 {
+        let recent = self.past.iter().filter(|(end, _)| *end >= log_time);
+        recent.chain(&self.current).map(|(_, peak)| *peak).max().unwrap_or(0)
+    }
 }
 
 impl Default for Trimming {
     fn default() -> Self {
         Self {
             bytes_max: limits::HISTORY_BYTES.default,
+            min_age_ms: 0,
+            peaks: Peaks::default(),
             is_wanted: false,
             last: None,
             not_before: Time(0),
+            next_age_check: Time(0),
             next: Time::NEVER,
         }
     }
@@ -47,6 +88,11 @@ impl Replica {
     /// Sets the size limit of the history, which applies while this node leads.
     pub fn set_history_bytes_max(&mut self, bytes: u64) {
         self.trimming.bytes_max = bytes;
+    }
+
+    /// Sets the age below which changes may exceed the size limit of the history, as far as memory is free.
+    pub fn set_history_min_age(&mut self, age: Span) {
+        self.trimming.min_age_ms = age.as_millis();
     }
 
     /// Prepares the cluster for this node's etcd port, which needs history and the rules of the newest feature level.
@@ -61,24 +107,81 @@ impl Replica {
         if self.trimming.is_wanted && self.store.history_bounds().is_none() {
             return self.ask_for_history(now, effects);
         }
-        let (Phase::Member(raft), Some(_)) = (&self.phase, self.store.history_bounds()) else { return };
-        let own_limit =
-            if raft.is_leader() { sabotage!(HistoryNotTrimmed, self.trimming.bytes_max, u64::MAX) } else { u64::MAX };
-        let allowed = own_limit.min(self.memory_for_history());
-        // Entries that are not applied yet may hold the needed compaction.
-        let is_behind = match self.trimming.last {
-            _ if !raft.is_leader() => self.store.applied() < raft.commit_index(),
-            last => last.is_some_and(|id| id.term == raft.term() && id.index > self.store.applied()),
-        };
-        if self.store.history_size().bytes <= allowed || is_behind || self.store.is_unfinished() {
+        self.note_peak();
+        let (Phase::Member(raft), Some(bounds)) = (&self.phase, self.store.history_bounds()) else { return };
+        let is_leader = raft.is_leader();
+        let is_behind = self.store.applied() < raft.commit_index();
+        // A leader's entry that is not applied yet holds the needed compaction.
+        let is_in_log = self.trimming.last.is_some_and(|id| id.term == raft.term() && id.index > self.store.applied());
+        if is_leader && is_in_log || self.store.is_unfinished() {
+            return;
+        }
+        let shed = if self.store.has_shed_history() { bounds.compacted } else { Index(0) };
+        let for_size =
+            if is_leader { sabotage!(HistoryNotTrimmed, self.compaction_for_size(now), Index(0)) } else { Index(0) };
+        let revision = self.compaction_for_memory(is_leader).max(for_size).max(shed);
+        if revision == Index(0) {
             return;
         }
         if now >= self.trimming.not_before {
-            self.trimming.not_before = now + Span::millis(limits::HISTORY_TRIM_MS);
-            let revision = self.store.compaction_to_keep(allowed - (allowed / 16).min(limits::HISTORY_TRIM_BYTES_MAX));
+            let pause = if is_behind && !is_leader { limits::HISTORY_TRIM_BEHIND_MS } else { limits::HISTORY_TRIM_MS };
+            self.trimming.not_before = now + Span::millis(pause);
             self.propose_history(now, HistoryAction::Trim(revision), effects);
         }
         self.trimming.next = self.trimming.not_before;
+    }
+
+    fn note_peak(&mut self) {
+        let mut keys = self.memory.used.keys;
+        if self.trimming.peaks.current.is_none() {
+            // The peak before a restart is unknown, but it was high enough for the history that was loaded.
+            keys += self.store.history_size().bytes.saturating_sub(limits::HISTORY_YOUNG_BYTES);
+        }
+        self.trimming.peaks.note(self.snapshots.log_time(), keys, self.trimming.min_age_ms / PERIODS);
+    }
+
+    /// The compaction that keeps the history within memory, or 0.
+    fn compaction_for_memory(&self, is_leader: bool) -> Index {
+        let (memory, limits) = (&self.memory, &self.memory.binding);
+        let allowed = memory.allowed_history(limits);
+        // A follower lets the leader go first.
+        let tolerated = if is_leader { allowed } else { (allowed + allowed / 16).min(memory.free_for_history(limits)) };
+        match self.store.history_size().memory > tolerated {
+            true => self.store.compaction_to_keep(HistoryLimit::Memory(with_slack(allowed))),
+            false => Index(0),
+        }
+    }
+
+    /// The compaction that keeps the history within `history-bytes-max`, apart from its young changes, or 0.
+    fn compaction_for_size(&mut self, now: Time) -> Index {
+        let bytes = self.store.history_size().bytes;
+        if bytes <= self.trimming.bytes_max {
+            return Index(0);
+        }
+        let to_keep = |limit| self.store.compaction_to_keep(limit);
+        let for_limit = || to_keep(HistoryLimit::Bytes(with_slack(self.trimming.bytes_max)));
+        let is_memory_free = self.knows_all_memory(now) && !self.memory.binding.is_disk_short;
+        let log_time = self.raft().and_then(|raft| raft.log_time(now));
+        let Some(log_time) =
+            log_time.filter(|_| self.trimming.min_age_ms > 0 && sabotage!(YoungHistoryTrimmed, is_memory_free, false))
+        else {
+            return for_limit();
+        };
+        let young_since = LogTime(log_time.0.saturating_sub(self.trimming.min_age_ms));
+        let young_max = (limits::HISTORY_YOUNG_BYTES + self.trimming.peaks.since(young_since))
+            .saturating_sub(self.memory.used.keys);
+        let is_due = bytes > young_max || now >= self.trimming.next_age_check;
+        let for_young = || {
+            let for_size =
+                if bytes > young_max { to_keep(HistoryLimit::Bytes(with_slack(young_max))) } else { Index(0) };
+            for_size.max(to_keep(HistoryLimit::Since(young_since)))
+        };
+        let revision = if is_due { for_limit().min(for_young()) } else { Index(0) };
+        if is_due && now >= self.trimming.not_before {
+            self.trimming.next_age_check = now + AGE_CHECK;
+        }
+        self.trimming.next = self.trimming.next_age_check.max(self.trimming.not_before);
+        revision
     }
 
     /// Proposes to turn history on. The node first applies the committed entries, because one of them may have done so already.
@@ -113,4 +216,9 @@ impl Replica {
         }
         effects.more = true;
     }
+}
+
+/// The size to which a history is compacted when it exceeds `limit`, so that the next compaction is not due at once.
+fn with_slack(limit: u64) -> u64 {
+    limit - (limit / 16).min(limits::HISTORY_TRIM_BYTES_MAX)
 }

@@ -69,6 +69,23 @@ impl WaitingWrites {
         self.queue.push_back(write);
     }
 
+    /// Appends a write to a queue whose first write cannot be proposed.
+    pub(super) fn push_blocked(&mut self, write: Waiting) {
+        self.push(write);
+        self.is_blocked = true;
+    }
+
+    /// Whether a write of the same connection is queued.
+    pub(super) fn has_from(&self, other: ReplyTo) -> bool {
+        let is_same =
+            |write: &Waiting| (write.reply_to.io_loop, write.reply_to.connection) == (other.io_loop, other.connection);
+        self.queue.iter().rev().any(is_same)
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(super) fn pop(&mut self) -> Option<Waiting> {
         let write = self.queue.pop_front();
         self.bytes -= write.as_ref().map_or(0, |write| write.proposal.body.len());

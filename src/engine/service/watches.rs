@@ -54,6 +54,8 @@ struct Watch {
     stage: Stage,
     /// All changes up to at least this point have been sent.
     delivered: Cursor,
+    /// The compaction revision when the watch began. Later compactions do not end the watch while the store holds their changes (C-97).
+    compacted: Index,
 }
 
 /// The key range and options of a watch.
@@ -182,6 +184,15 @@ impl Watches {
         }
     }
 
+    /// The revision after which some watch may still need changes. A watch that has nothing to send needs only those that are on their way here.
+    pub(super) fn needed_after(&self) -> Option<Index> {
+        let needed = |watch: &Watch| match (&watch.stage, &self.recent) {
+            (Stage::Live { hit: None }, Some(recent)) => recent.up_to(),
+            _ => watch.delivered.revision.max(watch.compacted),
+        };
+        self.watches.values().map(needed).min()
+    }
+
     /// Returns the user of the watch if that user may not read its range.
     pub(super) fn denied_user(&self, id: WatchId, caller: &mut Caller, users: &Users) -> Option<UserId> {
         if users.are_initial() {
@@ -203,7 +214,15 @@ impl Watches {
     }
 
     /// Starts a watch. `permitted` is the revision of its read permit; all entries committed before the request are already published.
-    pub(super) fn begin(&mut self, id: WatchId, login: Identity, range: WatchedRange, start: Start, permitted: Index) {
+    /// `compacted` is the current compaction revision.
+    pub(super) fn begin(
+        &mut self,
+        id: WatchId,
+        login: Identity,
+        range: WatchedRange,
+        start: Start,
+        [permitted, compacted]: [Index; 2],
+    ) {
         let reading = Stage::Reading(Reading { next: Some(range.from.clone()), page: None });
         let (stage, delivered) = match start {
             Start::Now => (Stage::Behind, permitted),
@@ -219,7 +238,8 @@ impl Watches {
         self.key_bytes += range.key_bytes();
         self.of_events.extend((!range.revisions_only).then_some(id));
         self.index.add(&range);
-        self.watches.insert(id, Watch { range: Arc::new(range), login, stage, delivered: Cursor::after(delivered) });
+        self.watches
+            .insert(id, Watch { range: Arc::new(range), login, stage, delivered: Cursor::after(delivered), compacted });
     }
 
     pub(super) fn end(&mut self, id: WatchId) -> bool {
@@ -294,7 +314,8 @@ impl Watches {
     pub(super) fn send(&mut self, id: WatchId, pinned: &Pinned<'_>, scanned: &mut u64, respond: Respond<'_>) -> Next {
         let (Some(watch), Some(recent)) = (self.watches.get_mut(&id), &self.recent) else { return Next::Wait };
         let was_live = watch.is_live();
-        let next = watch.send(id, Sources { recent, pinned, scanned }, &mut self.shared, respond);
+        let next =
+            watch.send(id, Sources { recent, pinned, scanned, compacted: watch.compacted }, &mut self.shared, respond);
         if watch.is_live() && !was_live {
             self.index.arm(id, &watch.range);
         }

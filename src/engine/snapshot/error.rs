@@ -4,7 +4,7 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use protocol::ClusterId;
+use protocol::{ClusterId, Index};
 
 use crate::disk::Failed;
 use crate::exit;
@@ -26,6 +26,8 @@ pub enum SnapshotError {
     },
     /// There is no such snapshot, or it was replaced by newer ones.
     Missing,
+    /// The keys do not fit into the `memory` of the process, which needs `missing` bytes more.
+    TooLarge { index: Index, memory: u64, missing: u64 },
 }
 
 impl SnapshotError {
@@ -33,7 +35,9 @@ impl SnapshotError {
     pub fn exit_code(&self) -> i32 {
         match self {
             SnapshotError::Disk(_) => exit::IO,
-            SnapshotError::Damaged { .. } | SnapshotError::Foreign { .. } => exit::REFUSED,
+            SnapshotError::Damaged { .. } | SnapshotError::Foreign { .. } | SnapshotError::TooLarge { .. } => {
+                exit::REFUSED
+            }
             SnapshotError::NotAsOffered { .. } | SnapshotError::Missing => exit::IMPOSSIBLE,
         }
     }
@@ -103,6 +107,13 @@ impl fmt::Display for SnapshotError {
                 write!(f, "the {what} of the received snapshot does not match the offer")
             }
             SnapshotError::Missing => write!(f, "there is no such snapshot anymore"),
+            SnapshotError::TooLarge { index, memory, missing } => write!(
+                f,
+                "this node cannot hold the snapshot at index {index} in its {} MiB of memory: start it with at least {} MiB more. Its \
+                 data directory is intact",
+                memory >> 20,
+                missing >> 20
+            ),
         }
     }
 }

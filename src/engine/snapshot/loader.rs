@@ -2,14 +2,20 @@
 
 use std::path::Path;
 
+use protocol::transaction::Expiry;
 use protocol::Index;
 
 use crate::disk::Disk;
 use crate::kv::snapshot::{Header, Piece, Reason};
-use crate::kv::{Builder, Restored, Session};
+use crate::kv::{Builder, Restored, Session, REMOVAL_BYTES};
 
 use super::reader::SnapshotReader;
 use super::{SnapshotError, Snapshots};
+
+/// The memory that a key takes beyond its own bytes and those of its value, with the rounding of its blocks.
+const KEY_OVERHEAD_BYTES: u64 = 88;
+/// The same for an expiring key's place in the expiry index.
+const EXPIRY_OVERHEAD_BYTES: u64 = 48;
 
 /// A snapshot file to load. Each block is verified as it is read.
 pub struct SnapshotLoader(SnapshotReader);
@@ -20,6 +26,44 @@ pub(super) struct PartialState {
     header: Option<Header>,
     builder: Builder,
     sessions: Vec<Session>,
+    /// Set if only the last revision of the history is wanted.
+    shedding: Option<Survey>,
+}
+
+/// What a snapshot needs if only the last revision of its history is loaded (C-99).
+#[derive(Clone, Copy, Default)]
+pub(super) struct Survey {
+    /// The last revision that has changes, and their time.
+    last: Option<(Index, u32)>,
+    /// The time of the last change before that revision.
+    since: Option<u32>,
+    last_bytes: u64,
+    key_bytes: u64,
+}
+
+impl Survey {
+    /// The memory that the state needs, including the reserve for its expiring keys.
+    pub(super) fn bytes(&self) -> u64 {
+        self.key_bytes + self.last_bytes
+    }
+
+    fn add(&mut self, piece: Piece<'_>) {
+        match piece {
+            Piece::Changes(changes) => changes.for_each(|change| {
+                if self.last.is_none_or(|(revision, _)| revision < change.what.revision()) {
+                    (self.since, self.last_bytes) = (self.last.map(|(_, seconds)| seconds), 0);
+                }
+                self.last = Some((change.what.revision(), change.seconds));
+                self.last_bytes += KEY_OVERHEAD_BYTES + REMOVAL_BYTES / 2 + change.key.len() as u64;
+            }),
+            Piece::Items(items) => items.for_each(|(item, expiry)| {
+                let (key, value) = (item.key.len() as u64, item.versioned.value.len() as u64);
+                let for_expiry = if expiry == Expiry::Never { 0 } else { EXPIRY_OVERHEAD_BYTES + key + REMOVAL_BYTES };
+                self.key_bytes += KEY_OVERHEAD_BYTES + key + value + value / 16 + for_expiry;
+            }),
+            _ => {}
+        }
+    }
 }
 
 impl SnapshotLoader {
@@ -33,12 +77,33 @@ impl SnapshotLoader {
         SnapshotReader::open(disk, path.to_owned()).map(Self)
     }
 
-    pub fn run(mut self) -> Result<Restored, SnapshotError> {
-        let mut state = PartialState::default();
+    pub fn run(self) -> Result<Restored, SnapshotError> {
+        Ok(self.run_within(u64::MAX, None)?.expect("there is no limit"))
+    }
+
+    /// Loads the state, unless it takes more than `memory_max`. With a survey of the file, loads only the last revision of the history.
+    pub(super) fn run_within(
+        mut self,
+        memory_max: u64,
+        shedding: Option<Survey>,
+    ) -> Result<Option<Restored>, SnapshotError> {
+        let mut state = PartialState { shedding, ..PartialState::default() };
+        while state.bytes() <= memory_max {
+            match self.0.next()? {
+                Piece::End(_) => return state.finish().map(Some).map_err(|reason| self.0.damaged(reason)),
+                piece => state.add(piece),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads the file without loading it.
+    pub(super) fn survey(mut self) -> Result<Survey, SnapshotError> {
+        let mut survey = Survey::default();
         loop {
             match self.0.next()? {
-                Piece::End(_) => return state.finish().map_err(|reason| self.0.damaged(reason)),
-                piece => state.add(piece),
+                Piece::End(_) => return Ok(survey),
+                piece => survey.add(piece),
             }
         }
     }
@@ -50,7 +115,13 @@ impl PartialState {
         match piece {
             Piece::Part | Piece::End(_) => {}
             Piece::Header(header) => {
-                (self.builder, self.header) = (Builder::with_features(header.features), Some(header))
+                self.builder = match self.shedding {
+                    Some(Survey { last: Some((revision, _)), since, .. }) => {
+                        Builder::shedding(header.features, revision, since)
+                    }
+                    _ => Builder::with_features(header.features),
+                };
+                self.header = Some(header);
             }
             Piece::Changes(changes) => changes.for_each(|change| self.builder.push_change(&change)),
             Piece::Items(items) => {
@@ -67,7 +138,7 @@ impl PartialState {
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.builder.bytes()
+        self.builder.memory()
     }
 
     /// Returns the state. Call this after the decoder has returned the end of the file.

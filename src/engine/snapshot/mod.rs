@@ -38,6 +38,7 @@ use crate::disk::Disk;
 use crate::kv::snapshot::Header;
 use crate::kv::{provisional, Restored};
 use crate::limits;
+use crate::limits::memory::Budgets;
 
 use reader::SnapshotReader;
 
@@ -86,6 +87,8 @@ pub struct Snapshots {
     dir: PathBuf,
     /// Ascending by index.
     kept: Vec<Kept>,
+    /// The memory into which [`Snapshots::load_newest`] loads.
+    budgets: Budgets,
 }
 
 #[derive(Debug)]
@@ -102,7 +105,8 @@ impl Snapshots {
     /// found are durable when this returns.
     pub fn open(disk: &Disk, dir: &Path) -> Result<Snapshots, SnapshotError> {
         disk.create_dir(dir)?;
-        let mut snapshots = Snapshots { disk: disk.clone(), dir: dir.to_owned(), kept: Vec::new() };
+        let mut snapshots =
+            Snapshots { disk: disk.clone(), dir: dir.to_owned(), kept: Vec::new(), budgets: Budgets::UNLIMITED };
         for name in snapshots.names()? {
             let path = dir.join(&name);
             match name.rsplit_once('.') {
@@ -135,7 +139,7 @@ impl Snapshots {
             if let Some(expected) = cluster.filter(|&cluster| !provisional::becomes(summary.cluster, cluster)) {
                 return Err(foreign(expected));
             }
-            match SnapshotLoader::begin(self, summary.position.id.index).and_then(SnapshotLoader::run) {
+            match self.load(summary.position.id.index) {
                 Ok(restored) => {
                     let cluster = cluster.unwrap_or(summary.cluster);
                     let position = restore::position_in(cluster, &restored.identity, restored.position);
@@ -149,6 +153,29 @@ impl Snapshots {
             }
         }
         Ok(None)
+    }
+
+    /// Makes [`Snapshots::load_newest`] keep within the store's budget.
+    pub fn within(self, budgets: Budgets) -> Snapshots {
+        Snapshots { budgets, ..self }
+    }
+
+    /// Loads a snapshot with its whole history, or else with as little as possible (C-99).
+    fn load(&self, index: Index) -> Result<Restored, SnapshotError> {
+        let begin = || SnapshotLoader::begin(self, index);
+        if let Some(restored) = begin()?.run_within(self.budgets.store, None)? {
+            return Ok(restored);
+        }
+        let survey = begin()?.survey()?;
+        let too_large = || SnapshotError::TooLarge {
+            index,
+            memory: self.budgets.memory,
+            missing: self.budgets.missing_for(survey.bytes()),
+        };
+        let restored = begin()?.run_within(self.budgets.store, Some(survey))?.ok_or_else(too_large)?;
+        crate::mark!("snapshot: loaded without its history");
+        log::warn!("the history in the snapshot at index {index} does not fit into memory: this node asks the leader to compact it");
+        Ok(restored)
     }
 
     pub fn newest(&self) -> Option<Summary> {

@@ -12,6 +12,7 @@
 
 mod backlog;
 mod client;
+mod holds;
 mod listing;
 mod reading;
 #[cfg(test)]
@@ -38,6 +39,7 @@ use crate::sampler::Sampler;
 use crate::{etcd, redis, Closed, Host, Protocol, RequestCounts};
 use backlog::Backlog;
 use client::{Client, Clients};
+use holds::Hold;
 pub use listing::ClientInfo;
 use writing::Unsent;
 
@@ -78,6 +80,7 @@ pub struct Connections {
     service: Service,
     front_ends: FrontEnds,
     reader: Reader,
+    hold: Hold,
     buffers: Buffers,
     recorder: Recorder,
     clients: Clients,
@@ -110,6 +113,7 @@ impl Connections {
             sampler: Sampler::new(settings.seed),
             settings,
             reader,
+            hold: Hold::default(),
             buffers,
             recorder,
             clients: Clients::default(),
@@ -142,6 +146,7 @@ impl Connections {
         client.apply(after, &mut self.readable);
         client.note_readable(&mut self.readable);
         self.clients.insert(client);
+        self.hold_history();
     }
 
     /// Reports that a socket may have input. `is_ending` means that the event reported end of stream or an error, so no further event will follow.
@@ -209,6 +214,7 @@ impl Connections {
         self.sampler.expire(now);
         self.send_backlog(host);
         self.sweep(host);
+        self.release_history();
     }
 
     /// Whether the next iteration has work to do even if nothing arrives.

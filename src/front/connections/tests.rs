@@ -159,6 +159,17 @@ fn frames_that_are_cut_anywhere_arrive_and_the_buffer_goes_back() {
 }
 
 #[test]
+fn renewals_are_taken_while_other_writes_are_paused_c95() {
+    let (mut rig, mut renewal) = (Rig::new(), Vec::new());
+    let (writer, keeper) = (rig.client(), rig.client());
+    Command::encode_keep_leases(&[SessionId(7)], &mut renewal);
+    rig.front.service().published().set_paused(true);
+    rig.send(writer, &frames(PUT, 1));
+    rig.send(keeper, &frames(Wire::Write(Command::decode(&renewal).unwrap()), 1));
+    assert!(matches!(&rig.turn()[..], [Request::Propose { body, .. }] if *body == renewal));
+}
+
+#[test]
 fn without_a_buffer_the_socket_is_not_read() {
     let mut rig = Rig::with(unlimited(1), 0);
     let id = rig.client();

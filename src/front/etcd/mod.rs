@@ -33,7 +33,7 @@ use engine::random::SplitMix64;
 use engine::replica::{ConnectionId, Published};
 use engine::service::{Identity, Response, Service, Tag};
 use engine::time::{Span, Time};
-use protocol::NodeId;
+use protocol::{Index, NodeId};
 
 use crate::http::{Stop, StreamId, Transport};
 use crate::protocols::{After, Pressure, Step, Turn};
@@ -267,7 +267,7 @@ impl FrontEnd {
             shared: &self.shared,
             scratch: &mut self.scratch,
             pinned: &pinned,
-            history: pinned.history(),
+            history: pinned.history().map(|history| history.held_from(Index(0))),
             revision: None,
             stream: 0,
             timeout: Span(0),
@@ -280,12 +280,14 @@ impl FrontEnd {
         } else {
             CLIENT_OUT_BYTES_MAX.saturating_sub(turn.output.unsent().len())
         };
+        let compacted = context.history.map_or(Index(0), |history| history.bounds().compacted);
         let (out, mut halted) = (turn.output.out(), None);
         let mut line = Line { out_max: out.len() + room, out, transport: &mut client.transport, pool };
         for _ in 0..client.calls.ready.len() {
             let Some(stream) = client.calls.ready.pop_front() else { break };
             let Some(call) = client.calls.open.get_mut(stream) else { continue };
             call.is_ready = false;
+            call.compacted.get_or_insert(compacted);
             let result = call.admit(&mut context, &mut client.recognised).and_then(|login| {
                 context.connection.caller.set_login(login);
                 let result = call.run(&mut context, &mut line);
@@ -363,6 +365,10 @@ impl Client {
 
     pub(crate) fn has_calls(&self) -> bool {
         self.calls.open.len() > 0
+    }
+
+    pub(crate) fn history_needed_after(&mut self) -> Option<Index> {
+        self.calls.open.values_mut().filter_map(|call| call.history_needed_after()).min()
     }
 
     /// Lets a call continue that has waited for memory.

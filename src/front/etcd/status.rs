@@ -123,7 +123,9 @@ impl Status {
     /// Classifies the failure of a request.
     pub fn kind(&self, request: RequestKind) -> ErrorKind {
         match self.code {
-            _ if *self == Status::TIMED_OUT && request == RequestKind::Write => ErrorKind::UnknownOutcome,
+            _ if [Status::TIMED_OUT, Status::REPLY_COMPACTED].contains(self) && request == RequestKind::Write => {
+                ErrorKind::UnknownOutcome
+            }
             Code::DeadlineExceeded if request == RequestKind::Write => ErrorKind::UnknownOutcome,
             _ if *self == Status::NO_SPACE => ErrorKind::NoSpace,
             _ if [Status::USER_EMPTY, Status::AUTH_FAILED].contains(self) => ErrorKind::Denied,
@@ -140,6 +142,10 @@ impl Status {
             Reason::Deadline | Reason::LeaderChanged => Status::TIMED_OUT,
             Reason::Overload => Status::TOO_MANY_REQUESTS,
             Reason::NoSpace => Status::NO_SPACE,
+            Reason::RemovalTooLarge => Status::new(
+                Code::ResourceExhausted,
+                "raftkv: not enough memory to delete so many keys at once; nothing was deleted, delete the range in parts",
+            ),
             Reason::Stopping => Status::STOPPED,
             Reason::Denied => Status::PERMISSION_DENIED,
             Reason::LoginFailed => Status::AUTH_FAILED,

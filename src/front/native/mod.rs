@@ -10,6 +10,7 @@ use engine::limits;
 use engine::metrics::Counter;
 use engine::replica::Published;
 use engine::service::{Connection, Refusal, Response, Service, Tag};
+use protocol::command::{Command, LEASES_KEPT_MAX};
 use protocol::frame::{self, FrameError};
 use protocol::repeated::RepeatedEvents;
 use protocol::reply::Reason;
@@ -113,7 +114,7 @@ impl FrontEnd {
         }
         let kind = bytes.get(KIND_AT).map(|kind| Kind::from_wire(*kind).ok());
         if !turn.pressure.allows(turn.connection, turn.output.unsent().len())
-            || !may_take(turn.service, turn.connection, kind.flatten())
+            || !may_take(turn.service, turn.connection, kind.flatten(), bytes)
         {
             return Err(Step::Paused);
         }
@@ -171,10 +172,10 @@ impl FrontEnd {
 
 /// Whether the service can accept a request of this kind now (C-26). Kinds that are answered at once hold no resources, and are always accepted.
 #[inline]
-fn may_take(service: &Service, connection: &Connection, kind: Option<Kind>) -> bool {
+fn may_take(service: &Service, connection: &Connection, kind: Option<Kind>, input: &[u8]) -> bool {
     use Kind::*;
     match kind {
-        Some(Write) => service.may_write(),
+        Some(Write) => service.may_write() || service.may_renew() && begins_with_renewal(input),
         Some(Get | GetEnd | Watch | SnapshotTake | Lead | MemberChange | Leases | Users | Login) => {
             service.credits() > 0
         }
@@ -182,4 +183,11 @@ fn may_take(service: &Service, connection: &Connection, kind: Option<Kind>) -> b
         Some(CloseView) => !service.is_batch_full(),
         _ => true,
     }
+}
+
+#[cold]
+fn begins_with_renewal(input: &[u8]) -> bool {
+    let bytes_max = frame::client_frame_bytes_max(0, LEASES_KEPT_MAX * size_of::<u64>());
+    let Ok(Some((frame, _))) = frame::split(input, bytes_max) else { return false };
+    Request::decode(&frame).is_ok_and(|incoming| matches!(incoming.request, Request::Write(Command::KeepLeases(_))))
 }

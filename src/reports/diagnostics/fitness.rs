@@ -13,6 +13,9 @@ pub struct Fitness {
     pub heartbeat_ms: u64,
     pub state_bytes: u64,
     pub state_bytes_max: u64,
+    /// The size of the keys alone, and the size at which they fill the store. Older versions report neither.
+    pub keys_bytes: Option<u64>,
+    pub keys_bytes_max: Option<u64>,
     pub client_connections: u64,
     /// The time until the node's certificate or its issuer expires, or `None` without TLS.
     pub certificate_seconds_left: Option<i64>,

@@ -22,7 +22,7 @@ pub use clients::{ClientGroup, Clients};
 pub use fitness::{Fitness, Machine, PeerDistance};
 pub use keys::{KeyDetails, KeyEntry, KeyPage, Version};
 pub use leases::{Contender, Lease, LeasePage, Lock, Locks};
-pub use memory::memory_limit;
+pub use memory::{memory_limit, MemoryMeter};
 pub use overview::{Event, EventKind, NodeDetails, NodeOverview, Overview, Percentiles, Problem, Sample, WriteStages};
 pub use query::Query;
 pub use text::Text;

@@ -2,7 +2,40 @@
 //! systemd unit) or by `ulimit -d`.
 
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Component, Path, PathBuf};
+
+/// The allowance for thread stacks within RLIMIT_DATA.
+const STACK_BYTES: u64 = 24 << 20;
+
+/// Measures how much of [`memory_limit`] the process uses.
+#[derive(Debug)]
+#[allow(clippy::disallowed_types, reason = "a file of /proc, which the simulated disk does not have")]
+pub struct MemoryMeter {
+    statm: fs::File,
+    /// The limit is RLIMIT_DATA, which counts what is mapped instead of what is resident.
+    counts_mappings: bool,
+}
+
+impl MemoryMeter {
+    /// Returns `None` without `/proc`.
+    #[allow(clippy::disallowed_types, reason = "see the type")]
+    pub fn open() -> Option<MemoryMeter> {
+        let counts_mappings = data_limit(Path::new("/")).is_some_and(|limit| Some(limit) == memory_limit());
+        Some(MemoryMeter { statm: fs::File::open("/proc/self/statm").ok()?, counts_mappings })
+    }
+
+    /// The anonymous memory in bytes. Pages of files are left out, because the system can drop them.
+    pub fn used(&self) -> Option<u64> {
+        let mut text = [0; 160];
+        let length = self.statm.read_at(&mut text, 0).ok()?;
+        let mut pages = str::from_utf8(&text[..length]).ok()?.split_whitespace().map(|pages| pages.parse::<u64>().ok());
+        let (resident, of_files, mapped) = (pages.nth(1)??, pages.next()??, pages.nth(2)??);
+        let page = rustix::param::page_size() as u64;
+        let anonymous = resident.saturating_sub(of_files) * page;
+        Some(if self.counts_mappings { anonymous.max((mapped * page).saturating_sub(STACK_BYTES)) } else { anonymous })
+    }
+}
 
 /// Returns the memory limit in bytes, or `None` if the system reports none.
 pub fn memory_limit() -> Option<u64> {
@@ -18,7 +51,6 @@ fn available_below(root: &Path) -> Option<u64> {
 
 /// Returns RLIMIT_DATA minus an allowance for thread stacks, which count against it even when untouched.
 fn data_limit(root: &Path) -> Option<u64> {
-    const STACK_BYTES: u64 = 24 << 20;
     let text = fs::read_to_string(root.join("proc/self/limits")).ok()?;
     let soft = text.lines().find_map(|line| line.strip_prefix("Max data size"))?.split_whitespace().next()?;
     Some(soft.parse::<u64>().ok()?.saturating_sub(STACK_BYTES))

@@ -53,6 +53,9 @@ pub struct NodeDetails {
     pub now_ms: u64,
     pub is_installing_snapshot: bool,
     pub state_bytes_max: u64,
+    /// The size of the keys at which the store is full, and the memory of the process. Older versions report neither.
+    pub keys_bytes_max: Option<u64>,
+    pub memory_bytes: Option<u64>,
     /// `None` while history is off.
     pub history_bytes_max: Option<u64>,
     pub history_seconds: u64,
@@ -75,6 +78,9 @@ pub struct Sample {
     pub stages_us: Option<WriteStages>,
     pub state_bytes: u64,
     pub history_bytes: u64,
+    /// The memory of the process in bytes, by what it is used for. Empty for an older version.
+    #[serde(default)]
+    pub memory: BTreeMap<String, u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -53,9 +53,9 @@ kinds! {
     CatchingUp = "catching_up";
     /// A node is stopping.
     Stopping = "stopping";
-    /// Client requests are paused: too many bytes are uncommitted, the queue of writes to forward is full, or a snapshot blocks writes.
+    /// Client requests are paused: too many bytes are uncommitted, the queue of writes to forward is full, or many writes wait for memory.
     Paused = "paused";
-    /// The state has reached `state-bytes-max`.
+    /// The state has reached `state-bytes-max`, or fills a member's memory.
     StateFull = "state_full";
     /// The leader refuses writes for lack of disk space or memory.
     WritesRefused = "writes_refused";
@@ -79,13 +79,15 @@ kinds! {
     HistoryShort = "history_short";
     /// A node listens beyond loopback, and lets clients write without a login or a certificate.
     OpenToEveryone = "open_to_everyone";
+    /// A node has less memory than another, which limits the keys and the history of the whole cluster.
+    LessMemory = "less_memory";
 }
 
 impl Kind {
     /// Whether this kind is a warning. Warnings do not make `raftkv status` fail, because the cluster serves all requests meanwhile.
     pub fn is_warning(self) -> bool {
         use Kind::*;
-        matches!(self, ReloadFailed | SettingDiffers | RestartNeeded | HistoryShort | OpenToEveryone)
+        matches!(self, ReloadFailed | SettingDiffers | RestartNeeded | HistoryShort | OpenToEveryone | LessMemory)
     }
 
     /// Whether a node can detect this kind by itself. The other kinds require a client that queries all nodes.
@@ -111,7 +113,8 @@ impl Kind {
             Kind::Down => "start each node, or check its server log",
             Kind::NotConnected => "check the network and the peer addresses",
             Kind::Paused => "look for a slow disk, follower or leader, or a snapshot in progress",
-            Kind::HistoryShort => "raise history-bytes-max, or state-bytes-max if the keys nearly fill it",
+            Kind::HistoryShort => "raise history-bytes-max, or give all nodes more memory if the keys nearly fill it",
+            Kind::LessMemory => "give all nodes the same memory",
             Kind::OpenToEveryone => "unless the whole network is trusted, set up users or require TLS",
             Kind::StateFull => "remove keys, or give all nodes more memory",
             _ => return None,

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::{ArgMatches, Subcommand};
 use engine::limits::{self, memory::Holder, memory::Shape};
-use notation::{Notation as _, Peers, Size};
+use notation::{Millis, Notation as _, Peers, Size};
 use serde_json::{json, Map, Value};
 
 use super::logging::LogSinks;
@@ -193,6 +193,7 @@ fn effective(typed: &MergedSettings, config: &Config) -> Vec<Effective> {
             "pool-bytes" => Some(Size(config.pool_bytes as u64).show()),
             "state-bytes-max" => Some(Size(config.state_bytes_max).show()),
             "history-bytes-max" => Some(Size(config.history_bytes_max).show()),
+            "history-min-age" => Some(Millis(config.history_min_age.as_millis()).show()),
             "log-file" => typed.settings.log_file.as_ref().and_then(|_| log_file(config)),
             "log-sinks" => Some(LogSinks(config.logging.sinks.clone()).show()),
             _ => {

@@ -155,11 +155,15 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let history_bytes_max =
         settings.history_bytes_max.or(Some(Size((state_bytes_max / 4).min(limits::HISTORY_BYTES.default))));
     let history_bytes_max = size(typed, "history-bytes-max", history_bytes_max, limits::HISTORY_BYTES)?;
+    // An explicit size is a hard limit, unless an age is set too.
+    let default_age = Millis(if settings.history_bytes_max.is_some() { 0 } else { limits::HISTORY_MIN_AGE_MS });
+    let history_min_age = settings.history_min_age.unwrap_or(default_age);
     if let Some(memory) = memory.filter(|memory| *memory <= state_bytes_max) {
         warnings.push(format!(
-            "{} is more than the {} MiB of memory available to this process: it would be killed before it starts refusing writes",
+            "{} is more than the {} MiB of memory available to this process: the store will be full at about {} MiB",
             typed.name("state-bytes-max"),
-            memory >> 20
+            memory >> 20,
+            budgets.state >> 20
         ));
     }
     Ok(Config {
@@ -197,6 +201,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         pool_bytes: settings.pool_bytes.map_or(budgets.pool, |_| shape.pool_bytes) as usize,
         state_bytes_max,
         history_bytes_max,
+        history_min_age: Span::millis(bounded(typed, "history-min-age", history_min_age, history_min_age.0)?.0),
         snapshot_log_bytes: size(typed, "snapshot-log-bytes", settings.snapshot_log_bytes, limits::SNAPSHOT_LOG_BYTES)?,
         snapshot_bytes_per_second: snapshot_rate
             .map(|rate| bounded(typed, "snapshot-bytes-per-second", rate, rate.0).map(|Size(bytes)| bytes))

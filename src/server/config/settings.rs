@@ -247,6 +247,9 @@ settings! {
     /// state-bytes-max, at most 2GiB]
     #[arg(long, env = "RAFTKV_HISTORY_BYTES_MAX", value_parser = reader::<Size>("history-bytes-max"), value_name = "SIZE")]
     history_bytes_max: Size,
+    /// Changes younger than this may exceed history-bytes-max while memory is free [default: 1h; 0s if history-bytes-max is set]
+    #[arg(long, env = "RAFTKV_HISTORY_MIN_AGE", value_parser = reader::<Millis>("history-min-age"), value_name = "TIME")]
+    history_min_age: Millis,
     /// Minimum growth of the Raft log between two snapshots; with a large state, a snapshot also waits until it would halve the time of a
     /// start, or until writes pause [default: 64MiB]
     #[arg(long, env = "RAFTKV_SNAPSHOT_LOG_BYTES", value_parser = reader::<Size>("snapshot-log-bytes"), value_name = "SIZE")]

@@ -37,6 +37,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("tls-crl", "/etc/raftkv/revoked.crl"),
     ("state-bytes-max", "8GiB"),
     ("history-bytes-max", "2GiB"),
+    ("history-min-age", "1h"),
     ("log-file", "/var/log/raftkv/node-{id}.log"),
     ("log-pattern", "%Y-%m-%dT%H:%M:%S.%6fZ %{level:5} %{thread} %{logger}: %{message}"),
 ];

@@ -63,6 +63,7 @@ impl Bounds {
             "etcd-request-bytes-max" => {
                 Some(Bounds { min: 1, max: front::etcd::limits::WRITE_BYTES_MAX as u64, unit: Unit::Bytes })
             }
+            "history-min-age" => Some(Bounds { min: 0, max: 365 * 24 * 3_600_000, unit: Unit::Millis }),
             "replace-lost-disk" => Some(Bounds {
                 min: limits::REPLACE_LOST_DISK_MS_MIN,
                 max: limits::REPLACE_LOST_DISK_MS_MAX,

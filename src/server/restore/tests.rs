@@ -57,7 +57,7 @@ fn backup(disk: &VirtualDisk, boot: u64) -> (Store, PathBuf) {
         features: Default::default(),
         users: Default::default(),
     };
-    let view = store.open_snapshot_view(boot, false).expect("a free view");
+    let view = store.open_snapshot_view(boot).expect("a free view");
     let taker = Taker { node: NodeId(0), incarnation: Incarnation(8) };
     let mut taking = snapshot::IncrementalWriter::begin(&snapshots, taker, contents, view).expect("a file");
     let mut reader = store.reader();

@@ -64,7 +64,8 @@ pub(super) fn open(config: &Config) -> Result<Opened, StartError> {
     })?;
     let mut former = damaged::resume(&space.for_log(), dir)
         .map_err(|error| StartError { exit_code: error.exit_code(), text: error.to_string() })?;
-    let open = || startup::open(&space.for_log(), &space.for_snapshots(), dir, options.clone(), in_parallel);
+    let open =
+        || startup::open(&space.for_log(), &space.for_snapshots(), dir, options.clone(), config.budgets, in_parallel);
     let unopened = |error: StorageError| StartError { exit_code: error.exit_code(), text: error.to_string() };
     let storage = open().or_else(|error| {
         if !error.is_loss() {

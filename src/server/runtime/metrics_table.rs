@@ -289,6 +289,36 @@ pub(super) const TABLE: &[Row] = &[
     gauge("state_limit_bytes", "Maximum size of the state (state-bytes-max).", |process, _| {
         Value::Number(process.live.state_bytes_max())
     }),
+    gauge("memory_bytes", "The memory of the process, by what it is used for.", |process, _| {
+        Value::By(
+            "part",
+            process.published.memory.ledger().parts().map(|(part, bytes)| (part.to_owned(), bytes)).into(),
+        )
+    }),
+    gauge(
+        "memory_limit_bytes",
+        "The memory that the process may use; 0 = the system reports no limit.",
+        |process, _| Value::Number(process.config.memory.unwrap_or(0)),
+    )
+    .in_status("memory_limit_bytes"),
+    gauge(
+        "keys_limit_bytes",
+        "The size of the keys at which the store is full: state-bytes-max, or less if memory is full sooner.",
+        |process, _| Value::Number(process.published.memory.keys_max()),
+    )
+    .in_status("keys_limit_bytes"),
+    counter("writes_delayed", "Writes that waited for memory to be freed.", |process, _| {
+        Value::Number(process.published.memory.counts().delayed_writes)
+    })
+    .in_status("writes_delayed"),
+    counter("defragmentations", "Times that the node has moved keys in order to return unused space.", |process, _| {
+        Value::Number(process.published.memory.counts().defragmentations)
+    })
+    .in_status("defragmentations"),
+    counter("history_shed", "Times that the node had to discard history before the cluster did.", |process, _| {
+        Value::Number(process.published.memory.counts().sheds)
+    })
+    .in_status("history_shed"),
     gauge("history_on", "1 = history is on.", |process, now| {
         Value::Number(process.published.history(now).is_on.into())
     }),

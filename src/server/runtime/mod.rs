@@ -7,7 +7,7 @@
 //! bulk             bulk_worker   old entries, new segments         blocks on the disk
 //! names            names         host name resolution              blocks on name servers
 //! passwords        passwords     logins                            computes slow hashes
-//! memory           (pool)        memory for the state's growth     takes the page faults
+//! memory           memory        memory for the state's growth     takes the page faults, measures the process
 //! log              (logging)     the server log
 //! admin            admin         /metrics, /status and probes      reads published values
 //! inspect, survey  diagnostics   reports for operators             read keys, and wait for other nodes
@@ -36,6 +36,7 @@ mod events;
 mod gauges;
 mod handshakes;
 mod io_loop;
+mod memory;
 mod metrics_table;
 mod names;
 mod passwords;
@@ -123,7 +124,7 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     let files = system::raise_file_limit();
     #[cfg(debug_assertions)]
     arm_sabotage();
-    spawn_prefault_thread();
+    memory::spawn(config.budgets).map_err(cannot_start)?;
     let supervisor = Supervisor::from_environment();
     let cpu_time = || Span(system::cpu_time().iter().map(|time| time.0).sum());
     let data_directory::Opened { disk, storage, space, formation, former } =
@@ -211,19 +212,6 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     let threads = spawn().map_err(cannot_start)?;
     Ok(Server { threads, loaded: process.config.clone(), process, supervisor, handed_over })
 }
-
-/// Starts the thread that prefaults memory. Call this before loading a snapshot, which allocates much memory. The server also works without
-/// the thread, which is never joined.
-#[cfg(not(feature = "global-memory"))]
-fn spawn_prefault_thread() {
-    let thread = std::thread::Builder::new().name("memory".to_owned()).spawn(|| engine::pool::keep_spans_ahead());
-    if let Err(error) = thread {
-        warn!("cannot start the thread that prefaults memory; continuing without it: {error}");
-    }
-}
-
-#[cfg(feature = "global-memory")]
-fn spawn_prefault_thread() {}
 
 fn start_logging(config: &Config) -> Result<(), StartError> {
     logging::start(config.logging.clone())

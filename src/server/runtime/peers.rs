@@ -22,6 +22,7 @@ use log::{debug, info, warn};
 use mio::event::Event;
 use mio::Poll;
 use protocol::format::{Member, Refusal};
+use protocol::memory::MemoryReport;
 use protocol::message::Envelope;
 use protocol::starts::StartReport;
 use protocol::{DecodeError, FrameError, NodeId};
@@ -186,11 +187,11 @@ impl Peers {
         }
     }
 
-    /// Queues a [`StartReport`], which reports a node's restart, if the receiver is connected.
-    pub(super) fn report_start(&mut self, to: NodeId, report: &StartReport) {
+    /// Queues the frame of a report that is not a [`Message`](protocol::message::Message), if the receiver is connected.
+    pub(super) fn report(&mut self, to: NodeId, encode: impl FnOnce(&mut Vec<u8>)) {
         let Some(key) = self.links.of(to) else { return };
         let mut frame = Vec::new();
-        report.encode(&mut frame);
+        encode(&mut frame);
         self.connections[key].socket.send_frames(frame);
         note(&mut self.unsent, key);
     }
@@ -541,6 +542,11 @@ fn take_messages(
         if frame.number() == StartReport::NUMBER {
             let report = StartReport::decode(&frame).map_err(|error| unreadable(&error))?;
             replica.step(now, Input::StartReported { from: peer, report });
+            continue;
+        }
+        if frame.number() == MemoryReport::NUMBER {
+            let report = MemoryReport::decode(&frame).map_err(|error| unreadable(&error))?;
+            replica.step(now, Input::MemoryReported { from: peer, report });
             continue;
         }
         if spare.capacity() == 0 {

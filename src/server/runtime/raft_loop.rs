@@ -208,6 +208,8 @@ impl RaftLoop {
             self.watchdog.turned(now);
             self.replica.set_state_bytes_max(self.process.live.state_bytes_max());
             self.replica.set_history_bytes_max(self.process.live.history_bytes_max());
+            self.replica.set_history_min_age(self.process.live.history_min_age());
+            self.replica.set_process_memory(super::memory::measured());
             self.replica.set_level_held(self.process.live.is_level_held());
             self.replica.set_reads_by(self.process.live.reads_by());
             self.replica.set_wall_clock(now, LogTime(system::wall_clock_ms()));
@@ -371,7 +373,8 @@ impl RaftLoop {
             effects.warnings.drain(..).for_each(|warning| self.peers.complain(now, warning));
             seen.observe_append(effects);
             self.append(effects);
-            effects.start_reports.drain(..).for_each(|(to, report)| self.peers.report_start(to, &report));
+            effects.start_reports.drain(..).for_each(|(to, report)| self.peers.report(to, |out| report.encode(out)));
+            effects.memory_reports.drain(..).for_each(|(to, report)| self.peers.report(to, |out| report.encode(out)));
             for envelope in effects.messages.drain(..) {
                 self.peers.send(&envelope);
                 if let Message::AppendEntries(append) = envelope.message {

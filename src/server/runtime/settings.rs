@@ -100,6 +100,8 @@ pub struct Config {
     pub state_bytes_max: u64,
     /// The maximum size of the history, in bytes.
     pub history_bytes_max: u64,
+    /// Younger changes may exceed that size while memory is free.
+    pub history_min_age: Span,
     /// The minimum number of bytes of applied entries between snapshots.
     pub snapshot_log_bytes: u64,
     /// The rate limit for writing snapshots and, separately, for sending them.
@@ -117,6 +119,7 @@ pub const RELOADABLE: &[&str] = &[
     "value-bytes-max",
     "state-bytes-max",
     "history-bytes-max",
+    "history-min-age",
     "tls-cert",
     "tls-key",
     "tls-ca",
@@ -209,7 +212,6 @@ impl Config {
             budgets: self.budgets,
             snapshot_log_bytes_min: self.snapshot_log_bytes,
             snapshot_state_percent: limits::SNAPSHOT_STATE_PERCENT,
-            snapshot_held_bytes_max: limits::SNAPSHOT_VIEW_BYTES_MAX as u64,
         })
     }
 
@@ -295,6 +297,7 @@ impl Config {
             ("pool-bytes", self.pool_bytes != new.pool_bytes),
             ("state-bytes-max", self.state_bytes_max != new.state_bytes_max),
             ("history-bytes-max", self.history_bytes_max != new.history_bytes_max),
+            ("history-min-age", self.history_min_age != new.history_min_age),
             ("snapshot-log-bytes", self.snapshot_log_bytes != new.snapshot_log_bytes),
             ("snapshot-bytes-per-second", self.snapshot_bytes_per_second != new.snapshot_bytes_per_second),
         ];
@@ -348,6 +351,7 @@ pub(super) struct Live {
     value_bytes_max: AtomicUsize,
     state_bytes_max: AtomicU64,
     history_bytes_max: AtomicU64,
+    history_min_age: AtomicU64,
     is_level_held: AtomicBool,
     reads_by: AtomicU8,
     /// Settings that have changed, and take effect only at a restart.
@@ -364,6 +368,7 @@ impl Live {
             value_bytes_max: AtomicUsize::new(value),
             state_bytes_max: AtomicU64::new(config.state_bytes_max),
             history_bytes_max: AtomicU64::new(config.history_bytes_max),
+            history_min_age: AtomicU64::new(config.history_min_age.0),
             is_level_held: AtomicBool::new(config.is_level_held),
             reads_by: AtomicU8::new(config.reads_by as u8),
             awaiting_restart: Mutex::default(),
@@ -388,6 +393,10 @@ impl Live {
 
     pub(super) fn history_bytes_max(&self) -> u64 {
         self.history_bytes_max.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn history_min_age(&self) -> Span {
+        Span(self.history_min_age.load(Ordering::Relaxed))
     }
 
     /// Whether `cluster-level` is `hold`.
@@ -439,6 +448,7 @@ impl Live {
         self.value_bytes_max.store(new.value_bytes_max, Ordering::Relaxed);
         self.state_bytes_max.store(new.state_bytes_max, Ordering::Relaxed);
         self.history_bytes_max.store(new.history_bytes_max, Ordering::Relaxed);
+        self.history_min_age.store(new.history_min_age.0, Ordering::Relaxed);
         self.is_level_held.store(new.is_level_held, Ordering::Relaxed);
         self.reads_by.store(new.reads_by as u8, Ordering::Relaxed);
     }

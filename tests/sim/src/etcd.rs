@@ -224,7 +224,7 @@ fn check_cancellation(seen: Option<u64>, reply: &Message, node: u32, oracle: &Or
     let (compacted, bounds) = (reply.number(5), oracle.model.history.at(oracle.commit_index()));
     let is_right = match compacted {
         0 => !reply.nested(6).0.is_empty(),
-        _ => seen < Some(compacted) && bounds.is_none_or(|bounds| compacted <= bounds.compacted),
+        _ => seen < Some(compacted) && bounds.is_none_or(|bounds| compacted <= bounds.compacted.max(oracle.shed)),
     };
     if !is_right {
         violated(

@@ -191,7 +191,7 @@ impl Historian {
             (_, _, _, Reason::HistoryOff) => possible.any(|bounds| bounds.is_none()),
             (Asked::Scan(revision) | Asked::Page(_, revision), _, _, Reason::FutureRevision) => *revision > floor,
             (Asked::Scan(revision) | Asked::Page(_, revision), _, _, Reason::Compacted) => {
-                possible.flatten().any(|bounds| *revision < bounds.compacted)
+                possible.flatten().any(|bounds| *revision < bounds.compacted.max(oracle.shed))
             }
             (Asked::Scan(revision), ReplyBody::Page(page), ..) => possible
                 .flatten()
@@ -201,6 +201,12 @@ impl Historian {
                 self.listing = (items.get(PAGE - 1).map_or_else(Vec::new, |last| [last.key, &[0]].concat()), *revision);
                 let is_page = |all: Vec<Item<'_>>| all.len() as u64 == count && all[..all.len().min(PAGE)] == items;
                 possible.flatten().any(|bounds| bounds.items(model, from, *revision).is_some_and(is_page))
+            }
+            // A node that has shed history reports its own bounds.
+            (Asked::Versions(_) | Asked::Status, ..)
+                if model.history.at(seen).is_some_and(|bounds| bounds.compacted < oracle.shed) =>
+            {
+                true
             }
             (Asked::Versions(key), ReplyBody::Versions(page), ..) => {
                 let Some(bounds) = model.history.at(seen).filter(|_| seen >= floor) else { return false };

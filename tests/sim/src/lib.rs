@@ -17,6 +17,7 @@ mod historian;
 #[cfg(debug_assertions)]
 pub mod hunt;
 pub mod linearizability;
+mod memory;
 mod model;
 mod nemesis;
 mod network;

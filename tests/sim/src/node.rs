@@ -21,6 +21,7 @@ use crate::clock::Clock;
 use crate::connections::{Connections, LocalClient};
 use crate::damage::Damage;
 use crate::etcd::EtcdClient;
+use crate::memory::{self, Memory};
 use crate::network::ConnectionNumber;
 use crate::peers::Arrived;
 use crate::profile::Profile;
@@ -69,6 +70,7 @@ pub struct Node {
 
 pub struct Process {
     pub replica: Replica,
+    pub memory: Memory,
     /// The state of the wal thread.
     pub writer: LogWriter,
     /// Creates the next log segment in advance. The background (bulk) worker runs it.
@@ -165,6 +167,7 @@ impl Node {
         self.process = Some(Process {
             connections: Connections::new(readers, &replica.published(), profile.credits, random, locals),
             replica,
+            memory: Memory::new(profile, self.id, self.life),
             preparer: wal.preparer(),
             writer: LogWriter::new(wal),
             log_reader,
@@ -325,14 +328,9 @@ impl Node {
                 uncommitted_bytes_max: profile.uncommitted_bytes,
                 ..Tuning::default()
             },
-            // A small buffer of recent changes makes watches use the history.
-            budgets: match profile.history {
-                true => engine::limits::memory::Budgets { recent_changes: 1_000, ..Default::default() },
-                false => Default::default(),
-            },
+            budgets: memory::budgets(profile),
             snapshot_log_bytes_min: profile.snapshot_log_bytes,
             snapshot_state_percent: 100,
-            snapshot_held_bytes_max: profile.view_bytes as u64,
         }
     }
 }
@@ -340,7 +338,7 @@ impl Node {
 /// Opens and recovers the storage on a disk, as a starting node does.
 pub fn open(disk: VirtualDisk, options: Options) -> Result<Storage, StorageError> {
     let disk = Disk::virtual_(disk);
-    startup::open(&disk, &disk, Path::new(DATA), options, |first, second| {
+    startup::open(&disk, &disk, Path::new(DATA), options, Default::default(), |first, second| {
         first();
         second();
     })

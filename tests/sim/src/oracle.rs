@@ -45,6 +45,8 @@ pub struct Oracle {
     answered: u64,
     /// Number of log suffixes that were replaced by another leader's entries.
     pub overwritten: u64,
+    /// The highest revision up to which a node has discarded history for lack of memory (C-99).
+    pub shed: u64,
     /// The values of writes that were reported as never executed.
     never: Vec<Vec<u8>>,
 }

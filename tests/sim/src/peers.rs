@@ -4,6 +4,7 @@ use engine::node::links::{Answered, Call, LinkAction, Stage};
 use engine::replica::Input;
 use engine::time::{Span, Time};
 use protocol::format::{Hello, HelloReply};
+use protocol::memory::MemoryReport;
 use protocol::message::Envelope;
 use protocol::starts::StartReport;
 use protocol::{split, Group, NodeId};
@@ -134,6 +135,11 @@ impl World {
             let report = StartReport::decode(&frame).expect("nodes understand each other");
             if let Some(Stage::Up(from)) = stage {
                 process.replica.step(now, Input::StartReported { from, report });
+            }
+        } else if frame.number() == MemoryReport::NUMBER {
+            let report = MemoryReport::decode(&frame).expect("nodes understand each other");
+            if let Some(Stage::Up(from)) = stage {
+                process.replica.step(now, Input::MemoryReported { from, report });
             }
         } else if matches!(stage, Some(Stage::Up(_))) || self.network.are_late_bytes_taken(id) {
             let envelope =

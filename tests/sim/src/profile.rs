@@ -95,6 +95,10 @@ pub struct Profile {
     pub users: bool,
     /// A client turns history on and reads past revisions.
     pub history: bool,
+    /// Nodes are short of memory from time to time.
+    pub scarce_memory: bool,
+    /// Nodes move all their keys from time to time.
+    pub defragments: bool,
     /// Each node has a Redis client.
     pub redis: bool,
     /// Each node has an etcd client, which makes calls while history is on.
@@ -214,6 +218,7 @@ impl Profile {
             failed_syncs: false,
             hung_disks: false,
             full_disks: false,
+            scarce_memory: false,
             rot: false,
             misdirected: false,
             wipes: false,
@@ -320,6 +325,8 @@ impl Profile {
             ends: Random::of(seed, "ends").chance(400),
             users: Random::of(seed, "users").chance(200),
             history: Random::of(seed, "history").chance(333),
+            scarce_memory: Random::of(seed, "scarce memory").chance(200),
+            defragments: Random::of(seed, "defragments").chance(200),
             redis: false,
             etcd: false,
             increments: false,

@@ -33,8 +33,10 @@ const LONG_RUN: u64 = 1_000;
 
 /// Rare code paths (`mark!`) in the product and the simulator that a long run must hit.
 const MARKS: &[&str] = &[
+    "kv: held changes released for memory",
+    "kv: history shed",
+    "kv: version moved",
     "kv: view abandoned",
-    "kv: view of a snapshot abandoned",
     "node: read by lease",
     "node: read waited for an overdue key",
     "node: snapshot fetched",
@@ -47,7 +49,8 @@ const MARKS: &[&str] = &[
     "raft: stepped down because the disk hangs",
     "raft: told to lead",
     "raft: transfer given up",
-    "replica: writes held back for a snapshot",
+    "replica: entries wait for memory",
+    "replica: write waits for memory",
     "simulation: Redis write answered",
     "redis: a command joined a series",
     "service: read postponed",

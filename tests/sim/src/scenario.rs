@@ -85,6 +85,7 @@ profile! {
     reverts drills frozen_leaders
     old_disks early_harm beyond drift_ppm bulk_step segment_bytes snapshot_log_bytes value_bytes view_bytes tail_bytes uncommitted_bytes append_bytes
     inflight_messages credits timeout copies abandons sleeper increments founders changes ends users history redis etcd clock_stall read_leases
+    scarce_memory defragments
 }
 
 impl fmt::Display for Scenario {
@@ -107,6 +108,8 @@ impl Scenario {
             ends: false,
             users: false,
             history: false,
+            scarce_memory: false,
+            defragments: false,
             redis: false,
             etcd: false,
             clock_stall: Span::ZERO,

@@ -172,7 +172,7 @@ impl Watcher {
         self.told += events.changes.len() as u64;
         if events.part == Part::First {
             let bounds = oracle.model.history.at(oracle.commit_index());
-            if self.position.zip(bounds).is_some_and(|(position, bounds)| position >= bounds.first()) {
+            if self.position.zip(bounds).is_some_and(|(position, bounds)| position >= bounds.first().max(oracle.shed)) {
                 violated(
                     "C-88: no reset while the history has the changes",
                     u32::MAX,

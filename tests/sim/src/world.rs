@@ -425,6 +425,7 @@ impl World {
         }
         self.run_links(id, local);
         let process = self.nodes[id as usize].process.as_mut().expect("still there");
+        process.memory.run(local, self.phase == Phase::Safety, &mut process.replica);
         process.replica.step(local, Input::Tick);
         process.connections.run_local_clients(local, id, self.phase == Phase::Safety, &mut self.oracle);
         let mut outgoing = Vec::new();
@@ -499,6 +500,9 @@ impl World {
             for (to, report) in effects.start_reports.drain(..) {
                 self.transmit(id, to, |out| report.encode(out));
             }
+            for (to, report) in effects.memory_reports.drain(..) {
+                self.transmit(id, to, |out| report.encode(out));
+            }
             for envelope in effects.messages.drain(..) {
                 self.send(envelope);
             }
@@ -543,6 +547,7 @@ impl World {
         if let Some(raft) = process.replica.raft() {
             self.oracle.observe(id, raft, process.replica.store().applied());
         }
+        self.oracle.shed = self.oracle.shed.max(crate::memory::shed(process.replica.store()));
         if self.oracle.leaders() > leaders {
             if let Some(delay) = self.nemesis.as_mut().and_then(Nemesis::elected) {
                 self.queue.last_after(delay, Event::StrikeElected { node: id });

@@ -136,6 +136,8 @@ impl MemoryCluster {
         let sender = NodeId(from as u32);
         let reports = effects.start_reports.into_iter();
         let reports = reports.map(|(to, report)| (to, Input::StartReported { from: sender, report }));
+        let of_memory = effects.memory_reports.into_iter();
+        let reports = reports.chain(of_memory.map(|(to, report)| (to, Input::MemoryReported { from: sender, report })));
         let messages = effects.messages.into_iter().map(|envelope| (envelope.to, Input::Peer(envelope)));
         let mut has_sent = false;
         for (to, input) in reports.chain(messages) {
@@ -229,6 +231,5 @@ fn replica_settings(id: u32, size: u32) -> replica::Settings {
         budgets: Default::default(),
         snapshot_log_bytes_min: u64::MAX,
         snapshot_state_percent: 0,
-        snapshot_held_bytes_max: 1 << 20,
     }
 }

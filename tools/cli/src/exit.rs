@@ -31,7 +31,7 @@ pub(crate) fn code(status: Status, reason: Reason) -> u8 {
         Status::NotFound => NOT_FOUND,
         Status::Exists | Status::ConditionFailed => CONFLICT,
         Status::Redirect => NOT_APPLIED,
-        Status::NotExecuted if matches!(reason, Reason::Overload | Reason::NoSpace) => LIMIT,
+        Status::NotExecuted if matches!(reason, Reason::Overload | Reason::NoSpace | Reason::RemovalTooLarge) => LIMIT,
         Status::NotExecuted => NOT_APPLIED,
         Status::Unknown => UNKNOWN,
         Status::TooLarge => LIMIT,
@@ -62,6 +62,7 @@ mod tests {
             (Status::NotExecuted, Reason::Deadline, 5),
             (Status::NotExecuted, Reason::Overload, 8),
             (Status::NotExecuted, Reason::NoSpace, 8),
+            (Status::NotExecuted, Reason::RemovalTooLarge, 8),
             (Status::Unknown, Reason::Deadline, 6),
         ];
         for (status, reason, expected) in table {

@@ -149,6 +149,9 @@ impl LockRequest<'_> {
         if error.denial().is_some() {
             return Report { what, ..report };
         }
+        if report.exit == exit::LIMIT {
+            return Report { what, effect: Effect::None, ..report };
+        }
         let hint = "`raftkv status` shows the cluster's health; try again".to_owned();
         Report { what, hint, exit: exit::NOT_APPLIED, effect: Effect::None, ..report }
     }

@@ -671,6 +671,7 @@ fn is_transient(reason: Reason) -> bool {
     let is_permanent = matches!(
         reason,
         Reason::NoSpace
+            | Reason::RemovalTooLarge
             | Reason::CannotLead
             | Reason::CannotChange
             | Reason::Outrun

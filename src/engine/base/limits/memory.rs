@@ -5,16 +5,26 @@ use super::*;
 /// Minimum size of the reserve, in bytes. The reserve is the memory that the state may not use. It covers the budgets below, threads and
 /// allocator overhead.
 const RESERVE_BYTES_MIN: u64 = 48 << 20;
+/// The memory of a process without a limit. It is small enough for sums.
+const UNLIMITED_BYTES: u64 = 1 << 56;
+/// The least [`Budgets::margin`], if memory allows: two pre-faulted spans, a span and its alignment, and the largest write.
+const MARGIN_BYTES_MIN: u64 = 10 << 20;
+/// The most memory that is set aside for the history, and the most that is set aside for a snapshot.
+const SET_ASIDE_BYTES_MAX: u64 = 2 << 30;
 /// The largest value of [`Budgets::front_end`].
 const FRONT_END_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The limits that shrink with the memory limit, in bytes. Each is a share of the reserve, capped by its constant in `limits`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budgets {
+    /// The memory of the process.
+    pub memory: u64,
+    /// What the store may take, including its history and the unused space in its spans (C-94).
+    pub store: u64,
+    /// What is kept free between the store and the other consumers, for the entries that are being applied and for defragmentation.
+    pub margin: u64,
     /// The default of `state-bytes-max`.
     pub state: u64,
-    /// Memory that may be used beyond the size limit of the state, for old versions that views retain or for a snapshot being received.
-    pub overdraft: u64,
     /// The default of `pool-bytes`.
     pub pool: u64,
     /// Recent log entries kept in memory.
@@ -35,7 +45,7 @@ pub struct Budgets {
 
 impl Budgets {
     /// The budgets when memory is not limited.
-    pub const UNLIMITED: Budgets = Budgets::of_reserve(STATE_BYTES.max, u64::MAX, 1);
+    pub const UNLIMITED: Budgets = Budgets::of_reserve(UNLIMITED_BYTES, UNLIMITED_BYTES / 4, 1);
 
     /// Computes the budgets for a process limited to `memory` bytes. The reserve is a quarter of `memory`, or the combined worst case of all
     /// consumers with one io thread if that is less. Several io threads share that reserve, so the state's limit does not depend on the cores.
@@ -43,11 +53,24 @@ impl Budgets {
         let most: u64 =
             holders(&Shape { io_threads: 1, ..*shape }, &Budgets::UNLIMITED).iter().map(|holder| holder.bytes).sum();
         let reserve = (memory / 4).min(most).max(RESERVE_BYTES_MIN).min(memory / 4 * 3);
-        let state = ((memory - reserve) >> 20 << 20).clamp(STATE_BYTES.min, STATE_BYTES.max);
-        Budgets::of_reserve(state, reserve, shape.io_threads.max(1).into())
+        let budgets = Budgets::of_reserve(memory, reserve, shape.io_threads.max(1).into());
+        let fitting = keys_within(below_limit(budgets.store) - history_floor(memory - reserve));
+        let state = ((memory - reserve).min(fitting) >> 20 << 20).clamp(STATE_BYTES.min, STATE_BYTES.max);
+        Budgets { state, ..budgets }
     }
 
-    const fn of_reserve(state: u64, reserve: u64, io_threads: u64) -> Budgets {
+    /// Returns how much more memory the process needs, in whole 16 MiB, so that its state may take `bytes`.
+    pub fn missing_for(&self, bytes: u64) -> u64 {
+        let needed = (bytes / 3 * 4).max(bytes + RESERVE_BYTES_MIN);
+        needed.saturating_sub(self.memory).max(1).next_multiple_of(16 << 20)
+    }
+
+    /// The most bytes of changes that are recorded for watches at one revision. Recording takes up to four times as much.
+    pub fn recorded_revision(&self) -> usize {
+        (self.recent_changes / 2).clamp(VALUE_BYTES_MAX, RECORDED_REVISION_BYTES_MAX)
+    }
+
+    const fn of_reserve(memory: u64, reserve: u64, io_threads: u64) -> Budgets {
         const fn bounded(share: u64, least: usize, most: usize) -> usize {
             match share {
                 _ if share < least as u64 => least,
@@ -56,9 +79,12 @@ impl Budgets {
             }
         }
         let least = 256 * 1024;
+        let margin_min = if memory / 8 < MARGIN_BYTES_MIN { memory / 8 } else { MARGIN_BYTES_MIN };
         Budgets {
-            state,
-            overdraft: reserve / 8,
+            memory,
+            store: memory - reserve / 8 * 3,
+            margin: if reserve / 8 < margin_min { margin_min } else { reserve / 8 },
+            state: STATE_BYTES.max,
             pool: bounded(reserve / 8, POOL_BYTES.min as usize, POOL_BYTES.default as usize) as u64,
             tail: bounded(reserve / 16, least, RAFT_TAIL_BYTES_MAX),
             uncommitted: bounded(reserve / 32, least, RAFT_UNCOMMITTED_BYTES_MAX),
@@ -69,6 +95,26 @@ impl Budgets {
             relayed: bounded(reserve / 32, least, forwarding::RELAYED_BYTES_MAX),
         }
     }
+}
+
+/// The size that a node aims at for a store that may take `limit`. Writes wait only above the limit.
+pub fn below_limit(limit: u64) -> u64 {
+    limit - limit / 64
+}
+
+/// The size at which keys fill `bytes`. A full store can still grow by two thirty-seconds (C-41).
+pub fn keys_within(bytes: u64) -> u64 {
+    bytes / 34 * 32
+}
+
+/// The memory that is always available for the history of a state with this limit (C-97).
+pub fn history_floor(state_bytes_max: u64) -> u64 {
+    (state_bytes_max / 8).min(SET_ASIDE_BYTES_MAX)
+}
+
+/// The part of a store's `bytes` that history above its floor leaves free, for the old versions that a snapshot holds (C-21).
+pub fn snapshot_allowance(bytes: u64) -> u64 {
+    (bytes / 8).min(SET_ASIDE_BYTES_MAX)
 }
 
 /// The default of `io-threads` for a process that may use `cores` cores and `memory` bytes.
@@ -134,7 +180,7 @@ const VEC_GROWTH_FACTOR: u64 = 2;
 /// Lists all memory consumers that are not bounded by the size of the state, largest first. Each figure is the worst case that clients can
 /// cause. Typical loads use a small fraction of it.
 ///
-/// The state, allocator overhead and stacks are not included.
+/// The store with its history and its views, allocator overhead and stacks are not included.
 pub fn holders(shape: &Shape, budgets: &Budgets) -> Vec<Holder> {
     let io_threads = u64::from(shape.io_threads);
     let peers = shape.members.saturating_sub(1) as u64;
@@ -149,11 +195,6 @@ pub fn holders(shape: &Shape, budgets: &Budgets) -> Vec<Holder> {
     let snapshot_block = bytes(SNAPSHOT_BLOCK_BYTES) + largest_write;
     let line_of = |what, bytes| Holder { what, bytes };
     let mut holders = vec![
-        line_of("old versions retained by client views", bytes(VIEWS_MAX * VIEW_BYTES_MAX).min(budgets.overdraft)),
-        line_of(
-            "old versions retained by snapshot views",
-            bytes(SNAPSHOT_VIEWS_MAX * SNAPSHOT_VIEW_BYTES_MAX).min(budgets.overdraft),
-        ),
         line_of("copies of sessions during a snapshot", SESSIONS_MAX as u64 * SESSION_BYTES_MAX),
         line_of("single-write sessions", SINGLES_MAX as u64 * SINGLE_BYTES + bytes(SINGLES_RESULTS_BYTES_MAX)),
         line_of("client read buffers (pool-bytes)", shape.pool_bytes),
@@ -235,28 +276,28 @@ mod tests {
     }
 
     #[test]
-    fn views_and_reads_dominate_worst_case_memory() {
-        let all = holders(&USUAL, &Budgets::UNLIMITED);
-        let most: u64 = all.iter().take(3).map(|holder| holder.bytes).sum();
-        assert!(sum(&USUAL) < 4608 << 20, "{all:#?}");
-        assert!(most > sum(&USUAL) / 2, "{all:#?}");
-    }
-
-    #[test]
     fn the_state_gets_three_quarters_unless_memory_is_scarce_or_plentiful() {
         let state_mib = |mib: u64| Budgets::within(mib << 20, &USUAL).state >> 20;
         assert_eq!([0, 32, 128, 512, 4096].map(state_mib), [1, 8, 80, 384, 3072]);
-        assert_eq!(state_mib(65_536), ((64 << 30) - sum(&USUAL)) >> 20);
+        assert!((56 << 10..58 << 10).contains(&state_mib(65_536)), "{}", state_mib(65_536));
+    }
+
+    #[test]
+    fn the_missing_memory_makes_a_state_fit() {
+        for (mib, state_mib) in [(64, 40), (128, 81), (128, 150), (1024, 900), (8192, 60_000)] {
+            let missing = Budgets::within(mib << 20, &USUAL).missing_for(state_mib << 20);
+            assert!(Budgets::within((mib << 20) + missing, &USUAL).state >= (state_mib - 1) << 20, "{mib} MiB");
+        }
     }
 
     #[test]
     fn the_budgets_leave_a_third_of_the_reserve() {
         for (mib, io_threads) in [(128, 1), (512, 1), (512, 4), (4096, 16)] {
-            let Budgets { state, overdraft, pool, tail, uncommitted, batch, recent_changes, unsent, .. } =
+            let Budgets { state, margin, pool, tail, uncommitted, batch, recent_changes, unsent, .. } =
                 Budgets::within(mib << 20, &Shape { io_threads, ..USUAL });
             let of_threads = usize::from(io_threads) * (batch + unsent);
-            let sum = overdraft + pool + (tail + uncommitted + recent_changes + of_threads) as u64;
-            assert!(3 * sum <= 2 * ((mib << 20) - state), "{mib} MiB: {sum}");
+            let sum = pool + (tail + uncommitted + recent_changes + of_threads) as u64;
+            assert!(3 * sum <= 2 * ((mib << 20) - state - margin), "{mib} MiB: {sum}");
         }
     }
 

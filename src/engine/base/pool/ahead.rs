@@ -9,9 +9,10 @@
 
 use std::ptr::NonNull;
 use std::sync::{Condvar, Mutex, MutexGuard};
+use std::time::Duration;
 
-use super::pages::SPAN_BYTES;
 use super::system::{self, SYSTEM_PAGE_BYTES};
+use super::SPAN_BYTES;
 use crate::limits;
 
 /// A heap requests pre-faulted spans only once it has this many spans, so that a small state uses no extra memory.
@@ -71,11 +72,16 @@ impl Supply {
         taken.map(|Touched(span)| span)
     }
 
-    /// Waits until the supply needs refilling, then adds one span.
-    fn fill_one(&self, make: impl FnOnce() -> Option<Touched>) {
+    /// Waits up to `timeout` until the supply needs refilling, then adds one span.
+    fn fill_one(&self, timeout: Duration, make: impl FnOnce() -> Option<Touched>) {
         let is_enough = |state: &mut State| !state.is_asked || state.ready.len() >= READY_MAX;
-        let waited = self.short.wait_while(self.state(), is_enough);
-        waited.unwrap_or_else(|_| unreachable!("no code panics while holding this lock")).is_asked = false;
+        let waited = self.short.wait_timeout_while(self.state(), timeout, is_enough);
+        let (mut state, wait) = waited.unwrap_or_else(|_| unreachable!("no code panics while holding this lock"));
+        if wait.timed_out() {
+            return;
+        }
+        state.is_asked = false;
+        drop(state);
         // The lock is released, so other threads can take and request spans meanwhile.
         let made = make();
         let mut state = self.state();
@@ -103,11 +109,9 @@ fn touched() -> Option<Touched> {
     Some(Touched(span))
 }
 
-/// Keeps pre-faulted spans ready for all skip lists of the process. Never returns, so it needs a dedicated thread.
-pub fn keep_spans_ahead() -> ! {
-    loop {
-        SUPPLY.fill_one(touched);
-    }
+/// Pre-faults a span for the skip lists of the process, if one is needed within `timeout`. A dedicated thread calls this in a loop.
+pub fn keep_span_ahead(timeout: Duration) {
+    SUPPLY.fill_one(timeout, touched);
 }
 
 /// Returns how often a growing skip list did and did not find a pre-faulted span.
@@ -120,7 +124,7 @@ pub fn spans_ahead() -> SpansAhead {
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
     use std::thread::ScopedJoinHandle;
-    use std::time::{Duration, Instant};
+    use std::time::Instant;
 
     use super::*;
 
@@ -154,7 +158,7 @@ mod tests {
     fn the_supply_is_filled_after_the_first_request() {
         let supply = Supply::new();
         assert!(supply.take().is_none(), "nobody has filled it");
-        (0..READY_MAX).for_each(|_| supply.fill_one(touched));
+        (0..READY_MAX).for_each(|_| supply.fill_one(LONG, touched));
         let spans: Vec<Taken> = (0..READY_MAX).map(|_| Taken(supply.take().expect("ready"))).collect();
         assert!(supply.take().is_none(), "so many and no more");
         assert_eq!(supply.asked(), SpansAhead { ready: READY_MAX as u64, late: 2 });
@@ -185,7 +189,7 @@ mod tests {
         let fill = || {
             // Two failed mappings, then enough to fill the supply, then one more.
             for _ in 0..2 + READY_MAX + 1 {
-                supply.fill_one(|| {
+                supply.fill_one(LONG, || {
                     let made = (!is_out_of_memory.load(Ordering::Relaxed)).then(touched).flatten();
                     let _ = fills.send(()); // the test may have failed
                     made
@@ -252,7 +256,7 @@ mod tests {
                 let is_short = |state: &State| state.is_asked && state.ready.len() < READY_MAX;
                 // Only this thread fills, so a short supply stays short.
                 if is_short(&supply.state()) {
-                    supply.fill_one(touched);
+                    supply.fill_one(LONG, touched);
                 }
                 std::thread::yield_now();
             }

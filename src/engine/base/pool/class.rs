@@ -32,6 +32,14 @@ pub(super) fn class_for(bytes: usize) -> usize {
     SMALL_CLASSES + STEPS * doubling as usize + step - STEPS
 }
 
+/// Returns the block size of the class that holds `bytes`, without determining the class.
+#[inline]
+pub(super) fn rounded(bytes: usize) -> usize {
+    let last = bytes.saturating_sub(1);
+    let step = if last < SMALL_MAX { SMALL_STEP } else { 1 << (last.ilog2() - STEPS.ilog2()) };
+    (last | (step - 1)) + 1
+}
+
 /// Returns the block size of a class, in bytes.
 pub(super) const fn class_bytes(class: usize) -> usize {
     if class < SMALL_CLASSES {
@@ -59,7 +67,8 @@ mod tests {
     #[test]
     fn rounding_wastes_little() {
         for bytes in 1..=CLASS_BYTES_MAX {
-            let lost = class_bytes(class_for(bytes)) - bytes;
+            assert_eq!(rounded(bytes), class_bytes(class_for(bytes)));
+            let lost = rounded(bytes) - bytes;
             assert!(lost < SMALL_STEP || (bytes > SMALL_MAX && 16 * lost < bytes), "{lost} of {bytes}");
         }
     }

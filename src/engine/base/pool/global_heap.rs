@@ -4,6 +4,8 @@
 use std::alloc::{alloc, alloc_zeroed, dealloc, Layout};
 use std::ptr::NonNull;
 
+use super::DrainingSpans;
+
 /// Blocks of at least this size are zeroed, like mapped memory, because read buffers expose their unfilled part as a byte slice.
 const ZEROED_BYTES_MIN: usize = crate::limits::POOL_CLASS_BYTES[0];
 
@@ -38,6 +40,18 @@ impl Heap {
     /// Returns zeroes, because the memory use is unknown.
     pub fn levels(&self) -> Levels {
         Levels::default()
+    }
+
+    /// Returns 0, because the mapped size is unknown.
+    pub fn mapped(&self) -> usize {
+        0
+    }
+
+    /// Does nothing, because no memory is idle.
+    pub fn trim(&self) {}
+
+    pub(super) fn alloc(&self, bytes: usize) -> Option<NonNull<u8>> {
+        Cache.alloc(bytes)
     }
 
     /// # Safety
@@ -86,6 +100,22 @@ impl Cache {
         0
     }
 
+    /// Returns no spans, because there are none.
+    pub fn begin_drain(&mut self, _spans_max: usize, _bytes_max: usize) -> DrainingSpans {
+        DrainingSpans::default()
+    }
+
+    pub fn end_drain(&mut self) -> usize {
+        0
+    }
+
+    /// # Safety
+    /// As for [`Cache::free`].
+    pub unsafe fn free_uncached(&mut self, block: NonNull<u8>, bytes: usize) {
+        // SAFETY: guaranteed by the caller.
+        unsafe { self.free(block, bytes) }
+    }
+
     pub(super) fn heap(&self) -> Heap {
         Heap
     }
@@ -103,6 +133,11 @@ impl Cache {
 /// Returns the requested size, because the global allocator does not report its overhead.
 pub fn block_bytes(bytes: usize) -> usize {
     bytes
+}
+
+/// Returns 0, because the mapped size is unknown.
+pub fn mapped_for_states() -> usize {
+    0
 }
 
 #[inline]

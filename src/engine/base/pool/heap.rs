@@ -8,11 +8,13 @@
 use std::fmt;
 use std::mem;
 use std::ptr::NonNull;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use super::class::{class_bytes, class_for, CLASSES, CLASS_BYTES_MAX};
+use super::class::{class_bytes, class_for, rounded, CLASSES, CLASS_BYTES_MAX};
 use super::depot::{Depot, Magazine};
-use super::pages::{large_bytes, Pages};
+use super::pages::{large_bytes, Pages, MAPPED_FOR_STATES};
+use super::DrainingSpans;
 
 /// An allocator dedicated to one purpose. Clones share its memory.
 #[derive(Clone)]
@@ -38,11 +40,18 @@ pub struct Levels {
 }
 
 /// Returns the actual size of the block that is allocated for `bytes`.
+#[inline]
 pub fn block_bytes(bytes: usize) -> usize {
     match bytes <= CLASS_BYTES_MAX {
-        true => class_bytes(class_for(bytes)),
+        true => rounded(bytes),
         false => large_bytes(bytes).expect("more than the address space has"),
     }
+}
+
+/// Returns the bytes that all unlimited heaps of the process have mapped. These hold the state, and any state that is being
+/// received or has been replaced.
+pub fn mapped_for_states() -> usize {
+    MAPPED_FOR_STATES.load(Ordering::Relaxed)
 }
 
 /// The state shared by all caches of a heap.
@@ -50,6 +59,7 @@ struct Shared {
     depot: Depot,
     /// Locked only to fill or empty whole magazines, and for blocks that are larger than any class.
     pages: Mutex<Pages>,
+    mapped: Arc<AtomicUsize>,
 }
 
 /// A cache's magazines for one class. The spare magazine avoids a depot access on every call when allocations and frees alternate.
@@ -63,7 +73,9 @@ struct Bin {
 impl Heap {
     /// Creates a heap that allocates at most `limit` bytes. With no limit (`usize::MAX`), the heap is tuned for data that keeps growing.
     pub fn new(limit: usize) -> Self {
-        Self { shared: Arc::new(Shared { depot: Depot::new(), pages: Mutex::new(Pages::new(limit)) }) }
+        let mapped = Arc::new(AtomicUsize::new(0));
+        let pages = Mutex::new(Pages::new(limit, Arc::clone(&mapped)));
+        Self { shared: Arc::new(Shared { depot: Depot::new(), pages, mapped }) }
     }
 
     /// Creates a cache for one more thread.
@@ -75,10 +87,26 @@ impl Heap {
         self.shared.levels()
     }
 
+    /// Returns the bytes that the heap has mapped from the system.
+    #[inline]
+    pub fn mapped(&self) -> usize {
+        self.shared.mapped.load(Ordering::Relaxed)
+    }
+
+    /// Returns idle memory to the system. Blocks in caches stay there.
+    pub fn trim(&self) {
+        self.shared.pages().trim();
+    }
+
+    /// Allocates a block directly, bypassing all caches.
+    pub(super) fn alloc(&self, bytes: usize) -> Option<NonNull<u8>> {
+        self.shared.pages().take(bytes)
+    }
+
     /// Frees a block directly, bypassing all caches.
     ///
     /// # Safety
-    /// The block came from a cache of this heap with the same `bytes`, and is not used now or later.
+    /// The block came from this heap with the same `bytes`, and is not used now or later.
     pub(super) unsafe fn free(&self, block: NonNull<u8>, bytes: usize) {
         // SAFETY: guaranteed by the caller.
         unsafe { self.shared.pages().give(block, bytes) };
@@ -142,8 +170,32 @@ impl Cache {
     }
 
     /// Returns the bytes that the heap has mapped from the system.
+    #[inline]
     pub fn mapped(&self) -> usize {
-        self.shared.pages().mapped()
+        self.shared.mapped.load(Ordering::Relaxed)
+    }
+
+    /// Stops allocating in up to `spans_max` sparse spans, so that they are unmapped once their blocks are freed. Unless there is
+    /// only one such span, their blocks take at most `bytes_max`. This must be the heap's only cache. Until
+    /// [`Cache::end_drain`], free blocks with [`Cache::free_uncached`], so that they are not allocated again.
+    pub fn begin_drain(&mut self, spans_max: usize, bytes_max: usize) -> DrainingSpans {
+        self.reclaim();
+        self.shared.pages().begin_drain(spans_max, bytes_max)
+    }
+
+    /// Ends a drain. Returns the number of its spans that still have blocks.
+    pub fn end_drain(&mut self) -> usize {
+        self.shared.pages().end_drain()
+    }
+
+    /// Frees a block into its slab.
+    ///
+    /// # Safety
+    /// As for [`Cache::free`].
+    #[cold]
+    pub unsafe fn free_uncached(&mut self, block: NonNull<u8>, bytes: usize) {
+        // SAFETY: guaranteed by the caller.
+        unsafe { self.shared.pages().give(block, bytes) };
     }
 
     /// Makes this cache's free blocks of size `bytes` available to the other caches of the heap.

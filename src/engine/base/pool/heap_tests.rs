@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 use super::class::{class_bytes, CLASSES, CLASS_BYTES_MAX};
 use super::heap::{block_bytes, Cache, Heap, Levels};
-use super::pages::SPAN_BYTES;
+use super::SPAN_BYTES;
 
 /// A block and the byte that fills it.
 struct Filled {
@@ -270,4 +270,29 @@ fn a_block_that_comes_back_as_another_class_is_noticed() {
     // SAFETY: the block is unused. The length is wrong on purpose, and the pages detect that before they touch any memory.
     unsafe { cache.free(block, 200) };
     cache.trim();
+}
+
+#[test]
+#[cfg_attr(miri, ignore = "needs many spans")]
+fn drained_spans_take_no_new_blocks_and_are_unmapped_with_their_last_block() {
+    let heap = Heap::new(usize::MAX);
+    let mut cache = heap.cache();
+    let all: Vec<Filled> = (0..4_000).map(|number| Filled::take(&mut cache, 4_000, number as u8).unwrap()).collect();
+    let (kept, freed): (Vec<_>, Vec<_>) = all.into_iter().partition(|filled| filled.mark % 8 == 0);
+    freed.into_iter().for_each(|filled| filled.give(&mut cache));
+    let before = heap.mapped();
+    let draining = cache.begin_drain(5, usize::MAX);
+    let (mut moving, mut kept): (Vec<_>, Vec<_>) = kept.into_iter().partition(|filled| draining.contains(filled.block));
+    kept.extend(moving.pop());
+    for original in moving {
+        let copy = Filled::take(&mut cache, original.bytes, original.mark).unwrap();
+        assert!(!draining.contains(copy.block));
+        kept.push(copy);
+        // SAFETY: the block came from this cache with this size, and is not used again.
+        unsafe { cache.free_uncached(original.block, original.bytes) };
+    }
+    assert_eq!((cache.end_drain(), heap.mapped()), (1, before - 4 * SPAN_BYTES));
+    kept.into_iter().for_each(|filled| filled.give(&mut cache));
+    cache.trim();
+    assert_eq!(heap.mapped(), 0);
 }

@@ -9,18 +9,21 @@
 //! A [`Heap`] allocates raw blocks of any size, for the skip list's nodes and versions. A [`Pool`] is a heap with a budget that allocates
 //! read buffers in a few sizes. When a pool is exhausted, allocation fails and the caller leaves the socket unread.
 //!
-//! A growing heap uses spans that a background thread has pre-faulted ([`keep_spans_ahead`]).
+//! A growing heap uses spans that a background thread has pre-faulted ([`keep_span_ahead`]). An owner that can move its
+//! blocks gets sparse spans back by *draining* them ([`Cache::begin_drain`]).
 //!
 //! The feature `global-memory` replaces all three levels with the global allocator. It exists for benchmark comparisons (`.ci/long
 //! pool`) and is never shipped.
 
 #[cfg(not(feature = "global-memory"))]
 mod ahead;
+mod array;
 mod buffers;
 #[cfg(not(feature = "global-memory"))]
 mod class;
 #[cfg(not(feature = "global-memory"))]
 mod depot;
+mod exhaustion;
 #[cfg_attr(feature = "global-memory", path = "global_heap.rs")]
 mod heap;
 #[cfg(not(feature = "global-memory"))]
@@ -31,9 +34,42 @@ mod sync;
 mod system;
 
 #[cfg(not(feature = "global-memory"))]
-pub use ahead::{keep_spans_ahead, spans_ahead, SpansAhead};
+pub use ahead::{keep_span_ahead, spans_ahead, SpansAhead};
+pub use array::Array;
 pub use buffers::{Buffer, Buffers, Pool};
-pub use heap::{block_bytes, Cache, Heap, Levels};
+pub use exhaustion::{on_out_of_memory, out_of_memory, Allocator};
+pub use heap::{block_bytes, mapped_for_states, Cache, Heap, Levels};
+
+/// Size and alignment of a span, in bytes: one huge page.
+pub const SPAN_BYTES: usize = 2 * 1024 * 1024;
+
+/// The spans that are being drained, by address in ascending order.
+#[derive(Debug, Default)]
+pub struct DrainingSpans(Vec<usize>);
+
+impl DrainingSpans {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether the block should be moved. The block is not read.
+    #[inline]
+    pub fn contains<T>(&self, block: std::ptr::NonNull<T>) -> bool {
+        self.position(block).is_some()
+    }
+
+    /// Removes the span of a freed block, after that span was unmapped. Its address can be mapped again.
+    pub fn forget<T>(&mut self, block: std::ptr::NonNull<T>) {
+        if let Some(position) = self.position(block) {
+            self.0.remove(position);
+        }
+    }
+
+    #[inline]
+    fn position<T>(&self, block: std::ptr::NonNull<T>) -> Option<usize> {
+        self.0.binary_search(&(block.addr().get() & !(SPAN_BYTES - 1))).ok()
+    }
+}
 
 #[cfg(all(test, not(loom), not(feature = "global-memory")))]
 mod heap_tests;

@@ -17,15 +17,18 @@
 //! Before a mapping would exceed the limit, all idle memory is unmapped. Mapped memory therefore exceeds the limit by at most the free
 //! pages and the headers of the spans in use.
 
+mod drain;
+
 use std::ptr::{self, NonNull};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::Arc;
 
 use super::ahead::{ASKING_SPANS_MIN, SUPPLY};
 use super::class::{class_bytes, class_for, CLASSES, CLASS_BYTES_MAX};
 use super::depot::Magazine;
 use super::system::{self, SYSTEM_PAGE_BYTES};
+use super::SPAN_BYTES;
 
-/// Size and alignment of a span, in bytes: one huge page.
-pub(super) const SPAN_BYTES: usize = 2 * 1024 * 1024;
 const PAGE_BYTES: usize = 8 * 1024;
 /// Pages per span, including the header page.
 const PAGES: usize = SPAN_BYTES / PAGE_BYTES;
@@ -51,6 +54,9 @@ const SLAB_PAGES: [u8; CLASSES] = {
     pages
 };
 
+/// The bytes that all unlimited heaps of the process have mapped.
+pub(super) static MAPPED_FOR_STATES: AtomicUsize = AtomicUsize::new(0);
+
 /// The header of a span, stored in its first page.
 #[repr(C)]
 struct Span {
@@ -58,6 +64,12 @@ struct Span {
     free: [u64; PAGES / 64],
     /// The span's index in [`Pages::open`], valid while the span has a free page.
     place: usize,
+    /// The span's index in [`Pages::spans`].
+    number: usize,
+    /// Bytes of the span's allocated blocks.
+    given: usize,
+    /// Nothing is allocated in the span. It is not in [`Pages::open`], and none of its slabs is in a list.
+    is_draining: bool,
     /// For each page in a slab, the first page of that slab.
     first: [u8; PAGES],
     /// The span's slabs, indexed by their first page.
@@ -94,11 +106,12 @@ pub(super) struct Pages {
     search_from: usize,
     /// Spans whose pages are all free.
     idle: Vec<NonNull<Span>>,
-    spans: usize,
+    /// All mapped spans.
+    spans: Vec<NonNull<Span>>,
     /// Freed large blocks that are kept for reuse, with their lengths.
     large: Vec<(NonNull<u8>, usize)>,
-    /// Bytes of large blocks, in use or not.
-    large_bytes: usize,
+    /// Bytes of spans and large blocks, in use or not. The heap reads this without taking the lock.
+    mapped: Arc<AtomicUsize>,
     /// Bytes of allocated blocks.
     given: usize,
     /// Upper limit for `given`.
@@ -111,16 +124,16 @@ pub(super) struct Pages {
 unsafe impl Send for Pages {}
 
 impl Pages {
-    /// Creates a page allocator that allocates at most `limit` bytes.
-    pub(super) fn new(limit: usize) -> Self {
+    /// Creates a page allocator that allocates at most `limit` bytes, and counts its mappings in `mapped`.
+    pub(super) fn new(limit: usize, mapped: Arc<AtomicUsize>) -> Self {
         Self {
             partial: [ptr::null_mut(); CLASSES],
             open: Vec::new(),
             search_from: 0,
             idle: Vec::new(),
-            spans: 0,
+            spans: Vec::new(),
             large: Vec::new(),
-            large_bytes: 0,
+            mapped,
             given: 0,
             limit,
             grows: limit == usize::MAX,
@@ -129,12 +142,38 @@ impl Pages {
 
     /// Returns the bytes mapped from the system.
     pub(super) fn mapped(&self) -> usize {
-        self.spans * SPAN_BYTES + self.large_bytes
+        self.mapped.load(Ordering::Relaxed)
+    }
+
+    fn count_mapped(&mut self, bytes: usize) {
+        self.mapped.fetch_add(bytes, Ordering::Relaxed);
+        if self.grows {
+            MAPPED_FOR_STATES.fetch_add(bytes, Ordering::Relaxed);
+        }
+    }
+
+    /// # Safety
+    /// The memory was mapped with this length and counted, is not in use, and is in no list.
+    unsafe fn unmap(&mut self, memory: NonNull<u8>, bytes: usize) {
+        // SAFETY: guaranteed by the caller.
+        unsafe { system::unmap(memory, bytes) };
+        self.mapped.fetch_sub(bytes, Ordering::Relaxed);
+        if self.grows {
+            MAPPED_FOR_STATES.fetch_sub(bytes, Ordering::Relaxed);
+        }
     }
 
     /// Returns the bytes of allocated blocks, whether in use or in a magazine.
     pub(super) fn given(&self) -> usize {
         self.given
+    }
+
+    /// Allocates one block. Returns `None` if the limit is reached or the system is out of memory.
+    pub(super) fn take(&mut self, bytes: usize) -> Option<NonNull<u8>> {
+        match bytes <= CLASS_BYTES_MAX {
+            true => self.take_of(class_for(bytes)),
+            false => self.take_large(bytes),
+        }
     }
 
     /// # Safety
@@ -189,7 +228,7 @@ impl Pages {
             None => {
                 self.trim_before_mapping(bytes);
                 let block = system::map(bytes, SYSTEM_PAGE_BYTES)?;
-                self.large_bytes += bytes;
+                self.count_mapped(bytes);
                 block
             }
         };
@@ -219,9 +258,8 @@ impl Pages {
     }
 
     fn unmap_large(&mut self, block: NonNull<u8>, bytes: usize) {
-        self.large_bytes -= bytes;
         // SAFETY: the block was mapped with this length, has been freed, and is no longer in any list.
-        unsafe { system::unmap(block, bytes) };
+        unsafe { self.unmap(block, bytes) };
     }
 
     /// # Safety
@@ -245,6 +283,7 @@ impl Pages {
                 }
             };
             (*this).used += 1;
+            (*span_of(block).as_ptr()).given += bytes;
             self.given += bytes;
             if (*this).free == 0 && usize::from((*this).begun) == blocks {
                 self.unlink(slab);
@@ -272,6 +311,11 @@ impl Pages {
             (*this).free = number as u16 + 1;
             (*this).used -= 1;
             self.given -= bytes;
+            let span = span_of(block);
+            (*span.as_ptr()).given -= bytes;
+            if span.as_ref().is_draining {
+                return self.note_drained(slab);
+            }
             match ((*this).used, was_full) {
                 (0, _) => {
                     if !was_full {
@@ -322,7 +366,7 @@ impl Pages {
             if (*this).is_idle() {
                 self.close(span);
                 self.idle.push(span);
-                let in_use = self.spans - self.idle.len();
+                let in_use = self.spans.len() - self.idle.len();
                 self.unmap_idle((in_use / SPANS_PER_IDLE).max(1));
             }
         }
@@ -366,19 +410,19 @@ impl Pages {
 
     fn map_span(&mut self) -> Option<NonNull<Span>> {
         self.trim_before_mapping(SPAN_BYTES);
-        let asks = self.grows && self.spans >= ASKING_SPANS_MIN;
+        let asks = self.grows && self.spans.len() >= ASKING_SPANS_MIN;
         let ahead = if asks { SUPPLY.take() } else { None };
         let memory = match ahead {
             Some(touched) => touched,
             None => {
                 let memory = system::map(SPAN_BYTES, SPAN_BYTES)?;
-                if self.spans > 0 {
+                if !self.spans.is_empty() {
                     system::advise_huge(memory, SPAN_BYTES);
                 }
                 memory
             }
         };
-        self.spans += 1;
+        self.count_mapped(SPAN_BYTES);
         let span = memory.cast::<Span>();
         // SAFETY: the memory is mapped, exclusively ours, aligned, larger than the header, and zeroed. All zeroes are a valid header with
         // no free pages.
@@ -386,7 +430,9 @@ impl Pages {
             let free = &mut (*span.as_ptr()).free;
             *free = [u64::MAX; PAGES / 64];
             free[0] -= 1;
+            (*span.as_ptr()).number = self.spans.len();
         }
+        self.spans.push(span);
         Some(span)
     }
 
@@ -394,9 +440,22 @@ impl Pages {
     fn unmap_idle(&mut self, most: usize) {
         while self.idle.len() > most {
             let span = self.idle.swap_remove(0);
-            self.spans -= 1;
-            // SAFETY: none of the span's pages is in use, and no list refers to it.
-            unsafe { system::unmap(span.cast(), SPAN_BYTES) };
+            // SAFETY: the span was idle.
+            unsafe { self.unmap_span(span) };
+        }
+    }
+
+    /// # Safety
+    /// None of the span's pages is in use, and only `spans` refers to it.
+    unsafe fn unmap_span(&mut self, span: NonNull<Span>) {
+        // SAFETY: this span and the span that moves to its index are mapped, and the caller guarantees the rest.
+        unsafe {
+            let number = span.as_ref().number;
+            assert!(self.spans.swap_remove(number) == span, "a span stores its index in `spans`");
+            if let Some(moved) = self.spans.get(number) {
+                (*moved.as_ptr()).number = number;
+            }
+            self.unmap(span.cast(), SPAN_BYTES);
         }
     }
 

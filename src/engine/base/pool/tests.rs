@@ -3,7 +3,7 @@ use std::collections::VecDeque;
 
 use proptest::prelude::*;
 
-use super::pages::SPAN_BYTES;
+use super::SPAN_BYTES;
 use super::*;
 use crate::limits::POOL_CLASS_BYTES;
 use crate::random::SplitMix64;

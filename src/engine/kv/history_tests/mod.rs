@@ -1,5 +1,6 @@
 //! Tests of history, ranges in transactions and named leases (C-80 to C-87).
 
+mod memory;
 mod model;
 mod random;
 
@@ -25,7 +26,7 @@ struct Taking {
 
 impl Taking {
     fn begin(store: &mut Store) -> Option<Taking> {
-        let (view, mut file) = (store.open_snapshot_view(1, false).ok()?, Vec::new());
+        let (view, mut file) = (store.open_snapshot_view(1).ok()?, Vec::new());
         let header = Header {
             node: Default::default(),
             incarnation: Default::default(),
@@ -156,21 +157,13 @@ fn a_compaction_returns_all_memory_in_bounded_steps_c83() {
 fn a_snapshot_holds_only_the_compacted_changes_that_it_has_not_written_c83() {
     let mut store = with_history();
     fill(&mut store, 2_000, Ttl::AsBefore);
-    let (mut taking, digest, bytes) = (Taking::begin(&mut store).unwrap(), store.digest(), store.history_size().bytes);
+    let (mut taking, digest, bytes) = (Taking::begin(&mut store).unwrap(), store.digest(), store.history_size().memory);
     execute(&mut store, &Command::History(HistoryAction::Compact(EVERYTHING)));
     assert_eq!(store.snapshot_held_bytes(), bytes);
     (0..10).for_each(|_| assert!(taking.step(&store, 100)));
     store.reclaim();
     assert_eq!(store.snapshot_held_bytes(), bytes / 2);
     assert_eq!(Store::restore(taking.finish(&mut store)).digest(), digest);
-
-    fill(&mut store, 2_000, Ttl::AsBefore);
-    store.set_view_bytes_max(10_000);
-    let taking = Taking::begin(&mut store).unwrap();
-    execute(&mut store, &Command::History(HistoryAction::Compact(EVERYTHING)));
-    assert!(!store.view_is_open(taking.view), "the changes count towards the view's limit");
-    reclaim_all(&mut store);
-    assert_eq!(store.history_size().unfreed_bytes, 0);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Random commands, compactions, views, snapshots and restores, compared with the model after every entry.
+//! Random commands, compactions, views, snapshots, restores and moves, compared with the model after every entry.
 
 use protocol::transaction::{CompareTarget, Comparison, Condition, RangeRead};
 use protocol::watch::Happened;
@@ -20,6 +20,8 @@ struct Run {
     /// The entries since the snapshot in progress began.
     entries: Vec<Vec<u8>>,
     view: Option<ViewId>,
+    /// A reader that holds the history, the revision at which that history was turned on, and the held revision.
+    holder: Option<(Reader, Index, Index)>,
 }
 
 fn time_of(revision: u64) -> LogTime {
@@ -120,6 +122,7 @@ impl Run {
                 Some(reply) => break reply,
                 None => self.store.publish(revision.previous()),
             }
+            self.advance_moves();
             assert_eq!(
                 keys_of(self.store.reader().pin().current()),
                 self.model.keys,
@@ -141,6 +144,38 @@ impl Run {
             (self.twin.digest(), self.model.keys.len() as u64),
             "C-83, C-85: the twin differs"
         );
+        self.advance_moves();
+    }
+
+    /// Moves a few nodes and versions. Every cycle moves all of them.
+    fn advance_moves(&mut self) {
+        if !self.store.is_defragmenting() && self.random.below(8) == 0 {
+            assert!(self.store.begin_defragmenting(u64::MAX, u64::MAX));
+        }
+        let steps = self.pick(&[0, 1, 10, 40, 200]);
+        self.store.defragment(steps, self.random.below(50) > 0);
+        self.store.list.check_pointers();
+    }
+
+    /// Checks that a reader that holds the history can read all that it holds, and nothing wrong before that.
+    fn check_held(&mut self, pinned: &Pinned<'_>) {
+        let Some(history) = pinned.history() else { return };
+        let (enabled_at, held) = (history.bounds().enabled_at, history.held_from(Index(0)));
+        if let Some((_, _, revision)) = self.holder.as_ref().filter(|(_, era, _)| *era == enabled_at) {
+            assert_eq!(history.held_from(*revision).compacted(), *revision, "C-97: held changes are lost");
+        }
+        let first = held.first();
+        assert_eq!(held.at(first).map(keys_of).as_ref(), Ok(&self.model.states[first.0 as usize]));
+        for change in held.changes_after(first, 0, pinned.applied()).unwrap() {
+            let before = &self.model.states[change.revision.0 as usize - 1];
+            let previous = change.previous().filter(|previous| previous.versioned.revision < change.revision);
+            assert!(previous.is_none_or(|previous| before.get(change.key()) == Some(&Stored::of(previous))));
+        }
+        if self.random.below(40) == 0 {
+            let (reader, compacted) = (self.store.reader(), history.bounds().compacted);
+            reader.hold_history(Some(compacted));
+            self.holder = self.holder.is_none().then_some((reader, enabled_at, compacted));
+        }
     }
 
     fn check_history(&mut self, pinned: &Pinned<'_>) {
@@ -221,7 +256,7 @@ impl Run {
         }
         let restored = self.taking.take().unwrap().finish(&mut self.store);
         if self.random.below(3) == 0 {
-            (self.store, self.view) = (Store::restore(restored), None);
+            (self.store, self.view, self.holder) = (Store::restore(restored), None, None);
             self.store.set_slice_keys(2);
             for encoded in &self.entries {
                 let revision = self.store.applied().next();
@@ -256,6 +291,7 @@ fn run(seed: u64) {
         taking: None,
         entries: Vec::new(),
         view: None,
+        holder: None,
     };
     run.store.set_slice_keys(2);
     for _ in 0..if cfg!(miri) { 60 } else { 500 } {
@@ -272,6 +308,7 @@ fn run(seed: u64) {
         run.advance_snapshot();
         let mut reader = run.store.reader();
         run.check_history(&reader.pin());
+        run.check_held(&reader.pin());
         run.check_read(&reader.pin());
         run.check_view(&reader.pin());
     }
@@ -302,6 +339,8 @@ fn sabotage_of_history_and_ranges_is_noticed() {
         (RangeRemovedInPart, "C-85", 0),
         (RangeIgnoresSteps, "C-86", 0),
         (NamedLeaseResetsKey, "C-87", 0),
+        (MovedNodeUsed, "C-96", 0),
+        (ReadersHoldNothing, "C-97", 0),
     ] {
         must_fail(|| (first_seed..first_seed + 100).for_each(run), bug, rule);
     }

@@ -4,7 +4,9 @@
 //! Under loom, blocks come from loom's allocator and are not freed before the end, so that a read after free trips the block's guard
 //! instead of reading arbitrary memory.
 
-use std::alloc::{handle_alloc_error, Layout};
+#[cfg(loom)]
+use std::alloc::handle_alloc_error;
+use std::alloc::Layout;
 use std::ptr::NonNull;
 
 #[cfg(loom)]
@@ -13,7 +15,7 @@ use loom::alloc::{alloc, dealloc};
 #[cfg(not(loom))]
 use super::node::{prefetch, CACHE_LINE};
 #[cfg(not(loom))]
-use crate::pool::{Cache, Heap};
+use crate::pool::{out_of_memory, Cache, DrainingSpans, Heap};
 
 /// Bytes of the next free block that are prefetched. The hardware prefetcher handles the rest.
 #[cfg(not(loom))]
@@ -27,18 +29,19 @@ pub(super) struct Blocks {
     cache: Cache,
     /// Trimming is considered when the allocated bytes fall to this value.
     trim_at: usize,
+    draining: DrainingSpans,
 }
 
 #[cfg(not(loom))]
 impl Blocks {
     pub(super) fn new() -> Self {
-        Self { cache: Heap::new(usize::MAX).cache(), trim_at: 0 }
+        Self { cache: Heap::new(usize::MAX).cache(), trim_at: 0, draining: DrainingSpans::default() }
     }
 
-    /// Allocates a block. The heap has no limit of its own: only the size limit of the state bounds it.
+    /// Allocates a block. The heap has no limit of its own: the replica keeps it within the node's memory (C-95).
     pub(super) fn take(&mut self, layout: Layout) -> NonNull<u8> {
         assert!(layout.align() <= 8, "blocks lie at multiples of 8");
-        let block = self.cache.alloc(layout.size()).unwrap_or_else(|| handle_alloc_error(layout));
+        let block = self.cache.alloc(layout.size()).unwrap_or_else(|| out_of_memory(layout));
         // A free block is not in the CPU cache, and the next write would stall on each of its cache lines.
         if let Some(next) = self.cache.upcoming(layout.size()) {
             let lines = layout.size().min(FETCHED_BYTES_MAX).div_ceil(CACHE_LINE);
@@ -50,8 +53,42 @@ impl Blocks {
     /// # Safety
     /// `block` came from [`Blocks::take`] with this layout and is no longer used.
     pub(super) unsafe fn give(&mut self, block: NonNull<u8>, layout: Layout) {
-        // SAFETY: guaranteed by the caller. All blocks of a list come from the same heap.
-        unsafe { self.cache.free(block, layout.size()) };
+        if self.draining.is_empty() {
+            // SAFETY: guaranteed by the caller. All blocks of a list come from the same heap.
+            return unsafe { self.cache.free(block, layout.size()) };
+        }
+        let mapped = self.mapped();
+        // SAFETY: as above.
+        unsafe { self.cache.free_uncached(block, layout.size()) };
+        if self.mapped() < mapped {
+            self.draining.forget(block);
+        }
+    }
+
+    pub(super) fn mapped(&self) -> usize {
+        self.cache.mapped()
+    }
+
+    /// Returns all idle memory to the system.
+    pub(super) fn release_idle(&mut self) {
+        self.cache.trim();
+    }
+
+    /// Stops allocating in sparse spans (see [`Cache::begin_drain`]). Returns whether there are any.
+    pub(super) fn begin_drain(&mut self, spans_max: usize, bytes_max: usize) -> bool {
+        self.draining = self.cache.begin_drain(spans_max, bytes_max);
+        !self.draining.is_empty()
+    }
+
+    /// Whether the block should be moved. The block is not read.
+    #[inline]
+    pub(super) fn is_draining<T>(&self, block: NonNull<T>) -> bool {
+        self.draining.contains(block)
+    }
+
+    pub(super) fn end_drain(&mut self) {
+        self.draining = DrainingSpans::default();
+        self.cache.end_drain();
     }
 
     /// Returns cached blocks to their spans whenever the allocated size, `bytes`, has halved or has reached zero. Otherwise a single cached
@@ -71,6 +108,8 @@ impl Blocks {
 #[derive(Default)]
 pub(super) struct Blocks {
     freed: Vec<(NonNull<u8>, Layout)>,
+    /// All blocks are to be moved.
+    is_draining: bool,
 }
 
 #[cfg(loom)]
@@ -91,6 +130,25 @@ impl Blocks {
     }
 
     pub(super) fn trim(&mut self, _bytes: usize) {}
+
+    pub(super) fn mapped(&self) -> usize {
+        0
+    }
+
+    pub(super) fn release_idle(&mut self) {}
+
+    pub(super) fn begin_drain(&mut self, _spans_max: usize, _bytes_max: usize) -> bool {
+        self.is_draining = true;
+        true
+    }
+
+    pub(super) fn is_draining<T>(&self, _block: NonNull<T>) -> bool {
+        self.is_draining
+    }
+
+    pub(super) fn end_drain(&mut self) {
+        self.is_draining = false;
+    }
 }
 
 #[cfg(loom)]

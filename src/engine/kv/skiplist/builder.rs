@@ -3,7 +3,9 @@
 //!
 //! A history is loaded before the keys, in the order of its changes. Its nodes wait unlinked, and are merged in as the keys arrive.
 
-use std::collections::BTreeMap;
+use std::borrow::Borrow;
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::mem;
 use std::ptr::NonNull;
 
@@ -14,7 +16,7 @@ use super::node::{Memory, NewVersion, Node, NodeRef, VersionRef};
 use crate::kv::changes::Cause;
 use crate::kv::expiries::Expiries;
 use crate::kv::sync::LEVELS;
-use crate::kv::{digest, Features, Found, Item, KeyChange};
+use crate::kv::{digest, Bounds, Features, Found, Item, KeyChange};
 use protocol::transaction::Expiry;
 use protocol::watch::Happened;
 use protocol::Index;
@@ -37,10 +39,14 @@ pub struct Builder {
     expiries: Expiries,
     log: ChangeLog,
     /// The nodes of the history that are not linked yet.
-    unlinked: BTreeMap<Box<[u8]>, NonNull<Node>>,
+    unlinked: BTreeSet<ByKey>,
     is_consistent: bool,
     level: u32,
+    agreed: Option<Bounds>,
 }
+
+/// A node of a builder, ordered by its key.
+struct ByKey(NonNull<Node>);
 
 /// A finished list at some revision that is not published yet. Dropping it frees the list, in time proportional to its size.
 pub struct Built {
@@ -53,6 +59,8 @@ pub struct Built {
     log: ChangeLog,
     is_consistent: bool,
     pub(in crate::kv) level: u32,
+    /// The bounds in the snapshot, if the list has less history than that (C-99).
+    pub(in crate::kv) agreed: Option<Bounds>,
 }
 
 // SAFETY: the pointers refer to memory that only this builder reads, and nothing in the builder is bound to a thread.
@@ -88,10 +96,24 @@ impl Builder {
             digest: 0,
             expiries: Expiries::default(),
             log,
-            unlinked: BTreeMap::new(),
+            unlinked: BTreeSet::new(),
             is_consistent: true,
             level: features.level,
+            agreed: None,
         }
+    }
+
+    /// Creates a builder that leaves out the changes below `revision`, because the whole history would not fit into memory (C-99). The
+    /// snapshot must have a change at `revision`. `since` is the time of the last change before that one, if there is one.
+    pub fn shedding(features: Features, revision: Index, since: Option<u32>) -> Self {
+        let agreed = features.history.expect("only a history has changes");
+        let bounds = Bounds { compacted: revision, since: since.unwrap_or(agreed.since), is_trimmed: true, ..agreed };
+        if revision <= agreed.first() {
+            return Self::with_features(features);
+        }
+        let mut builder = Self::with_features(Features { history: Some(bounds), ..features });
+        builder.agreed = Some(agreed);
+        builder
     }
 
     /// Appends a change to the history. All changes must be appended before the first key, in the order of their revisions.
@@ -99,17 +121,21 @@ impl Builder {
         assert!(self.keys == 0 && self.newest <= change.what.revision(), "changes come first, and in order");
         self.newest = change.what.revision();
         let intact = self.log.bounds().expect("only a history has changes").first().0;
+        if self.agreed.is_some() && self.newest.0 < intact {
+            return;
+        }
+        // Changes at the compaction revision have no previous values.
+        let base = change.base.filter(|_| self.agreed.is_none());
         let memory = &mut self.own.whole().memory;
         let node = match self.unlinked.get(change.key) {
-            Some(node) => {
-                self.is_consistent &= change.base.is_none();
+            Some(ByKey(node)) => {
+                self.is_consistent &= base.is_none();
                 *node
             }
             None => {
-                let base =
-                    change.base.map(|base| memory.version(&NewVersion::of(&base.versioned, base.ends), None, None));
-                let node = memory.node(change.key, self.heights.draw(), base, |_| None);
-                self.unlinked.insert(change.key.into(), node);
+                let base = base.map(|base| NewVersion::of(&base.versioned, base.ends));
+                let node = new_node(memory, change.key, self.heights.draw(), base.as_ref());
+                self.unlinked.insert(ByKey(node));
                 node
             }
         };
@@ -120,11 +146,12 @@ impl Builder {
         // SAFETY: the builder frees nothing before it is dropped, and unlinks no version.
         let (node, version) = unsafe {
             let node = NodeRef::new(node);
-            let jump = node.newest().map(|older| older.next_jump(new.revision, intact));
+            let jump = node.newest().and_then(|older| older.next_jump(&new, intact));
             (node, VersionRef::new(memory.version(&new, node.newest().map(VersionRef::pointer), jump)))
         };
+        let old_bytes = memory.count_change(node, node.current(), version);
         node.set_newest(version);
-        self.log.push(node, version, digest::of_bytes(change.key), change.seconds);
+        self.log.push(node, version, digest::of_bytes(change.key), change.seconds, old_bytes);
     }
 
     /// Appends a key that never expires.
@@ -140,9 +167,8 @@ impl Builder {
         }
         let of_history = self.link_removed_before(Some(item.key));
         let node = of_history.unwrap_or_else(|| {
-            let memory = &mut self.own.whole().memory;
-            let version = memory.version(&NewVersion::of(&item.versioned, ends), None, None);
-            memory.node(item.key, self.heights.draw(), Some(version), |_| None)
+            let value = NewVersion::of(&item.versioned, ends);
+            new_node(&mut self.own.whole().memory, item.key, self.heights.draw(), Some(&value))
         });
         let current = self.link(node).current();
         let is_same =
@@ -167,6 +193,13 @@ impl Builder {
         self.own.as_ref().memory.bytes() as u64
     }
 
+    /// Returns the memory that the builder takes so far, including its indexes.
+    pub fn memory(&self) -> u64 {
+        let unlinked = self.unlinked.len() * 2 * size_of::<ByKey>();
+        let fingers = self.fingers.mapped().saturating_sub(crate::pool::SPAN_BYTES);
+        self.bytes() + (self.log.record_bytes() + fingers + unlinked) as u64 + self.expiries.bytes()
+    }
+
     /// Finishes the list as the state at revision `applied`. Panics if a value has a higher revision, so validate data from files first.
     pub fn finish(mut self, applied: Index) -> Built {
         assert!(self.newest <= applied, "a value of revision {} in a list of {applied}", self.newest);
@@ -175,16 +208,27 @@ impl Builder {
         let own = mem::replace(&mut self.own, Unpublished(None));
         own.as_ref().list().publish(applied.0);
         let (fingers, expiries) = (mem::take(&mut self.fingers), mem::take(&mut self.expiries));
-        let Builder { keys, digest, is_consistent, level, .. } = self;
-        Built { own, fingers, applied, keys, digest, expiries, log: mem::take(&mut self.log), is_consistent, level }
+        let Builder { keys, digest, is_consistent, level, agreed, .. } = self;
+        Built {
+            own,
+            fingers,
+            applied,
+            keys,
+            digest,
+            expiries,
+            log: mem::take(&mut self.log),
+            is_consistent,
+            level,
+            agreed,
+        }
     }
 
     /// Links the history's nodes before `key`, or all of them. They belong to removed keys. Returns the history's node for `key` itself.
     fn link_removed_before(&mut self, key: Option<&[u8]>) -> Option<NonNull<Node>> {
-        while let Some(first) = self.unlinked.first_entry().filter(|first| key.is_none_or(|key| **first.key() <= *key))
-        {
-            let (own, node) = first.remove_entry();
-            if key == Some(&*own) {
+        while self.unlinked.first().is_some_and(|first| key.is_none_or(|key| first.key() <= key)) {
+            let first = self.unlinked.pop_first().expect("there is one");
+            let node = first.0;
+            if key == Some(first.key()) {
                 return Some(node);
             }
             let is_removed = self.link(node).current().is_none();
@@ -210,12 +254,56 @@ impl Builder {
 
 impl Drop for Builder {
     fn drop(&mut self) {
-        for node in mem::take(&mut self.unlinked).into_values() {
+        for ByKey(node) in mem::take(&mut self.unlinked) {
             // SAFETY: the list was never published, and only `unlinked` owns this node.
             unsafe { free_unlinked(&mut self.own.whole().memory, Unlinked::Node(node)) };
         }
     }
 }
+
+/// Allocates an unlinked node, with `value` as its only version.
+fn new_node(memory: &mut Memory, key: &[u8], height: usize, value: Option<&NewVersion<'_>>) -> NonNull<Node> {
+    let version = value.map(|value| memory.version(value, None, None));
+    let node = memory.node(key, height, version, |_| None);
+    if let Some(version) = version {
+        // SAFETY: both were just allocated.
+        unsafe { memory.count_change(NodeRef::new(node), None, VersionRef::new(version)) };
+    }
+    node
+}
+
+impl ByKey {
+    fn key(&self) -> &[u8] {
+        // SAFETY: the builder frees a node only after it has taken the node out of its set.
+        unsafe { NodeRef::new(self.0) }.key()
+    }
+}
+
+impl Borrow<[u8]> for ByKey {
+    fn borrow(&self) -> &[u8] {
+        self.key()
+    }
+}
+
+impl Ord for ByKey {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.key().cmp(other.key())
+    }
+}
+
+impl PartialOrd for ByKey {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for ByKey {
+    fn eq(&self, other: &Self) -> bool {
+        self.key() == other.key()
+    }
+}
+
+impl Eq for ByKey {}
 
 impl Built {
     /// Returns the revision of this state.

@@ -2,30 +2,34 @@
 //!
 //! The chains of the skip list answer "what was this key at revision R". The change log answers "what has changed since R", and decides when an
 //! old version may go. A version stays linked until the record of the change that superseded it *expires*. Records expire in order, once they
-//! are below the compaction revision for every pin and no snapshot has yet to write them.
+//! are compacted for every pin, no reader holds them (C-97), and no snapshot has yet to write them.
 //!
 //! ```text
-//!  position:  front          expirable        start                          end
-//!             |  may expire  |  a pin may still  |  the history               |
-//!             |              |  see them         |                            |
+//!  position:  front          expirable           retained             start            end
+//!             |  may expire  |  a pin may still  |  compacted, but    |  the history   |
+//!             |              |  see them         |  held for readers  |                |
 //! ```
 //!
-//! Records are never changed. Each stores the totals of all earlier records, so a compaction knows the new size and digest of the history without
-//! visiting what it discards. Records are kept in chunks, and a lock guards only the list of chunks. The writer takes that lock once per chunk
-//! or compaction, and a reader once per search or chunk.
+//! Each record stores the totals of all earlier records, so a compaction knows the new size and digest of the history without visiting what it
+//! discards. A record changes only when its node or version is moved (C-96). Records are kept in chunks, and a lock guards only the list of
+//! chunks. The writer takes that lock once per chunk or compaction, and a reader once per search or chunk.
 
 use std::collections::VecDeque;
 use std::ptr::NonNull;
-use std::sync::atomic::{AtomicPtr, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use protocol::Index;
 
 use super::node::{prefetch_node, prefetch_version, Node, NodeRef, Version, VersionRef};
-use crate::kv::history::{Bounds, HistorySize};
-use crate::kv::{digest, sync};
+use crate::kv::digest;
+use crate::kv::history::{seconds, Bounds, HistoryLimit, HistorySize};
+use crate::kv::sync::{self, AtomicPtr, Chunk, ChunkHeap, LOG_CHUNK as CHUNK};
+use crate::limits;
 
-const CHUNK: u64 = 1024;
+pub(super) const RECORD_BYTES: u64 = size_of::<Record>() as u64;
+// The totals within a chunk fit into 32 bits, even after the rounding of blocks.
+const _: () = assert!(CHUNK * 2 * (limits::KEY_BYTES_MAX + limits::STORED_VALUE_BYTES_MAX) as u64 <= u32::MAX as u64);
 /// The bytes that a change takes beyond its key and value: its record, and the header and jump of a version.
 const CHANGE_BYTES: u64 = 104;
 /// The nodes and versions of old changes are not in the CPU caches, so they are prefetched this many records ahead.
@@ -33,22 +37,34 @@ const LOOK_AHEAD: u64 = 8;
 /// The position of a snapshot that needs no more records.
 pub(super) const RELEASED: u64 = u64::MAX;
 
-/// One change. The fields are written once, before [`SharedLog::end`] covers them, so relaxed ordering suffices.
+/// One change. The fields are written before [`SharedLog::end`] covers them, so relaxed ordering suffices. Only the pointers are
+/// written again, with release ordering.
 #[derive(Default)]
 pub(super) struct Record {
     node: AtomicPtr<Node>,
     version: AtomicPtr<Version>,
     revision: AtomicU64,
-    bytes_before: AtomicU64,
+    /// The [`Totals`] of the earlier records of this chunk.
+    bytes_before: AtomicU32,
+    memory_before: AtomicU32,
     hash_before: AtomicU32,
     seconds: AtomicU32,
+}
+
+/// Two sums over changes.
+#[derive(Clone, Copy, Default)]
+struct Totals {
+    /// Their size as `history-bytes-max` counts it ([`HistorySize::bytes`]).
+    bytes: u64,
+    /// The bytes that are freed when their records expire. The node of a key counts with each of its removals.
+    memory: u64,
 }
 
 /// Consecutive chunks of records. Position `p` lies in chunk number `p / CHUNK`.
 #[derive(Default)]
 struct Chunks {
     first: u64,
-    chunks: VecDeque<Arc<[Record]>>,
+    chunks: VecDeque<Arc<Chunk<Record>>>,
 }
 
 /// The readers' side of the change log.
@@ -66,6 +82,8 @@ struct Directory {
     chunks: Chunks,
     /// The bounds that every pin sees, unless it has reached one of the `newer` ones.
     bounds: Option<Bounds>,
+    /// The lowest compaction revision that readers can be served from. Meaningful while `bounds` is set.
+    retained: Index,
     /// Later bounds, each with the revision of the entry that set it.
     newer: VecDeque<(u64, Option<Bounds>)>,
 }
@@ -75,22 +93,39 @@ struct Directory {
 pub(in crate::kv) struct ChangeLog {
     shared: Arc<SharedLog>,
     chunks: Chunks,
+    /// For each of `chunks`, the totals of all records before it.
+    chunk_totals: VecDeque<Totals>,
+    heap: ChunkHeap,
     front: u64,
     expirable: u64,
+    retained: u64,
     /// While history is off, `start` equals `end`.
     start: u64,
     end: u64,
-    bytes: u64,
+    totals: Totals,
     hash: u32,
+    /// The revision of the last record that has expired.
+    expired_revision: u64,
     bounds: Option<Bounds>,
-    /// For each of [`Directory::newer`]: its revision, and the value of `expirable` once all pins have reached it.
+    /// For each of [`Directory::newer`]: its revision, and the value of `start` as of that revision.
     pending: VecDeque<(u64, u64)>,
+    /// The compaction revision and `start` that all pins have reached, and [`Directory::retained`]. `None` if history is off for them.
+    settled: Option<Settled>,
+    /// The values that `retained` has had, each with its epoch. They become `expirable` once all pins are in a later epoch.
+    released: VecDeque<(u64, u64)>,
+}
+
+#[derive(Clone, Copy)]
+struct Settled {
+    compacted: u64,
+    start: u64,
+    retained: u64,
 }
 
 /// A reader's position in the change log.
 pub(super) struct Cursor<'a> {
     log: &'a SharedLog,
-    chunk: Option<Arc<[Record]>>,
+    chunk: Option<Arc<Chunk<Record>>>,
     pub(super) position: u64,
     end: u64,
 }
@@ -104,25 +139,34 @@ impl Record {
         self.seconds.load(Ordering::Relaxed)
     }
 
-    /// Returns the changed node and its new version.
+    /// Returns the changed node and its new version. The node may have been moved, in which case only its key is valid.
     ///
     /// # Safety
     /// The record had not expired when `'a` began, and nothing that was linked then is freed during `'a`.
     pub(super) unsafe fn change<'a>(&self) -> (NodeRef<'a>, VersionRef<'a>) {
-        let node = NonNull::new(self.node.load(Ordering::Relaxed)).expect("the record was written");
-        let version = NonNull::new(self.version.load(Ordering::Relaxed)).expect("the record was written");
-        // SAFETY: a version and its node stay linked at least until their own record expires, and the caller guarantees the rest.
+        let node = NonNull::new(self.node.load(Ordering::Acquire)).expect("the record was written");
+        let version = NonNull::new(self.version.load(Ordering::Acquire)).expect("the record was written");
+        // SAFETY: a version and its node are not retired while an unexpired record points to them, and the caller guarantees the rest.
         unsafe { (NodeRef::new(node), VersionRef::new(version)) }
     }
 
+    /// Writer only. The release stores pair with [`Record::change`].
+    pub(super) fn redirect(&self, node: NodeRef<'_>, version: VersionRef<'_>) {
+        self.node.store(node.pointer().as_ptr(), Ordering::Release);
+        self.version.store(version.pointer().as_ptr(), Ordering::Release);
+    }
+
     fn prefetch(&self) {
+        if cfg!(loom) {
+            return; // a record that is not published yet would count as a race
+        }
         prefetch_node(self.node.load(Ordering::Relaxed));
         prefetch_version(self.version.load(Ordering::Relaxed));
     }
 }
 
 impl Chunks {
-    fn chunk(&self, position: u64) -> &Arc<[Record]> {
+    fn chunk(&self, position: u64) -> &Arc<Chunk<Record>> {
         &self.chunks[(position / CHUNK - self.first) as usize]
     }
 
@@ -139,17 +183,20 @@ impl Chunks {
         from
     }
 
-    fn pop(&mut self) -> Option<Arc<[Record]>> {
+    fn pop(&mut self) -> Option<Arc<Chunk<Record>>> {
         self.first += 1;
         self.chunks.pop_front()
     }
 }
 
 impl SharedLog {
-    /// Returns the bounds as of a pinned revision.
-    pub(super) fn bounds_at(&self, revision: u64) -> Option<Bounds> {
+    /// Returns the bounds as of a pinned revision, and the retained revision.
+    pub(super) fn bounds_at(&self, revision: u64) -> Option<(Bounds, Index)> {
         let directory = self.directory();
-        directory.newer.iter().rfind(|(since, _)| *since <= revision).map_or(directory.bounds, |(_, bounds)| *bounds)
+        let newer = directory.newer.iter().rfind(|(since, _)| *since <= revision);
+        let bounds = newer.map_or(directory.bounds, |(_, bounds)| *bounds)?;
+        let is_continued = is_same_history(directory.bounds, Some(bounds));
+        Some((bounds, if is_continued { directory.retained } else { bounds.compacted }))
     }
 
     /// Returns a cursor at the first record of `revision` or a later one.
@@ -192,6 +239,11 @@ impl SharedLog {
     }
 }
 
+/// Whether history has been on without interruption between these bounds.
+fn is_same_history(earlier: Option<Bounds>, later: Option<Bounds>) -> bool {
+    earlier.zip(later).is_some_and(|(earlier, later)| earlier.enabled_at == later.enabled_at)
+}
+
 impl Cursor<'_> {
     /// Returns the next record and advances, unless that record is above `revision`.
     pub(super) fn next_up_to(&mut self, revision: u64) -> Option<&Record> {
@@ -225,28 +277,45 @@ impl ChangeLog {
         self.bounds.is_some() || self.front < self.end
     }
 
-    /// Appends the change that has just made `version` the newest of `node`. `key_hash` is the hash of the node's key.
-    pub(super) fn push(&mut self, node: NodeRef<'_>, version: VersionRef<'_>, key_hash: u64, seconds: u32) {
+    /// Appends the change that has just made `version` the newest of `node`. `key_hash` is the hash of the node's key. `old_bytes` are
+    /// the bytes of blocks that the keys no longer need because of the change.
+    pub(super) fn push(
+        &mut self,
+        node: NodeRef<'_>,
+        version: VersionRef<'_>,
+        key_hash: u64,
+        seconds: u32,
+        old_bytes: usize,
+    ) {
         if self.end.is_multiple_of(CHUNK) {
-            let chunk: Arc<[Record]> = (0..CHUNK).map(|_| Record::default()).collect();
-            self.shared.directory().chunks.chunks.push_back(Arc::clone(&chunk));
-            self.chunks.chunks.push_back(chunk);
+            self.add_chunk();
         }
         let record = self.chunks.get(self.end);
+        let before_chunk = self.chunk_totals.back().expect("each chunk has totals");
         record.node.store(node.pointer().as_ptr(), Ordering::Relaxed);
         record.version.store(version.pointer().as_ptr(), Ordering::Relaxed);
         record.revision.store(version.revision(), Ordering::Relaxed);
-        record.bytes_before.store(self.bytes, Ordering::Relaxed);
+        record.bytes_before.store((self.totals.bytes - before_chunk.bytes) as u32, Ordering::Relaxed);
+        record.memory_before.store((self.totals.memory - before_chunk.memory) as u32, Ordering::Relaxed);
         record.hash_before.store(self.hash, Ordering::Relaxed);
         record.seconds.store(seconds, Ordering::Relaxed);
         let value_len = |version: VersionRef<'_>| version.versioned().value.len();
-        self.bytes +=
+        self.totals.memory += RECORD_BYTES + old_bytes as u64;
+        self.totals.bytes +=
             CHANGE_BYTES + (node.key().len() + value_len(version).max(version.older().map_or(0, value_len))) as u64;
         self.hash = self.hash.wrapping_add(version.change_hash(key_hash));
         self.end += 1;
         if self.bounds.is_none() {
             self.start = self.end;
         }
+    }
+
+    #[cold]
+    fn add_chunk(&mut self) {
+        let chunk = Arc::new(self.heap.chunk(CHUNK as usize));
+        self.shared.directory().chunks.chunks.push_back(Arc::clone(&chunk));
+        self.chunks.chunks.push_back(chunk);
+        self.chunk_totals.push_back(self.totals);
     }
 
     /// Makes the appended records visible. Call this before their revision is published.
@@ -261,17 +330,57 @@ impl ChangeLog {
     pub(super) fn set_bounds(&mut self, revision: u64, bounds: Option<Bounds>) {
         self.start = bounds.map_or(self.end, |bounds| self.seek(bounds.first()));
         self.bounds = bounds;
-        self.pending.push_back((revision, if bounds.is_some() { self.start } else { u64::MAX }));
+        self.pending.push_back((revision, self.start));
         self.shared.directory().newer.push_back((revision, bounds));
     }
 
     /// Adopts the bounds that all pins have reached, given that none is below `visible`.
     pub(super) fn settle(&mut self, visible: u64) {
-        while let Some(&(_, expirable)) = self.pending.front().filter(|(revision, _)| *revision <= visible) {
+        while let Some(&(_, start)) = self.pending.front().filter(|(revision, _)| *revision <= visible) {
             self.pending.pop_front();
-            self.expirable = expirable;
             let mut directory = self.shared.directory();
-            (_, directory.bounds) = directory.newer.pop_front().expect("both lists have the same length");
+            let (_, bounds) = directory.newer.pop_front().expect("both lists have the same length");
+            if !is_same_history(directory.bounds, bounds) {
+                // No pin can read an earlier history, so nothing of it is held.
+                directory.retained = bounds.map_or(Index(0), |bounds| bounds.compacted);
+                self.retained = if bounds.is_some() { start } else { u64::MAX };
+                self.expirable = self.retained;
+                self.released.clear();
+            }
+            directory.bounds = bounds;
+            let retained = directory.retained.0;
+            self.settled = bounds.map(|bounds| Settled { compacted: bounds.compacted.0, start, retained });
+        }
+    }
+
+    /// Stops retaining the compacted changes below `wanted`, and as many others as needed to retain at most `memory_max` bytes.
+    pub(super) fn release(&mut self, wanted: impl FnOnce() -> u64, memory_max: u64, epoch: u64) {
+        let Some(settled) = self.settled.filter(|settled| settled.retained < settled.compacted) else { return };
+        let seek =
+            |revision| self.chunks.partition(self.retained, settled.start, |record| record.revision() < revision);
+        let mut revision = wanted().clamp(settled.retained, settled.compacted);
+        let mut position = if revision == settled.retained { self.retained } else { seek(revision) };
+        if self.memory_between(position, settled.start) > memory_max {
+            crate::mark!("kv: held changes released for memory");
+            let kept = self.first_within(position, settled.start, |totals| totals.memory, memory_max - memory_max / 16);
+            revision = self.chunks.get(kept - 1).revision() + 1;
+            position = seek(revision);
+        }
+        if revision > settled.retained {
+            // The records before `start` may be older than the history, whose compaction revision is then lower than theirs.
+            let retained = revision.min(settled.compacted);
+            self.shared.directory().retained = Index(retained);
+            self.settled = Some(Settled { retained, ..settled });
+            self.retained = position;
+            self.released.push_back((epoch, position));
+        }
+    }
+
+    /// Lets the records expire that were released before every pin began, given that no pin is in an epoch below `oldest_epoch`.
+    pub(super) fn leave_epochs(&mut self, oldest_epoch: u64) {
+        while let Some(&(_, position)) = self.released.front().filter(|(epoch, _)| *epoch < oldest_epoch) {
+            self.released.pop_front();
+            self.expirable = position;
         }
     }
 
@@ -292,8 +401,10 @@ impl ChangeLog {
         }
         // SAFETY: the record expires only below, and the caller frees nothing.
         let change = unsafe { self.chunks.get(self.front).change() };
+        self.expired_revision = self.chunks.get(self.front).revision();
         self.front += 1;
         if self.front.is_multiple_of(CHUNK) {
+            self.chunk_totals.pop_front();
             self.shared.directory().chunks.pop();
             self.chunks.pop();
         }
@@ -305,10 +416,41 @@ impl ChangeLog {
         (self.front < self.end).then(|| self.chunks.get(self.front).revision())
     }
 
-    /// Returns the number of records that have left the history but have not expired.
+    /// Whether some records of `revision` have expired, and others have not.
+    pub(super) fn is_half_expired(&self, revision: u64) -> bool {
+        self.expired_revision == revision && self.front_revision() == Some(revision)
+    }
+
+    /// Returns the positions of the records that have not expired.
+    pub(super) fn positions(&self) -> std::ops::Range<u64> {
+        self.front..self.end
+    }
+
+    /// Returns a record that has not expired.
+    pub(super) fn record(&self, position: u64) -> &Record {
+        assert!(self.positions().contains(&position), "record {position} has expired or does not exist");
+        self.chunks.get(position)
+    }
+
+    /// Whether any records have left the history but have not expired, or new bounds have yet to reach all pins.
     #[inline]
-    pub(super) fn backlog(&self) -> usize {
-        (self.start - self.front) as usize + self.pending.len()
+    pub(super) fn has_compacted(&self) -> bool {
+        let is_retaining = self.settled.is_some_and(|settled| settled.retained < settled.compacted);
+        self.front < self.start || !self.pending.is_empty() || !self.released.is_empty() || is_retaining
+    }
+
+    /// Returns the number of compacted records that neither readers nor the snapshot at position `needed` hold, and whose revision is at
+    /// most `applied`. Bounds that have yet to reach all pins count as one each.
+    pub(super) fn backlog(&self, needed: u64, applied: u64) -> usize {
+        let is_published = self.front_revision().is_some_and(|revision| revision <= applied);
+        let released =
+            if is_published { self.retained.min(self.start).min(needed).saturating_sub(self.front) } else { 0 };
+        released as usize + self.pending.len()
+    }
+
+    /// Returns the memory of the compacted changes that readers hold.
+    pub(super) fn retained_memory(&self) -> u64 {
+        self.compacted_memory_from(self.retained)
     }
 
     /// Keeps the history's records for the snapshot view in `slot`, until it releases them.
@@ -323,26 +465,39 @@ impl ChangeLog {
         self.shared.release(slot, self.start);
     }
 
-    /// Returns the bytes of the compacted changes from `position` on.
-    pub(super) fn compacted_bytes_from(&self, position: u64) -> u64 {
-        self.before(self.start).0 - self.before(position.clamp(self.front, self.start)).0
+    /// Returns the memory of the compacted changes from `position` on.
+    pub(super) fn compacted_memory_from(&self, position: u64) -> u64 {
+        self.memory_between(position.clamp(self.front, self.start), self.start)
     }
 
     pub(in crate::kv) fn size(&self) -> HistorySize {
-        let bytes = self.bytes - self.before(self.start).0;
-        HistorySize { changes: self.end - self.start, bytes, unfreed_bytes: self.compacted_bytes_from(self.front) }
+        let before = self.before(self.start);
+        HistorySize {
+            changes: self.end - self.start,
+            bytes: self.totals.bytes - before.bytes,
+            memory: self.totals.memory - before.memory,
+        }
     }
 
     /// Returns the bytes of the records.
     #[inline]
-    pub(super) fn memory(&self) -> usize {
+    pub(super) fn record_bytes(&self) -> usize {
         (self.end - self.front) as usize * size_of::<Record>()
+    }
+
+    /// Returns the bytes that are mapped for the records.
+    pub(super) fn mapped(&self) -> usize {
+        self.heap.mapped()
+    }
+
+    pub(super) fn release_idle(&self) {
+        self.heap.trim();
     }
 
     /// Returns the history's part of the state digest, which is 0 while history is off.
     pub(super) fn digest(&self) -> u64 {
         self.bounds.map_or(0, |bounds| {
-            let hash = self.hash.wrapping_sub(self.before(self.start).1);
+            let hash = self.hash.wrapping_sub(self.hash_before(self.start));
             digest::hash([bounds.hash(), self.end - self.start, hash.into(), 0])
         })
     }
@@ -358,14 +513,35 @@ impl ChangeLog {
         (position > self.start).then(|| self.chunks.get(position - 1).seconds())
     }
 
-    /// Returns the first changed revision from which on the history takes at most `bytes`.
-    pub(in crate::kv) fn first_revision_within(&self, bytes: u64) -> Option<Index> {
-        let is_too_much = |record: &Record| self.bytes - record.bytes_before.load(Ordering::Relaxed) > bytes;
-        let mut position = self.chunks.partition(self.start, self.end, is_too_much);
+    /// Returns the revision of the history's last change at or below `revision`.
+    pub(in crate::kv) fn last_revision_up_to(&self, revision: Index) -> Option<Index> {
+        let position = self.seek(revision.next());
+        (position > self.start).then(|| Index(self.chunks.get(position - 1).revision()))
+    }
+
+    /// Returns the first changed revision from which on the history is within `limit`. Returns `None` if even the last is not.
+    pub(in crate::kv) fn first_revision_within(&self, limit: HistoryLimit) -> Option<Index> {
+        let mut position = match limit {
+            HistoryLimit::Bytes(bytes) => self.first_within(self.start, self.end, |totals| totals.bytes, bytes),
+            HistoryLimit::Memory(bytes) => self.first_within(self.start, self.end, |totals| totals.memory, bytes),
+            HistoryLimit::Since(time) => {
+                self.chunks.partition(self.start, self.end, |record| record.seconds() < seconds(time))
+            }
+        };
         if position > self.start {
             position = self.seek(Index(self.chunks.get(position - 1).revision() + 1));
         }
         (position < self.end).then(|| Index(self.chunks.get(position).revision()))
+    }
+
+    /// Returns the first position in `from..=to` from which the changes up to `to` measure at most `bytes`.
+    fn first_within(&self, mut from: u64, mut to: u64, measure: fn(Totals) -> u64, bytes: u64) -> u64 {
+        let least = measure(self.before(to)).saturating_sub(bytes);
+        while from < to {
+            let middle = from.midpoint(to);
+            (from, to) = if measure(self.before(middle)) < least { (middle + 1, to) } else { (from, middle) };
+        }
+        from
     }
 
     /// Returns the position of the history's first change at or above `revision`.
@@ -373,12 +549,28 @@ impl ChangeLog {
         self.chunks.partition(self.start, self.end, |record| record.revision() < revision.0)
     }
 
-    /// Returns the total bytes and the sum of the hashes of all changes before `position`.
-    fn before(&self, position: u64) -> (u64, u32) {
+    fn memory_between(&self, from: u64, to: u64) -> u64 {
+        self.before(to).memory - self.before(from).memory
+    }
+
+    /// Returns the totals of all changes before `position`.
+    fn before(&self, position: u64) -> Totals {
         if position == self.end {
-            return (self.bytes, self.hash);
+            return self.totals;
         }
         let record = self.chunks.get(position);
-        (record.bytes_before.load(Ordering::Relaxed), record.hash_before.load(Ordering::Relaxed))
+        let chunk = self.chunk_totals[(position / CHUNK - self.chunks.first) as usize];
+        Totals {
+            bytes: chunk.bytes + u64::from(record.bytes_before.load(Ordering::Relaxed)),
+            memory: chunk.memory + u64::from(record.memory_before.load(Ordering::Relaxed)),
+        }
+    }
+
+    /// Returns the sum of the hashes of all changes before `position`.
+    fn hash_before(&self, position: u64) -> u32 {
+        match position == self.end {
+            true => self.hash,
+            false => self.chunks.get(position).hash_before.load(Ordering::Relaxed),
+        }
     }
 }

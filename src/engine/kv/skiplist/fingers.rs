@@ -169,6 +169,15 @@ impl Fingers {
         }
     }
 
+    /// Returns the bytes that are mapped for the chunks.
+    pub(super) fn mapped(&self) -> usize {
+        self.blocks.mapped()
+    }
+
+    pub(super) fn release_idle(&mut self) {
+        self.blocks.release_idle();
+    }
+
     /// Merges the next chunk into this one if both are nearly empty.
     fn join(&mut self, chunk: usize) {
         let len = |chunk: usize| self.chunks.get(chunk).map_or(CHUNK, |chunk| chunk.len);

@@ -1,8 +1,8 @@
 //! The readers' side of the history: past revisions, the changes since a revision, and the versions of a key.
 //!
-//! **Why this is safe.** A [`History`] has the bounds as of its pin's revision. The writer lets a record of the change log expire only once it is
-//! below the bounds of every pin. While the pin lasts, every record from [`Bounds::first`] on is therefore unexpired, and no version that such a
-//! record created or superseded is unlinked.
+//! **Why this is safe.** A [`History`] knows the *retained* revision that the change log had at some moment of its pin. The writer lets the
+//! records below a new retained revision expire only once all pins have begun after it was set. While the pin lasts, every record from
+//! its retained revision on is therefore unexpired, and no version that such a record created or superseded is unlinked.
 
 use protocol::watch::Happened;
 use protocol::Index;
@@ -18,6 +18,10 @@ use crate::kv::{Found, Refusal};
 pub struct History<'a> {
     state: State<'a>,
     bounds: Bounds,
+    /// The compaction revision that applies to reads. It is that of `bounds`, except for a reader that holds compacted changes.
+    compacted: Index,
+    /// The lowest compaction revision that the store can still serve.
+    retained: Index,
 }
 
 /// An iterator over changes, in the order in which they were made.
@@ -40,10 +44,36 @@ pub struct LoggedChange<'a> {
 
 impl<'a> History<'a> {
     /// # Safety
-    /// `bounds` are those of the state's list, as of a revision that is pinned during `'a`.
-    pub(super) unsafe fn new(state: State<'a>, bounds: Bounds) -> History<'a> {
+    /// The records of the state's list from `retained` on do not expire during `'a`.
+    pub(super) unsafe fn new(state: State<'a>, bounds: Bounds, retained: Index) -> History<'a> {
         // SAFETY: see the module docs.
-        History { state: unsafe { state.intact_above(bounds.first().0) }, bounds }
+        let state = unsafe { state.intact_above(retained.max(bounds.enabled_at).0) };
+        History { state, bounds, compacted: bounds.compacted, retained }
+    }
+
+    /// Returns the history for a reader that began when the compaction revision was `compacted`. Later compactions apply to that
+    /// reader only as far as the store has not held their changes (C-97).
+    pub fn held_from(self, compacted: Index) -> History<'a> {
+        History {
+            compacted: sabotage!(ReadersHoldNothing, compacted, self.compacted)
+                .clamp(self.retained, self.bounds.compacted),
+            ..self
+        }
+    }
+
+    /// Accepts reads from `compacted` on, although their keys may be missing. See [`crate::kv::Store::shed_history`].
+    pub(super) fn pretending(self, compacted: Index) -> History<'a> {
+        History { compacted, ..self }
+    }
+
+    /// The compaction revision that applies to this reader.
+    pub fn compacted(&self) -> Index {
+        self.compacted
+    }
+
+    /// The first revision whose changes this reader can read.
+    pub fn first(&self) -> Index {
+        self.compacted.max(self.retained).max(self.bounds.enabled_at)
     }
 
     pub(super) fn state(self) -> State<'a> {
@@ -79,8 +109,8 @@ impl<'a> History<'a> {
     /// A history that began with an empty store has all changes after revision 0, as far as a client that knows no key can tell.
     /// The same holds for revision 1, which is the first leader's no-op. At any later revision, a key may have existed.
     pub fn changes_after(&self, revision: Index, skip: u64, up_to: Index) -> Option<LoggedChanges<'a>> {
-        let first = self.bounds.first();
-        let is_from_start = revision <= Index(1) && self.bounds.compacted == Index(0);
+        let first = self.first();
+        let is_from_start = revision <= Index(1) && self.compacted == Index(0);
         if sabotage!(CompactedChangesSkipped, revision.next() < first, false) && !is_from_start {
             return None;
         }
@@ -92,7 +122,7 @@ impl<'a> History<'a> {
 
     /// Returns all changes of the history.
     pub fn changes(&self) -> LoggedChanges<'a> {
-        let first = self.bounds.first().0;
+        let first = self.first().0;
         LoggedChanges { cursor: self.state.log().seek(first), up_to: self.state.revision(), first }
     }
 
@@ -103,7 +133,7 @@ impl<'a> History<'a> {
         revision: Index,
     ) -> Result<impl Iterator<Item = Happened<'a>> + use<'a>, Refusal> {
         self.check(revision)?;
-        let (state, first) = (self.state, self.bounds.first().0);
+        let (state, first) = (self.state, self.first().0);
         let newest = state.node(key).and_then(NodeRef::newest).filter(|_| revision.0 >= first);
         let older = move |version: &VersionRef<'a>| {
             (version.revision() > first).then(|| state.version_at(*version, version.revision() - 1))?
@@ -117,9 +147,7 @@ impl<'a> History<'a> {
     fn check(&self, revision: Index) -> Result<(), Refusal> {
         match revision {
             _ if revision.0 > self.state.revision() => Err(Refusal::FutureRevision),
-            _ if revision < sabotage!(CompactedRevisionRead, self.bounds.compacted, Index(0)) => {
-                Err(Refusal::Compacted)
-            }
+            _ if revision < sabotage!(CompactedRevisionRead, self.compacted, Index(0)) => Err(Refusal::Compacted),
             _ => Ok(()),
         }
     }

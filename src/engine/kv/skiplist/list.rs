@@ -13,6 +13,8 @@ use crate::kv::sync::{AtomicU64, AtomicUsize, Ordering, LEVELS};
 pub(super) struct List {
     /// The newest revision that readers may see (C-19).
     applied: AtomicU64,
+    /// The number of the writer's current round of reclamation (C-20).
+    epoch: AtomicU64,
     /// Number of levels in use. Only a hint: a reader with a stale value starts lower, or finds a level empty.
     height: AtomicUsize,
     /// A node of maximum height without a key.
@@ -24,12 +26,12 @@ impl List {
     /// Creates an empty list at revision 0.
     pub(super) fn new(memory: &mut Memory, log: Arc<SharedLog>) -> NonNull<List> {
         let head = memory.node(&[], LEVELS, None, |_| None);
-        let list = List { applied: AtomicU64::new(0), height: AtomicUsize::new(1), head, log };
+        let list =
+            List { applied: AtomicU64::new(0), epoch: AtomicU64::new(0), height: AtomicUsize::new(1), head, log };
         NonNull::from(Box::leak(Box::new(list)))
     }
 
-    /// Returns the published revision. The acquire load pairs with [`List::publish`]: all versions up to that revision are linked, and
-    /// everything unlinked at an earlier revision is unreachable.
+    /// Returns the published revision. The acquire load pairs with [`List::publish`]: all versions up to that revision are linked.
     pub(super) fn applied(&self) -> u64 {
         self.applied.load(Ordering::Acquire)
     }
@@ -37,6 +39,17 @@ impl List {
     /// Publishes a revision. Writer only. The release store pairs with [`List::applied`].
     pub(super) fn publish(&self, applied: u64) {
         self.applied.store(applied, Ordering::Release);
+    }
+
+    /// Returns the current epoch. The acquire load pairs with [`List::begin_epoch`]: everything unlinked in an earlier epoch is
+    /// unreachable.
+    pub(super) fn epoch(&self) -> u64 {
+        self.epoch.load(Ordering::Acquire)
+    }
+
+    /// Writer only. The release store pairs with [`List::epoch`].
+    pub(super) fn begin_epoch(&self, epoch: u64) {
+        self.epoch.store(epoch, Ordering::Release);
     }
 
     /// Returns the head node, where a walk begins.
@@ -113,8 +126,8 @@ pub(super) fn along<'a>(
 
 /// An unlinked node or version that is kept until no reader can reach it (C-20).
 pub(super) struct Retired {
-    /// The applied revision at the time of unlinking.
-    pub(super) applied: u64,
+    /// The epoch in which the item was unlinked.
+    pub(super) epoch: u64,
     pub(super) what: Unlinked,
 }
 
@@ -122,6 +135,8 @@ pub(super) enum Unlinked {
     Version(NonNull<Version>),
     /// A node together with its versions.
     Node(NonNull<Node>),
+    /// A node whose versions now belong to its copy.
+    MovedNode(NonNull<Node>),
 }
 
 /// A generator of tower heights: 1 with probability 3/4, 2 with 3/16 and so on.
@@ -200,8 +215,10 @@ impl WholeList {
         let done = self.retired.is_empty() && self.next.is_none();
         let left = self.memory.bytes();
         assert!(!done || left == 0, "{left} bytes of the skip list were lost");
+        self.memory.trim();
         if done {
             self.list().log.clear();
+            (*self.fingers, self.retired) = Default::default();
         }
         done
     }
@@ -227,6 +244,7 @@ pub(super) unsafe fn free_unlinked(memory: &mut Memory, what: Unlinked) {
         match what {
             Unlinked::Version(version) => memory.free_version(version),
             Unlinked::Node(node) => free_with_versions(memory, node),
+            Unlinked::MovedNode(node) => memory.free_node(node),
         }
     }
 }

@@ -13,11 +13,15 @@
 //!
 //! With history on, a superseded version also waits until the change that superseded it is compacted (`change_log.rs`).
 //!
-//! **Freeing.** Suppose that a node or version was unlinked while `applied` was A. The writer frees it once it has issued another fence
-//! and then found every slot idle or above A. A reader whose slot is above A loaded a revision above A with acquire ordering before it
-//! began to walk the list, so that reader sees the unlinking. A reader whose slot was still idle has its fence after the writer's, and so
-//! sees the unlinking too. A walk starts at the head and loads each pointer afresh, so it cannot reach anything whose unlinking it is
-//! guaranteed to see. Everything that the walk does reach points only to nodes and versions that were linked when the pin began, or later.
+//! **Freeing.** Each round of reclamation begins a new *epoch*, which readers announce beside their revision. Revisions could not serve for
+//! this, because memory must be freed while no entry is applied (C-95). Suppose that a node or version was unlinked in epoch E. The writer
+//! frees it once it has issued another fence and then found every slot idle or above E. A reader whose slot is above E loaded a later epoch
+//! with acquire ordering before it began to walk the list, so that reader sees the unlinking. A reader whose slot was still idle has its
+//! fence after the writer's, and so sees the unlinking too. A walk starts at the head and loads each pointer afresh, so it cannot reach
+//! anything whose unlinking it is guaranteed to see. Everything that the walk does reach points only to nodes and versions that were linked
+//! when the pin began, or later.
+//!
+//! **Moving.** The writer can replace a node or a version with a copy, and then frees the original in the same way (`defragment.rs`).
 //!
 //! **The writer's own walks** need not start at the head. Only the writer unlinks, so it may keep a pointer to a node until it unlinks
 //! that node. The writer keeps an index of the tall nodes (`fingers.rs`), a cache of rewritten nodes (`shortcuts.rs`), and the search
@@ -26,10 +30,12 @@
 mod blocks;
 mod builder;
 mod change_log;
+mod defragment;
 #[cfg(all(test, not(loom)))]
 mod finger_tests;
 mod fingers;
 mod history;
+mod ledger;
 mod list;
 mod node;
 mod reader;
@@ -44,10 +50,12 @@ use std::ptr::NonNull;
 
 pub use builder::{Builder, Built, OutOfOrder};
 pub use history::{History, LoggedChange};
+pub(super) use ledger::REMOVAL_BYTES;
 pub use reader::{Pinned, Range, Reader, ViewPinned, WithExpiry};
 pub use replaced::ReplacedList;
 
 use self::change_log::ChangeLog;
+use self::defragment::Cycle;
 use self::fingers::Fingers;
 use self::list::{along, descend, Heights, List, Retired, WholeList};
 use self::node::{Fingerprint, Memory, NewVersion, Node, NodeRef, Version, VersionRef, Wanted};
@@ -62,7 +70,7 @@ use super::history::{seconds, Bounds};
 use super::operations::{Found, Write};
 use super::sync::{Arc, FINGER_HEIGHT, LEVELS};
 use super::users::RecentUsers;
-use super::view::{Purpose, ViewCounts, Views, ViewsFull};
+use super::view::{Purpose, Views, ViewsFull};
 use crate::limits;
 use protocol::request::ViewId;
 use protocol::{Index, LogTime};
@@ -75,6 +83,8 @@ pub(super) struct Writer {
     applied: u64,
     /// The newest revision that was written, published or not.
     written: u64,
+    /// The current round of reclamation.
+    epoch: u64,
     /// Number of changes since the last publication. The reclamation budget grows with it.
     changes: usize,
     /// The keys' part of the state's digest, as of `written`.
@@ -86,12 +96,20 @@ pub(super) struct Writer {
     /// All of these are older than the records in `log`.
     superseded: Fifo<Superseded>,
     log: ChangeLog,
+    /// The bounds that the cluster has, while this node has shed history (C-99). Only their revisions are kept up to date.
+    pub(super) agreed: Option<Bounds>,
     /// The log time of the entry being applied.
     log_time: LogTime,
     retired: Fifo<Retired>,
     views: Views<Held>,
+    /// The memory that readers may hold in compacted changes (C-97).
+    held_memory_max: u64,
+    /// The defragmentation in progress.
+    cycle: Option<Cycle>,
     /// The changes recorded for watches, or `None` if recording is off.
     noted: Option<Changes>,
+    /// A revision with more bytes of changes is not recorded.
+    noted_revision_bytes_max: usize,
     /// The cause that is recorded for key removals.
     cause: Cause,
 }
@@ -138,7 +156,7 @@ unsafe impl Send for Writer {}
 impl Writer {
     /// Creates the writer for a list that has not been published yet.
     pub(super) fn over(built: Built) -> Self {
-        let (applied, digest) = (built.applied().0, built.digest());
+        let (applied, digest, agreed) = (built.applied().0, built.digest(), built.agreed);
         let (list, memory, fingers, log) = built.into_parts();
         // SAFETY: the list is not published yet, so no part of it is freed meanwhile.
         let head = unsafe { list.as_ref().head() }.pointer();
@@ -148,6 +166,7 @@ impl Writer {
             memory,
             applied,
             written: applied,
+            epoch: 0,
             changes: 0,
             digest,
             heights: Heights::default(),
@@ -159,10 +178,14 @@ impl Writer {
             },
             superseded: Fifo::default(),
             log,
+            agreed,
             log_time: LogTime(0),
             retired: Fifo::default(),
             views: Views::default(),
+            held_memory_max: limits::HELD_HISTORY_BYTES_MAX,
+            cycle: None,
             noted: None,
+            noted_revision_bytes_max: limits::RECORDED_REVISION_BYTES_MAX,
             cause: Cause::default(),
         }
     }
@@ -172,9 +195,12 @@ impl Writer {
         let applied = built.applied().0;
         assert!(applied > self.applied, "a list of {applied} replaces one of {}", self.applied);
         assert!(self.written <= applied, "a list of {applied} replaces the unpublished revision {}", self.written);
-        self.digest = built.digest();
+        (self.digest, self.agreed) = (built.digest(), built.agreed);
         let (list, memory, fingers, log) = built.into_parts();
+        self.abandon_cycle();
         self.views.close_all(&self.shared.views);
+        // SAFETY: the list is not published yet, so it is not freed meanwhile.
+        unsafe { list.as_ref() }.begin_epoch(self.epoch);
         self.shared.replace_root(list);
         self.shortcuts = Shortcuts::default();
         self.walked.forget();
@@ -199,12 +225,7 @@ impl Writer {
 
     /// Returns the bytes of all nodes and versions, including retired ones, and of the change log.
     pub(super) fn bytes(&self) -> usize {
-        self.memory.bytes() + self.log.memory()
-    }
-
-    /// Returns the number of old versions and nodes that are still to be unlinked or freed.
-    pub(super) fn backlog(&self) -> usize {
-        self.superseded.len() + self.retired.len() + self.log.backlog()
+        self.memory.bytes() + self.log.record_bytes()
     }
 
     pub(super) fn log(&self) -> &ChangeLog {
@@ -228,8 +249,10 @@ impl Writer {
 
     /// Returns the history up to `revision`, which must not be below the published revision.
     pub(super) fn history(&self, revision: Index) -> Option<History<'_>> {
+        let bounds = self.log.bounds()?;
+        let compacted = sabotage!(ShedChangesResults, self.agreed.unwrap_or(bounds), bounds).compacted;
         // SAFETY: these are the newest bounds, and `self` is borrowed, so no record expires meanwhile.
-        self.log.bounds().map(|bounds| unsafe { History::new(self.state(revision.0), bounds) })
+        Some(unsafe { History::new(self.state(revision.0), bounds, bounds.compacted) }.pretending(compacted))
     }
 
     fn state(&self, revision: u64) -> State<'_> {
@@ -238,21 +261,8 @@ impl Writer {
         unsafe { State::new(self.list(), self.list().head(), revision) }
     }
 
-    pub(super) fn view_counts(&self) -> ViewCounts {
-        self.views.counts()
-    }
-
-    /// Returns the bytes that open snapshot views retain.
-    pub(super) fn snapshot_held_bytes(&self) -> usize {
-        self.views.snapshot_held_bytes()
-    }
-
-    pub(super) fn restrict_views(&mut self, bytes: usize) {
-        self.views.restriction = bytes;
-    }
-
     pub(super) fn set_view_bytes_max(&mut self, bytes: usize) {
-        self.views.set_bytes_max(bytes);
+        self.views.bytes_max = bytes;
     }
 
     /// Returns the user tables that are shared with the readers.
@@ -337,13 +347,14 @@ impl Writer {
                 Some(node) => (node, self.supersede(node, &new)),
                 None => self.insert(head, &before, &wanted, &new),
             };
+            let old_bytes = self.memory.count_change(node, value, new);
             if self.log.is_in_use() {
-                self.log.push(node, new, key, seconds(self.log_time));
+                self.log.push(node, new, key, seconds(self.log_time), old_bytes);
             }
             let replaced = value.map_or(0, |value| value.hash(key));
             self.digest = self.digest.wrapping_sub(replaced).wrapping_add(new.hash(key));
             if let Some(noted) = &mut self.noted {
-                noted.note(wanted.key(), new.happened());
+                noted.note(wanted.key(), new.happened(), self.noted_revision_bytes_max);
             }
         }
         result
@@ -352,6 +363,10 @@ impl Writer {
     /// Starts recording changes for watches.
     pub(super) fn record(&mut self) {
         self.noted.get_or_insert_default();
+    }
+
+    pub(super) fn limit_recording(&mut self, revision_bytes_max: usize) {
+        self.noted_revision_bytes_max = revision_bytes_max;
     }
 
     /// Takes the published changes that were recorded since the last call.
@@ -390,7 +405,7 @@ impl Writer {
     }
 
     pub(super) fn close_view(&mut self, view: ViewId) -> bool {
-        let was_open = self.views.close(&self.shared.views, view, self.applied);
+        let was_open = self.views.close(&self.shared.views, view, self.epoch);
         self.reclaim(limits::RECLAIM_STEPS);
         was_open
     }
@@ -403,11 +418,8 @@ impl Writer {
     fn supersede<'a>(&mut self, node: NodeRef<'a>, new: &NewVersion<'_>) -> VersionRef<'a> {
         let older = node.newest();
         // SAFETY: no record from the first revision of the history on has expired, so no version above that revision is unlinked.
-        let jump = self
-            .log
-            .bounds()
-            .zip(older)
-            .map(|(bounds, older)| unsafe { older.next_jump(new.revision, bounds.first().0) });
+        let jump =
+            self.log.bounds().zip(older).and_then(|(bounds, older)| unsafe { older.next_jump(new, bounds.first().0) });
         let version = self.memory.version(new, older.map(VersionRef::pointer), jump);
         if !self.log.is_in_use() {
             self.superseded.push(Superseded { node: node.pointer(), by: version });
@@ -494,6 +506,7 @@ impl Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
+        self.abandon_cycle();
         let mut whole = WholeList::new(self.list, mem::take(&mut self.memory));
         whole.retired = mem::take(&mut self.retired);
         self.shared.retire(whole);

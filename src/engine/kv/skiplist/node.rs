@@ -14,6 +14,7 @@
 //! **Jumps.** With history on, a key can have millions of versions. Each version then also points to a much older one, 2^k - 1 versions down
 //! the chain, in the pattern of skew binary numbers. A search for a revision therefore takes a logarithmic number of steps. A jump is not
 //! updated when its target is freed, so it records the target's revision, and is followed only if that revision is known to be intact.
+//! Tombstones have no jump, so that a removal takes as little memory as possible.
 //!
 //! **Why references stay valid.** [`NodeRef`] and [`VersionRef`] point to memory that is not freed during their lifetime. The first
 //! reference of a walk is the list's head. The head comes from an `unsafe` call whose caller guarantees that nothing linked is freed: the
@@ -21,11 +22,13 @@
 //! or version that a reader reaches this way was not unlinked before the pin began (module `skiplist`, "Freeing"), so it lives as long as
 //! the pin.
 
+mod memory;
+
 use std::alloc::Layout;
 use std::marker::PhantomData;
 use std::ptr::{self, NonNull};
 
-use super::blocks::Blocks;
+pub(super) use self::memory::Memory;
 use crate::kv::changes::Cause;
 use crate::kv::sync::{Alive, AtomicPtr, Ordering};
 use crate::kv::{digest, Found, Versioned};
@@ -68,10 +71,10 @@ pub(super) struct Version {
 }
 
 /// A pointer from a version to a much older version of its key (see the module docs).
-#[derive(Clone, Copy)]
 #[repr(C)]
 pub(super) struct Jump {
-    to: NonNull<Version>,
+    /// Changes only when the target is moved. Never null.
+    to: AtomicPtr<Version>,
     /// The number of revisions between the two versions. The largest value stands for any greater distance, and such a jump is never taken.
     revisions: u32,
     /// The jump spans 2^level - 1 versions.
@@ -96,6 +99,7 @@ const EXPIRY_SHIFT: u32 = 30;
 const JUMP_SHIFT: u32 = 29;
 const _: () = assert!(crate::limits::STORED_VALUE_BYTES_MAX < 1 << JUMP_SHIFT && size_of::<Jump>() <= JUMP_BYTES);
 const JUMP_BYTES: usize = 16;
+pub(super) const TOMBSTONE_BYTES: usize = size_of::<Version>();
 /// The expiry kind of a key with a named lease, for which the lease's id and name are stored.
 const NAMED: u8 = 3;
 
@@ -218,6 +222,12 @@ impl<'a> NodeRef<'a> {
         usize::from(self.header().height)
     }
 
+    /// Returns the size of the node's block, in bytes.
+    #[inline]
+    pub(super) fn bytes(self) -> usize {
+        block_bytes(node_layout(self.height(), self.header().key_bytes as usize).size())
+    }
+
     #[inline]
     pub(super) fn key(self) -> &'a [u8] {
         let header = self.header();
@@ -327,7 +337,7 @@ impl<'a> VersionRef<'a> {
     }
 
     fn header(self) -> &'a Version {
-        // SAFETY: the version lives during 'a and is initialised; only `older` changes, and it is atomic.
+        // SAFETY: the version lives during 'a and is initialised; only `older` changes in the header, and it is atomic.
         let header = unsafe { self.version.as_ref() };
         header.alive.read();
         header
@@ -342,8 +352,16 @@ impl<'a> VersionRef<'a> {
     }
 
     /// Returns the size of the version's block, in bytes.
+    #[inline]
     pub(super) fn bytes(self) -> usize {
-        block_bytes(self.header().layout().size())
+        block_bytes(self.header().size())
+    }
+
+    /// Returns the size that the version's block would have without a jump.
+    #[inline]
+    fn plain_bytes(self) -> usize {
+        let header = self.header();
+        block_bytes(header.size() - usize::from(header.has_jump()) * JUMP_BYTES)
     }
 
     #[inline]
@@ -382,37 +400,50 @@ impl<'a> VersionRef<'a> {
     /// # Safety
     /// As for [`VersionRef::at`].
     pub(super) unsafe fn oldest_after(mut self, revision: u64, intact: u64) -> VersionRef<'a> {
-        loop {
-            // SAFETY: guaranteed by the caller.
-            let far = unsafe { self.jump_above(sabotage!(JumpsTooFar, revision.max(intact), intact)) };
-            match far.or_else(|| self.older().filter(|older| older.revision() > revision)) {
-                Some(older) => self = older,
-                None => return self,
-            }
+        // SAFETY: guaranteed by the caller.
+        while let Some(older) = unsafe { self.step_towards(revision, intact) } {
+            self = older;
         }
+        self
     }
 
-    /// Returns the jump for a version at `revision` that supersedes this one.
+    /// Returns the oldest version above `revision` that this one points to.
     ///
     /// # Safety
     /// As for [`VersionRef::at`].
-    pub(super) unsafe fn next_jump(self, revision: u64, intact: u64) -> Jump {
-        let distance = |from: u64| u32::try_from(revision - from).unwrap_or(u32::MAX);
-        let own = self.jump();
+    #[inline]
+    pub(super) unsafe fn step_towards(self, revision: u64, intact: u64) -> Option<VersionRef<'a>> {
+        // SAFETY: guaranteed by the caller.
+        let far = unsafe { self.jump_above(sabotage!(JumpsTooFar, revision.max(intact), intact)) };
+        far.or_else(|| self.older().filter(|older| older.revision() > revision))
+    }
+
+    /// Returns the jump for `new`, which supersedes this version, if it gets one. No two jumps of a chain cross.
+    ///
+    /// # Safety
+    /// As for [`VersionRef::at`].
+    #[inline]
+    pub(super) unsafe fn next_jump(self, new: &NewVersion<'_>, intact: u64) -> Option<Jump> {
+        if new.version == 0 {
+            return None;
+        }
+        let previous = if self.is_tombstone() { self.older()? } else { self };
+        let distance = |from: u64| u32::try_from(new.revision - from).unwrap_or(u32::MAX);
+        let own = previous.jump();
         // Two consecutive jumps of the same level merge into one of the next level.
         // SAFETY: guaranteed by the caller.
-        let middle = own.filter(|own| own.level == own.next_level).and_then(|_| unsafe { self.jump_above(intact) });
-        match middle.and_then(|middle| Some((middle.revision(), middle.jump()?))) {
+        let middle = own.filter(|own| own.level == own.next_level).and_then(|_| unsafe { previous.jump_above(intact) });
+        Some(match middle.and_then(|middle| Some((middle.revision(), middle.jump()?))) {
             Some((middle, far)) => {
-                Jump { revisions: distance(middle).saturating_add(far.revisions), level: far.level + 1, ..far }
+                Jump { revisions: distance(middle).saturating_add(far.revisions), level: far.level + 1, ..far.copy() }
             }
             None => Jump {
-                to: self.version,
-                revisions: distance(self.revision()),
+                to: AtomicPtr::new(previous.version.as_ptr()),
+                revisions: distance(previous.revision()),
                 level: 1,
                 next_level: own.map_or(0, |own| own.level),
             },
-        }
+        })
     }
 
     /// Follows this version's jump if it leads to a revision above `intact`.
@@ -423,15 +454,24 @@ impl<'a> VersionRef<'a> {
         let jump = self
             .jump()
             .filter(|jump| jump.revisions < u32::MAX && self.revision() - u64::from(jump.revisions) > intact)?;
-        // SAFETY: the target's revision is above `intact`, so it was linked when `'a` began, and is not freed during `'a`.
-        Some(unsafe { VersionRef::new(jump.to) })
+        // Pairs with the store in `redirect_jump`.
+        let target = NonNull::new(jump.to.load(Ordering::Acquire))?;
+        // SAFETY: the target's revision is above `intact`, so it was linked when `'a` began or later, and is not freed during `'a`.
+        Some(unsafe { VersionRef::new(target) })
     }
 
-    fn jump(self) -> Option<Jump> {
+    /// Points this version's jump to `copy` if it leads to `original`. Writer only.
+    pub(super) fn redirect_jump(self, original: VersionRef<'_>, copy: VersionRef<'_>) {
+        if let Some(jump) = self.jump().filter(|jump| jump.to.load(Ordering::Relaxed) == original.version.as_ptr()) {
+            jump.to.store(copy.version.as_ptr(), Ordering::Release);
+        }
+    }
+
+    fn jump(self) -> Option<&'a Jump> {
         let header = self.header();
-        // SAFETY: if the flag is set, a jump follows the expiry at a multiple of 8, and is never written again.
-        (header.value_bytes >> JUMP_SHIFT & 1 == 1).then(|| unsafe {
-            *self.version.as_ptr().add(1).byte_add(header.extra_bytes() - JUMP_BYTES).cast::<Jump>()
+        // SAFETY: if the flag is set, a jump follows the expiry at a multiple of 8. Its only mutable field is atomic.
+        header.has_jump().then(|| unsafe {
+            &*self.version.as_ptr().add(1).byte_add(header.extra_bytes() - JUMP_BYTES).cast::<Jump>()
         })
     }
 
@@ -448,17 +488,17 @@ impl<'a> VersionRef<'a> {
         (digest::hash([key, self.revision(), self.header().create_revision, self.hash(key)]) >> 32) as u32
     }
 
-    /// Returns the next older version that is still linked. A relaxed load suffices: this version was reached through an acquire load of
-    /// `newest`, and every older version was initialised before that `newest` was stored. Unlinking only ever replaces a version with an older one.
+    /// Returns the next older version that is still linked. The acquire load pairs with [`VersionRef::set_older`], so a version that
+    /// was just moved is initialised.
     pub(super) fn older(self) -> Option<VersionRef<'a>> {
-        let older = NonNull::new(self.header().older.load(Ordering::Relaxed))?;
+        let older = NonNull::new(self.header().older.load(Ordering::Acquire))?;
         // SAFETY: the older version is linked, so it is valid for as long as our reference to this one (see the module docs).
         Some(unsafe { VersionRef::new(older) })
     }
 
-    /// Unlinks the versions between this one and `older`. Writer only. For the relaxed ordering, see [`VersionRef::older`].
+    /// Unlinks the versions between this one and `older`. Writer only. The release store pairs with [`VersionRef::older`].
     pub(super) fn set_older(self, older: Option<VersionRef<'_>>) {
-        self.header().older.store(raw(older.map(|older| older.version)), Ordering::Relaxed);
+        self.header().older.store(raw(older.map(|older| older.version)), Ordering::Release);
     }
 
     /// Returns this version's contribution to the state digest, or 0 for a tombstone. `key` is the hash of the key's bytes.
@@ -533,13 +573,31 @@ fn raw<T>(pointer: Option<NonNull<T>>) -> *mut T {
     pointer.map_or(ptr::null_mut(), NonNull::as_ptr)
 }
 
+#[inline]
 fn node_layout(height: usize, key_bytes: usize) -> Layout {
     // The tower needs no padding: Node holds an AtomicPtr, so its size is a multiple of a pointer's alignment.
     let bytes = size_of::<Node>() + height * size_of::<AtomicPtr<Node>>() + key_bytes;
     Layout::from_size_align(bytes, align_of::<Node>()).expect("a key is far below isize::MAX")
 }
 
+impl Jump {
+    /// Writer only, so a relaxed load suffices.
+    fn copy(&self) -> Jump {
+        Jump { to: AtomicPtr::new(self.to.load(Ordering::Relaxed)), ..*self }
+    }
+}
+
 impl Version {
+    #[inline]
+    fn has_jump(&self) -> bool {
+        self.value_bytes >> JUMP_SHIFT & 1 == 1
+    }
+
+    #[inline]
+    fn size(&self) -> usize {
+        size_of::<Version>() + self.extra_bytes() + self.value_len()
+    }
+
     #[inline]
     fn value_len(&self) -> usize {
         (self.value_bytes & ((1 << JUMP_SHIFT) - 1)) as usize
@@ -550,6 +608,7 @@ impl Version {
         extra_bytes(self.value_bytes)
     }
 
+    #[inline]
     fn layout(&self) -> Layout {
         version_layout(self.extra_bytes() + self.value_len())
     }
@@ -566,130 +625,4 @@ fn extra_bytes(value_bytes: u32) -> usize {
 fn version_layout(bytes: usize) -> Layout {
     Layout::from_size_align(size_of::<Version>() + bytes, align_of::<Version>())
         .expect("a value is far below isize::MAX")
-}
-
-/// Allocates and frees nodes and versions, and counts their bytes. Owned by the writer, or by the code that frees its list.
-pub(super) struct Memory {
-    /// Bytes of allocated blocks.
-    bytes: usize,
-    blocks: Blocks,
-}
-
-impl Default for Memory {
-    fn default() -> Self {
-        Self { bytes: 0, blocks: Blocks::new() }
-    }
-}
-
-impl Memory {
-    /// Returns the bytes currently allocated, with each block rounded up to its size class.
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// Allocates an unlinked node whose tower points to `next(level)` on each level.
-    pub(super) fn node<'n>(
-        &mut self,
-        key: &[u8],
-        height: usize,
-        newest: Option<NonNull<Version>>,
-        next: impl Fn(usize) -> Option<NodeRef<'n>>,
-    ) -> NonNull<Node> {
-        let node = self.take(node_layout(height, key.len())).cast::<Node>();
-        let header = Node {
-            alive: Alive::new(),
-            newest: AtomicPtr::new(raw(newest)),
-            prefix: Wanted::prefix_of(key),
-            key_bytes: u32::try_from(key.len()).expect("limits.rs bounds a key"),
-            height: u8::try_from(height).expect("LEVELS fits"),
-        };
-        // SAFETY: we own the allocation exclusively, and it is large enough for header, tower and key. Each part is written where
-        // `NodeRef` reads it, with the alignment from `node_layout`.
-        unsafe {
-            node.as_ptr().write(header);
-            let tower = node.as_ptr().add(1).cast::<AtomicPtr<Node>>();
-            for level in 0..height {
-                tower.add(level).write(AtomicPtr::new(raw(next(level).map(NodeRef::pointer))));
-            }
-            ptr::copy_nonoverlapping(key.as_ptr(), tower.add(height).cast::<u8>(), key.len());
-        }
-        node
-    }
-
-    /// Allocates an unlinked version on top of `older`.
-    pub(super) fn version(
-        &mut self,
-        new: &NewVersion<'_>,
-        older: Option<NonNull<Version>>,
-        jump: Option<Jump>,
-    ) -> NonNull<Version> {
-        let ((kind, number), name) = (new.ends.to_wire(), new.ends.lease_name());
-        let kind = if name == 0 { kind } else { NAMED };
-        let flags = u32::from(kind) << EXPIRY_SHIFT | u32::from(jump.is_some()) << JUMP_SHIFT;
-        let value_bytes = u32::try_from(new.value.len()).expect("limits.rs bounds a value") | flags;
-        let extra_bytes = extra_bytes(flags);
-        let version = self.take(version_layout(extra_bytes + new.value.len())).cast::<Version>();
-        let header = Version {
-            alive: Alive::new(),
-            revision: new.revision,
-            create_revision: new.create_revision,
-            version: new.version,
-            older: AtomicPtr::new(raw(older)),
-            value_bytes,
-            value_hash: (digest::of_bytes(new.value) >> 32) as u32,
-        };
-        // SAFETY: we own the allocation exclusively, and it is large enough for header, expiry, jump and value, in that order. The header's size
-        // is a multiple of 8.
-        unsafe {
-            version.as_ptr().write(header);
-            let after = version.as_ptr().add(1).cast::<u8>();
-            if kind != 0 {
-                after.cast::<u64>().write(number);
-            }
-            if kind == NAMED {
-                after.cast::<u64>().add(1).write(name);
-            }
-            if let Some(jump) = jump {
-                after.add(extra_bytes - JUMP_BYTES).cast::<Jump>().write(jump);
-            }
-            ptr::copy_nonoverlapping(new.value.as_ptr(), after.add(extra_bytes), new.value.len());
-        }
-        version
-    }
-
-    /// # Safety
-    /// The node came from this `Memory`, is freed only once, and is not read now or later.
-    pub(super) unsafe fn free_node(&mut self, node: NonNull<Node>) {
-        // SAFETY: the node has not been freed yet.
-        let header = unsafe { node.as_ref() };
-        let layout = node_layout(usize::from(header.height), header.key_bytes as usize);
-        header.alive.end();
-        // SAFETY: the node was allocated with this layout, and the caller guarantees the rest. Atomics need no drop.
-        unsafe { self.give(node.cast(), layout) }
-    }
-
-    /// # Safety
-    /// The version came from this `Memory`, is freed only once, and is not read now or later.
-    pub(super) unsafe fn free_version(&mut self, version: NonNull<Version>) {
-        // SAFETY: the version has not been freed yet.
-        let header = unsafe { version.as_ref() };
-        let layout = header.layout();
-        header.alive.end();
-        // SAFETY: the version was allocated with this layout, and the caller guarantees the rest.
-        unsafe { self.give(version.cast(), layout) }
-    }
-
-    fn take(&mut self, layout: Layout) -> NonNull<u8> {
-        self.bytes += block_bytes(layout.size());
-        self.blocks.take(layout)
-    }
-
-    /// # Safety
-    /// `memory` came from [`Memory::take`] with this layout and is no longer used.
-    unsafe fn give(&mut self, memory: NonNull<u8>, layout: Layout) {
-        self.bytes -= block_bytes(layout.size());
-        // SAFETY: guaranteed by the caller.
-        unsafe { self.blocks.give(memory, layout) };
-        self.blocks.trim(self.bytes);
-    }
 }

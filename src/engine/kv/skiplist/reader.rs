@@ -33,8 +33,9 @@ impl Reader {
     pub fn pin(&mut self) -> Pinned<'_> {
         // C-19. The first load only determines the revision to announce. That revision may be stale by the time it is announced, but is
         // never newer than the second load.
-        let announced = self.shared.root().applied();
-        self.shared.slot(self.slot).announce(announced);
+        let root = self.shared.root();
+        let announced = root.applied();
+        self.shared.slot(self.slot).announce(announced, root.epoch());
         // Pairs with the fence in `Writer::reclaim`: either the writer sees the slot, or the loads below see everything that the writer
         // had published and unlinked.
         fence(Ordering::SeqCst);
@@ -52,6 +53,17 @@ impl Reader {
         let head = unsafe { list.head() };
         // SAFETY: a version is unlinked only once a newer one is visible to all pins.
         Pinned { reader: self, state: unsafe { State::new(list, head, revision) } }
+    }
+
+    /// Asks the store to keep the history readable as if it were compacted at `revision`, until the next call (C-97). The store
+    /// complies while it has the memory. [`History::held_from`] reads what it has kept.
+    pub fn hold_history(&self, revision: Option<Index>) {
+        self.shared.slot(self.slot).hold(revision.map(|revision| revision.0));
+    }
+
+    /// Whether the snapshot in progress should be written at full speed, because it holds memory that is needed (C-21).
+    pub fn is_snapshot_urgent(&self) -> bool {
+        self.shared.is_snapshot_urgent.load(Ordering::Relaxed)
     }
 }
 
@@ -191,9 +203,9 @@ impl Pinned<'_> {
 
     /// Returns the history up to the pinned revision, or `None` if history is off. This briefly takes a lock, so call it once per batch.
     pub fn history(&self) -> Option<History<'_>> {
-        let bounds = self.state.log().bounds_at(self.state.revision)?;
-        // SAFETY: these are the bounds at the pinned revision.
-        Some(unsafe { History::new(self.state, bounds) })
+        let (bounds, retained) = self.state.log().bounds_at(self.state.revision)?;
+        // SAFETY: the log has returned `retained` during this pin.
+        Some(unsafe { History::new(self.state, bounds, retained) })
     }
 }
 

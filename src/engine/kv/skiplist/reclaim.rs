@@ -12,9 +12,17 @@ use crate::kv::sync::{fence, Ordering, FINGER_HEIGHT};
 const LOOK_AHEAD: usize = 8;
 
 impl Writer {
-    /// Returns whether there is anything to unlink or free, apart from the versions that open views retain.
+    /// Returns whether there is anything to unlink or free, now or once readers release it. Versions that open views retain do not count.
     pub(in crate::kv) fn is_reclaiming(&self) -> bool {
-        self.backlog() > 0 || self.views.any_closing()
+        !self.superseded.is_empty() || !self.retired.is_empty() || self.log.has_compacted() || self.views.any_closing()
+    }
+
+    /// Returns the number of old versions and nodes that only wait for pins to end and for the writer's steps. What a partly applied
+    /// entry has superseded does not count, and neither does what views, snapshots and readers hold.
+    pub(in crate::kv) fn backlog(&self) -> usize {
+        let is_published = self.superseded_revision().is_some_and(|revision| revision <= self.applied);
+        let superseded = if is_published { self.superseded.len() } else { 0 };
+        superseded + self.retired.len() + self.log.backlog(self.needed_by_snapshots(), self.applied)
     }
 
     /// Frees and unlinks as much as C-20 allows, in about `steps` steps.
@@ -22,31 +30,37 @@ impl Writer {
         if !self.is_reclaiming() {
             return;
         }
+        self.epoch = sabotage!(EpochIsRevision, self.epoch + 1, self.epoch.max(self.applied));
+        self.list().begin_epoch(self.epoch);
         // Pairs with the fence in `Reader::pin`: a pin that `oldest` misses sees everything stored before this fence.
         fence(Ordering::SeqCst);
         let oldest = self.shared.oldest();
-        let visible = oldest.min(self.applied);
+        let visible = oldest.revision.min(self.applied);
         // Free first: anything retired below is unlinked after this fence, and needs another fence before it is freed.
-        self.free_retired(oldest, &mut steps);
-        self.views.settle(oldest);
+        self.free_retired(oldest.epoch, &mut steps);
+        self.views.settle(oldest.epoch);
         self.unlink_superseded(visible, &mut steps);
-        if self.log.backlog() > 0 {
+        if self.log.has_compacted() {
+            self.log.leave_epochs(oldest.epoch);
+            self.log.settle(visible);
+            self.log.release(|| self.shared.oldest_held(), self.held_memory_max, self.epoch);
             self.expire_changes(visible, &mut steps);
         }
         self.drain_views(visible, &mut steps);
     }
 
-    fn free_retired(&mut self, oldest: u64, steps: &mut usize) {
-        while *steps > 0 && self.retired.front().is_some_and(|retired| retired.applied < oldest) {
+    fn free_retired(&mut self, oldest_epoch: u64, steps: &mut usize) {
+        while *steps > 0 && self.retired.front().is_some_and(|retired| retired.epoch < oldest_epoch) {
             let retired = self.retired.pop().expect("it has a front");
             if let Some(Retired { what: Unlinked::Version(soon), .. }) = self.retired.get(LOOK_AHEAD) {
                 prefetch_version(soon.as_ptr());
             }
-            // SAFETY: the item was unlinked before the fence, while `applied` was `retired.applied`, and every slot is above that
-            // revision, so no pin can reach it (see the module docs). It was retired only once.
+            // SAFETY: the item was unlinked before the fence, and every pin began in a later epoch, so no pin can reach it (see the
+            // module docs). It was retired only once.
             unsafe { free_unlinked(&mut self.memory, retired.what) };
             *steps -= 1;
         }
+        self.memory.trim();
     }
 
     fn unlink_superseded(&mut self, visible: u64, steps: &mut usize) {
@@ -66,22 +80,12 @@ impl Writer {
 
     /// Unlinks the versions that compacted changes have superseded.
     fn expire_changes(&mut self, visible: u64, steps: &mut usize) {
-        self.log.settle(visible);
-        let mut needed = RELEASED;
-        for slot in self.views.snapshot_slots() {
-            sabotage!(SnapshotSkipsCompacted: { self.log.skip_compacted(slot) });
-            let position = self.log.shared().needed_by(slot);
-            self.views.hold_changes(
-                &self.shared.views,
-                slot,
-                self.log.compacted_bytes_from(position) as usize,
-                self.applied,
-            );
-            needed = needed.min(position);
-        }
+        sabotage!(SnapshotSkipsCompacted: { self.views.snapshot_slots().for_each(|slot| self.log.skip_compacted(slot)) });
+        let needed = self.needed_by_snapshots();
         while *steps > 0 && self.superseded.is_empty() {
             // SAFETY: nothing is freed in this function.
             let Some((node, by)) = (unsafe { self.log.expire(visible, needed) }) else { return };
+            let node = sabotage!(MovedNodeUsed, self.linked_node(node), node);
             match by.older() {
                 Some(old) => self.hold_or_unlink(node, by, old, visible),
                 // A snapshot does not store the previous value of a removal at the compaction revision.
@@ -92,11 +96,20 @@ impl Writer {
         }
     }
 
+    /// Returns the first record of the change log that a snapshot has yet to write.
+    pub(super) fn needed_by_snapshots(&self) -> u64 {
+        self.views.snapshot_slots().map(|slot| self.log.shared().needed_by(slot)).min().unwrap_or(RELEASED)
+    }
+
     /// Returns a revision above which no version has been unlinked.
-    fn intact(&self) -> u64 {
+    pub(super) fn intact(&self) -> u64 {
+        self.superseded_revision().or(self.log.front_revision()).unwrap_or(self.applied)
+    }
+
+    /// Returns the revision of the oldest change in `superseded`.
+    fn superseded_revision(&self) -> Option<u64> {
         // SAFETY: the version is linked as long as its record is queued, and nothing is freed in this function.
-        let superseded = self.superseded.front().map(|record| unsafe { VersionRef::new(record.by) }.revision());
-        superseded.or(self.log.front_revision()).unwrap_or(self.applied)
+        self.superseded.front().map(|record| unsafe { VersionRef::new(record.by) }.revision())
     }
 
     fn drain_views(&mut self, visible: u64, steps: &mut usize) {
@@ -123,7 +136,7 @@ impl Writer {
         let needing = sabotage!(ViewHoldsNothing, self.views.needing(old.revision(), by.revision()), None);
         if let Some(place) = needing {
             let held = Held { node: node.pointer(), version: old.pointer() };
-            self.views.hold(&self.shared.views, place, held, old.bytes(), self.applied);
+            self.views.hold(&self.shared.views, place, held, old.bytes(), self.epoch);
             return;
         }
         by.set_older(old.older());
@@ -135,6 +148,12 @@ impl Writer {
     }
 
     fn unlink_node(&mut self, node: NodeRef<'_>) {
+        self.bypass(node, |level| node.next(level));
+        self.retire(Unlinked::Node(node.pointer()));
+    }
+
+    /// Points the predecessors of `node` to `successor(level)`, and removes the node from the writer's indexes.
+    pub(super) fn bypass<'a>(&mut self, node: NodeRef<'a>, successor: impl Fn(usize) -> Option<NodeRef<'a>>) {
         self.walked.forget();
         self.fingers.remove(node);
         self.shortcuts.remove(Tag::of(digest::of_bytes(node.key())));
@@ -145,17 +164,16 @@ impl Writer {
         let unlink = |level, before: NodeRef<'_>| {
             if level < node.height() {
                 assert!(before.next(level) == Some(node), "a node is linked on each of its levels");
-                before.set_next(level, node.next(level));
+                before.set_next(level, successor(level));
             }
         };
         if node.height() > FINGER_HEIGHT {
             self.fingers.passed(head, &wanted, node.height(), unlink);
         }
         descend(self.fingers.before(head, &wanted), list.levels().min(FINGER_HEIGHT), &wanted, unlink);
-        self.retire(Unlinked::Node(node.pointer()));
     }
 
-    fn retire(&mut self, what: Unlinked) {
-        self.retired.push(Retired { applied: self.applied, what });
+    pub(super) fn retire(&mut self, what: Unlinked) {
+        self.retired.push(Retired { epoch: self.epoch, what });
     }
 }

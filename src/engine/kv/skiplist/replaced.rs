@@ -57,7 +57,7 @@ impl ReplacedList {
     fn every_reader_has_left(&self) -> bool {
         // Pairs with the fence in `Reader::pin`.
         fence(Ordering::SeqCst);
-        self.shared.oldest() > self.applied
+        self.shared.oldest().revision > self.applied
     }
 }
 

@@ -20,6 +20,8 @@ pub(super) struct Shared {
     slots_used: AtomicUsize,
     pub(super) views: ViewTable,
     pub(super) users: RecentUsers,
+    /// The snapshot in progress holds memory that is needed. Only a hint, so it is accessed with relaxed ordering.
+    pub(super) is_snapshot_urgent: AtomicBool,
     /// The list of a dropped store, and the remains of replaced lists (at least their headers, about 300 bytes each). The mutex is
     /// locked only to add a list, never on the read path.
     retired_lists: Mutex<Vec<WholeList>>,
@@ -31,18 +33,36 @@ pub(super) struct Shared {
 pub(super) struct Slot {
     /// A lower bound on the revision that the reader is reading, or `IDLE`.
     revision: AtomicU64,
+    /// The epoch in which the pin began, or an earlier one. Meaningless while `revision` is `IDLE`.
+    epoch: AtomicU64,
+    /// The compaction revision from which the reader wants to read the history in later pins, or `IDLE` (C-97). Only a request, so it
+    /// is accessed with relaxed ordering.
+    held: AtomicU64,
     taken: AtomicBool,
+}
+
+/// The lowest revision and the lowest epoch that readers have announced. Each is `u64::MAX` if no reader holds a pin.
+#[derive(Clone, Copy)]
+pub(super) struct Oldest {
+    pub(super) revision: u64,
+    pub(super) epoch: u64,
 }
 
 impl Shared {
     pub(super) fn new(root: NonNull<List>) -> Self {
-        let slot = |_| Slot { revision: AtomicU64::new(IDLE), taken: AtomicBool::new(false) };
+        let slot = |_| Slot {
+            revision: AtomicU64::new(IDLE),
+            epoch: AtomicU64::new(0),
+            held: AtomicU64::new(IDLE),
+            taken: AtomicBool::new(false),
+        };
         Self {
             root: AtomicPtr::new(root.as_ptr()),
             slots: std::array::from_fn(slot),
             slots_used: AtomicUsize::new(0),
             views: ViewTable::new(),
             users: RecentUsers::default(),
+            is_snapshot_urgent: AtomicBool::new(false),
             retired_lists: Mutex::new(Vec::new()),
         }
     }
@@ -76,11 +96,23 @@ impl Shared {
         Some(slot)
     }
 
-    /// Returns the lowest announced revision, or `u64::MAX` if no reader holds a pin. The caller must issue a `fence(SeqCst)` between
-    /// publishing and this call. A pin that is missed here then sees everything stored before that fence.
-    pub(super) fn oldest(&self) -> u64 {
-        let used = self.slots_used.load(Ordering::Relaxed);
-        self.slots[..used].iter().map(Slot::announced).min().unwrap_or(IDLE)
+    /// Scans the pins. The caller must issue a `fence(SeqCst)` between publishing and this call. A pin that is missed here then sees
+    /// everything stored before that fence.
+    pub(super) fn oldest(&self) -> Oldest {
+        let pins = self.used_slots().iter().filter_map(Slot::announced);
+        pins.fold(Oldest { revision: IDLE, epoch: IDLE }, |oldest, pin| Oldest {
+            revision: oldest.revision.min(pin.revision),
+            epoch: oldest.epoch.min(pin.epoch),
+        })
+    }
+
+    /// Returns the lowest revision from which a reader wants the history, or `u64::MAX`.
+    pub(super) fn oldest_held(&self) -> u64 {
+        self.used_slots().iter().map(|slot| slot.held.load(Ordering::Relaxed)).min().unwrap_or(IDLE)
+    }
+
+    fn used_slots(&self) -> &[Slot] {
+        &self.slots[..self.slots_used.load(Ordering::Relaxed)]
     }
 
     /// Keeps a list until the last owner of `self` is dropped, which frees the rest of it.
@@ -101,9 +133,10 @@ impl Drop for Shared {
 }
 
 impl Slot {
-    /// Announces a pin. The release store pairs with [`Slot::announced`], so the reads of an earlier pin happen before anything that the
-    /// writer frees after seeing this value. The caller then issues a `fence(SeqCst)`, which pairs with the writer's.
-    pub(super) fn announce(&self, revision: u64) {
+    /// Announces a pin. The release stores pair with [`Slot::announced`], so the reads of an earlier pin happen before anything that the
+    /// writer frees after seeing either value. The caller then issues a `fence(SeqCst)`, which pairs with the writer's.
+    pub(super) fn announce(&self, revision: u64, epoch: u64) {
+        self.epoch.store(epoch, Ordering::Release);
         self.revision.store(revision, Ordering::Release);
     }
 
@@ -112,9 +145,15 @@ impl Slot {
         self.revision.store(IDLE, Ordering::Release);
     }
 
-    /// Returns the announced revision. The acquire load pairs with [`Slot::announce`] and [`Slot::retract`].
-    fn announced(&self) -> u64 {
-        self.revision.load(Ordering::Acquire)
+    /// Returns the announcement of the pin, if there is one. The acquire loads pair with [`Slot::announce`] and [`Slot::retract`]. The
+    /// epoch may belong to a later pin than the revision, in which case the earlier pin has ended.
+    fn announced(&self) -> Option<Oldest> {
+        let revision = self.revision.load(Ordering::Acquire);
+        (revision != IDLE).then(|| Oldest { revision, epoch: self.epoch.load(Ordering::Acquire) })
+    }
+
+    pub(super) fn hold(&self, revision: Option<u64>) {
+        self.held.store(revision.unwrap_or(IDLE), Ordering::Relaxed);
     }
 
     /// Tries to claim the slot. The acquire pairs with [`Slot::release`], so the previous owner's retraction is visible.
@@ -125,6 +164,7 @@ impl Slot {
     /// Frees the slot for another reader. The release store pairs with [`Slot::take`].
     pub(super) fn release(&self) {
         self.retract();
+        self.hold(None);
         self.taken.store(false, Ordering::Release);
     }
 }

@@ -40,6 +40,13 @@ pub(super) struct Progress {
     resume: Option<Vec<u8>>,
 }
 
+impl Progress {
+    /// Whether the dry run is over.
+    pub(super) fn has_plan(&self) -> bool {
+        self.plan.is_some()
+    }
+}
+
 /// The state that a transaction starts from.
 trait Keys {
     fn found(&self, key: &[u8]) -> Option<Found<'_>>;
@@ -196,6 +203,9 @@ impl Applying<'_> {
         for item in range.by_ref() {
             bytes.extend_from_slice(item.key);
             ends.push(bytes.len());
+            if bytes.len() >= crate::limits::SLICE_KEY_BYTES {
+                break;
+            }
         }
         *resume = sabotage!(RangeRemovedInPart, range.rest(), None).map(<[u8]>::to_vec);
         *allowance -= range.looked();

@@ -83,28 +83,6 @@ fn a_leader_accepts_only_programs_and_only_for_its_term_c69() {
     }
 }
 
-#[test]
-fn a_blocking_snapshot_holds_forwarded_writes_back_c69() {
-    let mut rig = Rig::unformed_with(3, |settings| {
-        (settings.snapshot_log_bytes_min, settings.snapshot_held_bytes_max) = (1, 100);
-    });
-    rig.lead();
-    let abandon = |rig: &mut Rig| rig.replicas[0].step(rig.now, Input::SnapshotTaken(Err(NotTaken::Abandoned)));
-    for attempt in 0..3 {
-        rig.relay(1, Op::Set(&[7; 1_000], 0));
-        assert_eq!(rig.settled().len(), 1);
-        if attempt < 2 {
-            abandon(&mut rig);
-            rig.pass(Span::millis(limits::SNAPSHOT_VIEW_RETRY_MS));
-        }
-    }
-    assert!(rig.replicas[0].snapshot_holds_writes_back());
-    rig.relay(1, Op::Remove);
-    assert_eq!(rig.settled(), []);
-    abandon(&mut rig);
-    assert_eq!(rig.settled(), [relayed(StepResult::Removed)]);
-}
-
 /// The raft thread decides whether to propose a group before it calls `effects`, so forwarded writes must already be counted (D-42).
 #[test]
 fn forwarded_writes_take_part_in_group_commit() {

@@ -231,57 +231,6 @@ fn a_retry_is_dropped_when_another_snapshot_replaces_it() {
     assert!(rig.takes.is_empty(), "nothing is owed");
 }
 
-/// After two abandoned snapshots, the third snapshot keeps its read view however many old versions it pins. Writes are held back instead.
-#[test]
-fn the_third_attempt_holds_writes_back_c21() {
-    let mut rig = Rig::unformed_with(1, |settings| {
-        (settings.snapshot_log_bytes_min, settings.snapshot_held_bytes_max) = (1, 10_000);
-    });
-    rig.lead();
-    let published = rig.replicas[0].published();
-    rig.overwrite(0, 1_000);
-    for attempt in 0..3 {
-        let TakeSnapshot { contents, view } = rig.only_take();
-        for overwrite in 1..=20 {
-            rig.overwrite(0, 100 * attempt + overwrite);
-            let held = rig.replicas[0].store().snapshot_held_bytes();
-            assert_eq!(published.paused(), attempt == 2 && held > 10_000, "attempt {attempt}, {held} bytes");
-        }
-        assert!(rig.replicas[0].store().view_is_open(view));
-        rig.snapshot_taken(0, if attempt < 2 { Err(NotTaken::Abandoned) } else { Ok(file(contents.position)) });
-        assert!(!published.paused());
-    }
-    rig.takes.clear();
-    rig.overwrite(0, 2_000);
-    assert!(!published.paused(), "the next one is an ordinary one again");
-}
-
-/// A follower's writes come from the leader, so it cannot pause them for a snapshot. It must not pause its own clients either.
-#[test]
-fn a_blocking_snapshot_on_a_follower_holds_no_client_back_c21() {
-    let mut rig = Rig::unformed_with(3, |settings| {
-        (settings.snapshot_log_bytes_min, settings.snapshot_held_bytes_max) = (1, 10_000);
-    });
-    rig.lead();
-    let write_all = |rig: &mut Rig| {
-        for request in 1..=20 {
-            rig.write(0, request, TIMEOUT);
-            rig.pass(Span::millis(60));
-        }
-    };
-    write_all(&mut rig);
-    for _ in 0..2 {
-        for (node, _) in std::mem::take(&mut rig.takes) {
-            rig.snapshot_taken(node, Err(NotTaken::Abandoned));
-        }
-    }
-    assert_eq!(rig.takes.len(), 3, "patient ones");
-    write_all(&mut rig);
-    let paused: Vec<bool> = rig.replicas.iter().map(|replica| replica.published().paused()).collect();
-    let held = rig.replicas.iter().all(|replica| replica.store().snapshot_held_bytes() > 10_000);
-    assert_eq!((paused.as_slice(), held), ([true, false, false].as_slice(), true));
-}
-
 /// The versions that a view pinned are freed in steps after it is closed, even if there are no more writes (C-20).
 #[test]
 fn an_idle_store_frees_what_a_closed_view_held_c20() {

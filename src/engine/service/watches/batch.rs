@@ -19,6 +19,8 @@ pub(super) struct Sources<'a> {
     pub(super) pinned: &'a Pinned<'a>,
     /// The iteration's count of visited keys, to which visits to the history are added.
     pub(super) scanned: &'a mut u64,
+    /// The compaction revision when the watch began.
+    pub(super) compacted: Index,
 }
 
 /// A batch of changes being encoded.
@@ -107,9 +109,10 @@ impl EventBatch {
             return Some(from);
         }
         let end = if range.with_previous || !recent.goes_back_to(after) {
-            let history = sabotage!(HistoryUnusedByWatches, sources.pinned.history(), None)?;
+            let history =
+                sabotage!(HistoryUnusedByWatches, sources.pinned.history(), None)?.held_from(sources.compacted);
             // The changes at the compaction revision have no previous values.
-            if range.with_previous && after < history.bounds().compacted {
+            if range.with_previous && after < history.compacted() {
                 return None;
             }
             up_to = up_to.min(sources.pinned.applied());

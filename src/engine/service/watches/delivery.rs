@@ -57,6 +57,11 @@ impl Service {
         self.progress.is_confirmed
     }
 
+    /// The revision after which the watches may still need changes from the history, if there are watches.
+    pub fn history_needed_after(&self) -> Option<Index> {
+        self.watches.needed_after()
+    }
+
     /// Takes applied changes, and returns an answer for each watch that they concern. The front end may delay these answers.
     pub fn notify_watches(&mut self, changes: Arc<Changes>) -> Vec<Answer> {
         let mut ids = Vec::new();
@@ -82,7 +87,7 @@ impl Service {
             self.push_uncredited(Request::Watch { io_loop: self.io_loop, is_on: true });
             self.progress.next = Some(self.now);
         }
-        self.watches.begin(id, login, range, start, permitted);
+        self.watches.begin(id, login, range, start, [permitted, self.published.compacted()]);
     }
 
     pub(in crate::service) fn end_watch(&mut self, id: WatchId) -> bool {

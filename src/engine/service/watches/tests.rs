@@ -35,7 +35,13 @@ impl Rig {
 
     fn watch(&mut self, request: u64, from: &[u8], to: &[u8], start: Start) {
         let watch = Watch { from, to, start, ..Watch::default() };
-        self.watches.begin(id(request), Identity::NONE, WatchedRange::new(&watch, false), start, Index(self.revision));
+        self.watches.begin(
+            id(request),
+            Identity::NONE,
+            WatchedRange::new(&watch, false),
+            start,
+            [Index(self.revision), Index(u64::MAX)],
+        );
         let mut due = Vec::new();
         self.watches.take_recent(self.recent.clone(), &mut due);
         assert!(due.contains(&id(request)));
@@ -312,7 +318,13 @@ fn previous_values_come_from_the_history_however_old_they_are_c88() {
     let mut rig = Rig::new();
     rig.write(&["a"]);
     rig.execute(&Command::History(HistoryAction::On));
-    rig.watches.begin(id(1), Identity::NONE, WatchedRange::new(&Watch::default(), true), Start::Now, Index(2));
+    rig.watches.begin(
+        id(1),
+        Identity::NONE,
+        WatchedRange::new(&Watch::default(), true),
+        Start::Now,
+        [Index(2), Index(u64::MAX)],
+    );
     rig.watches.take_recent(rig.recent.clone(), &mut Vec::new());
     assert_eq!(rig.delivered(1), changes(2, &[]));
     rig.write(&["a", "b", "-a"]);

@@ -102,13 +102,13 @@ impl Rig {
             identity: identity(),
             configuration: None,
             sessions,
-            features: Default::default(),
+            features: self.store.features(),
             users: Default::default(),
         }
     }
 
     fn begin(&mut self, snapshots: &Snapshots) -> Result<IncrementalWriter, SnapshotError> {
-        let view = self.store.open_snapshot_view(7, false).expect("there is a place");
+        let view = self.store.open_snapshot_view(7).expect("there is a place");
         IncrementalWriter::begin(snapshots, TAKER, self.contents(), view)
     }
 
@@ -170,6 +170,31 @@ fn a_snapshot_loads_as_it_was_taken() {
     assert_eq!(restored.sessions, captured);
     assert_eq!(restored.built.applied(), contents.position.id.index);
     assert_eq!(state_of(restored), state);
+}
+
+#[test]
+fn a_snapshot_that_is_too_large_loads_without_its_history_or_names_what_it_needs_c99() {
+    use crate::limits::memory::Budgets;
+    use protocol::history::HistoryAction;
+    let mut rig = Rig::new();
+    rig.write(Command::History(HistoryAction::On));
+    (0..5).for_each(|round| rig.fill(100, 10_000 + round));
+    let mut snapshots = rig.open().expect("an empty directory");
+    rig.take(&mut snapshots).expect("the disk works");
+    let within = |store| Budgets { memory: 16 << 20, store, ..Budgets::UNLIMITED };
+    let load = |store| rig.open().expect("it opens").within(within(store)).load_newest(Some(CLUSTER));
+    let [whole, mut shed] =
+        [9 << 20, 4 << 20].map(|store| Store::restore(load(store).expect("it fits").expect("one").1));
+    let error = load(1 << 20).err().expect("the keys do not fit");
+    assert!(error.to_string().contains("in its 16 MiB of memory: start it with at least 48 MiB more"), "{error}");
+    assert_eq!((error.exit_code(), names(&rig.disk).len()), (crate::exit::REFUSED, 1));
+
+    assert!(!whole.has_shed_history() && shed.has_shed_history() && shed.history_size().changes == 1);
+    let trim = Command::History(HistoryAction::Trim(shed.history_bounds().expect("it is on").compacted));
+    for store in [&mut shed, &mut rig.store] {
+        store.execute(store.applied().next(), Default::default(), &trim);
+    }
+    assert_eq!((shed.has_shed_history(), shed.digest()), (false, rig.store.digest()));
 }
 
 /// An empty store has a valid snapshot too.
@@ -284,7 +309,7 @@ fn a_read_only_file_system_takes_no_snapshot_t104() {
     let whole = rig.take(&mut snapshots).expect("the disk works");
     rig.fill(700, 100);
     rig.disk.set_read_only(true);
-    let view = rig.store.open_snapshot_view(7, false).expect("there is a place");
+    let view = rig.store.open_snapshot_view(7).expect("there is a place");
     let error = IncrementalWriter::begin(&snapshots, TAKER, rig.contents(), view).expect_err("no file can be made");
     assert!(matches!(error, SnapshotError::Disk(Failed { operation: "create", .. })), "{error}");
     close(&mut rig, view);

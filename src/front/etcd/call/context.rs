@@ -85,6 +85,7 @@ pub struct Context<'a> {
     pub shared: &'a Shared,
     pub scratch: &'a mut Scratch,
     pub pinned: &'a Pinned<'a>,
+    /// The history, with the compacted changes that are still held. A new request must check [`History::bounds`] itself.
     pub history: Option<History<'a>>,
     /// The store revision, once a call has needed it.
     pub revision: Option<Index>,
@@ -279,7 +280,8 @@ impl<'a> Context<'a> {
         command: Option<&Command<'_>>,
     ) -> Result<(), Halt> {
         self.history()?;
-        self.service.may_write().then_some(()).ok_or(Halt::Paused)?;
+        let may_renew = || Command::keeps_leases(&self.scratch.command) && self.service.may_renew();
+        (self.service.may_write() || may_renew()).then_some(()).ok_or(Halt::Paused)?;
         let user = user.or_else(|| self.service.writer(self.connection)).ok_or(Status::NO_LEADER)?;
         let (call, body) = (self.call(number), &self.scratch.command[..]);
         let write =

@@ -12,6 +12,7 @@ pub mod work;
 
 use engine::service::Identity;
 use engine::time::Time;
+use protocol::Index;
 
 use self::context::{Context, Halt, Operation};
 use self::headers::Headers;
@@ -48,6 +49,8 @@ pub struct Call {
     pub work: Work,
     /// The login of the call's token, once the token has been checked.
     pub login: Option<Identity>,
+    /// The compaction revision when the call first ran. Its reply reads no earlier revision.
+    pub compacted: Option<Index>,
     reply: Reply,
     /// The protobuf of a reply that is being collected for its conversion to JSON.
     collected: Option<Vec<u8>>,
@@ -81,6 +84,7 @@ impl Call {
         self.reply.clear();
         (self.failure, self.login, self.collected, self.stalled_since, self.counted) = Default::default();
         (self.is_answered, self.has_head, self.is_mid_message, self.is_ready, self.is_held) = Default::default();
+        self.compacted = None;
     }
 
     #[inline]
@@ -114,6 +118,18 @@ impl Call {
             return None;
         }
         RangeRequest::decode(self.inbox.peek()?).ok().map(|range| range.key)
+    }
+
+    /// The compaction revision that the call needs in order to finish its replies, if any (C-97).
+    pub fn history_needed_after(&self) -> Option<Index> {
+        match &self.work.task {
+            Task::Watching(watches) => watches.history_needed_after(self.has_output()),
+            // These can last for any time, and never read a past revision.
+            Task::Renewing(_) | Task::Reporting(_) | Task::Saving(_) => None,
+            // A search whose revision is compacted begins again.
+            Task::Waiting(_) => None,
+            _ => self.compacted,
+        }
     }
 
     /// Whether the call waits for flow control.

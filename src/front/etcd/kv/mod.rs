@@ -5,7 +5,7 @@ pub mod listing;
 pub mod outcome;
 pub mod transaction;
 
-use engine::kv::{Found, Outcome};
+use engine::kv::{Found, Outcome, Refusal};
 use engine::replica::WriteResult;
 use engine::service::is_overdue;
 use protocol::command::Command;
@@ -162,12 +162,19 @@ pub fn readable(context: &mut Context<'_>, past: Option<Index>) -> Result<Index,
 pub fn compact(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let revision = Index(u64::try_from(CompactionRequest::decode(request)?.revision).map_err(|_| Status::COMPACTED)?);
     work.confirm(context)?;
-    if let Operation::None = work.operation {
+    // A client cannot know how far the store has compacted itself, so that is no error (C-98).
+    let bounds = context.history()?.bounds();
+    let is_trimmed = engine::sabotage!(CompactAfterTrimFails, bounds.is_trimmed && revision <= bounds.compacted, false);
+    let has_begun = !matches!(work.operation, Operation::None);
+    if !has_begun && is_trimmed {
+        context.service.authorise(context.connection, None)?;
+    } else if !has_begun {
         readable(context, Some(revision))?;
     }
-    if revision > Index(0) {
+    if revision > Index(0) && (has_begun || !is_trimmed) {
         match context.write(&mut work.operation, &Command::History(HistoryAction::Compact(revision)))? {
             Operation::Written(WriteResult::Done(Outcome::Updated, _)) => {}
+            Operation::Written(WriteResult::Done(Outcome::HistoryRefused(Refusal::Compacted), _)) if is_trimmed => {}
             other => return Err(other.failure()),
         }
     }

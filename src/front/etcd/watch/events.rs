@@ -25,6 +25,8 @@ pub struct Filter {
     pub has_previous: bool,
     /// A large revision may be split over several replies.
     pub may_split: bool,
+    /// The compaction revision when the watch was created. Later compactions do not end it while the store holds their changes (C-97).
+    pub compacted: Index,
 }
 
 pub struct Events {
@@ -62,7 +64,7 @@ impl Events {
             let Events { filter, is_live, next, end, last, bytes } = self;
             let joined_bytes_max = if *is_live { 1 } else { context.piece_bytes() / 2 };
             let mut is_complete = true;
-            visit(context.history()?, end, up_to, |change, before| {
+            visit(context.history()?, filter, end, up_to, |change, before| {
                 let is_full = !before.is_inside_revision() && (*bytes >= joined_bytes_max || visited >= allowance);
                 is_complete = is_full || visited < allowance;
                 if is_full || !is_complete {
@@ -92,7 +94,7 @@ impl Events {
     pub fn write(&mut self, context: &mut Context<'_>, out: &mut Vec<u8>) -> Result<(), Halt> {
         let (start, mut visited) = (out.len(), 0);
         let end = start + self.bytes.min(context.piece_bytes());
-        visit(context.history()?, &mut self.next, self.last, |change, _| {
+        visit(context.history()?, &self.filter, &mut self.next, self.last, |change, _| {
             let has_room = out.len() < end && visited < VISITS_PER_STEP;
             if let Some(event) = self.filter.event(change).filter(|_| has_room) {
                 WatchResponse::write(out).events(&event);
@@ -103,7 +105,7 @@ impl Events {
         if !self.is_live || visited >= VISITS_PER_STEP {
             context.scanned(visited);
         }
-        // A compaction at an event's own revision takes its previous value away, so the measured size no longer holds.
+        // The measured size no longer holds if history was turned off and on meanwhile.
         let is_short = self.next.revision >= self.last && out.len() - start < self.bytes;
         self.bytes = self.bytes.checked_sub(out.len() - start).filter(|_| !is_short).ok_or(Status::COMPACTED)?;
         Ok(())
@@ -113,14 +115,20 @@ impl Events {
 /// Moves `cursor` through the history, as [`Cursor::walk`] does.
 fn visit<'h>(
     history: History<'h>,
+    filter: &Filter,
     cursor: &mut Cursor,
     up_to: Index,
     accept: impl FnMut(LoggedChange<'h>, Cursor) -> bool,
 ) -> Result<(), Status> {
-    let bounds = history.bounds();
-    if cursor.revision.next() >= bounds.compacted && cursor.revision.next() < bounds.first() {
+    let history = history.held_from(filter.compacted);
+    // The changes at the compaction revision have lost their previous values. Only a watch that began there expects that.
+    let has_lost_previous = history.compacted() > filter.compacted.max(cursor.revision);
+    if filter.has_previous && has_lost_previous && history.compacted() > history.bounds().enabled_at {
+        return Err(Status::COMPACTED);
+    }
+    if cursor.revision.next() >= history.compacted() && cursor.revision.next() < history.first() {
         // The store was empty when its history began.
-        cursor.revision = bounds.first().previous();
+        cursor.revision = history.first().previous();
     }
     let changes = history.changes_after(cursor.revision, cursor.skip, up_to).ok_or(Status::COMPACTED)?;
     *cursor = cursor.walk(changes, up_to, accept);

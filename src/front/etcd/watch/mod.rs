@@ -44,6 +44,8 @@ pub struct Watches {
     measuring: Option<(Events, Index)>,
     /// The watches that want progress notifications, each by a time that is not after that of its next one.
     quiet: BTreeSet<(Time, u32)>,
+    /// The revision after which the events of the last reply begin.
+    replied_after: Index,
     wants_progress: bool,
     /// The highest revision that a header has told the client to resume after.
     announced: Index,
@@ -76,6 +78,13 @@ impl Watches {
 
     pub fn with_invalid_token() -> Watches {
         Watches::default()
+    }
+
+    /// The revision after which the stream has events to send, if it has any. `is_replying` says that the last reply is unfinished.
+    pub fn history_needed_after(&self, is_replying: bool) -> Option<Index> {
+        let due = self.due.iter().filter_map(|number| self.watches.get(number));
+        let behind = due.map(|watch| watch.sent.revision.max(watch.filter.compacted));
+        behind.chain(is_replying.then_some(self.replied_after)).min()
     }
 
     pub fn numbers(&self) -> impl Iterator<Item = u32> + '_ {
@@ -202,7 +211,7 @@ impl Watches {
         let range = KeyRange { key: if request.key.is_empty() { &[0] } else { request.key }, end: request.range_end };
         let span = range.span();
         let number = self.last_number.checked_add(1).ok_or(Status::TOO_MANY_REQUESTS)?;
-        context.history()?;
+        let compacted = context.history()?.bounds().compacted;
         let refusal = match request.watch_id {
             _ if self.password != Some(Password::of_login(context)) => Some(INVALID_TOKEN.into()),
             _ if request.start_revision < 0 => Some(Status::COMPACTED.text),
@@ -232,6 +241,7 @@ impl Watches {
             has_deletes: !request.filters.contains(messages::Filter::NoDelete),
             has_previous: request.prev_kv,
             may_split: request.fragment,
+            compacted,
         };
         let notify_at = next_notification(context);
         self.quiet.extend(request.progress_notify.then_some((notify_at, number)));
@@ -288,6 +298,7 @@ impl Watches {
         let (events, up_to) = self.measuring.get_or_insert_with(|| watch.next_events());
         events.measure(context, *up_to)?;
         let (events, _) = self.measuring.take().expect("inserted above");
+        self.replied_after = watch.sent.revision;
         watch.sent = events.end;
         if events.bytes > 0 || is_continued {
             // A client may resume after the header's revision, so the header must not name a revision that has further events.

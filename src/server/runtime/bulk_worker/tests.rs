@@ -67,7 +67,7 @@ fn take(store: &mut Store, snapshots: &mut Snapshots, boot: u64) -> Summary {
     let index = store.applied();
     let position = Position { id: EntryId { term: Term(2), index }, chain: Chain(index.0 * 3), log_time: LogTime(5) };
     let identity = ClusterIdentity { cluster: CLUSTER, members: Vec::new() };
-    let view = store.open_snapshot_view(boot, false).expect("a free view");
+    let view = store.open_snapshot_view(boot).expect("a free view");
     let contents = Contents {
         position,
         identity,

@@ -169,6 +169,8 @@ impl Survey {
             heartbeat_ms: config.heartbeat.as_millis(),
             state_bytes: process.published.state().bytes,
             state_bytes_max: process.live.state_bytes_max(),
+            keys_bytes: Some(process.published.memory.ledger().keys),
+            keys_bytes_max: Some(process.published.memory.keys_max()),
             client_connections: process.gauges.clients_open() as u64,
             certificate_seconds_left: not_after
                 .map(|second| second.saturating_sub_unsigned(system::wall_clock_ms() / 1_000)),

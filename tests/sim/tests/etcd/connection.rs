@@ -38,9 +38,14 @@ pub enum Received {
 
 impl Connection {
     pub fn new() -> Connection {
+        Connection::with_window(1 << 30)
+    }
+
+    /// A client that takes this many bytes on each stream, until it [grants](Connection::grant) more.
+    pub fn with_window(bytes: u32) -> Connection {
         Connection {
             input: Vec::new(),
-            output: grpc::greeting(1 << 30),
+            output: grpc::greeting(bytes),
             headers: Decoder::default(),
             streams: BTreeMap::new(),
             next_stream: 1,
@@ -77,6 +82,10 @@ impl Connection {
 
     pub fn close(&mut self, stream: u32) {
         self.stream(stream).is_closing = true;
+    }
+
+    pub fn grant(&mut self, stream: u32, bytes: u32) {
+        self.output.extend(grpc::grant(stream, bytes));
     }
 
     pub fn reset(&mut self, stream: u32) {

@@ -14,7 +14,7 @@ use super::servers::{Raftkv, Server};
 const PUT: &str = "/etcdserverpb.KV/Put";
 
 /// Exchanges bytes until the server is silent.
-fn exchange(server: &mut Raftkv, socket: usize, connection: &mut Connection) -> Vec<(u32, Received)> {
+pub fn exchange(server: &mut Raftkv, socket: usize, connection: &mut Connection) -> Vec<(u32, Received)> {
     let mut received = Vec::new();
     loop {
         let input = server.exchange(socket, &connection.take_output());

@@ -27,6 +27,7 @@
 //! of both servers under the steps.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "transcripts are files, and etcd is a process")]
 
+mod compaction;
 mod connection;
 mod elections;
 mod load;

@@ -164,7 +164,7 @@ fn memory(machine: &Machine, node: Option<&Fitness>) -> Check {
             format!("the limit is {}", bytes(limit)),
             "a node needs 128 MiB or more",
         ),
-        (Some(limit), Some(Fitness { state_bytes_max, .. })) if *state_bytes_max >= limit => {
+        (Some(limit), Some(Fitness { state_bytes_max, keys_bytes_max: None, .. })) if *state_bytes_max >= limit => {
             let text = format!(
                 "state-bytes-max is {}, but the process may use only {}",
                 bytes(*state_bytes_max),
@@ -176,12 +176,14 @@ fn memory(machine: &Machine, node: Option<&Fitness>) -> Check {
                 "the node would be killed before it refuses writes: remove that setting, or lower it",
             )
         }
-        (Some(limit), Some(Fitness { state_bytes, state_bytes_max, .. })) => {
-            let used = *state_bytes as f64 / (*state_bytes_max).max(1) as f64;
+        (Some(limit), Some(node)) => {
+            let state_bytes = node.keys_bytes.unwrap_or(node.state_bytes);
+            let state_bytes_max = node.keys_bytes_max.unwrap_or(node.state_bytes_max);
+            let used = state_bytes as f64 / state_bytes_max.max(1) as f64;
             let text = format!(
                 "the state has {} of {}; the limit is {}",
-                bytes(*state_bytes),
-                bytes(*state_bytes_max),
+                bytes(state_bytes),
+                bytes(state_bytes_max),
                 bytes(limit)
             );
             check(
@@ -290,6 +292,8 @@ mod tests {
             },
             election_timeout_ms: 1_000,
             heartbeat_ms: 100,
+            keys_bytes: None,
+            keys_bytes_max: None,
             state_bytes: 1 << 20,
             state_bytes_max: 2 << 30,
             client_connections: 10,

@@ -10,6 +10,10 @@ const HEADING: [&str; 8] = ["id", "role", "term", "commit", "behind", "keys", "u
 /// The right-aligned columns.
 const NUMBERS: [usize; 6] = [0, 2, 3, 4, 5, 6];
 const ADDRESS: usize = 7;
+/// After the id, each column is the counter `memory_NAME_bytes`.
+const MEMORY_HEADING: [&str; 8] = ["id", "keys", "history", "held", "reserve", "unused", "buffers", "limit"];
+/// The size of the keys and the history from which the nodes' memory is shown.
+const MEMORY_SHOWN_BYTES: u64 = 8 << 20;
 
 /// Formats the status of the whole cluster.
 pub(super) fn text(rows: &[Row], colour: bool) -> String {
@@ -21,13 +25,31 @@ pub(super) fn text(rows: &[Row], colour: bool) -> String {
             colour,
         ),
     };
-    format!("{headline}\n{}{}", nodes(rows).trim_end(), first_expiry(rows).unwrap_or_default())
+    let more: String = [memory(rows), first_expiry(rows)].into_iter().flatten().collect();
+    format!("{headline}\n{}{more}", nodes(rows).trim_end())
 }
 
 /// Formats one node and the problems that it reports.
 pub(super) fn of_one(row: &Row) -> String {
     let notes = row.status.iter().flat_map(|status| &status.notes).map(|note| wrap(note) + "\n");
     format!("{}{}", notes.collect::<String>(), nodes(std::slice::from_ref(row)).trim_end())
+}
+
+/// Returns a table of what the nodes' memory is used for, unless their stores are so small that nobody would care.
+fn memory(rows: &[Row]) -> Option<String> {
+    let ledger = |row: &Row| {
+        let counters = &row.status.as_ref()?.counters;
+        let bytes = |part: &&str| Some(counters.iter().find(|(name, _)| *name == format!("memory_{part}_bytes"))?.1);
+        Some((row.name(), MEMORY_HEADING[1..].iter().map(bytes).collect::<Option<Vec<u64>>>()?))
+    };
+    let ledgers: Vec<_> = rows.iter().filter_map(ledger).collect();
+    ledgers.iter().find(|(_, parts)| parts[0] + parts[1] >= MEMORY_SHOWN_BYTES)?;
+    let cells = |(name, parts): &(String, Vec<u64>)| {
+        [name.clone()].into_iter().chain(parts.iter().map(|bytes| short(bytes >> 20))).collect()
+    };
+    let table =
+        table::render(&MEMORY_HEADING, &[0, 1, 2, 3, 4, 5, 6, 7], &ledgers.iter().map(cells).collect::<Vec<_>>());
+    Some(format!("\n\nmemory in MiB\n{}", table.trim_end()))
 }
 
 /// Returns a final line with the earliest TLS certificate expiry date, if any node has a certificate.
@@ -166,6 +188,21 @@ mod tests {
              0  leader     3       0       0     0  1 m 1 s  192.168.100.100:7400"
         );
         assert!(text(&rows, true).starts_with("\x1b[32mall is well\x1b[0m\n"));
+    }
+
+    #[test]
+    fn memory_is_shown_once_the_store_has_some_size() {
+        let with = |keys: u64| {
+            let mut status = status_of(&node(0, protocol::reply::Role::Leader));
+            let parts = MEMORY_HEADING[1..].iter().zip([keys, 1, 0, 2, 3, 12, 128]);
+            status.counters.extend(parts.map(|(part, mib)| (format!("memory_{part}_bytes"), mib << 20)));
+            text(&[row(0, "h:1", status)], false)
+        };
+        assert!(!with(1).contains("memory"));
+        let table = "\n\nmemory in MiB\n\
+                     id  keys  history  held  reserve  unused  buffers  limit\n \
+                     0    80        1     0        2       3       12    128";
+        assert!(with(80).ends_with(table), "{}", with(80));
     }
 
     #[test]

@@ -63,7 +63,8 @@ const plots = {
   stages: new Plot("Stages of a write", latency, { isStacked: true, whenEmpty: "no writes" }),
   sync: new Plot("Log sync", latency, { whenEmpty: "no writes" }),
   errors: new Plot("Errors", rate, { isStacked: true, whenEmpty: "no errors" }),
-  memory: new Plot("State in memory", size, { base: 1024, whenEmpty: "no samples yet" }),
+  keys: new Plot("Size of the keys", size, { base: 1024, whenEmpty: "no samples yet" }),
+  memory: new Plot("Memory", size, { base: 1024, isStacked: true, whenEmpty: "no samples yet" }),
   history: new Plot("History", size, { base: 1024, whenEmpty: "history is off" }),
 };
 
@@ -96,7 +97,12 @@ function drawPlots(timeline, nodes, spanMs) {
   const { details, id } = leaderOf(nodes.filter((node) => node.details)) ?? nodes.find((node) => node.details) ?? {};
   if (!details) return;
   const share = (bytes, limit) => ({ limit, remark: `${bytes >= limit / 100 ? Math.round((100 * bytes) / limit) : "<1"}% of ${size(limit)}` });
-  draw(plots.memory, ofNodes((sample) => sample.state_bytes), share(timeline.newest(id)?.state_bytes, details.state_bytes_max));
+  // An older version has no ledger.
+  const keysOf = (sample) => sample?.memory?.keys ?? sample?.state_bytes;
+  draw(plots.keys, ofNodes(keysOf), share(keysOf(timeline.newest(id)), details.keys_bytes_max ?? details.state_bytes_max));
+  const part = (name, color) => ({ name, color, values: steps.map(({ samples }) => samples.get(id)?.memory?.[name] ?? null) });
+  const remark = `node ${id}${details.memory_bytes ? `, ${size(details.memory_bytes)}` : ""}`;
+  draw(plots.memory, ["keys", "history", "held", "reserve", "unused", "buffers"].map(part), { remark });
   if (details.history_bytes_max == null) return draw(plots.history, []);
   const history = share(timeline.newest(id)?.history_bytes, details.history_bytes_max);
   draw(plots.history, ofNodes((sample) => sample.history_bytes), { ...history, remark: `${duration(details.history_seconds * 1000)}, ${history.remark}` });

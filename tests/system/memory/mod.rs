@@ -1,22 +1,32 @@
 //! A node with default settings stays within its memory limit. The kernel enforces the limit, so exceeding it terminates the process.
 
+mod keys;
+mod pressure;
+
 use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use client::{HistoryAction, Ttl};
 use support::wait_for;
 
+use self::keys::{client, ledger, Group};
 use crate::harness::{raftkv, Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(600);
 /// Added to the memory limit, because `ulimit -d` also counts the untouched parts of the threads' stacks.
 const STACKS_MIB: u64 = 24;
 const FULL: i32 = 8;
+const REFUSED: i32 = 78;
 
-fn start_within(cluster: &mut Cluster, node: usize, mib: u64) {
+fn third_release() -> String {
+    std::env::var("RAFTKV_THIRD_RELEASE").expect("RAFTKV_THIRD_RELEASE names a program")
+}
+
+fn start_within(cluster: &mut Cluster, node: usize, program: &str, mib: u64) {
     let mut command = Command::new("sh");
-    command.args(["-c", &format!("ulimit -d {} && exec \"$@\"", (mib + STACKS_MIB) << 10), "sh", raftkv()]);
+    command.args(["-c", &format!("ulimit -d {} && exec \"$@\"", (mib + STACKS_MIB) << 10), "sh", program]);
     // The rate is fixed, and scales with the limit so that a snapshot always takes the same time.
     command.args(cluster.command(node).get_args()).arg(format!("--snapshot-bytes-per-second={}MiB", mib / 8));
     cluster.start_as(node, command);
@@ -70,7 +80,7 @@ fn stays_within(mib: u64, value_bytes: usize) {
         writeln!(records, r#"{{"key":"key{number:09}","value":"{value}"}}"#).expect("there is space");
     }
     records.flush().expect("there is space");
-    (0..3).for_each(|node| start_within(&mut cluster, node, mib));
+    (0..3).for_each(|node| start_within(&mut cluster, node, raftkv(), mib));
     let leader = cluster.wait_for_leader();
     let away = (leader + 1) % 3;
     let _watchers = start_watchers(&cluster);
@@ -89,7 +99,7 @@ fn stays_within(mib: u64, value_bytes: usize) {
             }
         });
     }
-    start_within(&mut cluster, away, mib);
+    start_within(&mut cluster, away, raftkv(), mib);
     fill(&cluster);
     wait_for(LONG, "the follower catches up", || {
         assert!((0..3).all(|node| cluster.is_running(node)), "a node has ended within {mib} MiB");
@@ -122,4 +132,79 @@ fn a_full_node_stays_within_512_mib_c21() {
 #[ignore = "it needs 12 GiB of memory and 100 GiB of disk: `.ci/long memory-4gib` runs it"]
 fn a_full_node_stays_within_4_gib_c21() {
     stays_within(4096, 32_000);
+}
+
+fn anonymous_bytes(cluster: &Cluster, node: usize) -> u64 {
+    let status = fs::read_to_string(format!("/proc/{}/status", cluster.pid(node))).expect("the node runs");
+    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.trim().strip_suffix(" kB"));
+    kib.and_then(|kib| kib.parse::<u64>().ok()).expect("Linux reports it") << 10
+}
+
+#[test]
+#[ignore = "it writes gigabytes: `.ci/long memory` runs it"]
+fn the_space_of_scattered_removals_is_returned_within_a_minute_c96() {
+    const BUFFERS_MAX: u64 = 48 << 20;
+    let mut cluster = Cluster::prepare("scattered", 1, Setup::default());
+    start_within(&mut cluster, 0, raftkv(), 4096);
+    let mut client = client(&cluster);
+    client.change_history(HistoryAction::On).expect("history can be turned on");
+    for (name, value_bytes) in (0..).zip([200, 500, 1_200, 3_000, 8_000]) {
+        let group = Group { name, numbers: 0..(300 << 20) / (value_bytes as u64 + 100) };
+        assert!(group.write(&cluster, value_bytes, Ttl::Forever));
+        group.thin_out(&cluster);
+        let revision = client.history().expect("history is on").revision;
+        client.change_history(HistoryAction::Compact(revision)).expect("nothing else has compacted");
+    }
+    let sizes = wait_for(Duration::from_secs(60), "the memory shrinks", || {
+        let (data, buffers) = (ledger(&cluster, 0, &["keys", "history"]), ledger(&cluster, 0, &["buffers"]));
+        let anonymous = anonymous_bytes(&cluster, 0);
+        (anonymous <= data * 13 / 10 + buffers.min(BUFFERS_MAX)).then_some([data, buffers, anonymous])
+    });
+    let _ = writeln!(std::io::stderr(), "MiB of data, of buffers, and in all: {:?}", sizes.map(|bytes| bytes >> 20));
+}
+
+/// The third release logs a removal that it cannot apply, and aborts again whenever it replays the entry.
+#[test]
+#[ignore = "needs RAFTKV_THIRD_RELEASE: `.ci/long memory` runs it"]
+fn a_directory_on_which_the_third_release_aborts_starts_or_names_its_need_c99() {
+    for has_lease in [false, true] {
+        let mut cluster = Cluster::prepare("aborted", 1, Setup::default());
+        start_within(&mut cluster, 0, &third_release(), 128);
+        let mut client = client(&cluster);
+        client.change_history(HistoryAction::On).expect("history can be turned on");
+        let lease = client.open_lease(LONG).expect("the store is empty").id;
+        let group = Group { name: 0, numbers: 0..2_000_000 };
+        assert!(!group.write(&cluster, 0, if has_lease { Ttl::With(lease) } else { Ttl::Forever }));
+        let (lease, timeout) = (lease.0.to_string(), "--timeout=5s");
+        cluster.cli(&if has_lease {
+            ["lease", "close", &lease, timeout]
+        } else {
+            ["remove", "--prefix", "key", timeout]
+        });
+        assert_ne!(cluster.wait_exit(0, LONG), Some(0));
+        start_within(&mut cluster, 0, &third_release(), 128);
+        assert_ne!(cluster.wait_exit(0, LONG), Some(0));
+
+        if let Some(more_mib) = missing_mib(&mut cluster, 128) {
+            assert_eq!(missing_mib(&mut cluster, 128 + more_mib), None, "{more_mib} MiB more are enough");
+        }
+        assert_eq!(group.count(&mut keys::client(&cluster)), 0);
+    }
+}
+
+/// Starts the only node. Returns the memory that it asks for, unless it serves.
+fn missing_mib(cluster: &mut Cluster, mib: u64) -> Option<u64> {
+    start_within(cluster, 0, raftkv(), mib);
+    let serves = wait_for(LONG, "the node serves or exits", || match cluster.is_running(0) {
+        true => (cluster.cli(&["get", "no such key", "--timeout=1s"]).status.code() == Some(3)).then_some(true),
+        false => Some(false),
+    });
+    let _ = writeln!(std::io::stderr(), "with {mib} MiB, the node {}", if serves { "serves" } else { "exits" });
+    if serves {
+        return None;
+    }
+    assert_eq!(cluster.wait_exit(0, LONG), Some(REFUSED));
+    let log = fs::read_to_string(cluster.dir.join("node-0.err")).expect("a log");
+    let (_, rest) = log.rsplit_once("start it with at least ").expect("the node names its need");
+    Some(rest.split(' ').next().and_then(|mib| mib.parse().ok()).expect("a number"))
 }

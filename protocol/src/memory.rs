@@ -1,0 +1,58 @@
+//! Reports about a member's memory, with which the leader keeps the keys and the history within what every member can hold.
+//!
+//! The frame has no [`Kind`](crate::Kind), for the same reason as that of [`starts`](crate::starts).
+
+use crate::error::DecodeError;
+use crate::frame::{self, Frame, Out};
+use crate::wire::Fields;
+
+/// The feature level that a node needs to receive a [`MemoryReport`].
+pub const MEMORY_REPORT_LEVEL: u32 = 7;
+const PAYLOAD_BYTES: usize = 40;
+
+/// What the sending node can hold. All sizes are in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MemoryReport {
+    /// The memory of its process.
+    pub memory: u64,
+    /// Its setting `state-bytes-max`.
+    pub state: u64,
+    /// The memory that is left for the keys and the history together.
+    pub store: u64,
+    /// The size at which the keys, with the reserve for their expiry, fill that memory.
+    pub keys: u64,
+    /// The node is short of disk space.
+    pub is_disk_short: bool,
+}
+
+impl MemoryReport {
+    /// The frame's [number](Frame::number).
+    pub const NUMBER: u8 = 0xd5;
+
+    /// Appends the whole frame.
+    pub fn encode(&self, out: &mut impl Out) {
+        frame::write_numbered(Self::NUMBER, PAYLOAD_BYTES, PAYLOAD_BYTES, out, |out| {
+            for number in [self.memory, self.state, self.store, self.keys, self.is_disk_short.into()] {
+                out.put_u64_le(number);
+            }
+        });
+    }
+
+    /// Decodes a frame whose kind number is [`MemoryReport::NUMBER`].
+    pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
+        if frame.number() != Self::NUMBER {
+            return Err(DecodeError::WrongKind { received: frame.kind()? });
+        }
+        frame.check_covered(frame.payload().len())?;
+        let mut fields = Fields::new(frame.payload());
+        let report = Self {
+            memory: fields.u64("memory")?,
+            state: fields.u64("limit of the state")?,
+            store: fields.u64("limit of the store")?,
+            keys: fields.u64("limit of the keys")?,
+            is_disk_short: fields.u64("flags")? & 1 == 1,
+        };
+        fields.end()?;
+        Ok(report)
+    }
+}

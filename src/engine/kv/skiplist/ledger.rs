@@ -1,0 +1,72 @@
+//! What the list's memory is used for, and the limits on what readers may hold of it (C-94, C-97).
+
+use super::change_log::RECORD_BYTES;
+use super::node::TOMBSTONE_BYTES;
+use super::Writer;
+use crate::kv::sync::Ordering;
+use crate::kv::{ReaderLimits, StoreMemory, ViewCounts};
+use crate::pool::SPAN_BYTES;
+
+/// The memory that the removal of a key takes until it is freed: a tombstone, and a record in the change log or in a queue.
+pub(in crate::kv) const REMOVAL_BYTES: u64 = TOMBSTONE_BYTES as u64 + RECORD_BYTES;
+
+impl Writer {
+    /// Returns the list's share of the store's memory.
+    pub(in crate::kv) fn memory(&self) -> StoreMemory {
+        let live = self.memory.live();
+        // SAFETY: nothing is freed in this function.
+        let head = unsafe { self.list().head() };
+        let old = (self.bytes() - live.bytes - head.bytes()) as u64;
+        let history = self.log.size().memory.min(old);
+        // The last span of a heap is not resident in full, so one span of each heap is left out.
+        let unused = |mapped: usize, used: usize| mapped.saturating_sub(SPAN_BYTES + used) as u64;
+        StoreMemory {
+            keys: live.plain_bytes as u64,
+            overhead: (live.bytes - live.plain_bytes) as u64 + unused(self.fingers.mapped(), 0),
+            history,
+            held: old - history,
+            reserve: 0,
+            unused: unused(self.memory.blocks.mapped(), self.memory.bytes())
+                + unused(self.log.mapped(), self.log.record_bytes()),
+        }
+    }
+
+    /// Returns the bytes that the list's heaps have mapped.
+    pub(in crate::kv) fn mapped(&self) -> u64 {
+        (self.memory.blocks.mapped() + self.log.mapped() + self.fingers.mapped()) as u64
+    }
+
+    /// Returns cached blocks and idle spans to the system.
+    pub(in crate::kv) fn release_idle(&mut self) {
+        self.memory.blocks.release_idle();
+        self.fingers.release_idle();
+        self.log.release_idle();
+    }
+
+    pub(in crate::kv) fn view_counts(&self) -> ViewCounts {
+        let counts = self.views.counts();
+        ViewCounts { held_bytes: counts.held_bytes + self.changes_held_by_snapshots(), ..counts }
+    }
+
+    pub(in crate::kv) fn can_free(&self) -> bool {
+        self.backlog() > 0 || self.views.any_closing() || self.log.retained_memory() > self.held_memory_max
+    }
+
+    /// Returns the bytes that snapshot views retain.
+    pub(in crate::kv) fn snapshot_held_bytes(&self) -> u64 {
+        self.views.snapshot_held_bytes() as u64 + self.changes_held_by_snapshots()
+    }
+
+    pub(in crate::kv) fn limit_readers(&mut self, limits: ReaderLimits) {
+        self.held_memory_max = limits.held_bytes;
+        self.views.limit_clients(&self.shared.views, limits.view_bytes, self.epoch);
+        // Readers load this cache line for every pin, so it is written only when the flag changes.
+        if self.shared.is_snapshot_urgent.load(Ordering::Relaxed) != limits.is_snapshot_urgent {
+            self.shared.is_snapshot_urgent.store(limits.is_snapshot_urgent, Ordering::Relaxed);
+        }
+    }
+
+    fn changes_held_by_snapshots(&self) -> u64 {
+        self.log.compacted_memory_from(self.needed_by_snapshots())
+    }
+}

@@ -1,0 +1,190 @@
+//! The allocation of nodes and versions, and the count of their bytes (C-94).
+
+use std::alloc::Layout;
+use std::ptr::{self, NonNull};
+
+use super::{extra_bytes, node_layout, raw, version_layout, EXPIRY_SHIFT, JUMP_BYTES, JUMP_SHIFT, NAMED};
+use super::{Jump, NewVersion, Node, NodeRef, Version, VersionRef, Wanted};
+use crate::kv::digest;
+use crate::kv::skiplist::blocks::Blocks;
+use crate::kv::sync::{Alive, AtomicPtr};
+use crate::pool::block_bytes;
+
+/// The bytes of the existing keys: their nodes and their newest versions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::kv::skiplist) struct Live {
+    pub(in crate::kv::skiplist) bytes: usize,
+    /// The same as if no version had a jump. Overwriting a value with one of the same size never changes this.
+    pub(in crate::kv::skiplist) plain_bytes: usize,
+}
+
+/// Allocates and frees nodes and versions, and counts their bytes. Owned by the writer, or by the code that frees its list.
+pub(in crate::kv::skiplist) struct Memory {
+    /// Bytes of allocated blocks.
+    bytes: usize,
+    live: Live,
+    pub(in crate::kv::skiplist) blocks: Blocks,
+}
+
+impl Default for Memory {
+    fn default() -> Self {
+        Self { bytes: 0, live: Live::default(), blocks: Blocks::new() }
+    }
+}
+
+impl Memory {
+    /// Returns the bytes currently allocated, with each block rounded up to its size class.
+    pub(in crate::kv::skiplist) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(in crate::kv::skiplist) fn live(&self) -> Live {
+        self.live
+    }
+
+    /// Counts that `new` has become the newest version of `node`, in place of the value `replaced`. Returns the bytes that the
+    /// keys no longer need because of this change.
+    #[inline]
+    pub(in crate::kv::skiplist) fn count_change(
+        &mut self,
+        node: NodeRef<'_>,
+        replaced: Option<VersionRef<'_>>,
+        new: VersionRef<'_>,
+    ) -> usize {
+        let (bytes, plain_bytes) = replaced.map_or((0, 0), |old| (old.bytes(), old.plain_bytes()));
+        if new.is_tombstone() {
+            let node_bytes = node.bytes();
+            // A snapshot can have a removal without the value that it removed.
+            let live_node_bytes = if replaced.is_some() { node_bytes } else { 0 };
+            self.live.bytes -= bytes + live_node_bytes;
+            self.live.plain_bytes -= plain_bytes + live_node_bytes;
+            return bytes + node_bytes + new.bytes();
+        }
+        let node_bytes = if replaced.is_some() { 0 } else { node.bytes() };
+        self.live.bytes = self.live.bytes + new.bytes() + node_bytes - bytes;
+        self.live.plain_bytes = self.live.plain_bytes + new.plain_bytes() + node_bytes - plain_bytes;
+        bytes
+    }
+
+    /// Allocates an unlinked copy of a node, with the same successors and versions.
+    pub(in crate::kv::skiplist) fn copy_node(&mut self, node: NodeRef<'_>) -> NonNull<Node> {
+        self.node(node.key(), node.height(), node.newest().map(VersionRef::pointer), |level| node.next(level))
+    }
+
+    /// Allocates an unlinked copy of a version, which points to the same older versions.
+    pub(in crate::kv::skiplist) fn copy_version(&mut self, version: VersionRef<'_>) -> NonNull<Version> {
+        let same = NewVersion::of(&version.versioned(), version.ends());
+        self.version(&same, version.older().map(VersionRef::pointer), version.jump().map(Jump::copy))
+    }
+
+    /// Returns cached blocks to their spans if the list has shrunk much. Call this after a batch of frees.
+    #[inline]
+    pub(in crate::kv::skiplist) fn trim(&mut self) {
+        self.blocks.trim(self.bytes);
+    }
+
+    /// Allocates an unlinked node whose tower points to `next(level)` on each level.
+    pub(in crate::kv::skiplist) fn node<'n>(
+        &mut self,
+        key: &[u8],
+        height: usize,
+        newest: Option<NonNull<Version>>,
+        next: impl Fn(usize) -> Option<NodeRef<'n>>,
+    ) -> NonNull<Node> {
+        let node = self.take(node_layout(height, key.len())).cast::<Node>();
+        let header = Node {
+            alive: Alive::new(),
+            newest: AtomicPtr::new(raw(newest)),
+            prefix: Wanted::prefix_of(key),
+            key_bytes: u32::try_from(key.len()).expect("limits.rs bounds a key"),
+            height: u8::try_from(height).expect("LEVELS fits"),
+        };
+        // SAFETY: we own the allocation exclusively, and it is large enough for header, tower and key. Each part is written where
+        // `NodeRef` reads it, with the alignment from `node_layout`.
+        unsafe {
+            node.as_ptr().write(header);
+            let tower = node.as_ptr().add(1).cast::<AtomicPtr<Node>>();
+            for level in 0..height {
+                tower.add(level).write(AtomicPtr::new(raw(next(level).map(NodeRef::pointer))));
+            }
+            ptr::copy_nonoverlapping(key.as_ptr(), tower.add(height).cast::<u8>(), key.len());
+        }
+        node
+    }
+
+    /// Allocates an unlinked version on top of `older`.
+    pub(in crate::kv::skiplist) fn version(
+        &mut self,
+        new: &NewVersion<'_>,
+        older: Option<NonNull<Version>>,
+        jump: Option<Jump>,
+    ) -> NonNull<Version> {
+        let ((kind, number), name) = (new.ends.to_wire(), new.ends.lease_name());
+        let kind = if name == 0 { kind } else { NAMED };
+        let flags = u32::from(kind) << EXPIRY_SHIFT | u32::from(jump.is_some()) << JUMP_SHIFT;
+        let value_bytes = u32::try_from(new.value.len()).expect("limits.rs bounds a value") | flags;
+        let extra_bytes = extra_bytes(flags);
+        let version = self.take(version_layout(extra_bytes + new.value.len())).cast::<Version>();
+        let header = Version {
+            alive: Alive::new(),
+            revision: new.revision,
+            create_revision: new.create_revision,
+            version: new.version,
+            older: AtomicPtr::new(raw(older)),
+            value_bytes,
+            value_hash: (digest::of_bytes(new.value) >> 32) as u32,
+        };
+        // SAFETY: we own the allocation exclusively, and it is large enough for header, expiry, jump and value, in that order. The header's size
+        // is a multiple of 8.
+        unsafe {
+            version.as_ptr().write(header);
+            let after = version.as_ptr().add(1).cast::<u8>();
+            if kind != 0 {
+                after.cast::<u64>().write(number);
+            }
+            if kind == NAMED {
+                after.cast::<u64>().add(1).write(name);
+            }
+            if let Some(jump) = jump {
+                after.add(extra_bytes - JUMP_BYTES).cast::<Jump>().write(jump);
+            }
+            ptr::copy_nonoverlapping(new.value.as_ptr(), after.add(extra_bytes), new.value.len());
+        }
+        version
+    }
+
+    /// # Safety
+    /// The node came from this `Memory`, is freed only once, and is not read now or later.
+    pub(in crate::kv::skiplist) unsafe fn free_node(&mut self, node: NonNull<Node>) {
+        // SAFETY: the node has not been freed yet.
+        let header = unsafe { node.as_ref() };
+        let layout = node_layout(usize::from(header.height), header.key_bytes as usize);
+        header.alive.end();
+        // SAFETY: the node was allocated with this layout, and the caller guarantees the rest. Atomics need no drop.
+        unsafe { self.give(node.cast(), layout) }
+    }
+
+    /// # Safety
+    /// The version came from this `Memory`, is freed only once, and is not read now or later.
+    pub(in crate::kv::skiplist) unsafe fn free_version(&mut self, version: NonNull<Version>) {
+        // SAFETY: the version has not been freed yet.
+        let header = unsafe { version.as_ref() };
+        let layout = header.layout();
+        header.alive.end();
+        // SAFETY: the version was allocated with this layout, and the caller guarantees the rest.
+        unsafe { self.give(version.cast(), layout) }
+    }
+
+    fn take(&mut self, layout: Layout) -> NonNull<u8> {
+        self.bytes += block_bytes(layout.size());
+        self.blocks.take(layout)
+    }
+
+    /// # Safety
+    /// `memory` came from [`Memory::take`] with this layout and is no longer used.
+    unsafe fn give(&mut self, memory: NonNull<u8>, layout: Layout) {
+        self.bytes -= block_bytes(layout.size());
+        // SAFETY: guaranteed by the caller.
+        unsafe { self.blocks.give(memory, layout) };
+    }
+}

@@ -1,0 +1,105 @@
+//! The members' reports of their memory (C-98). Every node reports to every other, so a new leader knows them all.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::format::Member;
+use protocol::memory::{MemoryReport, MEMORY_REPORT_LEVEL};
+use protocol::NodeId;
+
+use super::{Effects, Replica};
+use crate::time::{Span, Time};
+
+/// After its start, a node waits this long for the members' reports before it assumes that a silent member has little memory.
+const GRACE: Span = Span::secs(10);
+
+#[derive(Debug)]
+pub(in crate::replica) struct Reports {
+    /// The last report of each other node. It stays valid while the node is down.
+    received: BTreeMap<NodeId, MemoryReport>,
+    /// This node's current report, and the connected nodes that have not received it.
+    sent: MemoryReport,
+    uninformed: BTreeSet<NodeId>,
+    grace_until: Time,
+}
+
+impl Reports {
+    pub(super) fn new(now: Time) -> Reports {
+        let (received, sent, uninformed) = Default::default();
+        Reports { received, sent, uninformed, grace_until: now + GRACE }
+    }
+
+    /// The lowest limits of this node and the members. A member that cannot hold `fixed` bytes is left out, because refusing writes
+    /// would not save it.
+    pub(super) fn smallest(&self, members: &[Member], own: MemoryReport, fixed: u64) -> MemoryReport {
+        let reports = self.of(members).map(|(_, report)| report).filter(|report| report.store >= fixed);
+        let smallest = reports.fold(own, |smallest, report| MemoryReport {
+            memory: smallest.memory.min(report.memory),
+            state: smallest.state.min(report.state),
+            store: smallest.store.min(report.store),
+            keys: smallest.keys.min(report.keys),
+            is_disk_short: smallest.is_disk_short || report.is_disk_short,
+        });
+        sabotage!(MembersMemoryIgnored, smallest, own)
+    }
+
+    /// The member with the most memory, and that memory, if it is clearly more than `memory`. Equal machines differ by a little.
+    pub(super) fn larger_member(&self, members: &[Member], memory: u64) -> Option<(NodeId, u64)> {
+        let all = self.of(members).map(|(node, report)| (node, report.memory));
+        all.max_by_key(|(_, memory)| *memory).filter(|(_, most)| memory < most - most / 16)
+    }
+
+    fn of<'a>(&'a self, members: &'a [Member]) -> impl Iterator<Item = (NodeId, &'a MemoryReport)> {
+        members.iter().filter_map(|member| Some((member.id, self.received.get(&member.id)?)))
+    }
+}
+
+impl Replica {
+    pub(in crate::replica) fn memory_reported(&mut self, from: NodeId, report: MemoryReport) {
+        let (received, formation) = (&mut self.memory.reports.received, &self.formation);
+        let is_known = |node: NodeId| {
+            formation.members().iter().any(|member| member.id == node) || formation.connected_ids().any(|id| id == node)
+        };
+        received.retain(|node, _| is_known(*node));
+        received.insert(from, report);
+    }
+
+    /// Notes a new connection. The node may have been restarted with an older version, which reports nothing.
+    pub(in crate::replica) fn report_memory_to(&mut self, node: NodeId) {
+        if self.formation.supports_level(node, MEMORY_REPORT_LEVEL) {
+            self.memory.reports.uninformed.insert(node);
+        } else {
+            self.memory.reports.received.remove(&node);
+        }
+    }
+
+    /// Whether the memory of every member is known, or is likely to be known soon.
+    pub(in crate::replica) fn knows_all_memory(&self, now: Time) -> bool {
+        let reports = &self.memory.reports;
+        let is_known = |member: &Member| {
+            let is_older = self.formation.is_disk_connected(member)
+                && !self.formation.supports_level(member.id, MEMORY_REPORT_LEVEL);
+            member.id == self.settings.id
+                || reports.received.contains_key(&member.id)
+                || !is_older && now < reports.grace_until
+        };
+        self.formation.members().iter().all(is_known)
+    }
+
+    /// Sends this node's report to new connections, and to all nodes if it has changed noticeably.
+    pub(super) fn exchange_reports(&mut self, effects: &mut Effects) {
+        let (own, reports) = (self.memory.own, &mut self.memory.reports);
+        let is_close = |sent: u64, now: u64| sent.abs_diff(now) <= sent / 64;
+        let is_same = is_close(reports.sent.store, own.store)
+            && is_close(reports.sent.keys, own.keys)
+            && MemoryReport { store: own.store, keys: own.keys, ..reports.sent } == own;
+        if !is_same {
+            reports.sent = own;
+            reports.uninformed.extend(self.formation.connected_ids());
+        }
+        while let Some(node) = reports.uninformed.pop_first() {
+            if self.formation.supports_level(node, MEMORY_REPORT_LEVEL) {
+                effects.memory_reports.push((node, reports.sent));
+            }
+        }
+    }
+}

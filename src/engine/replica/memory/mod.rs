@@ -1,0 +1,277 @@
+//! Keeps a node within its memory (C-94 to C-99). Once per batch, the replica takes stock of the store and the process, and derives from
+//! that *ledger* what readers may hold, how long the history may be, and whether writes or entries have to wait.
+//!
+//! ```text
+//!  0           keys           target    limit         + margin/4      + margin/2        memory - buffers
+//!  |  keys and  |  history,      |        |  the leader's  |  entries     |  history is     |
+//!  |  reserve   |  what is held  |        |  writes wait   |  wait        |  shed           |
+//! ```
+//!
+//! Nothing waits unless [relief](Replica::has_local_relief) is under way that needs no further entry. The one exception is a write, which
+//! may wait for a trim, because the leader appends trims regardless.
+
+mod admission;
+mod defragmentation;
+mod members;
+mod published;
+
+use protocol::command::Command;
+use protocol::memory::MemoryReport;
+
+use self::admission::Admission;
+pub(super) use self::admission::RemovalFit;
+use self::defragmentation::Defragmentation;
+use self::members::Reports;
+pub use self::published::{Ledger, MemoryCounts, PublishedMemory};
+use super::{Effects, Replica, Stop};
+use crate::exit;
+use crate::kv::{ReaderLimits, StoreMemory};
+use crate::limits;
+use crate::limits::memory::{below_limit, history_floor, keys_within, snapshot_allowance, Budgets};
+use crate::pool::SPAN_BYTES;
+use crate::raft::Raft;
+use crate::time::{Span, Time};
+
+/// Other heaps count as another state only above this size. An empty list maps up to three spans.
+const OTHER_STATE_BYTES_MIN: u64 = 3 * SPAN_BYTES as u64;
+/// While anything waits for memory, each millisecond has this many rounds of reclamation, which take a few milliseconds.
+const URGENT_ROUNDS: usize = 16;
+
+/// The memory of the process, as its owner has measured it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ProcessMemory {
+    /// Everything but the heaps of states. This is negative while mapped spans are not resident.
+    pub outside_states: i64,
+    /// What the heaps of all states have mapped now. A state that is being received or freed counts too.
+    pub states: u64,
+}
+
+/// The replica's view of its memory.
+#[derive(Debug)]
+pub(super) struct Memory {
+    process: Option<ProcessMemory>,
+    /// The store, as of this batch.
+    pub(super) used: StoreMemory,
+    buffers: u64,
+    other_states: u64,
+    /// The store may take this much.
+    limit: u64,
+    /// The store cannot take more than this.
+    hard_limit: u64,
+    /// What this node can hold.
+    pub(super) own: MemoryReport,
+    /// The limits that this node keeps to: its own, and on a leader also those of the other members.
+    pub(super) binding: MemoryReport,
+    pub(super) reports: Reports,
+    defragmentation: Defragmentation,
+    pub(super) admission: Admission,
+    /// Committed entries are not applied, until memory has been freed.
+    pub(super) is_apply_delayed: bool,
+    counts: MemoryCounts,
+    next: Time,
+}
+
+impl Memory {
+    pub(super) fn new(now: Time, budgets: &Budgets) -> Memory {
+        let Budgets { memory, store, state, .. } = *budgets;
+        let own = MemoryReport { memory, state, store, keys: keys_within(store), is_disk_short: false };
+        Memory {
+            process: None,
+            used: StoreMemory::default(),
+            buffers: 0,
+            other_states: 0,
+            limit: store,
+            hard_limit: memory,
+            own,
+            binding: own,
+            reports: Reports::new(now),
+            defragmentation: Defragmentation::default(),
+            admission: Admission::default(),
+            is_apply_delayed: false,
+            counts: MemoryCounts::default(),
+            next: Time::NEVER,
+        }
+    }
+
+    pub(super) fn next_deadline(&self) -> Time {
+        self.next.min(self.defragmentation.due).min(self.admission.delayed.next_deadline())
+    }
+
+    /// The memory that a received snapshot may take beside the store.
+    pub(super) fn left_for_another_state(&self) -> u64 {
+        (self.limit + self.other_states).saturating_sub(self.used.pages())
+    }
+
+    /// The memory that is left for the history within `limits`, if a snapshot and readers get none.
+    pub(super) fn free_for_history(&self, limits: &MemoryReport) -> u64 {
+        limits.store.saturating_sub(self.used.fixed() + self.admission.planned_removal())
+    }
+
+    /// The memory that the history may take within `limits`.
+    pub(super) fn allowed_history(&self, limits: &MemoryReport) -> u64 {
+        let free = self.free_for_history(limits);
+        let floor = sabotage!(NoFloorForHistory, history_floor(limits.state.min(limits.keys)), 0);
+        free.saturating_sub(snapshot_allowance(limits.store)).max(floor.min(free))
+    }
+
+    fn is_short(&self) -> bool {
+        self.used.pages() + self.used.reserve > self.limit
+    }
+
+    /// The unused space that is not worth defragmenting.
+    fn tolerated_unused(&self) -> u64 {
+        (self.limit / 32).max((self.limit / 8).min(2 * SPAN_BYTES as u64))
+    }
+
+    fn ledger(&self) -> Ledger {
+        let StoreMemory { keys, overhead, history, held, reserve, unused } = self.used;
+        Ledger { keys, history, held: held + self.other_states, reserve, unused, buffers: self.buffers + overhead }
+    }
+}
+
+impl Replica {
+    /// Passes in a measurement of the process. Without one, the store is limited only by [`Budgets::store`].
+    pub fn set_process_memory(&mut self, process: ProcessMemory) {
+        self.memory.process = Some(process);
+    }
+
+    /// Takes stock, frees memory if it is short, and decides what has to wait. Called once per batch, before entries are applied.
+    pub(super) fn manage_memory(&mut self, now: Time, effects: &mut Effects) {
+        self.take_stock();
+        self.limit_readers();
+        if self.memory.is_short() && now >= self.memory.next {
+            (0..URGENT_ROUNDS).for_each(|_| self.store.reclaim());
+            self.store.release_idle();
+            self.take_stock();
+        }
+        self.defragment(now);
+        self.delay_entries_if_due(effects);
+        self.exchange_reports(effects);
+        self.update_admission();
+        let is_waiting = self.memory.is_apply_delayed || !self.memory.admission.delayed.is_empty();
+        let is_recovering = self.memory.is_short() && self.has_local_relief();
+        if !is_waiting && !is_recovering {
+            self.memory.next = Time::NEVER;
+        } else if now >= self.memory.next || self.memory.next == Time::NEVER {
+            self.memory.next = now + Span::millis(1);
+        }
+    }
+
+    /// Stops the process if it would give this command another result than other nodes do (C-99).
+    #[cold]
+    pub(super) fn stop_for_shed_history(&self, command: Option<&Command<'_>>) -> Option<Stop> {
+        command.filter(|command| self.store.needs_shed_history(command))?;
+        Some(self.out_of_memory("the history that a committed transaction reads", self.memory.hard_limit))
+    }
+
+    pub(super) fn publish_memory(&self) {
+        let larger = self.memory.reports.larger_member(self.formation.members(), self.memory.own.memory);
+        let Memory { used, binding, own, counts, .. } = self.memory;
+        let keys_max = binding.keys.saturating_sub(used.overhead + used.reserve).min(own.state);
+        self.published.memory.set(self.memory.ledger(), counts, [own.memory, keys_max], larger);
+    }
+
+    /// Updates the ledger and the limits that follow from it.
+    fn take_stock(&mut self) {
+        let Budgets { memory: total, store, margin, .. } = self.settings.budgets;
+        let memory = &mut self.memory;
+        memory.used = self.store.memory();
+        sabotage!(UnusedSpaceNotCounted: { memory.used.unused = 0 });
+        if let Some(ProcessMemory { outside_states, states }) = memory.process {
+            memory.other_states = Some(states.saturating_sub(self.store.mapped()))
+                .filter(|bytes| *bytes > OTHER_STATE_BYTES_MIN)
+                .unwrap_or(0);
+            memory.buffers =
+                states.saturating_add_signed(outside_states).saturating_sub(memory.used.pages() + memory.other_states);
+        }
+        let available = total.saturating_sub(memory.buffers);
+        memory.hard_limit = available.saturating_sub(memory.other_states + margin / 4);
+        memory.limit = available.saturating_sub(memory.other_states + margin).min(store);
+        memory.defragmentation.note_unused(memory.used.unused);
+
+        // Another state is soon gone, so it delays writes but refuses none.
+        let target = below_limit(available.saturating_sub(margin).min(store));
+        let usable = target.saturating_sub(memory.tolerated_unused() + memory.defragmentation.irreducible);
+        let state = self.capacity.state_bytes_max();
+        let has_history = self.store.history_bounds().is_some();
+        let floor = if has_history { history_floor(state.min(self.settings.budgets.state)) } else { 0 };
+        // The history's floor yields only if buffers take more than their share.
+        let keys = keys_within(usable.min(below_limit(store).saturating_sub(floor)));
+        memory.own =
+            MemoryReport { memory: total, state, store: usable, keys, is_disk_short: self.capacity.is_disk_short() };
+        self.memory.binding = match self.raft().is_some_and(Raft::is_leader) {
+            true => self.memory.reports.smallest(self.formation.members(), self.memory.own, self.memory.used.fixed()),
+            false => self.memory.own,
+        };
+    }
+
+    /// Gives readers the memory that neither the keys, nor the history, nor a snapshot needs (C-97).
+    fn limit_readers(&mut self) {
+        let memory = &self.memory;
+        let taken = memory.used.history + memory.other_states;
+        let spare = memory.free_for_history(&memory.own).saturating_sub(taken);
+        let for_snapshot = self.store.snapshot_held_bytes();
+        let view_bytes = spare.saturating_sub(for_snapshot);
+        let for_views = self.store.views().held_bytes - for_snapshot;
+        let held_bytes = view_bytes.saturating_sub(for_views).min(limits::HELD_HISTORY_BYTES_MAX);
+        self.store.limit_readers(ReaderLimits {
+            held_bytes: sabotage!(ReadersHoldEverything, held_bytes, u64::MAX),
+            view_bytes,
+            is_snapshot_urgent: for_snapshot > spare / 2,
+        });
+    }
+
+    /// Whether memory is about to be freed without any further entry.
+    fn has_local_relief(&self) -> bool {
+        // The store is this far above its target when writes begin to wait.
+        let significant = (self.memory.limit - below_limit(self.memory.limit)) / 2;
+        self.store.can_free()
+            || self.store.is_defragmenting()
+            || self.memory.other_states > 0
+            || sabotage!(SnapshotFreesNothing, self.store.snapshot_held_bytes() > significant, false)
+    }
+
+    /// Decides whether entries wait, sheds history if waiting would not help, and stops the process if that does not help either.
+    fn delay_entries_if_due(&mut self, effects: &mut Effects) {
+        let Budgets { store, margin, .. } = self.settings.budgets;
+        let pages = self.memory.used.pages();
+        self.memory.is_apply_delayed = false;
+        if pages <= self.memory.limit + margin / 4 {
+            return;
+        }
+        let allowed = self.memory.allowed_history(&self.memory.own);
+        if self.has_local_relief() || sabotage!(EntryWaitsForTrim, false, self.memory.used.history > allowed) {
+            crate::mark!("replica: entries wait for memory");
+            self.memory.is_apply_delayed = true;
+        } else if pages > self.memory.limit + margin / 2 && self.shed_history(allowed, effects) {
+            self.memory.is_apply_delayed = true;
+        } else if pages > store.max(self.memory.hard_limit) {
+            // A partly applied entry may go on to remove every key.
+            let rest = if self.store.is_unfinished() { self.store.memory_to_remove_all() } else { 0 };
+            effects.stop = Some(self.out_of_memory("its data", pages + self.memory.used.reserve + rest));
+        }
+    }
+
+    fn shed_history(&mut self, allowed: u64, effects: &mut Effects) -> bool {
+        let was_whole = !self.store.has_shed_history();
+        let has_shed = self.store.shed_history(allowed - allowed / 16);
+        if has_shed && was_whole {
+            self.memory.counts.sheds += 1;
+            let text = "the history does not fit into this node's memory: the node has discarded its oldest changes, and asks the leader to compact them";
+            effects.warnings.push(text.to_owned());
+        }
+        has_shed
+    }
+
+    fn out_of_memory(&self, what: &str, bytes: u64) -> Stop {
+        let budgets = &self.settings.budgets;
+        let text = format!(
+            "this node cannot hold {what} at index {} in its {} MiB of memory: start it with at least {} MiB more. Its data \
+             directory is intact",
+            self.store.applied().next(),
+            budgets.memory >> 20,
+            budgets.missing_for(bytes) >> 20
+        );
+        Stop { exit_code: exit::REFUSED, text, mark: None }
+    }
+}

@@ -1,0 +1,411 @@
+//! Nodes with little memory: what waits, what is refused, and what is kept (C-94 to C-99).
+
+use protocol::command::Operation;
+use protocol::forward::Write;
+use protocol::history::{HistoryAction, EVERYTHING};
+use protocol::memory::MemoryReport;
+use protocol::transaction::{Action, Step, TransactionBuilder, Ttl};
+
+use super::*;
+
+const MIB: u64 = 1 << 20;
+const MILLISECOND: Span = Span::millis(1);
+const NO_SPACE: WriteResult = WriteResult::NotExecuted { reason: Reason::NoSpace, leader: None };
+
+/// A cluster with history, led by node 0, whose nodes' stores may take these many bytes.
+fn cluster(stores: &[u64]) -> Rig {
+    let mut rig = Rig::unformed_with(stores.len() as u32, |settings| {
+        let store = stores[settings.id.0 as usize];
+        settings.budgets =
+            Budgets { memory: store + store / 8, store, margin: store / 8, state: store / 4 * 3, ..Budgets::UNLIMITED };
+        (settings.tuning.tail_bytes_max, settings.tuning.uncommitted_bytes_max) = (64 << 20, 1 << 20);
+    });
+    rig.replicas.iter_mut().zip(stores).for_each(|(replica, store)| replica.set_state_bytes_max(store / 4 * 3));
+    rig.lead();
+    assert!(is_done(rig.execute(&Command::History(HistoryAction::On))));
+    rig
+}
+
+fn is_done(result: WriteResult) -> bool {
+    matches!(result, WriteResult::Done(..))
+}
+
+fn key(number: u32) -> [u8; 4] {
+    number.to_be_bytes()
+}
+
+fn transaction<'a>(steps: impl IntoIterator<Item = Step<'a>>) -> TransactionBuilder {
+    let mut builder = TransactionBuilder::default();
+    assert!(steps.into_iter().all(|step| builder.then(step)));
+    builder
+}
+
+impl Rig {
+    /// Takes the results of the writes that have one, with their request ids.
+    fn results(&mut self) -> Vec<(u64, WriteResult)> {
+        let result = |completion| match completion {
+            Completion::Write { reply_to, result, .. } => Some((reply_to.request.0, result)),
+            Completion::TransactionResult { reply_to, held, revision, .. } => {
+                Some((reply_to.request.0, WriteResult::Done(Outcome::TransactionResult { held }, revision)))
+            }
+            _ => None,
+        };
+        self.take_done().into_iter().filter_map(result).collect()
+    }
+
+    /// Proposes a command on a connection of its own, whose number is also the request's id.
+    fn send(&mut self, connection: u32, command: &Command<'_>) {
+        let mut body = Vec::new();
+        command.encode(&mut body);
+        let reply_to =
+            ReplyTo { connection: ConnectionId { slot: connection, generation: 0 }, ..reply_to(connection.into()) };
+        let (session, sequence, deadline) = (SessionId(0), Sequence(0), self.now + TIMEOUT);
+        let (user, body_checksum, body) = (self.user, Entry::checksum(&body), body.into());
+        self.replicas[0].step(
+            self.now,
+            Input::Request(Request::Propose { reply_to, body, body_checksum, session, sequence, user, deadline }),
+        );
+    }
+
+    /// Runs a command to its end, however long it waits.
+    fn execute(&mut self, command: &Command<'_>) -> WriteResult {
+        self.send(0, command);
+        loop {
+            self.pass(MILLISECOND);
+            if let Some((_, result)) = self.results().pop() {
+                return result;
+            }
+        }
+    }
+
+    fn put(&mut self, number: u32, bytes: usize) -> WriteResult {
+        self.execute(&Command::Update { key: &key(number), value: &vec![7; bytes] })
+    }
+
+    /// Writes keys until the store is full. Returns their number.
+    fn fill(&mut self, bytes: usize) -> u32 {
+        (0..).find(|number| !is_done(self.put(*number, bytes))).expect("it fills up")
+    }
+
+    /// Writes keys without values until the store is full. Returns their number.
+    fn fill_with_tiny_keys(&mut self, ttl: Ttl) -> u32 {
+        let is_refused = |first: &u32| {
+            let keys: Vec<_> = (*first..first + 100).map(key).collect();
+            let steps = keys.iter().map(|key| Step::change(Operation::Update { key, value: b"" }).with_ttl(ttl));
+            self.execute(&Command::Transaction(transaction(steps).transaction())) == NO_SPACE
+        };
+        (0..).step_by(100).find(is_refused).expect("it fills up")
+    }
+
+    fn remove_range(&mut self, from: u32, to: u32) -> WriteResult {
+        let (from, to) = (key(from), key(to));
+        self.execute(&Command::Transaction(
+            transaction([Step::new(Action::RemoveRange { from: &from, to: &to })]).transaction(),
+        ))
+    }
+
+    fn run_for(&mut self, millis: u64) {
+        (0..millis / 5).for_each(|_| self.pass(Span::millis(5)));
+    }
+
+    fn compacted(&self, node: usize) -> Index {
+        self.replicas[node].store.history_bounds().expect("history is on").compacted
+    }
+
+    fn begin_snapshot(&mut self, node: usize) -> SnapshotFile {
+        self.ask(node, Request::TakeSnapshot { reply_to: reply_to(0), deadline: Time::NEVER });
+        SnapshotFile { position: self.takes.pop().expect("it begins").1.contents.position, bytes: 1 }
+    }
+}
+
+#[test]
+fn a_lease_that_fills_the_store_expires_within_its_memory_c95() {
+    let mut rig = cluster(&[2 * MIB]);
+    rig.execute(&Command::OpenNamedLease { name: 1, ttl_ms: 10_000 });
+    let keys = rig.fill_with_tiny_keys(Ttl::Named(1));
+    let ledger = rig.replicas[0].published.memory.ledger();
+    rig.run_for(25_000);
+    assert!(rig.replicas[0].store.keys() == 0 && rig.peaks[&0] <= 2 * MIB, "C-95: {keys} keys took {}", rig.peaks[&0]);
+    assert!(
+        ledger.keys + ledger.reserve > 3 * MIB / 2 && ledger.keys < 3 * MIB / 2,
+        "memory is full first: {ledger:?}"
+    );
+}
+
+#[test]
+fn a_range_that_is_too_large_is_refused_and_can_be_removed_in_parts_c95() {
+    let mut rig = cluster(&[4 * MIB]);
+    let keys = rig.fill_with_tiny_keys(Ttl::AsBefore);
+    let too_large = WriteResult::NotExecuted { reason: Reason::RemovalTooLarge, leader: None };
+    assert_eq!(rig.remove_range(0, keys), too_large, "C-95");
+    assert_eq!(rig.replicas[0].store.keys(), u64::from(keys));
+    // The first part fits only once the history has made way.
+    let compacted = rig.compacted(0);
+    for to in [5_000, 15_000, 25_000, keys] {
+        assert!(is_done(rig.remove_range(0, to)) && rig.compacted(0) > compacted, "up to {to}");
+    }
+    assert!(rig.replicas[0].store.keys() == 0 && rig.peaks[&0] <= 4 * MIB, "{}", rig.peaks[&0]);
+}
+
+/// Small commands can create much more than their own size, so the limit on uncommitted bytes does not bound them.
+#[test]
+fn writes_in_flight_do_not_take_a_store_over_its_memory_c95() {
+    let mut rig = cluster(&[2 * MIB]);
+    for first in (0..60_000).step_by(100) {
+        let keys: Vec<_> = (first..first + 100).map(key).collect();
+        let steps = keys.iter().map(|key| Step::change(Operation::Update { key, value: b"" }));
+        rig.send(first, &Command::Transaction(transaction(steps).transaction()));
+    }
+    rig.run_for(1_000);
+    let results = rig.results();
+    assert!(results.len() == 600 && results.iter().all(|(_, result)| is_done(*result) || *result == NO_SPACE));
+    assert!(rig.peaks[&0] <= 2 * MIB + MIB / 8, "{}", rig.peaks[&0]);
+}
+
+#[test]
+fn writes_wait_for_a_snapshot_while_removals_and_renewals_go_on_c21() {
+    let mut rig = cluster(&[MIB, 64 * MIB, 64 * MIB]);
+    let WriteResult::Done(_, Index(lease)) = rig.execute(&Command::OpenLease { ttl_ms: 60_000 }) else {
+        panic!("a lease")
+    };
+    (0..130).for_each(|number| assert!(is_done(rig.put(number, 5_000))));
+    let (file, reader) = (rig.begin_snapshot(0), rig.replicas[0].store.reader());
+    let waiting = (0..130).find(|number| {
+        rig.send(1, &Command::Update { key: &key(*number), value: &[8; 5_001] });
+        rig.run_for(100);
+        !rig.results().pop().is_some_and(|(_, result)| is_done(result) || panic!("C-21: {result:?}"))
+    });
+    assert!(waiting.is_some(), "C-21, C-95: no write waits");
+    assert!(reader.is_snapshot_urgent() && !rig.replicas[0].published.paused());
+
+    let mut body = Vec::new();
+    Command::Update { key: b"forwarded", value: b"" }.encode(&mut body);
+    let (body_checksum, write) = (Entry::checksum(&body), Write { body: body.into(), ..Write::default() });
+    rig.ask(
+        1,
+        Request::Relay {
+            reply_to: reply_to(9),
+            write,
+            body_checksum,
+            deadline: rig.now + TIMEOUT,
+            waits_for_apply: false,
+        },
+    );
+    let mut renewal = Vec::new();
+    Command::encode_keep_leases(&[SessionId(lease)], &mut renewal);
+    rig.send(1, &Command::Remove { key: &key(waiting.unwrap()) });
+    rig.send(2, &Command::Remove { key: &key(129) });
+    rig.send(3, &Command::decode(&renewal).unwrap());
+    rig.run_for(200);
+    let answered: BTreeSet<_> = rig.results().iter().map(|(request, _)| *request).collect();
+    assert_eq!(answered, [2, 3].into(), "C-95: removals and renewals pass the writes of other connections");
+    assert!(rig.replicas[0].store.get(b"forwarded").is_none());
+
+    rig.replicas[0].step(rig.now, Input::SnapshotTaken(Ok(file)));
+    rig.run_for(100);
+    let outcomes = rig
+        .results()
+        .into_iter()
+        .map(|(_, result)| matches!(result, WriteResult::Done(Outcome::Updated | Outcome::Removed, _)));
+    assert_eq!(outcomes.collect::<Vec<_>>(), [true, true]);
+    assert!(rig.replicas[0].store.get(b"forwarded").is_some() && rig.peaks[&0] <= MIB + MIB / 32);
+}
+
+#[test]
+fn a_follower_applies_nothing_while_its_snapshot_holds_too_much_c21() {
+    let mut rig = cluster(&[MIB; 3]);
+    (0..130).for_each(|number| assert!(is_done(rig.put(number, 5_000))));
+    let file = rig.begin_snapshot(1);
+    (0..130).for_each(|number| assert!(is_done(rig.put(number, 5_000))));
+    let applied = |rig: &Rig| [0, 1].map(|node| rig.replicas[node].store.applied());
+    assert!(applied(&rig)[1] < applied(&rig)[0] && rig.peaks[&1] <= MIB + MIB / 16);
+    assert!(rig.replicas[1].next_deadline() <= rig.now + MILLISECOND);
+    rig.replicas[1].step(rig.now, Input::SnapshotTaken(Ok(file)));
+    rig.run_for(500);
+    assert_eq!(applied(&rig)[1], applied(&rig)[0]);
+}
+
+#[test]
+#[cfg_attr(any(miri, feature = "global-memory"), ignore = "needs many spans")]
+fn scattered_removals_cause_no_refusal_and_their_space_is_returned_c96() {
+    let mut rig = cluster(&[24 * MIB]);
+    let mut kept = 0;
+    for bytes in [15_000, 25_000, 40_000] {
+        for number in 0..14_000_000 / bytes as u32 {
+            kept += u32::from(number % 10 == 0);
+            assert!(is_done(rig.put(if number % 10 == 0 { kept } else { 10_000 + number }, bytes)), "C-96: refused");
+        }
+        assert!(is_done(rig.remove_range(10_000, u32::MAX)));
+        rig.execute(&Command::History(HistoryAction::Compact(EVERYTHING)));
+    }
+    assert!(rig.peaks[&0] <= 27 * MIB, "C-94, C-96: {}", rig.peaks[&0]);
+    rig.run_for(10_000);
+    assert!(rig.replicas[0].store.memory().unused <= 8 * MIB, "C-94, C-96: {:?}", rig.replicas[0].store.memory());
+}
+
+#[test]
+fn a_full_store_has_history_and_a_slow_reader_delays_no_write_c97() {
+    let mut rig = cluster(&[MIB]);
+    let keys = rig.fill(2_500);
+    let mut reader = rig.replicas[0].store.reader();
+    reader.hold_history(Some(rig.compacted(0)));
+    for number in 0..keys {
+        let WriteResult::Done(_, revision) = rig.put(number, 2_500) else { panic!("C-97: the same size is refused") };
+        let held = reader.pin().history().unwrap().held_from(Index(0)).compacted();
+        assert!(number < 60 || rig.compacted(0).0 < revision.0 - 25 && held < rig.compacted(0), "C-97: key {number}");
+    }
+    let counts = rig.replicas[0].published.memory.counts();
+    assert!(rig.peaks[&0] <= MIB && counts == MemoryCounts::default(), "C-97: {counts:?}");
+}
+
+/// A cluster whose size limit for history is 64 KiB, with 1 MB of young history.
+fn with_young_history(stores: &[u64], prepare: impl FnOnce(&mut Rig)) -> Rig {
+    let mut rig = cluster(stores);
+    rig.replicas[0].set_history_bytes_max(64 << 10);
+    rig.replicas[0].set_history_min_age(Span::secs(20));
+    prepare(&mut rig);
+    (0..100).for_each(|_| assert!(is_done(rig.put(0, 10_000))));
+    rig.run_for(50);
+    rig
+}
+
+#[test]
+fn young_history_stays_while_memory_is_free_c98() {
+    let history = |rig: &Rig| rig.replicas[0].store.history_size().bytes;
+    let mut rig = with_young_history(&[8 * MIB; 3], |_| {});
+    rig.run_for(18_000);
+    assert!(history(&rig) > 1_000_000, "C-98: young history is lost");
+    rig.run_for(4_000);
+    assert!((50_000..=64 << 10).contains(&history(&rig)), "older history has the size limit");
+
+    let short_disk =
+        |rig: &mut Rig| rig.replicas[2].step(rig.now, Input::Capacity(protocol::message::Capacity::NoGrowth));
+    assert!(history(&with_young_history(&[8 * MIB; 3], short_disk)) <= 64 << 10);
+    let older_version = |rig: &mut Rig| {
+        let hello = Hello { feature_level: 6, ..rig.replicas[2].hello() };
+        rig.replicas[0].step(rig.now, Input::Connected(hello));
+    };
+    assert!(history(&with_young_history(&[8 * MIB; 3], older_version)) <= 64 << 10);
+}
+
+#[test]
+fn the_leader_keeps_within_a_small_member_that_is_down_c98() {
+    let mut rig = with_young_history(&[8 * MIB, 8 * MIB, MIB / 2], |rig| {
+        rig.cut.insert(2);
+        rig.replicas[0].step(rig.now, Input::Disconnected(NodeId(2)));
+    });
+    assert!((MIB / 4..MIB / 2).contains(&rig.replicas[0].store.memory().pages()), "C-98");
+    assert!(rig.fill(10_000) < 50 && rig.leads(0));
+    assert!(rig.replicas[0]
+        .published
+        .notes(rig.now)
+        .contains(&"the keys fill the memory of the smallest member".to_owned()));
+    let warning = "this node has 0 MiB of memory, and node 1 has 9 MiB; the cluster keeps within the smaller";
+    assert!(rig.replicas[2].published.notes(rig.now).contains(&warning.to_owned()));
+}
+
+/// A cluster whose node 2 has 1 MiB and is cut off, and whose leader believes that it has more.
+fn with_a_small_member_behind() -> Rig {
+    let mut rig = cluster(&[64 * MIB, 64 * MIB, MIB]);
+    rig.replicas.iter_mut().for_each(|replica| replica.set_digest_interval(4));
+    rig.cut.insert(2);
+    let report = MemoryReport { memory: 72 * MIB, ..rig.replicas[1].memory.own };
+    rig.replicas[0].step(rig.now, Input::MemoryReported { from: NodeId(2), report });
+    rig
+}
+
+/// The trim that would free the memory comes after the entries that need it.
+#[test]
+fn a_follower_whose_history_does_not_fit_sheds_it_and_catches_up_c99() {
+    let mut rig = with_a_small_member_behind();
+    rig.replicas[2].settings.budgets.batch = 10_000;
+    let mut digests = BTreeMap::new();
+    for _ in 0..300 {
+        assert!(is_done(rig.put(0, 10_000)));
+        digests.extend(rig.replicas[0].published.digests.own());
+    }
+    rig.cut.clear();
+    for _ in 0..2_000 {
+        rig.pass(MILLISECOND);
+        let mut published = rig.replicas[2].published.digests.own();
+        let is_equal = published.all(|(index, digest)| digests.get(&index).is_none_or(|expected| *expected == digest));
+        assert!(is_equal, "C-99: the node publishes a digest without its history");
+    }
+    let states = [0, 2].map(|node| (rig.replicas[node].store.applied(), rig.replicas[node].store.digest()));
+    assert!(states[0] == states[1] && rig.peaks[&2] <= MIB + MIB / 8, "C-95: {states:?}, {}", rig.peaks[&2]);
+    assert!(rig.warnings.iter().any(|warning| warning.starts_with("the history does not fit")));
+}
+
+#[test]
+#[should_panic(expected = "in its 1 MiB of memory: start it with at least 64 MiB more")]
+fn a_node_whose_keys_do_not_fit_names_what_it_needs_c99() {
+    let mut rig = with_a_small_member_behind();
+    (0..200).for_each(|number| assert!(is_done(rig.put(number, 10_000))));
+    rig.cut.clear();
+    rig.run_for(2_000);
+}
+
+#[test]
+fn a_full_store_stays_within_a_thirty_second_above_its_limit_c41() {
+    let mut rig = cluster(&[64 * MIB]);
+    rig.replicas[0].set_state_bytes_max(MIB);
+    let keys = rig.fill(5_000);
+    assert!(rig.warnings.pop().is_some_and(|warning| warning.starts_with("the store is full: the keys take 1.0 MiB")));
+    assert_eq!([6_100, 6_000].map(|bytes| is_done(rig.put(0, bytes))), [false, true], "a heartbeat goes on");
+    for number in (1..keys).map(key) {
+        let steps = [Operation::Remove { key: &number }, Operation::Update { key: &number, value: &[7; 9_900] }];
+        rig.execute(&Command::Transaction(transaction(steps.map(Step::change)).transaction()));
+    }
+    assert!(rig.replicas[0].store.memory().keys <= MIB + MIB / 32 + 10_000, "C-41");
+    assert_eq!([6_001, 6_000].map(|bytes| is_done(rig.put(0, bytes))), [false, true]);
+    let with_ttl = Step::new(Action::Keep { key: &[0; 4] }).with_ttl(Ttl::For(1_000));
+    assert_eq!(rig.execute(&Command::Transaction(transaction([with_ttl]).transaction())), NO_SPACE);
+    assert_eq!(rig.execute(&Command::OpenLease { ttl_ms: 1_000 }), NO_SPACE);
+    assert!(is_done(rig.remove_range(0, 20)) && is_done(rig.put(0, 10_000)));
+    assert!(rig.notices.pop().is_some_and(|notice| notice.starts_with("the store is no longer full")));
+}
+
+#[test]
+fn buffers_and_another_state_take_memory_from_the_history_and_cause_no_refusal_c94() {
+    let mut rig = cluster(&[32 * MIB]);
+    (0..200).for_each(|_| assert!(is_done(rig.put(0, 100_000))));
+    let (mapped, before) = (rig.replicas[0].store.mapped(), rig.compacted(0));
+    rig.replicas[0].set_process_memory(ProcessMemory { outside_states: 3 * MIB as i64, states: mapped + 12 * MIB });
+    rig.send(1, &Command::Remove { key: b"first" });
+    rig.run_for(10);
+    let ledger = rig.replicas[0].published.memory.ledger();
+    assert_eq!(ledger.parts().iter().map(|(_, bytes)| bytes).sum::<u64>(), mapped + 15 * MIB, "{ledger:?}");
+    rig.send(2, &Command::Update { key: b"second", value: b"" });
+    rig.run_for(100);
+    assert!(ledger.held == 12 * MIB && rig.replicas[0].store.get(b"second").is_none() && rig.compacted(0) == before);
+    rig.replicas[0].set_process_memory(ProcessMemory { outside_states: 8 * MIB as i64, states: mapped });
+    rig.pass(MILLISECOND);
+    assert!(rig.compacted(0) > before);
+    rig.run_for(100);
+    assert!(rig.replicas[0].store.get(b"second").is_some());
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn sabotage_of_the_memory_rules_is_noticed() {
+    use crate::sabotage::{must_fail, Bug::*};
+    let check = |test: fn(), bugs: &[(crate::sabotage::Bug, &str)]| {
+        bugs.iter().for_each(|(bug, rule)| must_fail(test, *bug, rule));
+    };
+    check(a_lease_that_fills_the_store_expires_within_its_memory_c95, &[(NoReserveForExpiry, "C-95")]);
+    check(a_range_that_is_too_large_is_refused_and_can_be_removed_in_parts_c95, &[(RemovalNotCounted, "C-95")]);
+    let with_snapshot = writes_wait_for_a_snapshot_while_removals_and_renewals_go_on_c21;
+    check(with_snapshot, &[(SnapshotFreesNothing, "C-21"), (OldVersionsAreKeys, "C-21")]);
+    check(with_snapshot, &[(WritesNeverWait, "C-95"), (RemovalsWait, "C-95"), (RemovalPassesItsConnection, "C-95")]);
+    if !cfg!(feature = "global-memory") {
+        let scattered = scattered_removals_cause_no_refusal_and_their_space_is_returned_c96;
+        check(scattered, &[(NeverDefragmented, "C-96"), (UnusedSpaceNotCounted, "C-94")]);
+    }
+    let slow_reader = a_full_store_has_history_and_a_slow_reader_delays_no_write_c97;
+    check(slow_reader, &[(NoFloorForHistory, "C-97"), (ReadersHoldEverything, "C-97")]);
+    check(young_history_stays_while_memory_is_free_c98, &[(YoungHistoryTrimmed, "C-98")]);
+    check(the_leader_keeps_within_a_small_member_that_is_down_c98, &[(MembersMemoryIgnored, "C-98")]);
+    let sheds = a_follower_whose_history_does_not_fit_sheds_it_and_catches_up_c99;
+    check(sheds, &[(EntryWaitsForTrim, "C-95"), (ShedDigestCompared, "C-99")]);
+    check(a_full_store_stays_within_a_thirty_second_above_its_limit_c41, &[(FullStoreGrows, "C-41")]);
+}

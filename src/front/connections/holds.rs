@@ -1,0 +1,49 @@
+//! Asks the store to keep the compacted changes that this thread's watches and replies still need (C-97).
+//!
+//! The thread cannot know what a change will be needed for before it has received the change. So while it has clients, it holds every
+//! compaction until it has seen it, and then releases what none of them needs.
+
+use engine::time::{Span, Time};
+use protocol::Index;
+
+use super::Connections;
+
+/// The shortest time between two looks at all watches and calls.
+const INTERVAL: Span = Span::millis(100);
+
+#[derive(Debug, Default)]
+pub(super) struct Hold {
+    /// The compaction revision that the store was asked to keep readable.
+    revision: Option<Index>,
+    not_before: Time,
+}
+
+impl Connections {
+    /// Holds all of the history for a first client, whose requests come before the next [`Connections::release_history`].
+    pub(super) fn hold_history(&mut self) {
+        if self.hold.revision.is_none() {
+            self.set_hold(Some(Index(0)));
+        }
+    }
+
+    /// Releases the compacted changes that no client needs. Costs one comparison unless there are any.
+    pub(super) fn release_history(&mut self) {
+        let Some(held) = self.hold.revision else { return };
+        if self.clients.is_empty() {
+            return self.set_hold(None);
+        }
+        let (compacted, now) = (self.service.published().compacted(), self.service.now());
+        if held == compacted || now < self.hold.not_before {
+            return;
+        }
+        self.hold.not_before = now + INTERVAL;
+        let of_calls = self.clients.iter_mut().filter_map(|client| client.state.history_needed_after());
+        let needed = of_calls.chain(self.service.history_needed_after()).fold(compacted, Index::min);
+        self.set_hold(Some(needed));
+    }
+
+    fn set_hold(&mut self, revision: Option<Index>) {
+        self.hold.revision = revision;
+        self.reader.hold_history(revision);
+    }
+}

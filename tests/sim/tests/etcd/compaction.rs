@@ -1,0 +1,116 @@
+//! Compactions beside clients that are behind, and after the store has compacted itself.
+
+use protocol::command::Command;
+use protocol::history::{HistoryAction, EVERYTHING};
+use protocol::Index;
+use support::grpc::Message;
+
+use super::connection::{Connection, Received};
+use super::load::exchange;
+use super::script::Player;
+use super::servers::{Raftkv, Server};
+
+const VALUE_BYTES: usize = 40_000;
+
+/// A client that has sent a request about all keys, and reads nothing beyond the first hundred bytes of the replies.
+struct SlowCall {
+    socket: usize,
+    connection: Connection,
+    stream: u32,
+}
+
+impl SlowCall {
+    fn begin(server: &mut Raftkv, method: &str, request: impl FnOnce(Message) -> Message) -> SlowCall {
+        let (socket, mut connection) = (server.connect(), Connection::with_window(100));
+        let stream = connection.open(&format!("/etcdserverpb.{method}"), None);
+        connection.send(stream, &request(Message::default().with_bytes(1, "k").with_bytes(2, "l")));
+        if method.starts_with("KV") {
+            connection.close(stream);
+        }
+        exchange(server, socket, &mut connection);
+        SlowCall { socket, connection, stream }
+    }
+
+    /// Reads the rest, and returns the messages in the field `field` of all replies.
+    fn read(mut self, server: &mut Raftkv, field: u64) -> Vec<Message> {
+        self.connection.grant(self.stream, 1 << 30);
+        let messages = |(_, received)| match received {
+            Received::Message(reply) => reply.all(field).collect(),
+            Received::Status(0, _) => Vec::new(),
+            Received::Status(_, text) => panic!("{text}"),
+        };
+        exchange(server, self.socket, &mut self.connection).into_iter().flat_map(messages).collect()
+    }
+}
+
+fn put_all(server: &mut Raftkv, byte: u8) {
+    for key in [b"k1", b"k2", b"k3"] {
+        server.cluster.execute(&Command::Update { key, value: &[byte; VALUE_BYTES] });
+    }
+}
+
+fn held_bytes(server: &mut Raftkv) -> u64 {
+    server.wait(2);
+    server.cluster.nodes[0].replica.published().memory.ledger().held
+}
+
+fn first_byte(pair: &Message) -> u8 {
+    pair.nested(5).0[0]
+}
+
+#[test]
+fn watches_and_replies_that_are_behind_outlast_a_compaction_c97() {
+    let mut server = Raftkv::new();
+    put_all(&mut server, 1);
+    let watch = SlowCall::begin(&mut server, "Watch/Watch", |range| {
+        Message::default().with_bytes(1, range.with_number(6, 1).0)
+    });
+    let list = SlowCall::begin(&mut server, "KV/Range", |range| range);
+    put_all(&mut server, 2);
+    let removal = SlowCall::begin(&mut server, "KV/DeleteRange", |range| range.with_number(3, 1));
+    server.cluster.execute(&Command::History(HistoryAction::Compact(EVERYTHING)));
+    assert!(held_bytes(&mut server) > 6 * VALUE_BYTES as u64, "C-97: nothing is held");
+
+    assert_eq!(list.read(&mut server, 2).iter().map(first_byte).collect::<Vec<_>>(), [1; 3]);
+    assert_eq!(removal.read(&mut server, 3).iter().map(first_byte).collect::<Vec<_>>(), [2; 3]);
+    let previous = watch.read(&mut server, 11).into_iter().map(|event| first_byte(&event.nested(3)));
+    assert_eq!(previous.collect::<Vec<_>>(), [1, 1, 1, 2, 2, 2]);
+    assert_eq!(held_bytes(&mut server), 0, "a watch with nothing to send holds nothing");
+}
+
+#[test]
+fn a_compaction_is_immediate_for_new_requests_although_its_changes_are_held_c97() {
+    let mut client = Player::new(Raftkv::new());
+    put_all(&mut client.server, 1);
+    let _list = SlowCall::begin(&mut client.server, "KV/Range", |range| range);
+    put_all(&mut client.server, 2);
+    client.play("KV/Range key=\"none\"");
+    assert_eq!(client.play("KV/Compact revision=7"), ["@7"]);
+    assert!(held_bytes(&mut client.server) > 0);
+    assert!(client.play("KV/Range key=\"k1\" revision=4")[0].ends_with("has been compacted"));
+    let replies = client.play("w: Watch/Watch create{key=\"k1\" start_revision=4}").concat();
+    assert!(replies.contains("compact_revision=7") && !replies.contains("events"), "{replies}");
+}
+
+#[test]
+fn a_compaction_that_a_trim_has_overtaken_succeeds_and_logs_nothing_c98() {
+    let mut client = Player::new(Raftkv::new());
+    put_all(&mut client.server, 1);
+    client.play("KV/Range key=\"none\"");
+    let applied = |client: &Player<Raftkv>| client.server.cluster.nodes[0].replica.store().applied();
+    let last = applied(&client);
+    client.server.cluster.execute(&Command::History(HistoryAction::Trim(last)));
+    assert_eq!([client.play("KV/Compact revision=2"), client.play("KV/Compact revision=4")], [["@4"]; 2], "C-98");
+    assert_eq!(applied(&client), Index(last.0 + 1));
+    client.play("KV/Put key=\"k\"");
+    assert_eq!(client.play("KV/Compact revision=5"), ["@5"]);
+    assert!(client.play("KV/Compact revision=4")[0].ends_with("has been compacted"));
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn sabotage_of_held_history_is_noticed() {
+    use engine::sabotage::{must_fail, Bug};
+    must_fail(watches_and_replies_that_are_behind_outlast_a_compaction_c97, Bug::ReadersHoldNothing, "C-97");
+    must_fail(a_compaction_that_a_trim_has_overtaken_succeeds_and_logs_nothing_c98, Bug::CompactAfterTrimFails, "C-98");
+}
