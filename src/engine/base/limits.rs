@@ -126,8 +126,13 @@ pub const LEASE_PAGES_MAX: usize = 8;
 pub const LEASE_MS: std::ops::RangeInclusive<u64> = 2_000..=24 * 3_600_000;
 /// Maximum number of keys attached to a lease. All of them are removed at one revision (C-52).
 pub const KEYS_PER_LEASE_MAX: usize = 1024;
-/// Maximum number of named leases (C-87). They do not count towards [`SESSIONS_MAX`].
-pub const NAMED_LEASES_MAX: usize = 256 * 1024;
+/// Maximum number of named leases at a feature level (C-87). They do not count towards [`SESSIONS_MAX`].
+pub const fn named_leases_max(level: u32) -> usize {
+    if level < protocol::configuration::RECORDED_LEVEL {
+        return 256 * 1024;
+    }
+    2 * 1024 * 1024
+}
 /// The longest time to live of a named lease, about 285 years.
 pub const NAMED_LEASE_MS_MAX: u64 = 9_000_000_000_000;
 /// An election extends a named lease to its TTL, or to this if that is less (C-87).
@@ -156,14 +161,14 @@ pub const LEASES_GATHERED_MAX: usize = 64 * 1024;
 /// Bytes of recent changes that a node keeps for watches (C-46). This covers a few seconds of writes, so that a client whose node fails
 /// can resume its watches at another node.
 pub const RECENT_CHANGES_BYTES: usize = 64 * 1024 * 1024;
-/// Maximum number of watches per io thread. Each uses a few hundred bytes.
-pub const WATCHES_MAX: usize = 64 * 1024;
+/// The least limit on the watches of an io thread. See [`memory::Budgets::watches`].
+pub const WATCHES_MIN: usize = 64 * 1024;
 /// Maximum number of watches per connection.
 pub const WATCHES_PER_CONNECTION_MAX: usize = 1024;
 /// Maximum number of watches per io thread on ranges other than a single key or a prefix. Every change is compared with each such range.
 pub const WATCHES_OF_ODD_RANGES_MAX: usize = 1024;
-/// Total bytes of the keys that define the watched ranges of one io thread.
-pub const WATCHED_KEY_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The keys that define the watched ranges of an io thread may take this many bytes for each watch that it may have.
+pub const WATCHED_KEY_BYTES: usize = 256;
 /// Bytes of changes at which an event frame is full. The frame still takes the rest of the current revision. The limit is small, so that
 /// even with thousands of lagging watches, each watch gets a frame several times a second.
 pub const WATCH_FRAME_BYTES: usize = 32 * 1024;
@@ -586,8 +591,8 @@ pub const CONNECTIONS_WAITING_MAX: i32 = 4 * 1024;
 /// Clients accepted per iteration of the event loop. Accepting them takes a few milliseconds, so connected clients are still served during
 /// a flood of new connections.
 pub const CLIENT_ACCEPTS_PER_TURN: usize = 256;
-/// Maximum number of connections per io thread. Further connections are closed at once.
-pub const CLIENT_CONNECTIONS_MAX: usize = 16 * 1024;
+/// The least limit on the connections of an io thread. See [`memory::Budgets::connections`].
+pub const CLIENT_CONNECTIONS_MIN: usize = 16 * 1024;
 /// File descriptors that clients may not use, plus three per io thread. They cover the log and its next segment, the meta files, peers,
 /// unauthenticated connections to the peer port, polls and wakers. Without this reserve, clients could leave the log unable to open its
 /// next segment, and the process would exit.

@@ -233,6 +233,8 @@ mod switch {
         RangeIgnoresSteps, "range-ignores-steps", "a range in a transaction shows keys that earlier steps have changed (C-86)";
         NamedLeaseResetsKey, "named-lease-resets-key", "a write with the name of a lease resets the key's create revision (C-87)";
         CompactedChangesSkipped, "compacted-changes-skipped", "a watch whose changes are compacted continues without a reset (C-88)";
+        LeapInsideRevision, "leap-inside-revision", "a resuming watch leaps over the rest of a revision (C-88)";
+        OmittedValuesSent, "omitted-values-sent", "a watch gets the empty values of changes that were recorded without them (C-88)";
         HistoryUnusedByWatches, "history-unused-by-watches", "a watch gets a reset although the history has its changes (C-88)";
         // memory
         UnusedSpaceNotCounted, "unused-space-not-counted", "the ledger counts blocks instead of pages (C-94)";

@@ -3,6 +3,8 @@
 use protocol::watch::{Change, Happened};
 use protocol::Index;
 
+use super::Versioned;
+
 /// Changes in the order of their revisions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
@@ -13,6 +15,9 @@ pub struct Changes {
     newest: (Index, usize),
     /// A revision that has too many changes to record. All changes up to it are missing.
     gap: Option<Index>,
+    /// The last revision whose values were left out, and the size of all such values.
+    without_values: Index,
+    omitted_bytes: usize,
 }
 
 /// The location of one change in the encoded buffer.
@@ -76,7 +81,7 @@ pub struct RecordedChange<'a> {
 }
 
 impl Changes {
-    pub(super) fn note(&mut self, key: &[u8], what: Happened<'_>, revision_bytes_max: usize) {
+    pub(super) fn note(&mut self, key: &[u8], mut what: Happened<'_>, has_value: bool, revision_bytes_max: usize) {
         let (revision, start) = (what.revision(), self.encoded.len());
         if revision > self.newest.0 {
             self.newest = (revision, start);
@@ -85,6 +90,11 @@ impl Changes {
         } else if start - self.newest.1 > revision_bytes_max {
             *self = Changes { newest: (revision, 0), gap: Some(revision), ..Changes::default() };
             return;
+        }
+        if let (Happened::Written(versioned), false) = (what, has_value) {
+            self.without_values = revision;
+            self.omitted_bytes += versioned.value.len();
+            what = Happened::Written(Versioned { value: &[], ..versioned });
         }
         let value = if let Happened::Written(versioned) = what { Some(versioned) } else { None };
         Change { key, what }.encode(&mut self.encoded);
@@ -104,6 +114,7 @@ impl Changes {
         let (newest, offset) = self.newest;
         let mut taken = Changes { up_to, ..std::mem::take(self) };
         if newest > up_to {
+            self.without_values = taken.without_values;
             let marks = taken.marks.split_off(taken.first_after(up_to));
             let back = |at: u32| at - offset as u32;
             let moved = |mark: Mark| {
@@ -120,6 +131,16 @@ impl Changes {
     /// The revision up to which changes are missing from this list, because one entry made too many.
     pub fn gap(&self) -> Option<Index> {
         self.gap
+    }
+
+    /// The revision up to which changes may lack their values.
+    pub fn without_values(&self) -> Index {
+        self.without_values
+    }
+
+    /// The size of the changes with all their values, in bytes.
+    pub fn changed_bytes(&self) -> usize {
+        self.bytes() + self.omitted_bytes
     }
 
     /// The index of the first change after `revision`.

@@ -99,7 +99,7 @@ impl Store {
             }
         }
         let outcome = match command {
-            Command::OpenSession | Command::OfferSession => self.sessions.open(revision, origin, None),
+            Command::OpenSession | Command::OfferSession => self.sessions.open(revision, origin, None, self.level),
             Command::OpenLease { ttl_ms } => self.open_lease(revision, origin, *ttl_ms, 0),
             Command::OpenNamedLease { name, .. } if self.expiries.named_expiry(Ttl::Named(*name)).is_some() => {
                 Outcome::Exists
@@ -175,7 +175,7 @@ impl Store {
     }
 
     fn open_lease(&mut self, revision: Index, origin: Origin, ttl_ms: u64, name: u64) -> Outcome {
-        let outcome = self.sessions.open(revision, origin, Some(Lease::new(ttl_ms, name)));
+        let outcome = self.sessions.open(revision, origin, Some(Lease::new(ttl_ms, name)), self.level);
         if outcome != Outcome::SessionsFull {
             self.expiries.open(SessionId(revision.0), name);
             if name != 0 {

@@ -28,12 +28,32 @@ pub struct Bounds {
 pub struct KeyChange<'a> {
     pub key: &'a [u8],
     pub what: Happened<'a>,
+    /// Set if the written value is still current, and is stored only with its key. The value in `what` is then empty.
+    pub omitted: Option<OmittedValue>,
     /// The expiry of a written value.
     pub ends: protocol::transaction::Expiry,
     /// The value that the change replaces, if that value was written before the history begins.
     pub base: Option<Found<'a>>,
     /// The log time of the change, in seconds.
     pub seconds: u32,
+}
+
+/// The length of a value, and the hash by which the state digest knows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OmittedValue {
+    pub bytes: u32,
+    pub hash: u32,
+}
+
+impl OmittedValue {
+    /// The size of the two numbers in a snapshot.
+    pub const BYTES: usize = 8;
+
+    #[inline]
+    pub(super) fn of(value: &[u8]) -> OmittedValue {
+        let bytes = u32::try_from(value.len()).expect("limits.rs bounds a value");
+        OmittedValue { bytes, hash: (super::digest::of_bytes(value) >> 32) as u32 }
+    }
 }
 
 /// The size of the history.

@@ -66,7 +66,7 @@ use view::Purpose;
 
 pub use changes::{Changes, RecordedChange};
 pub use cursor::{Cursor, Revised};
-pub use history::{Bounds, HistoryLimit, HistorySize, KeyChange};
+pub use history::{Bounds, HistoryLimit, HistorySize, KeyChange, OmittedValue};
 pub use memory::{ReaderLimits, RemovalCount, StoreMemory, REMOVAL_BYTES};
 pub use named_leases::{NamedLeaseQuery, NamedLeases};
 pub use numbers::integer;
@@ -191,6 +191,12 @@ impl Store {
     /// Starts recording key changes for [`Store::take_changes`].
     pub fn record(&mut self) {
         self.list.record();
+    }
+
+    /// Makes the recorded changes include their values from now on. Until then they do so only while history is off, because
+    /// the history has the values, and copying them would take a good part of the time of a write.
+    pub fn record_values(&mut self) {
+        self.list.are_values_wanted = true;
     }
 
     /// Leaves out of the recorded changes each revision that has more than this many bytes of them.

@@ -197,11 +197,11 @@ impl Sessions {
         }
     }
 
-    /// Opens the session of the entry at `revision`.
-    pub(super) fn open(&mut self, revision: Index, origin: Origin, lease: Option<Lease>) -> Outcome {
+    /// Opens the session of the entry at `revision`, in a state of this feature level.
+    pub(super) fn open(&mut self, revision: Index, origin: Origin, lease: Option<Lease>, level: u32) -> Outcome {
         let is_named = lease.is_some_and(|lease| lease.name != 0);
         let is_full = match is_named {
-            true => self.named >= limits::NAMED_LEASES_MAX,
+            true => self.named >= limits::named_leases_max(level),
             false => self.open.len() - self.named >= limits::SESSIONS_MAX,
         };
         if is_full {

@@ -182,6 +182,8 @@ pub enum Request {
         /// Whether the loop has watches.
         is_on: bool,
     },
+    /// A watch takes its events from the recent changes, so these need their values even while history is on.
+    RecordValues,
     /// Closes a view, because its last page was read or the client released it.
     CloseView { view: ViewId },
 }

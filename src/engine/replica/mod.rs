@@ -457,7 +457,10 @@ impl Replica {
         self.vote_replies.received(&envelope);
         match envelope.message {
             Message::Format(_) => {}
-            Message::Watched => self.record(),
+            Message::Watched => {
+                self.record();
+                self.store.record_values();
+            }
             Message::Forward { number, write } => self.forwarded(now, envelope.from, envelope.term, number, write),
             Message::ForwardReply { number, verdict: result } => {
                 self.relay.record_result(now, envelope.from, number, result)

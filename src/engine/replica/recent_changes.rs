@@ -1,6 +1,7 @@
 //! A buffer of recent key changes, from which watches are served (C-45, C-46). With history on, it is only a cache of the history (C-88).
 //!
-//! A node starts recording when it gets its first watch, and asks the other nodes to record too. All nodes also record once the cluster has a
+//! A node starts recording when it gets its first watch. Watches of revisions need only the keys, and resume from the history. With its
+//! first watch of events, a node records values too, and asks the other nodes to do so. All nodes also record once the cluster has a
 //! lease or an expiring key. Locks need this: a client that waits for a lock starts its watch at a revision that is already in the past.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -22,6 +23,8 @@ pub struct RecentChanges {
     bytes_max: usize,
     /// Changes up to and including this revision are not available.
     after: Index,
+    /// Changes up to and including this revision may lack their values, which are then in the history.
+    without_values: Index,
     up_to: Index,
 }
 
@@ -39,6 +42,7 @@ impl RecentChanges {
     /// Appends the next block of changes, and drops the oldest blocks if the buffer exceeds its size limit.
     pub fn push(&mut self, changes: Arc<Changes>) {
         self.up_to = self.up_to.max(changes.up_to());
+        self.without_values = self.without_values.max(changes.without_values());
         if let Some(gap) = changes.gap() {
             self.blocks.clear();
             (self.bytes, self.after) = (0, self.after.max(gap));
@@ -65,6 +69,11 @@ impl RecentChanges {
         revision >= sabotage!(ResetLeftOut, self.after, Index(0))
     }
 
+    /// Whether the changes after `revision` have their values.
+    pub fn has_values_after(&self, revision: Index) -> bool {
+        revision >= sabotage!(OmittedValuesSent, self.without_values, Index(0))
+    }
+
     /// The blocks in which there may be changes after this revision.
     pub fn blocks_after(&self, revision: Index) -> impl Iterator<Item = &Arc<Changes>> {
         let first = self.blocks.partition_point(|changes| changes.up_to() <= revision);
@@ -78,6 +87,8 @@ pub(super) struct WatchState {
     recent: Option<RecentChanges>,
     /// Io loops with watches.
     loops: Vec<u16>,
+    /// This node has had a watch of events.
+    has_had_events: bool,
     /// Connected nodes that were asked to record changes.
     pub(super) notified: BTreeSet<NodeId>,
 }
@@ -94,9 +105,14 @@ impl Replica {
         }
     }
 
+    pub(super) fn expect_event_watches(&mut self) {
+        self.watching.has_had_events = true;
+        self.store.record_values();
+    }
+
     /// While this node has watches, asks each other node, once per connection, to record changes.
     pub(super) fn announce_watches(&mut self, effects: &mut Effects) {
-        if self.watching.loops.is_empty() {
+        if self.watching.loops.is_empty() || !self.watching.has_had_events {
             return;
         }
         let formation = &self.formation;

@@ -51,6 +51,7 @@ impl Replica {
                 self.outbox.completions.push((reply_to.io_loop, completion));
             }
             Request::TouchView { view } => self.views.touched(now, view),
+            Request::RecordValues => self.expect_event_watches(),
             Request::Watch { io_loop, is_on } => self.set_watching(io_loop, is_on),
             Request::CloseView { view } => {
                 if self.views.closed(view) {

@@ -9,6 +9,9 @@ use crate::time::{Span, Time};
 
 /// The cost of replaying an entry, beyond its bytes. An entry is decoded and its key is searched for, whereas a loaded key is only appended.
 const ENTRY_COST: u64 = 512;
+/// Replaying the entries that grew the state is mostly work that loading a newer snapshot would take too. The load cost that the state
+/// has gained is therefore taken this many times off the cost of the replay.
+const GROWTH_WEIGHT: u64 = 2;
 /// The log counts as idle if less than [`IDLE_COST`] is added to it within this time, which is longer than a failover takes.
 const IDLE: Span = Span::secs(3);
 /// About 1,000 small writes. Lease renewals and other light traffic do not prevent an idle snapshot.
@@ -41,17 +44,23 @@ impl AddAssign for Replay {
     }
 }
 
-/// A busy node takes a snapshot once the replay has at least `log_bytes` and costs at least `load_cost`.
+/// A busy node takes a snapshot once the replay has at least `log_bytes` and costs at least `load_cost` beyond the growth.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Threshold {
     pub(super) log_bytes: u64,
     pub(super) load_cost: u64,
+    /// The part of `load_cost` that the state has gained since the last snapshot.
+    pub(super) growth: u64,
 }
 
 impl Threshold {
     /// Whether the replay has reached twice the threshold.
     pub(super) fn is_far_exceeded_by(self, replay: Replay) -> bool {
-        replay.bytes / 2 >= self.log_bytes && replay.cost() / 2 >= self.load_cost
+        replay.bytes / 2 >= self.log_bytes && replay.cost() / 2 >= self.busy_cost()
+    }
+
+    fn busy_cost(self) -> u64 {
+        self.load_cost.saturating_add(self.growth.saturating_mul(GROWTH_WEIGHT))
     }
 }
 
@@ -69,8 +78,9 @@ impl Schedule {
         if replay.bytes < threshold.log_bytes / share || cost < threshold.load_cost / IDLE_SHARE {
             return false;
         }
+        let busy_cost = if is_disk_short { threshold.load_cost / share } else { threshold.busy_cost() };
         match watched {
-            _ if cost >= threshold.load_cost / share => return true,
+            _ if cost >= busy_cost => return true,
             Some((end, _)) if now < end => self.watched = watched,
             Some((_, before)) if cost.saturating_sub(before) < IDLE_COST => return true,
             _ => self.watched = Some((now + IDLE, cost)),
@@ -94,7 +104,7 @@ mod tests {
     use super::*;
 
     const MIB: u64 = 1 << 20;
-    const LARGE_STATE: Threshold = Threshold { log_bytes: 64 * MIB, load_cost: 2_000 * MIB };
+    const LARGE_STATE: Threshold = Threshold { log_bytes: 64 * MIB, load_cost: 2_000 * MIB, growth: 0 };
 
     fn entries(mib: u64, entry_bytes: u64) -> Replay {
         Replay { entries: mib * MIB / entry_bytes, bytes: mib * MIB }
@@ -105,6 +115,19 @@ mod tests {
         let is_due = |replay| Schedule::default().is_due(Time(0), replay, LARGE_STATE, false);
         assert_eq!([entries(450, 170), entries(550, 170)].map(is_due), [false, true]);
         assert_eq!([entries(1_900, 65_536), entries(2_000, 65_536)].map(is_due), [false, true]);
+    }
+
+    #[test]
+    fn the_snapshots_of_a_fill_write_less_than_one_and_a_half_times_the_state() {
+        let (mut last, mut written) = (0, 0);
+        for keys in (1..=1_000).map(|step| step * 10_000) {
+            let replay = Replay { entries: keys - last, bytes: (keys - last) * 170 };
+            let threshold = Threshold { log_bytes: 64 * MIB, load_cost: keys * 200, growth: (keys - last) * 200 };
+            if Schedule::default().is_due(Time(0), replay, threshold, false) {
+                (last, written) = (keys, written + keys);
+            }
+            assert!(2 * written < 3 * keys && (keys < 1_000_000 || 4 * last > keys), "{written} at {keys}");
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use protocol::configuration::Configuration;
+use protocol::configuration::{Configuration, RECORDED_LEVEL};
 use protocol::reply::Reason;
 use protocol::request::ViewId;
 use protocol::{Entry, Index, LogTime, Position};
@@ -29,6 +29,8 @@ pub(super) struct Snapshots {
     damaged: bool,
     /// The entries applied since the newest snapshot, finished or in progress, was started.
     replay: Replay,
+    /// The load cost of the state when that snapshot was started, or `None` until it is first computed.
+    load_cost: Option<u64>,
     schedule: Schedule,
     taking: Option<ActiveSnapshot>,
     /// The earliest time for the next attempt after a failure.
@@ -77,7 +79,9 @@ impl Snapshots {
     pub(super) fn size(&self, store: &Store) -> StateSize {
         let snapshot = self.newest.map_or(Index(0), |newest| newest.position.id.index);
         let history = store.history_size();
-        let repeated = history.bytes.saturating_sub(history.memory);
+        // From this level on, a change has only its key and its numbers in common with the keys.
+        let repeated_max = if store.level() >= RECORDED_LEVEL { history.changes * 128 } else { u64::MAX };
+        let repeated = history.bytes.saturating_sub(history.memory).min(repeated_max);
         StateSize { bytes: store.bytes(), repeated, snapshot, log_bytes: self.replay.bytes }
     }
 
@@ -140,10 +144,10 @@ impl Replica {
             return snapshots.schedule.pause();
         }
         let bytes = load_cost(self.store.bytes() + self.store.sessions().bytes(), self.store.history_size().changes);
-        let threshold = Threshold {
-            log_bytes: self.settings.snapshot_log_bytes_min,
-            load_cost: bytes.saturating_mul(self.settings.snapshot_state_percent) / 100,
-        };
+        let growth = bytes.saturating_sub(*snapshots.load_cost.get_or_insert(bytes));
+        let [load_cost, growth] =
+            [bytes, growth].map(|cost| cost.saturating_mul(self.settings.snapshot_state_percent) / 100);
+        let threshold = Threshold { log_bytes: self.settings.snapshot_log_bytes_min, load_cost, growth };
         snapshots.is_forced |= snapshots.retry_at.take_if(|at| *at <= now).is_some();
         let is_due = snapshots.schedule.is_due(now, snapshots.replay, threshold, self.capacity.is_disk_short());
         let enough = snapshots.damaged || snapshots.is_forced || is_due;
@@ -172,6 +176,7 @@ impl Replica {
         };
         assert_eq!(contents.position.id.index, self.store.applied(), "a view shows what is published");
         (self.snapshots.is_forced, self.snapshots.retry_at) = (false, None); // this snapshot serves as the retry
+        self.snapshots.load_cost = Some(bytes);
         let replay = std::mem::take(&mut self.snapshots.replay);
         let askers = std::mem::take(&mut self.snapshots.asked);
         self.snapshots.taking = Some(ActiveSnapshot { view, replay, askers, is_superseded: false });
@@ -298,6 +303,7 @@ impl Replica {
         let snapshots = &mut self.snapshots;
         (snapshots.applied, snapshots.newest, snapshots.replay) = (file.position, Some(file), Replay::default());
         (snapshots.damaged, snapshots.is_forced, snapshots.retry_at) = (false, false, None);
+        snapshots.load_cost = None;
         if let Some(taking) = &mut snapshots.taking {
             taking.is_superseded = true;
         }

@@ -40,6 +40,7 @@ use protocol::{RequestId, SessionId};
 use crate::audit::Audited;
 use crate::kv::RangeCounts;
 use crate::limits;
+use crate::limits::memory::Budgets;
 use crate::node::arena::Arena;
 use crate::node::receipt::{Explained, What};
 use crate::replica::{ConnectionId, KnownUsers, Published, ReplyTo, Request};
@@ -127,15 +128,15 @@ struct Batch {
 }
 
 impl Service {
-    /// Creates the service of io thread `io_loop`. `batch_bytes_max` bounds the commands of one batch for the replica.
-    pub fn new(io_loop: u16, published: Arc<Published>, credits: u32, batch_bytes_max: usize) -> Service {
+    /// Creates the service of io thread `io_loop`.
+    pub fn new(io_loop: u16, published: Arc<Published>, credits: u32, budgets: &Budgets) -> Service {
         Service {
             io_loop,
             published,
             sizes: SizeLimits::LARGEST,
             now: Time(0),
             credits,
-            batch: Batch { bytes_max: batch_bytes_max, ..Batch::default() },
+            batch: Batch { bytes_max: budgets.batch, ..Batch::default() },
             due: Vec::new(),
             commands: Arena::default(),
             keys: Arena::default(),
@@ -143,7 +144,7 @@ impl Service {
             overdue: overdue::Overdue::default(),
             scans: scans::Scans::default(),
             counts: RangeCounts::default(),
-            watches: watches::Watches::default(),
+            watches: watches::Watches::new(budgets.watches),
             progress: watches::Progress::default(),
             last_token: 0,
             receipt: None,

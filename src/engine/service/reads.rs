@@ -253,18 +253,14 @@ impl Service {
                     return Err(Refusal::Expired(Reason::WrongCluster, text.into()));
                 }
                 let range = WatchedRange::new(&watch, with_previous);
-                if !self.watches.has_capacity(connection.id, &range) {
-                    return Err(Refusal::unavailable(Reason::Overload, None));
-                }
+                self.watches.check_capacity(connection.id, &range)?;
                 ReadKind::Watch(Box::new((range, watch.start)))
             }
             Query::Leases(after) => self.check_logged_in(connection).map(|()| ReadKind::Leases(after))?,
             Query::Revisions { from, to } => {
                 checks::check_range(from, to)?;
                 let range = WatchedRange::of_revisions(from, to);
-                if !self.watches.has_capacity(connection.id, &range) {
-                    return Err(Refusal::unavailable(Reason::Overload, None));
-                }
+                self.watches.check_capacity(connection.id, &range)?;
                 ReadKind::Watch(Box::new((range, Start::Now)))
             }
             Query::NamedLeases(query) => {

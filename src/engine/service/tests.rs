@@ -40,7 +40,7 @@ impl Rig {
             store.apply(Index(revision), &Command::Put { key, value: b"old" });
         }
         store.publish(Index(3));
-        let service = Service::new(0, Arc::new(Published::new(Time(0))), CREDITS, limits::IO_BATCH_BYTES_MAX);
+        let service = Service::new(0, Arc::new(Published::new(Time(0))), CREDITS, &Budgets::UNLIMITED);
         Rig {
             reader: store.reader(),
             store,

@@ -13,11 +13,12 @@ mod delivery;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use protocol::reply::Reason;
 use protocol::watch::{self, Part, Start};
 use protocol::{Index, RequestId, UserId};
 
 use super::ranges::{upper_bound, walk};
-use super::{Caller, Identity, Keys, Respond, Tag};
+use super::{Caller, Identity, Keys, Refusal, Respond, Tag};
 use crate::kv::{Changes, Cursor, Pinned, Users};
 use crate::limits;
 use crate::replica::{ConnectionId, RecentChanges};
@@ -34,6 +35,7 @@ pub(super) struct WatchId {
 /// All watches of one io loop.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
+    watches_max: usize,
     watches: BTreeMap<WatchId, Watch>,
     /// The watches that get events, and not only revisions.
     of_events: BTreeSet<WatchId>,
@@ -45,6 +47,8 @@ pub(super) struct Watches {
     /// Watches that cannot continue until more changes arrive.
     waiting: BTreeSet<WatchId>,
     shared: SharedBatch,
+    /// The replica has been asked to record values.
+    has_asked_for_values: bool,
 }
 
 #[derive(Debug)]
@@ -152,13 +156,26 @@ impl WatchedRange {
 }
 
 impl Watches {
-    /// Whether the limits allow the connection to add a watch of this range.
-    pub(super) fn has_capacity(&self, connection: ConnectionId, range: &WatchedRange) -> bool {
+    pub(super) fn new(watches_max: usize) -> Watches {
+        Watches { watches_max, ..Watches::default() }
+    }
+
+    /// Refuses a watch of this range for which the limits have no room.
+    pub(super) fn check_capacity(&self, connection: ConnectionId, range: &WatchedRange) -> Result<(), Refusal> {
         let [first, last] = [0, u64::MAX].map(|request| WatchId::new(connection, RequestId(request)));
-        self.watches.len() < limits::WATCHES_MAX
-            && self.key_bytes + range.key_bytes() <= limits::WATCHED_KEY_BYTES_MAX
-            && (range.revisions_only || self.of_events.range(first..=last).count() < limits::WATCHES_PER_CONNECTION_MAX)
-            && self.index.has_capacity(range)
+        let of_connection = || self.of_events.range(first..=last).count();
+        let text = if self.watches.len() >= self.watches_max
+            || self.key_bytes + range.key_bytes() > self.watches_max * limits::WATCHED_KEY_BYTES
+        {
+            "too many watches for this node's memory: use another node, or give this one more memory"
+        } else if !range.revisions_only && of_connection() >= limits::WATCHES_PER_CONNECTION_MAX {
+            "too many watches on this connection: open another connection"
+        } else if !self.index.has_capacity(range) {
+            "too many watches of ranges other than one key or a prefix: watch a prefix instead"
+        } else {
+            return Ok(());
+        };
+        Err(Refusal::not_now(Reason::Overload, text))
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -58,8 +58,9 @@ pub fn write(disk: &Disk, path: &Path, header: &Header, store: &Store) -> Result
     let mut blocking_writer = BlockingWriter::create(disk, path, header)?;
     let mut reader = store.reader();
     let pinned = reader.pin();
-    blocking_writer
-        .changes(pinned.history().into_iter().flat_map(|history| history.changes()).map(|change| change.stored()))?;
+    if let Some(history) = pinned.history() {
+        blocking_writer.changes(history.changes().stored(header.features.level))?;
+    }
     blocking_writer.items(pinned.range(&[], None).with_expiry())?;
     blocking_writer.sessions(store.capture_sessions().iter().map(|session| &**session))?;
     blocking_writer.finish()

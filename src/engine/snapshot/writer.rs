@@ -99,10 +99,8 @@ impl IncrementalWriter {
                 let pinned = reader.pin();
                 let Some(at_view) = pinned.at_view(self.view) else { return Ok(Progress::Abandoned) };
                 let (encoder, out) = (&mut self.encoder, &mut self.output.next);
-                if at_view
-                    .take_changes(*first, |changes| encoder.changes(&mut changes.map(|change| change.stored()), out))
-                    == 0
-                {
+                let level = self.header.features.level;
+                if at_view.take_changes(*first, |changes| encoder.changes(&mut changes.stored(level), out)) == 0 {
                     self.stage = Next::Items(Vec::new());
                 }
             }

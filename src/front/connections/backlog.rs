@@ -18,7 +18,7 @@ use crate::Host;
 /// The watches and connections that have output to produce. The changes themselves stay in the store's history until they are sent (C-47).
 #[derive(Default)]
 pub(super) struct Backlog {
-    /// Watches with changes to deliver. There are at most [`limits::WATCHES_MAX`] between iterations.
+    /// Watches with changes to deliver. Between iterations, there are no more than the service may have.
     watches: VecDeque<Answer>,
     /// Connections that have postponed answers and whose earlier output has all been sent. Each connection is listed at most once.
     postponed: VecDeque<ConnectionId>,
@@ -36,7 +36,7 @@ impl Backlog {
 
     /// Queues the watches that these changes concern. The watches of one connection are adjacent, so that they share a write.
     pub(super) fn take_changes(&mut self, changes: Arc<Changes>, service: &mut Service) {
-        self.changed_bytes += changes.bytes();
+        self.changed_bytes += changes.changed_bytes();
         let mut due = service.notify_watches(changes);
         due.sort_by_key(|answer| answer.connection().slot);
         self.watches.extend(due);
@@ -62,7 +62,7 @@ impl Connections {
         let budget = limits::WATCH_BYTES_PER_TURN + limits::WATCH_COPIES_PER_TURN * changed_bytes;
         let mut sent = 0;
         // The queue can exceed its bound only because it still lists watches that have ended.
-        while sent < budget || self.backlog.watches.len() > limits::WATCHES_MAX {
+        while sent < budget || self.backlog.watches.len() > self.service.watches_max() {
             let Some(id) = self.backlog.watches.front().map(Answer::connection) else { break };
             self.stage_events(id, host);
             sent += self.send_staged(id, host);

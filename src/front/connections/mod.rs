@@ -107,7 +107,7 @@ impl Connections {
         recorder: Recorder,
     ) -> Connections {
         Connections {
-            service: Service::new(settings.io_loop, published.clone(), settings.credits, settings.budgets.batch),
+            service: Service::new(settings.io_loop, published.clone(), settings.credits, &settings.budgets),
             front_ends: FrontEnds::new(&settings, published),
             unsent: Unsent::new(settings.budgets.unsent),
             sampler: Sampler::new(settings.seed),

@@ -13,8 +13,12 @@ const MARGIN_BYTES_MIN: u64 = 10 << 20;
 const SET_ASIDE_BYTES_MAX: u64 = 2 << 30;
 /// The largest value of [`Budgets::front_end`].
 const FRONT_END_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// The most that an idle connection takes: its reply buffer, a TLS record, and its state.
+const CONNECTION_BYTES: usize = CLIENT_OUT_BYTES_KEPT + tls::RECORD_BYTES_MAX + 8 * 1024;
+/// The most that a watch takes, with its share of the watched keys. The service and the front end each have a copy.
+const WATCH_BYTES: usize = 2 * (WATCHED_KEY_BYTES + 256);
 
-/// The limits that shrink with the memory limit, in bytes. Each is a share of the reserve, capped by its constant in `limits`.
+/// The limits that follow the memory limit. Most are a share of the reserve in bytes, capped by their constant in `limits`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budgets {
     /// The memory of the process.
@@ -41,6 +45,10 @@ pub struct Budgets {
     pub front_end: usize,
     /// Writes that wait for the leader.
     pub relayed: usize,
+    /// The number of connections per io thread. Further connections are closed at once.
+    pub connections: usize,
+    /// The number of watches per io thread.
+    pub watches: usize,
 }
 
 impl Budgets {
@@ -56,7 +64,10 @@ impl Budgets {
         let budgets = Budgets::of_reserve(memory, reserve, shape.io_threads.max(1).into());
         let fitting = keys_within(below_limit(budgets.store) - history_floor(memory - reserve));
         let state = ((memory - reserve).min(fitting) >> 20 << 20).clamp(STATE_BYTES.min, STATE_BYTES.max);
-        Budgets { state, ..budgets }
+        let per_thread = |share: u64, bytes: usize| (share / u64::from(shape.io_threads.max(1))) as usize / bytes;
+        let connections = per_thread(memory / 16, CONNECTION_BYTES).max(CLIENT_CONNECTIONS_MIN);
+        let watches = per_thread(memory / 64, WATCH_BYTES).max(WATCHES_MIN);
+        Budgets { state, connections, watches, ..budgets }
     }
 
     /// Returns how much more memory the process needs, in whole 16 MiB, so that its state may take `bytes`.
@@ -93,6 +104,8 @@ impl Budgets {
             unsent: bounded(reserve / 8 / io_threads, 4 * CLIENT_OUT_BYTES_MAX, IO_UNSENT_BYTES_MAX),
             front_end: bounded(reserve / 16 / io_threads, 2 * VALUE_BYTES_MAX, FRONT_END_BYTES_MAX),
             relayed: bounded(reserve / 32, least, forwarding::RELAYED_BYTES_MAX),
+            connections: CLIENT_CONNECTIONS_MIN,
+            watches: WATCHES_MIN,
         }
     }
 }
@@ -199,7 +212,7 @@ pub fn holders(shape: &Shape, budgets: &Budgets) -> Vec<Holder> {
         line_of("single-write sessions", SINGLES_MAX as u64 * SINGLE_BYTES + bytes(SINGLES_RESULTS_BYTES_MAX)),
         line_of("client read buffers (pool-bytes)", shape.pool_bytes),
         line_of("unsent replies to clients", io_threads * (bytes(budgets.unsent) + largest_write)),
-        line_of("idle reply buffers", io_threads * bytes(CLIENT_CONNECTIONS_MAX * CLIENT_OUT_BYTES_KEPT)),
+        line_of("idle reply buffers", io_threads * bytes(budgets.connections * CLIENT_OUT_BYTES_KEPT)),
         // A key pins the arena block that contains it.
         line_of(
             "keys of reads in flight (credits)",
@@ -207,7 +220,7 @@ pub fn holders(shape: &Shape, budgets: &Budgets) -> Vec<Holder> {
         ),
         line_of("memory blocks for small commands", (io_threads + 1) * bytes(ARENA_BLOCKS_MAX * ARENA_BYTES)),
         line_of("change history for watches", bytes(budgets.recent_changes) + VEC_GROWTH_FACTOR * batch),
-        line_of("watched ranges", io_threads * 2 * bytes(WATCHED_KEY_BYTES_MAX + WATCHES_MAX * 256)),
+        line_of("watched ranges", io_threads * bytes(budgets.watches * WATCH_BYTES)),
         line_of("cache of recent log entries", ENTRY_OVERHEAD_FACTOR * bytes(budgets.tail)),
         line_of("uncommitted writes", ENTRY_OVERHEAD_FACTOR * uncommitted),
         line_of("log write buffer", VEC_GROWTH_FACTOR * uncommitted),
@@ -242,7 +255,7 @@ fn front_end_bytes(own: FrontEndMemory, io_threads: u64, peers: u64, budgets: &B
 
 /// TLS memory: one record of input per client, an encrypted copy of unsent replies, and both directions of each handshake.
 fn tls_bytes(io_threads: u64, budgets: &Budgets) -> u64 {
-    let of_thread = CLIENT_CONNECTIONS_MAX * tls::RECORD_BYTES_MAX + budgets.unsent;
+    let of_thread = budgets.connections * tls::RECORD_BYTES_MAX + budgets.unsent;
     io_threads * of_thread as u64 + (tls::HANDSHAKES_MAX * 2 * tls::HANDSHAKE_BYTES_MAX) as u64
 }
 
@@ -260,6 +273,16 @@ mod tests {
             let of_threads = u64::from(io_threads) * (budgets.batch + budgets.unsent + budgets.front_end) as u64;
             assert!(of_threads <= ((mib << 20) - budgets.state) / 4, "{mib} MiB: {budgets:?}");
         }
+    }
+
+    #[test]
+    fn the_limits_on_connections_and_watches_grow_with_the_memory_and_never_fall() {
+        let limits = |gib: u64, io_threads| {
+            let budgets = Budgets::within(gib << 30, &Shape { io_threads, ..USUAL });
+            [budgets.connections, budgets.watches].map(|limit| limit * usize::from(io_threads) / 1000)
+        };
+        assert_eq!([limits(1, 1), limits(1, 4)], [[16, 65], [65, 262]]);
+        assert_eq!([limits(64, 1), limits(64, 4)], [[104, 1048]; 2]);
     }
 
     const USUAL: Shape = Shape {

@@ -3,10 +3,13 @@
 mod memory;
 mod model;
 mod random;
+mod resume;
+mod stored_once;
 
 use protocol::command::{Command, Operation};
+use protocol::configuration::RECORDED_LEVEL;
 use protocol::format::ClusterIdentity;
-use protocol::history::{HistoryAction, EVERYTHING};
+use protocol::history::{HistoryAction, EVERYTHING, HISTORY_LEVEL};
 use protocol::transaction::{Action, RangeRead, Results, Step, StepResult, Transaction, TransactionBuilder, Ttl};
 use protocol::{ClusterId, EntryId, Position, Sequence};
 
@@ -51,7 +54,7 @@ impl Taking {
         let (Some(bounds), mut reader) = (self.header.features.history, store.reader()) else { return false };
         let pinned = reader.pin();
         pinned.at_view(self.view).unwrap().take_changes(bounds.first(), |changes| {
-            self.encoder.changes(&mut changes.take(count).map(|change| change.stored()), &mut self.file) > 0
+            self.encoder.changes(&mut changes.stored(self.header.features.level).take(count), &mut self.file) > 0
         })
     }
 
@@ -210,7 +213,7 @@ fn a_history_that_does_not_lead_to_the_keys_is_detected() {
     let is_consistent = |items: &[Item<'_>]| {
         let mut builder = Builder::with_features(Features { history: Some(Bounds::default()), ..Features::default() });
         let what = protocol::watch::Happened::Written(versioned);
-        builder.push_change(&KeyChange { key: b"k", what, ends: Expiry::Never, base: None, seconds: 0 });
+        builder.push_change(&KeyChange { key: b"k", what, omitted: None, ends: Expiry::Never, base: None, seconds: 0 });
         items.iter().for_each(|item| builder.push(item).unwrap());
         builder.finish(Index(2)).is_consistent()
     };
@@ -327,10 +330,13 @@ fn a_named_lease_lasts_for_years_and_takes_any_number_of_keys_with_it_c87() {
 fn named_leases_take_no_places_from_sessions_c87() {
     let mut store = Store::new();
     let open = |store: &mut Store, name| execute(store, &Command::OpenNamedLease { name, ttl_ms: 60_000 });
-    (1..=limits::NAMED_LEASES_MAX as u64).for_each(|name| assert_ne!(open(&mut store, name), Outcome::SessionsFull));
+    (1..=limits::named_leases_max(HISTORY_LEVEL) as u64)
+        .for_each(|name| assert_ne!(open(&mut store, name), Outcome::SessionsFull));
     assert_eq!(
         (open(&mut store, u64::MAX), execute(&mut store, &Command::OpenSession)),
         (Outcome::SessionsFull, Outcome::SessionOpened)
     );
+    store.reach_level(store.applied().next(), RECORDED_LEVEL);
+    assert_ne!(open(&mut store, u64::MAX), Outcome::SessionsFull, "the next level has a higher limit");
     assert_eq!(Store::restore(Taking::begin(&mut store).unwrap().finish(&mut store)).digest(), store.digest());
 }

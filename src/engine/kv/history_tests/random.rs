@@ -88,7 +88,8 @@ impl Run {
                         Ttl::For(2_000),
                         Ttl::Named(1),
                     ]);
-                    Step::change(Operation::Update { key, value: self.pick(&[b"1", b"22", &b""[..]]) }).with_ttl(ttl)
+                    Step::change(Operation::Update { key, value: self.pick(&[b"1", b"22", &b""[..], b"stored once"]) })
+                        .with_ttl(ttl)
                 }
             };
             assert!(if self.random.below(4) > 0 { builder.then(step) } else { builder.otherwise(step) });
@@ -294,6 +295,9 @@ fn run(seed: u64) {
         holder: None,
     };
     run.store.set_slice_keys(2);
+    if seed % 2 == 1 {
+        [&mut run.store, &mut run.twin].into_iter().for_each(|store| store.reach_level(Index(0), RECORDED_LEVEL));
+    }
     for _ in 0..if cfg!(miri) { 60 } else { 500 } {
         // A pin must keep seeing its own history, whatever the next entry compacts.
         let (mut reader, before) =

@@ -4,6 +4,7 @@
 //! A history is loaded before the keys, in the order of its changes. Its nodes wait unlinked, and are merged in as the keys arrive.
 
 use std::borrow::Borrow;
+use std::cell::Cell;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::mem;
@@ -46,7 +47,11 @@ pub struct Builder {
 }
 
 /// A node of a builder, ordered by its key.
-struct ByKey(NonNull<Node>);
+struct ByKey {
+    node: NonNull<Node>,
+    /// The node's newest version has not got its value yet.
+    is_blank: Cell<bool>,
+}
 
 /// A finished list at some revision that is not published yet. Dropping it frees the list, in time proportional to its size.
 pub struct Built {
@@ -128,14 +133,15 @@ impl Builder {
         let base = change.base.filter(|_| self.agreed.is_none());
         let memory = &mut self.own.whole().memory;
         let node = match self.unlinked.get(change.key) {
-            Some(ByKey(node)) => {
-                self.is_consistent &= base.is_none();
+            Some(ByKey { node, is_blank }) => {
+                let was_blank = is_blank.replace(change.omitted.is_some());
+                self.is_consistent &= base.is_none() && !was_blank;
                 *node
             }
             None => {
                 let base = base.map(|base| NewVersion::of(&base.versioned, base.ends));
                 let node = new_node(memory, change.key, self.heights.draw(), base.as_ref());
-                self.unlinked.insert(ByKey(node));
+                self.unlinked.insert(ByKey { node, is_blank: Cell::new(change.omitted.is_some()) });
                 node
             }
         };
@@ -147,7 +153,12 @@ impl Builder {
         let (node, version) = unsafe {
             let node = NodeRef::new(node);
             let jump = node.newest().and_then(|older| older.next_jump(&new, intact));
-            (node, VersionRef::new(memory.version(&new, node.newest().map(VersionRef::pointer), jump)))
+            let older = node.newest().map(VersionRef::pointer);
+            let version = match change.omitted {
+                Some(omitted) => memory.blank_version(&new, omitted, older, jump),
+                None => memory.version(&new, older, jump),
+            };
+            (node, VersionRef::new(version))
         };
         let old_bytes = memory.count_change(node, node.current(), version);
         node.set_newest(version);
@@ -166,15 +177,14 @@ impl Builder {
             return Err(OutOfOrder);
         }
         let of_history = self.link_removed_before(Some(item.key));
-        let node = of_history.unwrap_or_else(|| {
-            let value = NewVersion::of(&item.versioned, ends);
-            new_node(&mut self.own.whole().memory, item.key, self.heights.draw(), Some(&value))
-        });
-        let current = self.link(node).current();
-        let is_same =
-            of_history.is_none() || current.map(VersionRef::found) == Some(Found { versioned: item.versioned, ends });
-        let hash = current.map_or(0, |version| version.hash(digest::of_bytes(item.key)));
-        self.is_consistent &= is_same;
+        let node = match of_history {
+            Some(of_history) => self.complete(of_history, Found { versioned: item.versioned, ends }),
+            None => {
+                let value = NewVersion::of(&item.versioned, ends);
+                new_node(&mut self.own.whole().memory, item.key, self.heights.draw(), Some(&value))
+            }
+        };
+        let hash = self.link(node).current().map_or(0, |version| version.hash(digest::of_bytes(item.key)));
         self.keys += 1;
         self.newest = self.newest.max(item.versioned.revision);
         self.digest = self.digest.wrapping_add(hash);
@@ -223,15 +233,26 @@ impl Builder {
         }
     }
 
+    /// Gives a node of the history the value that its last change has omitted, and checks that this change leads to `expected`.
+    fn complete(&mut self, ByKey { node, is_blank }: ByKey, expected: Found<'_>) -> NonNull<Node> {
+        // SAFETY: the builder frees nothing before it is dropped.
+        let current = unsafe { NodeRef::new(node) }.current();
+        if let Some(blank) = current.filter(|_| is_blank.get()) {
+            // SAFETY: as above, and the builder keeps no reference to a value.
+            self.is_consistent &= unsafe { self.own.whole().memory.fill(blank.pointer(), expected.versioned.value) };
+        }
+        self.is_consistent &= current.map(VersionRef::found) == Some(expected);
+        node
+    }
+
     /// Links the history's nodes before `key`, or all of them. They belong to removed keys. Returns the history's node for `key` itself.
-    fn link_removed_before(&mut self, key: Option<&[u8]>) -> Option<NonNull<Node>> {
+    fn link_removed_before(&mut self, key: Option<&[u8]>) -> Option<ByKey> {
         while self.unlinked.first().is_some_and(|first| key.is_none_or(|key| first.key() <= key)) {
             let first = self.unlinked.pop_first().expect("there is one");
-            let node = first.0;
             if key == Some(first.key()) {
-                return Some(node);
+                return Some(first);
             }
-            let is_removed = self.link(node).current().is_none();
+            let is_removed = self.link(first.node).current().is_none();
             self.is_consistent &= is_removed;
         }
         None
@@ -254,7 +275,7 @@ impl Builder {
 
 impl Drop for Builder {
     fn drop(&mut self) {
-        for ByKey(node) in mem::take(&mut self.unlinked) {
+        for ByKey { node, .. } in mem::take(&mut self.unlinked) {
             // SAFETY: the list was never published, and only `unlinked` owns this node.
             unsafe { free_unlinked(&mut self.own.whole().memory, Unlinked::Node(node)) };
         }
@@ -275,7 +296,7 @@ fn new_node(memory: &mut Memory, key: &[u8], height: usize, value: Option<&NewVe
 impl ByKey {
     fn key(&self) -> &[u8] {
         // SAFETY: the builder frees a node only after it has taken the node out of its set.
-        unsafe { NodeRef::new(self.0) }.key()
+        unsafe { NodeRef::new(self.node) }.key()
     }
 }
 

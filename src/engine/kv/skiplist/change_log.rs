@@ -11,20 +11,22 @@
 //! ```
 //!
 //! Each record stores the totals of all earlier records, so a compaction knows the new size and digest of the history without visiting what it
-//! discards. A record changes only when its node or version is moved (C-96). Records are kept in chunks, and a lock guards only the list of
-//! chunks. The writer takes that lock once per chunk or compaction, and a reader once per search or chunk.
+//! discards. A record changes only when its node or version is moved (C-96).
+
+mod readers;
 
 use std::collections::VecDeque;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use protocol::Index;
 
+pub(super) use self::readers::{Cursor, LogCache, PinnedLog, SharedLog};
 use super::node::{prefetch_node, prefetch_version, Node, NodeRef, Version, VersionRef};
 use crate::kv::digest;
 use crate::kv::history::{seconds, Bounds, HistoryLimit, HistorySize};
-use crate::kv::sync::{self, AtomicPtr, Chunk, ChunkHeap, LOG_CHUNK as CHUNK};
+use crate::kv::sync::{AtomicPtr, Chunk, ChunkHeap, LOG_CHUNK as CHUNK};
 use crate::limits;
 
 pub(super) const RECORD_BYTES: u64 = size_of::<Record>() as u64;
@@ -37,7 +39,7 @@ const LOOK_AHEAD: u64 = 8;
 /// The position of a snapshot that needs no more records.
 pub(super) const RELEASED: u64 = u64::MAX;
 
-/// One change. The fields are written before [`SharedLog::end`] covers them, so relaxed ordering suffices. Only the pointers are
+/// One change. The fields are written before the end of the shared log covers them, so relaxed ordering suffices. Only the pointers are
 /// written again, with release ordering.
 #[derive(Default)]
 pub(super) struct Record {
@@ -67,27 +69,6 @@ struct Chunks {
     chunks: VecDeque<Arc<Chunk<Record>>>,
 }
 
-/// The readers' side of the change log.
-#[derive(Default)]
-pub(super) struct SharedLog {
-    directory: Mutex<Directory>,
-    /// The position after the last published record.
-    end: AtomicU64,
-    /// For each slot of a view, the first record that its snapshot has yet to write. Only the slots of snapshot views are used.
-    needed: [AtomicU64; sync::VIEWS],
-}
-
-#[derive(Default)]
-struct Directory {
-    chunks: Chunks,
-    /// The bounds that every pin sees, unless it has reached one of the `newer` ones.
-    bounds: Option<Bounds>,
-    /// The lowest compaction revision that readers can be served from. Meaningful while `bounds` is set.
-    retained: Index,
-    /// Later bounds, each with the revision of the entry that set it.
-    newer: VecDeque<(u64, Option<Bounds>)>,
-}
-
 /// The writer's side of the change log.
 #[derive(Default)]
 pub(in crate::kv) struct ChangeLog {
@@ -107,9 +88,9 @@ pub(in crate::kv) struct ChangeLog {
     /// The revision of the last record that has expired.
     expired_revision: u64,
     bounds: Option<Bounds>,
-    /// For each of [`Directory::newer`]: its revision, and the value of `start` as of that revision.
+    /// For each of the newer bounds of the shared log: its revision, and the value of `start` as of that revision.
     pending: VecDeque<(u64, u64)>,
-    /// The compaction revision and `start` that all pins have reached, and [`Directory::retained`]. `None` if history is off for them.
+    /// The compaction revision and `start` that all pins have reached, and the retained revision. `None` if history is off for them.
     settled: Option<Settled>,
     /// The values that `retained` has had, each with its epoch. They become `expirable` once all pins are in a later epoch.
     released: VecDeque<(u64, u64)>,
@@ -120,14 +101,6 @@ struct Settled {
     compacted: u64,
     start: u64,
     retained: u64,
-}
-
-/// A reader's position in the change log.
-pub(super) struct Cursor<'a> {
-    log: &'a SharedLog,
-    chunk: Option<Arc<Chunk<Record>>>,
-    pub(super) position: u64,
-    end: u64,
 }
 
 impl Record {
@@ -189,82 +162,19 @@ impl Chunks {
     }
 }
 
-impl SharedLog {
-    /// Returns the bounds as of a pinned revision, and the retained revision.
-    pub(super) fn bounds_at(&self, revision: u64) -> Option<(Bounds, Index)> {
-        let directory = self.directory();
-        let newer = directory.newer.iter().rfind(|(since, _)| *since <= revision);
-        let bounds = newer.map_or(directory.bounds, |(_, bounds)| *bounds)?;
-        let is_continued = is_same_history(directory.bounds, Some(bounds));
-        Some((bounds, if is_continued { directory.retained } else { bounds.compacted }))
-    }
-
-    /// Returns a cursor at the first record of `revision` or a later one.
-    pub(super) fn seek(&self, revision: u64) -> Cursor<'_> {
-        let mut cursor = self.cursor(0);
-        let chunks = &self.directory().chunks;
-        cursor.position = chunks.partition(chunks.first * CHUNK, cursor.end, |record| record.revision() < revision);
-        cursor
-    }
-
-    /// Returns the revision of the last change at or below `revision`, if its record is still there.
-    pub(super) fn last_revision_up_to(&self, revision: u64) -> Option<u64> {
-        let last = self.seek(revision + 1).position.checked_sub(1)?;
-        let chunks = &self.directory().chunks;
-        (last / CHUNK >= chunks.first).then(|| chunks.get(last).revision())
-    }
-
-    pub(super) fn cursor(&self, position: u64) -> Cursor<'_> {
-        // Pairs with the store in `ChangeLog::publish`.
-        Cursor { log: self, chunk: None, position, end: self.end.load(Ordering::Acquire) }
-    }
-
-    /// Returns the first record that the snapshot view in `slot` still needs.
-    pub(super) fn needed_by(&self, slot: usize) -> u64 {
-        self.needed[slot].load(Ordering::Acquire)
-    }
-
-    /// Lets the records before `position` expire, as far as the snapshot view in `slot` is concerned.
-    pub(super) fn release(&self, slot: usize, position: u64) {
-        self.needed[slot].fetch_max(position, Ordering::Release);
-    }
-
-    /// Frees all records, once the list has no readers any more.
-    pub(super) fn clear(&self) {
-        *self.directory() = Directory::default();
-    }
-
-    fn directory(&self) -> MutexGuard<'_, Directory> {
-        self.directory.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// Whether history has been on without interruption between these bounds.
 fn is_same_history(earlier: Option<Bounds>, later: Option<Bounds>) -> bool {
     earlier.zip(later).is_some_and(|(earlier, later)| earlier.enabled_at == later.enabled_at)
 }
 
-impl Cursor<'_> {
-    /// Returns the next record and advances, unless that record is above `revision`.
-    pub(super) fn next_up_to(&mut self, revision: u64) -> Option<&Record> {
-        if self.position >= self.end {
-            return None;
-        }
-        let offset = self.position % CHUNK;
-        if offset == 0 || self.chunk.is_none() {
-            self.chunk = Some(Arc::clone(self.log.directory().chunks.chunk(self.position)));
-        }
-        let chunk = self.chunk.as_ref()?;
-        chunk.get((offset + LOOK_AHEAD) as usize).inspect(|soon| soon.prefetch());
-        let record = Some(&chunk[offset as usize]).filter(|record| record.revision() <= revision)?;
-        self.position += 1;
-        Some(record)
-    }
-}
-
 impl ChangeLog {
     pub(super) fn shared(&self) -> &Arc<SharedLog> {
         &self.shared
+    }
+
+    /// Returns the log for the writer's own reads.
+    pub(super) fn pinned(&self) -> PinnedLog<'_> {
+        PinnedLog { shared: &self.shared, cached: &self.chunks }
     }
 
     pub(in crate::kv) fn bounds(&self) -> Option<Bounds> {
@@ -313,7 +223,7 @@ impl ChangeLog {
     #[cold]
     fn add_chunk(&mut self) {
         let chunk = Arc::new(self.heap.chunk(CHUNK as usize));
-        self.shared.directory().chunks.chunks.push_back(Arc::clone(&chunk));
+        self.shared.edit().chunks.chunks.push_back(Arc::clone(&chunk));
         self.chunks.chunks.push_back(chunk);
         self.chunk_totals.push_back(self.totals);
     }
@@ -331,24 +241,24 @@ impl ChangeLog {
         self.start = bounds.map_or(self.end, |bounds| self.seek(bounds.first()));
         self.bounds = bounds;
         self.pending.push_back((revision, self.start));
-        self.shared.directory().newer.push_back((revision, bounds));
+        self.shared.edit().limits.newer.push_back((revision, bounds));
     }
 
     /// Adopts the bounds that all pins have reached, given that none is below `visible`.
     pub(super) fn settle(&mut self, visible: u64) {
         while let Some(&(_, start)) = self.pending.front().filter(|(revision, _)| *revision <= visible) {
             self.pending.pop_front();
-            let mut directory = self.shared.directory();
-            let (_, bounds) = directory.newer.pop_front().expect("both lists have the same length");
-            if !is_same_history(directory.bounds, bounds) {
+            let shared = &mut self.shared.edit().limits;
+            let (_, bounds) = shared.newer.pop_front().expect("both lists have the same length");
+            if !is_same_history(shared.bounds, bounds) {
                 // No pin can read an earlier history, so nothing of it is held.
-                directory.retained = bounds.map_or(Index(0), |bounds| bounds.compacted);
+                shared.retained = bounds.map_or(Index(0), |bounds| bounds.compacted);
                 self.retained = if bounds.is_some() { start } else { u64::MAX };
                 self.expirable = self.retained;
                 self.released.clear();
             }
-            directory.bounds = bounds;
-            let retained = directory.retained.0;
+            shared.bounds = bounds;
+            let retained = shared.retained.0;
             self.settled = bounds.map(|bounds| Settled { compacted: bounds.compacted.0, start, retained });
         }
     }
@@ -369,7 +279,7 @@ impl ChangeLog {
         if revision > settled.retained {
             // The records before `start` may be older than the history, whose compaction revision is then lower than theirs.
             let retained = revision.min(settled.compacted);
-            self.shared.directory().retained = Index(retained);
+            self.shared.edit().limits.retained = Index(retained);
             self.settled = Some(Settled { retained, ..settled });
             self.retained = position;
             self.released.push_back((epoch, position));
@@ -405,7 +315,7 @@ impl ChangeLog {
         self.front += 1;
         if self.front.is_multiple_of(CHUNK) {
             self.chunk_totals.pop_front();
-            self.shared.directory().chunks.pop();
+            self.shared.drop_first_chunk();
             self.chunks.pop();
         }
         Some(change)

@@ -13,7 +13,7 @@
 //! | 3 | the change log | nothing | the records that still point to a moved node |
 //!
 //! A version whose record expires before pass 1 reaches it is found by pass 2. Between passes 2 and 3 a record can point to a moved node.
-//! Readers use only its key, the writer looks the key up, and the node is retired after pass 3.
+//! Readers then use only its key, the writer looks the key up, and the node is retired after pass 3.
 //!
 //! Views and the queue of superseded versions also point to nodes and versions. Pass 2 skips the keys that they can refer to, which have
 //! two versions older than the log. A later cycle moves those.
@@ -171,6 +171,7 @@ impl Writer {
         }
         // SAFETY: the copy was just allocated.
         let copy = unsafe { NodeRef::new(self.memory.copy_node(node)) };
+        node.mark_moved();
         self.bypass(node, |_| Some(copy));
         // SAFETY: the copy is linked, and `bypass` removes its finger.
         unsafe { self.fingers.insert(copy) };

@@ -4,19 +4,26 @@
 //! records below a new retained revision expire only once all pins have begun after it was set. While the pin lasts, every record from
 //! its retained revision on is therefore unexpired, and no version that such a record created or superseded is unlinked.
 
+use protocol::configuration::RECORDED_LEVEL;
 use protocol::watch::Happened;
 use protocol::Index;
 
-use super::change_log::{Cursor, RELEASED};
+use super::change_log::{Cursor, PinnedLog, RELEASED};
 use super::node::{NodeRef, VersionRef};
 use super::reader::{State, ViewPinned};
-use crate::kv::history::{Bounds, KeyChange};
-use crate::kv::{Found, Refusal};
+use crate::kv::history::{Bounds, KeyChange, OmittedValue};
+use crate::kv::{Found, Refusal, Versioned};
+
+/// A walk through the changes of a range first looks at the range's keys after this many changes.
+const CHANGES_BEFORE_A_LEAP: u64 = 64;
+/// Looking at the versions of one key takes about as long as looking at this many changes.
+const CHANGES_PER_KEY: u64 = 4;
 
 /// The history as of one revision.
 #[derive(Clone, Copy)]
 pub struct History<'a> {
     state: State<'a>,
+    log: PinnedLog<'a>,
     bounds: Bounds,
     /// The compaction revision that applies to reads. It is that of `bounds`, except for a reader that holds compacted changes.
     compacted: Index,
@@ -26,10 +33,27 @@ pub struct History<'a> {
 
 /// An iterator over changes, in the order in which they were made.
 pub struct LoggedChanges<'a> {
+    state: State<'a>,
     cursor: Cursor<'a>,
     up_to: u64,
     /// The first revision of the history. Its changes have no previous values.
     first: u64,
+}
+
+/// An iterator over the changes of all revisions that concern a range of keys. It may also yield other revisions, each of them whole.
+///
+/// The versions of a range's keys tell which revision concerns it next, so a walk can leap there. That costs a visit to each key,
+/// and is tried only after the walk itself has cost as much. A wide or busy range is thus hardly slower than without leaps.
+pub struct RangeChanges<'a, 'k> {
+    log: PinnedLog<'a>,
+    changes: LoggedChanges<'a>,
+    from: &'k [u8],
+    to: &'k [u8],
+    /// The revision of the last change that was yielded.
+    last: u64,
+    /// The work that the next leap may take, and the changes to yield before it.
+    allowance: u64,
+    left: u64,
 }
 
 /// One change in the history. Its key and its values are read only on demand, because each is a cache miss.
@@ -45,10 +69,10 @@ pub struct LoggedChange<'a> {
 impl<'a> History<'a> {
     /// # Safety
     /// The records of the state's list from `retained` on do not expire during `'a`.
-    pub(super) unsafe fn new(state: State<'a>, bounds: Bounds, retained: Index) -> History<'a> {
+    pub(super) unsafe fn new(state: State<'a>, log: PinnedLog<'a>, bounds: Bounds, retained: Index) -> History<'a> {
         // SAFETY: see the module docs.
         let state = unsafe { state.intact_above(retained.max(bounds.enabled_at).0) };
-        History { state, bounds, compacted: bounds.compacted, retained }
+        History { state, log, bounds, compacted: bounds.compacted, retained }
     }
 
     /// Returns the history for a reader that began when the compaction revision was `compacted`. Later compactions apply to that
@@ -91,7 +115,7 @@ impl<'a> History<'a> {
 
     /// Returns the store revision as of the entry at `index`, but not less than the first revision of the history.
     pub fn store_revision_at(&self, index: Index) -> Index {
-        let last = self.state.log().last_revision_up_to(index.0.min(self.state.revision()));
+        let last = self.log.last_revision_up_to(index.0.min(self.state.revision()));
         Index(last.unwrap_or(0)).max(self.bounds.first())
     }
 
@@ -114,16 +138,27 @@ impl<'a> History<'a> {
         if sabotage!(CompactedChangesSkipped, revision.next() < first, false) && !is_from_start {
             return None;
         }
-        let mut cursor =
-            self.state.log().seek(revision.next().max(sabotage!(ChangeAtBoundLost, first, first.next())).0);
+        let mut cursor = self.log.seek(revision.next().max(sabotage!(ChangeAtBoundLost, first, first.next())).0);
         cursor.position += skip;
-        Some(LoggedChanges { cursor, up_to: up_to.0.min(self.state.revision()), first: first.0 })
+        Some(LoggedChanges { state: self.state, cursor, up_to: up_to.0.min(self.state.revision()), first: first.0 })
+    }
+
+    /// Like [`History::changes_after`], but may leave out the revisions that change no key in `from..to`. An empty `to` is no bound.
+    pub fn changes_of<'k>(
+        &self,
+        [from, to]: [&'k [u8]; 2],
+        after: crate::kv::Cursor,
+        up_to: Index,
+    ) -> Option<RangeChanges<'a, 'k>> {
+        let changes = self.changes_after(after.revision, after.skip, up_to)?;
+        let allowance = CHANGES_BEFORE_A_LEAP;
+        Some(RangeChanges { log: self.log, changes, from, to, last: 0, allowance, left: allowance })
     }
 
     /// Returns all changes of the history.
     pub fn changes(&self) -> LoggedChanges<'a> {
         let first = self.first().0;
-        LoggedChanges { cursor: self.state.log().seek(first), up_to: self.state.revision(), first }
+        LoggedChanges { state: self.state, cursor: self.log.seek(first), up_to: self.state.revision(), first }
     }
 
     /// Returns the versions of `key`, newest first, starting with the one at `revision`. Each revision appears once, with its last change.
@@ -166,11 +201,28 @@ impl<'a> LoggedChanges<'a> {
     ) -> R {
         let log = state.log();
         let from = log.needed_by(slot);
-        let mut changes = LoggedChanges { cursor: log.cursor(from), up_to: state.revision(), first: first.0 };
+        let mut changes = LoggedChanges { state, cursor: log.cursor(from), up_to: state.revision(), first: first.0 };
         let result = write(&mut changes);
         let position = changes.cursor.position;
         log.release(slot, if changes.next().is_some() { position } else { RELEASED });
         result
+    }
+
+    /// Returns the changes for a snapshot of a state with this feature level. From [`RECORDED_LEVEL`] on, a snapshot stores a value
+    /// that is still current only with its key.
+    pub fn stored(&mut self, level: u32) -> impl Iterator<Item = KeyChange<'a>> + '_ {
+        let state = self.state;
+        self.map(move |change| match change.stored() {
+            stored @ KeyChange { what: Happened::Written(versioned), .. }
+                if level >= RECORDED_LEVEL
+                    && versioned.value.len() > OmittedValue::BYTES
+                    && change.is_current(state) =>
+            {
+                let what = Happened::Written(Versioned { value: &[], ..versioned });
+                KeyChange { what, omitted: Some(change.version.omitted_value()), ..stored }
+            }
+            stored => stored,
+        })
     }
 }
 
@@ -188,6 +240,40 @@ impl<'a> Iterator for LoggedChanges<'a> {
             seconds: record.seconds(),
             first: self.first,
         })
+    }
+}
+
+impl<'a> Iterator for RangeChanges<'a, '_> {
+    type Item = LoggedChange<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<LoggedChange<'a>> {
+        let mut change = self.changes.next()?;
+        if self.left == 0 && sabotage!(LeapInsideRevision, change.revision.0 > self.last, true) && self.leap() {
+            change = self.changes.next()?;
+        }
+        self.left = self.left.saturating_sub(1);
+        self.last = change.revision.0;
+        Some(change)
+    }
+}
+
+impl RangeChanges<'_, '_> {
+    /// Moves to the first revision after the last one that concerns the range. Returns false if the range has too many keys.
+    #[cold]
+    fn leap(&mut self) -> bool {
+        let keys_max = self.allowance / CHANGES_PER_KEY;
+        let Some((revision, keys)) = self.changes.state.next_change(self.from, self.to, self.last, keys_max) else {
+            self.allowance *= 4;
+            self.left = self.allowance;
+            return false;
+        };
+        crate::mark!("kv: leap through the history");
+        let cursor = self.log.seek(revision.min(self.changes.up_to + 1));
+        let is_gain = cursor.position.saturating_sub(self.changes.cursor.position) >= self.allowance;
+        self.left = if is_gain { (keys + 1) * CHANGES_PER_KEY } else { 4 * self.allowance };
+        self.changes.cursor = cursor;
+        true
     }
 }
 
@@ -211,11 +297,18 @@ impl<'a> LoggedChange<'a> {
         older.map(VersionRef::found)
     }
 
-    /// Returns the change in the form that a snapshot stores.
+    /// Whether the change has written the key's value in `state`. The answer can be a false no while the key is being moved.
+    fn is_current(&self, state: State<'a>) -> bool {
+        let newest = Some(self.node).filter(|node| !node.is_moved()).and_then(NodeRef::newest);
+        newest.and_then(|newest| state.version_at(newest, state.revision())) == Some(self.version)
+    }
+
+    /// Returns the change in the form that a snapshot stores, with its value.
     pub fn stored(&self) -> KeyChange<'a> {
         let base = self
             .previous()
             .filter(|previous| sabotage!(SnapshotWithoutBase, previous.versioned.revision.0 < self.first, false));
-        KeyChange { key: self.key(), what: self.what(), ends: self.version.ends(), base, seconds: self.seconds }
+        let ends = self.version.ends();
+        KeyChange { key: self.key(), what: self.what(), omitted: None, ends, base, seconds: self.seconds }
     }
 }

@@ -108,6 +108,8 @@ pub(super) struct Writer {
     cycle: Option<Cycle>,
     /// The changes recorded for watches, or `None` if recording is off.
     noted: Option<Changes>,
+    /// See [`super::Store::record_values`].
+    pub(super) are_values_wanted: bool,
     /// A revision with more bytes of changes is not recorded.
     noted_revision_bytes_max: usize,
     /// The cause that is recorded for key removals.
@@ -185,6 +187,7 @@ impl Writer {
             held_memory_max: limits::HELD_HISTORY_BYTES_MAX,
             cycle: None,
             noted: None,
+            are_values_wanted: false,
             noted_revision_bytes_max: limits::RECORDED_REVISION_BYTES_MAX,
             cause: Cause::default(),
         }
@@ -252,7 +255,10 @@ impl Writer {
         let bounds = self.log.bounds()?;
         let compacted = sabotage!(ShedChangesResults, self.agreed.unwrap_or(bounds), bounds).compacted;
         // SAFETY: these are the newest bounds, and `self` is borrowed, so no record expires meanwhile.
-        Some(unsafe { History::new(self.state(revision.0), bounds, bounds.compacted) }.pretending(compacted))
+        Some(
+            unsafe { History::new(self.state(revision.0), self.log.pinned(), bounds, bounds.compacted) }
+                .pretending(compacted),
+        )
     }
 
     fn state(&self, revision: u64) -> State<'_> {
@@ -354,7 +360,8 @@ impl Writer {
             let replaced = value.map_or(0, |value| value.hash(key));
             self.digest = self.digest.wrapping_sub(replaced).wrapping_add(new.hash(key));
             if let Some(noted) = &mut self.noted {
-                noted.note(wanted.key(), new.happened(), self.noted_revision_bytes_max);
+                let has_value = self.are_values_wanted || self.log.bounds().is_none();
+                noted.note(wanted.key(), new.happened(), has_value, self.noted_revision_bytes_max);
             }
         }
         result

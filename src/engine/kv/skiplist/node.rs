@@ -3,7 +3,7 @@
 //! A node is one block with a header, a tower and the key. A version is one block with a header and the value:
 //!
 //! ```text
-//!  Node     newest 8 | prefix 8 | key length 4 | height 1 + 3 | next[0] 8 | ... | next[height - 1] 8 | key
+//!  Node     newest 8 | prefix 8 | key length 4 | height 1 | moved 1 + 2 | next[0] 8 | ... | next[height - 1] 8 | key
 //!  Version  revision 8 | create revision 8 | version 8 | older 8 | value length 4 | value hash 4 | (expiry 8 or 16) | (jump 16) | value
 //! ```
 //!
@@ -30,8 +30,8 @@ use std::ptr::{self, NonNull};
 
 pub(super) use self::memory::Memory;
 use crate::kv::changes::Cause;
-use crate::kv::sync::{Alive, AtomicPtr, Ordering};
-use crate::kv::{digest, Found, Versioned};
+use crate::kv::sync::{Alive, AtomicBool, AtomicPtr, Ordering};
+use crate::kv::{digest, Found, OmittedValue, Versioned};
 use crate::pool::block_bytes;
 use protocol::transaction::Expiry;
 use protocol::watch::Happened;
@@ -50,6 +50,8 @@ pub(super) struct Node {
     key_bytes: u32,
     /// Number of pointers in the tower, at least 1.
     height: u8,
+    /// A copy has taken the node's place (C-96).
+    is_moved: AtomicBool,
 }
 
 /// One value of a key, or a tombstone for its removal.
@@ -220,6 +222,17 @@ impl<'a> NodeRef<'a> {
 
     pub(super) fn height(self) -> usize {
         usize::from(self.header().height)
+    }
+
+    /// Whether a node that a record points to has been replaced by a copy, so that only its key is valid. A pin that does not see the
+    /// mark has begun before the move, as for anything else that is unlinked.
+    pub(super) fn is_moved(self) -> bool {
+        self.header().is_moved.load(Ordering::Relaxed)
+    }
+
+    /// Writer only.
+    pub(super) fn mark_moved(self) {
+        self.header().is_moved.store(true, Ordering::Relaxed);
     }
 
     /// Returns the size of the node's block, in bytes.
@@ -481,6 +494,10 @@ impl<'a> VersionRef<'a> {
             true => Cause::ALL[self.header().create_revision as usize].at(Index(self.revision())),
             false => Happened::Written(self.versioned()),
         }
+    }
+
+    pub(super) fn omitted_value(self) -> OmittedValue {
+        OmittedValue { bytes: self.header().value_len() as u32, hash: self.header().value_hash }
     }
 
     /// Returns the hash of the change that created this version. `key` is the hash of the key's bytes.

@@ -1,6 +1,6 @@
 //! The readers' side: pinning a revision and reading at it.
 
-use super::change_log::SharedLog;
+use super::change_log::{LogCache, SharedLog};
 use super::history::{History, LoggedChanges};
 use super::list::{descend, List};
 use super::node::{NodeRef, VersionRef, Wanted};
@@ -19,13 +19,14 @@ pub struct Reader {
     slot: usize,
     /// The users as of the last pinned revision.
     users: std::sync::Arc<Users>,
+    log: LogCache,
 }
 
 impl Reader {
     /// Creates a reader. Returns `None` if all slots are taken.
     pub(super) fn new(shared: Arc<Shared>) -> Option<Self> {
         let slot = shared.take_slot()?;
-        Some(Self { shared, slot, users: Default::default() })
+        Some(Self { shared, slot, users: Default::default(), log: LogCache::default() })
     }
 
     /// Pins the newest published state until the result is dropped. Hold a pin for one batch at most, because versions that are
@@ -49,6 +50,7 @@ impl Reader {
             break (list, revision);
         };
         assert!(revision >= announced, "applied went back from {announced} to {revision}");
+        self.log.renew(&list.log);
         // SAFETY: the pin has begun, and lasts as long as the reader is borrowed.
         let head = unsafe { list.head() };
         // SAFETY: a version is unlinked only once a newer one is visible to all pins.
@@ -119,6 +121,23 @@ impl<'a> State<'a> {
     pub(super) fn version_at(self, version: VersionRef<'a>, revision: u64) -> Option<VersionRef<'a>> {
         // SAFETY: see `intact`.
         unsafe { version.at(revision, self.intact) }
+    }
+
+    /// Returns the first revision after `revision` that has changed a key in `from..to`, or `u64::MAX`, and the number of nodes visited.
+    /// Returns `None` if the range has more than `nodes_max` nodes. The history must reach back to `revision`.
+    pub(super) fn next_change(self, from: &[u8], to: &[u8], revision: u64, nodes_max: u64) -> Option<(u64, u64)> {
+        let nodes = std::iter::successors(self.list.seek(self.head, from, |_, _| {}), |node| node.next(0));
+        let (mut first, mut visited) = (u64::MAX, 0);
+        for node in nodes.take_while(|node| to.is_empty() || node.key() < to) {
+            visited += 1;
+            if visited > nodes_max {
+                return None;
+            }
+            let Some(newest) = node.newest().filter(|newest| newest.revision() > revision) else { continue };
+            // SAFETY: see `intact`.
+            first = first.min(unsafe { newest.oldest_after(revision, self.intact) }.revision());
+        }
+        Some((first, visited))
     }
 
     fn get(self, key: &[u8]) -> Option<Versioned<'a>> {
@@ -201,11 +220,12 @@ impl Pinned<'_> {
         ViewPinned::new(self.state)
     }
 
-    /// Returns the history up to the pinned revision, or `None` if history is off. This briefly takes a lock, so call it once per batch.
+    /// Returns the history up to the pinned revision, or `None` if history is off.
     pub fn history(&self) -> Option<History<'_>> {
-        let (bounds, retained) = self.state.log().bounds_at(self.state.revision)?;
-        // SAFETY: the log has returned `retained` during this pin.
-        Some(unsafe { History::new(self.state, bounds, retained) })
+        let log = self.reader.log.of(self.state.log());
+        let (bounds, retained) = self.reader.log.bounds_at(self.state.revision)?;
+        // SAFETY: the log had this retained revision when the pin renewed its cache.
+        Some(unsafe { History::new(self.state, log, bounds, retained) })
     }
 }
 

@@ -310,6 +310,10 @@ impl Decoder {
                 }
                 _ => {}
             }
+            let may_omit = |bytes| self.features.level >= RECORDED_LEVEL && bytes <= limits::STORED_VALUE_BYTES_MAX;
+            if change.omitted.is_some_and(|omitted| !may_omit(omitted.bytes as usize)) {
+                return Err(Reason::Length("length of a key or value"));
+            }
             change.base.map_or(Ok(()), |base| self.check(change.key, base))?;
             let is_base_older = change.base.is_none_or(|base| base.versioned.revision < first);
             if !(last..=self.position.id.index).contains(&change.what.revision()) || !is_base_older {
@@ -361,7 +365,8 @@ impl Decoder {
         }
         let total = self.sessions + count;
         // Single-write sessions and their floor come after all other sessions.
-        let named = if self.features.level >= HISTORY_LEVEL { limits::NAMED_LEASES_MAX } else { 0 };
+        let named =
+            if self.features.level >= HISTORY_LEVEL { limits::named_leases_max(self.features.level) } else { 0 };
         let most = limits::SESSIONS_MAX + named + if last.0.is_single() { limits::SINGLES_MAX + 1 } else { 0 };
         let fits = count <= limits::SNAPSHOT_BLOCK_KEYS as u64 && total <= most as u64;
         if !body.is_empty() || sessions.len() as u64 != count || !fits {

@@ -60,9 +60,9 @@
 //! | offset | size | change, in the order in which the changes were made |
 //! |---|---|---|
 //! | 0 | 4 | log time in seconds |
-//! | 4 | 2 | 0 written, 1 removed, 2 expired, 3 removed with its lease |
+//! | 4 | 2 | 0 written, 1 removed, 2 expired, 3 removed with its lease, 4 written with the value that the key's item has (version 6) |
 //! | 6 | 2 | 1 if the replaced value follows, because it is older than the history |
-//! | 8 | - | an item; that of a removal has only its key and revision |
+//! | 8 | - | an item; that of a removal has only its key and revision; for kind 4, its value is the length (4) and the hash (4) of the real value |
 //! | - | - | the replaced value, as an item with an empty key |
 //!
 //! The changes precede the items, so that they can be released while the snapshot is still being written (C-83). The items alone are the whole

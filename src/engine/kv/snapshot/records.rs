@@ -7,7 +7,7 @@ use protocol::watch::Happened;
 use protocol::{Index, SessionId};
 
 use crate::kv::changes::Cause;
-use crate::kv::{Bounds, Found, Item, KeyChange, Versioned};
+use crate::kv::{Bounds, Found, Item, KeyChange, OmittedValue, Versioned};
 use crate::limits;
 
 pub(super) const ITEM_HEAD_BYTES: usize = 32;
@@ -20,6 +20,8 @@ pub(super) const BYTES_MAX: usize =
 const EXPIRY_SHIFT: u32 = 30;
 /// The expiry kind of a key with a named lease.
 const NAMED: u8 = 3;
+/// The kind of a change whose value is omitted.
+const OMITTED: u16 = 4;
 
 /// An iterator over the items of one block. It stops at a malformed item.
 #[derive(Clone, Debug)]
@@ -48,10 +50,12 @@ pub(super) fn put_item(out: &mut Vec<u8>, Item { key, versioned }: Item<'_>, end
     }
 }
 
-pub(super) fn put_change(out: &mut Vec<u8>, KeyChange { key, what, ends, base, seconds }: KeyChange<'_>) {
-    let (kind, versioned) = match what {
-        Happened::Written(versioned) => (0, versioned),
-        removal => (1 + Cause::of(removal) as u16, removed_at(removal.revision())),
+pub(super) fn put_change(out: &mut Vec<u8>, KeyChange { key, what, omitted, ends, base, seconds }: KeyChange<'_>) {
+    let numbers = omitted.map(|OmittedValue { bytes, hash }| (u64::from(hash) << 32 | u64::from(bytes)).to_le_bytes());
+    let (kind, versioned) = match (what, &numbers) {
+        (Happened::Written(versioned), Some(numbers)) => (OMITTED, Versioned { value: numbers, ..versioned }),
+        (Happened::Written(versioned), None) => (0, versioned),
+        (removal, _) => (1 + Cause::of(removal) as u16, removed_at(removal.revision())),
     };
     out.put_u32_le(seconds);
     out.put_u16_le(kind);
@@ -122,8 +126,14 @@ impl<'a> Iterator for KeyChanges<'a> {
         let (head, rest) = self.0.split_at_checked(CHANGE_HEAD_BYTES)?;
         let mut items = Items(rest);
         let (Item { key, versioned }, ends) = items.next()?;
-        let what = match usize::from(LittleEndian::read_u16(&head[4..])).checked_sub(1) {
+        let kind = LittleEndian::read_u16(&head[4..]);
+        let omitted = (kind == OMITTED && versioned.value.len() == OmittedValue::BYTES).then(|| {
+            let (bytes, hash) = versioned.value.split_at(4);
+            OmittedValue { bytes: LittleEndian::read_u32(bytes), hash: LittleEndian::read_u32(hash) }
+        });
+        let what = match usize::from(kind).checked_sub(1) {
             None => Happened::Written(versioned),
+            Some(_) if omitted.is_some() => Happened::Written(Versioned { value: &[], ..versioned }),
             Some(cause) if (versioned, ends) == (removed_at(versioned.revision), Expiry::Never) => {
                 Cause::ALL.get(cause)?.at(versioned.revision)
             }
@@ -140,6 +150,6 @@ impl<'a> Iterator for KeyChanges<'a> {
             _ => return None,
         };
         self.0 = items.0;
-        Some(KeyChange { key, what, ends, base, seconds: LittleEndian::read_u32(head) })
+        Some(KeyChange { key, what, omitted, ends, base, seconds: LittleEndian::read_u32(head) })
     }
 }

@@ -259,6 +259,7 @@ fn all_nodes_record_changes_once_one_has_a_watcher_c45() {
     rig.write(0, 1, TIMEOUT);
     rig.wait(Span::millis(200));
     let watched = rig.applied();
+    rig.ask(1, Request::RecordValues);
     rig.ask(1, Request::Watch { io_loop: 0, is_on: true });
     rig.write(0, 2, TIMEOUT);
     rig.wait(Span::millis(200));

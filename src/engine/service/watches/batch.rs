@@ -104,23 +104,20 @@ impl EventBatch {
         wants: impl Fn(&[u8], Index) -> bool,
     ) -> Option<Cursor> {
         let (recent, after) = (sources.recent, from.revision);
-        let mut up_to = recent.up_to();
+        let up_to = recent.up_to();
         if after >= up_to {
             return Some(from);
         }
-        let end = if range.with_previous || !recent.goes_back_to(after) {
-            let history =
-                sabotage!(HistoryUnusedByWatches, sources.pinned.history(), None)?.held_from(sources.compacted);
-            // The changes at the compaction revision have no previous values.
-            if range.with_previous && after < history.compacted() {
-                return None;
+        let has_values = range.keys_only || recent.has_values_after(after);
+        let is_buffered = !range.with_previous && recent.goes_back_to(after) && has_values;
+        // Only the history can leap over the changes of other keys.
+        if !is_buffered || up_to.0 - after.0 > limits::FAR_BEHIND_REVISIONS {
+            let end = self.gather_logged(range, from, sources, &wants);
+            if end.is_some() || !is_buffered {
+                return end;
             }
-            up_to = up_to.min(sources.pinned.applied());
-            let end = self.fill(history.changes_after(after, from.skip, up_to)?, from, up_to, range, wants);
-            *sources.scanned += self.visited;
-            crate::mark!("service: watch served from the history");
-            end
-        } else if let Some(Hit { block, first, last }) = hit {
+        }
+        let end = if let Some(Hit { block, first, last }) = hit {
             let block = recent.blocks_after(after).take(1).filter(|changes| changes.up_to() == block);
             // A cursor counts changes from the start of their revision.
             let changes = block.flat_map(|changes| {
@@ -135,6 +132,26 @@ impl EventBatch {
             });
             self.fill(changes, from, up_to, range, wants)
         };
+        Some(end)
+    }
+
+    /// Like [`EventBatch::gather`], but from the history.
+    fn gather_logged(
+        &mut self,
+        range: &WatchedRange,
+        from: Cursor,
+        sources: &mut Sources<'_>,
+        wants: impl Fn(&[u8], Index) -> bool,
+    ) -> Option<Cursor> {
+        let history = sabotage!(HistoryUnusedByWatches, sources.pinned.history(), None)?.held_from(sources.compacted);
+        // The changes at the compaction revision have no previous values.
+        if range.with_previous && from.revision < history.compacted() {
+            return None;
+        }
+        let up_to = sources.recent.up_to().min(sources.pinned.applied());
+        let end = self.fill(history.changes_of([&range.from, &range.to], from, up_to)?, from, up_to, range, wants);
+        *sources.scanned += self.visited;
+        crate::mark!("service: watch served from the history");
         Some(end)
     }
 

@@ -42,6 +42,10 @@ impl Service {
         self.watches.watches.len()
     }
 
+    pub fn watches_max(&self) -> usize {
+        self.watches.watches_max
+    }
+
     /// Ends the watch with this tag. Returns false if there is none.
     pub fn unwatch(&mut self, connection: &Connection, tag: Tag) -> bool {
         self.end_watch(WatchId::new(connection.id, tag))
@@ -83,6 +87,9 @@ impl Service {
         start: Start,
         permitted: Index,
     ) {
+        if !range.revisions_only && !std::mem::replace(&mut self.watches.has_asked_for_values, true) {
+            self.push_uncredited(Request::RecordValues);
+        }
         if self.watches.is_empty() {
             self.push_uncredited(Request::Watch { io_loop: self.io_loop, is_on: true });
             self.progress.next = Some(self.now);

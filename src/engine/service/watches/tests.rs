@@ -30,7 +30,13 @@ impl Rig {
         let mut store = Store::new();
         store.record();
         let reader = store.reader();
-        Rig { store, reader, recent: RecentChanges::after(Index(0)), watches: Watches::default(), revision: 0 }
+        Rig {
+            store,
+            reader,
+            recent: RecentChanges::after(Index(0)),
+            watches: Watches::new(limits::WATCHES_MIN),
+            revision: 0,
+        }
     }
 
     fn watch(&mut self, request: u64, from: &[u8], to: &[u8], start: Start) {
@@ -311,6 +317,37 @@ fn a_watch_catches_up_from_the_history_until_that_is_compacted_c88() {
 fn sabotage_of_catching_up_is_noticed() {
     let bug = crate::sabotage::Bug::HistoryUnusedByWatches;
     crate::sabotage::must_fail(a_watch_catches_up_from_the_history_until_that_is_compacted_c88, bug, "C-88");
+}
+
+#[test]
+fn values_that_were_not_recorded_come_from_the_history_c88() {
+    let mut rig = Rig::new();
+    rig.execute(&Command::History(HistoryAction::On));
+    rig.write(&["a"]);
+    rig.store.record_values();
+    rig.write(&["b"]);
+    assert_eq!([1, 2].map(|after| rig.recent.has_values_after(Index(after))), [false, true], "C-88");
+    rig.watch(1, b"", b"", Start::After(Index(1)));
+    let frames = rig.send(1).1;
+    let has_value = |change: &Change<'_>| matches!(change.what, Happened::Written(written) if written.value == b"v");
+    assert_eq!(decode(&frames[0]).changes.iter().filter(|change| has_value(change)).count(), 2, "C-88");
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn sabotage_of_omitted_values_is_noticed() {
+    let bug = crate::sabotage::Bug::OmittedValuesSent;
+    crate::sabotage::must_fail(values_that_were_not_recorded_come_from_the_history_c88, bug, "C-88");
+}
+
+#[test]
+fn a_refusal_names_the_limit_that_a_watch_has_met() {
+    let mut rig = Rig { watches: Watches::new(1), ..Rig::new() };
+    let (connection, range) = (id(1).connection(), WatchedRange::of_revisions(b"a", b"b"));
+    assert_eq!(rig.watches.check_capacity(connection, &range), Ok(()));
+    rig.watch(1, b"a", b"b", Start::Now);
+    let refusal = rig.watches.check_capacity(connection, &range).unwrap_err();
+    assert!(refusal.reason() == Reason::Overload && refusal.text().contains("more memory"), "{refusal:?}");
 }
 
 #[test]

@@ -19,7 +19,7 @@ use protocol::{Entry, Index, NodeId, RequestId, Sequence, SessionId, UserId};
 
 use crate::etcd::cluster::Header;
 use crate::etcd::kv::keys::KeyRange;
-use crate::etcd::status::Status;
+use crate::etcd::status::{Code, Status};
 use crate::etcd::{limits, Shared};
 use crate::http::StreamId;
 use crate::Host;
@@ -329,9 +329,15 @@ impl<'a> Context<'a> {
     pub fn subscribe(&mut self, number: u32, from: &[u8], to: &[u8]) -> Result<(), Halt> {
         self.check_credit()?;
         let mut result = Ok(());
-        if let Some(answer) =
-            self.service.read(self.connection, self.call(number), Query::Revisions { from, to }, ReadMode::Local)?
-        {
+        let read =
+            self.service.read(self.connection, self.call(number), Query::Revisions { from, to }, ReadMode::Local);
+        let explained = |refusal: Refusal| match (refusal.reason(), refusal.text()) {
+            (Reason::Overload, text) if !text.is_empty() => {
+                Status::new(Code::ResourceExhausted, format!("raftkv: {text}"))
+            }
+            _ => refusal.into(),
+        };
+        if let Some(answer) = read.map_err(explained)? {
             // A new watch has no changes yet, because it begins at the pinned revision.
             self.service.answer(answer, self.connection, true, self.pinned, &mut |_, response| {
                 if let Response::Refused(refusal) = response {

@@ -130,7 +130,7 @@ fn visit<'h>(
         // The store was empty when its history began.
         cursor.revision = history.first().previous();
     }
-    let changes = history.changes_after(cursor.revision, cursor.skip, up_to).ok_or(Status::COMPACTED)?;
+    let changes = history.changes_of([&filter.span.from, &filter.span.to], *cursor, up_to).ok_or(Status::COMPACTED)?;
     *cursor = cursor.walk(changes, up_to, accept);
     Ok(())
 }

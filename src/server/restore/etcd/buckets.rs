@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use engine::limits::{KEY_BYTES_MAX, NAMED_LEASES_MAX, STORED_VALUE_BYTES_MAX};
+use engine::limits::{named_leases_max, KEY_BYTES_MAX, STORED_VALUE_BYTES_MAX};
 use engine::snapshot::{ForeignKey, ForeignState};
 use front::etcd::messages::{KeyValue, Permission, PermissionType, Role, StoredLease, User};
 use front::etcd::wire::table::{Malformed, View};
@@ -73,6 +73,7 @@ pub fn read(read_at: ReadAt<'_>, bytes: u64, hash: Hash) -> Result<EtcdSnapshot,
 }
 
 fn check_limits(state: &ForeignState) -> Result<(), ReadError> {
+    let leases_max = named_leases_max(protocol::FEATURE_LEVEL);
     let mut keys = state.keys.iter();
     let text = match keys.find(|(key, stored)| key.len() > KEY_BYTES_MAX || stored.value.len() > STORED_VALUE_BYTES_MAX)
     {
@@ -80,8 +81,8 @@ fn check_limits(state: &ForeignState) -> Result<(), ReadError> {
             let (name, [key, value]) = (key[..key.len().min(100)].escape_ascii(), [key.len(), stored.value.len()]);
             format!("the key `{name}` has {key} bytes and its value {value}, but the limits are 4 KiB and 1.5 MiB")
         }
-        None if state.leases.len() > NAMED_LEASES_MAX => {
-            format!("it has {} leases, but the limit is {NAMED_LEASES_MAX}", state.leases.len())
+        None if state.leases.len() > leases_max => {
+            format!("it has {} leases, but the limit is {leases_max}", state.leases.len())
         }
         None => return Ok(()),
     };

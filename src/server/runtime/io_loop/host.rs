@@ -73,7 +73,7 @@ impl IoHost {
 
     /// Adds a new client's socket to the poll. Returns `None` if this thread has too many connections.
     pub(super) fn register(&mut self, now: Time, stream: Stream) -> io::Result<Option<Accepted>> {
-        if self.sockets.len() >= limits::CLIENT_CONNECTIONS_MAX {
+        if self.sockets.len() >= self.process.config.budgets.connections {
             self.recorder.count(Counter::ClientConnectionsRefused);
             self.process.gauges.refusals.closed(now, Port::Clients, Cause::Limit, &stream);
             self.count_closed();

@@ -5,9 +5,9 @@ use std::ptr::{self, NonNull};
 
 use super::{extra_bytes, node_layout, raw, version_layout, EXPIRY_SHIFT, JUMP_BYTES, JUMP_SHIFT, NAMED};
 use super::{Jump, NewVersion, Node, NodeRef, Version, VersionRef, Wanted};
-use crate::kv::digest;
 use crate::kv::skiplist::blocks::Blocks;
-use crate::kv::sync::{Alive, AtomicPtr};
+use crate::kv::sync::{Alive, AtomicBool, AtomicPtr};
+use crate::kv::OmittedValue;
 use crate::pool::block_bytes;
 
 /// The bytes of the existing keys: their nodes and their newest versions.
@@ -98,6 +98,7 @@ impl Memory {
             prefix: Wanted::prefix_of(key),
             key_bytes: u32::try_from(key.len()).expect("limits.rs bounds a key"),
             height: u8::try_from(height).expect("LEVELS fits"),
+            is_moved: AtomicBool::new(false),
         };
         // SAFETY: we own the allocation exclusively, and it is large enough for header, tower and key. Each part is written where
         // `NodeRef` reads it, with the alignment from `node_layout`.
@@ -119,20 +120,67 @@ impl Memory {
         older: Option<NonNull<Version>>,
         jump: Option<Jump>,
     ) -> NonNull<Version> {
+        let (version, value) = self.version_without_value(new, OmittedValue::of(new.value), older, jump);
+        // SAFETY: the new block has room for a value of this length.
+        unsafe { ptr::copy_nonoverlapping(new.value.as_ptr(), value, new.value.len()) };
+        version
+    }
+
+    /// Like [`Memory::version`], but the value consists of zeroes until [`Memory::fill`] supplies it.
+    pub(in crate::kv::skiplist) fn blank_version(
+        &mut self,
+        new: &NewVersion<'_>,
+        omitted: OmittedValue,
+        older: Option<NonNull<Version>>,
+        jump: Option<Jump>,
+    ) -> NonNull<Version> {
+        let (version, value) = self.version_without_value(new, omitted, older, jump);
+        // SAFETY: the new block has room for a value of this length.
+        unsafe { value.write_bytes(0, omitted.bytes as usize) };
+        version
+    }
+
+    /// Supplies the value of a blank version. Returns false, and changes nothing, if its length or hash is not the expected one.
+    ///
+    /// # Safety
+    /// The version came from this `Memory`, has not been freed, and no reference to its value exists.
+    pub(in crate::kv::skiplist) unsafe fn fill(&mut self, version: NonNull<Version>, value: &[u8]) -> bool {
+        // SAFETY: the version has not been freed.
+        let blank = unsafe { VersionRef::new(version) };
+        let is_expected = blank.omitted_value() == OmittedValue::of(value);
+        if is_expected {
+            // SAFETY: the value follows the optional fields and has this length, and the caller guarantees that nobody reads it.
+            unsafe {
+                let start = version.as_ptr().add(1).cast::<u8>().add(blank.header().extra_bytes());
+                ptr::copy_nonoverlapping(value.as_ptr(), start, value.len());
+            }
+        }
+        is_expected
+    }
+
+    /// Allocates a version, and returns it with the address of its value, which the caller must initialise.
+    #[inline]
+    fn version_without_value(
+        &mut self,
+        new: &NewVersion<'_>,
+        value: OmittedValue,
+        older: Option<NonNull<Version>>,
+        jump: Option<Jump>,
+    ) -> (NonNull<Version>, *mut u8) {
         let ((kind, number), name) = (new.ends.to_wire(), new.ends.lease_name());
         let kind = if name == 0 { kind } else { NAMED };
         let flags = u32::from(kind) << EXPIRY_SHIFT | u32::from(jump.is_some()) << JUMP_SHIFT;
-        let value_bytes = u32::try_from(new.value.len()).expect("limits.rs bounds a value") | flags;
+        assert!(value.bytes < 1 << JUMP_SHIFT, "limits.rs bounds a value");
         let extra_bytes = extra_bytes(flags);
-        let version = self.take(version_layout(extra_bytes + new.value.len())).cast::<Version>();
+        let version = self.take(version_layout(extra_bytes + value.bytes as usize)).cast::<Version>();
         let header = Version {
             alive: Alive::new(),
             revision: new.revision,
             create_revision: new.create_revision,
             version: new.version,
             older: AtomicPtr::new(raw(older)),
-            value_bytes,
-            value_hash: (digest::of_bytes(new.value) >> 32) as u32,
+            value_bytes: value.bytes | flags,
+            value_hash: value.hash,
         };
         // SAFETY: we own the allocation exclusively, and it is large enough for header, expiry, jump and value, in that order. The header's size
         // is a multiple of 8.
@@ -148,9 +196,8 @@ impl Memory {
             if let Some(jump) = jump {
                 after.add(extra_bytes - JUMP_BYTES).cast::<Jump>().write(jump);
             }
-            ptr::copy_nonoverlapping(new.value.as_ptr(), after.add(extra_bytes), new.value.len());
+            (version, after.add(extra_bytes))
         }
-        version
     }
 
     /// # Safety
