@@ -73,6 +73,9 @@ enum SnapshotVerb {
         #[command(flatten)]
         etcd: etcd::RestoreArgs,
     },
+    /// Write a backup as a snapshot that etcd's own tools restore
+    #[command(before_help = CONVERT_EXAMPLES)]
+    Convert(etcd::convert::ConvertArgs),
     /// Make a node write a snapshot to its data directory now
     Take(cli::TakeArgs),
     /// Show the metadata in a snapshot file's header and footer
@@ -231,6 +234,12 @@ Examples:
   raftkv --endpoints db1:7400 snapshot save --local b.snap
                                      its local state; needs no majority";
 
+const CONVERT_EXAMPLES: &str = "\
+Examples:
+  raftkv snapshot save b.snap
+  raftkv snapshot convert --to etcd b.snap etcd.db
+  etcdutl snapshot restore etcd.db --data-dir /var/lib/etcd";
+
 const RESTORE_EXAMPLES: &str = "\
 Examples:
   raftkv snapshot restore b.snap --data d0 --id 0
@@ -381,6 +390,11 @@ fn run_snapshot(verb: &SnapshotVerb, globals: &cli::Globals) -> ExitCode {
     match verb {
         SnapshotVerb::Save(arguments) => cli::save_snapshot(arguments, globals, check_snapshot),
         SnapshotVerb::Restore { file, node, etcd } => restore(file, node, *etcd, globals),
+        SnapshotVerb::Convert(arguments) => match etcd::convert::convert(arguments) {
+            Ok(converted) if as_json => cli::print(&converted.json().to_string()),
+            Ok(converted) => cli::print(&converted.to_string()),
+            Err(error) => cli::refuse(error.code().0, error.code().1, error.to_string(), error.hint(), globals),
+        },
         SnapshotVerb::Take(arguments) => cli::take_snapshot(arguments, globals),
         SnapshotVerb::Inspect { file, etcd } => inspect::run(file, false, *etcd, as_json).into(),
         SnapshotVerb::Verify { file, etcd } => inspect::run(file, true, *etcd, as_json).into(),

@@ -108,8 +108,7 @@ fn restore_on(
         Source::File(path) => match etcd::read(disk, path, args.read)? {
             Some(snapshot) => {
                 let origin = Origin::Etcd(etcd::EtcdSummary::of(&snapshot, args.read), args.jump());
-                let convert =
-                    move || snapshot.state.write(disk, &converted).and_then(|_| Backup::open(disk, &converted));
+                let convert = move || snapshot.write(disk, &converted).and_then(|_| Backup::open(disk, &converted));
                 disk.create_dir(dir)?;
                 return create(disk, || Ok((convert()?, origin)), node, random, set_owner);
             }

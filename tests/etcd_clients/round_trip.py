@@ -3,7 +3,7 @@
 
     round_trip.py RAFTKV PORT
 
-The servers run one after the other, on loopback at PORT and the two ports above it. `etcd` and `etcdctl` come from the path.
+The servers run one after the other, on loopback at PORT and the two ports above it.
 """
 
 import base64
@@ -75,7 +75,9 @@ def is_healthy():
 
 
 def etcd(data):
-    urls = f"--listen-client-urls http://{CLIENT} --advertise-client-urls http://{CLIENT} --listen-peer-urls http://{PEER}"
+    urls = (
+        f"--listen-client-urls http://{CLIENT} --advertise-client-urls http://{CLIENT} --listen-peer-urls http://{PEER}"
+    )
     return server(f"etcd --data-dir {data} {ETCD_MEMBER} {urls}")
 
 
@@ -108,7 +110,9 @@ def fill():
 def permitted(token):
     """The keys that a client may read, and those that it may write. Nothing is written."""
     reads = [key for key in TRIED if "header" in call("kv/range", {"key": b64(key)}, token)]
-    writes = [key for key in TRIED if "header" in call("kv/txn", {"failure": [{"request_put": {"key": b64(key)}}]}, token)]
+    writes = [
+        key for key in TRIED if "header" in call("kv/txn", {"failure": [{"request_put": {"key": b64(key)}}]}, token)
+    ]
     return reads, writes
 
 
@@ -141,12 +145,17 @@ def check_move(before, after):
 
 def use_raftkv():
     """Adds what only raftkv has. Returns the keys that must expire."""
-    for line in ["user add late --new-user-password pw-late", "user grant-role late reader", "put key/0 changed", "del key/7"]:
+    for line in [
+        "user add late --new-user-password pw-late",
+        "user grant-role late reader",
+        "put key/0 changed",
+        "del key/7",
+    ]:
         etcdctl(f"{ROOT} {line}")
     raftkv("user add native --new-password-file password")
     raftkv("user grant native read,write own/")
     raftkv("put timed yes --ttl 1h")
-    lease = json.loads(raftkv("lease open --ttl 1h -o json"))["lease"]
+    lease = json.loads(raftkv("lease open --ttl 1h -o json"))["session"]
     raftkv(f"put owned yes --lease {lease}")
     return [b64("timed"), b64("owned")]
 

@@ -33,7 +33,7 @@ const MODULES: &[(&str, &[&str])] = &[
     ("space", &["protocol", "disk", "limits"]),
     ("replica", &["health", "raft", "kv", "protocol", "time", "limits", "exit"]),
     ("snapshot", &["kv", "disk", "protocol", "limits", "exit"]),
-    ("restore", &["protocol", "disk", "limits", "wal", "replica", "snapshot", "front"]),
+    ("restore", &["protocol", "disk", "limits", "kv", "wal", "replica", "snapshot", "front"]),
     ("layout", &["disk", "restore", "notation"]),
     ("inspect", &["disk", "snapshot", "restore"]),
     ("recover", &["protocol", "disk", "kv", "wal", "replica", "snapshot", "restore", "layout", "notation"]),

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
 use protocol::command::Command;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::history::HISTORY_LEVEL;
+use protocol::roles::ROLES_LEVEL;
 use protocol::transaction::Expiry;
 use protocol::{ClusterId, EntryId, Incarnation, Index, LogTime, NodeId, Position, SessionId, Term};
 
@@ -14,7 +16,7 @@ use super::{SnapshotError, Summary};
 use crate::disk::Disk;
 use crate::kv::sessions::Origin;
 use crate::kv::snapshot::Header;
-use crate::kv::{Bounds, Features, Item, Store, Versioned};
+use crate::kv::{Bounds, Features, Item, Store, Users, Versioned};
 
 /// The log time of such a backup, which is the start of 2026. It is fixed because every node must write the same file.
 const LOG_TIME: LogTime = LogTime(1_767_225_600_000);
@@ -26,6 +28,7 @@ pub struct ForeignState {
     pub keys: BTreeMap<Vec<u8>, ForeignKey>,
     /// The time to live in milliseconds of each named lease, by name.
     pub leases: BTreeMap<u64, u64>,
+    pub users: Arc<Users>,
 }
 
 #[derive(Debug)]
@@ -39,7 +42,7 @@ pub struct ForeignKey {
 }
 
 impl ForeignState {
-    /// Writes the backup, which has history on and no users. Each lease starts with its whole time to live.
+    /// Writes the backup, which has history on. Each lease starts with its whole time to live.
     pub fn write(&self, disk: &Disk, path: &Path) -> Result<Summary, SnapshotError> {
         let (mut store, mut ids) = (Store::new(), BTreeMap::new());
         for (id, (&name, &ttl_ms)) in (1..).zip(&self.leases) {
@@ -70,10 +73,10 @@ impl ForeignState {
             configuration: None,
             features: Features {
                 has_expiry: true,
-                level: HISTORY_LEVEL,
+                level: if self.users.are_initial() { HISTORY_LEVEL } else { ROLES_LEVEL },
                 history: Some(Bounds::default().restarted_at(index, LOG_TIME)),
             },
-            users: Default::default(),
+            users: self.users.clone(),
         };
         let mut writer = BlockingWriter::create(disk, path, &header)?;
         writer.items(self.keys.iter().map(

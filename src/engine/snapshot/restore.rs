@@ -77,6 +77,18 @@ impl Backup {
         path: &Path,
         apply: fn(&mut Store, &[Entry]) -> Result<(), String>,
     ) -> Result<Backup, SnapshotError> {
+        let (header, store) = self.load(apply, &mut |_| {})?;
+        offline::write(&self.disk, path, &header, &store)?;
+        Backup::open(&self.disk, path)
+    }
+
+    /// Loads the state, and executes the entries of [`Backup::log`] with `apply`. `on_keys` gets the number of keys
+    /// in each block that is loaded.
+    pub fn load(
+        &self,
+        apply: fn(&mut Store, &[Entry]) -> Result<(), String>,
+        on_keys: &mut dyn FnMut(usize),
+    ) -> Result<(Header, Store), SnapshotError> {
         let damaged = |reason| SnapshotError::damaged(&self.path, Damaged { offset: self.summary.bytes, reason });
         let load = |state: &mut PartialState| std::mem::take(state).finish().map(Store::restore).map_err(damaged);
         let mut state = PartialState::default();
@@ -84,6 +96,9 @@ impl Backup {
         let verified = backup_file::read_file(&self.disk, &self.path, &mut |part| {
             let entry = match part {
                 Part::Snapshot(piece) => {
+                    if let Piece::Items(items) = &piece {
+                        on_keys(items.clone().count());
+                    }
                     state.add(piece);
                     return Ok(());
                 }
@@ -98,8 +113,7 @@ impl Backup {
         let store = store.map_or_else(|| load(&mut state), Ok)?;
         let position = verified.log.map_or(verified.header.position, |log| log.last);
         let header = Header { position, features: store.features(), users: store.users().clone(), ..verified.header };
-        offline::write(&self.disk, path, &header, &store)?;
-        Backup::open(&self.disk, path)
+        Ok((header, store))
     }
 
     pub fn path(&self) -> &Path {

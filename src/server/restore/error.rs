@@ -32,7 +32,7 @@ pub enum RestoreError {
     NotEtcd,
     /// The node has diverged, and the backup has entries that may be uncommitted.
     Uncertain,
-    /// The snapshot of etcd exceeds a limit.
+    /// The snapshot of etcd exceeds a limit, or has a user or role that cannot be kept.
     EtcdUnsupported(String),
     /// A snapshot of etcd was given as a pipe.
     EtcdStream,
@@ -87,7 +87,7 @@ impl RestoreError {
                     .to_owned()
             }
             RestoreError::NotEtcd => "leave it out: the revisions jump far enough by themselves".to_owned(),
-            RestoreError::EtcdUnsupported(_) => "remove that from etcd, and take a new snapshot".to_owned(),
+            RestoreError::EtcdUnsupported(_) => "change or remove that in etcd, and take a new snapshot".to_owned(),
             RestoreError::EtcdStream => "save it to a file, and name that file".to_owned(),
             RestoreError::InUse(_) => "stop the server, or name another directory".to_owned(),
             _ if self.is_full() => "free some space, or name a directory on another disk".to_owned(),

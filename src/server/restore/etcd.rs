@@ -1,20 +1,23 @@
-//! Recognises and reads a snapshot of etcd, for `snapshot restore`, `inspect` and `verify`.
+//! Recognises and reads a snapshot of etcd, for `snapshot restore`, `inspect` and `verify`. [`convert`] writes one.
 
 mod bolt;
 mod buckets;
+pub mod convert;
+mod users;
 
 use std::fmt;
 use std::io::{Cursor, IsTerminal as _, Read, Write as _};
 use std::path::Path;
 
-use engine::disk::Disk;
+use engine::disk::{Disk, File};
 use engine::limits::RESTORE_ETCD_REVISIONS_SKIPPED;
+use engine::snapshot::ForeignState;
 use serde_json::{json, Value};
 
 use super::RestoreError;
 pub use bolt::Hash;
 use bolt::{is_bolt, ReadError, RECOGNISED_BY};
-pub use buckets::{read as read_buckets, EtcdSnapshot};
+pub use buckets::read as read_buckets;
 
 /// Progress is shown each time this many more bytes have been read.
 const PROGRESS_BYTES: u64 = 64 << 20;
@@ -47,7 +50,9 @@ pub struct EtcdSummary {
     revision: u64,
     keys: usize,
     leases: usize,
-    user_commands: Vec<String>,
+    users: usize,
+    roles: usize,
+    needs_login: bool,
     is_hash_checked: bool,
 }
 
@@ -58,10 +63,8 @@ impl RestoreArgs {
 }
 
 /// Reads and checks the whole file. Returns `None` if it is not in etcd's format, or cannot be opened.
-pub fn read(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<EtcdSnapshot>, RestoreError> {
-    let mut start = [0; RECOGNISED_BY];
-    let is_etcd = |file: &engine::disk::File| file.read_at(0, &mut start).is_ok() && is_bolt(&start);
-    let Some(file) = disk.open_to_read(path).ok().filter(is_etcd) else { return Ok(None) };
+pub fn read(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<ForeignState>, RestoreError> {
+    let Some(file) = open(disk, path) else { return Ok(None) };
     let (bytes, mut read, shows_progress) =
         (file.size().map_err(RestoreError::io("read", path))?, 0, std::io::stderr().is_terminal());
     let mut read_at = |offset, buffer: &mut [u8]| {
@@ -87,6 +90,12 @@ pub fn read(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<EtcdSnaps
     })
 }
 
+/// Opens a file, if it begins like one of etcd.
+fn open(disk: &Disk, path: &Path) -> Option<File> {
+    let mut start = [0; RECOGNISED_BY];
+    disk.open_to_read(path).ok().filter(|file| file.read_at(0, &mut start).is_ok() && is_bolt(&start))
+}
+
 /// Refuses a snapshot of etcd that arrives as a stream, because its pages are read out of order. Returns any other stream whole.
 pub fn refuse_stream(mut stream: Box<dyn Read>) -> Result<Box<dyn Read>, RestoreError> {
     let mut start = Vec::new();
@@ -101,20 +110,23 @@ pub fn refuse_stream(mut stream: Box<dyn Read>) -> Result<Box<dyn Read>, Restore
 }
 
 impl EtcdSummary {
-    pub fn of(EtcdSnapshot { state, user_commands }: &EtcdSnapshot, args: ReadArgs) -> EtcdSummary {
+    pub fn of(state: &ForeignState, args: ReadArgs) -> EtcdSummary {
         EtcdSummary {
             revision: state.revision.0,
             keys: state.keys.len(),
             leases: state.leases.len(),
-            user_commands: user_commands.clone(),
+            users: state.users.table().accounts.len() - 1,
+            roles: state.users.roles().iter().filter(|role| !role.is_implicit).count(),
+            needs_login: state.users.is_restricted(),
             is_hash_checked: !args.skip_hash_check,
         }
     }
 
     pub fn json(&self) -> Value {
+        // Scripts may run the released field `user_commands`, for which nothing is left to do.
         json!({
-            "revision": self.revision, "keys": self.keys, "leases": self.leases, "user_commands": self.user_commands,
-            "hash_checked": self.is_hash_checked,
+            "revision": self.revision, "keys": self.keys, "leases": self.leases, "users": self.users,
+            "roles": self.roles, "authentication": self.needs_login, "user_commands": [], "hash_checked": self.is_hash_checked,
         })
     }
 }
@@ -122,17 +134,13 @@ impl EtcdSummary {
 impl fmt::Display for EtcdSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "a snapshot of etcd at revision {}; keys: {}, leases: {}", self.revision, self.keys, self.leases)?;
+        if self.users + self.roles > 0 {
+            let state = if self.needs_login { "on" } else { "off" };
+            write!(f, "\nusers: {}, roles: {}; authentication is {state}", self.users, self.roles)?;
+        }
         if !self.is_hash_checked {
             write!(f, "\nwarning: no SHA-256 was checked, so the file may be damaged. A member's own file")?;
             write!(f, "\nalso lacks the writes that are only in etcd's log, unless etcd stopped cleanly.")?;
-        }
-        if !self.user_commands.is_empty() {
-            write!(f, "\nAuthentication was on in etcd, but users are not carried over, so every client may")?;
-            write!(
-                f,
-                "\ndo everything until these commands are run on the new cluster:\n  {}",
-                self.user_commands.join("\n  ")
-            )?;
         }
         Ok(())
     }

@@ -31,24 +31,29 @@ fn restore_with(cluster: &Cluster, node: usize, file: &Path, options: &[&str]) -
 }
 
 #[test]
-fn a_snapshot_of_etcd_keeps_its_revisions_and_leases() {
+fn a_snapshot_of_etcd_keeps_its_revisions_leases_and_users_c113() {
     let mut cluster = Cluster::prepare("etcd-migration", 3, Setup::default());
     let file = cluster.dir.join("etcd.db");
     std::fs::write(&file, SNAPSHOT).expect("a file");
     for node in 0..3 {
         let restored = restore(&cluster, node, &file);
         let said = String::from_utf8_lossy(&restored.stdout);
-        for line in [
-            "raftkv user grant root admin ''",
-            "raftkv user grant app read,write 'app/'",
-            "# app had read on \"single\"",
-            "needs a larger\n--bump-revision than 1000000000",
-        ] {
+        for line in ["users: 2, roles: 2; authentication is on", "needs a larger\n--bump-revision than 1000000000"] {
             assert!(said.contains(line), "{restored:?}");
         }
     }
     start_all(&mut cluster);
     let (mut etcd, before) = (Gateway::connect(&cluster, 1), serde_json::from_str::<Value>(KEYS).expect("JSON"));
+    let may = |etcd: &mut Gateway, path| {
+        ["app/1", "single", "singles"].map(|key| etcd.try_call(path, json!({ "key": b64(key) })).is_ok())
+    };
+    assert_eq!(may(&mut etcd, "kv/range"), [false; 3]);
+    etcd.log_in("app", "secret");
+    assert_eq!(
+        [may(&mut etcd, "kv/range"), may(&mut etcd, "kv/deleterange")],
+        [[true, true, false], [true, false, false]]
+    );
+    etcd.log_in("root", "secret");
     assert_eq!(etcd.call("kv/range", json!({ "key": "AA==", "range_end": "AA==" }))["kvs"], before["kvs"]);
     let last = int(&before["header"]["revision"]);
     let jump = etcd.put("new", "") - last;
@@ -202,7 +207,7 @@ fn a_damaged_snapshot_is_not_saved_and_the_next_attempt_takes_a_new_one() {
 #[test]
 fn a_changed_snapshot_of_etcd_is_refused_or_becomes_a_valid_backup() {
     let target = |data: &[u8]| {
-        support::fuzz::etcd_snapshot(data, |file, bytes| Some(read_buckets(file, bytes, Hash::Ignored).ok()?.state));
+        support::fuzz::etcd_snapshot(data, |file, bytes| read_buckets(file, bytes, Hash::Ignored).ok());
     };
     support::fuzz::replay("etcd_snapshot", target, support::amount(500, 20_000));
 }

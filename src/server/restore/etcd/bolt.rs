@@ -1,8 +1,12 @@
 //! Reads a bbolt file, in which etcd keeps its state. The file is untrusted: every offset is checked, and no page is read twice.
 
+mod writer;
+
 use std::io;
 
-use ring::digest::{Context as Hasher, SHA256};
+use ring::digest::{Context as Hasher, Digest, SHA256};
+
+pub(super) use writer::{Bucket, Writer};
 
 const MAGIC: u32 = 0xed0c_daed;
 const VERSION: u32 = 2;
@@ -141,8 +145,7 @@ fn meta(read_at: ReadAt<'_>, offset: u64, file_bytes: u64) -> Result<Option<Meta
     }
     read_at(offset, &mut page).map_err(ReadError::Io)?;
     let field = |at, bytes| number(&page, PAGE_HEAD_BYTES + at, bytes).unwrap_or(0);
-    let fnv = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
-    let checksum = page[PAGE_HEAD_BYTES..][..META_BYTES].iter().fold(0xcbf2_9ce4_8422_2325, fnv);
+    let checksum = meta_checksum(&page[PAGE_HEAD_BYTES..][..META_BYTES]);
     let is_valid =
         is_bolt(&page) && field(4, 4) == u64::from(VERSION) && field(META_BYTES, 8) == checksum && field(8, 4) >= 512;
     Ok(is_valid.then(|| Meta {
@@ -153,18 +156,29 @@ fn meta(read_at: ReadAt<'_>, offset: u64, file_bytes: u64) -> Result<Option<Meta
     }))
 }
 
+/// FNV-1a with 64 bits.
+fn meta_checksum(fields: &[u8]) -> u64 {
+    fields.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
+}
+
 /// Checks the hash that follows the first `bytes` of the file.
 fn check_hash(read_at: ReadAt<'_>, bytes: u64) -> Result<(), ReadError> {
-    let (mut hasher, mut buffer, mut stored) = (Hasher::new(&SHA256), vec![0; 1 << 20], [0; HASH_BYTES as usize]);
+    let hash = hash_of(read_at, bytes).map_err(ReadError::Io)?;
+    let mut stored = [0; HASH_BYTES as usize];
+    read_at(bytes, &mut stored).map_err(ReadError::Io)?;
+    (hash.as_ref() == stored).then_some(()).ok_or(ReadError::Damaged(bytes, "the SHA-256 at the end does not match"))
+}
+
+/// The SHA-256 of the first `bytes` of the file.
+fn hash_of(read_at: ReadAt<'_>, bytes: u64) -> io::Result<Digest> {
+    let mut hasher = Hasher::new(&SHA256);
+    let mut buffer = vec![0; 1 << 20];
     for offset in (0..bytes).step_by(buffer.len()) {
         let piece = &mut buffer[..(bytes - offset).min(1 << 20) as usize];
-        read_at(offset, piece).map_err(ReadError::Io)?;
+        read_at(offset, piece)?;
         hasher.update(piece);
     }
-    read_at(bytes, &mut stored).map_err(ReadError::Io)?;
-    (hasher.finish().as_ref() == stored)
-        .then_some(())
-        .ok_or(ReadError::Damaged(bytes, "the SHA-256 at the end does not match"))
+    Ok(hasher.finish())
 }
 
 fn leaf(page: &[u8], offset: u64, visit: Visit<'_>) -> Result<(), ReadError> {

@@ -1,27 +1,17 @@
 //! Reads the current keys, the leases and the users from a snapshot of etcd 3.4 to 3.6.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use engine::limits::{named_leases_max, KEY_BYTES_MAX, STORED_VALUE_BYTES_MAX};
 use engine::snapshot::{ForeignKey, ForeignState};
-use front::etcd::messages::{KeyValue, Permission, PermissionType, Role, StoredLease, User};
-use front::etcd::wire::table::{Malformed, View};
-use protocol::keys::prefix_end;
-use protocol::users::is_name;
+use front::etcd::messages::{KeyValue, StoredLease};
+use front::etcd::wire::table::Malformed;
 use protocol::Index;
 
 use super::bolt::{File, Hash, ReadAt, ReadError};
 
-/// The contents of a snapshot.
-#[derive(Debug, Default)]
-pub struct EtcdSnapshot {
-    pub state: ForeignState,
-    /// If authentication was on: the shell commands that give the same permissions, with comments on those that cannot be given.
-    pub user_commands: Vec<String>,
-}
-
 /// Reads and checks a whole file of `bytes` bytes.
-pub fn read(read_at: ReadAt<'_>, bytes: u64, hash: Hash) -> Result<EtcdSnapshot, ReadError> {
+pub fn read(read_at: ReadAt<'_>, bytes: u64, hash: Hash) -> Result<ForeignState, ReadError> {
     let (mut file, mut state) =
         (File::open(read_at, bytes, hash)?, ForeignState { revision: Index(1), ..ForeignState::default() });
     // Each change is stored under its revision, an underscore and a sequence number. A removal has one more byte.
@@ -69,7 +59,7 @@ pub fn read(read_at: ReadAt<'_>, bytes: u64, hash: Hash) -> Result<EtcdSnapshot,
         Ok(())
     })?;
     check_limits(&state)?;
-    Ok(EtcdSnapshot { state, user_commands: user_commands(&mut file)? })
+    Ok(ForeignState { users: Arc::new(super::users::read(&mut file)?), ..state })
 }
 
 fn check_limits(state: &ForeignState) -> Result<(), ReadError> {
@@ -87,65 +77,6 @@ fn check_limits(state: &ForeignState) -> Result<(), ReadError> {
         None => return Ok(()),
     };
     Err(ReadError::Unsupported(text))
-}
-
-fn user_commands(file: &mut File<'_>) -> Result<Vec<String>, ReadError> {
-    let (mut is_enabled, mut roles, mut commands) = (false, BTreeMap::new(), Vec::new());
-    file.bucket("auth", &mut |name, value| {
-        is_enabled |= name == b"authEnabled" && value == [1];
-        Ok(())
-    })?;
-    if !is_enabled {
-        return Ok(commands);
-    }
-    file.bucket("authRoles", &mut |name, role| {
-        roles.insert(name.to_vec(), role.to_vec());
-        Ok(())
-    })?;
-    file.bucket("authUsers", &mut |name, user| {
-        let Some(name) = str::from_utf8(name).ok().filter(|name| is_name(name) && is_plain(name.as_bytes())) else {
-            commands.push(format!("# the user \"{}\" needs another name", name.escape_ascii()));
-            return Ok(());
-        };
-        let user = User::decode(user)?;
-        let option = if user.password.is_empty() { " --no-password" } else { "" };
-        commands.push(format!("raftkv user add {name}{option}"));
-        for role in user.roles.iter() {
-            commands.extend((role == b"root").then(|| format!("raftkv user grant {name} admin ''")));
-            let Some(role) = roles.get(role) else { continue };
-            for permission in Role::decode(role)?.key_permission.iter() {
-                commands.push(grant(name, &Permission::decode(permission)?));
-            }
-        }
-        Ok(())
-    })?;
-    commands.push("raftkv user revoke default read,write ''".to_owned());
-    Ok(commands)
-}
-
-fn grant(user: &str, permission: &View<'_, Permission>) -> String {
-    let rights = match permission.perm_type {
-        Some(PermissionType::Read) => "read",
-        Some(PermissionType::Write) => "write",
-        _ => "read,write",
-    };
-    let prefix = match (permission.key, permission.range_end) {
-        ([] | [0], [0]) => &[][..],
-        (key, end) if !end.is_empty() && end == prefix_end(key) && is_plain(key) => key,
-        (key, end) => {
-            let range = if end.is_empty() { String::new() } else { format!(" up to \"{}\"", end.escape_ascii()) };
-            return format!(
-                "# {user} had {rights} on \"{}\"{range}: grant a prefix that covers it",
-                key.escape_ascii()
-            );
-        }
-    };
-    format!("raftkv user grant {user} {rights} '{}'", prefix.escape_ascii())
-}
-
-/// Whether a shell and the command line both take this text as it is.
-fn is_plain(text: &[u8]) -> bool {
-    text.iter().all(|byte| byte.is_ascii_alphanumeric() || b"/._-@+=".contains(byte)) && !text.starts_with(b"-")
 }
 
 impl From<Malformed> for ReadError {
