@@ -259,8 +259,8 @@ fn main() -> ExitCode {
     let empty = forget_empty_variables();
     system::fail_beyond_file_size_limit();
     let typed: Vec<OsString> = std::env::args_os().collect();
-    if typed.first().and_then(|program| Path::new(program).file_name()).is_some_and(|name| name == "etcd") {
-        return as_etcd::etcd(typed[1..].to_vec(), &empty);
+    if let Some(code) = as_etcd::run(&typed, &empty) {
+        return code;
     }
     if typed.get(1).is_some_and(|command| command == "serve" || command == "config") {
         forget_variables_of_clients();

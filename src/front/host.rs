@@ -52,7 +52,7 @@ pub trait Host {
 
     fn members(&self) -> Members;
 
-    /// The metrics, in the text format of Prometheus.
+    /// The node's metrics, under raftkv's names and under etcd's, in the text format of Prometheus.
     fn metrics(&self) -> String;
 
     /// Shows or changes the filter of the server log. Returns the filter in force, or an error message.

@@ -28,5 +28,5 @@ mod sampler;
 pub use connections::{Accepted, ClientInfo, Connections, Settings};
 pub use host::{BackupRead, Closed, Host, NewPassword, Received};
 pub use protocols::{Protocol, BARRED};
-pub use requests::{RequestCounts, RequestKind};
+pub use requests::{ErrorKind, RequestCounts, RequestKind};
 pub use sampler::{SampledRequest, Samples};

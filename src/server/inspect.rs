@@ -3,13 +3,14 @@
 use std::io::{self, Write as _};
 use std::path::Path;
 
-use engine::disk::Disk;
+use engine::disk::{Disk, Failed};
 use engine::snapshot::{self, Report, SnapshotError};
 use jiff::Timestamp;
+use ring::digest::{Context, SHA256};
 use serde_json::json;
 
 use crate::restore::etcd::{self, EtcdSummary, ReadArgs};
-use crate::restore::Source;
+use crate::restore::{RestoreError, Source};
 
 /// Prints a snapshot file's metadata or the reason why the file is unusable. Returns the exit code, which is 9 for a damaged file.
 /// A pipe is always read to the end.
@@ -42,6 +43,41 @@ pub fn run(file: &Path, reads_all: bool, args: ReadArgs, as_json: bool) -> u8 {
         _ => ("LOCAL", 1),
     };
     refuse(code, &error.to_string(), error.hint(), as_json)
+}
+
+/// What `etcdutl snapshot status` shows of a file.
+#[derive(Clone, Copy, Debug)]
+pub struct Totals {
+    /// The start of the SHA-256 of the whole file. It is not the number that etcd's tools compute.
+    pub hash: u32,
+    pub revision: u64,
+    pub keys: u64,
+    pub bytes: u64,
+}
+
+/// Verifies a snapshot of etcd or of raftkv. Like etcd's tools, this accepts a member's own `db`, which has no hash.
+pub fn totals(path: &Path) -> Result<Totals, RestoreError> {
+    let disk = Disk::real();
+    let of_etcd = match etcd::read(&disk, path, ReadArgs::default()) {
+        Err(RestoreError::EtcdWithoutHash(_)) => etcd::read(&disk, path, ReadArgs { skip_hash_check: true }),
+        read => read,
+    };
+    let (revision, keys) = match of_etcd? {
+        Some(snapshot) => (snapshot.state.revision.0, snapshot.state.keys.len() as u64),
+        None => snapshot::verify(path).map(|report| (report.summary().position.id.index.0, report.summary().keys))?,
+    };
+    let hash = || {
+        let file = disk.open_to_read(path)?;
+        let (bytes, mut digest, mut buffer) = (file.size()?, Context::new(&SHA256), vec![0; 1 << 20]);
+        for offset in (0..bytes).step_by(buffer.len()) {
+            buffer.truncate((bytes - offset).min(buffer.len() as u64) as usize);
+            file.read_at(offset, &mut buffer)?;
+            digest.update(&buffer);
+        }
+        let start = *digest.finish().as_ref().first_chunk().expect("a digest has 32 bytes");
+        Ok(Totals { hash: u32::from_be_bytes(start), revision, keys, bytes })
+    };
+    hash().map_err(|error| RestoreError::Disk(Failed::to("read", path)(error)))
 }
 
 fn refuse((name, exit): (&str, u8), what: &str, hint: &str, as_json: bool) -> u8 {

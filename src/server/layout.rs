@@ -13,10 +13,12 @@ use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use engine::disk::{Disk, Failed};
+use engine::limits::RESTORE_REVISIONS_SKIPPED;
 use notation::quoted;
 use rustix::fs::{flock, FlockOperation};
 
-use crate::restore;
+use crate::restore::etcd::{self, RestoreArgs};
+use crate::restore::{self, NewNode, RestoreError, RestoredNode, Source};
 
 const MEMBER: &str = "member";
 /// The directory that becomes [`MEMBER`] once it is complete.
@@ -89,6 +91,31 @@ pub fn create<T, E: From<Failed>>(data: &Path, fill: impl FnOnce(&Path) -> Resul
         Ok(made)
     };
     build().inspect_err(|_| drop(fs::remove_dir_all(&unfinished)))
+}
+
+/// Restores `file` as a member in `data`. `node.data` is the result of [`node_dir`].
+pub fn restore(
+    file: &Path,
+    data: &Path,
+    node: NewNode,
+    args: RestoreArgs,
+    random: fn() -> io::Result<u64>,
+) -> Result<RestoredNode, RestoreError> {
+    // etcd's runbooks pass a jump whatever the file. After raftkv's own files, the revisions jump further by themselves.
+    let is_needed = |jump: &u64| *jump > RESTORE_REVISIONS_SKIPPED || etcd::open(&Disk::real(), file).is_some();
+    let args = RestoreArgs { bump_revision: args.bump_revision.filter(is_needed), ..args };
+    let source = Source::open(file)?;
+    if node.data.exists() {
+        return restore::restore(source, &node, args, random);
+    }
+    let place = restore::first_existing(data);
+    create(data, |dir| {
+        let restored = restore::restore(source, &NewNode { data: dir.to_owned(), ..node }, args, random)?;
+        for dir in [NODE, "wal", "snap"].map(|name| dir.with_file_name(name)) {
+            restore::give_to_owner_of(&place, &dir).map_err(Failed::to("change the owner of", &dir))?;
+        }
+        Ok(restored)
+    })
 }
 
 fn prepare(disk: &Disk, member: &Path) -> Result<(), Failed> {

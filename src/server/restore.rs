@@ -229,14 +229,14 @@ fn make(
 }
 
 /// Returns `dir` if it exists, or else its nearest existing ancestor.
-fn first_existing(dir: &Path) -> PathBuf {
+pub(crate) fn first_existing(dir: &Path) -> PathBuf {
     let named = dir.ancestors().filter(|place| *place != Path::new(""));
     named.map(Path::to_owned).find(|place| place.exists()).unwrap_or_else(|| ".".into())
 }
 
 /// Gives the new files and directories the same owner as `place`, the existing directory in which they were created.
 /// Otherwise a restore run as root would create files that the server's user cannot open.
-fn give_to_owner_of(place: &Path, dir: &Path) -> io::Result<()> {
+pub(crate) fn give_to_owner_of(place: &Path, dir: &Path) -> io::Result<()> {
     let owner = std::fs::metadata(place)?;
     let files = std::fs::read_dir(dir)?.map(|file| file.map(|file| file.path())).collect::<io::Result<Vec<_>>>()?;
     let created = dir.ancestors().take_while(|above| *above != place && *above != Path::new(""));

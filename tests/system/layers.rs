@@ -34,7 +34,7 @@ const MODULES: &[(&str, &[&str])] = &[
     ("replica", &["health", "raft", "kv", "protocol", "time", "limits", "exit"]),
     ("snapshot", &["kv", "disk", "protocol", "limits", "exit"]),
     ("restore", &["protocol", "disk", "limits", "kv", "wal", "replica", "snapshot", "front"]),
-    ("layout", &["disk", "restore", "notation"]),
+    ("layout", &["disk", "limits", "restore", "notation"]),
     ("inspect", &["disk", "snapshot", "restore"]),
     ("recover", &["protocol", "disk", "kv", "wal", "replica", "snapshot", "restore", "layout", "notation"]),
     (
@@ -107,8 +107,8 @@ const MODULES: &[(&str, &[&str])] = &[
     (
         "main",
         &[
-            "config", "logging", "runtime", "system", "inspect", "restore", "recover", "snapshot", "protocol",
-            "limits", "cli", "client", "bench", "notation",
+            "config", "logging", "runtime", "system", "inspect", "restore", "recover", "layout", "snapshot",
+            "protocol", "limits", "cli", "client", "bench", "notation",
         ],
     ),
     ("health", &["protocol"]),
@@ -169,7 +169,10 @@ fn rust_files(folder: &Path, out: &mut Vec<PathBuf>) {
 
 /// Every shipped source file with the module that it belongs to. Files named `tests` or `*_tests` are skipped.
 fn sources() -> Vec<(String, PathBuf)> {
-    let mut sources = Vec::from(["src/main.rs", "src/as_etcd.rs"].map(|file| ("main".to_owned(), root().join(file))));
+    let mut sources = Vec::from(
+        ["src/main.rs", "src/as_etcd/mod.rs", "src/as_etcd/etcdutl.rs"]
+            .map(|file| ("main".to_owned(), root().join(file))),
+    );
     for (module, folder) in MEMBERS {
         let mut files = Vec::new();
         rust_files(&root().join(folder), &mut files);

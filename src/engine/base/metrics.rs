@@ -48,6 +48,10 @@ measured! {
         PeerConnections = "peer_connections",
         /// Peer frames received.
         PeerFrames = "peer_frames",
+        /// Bytes sent to peers, without snapshots.
+        PeerBytesSent = "peer_bytes_sent",
+        /// Bytes received from peers, without snapshots.
+        PeerBytesReceived = "peer_bytes_received",
         /// Messages to peers that were dropped because there was no connection or its queue was full.
         PeerMessagesDropped = "peer_messages_dropped",
         /// Old log entries read from disk, in batches.
@@ -118,6 +122,8 @@ measured! {
         QuorumUs = "quorum_us",
         /// Time from queueing AppendEntries until the peer confirms it as durable, in microseconds. One is sampled per peer at a time.
         ReplicateUs = "replicate_us",
+        /// Time from queueing a heartbeat until the peer has answered it, in microseconds. One is sampled per peer at a time.
+        RoundTripUs = "round_trip_us",
         /// Time that an append waited for a peer's log, as reported by the peer, in microseconds. Sampled together with replication time.
         PeerQueueUs = "peer_queue_us",
         /// Duration of a peer's log sync, as reported by the peer, in microseconds. Sampled together with replication time.
@@ -143,7 +149,7 @@ pub enum Unit {
 impl Measure {
     /// Returns whether the histogram is kept separately for each peer.
     pub fn is_per_peer(self) -> bool {
-        matches!(self, Self::ReplicateUs | Self::PeerQueueUs | Self::PeerSyncUs)
+        matches!(self, Self::ReplicateUs | Self::RoundTripUs | Self::PeerQueueUs | Self::PeerSyncUs)
     }
 
     /// Returns the unit, which is derived from the suffix of the name.
@@ -289,6 +295,13 @@ impl Metrics {
     pub fn total(&self, counter: Counter) -> u64 {
         let shards = self.shards();
         shards.iter().map(|shard| shard.counters[counter as usize].load(Ordering::Relaxed)).sum()
+    }
+
+    /// Returns the part of a counter that was recorded for one peer.
+    pub fn total_of(&self, counter: Counter, peer: u32) -> u64 {
+        let shards = self.shards();
+        let of_peer = shards.iter().filter(|shard| shard.is_of(Some(peer)));
+        of_peer.map(|shard| shard.counters[counter as usize].load(Ordering::Relaxed)).sum()
     }
 
     /// Returns the ids of the peers that have a shard from [`Metrics::recorder_of`], in ascending order.

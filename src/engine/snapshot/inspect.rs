@@ -57,6 +57,10 @@ impl Report {
         Report { summary: Summary::new(&header, &footer), header, log, verified: true }
     }
 
+    pub fn summary(&self) -> &Summary {
+        &self.summary
+    }
+
     /// The log time of the backup's last entry.
     pub fn log_time(&self) -> LogTime {
         self.log.map_or(self.summary.position, |log| log.last).log_time

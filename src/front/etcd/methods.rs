@@ -11,7 +11,7 @@ use super::{auth, cluster, election, lease, pages};
 use crate::RequestKind;
 
 pub struct Method {
-    grpc: &'static str,
+    pub grpc: &'static str,
     /// The path in the gateway, after `/v3/`.
     gateway: &'static str,
     pub kind: RequestKind,
@@ -34,7 +34,7 @@ pub enum Shape {
 macro_rules! methods {
     ($($grpc:literal $gateway:literal $kind:ident $shape:ident $(($($argument:expr),*))? $request:ident $reply:ident;)*) => {
         /// The most frequent calls come first.
-        static METHODS: &[Method] = &[
+        pub static METHODS: &[Method] = &[
             $(Method {
                 grpc: $grpc,
                 gateway: $gateway,
@@ -121,6 +121,12 @@ pub fn paths() -> impl Iterator<Item = &'static str> {
 }
 
 impl Method {
+    /// The method's position in [`METHODS`]. A method that is not in the table gets a number beyond its end.
+    #[inline]
+    pub fn number(&self) -> usize {
+        std::ptr::from_ref(self).addr().wrapping_sub(METHODS.as_ptr().addr()) / size_of::<Method>()
+    }
+
     #[inline]
     pub fn find(path: &[u8], is_grpc: bool) -> Result<&'static Method, Status> {
         let is_page = |method: &Method| matches!(method.shape, Shape::Page(..));

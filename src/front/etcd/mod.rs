@@ -20,6 +20,7 @@ pub mod limits;
 mod maintenance;
 pub mod messages;
 mod methods;
+mod metrics;
 mod pages;
 mod status;
 mod watch;
@@ -46,6 +47,7 @@ use call::context::{Context, Halt, Scratch};
 use call::open::{wake, Calls, Intake};
 use call::pool::Pool;
 use call::{Call, Line};
+pub use cluster::member_id;
 pub use maintenance::API_VERSION;
 pub use methods::paths;
 use status::{Code, Status};
@@ -101,6 +103,7 @@ pub struct Shared {
     settings: Settings,
     budget: Arc<Budget>,
     issued: auth::Issued,
+    metrics: metrics::CallMetrics,
     /// The node has caught up with its cluster since it was started.
     has_caught_up: AtomicBool,
 }
@@ -124,7 +127,13 @@ pub(crate) struct Client {
 impl Shared {
     pub fn new(settings: Settings) -> Shared {
         let budget = Arc::new(Budget::new(settings.budget_bytes));
-        Shared { settings, budget, issued: auth::Issued::default(), has_caught_up: AtomicBool::new(false) }
+        Shared {
+            settings,
+            budget,
+            issued: auth::Issued::default(),
+            metrics: Default::default(),
+            has_caught_up: AtomicBool::new(false),
+        }
     }
 
     fn gives_up_on_leader_at(&self, published: &Published) -> Option<Time> {
@@ -141,7 +150,13 @@ impl Default for Shared {
 impl FrontEnd {
     pub(crate) fn new(shared: Arc<Shared>, seed: u64, counts: Counts) -> FrontEnd {
         let scratch = Scratch { transaction: Default::default(), command: Vec::new(), random: SplitMix64::new(seed) };
-        FrontEnd { pool: Pool::new(Arc::clone(&shared.budget)), shared, scratch, counts, is_stopping: false }
+        FrontEnd {
+            pool: Pool::new(Arc::clone(&shared.budget), shared.metrics.add_thread()),
+            shared,
+            scratch,
+            counts,
+            is_stopping: false,
+        }
     }
 
     pub(crate) fn close(&mut self, client: &Client) {
@@ -151,6 +166,16 @@ impl FrontEnd {
 
     /// Takes the buffered input and runs the calls that can continue.
     pub(crate) fn take(&mut self, client: &mut Client, turn: &mut Turn<'_>) -> Step {
+        let (untaken, unsent) = (turn.input.untaken().len(), turn.output.unsent().len());
+        let step = self.serve(client, turn);
+        if !client.calls.has_only_pages {
+            self.pool.counts.transferred(untaken - turn.input.untaken().len(), turn.output.unsent().len() - unsent);
+        }
+        step
+    }
+
+    #[inline]
+    fn serve(&mut self, client: &mut Client, turn: &mut Turn<'_>) -> Step {
         loop {
             let taken = self.take_input(client, turn);
             let had_calls = !client.calls.ready.is_empty() || !client.calls.reset.is_empty();

@@ -78,6 +78,7 @@ pub fn failure_fields(target: &[u8], status: &Status) -> String {
 
 pub fn metrics(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     reply.bytes.raw(context.host.metrics().as_bytes());
+    reply.bytes.raw(context.shared.metrics.text().as_bytes());
     Ok(())
 }
 

@@ -30,7 +30,7 @@ use protocol::format::Member;
 use protocol::NodeId;
 
 pub use commands::{run, ConfigCommand};
-pub use etcd::{help as etcd_help, EtcdArgs};
+pub use etcd::{founder, help as etcd_help, EtcdArgs};
 pub use identity::{endpoints, identity, Identity, IdentityArgs};
 pub use logging::LogSinks;
 use raftkv::runtime::{Config, EtcdMember, ReadsBy};

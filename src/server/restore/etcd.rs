@@ -23,7 +23,7 @@ pub use buckets::read as read_buckets;
 const PROGRESS_BYTES: u64 = 64 << 20;
 
 /// The largest jump of the revisions. With any revision that etcd can reach, the sum fits a signed number of 64 bits.
-const JUMP_MAX: u64 = 1_000_000_000_000_000_000;
+pub const JUMP_MAX: u64 = 1_000_000_000_000_000_000;
 
 /// The option of all commands that read a snapshot of etcd.
 #[derive(clap::Args, Clone, Copy, Debug, Default)]
@@ -60,6 +60,12 @@ impl RestoreArgs {
     pub fn jump(self) -> u64 {
         self.bump_revision.unwrap_or(RESTORE_ETCD_REVISIONS_SKIPPED)
     }
+}
+
+/// Opens the file, if it is in etcd's format.
+pub fn open(disk: &Disk, path: &Path) -> Option<File> {
+    let mut start = [0; RECOGNISED_BY];
+    disk.open_to_read(path).ok().filter(|file| file.read_at(0, &mut start).is_ok() && is_bolt(&start))
 }
 
 /// Reads and checks the whole file. Returns `None` if it is not in etcd's format, or cannot be opened.

@@ -2,11 +2,13 @@
 //! other threads publish. No thread ever waits for the admin thread, so load on the admin port does not affect the others.
 
 mod dashboard;
+mod etcd_metrics;
 mod logins;
 mod metrics;
 mod pages;
 mod pending;
 
+pub(super) use etcd_metrics::text as etcd_metrics_text;
 pub(super) use metrics::text as metrics_text;
 
 use std::io;

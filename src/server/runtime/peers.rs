@@ -180,10 +180,10 @@ impl Peers {
             note(&mut self.unsent, key);
             self.connections[key].socket.send(envelope)
         });
-        if !sent {
-            self.recorder.count(Counter::PeerMessagesDropped);
-        } else if let Some(watch) = self.watches.get_mut(&envelope.to) {
-            watch.sent(envelope);
+        match self.watches.get_mut(&envelope.to) {
+            Some(watch) if sent => watch.sent(envelope),
+            Some(watch) => watch.recorder.count(Counter::PeerMessagesDropped),
+            None => self.recorder.add(Counter::PeerMessagesDropped, (!sent).into()),
         }
     }
 
@@ -210,7 +210,13 @@ impl Peers {
                 note(&mut self.unsent, key); // `finish_dials` checks it in the next iteration
                 continue;
             }
-            match connection.socket.flush() {
+            let queued = connection.socket.queued();
+            let flushed = connection.socket.flush();
+            if let Some(Stage::Up(peer)) = stage {
+                let sent = queued - connection.socket.queued();
+                self.watch(peer).recorder.add(Counter::PeerBytesSent, sent as u64);
+            }
+            match flushed {
                 Ok(true) if stage == Some(Stage::Closing) => self.close(now, key, replica, "refused"),
                 Ok(_) => {}
                 Err(error) => self.close(now, key, replica, &error.to_string()),
@@ -534,6 +540,7 @@ fn take_messages(
     trace: &mut Trace,
 ) -> Result<(), PeerError> {
     let mut spare = Vec::new();
+    let untaken = socket.untaken().len();
     let malformed = |error: FrameError| PeerError::Malformed(error.to_string());
     let unreadable =
         |error: &DecodeError| PeerError::Malformed(format!("node {peer} sent a malformed message: {error}"));
@@ -565,6 +572,7 @@ fn take_messages(
         replica.step(now, Input::Peer(envelope));
     }
     replica.give_back(spare);
+    watch.recorder.add(Counter::PeerBytesReceived, (untaken - socket.untaken().len()) as u64);
     Ok(())
 }
 

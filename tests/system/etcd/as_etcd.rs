@@ -7,10 +7,11 @@ use std::process::Command;
 use protocol::format::{Hello, Member, Purpose};
 use protocol::NodeId;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
-use serde_json::json;
+use serde_json::{json, Value};
+use support::wait_for;
 
 use super::deployed::{plain, request, said, secure, Deployed};
-use super::{b64, pairs, Gateway};
+use super::{b64, pairs, Gateway, LONG};
 use crate::harness::raftkv;
 use crate::tls::pki::{self, Identity};
 
@@ -168,7 +169,7 @@ fn every_command_finds_a_members_files_and_etcd_refuses_them_c123() {
     let mut real = Command::new("timeout");
     real.args(["60", "etcd"]).args(flags.split_whitespace()).current_dir(&deployed.cluster.dir);
     match said(real.output().expect("it runs")) {
-        (127, _) => println!("SKIPPED etcd: not installed"),
+        (127, _) => support::skip("etcd", "etcd is not installed"),
         (code, text) => assert!(code != 124 && text.contains("member/snap/db"), "{code}: {text}"),
     }
     assert_eq!(command(&deployed, "recover save node-0 last.snap").0, 0);
@@ -219,4 +220,83 @@ fn a_peer_needs_a_server_certificate_for_the_host_that_it_claims_c122() {
     let both = issue(&ca, "peer", &["localhost", "db1.example"]);
     assert!(is_answered(&both, "db1.example") && !is_answered(&both, "localhost"));
     assert!(!is_answered(&issue(&ca, "peer", &["localhost", "127.0.0.1"]), "localhost"));
+}
+
+#[test]
+fn etcdutl_restores_and_describes_both_formats() {
+    let mut deployed = Deployed::prepare("as-etcdutl", 3);
+    fs::write(deployed.path("etcd.db"), include_bytes!("etcd-3.4.db")).expect("a file");
+    let status = |deployed: &Deployed, file: &str| -> Value {
+        serde_json::from_slice(&deployed.run("etcdutl", &format!("snapshot status {file} -w json")).stdout)
+            .expect("JSON")
+    };
+    let of_etcd = status(&deployed, "etcd.db");
+    assert_eq!((&of_etcd["revision"], &of_etcd["totalSize"]), (&json!(64), &json!(49_184)), "{of_etcd}");
+    assert!(said(deployed.run("etcdutl", "-w table snapshot status etcd.db")).1.contains("|       64 |"));
+    let restore = |deployed: &Deployed, node, more: &str| {
+        said(deployed.run("etcdutl", &format!("snapshot restore {} {more}", deployed.identity(node, "http"))))
+    };
+    fs::write(deployed.path("cut.db"), &include_bytes!("etcd-3.4.db")[..20_000]).expect("a file");
+    for wrong in ["etcd.db --wal-dir=w", "etcd.db --initial-advertise-peer-urls=http://a:1", "cut.db"] {
+        assert!(restore(&deployed, 0, wrong).0 != 0 && !deployed.path("node-0/member").exists(), "{wrong}");
+    }
+    for file in ["etcd.db", "raftkv.db"] {
+        for node in 0..3 {
+            let (code, text) = restore(&deployed, node, &format!("{file} --bump-revision 1000 --mark-compacted"));
+            assert_eq!(code, 0, "{text}");
+        }
+        assert_eq!(restore(&deployed, 0, file).0, 4, "a member is never replaced");
+        deployed.start_plain("");
+        let (code, text) = command(&deployed, "--endpoints unix:node-1 snapshot save --timeout 60s new.db");
+        assert_eq!(code, 0, "{text}");
+        let saved = status(&deployed, "new.db");
+        assert!(saved["totalKey"] == of_etcd["totalKey"] && saved["revision"].as_u64() > Some(1064), "{saved}");
+        fs::rename(deployed.path("new.db"), deployed.path("raftkv.db")).expect("renamed");
+        for node in 0..3 {
+            deployed.cluster.kill(node);
+            fs::remove_dir_all(deployed.cluster.data(node)).expect("removed");
+        }
+    }
+}
+
+#[test]
+fn the_metrics_have_etcds_series_with_their_meaning_c124() {
+    let mut deployed = Deployed::prepare("as-etcd-metrics", 3);
+    deployed.start_plain("--quota-backend-bytes=8388608");
+    let value = |deployed: &Deployed, node, series: &str| -> f64 {
+        let page = deployed.page(node, "/metrics").expect("a page");
+        let lines = page.lines().filter(|line| line.starts_with(series));
+        lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
+    };
+    let leader =
+        wait_for(LONG, "a leader", || (0..3).find(|node| value(&deployed, *node, "etcd_server_is_leader") == 1.0));
+    let mut gateway = Gateway::connect(&deployed.cluster, leader);
+    (0..3).for_each(|_| _ = gateway.put("k", &"v".repeat(10_000)));
+    gateway.try_call("kv/put", json!({})).expect_err("there is no key");
+    drop(
+        Gateway::connect(&deployed.cluster, leader)
+            .stream("watch", &[json!({ "create_request": { "key": b64("k") } })]),
+    );
+    let put = r#"grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary""#;
+    let handled = |code: &str, method: &str| format!(r#"grpc_server_handled_total{{grpc_code="{code}",{method}"#);
+    for (series, range) in [
+        (format!("grpc_server_started_total{{{put}"), 4.0..=4.0),
+        (handled("OK", put), 3.0..=3.0),
+        (handled("InvalidArgument", put), 1.0..=1.0),
+        (handled("Canceled", r#"grpc_method="Watch""#), 1.0..=1.0),
+        (format!("grpc_server_handling_seconds_count{{{put}"), 4.0..=4.0),
+        ("etcd_server_has_leader".to_owned(), 1.0..=1.0),
+        ("etcd_server_quota_backend_bytes".to_owned(), 8_388_608.0..=8_388_608.0),
+        ("etcd_mvcc_db_total_size_in_bytes".to_owned(), 1e4..=4e6),
+        ("etcd_network_client_grpc_received_bytes_total".to_owned(), 4e4..=5e4),
+        ("etcd_network_peer_sent_bytes_total{To=".to_owned(), 6e4..=1e7),
+        ("etcd_network_peer_round_trip_time_seconds_count{To=".to_owned(), 1.0..=1e6),
+        ("etcd_disk_wal_fsync_duration_seconds_count".to_owned(), 3.0..=1e3),
+    ] {
+        wait_for(LONG, &series, || range.contains(&value(&deployed, leader, &series)).then_some(()));
+    }
+    let failures = |deployed: &Deployed| value(deployed, leader, "etcd_network_peer_sent_failures_total{To=");
+    let before = failures(&deployed);
+    deployed.cluster.kill((leader + 1) % 3);
+    wait_for(LONG, "messages to a dead member fail", || (failures(&deployed) > before + 1.0).then_some(()));
 }

@@ -5,6 +5,7 @@ mod bench;
 mod clients;
 mod commands;
 mod deployed;
+mod deployers;
 mod etcdctl;
 mod faults;
 mod keys;

@@ -23,10 +23,10 @@ use self::work::{Task, Work};
 use crate::etcd::limits::{COLLECTED_BYTES_MAX, PIECE_BYTES};
 use crate::etcd::messages::RangeRequest;
 use crate::etcd::methods::{Method, Shape};
-use crate::etcd::pages;
 use crate::etcd::status::Status;
 use crate::etcd::watch::Watches;
 use crate::etcd::wire::json;
+use crate::etcd::{metrics, pages};
 use crate::http::{ErrorCode, Head, StreamId, Transport};
 use crate::RequestKind;
 
@@ -61,6 +61,9 @@ pub struct Call {
     is_mid_message: bool,
     /// The time since which the call has waited for its client.
     pub stalled_since: Option<Time>,
+    pub opened: Time,
+    /// The code of the call's status, once it has one.
+    pub code: Option<u8>,
     /// The memory that is counted for the call.
     pub counted: usize,
     pub is_ready: bool,
@@ -82,6 +85,7 @@ impl Call {
         self.headers.clear();
         self.inbox.clear();
         self.reply.clear();
+        self.code = None;
         (self.failure, self.login, self.collected, self.stalled_since, self.counted) = Default::default();
         (self.is_answered, self.has_head, self.is_mid_message, self.is_ready, self.is_held) = Default::default();
         self.compacted = None;
@@ -162,6 +166,7 @@ impl Call {
     /// Ends the call with an error. The gateway sends an error as a last reply, which may halt like any other.
     #[cold]
     pub fn fail(&mut self, status: &Status, context: &mut Context<'_>, line: &mut Line<'_>) -> Result<(), Halt> {
+        self.code.get_or_insert(status.code as u8);
         let has_promised_length = self.has_head && !self.headers.is_grpc && !self.method.is_some_and(Method::is_stream);
         if self.is_mid_message || has_promised_length {
             line.transport.reset(self.stream, ErrorCode::Internal, line.out);
@@ -299,6 +304,7 @@ impl Call {
 
     #[inline]
     fn end(&mut self, line: &mut Line<'_>) {
+        self.code.get_or_insert(metrics::OK);
         self.send_head(self.head(), line);
         let trailers: &[(&str, &[u8])] = if self.headers.is_grpc { &[("grpc-status", b"0")] } else { &[] };
         line.transport.finish(self.stream, None, trailers, line.out);

@@ -103,6 +103,8 @@ impl Intake<'_> {
         } else {
             wake(&mut call, &mut self.calls.ready);
         }
+        call.opened = self.now;
+        call.method.inspect(|method| self.pool.counts.started(method));
         self.counts.requests(call.kind(), 1);
         self.calls.open.push(stream, call);
         self.calls.next_sweep = Time(0);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use engine::replica::ConnectionId;
 use engine::service::{Call as ServiceCall, Caller, Connection, Route, Service, Tag, Write};
-use engine::time::Span;
+use engine::time::{Span, Time};
 use protocol::{Entry, UserId};
 
 use super::budget::{Budget, Reservation, Tally};
@@ -13,6 +13,7 @@ use super::context::Context;
 use super::work::Task;
 use super::Call;
 use crate::etcd::limits::{BUDGET_BYTES_PER_CALL, TIMEOUT_MS};
+use crate::etcd::metrics::{Cells, CANCELED};
 use crate::etcd::status::{Code, Status};
 use crate::http::StreamId;
 
@@ -27,6 +28,9 @@ pub struct Pool {
     #[allow(clippy::vec_box, reason = "calls move between collections, and are large")]
     spare: Vec<Box<Call>>,
     budget: Arc<Budget>,
+    pub counts: Arc<Cells>,
+    /// The last time at which a call ended by itself.
+    now: Time,
     /// The memory that calls hold without a reservation.
     held: Tally,
     calls: Tally,
@@ -37,9 +41,18 @@ pub struct Pool {
 }
 
 impl Pool {
-    pub fn new(budget: Arc<Budget>) -> Pool {
+    pub fn new(budget: Arc<Budget>, counts: Arc<Cells>) -> Pool {
         let (held, calls) = Default::default();
-        Pool { spare: Vec::new(), budget, held, calls, waiting: BTreeMap::new(), withdrawals: Vec::new() }
+        Pool {
+            spare: Vec::new(),
+            budget,
+            counts,
+            now: Time(0),
+            held,
+            calls,
+            waiting: BTreeMap::new(),
+            withdrawals: Vec::new(),
+        }
     }
 
     /// Returns a new call, which must later be passed to [`Pool::end`] or [`Pool::forget`].
@@ -140,6 +153,7 @@ impl Pool {
     /// Takes back a call that has ended.
     #[inline]
     pub fn end(&mut self, mut call: Box<Call>, context: &mut Context<'_>) {
+        self.now = context.service.now();
         self.forget(&call);
         call.work.end(call.stream, context);
         if self.spare.len() < SPARE_MAX {
@@ -153,6 +167,9 @@ impl Pool {
     pub fn forget(&mut self, call: &Call) {
         self.held.own -= call.counted;
         self.calls.own -= 1;
+        if let Some(method) = call.method {
+            self.counts.ended(method, call.code.unwrap_or(CANCELED), self.now.since(call.opened));
+        }
         if let Some(reservation) = &call.inbox.reservation {
             self.waiting.remove(&reservation.ticket);
         }

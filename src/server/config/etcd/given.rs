@@ -44,6 +44,10 @@ impl EtcdArgs {
         EtcdArgs { words, variables: std::env::vars_os().filter(is_etcds).collect() }
     }
 
+    pub fn without_variables(words: Vec<OsString>) -> EtcdArgs {
+        EtcdArgs { words, variables: Vec::new() }
+    }
+
     /// Returns true if the command line has this switch, such as `version`.
     pub fn has_switch(&self, name: &str) -> bool {
         let is_switch =

@@ -3,14 +3,16 @@
 use std::path::PathBuf;
 
 use client::Address;
+use engine::limits::MEMBERS_MAX;
 use notation::Peers;
 use protocol::format::Member;
 use protocol::{Incarnation, NodeId};
 
-use super::given::Given;
+use super::given::{EtcdArgs, Given};
 use super::go;
 use crate::value::Id;
-use crate::{refuse, ConfigError, Settings};
+use crate::{refuse, ConfigError, Identity, Settings};
+use raftkv::layout::{self, Layout};
 use raftkv::runtime::{EtcdMember, InitialMember, Url};
 
 pub(super) const CLIENT_URL: &str = "http://localhost:2379";
@@ -45,6 +47,31 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
         forces_new_cluster: given.is_on("force-new-cluster")?,
         learners_max: usize::try_from(learners_max).unwrap_or(usize::MAX),
     })
+}
+
+/// Returns the node that `etcdutl snapshot restore` creates. All founders must get the same list of members, so it has
+/// no client addresses.
+pub fn founder(args: &EtcdArgs) -> Result<Identity, ConfigError> {
+    let given = Given::read(args)?;
+    let EtcdMember { data_dir, peer_urls, initial_cluster, .. } = read(&given)?;
+    let own = Url::first(&peer_urls);
+    let of_member = |(id, member): (u32, &InitialMember)| Member {
+        id: NodeId(id),
+        peer_address: Url::first(&member.peer_urls).address.clone(),
+        ..Member::default()
+    };
+    let members: Vec<Member> = (0..).zip(&initial_cluster).map(of_member).collect();
+    let Some(id) = members.iter().find(|member| member.peer_address == own.address).map(|member| member.id) else {
+        return refuse(format!(
+            "--initial-cluster does not list {}, this member's --initial-advertise-peer-urls",
+            own.text
+        ));
+    };
+    if members.len() > MEMBERS_MAX {
+        return refuse(format!("--initial-cluster names {} members; the maximum is {MEMBERS_MAX}", members.len()));
+    }
+    let node_dir = layout::node_dir(&data_dir, Layout::Member).map_err(ConfigError::Refused)?;
+    Ok(Identity { id, data: data_dir, node_dir, members })
 }
 
 /// Returns the URLs of a flag, or `default` if that is not empty.

@@ -28,6 +28,7 @@ use super::value::{Bounds, Listen, Names, OptionalTimeout};
 use super::{refuse, ConfigError, Settings};
 pub use given::EtcdArgs;
 use given::Given;
+pub use member::founder;
 use raftkv::net::tls::Restrictions;
 use raftkv::runtime::{EtcdMember, Url};
 pub use table::help;

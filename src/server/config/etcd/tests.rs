@@ -226,7 +226,7 @@ fn no_flag_that_restricts_access_is_ignored_c120() {
 #[test]
 fn the_table_knows_every_flag_of_the_installed_etcd() {
     let Ok(output) = std::process::Command::new("etcd").arg("--help").output() else {
-        return println!("SKIPPED etcd: not installed");
+        return support::skip("etcd", "etcd is not installed");
     };
     let help = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     let flags: Vec<&str> = help.lines().filter_map(|line| line.strip_prefix("  --")?.split(' ').next()).collect();

@@ -3,7 +3,7 @@
 use std::fmt::{Display, Write as _};
 use std::time::Duration;
 
-use engine::metrics::{Counter, Measure, Metrics, Unit};
+use engine::metrics::{CoarseHistogram, Counter, Measure, Metrics, Unit};
 use engine::time::{Span, Time};
 use protocol::reply::Build;
 
@@ -91,17 +91,28 @@ impl Page {
         self.head(&name, "histogram", measure.help());
         let peers = if measure.is_per_peer() { metrics.peers().into_iter().map(Some).collect() } else { vec![None] };
         for peer in peers {
-            let (first, only) = match peer {
-                Some(peer) => (format!("peer=\"{peer}\","), format!("{{peer=\"{peer}\"}}")),
-                None => (String::new(), String::new()),
-            };
-            let histogram = metrics.histogram(measure, peer);
-            let bounds = histogram.buckets.iter().map(|(bound, count)| ((*bound as f64 * scale).to_string(), *count));
-            for (bound, count) in bounds.chain([("+Inf".to_owned(), histogram.count)]) {
-                self.value(&format!("{name}_bucket{{{first}le=\"{bound}\"}}"), count);
-            }
-            self.value(&format!("{name}_sum{only}"), histogram.sum as f64 * scale);
-            self.value(&format!("{name}_count{only}"), histogram.count);
+            let label = peer.map(|peer| format!("peer=\"{peer}\"")).unwrap_or_default();
+            write_histogram(
+                &mut self.text,
+                &format!("raftkv_{name}"),
+                &label,
+                &metrics.histogram(measure, peer),
+                scale,
+            );
         }
     }
+}
+
+/// Writes the series of one histogram. `label` may be empty, and `scale` converts the values to the unit of `name`.
+pub(super) fn write_histogram(text: &mut String, name: &str, label: &str, histogram: &CoarseHistogram, scale: f64) {
+    let (first, only) = match label {
+        "" => (String::new(), String::new()),
+        label => (format!("{label},"), format!("{{{label}}}")),
+    };
+    let bounds = histogram.buckets.iter().map(|(bound, count)| ((*bound as f64 * scale).to_string(), *count));
+    for (bound, count) in bounds.chain([("+Inf".to_owned(), histogram.count)]) {
+        let _ = writeln!(text, "{name}_bucket{{{first}le=\"{bound}\"}} {count}");
+    }
+    let _ = writeln!(text, "{name}_sum{only} {}", histogram.sum as f64 * scale);
+    let _ = writeln!(text, "{name}_count{only} {}", histogram.count);
 }

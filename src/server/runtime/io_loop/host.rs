@@ -192,7 +192,7 @@ impl Host for IoHost {
     }
 
     fn metrics(&self) -> String {
-        admin::metrics_text(&self.process, system::now())
+        admin::metrics_text(&self.process, system::now()) + &admin::etcd_metrics_text(&self.process)
     }
 
     fn log_level(&mut self, request: LogLevel<'_>) -> Result<String, String> {

@@ -3,26 +3,33 @@
 use engine::metrics::{Measure, Recorder};
 use engine::time::Time;
 use protocol::message::{Envelope, Message};
-use protocol::{Index, Term};
+use protocol::{Index, Round, Term};
 
 use super::super::system;
 
 /// The latency sampler for one peer.
 pub(super) struct Watch {
-    recorder: Recorder,
+    pub(super) recorder: Recorder,
     /// The term, the append's last entry, and when it was queued.
     append: Option<(Term, Index, Time)>,
+    /// The term and round of the last heartbeat that was timed, and when it was queued unless it is answered.
+    heartbeat: (Term, Round, Option<Time>),
 }
 
 impl Watch {
     /// `recorder` records this peer's metrics.
     pub(super) fn new(recorder: Recorder) -> Self {
-        Self { recorder, append: None }
+        Self { recorder, append: None, heartbeat: Default::default() }
     }
 
     /// Starts a sample if the queued message is an append with entries, and no other append of this term is being timed.
     pub(super) fn sent(&mut self, envelope: &Envelope) {
         let Message::AppendEntries(append) = &envelope.message else { return };
+        let (term, round, queued) = self.heartbeat;
+        // A peer answers a round only once.
+        if append.heartbeat && (envelope.term != term || queued.is_none() && append.round > round) {
+            self.heartbeat = (envelope.term, append.round, Some(system::now()));
+        }
         let is_watching = self.append.is_some_and(|(term, ..)| term == envelope.term);
         if let (false, Some(last)) = (is_watching, append.entries.last()) {
             self.append = Some((envelope.term, last.header.id.index, system::now()));
@@ -32,6 +39,10 @@ impl Watch {
     /// Completes the sample if the received message acknowledges the timed append.
     pub(super) fn received(&mut self, envelope: &Envelope) {
         let Message::AppendReply(reply) = &envelope.message else { return };
+        let (term, round, queued) = &mut self.heartbeat;
+        if let Some(at) = queued.take_if(|_| *term == envelope.term && *round <= reply.round) {
+            self.recorder.measure(Measure::RoundTripUs, system::now().since(at).as_micros());
+        }
         let is_durable = |(term, index, _): &mut (Term, Index, Time)| *term == envelope.term && *index <= reply.matched;
         if let Some((_, _, at)) = self.append.take_if(is_durable) {
             self.recorder.measure(Measure::ReplicateUs, system::now().since(at).as_micros());
@@ -43,5 +54,6 @@ impl Watch {
     /// Discards the sample, because the connection was lost and the append may never be answered.
     pub(super) fn lost(&mut self) {
         self.append = None;
+        self.heartbeat.2 = None;
     }
 }

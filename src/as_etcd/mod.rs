@@ -1,6 +1,9 @@
-//! The program under the name `etcd`.
+//! The program under the names `etcd` and `etcdutl`.
+
+mod etcdutl;
 
 use std::ffi::OsString;
+use std::path::Path;
 use std::process::ExitCode;
 
 use config::{EtcdArgs, ServeArgs};
@@ -16,8 +19,17 @@ a key in the YAML file of --config-file. RAFTKV_* variables work beside them.
 `raftkv config etcd FLAGS` shows the settings that the flags become.
 ";
 
-/// Runs a node with etcd's flags. `empty` lists raftkv's variables that are set but empty.
-pub fn etcd(words: Vec<OsString>, empty: &[String]) -> ExitCode {
+/// Runs the command line `words`, if the program's name is one of etcd's. `empty` lists raftkv's variables that are set
+/// but empty.
+pub fn run(words: &[OsString], empty: &[String]) -> Option<ExitCode> {
+    match Path::new(words.first()?).file_name()?.to_str()? {
+        "etcd" => Some(etcd(words[1..].to_vec(), empty)),
+        "etcdutl" => Some(etcdutl::run(words)),
+        _ => None,
+    }
+}
+
+fn etcd(words: Vec<OsString>, empty: &[String]) -> ExitCode {
     let flags = EtcdArgs::new(words);
     if flags.has_switch("version") {
         return cli::print(&version());

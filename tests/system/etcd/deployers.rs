@@ -1,0 +1,161 @@
+//! Starts, grows and shrinks clusters with the variables, certificates and calls of etcd's deployers.
+
+use std::fs;
+use std::os::unix::net::UnixDatagram;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
+use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+use serde_json::{json, Value};
+use support::wait_for;
+
+use super::deployed::{request, secure, Deployed};
+use super::{b64, pairs, Gateway, LONG};
+use crate::harness::raftkv;
+use crate::tls::pki::{self, Identity};
+
+/// Both deployers use one certificate with both usages for clients and peers.
+const TLS: &str = "ETCD_CERT_FILE=member.cert ETCD_KEY_FILE=member.key ETCD_TRUSTED_CA_FILE=member.ca \
+    ETCD_PEER_CERT_FILE=member.cert ETCD_PEER_KEY_FILE=member.key ETCD_PEER_TRUSTED_CA_FILE=member.ca";
+const KUBESPRAY: &str = "ETCD_INITIAL_CLUSTER_TOKEN=k8s_etcd ETCD_PROXY=off ETCD_METRICS=basic \
+    ETCD_HEARTBEAT_INTERVAL=250 ETCD_ELECTION_TIMEOUT=5000 ETCD_AUTO_COMPACTION_RETENTION=8 ETCD_SNAPSHOT_COUNT=100000 \
+    ETCD_QUOTA_BACKEND_BYTES=2147483648 ETCD_MAX_REQUEST_BYTES=1572864 ETCD_MAX_WALS=5 ETCD_MAX_SNAPSHOTS=5 \
+    ETCD_LOG_LEVEL=info ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK=True ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL=5s \
+    ETCD_CLIENT_CERT_AUTH=true ETCD_PEER_CLIENT_CERT_AUTH=True ETCDCTL_ENDPOINTS=https://127.0.0.1:2379";
+const AUTOBASE: &str = "ETCD_INITIAL_CLUSTER_TOKEN=etcd-postgres-cluster ETCD_HEARTBEAT_INTERVAL=1000 \
+    ETCD_ELECTION_TIMEOUT=5000 ETCD_INITIAL_ELECTION_TICK_ADVANCE=false ETCD_AUTO_COMPACTION_RETENTION=1 \
+    ETCD_CLIENT_CERT_AUTH=true ETCD_PEER_CLIENT_CERT_AUTH=true ETCD_TLS_MIN_VERSION=TLS1.2";
+
+/// Converts `--name=value` words to variables.
+fn as_variables(flags: &str) -> String {
+    let variable =
+        |(name, value): (&str, &str)| format!("ETCD_{}={value} ", name[2..].to_uppercase().replace('-', "_"));
+    flags.split_whitespace().filter_map(|flag| flag.split_once('=')).map(variable).collect()
+}
+
+/// Starts a member as a unit of `Type=notify`, and waits until it reports that it is ready.
+fn start_unit(deployed: &mut Deployed, node: usize, mut command: Command) {
+    let dir = tempfile::tempdir().expect("a directory");
+    let manager = UnixDatagram::bind(dir.path().join("notify")).expect("a socket");
+    manager.set_read_timeout(Some(LONG)).expect("a socket");
+    command.env("NOTIFY_SOCKET", dir.path().join("notify"));
+    deployed.cluster.start_as(node, command);
+    let mut message = [0; 256];
+    while !message.starts_with(b"READY=1") {
+        manager.recv(&mut message).unwrap_or_else(|error| panic!("{error}: {}", deployed.log(node)));
+    }
+}
+
+/// A cluster with TLS, whose fourth member is added later.
+struct Managed {
+    deployed: Deployed,
+    ca: Identity,
+    own: Identity,
+    variables: &'static str,
+}
+
+impl Managed {
+    fn found(name: &str, variables: &'static str) -> Managed {
+        let (mut deployed, ca) = (Deployed::prepare(name, 4), Identity::ca());
+        deployed.cluster.founders = 3;
+        let params = pki::params("etcd-member", &["localhost", "etcd", "127.0.0.1"]);
+        let own = ca.issue(params, |params| params.extended_key_usages = vec![ServerAuth, ClientAuth]);
+        own.install(&deployed.cluster.dir, "member", &ca.pem);
+        let mut managed = Managed { deployed, ca, own, variables };
+        (0..3).for_each(|node| managed.start(node, "ETCD_INITIAL_CLUSTER_STATE=new"));
+        managed.call(0, "kv/put", &json!({ "key": b64("k"), "value": b64("v") }));
+        managed
+    }
+
+    fn start(&mut self, node: usize, more: &str) {
+        let own = as_variables(&self.deployed.flags(node, ["https"; 2]));
+        let command = self.deployed.command("etcd", &format!("{own} {TLS} {} {more}", self.variables));
+        start_unit(&mut self.deployed, node, command);
+    }
+
+    /// Repeats a call until it succeeds, as the playbooks do.
+    fn call(&self, node: usize, path: &str, body: &Value) -> Value {
+        wait_for(LONG, path, || {
+            let stream = secure(&self.deployed.cluster.ports.etcd(node), &self.ca, Some(&self.own));
+            let reply = request(stream, &format!("POST /v3/{path}"), &body.to_string()).ok()?;
+            serde_json::from_str(reply.strip_prefix("HTTP/1.1 200")?.split_once("\r\n\r\n")?.1).ok()
+        })
+    }
+
+    fn peer_url(&self, node: usize) -> String {
+        format!("https://{}", self.deployed.cluster.ports.peer(node))
+    }
+
+    fn members(&self) -> Vec<Value> {
+        self.call(0, "cluster/member/list", &json!({}))["members"].as_array().cloned().unwrap_or_default()
+    }
+
+    fn add_fourth(&self) {
+        self.call(0, "cluster/member/add", &json!({ "peerURLs": [self.peer_url(3)] }));
+    }
+
+    fn start_fourth(&mut self) {
+        let all = format!("{},m3={}", self.deployed.initial_cluster("https"), self.peer_url(3));
+        self.start(3, &format!("ETCD_INITIAL_CLUSTER={all} ETCD_INITIAL_CLUSTER_STATE=existing"));
+    }
+
+    /// Checks that the fourth member serves, and then removes the second by its peer URL.
+    fn replace_second(mut self) {
+        self.deployed.wait_until_ready(3);
+        assert_eq!(pairs(&self.call(3, "kv/range", &json!({ "key": b64("k") }))["kvs"]), "k=v");
+        let second = self.members().into_iter().find(|member| member["peerURLs"][0] == self.peer_url(1));
+        self.call(0, "cluster/member/remove", &json!({ "ID": second.expect("it is listed")["ID"] }));
+        assert_eq!(self.deployed.cluster.wait_exit(1, LONG), Some(0));
+        assert!(self.deployed.log(1).contains("the member has been permanently removed from the cluster"));
+        let names = || self.members().iter().map(|member| member["name"].clone()).collect::<Vec<_>>();
+        wait_for(LONG, "the list has the new members", || (names() == ["m0", "m2", "m3"]).then_some(()));
+    }
+}
+
+#[test]
+fn kubespray_starts_a_host_before_it_adds_the_member() {
+    let mut managed = Managed::found("kubespray", KUBESPRAY);
+    managed.start_fourth();
+    managed.add_fourth();
+    // The node restarts itself once it has been told its id.
+    managed.deployed.wait_until_ready(3);
+    let name = fs::read_to_string(format!("/proc/{}/comm", managed.deployed.cluster.pid(3))).expect("it runs");
+    assert_eq!(name, "etcd\n");
+    managed.replace_second();
+}
+
+#[test]
+fn autobase_adds_the_member_before_it_starts_the_host() {
+    let mut managed = Managed::found("autobase", AUTOBASE);
+    managed.add_fourth();
+    managed.start_fourth();
+    managed.replace_second();
+}
+
+#[test]
+fn debians_unit_starts_a_cluster_with_the_drop_in_of_the_manual() {
+    let Ok(unit) = fs::read_to_string("/lib/systemd/system/etcd.service") else {
+        return support::skip("etcd-unit", "the package etcd-server is not installed");
+    };
+    let page = include_str!("../../../docs/operating/in-place-of-etcd.md");
+    let drop_in = page.split("```ini").nth(1).and_then(|rest| rest.split("```").next()).expect("a drop-in");
+    let lines = || unit.lines().chain(drop_in.lines());
+    let values = |key: &'static str| lines().filter_map(move |line| line.strip_prefix(key)?.strip_prefix('='));
+    assert_eq!(values("Type").last(), Some("notify"));
+    let exec: Vec<&str> = values("ExecStart").last().expect("a command").split(' ').collect();
+    let ["@/usr/bin/raftkv", name, "$DAEMON_ARGS"] = exec[..] else { panic!("{exec:?}") };
+    let mut deployed = Deployed::prepare("debian-unit", 3);
+    for node in 0..3 {
+        // These variables stand for /etc/default/etcd, which overrides those of the unit.
+        let of_operator = as_variables(&deployed.flags(node, ["http"; 2]));
+        let mut command = Command::new(raftkv());
+        command.arg0(name).env_clear().envs(values("Environment").filter_map(|variable| variable.split_once('=')));
+        command.envs(of_operator.split_whitespace().filter_map(|variable| variable.split_once('=')));
+        command.current_dir(&deployed.cluster.dir);
+        start_unit(&mut deployed, node, command);
+    }
+    deployed.wait_until_ready(2);
+    Gateway::connect(&deployed.cluster, 2).put("k", "v");
+    deployed.cluster.signal(2, libc::SIGTERM);
+    assert_eq!(deployed.cluster.wait_exit(2, LONG), Some(0));
+}
