@@ -41,6 +41,7 @@ pub mod ids;
 pub mod keys;
 pub mod kind;
 pub mod locks;
+pub mod member_calls;
 pub mod members;
 pub mod memory;
 pub mod message;
@@ -51,6 +52,7 @@ pub mod repeated;
 pub mod reply;
 pub mod request;
 pub mod roles;
+pub mod roster;
 pub mod snapshot;
 pub mod starts;
 mod text;
@@ -80,5 +82,5 @@ pub const VERSION_MAX: u16 = 1;
 /// 6. History, transactions over ranges, nested transactions and named leases.
 /// 7. The state records its level ([`configuration::RECORDED_LEVEL`]). Named leases are extended after an election, and
 ///    attaching a key to one needs permission to write its other keys. There are [`roles`] and bcrypt passwords, and
-///    adjacent permissions add up.
+///    adjacent permissions add up. Members have names and URLs ([`roster`]).
 pub const FEATURE_LEVEL: u32 = 7;

@@ -67,7 +67,8 @@ pub fn conflict(members: &[Member]) -> Option<String> {
         return Some(format!("names node {} twice", pair[0]));
     }
     let addresses = members.iter().flat_map(|member| [&member.client_address, &member.peer_address]);
-    let mut addresses: Vec<String> = addresses.map(|address| address.to_ascii_lowercase()).collect();
+    let mut addresses: Vec<String> =
+        addresses.filter(|address| !address.is_empty()).map(|address| address.to_ascii_lowercase()).collect();
     addresses.sort();
     if let Some(pair) = addresses.windows(2).find(|pair| pair[0] == pair[1]) {
         return Some(format!("uses the address {} twice", pair[0]));

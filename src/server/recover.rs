@@ -17,6 +17,7 @@ use engine::wal::WalError;
 use protocol::{ClusterId, Index};
 
 pub use plan::{plan, Plan};
+pub(crate) use save::save_on;
 pub use save::{save, Saved};
 
 /// An error from reading a data directory or writing the snapshot file.

@@ -32,6 +32,9 @@ const MARKER: &str = "RESTORING";
 const SPOOL: &str = "RESTORING.source";
 /// The temporary snapshot that a snapshot of etcd, or a backup with a log, is converted to.
 const CONVERTED: &str = "RESTORING.converted";
+/// The markers of the two phases in which `--force-new-cluster` swaps a node's files.
+pub(crate) const MOVING_OUT: &str = "FORCING";
+pub(crate) const MOVING_IN: &str = "FORCED";
 /// The name prefixes of a node's files.
 const NODE_FILES: [&str; 3] = ["meta-", "log-", "snapshot-"];
 /// The name prefix of log segments, which only a server writes.
@@ -93,7 +96,7 @@ pub fn restore(
 }
 
 /// Restores on `disk`. `set_owner` is called on the directory just before the marker is removed, to set the files' owner.
-fn restore_on(
+pub(crate) fn restore_on(
     disk: &Disk,
     source: Source,
     node: &NewNode,
@@ -174,7 +177,7 @@ fn begin(disk: &Disk, dir: &Path) -> Result<DirLock, RestoreError> {
     let names = disk.list(dir).map_err(RestoreError::io("list", dir))?;
     let is_interrupted = names.iter().any(|name| name == Path::new(MARKER));
     let refused = if is_interrupted { &[LOG_FILES][..] } else { &NODE_FILES };
-    if let Some(data) = names.iter().find(|name| begins_with(name, refused)) {
+    if let Some(data) = names.iter().find(|name| begins_with(name, refused) || is_swap_marker(name)) {
         return Err(RestoreError::HasData(dir.join(data)));
     }
     if is_interrupted {
@@ -281,7 +284,17 @@ pub fn is_log_or_meta(name: &Path) -> bool {
 
 /// Returns true for a name that shows that its directory is a node's, also if that node has no data at the moment.
 pub fn is_sign_of_node(name: &Path) -> bool {
-    is_log_or_meta(name) || [MARKER, damaged::MOVED, damaged::ASIDE].iter().any(|sign| name == Path::new(sign))
+    let signs = [MARKER, MOVING_OUT, MOVING_IN, damaged::MOVED, damaged::ASIDE];
+    is_log_or_meta(name) || signs.iter().any(|sign| name == Path::new(sign))
+}
+
+fn is_swap_marker(name: &Path) -> bool {
+    [MOVING_OUT, MOVING_IN].iter().any(|marker| name == Path::new(marker))
+}
+
+/// Returns true if the node in this directory was removed from its cluster (C-35).
+pub fn was_removed(disk: &Disk, dir: &Path) -> bool {
+    disk.list(dir).is_ok_and(|names| names.iter().any(|name| name == Path::new(diverged::REMOVED)))
 }
 
 fn begins_with(name: &Path, beginnings: &[&str]) -> bool {
@@ -294,7 +307,13 @@ pub fn refuse_unfinished(disk: &Disk, dir: &Path) -> Result<(), String> {
         return Err(diverged::refusal(dir));
     }
     let names = disk.list(dir).unwrap_or_default(); // a missing directory has no markers
-    if names.iter().any(|name| name == Path::new(diverged::REMOVED)) {
+    if names.iter().any(|name| is_swap_marker(name)) {
+        return Err(format!(
+            "--force-new-cluster was interrupted in {}: start the node as etcd to finish it",
+            dir.display()
+        ));
+    }
+    if was_removed(disk, dir) {
         return Err(format!(
             "this node was removed from the cluster (see {}). To add it again, start it with a new data directory \
              and --join, and admit it with `raftkv member add`",

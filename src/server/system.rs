@@ -143,6 +143,12 @@ impl Signals {
     }
 }
 
+/// Makes [`Signals::wait_for_shutdown`] return. Any thread may call this.
+pub fn ask_for_shutdown() {
+    rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::TERM)
+        .expect("a process may signal itself");
+}
+
 /// Installs handlers that apply until [`Signals::block`] is called: SIGTERM and SIGINT exit the process immediately, and SIGHUP is ignored.
 /// The handlers are needed because the kernel does not apply default signal actions to PID 1 of a container.
 pub fn exit_on_signals() {

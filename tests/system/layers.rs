@@ -38,6 +38,10 @@ const MODULES: &[(&str, &[&str])] = &[
     ("inspect", &["disk", "snapshot", "restore"]),
     ("recover", &["protocol", "disk", "kv", "wal", "replica", "snapshot", "restore", "layout", "notation"]),
     (
+        "enrol",
+        &["protocol", "disk", "limits", "exit", "sabotage", "wal", "replica", "snapshot", "node", "restore", "recover"],
+    ),
+    (
         "node",
         &[
             "protocol", "limits", "time", "random", "exit", "disk", "metrics", "raft", "kv", "wal", "space", "replica",
@@ -72,6 +76,7 @@ const MODULES: &[(&str, &[&str])] = &[
             "front",
             "replica",
             "restore",
+            "enrol",
             "snapshot",
             "exit",
             "sabotage",

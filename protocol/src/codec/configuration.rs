@@ -39,25 +39,31 @@ impl Configuration {
         });
     }
 
-    /// Decodes a configuration. Trailing bytes are an error.
+    /// Decodes a configuration. Trailing bytes are an error, so an entry with a roster needs
+    /// [`Membership::decode`](crate::roster::Membership::decode).
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new(bytes);
-        let level = fields.u32("feature level")?;
-        let voters = members(&mut fields)?;
-        let learners = fields.list(LEARNER_BYTES + MEMBER_BYTES_MIN, "learners", |fields| {
-            let is_to_vote = fields.flags(IS_TO_VOTE, "learner flags")? & IS_TO_VOTE != 0;
-            fields.zeroes(3, "learner reserved")?;
-            Ok(Learner { member: member(fields)?, is_to_vote })
-        })?;
-        let removed = fields.list(REMOVED_BYTES, "removed disks", |fields| {
-            let (node, incarnation) = (NodeId(fields.u32("removed node")?), Incarnation(fields.u64("removed disk")?));
-            let is_final = fields.flags(IS_FINAL, "removed disk flags")? & IS_FINAL != 0;
-            fields.zeroes(3, "removed disk reserved")?;
-            Ok(RemovedDisk { node, incarnation, is_final })
-        })?;
+        let configuration = configuration(&mut fields)?;
         fields.end()?;
-        Ok(Self { level, voters, learners, removed })
+        Ok(configuration)
     }
+}
+
+pub(super) fn configuration(fields: &mut Fields<'_>) -> Result<Configuration, DecodeError> {
+    let level = fields.u32("feature level")?;
+    let voters = members(fields)?;
+    let learners = fields.list(LEARNER_BYTES + MEMBER_BYTES_MIN, "learners", |fields| {
+        let is_to_vote = fields.flags(IS_TO_VOTE, "learner flags")? & IS_TO_VOTE != 0;
+        fields.zeroes(3, "learner reserved")?;
+        Ok(Learner { member: member(fields)?, is_to_vote })
+    })?;
+    let removed = fields.list(REMOVED_BYTES, "removed disks", |fields| {
+        let (node, incarnation) = (NodeId(fields.u32("removed node")?), Incarnation(fields.u64("removed disk")?));
+        let is_final = fields.flags(IS_FINAL, "removed disk flags")? & IS_FINAL != 0;
+        fields.zeroes(3, "removed disk reserved")?;
+        Ok(RemovedDisk { node, incarnation, is_final })
+    })?;
+    Ok(Configuration { level, voters, learners, removed })
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ mod reply;
 mod request;
 mod results;
 mod roles;
+mod roster;
 mod snapshot;
 mod status;
 mod transaction;

@@ -7,6 +7,7 @@ mod hello;
 mod history;
 mod refusals;
 mod roles;
+mod roster;
 mod vectors;
 
 /// The amount of work for a test: `small` by default, `full` with `RAFTKV_AMOUNT=full`.

@@ -709,6 +709,20 @@ fn the_report_of_a_start_is_encoded_as_committed() {
 }
 
 #[test]
+fn the_roster_and_its_calls_are_encoded_as_committed() {
+    let mut bytes = Vec::new();
+    crate::roster::membership().encode(&mut bytes);
+    let note = "The body of a configuration entry with a voter and a reservation for a learner.";
+    let mut vectors = vec![Vector { name: "membership", note, bytes }];
+    for (name, message) in crate::roster::messages() {
+        let mut bytes = Vec::new();
+        message.encode(&mut bytes);
+        vectors.push(Vector { name, note: "A member message with the number 5, in cluster 3.", bytes });
+    }
+    check("roster.txt", "The roster and the member calls.", &vectors);
+}
+
+#[test]
 fn commands_are_encoded_as_committed() {
     let mut operations = BatchBuilder::default();
     assert!(operations.push(Operation::CompareAndSet { key: b"lock", expected: Index(0), value: b"me" }));

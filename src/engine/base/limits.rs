@@ -326,6 +326,18 @@ pub const REPLACE_LOST_DISK_MS_MIN: u64 = 1_000;
 pub const REPLACE_LOST_DISK_MS_MAX: u64 = 30 * 24 * 3_600_000;
 /// Maximum number of leadership transfers by a node whose addresses have changed. Only another leader can record the new addresses (C-37).
 pub const MOVE_ATTEMPTS_MAX: u32 = 3;
+/// Maximum size of a member's name and URLs together, in bytes. A snapshot's header has space for those of all members.
+pub const DESCRIPTION_BYTES_MAX: usize = 1024;
+/// Number of member calls that a leader queues. It makes one change at a time.
+pub const MEMBER_CALLS_MAX: usize = 64;
+/// How long a member call waits for its turn at the leader, in milliseconds.
+pub const MEMBER_CALL_MS: u64 = 5_000;
+/// Interval between a node's attempts to publish its name and URLs, in milliseconds.
+pub const PUBLISH_RETRY_MS: u64 = 500;
+/// How long a sole founder listens for the members of an existing cluster before it forms a new one, in milliseconds (C-135).
+pub const SOLE_FOUNDER_LISTENS_MS: u64 = 5_000;
+/// Interval between the log lines that say what a node without a cluster is waiting for, in milliseconds.
+pub const FORMATION_REPORT_MS: u64 = 10_000;
 /// Longest `host:port` of a member, in bytes. A host name has at most 253 bytes.
 pub const ADDRESS_BYTES_MAX: usize = 264;
 /// Number of removed members whose disk ids the cluster remembers. If such a member reconnects, it is notified of its removal. A member

@@ -263,6 +263,17 @@ mod switch {
         FormatLeavesEarly, "format-leaves-early", "the cluster identity is sent before it is durable (C-17)";
         SecondFormatTaken, "second-format-taken", "a node that has a cluster identity accepts another one (C-17)";
         IncarnationIgnored, "incarnation-ignored", "a node whose data directory was replaced is accepted as the original member (C-17)";
+        // members and formation under etcd's flags
+        IdReused, "id-reused", "a new member gets the lowest free id, so a retried removal hits the successor (C-130)";
+        RankTakenForId, "rank-taken-for-id", "a node's rank in its flags is taken for its id, so it replaces another member (C-130)";
+        LearnerGetsVote, "learner-gets-vote", "a learner gets a vote when its data directory is replaced (C-131)";
+        FlagsOutrankDirectory, "flags-outrank-directory", "a node that was joining forms a cluster when its flags say so (C-134)";
+        MemberListNotKept, "member-list-not-kept", "a damaged node whose flags name only itself does not know that it has peers (C-134)";
+        SoleFounderFormsAtOnce, "sole-founder-forms-at-once", "a sole founder does not listen for the members of its old cluster (C-135)";
+        FindingForgotten, "finding-forgotten", "a node that has found its older cluster serves again after a restart (C-135)";
+        StaleDirectoryStays, "stale-directory-stays", "a data directory that was rolled back is never fetched anew (C-136)";
+        ForcedAgain, "forced-again", "--force-new-cluster acts at every start (C-137)";
+        ForcedClusterYields, "forced-cluster-yields", "a forced cluster stops serving when an old member dials it (C-137)";
         // the log on the disk
         DroppedSync, "drop-sync", "the log reports success without a sync (C-6)";
         RetriedSync, "retried-sync", "a failed sync is retried and its success is trusted (C-6)";

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use protocol::configuration::Configuration;
 use protocol::format::ClusterIdentity;
+use protocol::roster::Membership;
 use protocol::Position;
 
 use super::{Bounds, Built, Session, Users};
@@ -28,7 +28,7 @@ pub struct Contents {
     /// The cluster's id and initial members.
     pub identity: ClusterIdentity,
     /// The members at this position, or `None` if they are still the initial members in `identity`.
-    pub configuration: Option<Arc<Configuration>>,
+    pub configuration: Option<Arc<Membership>>,
     pub sessions: Vec<Arc<Session>>,
     pub users: Arc<Users>,
     pub features: Features,
@@ -41,7 +41,7 @@ pub struct Restored {
     /// The cluster's id and initial members.
     pub identity: ClusterIdentity,
     /// The members at this position, or `None` if they are still the initial members in `identity`.
-    pub configuration: Option<Arc<Configuration>>,
+    pub configuration: Option<Arc<Membership>>,
     pub sessions: Vec<Session>,
     pub users: Arc<Users>,
     /// The keys as of `position`.

@@ -20,9 +20,9 @@ use protocol::reply::Reason;
 use protocol::NodeId;
 
 use super::dial::{Attempt, Dial};
-use super::greeting::{check_answer, greet_node};
+use super::greeting::{check_answer, greet_node, refused_as};
 use crate::limits;
-use crate::replica::{Input, Replica};
+use crate::replica::{self, advertised, is_known_by_url, Input, Replica};
 use crate::time::{Span, Time};
 use copy_check::{Claim, Probed};
 
@@ -284,7 +284,12 @@ impl<K: Copy + Ord> Links<K> {
             HelloReply::Accepted(hello) => hello,
             HelloReply::Refused(refusal) => return (None, self.turned_away(now, key, &refusal, replica)),
         };
+        let is_first_address = self.route(asked).is_some_and(|route| route.dial.is_at_first_address());
+        let is_at_recorded_address = is_first_address && asked == Target::Node(hello.node);
         if let Err(refusal) = self.refuse_copy(&hello).and_then(|()| check_answer(asked, &hello, replica)) {
+            if is_at_recorded_address {
+                replica.step(now, Input::Answered(hello.clone()));
+            }
             // The peer has already admitted this node, so send it the reason for closing.
             let connection = self.connections.get_mut(&key).expect("it has a stage");
             connection.stage = Stage::Closing;
@@ -294,10 +299,7 @@ impl<K: Copy + Ord> Links<K> {
             replica.step(now, Input::Refused { hello, text: refusal.text.clone() });
             return (Some(HelloReply::Refused(refusal)), LinkAction::Close);
         }
-        let is_recorded_address = self.route(asked).is_some_and(|route| route.dial.is_at_first_address());
-        if let Some(why) =
-            self.is_unproven(now, &hello, is_recorded_address && asked == Target::Node(hello.node), replica)
-        {
+        if let Some(why) = self.is_unproven(now, &hello, is_at_recorded_address, replica) {
             return (None, LinkAction::Drop(why));
         }
         if self.is_surplus(now, key, &hello, replica).is_some() {
@@ -375,6 +377,19 @@ impl<K: Copy + Ord> Links<K> {
         };
         replica.step(now, Input::TurnedAway { by, reason: refusal.reason, text });
         LinkAction::Drop("it refuses this node")
+    }
+
+    /// Ends the connection to `node` at the replica's request. A removed node under etcd's flags is told so at once, because
+    /// its deployer does not wait for it to reconnect before it deletes its data.
+    pub fn dismiss(&mut self, now: Time, node: NodeId, replica: &mut Replica) -> Option<(K, Answered<K>)> {
+        let key = self.of(node)?;
+        let hello = self.connections.get(&key)?.hello.as_ref().filter(|hello| is_known_by_url(hello));
+        let Some(Err(removed @ replica::Refusal::Removed(_))) = hello.map(|hello| replica.admit(hello)) else {
+            return Some((key, (None, LinkAction::Drop("it does not belong to this cluster"))));
+        };
+        self.closed(now, key, replica);
+        self.add(now, key, Stage::Closing, false);
+        Some((key, (Some(HelloReply::Refused(refused_as(&removed))), LinkAction::Close)))
     }
 
     /// Removes a connection that has closed or is about to close. Returns its last stage.
@@ -456,12 +471,12 @@ impl<K: Copy + Ord> Links<K> {
 
     /// Schedules a probe of the peer's advertised address if its addresses differ from those in the configuration.
     fn check_address(&mut self, now: Time, hello: &Hello) {
-        let places = |member: &Member| (member.client_address.clone(), member.peer_address.clone());
-        let said = hello.initial_members.iter().find(|member| member.id == hello.node);
         let known = self.members.iter().find(|member| member.id == hello.node);
-        let (Some(said), Some(known)) = (said.map(places), known.map(places)) else { return };
-        if said != known && self.route(Target::Check(hello.node)).is_none() {
-            self.add_route(Target::Check(hello.node), &said.1, now);
+        let (Some(said), Some(known)) = (advertised(hello), known) else { return };
+        let has_other_client_address = said.client_address != known.client_address && !is_known_by_url(hello);
+        let has_moved = said.peer_address != known.peer_address || has_other_client_address;
+        if has_moved && self.route(Target::Check(hello.node)).is_none() {
+            self.add_route(Target::Check(hello.node), &said.peer_address, now);
         }
     }
 

@@ -154,6 +154,7 @@ impl Trace {
                 | Completion::Changed { .. }
                 | Completion::Leases { .. }
                 | Completion::NamedLeases { .. }
+                | Completion::Called { .. }
                 | Completion::Led { .. } => false,
             };
         if is_its {

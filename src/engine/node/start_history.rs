@@ -20,16 +20,14 @@ use log::warn;
 use protocol::format::{Life, Start};
 use protocol::{Incarnation, NodeId};
 
+use super::text_file;
 use crate::disk::{Disk, Failed};
 use crate::replica::Seen;
 
 const NAME: &str = "starts";
-const UNFINISHED: &str = "starts.tmp";
 const HEAD: &str = "raftkv starts 1\n";
 /// How many of the node's own runs the history keeps. A node that fails right after starting may be restarted many times.
 const KEPT: usize = 256;
-/// The maximum size of a valid file.
-const BYTES_MAX: u64 = 64 * 1024;
 
 /// The `starts` file and its contents.
 #[derive(Debug)]
@@ -81,40 +79,22 @@ impl Starts {
         for Seen { node, incarnation, start } in &self.seen {
             text.push_str(&format!("node {node} {:016x} {} {:016x}\n", incarnation.0, start.count, start.number));
         }
-        text.push_str(&format!("end {:08x}\n", crc32c::crc32c(text.as_bytes())));
-        let (path, unfinished) = (self.dir.join(NAME), self.dir.join(UNFINISHED));
-        let _ = self.disk.unlink(&unfinished); // left by an interrupted write
-        let file = self.disk.create(&unfinished).map_err(Failed::to("create", &unfinished))?;
-        file.write_at(0, text.as_bytes()).map_err(Failed::to("write", &unfinished))?;
-        file.sync().map_err(Failed::to("sync", &unfinished))?;
-        self.disk.rename(&unfinished, &path).map_err(Failed::to("rename", &unfinished))?;
-        self.disk.sync_dir(&self.dir).map_err(Failed::to("sync", &self.dir))
+        text_file::write(&self.disk, &self.dir, NAME, text)
     }
 }
 
 /// Reads and parses the file. Returns `None` if it is missing, unreadable or damaged.
 fn read(disk: &Disk, dir: &Path) -> Option<(Life, Vec<Seen>)> {
     let path = dir.join(NAME);
-    let bytes = || -> io::Result<Vec<u8>> {
-        let file = disk.open_to_read(&path)?;
-        let mut bytes = vec![0; usize::try_from(file.size()?.min(BYTES_MAX)).expect("it is small")];
-        file.read_at(0, &mut bytes)?;
-        Ok(bytes)
-    };
-    let found = match bytes() {
+    let found = match text_file::read(disk, &path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
         Err(error) => Err(error.to_string()),
-        Ok(bytes) => std::str::from_utf8(&bytes).ok().and_then(parse).ok_or_else(|| "it is damaged".to_owned()),
+        Ok(lines) => lines.as_deref().and_then(parse).ok_or_else(|| "it is damaged".to_owned()),
     };
     found.inspect_err(|why| warn!("{} is reset: {why}", path.display())).ok()
 }
 
-fn parse(text: &str) -> Option<(Life, Vec<Seen>)> {
-    let lines = text.get(..text.trim_end().rfind('\n')? + 1)?;
-    let checksum = text[lines.len()..].trim_end().strip_prefix("end ")?;
-    if u32::from_str_radix(checksum, 16).ok()? != crc32c::crc32c(lines.as_bytes()) {
-        return None;
-    }
+fn parse(lines: &str) -> Option<(Life, Vec<Seen>)> {
     let hex = |word: &str| u64::from_str_radix(word, 16).ok();
     let mut lines = lines.strip_prefix(HEAD)?.lines();
     let mut own = lines.next()?.strip_prefix("own ")?.split(' ');

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use log::info;
-use protocol::configuration::Configuration;
 use protocol::format::ClusterIdentity;
+use protocol::roster::Membership;
 use protocol::{Incarnation, Position};
 
 use crate::disk::Disk;
@@ -120,9 +120,9 @@ fn for_replica(
     found: wal::Recovered,
     applied: Option<Position>,
     snapshot: Option<SnapshotFile>,
-    configuration: Option<Arc<Configuration>>,
+    configuration: Option<Arc<Membership>>,
 ) -> replica::Recovered {
-    let of_format = || Arc::new(found.meta.identity.as_ref().map(Configuration::of).unwrap_or_default());
+    let of_format = || Arc::new(found.meta.identity.as_ref().map(Membership::of).unwrap_or_default());
     let log = raft::Recovered {
         hard_state: found.meta.hard_state,
         applied: applied.unwrap_or(found.base),

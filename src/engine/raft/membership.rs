@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use protocol::configuration::Configuration;
 use protocol::format::Member;
+use protocol::roster::Membership;
 use protocol::{Entry, EntryId, EntryKind, Incarnation, Index, NodeId};
 
 use super::progress::Progress;
@@ -14,14 +14,14 @@ use crate::time::{Span, Time};
 
 /// The configurations in the log, starting with the newest one that is known to be committed.
 #[derive(Clone, Debug)]
-pub(super) struct Membership {
+pub(super) struct Configurations {
     /// Sorted by index and never empty. The first comes from the snapshot, the cluster identity, or a later committed entry.
-    configurations: Vec<(Index, Arc<Configuration>)>,
+    configurations: Vec<(Index, Arc<Membership>)>,
 }
 
-impl Membership {
+impl Configurations {
     /// `first` is the configuration in force at `applied`, and `later` holds those of the entries after it.
-    pub(super) fn new(applied: Index, first: Arc<Configuration>, later: Vec<(Index, Arc<Configuration>)>) -> Self {
+    pub(super) fn new(applied: Index, first: Arc<Membership>, later: Vec<(Index, Arc<Membership>)>) -> Self {
         let mut configurations = vec![(applied, first)];
         configurations.extend(later.into_iter().filter(|(index, _)| *index > applied));
         assert!(configurations.is_sorted_by(|a, b| a.0 < b.0), "configurations come in the order of the log");
@@ -29,7 +29,7 @@ impl Membership {
     }
 
     /// The configuration in force.
-    pub(super) fn current(&self) -> &Arc<Configuration> {
+    pub(super) fn current(&self) -> &Arc<Membership> {
         &self.configurations.last().expect("there is one").1
     }
 
@@ -39,12 +39,12 @@ impl Membership {
     }
 
     /// The newest configuration at or below `commit`.
-    fn committed(&self, commit: Index) -> &Arc<Configuration> {
+    fn committed(&self, commit: Index) -> &Arc<Membership> {
         let committed = self.configurations.iter().rev().find(|(index, _)| *index <= commit);
         &committed.unwrap_or(&self.configurations[0]).1
     }
 
-    fn push(&mut self, index: Index, configuration: Arc<Configuration>) {
+    fn push(&mut self, index: Index, configuration: Arc<Membership>) {
         assert!(index > self.index(), "entries are appended in order");
         self.configurations.push((index, configuration));
     }
@@ -59,7 +59,7 @@ impl Membership {
     }
 
     /// Records a snapshot that ends at `index`. The snapshot replaces the log up to `index` if `keeps_tail`, and the whole log otherwise.
-    fn cover(&mut self, index: Index, configuration: Arc<Configuration>, keeps_tail: bool) {
+    fn cover(&mut self, index: Index, configuration: Arc<Membership>, keeps_tail: bool) {
         self.configurations.retain(|(at, _)| keeps_tail && *at > index);
         self.configurations.insert(0, (index, configuration));
     }
@@ -85,17 +85,17 @@ const PACE: Span = Span::millis(500);
 
 impl Raft {
     /// The configuration in force, committed or not.
-    pub fn configuration(&self) -> &Arc<Configuration> {
+    pub fn configuration(&self) -> &Arc<Membership> {
         self.membership.current()
     }
 
     /// The newest configuration that is known to be committed.
-    pub fn committed_configuration(&self) -> &Arc<Configuration> {
+    pub fn committed_configuration(&self) -> &Arc<Membership> {
         self.membership.committed(self.commit)
     }
 
     /// The configuration at the last applied entry, which a snapshot of the state machine records.
-    pub fn applied_configuration(&self) -> &Arc<Configuration> {
+    pub fn applied_configuration(&self) -> &Arc<Membership> {
         self.membership.committed(self.applied)
     }
 
@@ -111,7 +111,7 @@ impl Raft {
     }
 
     /// Leader: whether a majority of the voters in `next` is connected, responsive and replicating normally.
-    pub fn would_have_quorum(&self, now: Time, next: &Configuration) -> bool {
+    pub fn would_have_quorum(&self, now: Time, next: &Membership) -> bool {
         let timeout = self.settings.tuning.election_timeout_min;
         let is_here = |voter: &&Member| {
             let follows = |peer: &Progress| now.since(peer.contacted) < timeout && peer.follows_closely();
@@ -119,6 +119,15 @@ impl Raft {
                 || self.links.contains(&voter.id) && self.progress_of(voter.id).is_some_and(follows)
         };
         next.voters.iter().filter(is_here).count() >= quorum::majority(next.voters.len())
+    }
+
+    /// Leader: whether a majority of the voters has replied recently, not counting `member`.
+    pub fn has_majority_without(&self, now: Time, member: NodeId) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let timeout = self.settings.tuning.election_timeout_min;
+        let follows =
+            |peer: &&Progress| peer.id != member && peer.matched > Index(0) && now.since(peer.contacted) < timeout;
+        1 + leader.voters().filter(follows).count() >= self.majority()
     }
 
     /// Leader: whether a connected voter has neither acknowledged anything in this term nor timed out. If so, the leader will soon know
@@ -165,7 +174,7 @@ impl Raft {
 
     /// Leader: appends a new configuration, which takes effect immediately (C-29). The change may add or remove at most one voter, and must
     /// not remove this node.
-    pub fn change(&mut self, now: Time, configuration: Configuration) -> Result<EntryId, ChangeRefused> {
+    pub fn change(&mut self, now: Time, configuration: Membership) -> Result<EntryId, ChangeRefused> {
         if !self.is_leader() {
             return Err(ChangeRefused::NotLeader { leader: self.leader() });
         }
@@ -174,10 +183,7 @@ impl Raft {
             return Err(ChangeRefused::Busy);
         }
         let (current, own) = (self.configuration(), (self.settings.id, self.settings.incarnation));
-        assert!(
-            configuration.is_sound() && configuration.members().count() <= limits::MEMBERS_MAX,
-            "{configuration:?}"
-        );
+        assert!(configuration.is_sound() && configuration.places() <= limits::MEMBERS_MAX, "{configuration:?}");
         assert!(
             voters_changed(current, &configuration) <= 1,
             "one voter at a time: {configuration:?} after {current:?}"
@@ -229,7 +235,7 @@ impl Raft {
     pub(super) fn take_configurations(&mut self, now: Time, end: Index, entries: &[Entry]) {
         let mut has_changed = self.membership.truncate_after(end);
         for entry in entries.iter().filter(|entry| entry.header.kind == EntryKind::Configuration) {
-            let configuration = Configuration::decode(&entry.body).expect("it was read before");
+            let configuration = Membership::decode(&entry.body).expect("it was read before");
             self.membership.push(entry.header.id.index, Arc::new(configuration));
             has_changed = true;
         }
@@ -243,7 +249,7 @@ impl Raft {
         &mut self,
         now: Time,
         index: Index,
-        configuration: Arc<Configuration>,
+        configuration: Arc<Membership>,
         keeps_tail: bool,
     ) {
         self.membership.cover(index, configuration, keeps_tail);
@@ -275,8 +281,8 @@ impl Raft {
 }
 
 /// Counts the voters that are in only one of the two configurations. A node with a different incarnation counts as a different voter.
-fn voters_changed(before: &Configuration, after: &Configuration) -> usize {
-    let lacks = |configuration: &Configuration, others: &Configuration| {
+fn voters_changed(before: &Membership, after: &Membership) -> usize {
+    let lacks = |configuration: &Membership, others: &Membership| {
         let is_there =
             |id, incarnation| others.voters.iter().any(|voter| (voter.id, voter.incarnation) == (id, incarnation));
         configuration.voters.iter().filter(|voter| !is_there(voter.id, voter.incarnation)).count()
@@ -288,8 +294,7 @@ fn voters_changed(before: &Configuration, after: &Configuration) -> usize {
 pub(super) fn are_valid(entries: &[Entry]) -> bool {
     let mut configurations = entries.iter().filter(|entry| entry.header.kind == EntryKind::Configuration);
     configurations.all(|entry| {
-        Configuration::decode(&entry.body).is_ok_and(|configuration| {
-            configuration.is_sound() && configuration.members().count() <= limits::MEMBERS_MAX
-        })
+        Membership::decode(&entry.body)
+            .is_ok_and(|configuration| configuration.is_sound() && configuration.places() <= limits::MEMBERS_MAX)
     })
 }

@@ -39,7 +39,7 @@ use capacity::Capacities;
 use digests::{Comparison, Digests};
 use election::Timers;
 use log::Log;
-use membership::{Membership, Pace};
+use membership::{Configurations, Pace};
 use progress::Progress;
 use random::Random;
 use read_lease::ReadLease;
@@ -63,7 +63,7 @@ const TERM_JUMP_MAX: u64 = 1 << 32;
 #[derive(Clone, Debug)]
 pub struct Raft {
     settings: Settings,
-    membership: Membership,
+    membership: Configurations,
     /// Peers with an open connection.
     links: BTreeSet<NodeId>,
     role: Role,
@@ -250,7 +250,7 @@ impl Raft {
         let log = Log::new(recovered);
         assert_eq!(log.term_at(applied.id.index), Some(applied.id.term), "the state machine is at a place in the log");
         let applied = applied.id.index;
-        let membership = Membership::new(applied, configuration, changes);
+        let membership = Configurations::new(applied, configuration, changes);
         // The previous process may have made a read lease promise just before it stopped (C-14).
         let promised_until = now + Span::micros(1).times(sabotage!(PromiseEndsAtStart, hard_state.lease_span_us, 0));
         let mut raft = Self {

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, HardState};
 use protocol::message::{Envelope, SnapshotOffer};
+use protocol::roster::Membership;
 use protocol::{
     Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, NodeId, Position, Sequence, SessionId, Term,
     UserId,
@@ -90,9 +90,9 @@ pub struct Recovered {
     /// The newest entries, consecutive, ending at `last`; may be empty.
     pub tail: Vec<Entry>,
     /// The configuration at `applied`, taken from the snapshot or else from the cluster identity.
-    pub configuration: Arc<Configuration>,
+    pub configuration: Arc<Membership>,
     /// The configurations in the entries after `applied`, in log order (C-28).
-    pub changes: Vec<(Index, Arc<Configuration>)>,
+    pub changes: Vec<(Index, Arc<Membership>)>,
 }
 
 impl Recovered {
@@ -106,7 +106,7 @@ impl Recovered {
             runs: Vec::new(),
             last: base,
             tail: Vec::new(),
-            configuration: Arc::new(Configuration::of(identity)),
+            configuration: Arc::new(Membership::of(identity)),
             changes: Vec::new(),
         }
     }

@@ -1,8 +1,8 @@
 //! Applies committed entries to the state machine and replies to the clients that wait for them.
 
 use protocol::command::Command;
-use protocol::configuration::Configuration;
 use protocol::reply::Reason;
+use protocol::roster::Membership;
 use protocol::{Entry, EntryHeader, EntryKind, Index};
 
 use super::effects::{Completion, Effects, Mark, Stop, WriteResult};
@@ -168,7 +168,7 @@ fn execute(
         }
         // Raft has used this configuration since the entry was appended.
         (EntryKind::Configuration, _) => {
-            let configuration = Configuration::decode(body)
+            let configuration = Membership::decode(body)
                 .map_err(|error| format!("the committed entry {id:?} is not a valid configuration: {error}"))?;
             store.pass(log_time);
             store.reach_level(id.index, configuration.level);

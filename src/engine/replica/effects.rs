@@ -5,11 +5,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use protocol::format::{ClusterIdentity, Hello, Life, Member, Start};
 use protocol::forward::{ForwardResult, Write};
+use protocol::member_calls::{CallError, MemberCall, MemberMessage};
 use protocol::members::MemberAction;
 use protocol::memory::MemoryReport;
 use protocol::message::{Capacity, Envelope};
 use protocol::reply::{OpenLease, Reason};
 use protocol::request::ViewId;
+use protocol::roster::{Description, Membership};
 use protocol::starts::StartReport;
 use protocol::{
     Chain, ClusterId, EntryId, Incarnation, Index, NodeId, Position, RequestId, Sequence, SessionId, UserId,
@@ -18,6 +20,7 @@ use protocol::{
 use crate::kv::{Changes, Contents, Fate, NamedLeaseQuery, NamedLeases, Outcome, Restored, Retired};
 use crate::limits::memory::Budgets;
 use crate::raft::{self, Tuning};
+use crate::replica::enrolment::Enrolment;
 use crate::replica::recent_changes::RecentChanges;
 use crate::time::{Span, Time};
 
@@ -46,6 +49,12 @@ pub struct Settings {
     pub replace_lost_after: Option<Span>,
     /// As leader, the node admits waiting nodes that have a new id and no data, without an operator's request (C-32).
     pub admits_new_nodes: bool,
+    /// As leader, the node refuses a member call that would add a learner beyond this number.
+    pub learners_max: usize,
+    /// The name and the URLs that the node publishes (C-132).
+    pub description: Description,
+    /// The node's record, if it runs under etcd's flags. Its `id` is then only a rank or a placeholder until it has a place (C-130).
+    pub enrolment: Option<Enrolment>,
     /// A random number, new for every process. View ids include it, so a restarted node rejects the views of its earlier process (C-21).
     pub boot: u64,
     pub seed: u64,
@@ -176,6 +185,8 @@ pub enum Request {
     NamedLeases { reply_to: ReplyTo, query: Box<NamedLeaseQuery> },
     /// Changes the cluster membership.
     Change { reply_to: ReplyTo, change: Change },
+    /// Has the leader change the members, whichever node leads.
+    Call { reply_to: ReplyTo, call: Box<MemberCall>, deadline: Time },
     /// Reports that an io loop has gained its first watch or lost its last one.
     Watch {
         io_loop: u16,
@@ -254,6 +265,11 @@ pub enum Input {
         from: NodeId,
         report: MemoryReport,
     },
+    /// A member call or its reply, from an admitted connection.
+    Member {
+        from: NodeId,
+        message: MemberMessage,
+    },
     /// A peer connection is up: the peer's HELLO was admitted and ours was sent. A second connection replaces the first.
     Connected(Hello),
     /// The connection to the peer has closed.
@@ -276,6 +292,8 @@ pub enum Input {
     },
     /// This node has reached a connected peer at the address that the peer advertises (C-37).
     Reached(Hello),
+    /// A node that is not admitted has answered at the address that is recorded for its id (C-131).
+    Answered(Hello),
     Request(Request),
     /// An append is durable; its `waiting` envelopes may be sent now. Completions come in order.
     Persisted {
@@ -360,6 +378,8 @@ pub struct Effects {
     pub start_reports: Vec<(NodeId, StartReport)>,
     /// Reports of this node's memory, each with its recipient. They may be sent at once.
     pub memory_reports: Vec<(NodeId, MemoryReport)>,
+    /// Member calls and their replies, each with its recipient. They must be sent before `disconnect` is handled.
+    pub member_messages: Vec<(NodeId, MemberMessage)>,
     /// Replies, each with its io loop. The state that they refer to is already published.
     pub completions: Vec<(u16, Completion)>,
     /// Log reads for the bulk worker.
@@ -372,10 +392,12 @@ pub struct Effects {
     pub retired: Option<Retired>,
     /// A fetched state that is not needed. The bulk worker drops it, because dropping is slow.
     pub discarded: Option<Box<Restored>>,
-    /// The new member list, including this node. The caller keeps a connection to each other member.
+    /// The new member list, including this node and the reservations. The caller keeps a connection to each other member.
     pub members: Option<Vec<Member>>,
     /// The newest run of each other member (C-38), to be written to the start history. The write need not be immediate.
     pub seen: Option<Vec<Seen>>,
+    /// The node's changed record, to be stored (C-134). The write need not be immediate, unless `stop` is set.
+    pub enrolment: Option<Enrolment>,
     /// Peers whose connections the caller must close, and then report with [`Input::Disconnected`].
     pub disconnect: Vec<NodeId>,
     /// Warnings for the server log, each reported once.
@@ -403,7 +425,7 @@ pub struct Stop {
 pub enum Mark {
     /// The state differs from the majority's. The directory stays unusable until its state is replaced (C-43).
     Diverged,
-    /// The cluster has removed this data directory from its members (C-35).
+    /// The cluster has removed this data directory from its members (C-35). The completions must be sent before the exit.
     Removed,
     /// The cluster has replaced this data directory, and the node continues with a new disk id (C-33).
     Replaced,
@@ -414,6 +436,8 @@ pub enum Mark {
     ShortLog,
     /// The directory is intact and holds a newer snapshot, which fits into memory only after a restart.
     Reload,
+    /// The node has learnt its id, or that it has none. It must store [`Effects::enrolment`] and restart (C-130).
+    Enrolled,
 }
 
 /// A reply or notification for an io loop.
@@ -468,6 +492,8 @@ pub enum Completion {
         /// `Ok` means that the change is committed.
         result: Result<(), NotChanged>,
     },
+    /// The result of a [`Request::Call`]. Returns the request's credit.
+    Called { reply_to: ReplyTo, result: Result<Called, CallError> },
     /// The result of a leadership transfer. Returns the request's credit.
     Led {
         reply_to: ReplyTo,
@@ -484,6 +510,15 @@ pub enum Completion {
         /// The leases, sorted by id.
         leases: Vec<OpenLease>,
     },
+}
+
+/// A member call that has taken effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Called {
+    /// The member that was added or changed.
+    pub node: NodeId,
+    /// The committed members. They include the change, unless it has removed this node.
+    pub membership: Arc<Membership>,
 }
 
 /// The reason why a membership change failed.
@@ -515,6 +550,8 @@ pub enum NotChanged {
     Behind,
     /// There would be more members than a cluster can have.
     TooMany,
+    /// The members' addresses, names and URLs would not fit the header of a snapshot.
+    TooLarge,
     /// The member is the leader, and no other member can take over.
     LeadsAlone,
     /// The leader changed during the request, so the change may or may not have been made.
@@ -566,6 +603,7 @@ impl Effects {
         self.messages.clear();
         self.start_reports.clear();
         self.memory_reports.clear();
+        self.member_messages.clear();
         self.completions.clear();
         self.read_log.clear();
         self.take_snapshot = None;
@@ -573,6 +611,7 @@ impl Effects {
         self.retired = None;
         self.discarded = None;
         self.members = None;
+        self.enrolment = None;
         self.disconnect.clear();
         self.warnings.clear();
         self.notices.clear();

@@ -1,9 +1,9 @@
 //! Raises the cluster's feature level before the log holds an entry that older versions cannot read (C-36, C-49).
 
 use protocol::command::KEEP_LEASES_LEVEL;
-use protocol::configuration::Configuration;
 use protocol::format::Member;
 use protocol::reply::Reason;
+use protocol::roster::Membership;
 use protocol::users::USERS_LEVEL;
 use protocol::FEATURE_LEVEL;
 
@@ -65,7 +65,8 @@ impl Replica {
         if sabotage!(LevelNotRaised, current.level >= level, true) || !raft.is_leader() {
             return Ok(Raised::Recorded); // a node that is not the leader proposes nothing
         }
-        let next = Configuration { level, ..Configuration::clone(current) };
+        let mut next = Membership::clone(current);
+        next.level = level;
         self.check_versions(current, &next).map_err(|_| Reason::Version)?;
         let Phase::Member(raft) = &mut self.phase else { unreachable!("seen above") };
         match raft.change(now, next) {
@@ -78,7 +79,7 @@ impl Replica {
     /// Checks that all connected members support the new level, ignoring a member that the change removes (C-36). Disconnected members need no
     /// check, because one that runs an older version cannot win an election. It would need the vote of a node that has the change, and such a
     /// node refuses older versions and has a longer log.
-    pub(super) fn check_versions(&self, current: &Configuration, next: &Configuration) -> Result<(), NotChanged> {
+    pub(super) fn check_versions(&self, current: &Membership, next: &Membership) -> Result<(), NotChanged> {
         // A restored state may already need a higher level: its keys must still expire, its users must be able to write, and its history
         // must be compacted.
         let is_needed = next.level <= KEEP_LEASES_LEVEL && self.store.next_expiry().is_some()

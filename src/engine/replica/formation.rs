@@ -4,17 +4,20 @@
 //! list. A node that has the identity resends it to each uninitialised member until that member is seen to have it. A node reports its
 //! cluster in HELLO even before the identity is durable. Otherwise a peer could count it as an initial member of a second cluster.
 
+mod claims;
 mod findings;
 mod rivals;
 mod starts;
+mod waiting;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use health::{peers_difference, Peer};
-use protocol::configuration::{Configuration, MEMBERS_LEVEL};
+use protocol::configuration::MEMBERS_LEVEL;
 use protocol::format::{ClusterIdentity, Hello, Member, Purpose};
 use protocol::message::{Envelope, Message};
+use protocol::roster::{Listing, Membership};
 use protocol::starts::START_REPORT_LEVEL;
 use protocol::{ClusterId, Incarnation, NodeId, Term};
 
@@ -22,9 +25,12 @@ use super::effects::Settings;
 use super::refusal::Refusal;
 use super::start_records::StartRecords;
 use crate::kv::provisional;
-use crate::limits::{ADDRESS_BYTES_MAX, IDENTITY_RESEND_MS, MEMBERS_MAX, WAITING_KEPT_MS};
+use crate::limits::IDENTITY_RESEND_MS;
 use crate::time::{Span, Time};
+pub(super) use claims::Claim;
+use claims::Enrolled;
 use rivals::Rivals;
+pub use waiting::Waiting;
 
 /// This node's formation state, and its knowledge of its peers' state.
 #[derive(Debug)]
@@ -36,12 +42,18 @@ pub(super) struct Formation {
     cluster_if_formed: ClusterId,
     /// The node waits to be admitted to a cluster, and never forms one (C-32).
     joins: bool,
+    /// `None` unless the node runs under etcd's flags.
+    enrolled: Option<Enrolled>,
     start_records: StartRecords,
     stage: FormationStage,
     /// The current configuration, committed or not (C-28). Empty without a cluster.
-    configuration: Arc<Configuration>,
+    configuration: Arc<Membership>,
     /// The newest configuration known to be committed.
-    committed: Arc<Configuration>,
+    committed: Arc<Membership>,
+    /// The configuration that clients are shown. It is the committed one, except after a start, when that is known only up
+    /// to the snapshot. It is then the newest one in the log, and `lists_committed` is false.
+    listed: Arc<Membership>,
+    lists_committed: bool,
     /// The current members sorted by id, or the initial members while there is no cluster.
     members: Vec<Member>,
     links: BTreeMap<NodeId, Connection>,
@@ -58,36 +70,12 @@ pub(super) struct Formation {
     waiting: Vec<Waiting>,
 }
 
-/// A node that is not a member with its current data directory, but could be admitted.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Waiting {
-    /// The node id, disk id and addresses.
-    pub member: Member,
-    /// Whether the node's data directory holds a log of this cluster.
-    pub has_data: bool,
-    /// Whether the node lists no member but itself, as one that joins does. Otherwise it may be an initial member of another cluster.
-    pub(super) is_joining: bool,
-    /// The disk id of the node's former data directory, if the node reports that directory as lost (C-34).
-    pub(super) former: Incarnation,
-    /// When the node first asked to connect.
-    pub(super) since: Time,
-    /// When the node was last refused.
-    pub(super) seen: Time,
-}
-
 #[derive(Debug)]
 enum FormationStage {
     Uninitialised,
     /// The identity is chosen but not durable yet.
     Storing(ClusterIdentity),
     Initialised(ClusterIdentity),
-}
-
-impl Waiting {
-    /// Whether the node has tried to connect recently.
-    pub(super) fn is_current(&self, now: Time) -> bool {
-        now.since(self.seen) < Span::millis(WAITING_KEPT_MS)
-    }
 }
 
 /// One open, admitted connection.
@@ -115,24 +103,30 @@ pub(super) enum Sender {
 }
 
 impl Formation {
-    pub(super) fn new(settings: &Settings, identity: Option<ClusterIdentity>) -> Self {
+    pub(super) fn new(now: Time, settings: &Settings, identity: Option<ClusterIdentity>) -> Self {
         let mut initial_members = settings.initial_members.clone();
         initial_members.sort();
+        let joins = settings.joins || sabotage!(DamagedFormsCluster, settings.life.former != NEW, false);
+        let record = settings.enrolment.as_ref();
+        let enrolled = record.map(|record| Enrolled::new(now, record.clone(), joins, initial_members.len()));
         let mut formation = Self {
             id: settings.id,
             incarnation: settings.incarnation,
             members: initial_members.clone(),
             initial_members,
             cluster_if_formed: settings.cluster_if_formed,
-            joins: settings.joins || sabotage!(DamagedFormsCluster, settings.life.former != NEW, false),
+            joins,
+            enrolled,
             start_records: StartRecords::new(settings.life.clone(), settings.seen.clone()),
             stage: FormationStage::Uninitialised,
             configuration: Arc::default(),
             committed: Arc::default(),
+            listed: Arc::default(),
+            lists_committed: false,
             links: BTreeMap::new(),
             refusals: BTreeMap::new(),
             turned_away: BTreeMap::new(),
-            shadowed_by: None,
+            shadowed_by: record.and_then(|record| record.second_cluster.clone()),
             rivals: Rivals::default(),
             moved: Vec::new(),
             waiting: Vec::new(),
@@ -147,16 +141,30 @@ impl Formation {
     fn decide(&mut self, stage: FormationStage) {
         self.stage = stage;
         self.rivals = Rivals::default();
-        let first = Arc::new(self.identity().map(Configuration::of).unwrap_or_default());
-        self.set_configuration(&first, &first);
+        let first = Arc::new(self.identity().map(Membership::of).unwrap_or_default());
+        self.use_configuration(&first, &first);
+        self.listed = first;
     }
 
     /// Updates the current and the committed configuration. Returns the connected nodes that no longer belong to the cluster.
     pub(super) fn set_configuration(
         &mut self,
-        configuration: &Arc<Configuration>,
-        committed: &Arc<Configuration>,
+        configuration: &Arc<Membership>,
+        committed: &Arc<Membership>,
     ) -> Vec<NodeId> {
+        self.use_configuration(configuration, committed);
+        self.lists_committed |= self.is_settled();
+        self.listed = if self.lists_committed { committed } else { configuration }.clone();
+        self.note_members();
+        let must_leave = |Connection { hello, .. }: &&Connection| {
+            // A node that must answer at its address is dialled only while it is not connected.
+            let is_unbound = self.must_answer(hello) && !configuration.names(hello.node, hello.incarnation);
+            committed.has_removed(hello.node, hello.incarnation) || hello.feature_level < committed.level || is_unbound
+        };
+        self.links.values().filter(must_leave).map(|link| link.hello.node).collect()
+    }
+
+    fn use_configuration(&mut self, configuration: &Arc<Membership>, committed: &Arc<Membership>) {
         (self.configuration, self.committed) = (configuration.clone(), committed.clone());
         self.members = configuration.members().cloned().collect();
         self.members.sort();
@@ -164,40 +172,20 @@ impl Formation {
         for link in self.links.values_mut() {
             (link.is_start_reported, link.is_start_accepted) = (false, false);
         }
-        self.waiting.retain(|waiting| !configuration.names(waiting.member.id, waiting.member.incarnation));
+        self.prune_waiting();
         self.note_connected_non_members();
         self.moved.retain(|moved| self.members.iter().any(|known| is_elsewhere(known, moved)));
         self.refusals.retain(|node, _| self.waiting.iter().any(|waiting| waiting.member.id == *node));
-        let is_removed = |link: &&Connection| {
-            committed.has_removed(link.hello.node, link.hello.incarnation) || link.hello.feature_level < committed.level
-        };
-        self.links.values().filter(is_removed).map(|link| link.hello.node).collect()
-    }
-
-    /// Adds connected nodes to the admission waiting list if their disk id has left the configuration. A HELLO normally does this, but a node
-    /// that is already connected sends none (C-33).
-    fn note_connected_non_members(&mut self) {
-        let is_non_member = |link: &&Connection| {
-            let (node, incarnation) = (link.hello.node, link.hello.incarnation);
-            let waits = self.waiting.iter().any(|waiting| waiting.member.incarnation == incarnation);
-            !waits && !self.configuration.names(node, incarnation) && !self.committed.has_removed(node, incarnation)
-        };
-        let non_members: Vec<Hello> =
-            self.links.values().filter(is_non_member).map(|link| link.hello.clone()).collect();
-        for hello in non_members {
-            self.note_waiting(Time(0), &hello);
-        }
     }
 
     /// Whether these are the configurations that were set last.
-    pub(super) fn knows(&self, configuration: &Arc<Configuration>, committed: &Arc<Configuration>) -> bool {
+    pub(super) fn knows(&self, configuration: &Arc<Membership>, committed: &Arc<Membership>) -> bool {
         Arc::ptr_eq(&self.configuration, configuration) && Arc::ptr_eq(&self.committed, committed)
     }
 
     /// Records that a connected node was reached at the address that it advertises.
     pub(super) fn reached(&mut self, hello: &Hello) {
-        let said = hello.initial_members.iter().find(|member| member.id == hello.node);
-        let moved = said.map(|said| Member { incarnation: hello.incarnation, ..said.clone() });
+        let moved = self.sender_of(hello);
         self.moved.retain(|moved| moved.id != hello.node);
         self.moved.extend(moved.filter(|moved| self.members.iter().any(|known| is_elsewhere(known, moved))));
     }
@@ -209,18 +197,43 @@ impl Formation {
 
     /// Whether this node's own addresses in its settings differ from those in the configuration.
     pub(super) fn has_moved(&self) -> bool {
-        let own = self.initial_members.iter().find(|member| member.id == self.id);
-        let own = own.map(|own| Member { incarnation: self.incarnation, ..own.clone() });
+        let own = self.own().map(|own| self.completed(own, self.incarnation));
         own.zip(self.configuration.member(self.id)).is_some_and(|(own, known)| is_elsewhere(known, &own))
     }
 
-    pub(super) fn configuration(&self) -> &Arc<Configuration> {
-        &self.configuration
+    /// This node, as its settings describe it.
+    fn own(&self) -> Option<&Member> {
+        self.initial_members.iter().find(|member| member.id == self.id)
     }
 
-    /// Refused nodes that could be admitted, including those that have stopped trying to connect.
-    pub(super) fn waiting(&self) -> &[Waiting] {
-        &self.waiting
+    /// The sender of a HELLO, with the addresses that it advertises.
+    fn sender_of(&self, hello: &Hello) -> Option<Member> {
+        advertised(hello).map(|said| self.completed(said, hello.incarnation))
+    }
+
+    /// Adds the disk id to advertised addresses. A node that advertises no client address keeps the recorded one.
+    fn completed(&self, said: &Member, incarnation: Incarnation) -> Member {
+        let known = self.configuration.member(said.id).filter(|_| said.client_address.is_empty());
+        let client_address = known.unwrap_or(said).client_address.clone();
+        Member { incarnation, client_address, ..said.clone() }
+    }
+
+    /// The members, followed by the reservations.
+    pub(super) fn places(&self) -> Vec<Member> {
+        self.members.iter().cloned().chain(self.configuration.reservations().map(Listing::as_member)).collect()
+    }
+
+    pub(super) fn listed(&self) -> &Arc<Membership> {
+        &self.listed
+    }
+
+    /// Whether this node is a member that has never published its client address.
+    pub(super) fn is_unpublished(&self) -> bool {
+        self.listed.member(self.id).is_some_and(|member| member.client_address.is_empty())
+    }
+
+    pub(super) fn configuration(&self) -> &Arc<Membership> {
+        &self.configuration
     }
 
     /// Whether the last membership change is known to be committed.
@@ -264,6 +277,7 @@ impl Formation {
     }
 
     pub(super) fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
+        self.admit_by_url(hello)?;
         if hello.node == self.id {
             return Err(Refusal::OwnNumber(hello.node));
         }
@@ -317,6 +331,7 @@ impl Formation {
             Some(Member { incarnation: expected, .. }) => {
                 Err(Refusal::OtherIncarnation { node, theirs: incarnation, expected: *expected })
             }
+            None if self.configuration.reservation(node).is_some() => Err(Refusal::Reserved(node)),
             None => Err(Refusal::Waits(node)),
         }
     }
@@ -382,7 +397,8 @@ impl Formation {
             return true; // the node is still waiting
         }
         // Refusals of unknown node ids are not kept, which limits the map to one refusal per member.
-        if !self.members().iter().any(|member| member.id == node) {
+        let has_only_rank = is_known_by_url(hello) && !advertised(hello).is_some_and(|said| self.has_place(said));
+        if has_only_rank || !self.members().iter().any(|member| member.id == node) {
             return false;
         }
         self.refusals.insert(node, (now, text));
@@ -398,10 +414,10 @@ impl Formation {
     /// evidence is a HELLO from another cluster that lists this node's id with a different disk id.
     fn detect_second_cluster(&mut self, hello: &Hello) -> bool {
         let is_alone = self.identity().is_some() && self.configuration.members().count() == 1;
-        let is_meant = |member: &Member| member.id == self.id && member.incarnation != self.incarnation;
+        let is_meant = |member: &Member| member.id == self.id && ![NEW, self.incarnation].contains(&member.incarnation);
         let called = hello.initial_members.iter().find(|member| member.id != hello.node);
         let is_other = ![ClusterId(0), self.cluster()].contains(&hello.cluster);
-        let is_shadow = is_alone && is_other && called.is_some_and(is_meant);
+        let is_shadow = self.enrolled.is_none() && is_alone && is_other && called.is_some_and(is_meant);
         let is_shadow = sabotage!(SecondClusterServes, is_shadow, false);
         if is_shadow {
             self.shadowed_by = Some(format!(
@@ -417,32 +433,6 @@ impl Formation {
     /// Whether this node has formed a second cluster by mistake, and therefore serves no clients.
     pub(super) fn is_shadow(&self) -> bool {
         self.shadowed_by.is_some()
-    }
-
-    /// Lists the node as waiting for admission. Returns false if its HELLO lacks a valid disk id or addresses.
-    fn note_waiting(&mut self, now: Time, hello: &Hello) -> bool {
-        let fits = |address: &str| address.contains(':') && address.len() <= ADDRESS_BYTES_MAX;
-        let is_its =
-            |member: &&Member| member.id == hello.node && fits(&member.client_address) && fits(&member.peer_address);
-        let own = hello.initial_members.iter().find(is_its).filter(|_| hello.incarnation != Incarnation(0));
-        let Some(own) = own else { return false };
-        let member = Member { incarnation: hello.incarnation, ..own.clone() };
-        let earlier = self.waiting.iter().find(|waiting| waiting.member == member && waiting.is_current(now));
-        let since = earlier.map_or(now, |earlier| earlier.since);
-        self.waiting.retain(|waiting| waiting.member.id != hello.node);
-        if self.waiting.len() == MEMBERS_MAX {
-            self.waiting.remove(0);
-        }
-        let (has_data, former) = (hello.cluster != ClusterId(0), hello.life.former);
-        self.waiting.push(Waiting {
-            member,
-            has_data,
-            is_joining: hello.initial_members.len() == 1,
-            former,
-            since,
-            seen: now,
-        });
-        true
     }
 
     /// Records that a peer refuses this node. Returns whether the refusal is new.
@@ -481,11 +471,6 @@ impl Formation {
     /// Whether the member is connected with exactly this disk id.
     pub(super) fn is_disk_connected(&self, member: &Member) -> bool {
         self.links.get(&member.id).is_some_and(|link| link.hello.incarnation == member.incarnation)
-    }
-
-    /// The nodes that could be admitted and are connected or have recently tried to connect.
-    pub(super) fn waits_now(&self, now: Time) -> impl Iterator<Item = &Waiting> {
-        self.waiting.iter().filter(move |waiting| waiting.is_current(now) || self.is_disk_connected(&waiting.member))
     }
 
     /// Whether the peer is connected and its version supports this feature level.
@@ -573,7 +558,7 @@ impl Formation {
         {
             return None;
         }
-        if self.rivals.reason().is_some() {
+        if self.rivals.reason().is_some() || self.enrolled.as_ref().is_some_and(Enrolled::is_listening) {
             return None;
         }
         let members = self.initial_members.iter().map(|member| {
@@ -628,7 +613,7 @@ impl Formation {
     pub(super) fn next_deadline(&self) -> Time {
         let durable = matches!(self.stage, FormationStage::Initialised(_));
         if !sabotage!(FormatLeavesEarly, durable, self.identity().is_some()) {
-            return self.rivals.deadline();
+            return self.rivals.deadline().min(self.enrolled.as_ref().map_or(Time::NEVER, Enrolled::deadline));
         }
         let uninitialised = self.links.values().filter(|link| self.awaits_identity(link));
         uninitialised.map(|link| link.identity_due).min().unwrap_or(Time::NEVER)
@@ -691,6 +676,17 @@ impl Formation {
 
 /// The incarnation in the initial member list of nodes that were not restored from a backup.
 pub(super) const NEW: Incarnation = Incarnation(0);
+
+/// The entry of a HELLO's sender in its own member list.
+pub(crate) fn advertised(hello: &Hello) -> Option<&Member> {
+    hello.initial_members.iter().find(|member| member.id == hello.node)
+}
+
+/// Whether the sender runs under etcd's flags. Such a node advertises no client address in HELLO, because it publishes its
+/// client URLs through the log.
+pub(crate) fn is_known_by_url(hello: &Hello) -> bool {
+    advertised(hello).is_some_and(|said| said.client_address.is_empty())
+}
 
 /// The mark that identifies the backup from which a node was restored. An initial member list holds the mark in its `incarnation` fields.
 fn mark(initial_members: &[Member]) -> Incarnation {

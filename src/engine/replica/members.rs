@@ -1,13 +1,14 @@
 //! Membership changes (C-29, C-32, C-33, C-35), both those that an operator requests and those that the leader makes automatically. Each
 //! change is one entry, and the next change waits until that entry is committed.
 
-use protocol::configuration::{Configuration, Learner, RemovedDisk, MEMBERS_LEVEL};
+use protocol::configuration::{Learner, RemovedDisk, MEMBERS_LEVEL};
 use protocol::format::Member;
+use protocol::roster::Membership;
 use protocol::{EntryId, Incarnation, NodeId};
 
 use super::effects::{Change, Completion, Effects, MemberChange, NotChanged, ReplyTo};
 use super::formation::Waiting;
-use super::{Phase, Replica};
+use super::{roster, Phase, Replica};
 use crate::limits;
 use crate::raft::{ChangeRefused, Raft};
 use crate::time::{Span, Time};
@@ -58,8 +59,9 @@ impl Replica {
 
     /// Answers completed change requests and, on the leader, makes the automatic changes that are due.
     pub(super) fn maintain_members(&mut self, now: Time, effects: &mut Effects) {
-        self.take_configuration(effects);
+        self.take_configuration(now, effects);
         self.answer_changes();
+        effects.more |= self.advance_calls(now);
         let Phase::Member(raft) = &self.phase else { return };
         if raft.is_leader() && raft.is_configuration_committed() && raft.transferring().is_none() {
             if let Some(change) = self.change_due(now, raft) {
@@ -77,7 +79,13 @@ impl Replica {
                 effects.more |= self.hand_over_if_moved(now);
             }
         }
+        self.take_answers(effects);
+    }
+
+    /// Moves the answers to changes and calls into `effects`, so that they leave before a removed node is disconnected.
+    pub(super) fn take_answers(&mut self, effects: &mut Effects) {
         effects.completions.append(&mut self.outbox.completions);
+        effects.member_messages.append(&mut self.outbox.member_messages);
     }
 
     /// Transfers leadership if this node's addresses have changed, because only another leader can verify and record them (C-37). The number
@@ -121,7 +129,7 @@ impl Replica {
     }
 
     /// Passes Raft's configuration to the formation if it has changed.
-    fn take_configuration(&mut self, effects: &mut Effects) {
+    fn take_configuration(&mut self, now: Time, effects: &mut Effects) {
         let Phase::Member(raft) = &self.phase else { return };
         let (configuration, committed) = (raft.configuration(), raft.committed_configuration());
         if self.formation.knows(configuration, committed) {
@@ -131,13 +139,14 @@ impl Replica {
             effects.notices.push(format!("the cluster's feature level is {} from now on", configuration.level));
         }
         let removed = self.formation.set_configuration(configuration, committed);
-        effects.members = Some(self.formation.members().to_vec());
+        effects.members = Some(self.formation.places());
         effects.disconnect.extend(removed);
+        self.member_calls.publish_due = now;
         self.names_changed = true;
     }
 
     /// The next automatic change: promoting a learner that has caught up, recording the new addresses of a member that has moved,
-    /// replacing a node's lost data directory with its current one, or admitting a new node.
+    /// replacing a node's lost data directory with its current one, binding a reservation, or admitting a new node.
     fn change_due(&self, now: Time, raft: &Raft) -> Option<MemberChange> {
         let configuration = raft.configuration();
         let is_due = |learner: &&Learner| learner.is_to_vote && raft.has_caught_up(now, learner.member.id);
@@ -167,21 +176,31 @@ impl Replica {
         let mut replaced = self.formation.waits_now(now).filter_map(|waiting| {
             let known = configuration.member(waiting.member.id).filter(|member| is_lost(waiting, member))?;
             // Keep the recorded addresses, because the advertised ones are unverified. A move is detected once the disk is a member (C-37).
-            Some(Member { incarnation: waiting.member.incarnation, ..known.clone() })
+            let member = Member { incarnation: waiting.member.incarnation, ..known.clone() };
+            let is_to_vote = sabotage!(LearnerGetsVote, !roster::awaits_promotion(configuration, known.id), true);
+            Some(MemberChange::Admit { member, is_to_vote })
         });
         let replaced = sabotage!(LostDiskStays, replaced.next(), None);
-        replaced
-            .or_else(|| self.new_node(now, configuration))
-            .map(|member| MemberChange::Admit { member, is_to_vote: true })
+        let new_node = || Some(MemberChange::Admit { member: self.new_node(now, configuration)?, is_to_vote: true });
+        replaced.or_else(|| self.binding(now, configuration)).or_else(new_node)
+    }
+
+    /// Gives a reservation the data directory that has answered at its address (C-131).
+    fn binding(&self, now: Time, configuration: &Membership) -> Option<MemberChange> {
+        self.formation.waits_now(now).filter(|waiting| waiting.has_answered).find_map(|waiting| {
+            let reservation = configuration.reservation(waiting.member.id)?;
+            Some(MemberChange::Admit { member: waiting.member.clone(), is_to_vote: !reservation.is_learner })
+        })
     }
 
     /// A waiting node that may be admitted without an operator's request. A node with data was a member before, and is left to the operator.
-    fn new_node(&self, now: Time, configuration: &Configuration) -> Option<Member> {
-        let may_admit = self.settings.admits_new_nodes && configuration.members().count() < limits::MEMBERS_MAX;
+    fn new_node(&self, now: Time, configuration: &Membership) -> Option<Member> {
+        let may_admit = self.settings.admits_new_nodes && configuration.places() < limits::MEMBERS_MAX;
         let is_new = |waiting: &&Waiting| {
             !waiting.has_data
                 && waiting.is_joining
                 && configuration.member(waiting.member.id).is_none()
+                && configuration.reservation(waiting.member.id).is_none()
                 && user_of_addresses(configuration, &waiting.member).is_none()
         };
         may_admit.then(|| self.formation.waits_now(now).find(is_new))?.map(|waiting| waiting.member.clone())
@@ -214,21 +233,47 @@ impl Replica {
         if !stays {
             return Err(NotChanged::LeadsAlone);
         }
-        if sabotage!(OldVersionIgnored, current.level < next.level, false) {
-            self.check_versions(current, &next)?;
-        }
+        self.check_membership(&next)?;
         if !raft.would_have_quorum(now, &next) {
             return Err(if raft.awaits_first_replies(now) { NotChanged::Busy } else { NotChanged::NoQuorum });
         }
         if change.is_rehearsal {
             return Ok(None);
         }
-        let Phase::Member(raft) = &mut self.phase else { unreachable!("seen above") };
-        let changed = raft.change(now, next).map_err(|refused| match refused {
+        self.append_membership(now, next).map(Some)
+    }
+
+    /// Checks that all members can store `next`.
+    pub(super) fn check_membership(&self, next: &Membership) -> Result<(), NotChanged> {
+        let (Some(raft), Some(identity)) = (self.raft(), self.formation.identity()) else {
+            return Err(NotChanged::Forming);
+        };
+        if identity.encoded_len() + next.encoded_len() > limits::SNAPSHOT_IDENTITY_BYTES_MAX {
+            return Err(NotChanged::TooLarge);
+        }
+        let current = raft.configuration();
+        if sabotage!(OldVersionIgnored, current.level < next.level, false) {
+            self.check_versions(current, next)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn append_membership(&mut self, now: Time, next: Membership) -> Result<EntryId, NotChanged> {
+        let Phase::Member(raft) = &mut self.phase else { return Err(NotChanged::Forming) };
+        raft.change(now, next).map_err(|refused| match refused {
             ChangeRefused::NotLeader { leader } => NotChanged::NotLeader(leader),
             ChangeRefused::Busy => NotChanged::Busy,
-        });
-        changed.map(Some)
+        })
+    }
+
+    /// Whether the entry that this node has appended as the leader is committed. `false` means that this node cannot tell
+    /// any more, and `None` that it will.
+    pub(super) fn fate_of_change(&self, id: EntryId) -> Option<bool> {
+        let raft = self.raft()?;
+        let is_there = raft.term_at(id.index).is_none_or(|term| term == id.term) && raft.last().index >= id.index;
+        let is_committed = is_there && raft.commit_index() >= id.index;
+        let is_open = is_there && !is_committed && raft.is_leader();
+        (!is_open).then_some(is_committed)
     }
 
     fn leads_as(&self, node: NodeId, incarnation: Incarnation) -> bool {
@@ -249,16 +294,9 @@ impl Replica {
         let Phase::Member(raft) = &self.phase else { return };
         let (leader, is_leader) = (raft.leader(), raft.is_leader());
         if let Some((id, reply_to)) = self.membership_changes.asked {
-            let is_there = raft.term_at(id.index).is_none_or(|term| term == id.term) && raft.last().index >= id.index;
-            let is_committed = raft.commit_index() >= id.index;
-            let result = match (is_there, is_committed) {
-                (true, true) => Some(Ok(())),
-                (true, false) if is_leader => None,
-                _ => Some(Err(NotChanged::Unknown)),
-            };
-            if let Some(result) = result {
+            if let Some(is_committed) = self.fate_of_change(id) {
                 self.membership_changes.asked = None;
-                self.answer_change(reply_to, result);
+                self.answer_change(reply_to, is_committed.then_some(()).ok_or(NotChanged::Unknown));
             }
         }
         if !self.is_handing_over() {
@@ -283,14 +321,16 @@ pub(super) fn countdown(node: NodeId, left: Span) -> String {
 }
 
 /// The log line for a change that the leader makes by itself.
-fn describe(change: &MemberChange, current: &Configuration) -> String {
+fn describe(change: &MemberChange, current: &Membership) -> String {
+    let then = |is_to_vote| if is_to_vote { "then becomes a voter" } else { "stays a learner until it is promoted" };
     match change {
-        MemberChange::Admit { member: Member { id, .. }, .. } if current.member(*id).is_none() => {
-            format!("admitting node {id}: it receives a copy of the data, and then becomes a voter")
+        MemberChange::Admit { member: Member { id, .. }, is_to_vote } if current.member(*id).is_none() => {
+            format!("admitting node {id}: it receives a copy of the data, and {}", then(*is_to_vote))
         }
-        MemberChange::Admit { member: Member { id, incarnation, .. }, .. } => format!(
-            "replacing the data directory of node {id} by disk {:016x}: the node receives a copy of the data, and then becomes a voter",
-            incarnation.0
+        MemberChange::Admit { member: Member { id, incarnation, .. }, is_to_vote } => format!(
+            "replacing the data directory of node {id} by disk {:016x}: the node receives a copy of the data, and {}",
+            incarnation.0,
+            then(*is_to_vote)
         ),
         MemberChange::Promote { node, .. } => format!("node {node} has caught up, and gets its vote"),
         MemberChange::Move { member: Member { id, client_address, peer_address, .. } } => {
@@ -300,17 +340,22 @@ fn describe(change: &MemberChange, current: &Configuration) -> String {
     }
 }
 
-/// Another member that has one of the addresses of `member`.
-fn user_of_addresses(configuration: &Configuration, member: &Member) -> Option<NodeId> {
+/// Another member or a reservation that has one of the addresses of `member`. The client addresses that come from URLs may
+/// repeat, because a deployer may let each client use only its own host's member (C-132).
+fn user_of_addresses(configuration: &Membership, member: &Member) -> Option<NodeId> {
+    let has_urls = configuration.listing(member.id).is_some_and(|listing| !listing.description.client_urls.is_empty());
+    let client_address = Some(&member.client_address).filter(|address| !has_urls && !address.is_empty());
     let is_there = |other: &&Member| {
         let theirs = [&other.client_address, &other.peer_address];
-        other.id != member.id && [&member.client_address, &member.peer_address].iter().any(|own| theirs.contains(own))
+        other.id != member.id
+            && client_address.into_iter().chain([&member.peer_address]).any(|own| theirs.contains(&own))
     };
-    configuration.members().find(is_there).map(|other| other.id)
+    let other = configuration.members().find(is_there).map(|other| other.id);
+    other.or_else(|| roster::user_of_peer_address(configuration, member.id, &member.peer_address))
 }
 
 /// The configuration that results from `change`, or `None` if the current configuration already matches.
-pub fn changed(current: &Configuration, change: &MemberChange) -> Result<Option<Configuration>, NotChanged> {
+pub fn changed(current: &Membership, change: &MemberChange) -> Result<Option<Membership>, NotChanged> {
     let mut next = current.clone();
     next.level = next.level.max(MEMBERS_LEVEL);
     match change {
@@ -323,9 +368,13 @@ pub fn changed(current: &Configuration, change: &MemberChange) -> Result<Option<
             next.removed.retain(|disk| (disk.node, disk.incarnation) != (member.id, member.incarnation));
             next.learners.push(Learner { member: member.clone(), is_to_vote: *is_to_vote });
             next.learners.sort_by_key(|learner| learner.member.id);
+            roster::drop_outdated_urls(&mut next, member.id);
         }
         MemberChange::Remove { node, incarnation } => match current.member(*node) {
-            Some(member) if member.incarnation == *incarnation => remove_member(&mut next, *node, true),
+            Some(member) if member.incarnation == *incarnation => {
+                remove_member(&mut next, *node, true);
+                roster::unlist(&mut next, *node);
+            }
             Some(_) => return Err(NotChanged::OtherDisk),
             None if current.has_removed(*node, *incarnation) => return Ok(None),
             None => return Err(NotChanged::NoMember),
@@ -339,21 +388,21 @@ pub fn changed(current: &Configuration, change: &MemberChange) -> Result<Option<
                 return Ok(None);
             };
             settle(&mut next, *node);
-            next.voters.push(next.learners.remove(position).member);
+            let learner = next.learners.remove(position);
+            next.voters.push(learner.member);
             next.voters.sort_by_key(|voter| voter.id);
         }
         MemberChange::Move { member } => {
-            let learners = next.learners.iter_mut().map(|learner| &mut learner.member);
-            let known = next.voters.iter_mut().chain(learners).find(|known| known.id == member.id);
-            match known {
+            match roster::member_mut(&mut next, member.id) {
                 None => return Err(NotChanged::NoMember),
                 Some(known) if known.incarnation != member.incarnation => return Err(NotChanged::OtherDisk),
                 Some(known) if known == member => return Ok(None),
                 Some(known) => *known = member.clone(),
             }
+            roster::drop_outdated_urls(&mut next, member.id);
         }
     }
-    match next.members().count() {
+    match next.places() {
         0 => Err(NotChanged::NoQuorum),
         members if members > limits::MEMBERS_MAX => Err(NotChanged::TooMany),
         _ if next.voters.is_empty() => Err(NotChanged::NoQuorum),
@@ -362,7 +411,7 @@ pub fn changed(current: &Configuration, change: &MemberChange) -> Result<Option<
 }
 
 /// Removes a member and records its disk id as removed. With `is_final`, that disk id can never be admitted again.
-fn remove_member(configuration: &mut Configuration, node: NodeId, is_final: bool) {
+fn remove_member(configuration: &mut Membership, node: NodeId, is_final: bool) {
     let Some(member) = configuration.member(node) else { return };
     let disk = RemovedDisk { node, incarnation: member.incarnation, is_final: false };
     configuration.voters.retain(|voter| voter.id != node);
@@ -376,6 +425,6 @@ fn remove_member(configuration: &mut Configuration, node: NodeId, is_final: bool
 }
 
 /// Marks all removed disk ids of `node` as final, so that they cannot be admitted again.
-fn settle(configuration: &mut Configuration, node: NodeId) {
+fn settle(configuration: &mut Membership, node: NodeId) {
     configuration.removed.iter_mut().filter(|disk| disk.node == node).for_each(|disk| disk.is_final = true);
 }

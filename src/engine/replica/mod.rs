@@ -24,11 +24,13 @@ mod capacity;
 mod clock;
 mod digests;
 mod effects;
+mod enrolment;
 mod expiry;
 mod feature_level;
 mod formation;
 mod group_commit;
 mod lease_renewals;
+mod member_calls;
 mod members;
 mod memory;
 mod pending;
@@ -43,6 +45,7 @@ mod reclaim;
 mod refusal;
 mod relay;
 mod requests;
+mod roster;
 mod session_offers;
 mod snapshot_schedule;
 mod snapshots;
@@ -56,9 +59,9 @@ mod waiting;
 
 use std::sync::Arc;
 
-use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Hello};
 use protocol::message::{Envelope, Message};
+use protocol::roster::Membership;
 use protocol::{ClusterId, Entry, Incarnation, LogTime, NodeId, Position};
 
 pub use access::KnownUsers;
@@ -66,9 +69,10 @@ pub use apply::replay;
 pub use clock::as_of;
 pub use digests::PublishedDigests;
 pub use effects::{
-    Change, Completion, ConnectionId, Effects, FetchSnapshot, Input, Mark, MemberChange, NotChanged, NotLed, NotTaken,
-    Recovered, ReplyTo, Request, Seen, Settings, SnapshotFile, Stop, TakeSnapshot, WriteResult,
+    Called, Change, Completion, ConnectionId, Effects, FetchSnapshot, Input, Mark, MemberChange, NotChanged, NotLed,
+    NotTaken, Recovered, ReplyTo, Request, Seen, Settings, SnapshotFile, Stop, TakeSnapshot, WriteResult,
 };
+pub use enrolment::{Enrolment, Intent};
 pub use formation::Waiting as WaitingNode;
 pub use members::changed;
 pub use memory::{Ledger, MemoryCounts, ProcessMemory};
@@ -76,6 +80,8 @@ pub use published::{Published, Standing, StateSize};
 pub use read_lease::{ReadLease, ReadsBy};
 pub use recent_changes::RecentChanges;
 pub use refusal::Refusal;
+pub use roster::awaits_promotion;
+pub use stale_disks::REMOVED_FOR_DEPLOYERS;
 
 use crate::kv::{provisional, Store};
 use crate::limits;
@@ -84,9 +90,11 @@ use crate::time::Time;
 use capacity::OwnCapacity;
 use clock::Clock;
 use expiry::ExpirySchedule;
-use formation::{Formation, Sender};
+pub(crate) use formation::{advertised, is_known_by_url};
+use formation::{Claim, Formation, Sender};
 pub use group_commit::Hold;
 use lease_renewals::LeaseRenewals;
+use member_calls::MemberCalls;
 use members::MembershipChanges;
 use memory::Memory;
 use pending::{Pending, Release};
@@ -127,6 +135,7 @@ pub struct Replica {
     memory: Memory,
     transfer: Option<Transfer>,
     membership_changes: MembershipChanges,
+    member_calls: MemberCalls,
     /// Schedules the removal of expired keys and leases.
     expiry: ExpirySchedule,
     trimming: Trimming,
@@ -144,6 +153,8 @@ pub struct Replica {
     is_newest_level_wanted: bool,
     /// The number of entries between two digest comparisons.
     digest_interval: u64,
+    /// The time of the last call to [`Replica::effects`].
+    last_turn: Time,
     /// The leader as of the last call to [`Replica::effects`].
     leader: Option<NodeId>,
     clock: Clock,
@@ -180,7 +191,7 @@ impl Replica {
     /// Creates a replica from the state recovered from disk. Call [`Replica::effects`] before the first input, because there may already be effects.
     pub fn new(now: Time, settings: Settings, recovered: Recovered, store: Store) -> Self {
         assert_ne!(settings.incarnation, Incarnation(0), "the incarnation is durable before there is a replica (C-17)");
-        let formation = Formation::new(&settings, recovered.identity.clone());
+        let formation = Formation::new(now, &settings, recovered.identity.clone());
         let mut replica = Self {
             formation,
             phase: Phase::Forming,
@@ -200,6 +211,7 @@ impl Replica {
             memory: Memory::new(now, &settings.budgets),
             transfer: None,
             membership_changes: MembershipChanges::default(),
+            member_calls: MemberCalls::new(settings.boot),
             expiry: ExpirySchedule::default(),
             trimming: Trimming::default(),
             lease_renewals: LeaseRenewals::default(),
@@ -209,6 +221,7 @@ impl Replica {
             is_level_held: false,
             is_newest_level_wanted: false,
             digest_interval: limits::DIGEST_INTERVAL,
+            last_turn: now,
             leader: None,
             clock: Clock::default(),
             published: Arc::new(Published::new(now)),
@@ -232,7 +245,7 @@ impl Replica {
             None => replica.beginning = recovered.snapshot.map(|file| (recovered.log, file)),
         }
         replica.predict_users(&recovered.user_changes);
-        replica.outbox.members = Some(replica.formation.members().to_vec());
+        replica.outbox.members = Some(replica.formation.places());
         replica
     }
 
@@ -255,6 +268,16 @@ impl Replica {
 
     /// Records the HELLO of a node that has dialled this node, whether or not the caller is admitted.
     pub fn called(&mut self, now: Time, hello: &Hello) {
+        match self.formation.note_claim(now, hello) {
+            Some(Claim::Restart(text)) => {
+                self.outbox.stop = Some(Stop { exit_code: crate::exit::TRY_AGAIN, text, mark: Some(Mark::Enrolled) });
+            }
+            Some(Claim::Warn(text)) => {
+                self.outbox.warnings.push(text);
+                self.names_changed = true;
+            }
+            None => {}
+        }
         if let Some(warning) = self.formation.note_caller(now, hello) {
             self.outbox.warnings.push(warning);
             self.names_changed = true;
@@ -294,6 +317,7 @@ impl Replica {
             Input::Peer(envelope) => self.peer(now, envelope),
             Input::StartReported { from, report } => self.start_reported(from, report),
             Input::MemoryReported { from, report } => self.memory_reported(from, report),
+            Input::Member { from, message } => self.member_message(now, from, message),
             Input::Connected(hello) => self.connected(now, &hello),
             Input::Disconnected(node) => self.disconnected(now, node),
             Input::Refused { hello, text } => self.refused(now, &hello, text),
@@ -303,6 +327,7 @@ impl Replica {
                 self.outbox.warnings.push(text);
             }
             Input::Reached(hello) => self.formation.reached(&hello),
+            Input::Answered(hello) => self.names_changed |= self.formation.answered(now, &hello),
             Input::Request(request) => self.request(now, request),
             Input::Persisted { sequence, queue_us, sync_us } => match &mut self.phase {
                 Phase::Member(raft) => {
@@ -335,12 +360,16 @@ impl Replica {
     /// `now` must be read after all messages so far were received (C-14).
     pub fn effects(&mut self, now: Time, effects: &mut Effects) {
         effects.clear();
+        self.last_turn = now;
         self.propose_renewals(now);
         self.send_relayed(now);
         std::mem::swap(effects, &mut self.outbox);
         if matches!(self.phase, Phase::Forming) {
             self.names_changed |= self.formation.forget_rival(now);
+            effects.notices.extend(self.formation.report_if_due(now));
             self.try_to_form(now, effects);
+            self.advance_calls(now);
+            self.take_answers(effects);
         } else {
             self.manage_memory(now, effects);
             self.update_capacity(effects);
@@ -365,6 +394,7 @@ impl Replica {
         self.reclaim.poll(now, &mut self.store);
         self.formation.give(now, &mut effects.messages);
         effects.seen = self.formation.take_seen();
+        effects.enrolment = self.formation.take_enrolment();
         self.return_credits(effects);
         self.publish_read_lease(effects);
         self.publish(now);
@@ -398,6 +428,7 @@ impl Replica {
             self.pending.next_deadline(),
             self.waiting.next_deadline(),
             self.relay.next_deadline(),
+            self.member_calls.next_deadline(),
             self.reads.next_deadline(),
             self.views.next_deadline(),
             self.snapshots.next_deadline(),
@@ -491,6 +522,7 @@ impl Replica {
     fn disconnected(&mut self, now: Time, node: NodeId) {
         self.watching.notified.remove(&node);
         self.relay.disconnected(node);
+        self.member_calls.disconnected(node, self.settings.id);
         let was_member = self.formation.has_member(node);
         if !self.formation.disconnected(node) {
             return;
@@ -543,7 +575,7 @@ impl Replica {
             self.outbox.disconnect.push(hello.node);
             self.refused(now, &hello, refusal.to_string());
         }
-        self.outbox.members = Some(self.formation.members().to_vec());
+        self.outbox.members = Some(self.formation.places());
         self.outbox.append = Some(raft::Append {
             base: self.beginning.as_ref().map(|(_, file)| self.first_position(file, &identity)),
             identity: Some(identity),
@@ -558,7 +590,7 @@ impl Replica {
         let identity = self.formation.stored().clone();
         let (log, newest) = match self.beginning.take() {
             Some((log, file)) => {
-                let configuration = Arc::new(Configuration::of(&identity));
+                let configuration = Arc::new(Membership::of(&identity));
                 let base = self.first_position(&file, &identity);
                 self.store.begin_at(base.id.index, base.log_time);
                 // A snapshot with a provisional position is never offered to peers.
@@ -592,6 +624,7 @@ impl Replica {
         }
         self.snapshots = Snapshots::new(applied, newest);
         self.phase = Phase::Member(Box::new(raft));
+        self.member_calls.publish_due = now;
         self.take_digest_if_due(applied.id.index);
         self.names_changed = true;
     }
@@ -642,6 +675,8 @@ impl Replica {
             let names = Names {
                 members: self.formation.members().to_vec(),
                 configuration: self.formation.configuration().clone(),
+                listed: self.formation.listed().clone(),
+                is_unpublished: self.formation.is_unpublished(),
                 is_settled: self.formation.is_settled(),
                 waiting: self.formation.waiting().to_vec(),
                 connected: self.formation.connected_disks().chain([own]).collect(),

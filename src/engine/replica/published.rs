@@ -4,12 +4,12 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, TryLockError};
 
 use health::{Finding, Kind};
-use protocol::configuration::Configuration;
 use protocol::format::Member;
 use protocol::history::HistoryStatus;
 use protocol::members::{MemberState, Members, Vote, WaitingNode};
 use protocol::message::Capacity;
 use protocol::reply::{MemberStatus, Role};
+use protocol::roster::Membership;
 use protocol::{ClusterId, Incarnation, Index, LogTime, NodeId, Term};
 
 use super::access::PublishedUsers;
@@ -79,7 +79,11 @@ pub struct Published {
 pub(crate) struct Names {
     pub(crate) members: Vec<Member>,
     /// The configuration, from which [`Published::membership`] reports each member's voting status. Empty without a cluster.
-    pub(crate) configuration: Arc<Configuration>,
+    pub(crate) configuration: Arc<Membership>,
+    /// The members as clients are to see them. See [`Published::listed`].
+    pub(crate) listed: Arc<Membership>,
+    /// The cluster does not know this node's name and client address yet.
+    pub(crate) is_unpublished: bool,
     /// Whether the last membership change is committed.
     pub(crate) is_settled: bool,
     pub(crate) waiting: Vec<Waiting>,
@@ -341,6 +345,10 @@ impl Published {
         self.caught_up()?;
         match self.awaits_vote.load(Ordering::Relaxed) {
             true => Err(Finding::new(Kind::CatchingUp, "catching up: this node's vote is not committed yet")),
+            false if self.names().is_unpublished => Err(Finding::new(
+                Kind::CatchingUp,
+                "catching up: this node's name and client URLs are not committed yet",
+            )),
             false => Ok(()),
         }
     }
@@ -424,6 +432,11 @@ impl Published {
             members: names.members.iter().map(state).collect(),
             waiting: waiting.collect(),
         }
+    }
+
+    /// The committed members and reservations, or those in the log until the node knows what is committed. Empty without a cluster.
+    pub fn listed(&self) -> Arc<Membership> {
+        self.names().listed.clone()
     }
 
     /// The feature level that the members need (C-36).

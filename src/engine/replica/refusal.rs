@@ -18,6 +18,16 @@ pub enum Refusal {
     NotAMember(NodeId),
     /// The cluster is formed, and the peer has not been admitted yet (C-32).
     Waits(NodeId),
+    /// The peer has the id of a reservation, and is not bound to it yet (C-131).
+    Reserved(NodeId),
+    /// This node has no id yet, and `address` is its own peer address (C-130).
+    NoId { node: NodeId, address: String },
+    /// The peer runs under etcd's flags and has no data, and the member with its id has another peer address (C-130).
+    NoPlace { node: NodeId, address: String },
+    /// Both nodes are founders under etcd's flags, with different lists. Each list has the founder's own address first.
+    OtherFounders { node: NodeId, theirs: Vec<String>, ours: Vec<String> },
+    /// The peer runs under etcd's flags on a data directory that was rolled back, and must fetch the data anew (C-136).
+    Outdated(NodeId),
     /// The peer's data directory was removed from the cluster (C-35).
     Removed(NodeId),
     /// The peer's data directory has been replaced, and its node id now votes with the new directory (C-33).
@@ -81,7 +91,7 @@ impl Refusal {
         match self {
             Refusal::OtherCluster { .. } | Refusal::NotRestored { .. } => Reason::WrongCluster,
             Refusal::Removed(_) => Reason::Removed,
-            Refusal::Replaced { .. } => Reason::Replaced,
+            Refusal::Replaced { .. } | Refusal::Outdated(_) => Reason::Replaced,
             Refusal::Outrun(_) | Refusal::Copy(_) => Reason::Outrun,
             Refusal::ShortLog(_) => Reason::ShortLog,
             Refusal::OldVersion(_) => Reason::Version,
@@ -94,6 +104,11 @@ impl Refusal {
             Refusal::OwnNumber(node)
             | Refusal::NotAMember(node)
             | Refusal::Waits(node)
+            | Refusal::Reserved(node)
+            | Refusal::NoId { node, .. }
+            | Refusal::NoPlace { node, .. }
+            | Refusal::OtherFounders { node, .. }
+            | Refusal::Outdated(node)
             | Refusal::Removed(node)
             | Refusal::Replaced { node, .. }
             | Refusal::MissingStart(node)
@@ -126,6 +141,33 @@ impl fmt::Display for Refusal {
             Refusal::Waits(node) => write!(
                 f,
                 "refused node {node}: it is not a member of this cluster yet; `raftkv member add {node}` admits it"
+            ),
+            Refusal::Reserved(node) => {
+                write!(f, "refused node {node}: it was added, and is admitted once the leader has reached its peer URL")
+            }
+            Refusal::NoId { node, address } => write!(
+                f,
+                "refused node {node}: the node here has no id yet. It takes one from a leader that has a member at {address}, \
+                 the address of its --initial-advertise-peer-urls"
+            ),
+            Refusal::NoPlace { address, .. } => write!(
+                f,
+                "refused the node at {}: it has no data, and a cluster exists. If a member has its peer URL, the leader tells \
+                 it its id; otherwise `etcdctl member add` adds it",
+                address.escape_debug()
+            ),
+            Refusal::OtherFounders { theirs, ours, .. } => write!(
+                f,
+                "refused the node at {}: its --initial-cluster has {}, and that of the node at {} has {}; all founders need the \
+                 same peer URLs",
+                theirs[0].escape_debug(),
+                theirs.join(", ").escape_debug(),
+                ours[0],
+                ours.join(", ")
+            ),
+            Refusal::Outdated(node) => write!(
+                f,
+                "refused node {node}: its data directory is an old copy, and lacks what node {node} has acknowledged since"
             ),
             Refusal::Removed(node) => write!(
                 f,

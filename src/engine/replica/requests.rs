@@ -45,6 +45,7 @@ impl Replica {
             Request::TakeSnapshot { reply_to, deadline } => self.request_snapshot(reply_to, deadline),
             Request::Lead { reply_to, member } => self.request_transfer(now, reply_to, member),
             Request::Change { reply_to, change } => self.request_change(now, reply_to, &change),
+            Request::Call { reply_to, call, deadline } => self.make_call(now, Some(reply_to), *call, deadline),
             Request::Leases { reply_to, after, user } => {
                 let leases = self.store.leases(user, after, self.published.log_time(now)).collect();
                 let completion = Completion::Leases { reply_to, revision: self.store.applied(), leases };

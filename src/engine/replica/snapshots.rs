@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
-use protocol::configuration::{Configuration, RECORDED_LEVEL};
+use protocol::configuration::RECORDED_LEVEL;
 use protocol::reply::Reason;
 use protocol::request::ViewId;
+use protocol::roster::Membership;
 use protocol::{Entry, Index, LogTime, Position};
 
 use super::effects::{
@@ -283,7 +284,7 @@ impl Replica {
     fn install(&mut self, now: Time, restored: Box<Restored>, bytes: u64) {
         let Phase::Member(raft) = &mut self.phase else { return };
         let position = restored.position;
-        let of_format = || Arc::new(self.formation.identity().map(Configuration::of).unwrap_or_default());
+        let of_format = || Arc::new(self.formation.identity().map(Membership::of).unwrap_or_default());
         let configuration = restored.configuration.clone().unwrap_or_else(of_format);
         match raft.install(now, position, bytes, configuration) {
             Installed::Ignored => self.outbox.discarded = Some(restored),

@@ -7,6 +7,7 @@ use protocol::starts::StartReport;
 use protocol::NodeId;
 
 use super::effects::{Effects, Mark, Seen, Stop};
+use super::formation::{advertised, is_known_by_url};
 use super::refusal::PERMANENT_REFUSAL;
 use super::{Phase, Refusal, Replica};
 use crate::exit;
@@ -15,19 +16,37 @@ use crate::raft::Raft;
 /// The lowest feature level at which nodes exit on [`Refusal::ShortLog`].
 const SHORT_LOG_LEVEL: u32 = 3;
 
+/// etcd's message for a removed member. Deployers look for it in the server log.
+pub const REMOVED_FOR_DEPLOYERS: &str = "the member has been permanently removed from the cluster";
+
 impl Replica {
     /// Whether a peer with this HELLO may connect (C-17). Also used for a peer's reply to this node's HELLO.
     pub fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
         let leads = sabotage!(FollowerEndsCopy, self.raft().is_some_and(Raft::is_leader), true);
         match self.formation.admit(hello) {
-            Err(Refusal::MissingStart(node)) if leads => Err(Refusal::Outrun(node)),
+            Err(Refusal::MissingStart(node)) if leads => Err(self.renewal(hello).unwrap_or(Refusal::Outrun(node))),
             Ok(()) if sabotage!(OldDiskAccepted, self.has_forgotten(hello), false) => {
                 let is_copy = self.formation.connected_disks().any(|disk| disk == (hello.node, hello.incarnation));
                 let may_heal = !is_copy && hello.feature_level >= SHORT_LOG_LEVEL;
-                Err(if may_heal { Refusal::ShortLog(hello.node) } else { Refusal::Outrun(hello.node) })
+                let for_good = if may_heal { Refusal::ShortLog(hello.node) } else { Refusal::Outrun(hello.node) };
+                Err(self.renewal(hello).unwrap_or(for_good))
             }
             admitted => admitted,
         }
+    }
+
+    /// Leader only: the refusal by which a stale node under etcd's flags gets a new copy of the data, or waits until this node
+    /// can decide that (C-136). Returns `None` if the node must exit like any other.
+    fn renewal(&self, hello: &Hello) -> Option<Refusal> {
+        let raft = self.raft().filter(|_| sabotage!(StaleDirectoryStays, is_known_by_url(hello), false))?;
+        let member = raft.configuration().member(hello.node)?;
+        if advertised(hello)?.peer_address != member.peer_address {
+            return None;
+        }
+        if self.formation.is_disk_connected(member) || raft.awaits_first_replies(self.last_turn) {
+            return Some(Refusal::MissingStart(hello.node));
+        }
+        raft.has_majority_without(self.last_turn, hello.node).then_some(Refusal::Outdated(hello.node))
     }
 
     /// Whether a leader has accepted the process that sent this HELLO, as far as this node knows.
@@ -101,6 +120,14 @@ impl Replica {
             Reason::Replaced | Reason::Removed => (Some(Mark::Removed), ". This node exits; its data is kept"),
             _ => return,
         };
-        self.outbox.stop = Some(Stop { exit_code: exit::REFUSED, text: format!("{text}{outcome}"), mark });
+        let mut stop = Stop { exit_code: exit::REFUSED, text: format!("{text}{outcome}"), mark };
+        if mark == Some(Mark::Removed) {
+            self.member_calls.removed(self.settings.id);
+            if self.settings.enrolment.is_some() {
+                // A supervisor must not restart a member that its deployer has removed.
+                stop = Stop { exit_code: exit::OK, text: format!("{REMOVED_FOR_DEPLOYERS}{outcome}"), mark };
+            }
+        }
+        self.outbox.stop = Some(stop);
     }
 }

@@ -21,6 +21,7 @@ mod members;
 mod memory;
 mod read_lease;
 mod relay;
+mod roster;
 mod snapshots;
 mod stale_disks;
 mod transfer;
@@ -608,6 +609,9 @@ impl Settings {
             seen: Vec::new(),
             replace_lost_after: None,
             admits_new_nodes: false,
+            learners_max: 1,
+            description: Default::default(),
+            enrolment: None,
             boot: 1,
             seed: 1,
             tuning: Tuning {

@@ -2,8 +2,10 @@
 
 use protocol::command::Command;
 use protocol::forward::ForwardResult;
+use protocol::member_calls::{CallError, MemberCall};
 use protocol::members::{MemberAction, MemberChange};
 use protocol::reply::{Effect, Reason};
+use protocol::roster::peer_address;
 use protocol::{Index, NodeId, RequestId};
 
 use super::{checks, Call, Connection, Refusal, Service, Tag};
@@ -54,6 +56,21 @@ impl Service {
         let action = (!change.is_rehearsal).then(|| format!("member {verb} {}", change.node));
         let reply_to = self.begin_admin(connection, tag, action)?;
         self.batch.requests.push(Request::Change { reply_to, change: Change::from(change) });
+        Ok(())
+    }
+
+    /// Has the leader make a change of the members. The caller must have had a read permit, because only this node checks
+    /// its permission.
+    pub fn call_members(&mut self, connection: &mut Connection, call: Call, wanted: MemberCall) -> Result<(), Refusal> {
+        let action = match &wanted {
+            MemberCall::Add { peer_urls, .. } => format!("member add {}", peer_address(peer_urls).unwrap_or_default()),
+            MemberCall::Remove(node) => format!("member remove {node}"),
+            MemberCall::Update(node, _) => format!("member move {node}"),
+            MemberCall::Promote(node) => format!("member promote {node}"),
+            MemberCall::Publish(_) => unreachable!("only a node publishes itself"),
+        };
+        let reply_to = self.begin_admin(connection, call.tag, Some(action))?;
+        self.batch.requests.push(Request::Call { reply_to, call: Box::new(wanted), deadline: call.deadline });
         Ok(())
     }
 
@@ -113,8 +130,10 @@ impl Service {
             Completion::Changed { reply_to, result: Err(NotChanged::NotLeader(_)) }
             | Completion::Led { reply_to, result: Err(NotLed::NotLeader(_)) } => (reply_to, None),
             Completion::Changed { reply_to, result: Err(NotChanged::Unknown) }
+            | Completion::Called { reply_to, result: Err(CallError::Unknown) }
             | Completion::Led { reply_to, result: Err(NotLed::TooSlow) } => (reply_to, Some(("unknown", applied))),
             Completion::Changed { reply_to, result } => (reply_to, of(result.is_ok())),
+            Completion::Called { reply_to, result } => (reply_to, of(result.is_ok())),
             Completion::Led { reply_to, result } => (reply_to, of(result.is_ok())),
             Completion::Relayed { reply_to, result: ForwardResult::Unknown(_) } => {
                 (reply_to, Some(("unknown", applied)))

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::forward::ForwardResult;
+use protocol::member_calls::CallError;
 use protocol::reply::{Effect, OpenLease, Reason};
 use protocol::request::ViewId;
 use protocol::{Index, NodeId, SessionId};
@@ -19,7 +20,9 @@ use super::watches::WatchId;
 use super::{Connection, Login, PendingLogin, Refusal, Respond, Response, Service};
 use crate::kv::{NamedLeases, Outcome, Pinned};
 use crate::limits;
-use crate::replica::{Completion, ConnectionId, NotChanged, NotLed, ReplyTo, Request, SnapshotFile, WriteResult};
+use crate::replica::{
+    Called, Completion, ConnectionId, NotChanged, NotLed, ReplyTo, Request, SnapshotFile, WriteResult,
+};
 
 /// A result that is ready for [`Service::answer`].
 #[derive(Debug)]
@@ -50,6 +53,7 @@ pub(super) enum Finished {
     Snapshot(Result<SnapshotFile, Reason>),
     LeaderTransfer(Result<NodeId, NotLed>),
     MemberChange(Result<(), NotChanged>),
+    MemberCall(Result<Called, CallError>),
     Leases { leases: Vec<OpenLease>, revision: Index },
     NamedLeases(Box<NamedLeases>),
 }
@@ -76,6 +80,7 @@ impl Service {
             Completion::Relayed { reply_to, result } => (reply_to, Finished::Forwarded(result)),
             Completion::Snapshot { reply_to, result } => (reply_to, Finished::Snapshot(result)),
             Completion::Changed { reply_to, result } => (reply_to, Finished::MemberChange(result)),
+            Completion::Called { reply_to, result } => (reply_to, Finished::MemberCall(result)),
             Completion::Led { reply_to, result } => (reply_to, Finished::LeaderTransfer(result)),
             Completion::Leases { reply_to, revision, leases } => {
                 self.reads.lease_pages -= 1;
@@ -237,6 +242,7 @@ impl Service {
             Finished::Snapshot(result) => respond(tag, Response::Snapshot(result)),
             Finished::LeaderTransfer(result) => respond(tag, Response::LeaderTransfer(result)),
             Finished::MemberChange(result) => respond(tag, Response::MemberChange(result)),
+            Finished::MemberCall(result) => respond(tag, Response::MemberCall(result)),
             Finished::NamedLeases(found) => respond(tag, Response::NamedLeases(found)),
             Finished::Leases { leases, revision } => respond(tag, Response::Leases { leases, revision }),
         }

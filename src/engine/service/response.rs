@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use protocol::forward::ForwardResult;
 use protocol::history::{HistoryStatus, Versions};
+use protocol::member_calls::CallError;
 use protocol::password::PasswordHash;
 use protocol::reply::{Effect, KeyExpiry, OpenLease, Page, Reason, Versioned};
 use protocol::roles::Role;
@@ -14,7 +15,7 @@ use protocol::{Index, NodeId};
 use super::Tag;
 use crate::kv::NamedLeases;
 use crate::node::download::BackupPart;
-use crate::replica::{NotChanged, NotLed, SnapshotFile, WriteResult};
+use crate::replica::{Called, NotChanged, NotLed, SnapshotFile, WriteResult};
 
 /// The function through which a front end receives responses.
 pub type Respond<'r> = &'r mut dyn FnMut(Tag, Response<'_>);
@@ -87,6 +88,7 @@ pub enum Response<'a> {
     Diagnostics(Result<String, Refusal>),
     LeaderTransfer(Result<NodeId, NotLed>),
     MemberChange(Result<(), NotChanged>),
+    MemberCall(Result<Called, CallError>),
 }
 
 /// A batch of changes for one watch.

@@ -7,8 +7,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Member};
+use protocol::roster::Membership;
 use protocol::{Chain, ClusterId, Entry, EntryId, Incarnation, Index, Position, Term};
 
 use crate::disk::Disk;
@@ -49,7 +49,7 @@ pub struct RestorePoint {
     /// The position after which the new log begins.
     pub position: Position,
     /// The configuration, if it differs from the members in the cluster identity.
-    pub configuration: Option<Arc<Configuration>>,
+    pub configuration: Option<Arc<Membership>>,
 }
 
 impl Backup {
@@ -131,7 +131,7 @@ impl Backup {
     }
 
     /// The configuration at the snapshot's position, if the members have changed since the cluster was formed.
-    pub fn configuration(&self) -> Option<Arc<Configuration>> {
+    pub fn configuration(&self) -> Option<Arc<Membership>> {
         self.header.configuration.clone()
     }
 

@@ -134,3 +134,15 @@ impl std::error::Error for WalError {
         }
     }
 }
+
+impl From<Failed> for exit::StartError {
+    fn from(failed: Failed) -> Self {
+        WalError::from(failed).into()
+    }
+}
+
+impl From<WalError> for exit::StartError {
+    fn from(error: WalError) -> Self {
+        Self { exit_code: error.exit_code(), text: error.to_string() }
+    }
+}

@@ -12,9 +12,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use protocol::configuration::{Configuration, MEMBERS_LEVEL};
+use protocol::configuration::MEMBERS_LEVEL;
 use protocol::format::{ClusterIdentity, HardState};
 use protocol::message::READ_LEASE_LEVEL;
+use protocol::roster::Membership;
 use protocol::{ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, NodeId, Position, Term};
 
 use crate::disk::{self, DirLock, Disk, LockError, PAGE_BYTES};
@@ -60,6 +61,8 @@ pub struct Options {
     pub tail_bytes: usize,
     /// The node that must own the data directory.
     pub node: NodeId,
+    /// A directory that belongs to no cluster yet is taken over if it has another id. It then gets a new incarnation (C-130).
+    pub may_renumber: bool,
     /// A seed from the system's entropy source, drawn anew each time the node starts. Segment salts and the incarnation are derived from it.
     pub random: u64,
     /// The position of the newest durable snapshot, with which recovery reconciles the log (C-5). A restored node's log begins here.
@@ -105,7 +108,7 @@ pub struct Recovered {
     /// The newest entries, consecutive, ending at `last`; bounded by [`Options::tail_bytes`].
     pub tail: Vec<Entry>,
     /// The configurations in the log, in log order.
-    pub configurations: Vec<(Index, Configuration)>,
+    pub configurations: Vec<(Index, Membership)>,
     /// The entries that change users, in log order (C-59).
     pub user_changes: Vec<Entry>,
     /// A torn write was discarded from the end of the log (C-3).
@@ -173,6 +176,7 @@ impl Options {
             writes: Writes::Direct,
             tail_bytes: limits::RECOVERED_TAIL_BYTES,
             node,
+            may_renumber: false,
             random,
             snapshot: None,
         }
@@ -275,7 +279,7 @@ impl Wal {
             return Ok(());
         }
         for entry in entries.iter().filter(|entry| entry.header.kind == EntryKind::Configuration) {
-            let level = Configuration::decode(&entry.body).map_or(protocol::FEATURE_LEVEL, |changed| changed.level);
+            let level = Membership::decode(&entry.body).map_or(protocol::FEATURE_LEVEL, |changed| changed.level);
             let next = self.next_meta.get_or_insert_with(|| self.meta.meta().clone());
             next.level = next.level.max(level);
         }
@@ -597,9 +601,13 @@ pub fn directory_identity(disk: &Disk, dir: &Path) -> Option<(ClusterId, Incarna
 /// Reads the meta files, or creates them with a new incarnation if the directory is new (C-17).
 fn open_meta(disk: &Disk, dir: &Path, options: &Options, salts: &mut SplitMix64) -> Result<MetaFiles, WalError> {
     if !MetaFiles::missing(disk, dir)? {
-        let meta = MetaFiles::open(disk, dir)?;
+        let mut meta = MetaFiles::open(disk, dir)?;
         let theirs = meta.meta().node;
-        if theirs != options.node {
+        let is_unused = meta.meta().identity.is_none() && !meta.meta().is_restored();
+        if theirs != options.node && is_unused && options.may_renumber {
+            let incarnation = Incarnation(salts.draw().max(1));
+            meta.store(Meta { node: options.node, incarnation, ..meta.meta().clone() })?;
+        } else if theirs != options.node {
             return Err(WalError::refused(format!(
                 "{} is the data directory of node {theirs}, this is node {}: give each node its own",
                 dir.display(),

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use protocol::configuration::Configuration;
+use protocol::roster::Membership;
 use protocol::{Entry, Index, Position};
 
 use super::meta::MetaFiles;
@@ -30,7 +30,7 @@ pub struct OfflineLog {
     /// The position before the first entry.
     pub base: Position,
     /// The configurations in the log, in log order.
-    pub configurations: Vec<(Index, Configuration)>,
+    pub configurations: Vec<(Index, Membership)>,
     /// The damage at which reading stopped, if any.
     pub damage: Option<WalError>,
     reader: LogReader,

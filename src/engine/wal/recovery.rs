@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::command::Command;
-use protocol::configuration::Configuration;
+use protocol::roster::Membership;
 use protocol::{Entry, EntryHeader, EntryKind, Index, Position};
 
 use crate::disk::Disk;
@@ -35,7 +35,7 @@ pub(super) struct Replayed {
     /// The newest entries.
     pub(super) tail: Vec<Entry>,
     /// All configurations in the log, in log order.
-    pub(super) configurations: Vec<(Index, Configuration)>,
+    pub(super) configurations: Vec<(Index, Membership)>,
     /// The entries that change users, in log order.
     pub(super) user_changes: Vec<Entry>,
     /// The log conflicts with the snapshot or ends before it, and therefore restarts at the snapshot (C-5).
@@ -221,7 +221,7 @@ struct Replay<'a> {
     tip: Tip,
     batch_number: u64,
     tail: Tail,
-    configurations: Vec<(Index, Configuration)>,
+    configurations: Vec<(Index, Membership)>,
     user_changes: Vec<Entry>,
     snapshot: Option<Position>,
     /// Older segments have been deleted, so an entry may overwrite an index below the oldest segment's base.
@@ -349,8 +349,7 @@ impl Replay<'_> {
             self.user_changes.push(Entry { header, body: body.to_vec().into() });
         }
         if header.kind == EntryKind::Configuration {
-            let configuration =
-                Configuration::decode(body).map_err(|error| segment.damaged(offset, error.to_string()))?;
+            let configuration = Membership::decode(body).map_err(|error| segment.damaged(offset, error.to_string()))?;
             self.configurations.push((index, configuration));
         }
         if self.snapshot.is_some_and(|snapshot| snapshot.id.index >= index) {

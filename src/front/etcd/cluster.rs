@@ -1,12 +1,22 @@
 //! The Cluster service, and the header by which every reply names its cluster and member.
 
-use protocol::members::{MemberState, Vote};
+use std::sync::Arc;
+
+use engine::replica::{awaits_promotion, Called};
+use protocol::configuration::Configuration;
+use protocol::member_calls::{CallError, MemberCall};
+use protocol::reply::Role;
+use protocol::roster::{address, Description, Membership};
 use protocol::{ClusterId, Index, NodeId, Term};
 
-use super::call::context::{Context, Halt};
+use super::call::context::{Context, Halt, Operation};
 use super::call::reply::Reply;
 use super::call::work::Work;
-use super::messages::{Member, MemberListRequest, MemberListResponse, ResponseHeader};
+use super::messages::{
+    Member, MemberAddRequest, MemberAddResponse, MemberId, MemberListRequest, MemberListResponse, MemberUpdateRequest,
+    ResponseHeader,
+};
+use super::status::Status;
 use super::wire::table::Built;
 use super::wire::{Encode, Sink};
 use super::Settings;
@@ -34,25 +44,178 @@ pub fn members(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply
     if MemberListRequest::decode(request)?.linearizable {
         work.confirm(context)?;
     }
-    let mut response = MemberListResponse::write(&mut reply.bytes).header(&context.header());
-    for state in context.host.members().members {
-        response = response.members(&member(&state, &context.shared.settings));
+    check_has_id(context)?;
+    let mut membership = context.service.published().listed();
+    if membership.voters.is_empty() {
+        // The cluster is not formed yet.
+        let voters = context.host.members().members.into_iter().map(|state| state.member).collect();
+        membership = Arc::new(Configuration { voters, ..Configuration::default() }.into());
+    }
+    list(context, &membership, None, reply);
+    Ok(())
+}
+
+pub fn add(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+    let request = MemberAddRequest::decode(request)?;
+    let peer_urls = urls(request.peer_urls.iter())?;
+    let is_learner = request.is_learner;
+    let Called { node, membership } =
+        call(context, work, MemberCall::Add { peer_urls: peer_urls.clone(), is_learner })?;
+    // The member may have started or left by now, but deployers look for it in the reply as they have added it.
+    let added = || describe(node, &Description { peer_urls: peer_urls.clone(), ..Description::default() }, is_learner);
+    let mut response = MemberAddResponse::write(&mut reply.bytes).header(&context.header()).member(&added());
+    for id in ids(&membership) {
+        response =
+            response.members(&if id == node { added() } else { member(&membership, id, &context.shared.settings) });
     }
     Ok(())
 }
 
-fn member(MemberState { member, vote, .. }: &MemberState, settings: &Settings) -> Built<Member> {
+pub fn remove(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+    let node = named(MemberId::decode(request)?.id);
+    let membership = call(context, work, MemberCall::Remove(node))?.membership;
+    list(context, &membership, Some(node), reply);
+    Ok(())
+}
+
+pub fn update(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+    let request = MemberUpdateRequest::decode(request)?;
+    let membership =
+        call(context, work, MemberCall::Update(named(request.id), urls(request.peer_urls.iter())?))?.membership;
+    list(context, &membership, None, reply);
+    Ok(())
+}
+
+pub fn promote(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+    let membership = call(context, work, MemberCall::Promote(named(MemberId::decode(request)?.id)))?.membership;
+    list(context, &membership, None, reply);
+    Ok(())
+}
+
+/// Whether the member list shows this node as a learner.
+#[inline]
+pub fn is_listed_as_learner(context: &Context<'_>) -> bool {
+    let published = context.service.published();
+    published.role() == Role::Learner && is_learner(&published.listed(), context.shared.settings.node)
+}
+
+/// Refuses a call that a learner of etcd does not serve (C-131).
+#[inline]
+pub fn check_not_learner(context: &Context<'_>) -> Result<(), Status> {
+    let is_refused = context.shared.settings.is_under_etcd_flags && is_listed_as_learner(context);
+    (!is_refused).then_some(()).ok_or(Status::NOT_FOR_LEARNER)
+}
+
+/// Refuses a call whose reply names this node, as long as its id is only a rank or a placeholder (C-130).
+pub fn check_has_id(context: &Context<'_>) -> Result<(), Status> {
+    let has_id = !context.shared.settings.is_under_etcd_flags || context.service.published().cluster() != ClusterId(0);
+    has_id.then_some(()).ok_or(Status::NO_LEADER)
+}
+
+/// Has the leader make a change. The read permit ensures that the caller's permission is checked against current users.
+fn call(context: &mut Context<'_>, work: &mut Work, wanted: MemberCall) -> Result<Called, Halt> {
+    work.confirm(context)?;
+    let start = || {
+        context.check_credit()?;
+        let call = context.call(0);
+        Ok(context.service.call_members(context.connection, call, wanted)?)
+    };
+    match work.operation.result(start)? {
+        Operation::MembersChanged(result) => Ok(result.map_err(status)?),
+        other => Err(other.failure()),
+    }
+}
+
+/// The node with this member id. An id that no node can have stays one that no member has.
+fn named(member_id: u64) -> NodeId {
+    node_of(member_id).unwrap_or(NodeId(u32::MAX))
+}
+
+/// Checks the URLs of a request, before their size matters to any other part.
+fn urls<'a>(given: impl Iterator<Item = &'a [u8]>) -> Result<Vec<String>, Status> {
+    let mut urls = Vec::new();
+    let mut bytes = 0;
+    for url in given {
+        bytes += url.len();
+        if bytes > engine::limits::DESCRIPTION_BYTES_MAX {
+            return Err(Status::URLS_TOO_LONG);
+        }
+        let url = std::str::from_utf8(url).ok().map(str::trim).filter(|url| address(url).is_some());
+        urls.push(url.ok_or(Status::INVALID_URLS)?.to_owned());
+    }
+    (!urls.is_empty()).then_some(urls).ok_or(Status::INVALID_URLS)
+}
+
+fn status(error: CallError) -> Status {
+    match error {
+        CallError::Unknown => Status::TIMED_OUT,
+        CallError::NoLeader => Status::NO_LEADER,
+        CallError::NotFound => Status::MEMBER_NOT_FOUND,
+        CallError::InvalidUrls => Status::INVALID_URLS,
+        CallError::UrlsTaken => Status::URLS_EXIST,
+        CallError::TooManyLearners => Status::TOO_MANY_LEARNERS,
+        CallError::NotLearner => Status::NOT_LEARNER,
+        CallError::NotInSync => Status::LEARNER_NOT_READY,
+        CallError::NotEnoughStarted => Status::NOT_ENOUGH_STARTED,
+        CallError::Unhealthy | CallError::Busy => Status::UNHEALTHY,
+        CallError::TooManyMembers => Status::TOO_MANY_MEMBERS,
+        CallError::TooLarge => Status::URLS_TOO_LONG,
+        CallError::Version => Status::MEMBERS_NEED_LEVEL,
+    }
+}
+
+/// Writes a reply that lists all members but `removed`.
+fn list(context: &mut Context<'_>, membership: &Membership, removed: Option<NodeId>, reply: &mut Reply) {
+    let mut response = MemberListResponse::write(&mut reply.bytes).header(&context.header());
+    for id in ids(membership).into_iter().filter(|id| Some(*id) != removed) {
+        response = response.members(&member(membership, id, &context.shared.settings));
+    }
+}
+
+/// The sorted ids of the members and the reservations.
+fn ids(membership: &Membership) -> Vec<NodeId> {
+    let reserved = membership.reservations().map(|listing| listing.id);
+    let mut ids: Vec<NodeId> = membership.members().map(|member| member.id).chain(reserved).collect();
+    ids.sort();
+    ids
+}
+
+/// A member that was added as a voter is listed as one while it catches up. Only raftkv's own commands show a new voter
+/// as a learner.
+fn is_learner(membership: &Membership, id: NodeId) -> bool {
+    let has_urls = membership.listing(id).is_some_and(|listing| !listing.description.peer_urls.is_empty());
+    awaits_promotion(membership, id) || !has_urls && !membership.is_voter(id)
+}
+
+/// Describes a member. What a node with raftkv's own settings has not published is derived from its id and addresses.
+fn member(membership: &Membership, id: NodeId, settings: &Settings) -> Built<Member> {
+    let listing = membership.listing(id);
+    let mut description = listing.map(|listing| listing.description.clone()).unwrap_or_default();
     let scheme = if settings.has_tls { "https" } else { "http" };
-    let client_url = member.client_address.rsplit_once(':').and_then(|(host, port)| {
-        let port = port.parse::<i32>().ok()? + settings.port_offset;
-        Some(format!("{scheme}://{host}:{port}"))
-    });
+    if let Some(member) = membership.member(id) {
+        let has_started = !member.client_address.is_empty() && listing.is_none_or(|listing| listing.has_started);
+        if description.peer_urls.is_empty() {
+            description.peer_urls.push(format!("{scheme}://{}", member.peer_address));
+        }
+        if has_started && description.name.is_empty() {
+            description.name = format!("node-{id}");
+        }
+        if has_started && description.client_urls.is_empty() {
+            description.client_urls.extend(member.client_address.rsplit_once(':').and_then(|(host, port)| {
+                let port = port.parse::<i32>().ok()? + settings.port_offset;
+                Some(format!("{scheme}://{host}:{port}"))
+            }));
+        }
+    }
+    describe(id, &description, is_learner(membership, id))
+}
+
+fn describe(id: NodeId, description: &Description, is_learner: bool) -> Built<Member> {
     Member::build(|out| {
-        out.id(member_id(member.id))
-            .name(&format!("node-{}", member.id))
-            .peer_urls(&format!("{scheme}://{}", member.peer_address))
-            .client_urls(&client_url.unwrap_or_default())
-            .is_learner(*vote != Vote::Has)
+        let out = out.id(member_id(id)).name(&description.name);
+        let out = description.peer_urls.iter().fold(out, |out, url| out.peer_urls(url));
+        let out = description.client_urls.iter().fold(out, |out, url| out.client_urls(url));
+        out.is_learner(is_learner)
     })
 }
 

@@ -144,6 +144,12 @@ messages! {
 // The Cluster service.
 messages! {
     MemberListRequest { 1 linearizable: Bool }
+    MemberAddRequest { 1 peer_urls "peerURLs": List<Text>, 2 is_learner "isLearner": Bool }
+    MemberAddResponse { 1 header: Header, 2 member: Nested<Member>, 3 members: List<Nested<Member>> }
+    MemberUpdateRequest { 1 id "ID": Unsigned, 2 peer_urls "peerURLs": List<Text> }
+    /// The request of MemberRemove and of MemberPromote.
+    MemberId { 1 id "ID": Unsigned }
+    /// The reply of every call but MemberAdd.
     MemberListResponse { 1 header: Header, 2 members: List<Nested<Member>> }
     Member {
         1 id "ID": Unsigned,

@@ -68,6 +68,10 @@ methods! {
     "/v3electionpb.Election/Observe" "election/observe" Watch Repeated(election::observe) LeaderRequest LeaderResponse;
     "/v3electionpb.Election/Resign" "election/resign" Write Unary(election::resign) ResignRequest HeaderResponse;
     "/etcdserverpb.Cluster/MemberList" "cluster/member/list" Other Unary(cluster::members) MemberListRequest MemberListResponse;
+    "/etcdserverpb.Cluster/MemberAdd" "cluster/member/add" Other Unary(cluster::add) MemberAddRequest MemberAddResponse;
+    "/etcdserverpb.Cluster/MemberRemove" "cluster/member/remove" Other Unary(cluster::remove) MemberId MemberListResponse;
+    "/etcdserverpb.Cluster/MemberUpdate" "cluster/member/update" Other Unary(cluster::update) MemberUpdateRequest MemberListResponse;
+    "/etcdserverpb.Cluster/MemberPromote" "cluster/member/promote" Other Unary(cluster::promote) MemberId MemberListResponse;
     "/etcdserverpb.Maintenance/Status" "maintenance/status" Other Unary(maintenance::status) Empty StatusResponse;
     "/etcdserverpb.Maintenance/Alarm" "maintenance/alarm" Other Unary(maintenance::alarm) AlarmRequest AlarmResponse;
     "/etcdserverpb.Maintenance/Defragment" "maintenance/defragment" Other Unary(maintenance::defragment) Empty HeaderResponse;
@@ -111,10 +115,6 @@ pub static OPTIONS: Method = Method {
     reply: messages::Empty::schema,
 };
 
-/// The calls that raftkv's own commands replace: the start of their paths in gRPC and in the gateway, and the command.
-const REPLACED: [(&str, &str, &str); 1] =
-    [("/etcdserverpb.Cluster/", "cluster/", "members are managed with `raftkv member`")];
-
 /// The gRPC paths of all methods, and the paths of the pages.
 pub fn paths() -> impl Iterator<Item = &'static str> {
     METHODS.iter().map(|method| method.grpc)
@@ -146,18 +146,12 @@ impl Method {
         let page = ["/livez", "/readyz"].into_iter().find(|probe| path.starts_with(probe)).unwrap_or(path);
         let is_named =
             |method: &&Method| !is_grpc && (Some(method.gateway) == call || is_page(method) && method.grpc == page);
-        METHODS.iter().find(is_named).ok_or_else(|| {
-            match REPLACED
-                .iter()
-                .find(|(grpc, gateway, _)| path.starts_with(grpc) || call.is_some_and(|call| call.starts_with(gateway)))
-            {
-                Some((.., command)) => Status::new(Code::Unimplemented, format!("raftkv: {command}")),
-                None if is_grpc => Status::new(Code::Unimplemented, format!("unknown method {path:.200}")),
-                None => Status::new(
-                    Code::NotFound,
-                    "raftkv: there is no such path; calls are under /v3/, such as POST /v3/kv/range",
-                ),
-            }
+        METHODS.iter().find(is_named).ok_or_else(|| match is_grpc {
+            true => Status::new(Code::Unimplemented, format!("unknown method {path:.200}")),
+            false => Status::new(
+                Code::NotFound,
+                "raftkv: there is no such path; calls are under /v3/, such as POST /v3/kv/range",
+            ),
         })
     }
 
@@ -189,6 +183,13 @@ impl Method {
     pub fn needs_state(&self) -> bool {
         !self.is_probe()
             && !matches!(self.gateway, "maintenance/status" | "maintenance/snapshot" | "cluster/member/list")
+    }
+
+    /// Whether a learner under etcd's flags serves the method. Range decides that itself, by its request.
+    pub fn serves_learners(&self) -> bool {
+        self.is_probe()
+            || matches!(self.gateway, "kv/range" | "maintenance/status" | "maintenance/snapshot" | "auth/authenticate")
+            || self.gateway.starts_with("cluster/")
     }
 
     /// Whether the method can be called with a token that is no longer valid.

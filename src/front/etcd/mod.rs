@@ -68,6 +68,8 @@ pub struct Settings {
     pub allowed_hosts: Vec<String>,
     /// The memory for the unfinished calls of all io threads.
     pub budget_bytes: usize,
+    /// The node was started with etcd's flags. It then has no id without a cluster, and serves little as a learner.
+    pub is_under_etcd_flags: bool,
     /// The interval between the progress notifications of a quiet watch.
     pub progress_interval: Span,
     pub election_timeout: Span,
@@ -89,6 +91,7 @@ impl Default for Settings {
             is_loopback_only: false,
             allowed_hosts: Vec::new(),
             budget_bytes: limits::COLLECTED_BYTES_MAX,
+            is_under_etcd_flags: false,
             progress_interval: Span::millis(limits::PROGRESS_INTERVAL_MS),
             election_timeout: Span::secs(1),
             bcrypt_cost: limits::BCRYPT_COST,

@@ -50,6 +50,7 @@ pub fn version(_: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -
 /// Answers `/health`, `/livez` and `/readyz`. At this port, a node is ready only if a read would succeed too.
 pub fn probe(context: &mut Context<'_>, target: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let question = question(target).ok_or(Status::new(Code::NotFound, "raftkv: there is no such check"))?;
+    let question = if context.shared.settings.is_under_etcd_flags { question.under_etcd_flags() } else { question };
     context.host.vitals().answer_question(question).map_err(|finding| match finding.kind {
         Kind::NoLeader | Kind::NotFormed => Status::NO_LEADER,
         Kind::WritesRefused => Status { code: Code::Unavailable, ..Status::NO_SPACE },

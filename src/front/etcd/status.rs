@@ -80,6 +80,15 @@ statuses! {
     NO_ROOT_USER = FailedPrecondition, "etcdserver: root user does not exist";
     NO_ROOT_ROLE = FailedPrecondition, "etcdserver: root user does not have root role";
     INVALID_AUTH_MANAGEMENT = InvalidArgument, "etcdserver: invalid auth management";
+    MEMBER_NOT_FOUND = NotFound, "etcdserver: member not found";
+    INVALID_URLS = InvalidArgument, "etcdserver: given member URLs are invalid";
+    URLS_EXIST = FailedPrecondition, "etcdserver: Peer URLs already exists";
+    TOO_MANY_LEARNERS = FailedPrecondition, "etcdserver: too many learner members in cluster";
+    NOT_LEARNER = FailedPrecondition, "etcdserver: can only promote a learner member";
+    LEARNER_NOT_READY = FailedPrecondition, "etcdserver: can only promote a learner member which is in sync with leader";
+    NOT_ENOUGH_STARTED = FailedPrecondition, "etcdserver: re-configuration failed due to not enough started members";
+    NOT_FOR_LEARNER = FailedPrecondition, "etcdserver: rpc not supported for learner";
+    UNHEALTHY = Unavailable, "etcdserver: unhealthy cluster";
     NOT_ELECTED = Unknown, "election: not leader";
     NOBODY_ELECTED = Unknown, "election: no leader";
     NO_LEADER_KEY = Unknown, "\"leader\" field must be provided";
@@ -100,6 +109,9 @@ statuses! {
     LAST_ADMINISTRATOR = FailedPrecondition, "raftkv: no administrator would be left who can log in, so nothing was changed; first grant the role root to a user with a password";
     TOO_MANY_USERS = FailedPrecondition, "raftkv: the limit of users, roles or permissions is reached, so nothing was changed; remove some first";
     NO_RANDOMNESS = Unavailable, "raftkv: the system gave no random numbers: try again";
+    TOO_MANY_MEMBERS = FailedPrecondition, "raftkv: a cluster may have 9 members, so none was added: remove one first";
+    URLS_TOO_LONG = InvalidArgument, "raftkv: a member's name and URLs may have 1 KiB together; the members were not changed";
+    MEMBERS_NEED_LEVEL = FailedPrecondition, "raftkv: the members were not changed; that needs all members upgraded, and cluster-level = auto";
     SORT_TOO_LARGE = ResourceExhausted, "raftkv: too many keys to sort: give a limit, or a smaller range";
     TOO_MANY_LEASE_KEYS = ResourceExhausted, "raftkv: the lease has too many keys to list: ask without its keys";
     REPLY_ABOVE_2_GIB = ResourceExhausted, "raftkv: the reply is larger than gRPC allows, but any write was executed: give a limit";

@@ -68,6 +68,7 @@ impl FrontEnd {
             Response::MemberChange(result) => member_change(out, request, result, &self.published),
             Response::Permit
             | Response::Forwarded(_)
+            | Response::MemberCall(_)
             | Response::NamedLeases(_)
             | Response::BackupPart(_)
             | Response::PasswordHash(_) => {
@@ -177,7 +178,7 @@ fn done(out: &mut Vec<u8>, request: RequestId, executed: Executed, receipt: &[u8
 
 /// Encodes the reply to a request that was definitely not executed: a redirect if another node is the leader, otherwise 503.
 fn not_executed(out: &mut Vec<u8>, request: RequestId, reason: Reason, leader: Option<NodeId>, published: &Published) {
-    let address = leader.and_then(|node| published.client_address(node));
+    let address = leader.and_then(|node| published.client_address(node)).filter(|address| !address.is_empty());
     let hint = leader.zip(address.as_deref()).map(|(node, address)| LeaderHint { node, address });
     let status = if reason == Reason::NotLeader && hint.is_some() { Status::Redirect } else { Status::NotExecuted };
     let why;
@@ -289,6 +290,7 @@ fn member_change(out: &mut Vec<u8>, request: RequestId, result: Result<(), NotCh
             "the node is not connected, or has not caught up, so it cannot become a voter yet: try again when it has caught up"
         }
         Err(NotChanged::TooMany) => "the cluster already has the maximum number of members: remove one first",
+        Err(NotChanged::TooLarge) => "the members' addresses, names and URLs would exceed their limit: use shorter ones",
         Err(NotChanged::LeadsAlone) => "this node is the leader, and no other member can take over now",
     };
     plain(out, request, Status::NotExecuted, Reason::CannotChange, text);

@@ -21,6 +21,8 @@ pub struct Question {
     pub probe: Probe,
     needs_space: bool,
     needs_vote: bool,
+    /// A learner of etcd fails the probe.
+    needs_vote_in_etcd: bool,
     /// The answer is that of `/health`.
     pub is_json: bool,
 }
@@ -42,7 +44,13 @@ impl Question {
     /// Returns `None` if the path is not that of a probe.
     pub fn of(path: &str, query: &str) -> Option<Question> {
         let has = |parameter: &str| query.split('&').any(|own| own == parameter);
-        let plain = |probe| Question { probe, needs_space: false, needs_vote: false, is_json: false };
+        let plain = |probe| Question {
+            probe,
+            needs_space: false,
+            needs_vote: false,
+            needs_vote_in_etcd: false,
+            is_json: false,
+        };
         let ready_unless = |is_live| plain(if is_live { Probe::Live } else { Probe::Ready });
         Some(match path {
             "/health" => Question {
@@ -50,7 +58,10 @@ impl Question {
                 is_json: true,
                 ..ready_unless(has("serializable=true"))
             },
-            "/readyz" => ready_unless(has("exclude=linearizable_read")),
+            "/readyz" => Question {
+                needs_vote_in_etcd: !has("exclude=non_learner"),
+                ..ready_unless(has("exclude=linearizable_read"))
+            },
             "/readyz/linearizable_read" => plain(Probe::Ready),
             "/readyz/non_learner" => Question { needs_vote: true, ..plain(Probe::Live) },
             // A node that finds its data corrupt exits (C-43), so one that answers has passed that check.
@@ -59,6 +70,11 @@ impl Question {
             }
             _ => return None,
         })
+    }
+
+    /// The question as a node under etcd's flags takes it, whose deployer expects a learner not to be ready (C-131).
+    pub fn under_etcd_flags(self) -> Question {
+        Question { needs_vote: self.needs_vote || self.needs_vote_in_etcd, ..self }
     }
 }
 

@@ -177,6 +177,8 @@ fn effective(typed: &MergedSettings, config: &Config) -> Vec<Effective> {
     let typed_values = typed.settings.shown();
     let one = |(description, (key, typed_value)): (super::template::Description, (String, Option<String>))| {
         let value = match key.as_str() {
+            // The data directory decides the id and the members of a node under etcd's flags.
+            "id" | "peers" | "advertise-client" if config.etcd.is_some() => None,
             "id" => Some(config.id.to_string()),
             "data" => Some(config.data.display().to_string()),
             "peers" if config.join.is_empty() => Some(Peers(config.members.clone()).show()),

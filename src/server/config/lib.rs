@@ -283,7 +283,9 @@ fn check_members(id: NodeId, typed: &MergedSettings, members: &[Member]) -> Resu
     if members.len() > limits::MEMBERS_MAX {
         return refuse(format!("{peers} names {} members; the maximum is {}", members.len(), limits::MEMBERS_MAX));
     }
-    if let Some(what) = conflict(members) {
+    // The usual flags for a single etcd in a container advertise the wildcard address.
+    let is_single_etcd = typed.etcd.is_some() && members.len() == 1;
+    if let Some(what) = conflict(members).filter(|_| !is_single_etcd) {
         return refuse(format!("{peers} {what}"));
     }
     if let Some(far) = members.iter().find(|member| member.id.0 > limits::NODE_ID_MAX) {

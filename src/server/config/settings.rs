@@ -71,7 +71,7 @@ settings! {
     /// Data directory; created if missing. {id} is replaced by the node id
     #[arg(long, env = "RAFTKV_DATA", value_name = "DIR")]
     data: PathBuf,
-    /// Display name of this node, shown by `status`
+    /// Name of this node in `status` and member lists
     #[arg(long, env = "RAFTKV_NAME", value_name = "TEXT")]
     name: String,
     /// Initial members of the cluster; must be the same on every node. A node that is not listed joins them if it has both advertised

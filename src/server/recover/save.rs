@@ -8,7 +8,7 @@ use engine::kv::snapshot::Header;
 use engine::kv::{Restored, Store};
 use engine::replica;
 use engine::snapshot::{self, Summary};
-use protocol::Index;
+use protocol::{Index, NodeId};
 use serde_json::{json, Value};
 
 use super::survivor::Survivor;
@@ -20,7 +20,10 @@ use crate::restore;
 pub struct Saved {
     dir: PathBuf,
     file: PathBuf,
-    summary: Summary,
+    pub(crate) summary: Summary,
+    pub(crate) node: NodeId,
+    /// The damage at which the log ended, if any.
+    pub(crate) damage: Option<String>,
 }
 
 /// Replays the log in `dir` on top of its newest snapshot, up to the entry `until` or to the end, and writes the state to `file`.
@@ -29,7 +32,7 @@ pub fn save(dir: &Path, file: &Path, until: Option<Index>, boot: u64) -> Result<
     save_on(&Disk::real(), dir, file, until, boot)
 }
 
-pub(super) fn save_on(
+pub(crate) fn save_on(
     disk: &Disk,
     dir: &Path,
     file: &Path,
@@ -58,7 +61,8 @@ pub(super) fn save_on(
     let summary = written.inspect_err(|_| drop(disk.unlink(&partial)))?;
     disk.rename(&partial, file).map_err(RecoverError::io("rename", &partial))?;
     disk.sync_dir(folder).map_err(RecoverError::io("sync", folder))?;
-    Ok(Saved { dir: dir.to_owned(), file: file.to_owned(), summary })
+    let damage = survivor.log.damage.as_ref().map(ToString::to_string);
+    Ok(Saved { dir: dir.to_owned(), file: file.to_owned(), summary, node: header.node, damage })
 }
 
 /// Returns the snapshot header and the state after applying the entry `until`.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use engine::disk::Disk;
 use engine::snapshot::{Backup, Newest};
 use engine::wal::{Meta, OfflineDirectory, OfflineLog, WalError};
-use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Member};
+use protocol::roster::Membership;
 use protocol::{Entry, Position};
 
 use super::RecoverError;
@@ -69,7 +69,7 @@ impl Survivor {
     }
 
     /// Returns the latest membership configuration, or `None` if the membership has never changed.
-    pub(super) fn changed(&self) -> Option<Arc<Configuration>> {
+    pub(super) fn changed(&self) -> Option<Arc<Membership>> {
         let last = self.log.configurations.last();
         let of_log = last.map(|(_, configuration)| Arc::new(configuration.clone()));
         of_log.or_else(|| self.snapshot.as_ref()?.configuration())

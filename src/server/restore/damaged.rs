@@ -19,7 +19,7 @@ use protocol::{ClusterId, Incarnation};
 use super::{begins_with, NODE_FILES};
 
 const MOVING: &str = "DAMAGED";
-pub(super) const MOVED: &str = "REJOINS";
+pub(crate) const MOVED: &str = "REJOINS";
 const UNFINISHED: &str = "DAMAGED.tmp";
 /// The subdirectory that holds the old files.
 pub const ASIDE: &str = "damaged";
@@ -106,6 +106,11 @@ pub fn forget(disk: &Disk, dir: &Path) {
     }
 }
 
+/// Whether the file with this name belongs to the node's disk id.
+pub(crate) fn is_set_aside(name: &Path) -> bool {
+    begins_with(name, &NODE_FILES) || name == Path::new(STARTS)
+}
+
 fn lock(disk: &Disk, dir: &Path) -> Result<DirLock, WalError> {
     disk.lock_dir(dir).map_err(|error| match error {
         LockError::Held => WalError::Locked { dir: dir.to_owned() },
@@ -117,7 +122,7 @@ fn move_all(disk: &Disk, dir: &Path) -> Result<(), Failed> {
     let aside = dir.join(ASIDE);
     disk.create_dir(&aside)?;
     let names = disk.list(dir).map_err(Failed::to("list", dir))?;
-    for name in names.iter().filter(|name| begins_with(name, &NODE_FILES) || *name == Path::new(STARTS)) {
+    for name in names.iter().filter(|name| is_set_aside(name)) {
         let path = dir.join(name);
         disk.move_to(&path, &aside).map_err(Failed::to("move", &path))?;
     }

@@ -1,16 +1,19 @@
 //! Opens the data directory at startup: first the reserved space, then the node's files ([`engine::node::startup`]). Also restarts the process.
 
-use engine::disk::{Disk, Failed};
+use engine::disk::Disk;
 use engine::exit;
+use engine::node::enrolment;
 use engine::node::startup::{self, Storage, StorageError};
-use engine::replica::Stop;
+use engine::replica::{Enrolment, Stop};
 use engine::space::Space;
 use engine::wal;
-use protocol::format::ClusterIdentity;
+use protocol::format::{ClusterIdentity, Member};
+use protocol::Incarnation;
 
 use super::process::Process;
 use super::settings::Config;
-use super::{EtcdMember, StartError};
+use super::StartError;
+use crate::enrol::{self, Place};
 use crate::layout;
 use crate::restore;
 use crate::restore::damaged::{self, FormerIdentity};
@@ -38,23 +41,31 @@ pub(super) struct Opened {
     pub(super) formation: Option<ClusterIdentity>,
     /// Set if the node's data was damaged. The damaged files are set aside until the node is a voter again (C-34).
     pub(super) former: Option<FormerIdentity>,
+    /// Present under etcd's flags.
+    pub(super) place: Option<Place>,
+}
+
+/// Under etcd's flags, creates the node's directory if it is new, and replaces the id and the members in `config` (C-134).
+fn find_place(config: &mut Config) -> Result<Option<Place>, StartError> {
+    let Some(member) = &config.etcd else { return Ok(None) };
+    let (disk, dir, flags) = (Disk::real(), &config.data, member.formation());
+    if *dir != member.data_dir && !dir.exists() {
+        layout::create(&member.data_dir, |dir| enrol::store_intent(&disk, dir, &flags))?;
+    }
+    let place = enrol::prepare(&disk, dir, &flags, &mut system::random)?;
+    (config.id, config.members, config.join) = (place.id, place.members.clone(), place.dials.clone());
+    Ok(Some(place))
 }
 
 /// Opens and recovers the data directory. Files that cannot be trusted are refused with an explanation and exit code 78.
-pub(super) fn open(config: &Config) -> Result<Opened, StartError> {
+pub(super) fn open(config: &mut Config) -> Result<Opened, StartError> {
     let refused = |text| StartError { exit_code: exit::REFUSED, text };
+    let place = find_place(config)?;
     let dir = &config.data;
-    let failed = |failed: Failed| {
-        let error = wal::WalError::from(failed);
-        StartError { exit_code: error.exit_code(), text: error.to_string() }
-    };
-    let is_new = |member: &&EtcdMember| *dir != member.data_dir && !dir.exists();
-    if let Some(member) = config.etcd.as_ref().filter(is_new) {
-        layout::create(&member.data_dir, |_| Ok(())).map_err(failed)?;
-    }
-    let disk = Disk::anchored(dir, restore::is_log_or_meta).map_err(failed)?;
+    let disk = Disk::anchored(dir, restore::is_log_or_meta)?;
     restore::refuse_unfinished(&disk, dir).map_err(refused)?;
     let mut options = wal::Options::new(config.id, system::random().map_err(super::cannot_start)?);
+    options.may_renumber = place.is_some();
     options.segment_bytes = config.segment_bytes;
     options.tail_bytes = options.tail_bytes.min(config.budgets.tail);
     options.writes = if config.is_direct_io { wal::Writes::Direct } else { wal::Writes::Cached };
@@ -71,19 +82,35 @@ pub(super) fn open(config: &Config) -> Result<Opened, StartError> {
         if !error.is_loss() {
             return Err(unopened(error));
         }
-        former = Some(set_damaged_data_aside(&space.for_log(), config, &error)?);
+        former = Some(set_damaged_data_aside(&space.for_log(), config, place.as_ref(), &error)?);
         open().map_err(unopened)
     })?;
     let beginning = storage.beginning.as_ref();
+    // The restore has named the founders, so the flags need not.
+    if let Some(beginning) = beginning.filter(|beginning| place.is_some() && beginning.members.len() > 1) {
+        let unmarked = |member: &Member| Member { incarnation: Incarnation(0), ..member.clone() };
+        config.members = beginning.members.iter().map(unmarked).collect();
+    }
     let formation = beginning.map(|beginning| restore::formation(dir, &config.members, beginning));
-    Ok(Opened { formation: formation.transpose().map_err(refused)?, disk, storage, space, former })
+    Ok(Opened { formation: formation.transpose().map_err(refused)?, disk, storage, space, former, place })
 }
 
 /// Moves damaged data aside when acknowledged writes were lost, so that the node can fetch a new copy from its peers. A node without peers
 /// keeps its files and refuses to start.
-fn set_damaged_data_aside(disk: &Disk, config: &Config, why: &StorageError) -> Result<FormerIdentity, StartError> {
+fn set_damaged_data_aside(
+    disk: &Disk,
+    config: &Config,
+    place: Option<&Place>,
+    why: &StorageError,
+) -> Result<FormerIdentity, StartError> {
     let refused = |what: &str| StartError { exit_code: exit::REFUSED, text: format!("{why}. {what}") };
-    if config.members.len() < 2 && config.join.is_empty() {
+    if place.is_some_and(|place| !place.has_others) {
+        return Err(refused(
+            "This member is the only one, so no other has a copy. Restore a backup, or let `raftkv recover plan` show what \
+             can be saved",
+        ));
+    }
+    if place.is_none() && config.members.len() < 2 && config.join.is_empty() {
         return Err(refused(
             "This node's settings list no other node that could have a copy. If there are other nodes, move the data directory away and \
              start the node with --join and the address of one of them; otherwise `raftkv recover plan` shows what can be saved",
@@ -100,6 +127,16 @@ pub(super) fn restart_with_new_disk(process: &Process, former: FormerIdentity, w
         Ok(()) => restart(why),
         Err(error) => {
             Stop { exit_code: exit::REFUSED, text: format!("{why}. The data cannot be set aside: {error}"), mark: None }
+        }
+    }
+}
+
+/// Stores the record and restarts the node, which then has the id in it (C-130). Returns only on failure.
+pub(super) fn restart_as(process: &Process, record: &Enrolment, why: &str) -> Stop {
+    match enrolment::write(&process.disk, &process.config.data, record) {
+        Ok(()) => restart(why),
+        Err(failed) => {
+            Stop { exit_code: exit::IO, text: format!("{why}. That cannot be stored: {failed}"), mark: None }
         }
     }
 }

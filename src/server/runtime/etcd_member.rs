@@ -3,6 +3,9 @@
 use std::path::PathBuf;
 
 use client::Address;
+use protocol::roster::Description;
+
+use crate::enrol::Flags;
 
 /// The validated flags of a node that was started as etcd. No list is empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,8 +33,26 @@ pub struct Url {
     /// The URL as it was given.
     pub text: String,
     pub is_https: bool,
-    /// `host:port`.
+    /// `host:port`, in lower case.
     pub address: String,
+}
+
+impl EtcdMember {
+    pub fn formation(&self) -> Flags {
+        let address = |urls: &[Url]| Url::first(urls).address.clone();
+        Flags {
+            own: address(&self.peer_urls),
+            initial_cluster: self.initial_cluster.iter().map(|member| address(&member.peer_urls)).collect(),
+            is_existing: self.is_existing,
+            forces_new_cluster: self.forces_new_cluster,
+        }
+    }
+
+    /// What the member publishes about itself.
+    pub fn description(&self, name: &str) -> Description {
+        let texts = |urls: &[Url]| urls.iter().map(|url| url.text.clone()).collect();
+        Description { name: name.to_owned(), peer_urls: texts(&self.peer_urls), client_urls: texts(&self.client_urls) }
+    }
 }
 
 impl Url {

@@ -97,25 +97,29 @@ pub struct Hooks {
 }
 
 /// Runs a server until a signal stops it. Call this on the main thread before any other thread starts, because it blocks signals.
-/// An error means that the server did not start; the caller must report it.
+/// An error means that the server did not start, or was removed from its cluster; the caller must report it.
 pub fn serve(config: Config, mut hooks: Hooks) -> Result<(), StartError> {
     let signals = system::Signals::block();
     system::exit_on_unreadable_map();
-    let started = start(config, &hooks).map(|mut server| {
+    let started = start(config, &hooks).and_then(|mut server| {
         server.supervisor.ready();
         let signal = signals.wait_for_shutdown(|| {
             logging::reopen();
             server.reload((hooks.reload)());
         });
-        info!("stopping on {}", system::signal_name(signal));
+        let removal = server.process.removal.get().cloned();
+        if removal.is_none() {
+            info!("stopping on {}", system::signal_name(signal));
+        }
         server.stop();
+        removal.map_or(Ok(()), |stop| Err(StartError { exit_code: stop.exit_code, text: stop.text }))
     });
     logging::flush(std::time::Duration::from_secs(1));
     started
 }
 
 /// Reads the node's files, listens, and starts the threads with the links between them.
-fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
+fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     start_logging(&config)?;
     if !config.may_dump_core {
         let refused = |error| io::Error::other(format!("cannot apply `core-dumps = false`: {error}"));
@@ -127,8 +131,8 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     memory::spawn(config.budgets).map_err(cannot_start)?;
     let supervisor = Supervisor::from_environment();
     let cpu_time = || Span(system::cpu_time().iter().map(|time| time.0).sum());
-    let data_directory::Opened { disk, storage, space, formation, former } =
-        supervisor.while_loading(cpu_time, || data_directory::open(&config))?;
+    let data_directory::Opened { disk, storage, space, formation, former, place } =
+        supervisor.while_loading(cpu_time, || data_directory::open(&mut config))?;
     let Storage { wal, snapshots, store, recovered, incarnation, mut starts, is_torn, .. } = storage;
     let for_clients = listen_clients(&config)?;
     let for_peers = listen(Port::Peers, &config.listen_peer)?;
@@ -149,7 +153,8 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     let readers = (0..config.io_threads).map(|_| store.reader()).collect();
     let snapshot_reader = store.reader();
     let diagnostics_readers = [store.reader(), store.reader()];
-    let settings = config.of_replica(incarnation, &starts, formation, former, system::random).map_err(cannot_start)?;
+    let settings =
+        config.of_replica(incarnation, &starts, formation, former, place, system::random).map_err(cannot_start)?;
     let mut replica = Replica::new(now, settings, recovered, store);
     if config.listen_etcd.is_some() {
         replica.serve_etcd();

@@ -22,6 +22,7 @@ use log::{debug, info, warn};
 use mio::event::Event;
 use mio::Poll;
 use protocol::format::{Member, Refusal};
+use protocol::member_calls::MemberMessage;
 use protocol::memory::MemoryReport;
 use protocol::message::Envelope;
 use protocol::starts::StartReport;
@@ -259,8 +260,8 @@ impl Peers {
 
     /// Closes a peer's connection at the replica's request.
     pub(super) fn disconnect(&mut self, now: Time, node: NodeId, replica: &mut Replica) {
-        if let Some(key) = self.links.of(node) {
-            self.close(now, key, replica, "it does not belong to this cluster");
+        if let Some((key, answered)) = self.links.dismiss(now, node, replica) {
+            self.answer(now, key, answered, replica);
         }
     }
 
@@ -554,6 +555,11 @@ fn take_messages(
         if frame.number() == MemoryReport::NUMBER {
             let report = MemoryReport::decode(&frame).map_err(|error| unreadable(&error))?;
             replica.step(now, Input::MemoryReported { from: peer, report });
+            continue;
+        }
+        if frame.number() == MemberMessage::NUMBER {
+            let message = MemberMessage::decode(&frame).map_err(|error| unreadable(&error))?;
+            replica.step(now, Input::Member { from: peer, message });
             continue;
         }
         if spare.capacity() == 0 {

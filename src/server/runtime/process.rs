@@ -1,14 +1,14 @@
 //! State shared by the threads of a process: the settings, and the data that each thread publishes for replies and the admin pages.
 
 use std::io::Write as _;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use engine::disk::Disk;
 use engine::limits;
 use engine::metrics::{Metrics, Recorder};
 use engine::pool::Pool;
 use engine::random::SplitMix64;
-use engine::replica::Published;
+use engine::replica::{Published, Stop};
 use engine::time::Time;
 use front::{etcd, redis, Protocol};
 use health::{Finding, Kind, Probe, Vitals};
@@ -50,6 +50,8 @@ pub(super) struct Process {
     pub(super) diagnostics: Diagnostics,
     pub(super) background: Background,
     pub(super) slow_disk: Arc<SlowDisk>,
+    /// The exit code and the message, once the node has learnt that it was removed from its cluster.
+    pub(super) removal: OnceLock<Stop>,
     /// The pool of client read buffers.
     pub(super) pool: Pool,
     /// `None` if TLS is off.
@@ -91,6 +93,7 @@ impl Process {
             started_ms: crate::system::wall_clock_ms(),
             background: logging::background(),
             slow_disk: Arc::default(),
+            removal: OnceLock::new(),
             pool: Pool::new(config.pool_bytes),
             certificates: config.tls.as_ref().map(Certificates::new).map(Arc::new),
             started,

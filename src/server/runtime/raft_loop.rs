@@ -14,13 +14,13 @@ use engine::mailbox::{Batch, Receiver, Sender};
 use engine::metrics::{Counter, Measure, Recorder};
 use engine::node::receipt::{Explained, OpenReceipt, Trace, What};
 use engine::raft::Raft;
-use engine::replica::{Completion, Effects, FetchSnapshot, Input, Mark, Published, Replica, Request, Stop};
+use engine::replica::{Completion, Effects, Enrolment, FetchSnapshot, Input, Mark, Published, Replica, Request, Stop};
 use engine::time::Time;
 use log::{error, info};
 use mio::{Events, Poll};
-use protocol::configuration::Configuration;
 use protocol::message::Message;
 use protocol::reply::Role;
+use protocol::roster::Membership;
 use protocol::{ClusterId, Index, LogTime, NodeId, Term};
 
 use super::bulk_worker::Job;
@@ -366,8 +366,10 @@ impl RaftLoop {
     fn dispatch(&mut self, now: Time, effects: &mut Effects, seen: &mut Seen) -> bool {
         for _ in 0..limits::EFFECT_ROUNDS_MAX {
             self.replica.effects(now, effects);
-            if let Some(stop) = effects.stop.take() {
-                self.stop(stop);
+            match effects.stop.take() {
+                Some(stop @ Stop { mark: Some(Mark::Removed), .. }) => self.retire(stop),
+                Some(stop) => self.stop(stop, effects.enrolment.as_ref()),
+                None => {}
             }
             effects.notices.drain(..).for_each(|notice| info!("{notice}"));
             effects.warnings.drain(..).for_each(|warning| self.peers.complain(now, warning));
@@ -375,6 +377,7 @@ impl RaftLoop {
             self.append(effects);
             effects.start_reports.drain(..).for_each(|(to, report)| self.peers.report(to, |out| report.encode(out)));
             effects.memory_reports.drain(..).for_each(|(to, report)| self.peers.report(to, |out| report.encode(out)));
+            effects.member_messages.drain(..).for_each(|(to, call)| self.peers.report(to, |out| call.encode(out)));
             for envelope in effects.messages.drain(..) {
                 self.peers.send(&envelope);
                 if let Message::AppendEntries(append) = envelope.message {
@@ -391,6 +394,7 @@ impl RaftLoop {
             if let Some(seen) = effects.seen.take() {
                 self.links.jobs.batch().push(Job::Remember(seen));
             }
+            self.links.jobs.batch().extend(effects.enrolment.take().map(Job::Enrol));
             if let Some(members) = effects.members.take() {
                 if self.replica.is_committed_voter() {
                     let cluster = self.replica.hello().cluster;
@@ -415,8 +419,16 @@ impl RaftLoop {
         true
     }
 
-    /// Marks the data directory and exits the process, or restarts it with a new disk id.
-    fn stop(&self, Stop { exit_code, text, mark }: Stop) -> ! {
+    /// Marks the data directory as removed, and has the server stop as on a signal, so that its last replies are sent (C-35).
+    fn retire(&self, stop: Stop) {
+        if self.process.removal.set(stop.clone()).is_ok() {
+            error!("stopping: {}", restore::mark_removed(&self.process.disk, &self.process.config.data, stop.text));
+            system::ask_for_shutdown();
+        }
+    }
+
+    /// Marks the data directory and exits the process, or restarts it with a new disk id or node id.
+    fn stop(&self, Stop { exit_code, text, mark }: Stop, record: Option<&Enrolment>) -> ! {
         let (disk, data) = (&self.process.disk, &self.process.config.data);
         let renew = |why: &str| -> ! {
             let own = self.replica.hello();
@@ -425,7 +437,6 @@ impl RaftLoop {
         };
         let text = match mark {
             Some(Mark::Diverged) => restore::mark_diverged(disk, data, &text),
-            Some(Mark::Removed) => restore::mark_removed(disk, data, text),
             Some(Mark::Replaced) => renew(&text),
             Some(Mark::ShortLog) if self.is_torn => {
                 renew("the end of the log is damaged: it lacks entries that this node has acknowledged")
@@ -435,7 +446,11 @@ impl RaftLoop {
                 info!("{text}");
                 end(&super::data_directory::restart(&text))
             }
-            None => text,
+            Some(Mark::Enrolled) => {
+                info!("{text}");
+                end(&super::data_directory::restart_as(&self.process, record.expect("the record has changed"), &text))
+            }
+            Some(Mark::Removed) | None => text,
         };
         end(&Stop { exit_code, text, mark })
     }
@@ -511,7 +526,7 @@ struct Seen {
     leader: Option<NodeId>,
     commit: Index,
     is_paused: bool,
-    configuration: Option<Arc<Configuration>>,
+    configuration: Option<Arc<Membership>>,
     /// The append whose time to commit is being measured: its last index, and when it was sent to the wal thread.
     watched: Option<(Index, Time)>,
 }

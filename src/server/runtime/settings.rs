@@ -13,9 +13,11 @@ use engine::replica::{self, ReadsBy};
 use engine::time::Span;
 use front::{etcd, redis};
 use protocol::format::{ClusterIdentity, Life, Member};
+use protocol::roster::Description;
 use protocol::{ClusterId, Incarnation, NodeId};
 
 use super::EtcdMember;
+use crate::enrol::Place;
 use crate::logging;
 use crate::net::listen::{Endpoint, ListenAt};
 use crate::net::tls::{Credentials, Files, Mode, Policy};
@@ -30,7 +32,7 @@ pub struct Config {
     pub name: String,
     /// The directory with the node's files (C-123).
     pub data: PathBuf,
-    /// Present if the node was started with etcd's flags.
+    /// Present if the node was started with etcd's flags. Its data directory then replaces `id`, `members` and `join`.
     pub etcd: Option<EtcdMember>,
     /// The initial members, including this node, sorted by id. Their disk ids (`incarnation`) are not known yet and are 0.
     pub members: Vec<Member>,
@@ -182,6 +184,7 @@ impl Config {
         starts: &Starts,
         formation: Option<ClusterIdentity>,
         former: Option<FormerIdentity>,
+        place: Option<Place>,
         random: impl Fn() -> io::Result<u64>,
     ) -> io::Result<replica::Settings> {
         let ClusterIdentity { cluster, members } = match formation {
@@ -194,11 +197,14 @@ impl Config {
             incarnation,
             initial_members: members,
             cluster_if_formed: former.cluster,
-            joins: !self.join.is_empty(),
+            joins: place.as_ref().map_or(!self.join.is_empty(), |place| place.joins),
             life: Life { former: former.incarnation, ..starts.own().clone() },
             seen: starts.seen().to_vec(),
             replace_lost_after: self.replace_lost_after,
             admits_new_nodes: self.admits_new_nodes,
+            learners_max: self.etcd.as_ref().map_or(1, |member| member.learners_max),
+            description: self.description(),
+            enrolment: place.map(|place| place.record),
             boot: random()?,
             seed: random()?,
             tuning: Tuning {
@@ -213,6 +219,11 @@ impl Config {
             snapshot_log_bytes_min: self.snapshot_log_bytes,
             snapshot_state_percent: limits::SNAPSHOT_STATE_PERCENT,
         })
+    }
+
+    fn description(&self) -> Description {
+        let named = || Description { name: self.name.clone(), ..Description::default() };
+        self.etcd.as_ref().map_or_else(named, |member| member.description(&self.name))
     }
 
     /// The offset from the client port to another port, or 0 if that port is off.
@@ -236,6 +247,7 @@ impl Config {
             is_loopback_only: addresses.all(|address| address.ip().to_canonical().is_loopback()),
             allowed_hosts: self.etcd_allowed_hosts.clone(),
             budget_bytes: self.budgets.front_end * usize::from(self.io_threads),
+            is_under_etcd_flags: self.etcd.is_some(),
             progress_interval: self.etcd_progress_interval,
             election_timeout: self.election_timeout_min,
             bcrypt_cost: self.bcrypt_cost,
@@ -260,12 +272,16 @@ impl Config {
     /// Returns the keys of the settings that differ in `new`. A setting is omitted if it changed just because its default depends on another
     /// changed setting.
     pub(super) fn differences(&self, new: &Config) -> Vec<&'static str> {
+        let is_native = self.etcd.is_none();
+        let (own, new_own) = (self.description(), new.description());
         let differs = [
-            ("id", self.id != new.id),
+            ("id", is_native && self.id != new.id),
             ("name", self.name != new.name),
             ("data", self.data != new.data),
-            ("peers", self.members != new.members),
-            ("join", self.join != new.join),
+            ("peers", is_native && self.members != new.members),
+            ("join", is_native && self.join != new.join),
+            ("advertise-client-urls", own.client_urls != new_own.client_urls),
+            ("initial-advertise-peer-urls", own.peer_urls != new_own.peer_urls),
             ("replace-lost-disk", self.replace_lost_after != new.replace_lost_after),
             ("admit-new-nodes", self.admits_new_nodes != new.admits_new_nodes),
             ("dashboard-data", self.shows_data_to_anyone != new.shows_data_to_anyone),

@@ -6,8 +6,8 @@ use engine::disk::VirtualDisk;
 use engine::kv::Pinned;
 use engine::node::startup::Storage;
 use engine::wal::{LogReader, ReadResult};
-use protocol::configuration::Configuration;
 use protocol::message::{Envelope, Message};
+use protocol::roster::Membership;
 use protocol::{Entry, Index, Position};
 
 use crate::connections::Connections;
@@ -36,7 +36,7 @@ impl World {
         let committed = self.oracle.configuration().expect("something is committed");
         let raft = self.nodes[seen_by as usize].process.as_ref().and_then(|process| process.replica.raft());
         let in_force = raft.map(|raft| (**raft.configuration()).clone());
-        let is_held = |members: &Configuration| {
+        let is_held = |members: &Membership| {
             let held = members.voters.iter().filter(|voter| holders.contains(&voter.id.0)).count();
             held > members.voters.len() / 2
         };

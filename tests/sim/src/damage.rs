@@ -12,8 +12,8 @@ use engine::disk::{Disk, VirtualDisk};
 use engine::node::startup::Storage;
 use engine::time::Span;
 use engine::wal;
-use protocol::configuration::Configuration;
 use protocol::format::{Life, Member};
+use protocol::roster::Membership;
 use protocol::{ClusterId, Incarnation, NodeId};
 
 use crate::node::{open, DATA};
@@ -187,7 +187,7 @@ impl World {
     }
 
     /// Whether every running node has `members` as its configuration.
-    fn is_settled(&self, members: &Configuration) -> bool {
+    fn is_settled(&self, members: &Membership) -> bool {
         let mut rafts = self.nodes.iter().filter_map(|node| node.process.as_ref()?.replica.raft());
         rafts.all(|raft| **raft.configuration() == *members)
     }

@@ -22,6 +22,8 @@ const HEAD: &str =
     "| bug | what it breaks | found | seeds: median, worst | seconds: median, worst | caught by | replay | src |\n\
                     |---|---|---|---|---|---|---|---|\n";
 
+const BY_DEPLOYMENTS: &str = "no node runs under etcd's flags; `sabotage_of_deployments_is_found`";
+
 /// The bugs that the simulator does not find, each with the reason and the test that does find it.
 const ELSEWHERE: &[(Bug, &str)] = &[
 (Bug::AuditNeedsItsClient, "nothing reads the text log; `an_action_is_audited_even_if_its_client_has_gone_c64`"),
@@ -105,6 +107,16 @@ const ELSEWHERE: &[(Bug, &str)] = &[
     (Bug::AnyCertificateIsNode, "the simulator has no TLS; `*_c57`"),
     (Bug::FormerAuthorityDropped, "the simulator has no TLS; `*_c58`"),
     (Bug::ProbesNeedCertificate, "the simulator has no TLS; `*_c63`"),
+    (Bug::IdReused, BY_DEPLOYMENTS),
+    (Bug::RankTakenForId, BY_DEPLOYMENTS),
+    (Bug::LearnerGetsVote, BY_DEPLOYMENTS),
+    (Bug::FlagsOutrankDirectory, BY_DEPLOYMENTS),
+    (Bug::MemberListNotKept, BY_DEPLOYMENTS),
+    (Bug::SoleFounderFormsAtOnce, BY_DEPLOYMENTS),
+    (Bug::FindingForgotten, BY_DEPLOYMENTS),
+    (Bug::StaleDirectoryStays, BY_DEPLOYMENTS),
+    (Bug::ForcedAgain, BY_DEPLOYMENTS),
+    (Bug::ForcedClusterYields, BY_DEPLOYMENTS),
     (Bug::IncarnationIgnored, "a disk must be replaced; `a_replaced_disk_is_refused_until_a_membership_change`"),
 ];
 

@@ -10,6 +10,7 @@ mod clock;
 mod connections;
 mod counters;
 mod damage;
+pub mod deployment;
 mod drills;
 mod ends;
 mod etcd;

@@ -316,6 +316,9 @@ impl Node {
             seen: starts.seen().to_vec(),
             replace_lost_after: profile.changes.then_some(Span::secs(5)),
             admits_new_nodes: false,
+            learners_max: 1,
+            description: Default::default(),
+            enrolment: None,
             boot: self.random.next(),
             seed: self.random.next(),
             tuning: Tuning {

@@ -190,8 +190,8 @@ impl World {
     /// Closes the connection to a peer at the replica's request.
     pub fn disconnect(&mut self, id: u32, now: Time, peer: NodeId) {
         let process = self.process(id);
-        if let Some(connection) = process.links.of(peer) {
-            self.carry_out(id, now, connection, LinkAction::Drop("it does not belong to this cluster"));
+        if let Some((connection, answered)) = process.links.dismiss(now, peer, &mut process.replica) {
+            self.answer(id, now, connection, answered);
         }
     }
 

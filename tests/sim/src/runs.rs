@@ -1,6 +1,7 @@
 //! Runs one or many seeds, sums up their statistics, and formats failures.
 #![allow(clippy::disallowed_types, reason = "how long real runs take is told, and bounded")]
 
+use std::any::Any;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -200,19 +201,22 @@ pub fn run_scheduled(
     let result = catch_quietly(|| World::new(profile, schedule).run());
     let marks = marks::take();
     let result = result.map(|summary| Summary { marks, ..summary }).map_err(|panic| {
-        let words = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-        let words = words.unwrap_or("a panic without words").replace('\n', " ");
         let at = WHERE.get();
-        let text = match words.starts_with("invariant=") {
-            true => words,
-            false => {
-                let place = LAST_PANIC.take().unwrap_or_default();
-                format!("invariant=\"no assertion fails\" node={}: {words} at {place}", at.node as i32)
-            }
-        };
+        let text = violation(&*panic);
         format!("SIM FAIL seed={seed} commit={} step={} t={}ms {text}; replay: {replay}", commit(), at.step, at.ms)
     });
     (result, take_recorded())
+}
+
+/// Describes the panic of a seed on one line.
+pub(crate) fn violation(panic: &(dyn Any + Send)) -> String {
+    let words = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+    let words = words.unwrap_or("a panic without words").replace('\n', " ");
+    if words.starts_with("invariant=") {
+        return words;
+    }
+    let place = LAST_PANIC.take().unwrap_or_default();
+    format!("invariant=\"no assertion fails\" node={}: {words} at {place}", WHERE.get().node as i32)
 }
 
 /// Which seeds to run.
@@ -386,7 +390,7 @@ thread_local! {
 
 /// Catches a seed's panic without printing it. The failure line already has all the information, and would be hard to find among the
 /// backtraces of many seeds. Other panics in the process are printed as usual.
-fn catch_quietly<T>(seed: impl FnOnce() -> T) -> std::thread::Result<T> {
+pub(crate) fn catch_quietly<T>(seed: impl FnOnce() -> T) -> std::thread::Result<T> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let usual = take_hook();

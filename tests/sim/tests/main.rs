@@ -1,5 +1,6 @@
 //! Tests of the engine in virtual time, without real processes, sockets, files or clocks.
 
+mod deployments;
 mod etcd;
 mod fuzz;
 mod linearizability;

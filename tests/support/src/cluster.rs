@@ -139,8 +139,10 @@ impl MemoryCluster {
         let of_memory = effects.memory_reports.into_iter();
         let reports = reports.chain(of_memory.map(|(to, report)| (to, Input::MemoryReported { from: sender, report })));
         let messages = effects.messages.into_iter().map(|envelope| (envelope.to, Input::Peer(envelope)));
+        let calls = effects.member_messages.into_iter();
+        let calls = calls.map(|(to, message)| (to, Input::Member { from: sender, message }));
         let mut has_sent = false;
-        for (to, input) in reports.chain(messages) {
+        for (to, input) in reports.chain(messages).chain(calls) {
             let to = to.0 as usize;
             if !self.nodes[from].is_cut_off && !self.nodes[to].is_cut_off {
                 self.nodes[to].replica.step(self.now, input);
@@ -225,6 +227,9 @@ fn replica_settings(id: u32, size: u32) -> replica::Settings {
         seen: Vec::new(),
         replace_lost_after: None,
         admits_new_nodes: false,
+        learners_max: 1,
+        description: Default::default(),
+        enrolment: None,
         boot: u64::from(id) + 1,
         seed: u64::from(id),
         tuning: Tuning::default(),

@@ -265,7 +265,8 @@ impl Disk {
     pub fn remove_dir(&self, dir: &Path) -> io::Result<()> {
         match &self.inner {
             Inner::Real(files) => files.unlink(dir, AtFlags::REMOVEDIR),
-            Inner::Virtual(_) => Ok(()), // directories are implicit on a virtual disk
+            // Directories are implicit on a virtual disk. The files of a removed one must not return after a power cut.
+            Inner::Virtual(disk) => disk.sync_dir(dir),
         }
     }
 

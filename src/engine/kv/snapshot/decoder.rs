@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use byteorder::{ByteOrder, LittleEndian};
 use bytes::Buf;
-use protocol::configuration::Configuration;
 use protocol::configuration::RECORDED_LEVEL;
 use protocol::format::ClusterIdentity;
 use protocol::history::HISTORY_LEVEL;
 use protocol::roles::Role;
+use protocol::roster::Membership;
 use protocol::transaction::Expiry;
 use protocol::users::UserTable;
 use protocol::watch::Happened;
@@ -419,7 +419,7 @@ fn read_header(fixed: &[u8], identity: &[u8], configuration: &[u8]) -> Result<He
     let configuration = match configuration {
         [] => None,
         bytes => {
-            let configuration = Configuration::decode(bytes).ok().filter(Configuration::is_sound);
+            let configuration = Membership::decode(bytes).ok().filter(Membership::is_sound);
             Some(Arc::new(configuration.ok_or(Reason::Field("configuration"))?))
         }
     };

@@ -91,8 +91,8 @@ mod tests;
 use std::fmt;
 use std::sync::Arc;
 
-use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Member};
+use protocol::roster::Membership;
 use protocol::{ClusterId, Incarnation, NodeId, Position};
 
 use crate::kv::{Features, Users};
@@ -148,7 +148,7 @@ pub struct Header {
     /// The cluster identity, with the initial members.
     pub identity: ClusterIdentity,
     /// The members at this position, or `None` if they are still the initial members.
-    pub configuration: Option<Arc<Configuration>>,
+    pub configuration: Option<Arc<Membership>>,
     pub features: Features,
     /// The users. In the file they are stored in the first block.
     pub users: Arc<Users>,

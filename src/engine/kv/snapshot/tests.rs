@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 use protocol::command::Command;
-use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Member};
+use protocol::roster::Membership;
 use protocol::transaction::Expiry;
 use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, LogTime, NodeId, Position, Sequence, SessionId, Term};
 
@@ -200,7 +200,8 @@ fn a_later_version_is_reported_with_its_number() {
 #[test]
 fn members_that_have_changed_make_it_another_version_c36() {
     let first = header();
-    let configuration = Configuration { level: 2, ..Configuration::of(&first.identity) };
+    let mut configuration = Membership::of(&first.identity);
+    configuration.level = 2;
     let changed = Header { configuration: Some(Arc::new(configuration)), ..first.clone() };
     for (header, version) in [(first, 1), (changed, 2)] {
         let mut bytes = Vec::new();

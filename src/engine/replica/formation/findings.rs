@@ -2,6 +2,7 @@
 
 use health::{Finding, Kind};
 use protocol::format::Member;
+use protocol::roster::Listing;
 use protocol::NodeId;
 
 use super::{is_elsewhere, Formation, NEW};
@@ -20,6 +21,7 @@ impl Formation {
         match (self.identity(), missing.is_empty()) {
             // Waiting will not help, and the obstacle is reported below.
             (None, _) if self.obstacle().is_some() => {}
+            (None, _) if self.enrolled.is_some() => find(Kind::NotFormed, &self.wait_by_url().unwrap_or_default()),
             (None, _) if self.joins => {
                 find(Kind::NotFormed, "waiting for a member of the cluster: no --join address answers")
             }
@@ -34,7 +36,16 @@ impl Formation {
             (Some(_), false) => find(Kind::NotConnected, &format!("not connected: {}", nodes(&missing))),
             (Some(_), true) => {}
         }
-        let names_nobody = !self.joins && matches!(&self.initial_members[..], [only] if only.id == self.id);
+        for reserved in self.listed.reservations().map(Listing::as_member) {
+            let text = format!(
+                "the member at {} was added and has not joined: start it, or run `etcdctl member remove {:x}`",
+                reserved.peer_address,
+                u64::from(reserved.id.0) + 1
+            );
+            find(Kind::CatchingUp, &text);
+        }
+        let may_form = !self.joins && self.enrolled.is_none();
+        let names_nobody = may_form && matches!(&self.initial_members[..], [only] if only.id == self.id);
         if names_nobody && self.members.len() > 1 {
             let id = self.id;
             let text = format!(

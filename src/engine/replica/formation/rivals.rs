@@ -27,6 +27,11 @@ impl Rivals {
         self.claim.as_ref().map(|(_, why)| why)
     }
 
+    /// Whether this process has become an initial member of its cluster only a moment ago.
+    pub(super) fn is_new(&self, now: Time) -> bool {
+        self.founded.is_some_and(|at| now.since(at) < Span::millis(limits::NEW_CLUSTER_GRACE_MS))
+    }
+
     pub(super) fn deadline(&self) -> Time {
         self.claim.as_ref().map_or(Time::NEVER, |(until, _)| *until)
     }
@@ -36,9 +41,10 @@ impl Formation {
     /// Completes the member list in the HELLO for `to`, which this node dials. The order is: this node, `to`, all other members, and finally
     /// the leader a second time, because earlier versions give way only to a cluster that has one.
     pub(in crate::replica) fn address(&self, hello: &mut Hello, to: NodeId, leader: Option<NodeId>) {
-        let member = |id| self.members.iter().find(move |member| member.id == id);
+        let places = self.places();
+        let member = |id| places.iter().find(move |member| member.id == id);
         let Some(called) = member(to).filter(|_| self.identity().is_some()) else { return };
-        let others = self.members.iter().filter(|member| ![self.id, to].contains(&member.id));
+        let others = places.iter().filter(|member| ![self.id, to].contains(&member.id));
         hello.initial_members.extend([called].into_iter().chain(others).chain(leader.and_then(member)).cloned());
     }
 
@@ -69,9 +75,8 @@ impl Formation {
             self.rivals.claim = Some((now + Span::millis(limits::WAITING_KEPT_MS), why.clone()));
             return Some(why);
         }
-        let is_new = self.rivals.founded.is_some_and(|at| now.since(at) < Span::millis(limits::NEW_CLUSTER_GRACE_MS));
         // The older cluster need not have a leader, because these nodes may have been its majority.
-        if is_new {
+        if self.rivals.is_new(now) {
             self.shadowed_by = Some(format!(
                 "this node has formed a second cluster, and serves no clients: {caller}. Stop the nodes of this cluster, and mount \
                  their volumes. If those are lost, remove the new data directories and start with --join, or use `raftkv recover` \
@@ -106,6 +111,7 @@ impl Formation {
         let names_this_disk = |member: &Member| (member.id, member.incarnation) == (self.id, self.incarnation);
         ![ClusterId(0), self.cluster()].contains(&hello.cluster)
             && !self.joins
+            && self.enrolled.is_none()
             && mark(founders) == NEW
             && founders.iter().all(|founder| founder.id != hello.node)
             && !hello.initial_members.iter().any(names_this_disk)

@@ -25,7 +25,7 @@ fn node(id: u32, disk: u64, n: u32, identity: Option<&ClusterIdentity>) -> Forma
         cluster_if_formed: ClusterId(1000 + disk),
         ..Settings::for_tests()
     };
-    Formation::new(&settings, identity.cloned())
+    Formation::new(Time(0), &settings, identity.cloned())
 }
 
 fn connect(a: &mut Formation, b: &mut Formation) {
@@ -232,7 +232,7 @@ fn differing_flags_are_reported_and_the_stored_members_win() {
     settings.initial_members = members(4);
     settings.initial_members.remove(2);
     settings.initial_members[1].peer_address = "elsewhere:1".into();
-    let zero = Formation::new(&settings, Some(identity.clone()));
+    let zero = Formation::new(Time(0), &settings, Some(identity.clone()));
     assert_eq!(
         zero.flag_warnings(),
         [
@@ -269,7 +269,7 @@ fn restored(id: u32, mark: u64, cluster: u64) -> Formation {
         cluster_if_formed: ClusterId(cluster << 48),
         ..Settings::for_tests()
     };
-    Formation::new(&settings, None)
+    Formation::new(Time(0), &settings, None)
 }
 
 const DRAWN: ClusterId = ClusterId(500 << 48 | 99);
@@ -339,7 +339,7 @@ fn nodes_that_have_lost_their_data_form_no_cluster_c34() {
             life,
             ..Settings::for_tests()
         };
-        Formation::new(&settings, None)
+        Formation::new(Time(0), &settings, None)
     };
     let [mut zero, one, two] = [0, 1, 2].map(damaged);
     for other in [&one, &two] {
@@ -367,7 +367,7 @@ fn a_connected_disk_that_is_no_member_any_more_waits_to_be_one_c33() {
     let (mut one, mut two) = (node(1, 11, 3, Some(&identity)), node(2, 12, 3, Some(&identity)));
     connect(&mut one, &mut two);
     assert_eq!(one.waits_now(NOW).count(), 0);
-    let mut changed = Configuration::of(&identity);
+    let mut changed = Membership::of(&identity);
     changed.voters[2].incarnation = Incarnation(99);
     let changed = Arc::new(changed);
     assert_eq!(one.set_configuration(&changed, &changed), []);

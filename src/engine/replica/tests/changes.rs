@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use protocol::configuration::Configuration;
 use protocol::format::Member;
+use protocol::roster::Membership;
 use protocol::{Incarnation, NodeId};
 
 use crate::limits;
@@ -87,7 +88,7 @@ impl Model {
         self.left.iter_mut().filter(|((id, _), _)| *id == node).for_each(|(_, is_final)| *is_final = true);
     }
 
-    fn of(configuration: &Configuration) -> Self {
+    fn of(configuration: &Membership) -> Self {
         let known =
             |member: &Member, votes| (member.id.0, Known { disk: member.incarnation.0, votes, port: port(member) });
         let voters = configuration.voters.iter().map(|voter| known(voter, true));
@@ -119,7 +120,8 @@ fn random_changes_are_those_of_a_small_model_c29() {
     let (mut random, mut made, mut refused) = (SplitMix64::new(29), 0, 0);
     for _ in 0..SEQUENCES {
         let founders = (0..1 + random.below(5) as u32).map(|id| member(id, 1, 7400));
-        let mut current = Arc::new(Configuration { voters: founders.collect(), ..Configuration::default() });
+        let founders = Configuration { voters: founders.collect(), ..Configuration::default() };
+        let mut current = Arc::new(Membership::from(founders));
         for _ in 0..LENGTH {
             let id = random.below(limits::MEMBERS_MAX as u64 + 2) as u32;
             let disk = 1 + random.below(3);

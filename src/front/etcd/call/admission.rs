@@ -10,6 +10,7 @@ use super::context::{Context, Halt, Operation};
 use super::work::Task;
 use super::{Call, Line};
 use crate::etcd::auth::Recognised;
+use crate::etcd::cluster::check_not_learner;
 use crate::etcd::limits::{REFUSAL_DELAY_MS, RESERVED_SILENCE_MS, STALL_MS, TIMEOUT_MS};
 use crate::etcd::methods::{Method, Shape};
 use crate::etcd::status::Status;
@@ -40,6 +41,10 @@ impl Call {
         }
         if self.headers.needs_leader {
             self.wait_for_leader(context)?;
+        }
+        match check_not_learner(context) {
+            Err(status) if !self.method.is_some_and(Method::serves_learners) => return Err(status.into()),
+            _ => {}
         }
         // A call that has asked for a permit must take it, even if another call has seen the node catch up since.
         let may_begin =

@@ -6,11 +6,12 @@
 use engine::kv::{History, NamedLeaseQuery, NamedLeases, Pinned};
 use engine::node::download::BackupPart;
 use engine::random::SplitMix64;
-use engine::replica::{NotLed, WriteResult};
+use engine::replica::{Called, NotLed, WriteResult};
 use engine::service::{Call, Connection, Query, Refusal, Response, Route, Service, Tag, Write};
 use engine::time::{Span, Time};
 use protocol::command::Command;
 use protocol::forward::ForwardResult;
+use protocol::member_calls::CallError;
 use protocol::password::PasswordHash;
 use protocol::reply::Reason;
 use protocol::request::ReadMode;
@@ -50,6 +51,7 @@ pub enum Operation {
     Forwarded(ForwardResult),
     Leases(Box<NamedLeases>),
     Transferred(Result<NodeId, NotLed>),
+    MembersChanged(Result<Called, CallError>),
     SnapshotTaken(Result<(), Reason>),
     BackupPart(Box<Result<BackupPart, String>>),
     PasswordHashed(Option<Box<PasswordHash>>),
@@ -121,6 +123,7 @@ impl Operation {
             Response::Forwarded(result) => Operation::Forwarded(result),
             Response::NamedLeases(found) => Operation::Leases(found),
             Response::LeaderTransfer(result) => Operation::Transferred(result),
+            Response::MemberCall(result) => Operation::MembersChanged(result),
             Response::Snapshot(result) => Operation::SnapshotTaken(result.map(drop)),
             Response::BackupPart(part) => Operation::BackupPart(Box::new(part)),
             Response::PasswordHash(hash) => Operation::PasswordHashed(hash.map(Box::new)),

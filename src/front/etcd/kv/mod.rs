@@ -66,6 +66,7 @@ pub fn range_stream(context: &mut Context<'_>, request: &[u8], work: &mut Work, 
 fn admit<'r>(context: &mut Context<'_>, request: &'r [u8], work: &mut Work) -> Result<RangeQuery<'r>, Halt> {
     let request = RangeRequest::decode(request)?;
     if !request.serializable {
+        super::cluster::check_not_learner(context)?;
         work.confirm(context)?;
     }
     let request = RangeQuery::of(&request)?;

@@ -5,12 +5,11 @@ pub mod backup;
 use engine::replica::NotLed;
 use engine::service::ranges::walk;
 use protocol::message::Capacity;
-use protocol::reply::Role;
 
 use crate::etcd::call::context::{Context, Halt, Operation};
 use crate::etcd::call::reply::Reply;
 use crate::etcd::call::work::{Task, Work};
-use crate::etcd::cluster::{member_id, node_of};
+use crate::etcd::cluster::{check_has_id, is_listed_as_learner, member_id, node_of};
 use crate::etcd::kv::{past_revision, readable};
 use crate::etcd::messages::{
     AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, HashKvRequest, HashKvResponse, HeaderResponse,
@@ -23,6 +22,8 @@ pub const API_VERSION: &str = "3.6.0";
 
 pub fn status(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     context.service.check_logged_in(context.connection)?;
+    check_has_id(context)?;
+    let is_learner = is_listed_as_learner(context);
     let header = context.header();
     let published = context.service.published();
     let mut response = StatusResponse::write(&mut reply.bytes)
@@ -41,7 +42,7 @@ pub fn status(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Rep
     }
     response
         .db_size_in_use(published.state().bytes)
-        .is_learner(published.role() == Role::Learner)
+        .is_learner(is_learner)
         .storage_version(API_VERSION)
         .db_size_quota(context.host.state_bytes_max());
     Ok(())

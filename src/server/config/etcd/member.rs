@@ -3,15 +3,16 @@
 use std::path::PathBuf;
 
 use client::Address;
-use engine::limits::MEMBERS_MAX;
+use engine::limits::{DESCRIPTION_BYTES_MAX, MEMBERS_MAX};
+use engine::node::enrolment;
 use notation::Peers;
-use protocol::format::Member;
-use protocol::{Incarnation, NodeId};
+use protocol::roster;
 
 use super::given::{EtcdArgs, Given};
 use super::go;
 use crate::value::Id;
 use crate::{refuse, ConfigError, Identity, Settings};
+use raftkv::enrol::Flags;
 use raftkv::layout::{self, Layout};
 use raftkv::runtime::{EtcdMember, InitialMember, Url};
 
@@ -29,7 +30,7 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
     if let Some(listen) = given.get("listen-client-urls").filter(|_| lacks_advertised) {
         return refuse(format!("{} needs --advertise-client-urls, at which clients reach this member", listen.source));
     }
-    let peer_urls = urls(given, "initial-advertise-peer-urls", PEER_URL)?;
+    let peer_urls = advertised(given, "initial-advertise-peer-urls", PEER_URL)?;
     let alone = || vec![InitialMember { name: name.to_owned(), peer_urls: peer_urls.clone() }];
     let initial_cluster = given.parsed("initial-cluster", initial_cluster)?.unwrap_or_else(alone);
     let is_existing = given.parsed("initial-cluster-state", |state| match state {
@@ -38,15 +39,28 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
         other => Err(format!("`{}` is neither `new` nor `existing`", other.escape_debug())),
     })?;
     let learners_max = given.parsed("max-learners", go::unsigned)?.unwrap_or(1);
-    Ok(EtcdMember {
+    let member = EtcdMember {
         data_dir: given.get("data-dir").map_or_else(|| format!("{name}.etcd").into(), |dir| PathBuf::from(&dir.text)),
-        client_urls: urls(given, "advertise-client-urls", CLIENT_URL)?,
+        client_urls: advertised(given, "advertise-client-urls", CLIENT_URL)?,
         peer_urls,
         initial_cluster,
         is_existing: is_existing == Some(true),
         forces_new_cluster: given.is_on("force-new-cluster")?,
         learners_max: usize::try_from(learners_max).unwrap_or(usize::MAX),
-    })
+    };
+    if member.description(name).encoded_len() > DESCRIPTION_BYTES_MAX {
+        return refuse(format!("--name and the advertised URLs may have {DESCRIPTION_BYTES_MAX} bytes together"));
+    }
+    Ok(member)
+}
+
+/// Returns URLs that others dial, and that the cluster lists.
+fn advertised(given: &Given, flag: &str, default: &str) -> Result<Vec<Url>, ConfigError> {
+    let urls = urls(given, flag, default)?;
+    match urls.iter().find(|url| roster::address(&url.text).is_none()) {
+        Some(url) => refuse(format!("{}: `{}` has no valid host", given.source(flag), url.text.escape_debug())),
+        None => Ok(urls),
+    }
 }
 
 /// Returns the node that `etcdutl snapshot restore` creates. All founders must get the same list of members, so it has
@@ -96,7 +110,7 @@ fn url(text: &str) -> Result<Url, String> {
     // Go listens on all addresses if the host is empty.
     let address = if address.starts_with(':') { format!("[::]{address}") } else { address.to_owned() };
     Address::parse(&address).map_err(|why| why.escape_debug().to_string())?;
-    Ok(Url { text: text.to_owned(), is_https, address })
+    Ok(Url { text: text.to_owned(), is_https, address: roster::address(text).unwrap_or(address) })
 }
 
 /// Parses `NAME=URL,...`. A name that repeats has several URLs.
@@ -122,23 +136,13 @@ fn initial_cluster(text: &str) -> Result<Vec<InitialMember>, String> {
     Ok(members)
 }
 
-/// Sets the node's id and the initial members. A founder's id is its rank. The flags do not name the client addresses
-/// of the other members, so each is assumed to have this member's distance between its two ports.
+/// Sets the id and the members with which the other settings are checked. The data directory decides the real ones.
 pub(super) fn place(member: &EtcdMember, settings: &mut Settings) {
-    let own = &Url::first(&member.peer_urls).address;
-    let mut addresses: Vec<&String> =
-        member.initial_cluster.iter().map(|member| &Url::first(&member.peer_urls).address).collect();
-    if !addresses.contains(&own) {
-        addresses = vec![own];
+    let Flags { own, mut initial_cluster, .. } = member.formation();
+    if !initial_cluster.contains(&own) {
+        initial_cluster = vec![own.clone()];
     }
-    let port = |address: &str| Address::parse(address).map_or(0, |address| address.port);
-    let offset = port(&member.client_urls[0].address).wrapping_sub(port(own));
-    let founder = |(id, address): (u32, &&String)| {
-        let host = address.rsplit_once(':').map_or("", |(host, _)| host);
-        let client_address = format!("{host}:{}", port(address).wrapping_add(offset));
-        Member { id: NodeId(id), incarnation: Incarnation(0), client_address, peer_address: (*address).clone() }
-    };
-    let founders: Vec<Member> = (0..).zip(&addresses).map(founder).collect();
-    settings.id = founders.iter().find(|founder| founder.peer_address == *own).map(|founder| Id::Number(founder.id.0));
+    let founders = enrolment::founders(initial_cluster);
+    settings.id = founders.iter().find(|founder| founder.peer_address == own).map(|founder| Id::Number(founder.id.0));
     settings.peers = Some(Peers(founders));
 }

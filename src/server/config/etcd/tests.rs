@@ -122,6 +122,8 @@ fn what_cannot_be_honoured_is_refused_by_name_with_a_remedy_c120() {
         ("--listen-client-urls http://localhost:1", "needs --advertise-client-urls"),
         ("--initial-cluster a=http://a:1,b=http://a:1", "http://a:1 is listed twice"),
         ("--listen-client-http-urls http://0.0.0.0:1 --host-whitelist a", "--host-whitelist cannot be honoured"),
+        ("--advertise-client-urls http://:1", "--advertise-client-urls: `http://:1` has no valid host"),
+        (&format!("--name {}", "n".repeat(1024)), "may have 1024 bytes together"),
         ("--initial-cluster-state old", "neither `new` nor `existing`"),
         ("ETCD_ELECTION_TIMEOUT=200", "ETCD_ELECTION_TIMEOUT 200ms is less than three times --heartbeat-interval"),
         ("--quota-backend-bytes 8GB", "--quota-backend-bytes: `8GB` is not an integer"),

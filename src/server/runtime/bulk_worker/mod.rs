@@ -12,12 +12,12 @@ use std::time::Duration;
 use engine::kv::{Restored, Retired};
 use engine::mailbox::{Receiver, Sender};
 use engine::metrics::{Counter, Measure, Metrics};
-use engine::node::log_reads;
 use engine::node::pace::LogTotals;
 use engine::node::snapshot_worker::SnapshotWorker;
 use engine::node::start_history::Starts;
+use engine::node::{enrolment, log_reads};
 use engine::raft::ReadLog;
-use engine::replica::{Input, NotTaken, Seen, Stop, TakeSnapshot};
+use engine::replica::{Enrolment, Input, NotTaken, Seen, Stop, TakeSnapshot};
 use engine::service::Caller;
 use engine::space::Space;
 use engine::time::{Span, Time};
@@ -31,6 +31,7 @@ use super::process::Process;
 use super::threads::{spawn, Place};
 use super::{diagnostics, raft_loop, wal_loop};
 use crate::background::{Background, Task};
+use crate::logging::throttle::LogThrottle;
 use crate::net::peer::PeerConnection;
 use crate::net::sockets::WAKER;
 use crate::restore::damaged;
@@ -57,6 +58,8 @@ pub(super) enum Job {
     Drop(Box<Restored>),
     /// Persist the latest known restart of each other member's data directory (C-38).
     Remember(Vec<Seen>),
+    /// Store the record of a node under etcd's flags (C-134).
+    Enrol(Enrolment),
     /// Remove the damaged files that were set aside, now that this node is a voter again (C-34).
     Forget,
 }
@@ -74,6 +77,9 @@ pub(super) struct BulkWorker {
     preparer: Preparer,
     snapshots: SnapshotWorker,
     starts: Starts,
+    /// The node's newest record, until it is durable.
+    unstored: Option<Enrolment>,
+    throttle: LogThrottle,
     space_monitor: SpaceMonitor,
     /// When the data directory is checked next.
     directory_due: Time,
@@ -110,6 +116,8 @@ impl BulkWorker {
             preparer: wal.preparer(),
             snapshots,
             starts,
+            unstored: None,
+            throttle: LogThrottle::default(),
             space_monitor: SpaceMonitor::new(space, process.clone(), wal.preparer()),
             directory_due: Time(0),
             backups_sent: 0,
@@ -139,6 +147,7 @@ impl BulkWorker {
             let now = system::now();
             self.take_jobs(now);
             self.take_clients(now);
+            self.store_record();
             self.prepare();
             next = self.turn(now).min(self.check_directory(now));
             self.send_inputs();
@@ -209,9 +218,19 @@ impl BulkWorker {
                     Job::Free(state) => snapshots.free(state),
                     Job::Drop(state) => drop(state),
                     Job::Remember(seen) => self.starts.remember(seen),
+                    Job::Enrol(record) => self.unstored = Some(record),
                     Job::Forget => damaged::forget(&self.process.disk, &self.process.config.data),
                 }
             }
+        }
+    }
+
+    /// Stores the node's record. After a failure, each iteration tries again, which is at least once a second.
+    fn store_record(&mut self) {
+        let Some(record) = &self.unstored else { return };
+        match enrolment::write(&self.process.disk, &self.process.config.data, record) {
+            Ok(()) => self.unstored = None,
+            Err(failed) => self.throttle.warn(system::now(), format!("cannot store the member list: {failed}")),
         }
     }
 
@@ -235,7 +254,8 @@ impl BulkWorker {
     fn check_directory(&mut self, now: Time) -> Time {
         if now >= self.directory_due {
             self.directory_due = now + Span::millis(limits::DIRECTORY_CHECK_MS);
-            if let Some(path) = self.process.disk.displaced() {
+            // The deployer of a removed node deletes its data without waiting for it to exit.
+            if let Some(path) = self.process.disk.displaced().filter(|_| self.process.removal.get().is_none()) {
                 let text = format!(
                     "{} was removed, replaced or hidden by a mount while this node used it. This node's copy of the last \
                      second's writes may be lost; start the node again",

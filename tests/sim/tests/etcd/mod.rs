@@ -11,6 +11,7 @@
 //! > (alice) KV/Range key="a"             a call with the token of alice's last login; `(hasleader)` sets that header
 //! > (2S) KV/Range key="a"                a call with this `grpc-timeout`, which the client does not enforce
 //! > KV/Range key="a" & KV/Range key="b"  calls that are sent together
+//! > Cluster/MemberRemove ID=$added       `$added` is the id from the last MemberAdd, and `$own` that of the server
 //! > GET /version                         a request to the gateway, with a JSON body after the path
 //! > wait 3                               lets seconds pass
 //! > user alice read,write a/             adds a user whose password is its name; `> restrict` then requires a login
@@ -31,6 +32,7 @@ mod compaction;
 mod connection;
 mod elections;
 mod load;
+mod members;
 mod probes;
 mod script;
 mod servers;

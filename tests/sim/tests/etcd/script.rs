@@ -27,6 +27,9 @@ pub struct Player<S> {
     calls: BTreeMap<u32, Call>,
     /// The token of each user's last login.
     tokens: BTreeMap<String, Vec<u8>>,
+    /// The member ids for which `$own` and `$added` stand: that of the server, and that of the last addition.
+    own: u64,
+    added: u64,
 }
 
 struct Call {
@@ -84,7 +87,8 @@ impl fmt::Display for Step {
 impl<S: Server> Player<S> {
     pub fn new(mut server: S) -> Player<S> {
         let socket = server.connect();
-        Player { server, socket, connection: Connection::new(), calls: BTreeMap::new(), tokens: BTreeMap::new() }
+        let (calls, tokens) = Default::default();
+        Player { server, socket, connection: Connection::new(), calls, tokens, own: 0, added: 0 }
     }
 
     /// Plays one step, and returns the replies that follow it.
@@ -140,7 +144,11 @@ impl<S: Server> Player<S> {
         };
         let (name, fields) = request.split_once(' ').unwrap_or((request, ""));
         let method = Method::named(name);
-        let message = text::encode(method.request, fields, &self.server);
+        let ids = [("$own", self.own), ("$added", self.added)];
+        let fields = ids
+            .iter()
+            .fold(fields.to_owned(), |fields, (name, id)| fields.replace(name, &id.cast_signed().to_string()));
+        let message = text::encode(method.request, &fields, &self.server);
         let stream = self.connection.open(method.path, header);
         self.connection.send(stream, &message);
         if !method.takes_stream {
@@ -161,6 +169,10 @@ impl<S: Server> Player<S> {
         let Call { label, method, login } = self.calls.get(&stream)?;
         let line = match received {
             Received::Message(reply) => {
+                if method.reply == "MemberAddResponse" {
+                    self.own = reply.nested(1).number(2);
+                    self.added = reply.nested(2).number(1);
+                }
                 self.tokens.extend(login.clone().map(|user| (user, reply.nested(2).0)));
                 return Some(format!("{label}{}", text::show(method.reply, &reply, &self.server)));
             }

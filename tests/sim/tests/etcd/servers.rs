@@ -144,7 +144,7 @@ impl Etcd {
             .arg(directory.path().join("data"))
             .args(["--listen-client-urls", &address, "--advertise-client-urls", &address, "--bcrypt-cost=4"])
             .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-            .arg(format!("--initial-cluster=default={peer}"))
+            .args(["--name=node-0", &format!("--initial-cluster=node-0={peer}")])
             .stderr(Stdio::null())
             .spawn()
             .expect("etcd is installed");

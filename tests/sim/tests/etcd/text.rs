@@ -126,6 +126,7 @@ pub fn show(message: &str, encoded: &Message, server: &impl Server) -> String {
             "header" => format!("@{}", server.counted(nested.number(3) as i64)),
             "revision" => format!("{name}={}", server.counted(value)),
             "bool" => format!("{name}={}", value != 0),
+            "id" => format!("{name}=*"),
             "varies" if value > 0 => format!("{name}=*"),
             "int" | "varies" => format!("{name}={value}"),
             "bytes" => format!("{name}={}", show_bytes(bytes)),
@@ -133,7 +134,11 @@ pub fn show(message: &str, encoded: &Message, server: &impl Server) -> String {
             names => format!("{name}={}", names.split('|').nth(value as usize).expect("a known choice")),
         }
     };
-    let shown = values.into_iter().map(show_field).collect::<Vec<_>>().join(" ");
+    let mut shown: Vec<String> = values.into_iter().map(show_field).collect();
+    // Members are the last field of their replies, and are ordered by id, which is random in etcd.
+    let first_member = shown.iter().position(|field| field.starts_with("members{")).unwrap_or(shown.len());
+    shown[first_member..].sort();
+    let shown = shown.join(" ");
     if shown.is_empty() {
         return "nothing".to_owned();
     }

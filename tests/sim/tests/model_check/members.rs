@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use engine::replica::{changed, MemberChange};
-use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::message::{Envelope, Message};
+use protocol::roster::Membership;
 use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, NodeId};
 
 use super::node::Node;
@@ -69,13 +69,13 @@ impl Topology {
     }
 
     /// Returns the disks that are voters.
-    pub fn voters(self, configuration: &Configuration) -> Vec<usize> {
+    pub fn voters(self, configuration: &Membership) -> Vec<usize> {
         let votes = |disk: &usize| configuration.voters.contains(&self.member(*disk));
         (0..self.disks()).filter(votes).collect()
     }
 
     /// Returns every valid change that keeps `leader` as a voter.
-    pub fn changes(self, leader: usize, current: &Configuration) -> Vec<Change> {
+    pub fn changes(self, leader: usize, current: &Membership) -> Vec<Change> {
         let disks = (0..self.disks() as u8).filter(|disk| usize::from(*disk) != leader);
         let changes = disks.flat_map(|disk| [Change::Admit(disk), Change::Promote(disk), Change::Remove(disk)]);
         let is_possible = |change: &Change| {
@@ -87,7 +87,7 @@ impl Topology {
 
 impl Change {
     /// Returns the configuration after the change, or `None` if the change has no effect or is refused.
-    pub fn after(self, topology: Topology, current: &Configuration) -> Option<Configuration> {
+    pub fn after(self, topology: Topology, current: &Membership) -> Option<Membership> {
         let of = |disk: u8| topology.member(disk.into());
         let change = match self {
             Self::Admit(disk) => MemberChange::Admit { member: of(disk), is_to_vote: true },
@@ -99,10 +99,10 @@ impl Change {
 }
 
 /// Iterates over the configurations in a log, in index order.
-pub fn configurations(log: &[Entry]) -> impl DoubleEndedIterator<Item = (Index, Arc<Configuration>)> + '_ {
+pub fn configurations(log: &[Entry]) -> impl DoubleEndedIterator<Item = (Index, Arc<Membership>)> + '_ {
     let changes = log.iter().filter(|entry| entry.header.kind == EntryKind::Configuration);
     changes.map(|entry| {
-        let configuration = Configuration::decode(&entry.body).expect("it was encoded");
+        let configuration = Membership::decode(&entry.body).expect("it was encoded");
         (entry.header.id.index, Arc::new(configuration))
     })
 }
@@ -114,7 +114,7 @@ impl Node {
         let newest = |end: Index| {
             let found = configurations(&self.log).rfind(|(index, _)| *index <= end);
             found.map_or_else(
-                || Arc::new(Configuration::of(&self.setting.topology.identity())),
+                || Arc::new(Membership::of(&self.setting.topology.identity())),
                 |(_, configuration)| configuration,
             )
         };

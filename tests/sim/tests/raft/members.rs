@@ -1,8 +1,9 @@
 //! Tests for membership changes in the Raft core: which nodes count, and from which point on (C-28 to C-35).
 
 use engine::raft::{ChangeRefused, Input};
-use protocol::configuration::{Configuration, Learner};
+use protocol::configuration::Learner;
 use protocol::message::{Envelope, Message};
+use protocol::roster::Membership;
 use protocol::{Incarnation, NodeId, Term};
 
 use super::net::{message_input, Net};
@@ -12,7 +13,8 @@ use super::node::{member, members, reply, Image, CLUSTER, ET, HB};
 pub fn change(net: &mut Net, id: u32, voters: &[u32], learners: &[u32]) -> Result<(), ChangeRefused> {
     let now = net.clock(id);
     let learners = learners.iter().map(|id| Learner { member: member(*id), is_to_vote: true }).collect();
-    let next = Configuration { learners, ..Configuration::clone(&members(voters.iter().copied())) };
+    let mut next = Membership::clone(&members(voters.iter().copied()));
+    next.learners = learners;
     let changed = net.node_mut(id).raft.as_mut().expect("alive").change(now, next);
     net.turn(id);
     changed.map(drop)

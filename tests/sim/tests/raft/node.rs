@@ -10,6 +10,7 @@ use engine::time::{Span, Time};
 use protocol::configuration::Configuration;
 use protocol::format::{HardState, Member};
 use protocol::message::{AppendEntries, AppendReply, Message, RejectHint, SnapshotOffer};
+use protocol::roster::Membership;
 use protocol::{
     Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Round, Term,
 };
@@ -77,7 +78,7 @@ impl Image {
     }
 
     /// Appends a configuration entry in `term`.
-    pub fn append_members(&mut self, term: u64, members: &Configuration) {
+    pub fn append_members(&mut self, term: u64, members: &Membership) {
         let last = self.entries.last().expect("a log").header.position();
         let mut body = Vec::new();
         members.encode(&mut body);
@@ -156,7 +157,7 @@ impl Image {
 
     /// Returns the state that a starting node recovers. The newest `tail` entries are in memory, and `members` is the configuration at
     /// `applied`.
-    pub fn recovered(&self, applied: Option<Position>, tail: usize, members: &Arc<Configuration>) -> Recovered {
+    pub fn recovered(&self, applied: Option<Position>, tail: usize, members: &Arc<Membership>) -> Recovered {
         let mut runs: Vec<TermRun> = Vec::new();
         for entry in &self.entries {
             let EntryId { term, index } = entry.header.id;
@@ -206,9 +207,9 @@ impl Image {
 }
 
 /// Returns the configurations among the entries, with their indexes.
-fn configurations(entries: &[Entry]) -> Vec<(Index, Arc<Configuration>)> {
+fn configurations(entries: &[Entry]) -> Vec<(Index, Arc<Membership>)> {
     let changes = entries.iter().filter(|entry| entry.header.kind == EntryKind::Configuration);
-    let read = |entry: &Entry| Arc::new(Configuration::decode(&entry.body).expect("sound"));
+    let read = |entry: &Entry| Arc::new(Membership::decode(&entry.body).expect("sound"));
     changes.map(|entry| (entry.header.id.index, read(entry))).collect()
 }
 
@@ -231,7 +232,7 @@ pub struct Fetch {
 pub struct Node {
     pub settings: Settings,
     /// The initial members of the cluster.
-    pub members: Arc<Configuration>,
+    pub members: Arc<Membership>,
     /// `None` if the node has crashed, or if the test scripts its messages.
     pub raft: Option<Raft>,
     pub puppet: bool,
@@ -267,7 +268,7 @@ pub struct Node {
 }
 
 impl Node {
-    pub fn new(settings: Settings, members: Arc<Configuration>, image: Image) -> Self {
+    pub fn new(settings: Settings, members: Arc<Membership>, image: Image) -> Self {
         Self {
             settings,
             members,
@@ -325,7 +326,7 @@ impl Node {
     }
 
     /// Returns the configuration after the given entries are applied.
-    pub fn members_after(&self, applied: &[Entry]) -> Arc<Configuration> {
+    pub fn members_after(&self, applied: &[Entry]) -> Arc<Membership> {
         configurations(applied).pop().map_or(self.members.clone(), |(_, members)| members)
     }
 
@@ -373,8 +374,8 @@ impl Node {
     }
 }
 
-pub fn members(voters: impl IntoIterator<Item = u32>) -> Arc<Configuration> {
-    Arc::new(Configuration { voters: voters.into_iter().map(member).collect(), ..Configuration::default() })
+pub fn members(voters: impl IntoIterator<Item = u32>) -> Arc<Membership> {
+    Arc::new(Configuration { voters: voters.into_iter().map(member).collect(), ..Configuration::default() }.into())
 }
 
 pub fn member(id: u32) -> Member {

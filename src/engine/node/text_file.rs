@@ -1,0 +1,36 @@
+//! Small text files in a data directory, which end with a line that has the checksum of all others.
+
+use std::io;
+use std::path::Path;
+
+use crate::disk::{Disk, Failed};
+
+/// The maximum size of a valid file.
+const BYTES_MAX: u64 = 64 * 1024;
+
+/// Replaces the file `name` atomically and durably. `lines` must end with a line break.
+pub fn write(disk: &Disk, dir: &Path, name: &str, mut lines: String) -> Result<(), Failed> {
+    lines.push_str(&format!("end {:08x}\n", crc32c::crc32c(lines.as_bytes())));
+    let path = dir.join(name);
+    let unfinished = path.with_extension("tmp");
+    let _ = disk.unlink(&unfinished); // left by an interrupted write
+    let file = disk.create(&unfinished).map_err(Failed::to("create", &unfinished))?;
+    file.write_at(0, lines.as_bytes()).map_err(Failed::to("write", &unfinished))?;
+    file.sync().map_err(Failed::to("sync", &unfinished))?;
+    disk.rename(&unfinished, &path).map_err(Failed::to("rename", &unfinished))?;
+    disk.sync_dir(dir).map_err(Failed::to("sync", dir))
+}
+
+/// Returns the lines before the checksum, or `None` if they do not match it.
+pub fn read(disk: &Disk, path: &Path) -> io::Result<Option<String>> {
+    let file = disk.open_to_read(path)?;
+    let mut bytes = vec![0; usize::try_from(file.size()?.min(BYTES_MAX)).expect("it is small")];
+    file.read_at(0, &mut bytes)?;
+    Ok(std::str::from_utf8(&bytes).ok().and_then(checked).map(str::to_owned))
+}
+
+fn checked(text: &str) -> Option<&str> {
+    let lines = text.get(..text.trim_end().rfind('\n')? + 1)?;
+    let checksum = text[lines.len()..].trim_end().strip_prefix("end ")?;
+    (u32::from_str_radix(checksum, 16).ok()? == crc32c::crc32c(lines.as_bytes())).then_some(lines)
+}

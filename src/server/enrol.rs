@@ -1,0 +1,206 @@
+//! Decides at startup who a node under etcd's flags is. The data directory outranks the flags (C-134).
+//!
+//! | the directory has | id | the node |
+//! |---|---|---|
+//! | a cluster identity, or a restored backup | from its meta files | continues |
+//! | a place that a leader gave it, or set-aside data | from its record | waits to be admitted |
+//! | the intent to join | none | waits for a leader's call |
+//! | none of these | its rank in `--initial-cluster` | forms a cluster with the other founders |
+
+mod force;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::path::Path;
+
+use engine::disk::{DirLock, Disk, Failed, LockError};
+use engine::exit::{self, StartError};
+use engine::limits::MEMBERS_MAX;
+use engine::node::enrolment;
+use engine::replica::{Enrolment, Intent, REMOVED_FOR_DEPLOYERS};
+use engine::sabotage;
+use engine::wal::{Meta, OfflineDirectory, WalError};
+use log::warn;
+use protocol::format::Member;
+use protocol::NodeId;
+
+use crate::restore::{self, damaged};
+
+/// What etcd's flags say about formation. All addresses are peer addresses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Flags {
+    pub own: String,
+    /// `--initial-cluster`, which need not have this node.
+    pub initial_cluster: Vec<String>,
+    pub is_existing: bool,
+    pub forces_new_cluster: bool,
+}
+
+/// The node's place in its cluster, as far as it is known before the log is read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Place {
+    /// The node's id, its rank, or a placeholder.
+    pub id: NodeId,
+    /// The founders, or this node alone.
+    pub members: Vec<Member>,
+    /// The node forms no cluster.
+    pub joins: bool,
+    /// The addresses that the node dials while it has no connection.
+    pub dials: Vec<String>,
+    /// Another node may have the data, so that damaged data can be set aside (C-34).
+    pub has_others: bool,
+    /// The record, which is durable.
+    pub record: Enrolment,
+}
+
+/// Stores the intent of a node's first start in `dir`, which is to become its directory.
+pub fn store_intent(disk: &Disk, dir: &Path, flags: &Flags) -> Result<(), StartError> {
+    let mut record = Enrolment { is_forced: flags.forces_new_cluster, ..flags.first_record() };
+    if record.intent == Intent::Founds {
+        founders(flags, &mut record)?;
+    }
+    Ok(enrolment::write(disk, dir, &record)?)
+}
+
+/// Finishes or makes a forced recovery, and brings the record up to date. `random` supplies system entropy.
+pub fn prepare(
+    disk: &Disk,
+    dir: &Path,
+    flags: &Flags,
+    random: &mut dyn FnMut() -> io::Result<u64>,
+) -> Result<Place, StartError> {
+    force::resume(disk, dir)?;
+    if restore::was_removed(disk, dir) && !flags.forces_new_cluster {
+        let text =
+            format!("{REMOVED_FOR_DEPLOYERS}. To add it again, remove {}, and run `etcdctl member add`", dir.display());
+        return Err(StartError { exit_code: exit::OK, text });
+    }
+    restore::refuse_unfinished(disk, dir).map_err(refused)?;
+    damaged::resume(disk, dir)?;
+    let read = || enrolment::read(disk, dir);
+    if flags.forces_new_cluster {
+        let has_acted = sabotage!(ForcedAgain, read()?.is_some_and(|record| record.is_forced), false);
+        if has_acted || !force::new_cluster(disk, dir, &flags.own, random)? {
+            warn!(
+                "--force-new-cluster is ignored: it acts once, on a directory with data. Remove the flag; it acts again only \
+                 after a start without it"
+            );
+        }
+    }
+    let is_set_aside = damaged::resume(disk, dir)?.is_some();
+    let found = match OfflineDirectory::open(disk, dir) {
+        Ok(None) => Found::Nothing,
+        Ok(Some(directory)) => Found::Meta(directory.meta().clone()),
+        Err(error) if error.is_loss() => Found::Damage,
+        Err(error) => return Err(error.into()),
+    };
+    let _lock = lock(disk, dir)?;
+    let stored = read()?;
+    let place = decide(flags, stored.clone(), &found, is_set_aside)?;
+    if stored.as_ref() != Some(&place.record) {
+        enrolment::write(disk, dir, &place.record)?;
+    }
+    Ok(place)
+}
+
+/// The state of a directory's meta files.
+enum Found {
+    Nothing,
+    Meta(Meta),
+    Damage,
+}
+
+fn decide(flags: &Flags, stored: Option<Enrolment>, found: &Found, is_set_aside: bool) -> Result<Place, StartError> {
+    let meta = if let Found::Meta(meta) = found { Some(meta) } else { None };
+    let has_cluster = meta.is_some_and(|meta| meta.identity.is_some());
+    let has_had_data = has_cluster || is_set_aside || matches!(found, Found::Damage);
+    let stored =
+        sabotage!(FlagsOutrankDirectory, stored.clone(), stored.filter(|it| has_had_data || it.place.is_some()));
+    let mut record = stored.unwrap_or_else(|| if has_had_data { Enrolment::default() } else { flags.first_record() });
+    let mut founding = None;
+    match meta {
+        Some(Meta { identity: Some(identity), node, .. }) => {
+            if record.place.is_some_and(|(cluster, _)| cluster != identity.cluster) {
+                record = Enrolment::default();
+            }
+            record.place = Some((identity.cluster, *node));
+        }
+        Some(meta) if meta.is_restored() => record = Enrolment { intent: Intent::Restored, ..Enrolment::default() },
+        _ if has_had_data => {}
+        _ => match record.place {
+            Some((cluster, _)) if record.members.len() == 1 => {
+                return Err(refused(format!(
+                    "this node was the only member of cluster {:016x}, and its files are gone. Restore a backup, or remove \
+                     the whole data directory to begin with an empty store",
+                    cluster.0
+                )));
+            }
+            None if record.intent == Intent::Founds && !flags.is_existing => {
+                founding = Some(founders(flags, &mut record)?)
+            }
+            _ => record.intent = Intent::Joins,
+        },
+    }
+    record.is_forced = flags.forces_new_cluster;
+    let rank = founding.iter().flatten().find(|founder| founder.peer_address == flags.own).map(|founder| founder.id);
+    // A node without an id keeps that of its meta files, so that it keeps its disk id if it is told the same one.
+    let id = rank.or(record.place.map(|(_, id)| id)).or(meta.map(|meta| meta.node)).unwrap_or_default();
+    let is_restored = meta.is_some_and(Meta::is_restored);
+    let others: Vec<String> = flags.initial_cluster.iter().filter(|address| **address != flags.own).cloned().collect();
+    // The members dial a node that joins, but if all nodes have moved, only the flags know where they are (C-37).
+    let has_moved = record.members.iter().any(|(member, address)| *member == id && *address != flags.own);
+    let asks_others = record.place.is_some() && (!has_cluster || has_moved);
+    Ok(Place {
+        id,
+        joins: founding.is_none() && !is_restored,
+        members: founding.unwrap_or_else(|| vec![Member { id, peer_address: flags.own.clone(), ..Member::default() }]),
+        has_others: match record.members.len() {
+            0 => flags.is_existing || !others.is_empty(),
+            members => members > 1,
+        },
+        dials: if asks_others { others } else { Vec::new() },
+        record,
+    })
+}
+
+/// Ranks the founders, and keeps their addresses in the record. Flags may correct those, but a list with only this node
+/// does not replace them: deployers pass such a list to a member that they believe to have its data.
+fn founders(flags: &Flags, record: &mut Enrolment) -> Result<Vec<Member>, StartError> {
+    let stored: Vec<String> = record.members.iter().map(|(_, address)| address.clone()).collect();
+    let is_outranked = flags.initial_cluster.len() == 1 && stored.contains(&flags.own);
+    let founders = enrolment::founders(if is_outranked { stored } else { flags.initial_cluster.clone() });
+    if founders.iter().all(|founder| founder.peer_address != flags.own) {
+        return Err(refused(format!(
+            "--initial-cluster has no member at {}, the address of --initial-advertise-peer-urls. A founder must list itself",
+            flags.own
+        )));
+    }
+    if founders.len() > MEMBERS_MAX {
+        return Err(refused(format!(
+            "--initial-cluster names {} members; the maximum is {MEMBERS_MAX}",
+            founders.len()
+        )));
+    }
+    if founders.len() > 1 {
+        record.members = founders.iter().map(|founder| (founder.id, founder.peer_address.clone())).collect();
+    }
+    Ok(founders)
+}
+
+impl Flags {
+    fn first_record(&self) -> Enrolment {
+        Enrolment { intent: if self.is_existing { Intent::Joins } else { Intent::Founds }, ..Enrolment::default() }
+    }
+}
+
+fn lock(disk: &Disk, dir: &Path) -> Result<DirLock, WalError> {
+    disk.lock_dir(dir).map_err(|error| match error {
+        LockError::Held => WalError::Locked { dir: dir.to_owned() },
+        LockError::Io(failed) => Failed::into(failed),
+    })
+}
+
+fn refused(text: String) -> StartError {
+    StartError { exit_code: exit::REFUSED, text }
+}

@@ -1,0 +1,160 @@
+//! The start of a node under etcd's flags, on a virtual disk.
+
+use std::path::PathBuf;
+
+use engine::disk::VirtualDisk;
+use engine::random::SplitMix64;
+use engine::snapshot::Newest;
+use engine::wal::{Options, Wal};
+use protocol::command::Command;
+use protocol::format::{ClusterIdentity, HardState};
+use protocol::{ClusterId, Entry, EntryKind, Incarnation, Position, Term};
+
+use super::*;
+
+const CLUSTER: ClusterId = ClusterId(7);
+
+fn dir() -> &'static Path {
+    Path::new("/node")
+}
+
+/// The flags of the host `b`.
+fn flags(initial_cluster: &str) -> Flags {
+    let initial_cluster = initial_cluster.split(',').map(|host| format!("{host}:2380")).collect();
+    Flags { own: "b:2380".to_owned(), initial_cluster, is_existing: false, forces_new_cluster: false }
+}
+
+fn start(files: &VirtualDisk, flags: &Flags) -> Result<Place, StartError> {
+    let mut random = SplitMix64::new(files.operations());
+    prepare(&Disk::virtual_(files.clone()), dir(), flags, &mut || Ok(random.draw()))
+}
+
+/// The node's id, and the number of founders unless it joins.
+fn outcome(files: &VirtualDisk, flags: &Flags) -> (u32, Option<usize>) {
+    let place = start(files, flags).expect("it starts");
+    (place.id.0, (!place.joins).then_some(place.members.len()))
+}
+
+/// The disk of node 1 of three, with one key in its log.
+fn member() -> VirtualDisk {
+    let files = VirtualDisk::new();
+    start(&files, &flags("a,b,c")).expect("it starts");
+    let options = Options { segment_bytes: 64 << 10, ..Options::new(NodeId(1), 1) };
+    let (mut wal, found) = Wal::open(&Disk::virtual_(files.clone()), dir(), options).expect("a new log");
+    let founders = enrolment::founders(flags("a,b,c").initial_cluster).into_iter();
+    let disk_of = |id: NodeId| if id.0 == 1 { found.meta.incarnation } else { Incarnation(9) };
+    let members = founders.map(|founder| Member { incarnation: disk_of(founder.id), ..founder }).collect();
+    let mut body = Vec::new();
+    Command::Put { key: b"k", value: b"v" }.encode(&mut body);
+    let entry = Entry::after(&Position::origin(CLUSTER), Term(1), EntryKind::Command, body);
+    let hard_state = HardState { term: Term(1), ..HardState::default() };
+    wal.push(Some(hard_state), Some(&ClusterIdentity { cluster: CLUSTER, members }), &[]).expect("it fits");
+    wal.commit().and_then(|_| wal.push(None, None, &[entry])).and_then(|()| wal.commit()).expect("the disk works");
+    files
+}
+
+fn paths(files: &VirtualDisk) -> Vec<PathBuf> {
+    files.files().into_iter().map(|(path, _)| path).collect()
+}
+
+#[test]
+fn a_founder_takes_its_rank_and_flags_correct_the_list_until_it_has_a_cluster_c130() {
+    let files = VirtualDisk::new();
+    assert_eq!(outcome(&files, &flags("c,b,a")), (1, Some(3)));
+    assert_eq!(outcome(&files, &flags("d,c,b")), (0, Some(3)));
+    assert_eq!(outcome(&files, &flags("b")), (0, Some(3)), "a list with only this node corrects nothing");
+    assert_eq!(outcome(&member(), &flags("b")), (1, None));
+    assert_eq!(outcome(&member(), &flags("x,y")), (1, None));
+}
+
+#[test]
+fn the_intent_to_join_outranks_later_flags_c134() {
+    let files = VirtualDisk::new();
+    store_intent(&Disk::virtual_(files.clone()), dir(), &Flags { is_existing: true, ..flags("a,b") }).expect("stored");
+    assert_eq!(outcome(&files, &flags("b")), (0, None));
+}
+
+#[test]
+fn a_founder_that_its_list_lacks_is_refused_before_anything_is_written() {
+    for list in ["a,c", "a,b,c,d,e,f,g,h,i,j"] {
+        let files = VirtualDisk::new();
+        let refusal = start(&files, &flags(list)).expect_err("it cannot found");
+        assert!(refusal.exit_code == exit::REFUSED && refusal.text.contains("--initial-cluster"), "{refusal:?}");
+        store_intent(&Disk::virtual_(files.clone()), dir(), &flags(list)).expect_err("it cannot found");
+        assert_eq!(paths(&files), [""; 0].map(PathBuf::from));
+    }
+}
+
+#[test]
+fn a_sole_member_whose_files_are_gone_does_not_start_empty_c134() {
+    let files = VirtualDisk::new();
+    let members = vec![(NodeId(0), "b:2380".to_owned())];
+    let record =
+        Enrolment { intent: Intent::Founds, place: Some((CLUSTER, NodeId(0))), members, ..Enrolment::default() };
+    enrolment::write(&Disk::virtual_(files.clone()), dir(), &record).expect("stored");
+    assert!(start(&files, &flags("b")).expect_err("its data is lost").text.contains("its files are gone"));
+}
+
+#[test]
+fn a_removed_member_exits_with_0_at_every_start_c133() {
+    let files = member();
+    restore::mark_removed(&Disk::virtual_(files.clone()), dir(), String::new());
+    let stop = start(&files, &flags("b")).expect_err("it was removed");
+    assert!(stop.exit_code == exit::OK && stop.text.starts_with(REMOVED_FOR_DEPLOYERS), "{stop:?}");
+}
+
+/// The number of keys in the snapshot of a restored node.
+fn restored_keys(files: &VirtualDisk) -> u64 {
+    let disk = Disk::virtual_(files.clone());
+    let snapshots = paths(files).into_iter().filter(|path| path.to_string_lossy().starts_with("/node/snapshot-"));
+    let [snapshot] = &Vec::from_iter(snapshots)[..] else { panic!("{:?}", paths(files)) };
+    let summary = engine::snapshot::Backup::open(&disk, snapshot).expect("it is whole").summary();
+    assert!(summary.cluster != CLUSTER && summary.position.id.index.0 > 1_000_000_000_000);
+    assert!(Newest::find(&disk, dir(), summary.cluster).is_ok_and(|newest| newest.damaged.is_empty()));
+    summary.keys
+}
+
+#[test]
+fn forcing_keeps_the_data_and_the_old_files_wherever_the_power_fails_c137() {
+    let (original, forcing) = (member(), Flags { forces_new_cluster: true, ..flags("a,b,c") });
+    let kept = dir().join(format!("before-force-{:016x}", CLUSTER.0));
+    let is_old = |path: &&PathBuf| restore::is_log_or_meta(Path::new(path.file_name().expect("a file")));
+    for operation in 1.. {
+        let files = original.duplicate();
+        files.crash_at(files.operations() + operation);
+        let has_finished = start(&files, &forcing).is_ok();
+        files.power_cut(operation);
+        let place = start(&files, &forcing).unwrap_or_else(|error| panic!("after operation {operation}: {error:?}"));
+        assert_eq!((place.id, place.joins, place.record.intent), (NodeId(1), false, Intent::Restored));
+        assert_eq!(restored_keys(&files), 1, "after operation {operation}");
+        for path in paths(&original).iter().filter(is_old) {
+            assert_eq!(files.contents(&kept.join(path.file_name().expect("a file"))), original.contents(path));
+        }
+        let is_left_over = |path: &&PathBuf| path.to_string_lossy().starts_with("/node/FORC");
+        assert_eq!(paths(&files).iter().find(is_left_over), None);
+        if has_finished {
+            return assert!(operation > 20, "the power has failed at each step");
+        }
+    }
+}
+
+#[test]
+fn forcing_acts_once_until_a_start_without_the_flag_c137() {
+    let (files, forcing) = (member(), Flags { forces_new_cluster: true, ..flags("b") });
+    let kept_directories = || paths(&files).iter().filter(|path| path.ends_with("meta-a")).count() - 1;
+    for (flags, kept) in [(&forcing, 1), (&forcing, 1), (&flags("b"), 1), (&forcing, 2)] {
+        start(&files, flags).expect("it starts");
+        assert_eq!((kept_directories(), restored_keys(&files)), (kept, 1));
+    }
+    let empty = VirtualDisk::new();
+    assert!(start(&empty, &forcing).is_ok_and(|place| place.record.is_forced && place.record.intent == Intent::Founds));
+}
+
+#[test]
+fn forcing_takes_the_data_that_was_set_aside_c137() {
+    let files = member();
+    damaged::set_aside(&Disk::virtual_(files.clone()), dir(), "it was rolled back").expect("set aside");
+    assert_eq!(outcome(&files, &Flags { forces_new_cluster: true, ..flags("b") }), (1, Some(1)));
+    assert_eq!(restored_keys(&files), 1);
+    assert!(damaged::resume(&Disk::virtual_(files), dir()).is_ok_and(|former| former.is_none()));
+}
