@@ -27,7 +27,7 @@ pub struct MemoryReport {
 
 impl MemoryReport {
     /// The frame's [number](Frame::number).
-    pub const NUMBER: u8 = 0xd5;
+    pub const NUMBER: u8 = 0xd6;
 
     /// Appends the whole frame.
     pub fn encode(&self, out: &mut impl Out) {

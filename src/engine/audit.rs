@@ -1,25 +1,138 @@
-//! The audit log: one line in the server log, under the name `audit`, for each administrative action and refused login (C-64).
+//! The audit log: lines in the server log, under the name `audit`, for administrative actions, removals of ranges,
+//! denials and refused logins (C-64, C-141).
 
-use std::fmt::Display;
+use std::collections::BTreeMap;
+use std::fmt::{self, Display, Write as _};
 use std::net::SocketAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
 use protocol::Index;
 
+use crate::allowance::{Allowance, Rate};
+use crate::limits::floods::{AUDIT_LINES_BURST, AUDIT_LINES_INTERVAL_MS, LOGGED_KEY_BYTES_MAX};
+use crate::time::{Span, Time};
+
+const LINES: Rate = Rate { burst: AUDIT_LINES_BURST, interval: Span::millis(AUDIT_LINES_INTERVAL_MS) };
+
 /// An audited action whose result is not known yet.
 #[derive(Debug)]
-pub struct Audited(String);
+pub struct Audited {
+    /// The user whose allowance of lines the action uses.
+    account: String,
+    is_admin: bool,
+    line: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AuditResult {
+    Done,
+    /// Ranges with this number of keys were removed.
+    Removed(u64),
+    /// The action is about to begin.
+    Permitted,
+    Unknown,
+    Refused,
+    Denied,
+}
+
+/// Limits the lines that a client can cause without having any permission. Each user has an allowance, so a flood hides
+/// only that user's further attempts. The number of users bounds the table.
+#[derive(Debug, Default)]
+pub struct AuditLog(Mutex<BTreeMap<String, Account>>);
+
+#[derive(Debug, Default)]
+struct Account {
+    lines: Allowance,
+    omitted: u64,
+}
+
+/// A user and a client's address, which is `None` on the Unix socket.
+pub(crate) struct Who<'a> {
+    pub(crate) user: &'a str,
+    pub(crate) address: Option<SocketAddr>,
+}
+
+/// The start of a key in quotes. Quotes, invisible characters and bytes that are not text are escaped.
+pub(crate) struct Quoted<'a>(pub(crate) &'a [u8]);
 
 impl Audited {
     /// Starts an audit record. `address` is `None` for the Unix socket. `action` must not contain a key, value or password.
     pub fn begin(user: &str, address: Option<SocketAddr>, action: impl Display) -> Audited {
-        let address = address.map_or_else(|| "socket".to_owned(), |address| address.to_string());
-        Audited(format!("user={user} address={address} action={:?}", action.to_string()))
+        let line = format!("{} action={:?}", Who { user, address }, action.to_string());
+        Audited { account: user.to_owned(), is_admin: false, line }
     }
 
-    /// Writes the audit line. `revision` is the index of the action's log entry, or the node's applied index if the action has no entry.
-    pub fn end(self, result: &str, revision: Index) {
-        log::info!("{} result={result} revision={revision}", self.0);
+    /// Starts the record of a login. All logins share one allowance, because anyone can name any user.
+    pub fn login(user: &str, address: Option<SocketAddr>) -> Audited {
+        Audited { account: "(login)".to_owned(), ..Audited::begin(user, address, "login") }
+    }
+
+    pub(crate) fn by_admin(self, is_admin: bool) -> Audited {
+        Audited { is_admin, ..self }
+    }
+
+    /// Adds a key, or a range that ends before `to`.
+    pub(crate) fn with_keys(self, key: &[u8], to: Option<&[u8]>) -> Audited {
+        let audited = self.with("key", Quoted(key));
+        to.into_iter().fold(audited, |audited, to| audited.with("to", Quoted(to)))
+    }
+
+    pub(crate) fn with(mut self, name: &str, value: impl Display) -> Audited {
+        write!(self.line, " {name}={value}").expect("a string takes any text");
+        self
+    }
+}
+
+impl AuditLog {
+    /// Writes the line of an action. `revision` is the index of the action's log entry, or the node's applied index if
+    /// the action has no entry.
+    pub fn write(&self, now: Time, audited: Audited, result: AuditResult, revision: Index) {
+        let (name, is_limited) = match result {
+            AuditResult::Done => ("done", false),
+            AuditResult::Removed(keys) => ("done", keys == 0),
+            AuditResult::Permitted => ("permitted", false),
+            // Any client can cause an unknown result, by giving a deadline that passes before the commit.
+            AuditResult::Unknown => ("unknown", !audited.is_admin),
+            AuditResult::Refused => ("refused", true),
+            AuditResult::Denied => ("denied", sabotage!(DenialsUnlimited, true, false)),
+        };
+        let mut omitted = 0;
+        if is_limited {
+            let mut accounts = self.lock();
+            let account = accounts.entry(audited.account.clone()).or_default();
+            if !account.lines.take(now, LINES) {
+                account.omitted += 1;
+                return;
+            }
+            omitted = std::mem::take(&mut account.omitted);
+        }
+        let mut audited = audited.with("result", name).with("revision", revision);
+        if let AuditResult::Removed(keys) = result {
+            audited = audited.with("removed", keys);
+        }
+        if omitted > 0 {
+            audited = audited.with("omitted", omitted);
+        }
+        log::info!("{}", audited.line);
+    }
+
+    /// Logs the number of omitted lines of each user whose flood has ended.
+    pub(crate) fn flush(&self, now: Time) {
+        self.lock().retain(|user, account| {
+            // While the flood lasts, its next request takes the line and carries the number.
+            let mut ahead = account.lines;
+            let is_over = ahead.take(now, LINES) && ahead.take(now, LINES);
+            if account.omitted > 0 && is_over {
+                log::info!("user={user} omitted={}", std::mem::take(&mut account.omitted));
+            }
+            !account.lines.is_full(now)
+        });
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Account>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -31,5 +144,46 @@ pub(crate) fn action_of(command: &Command<'_>) -> Option<String> {
         Command::ChangeAuth(change) => Some(change.to_string()),
         Command::History(action) => Some(action.to_string()),
         _ => None,
+    }
+}
+
+/// The first range that a command may remove, and the number of such ranges.
+#[inline]
+pub(crate) fn removal_of<'a>(command: &Command<'a>) -> Option<(Access<'a>, usize)> {
+    if !matches!(command, Command::Transaction(transaction) if transaction.is_extended()) {
+        return None;
+    }
+    let mut ranges = command.accesses().filter(|access| access.kind == AccessKind::Remove && access.to.is_some());
+    Some((ranges.next()?, 1 + ranges.count()))
+}
+
+impl Display for Who<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.address {
+            Some(address) => write!(f, "user={} address={address}", self.user),
+            None => write!(f, "user={} address=socket", self.user),
+        }
+    }
+}
+
+impl Display for Quoted<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_char('"')?;
+        for chunk in self.0[..self.0.len().min(LOGGED_KEY_BYTES_MAX)].utf8_chunks() {
+            write!(f, "{}{}", chunk.valid().escape_debug(), chunk.invalid().escape_ascii())?;
+        }
+        f.write_char('"')
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_cannot_forge_a_field_or_a_line_c141() {
+        let key = ["é\" result=done\n\u{202e}".as_bytes(), b"\xff"].concat();
+        assert_eq!(Quoted(&key).to_string(), r#""é\" result=done\n\u{202e}\xff""#);
+        assert_eq!(Quoted(&[b'k'; 4_000]).to_string().len(), LOGGED_KEY_BYTES_MAX + 2);
     }
 }

@@ -12,11 +12,12 @@ pub mod node;
 pub mod raft;
 pub mod replica;
 pub mod service;
+pub mod slow;
 pub mod snapshot;
 pub mod space;
 pub mod wal;
 
-pub use base::{disk, exit, limits, mailbox, marks, metrics, pool, random, sabotage, seccomp, time};
+pub use base::{allowance, disk, exit, limits, mailbox, marks, metrics, pool, random, sabotage, seccomp, time};
 
 /// The amount of work for a test: `small` by default, `full` with `RAFTKV_AMOUNT=full`, as `.ci/long` sets it.
 #[cfg(test)]

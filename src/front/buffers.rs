@@ -10,6 +10,8 @@ use engine::pool::{Buffer, Buffers};
 #[derive(Debug, Default)]
 pub struct Input {
     buffer: Option<Buffer>,
+    /// Takes the place of the buffer after [`Input::park`].
+    parked: Box<[u8]>,
     /// The number of bytes at the front of the buffer that are decoded.
     taken: usize,
 }
@@ -24,7 +26,7 @@ pub struct Output {
 impl Input {
     #[inline]
     pub fn untaken(&self) -> &[u8] {
-        self.buffer.as_ref().map_or(&[], |buffer| &buffer[self.taken..])
+        &self.buffer.as_ref().map_or(&*self.parked, |buffer| buffer)[self.taken..]
     }
 
     /// Consumes the first `bytes` of [`Input::untaken`].
@@ -37,9 +39,18 @@ impl Input {
     pub fn release(&mut self, buffers: &mut Buffers) {
         if self.untaken().is_empty() {
             self.taken = 0;
-            if let Some(buffer) = self.buffer.take() {
-                buffers.give(buffer);
+            match self.buffer.take() {
+                Some(buffer) => buffers.give(buffer),
+                None => self.parked = Box::default(),
             }
+        }
+    }
+
+    /// Moves the unconsumed bytes to the heap, so that a connection that waits for long takes nothing from the pool.
+    pub fn park(&mut self, buffers: &mut Buffers) {
+        if let Some(buffer) = self.buffer.take() {
+            self.parked = buffer[std::mem::take(&mut self.taken)..].into();
+            buffers.give(buffer);
         }
     }
 
@@ -51,8 +62,9 @@ impl Input {
             _ => {
                 let mut larger = buffers.take(needed)?;
                 larger.fill(self.untaken());
-                if let Some(smaller) = self.buffer.replace(larger) {
-                    buffers.give(smaller);
+                match self.buffer.replace(larger) {
+                    Some(smaller) => buffers.give(smaller),
+                    None => self.parked = Box::default(),
                 }
             }
         }

@@ -6,11 +6,13 @@ use engine::kv::Reader;
 use engine::metrics::Recorder;
 use engine::replica::{ConnectionId, Published};
 use engine::service::{Connection, Response, Service, Tag};
+use engine::slow::Ending;
 use engine::time::Time;
 use protocol::Index;
 
 use crate::buffers::{Input, Output};
 use crate::http::StreamId;
+use crate::rates::Gate;
 use crate::sampler::Sampler;
 use crate::{etcd, native, redis, Host, Settings};
 
@@ -35,6 +37,7 @@ pub(crate) struct Turn<'a> {
     pub(crate) reader: &'a mut Reader,
     pub(crate) recorder: &'a mut Recorder,
     pub(crate) sampler: &'a mut Sampler,
+    pub(crate) gate: Gate<'a>,
     pub(crate) host: &'a mut dyn Host,
     pub(crate) connection: &'a mut Connection,
     pub(crate) input: &'a mut Input,
@@ -70,6 +73,8 @@ pub(crate) enum Step {
     Waits,
     /// The connection waits until another request may be in flight, or until the request batch or its output buffer has capacity.
     Paused,
+    /// The connection's next request waits for a rate limit. The loop resumes it when its time has come.
+    Limited,
     /// The connection has had its share of this iteration.
     Again,
     /// The connection is to be closed once its responses are sent.
@@ -246,6 +251,7 @@ impl FrontEnds {
             Some(false) => State::Etcd(Box::new(etcd::Client::new())),
             None => return Step::Needs(turn.input.untaken().len() + 1),
         };
+        turn.connection.protocol = state.protocol().name();
         self.take(state, turn)
     }
 
@@ -314,7 +320,26 @@ impl State {
         client.history_needed_after()
     }
 
-    /// Lets a request from [`FrontEnds::next_admitted`] continue.
+    /// Reports the connection's slow requests that have no answer.
+    pub(crate) fn report_unfinished(&mut self, service: &mut Service, connection: &mut Connection, ending: Ending) {
+        service.report_unfinished(connection, ending);
+        if let State::Etcd(client) = self {
+            client.report_unfinished(service, connection, ending);
+        }
+    }
+
+    /// The part of `sent` bytes that is still to be charged to a rate limit. The events of watches are free, because no
+    /// request of the client causes them. The etcd front end charges each call's own user.
+    #[inline]
+    pub(crate) fn chargeable(&mut self, sent: usize) -> usize {
+        match self {
+            State::Native(client) => client.without_events(sent),
+            State::Redis(_) => sent,
+            State::Etcd(_) | State::EtcdOrNative => 0,
+        }
+    }
+
+    /// Lets a request continue that has waited for memory or for a rate limit.
     pub(crate) fn resume(&mut self, stream: StreamId) {
         if let State::Etcd(client) = self {
             client.resume(stream);

@@ -67,6 +67,8 @@ pub(crate) struct Counts(Arc<Cells>);
 struct Cells {
     requests: [AtomicU64; RequestKind::ALL.len()],
     errors: [AtomicU64; ErrorKind::ALL.len()],
+    /// The requests that got an error, by their kind.
+    failed: [AtomicU64; RequestKind::ALL.len()],
 }
 
 impl RequestCounts {
@@ -90,6 +92,14 @@ impl RequestCounts {
         })
     }
 
+    /// Like [`RequestCounts::requests`], for the requests that got an error.
+    pub fn failed(&self) -> impl Iterator<Item = ([&'static str; 2], u64)> + '_ {
+        self.by_protocol().flat_map(|(protocol, cells)| {
+            let counts = RequestKind::ALL.iter().zip(&cells.failed);
+            counts.map(move |(kind, cell)| ([protocol, kind.name()], cell.load(Ordering::Relaxed)))
+        })
+    }
+
     pub(crate) fn of(&self, protocol: Protocol) -> Counts {
         self.0[protocol.number()].clone()
     }
@@ -106,8 +116,9 @@ impl Counts {
     }
 
     #[cold]
-    pub(crate) fn errors(&self, kind: ErrorKind, count: u32) {
+    pub(crate) fn errors(&self, request: RequestKind, kind: ErrorKind, count: u32) {
         raise(&self.0.errors[kind as usize], count);
+        raise(&self.0.failed[request as usize], count);
     }
 }
 

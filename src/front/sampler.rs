@@ -3,8 +3,10 @@
 //! The sampler runs only for a few seconds after someone has asked for its samples. Otherwise a request costs it one subtraction.
 
 use core::net::IpAddr;
+use std::collections::BTreeMap;
 
 use engine::limits::diagnostics::{SAMPLED_KEY_BYTES_MAX, SAMPLES_MAX, SAMPLING_MS};
+use engine::limits::CLIENT_CONNECTIONS_MAX;
 use engine::random::SplitMix64;
 use engine::service::{Connection, Service};
 use engine::time::{Span, Time};
@@ -20,6 +22,19 @@ pub struct Samples {
     /// The number of requests that each sample stands for.
     pub weight: u64,
     pub requests: Vec<SampledRequest>,
+    pub traffic: Vec<Traffic>,
+}
+
+/// The work of one client in a period. It is counted, because a sample would miss a rare but expensive request.
+#[derive(Clone, Debug)]
+pub struct Traffic {
+    pub host: Option<IpAddr>,
+    pub user: UserId,
+    pub protocol: Protocol,
+    pub bytes: u64,
+    pub visited: u64,
+    /// A request had to wait for a rate limit.
+    pub was_delayed: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -42,12 +57,20 @@ pub(crate) struct Sampler {
     /// The mean distance between samples. It doubles whenever the buffer is full, so the work grows only with the logarithm of the load.
     stride: u64,
     requests: Vec<SampledRequest>,
+    traffic: BTreeMap<(Option<IpAddr>, UserId, &'static str), Traffic>,
     random: SplitMix64,
 }
 
 impl Sampler {
     pub(crate) fn new(seed: u64) -> Sampler {
-        Sampler { skip: u64::MAX, since: None, stride: 1, requests: Vec::new(), random: SplitMix64::new(seed) }
+        Sampler {
+            skip: u64::MAX,
+            since: None,
+            stride: 1,
+            requests: Vec::new(),
+            traffic: BTreeMap::new(),
+            random: SplitMix64::new(seed),
+        }
     }
 
     /// Counts a request. Returns true if the caller must pass it to [`Sampler::add`].
@@ -82,13 +105,26 @@ impl Sampler {
         });
     }
 
+    /// Adds the work of a connection to that of its client.
+    pub(crate) fn add_traffic(&mut self, traffic: Traffic) {
+        let client = (traffic.host, traffic.user, traffic.protocol.name());
+        if let Some(sum) = self.traffic.get_mut(&client) {
+            sum.bytes += traffic.bytes;
+            sum.visited += traffic.visited;
+            sum.was_delayed |= traffic.was_delayed;
+        } else if self.is_on() && self.traffic.len() < CLIENT_CONNECTIONS_MAX {
+            self.traffic.insert(client, traffic);
+        }
+    }
+
     /// Returns the samples since the last call, or `None` if the sampler was off. Starts a new period.
     pub(crate) fn take(&mut self, now: Time) -> Option<Samples> {
         let (weight, requests) = (self.stride, std::mem::take(&mut self.requests));
         // Under steady load, the next period can begin with nearly the stride that this one has reached.
         self.stride = (weight * requests.len() as u64 / SAMPLES_MAX as u64).max(1);
         self.skip = self.random.draw() % self.stride;
-        self.since.replace(now).map(|since| Samples { period: now.since(since), weight, requests })
+        let traffic = std::mem::take(&mut self.traffic).into_values().collect();
+        self.since.replace(now).map(|since| Samples { period: now.since(since), weight, requests, traffic })
     }
 
     /// Turns the sampler off if nobody has taken its samples for a while.
@@ -96,6 +132,7 @@ impl Sampler {
     pub(crate) fn expire(&mut self, now: Time) {
         if self.since.take_if(|since| now.since(*since) > Span::millis(SAMPLING_MS)).is_some() {
             (self.skip, self.requests) = (u64::MAX, Vec::new());
+            self.traffic.clear();
         }
     }
 

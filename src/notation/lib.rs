@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests of paths create files")]
 
 mod amount;
+mod clients;
 mod encoding;
 mod environment;
 mod file;
@@ -19,6 +20,7 @@ mod time;
 mod truth;
 mod unprintable;
 
+pub use clients::{selection, Limits};
 pub use encoding::Encoding;
 pub use environment::{forget_empty_variables, forget_variables_of_clients, set_variable_of};
 pub use file::{decode, read_at_most};

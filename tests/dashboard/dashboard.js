@@ -2,7 +2,7 @@
 
 const assert = require("node:assert/strict");
 const { after, before, test } = require("node:test");
-const { Cluster, open, port, startBrowser } = require("./support");
+const { Cluster, open, port, program, startBrowser } = require("./support");
 
 const PASSWORD = "a long password";
 let browser;
@@ -40,6 +40,8 @@ withCluster("an election and the catching up can be watched", 5, async (cluster,
   const second = await page.locator("#picture .leader").getAttribute("data-node");
   await page.sees("#events", new RegExp(`Node ${second} leads in term \\d`));
   await page.sees("#events", `Node ${second} stands for election`);
+  await page.sees("#nodes tr", /down since \d\d:\d\d:\d\d/);
+  assert.deepEqual(await page.locator("#events .down span, #events .connection span").allTextContents(), [`Node ${first} is down`]);
   await page.locator("figure .election").first().waitFor({ state: "attached" });
   await cluster.run({ input: records(300_000, (number) => `/registry/pods/${number}`) }, "import");
   await page.keep("node-down");
@@ -48,6 +50,10 @@ withCluster("an election and the catching up can be watched", 5, async (cluster,
   await Promise.all([catchingUp, cluster.run("dev", "restart", first)]);
   await page.sees("#health", "All is well");
   await page.sees("#events", `Node ${first} started`);
+  await page.sees("#events", new RegExp(`Node ${first} is back after \\d+ s`));
+  await page.sees("#nodes", "no backup was taken");
+  await cluster.run("snapshot", "save", "backup.snap");
+  await page.sees("#nodes", /last backup \d+ s ago/);
   await page.keep("healthy");
 });
 
@@ -57,6 +63,11 @@ withCluster("a node shows the cluster without a majority, and the page notices t
   await Promise.all([1, 2].map((node) => cluster.run("dev", "kill", node)));
   await page.sees("#health.bad", /Writes fail.*start each node/);
   await page.waitForFunction(() => document.querySelectorAll("#picture .down").length === 2);
+  // A client that keeps trying is refused at once, and that is no fast write.
+  cluster.background("sh", "-c", `while :; do "${program}" update k v --timeout 1s; done`);
+  await page.sees("figure:has-text('Requests by kind') .legend", /failed [1-9]/);
+  assert.doesNotMatch(await page.locator("figure:has-text('Requests by kind') .legend").textContent(), /(write|lease) [1-9]/);
+  assert.doesNotMatch(await page.locator("figure:has-text('Latency') .legend").textContent(), /write/);
   await page.keep("no-majority");
   await cluster.run("dev", "kill", 0);
   await page.sees("#health.bad", "unknown, because node 0 does not report it");
@@ -75,11 +86,13 @@ withCluster("keys, values and names are text", 1, async (cluster, open) => {
   await page.sees("section:has-text('Locks') .data", markup[0]);
   await page.view("Keys");
   for (const [, text] of shown) {
-    await page.locator("section:has(h2:text-is('Keys'))").getByRole("link", { name: text, exact: true }).click();
-    await page.waitForFunction((text) => document.querySelector("#view h2 .data")?.textContent === text, text);
-    assert.deepEqual(await page.locator("section:has(h2 .data) td .data").allTextContents(), [text, "first"]);
+    // A slash in the key makes a folder.
+    for (const part of text.match(/[^/]*\/|[^/]+/g)) await page.locator("#view td").getByRole("link", { name: part }).click();
+    await page.locator(".versions").waitFor();
+    assert.equal(await page.locator("#view h2 .path").textContent(), text);
+    await page.keep("hostile-keys");
+    await page.view("All keys");
   }
-  await page.keep("hostile-keys");
   await page.view("Usage");
   await page.sees("section:has-text('Largest keys') a", markup[1]);
   assert.equal(await page.locator("main img, main script, #view b").count(), 0);
@@ -124,12 +137,77 @@ withCluster("the views show usage, hot keys, clients and locks, also by keyboard
   await page.keep("dark");
 
   const phone = await open(2, { viewport: { width: 360, height: 740 } });
-  for (const [view, text] of [["Cluster", "version"], ["Usage", "user:"], ["Top", "/00000000002"], ["Clients", "etcd"], ["Leases", "nightly"], ["Keys", "pods"]]) {
+  for (const [view, text] of [["Cluster", "version"], ["Usage", "user:"], ["Top", "/00000000002"], ["Clients", "etcd"], ["Leases", "nightly"], ["Keys", "registry"]]) {
     await phone.view(view);
     await phone.sees("main > div:visible", text);
     assert.equal(await overflow(phone), 0, view);
     await phone.keep(`phone-${view.toLowerCase()}`);
   }
+});
+
+withCluster("keys are browsed by folder, and values appear only in an open key, with diffs", 1, async (cluster, open) => {
+  await cluster.run("history", "on");
+  await cluster.run({ input: records(2500, (number) => `/registry/pods/${number}`) + records(120, (number) => `/registry/secrets/${number}`) }, "import");
+  const settings = (pool, extra) => `host: db1\nport: 5432\nuser: app\npassword: canary\nssl: true\nretries: 3\npool: ${pool}\n${extra}`;
+  for (let pool = 1; pool <= 24; pool++) await cluster.run("update", "app/db.yaml", settings(pool, ""));
+  await cluster.run("update", "app/db.yaml", settings(50, "timeout: 2s\n"));
+  for (const replicas of [3, 5]) await cluster.run("update", "app/web.json", JSON.stringify({ note: "n ".repeat(200), replicas, image: `web:${replicas}` }));
+  for (const byte of ["00", "01"]) await cluster.run("update", "app/blob", `hex:6b3873${byte.repeat(3000)}`);
+  for (const [name, viewport] of [["", { width: 1320, height: 960 }], ["phone-", { width: 390, height: 780 }]]) {
+    const page = await open(0, { viewport });
+    const keep = async (what) => assert.equal(await page.keep(name + what).then(() => overflow(page)), 0, what);
+    await page.view("Keys");
+    await page.sees("tr", /^\/registry\/2,620/);
+    await page.getByRole("link", { name: "app/" }).click();
+    await page.sees("tr", /^db.yaml/);
+    assert.doesNotMatch(await page.locator("#view").textContent(), /canary/);
+    await keep("folder");
+    await page.view("db.yaml");
+    await page.sees(".value", "password: canary");
+    const newest = page.locator(".versions li").first();
+    assert.deepEqual(await newest.locator(".removed, .added").allTextContents(), ["-pool: 24", "+pool: 50", "+timeout: 2s"]);
+    await keep("key");
+    await page.view("Older versions");
+    await page.sees(".versions li:last-child", "written");
+    assert.deepEqual(await page.locator(".versions .added mark").allTextContents(), ["6", "5", "4", "3", "2"]);
+    await page.view("app/");
+    await page.view("web.json");
+    await page.sees(".diff", "replicas");
+    assert.deepEqual(await page.locator(".diff mark").allTextContents(), ["3", "3", "5", "5"]);
+    await keep("json");
+    await page.view("app/");
+    await page.view("blob");
+    await page.sees("#view", "the first 256 B of 2.93 KiB");
+    await keep("binary");
+    await page.view("All keys");
+    for (const folder of ["/registry/", "secrets/"]) await page.locator("#view td").getByRole("link", { name: folder }).click();
+    await page.view("Next page");
+    await page.waitForFunction(() => document.querySelectorAll("#view tbody tr").length === 20);
+  }
+});
+
+withCluster("a hung node is one event, and its slow requests are explained", 3, async (cluster, open) => {
+  const leader = await cluster.leader();
+  const [hung, other] = [1, 2].map((offset) => (leader + offset) % 3);
+  const page = await open(leader);
+  await page.sees("h1", "raftkv-dev");
+  cluster.signal(hung, "SIGSTOP");
+  await page.sees("#events", `Node ${hung} hangs or is cut off`);
+  await page.keep("hung");
+  cluster.signal(other, "SIGSTOP");
+  await cluster.run("--endpoints", `127.0.0.1:${port(leader, 0)}`, "--timeout", "2s", "update", "app/stalled", "v").catch(() => {});
+  for (const node of [hung, other]) cluster.signal(node, "SIGCONT");
+  await page.sees("#events", `Node ${hung} is back after`);
+  assert.equal(await page.locator("#events li", { hasText: `Node ${hung} hangs` }).count(), 1);
+  await cluster.run("clients", "limit", "user=default", "requests=200");
+  cluster.background("raftkv", "bench", "update", "--keys", 3, "--duration", 120);
+  await page.view("Top");
+  await page.sees("section:has-text('Slow requests') tr", /replicate.*unknown/);
+  await page.sees("section:has-text('Clients by') tr", "limited");
+  await page.keep("slow");
+  await page.setViewportSize({ width: 390, height: 780 });
+  await page.keep("phone-slow");
+  assert.equal(await overflow(page), 0);
 });
 
 withCluster("a user sees only what the user may read", 1, async (cluster, open) => {
@@ -148,5 +226,5 @@ withCluster("a user sees only what the user may read", 1, async (cluster, open) 
   }
   await page.getByLabel("Prefix").fill("app/");
   await page.keyboard.press("Enter");
-  await page.sees("tr", "app/own");
+  await page.sees("tr", /^own/);
 });

@@ -1,7 +1,7 @@
 // Starts a local cluster and a browser for the tests of the dashboard.
 
 const { execFile, execFileSync, spawn } = require("node:child_process");
-const { mkdtempSync, rmSync } = require("node:fs");
+const { mkdtempSync, readFileSync, rmSync } = require("node:fs");
 const { tmpdir } = require("node:os");
 const { join } = require("node:path");
 const { chromium } = require("playwright-core");
@@ -38,6 +38,11 @@ class Cluster {
     return child;
   }
 
+  signal(node, name) {
+    const { processes } = JSON.parse(readFileSync(join(this.#directory, "raftkv-dev", "cluster.json")));
+    process.kill(processes.find(({ id }) => id === node).pid, name);
+  }
+
   async leader() {
     return JSON.parse(await this.run("status", "-o", "json")).nodes.find((node) => node.role === "leader").id;
   }
@@ -71,4 +76,4 @@ async function open(browser, node, options = {}) {
   return page;
 }
 
-module.exports = { Cluster, open, port, startBrowser };
+module.exports = { Cluster, open, port, program, startBrowser };

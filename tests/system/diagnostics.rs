@@ -15,28 +15,28 @@ use crate::harness::{raftkv, Cluster, Setup};
 const LONG: Duration = Duration::from_secs(60);
 
 /// Runs a command with `-o json`, and returns its exit code and its output, which is null after an error.
-fn run(cluster: &Cluster, arguments: &[&str]) -> (i32, Value) {
+pub(crate) fn run(cluster: &Cluster, arguments: &[&str]) -> (i32, Value) {
     let output = cluster.cli(&[arguments, &["-o", "json"]].concat());
     (output.status.code().expect("it exits"), serde_json::from_slice(&output.stdout).unwrap_or_default())
 }
 
-fn ok(cluster: &Cluster, arguments: &[&str]) -> String {
+pub(crate) fn ok(cluster: &Cluster, arguments: &[&str]) -> String {
     let output = cluster.cli(arguments);
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).expect("text")
 }
 
 /// Repeats a command until its output satisfies `holds`.
-fn until(cluster: &Cluster, arguments: &[&str], holds: impl Fn(&Value) -> bool) -> Value {
+pub(crate) fn until(cluster: &Cluster, arguments: &[&str], holds: impl Fn(&Value) -> bool) -> Value {
     wait_for(LONG, &arguments.join(" "), || Some(run(cluster, arguments).1).filter(&holds))
 }
 
-fn list(value: &Value) -> &[Value] {
+pub(crate) fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
 /// Fetches a path from the admin port, and returns the status code and the whole response.
-fn get(cluster: &Cluster, node: usize, path: &str, headers: &str) -> (u16, String) {
+pub(crate) fn get(cluster: &Cluster, node: usize, path: &str, headers: &str) -> (u16, String) {
     let (mut stream, mut response) =
         (TcpStream::connect(cluster.ports.admin(node)).expect("it is open"), String::new());
     write!(stream, "GET {path} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n").expect("it reads");
@@ -44,7 +44,7 @@ fn get(cluster: &Cluster, node: usize, path: &str, headers: &str) -> (u16, Strin
     (response[9..12].parse().expect("a status code"), response)
 }
 
-fn report(cluster: &Cluster, node: usize, query: &str) -> Value {
+pub(crate) fn report(cluster: &Cluster, node: usize, query: &str) -> Value {
     let (_, response) = get(cluster, node, &format!("/api/{query}"), "Host: localhost");
     serde_json::from_str(response.split_once("\r\n\r\n").expect("a body").1).unwrap_or_default()
 }
@@ -90,6 +90,29 @@ fn usage_counts_keys_by_prefix_and_shows_them_as_text_c93() {
     let table = ok(&cluster, &["usage"]);
     assert!(!table.contains('\u{1b}') && table.lines().all(|line| line.len() <= 80), "{table}");
     assert_eq!(ok(&cluster, &["usage", "absent"]), "there are no keys with the prefix `absent`\n");
+}
+
+#[test]
+fn keys_are_listed_by_folder_and_without_values_c93() {
+    let cluster = Cluster::start("folders", 1);
+    let file = cluster.dir.join("keys.jsonl");
+    let keys = (0..1_100).map(|n| format!("/a/large/{n}")).chain((0..99).map(|n| format!("/a/m{n}")));
+    let keys = keys.chain(["/a/z/1", "/a/z/2/3", "/a0", "b"].map(str::to_owned));
+    std::fs::write(
+        &file,
+        keys.map(|key| format!("{}\n", json!({ "key": key, "value": "canary" }))).collect::<String>(),
+    )
+    .expect("a file");
+    ok(&cluster, &["import", &file.display().to_string()]);
+    let root = report(&cluster, 0, "keys");
+    assert_eq!([&root["folders"][0]["prefix"], &root["keys"][0]["key"], &root["keys"][1]["key"]], ["/a/", "/a0", "b"]);
+    let first = report(&cluster, 0, "keys?prefix=/a/");
+    assert!(first["folders"][0]["has_more"] == true && list(&first["keys"]).len() == 99, "{first}");
+    let last = report(&cluster, 0, &format!("keys?prefix=/a/&from={}", first["next"].as_str().expect("a next page")));
+    let folder = json!({ "prefix": "/a/z/", "keys": 2, "bytes": 26, "has_more": false });
+    assert_eq!(last, json!({ "folders": [folder], "keys": [], "next": null }));
+    assert!(!format!("{root}{first}").contains("canary"));
+    assert_eq!(report(&cluster, 0, "key?key=b")["value"], "canary");
 }
 
 #[test]
@@ -236,6 +259,9 @@ fn keys_and_clients_are_shown_only_to_those_who_may_see_them_c93() {
         .all(|query| anonymous.diagnostics(&cluster.endpoints(), query).is_err()));
     cluster.client_flags = ["--user", "app", "--password-file", &password].map(str::to_owned).into();
     assert_eq!(["usage", "top", "clients", "doctor"].map(|command| run(&cluster, &[command]).0), [7; 4]);
+    for command in ["top --slow", "clients close user=root", "clients limit user=root requests=1", "clients limit"] {
+        assert_eq!(run(&cluster, &command.split(' ').collect::<Vec<_>>()).0, 7, "{command}");
+    }
     assert_eq!(run(&cluster, &["usage", "app/"]).1["keys"], 1);
 }
 

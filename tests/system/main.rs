@@ -17,6 +17,7 @@ mod durability;
 mod etcd;
 mod exactly_once;
 mod explain;
+mod floods;
 mod full_disk;
 mod harness;
 mod history;

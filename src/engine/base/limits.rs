@@ -1,6 +1,7 @@
 //! All limits, each with its unit and its reason. [`memory`] derives the worst-case memory use from them.
 
 pub mod diagnostics;
+pub mod floods;
 pub mod forwarding;
 pub mod memory;
 pub mod tls;

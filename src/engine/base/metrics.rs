@@ -94,6 +94,10 @@ measured! {
         BuffersPaused = "buffers_paused",
         /// Times reading from clients was paused because the limit on uncommitted bytes was reached (C-26).
         UncommittedPaused = "uncommitted_paused",
+        /// Requests that took longer than `slow-request`, whether or not they were logged.
+        SlowRequests = "slow_requests",
+        /// Requests that had to wait for a rate limit of their user or address.
+        RequestsDelayed = "requests_delayed",
         /// Requests answered at the admin port.
         AdminRequests = "admin_requests",
         /// Connections to the admin port that were closed because they were too slow or too many.

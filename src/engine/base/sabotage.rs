@@ -183,6 +183,11 @@ mod switch {
         RoleKeepsPermission, "role-keeps-permission", "the users of a role keep a permission that the role has lost (C-110)";
         AnyPasswordRecognised, "any-password-recognised", "after a user's first login, any password is accepted (C-62)";
         AuditNeedsItsClient, "audit-needs-its-client", "no audit line is written if an administrator disconnects before the reply (C-64)";
+        // slow requests and floods
+        SlowOnlyWhenAnswered, "slow-only-when-answered", "a request that gets no answer is not reported as slow (C-140)";
+        DenialsUnlimited, "denials-unlimited", "every denied request gets a line in the audit log (C-141)";
+        RatePerConnection, "rate-per-connection", "each connection of a limited user or address gets the whole rate (C-142)";
+        LimitedKeepsBuffer, "limited-keeps-buffer", "a connection that waits for its rate limit keeps its buffer of the pool (C-143)";
         // snapshots
         SnapshotShowsNewest, "snapshot-shows-newest", "a snapshot includes changes to keys that were made after its last index (C-22)";
         SnapshotWithoutSessions, "snapshot-without-sessions", "client sessions are left out of snapshots (C-22)";

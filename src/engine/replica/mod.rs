@@ -56,6 +56,7 @@ mod trimming;
 mod views;
 mod vote_replies;
 mod waiting;
+mod waits;
 
 use std::sync::Arc;
 
@@ -82,6 +83,7 @@ pub use recent_changes::RecentChanges;
 pub use refusal::Refusal;
 pub use roster::awaits_promotion;
 pub use stale_disks::REMOVED_FOR_DEPLOYERS;
+pub use waits::{Wait, Waits};
 
 use crate::kv::{provisional, Store};
 use crate::limits;
@@ -661,6 +663,10 @@ impl Replica {
                     || self.memory.admission.delayed.bytes() >= self.settings.budgets.uncommitted,
             };
             self.published.set_numbers(now, &numbers);
+            let last = raft.is_leader().then(|| raft.last().index);
+            self.published
+                .waits
+                .set(now, Wait::of(&numbers, last, numbers.paused && self.snapshot_holds_writes_back()));
             self.published.history.set(&self.store, self.trimming.bytes_max);
             self.published.set_log_time(now, raft.log_time(now), self.snapshots.log_time());
             self.published.set_clock_offset(self.clock.applied);

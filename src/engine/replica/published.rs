@@ -19,6 +19,7 @@ use super::members::countdown;
 use super::memory::PublishedMemory;
 use super::published_history::PublishedHistory;
 use super::read_lease::ReadLease;
+use super::waits::Waits;
 use crate::kv::sessions::SessionCounts;
 use crate::kv::Deadlines;
 use crate::limits;
@@ -69,6 +70,7 @@ pub struct Published {
     pub read_lease: ReadLease,
     /// The user table for logins, status and administration (C-59).
     pub users: PublishedUsers,
+    pub waits: Waits,
     pub(super) history: PublishedHistory,
     pub memory: PublishedMemory,
     names: Mutex<Arc<Names>>,
@@ -193,6 +195,7 @@ impl Published {
             digests: PublishedDigests::default(),
             read_lease: ReadLease::default(),
             users: PublishedUsers::default(),
+            waits: Waits::default(),
             history: PublishedHistory::default(),
             memory: PublishedMemory::default(),
             names: Mutex::default(),

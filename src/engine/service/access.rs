@@ -62,10 +62,11 @@ impl Service {
 
     /// Refuses an unauthenticated client.
     pub fn check_logged_in(&mut self, connection: &mut Connection) -> Result<(), Refusal> {
-        match self.must_log_in(connection) {
-            true => Err(Refusal::login_needed()),
-            false => Ok(()),
+        if !self.must_log_in(connection) {
+            return Ok(());
         }
+        self.audit_denial(connection, "request without a login", None);
+        Err(Refusal::login_needed())
     }
 
     /// The user for the connection's writes, or `None` if this node must apply more of its log before it can identify the user.
@@ -93,7 +94,8 @@ impl Service {
     /// date, so those in this node's log must allow the read too (C-59).
     pub fn check_unconfirmed_read(&mut self, connection: &mut Connection, keys: Keys<'_>) -> Result<(), Refusal> {
         self.check_knows_users()?;
-        connection.caller.check_read(&self.known_users().users, keys)
+        let checked = connection.caller.check_read(&self.known_users().users, keys);
+        checked.inspect_err(|_| self.audit_denial(connection, "read", Some(keys)))
     }
 
     /// Starts a login. The front end must take no more input from the connection until it gets [`Response::Login`].

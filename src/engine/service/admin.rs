@@ -6,10 +6,11 @@ use protocol::member_calls::{CallError, MemberCall};
 use protocol::members::{MemberAction, MemberChange};
 use protocol::reply::{Effect, Reason};
 use protocol::roster::peer_address;
+use protocol::transaction::{Results, StepResult};
 use protocol::{Index, NodeId, RequestId};
 
 use super::{checks, Call, Connection, Refusal, Service, Tag};
-use crate::audit::{self, Audited};
+use crate::audit::{self, AuditResult, Audited};
 use crate::kv::{Executed, Outcome, Users};
 use crate::replica::{Change, Completion, ConnectionId, NotChanged, NotLed, ReplyTo, Request, Standing, WriteResult};
 
@@ -77,7 +78,7 @@ impl Service {
     /// Authorises an administrative action that the front end carries out itself, and audits it under the name `action`, if there is one.
     pub fn authorise(&mut self, connection: &mut Connection, action: Option<String>) -> Result<(), Refusal> {
         if let Some(audited) = self.check_admin(connection, action)? {
-            audited.end("permitted", self.published.applied());
+            self.end_audit(audited, AuditResult::Permitted, self.published.applied());
         }
         Ok(())
     }
@@ -86,10 +87,9 @@ impl Service {
     pub fn authorise_by(&mut self, connection: &mut Connection, users: &Users, action: &str) -> Result<(), Refusal> {
         let user = connection.caller.user(users);
         let is_admin = users.is_admin(user);
-        if !users.is_unauthenticated(user) {
-            let audited = Audited::begin(users.name_of(user), connection.caller.address, action.to_owned());
-            audited.end(if is_admin { "permitted" } else { "denied" }, self.published.applied());
-        }
+        let audited = Audited::begin(users.name_of(user), connection.caller.address, action);
+        let result = if is_admin { AuditResult::Permitted } else { AuditResult::Denied };
+        self.end_audit(audited, result, self.published.applied());
         is_admin.then_some(()).ok_or_else(|| Refusal::not_admin(users, user))
     }
 
@@ -102,12 +102,14 @@ impl Service {
         self.authorise(connection, command.and_then(audit::action_of))
     }
 
-    /// Starts an audit record. Unauthenticated clients get none, because they could flood the server log.
-    pub(super) fn begin_audit(&mut self, connection: &mut Connection, action: String) -> Option<Audited> {
+    pub(super) fn begin_audit(&mut self, connection: &mut Connection, action: &str) -> Audited {
         let users = &self.known_users().users;
         let user = connection.caller.user(users);
-        (!users.is_unauthenticated(user))
-            .then(|| Audited::begin(users.name_of(user), connection.caller.address, action))
+        Audited::begin(users.name_of(user), connection.caller.address, action).by_admin(users.is_admin(user))
+    }
+
+    pub(super) fn end_audit(&self, audited: Audited, result: AuditResult, revision: Index) {
+        self.logs.shared.audit.write(self.now, audited, result, revision);
     }
 
     /// The `ReplyTo` for a request's completion. An audited request gets a unique alias, because a client may use one tag for two requests.
@@ -124,19 +126,24 @@ impl Service {
     #[cold]
     pub(super) fn audit(&mut self, completion: &mut Completion) {
         let applied = self.published.applied();
-        let of = |is_done| Some((if is_done { "done" } else { "refused" }, applied));
+        let of = |is_done| Some((if is_done { AuditResult::Done } else { AuditResult::Refused }, applied));
+        let unknown = Some((AuditResult::Unknown, applied));
         let (reply_to, result) = match completion {
             Completion::Write { reply_to, result, .. } => (reply_to, audited_result(result, applied)),
             Completion::Changed { reply_to, result: Err(NotChanged::NotLeader(_)) }
             | Completion::Led { reply_to, result: Err(NotLed::NotLeader(_)) } => (reply_to, None),
             Completion::Changed { reply_to, result: Err(NotChanged::Unknown) }
             | Completion::Called { reply_to, result: Err(CallError::Unknown) }
-            | Completion::Led { reply_to, result: Err(NotLed::TooSlow) } => (reply_to, Some(("unknown", applied))),
+            | Completion::Led { reply_to, result: Err(NotLed::TooSlow) } => (reply_to, unknown),
             Completion::Changed { reply_to, result } => (reply_to, of(result.is_ok())),
             Completion::Called { reply_to, result } => (reply_to, of(result.is_ok())),
             Completion::Led { reply_to, result } => (reply_to, of(result.is_ok())),
-            Completion::Relayed { reply_to, result: ForwardResult::Unknown(_) } => {
-                (reply_to, Some(("unknown", applied)))
+            Completion::Relayed { reply_to, result: ForwardResult::Unknown(_) } => (reply_to, unknown),
+            Completion::Relayed { reply_to, result: ForwardResult::NotExecuted(Reason::Denied) } => {
+                (reply_to, Some((AuditResult::Denied, applied)))
+            }
+            Completion::TransactionResult { reply_to, revision, results, .. } if reply_to.connection == AUDITED => {
+                (reply_to, removed_keys(results).map(|keys| (AuditResult::Removed(keys), *revision)))
             }
             Completion::Relayed { reply_to, result } => {
                 (reply_to, of(!matches!(result, ForwardResult::NotExecuted(_))))
@@ -150,7 +157,7 @@ impl Service {
         let Some((own, audited)) = self.audited.remove(&reply_to.request) else { return };
         *reply_to = own;
         if let Some((result, revision)) = result {
-            audited.end(result, revision);
+            self.end_audit(audited, result, revision);
         }
     }
 
@@ -168,16 +175,13 @@ impl Service {
     }
 
     fn check_admin(&mut self, connection: &mut Connection, action: Option<String>) -> Result<Option<Audited>, Refusal> {
-        let audited = action.and_then(|action| self.begin_audit(connection, action));
         let users = &self.known_users().users;
         let user = connection.caller.user(users);
         if users.is_admin(user) {
-            return Ok(audited);
+            return Ok(action.map(|action| self.begin_audit(connection, &action)));
         }
         let refusal = Refusal::not_admin(users, user);
-        if let Some(audited) = audited {
-            audited.end("denied", self.published.applied());
-        }
+        self.audit_denial(connection, action.as_deref().unwrap_or("administration"), None);
         Err(refusal)
     }
 
@@ -190,14 +194,22 @@ impl Service {
     }
 }
 
-fn audited_result(result: &WriteResult, applied: Index) -> Option<(&'static str, Index)> {
+fn audited_result(result: &WriteResult, applied: Index) -> Option<(AuditResult, Index)> {
     match *result {
         WriteResult::NotExecuted { reason: Reason::NotLeader | Reason::NoLeader, .. } => None,
-        WriteResult::Unknown { .. } => Some(("unknown", applied)),
-        WriteResult::Done(Outcome::Denied, _) => Some(("denied", applied)),
-        WriteResult::Done(outcome, revision) if (Executed { outcome, revision }).answer().effect == Effect::Applied => {
-            Some(("done", revision))
+        WriteResult::Unknown { .. } => Some((AuditResult::Unknown, applied)),
+        WriteResult::Done(Outcome::Denied, _) | WriteResult::NotExecuted { reason: Reason::Denied, .. } => {
+            Some((AuditResult::Denied, applied))
         }
-        _ => Some(("refused", applied)),
+        WriteResult::Done(outcome, revision) if (Executed { outcome, revision }).answer().effect == Effect::Applied => {
+            Some((AuditResult::Done, revision))
+        }
+        _ => Some((AuditResult::Refused, applied)),
     }
+}
+
+/// The number of keys in the ranges that a transaction has removed, or `None` if its branch had no such step.
+fn removed_keys(results: &[u8]) -> Option<u64> {
+    let removed = |result| if let StepResult::RemovedRange(keys) = result { Some(keys) } else { None };
+    Results::decode(results).ok()?.filter_map(removed).reduce(u64::saturating_add)
 }

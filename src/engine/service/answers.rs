@@ -12,6 +12,7 @@ use protocol::reply::{Effect, OpenLease, Reason};
 use protocol::request::ViewId;
 use protocol::{Index, NodeId, SessionId};
 
+use super::logs::SlowRead;
 use super::overdue::{is_overdue, OVERDUE};
 use super::ranges::expiry_at;
 use super::reads::{Read, ReadKind};
@@ -23,6 +24,7 @@ use crate::limits;
 use crate::replica::{
     Called, Completion, ConnectionId, NotChanged, NotLed, ReplyTo, Request, SnapshotFile, WriteResult,
 };
+use crate::slow::{Ending, Phase};
 
 /// A result that is ready for [`Service::answer`].
 #[derive(Debug)]
@@ -139,19 +141,23 @@ impl Service {
         match answer.0 {
             Due::Finished(reply_to, finished) => {
                 connection.in_flight -= 1;
-                self.write_stopwatch.answered(connection.id, reply_to.request);
+                if let Finished::Written(_) | Finished::Transaction { .. } | Finished::Forwarded(_) = finished {
+                    self.write_stopwatch.answered(connection.id, reply_to.request, finished.ending() == Ending::Failed);
+                    self.finish_write(connection, reply_to.request, &finished);
+                }
                 if let Finished::Written(WriteResult::Done(Outcome::LeaseOpened { .. }, revision)) = finished {
                     connection.note_lease(SessionId(revision.0));
                 }
                 self.respond_finished(reply_to, finished, respond);
             }
-            Due::Read(read, index) => {
+            Due::Read(mut read, index) => {
                 let applied = pinned.applied();
-                self.read_stopwatch.answered(connection.id, read.tag);
+                self.read_stopwatch.answered(connection.id, read.tag, false);
                 assert!(applied >= index, "a read was permitted at {index}, but only {applied} is published");
                 let has_output = !matches!(read.kind, ReadKind::Permit | ReadKind::Login(_));
                 if has_output && !has_capacity || read.is_scan() && !self.may_scan(connection) {
                     crate::mark!("service: read postponed");
+                    read.timer.enter(if has_capacity { Phase::Scan } else { Phase::Send }, self.now);
                     connection.postponed.push_back(Answer(Due::Read(read, index)));
                 } else {
                     self.look_up(read, connection, pinned, respond);
@@ -188,8 +194,11 @@ impl Service {
                 self.look_up(read, connection, pinned, respond);
             }
             Due::Refused(read, reason, leader) => {
-                self.read_stopwatch.answered(connection.id, read.tag);
+                self.read_stopwatch.answered(connection.id, read.tag, true);
                 self.return_credit(connection);
+                if self.is_slow(read.timer.arrived()) {
+                    SlowRead::of(&read).report(self, connection, (Ending::Failed, 0));
+                }
                 match read.kind {
                     ReadKind::Login(login) => self.logins.push(*login),
                     _ => respond(read.tag, Response::Refused(read_refusal(reason, leader))),
@@ -248,15 +257,37 @@ impl Service {
         }
     }
 
-    /// Executes a read that has its permit or needs none. Some reads need another round trip to the replica, and keep their credit.
     #[inline]
     fn look_up(&mut self, read: Read, connection: &mut Connection, pinned: &Pinned<'_>, respond: Respond<'_>) {
+        if self.is_slow(read.timer.arrived()) {
+            return self.look_up_slow(read, connection, pinned, respond);
+        }
+        self.execute_read(read, connection, pinned, respond);
+    }
+
+    /// Reports the read if this step ends it.
+    #[cold]
+    fn look_up_slow(&mut self, read: Read, connection: &mut Connection, pinned: &Pinned<'_>, respond: Respond<'_>) {
+        let slow = SlowRead::of(&read);
+        let mut summary = None;
+        self.execute_read(read, connection, pinned, &mut |tag, response| {
+            summary = Some(response.summary());
+            respond(tag, response);
+        });
+        if let Some(summary) = summary {
+            slow.report(self, connection, summary);
+        }
+    }
+
+    /// Executes a read that has its permit or needs none. Some reads need another round trip to the replica, and keep their credit.
+    #[inline]
+    fn execute_read(&mut self, read: Read, connection: &mut Connection, pinned: &Pinned<'_>, respond: Respond<'_>) {
         if !read.is_scan() {
             return self.execute(read, connection, pinned, respond);
         }
         let before = self.scans.visited;
         self.execute(read, connection, pinned, respond);
-        self.scans.charge(&mut connection.share, self.scans.visited - before);
+        self.charge_scan(connection, self.scans.visited - before);
     }
 
     fn execute(&mut self, mut read: Read, connection: &mut Connection, pinned: &Pinned<'_>, respond: Respond<'_>) {
@@ -265,7 +296,8 @@ impl Service {
         let (revision, tag) = (pinned.applied(), read.tag);
         match &mut read.kind {
             kind if !kind.is_permitted(users, user) => {
-                respond(tag, Response::Refused(Refusal::may_not_read(users, user)))
+                respond(tag, Response::Refused(Refusal::may_not_read(users, user)));
+                self.audit_denial_of(read.login, connection, "read", kind.keys());
             }
             ReadKind::Permit => respond(tag, Response::Permit),
             ReadKind::Get(key) | ReadKind::Expiry(key) => {
@@ -304,7 +336,8 @@ impl Service {
                     Continue::Done => {}
                     Continue::OpenView => return self.open_view_for(read),
                     Continue::NextIteration => {
-                        return connection.postponed.push_back(Answer(Due::Read(read, Index(0))))
+                        read.timer.enter(Phase::Scan, self.now);
+                        return connection.postponed.push_back(Answer(Due::Read(read, Index(0))));
                     }
                 }
             }

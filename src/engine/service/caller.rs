@@ -2,6 +2,7 @@
 
 use core::net::{IpAddr, SocketAddr};
 
+use protocol::accesses::Access;
 use protocol::users::Rights;
 use protocol::UserId;
 
@@ -57,6 +58,12 @@ impl Keys<'_> {
             Keys::One(key) => users.may(user, Rights::READ, key),
             Keys::Range(from, to) => users.may_range(user, Rights::READ, from, to),
         }
+    }
+}
+
+impl<'a> From<Access<'a>> for Keys<'a> {
+    fn from(access: Access<'a>) -> Keys<'a> {
+        access.to.map_or(Keys::One(access.key), |to| Keys::Range(access.key, to))
     }
 }
 

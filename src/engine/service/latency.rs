@@ -45,10 +45,12 @@ impl Stopwatch {
         }
     }
 
+    /// A refusal is not measured, because a node that can do nothing refuses faster than a healthy one answers.
     #[inline]
-    pub(super) fn answered(&mut self, to: ConnectionId, answered: Tag) {
+    pub(super) fn answered(&mut self, to: ConnectionId, answered: Tag, is_refused: bool) {
         match self {
             Stopwatch::Running { connection, tag, .. } if *tag != answered || *connection != to => {}
+            Stopwatch::Running { ahead: 0, .. } if is_refused => *self = Stopwatch::Idle,
             Stopwatch::Running { ahead: 0, since, .. } => *self = Stopwatch::Answered { since: *since },
             Stopwatch::Running { ahead, .. } => *ahead -= 1,
             Stopwatch::Idle | Stopwatch::Answered { .. } => {}
@@ -84,13 +86,22 @@ mod tests {
         for (tag, responses) in [(Tag::default(), 3), (RequestId(7), 1)] {
             let mut stopwatch = Stopwatch::Idle;
             stopwatch.start(Time(5), &Connection { in_flight: 2, ..Connection::new(own, Caller::default()) }, tag);
-            stopwatch.answered(other, tag);
-            stopwatch.answered(own, RequestId(8));
+            stopwatch.answered(other, tag, false);
+            stopwatch.answered(own, RequestId(8), true);
             for _ in 0..responses {
                 assert!(matches!(stopwatch, Stopwatch::Running { .. }));
-                stopwatch.answered(own, tag);
+                stopwatch.answered(own, tag, false);
             }
             assert!(matches!(stopwatch, Stopwatch::Answered { since: Time(5) }));
         }
+    }
+
+    #[test]
+    fn a_refusal_is_no_fast_request() {
+        let connection = Connection::new(ConnectionId::default(), Caller::default());
+        let mut stopwatch = Stopwatch::Idle;
+        stopwatch.start(Time(5), &connection, RequestId(7));
+        stopwatch.answered(connection.id, RequestId(7), true);
+        assert!(matches!(stopwatch, Stopwatch::Idle));
     }
 }

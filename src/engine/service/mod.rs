@@ -21,6 +21,7 @@ mod caller;
 mod checks;
 mod history;
 mod latency;
+mod logs;
 mod overdue;
 pub mod ranges;
 mod reads;
@@ -37,6 +38,7 @@ use std::sync::Arc;
 
 use protocol::{RequestId, SessionId};
 
+use crate::allowance::Allowance;
 use crate::audit::Audited;
 use crate::kv::RangeCounts;
 use crate::limits;
@@ -44,11 +46,13 @@ use crate::limits::memory::Budgets;
 use crate::node::arena::Arena;
 use crate::node::receipt::{Explained, What};
 use crate::replica::{ConnectionId, KnownUsers, Published, ReplyTo, Request};
+use crate::slow::Timer;
 use crate::time::Time;
 pub use access::{Login, PendingLogin, Verification};
 pub use answers::Answer;
 pub use caller::{Caller, Identity, Keys};
 pub use checks::SizeLimits;
+pub use logs::{Described, RequestLogs};
 pub use overdue::is_overdue;
 pub use reads::{Permitted, Query};
 pub use response::{Events, Refusal, Respond, Response};
@@ -65,6 +69,9 @@ pub struct Call {
     pub deadline: Time,
     /// The client wants a receipt that shows where the time went.
     pub explain: bool,
+    /// The name under which the request is reported if it is slow. It is `None` if the front end times the request
+    /// itself, or if the request may wait for any time.
+    pub operation: Option<&'static str>,
 }
 
 /// The service's state for one client connection. The front end owns it, and passes it to [`Service::close`] at the end.
@@ -72,6 +79,16 @@ pub struct Call {
 pub struct Connection {
     pub id: ConnectionId,
     pub caller: Caller,
+    /// The number by which operators know the connection, and the name of its protocol.
+    pub number: u64,
+    pub protocol: &'static str,
+    /// The time of the last read from the socket, at which the requests in the input buffer have arrived.
+    pub received: Time,
+    /// The number of keys that the connection's requests have visited. The owner resets it as it likes.
+    pub visited: u64,
+    /// The writes without a response, oldest first.
+    writes: VecDeque<logs::Submitted>,
+    slow_reports: Allowance,
     /// The number of requests without a response.
     in_flight: u32,
     /// Reads and watches that wait until the client has read its earlier output.
@@ -110,6 +127,7 @@ pub struct Service {
     logins: Vec<Login>,
     /// Administrative requests in flight, by the alias under which the replica knows them.
     audited: BTreeMap<Tag, (ReplyTo, Audited)>,
+    logs: logs::Logs,
     write_stopwatch: latency::Stopwatch,
     read_stopwatch: latency::Stopwatch,
 }
@@ -151,6 +169,7 @@ impl Service {
             known: KnownUsers::default(),
             logins: Vec::new(),
             audited: BTreeMap::new(),
+            logs: logs::Logs::default(),
             write_stopwatch: Default::default(),
             read_stopwatch: Default::default(),
         }
@@ -158,6 +177,7 @@ impl Service {
 
     pub fn set_time(&mut self, now: Time) {
         self.now = now;
+        self.logs.set_time(now);
     }
 
     /// The start of the current iteration of the event loop.
@@ -250,6 +270,7 @@ impl Service {
     pub fn settle(&mut self) {
         self.commands.settle();
         self.keys.settle();
+        self.logs.flush(self.now);
         self.write_stopwatch.expire(self.now);
         self.read_stopwatch.expire(self.now);
     }
@@ -269,6 +290,12 @@ impl Service {
     fn explain_last(&mut self, reply_to: ReplyTo, what: What, woken: Time) {
         let position = self.batch.requests.len() - 1;
         self.batch.explained.get_or_insert(Explained { reply_to, what, position, woken, decoded: woken });
+    }
+
+    /// The timer of a request that is passed to the replica now.
+    #[inline]
+    fn timer_of(&self, connection: &Connection, call: Call) -> Timer {
+        Timer::submitted(call.operation.map_or(Time::NEVER, |_| connection.received), self.now)
     }
 
     fn take_credit(&mut self, connection: &mut Connection) {
@@ -292,10 +319,10 @@ impl Service {
 }
 
 impl Call {
-    /// A call without a receipt.
+    /// A call without a receipt, which the service does not time.
     #[inline]
     pub fn new(tag: Tag, deadline: Time) -> Call {
-        Call { tag, deadline, explain: false }
+        Call { tag, deadline, explain: false, operation: None }
     }
 }
 
@@ -304,6 +331,12 @@ impl Connection {
         Connection {
             id,
             caller,
+            number: 0,
+            protocol: "",
+            received: Time::NEVER,
+            visited: 0,
+            writes: VecDeque::new(),
+            slow_reports: Allowance::default(),
             in_flight: 0,
             postponed: VecDeque::new(),
             leases: Vec::new(),

@@ -19,6 +19,7 @@ use super::{checks, Answer, Call, Connection, Identity, Keys, Login, Refusal, Se
 use crate::kv::{NamedLeaseQuery, Users};
 use crate::node::receipt::{self, What};
 use crate::replica::{ConnectionId, KnownUsers, ReplyTo, Request};
+use crate::slow::Timer;
 use crate::time::Time;
 
 /// The number of empty vectors that are kept for reuse.
@@ -71,6 +72,8 @@ pub(super) struct Read {
     pub(super) login: Identity,
     pub(super) kind: ReadKind,
     pub(super) deadline: Time,
+    pub(super) operation: &'static str,
+    pub(super) timer: Timer,
     /// The read waits for the removal of a key whose time to live has passed (C-50).
     pub(super) removes_overdue: bool,
 }
@@ -203,6 +206,8 @@ impl Service {
             login: connection.caller.login(),
             kind,
             deadline: call.deadline,
+            operation: call.operation.unwrap_or_default(),
+            timer: self.timer_of(connection, call),
             removes_overdue: false,
         }
     }
@@ -285,7 +290,9 @@ impl Service {
         let KnownUsers { users, are_foreseen, .. } = self.known_users();
         let user = connection.caller.user(users);
         if *are_foreseen && !kind.is_permitted(users, user) {
-            return Err(Refusal::may_not_read(users, user));
+            let refusal = Refusal::may_not_read(users, user);
+            self.audit_denial(connection, "read", kind.keys());
+            return Err(refusal);
         }
         Ok(())
     }
@@ -352,6 +359,18 @@ impl Read {
 }
 
 impl ReadKind {
+    /// The first keys that the read names.
+    pub(super) fn keys(&self) -> Option<Keys<'_>> {
+        match self {
+            ReadKind::Get(key) | ReadKind::Expiry(key) => Some(Keys::One(key)),
+            ReadKind::Scan(scan) => Some(Keys::Range(&scan.from, &scan.to)),
+            ReadKind::Versions(versions) => Some(Keys::One(&versions.0)),
+            ReadKind::Transaction(pending) => pending.command().accesses().next().map(Keys::from),
+            ReadKind::Watch(watch) => Some(watch.0.keys()),
+            _ => None,
+        }
+    }
+
     #[inline]
     pub(super) fn is_permitted(&self, users: &Users, user: UserId) -> bool {
         match self {

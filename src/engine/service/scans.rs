@@ -56,6 +56,13 @@ impl Service {
     #[inline]
     pub fn scanned(&mut self, connection: &mut Connection, keys: u64) {
         self.scans.visited += keys;
+        self.charge_scan(connection, keys);
+    }
+
+    /// Charges a connection for keys that are already counted for the iteration.
+    #[inline]
+    pub(super) fn charge_scan(&mut self, connection: &mut Connection, keys: u64) {
+        connection.visited += keys;
         self.scans.charge(&mut connection.share, keys);
     }
 

@@ -128,6 +128,10 @@ impl WatchId {
 }
 
 impl WatchedRange {
+    pub(super) fn keys(&self) -> super::Keys<'_> {
+        super::Keys::Range(&self.from, &self.to)
+    }
+
     pub(super) fn new(watch: &watch::Watch<'_>, with_previous: bool) -> WatchedRange {
         WatchedRange {
             from: watch.from.into(),

@@ -4,8 +4,9 @@ use protocol::command::Command;
 use protocol::forward;
 use protocol::{Sequence, SessionId, UserId};
 
-use super::{Call, Connection, Refusal, Service};
-use crate::audit;
+use super::logs::Submitted;
+use super::{Call, Connection, Keys, Refusal, Service};
+use crate::audit::{self, Audited};
 use crate::kv::Reader;
 use crate::limits;
 use crate::node::receipt::What;
@@ -82,10 +83,11 @@ impl Service {
     /// Submits a command that the front end has built within [`Service::sizes`]. `user` comes from [`Service::writer`].
     #[inline]
     pub fn submit_as(&mut self, connection: &mut Connection, call: Call, user: UserId, write: Write<'_>) {
-        self.enqueue(connection, self.reply_to(connection.id, call.tag), call, user, write);
+        self.enqueue(connection, call, user, write, None);
     }
 
-    /// Like [`Service::submit_as`], and audits the decoded `command` if it is administrative. Returns the address of its completion.
+    /// Like [`Service::submit_as`], and audits the decoded `command` if it is administrative or removes a range. Returns
+    /// the address of its completion.
     #[inline]
     pub fn submit_audited(
         &mut self,
@@ -95,16 +97,57 @@ impl Service {
         write: Write<'_>,
         command: Option<&Command<'_>>,
     ) -> ReplyTo {
-        let audited = command.and_then(audit::action_of).and_then(|action| self.begin_audit(connection, action));
-        let reply_to = self.audited_reply_to(connection, call.tag, audited);
-        self.enqueue(connection, reply_to, call, user, write);
-        reply_to
+        let audited = match (command.and_then(audit::action_of), command.and_then(audit::removal_of)) {
+            (Some(action), _) => Some(self.begin_audit(connection, &action)),
+            (_, Some((first, 1))) => Some(self.begin_removal_audit(connection, first.into())),
+            (_, Some((first, ranges))) => {
+                Some(self.begin_removal_audit(connection, first.into()).with("ranges", ranges))
+            }
+            (None, None) => None,
+        };
+        self.enqueue(connection, call, user, write, audited)
     }
 
-    #[inline]
-    fn enqueue(&mut self, connection: &mut Connection, reply_to: ReplyTo, call: Call, user: UserId, write: Write<'_>) {
+    /// Like [`Service::submit_as`], for the first of the writes by which a front end removes `range` key by key.
+    pub fn submit_removal(
+        &mut self,
+        connection: &mut Connection,
+        call: Call,
+        user: UserId,
+        write: Write<'_>,
+        range: Keys<'_>,
+    ) {
+        let audited = self.begin_removal_audit(connection, range);
+        self.enqueue(connection, call, user, write, Some(audited));
+    }
+
+    #[cold]
+    fn begin_removal_audit(&mut self, connection: &mut Connection, range: Keys<'_>) -> Audited {
+        let audited = self.begin_audit(connection, "remove range");
+        self.logs.with_keys(audited, Some(range))
+    }
+
+    #[inline(always)]
+    fn enqueue(
+        &mut self,
+        connection: &mut Connection,
+        call: Call,
+        user: UserId,
+        write: Write<'_>,
+        audited: Option<Audited>,
+    ) -> ReplyTo {
         let Write { body, checksum: body_checksum, session, sequence, route } = write;
         let (body, deadline) = (self.commands.keep(body), call.deadline);
+        connection.writes.push_back(Submitted {
+            tag: call.tag,
+            operation: call.operation.unwrap_or_default(),
+            login: connection.caller.login(),
+            timer: self.timer_of(connection, call),
+            body: body.clone(),
+            is_audited: audited.is_some(),
+            is_reported: false,
+        });
+        let reply_to = self.audited_reply_to(connection, call.tag, audited);
         self.batch.bytes += body.len();
         self.batch.requests.push(match route {
             Route::Redirect => Request::Propose { reply_to, body, body_checksum, session, sequence, user, deadline },
@@ -121,5 +164,6 @@ impl Service {
         });
         self.write_stopwatch.start(self.now, connection, call.tag);
         self.take_credit(connection);
+        reply_to
     }
 }

@@ -125,6 +125,7 @@ impl Connections {
         if !staged.is_empty() && client.output.unsent().is_empty() {
             // The flush below meets a full or broken socket again, and deals with it.
             sent = host.send(id, staged).unwrap_or(0);
+            client.count_sent(self.service.now(), sent);
         }
         client.output.out().extend_from_slice(&staged[sent..]);
         let cost = staged.len().max(limits::WATCH_WRITE_BYTES_MIN);

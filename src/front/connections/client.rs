@@ -7,12 +7,16 @@ use engine::time::Time;
 
 use crate::buffers::{Input, Output};
 use crate::protocols::{After, Pressure, State};
+use crate::rates::Meter;
 
 pub(super) struct Client {
     pub(super) connection: Connection,
     pub(super) state: State,
     pub(super) input: Input,
     pub(super) output: Output,
+    pub(super) meter: Meter,
+    /// The time since which the connection's next request has waited for a rate limit.
+    pub(super) limited_since: Option<Time>,
     pub(super) opened: Time,
     /// The time from which the login timeout counts, or `None` if the last sweep found that no login is needed. An old
     /// connection that loses its permissions thus has as long to log in as a new one.
@@ -60,6 +64,8 @@ impl Client {
             state,
             input: Input::default(),
             output: Output::default(),
+            meter: Meter::default(),
+            limited_since: None,
             opened: now,
             unauthenticated_since: Some(now),
             needs_restricted_default,

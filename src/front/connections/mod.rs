@@ -13,6 +13,7 @@
 mod backlog;
 mod client;
 mod holds;
+mod limiting;
 mod listing;
 mod reading;
 #[cfg(test)]
@@ -26,15 +27,17 @@ use std::sync::Arc;
 use engine::kv::Reader;
 use engine::limits;
 use engine::limits::memory::Budgets;
-use engine::metrics::{Measure, Recorder};
+use engine::metrics::{Counter, Measure, Recorder};
 use engine::node::receipt::Explained;
 use engine::pool::Buffers;
 use engine::replica::{Completion, ConnectionId, Published, Request};
-use engine::service::{Answer, Caller, Connection, Service};
+use engine::service::{Answer, Caller, Connection, RequestLogs, Service};
+use engine::slow::Ending;
 use engine::time::{Span, Time};
 use protocol::NodeId;
 
 use crate::protocols::FrontEnds;
+use crate::rates::{Limiter, RateLimits};
 use crate::sampler::Sampler;
 use crate::{etcd, redis, Closed, Host, Protocol, RequestCounts};
 use backlog::Backlog;
@@ -59,6 +62,8 @@ pub struct Settings {
     pub redis: Arc<redis::Shared>,
     pub etcd: Arc<etcd::Shared>,
     pub counts: RequestCounts,
+    pub logs: Arc<RequestLogs>,
+    pub rates: Arc<RateLimits>,
     pub seed: u64,
     /// Reads the wall clock, in milliseconds since 1970.
     pub wall_clock: fn() -> u64,
@@ -85,6 +90,9 @@ pub struct Connections {
     recorder: Recorder,
     clients: Clients,
     sampler: Sampler,
+    limiter: Limiter,
+    /// The number of connections that this thread has had.
+    opened: u64,
     /// Connections that may have input, each at most once.
     readable: Vec<ConnectionId>,
     /// Connections that wait for a request credit, an input buffer or output capacity. Each is listed at most once.
@@ -106,8 +114,12 @@ impl Connections {
         buffers: Buffers,
         recorder: Recorder,
     ) -> Connections {
+        let mut service = Service::new(settings.io_loop, published.clone(), settings.credits, &settings.budgets);
+        service.set_logs(settings.logs.clone());
         Connections {
-            service: Service::new(settings.io_loop, published.clone(), settings.credits, &settings.budgets),
+            service,
+            limiter: Limiter::new(settings.rates.clone()),
+            opened: 0,
             front_ends: FrontEnds::new(&settings, published),
             unsent: Unsent::new(settings.budgets.unsent),
             sampler: Sampler::new(settings.seed),
@@ -135,7 +147,10 @@ impl Connections {
     }
 
     pub fn open(&mut self, now: Time, Accepted { id, protocol, caller, needs_restricted_default }: Accepted) {
-        let (connection, mut greeting) = (Connection::new(id, caller), Vec::new());
+        let (mut connection, mut greeting) = (Connection::new(id, caller), Vec::new());
+        self.opened += 1;
+        connection.number = self.opened * u64::from(limits::IO_THREADS_MAX) + u64::from(self.settings.io_loop);
+        connection.protocol = protocol.name();
         let is_barred = needs_restricted_default && !self.service.known_users().users.is_restricted();
         let (state, after) = self.front_ends.open(now, protocol, &connection, is_barred, &mut greeting);
         let mut client = Client::new(now, connection, state, needs_restricted_default);
@@ -179,6 +194,7 @@ impl Connections {
         self.encode_answers(host);
         self.announce_leader();
         self.resume_admitted();
+        self.resume_limited();
         self.resume_paused(host);
         self.measured(Measure::DecodeUs, !self.readable.is_empty(), host, Self::read_clients);
         self.permit_by_lease(host);
@@ -211,6 +227,14 @@ impl Connections {
         {
             latency.into_iter().for_each(|latency| self.recorder.measure(measure, latency.as_micros()));
         }
+        for (counter, count) in [
+            (Counter::SlowRequests, self.service.take_slow_count()),
+            (Counter::RequestsDelayed, self.limiter.take_delayed()),
+        ] {
+            if count > 0 {
+                self.recorder.add(counter, count);
+            }
+        }
         self.sampler.expire(now);
         self.send_backlog(host);
         self.sweep(host);
@@ -237,7 +261,7 @@ impl Connections {
         // Paused connections are polled, because no event reports that a buffer was freed or that fewer bytes are uncommitted.
         let must_poll = !self.paused.is_empty() || self.front_ends.waits_for_memory();
         let interval = Span::millis(if must_poll { limits::PAUSED_POLL_MS } else { limits::SWEEP_MS });
-        match self.service.next_deadline() {
+        match self.service.next_deadline().min(self.limiter.next_deadline()) {
             Time::NEVER => (!self.clients.is_empty()).then_some(interval),
             deadline => Some(deadline.since(clock()).min(interval)),
         }
@@ -304,6 +328,15 @@ impl Connections {
         }
     }
 
+    /// Closes a connection, after telling the client why if its protocol can.
+    pub fn dismiss(&mut self, id: ConnectionId, why: &str, host: &mut dyn Host) {
+        if let Some(client) = self.clients.get_mut(id) {
+            FrontEnds::dismiss(&mut client.state, why, client.output.out());
+            self.flush_client(id, host);
+        }
+        self.close(id, host);
+    }
+
     fn close_if_finished(&mut self, id: ConnectionId, host: &mut dyn Host) {
         if self.clients.get_mut(id).is_some_and(|client| client.is_finished()) {
             self.close(id, host);
@@ -313,6 +346,10 @@ impl Connections {
     /// Removes a connection from the loop. The caller must then pass it to [`Host::close`].
     fn remove(&mut self, id: ConnectionId) -> Option<Client> {
         let mut client = self.clients.remove(id)?;
+        client.state.report_unfinished(&mut self.service, &mut client.connection, Ending::Abandoned);
+        if self.sampler.is_on() {
+            self.sampler.add_traffic(client.take_traffic(&self.service.known_users().users));
+        }
         self.service.close(&mut client.connection);
         self.front_ends.close(&client.state);
         self.unsent.forget(&client);

@@ -9,6 +9,7 @@ use log::debug;
 
 use super::Connections;
 use crate::protocols::{Step, Turn};
+use crate::rates::Gate;
 use crate::{Closed, Host, Received};
 
 impl Connections {
@@ -77,17 +78,21 @@ impl Connections {
                 Step::Needs(_) if client.is_drained && !client.is_ending => self.note_drained(id),
                 Step::Needs(bytes) if reads < limits::CLIENT_READS_PER_TURN => {
                     client.state.will_receive();
+                    let bytes_max = client.read_bytes_max(bytes);
                     let Some(buffer) = client.input.reserve(&mut self.buffers, bytes) else {
                         client.is_starved = true;
                         self.start_input_timeout(id);
                         self.pause(id);
                         return Some(Counter::BuffersPaused);
                     };
-                    let received = host.receive(id, buffer.spare_mut());
+                    let spare = buffer.spare_mut();
+                    let bytes_max = bytes_max.min(spare.len());
+                    let received = host.receive(id, &mut spare[..bytes_max]);
                     client.has_partial_input = host.has_partial_input(id);
                     match received {
                         Ok(Received::More(bytes) | Received::All(bytes)) => {
                             buffer.advance(bytes);
+                            client.count_received(self.service.now(), bytes);
                             client.is_drained = matches!(received, Ok(Received::All(_)));
                             continue;
                         }
@@ -106,6 +111,7 @@ impl Connections {
                     client.note_readable(&mut self.readable)
                 }
                 Step::Waits => {}
+                Step::Limited => client.wait_for_limit(self.service.now(), &mut self.buffers),
                 Step::Paused => {
                     self.pause(id);
                     return Some(Counter::CreditsPaused);
@@ -166,6 +172,7 @@ impl Connections {
             reader: &mut self.reader,
             recorder: &mut self.recorder,
             sampler: &mut self.sampler,
+            gate: Gate { limiter: &mut self.limiter, meter: &mut client.meter },
             host,
             connection: &mut client.connection,
             input: &mut client.input,

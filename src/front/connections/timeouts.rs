@@ -2,10 +2,11 @@
 
 use engine::limits;
 use engine::metrics::Counter;
+use engine::slow::Ending;
 use engine::time::Span;
 
 use super::Connections;
-use crate::protocols::{FrontEnds, Pressure};
+use crate::protocols::Pressure;
 use crate::{Host, BARRED};
 
 const NO_LOGIN: &str = "this cluster needs a login, and the connection has had none";
@@ -28,12 +29,15 @@ impl Connections {
         for client in self.clients.iter_mut() {
             let after = self.front_ends.sweep(&mut client.state, &self.service);
             client.apply(after, &mut self.readable);
+            client.state.report_unfinished(&mut self.service, &mut client.connection, Ending::Pending);
             let waits_for_us = client.is_paused && !client.is_starved;
             let is_barred = client.needs_restricted_default && !is_restricted && !client.state.is_greeting();
             if is_barred {
                 late.push((client.id(), BARRED));
             } else if client.input_deadline <= now && !waits_for_us || client.output_deadline <= output_cutoff {
                 late.push((client.id(), "the client is too slow to send its request or to read its replies"));
+            } else if client.has_given_up(now) {
+                late.push((client.id(), "the client has hung up while it waited for its rate limit"));
             } else if self.service.must_log_in(&mut client.connection) {
                 unauthenticated.push((*client.unauthenticated_since.get_or_insert(now), client.id()));
             } else {
@@ -46,13 +50,10 @@ impl Connections {
         late.extend(unauthenticated.iter().take(overdue.max(surplus)).map(|(_, id)| (*id, NO_LOGIN)));
         for (id, why) in late {
             self.recorder.count(Counter::ClientConnectionsRefused);
-            if let Some(client) = self.clients.get_mut(id) {
-                FrontEnds::dismiss(&mut client.state, why, client.output.out());
-                self.flush_client(id, host);
-            }
-            self.close(id, host);
+            self.dismiss(id, why, host);
         }
         self.buffers.settle();
         self.service.settle();
+        self.limiter.settle(now);
     }
 }

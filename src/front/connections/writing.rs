@@ -110,6 +110,7 @@ impl Connections {
         let Some(client) = self.clients.get_mut(id) else { return };
         let before = client.output.unsent().len();
         let flushed = client.output.flush(|bytes| host.send(id, bytes));
+        client.count_sent(self.service.now(), before - client.output.unsent().len());
         self.unsent.count(client);
         match flushed {
             Ok(true) => client.output_deadline = Time::NEVER,

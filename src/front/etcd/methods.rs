@@ -168,6 +168,27 @@ impl Method {
         key.unwrap_or_default()
     }
 
+    /// The name of the method without that of its service.
+    pub fn name(&self) -> &'static str {
+        self.grpc.rsplit('/').next().unwrap_or_default()
+    }
+
+    pub fn only_reads(&self) -> bool {
+        self.kind == RequestKind::Read || matches!(self.gateway, "lease/timetolive" | "lease/leases")
+    }
+
+    /// Whether a call counts as slow if it takes long. Watches, locks and administration may take any time, and the
+    /// service times each renewal of a stream.
+    pub fn is_timed(&self) -> bool {
+        matches!(self.kind, RequestKind::Read | RequestKind::Write | RequestKind::Lease)
+            && !matches!(self.gateway, "lock/lock" | "election/campaign" | "lease/keepalive")
+    }
+
+    /// Whether no rate limit applies: to probes, to renewals of leases, and to the login that decides which limit applies.
+    pub fn is_exempt(&self) -> bool {
+        self.is_probe() || matches!(self.gateway, "maintenance/status" | "lease/keepalive" | "auth/authenticate")
+    }
+
     /// Whether replies come one after another.
     pub fn is_stream(&self) -> bool {
         matches!(self.shape, Shape::Repeated(_) | Shape::Watch | Shape::KeepAlive)

@@ -32,13 +32,15 @@ use std::sync::Arc;
 use engine::limits::{CLIENT_OUT_BYTES_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX};
 use engine::random::SplitMix64;
 use engine::replica::{ConnectionId, Published};
-use engine::service::{Identity, Response, Service, Tag};
+use engine::service::{Connection, Identity, Response, Service, Tag};
+use engine::slow::Ending;
 use engine::time::{Span, Time};
 use protocol::{Index, NodeId};
 
 use crate::http::{Stop, StreamId, Transport};
 use crate::protocols::{After, Pressure, Step, Turn};
-use crate::requests::Counts;
+use crate::rates::Gate;
+use crate::requests::{Counts, ErrorKind};
 use crate::Protocol;
 use crate::BARRED;
 use call::admission::Sweep;
@@ -257,6 +259,7 @@ impl FrontEnd {
             pool,
             settings,
             now: turn.service.now(),
+            received: turn.connection.received,
             is_http2: false,
             refusal,
             anonymous_bytes_max,
@@ -300,7 +303,10 @@ impl FrontEnd {
             stream: 0,
             timeout: Span(0),
         };
-        client.calls.reset.drain(..).for_each(|call| pool.end(call, &mut context));
+        for mut call in client.calls.reset.drain(..) {
+            call.report_unfinished(context.service, context.connection, Ending::Abandoned);
+            pool.end(call, &mut context);
+        }
         // A contender that has given up may try again at once. Its new key must be written after the old one is removed.
         pool.submit_withdrawals(context.service);
         let room = if turn.pressure == Pressure::Full {
@@ -316,29 +322,9 @@ impl FrontEnd {
             let Some(call) = client.calls.open.get_mut(stream) else { continue };
             call.is_ready = false;
             call.compacted.get_or_insert(compacted);
-            let result = call.admit(&mut context, &mut client.recognised).and_then(|login| {
-                context.connection.caller.set_login(login);
-                let result = call.run(&mut context, &mut line);
-                // This is the login of the call's token, or the one that Authenticate has just made.
-                let login = context.connection.caller.login();
-                client.last_login = if login == Identity::NONE { client.last_login } else { login };
-                result
-            });
-            let result = result.or_else(|halt| {
-                let status = match halt {
-                    Halt::Failed(status)
-                        if status == Status::PERMISSION_DENIED && !context.connection.caller.has_credentials() =>
-                    {
-                        Status::USER_EMPTY
-                    }
-                    Halt::Failed(status) => status,
-                    _ if !line.pool.may_keep(call) => Status::REPLY_NOT_HELD,
-                    halt => return Err(halt),
-                };
-                self.counts.errors(status.kind(call.kind()), 1);
-                call.fail(&status, &mut context, &mut line).inspect_err(|_| line.pool.count(call))
-            });
-            if let Err(halt) = result {
+            let logins = (&mut client.recognised, &mut client.last_login);
+            if let Err(halt) = run_call(call, &mut context, &mut line, logins, &mut turn.gate, &self.counts) {
+                call.note_halt(&halt, &line, context.service.now());
                 if !matches!(halt, Halt::Wait)
                     && wake(call, &mut client.calls.ready)
                     && !matches!(halted, Some(Halt::Yield))
@@ -346,6 +332,9 @@ impl FrontEnd {
                     halted = Some(halt);
                 }
                 continue;
+            }
+            if context.service.is_slow(call.timer.arrived()) {
+                call.report_slow(context.service, context.connection, call.ending);
             }
             if turn.sampler.is_due() {
                 turn.sampler.add(context.service, context.connection, Protocol::Etcd, call.kind(), call.first_key());
@@ -360,6 +349,42 @@ impl FrontEnd {
         client.calls.next_sweep = Time(0);
         halted
     }
+}
+
+/// Runs a call as its own user, until it halts or has ended with its status.
+#[inline]
+fn run_call(
+    call: &mut Call,
+    context: &mut Context<'_>,
+    line: &mut Line<'_>,
+    (recognised, last_login): (&mut auth::Recognised, &mut Identity),
+    gate: &mut Gate<'_>,
+    counts: &Counts,
+) -> Result<(), Halt> {
+    let result = call.admit(context, recognised).and_then(|login| {
+        context.connection.caller.set_login(login);
+        let result = if gate.is_on() { call.run_limited(gate, context, line) } else { call.run(context, line) };
+        // This is the login of the call's token, or the one that Authenticate has just made.
+        let login = context.connection.caller.login();
+        *last_login = if login == Identity::NONE { *last_login } else { login };
+        result
+    });
+    result.or_else(|halt| {
+        let status = match halt {
+            Halt::Failed(status)
+                if status == Status::PERMISSION_DENIED && !context.connection.caller.has_credentials() =>
+            {
+                Status::USER_EMPTY
+            }
+            Halt::Failed(status) => status,
+            _ if !line.pool.may_keep(call) => Status::REPLY_NOT_HELD,
+            halt => return Err(halt),
+        };
+        let kind = status.kind(call.kind());
+        counts.errors(call.kind(), kind, 1);
+        call.ending = if kind == ErrorKind::UnknownOutcome { Ending::Unknown } else { Ending::Failed };
+        call.fail(&status, context, line).inspect_err(|_| line.pool.count(call))
+    })
 }
 
 impl Client {
@@ -391,6 +416,10 @@ impl Client {
         self.transport.is_greeting()
     }
 
+    pub(crate) fn report_unfinished(&mut self, service: &mut Service, connection: &mut Connection, ending: Ending) {
+        self.calls.open.values_mut().for_each(|call| call.report_unfinished(service, connection, ending));
+    }
+
     pub(crate) fn has_calls(&self) -> bool {
         self.calls.open.len() > 0
     }
@@ -399,7 +428,7 @@ impl Client {
         self.calls.open.values_mut().filter_map(|call| call.history_needed_after()).min()
     }
 
-    /// Lets a call continue that has waited for memory.
+    /// Lets a call continue that has waited for memory or for a rate limit.
     pub(crate) fn resume(&mut self, stream: StreamId) {
         if let Some(call) = self.calls.open.get_mut(stream) {
             wake(call, &mut self.calls.ready);

@@ -18,8 +18,9 @@ use protocol::request::Request;
 use protocol::{Kind, NodeId, RequestId};
 
 use crate::protocols::{After, Step, Turn};
+use crate::rates::Pass;
 use crate::requests::Counts;
-use crate::Host;
+use crate::{Host, RequestKind};
 pub use replies::write_body;
 
 /// The position of a frame's kind.
@@ -41,6 +42,10 @@ pub(crate) struct Client {
     stage: Stage,
     /// Another thread verifies a login (C-62) or builds a report. No further input is processed until the result is known.
     is_waiting: bool,
+    /// The state of the next request under a rate limit.
+    pass: Pass,
+    /// The bytes of watch events that were encoded and are not known to be sent.
+    event_bytes: usize,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,6 +61,14 @@ enum Stage {
 impl Client {
     pub(crate) fn is_greeting(&self) -> bool {
         self.stage == Stage::Greeting
+    }
+
+    /// Returns the part of `sent` bytes that were not events.
+    #[inline]
+    pub(crate) fn without_events(&mut self, sent: usize) -> usize {
+        let events = sent.min(self.event_bytes);
+        self.event_bytes -= events;
+        sent - events
     }
 }
 
@@ -89,6 +102,12 @@ impl FrontEnd {
             Response::Diagnostics(_) => {
                 client.is_waiting = false;
                 After::Read
+            }
+            Response::Events(_) => {
+                let before = out.len();
+                self.encode(tag, response, host, out);
+                client.event_bytes += out.len() - before;
+                return After::Nothing;
             }
             _ => After::Nothing,
         };
@@ -131,6 +150,11 @@ impl FrontEnd {
         if turn.service.must_log_in(turn.connection) {
             bytes_max = bytes_max.min(limits::UNAUTHENTICATED_REQUEST_BYTES_MAX);
         }
+        let is_gated = turn.gate.is_on();
+        if is_gated {
+            pass_gate(client, turn, bytes_max)?;
+        }
+        let bytes = turn.input.untaken();
         match frame::split(bytes, bytes_max) {
             Ok(Some((frame, length))) => {
                 let Turn { service, reader, sampler, host, connection, output, requests_left, .. } = turn;
@@ -139,6 +163,9 @@ impl FrontEnd {
                 let taken = self.take_request(&frame, &mut call);
                 *requests_left -= 1;
                 turn.input.take(length);
+                if is_gated {
+                    turn.gate.finish(turn.service.now(), &mut client.pass, 1, length);
+                }
                 taken
             }
             Ok(None) => Err(Step::Needs(frame::needed(bytes, bytes_max).unwrap_or(frame::HEADER_BYTES))),
@@ -150,7 +177,7 @@ impl FrontEnd {
         let Err(refusal) = turn.service.authorise(turn.connection, Some("snapshot save".to_owned())) else {
             return Step::Backup;
         };
-        self.refuse(turn.output.out(), RequestId(0), &refusal);
+        self.refuse(turn.output.out(), RequestId(0), RequestKind::Other, &refusal);
         Step::Close
     }
 
@@ -165,9 +192,26 @@ impl FrontEnd {
             // A write in a session may be a retry of an executed write. The client would mistake a denial for that write's result (C-59).
             Err(_) => Refusal::not_now(Reason::SessionExpired, "this cluster needs a login"),
         };
-        self.refuse(turn.output.out(), Request::id_of_prefix(bytes).unwrap_or_default(), &refusal);
+        self.refuse(turn.output.out(), Request::id_of_prefix(bytes).unwrap_or_default(), RequestKind::Other, &refusal);
         Step::Close
     }
+}
+
+/// Makes the next request wait for its rate limit, if it must. A large request waits before it is read, so that it holds
+/// no buffer meanwhile (C-143).
+#[cold]
+fn pass_gate(client: &mut Client, turn: &mut Turn<'_>, bytes_max: usize) -> Result<(), Step> {
+    let bytes = turn.input.untaken();
+    let Ok(length) = frame::needed(bytes, bytes_max) else { return Ok(()) };
+    let is_limited = match frame::split(bytes, bytes_max) {
+        Ok(Some((frame, _))) => !Request::decode(&frame).is_ok_and(|incoming| requests::is_exempt(&incoming.request)),
+        // The largest renewal is read before it is judged.
+        _ => length > frame::HEADER_BYTES + 64 + 8 * LEASES_KEPT_MAX,
+    };
+    if is_limited && !turn.gate.admit(turn.service, turn.connection, (&mut client.pass, 0), length) {
+        return Err(Step::Limited);
+    }
+    Ok(())
 }
 
 /// Whether the service can accept a request of this kind now (C-26). Kinds that are answered at once hold no resources, and are always accepted.

@@ -12,7 +12,7 @@ use protocol::{watch, Index, NodeId, RequestId, SessionId};
 
 use super::FrontEnd;
 use crate::requests::ErrorKind;
-use crate::Host;
+use crate::{Host, RequestKind};
 
 /// A reply whose body is empty or only a message.
 struct Plain<'a> {
@@ -32,7 +32,9 @@ impl FrontEnd {
                 with_trailer(out, request, revision, ReplyBody::Value(found), receipt);
             }
             Response::Written { result, receipt } => {
-                ErrorKind::of_write(&result).into_iter().for_each(|kind| self.counts.errors(kind, 1));
+                ErrorKind::of_write(&result)
+                    .into_iter()
+                    .for_each(|kind| self.counts.errors(RequestKind::Write, kind, 1));
                 write(out, request, &result, &self.published, receipt);
             }
             Response::Value { found: None, revision, .. } | Response::Expiry { found: None, revision } => {
@@ -60,8 +62,9 @@ impl FrontEnd {
             Response::History { status, revision } => body(out, request, revision, ReplyBody::History(status)),
             Response::Login(Ok(())) => ok(out, request),
             Response::Diagnostics(Ok(json)) => body(out, request, Index(0), ReplyBody::Message(&json)),
-            Response::Refused(refusal) | Response::Login(Err(refusal)) | Response::Diagnostics(Err(refusal)) => {
-                self.refuse(out, request, &refusal)
+            Response::Refused(refusal) => self.refuse(out, request, RequestKind::Read, &refusal),
+            Response::Login(Err(refusal)) | Response::Diagnostics(Err(refusal)) => {
+                self.refuse(out, request, RequestKind::Other, &refusal)
             }
             Response::Snapshot(result) => self.snapshot(out, request, result, host),
             Response::LeaderTransfer(result) => leader_transfer(out, request, result, &self.published),
@@ -77,8 +80,8 @@ impl FrontEnd {
         }
     }
 
-    pub(super) fn refuse(&self, out: &mut Vec<u8>, request: RequestId, refusal: &Refusal) {
-        self.counts.errors(ErrorKind::of(refusal.reason()), 1);
+    pub(super) fn refuse(&self, out: &mut Vec<u8>, request: RequestId, kind: RequestKind, refusal: &Refusal) {
+        self.counts.errors(kind, ErrorKind::of(refusal.reason()), 1);
         let (status, text) = match refusal {
             Refusal::Invalid(Reason::KeyTooLarge | Reason::ValueTooLarge | Reason::FrameTooLarge, text) => {
                 (Status::TooLarge, &**text)

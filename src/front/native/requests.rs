@@ -42,7 +42,7 @@ impl FrontEnd {
                 );
             }
         }
-        let (id, refusal) = match decoded {
+        let (id, kind, refusal) = match decoded {
             Ok(incoming) => match context.start(&incoming) {
                 Ok(None) => return Ok(()),
                 // Answer local reads at once, so that the output limit stops a deep pipeline of them before it uses many credits.
@@ -52,11 +52,11 @@ impl FrontEnd {
                     service.answer(answer, connection, true, &reader.pin(), respond);
                     return Ok(());
                 }
-                Err(refusal) => (Some(incoming.header.request), refusal),
+                Err(refusal) => (Some(incoming.header.request), kind_of(&incoming.request), refusal),
             },
-            Err(error) => (Request::id(frame), Refusal::invalid(error.reason(), error.to_string())),
+            Err(error) => (Request::id(frame), RequestKind::Other, Refusal::invalid(error.reason(), error.to_string())),
         };
-        self.refuse(context.out, id.unwrap_or_default(), &refusal);
+        self.refuse(context.out, id.unwrap_or_default(), kind, &refusal);
         if id.is_none() || frame.number() == Kind::Login as u8 {
             return Err(Step::Close);
         }
@@ -68,7 +68,12 @@ impl Context<'_> {
     #[inline]
     fn start(&mut self, incoming: &Incoming<'_>) -> Result<Option<Answer>, Refusal> {
         let RequestHeader { request: tag, session, sequence, explain, read_mode, deadline_ms, .. } = incoming.header;
-        let call = Call { tag, deadline: self.service.now() + timeout(deadline_ms), explain };
+        let call = Call {
+            tag,
+            deadline: self.service.now() + timeout(deadline_ms),
+            explain,
+            operation: operation_of(&incoming.request),
+        };
         let query = match incoming.request {
             Request::Write(ref command) => {
                 let (body, checksum) = (incoming.command, incoming.command_checksum);
@@ -170,6 +175,35 @@ fn kind_of(request: &Request<'_>) -> RequestKind {
         Watch(_) | WatchWithPrevious(_) => RequestKind::Watch,
         _ => RequestKind::Other,
     }
+}
+
+/// The name of a request that can be slow. Watches and administration may take any time.
+#[inline]
+fn operation_of(request: &Request<'_>) -> Option<&'static str> {
+    use {Command::*, Request::*};
+    Some(match request {
+        Get { .. } | GetEnd { .. } => "get",
+        Scan(_) | ScanWithExpiry(_) | ScanAt { .. } => "scan",
+        Versions { .. } => "history",
+        ReadTransaction(_) | Write(Transaction(_)) => "txn",
+        Write(Put { .. }) => "put",
+        Write(Update { .. }) => "update",
+        Write(Remove { .. }) => "remove",
+        Write(CompareAndSet { .. }) => "cas",
+        Write(Increment { .. }) => "increment",
+        Write(Batch(_)) => "batch",
+        Write(OpenSession | OfferSession | CloseSession | KeepAlive | QueryOutcome { .. }) => "session",
+        Write(OpenLease { .. } | OpenNamedLease { .. } | KeepLeases(_) | CloseLease { .. }) => "lease",
+        Write(_) => "admin",
+        _ => return None,
+    })
+}
+
+/// Whether no rate limit applies to a request. Renewals keep locks alive, and an operator who shares the limit needs the
+/// others to lift it.
+pub(super) fn is_exempt(request: &Request<'_>) -> bool {
+    use {Command::*, Request::*};
+    matches!(request, Write(KeepLeases(_) | KeepAlive) | Status | Members | Login { .. } | Diagnostics { .. })
 }
 
 #[cold]

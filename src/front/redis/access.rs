@@ -59,16 +59,16 @@ impl Call<'_, '_> {
 
     #[inline]
     pub(super) fn check_logged_in(&mut self) -> Done {
-        if self.must_log_in() {
-            return Err(Halt::refused("NOAUTH Authentication required."));
-        }
-        Ok(())
+        let checked = self.turn.service.check_logged_in(self.turn.connection);
+        checked.map_err(|_| Halt::refused("NOAUTH Authentication required."))
     }
 
     #[inline]
     pub(super) fn check_login(&mut self, command: &Command) -> Done {
+        if !self.must_log_in() || ["auth", "hello", "quit", "reset"].contains(&command.name) {
+            return Ok(());
+        }
         self.check_logged_in()
-            .or_else(|halt| ["auth", "hello", "quit", "reset"].contains(&command.name).then_some(()).ok_or(halt))
     }
 
     /// Returns the user to record in the connection's log entries. A lagging or just restarted node may not know that user yet, for example
@@ -92,9 +92,12 @@ impl Call<'_, '_> {
         let users = self.turn.pinned.users();
         let caller = &mut self.turn.connection.caller;
         let mut may_read = |keys| caller.may_read(users, keys);
-        if may_read(Keys::ALL) || self.scratch.program.instructions().all(|one| may_read(Keys::One(one.key))) {
+        if may_read(Keys::ALL) {
             return Ok(());
         }
+        let mut keys = self.scratch.program.instructions().map(|one| Keys::One(one.key));
+        let Some(denied) = keys.find(|key| !may_read(*key)) else { return Ok(()) };
+        self.turn.service.audit_denial(self.turn.connection, "read", Some(denied));
         Err(self.denied("one of these keys"))
     }
 
@@ -102,6 +105,7 @@ impl Call<'_, '_> {
         if self.turn.connection.caller.may_read(self.turn.pinned.users(), Keys::Range(from, to)) {
             return Ok(());
         }
+        self.turn.service.audit_denial(self.turn.connection, "read", Some(Keys::Range(from, to)));
         Err(self.denied("all of this range; begin the pattern with a permitted prefix"))
     }
 

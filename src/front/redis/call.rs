@@ -1,6 +1,7 @@
 //! One attempt to run a command: its checks, its waits, and the evaluation or proposal of the program that it compiles to.
 
 use protocol::command::Command;
+use protocol::keys::prefix_end;
 use protocol::program::{Instruction, Op, Property, When, INSTRUCTIONS_MAX};
 use protocol::reply::Reason;
 use protocol::{Entry, Sequence, SessionId};
@@ -10,12 +11,14 @@ use super::errors::{self, Done, Halt};
 use super::limits as redis;
 use super::shape::Shape;
 use super::table::{self, Compile, Run};
+use super::timing::FLUSHDB;
 use super::{Awaited, Client, Context, Permit, Scratch, Shared, Step, Taken};
 use crate::resp::{Arguments, Bounds, Malformed, Parser, Skipper, Writer};
 use crate::RequestKind;
 use engine::kv;
 use engine::limits;
-use engine::service::{self, is_overdue, Route, Tag, Write};
+use engine::service::{self, is_overdue, Keys, Route, Tag, Write};
+use engine::slow::Ending;
 
 /// A session id and a sequence number. Both are zero for a write outside a session.
 pub(super) type Numbered = (SessionId, Sequence);
@@ -33,24 +36,33 @@ pub(super) struct Call<'c, 't> {
     pub(super) commands: u32,
     /// The number of reads among them, if they are a series.
     pub(super) reads: u32,
+    /// The name of the first command.
+    pub(super) name: &'static str,
+    /// The next write is the first step of FLUSHDB, which is audited.
+    pub(super) begins_flush: bool,
 }
 
 impl Call<'_, '_> {
-    pub(super) fn run(&mut self, mut arguments: Arguments<'_>) -> Result<(), Step> {
+    /// Runs a command whose encoding has `len` bytes.
+    pub(super) fn run(&mut self, mut arguments: Arguments<'_>, len: usize) -> Result<(), Step> {
         let (Some(name), before) = (arguments.next(), self.turn.out.len()) else { return Ok(()) };
         let command = table::find(name, &arguments);
-        let (run, kind) =
-            command.as_ref().map_or((None, RequestKind::Other), |command| (Some(command.run), command.kind));
-        let result = command.and_then(|command| self.dispatch(command, arguments));
-        let is_compiled = result.is_ok() && matches!(run, Some(Run::Read(_) | Run::Write(_)));
-        match result {
-            Ok(()) => {}
+        let row = command.as_ref().ok().copied();
+        let kind = row.map_or(RequestKind::Other, |row| row.kind);
+        let result = command.and_then(|command| self.dispatch(command, arguments.clone()));
+        let is_compiled = result.is_ok() && matches!(row.map(|row| row.run), Some(Run::Read(_) | Run::Write(_)));
+        let ending = match result {
+            Ok(()) => Ending::Done,
             Err(Halt::Step(step)) => return Err(step),
             Err(_) if self.after_writes().is_err() => return Err(Step::Waits),
             Err(halt) => {
                 self.turn.out.truncate(before);
-                self.fail(&halt);
+                self.fail(kind, &halt);
+                Ending::Failed
             }
+        };
+        if let Some(row) = row.filter(|_| self.turn.service.is_slow(self.turn.connection.received)) {
+            self.report_slow(row, arguments, ending, [len, self.turn.out.len() - before]);
         }
         self.count_taken(before);
         self.count_requests(kind, is_compiled);
@@ -127,7 +139,7 @@ impl Call<'_, '_> {
             }
         };
         let before = self.turn.out.len();
-        self.fail(&Halt::refused(text));
+        self.fail(RequestKind::Other, &Halt::refused(text));
         self.count_taken(before);
         self.count_requests(RequestKind::Other, false);
         (self.client.parser, self.client.skipper) =
@@ -237,8 +249,13 @@ impl Call<'_, '_> {
         }
         let (body, (session, sequence)) = (&self.scratch.bytes, numbered);
         let write = Write { body, checksum: Entry::checksum(body), session, sequence, route: Route::Forward };
-        let call = self.service_call();
-        self.turn.service.submit_as(self.turn.connection, call, user, write);
+        let call = service::Call { operation: Some(self.name).filter(|name| *name != FLUSHDB), ..self.service_call() };
+        if self.begins_flush {
+            let (from, to) = (self.prefix(), prefix_end(self.prefix()));
+            self.turn.service.submit_removal(self.turn.connection, call, user, write, Keys::Range(from, &to));
+        } else {
+            self.turn.service.submit_as(self.turn.connection, call, user, write);
+        }
         let is_muted = self.client.choices.muted > 0;
         self.client.writes.push_back(Awaited { shape: std::mem::take(shape), commands: 1, is_muted, selects: None });
         (self.client.permit, self.client.has_written) = (Permit::None, true);
@@ -269,6 +286,7 @@ impl Call<'_, '_> {
     }
 
     fn dispatch(&mut self, command: &'static table::Command, arguments: Arguments<'_>) -> Done {
+        self.name = command.name;
         self.check_login(command)?;
         self.check_subscribed(command)?;
         let is_queued = self.client.transaction.is_some();
@@ -305,8 +323,8 @@ impl Call<'_, '_> {
         Ok(())
     }
 
-    fn fail(&mut self, halt: &Halt) {
-        self.scratch.counts.errors(halt.kind(), 1);
+    fn fail(&mut self, kind: RequestKind, halt: &Halt) {
+        self.scratch.counts.errors(kind, halt.kind(), 1);
         let is_alone = self.client.pipeline.is_next_alone(!self.following.is_empty() || self.turn.has_unread);
         halt.write(is_alone, &mut self.out());
         self.client.walk = None;

@@ -28,6 +28,7 @@ mod shape;
 mod strings;
 mod subscriptions;
 mod table;
+mod timing;
 mod topology;
 mod transaction;
 mod walk;
@@ -43,16 +44,18 @@ use protocol::reply::Reason;
 use protocol::NodeId;
 
 use crate::protocols::{After, Pressure, Step, Turn};
+use crate::rates::{Gate, Pass};
 use crate::requests::{Counts, ErrorKind};
 use crate::resp::{self, Parsed, Parser, Skipper, Version, Writer};
 use crate::sampler::Sampler;
-use crate::Protocol;
+use crate::{Protocol, RequestKind};
 use call::Call;
 use engine::kv::Pinned;
 use engine::limits::memory::Budgets;
 use engine::limits::CLIENT_OUT_BYTES_MAX;
 use engine::random::SplitMix64;
 use engine::service::{Connection, Response, Service};
+use engine::slow::{Phase, Timer};
 use engine::time::{Span, Time};
 use pipeline::Pipeline;
 use shape::Shape;
@@ -133,6 +136,9 @@ pub(crate) struct Client {
     permit: Permit,
     login: access::Login,
     pipeline: Pipeline,
+    /// The timer of the command at the front of the read buffer, and its state under a rate limit.
+    timer: Timer,
+    pass: Pass,
     /// Writes in flight, oldest first.
     writes: VecDeque<Awaited>,
     /// No further command is processed until all writes in flight are answered.
@@ -195,6 +201,8 @@ struct Awaited {
 struct Context<'a> {
     service: &'a mut Service,
     sampler: &'a mut Sampler,
+    gate: Gate<'a>,
+    is_gated: bool,
     /// A consistent view of the store, taken after the connection's last response.
     pinned: &'a Pinned<'a>,
     connection: &'a mut Connection,
@@ -265,6 +273,7 @@ impl FrontEnd {
             Pressure::Full => 0,
         };
         if turn.output.unsent().len() >= unsent_max {
+            client.timer_since(turn.connection.received).enter(Phase::Send, turn.service.now());
             return Step::Paused;
         }
         let (mut bytes, pinned) = (turn.input.untaken(), &turn.reader.pin());
@@ -277,6 +286,8 @@ impl FrontEnd {
         let mut context = Context {
             service: turn.service,
             sampler: turn.sampler,
+            is_gated: turn.gate.is_on(),
+            gate: Gate { limiter: turn.gate.limiter, meter: turn.gate.meter },
             pinned,
             connection: turn.connection,
             out,
@@ -291,11 +302,15 @@ impl FrontEnd {
                 Ok(taken) => {
                     bytes = &bytes[taken.bytes..];
                     context.commands += taken.commands;
+                    if context.is_gated {
+                        context.gate.finish(context.service.now(), &mut client.pass, taken.commands, taken.bytes);
+                    }
                 }
                 Err(step) => break step,
             }
         };
         let commands = context.commands;
+        client.note_halt(step, turn.connection.received, turn.service.now());
         turn.input.take(turn.input.untaken().len() - bytes.len());
         turn.requests_left = turn.requests_left.saturating_sub(commands);
         self.shared.commands.fetch_add(commands.into(), Ordering::Relaxed);
@@ -313,7 +328,11 @@ impl FrontEnd {
         if let Some(kind) =
             if let Response::Forwarded(result) = &response { ErrorKind::of_forwarded(result) } else { None }
         {
-            self.scratch.counts.errors(kind, client.writes.front().map_or(1, |awaited| awaited.commands));
+            self.scratch.counts.errors(
+                RequestKind::Write,
+                kind,
+                client.writes.front().map_or(1, |awaited| awaited.commands),
+            );
         }
         client.respond(response, has_more, out)
     }
@@ -344,13 +363,19 @@ impl FrontEnd {
             following: &[],
             commands: 1,
             reads: 0,
+            name: "",
+            begins_flush: false,
         };
         let bounds = call.bounds();
-        let step = match call.client.parser.parse(bytes, bounds, &mut self.line) {
+        let parsed = call.client.parser.parse(bytes, bounds, &mut self.line);
+        if call.turn.is_gated && !call.passes_gate(&parsed) {
+            return Err(Step::Limited);
+        }
+        let step = match parsed {
             Ok(Parsed::Needs(len)) => return Err(Step::Needs(len)),
             Ok(Parsed::Command(arguments, len)) => {
                 call.following = &bytes[len..];
-                call.run(arguments)
+                call.run(arguments, len)
                     .map(|()| Taken { bytes: bytes.len() - call.following.len(), commands: call.commands })
             }
             Err(malformed) => call.refuse_stream(malformed, bytes),

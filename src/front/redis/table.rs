@@ -64,6 +64,10 @@ const fn row(name: &'static str, arity: i8, keys: [i8; 3], run: Run) -> Command 
 }
 
 impl Command {
+    pub(super) fn starts_with_key(&self) -> bool {
+        self.keys[0] == 1
+    }
+
     const fn counted_as(self, kind: RequestKind) -> Command {
         Command { kind, ..self }
     }

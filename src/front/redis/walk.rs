@@ -213,6 +213,7 @@ pub(super) fn flushdb(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> 
         program.push(Instruction { key: item.key, op: Op::Remove, when: When::Always, reports: false });
         program.count() < redis::KEYS_PER_STEP && program.bytes() < bytes_max
     });
+    call.begins_flush = !has_begun;
     let proposed =
         if program.count() == 0 { Ok(()) } else { call.propose_program(&mut Shape::Ok, Numbered::default()) };
     call.client.walk = Some(if proposed.is_ok() { walk } else { Walk { next: start, ..walk } });

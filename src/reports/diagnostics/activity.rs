@@ -18,7 +18,10 @@ pub struct Top {
     /// The newest sample of each node's metrics.
     pub nodes: BTreeMap<u32, Sample>,
     pub keys: Vec<HotKey>,
+    /// The clients with the most requests, and those with the highest cost.
     pub clients: Vec<BusyClient>,
+    #[serde(default)]
+    pub costliest: Vec<BusyClient>,
     pub missing: Vec<Missing>,
 }
 
@@ -38,18 +41,41 @@ pub struct HotKey {
     pub writes_per_second: f64,
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct BusyClient {
     pub host: String,
     pub user: String,
     pub protocol: String,
     pub requests_per_second: f64,
+    /// The part of the requests that are writes.
+    pub writes_per_second: f64,
+    /// The bytes in both directions, and the keys that ranges have visited. These are counted, not sampled.
+    pub bytes_per_second: f64,
+    pub visits_per_second: f64,
+    /// Whether a rate limit has delayed a request.
+    pub is_limited: bool,
+    /// The client's share of the cost of all clients, from 0 to 1. Only [`Top`] has it.
+    pub cost_share: f64,
+}
+
+impl BusyClient {
+    /// An estimate of the work per second, in reads of one small key. A write is synced and applied on every node.
+    fn cost(&self) -> f64 {
+        self.requests_per_second
+            + 4.0 * self.writes_per_second
+            + self.visits_per_second / 20.0
+            + self.bytes_per_second / 2_048.0
+    }
 }
 
 impl Activity {
     /// Adds up the rates of equal keys and of equal clients, and keeps the highest.
     pub fn of(keys: Vec<HotKey>, clients: Vec<BusyClient>) -> Activity {
-        Activity { keys: hottest(keys, REPORTED_MAX), clients: busiest(clients, REPORTED_MAX), ..Activity::default() }
+        let mut clients = highest(sums(clients), usize::MAX, BusyClient::cost);
+        let cheaper = clients.split_off(clients.len().min(REPORTED_MAX));
+        clients.extend(highest(cheaper, REPORTED_MAX, |client| client.requests_per_second));
+        Activity { keys: hottest(keys, REPORTED_MAX), clients, ..Activity::default() }
     }
 }
 
@@ -62,7 +88,12 @@ impl Top {
             top.keys.append(&mut activity.keys);
             top.clients.append(&mut activity.clients);
         }
-        Top { keys: hottest(top.keys, SHOWN_MAX), clients: busiest(top.clients, SHOWN_MAX), ..top }
+        let mut clients = sums(top.clients);
+        let total = clients.iter().map(BusyClient::cost).sum::<f64>().max(f64::MIN_POSITIVE);
+        clients.iter_mut().for_each(|client| client.cost_share = client.cost() / total);
+        let costliest = highest(clients.clone(), SHOWN_MAX, BusyClient::cost);
+        let clients = highest(clients, SHOWN_MAX, |client| client.requests_per_second);
+        Top { keys: hottest(top.keys, SHOWN_MAX), clients, costliest, ..top }
     }
 }
 
@@ -80,18 +111,21 @@ fn hottest(keys: Vec<HotKey>, count: usize) -> Vec<HotKey> {
     highest(keys.collect(), count, |key| key.reads_per_second + key.writes_per_second)
 }
 
-fn busiest(clients: Vec<BusyClient>, count: usize) -> Vec<BusyClient> {
-    let mut sums: BTreeMap<[String; 3], f64> = BTreeMap::new();
-    for BusyClient { host, user, protocol, requests_per_second } in clients {
-        *sums.entry([host, user, protocol]).or_default() += requests_per_second;
+/// Adds up the entries with the same host, user and protocol.
+fn sums(clients: Vec<BusyClient>) -> Vec<BusyClient> {
+    let mut sums: BTreeMap<[String; 3], BusyClient> = BTreeMap::new();
+    for client in clients {
+        let add = |sum: &mut BusyClient| {
+            sum.requests_per_second += client.requests_per_second;
+            sum.writes_per_second += client.writes_per_second;
+            sum.bytes_per_second += client.bytes_per_second;
+            sum.visits_per_second += client.visits_per_second;
+            sum.is_limited |= client.is_limited;
+        };
+        let names = [&client.host, &client.user, &client.protocol].map(String::clone);
+        sums.entry(names).and_modify(add).or_insert(client);
     }
-    let clients = sums.into_iter().map(|([host, user, protocol], requests_per_second)| BusyClient {
-        host,
-        user,
-        protocol,
-        requests_per_second,
-    });
-    highest(clients.collect(), count, |client| client.requests_per_second)
+    sums.into_values().collect()
 }
 
 fn highest<T>(mut all: Vec<T>, count: usize, rate: impl Fn(&T) -> f64) -> Vec<T> {
@@ -103,6 +137,21 @@ fn highest<T>(mut all: Vec<T>, count: usize, rate: impl Fn(&T) -> f64) -> Vec<T>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_large_scan_a_second_costs_more_than_many_small_reads() {
+        let client = |host: String, requests_per_second, visits_per_second| BusyClient {
+            host,
+            requests_per_second,
+            visits_per_second,
+            ..BusyClient::default()
+        };
+        let readers = (0..3 * REPORTED_MAX).map(|number| client(number.to_string(), 100.0, 0.0));
+        let clients = readers.chain([client("lister".to_owned(), 1.0, 1e6)]).collect();
+        let top = Top::of(vec![(0, Activity::of(Vec::new(), clients))], Vec::new());
+        assert!(top.costliest[0].host == "lister" && top.costliest[0].cost_share > 0.5, "{top:?}");
+        assert!(top.clients.iter().all(|client| client.host != "lister"));
+    }
 
     #[test]
     fn a_key_that_is_warm_on_every_node_is_the_hottest_of_the_cluster() {

@@ -20,6 +20,9 @@ pub struct ClientGroup {
     pub host: String,
     /// The addresses of the oldest few connections, with their ports.
     pub addresses: Vec<String>,
+    /// The ids of the same connections.
+    #[serde(default)]
+    pub ids: Vec<String>,
     pub user: String,
     pub protocol: String,
     pub tls: bool,

@@ -4,18 +4,29 @@ use serde::Serialize;
 
 use crate::Text;
 
+/// One page of the keys and folders that directly follow a prefix. It has no values.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct KeyPage {
+    pub folders: Vec<Folder>,
     pub keys: Vec<KeyEntry>,
     /// The key at which the next page starts, unless this is the last page.
     pub next: Option<Text>,
 }
 
+/// The keys whose names agree up to a slash.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Folder {
+    pub prefix: Text,
+    pub keys: u64,
+    /// The size of the keys plus their values.
+    pub bytes: u64,
+    /// Whether the folder has more keys than were counted. [`Query::Usage`](crate::Query::Usage) counts them all.
+    pub has_more: bool,
+}
+
 #[derive(Clone, Debug, Serialize)]
 pub struct KeyEntry {
     pub key: Text,
-    /// The start of the value.
-    pub value: Text,
     pub value_bytes: usize,
     pub revision: u64,
     pub create_revision: u64,
@@ -29,7 +40,9 @@ pub struct KeyEntry {
 pub struct KeyDetails {
     /// `None` if the key does not exist now.
     pub current: Option<KeyEntry>,
-    /// The newest versions, newest first. `None` if history is off.
+    /// The start of the current value.
+    pub value: Option<Text>,
+    /// One page of the versions, newest first. `None` if history is off.
     pub history: Option<Vec<Version>>,
     /// Whether the history has older versions than those listed.
     pub has_more: bool,

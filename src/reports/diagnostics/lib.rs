@@ -6,12 +6,15 @@
 
 mod activity;
 mod clients;
+mod control;
 mod fitness;
 mod keys;
 mod leases;
 mod memory;
+mod outages;
 mod overview;
 mod query;
+mod slow;
 mod text;
 mod usage;
 
@@ -19,12 +22,15 @@ use serde::{Deserialize, Serialize};
 
 pub use activity::{Activity, BusyClient, HotKey, Top};
 pub use clients::{ClientGroup, Clients};
+pub use control::{ClientId, Limit, NodeOrdered, Order, Ordered, Selection, Subject};
 pub use fitness::{Fitness, Machine, PeerDistance};
-pub use keys::{KeyDetails, KeyEntry, KeyPage, Version};
+pub use keys::{Folder, KeyDetails, KeyEntry, KeyPage, Version};
 pub use leases::{Contender, Lease, LeasePage, Lock, Locks};
 pub use memory::{memory_limit, MemoryMeter};
+pub use outages::{judge_outages, Outage};
 pub use overview::{Event, EventKind, NodeDetails, NodeOverview, Overview, Percentiles, Problem, Sample, WriteStages};
 pub use query::Query;
+pub use slow::{SlowRequest, SlowRequests};
 pub use text::Text;
 pub use usage::{Group, LargeKey, Usage, UsageCounter};
 
@@ -33,4 +39,10 @@ pub use usage::{Group, LargeKey, Usage, UsageCounter};
 pub struct Missing {
     pub node: u32,
     pub why: String,
+}
+
+/// The amount to add to another node's times. A difference below two seconds may be the delay of its report, and
+/// correcting it would make the times differ from one report to the next.
+fn skew_ms(own_ms: u64, theirs_ms: u64) -> i64 {
+    own_ms.wrapping_sub(theirs_ms).cast_signed() / 2_000 * 2_000
 }

@@ -4,10 +4,15 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Outage;
+
 #[derive(Clone, Debug, Serialize)]
 pub struct Overview {
     /// The answering node.
     pub node: u32,
+    /// The setting `cluster-name` of the answering node, which may be empty, and the cluster's id unless it has none yet.
+    pub cluster_name: String,
+    pub cluster_id: Option<String>,
     /// Whether the answering node knows a leader, which need not have given a report.
     pub knows_leader: bool,
     /// The findings of the health model, most severe first.
@@ -15,6 +20,8 @@ pub struct Overview {
     /// How many more voters may fail, or `None` if no majority is available.
     pub failures_tolerated: Option<usize>,
     pub nodes: Vec<NodeOverview>,
+    /// The failures of nodes and links. Unlike the events of a node, each list replaces the previous one.
+    pub outages: Vec<Event>,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -40,6 +47,8 @@ pub struct NodeOverview {
     pub behind: u64,
     pub keys: u64,
     pub uptime_ms: u64,
+    /// For a node that is down: the time at which another node first noticed that.
+    pub down_since_ms: Option<u64>,
     pub version: String,
     /// The members with which the node has a connection.
     pub connected: Vec<u32>,
@@ -61,6 +70,11 @@ pub struct NodeDetails {
     pub history_seconds: u64,
     pub samples: Vec<Sample>,
     pub events: Vec<Event>,
+    #[serde(default)]
+    pub outages: Vec<Outage>,
+    /// The time at which this process last sent a whole backup.
+    #[serde(default)]
+    pub last_backup_ms: Option<u64>,
 }
 
 /// A node's metrics since its previous sample. A latency is `None` if nothing was measured.
@@ -71,6 +85,9 @@ pub struct Sample {
     pub kinds: BTreeMap<String, f32>,
     pub protocols: BTreeMap<String, f32>,
     pub errors: BTreeMap<String, f32>,
+    /// The part of `kinds` that got an error.
+    #[serde(default)]
+    pub failed: BTreeMap<String, f32>,
     pub write_us: Option<Percentiles>,
     pub read_us: Option<Percentiles>,
     pub sync_us: Option<Percentiles>,
@@ -117,6 +134,8 @@ pub enum EventKind {
     Member,
     Snapshot,
     Connection,
+    Down,
+    Up,
     /// The start of a process, or a kind that this version does not know.
     #[serde(other)]
     Other,

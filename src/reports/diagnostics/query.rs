@@ -1,17 +1,24 @@
 //! Queries, written like the path and query of a URL: `usage?prefix=app%2F&depth=2`.
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::str::FromStr;
 
 use percent_encoding::{percent_decode_str, percent_encode, NON_ALPHANUMERIC};
+
+use crate::{Limit, Order, Selection, Subject};
 
 /// A request for one report. Each variant names the type of its report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Query {
     /// [`Overview`](crate::Overview), with the samples and events of the last `seconds`.
     Overview { seconds: u64 },
-    /// [`Clients`](crate::Clients) of all nodes.
-    Clients,
+    /// [`Clients`](crate::Clients) of all nodes. With `each`, every connection is a group of its own.
+    Clients { each: bool },
+    /// [`SlowRequests`](crate::SlowRequests) of all nodes.
+    Slow,
+    /// [`Ordered`](crate::Ordered). This is the only query of clients that changes something.
+    Order(Order),
     /// [`Top`](crate::Top).
     Top,
     /// [`LeasePage`](crate::LeasePage), with the leases whose ids are above `after`.
@@ -24,14 +31,18 @@ pub enum Query {
     Usage { prefix: Vec<u8>, depth: u64 },
     /// The next [`Usage`](crate::Usage) of the count that has this cursor.
     MoreUsage { cursor: u64 },
-    /// [`KeyPage`](crate::KeyPage), with the keys that have `prefix`, starting at `from`.
+    /// [`KeyPage`](crate::KeyPage), with the keys and folders that have `prefix`, starting at `from`.
     Keys { prefix: Vec<u8>, from: Vec<u8> },
-    /// [`KeyDetails`](crate::KeyDetails).
-    Key { key: Vec<u8> },
+    /// [`KeyDetails`](crate::KeyDetails), with the versions from `revision` back, or from the newest if that is 0.
+    Key { key: Vec<u8>, revision: u64 },
     /// [`NodeDetails`](crate::NodeDetails). Nodes send this and the following queries to each other, to build a report about the cluster.
     NodeDetails { seconds: u64 },
     /// [`Clients`](crate::Clients) of the answering node.
-    NodeClients,
+    NodeClients { each: bool },
+    /// [`SlowRequests`](crate::SlowRequests) of the answering node.
+    NodeSlow,
+    /// [`NodeOrdered`](crate::NodeOrdered). The connection that has given the order is not closed.
+    NodeOrder { order: Order, giver: Option<SocketAddr> },
     /// [`Activity`](crate::Activity).
     NodeActivity,
     /// Triples of a lease's id, and the user and address of a client that has opened or renewed it.
@@ -55,6 +66,69 @@ impl Parameters<'_> {
     fn number(&self, name: &str, default: u64) -> Result<u64, String> {
         self.find(name).map_or(Ok(default), |text| text.parse().map_err(|_| format!("`{name}` must be a whole number")))
     }
+
+    fn parsed<T: FromStr>(&self, name: &str) -> Result<Option<T>, String> {
+        let parse = |_| String::from_utf8(self.bytes(name)).ok()?.parse().ok();
+        self.find(name).map(|text| parse(text).ok_or_else(|| format!("`{name}` is malformed"))).transpose()
+    }
+
+    fn order(&self) -> Result<Order, String> {
+        let (user, host) = (self.parsed("user")?, self.parsed("host")?);
+        let limit = |subject| -> Result<Order, String> {
+            let rate = |name| self.parsed::<std::num::NonZeroU64>(name).map(|rate| rate.map(u64::from));
+            Ok(Order::Limit(Limit {
+                subject,
+                requests_per_second: rate("requests")?,
+                bytes_per_second: rate("bytes")?,
+            }))
+        };
+        match self.find("do").unwrap_or_default() {
+            "close" => {
+                let selection = Selection { id: self.parsed("id")?, user, host, port: self.parsed("port")? };
+                Some(selection)
+                    .filter(|selection| !selection.is_empty())
+                    .map(Order::Close)
+                    .ok_or("no connection is named".to_owned())
+            }
+            "limit-user" => limit(Subject::User(user)),
+            "limit-address" => limit(Subject::Address(host)),
+            "reset-limits" => Ok(Order::ResetLimits),
+            "show-limits" => Ok(Order::ShowLimits),
+            _ => Err("there is no such order".to_owned()),
+        }
+    }
+}
+
+/// Appends a parameter, if it has a value.
+fn write_parameter(f: &mut fmt::Formatter<'_>, name: &str, value: Option<impl ToString>) -> fmt::Result {
+    let Some(value) = value else { return Ok(()) };
+    write!(f, "&{name}={}", percent_encode(value.to_string().as_bytes(), NON_ALPHANUMERIC))
+}
+
+fn write_order(f: &mut fmt::Formatter<'_>, order: &Order) -> fmt::Result {
+    match order {
+        Order::Close(Selection { id, user, host, port }) => {
+            f.write_str("order?do=close")?;
+            write_parameter(f, "id", *id)?;
+            write_parameter(f, "user", user.as_ref())?;
+            write_parameter(f, "host", *host)?;
+            write_parameter(f, "port", *port)
+        }
+        Order::Limit(Limit { subject, requests_per_second, bytes_per_second }) => {
+            match subject {
+                Subject::User(user) => {
+                    f.write_str("order?do=limit-user").and(write_parameter(f, "user", user.as_ref()))?
+                }
+                Subject::Address(host) => {
+                    f.write_str("order?do=limit-address").and(write_parameter(f, "host", *host))?
+                }
+            }
+            write_parameter(f, "requests", *requests_per_second)?;
+            write_parameter(f, "bytes", *bytes_per_second)
+        }
+        Order::ResetLimits => f.write_str("order?do=reset-limits"),
+        Order::ShowLimits => f.write_str("order?do=show-limits"),
+    }
 }
 
 impl FromStr for Query {
@@ -65,7 +139,9 @@ impl FromStr for Query {
         let given = Parameters(parameters);
         Ok(match topic {
             "overview" => Query::Overview { seconds: given.number("seconds", 0)? },
-            "clients" => Query::Clients,
+            "clients" => Query::Clients { each: given.number("each", 0)? > 0 },
+            "slow" => Query::Slow,
+            "order" => Query::Order(given.order()?),
             "top" => Query::Top,
             "leases" => Query::Leases { after: given.number("after", 0)? },
             "locks" => Query::Locks,
@@ -73,13 +149,15 @@ impl FromStr for Query {
             "usage" if given.find("cursor").is_some() => Query::MoreUsage { cursor: given.number("cursor", 0)? },
             "usage" => Query::Usage { prefix: given.bytes("prefix"), depth: given.number("depth", 1)? },
             "keys" => Query::Keys { prefix: given.bytes("prefix"), from: given.bytes("from") },
-            "key" => Query::Key { key: given.bytes("key") },
+            "key" => Query::Key { key: given.bytes("key"), revision: given.number("revision", 0)? },
             "node/details" => Query::NodeDetails { seconds: given.number("seconds", 0)? },
-            "node/clients" => Query::NodeClients,
+            "node/clients" => Query::NodeClients { each: given.number("each", 0)? > 0 },
+            "node/slow" => Query::NodeSlow,
+            "node/order" => Query::NodeOrder { order: given.order()?, giver: given.parsed("giver")? },
             "node/activity" => Query::NodeActivity,
             "node/holders" => Query::NodeHolders,
             "node/clock" => Query::NodeClock,
-            _ => return Err("there is no such report; the reports are overview, clients, top, leases, locks, fitness, usage, keys and key".to_owned()),
+            _ => return Err("there is no such report; the reports are overview, clients, top, slow, leases, locks, fitness, usage, keys and key".to_owned()),
         })
     }
 }
@@ -89,7 +167,9 @@ impl fmt::Display for Query {
         let encoded = |bytes| percent_encode(bytes, NON_ALPHANUMERIC);
         match self {
             Query::Overview { seconds } => write!(f, "overview?seconds={seconds}"),
-            Query::Clients => f.write_str("clients"),
+            Query::Clients { each } => write!(f, "clients?each={}", u8::from(*each)),
+            Query::Slow => f.write_str("slow"),
+            Query::Order(order) => write_order(f, order),
             Query::Top => f.write_str("top"),
             Query::Leases { after } => write!(f, "leases?after={after}"),
             Query::Locks => f.write_str("locks"),
@@ -97,9 +177,15 @@ impl fmt::Display for Query {
             Query::Usage { prefix, depth } => write!(f, "usage?prefix={}&depth={depth}", encoded(prefix)),
             Query::MoreUsage { cursor } => write!(f, "usage?cursor={cursor}"),
             Query::Keys { prefix, from } => write!(f, "keys?prefix={}&from={}", encoded(prefix), encoded(from)),
-            Query::Key { key } => write!(f, "key?key={}", encoded(key)),
+            Query::Key { key, revision } => write!(f, "key?key={}&revision={revision}", encoded(key)),
             Query::NodeDetails { seconds } => write!(f, "node/details?seconds={seconds}"),
-            Query::NodeClients => f.write_str("node/clients"),
+            Query::NodeClients { each } => write!(f, "node/clients?each={}", u8::from(*each)),
+            Query::NodeSlow => f.write_str("node/slow"),
+            Query::NodeOrder { order, giver } => {
+                f.write_str("node/")?;
+                write_order(f, order)?;
+                write_parameter(f, "giver", *giver)
+            }
             Query::NodeActivity => f.write_str("node/activity"),
             Query::NodeHolders => f.write_str("node/holders"),
             Query::NodeClock => f.write_str("node/clock"),
@@ -118,13 +204,41 @@ mod tests {
         let with_bytes = [
             Usage { prefix: all_bytes(), depth: 3 },
             Keys { prefix: all_bytes(), from: b"&from=x".into() },
-            Key { key: all_bytes() },
+            Key { key: all_bytes(), revision: 7 },
         ];
         let with_number =
             [Overview { seconds: 9 }, Leases { after: u64::MAX }, MoreUsage { cursor: 0 }, NodeDetails { seconds: 1 }];
-        let plain = [Clients, Top, Locks, Fitness, NodeClients, NodeActivity, NodeHolders, NodeClock];
+        let plain = [
+            Clients { each: true },
+            Top,
+            Slow,
+            Locks,
+            Fitness,
+            NodeClients { each: false },
+            NodeSlow,
+            NodeActivity,
+            NodeHolders,
+            NodeClock,
+        ];
         for query in with_bytes.into_iter().chain(with_number).chain(plain) {
             assert_eq!(query.to_string().parse(), Ok(query));
+        }
+    }
+
+    #[test]
+    fn every_order_is_read_as_it_was_written_and_none_closes_everything() {
+        let host = "2001:db8::1".parse().ok();
+        let limit = |subject, rate| Order::Limit(Limit { subject, requests_per_second: rate, bytes_per_second: rate });
+        let selection = Selection { id: "2-7".parse().ok(), user: Some("a&b+c".to_owned()), host, port: Some(9) };
+        let limits = [limit(Subject::User(None), Some(5)), limit(Subject::Address(host), None)];
+        for order in limits.into_iter().chain([Order::Close(selection), Order::ResetLimits, Order::ShowLimits]) {
+            let of_node = Query::NodeOrder { order: order.clone(), giver: "[::1]:5".parse().ok() };
+            for query in [Query::Order(order), of_node] {
+                assert_eq!(query.to_string().parse(), Ok(query));
+            }
+        }
+        for text in ["order?do=close", "order?do=close&host=nowhere", "order?do=limit-user&requests=0", "order"] {
+            assert!(text.parse::<Query>().is_err(), "{text}");
         }
     }
 

@@ -33,7 +33,7 @@ pub use commands::{run, ConfigCommand};
 pub use etcd::{founder, help as etcd_help, EtcdArgs};
 pub use identity::{endpoints, identity, Identity, IdentityArgs};
 pub use logging::LogSinks;
-use raftkv::runtime::{Config, EtcdMember, ReadsBy};
+use raftkv::runtime::{Config, EtcdMember, ReadsBy, RequestConfig};
 pub use settings::Settings;
 use source::MergedSettings;
 pub use source::{Origin, ServeArgs};
@@ -173,6 +173,8 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         listen_client: client,
         listen_peer: peer,
         listen_admin: admin,
+        cluster_name: settings.cluster_name.clone().unwrap_or_default(),
+        requests: requests(typed)?,
         shows_data_to_anyone: settings.dashboard_data == Some(true),
         redis,
         listen_etcd,
@@ -352,6 +354,23 @@ fn replace_lost_after(typed: &MergedSettings) -> Result<Option<Span>, ConfigErro
             bounded(typed, "replace-lost-disk", time, time.0).map(|time| Some(Span::millis(time.0)))
         }
     }
+}
+
+fn requests(typed: &MergedSettings) -> Result<RequestConfig, ConfigError> {
+    let settings = &typed.settings;
+    let slow_after =
+        match settings.slow_request.unwrap_or(OptionalTimeout::For(Millis(limits::floods::SLOW_REQUEST_MS))) {
+            OptionalTimeout::Never => None,
+            OptionalTimeout::For(time) => Some(Span::millis(bounded(typed, "slow-request", time, time.0)?.0)),
+        };
+    let rate_limits = settings.client_limits.clone().unwrap_or_default().0;
+    if rate_limits.len() > limits::floods::RATE_LIMITS_MAX {
+        let (name, most) = (typed.name("client-limits"), limits::floods::RATE_LIMITS_MAX);
+        return refuse(format!(
+            "{name} has more than {most} limits; `user=*` and `address=*` cover many clients at once"
+        ));
+    }
+    Ok(RequestConfig { slow_after, logs_keys: settings.log_keys != Some(false), rate_limits })
 }
 
 /// Returns the segment size, rounded up to whole pages. A segment must hold the largest entry plus the headers.

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use notation::{Millis, Notation, Peers, Size};
+use notation::{Limits, Millis, Notation, Peers, Size};
 
 use super::logging::LogSinks;
 use super::tls::{ClientCerts, TlsMode, TlsUserNames, TlsVersion};
@@ -74,6 +74,9 @@ settings! {
     /// Name of this node in `status` and member lists
     #[arg(long, env = "RAFTKV_NAME", value_name = "TEXT")]
     name: String,
+    /// Display name of the cluster, shown by the dashboard
+    #[arg(long, env = "RAFTKV_CLUSTER_NAME", value_name = "TEXT")]
+    cluster_name: String,
     /// Initial members of the cluster; must be the same on every node. A node that is not listed joins them if it has both advertised
     /// addresses [default: a single-node cluster]
     #[arg(long, env = "RAFTKV_PEERS", value_parser = reader::<Peers>("peers"), value_name = "ID=CLIENT/PEER,...")]
@@ -215,6 +218,12 @@ settings! {
     /// Write the server log synchronously, blocking the thread that logs [default: false]
     #[arg(long, env = "RAFTKV_LOG_SYNC", value_parser = reader::<bool>("log-sync"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     log_sync: bool,
+    /// Name keys in the log's lines about slow requests, denials and removed ranges [default: true]
+    #[arg(long, env = "RAFTKV_LOG_KEYS", value_parser = reader::<bool>("log-keys"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    log_keys: bool,
+    /// Log the requests that take this long, or `never` [default: 100ms]
+    #[arg(long, env = "RAFTKV_SLOW_REQUEST", value_parser = reader::<OptionalTimeout>("slow-request"), value_name = "TIME")]
+    slow_request: OptionalTimeout,
     /// Size of one segment file of the Raft log; it must hold the largest key and value plus 64KiB [default: 16MiB]
     #[arg(long, env = "RAFTKV_SEGMENT_BYTES", value_parser = reader::<Size>("segment-bytes"), value_name = "SIZE")]
     segment_bytes: Size,
@@ -233,6 +242,9 @@ settings! {
     /// Maximum client connections per IP address, including handshakes; 0 means unlimited [default: 0]
     #[arg(long, env = "RAFTKV_CLIENTS_PER_ADDRESS", value_parser = reader::<u32>("clients-per-address"), value_name = "N")]
     clients_per_address: u32,
+    /// Rates per second that users and addresses may use at this node, such as user=app,requests=1000,address=*,bytes=10MiB [default: none]
+    #[arg(long, env = "RAFTKV_CLIENT_LIMITS", value_parser = reader::<Limits>("client-limits"), value_name = "LIMIT,...")]
+    client_limits: Limits,
     /// Allow core dumps; with `false`, a crash leaves none and only root can attach a debugger or profiler [default: true]
     #[arg(long, env = "RAFTKV_CORE_DUMPS", value_parser = reader::<bool>("core-dumps"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     core_dumps: bool,

@@ -20,6 +20,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("io-threads", "4"),
     ("pool-bytes", "64MiB"),
     ("name", "paris-1"),
+    ("cluster-name", "production"),
     ("join", "127.0.0.1:7401"),
     ("listen-client", "127.0.0.1:7400"),
     ("listen-peer", "127.0.0.1:7401"),

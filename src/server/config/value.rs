@@ -58,6 +58,7 @@ impl Bounds {
             }
             // This also limits how long a read waits for its read permit, even while there is a leader.
             "redis-leader-wait" => Some(Bounds { min: 100, max: limits::REQUEST_DEADLINE_MS_MAX, unit: Unit::Millis }),
+            "slow-request" => Some(Bounds { min: 0, max: 3_600_000, unit: Unit::Millis }),
             "etcd-progress-interval" => Some(Bounds { min: 1_000, max: 3_600_000, unit: Unit::Millis }),
             "etcd-operations-max" => things(1, protocol::transaction::STEPS_MAX as u64, " operations"),
             "etcd-request-bytes-max" => {

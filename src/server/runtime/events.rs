@@ -1,24 +1,29 @@
-//! The recent events of a node: elections, membership changes, snapshots and lost connections.
+//! The recent events of a node: elections, membership changes, snapshots, and the outages of its peers.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
-use diagnostics::{Event, EventKind};
+use diagnostics::{Event, EventKind, Outage};
 use engine::limits::diagnostics::EVENTS_MAX;
+use engine::time::Span;
 use protocol::configuration::Configuration;
+use protocol::NodeId;
 
 use crate::system;
 
 /// Events are rare, and the lock is held only to copy them.
 #[derive(Default)]
-pub(super) struct Events(Mutex<VecDeque<Event>>);
+pub(super) struct Events {
+    events: Mutex<VecDeque<Event>>,
+    outages: Mutex<Vec<Outage>>,
+}
 
 impl Events {
     /// Records an event. The dashboard shows the events of all nodes together, and equal texts once, so a text must name the nodes that it is about.
     pub(super) fn add(&self, kind: EventKind, text: String) {
-        let mut events = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
         if events.len() == EVENTS_MAX {
-            // A flapping connection must not push out the rarer events.
+            // Frequent snapshots must not push out the rarer events.
             let count = |kind| events.iter().filter(|event| event.kind == kind).count();
             let oldest_of_commonest_kind = (0..EVENTS_MAX).rev().max_by_key(|position| count(events[*position].kind));
             events.remove(oldest_of_commonest_kind.unwrap_or(0));
@@ -30,8 +35,35 @@ impl Events {
         member_changes(before, after).for_each(|text| self.add(EventKind::Member, text));
     }
 
+    /// Records that contact with a peer was lost `ago`, unless that is known already.
+    pub(super) fn begin_outage(&self, NodeId(peer): NodeId, ago: Span, is_silent: bool) {
+        let mut outages = self.outages.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(open) = outages.iter_mut().find(|outage| outage.peer == peer && outage.until_ms.is_none()) {
+            open.is_silent &= is_silent;
+            return;
+        }
+        if outages.len() == EVENTS_MAX {
+            // A flapping connection must not push out the start of an outage that still lasts.
+            let oldest_ended = outages.iter().position(|outage| outage.until_ms.is_some());
+            outages.remove(oldest_ended.unwrap_or(0));
+        }
+        let since_ms = system::wall_clock_ms().saturating_sub(ago.as_millis());
+        outages.push(Outage { peer, since_ms, until_ms: None, is_silent });
+    }
+
+    pub(super) fn end_outage(&self, NodeId(peer): NodeId) {
+        let mut outages = self.outages.lock().unwrap_or_else(PoisonError::into_inner);
+        for outage in outages.iter_mut().filter(|outage| outage.peer == peer) {
+            outage.until_ms.get_or_insert_with(system::wall_clock_ms);
+        }
+    }
+
+    pub(super) fn outages(&self) -> Vec<Outage> {
+        self.outages.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     pub(super) fn since(&self, at_ms: u64) -> Vec<Event> {
-        self.0
+        self.events
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .iter()
@@ -64,7 +96,7 @@ mod tests {
     fn frequent_events_do_not_push_out_rare_ones() {
         let events = Events::default();
         events.add(EventKind::Election, "rare".to_owned());
-        (0..3 * EVENTS_MAX).for_each(|number| events.add(EventKind::Connection, number.to_string()));
+        (0..3 * EVENTS_MAX).for_each(|number| events.add(EventKind::Snapshot, number.to_string()));
         events.add(EventKind::Election, "new".to_owned());
         let kept = events.since(0);
         assert_eq!((kept.len(), &*kept[0].text, &*kept[EVENTS_MAX - 2].text), (EVENTS_MAX, "rare", "299"));

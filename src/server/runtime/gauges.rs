@@ -135,6 +135,11 @@ impl Gauges {
         sums(self.counts.iter().flat_map(RequestCounts::requests))
     }
 
+    /// The requests that got an error, by protocol and kind.
+    pub(super) fn failed(&self) -> ByLabels {
+        sums(self.counts.iter().flat_map(RequestCounts::failed))
+    }
+
     /// The errors of all io threads, by protocol and cause.
     pub(super) fn errors(&self) -> ByLabels {
         sums(self.counts.iter().flat_map(RequestCounts::errors))

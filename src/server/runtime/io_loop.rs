@@ -71,6 +71,8 @@ impl IoLoop {
             redis: process.redis.clone(),
             etcd: process.etcd.clone(),
             counts: process.gauges.counts[usize::from(host.number)].clone(),
+            logs: process.live.logs.clone(),
+            rates: process.live.rates.clone(),
             seed: system::random()?,
             wall_clock: system::wall_clock_ms,
         };
@@ -86,6 +88,15 @@ impl IoLoop {
             (client, has_tls)
         };
         self.connections.list().map(with_tls).collect()
+    }
+
+    /// Closes the connections for which `is_selected` holds, and returns their number.
+    pub(super) fn close_clients(&mut self, is_selected: impl Fn(&ClientInfo) -> bool) -> u64 {
+        let selected: Vec<_> = self.connections.list().filter(is_selected).collect();
+        for client in &selected {
+            self.connections.dismiss(client.id, "an operator has closed the connection", &mut self.host);
+        }
+        selected.len() as u64
     }
 
     pub(super) fn take_samples(&mut self) -> Option<Samples> {

@@ -82,7 +82,7 @@ use peers::Peers;
 use process::Process;
 use raft_loop::RaftLoop;
 use running::Server;
-pub use settings::{AdminListen, CertifiedHosts, Config, RedisConfig, TlsConfig, RELOADABLE};
+pub use settings::{AdminListen, CertifiedHosts, Config, RedisConfig, RequestConfig, TlsConfig, RELOADABLE};
 use threads::Place;
 use wal_loop::WalLoop;
 

@@ -6,11 +6,11 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
-use engine::audit::Audited;
+use engine::audit::{AuditResult, Audited};
 use engine::kv::Users;
 use engine::limits;
 use engine::replica::Published;
-use engine::service::{Caller, Identity, Verification};
+use engine::service::{Caller, Identity, RequestLogs, Verification};
 use engine::time::{Span, Time};
 use front::NewPassword;
 use protocol::password::PasswordHash;
@@ -25,6 +25,7 @@ use crate::system;
 /// State shared by the passwords thread and the threads that request verifications.
 pub(super) struct Passwords {
     published: Arc<Published>,
+    logs: Arc<RequestLogs>,
     /// The random key of the fast hash. The key never leaves the process.
     key: hmac::Key,
     /// Fast hashes of verified passwords. The map's key is the stored slow hash, so an old password is not recognised after a change.
@@ -76,11 +77,12 @@ pub(super) fn spawn(process: Arc<Process>) -> io::Result<()> {
 }
 
 impl Passwords {
-    pub(super) fn new(published: Arc<Published>) -> Passwords {
+    pub(super) fn new(published: Arc<Published>, logs: Arc<RequestLogs>) -> Passwords {
         let key = hmac::Key::generate(hmac::HMAC_SHA256, &ring::rand::SystemRandom::new());
         let key = key.expect("the system has given random numbers to this process before");
         Passwords {
             published,
+            logs,
             key,
             recognised: Mutex::default(),
             suspects: Mutex::default(),
@@ -183,7 +185,8 @@ impl Passwords {
         }
         // Do not log an unknown name: it may be a password typed into the wrong field.
         let name = if account.is_some() { &attempt.name } else { "(unknown)" };
-        Audited::begin(name, attempt.address, "login").end("refused", self.published.applied());
+        let audited = Audited::login(name, attempt.address);
+        self.logs.audit.write(system::now(), audited, AuditResult::Refused, self.published.applied());
         Verification::Wrong
     }
 
@@ -259,7 +262,7 @@ mod tests {
 
     #[test]
     fn only_the_current_password_is_recognised_without_hashing_c62() {
-        let passwords = Passwords::new(Arc::new(Published::new(Time(0))));
+        let passwords = Passwords::new(Arc::new(Published::new(Time(0))), Arc::default());
         let hashed = |name, password| {
             let results = ask(&passwords, 1, name, password).expect_err("C-62: it needs a hash");
             passwords.run_next();
@@ -279,7 +282,7 @@ mod tests {
 
     #[test]
     fn a_guessing_host_does_not_block_other_logins_c62() {
-        let passwords = Passwords::new(Arc::new(Published::new(Time(0))));
+        let passwords = Passwords::new(Arc::new(Published::new(Time(0))), Arc::default());
         set_password(&passwords, b"right");
         let guess = |_| ask(&passwords, 1, "app", b"guess").expect_err("it waits");
         let guesses: Vec<_> = (0..limits::LOGINS_WAITING_MAX).map(guess).collect();

@@ -2,6 +2,7 @@
 //! and writes the messages on admitted connections.
 
 mod greeting;
+mod silence;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -9,7 +10,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use diagnostics::EventKind;
 use engine::limits;
 use engine::metrics::{Counter, Recorder};
 use engine::node::arena::Arena;
@@ -43,6 +43,7 @@ use crate::net::stream::Stream;
 use crate::net::tls;
 use crate::system;
 use greeting::refusal_in;
+use silence::Change;
 use watch::Watch;
 
 /// All peer sockets of this node.
@@ -63,6 +64,7 @@ pub(super) struct Peers {
     arena: Arena,
     /// When the arena next releases unused memory.
     settles: Time,
+    next_silence_check: Time,
     /// Connections that want a snapshot; see [`Peers::take_fetchers`].
     fetchers: Vec<Fetcher>,
     throttle: LogThrottle,
@@ -122,6 +124,7 @@ impl Peers {
             spare: Vec::new(),
             arena: Arena::default(),
             settles: Time(0),
+            next_silence_check: Time(0),
             fetchers: Vec::new(),
             throttle: LogThrottle::default(),
             recorder: process.recorder(),
@@ -238,6 +241,9 @@ impl Peers {
         if now >= self.settles {
             self.settles = now + Span::millis(limits::SWEEP_MS);
             self.arena.settle();
+        }
+        if now >= self.next_silence_check {
+            self.check_silence(now);
         }
         while let Some(Call { target, attempt: Attempt { address, again } }) = self.links.call(now) {
             match address.parse() {
@@ -461,7 +467,7 @@ impl Peers {
                     .as_ref()
                     .map(|_| ": established TCP streaming connection with remote peer");
                 info!("connected with node {node}{}", as_etcd.unwrap_or_default());
-                self.add_event(node, "are connected");
+                self.process.events.end_outage(node);
             }
             // Move the connection from this thread's poll to the bulk worker's.
             LinkAction::Snapshot(node) => {
@@ -476,10 +482,25 @@ impl Peers {
         }
     }
 
-    /// Both ends word the event alike, so that the dashboard shows it once.
-    fn add_event(&self, peer: NodeId, what: &str) {
-        let own = self.process.config.id;
-        self.process.events.add(EventKind::Connection, format!("nodes {} and {} {what}", own.min(peer), own.max(peer)));
+    fn check_silence(&mut self, now: Time) {
+        self.next_silence_check = now + silence::CHECK_INTERVAL;
+        let Process { config, events, .. } = &*self.process;
+        for (&node, watch) in &mut self.watches {
+            match watch.silence.check(now, config.election_timeout_min) {
+                None => {}
+                Some(Change::SilentSince(since)) => {
+                    info!(
+                        "node {node} has not answered for {} ms, although its connection is open",
+                        now.since(since).as_millis()
+                    );
+                    events.begin_outage(node, now.since(since), true);
+                }
+                Some(Change::Answers) => {
+                    info!("node {node} answers again");
+                    events.end_outage(node);
+                }
+            }
+        }
     }
 
     fn watch(&mut self, node: NodeId) -> &mut Watch {
@@ -498,7 +519,7 @@ impl Peers {
         match self.links.closed(now, key, replica) {
             Some(Stage::Up(node)) => {
                 info!("lost the connection with node {node}: {why}");
-                self.add_event(node, "lost their connection");
+                self.process.events.begin_outage(node, Span::ZERO, false);
                 if let Some(watch) = self.watches.get_mut(&node) {
                     watch.lost();
                 }

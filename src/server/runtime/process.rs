@@ -80,11 +80,12 @@ impl Process {
         // Clients must not use up the file descriptors that the log and the peers need.
         let for_tls = if config.tls.is_some() { limits::tls::OPEN_FILES_KEPT } else { 0 };
         let kept = limits::OPEN_FILES_KEPT + for_tls + 3 * usize::from(config.io_threads);
+        let live = Live::new(&config);
         Process {
-            live: Live::new(&config),
             redis: Arc::new(redis::Shared::new(config.of_redis(), started, SplitMix64::new(started.0).draw())),
             etcd: Arc::new(etcd::Shared::new(config.of_etcd())),
-            passwords: Passwords::new(published.clone()),
+            passwords: Passwords::new(published.clone(), live.logs.clone()),
+            live,
             published,
             metrics: Metrics::default(),
             gauges: Gauges::new(started, config.io_threads, config.credits),

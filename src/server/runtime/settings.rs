@@ -5,13 +5,15 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use diagnostics::Limit;
 use engine::limits;
 use engine::limits::memory::{Budgets, FrontEndMemory};
 use engine::node::start_history::Starts;
 use engine::raft::Tuning;
 use engine::replica::{self, ReadsBy};
+use engine::service::RequestLogs;
 use engine::time::Span;
-use front::{etcd, redis};
+use front::{etcd, redis, RateLimits};
 use protocol::format::{ClusterIdentity, Life, Member};
 use protocol::roster::Description;
 use protocol::{ClusterId, Incarnation, NodeId};
@@ -30,6 +32,8 @@ pub struct Config {
     pub id: NodeId,
     /// A human-readable name; may be empty.
     pub name: String,
+    /// The name of the cluster on the dashboard; may be empty.
+    pub cluster_name: String,
     /// The directory with the node's files (C-123).
     pub data: PathBuf,
     /// Present if the node was started with etcd's flags. Its data directory then replaces `id`, `members` and `join`.
@@ -90,6 +94,7 @@ pub struct Config {
     pub credits: u32,
     /// The maximum number of client connections from one IP address; 0 means unlimited.
     pub clients_per_address: u32,
+    pub requests: RequestConfig,
     /// Whether core dumps are allowed.
     pub may_dump_core: bool,
     /// The process's memory limit in bytes, if the system reports one.
@@ -117,6 +122,9 @@ pub const RELOADABLE: &[&str] = &[
     "cluster-level",
     "reads",
     "log",
+    "log-keys",
+    "slow-request",
+    "client-limits",
     "key-bytes-max",
     "value-bytes-max",
     "state-bytes-max",
@@ -277,6 +285,7 @@ impl Config {
         let differs = [
             ("id", is_native && self.id != new.id),
             ("name", self.name != new.name),
+            ("cluster-name", self.cluster_name != new.cluster_name),
             ("data", self.data != new.data),
             ("peers", is_native && self.members != new.members),
             ("join", is_native && self.join != new.join),
@@ -303,6 +312,9 @@ impl Config {
             ("log-file or log-sinks", self.logging.sinks != new.logging.sinks),
             ("log-pattern", self.logging.pattern != new.logging.pattern),
             ("log-sync", self.logging.synchronous != new.logging.synchronous),
+            ("log-keys", self.requests.logs_keys != new.requests.logs_keys),
+            ("slow-request", self.requests.slow_after != new.requests.slow_after),
+            ("client-limits", self.requests.rate_limits != new.requests.rate_limits),
             ("segment-bytes", self.segment_bytes != new.segment_bytes),
             ("direct-io", self.is_direct_io != new.is_direct_io),
             ("key-bytes-max", self.key_bytes_max != new.key_bytes_max),
@@ -370,6 +382,8 @@ pub(super) struct Live {
     history_min_age: AtomicU64,
     is_level_held: AtomicBool,
     reads_by: AtomicU8,
+    pub(super) logs: Arc<RequestLogs>,
+    pub(super) rates: Arc<RateLimits>,
     /// Settings that have changed, and take effect only at a restart.
     awaiting_restart: Mutex<Vec<&'static str>>,
     /// The reason why the last reload was rejected.
@@ -379,7 +393,9 @@ pub(super) struct Live {
 impl Live {
     pub(super) fn new(config: &Config) -> Live {
         let (key, value) = (config.key_bytes_max, config.value_bytes_max);
-        Live {
+        let live = Live {
+            logs: Arc::default(),
+            rates: Arc::default(),
             key_bytes_max: AtomicUsize::new(key),
             value_bytes_max: AtomicUsize::new(value),
             state_bytes_max: AtomicU64::new(config.state_bytes_max),
@@ -389,7 +405,15 @@ impl Live {
             reads_by: AtomicU8::new(config.reads_by as u8),
             awaiting_restart: Mutex::default(),
             rejected_reload: Mutex::default(),
-        }
+        };
+        live.set_requests(&config.requests);
+        live
+    }
+
+    fn set_requests(&self, RequestConfig { slow_after, logs_keys, rate_limits }: &RequestConfig) {
+        self.logs.slow.set_threshold(*slow_after);
+        self.logs.set_shows_keys(*logs_keys);
+        self.rates.configure(rate_limits);
     }
 
     /// Longest key that can be created.
@@ -467,7 +491,16 @@ impl Live {
         self.history_min_age.store(new.history_min_age.0, Ordering::Relaxed);
         self.is_level_held.store(new.is_level_held, Ordering::Relaxed);
         self.reads_by.store(new.reads_by as u8, Ordering::Relaxed);
+        self.set_requests(&new.requests);
     }
+}
+
+/// The settings `slow-request`, `log-keys` and `client-limits`.
+#[derive(Clone, Debug)]
+pub struct RequestConfig {
+    pub slow_after: Option<Span>,
+    pub logs_keys: bool,
+    pub rate_limits: Vec<Limit>,
 }
 
 #[derive(Clone, Debug, Default)]

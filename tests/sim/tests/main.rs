@@ -2,6 +2,7 @@
 
 mod deployments;
 mod etcd;
+mod floods;
 mod fuzz;
 mod linearizability;
 mod model_check;

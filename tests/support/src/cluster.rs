@@ -11,14 +11,14 @@ use engine::node::download::BackupPart;
 use engine::pool::Pool;
 use engine::raft::{self, Tuning};
 use engine::replica::{self, ConnectionId, Effects, Input, Recovered, Replica, ReplyTo, Request, SnapshotFile};
-use engine::service::Caller;
+use engine::service::{Caller, RequestLogs};
 use engine::time::{Span, Time};
-use front::{etcd, Accepted, Connections, Protocol, Settings};
+use front::{etcd, Accepted, Connections, Protocol, RateLimits, Settings};
 use protocol::command::Command;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::{ClusterId, Entry, Incarnation, LogTime, NodeId, UserId};
 
-use crate::memory::{unlimited, MemoryHost};
+use crate::memory::{unlimited, MemoryHost, MemorySocket};
 use crate::rig::WALL_CLOCK_MS;
 
 /// The contents of every snapshot file that a client saves.
@@ -31,6 +31,9 @@ pub const NO_IO_LOOP: u16 = 1;
 pub struct MemoryCluster {
     pub now: Time,
     pub nodes: Vec<Node>,
+    /// All nodes share these, as the io threads of one node would.
+    pub logs: Arc<RequestLogs>,
+    pub rates: Arc<RateLimits>,
 }
 
 pub struct Node {
@@ -39,6 +42,9 @@ pub struct Node {
     pub host: MemoryHost,
     /// No message of another node reaches this one, and none leaves it.
     pub is_cut_off: bool,
+    /// No append becomes durable.
+    pub is_disk_stalled: bool,
+    appends: Vec<raft::Append>,
 }
 
 /// A client's connection to one node.
@@ -51,14 +57,15 @@ pub struct Socket {
 impl MemoryCluster {
     /// Forms a cluster whose leader is node 0 and whose history is on.
     pub fn new(size: u32) -> MemoryCluster {
-        let mut nodes: Vec<Node> = (0..size).map(|id| Node::new(id, size)).collect();
+        let shared = unlimited(1024);
+        let mut nodes: Vec<Node> = (0..size).map(|id| Node::new(id, size, shared.clone())).collect();
         for from in 0..nodes.len() {
             let hello = nodes[from].replica.hello();
             for (_, node) in nodes.iter_mut().enumerate().filter(|(to, _)| *to != from) {
                 node.replica.step(Time(0), Input::Connected(hello.clone()));
             }
         }
-        let mut cluster = MemoryCluster { now: Time(0), nodes };
+        let mut cluster = MemoryCluster { now: Time(0), nodes, logs: shared.logs, rates: shared.rates };
         cluster.pass(Span::secs(1));
         assert!(cluster.nodes.iter().all(|node| node.replica.store().history_bounds().is_some()));
         assert_eq!(cluster.nodes[0].replica.published().leader(), Some(NodeId(0)));
@@ -81,6 +88,17 @@ impl MemoryCluster {
         let Node { front, host, .. } = &mut self.nodes[node];
         host.socket(id).input.extend(bytes);
         front.readable(id, false);
+    }
+
+    /// The server's end of a connection.
+    pub fn socket(&mut self, Socket { node, id }: Socket) -> &mut MemorySocket {
+        self.nodes[node].host.socket(id)
+    }
+
+    /// Reports to the node that its socket can be read and written. `is_ending` says that the client has hung up.
+    pub fn notify(&mut self, Socket { node, id }: Socket, is_ending: bool) {
+        self.nodes[node].front.readable(id, is_ending);
+        self.nodes[node].front.writable(id);
     }
 
     /// Takes the bytes that the node has sent.
@@ -120,13 +138,12 @@ impl MemoryCluster {
 
     /// Runs all nodes until none has work left.
     pub fn settle(&mut self) {
-        let mut is_busy = true;
-        while is_busy {
-            is_busy = false;
-            for node in 0..self.nodes.len() {
-                is_busy |= self.run(node);
-            }
-        }
+        while self.run_once() {}
+    }
+
+    /// Runs one iteration of every node. Returns whether another one may have work.
+    pub fn run_once(&mut self) -> bool {
+        (0..self.nodes.len()).filter(|node| self.run(*node)).count() > 0
     }
 
     /// Runs one iteration of a node's threads. Returns whether another one may have work.
@@ -154,7 +171,7 @@ impl MemoryCluster {
 }
 
 impl Node {
-    fn new(id: u32, size: u32) -> Node {
+    fn new(id: u32, size: u32, shared: Settings) -> Node {
         let no_cluster = ClusterIdentity { cluster: ClusterId(0), members: Vec::new() };
         let log = raft::Recovered::empty(&no_cluster);
         let recovered = Recovered { identity: None, log, snapshot: None, user_changes: Vec::new() };
@@ -166,11 +183,11 @@ impl Node {
         // The etcd port has the least memory that it can have.
         let etcd = Arc::new(etcd::Shared::new(etcd::Settings { node, budget_bytes: 0, ..Default::default() }));
         let login_timeout = Span::secs(5);
-        let settings = Settings { node, etcd, login_timeout, ..unlimited(1024) };
+        let settings = Settings { node, etcd, login_timeout, ..shared };
         let buffers = Pool::new(1 << 26).buffers();
         let front = Connections::new(settings, replica.published(), reader, buffers, Metrics::default().recorder());
         let host = MemoryHost { published: Some(replica.published()), ..MemoryHost::default() };
-        Node { replica, front, host, is_cut_off: false }
+        Node { replica, front, host, is_cut_off: false, is_disk_stalled: false, appends: Vec::new() }
     }
 
     /// Leaves the messages for other nodes in `effects`. Returns whether another iteration may have work.
@@ -185,8 +202,10 @@ impl Node {
 
         replica.effects(now, effects);
         assert_eq!(effects.stop, None);
-        let has_stored = effects.append.is_some() || effects.take_snapshot.is_some();
-        if let Some(append) = effects.append.take() {
+        self.appends.extend(effects.append.take());
+        let durable = if self.is_disk_stalled { Vec::new() } else { std::mem::take(&mut self.appends) };
+        let has_stored = !durable.is_empty() || effects.take_snapshot.is_some();
+        for append in durable {
             replica.step(now, Input::Persisted { sequence: append.sequence, queue_us: 0, sync_us: 0 });
             effects.messages.extend(append.waiting);
         }

@@ -33,6 +33,8 @@ pub fn unlimited(credits: u32) -> Settings {
         redis: Arc::new(redis::Shared::new(redis, Time(0), 0)),
         etcd: Arc::default(),
         counts: Default::default(),
+        logs: Arc::default(),
+        rates: Arc::default(),
         seed: 0,
         wall_clock: || 0,
     }

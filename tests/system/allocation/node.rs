@@ -164,7 +164,14 @@ impl Counted {
             let redis = format!("--listen-redis=127.0.0.1:{}", cluster.ports.redis(node));
             // Prevent snapshots and elections during the measurement.
             let calm = ["--snapshot-log-bytes=1GiB", "--election-timeout=20s"];
-            cluster.set_flags(&[&redis, "--redis-leader-wait=20s", "--log=warn", calm[0], calm[1]]);
+            cluster.set_flags(&[
+                &redis,
+                "--redis-leader-wait=20s",
+                "--log=warn",
+                "--slow-request=never",
+                calm[0],
+                calm[1],
+            ]);
             let path = cluster.dir.join(format!("counts-{node}"));
             let counts = Counts::create(&path);
             let mut command = again::as_node(&cluster, node);

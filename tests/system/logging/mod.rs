@@ -240,10 +240,12 @@ fn a_server_starts_a_new_line_after_a_partial_line() {
     fs::remove_dir_all(logs(name)).expect("removed");
 }
 
-/// Even at trace level, lines mention nodes and indexes but never keys or values.
+/// Even at trace level, and with every request counted as slow, lines mention no keys or values.
 #[test]
-fn keys_and_values_are_never_logged() {
-    let flags = ["--log", "trace", "--value-bytes-max", "4KiB"].map(String::from).to_vec();
+fn without_log_keys_no_key_or_value_is_logged() {
+    let flags = ["--log", "trace", "--value-bytes-max", "4KiB", "--log-keys=false", "--slow-request=0ms"]
+        .map(String::from)
+        .to_vec();
     let setup = Setup { flags, ..Setup::default() };
     let mut cluster = Cluster::prepare("log-secrets", 3, setup);
     cluster.start_all();

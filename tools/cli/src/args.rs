@@ -12,9 +12,11 @@ use protocol::{Sequence, SessionId};
 
 use crate::access::AccessArgs;
 use crate::certificate::CertificateArgs;
+use crate::clients::ClientsArgs;
 use crate::history::HistoryVerb;
 use crate::lease::LeaseId;
 use crate::role::RoleVerb;
+use crate::top::TopArgs;
 use crate::usage::UsageArgs;
 use crate::user::UserVerb;
 use crate::{examples, lease};
@@ -246,16 +248,12 @@ pub enum ClientCommand {
     /// Show which prefixes and keys fill the store
     #[command(before_help = examples::USAGE)]
     Usage(UsageArgs),
-    /// Show request rates, the hottest keys and the busiest clients
+    /// Show request rates, hot keys, costly clients and slow requests
     #[command(before_help = examples::TOP)]
-    Top {
-        /// Print one report instead of redrawing the terminal
-        #[arg(long)]
-        once: bool,
-    },
-    /// List the client connections of all nodes
+    Top(TopArgs),
+    /// List, close or limit the clients of all nodes
     #[command(before_help = examples::CLIENTS)]
-    Clients,
+    Clients(ClientsArgs),
     /// Check whether a cluster and its machines are fit
     #[command(before_help = examples::DOCTOR)]
     Doctor {

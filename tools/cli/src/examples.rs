@@ -317,13 +317,32 @@ pub(crate) const TOP: &str = "\
 Examples:
   raftkv top                         redraws every second; Ctrl-C ends it
   raftkv top --once                  one report, as in a pipe
+  raftkv top --slow                  the last slow requests, and why they were
   raftkv top -o json | jq .keys      for scripts";
 
 pub(crate) const CLIENTS: &str = "\
 Examples:
   raftkv clients                     exit code 9 if a node does not answer
   raftkv clients -o json | jq '.clients[] | select(.tls | not)'
-                                     who would be locked out by requiring TLS";
+                                     who would be locked out by requiring TLS
+  raftkv clients limit user=app requests=100
+                                     slow a client that floods
+  raftkv clients close address=10.0.0.7";
+
+pub(crate) const CLIENTS_CLOSE: &str = "\
+Examples:
+  raftkv clients close user=app      on all nodes; the clients may reconnect
+  raftkv clients close user=app address=10.0.0.7
+  raftkv clients close id=1-96       `raftkv clients --each` lists the ids";
+
+pub(crate) const CLIENTS_LIMIT: &str = "\
+Examples:
+  raftkv clients limit user=app requests=100
+  raftkv clients limit address=10.0.0.7 bytes=1MiB
+  raftkv clients limit 'address=*' requests=5000
+                                     each address that has no limit of its own
+  raftkv clients limit user=app unlimited
+  raftkv clients limit               show the limits of each node";
 
 pub(crate) const DOCTOR: &str = "\
 Examples:

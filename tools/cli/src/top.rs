@@ -1,10 +1,13 @@
-//! `raftkv top`: shows the rates of all nodes, the hottest keys and the busiest clients.
+//! `raftkv top`: shows the rates of all nodes, the hottest keys and the costliest clients.
+
+mod slow;
 
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::{Args, ValueEnum};
 use client::Client;
-use diagnostics::{Percentiles, Query, Sample, Top};
+use diagnostics::{BusyClient, Percentiles, Query, Sample, SlowRequests, Top};
 
 use crate::args::{Globals, Output};
 use crate::report::Report;
@@ -18,25 +21,54 @@ const ATTEMPTS_MAX: usize = 3;
 /// The number of keys and of clients that are shown.
 const ROWS: usize = 10;
 
+#[derive(Args, Clone, Debug)]
+pub struct TopArgs {
+    /// Print one report instead of redrawing the terminal
+    #[arg(long)]
+    once: bool,
+    /// Rank the clients by their estimated cost, or by their number of requests
+    #[arg(long, value_enum, default_value_t = Ranking::Cost, value_name = "ORDER")]
+    by: Ranking,
+    /// List the last hundred slow requests instead
+    #[arg(long, conflicts_with = "by")]
+    slow: bool,
+}
+
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+enum Ranking {
+    Cost,
+    Count,
+}
+
 /// Redraws a terminal until the process is interrupted. Otherwise prints one report.
-pub(crate) fn run(client: &mut Client, globals: &Globals, once: bool) -> Result<ExitCode, Report> {
+pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &TopArgs) -> Result<ExitCode, Report> {
     let mut source = Source::choose(client, globals)?;
+    if arguments.slow {
+        let slow: SlowRequests = source.ask(&Query::Slow)?;
+        reports::note_missing(globals, &slow.missing);
+        return output::show(globals, &slow::view(&slow), &reports::as_json(&slow));
+    }
+    // An older node has no list of slow requests.
+    let text_of = |source: &mut Source<'_>, top: &Top, rows| {
+        let slow = source.ask(&Query::Slow).ok().and_then(|slow| slow::summary(&slow));
+        [view(top, arguments.by, rows)].into_iter().chain(slow).collect::<Vec<_>>().join("\n\n")
+    };
     let mut top: Top = source.ask(&Query::Top)?;
-    if once || globals.output == Output::Json || !output::is_screen(&std::io::stdout()) {
+    if arguments.once || globals.output == Output::Json || !output::is_screen(&std::io::stdout()) {
         for _ in 0..ATTEMPTS_MAX {
             if top.is_starting {
                 std::thread::sleep(INTERVAL);
                 top = source.ask(&Query::Top)?;
             }
         }
-        return output::show(globals, &view(&top, ROWS), &reports::as_json(&top));
+        return output::show(globals, &text_of(&mut source, &top, ROWS), &reports::as_json(&top));
     }
     let (screen, mut next) = (output::check(Screen::enter())?, Ok(top));
     loop {
         let lines = rustix::termios::tcgetwinsize(std::io::stdout()).map_or(0, |size| usize::from(size.ws_row));
         let text = next.as_ref().map_or_else(Report::text, |top| {
-            let left = lines.saturating_sub(top.nodes.len() + 2 * top.missing.len() + 7);
-            view(top, if lines == 0 { ROWS } else { (left / 2).max(1) })
+            let left = lines.saturating_sub(top.nodes.len() + 2 * top.missing.len() + 9);
+            text_of(&mut source, top, if lines == 0 { ROWS } else { (left / 2).max(1) })
         });
         output::check(screen.draw(&text))?;
         std::thread::sleep(INTERVAL);
@@ -49,7 +81,22 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, once: bool) -> Result<
     }
 }
 
-fn view(top: &Top, rows: usize) -> String {
+fn view_clients(clients: &[BusyClient]) -> String {
+    let row = |client: &BusyClient| {
+        let rates = [
+            format!("{:.0}%", 100.0 * client.cost_share),
+            format!("{:.0}", client.requests_per_second),
+            reports::bytes(client.bytes_per_second as u64),
+            format!("{:.0}", client.visits_per_second),
+        ];
+        let host = format!("{}{}", client.host, if client.is_limited { " (limited)" } else { "" });
+        rates.into_iter().chain([&client.protocol, &client.user, &host].map(|name| text::printable(name))).collect()
+    };
+    let heading = ["cost", "requests/s", "bytes/s", "scanned/s", "protocol", "user", "address"];
+    table::fitted(&heading, &[0, 1, 2, 3], clients.iter().map(row).collect())
+}
+
+fn view(top: &Top, ranking: Ranking, rows: usize) -> String {
     let rate = |rate: f64| format!("{rate:.0}");
     let node = |(node, sample): (&u32, &Sample)| {
         let of = |kind: &str| f64::from(sample.kinds.get(kind).copied().unwrap_or(0.0));
@@ -76,17 +123,13 @@ fn view(top: &Top, rows: usize) -> String {
         .iter()
         .take(rows)
         .map(|key| vec![rate(key.reads_per_second), rate(key.writes_per_second), text::show(&key.key.0)]);
-    let clients = top.clients.iter().take(rows).map(|client| {
-        let names = [&client.protocol, &client.user, &client.host].map(|name| text::printable(name));
-        [rate(client.requests_per_second)].into_iter().chain(names).collect()
-    });
+    // An older node ranks by count only.
+    let clients = if ranking == Ranking::Count || top.costliest.is_empty() { &top.clients } else { &top.costliest };
     parts.push(match top.keys.is_empty() {
         true if top.is_starting => "sampling requests ...".to_owned(),
         true => "no key was read or written in the last second".to_owned(),
         false => table::fitted(&["reads/s", "writes/s", "hottest keys (sampled)"], &[0, 1], keys.collect()),
     });
-    parts.extend((!top.clients.is_empty()).then(|| {
-        table::fitted(&["requests/s", "protocol", "user", "busiest clients (sampled)"], &[0], clients.collect())
-    }));
+    parts.extend((!clients.is_empty()).then(|| view_clients(&clients[..clients.len().min(rows)])));
     parts.join("\n\n")
 }

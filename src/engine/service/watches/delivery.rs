@@ -150,6 +150,7 @@ impl Service {
             sabotage!(WatchOutlivesPermission, self.watches.denied_user(id, &mut connection.caller, users), None);
         let Some(user) = denied else { return true };
         self.end_watch(id);
+        self.audit_denial(connection, "watch", None);
         respond(id.tag(), Response::Refused(Refusal::may_not_read(users, user)));
         false
     }

@@ -223,7 +223,11 @@ impl<'a> Context<'a> {
     #[inline]
     pub fn check_read(&mut self, range: KeyRange<'_>) -> Result<(), Status> {
         let is_permitted = self.connection.caller.may_read(self.pinned.users(), range.keys());
-        is_permitted.then_some(()).ok_or(Status::PERMISSION_DENIED)
+        if is_permitted {
+            return Ok(());
+        }
+        self.service.audit_denial(self.connection, "read", Some(range.keys()));
+        Err(Status::PERMISSION_DENIED)
     }
 
     pub fn check_unconfirmed_read(&mut self, range: KeyRange<'_>) -> Result<(), Status> {
@@ -273,9 +277,10 @@ impl<'a> Context<'a> {
         self.submit_audited(number, route, user, None)
     }
 
-    /// Like [`Context::submit`]. If the decoded `command` is administrative, its result gets a line in the audit log.
+    /// Like [`Context::submit`]. If the decoded `command` is administrative or removes a range, its result gets a line in
+    /// the audit log.
     #[inline]
-    fn submit_audited(
+    pub fn submit_audited(
         &mut self,
         number: u32,
         route: Route,
@@ -286,7 +291,9 @@ impl<'a> Context<'a> {
         let may_renew = || Command::keeps_leases(&self.scratch.command) && self.service.may_renew();
         (self.service.may_write() || may_renew()).then_some(()).ok_or(Halt::Paused)?;
         let user = user.or_else(|| self.service.writer(self.connection)).ok_or(Status::NO_LEADER)?;
-        let (call, body) = (self.call(number), &self.scratch.command[..]);
+        // A call times its own operation. The others are the renewals of a stream, which is not timed.
+        let call = Call { operation: (number > 0).then_some("LeaseKeepAlive"), ..self.call(number) };
+        let body = &self.scratch.command[..];
         let write =
             Write { body, checksum: Entry::checksum(body), session: SessionId(0), sequence: Sequence(0), route };
         self.service.submit_audited(self.connection, call, user, write, command);

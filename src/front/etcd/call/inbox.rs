@@ -80,6 +80,18 @@ impl Inbox {
         Ok((length, length.saturating_sub(body.len())))
     }
 
+    /// The length of the request, once that is known.
+    pub fn announced(&self, is_grpc: bool, content_length: Option<u64>) -> Option<usize> {
+        if self.is_ended {
+            return Some(self.body.len());
+        }
+        if !is_grpc {
+            return Some(content_length.map_or(self.body.len(), |length| length.min(JSON_BYTES_MAX as u64) as usize));
+        }
+        let [_, length @ ..] = *self.body.first_chunk::<PREFIX_BYTES>()?;
+        Some(PREFIX_BYTES + (u32::from_be_bytes(length) as usize).min(MESSAGE_BYTES_MAX))
+    }
+
     /// The unchecked bytes of the first gRPC message.
     #[inline]
     pub fn peek(&self) -> Option<&[u8]> {

@@ -8,9 +8,11 @@ pub mod inbox;
 pub mod open;
 pub mod pool;
 pub mod reply;
+mod timing;
 pub mod work;
 
 use engine::service::Identity;
+use engine::slow::{Ending, Timer};
 use engine::time::Time;
 use protocol::Index;
 
@@ -28,6 +30,7 @@ use crate::etcd::watch::Watches;
 use crate::etcd::wire::json;
 use crate::etcd::{metrics, pages};
 use crate::http::{ErrorCode, Head, StreamId, Transport};
+use crate::rates::Pass;
 use crate::RequestKind;
 
 const GRPC: Head = Head { status: 200, content_type: "application/grpc", length: None };
@@ -67,6 +70,13 @@ pub struct Call {
     /// The memory that is counted for the call.
     pub counted: usize,
     pub is_ready: bool,
+    /// It runs from the end of the request.
+    pub timer: Timer,
+    pub ending: Ending,
+    /// The call was reported as pending.
+    is_reported: bool,
+    reply_bytes: usize,
+    pub pass: Pass,
 }
 
 /// The connection as a call needs it.
@@ -89,6 +99,7 @@ impl Call {
         (self.failure, self.login, self.collected, self.stalled_since, self.counted) = Default::default();
         (self.is_answered, self.has_head, self.is_mid_message, self.is_ready, self.is_held) = Default::default();
         self.compacted = None;
+        (self.timer, self.ending, self.is_reported, self.reply_bytes, self.pass) = Default::default();
     }
 
     #[inline]
@@ -188,7 +199,8 @@ impl Call {
         self.reply.bytes.extend(body.bytes());
         self.deadline = None;
         // A further error can only reset the stream.
-        (self.collected, self.login, self.is_answered, self.is_mid_message) = (None, Some(Identity::NONE), true, true);
+        self.login.get_or_insert(Identity::NONE);
+        (self.collected, self.is_answered, self.is_mid_message) = (None, true, true);
         self.run(context, line)
     }
 
@@ -203,6 +215,7 @@ impl Call {
             self.reply.clear();
             return handled;
         }
+        self.reply_bytes += length;
         if self.headers.is_grpc {
             let length = u32::try_from(length)
                 .ok()

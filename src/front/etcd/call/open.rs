@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use engine::service::{Response, Tag};
+use engine::slow::Timer;
 use engine::time::Time;
 
 use super::admission::Sweep;
@@ -38,6 +39,8 @@ pub struct Intake<'a> {
     pub pool: &'a mut Pool,
     pub settings: &'a Settings,
     pub now: Time,
+    /// The time at which the input was received.
+    pub received: Time,
     pub is_http2: bool,
     /// The status with which new calls are refused, if they are.
     pub refusal: Option<Status>,
@@ -143,7 +146,10 @@ impl Requests for Intake<'_> {
                 wake(call, ready);
             }
             (Event::Ended | Event::Unblocked, Some(call)) => {
-                call.inbox.is_ended |= event == Event::Ended;
+                if event == Event::Ended {
+                    call.inbox.is_ended = true;
+                    call.timer = Timer::new(self.received);
+                }
                 wake(call, ready);
             }
         }

@@ -85,6 +85,16 @@ impl Pool {
         )))
     }
 
+    /// Refuses a call that would wait for its rate limit while the node is short of memory for calls. Waiting calls must
+    /// leave the other half to clients without a limit (C-143).
+    pub fn check_waiting(&self) -> Result<(), Status> {
+        let half = self.budget.held_max / 2;
+        if self.held.total() <= half && self.calls.total() <= half / BUDGET_BYTES_PER_CALL {
+            return Ok(());
+        }
+        Err(exhausted("this client has a rate limit, and too many calls wait: make fewer calls at once"))
+    }
+
     /// The memory that a reply may take in addition to what is held.
     pub fn room(&self) -> usize {
         self.budget.held_max.saturating_sub(self.held.total())

@@ -128,10 +128,11 @@ pub fn run(
         let started = match build(context, &mut builder)? {
             Some(mode) => context.read(0, Query::Transaction(builder.transaction()), mode),
             None => {
-                context.encode(&Command::Transaction(builder.transaction()));
+                let command = Command::Transaction(builder.transaction());
+                context.encode(&command);
                 let fits = context.scratch.command.len() <= WRITE_BYTES_MAX + KEY_BYTES_MAX;
                 fits.then_some(()).ok_or(Status::TOO_LARGE)?;
-                context.submit(0, Route::ForwardAndApply, None)
+                context.submit_audited(0, Route::ForwardAndApply, None, Some(&command))
             }
         };
         context.scratch.transaction = builder;

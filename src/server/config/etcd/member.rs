@@ -69,12 +69,8 @@ pub fn founder(args: &EtcdArgs) -> Result<Identity, ConfigError> {
     let given = Given::read(args)?;
     let EtcdMember { data_dir, peer_urls, initial_cluster, .. } = read(&given)?;
     let own = Url::first(&peer_urls);
-    let of_member = |(id, member): (u32, &InitialMember)| Member {
-        id: NodeId(id),
-        peer_address: Url::first(&member.peer_urls).address.clone(),
-        ..Member::default()
-    };
-    let members: Vec<Member> = (0..).zip(&initial_cluster).map(of_member).collect();
+    let addresses = initial_cluster.iter().map(|member| Url::first(&member.peer_urls).address.clone());
+    let members = enrolment::founders(addresses.collect());
     let Some(id) = members.iter().find(|member| member.peer_address == own.address).map(|member| member.id) else {
         return refuse(format!(
             "--initial-cluster does not list {}, this member's --initial-advertise-peer-urls",

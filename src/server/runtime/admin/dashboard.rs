@@ -22,6 +22,8 @@ const SCRIPT: &str = concat!(
     include_str!("dashboard/plot.js"),
     include_str!("dashboard/timeline.js"),
     include_str!("dashboard/views.js"),
+    include_str!("dashboard/diff.js"),
+    include_str!("dashboard/keys.js"),
     include_str!("dashboard/main.js"),
 );
 
@@ -49,6 +51,10 @@ pub(super) fn ask(
     respond: Box<dyn FnOnce(Answer) + Send>,
 ) -> Option<Answer> {
     let query = match format!("{}?{}", request.path.trim_start_matches("/api/"), request.query).parse::<Query>() {
+        // Any web page can make a browser send this request, with the browser's credentials (C-93).
+        Ok(Query::Order(_)) => {
+            return Some(Answer::text(Status::BadRequest, "the admin port changes nothing\n".to_owned()))
+        }
         Ok(query) => query,
         Err(why) => return Some(Answer::text(Status::BadRequest, why + "\n")),
     };

@@ -1,13 +1,17 @@
-//! Decides who may see a report.
+//! Decides who may see a report, and audits denials and orders.
 
 use std::sync::Arc;
 
+use diagnostics::{Order, Query};
+use engine::audit::{AuditResult, Audited};
 use engine::kv::Users;
 use engine::service::{Caller, Keys, Refusal};
 use protocol::reply::{Reason, Role};
 use protocol::UserId;
 
+use super::Reported;
 use crate::runtime::process::Process;
+use crate::system;
 
 /// The client that has sent a query, with the newest users that this node knows.
 pub(super) struct Asker {
@@ -51,4 +55,21 @@ impl Asker {
     pub(super) fn may_read(&mut self, pinned: &Users, key: &[u8]) -> bool {
         !self.lacks_users && [pinned, &self.users].into_iter().all(|users| self.caller.may_read(users, Keys::One(key)))
     }
+}
+
+/// Writes the audit line of a query that was denied, or that has changed something (C-141).
+pub(super) fn audit(process: &Process, query: &Query, mut caller: Caller, reported: &Reported) {
+    let result = match (reported, query) {
+        (Err(refusal), _) if refusal.reason() == Reason::Denied => AuditResult::Denied,
+        (Ok(_), Query::Order(order)) if *order != Order::ShowLimits => AuditResult::Done,
+        _ => return,
+    };
+    let action = match query {
+        Query::Order(order) => order.to_string(),
+        // The parameters of a report may be keys.
+        _ => format!("report {}", query.to_string().split('?').next().unwrap_or_default()),
+    };
+    let users = process.published.users.known().users;
+    let audited = Audited::begin(users.name_of(caller.user(&users)), caller.address, action);
+    process.live.logs.audit.write(system::now(), audited, result, process.published.applied());
 }

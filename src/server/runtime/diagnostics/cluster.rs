@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use diagnostics::{Clients, Fitness, Machine, Missing, NodeOverview, Overview, PeerDistance, Problem, Query, Top};
+use diagnostics::{
+    judge_outages, Clients, Fitness, Machine, Missing, NodeOverview, Ordered, Overview, PeerDistance, Problem, Query,
+    SlowRequests, Top,
+};
 use engine::kv::Reader;
 use engine::metrics::Measure;
 use engine::service::{Caller, Refusal};
@@ -37,10 +40,21 @@ impl Survey {
     }
 
     pub(super) fn report(&mut self, query: &Query, caller: Caller) -> Reported {
+        let giver = caller.address;
         let mut asker = Asker::new(&self.process, caller)?;
         Ok(match query {
             Query::Overview { seconds } => to_json(&self.overview(*seconds)),
-            Query::Clients => asker.check_admin().map(|()| to_json(&self.clients()))?,
+            Query::Clients { each } => asker.check_admin().map(|()| to_json(&self.clients(*each)))?,
+            Query::Slow => {
+                asker.check_admin()?;
+                let (nodes, missing) = self.gather(&Query::NodeSlow);
+                to_json(&SlowRequests::of(self.process.config.id.0, nodes, missing))
+            }
+            Query::Order(order) => {
+                asker.check_admin()?;
+                let (nodes, missing) = self.gather(&Query::NodeOrder { order: order.clone(), giver });
+                to_json(&Ordered { nodes: nodes.into_iter().collect(), missing })
+            }
             Query::Top => asker
                 .check_admin()
                 .map(|()| self.gather(&Query::NodeActivity))
@@ -85,8 +99,8 @@ impl Survey {
         (reports, missing)
     }
 
-    fn clients(&mut self) -> Clients {
-        let (nodes, missing) = self.gather::<Clients>(&Query::NodeClients);
+    fn clients(&mut self, each: bool) -> Clients {
+        let (nodes, missing) = self.gather::<Clients>(&Query::NodeClients { each });
         let omitted = nodes.iter().map(|(_, node)| node.omitted).sum();
         Clients { clients: nodes.into_iter().flat_map(|(_, node)| node.clients).collect(), omitted, missing }
     }
@@ -100,7 +114,7 @@ impl Survey {
     }
 
     fn overview(&mut self, seconds: u64) -> Overview {
-        let mut members = self.process.members(system::now());
+        let (mut members, now_ms) = (self.process.members(system::now()), system::wall_clock_ms());
         let (mut nodes, mut details) = (Vec::new(), Vec::new());
         for (id, answer) in self.peers.ask_all(&self.process, &Query::NodeDetails { seconds }) {
             details.push(answer.as_ref().ok().and_then(|answer| serde_json::from_str(&answer.json).ok()));
@@ -126,16 +140,18 @@ impl Survey {
             }
         }
         let committed = health::committed(&nodes);
+        let with_details = |(node, details)| NodeOverview { details, ..summary(node, &members, committed) };
+        let mut summaries: Vec<_> = nodes.iter().zip(details).map(with_details).collect();
+        let cluster = self.process.published.cluster();
         Overview {
             node: self.process.config.id.0,
+            cluster_name: self.process.config.cluster_name.clone(),
+            cluster_id: (cluster.0 != 0).then(|| format!("{:016x}", cluster.0)),
             knows_leader: self.process.published.leader().is_some(),
             problems: health::judge(&nodes).into_iter().map(problem).collect(),
             failures_tolerated: Voters::of(&nodes, &members).failures_tolerated(),
-            nodes: nodes
-                .iter()
-                .zip(details)
-                .map(|(node, details)| NodeOverview { details, ..summary(node, &members, committed) })
-                .collect(),
+            outages: judge_outages(&mut summaries, now_ms),
+            nodes: summaries,
         }
     }
 

@@ -2,28 +2,32 @@
 
 use std::sync::Arc;
 
-use diagnostics::{KeyDetails, KeyEntry, KeyPage, Query, Text, Usage, UsageCounter, Version};
-use engine::kv::{Found, Reader};
-use engine::limits::diagnostics::{COUNTS_MAX, COUNT_IDLE_MS, COUNT_PAUSE_US, COUNT_STEP_MS, DEPTH_MAX, KEYS_PER_PIN};
+use diagnostics::{Folder, KeyDetails, KeyEntry, KeyPage, Query, Text, Usage, UsageCounter, Version};
+use engine::kv::{Found, Pinned, Reader};
+use engine::limits::diagnostics::{
+    COUNTS_MAX, COUNT_IDLE_MS, COUNT_PAUSE_US, COUNT_STEP_MS, DEPTH_MAX, KEYS_PER_PIN, PAGE_BYTES,
+};
 use engine::service::Refusal;
 use engine::time::{Span, Time};
 use protocol::keys::prefix_end;
 use protocol::reply::Reason;
 use protocol::transaction::Expiry;
 use protocol::watch::Happened;
-use protocol::{LogTime, UserId};
+use protocol::{Index, LogTime, UserId};
 
 use super::access::Asker;
 use super::{to_json, Reported};
 use crate::runtime::process::Process;
 use crate::system;
 
-const KEYS_PER_PAGE: usize = 50;
+/// The most keys and folders of one page.
+const ENTRIES_PER_PAGE: usize = 100;
 /// The most keys that one page visits. Removed keys that the history keeps count too.
 const VISITS_PER_PAGE: u64 = 100_000;
-const VERSIONS_MAX: usize = 50;
-/// How much of a value is shown: in a list, and on its own.
-const LISTED_BYTES: usize = 200;
+/// The most keys of one folder that a page counts. A large folder must not hide the folders after it.
+const VISITS_PER_FOLDER: u64 = 1_000;
+const VERSIONS_MAX: usize = 20;
+/// How much of a value is shown.
 const SHOWN_BYTES: usize = 16 * 1024;
 
 pub(super) struct Keys {
@@ -76,7 +80,9 @@ impl Keys {
                 self.count(count, &mut asker).map(|usage| to_json(&usage))
             }
             Query::Keys { prefix, from } => self.page(prefix, from.max(prefix), &mut asker).map(|page| to_json(&page)),
-            Query::Key { key } => self.details(key, &mut asker).map(|details| to_json(&details)),
+            Query::Key { key, revision } => {
+                self.details(key, Index(*revision), &mut asker).map(|details| to_json(&details))
+            }
             _ => unreachable!("the survey thread gets the other queries"),
         }
     }
@@ -107,29 +113,74 @@ impl Keys {
     }
 
     fn page(&mut self, prefix: &[u8], from: &[u8], asker: &mut Asker) -> Result<KeyPage, Refusal> {
-        let (log_time, end, pinned) =
-            (self.process.published.log_time(system::now()), prefix_end(prefix), self.reader.pin());
-        asker.check_read(pinned.users(), prefix, &end)?;
-        let mut range = pinned.range(from, bound(&end)).at_most(VISITS_PER_PAGE);
-        let found = std::iter::from_fn(|| range.next_with_expiry()).take(KEYS_PER_PAGE);
-        let keys = found
-            .map(|(item, ends)| entry(item.key, Found { versioned: item.versioned, ends }, LISTED_BYTES, log_time))
-            .collect();
-        Ok(KeyPage { keys, next: range.rest().map(Text::from) })
+        let (log_time, end) = (self.process.published.log_time(system::now()), prefix_end(prefix));
+        let (mut page, mut next, mut visits) = (KeyPage::default(), Some(from.to_vec()), 0);
+        while page.keys.len() + page.folders.len() < ENTRIES_PER_PAGE && visits < VISITS_PER_PAGE {
+            let Some(from) = next.take() else { break };
+            let pinned = self.reader.pin();
+            asker.check_read(pinned.users(), prefix, &end)?;
+            let mut range = pinned.range(&from, bound(&end)).at_most(KEYS_PER_PIN);
+            let first = range.next_with_expiry();
+            visits += range.looked().max(1);
+            next = range.rest().map(<[u8]>::to_vec);
+            let Some((item, ends)) = first else { continue };
+            let Some(name) = folder_of(item.key, prefix.len()) else {
+                page.keys.push(entry(item.key, Found { versioned: item.versioned, ends }, log_time));
+                continue;
+            };
+            let after = prefix_end(name);
+            page.folders.push(count_folder(&pinned, name, item.key, &after));
+            next = bound(&end).is_none_or(|end| *after < *end).then_some(after);
+        }
+        // A last page that is full must not lead to an empty one.
+        let pinned = self.reader.pin();
+        let has_more = |from: &Vec<u8>| {
+            let mut range = pinned.range(from, bound(&end)).at_most(KEYS_PER_PIN);
+            range.next().is_some() || range.rest().is_some()
+        };
+        Ok(KeyPage { next: next.filter(has_more).map(Text), ..page })
     }
 
-    fn details(&mut self, key: &[u8], asker: &mut Asker) -> Result<KeyDetails, Refusal> {
+    fn details(&mut self, key: &[u8], from: Index, asker: &mut Asker) -> Result<KeyDetails, Refusal> {
         let (log_time, pinned) = (self.process.published.log_time(system::now()), self.reader.pin());
         asker.check_read(pinned.users(), key, &[key, &[0]].concat())?;
-        let mut versions = pinned.history().and_then(|history| history.versions(key, pinned.applied()).ok());
-        let history = versions.as_mut().map(|versions| versions.take(VERSIONS_MAX).map(version).collect());
-        let has_more = versions.and_then(|mut versions| versions.next()).is_some();
-        Ok(KeyDetails {
-            current: pinned.found(key).map(|found| entry(key, found, SHOWN_BYTES, log_time)),
-            history,
-            has_more,
-        })
+        let found = pinned.found(key);
+        let mut details = KeyDetails {
+            current: found.map(|found| entry(key, found, log_time)),
+            value: found.map(|found| Text::start_of(found.versioned.value, SHOWN_BYTES)),
+            history: None,
+            has_more: false,
+        };
+        let Some(history) = pinned.history() else { return Ok(details) };
+        // A page begins with the last version of the page before it, which may be older than the compaction revision.
+        let from =
+            if from == Index(0) { pinned.applied() } else { from.max(history.bounds().first()).min(pinned.applied()) };
+        let (listed, mut bytes) = (details.history.insert(Vec::new()), 0);
+        for happened in history.versions(key, from).into_iter().flatten() {
+            if listed.len() == VERSIONS_MAX || bytes >= PAGE_BYTES {
+                details.has_more = true;
+                break;
+            }
+            listed.push(version(happened));
+            bytes += listed.last().map_or(0, |version| version.value_bytes.min(SHOWN_BYTES));
+        }
+        Ok(details)
     }
+}
+
+/// The start of a key up to the first slash after its prefix. A slash that begins the key ends no folder.
+fn folder_of(key: &[u8], prefix_len: usize) -> Option<&[u8]> {
+    (prefix_len.max(1)..key.len()).find(|position| key[*position] == b'/').map(|slash| &key[..=slash])
+}
+
+fn count_folder(pinned: &Pinned<'_>, name: &[u8], first: &[u8], end: &[u8]) -> Folder {
+    let mut folder = Folder { prefix: name.into(), ..Folder::default() };
+    let mut range = pinned.range(first, Some(end)).at_most(VISITS_PER_FOLDER);
+    for item in range.by_ref() {
+        folder.keys += 1;
+        folder.bytes += (item.key.len() + item.versioned.value.len()) as u64;
+    }
+    Folder { has_more: range.rest().is_some(), ..folder }
 }
 
 /// The end of a range, which is empty if there is none.
@@ -137,10 +188,9 @@ fn bound(end: &[u8]) -> Option<&[u8]> {
     Some(end).filter(|end| !end.is_empty())
 }
 
-fn entry(key: &[u8], Found { versioned, ends }: Found<'_>, bytes_max: usize, log_time: LogTime) -> KeyEntry {
+fn entry(key: &[u8], Found { versioned, ends }: Found<'_>, log_time: LogTime) -> KeyEntry {
     KeyEntry {
         key: key.into(),
-        value: Text::start_of(versioned.value, bytes_max),
         value_bytes: versioned.value.len(),
         revision: versioned.revision.0,
         create_revision: versioned.create_revision.0,
@@ -154,7 +204,7 @@ fn version(happened: Happened<'_>) -> Version {
     let value = if let Happened::Written(versioned) = happened { Some(versioned.value) } else { None };
     Version {
         revision: happened.revision().0,
-        value: value.map(|value| Text::start_of(value, LISTED_BYTES)),
+        value: value.map(|value| Text::start_of(value, SHOWN_BYTES)),
         value_bytes: value.map_or(0, <[u8]>::len),
     }
 }

@@ -12,6 +12,7 @@ mod cluster;
 mod keys;
 mod leases;
 mod node;
+mod orders;
 mod peers;
 mod timeline;
 
@@ -70,9 +71,9 @@ pub(super) fn spawn(
     process.diagnostics.threads.get_or_init(|| Threads { inspect, survey, io, raft });
     let [first, second] = readers;
     let (keys, cluster) = (keys::Keys::new(process.clone(), first), cluster::Survey::new(process.clone(), second));
-    let process = process.clone();
-    peers::thread("inspect".to_owned(), move || run_inspect(&process, keys, &for_inspect))?;
-    peers::thread("survey".to_owned(), move || run_survey(cluster, &for_survey))
+    let [of_inspect, of_survey] = [process.clone(), process.clone()];
+    peers::thread("inspect".to_owned(), move || run_inspect(&of_inspect, keys, &for_inspect))?;
+    peers::thread("survey".to_owned(), move || run_survey(&of_survey, cluster, &for_survey))
 }
 
 impl Diagnostics {
@@ -101,14 +102,18 @@ fn run_inspect(process: &Process, mut keys: keys::Keys, jobs: &Receiver<Job>) {
     let mut sampler = timeline::Sampler::new(process);
     loop {
         if let Ok(Job { query, caller, report }) = jobs.recv_timeout(sampler.sample_if_due(process)) {
-            report(Asker::new(process, caller).and_then(|asker| keys.report(&query, asker)));
+            let reported = Asker::new(process, caller.clone()).and_then(|asker| keys.report(&query, asker));
+            access::audit(process, &query, caller, &reported);
+            report(reported);
         }
     }
 }
 
-fn run_survey(mut survey: cluster::Survey, jobs: &Receiver<Job>) {
+fn run_survey(process: &Process, mut survey: cluster::Survey, jobs: &Receiver<Job>) {
     for Job { query, caller, report } in jobs {
-        report(survey.report(&query, caller));
+        let reported = survey.report(&query, caller.clone());
+        access::audit(process, &query, caller, &reported);
+        report(reported);
     }
 }
 

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::PoisonError;
 
-use diagnostics::{Activity, BusyClient, ClientGroup, Clients, HotKey, NodeDetails, Query};
+use diagnostics::{Activity, BusyClient, ClientGroup, ClientId, Clients, HotKey, NodeDetails, Query};
 use engine::limits::diagnostics::{CLIENT_GROUPS_MAX, HOLDERS_MAX, SAMPLING_PERIOD_MS};
 use engine::service::Refusal;
 use engine::time::Span;
-use front::{ClientInfo, RequestKind};
+use front::{ClientInfo, Protocol, RequestKind};
 use protocol::reply::Reason;
 
-use super::{thread_is_busy, to_json, Reported};
+use super::{orders, thread_is_busy, to_json, Reported};
 use crate::runtime::io_loop::IoLoop;
 use crate::runtime::process::Process;
 use crate::system;
@@ -23,7 +23,9 @@ const ADDRESSES_MAX: usize = 4;
 pub(super) fn report(process: &Process, query: &Query) -> Reported {
     Ok(match query {
         Query::NodeDetails { seconds } => to_json(&details(process, *seconds)),
-        Query::NodeClients => to_json(&clients(process)?),
+        Query::NodeClients { each } => to_json(&clients(process, *each)?),
+        Query::NodeSlow => to_json(&orders::slow_requests(process)),
+        Query::NodeOrder { order, giver } => to_json(&orders::carry_out(process, order, *giver)?),
         Query::NodeActivity => to_json(&activity(process)?),
         Query::NodeHolders => to_json(&holders(process)?),
         Query::NodeClock => to_json(&system::wall_clock_ms()),
@@ -44,6 +46,8 @@ fn details(process: &Process, seconds: u64) -> NodeDetails {
         history_seconds: history.seconds,
         samples: process.diagnostics.timeline.since(since_ms),
         events: process.events.since(since_ms),
+        outages: process.events.outages(),
+        last_backup_ms: Some(process.gauges.last_backup() * 1_000).filter(|at_ms| *at_ms > 0),
     }
 }
 
@@ -67,24 +71,27 @@ fn host_of(client: &ClientInfo) -> Option<IpAddr> {
     client.address.map(|address| address.ip().to_canonical())
 }
 
-fn clients(process: &Process) -> Result<Clients, Refusal> {
+fn clients(process: &Process, each: bool) -> Result<Clients, Refusal> {
     let (connections, users) = (connections(process)?, process.published.users.known().users);
     let (mut groups, now) = (BTreeMap::new(), system::now());
     for (client, tls) in connections {
         let (host, user, protocol) = (host_of(&client), users.name_of(client.user), client.protocol.name());
-        let group = groups.entry((tls, host, user, protocol)).or_insert_with(|| ClientGroup {
-            node: process.config.id.0,
-            host: host_name(host),
-            user: user.to_owned(),
-            protocol: protocol.to_owned(),
-            tls,
-            age_ms: now.since(client.opened).as_millis(),
-            ..ClientGroup::default()
-        });
+        let group =
+            groups.entry((tls, host, user, protocol, each.then_some(client.number))).or_insert_with(|| ClientGroup {
+                node: process.config.id.0,
+                host: host_name(host),
+                user: user.to_owned(),
+                protocol: protocol.to_owned(),
+                tls,
+                age_ms: now.since(client.opened).as_millis(),
+                ..ClientGroup::default()
+            });
         group.connections += 1;
         group.watches += client.watches as u64;
-        let address = client.address.filter(|_| group.addresses.len() < ADDRESSES_MAX);
-        group.addresses.extend(address.map(|address| address.to_string()));
+        if group.ids.len() < ADDRESSES_MAX {
+            group.ids.push(ClientId { node: group.node, number: client.number }.to_string());
+            group.addresses.extend(client.address.map(|address| address.to_string()));
+        }
     }
     // Clients without TLS come first, so they are the last to be omitted.
     let mut groups = groups.into_values();
@@ -108,30 +115,38 @@ fn activity(process: &Process) -> Result<Activity, Refusal> {
         return Ok(activity.clone());
     }
     let (threads, users) = (of_io_threads(process, IoLoop::take_samples)?, process.published.users.known().users);
-    let (mut keys, mut clients) = (Vec::new(), BTreeMap::new());
+    let (mut keys, mut clients) = (Vec::new(), Vec::new());
+    let client = |host, user, protocol: Protocol| BusyClient {
+        host: host_name(host),
+        user: users.name_of(user).to_owned(),
+        protocol: protocol.name().to_owned(),
+        ..BusyClient::default()
+    };
     for samples in threads.iter().flatten() {
-        let rate = samples.weight as f64 * 1e6 / samples.period.as_micros().max(1) as f64;
+        let per_second = |count: u64| count as f64 * 1e6 / samples.period.as_micros().max(1) as f64;
+        let rate = per_second(samples.weight);
         for request in &samples.requests {
-            *clients.entry((request.host, users.name_of(request.user), request.protocol.name())).or_insert(0.0) += rate;
             let (reads_per_second, writes_per_second) =
                 if request.kind == RequestKind::Write { (0.0, rate) } else { (rate, 0.0) };
+            let client = client(request.host, request.user, request.protocol);
+            clients.push(BusyClient { requests_per_second: rate, writes_per_second, ..client });
             keys.extend((!request.key.is_empty()).then(|| HotKey {
                 key: (*request.key).into(),
                 reads_per_second,
                 writes_per_second,
             }));
         }
+        clients.extend(samples.traffic.iter().map(|traffic| BusyClient {
+            bytes_per_second: per_second(traffic.bytes),
+            visits_per_second: per_second(traffic.visited),
+            is_limited: traffic.was_delayed,
+            ..client(traffic.host, traffic.user, traffic.protocol)
+        }));
     }
-    let clients = clients.into_iter().map(|((host, user, protocol), requests_per_second)| BusyClient {
-        host: host_name(host),
-        user: user.to_owned(),
-        protocol: protocol.to_owned(),
-        requests_per_second,
-    });
     let activity = Activity {
         is_starting: threads.iter().any(Option::is_none),
         sample: process.diagnostics.timeline.newest(),
-        ..Activity::of(keys, clients.collect())
+        ..Activity::of(keys, clients)
     };
     Ok(last.insert((now, activity)).1.clone())
 }

@@ -28,6 +28,7 @@ pub(super) struct Sampler {
     next: Time,
     requests: ByLabels,
     errors: ByLabels,
+    failed: ByLabels,
     distributions: [Distribution; MEASURES.len()],
 }
 
@@ -63,6 +64,7 @@ impl Sampler {
             next: at + Span::millis(if to_next < TIMELINE_STEP_MS / 4 { to_next + TIMELINE_STEP_MS } else { to_next }),
             requests: process.gauges.requests(),
             errors: process.gauges.errors(),
+            failed: process.gauges.failed(),
             distributions: MEASURES.map(|measure| process.metrics.distribution(measure)),
         }
     }
@@ -97,6 +99,7 @@ impl Sampler {
             protocols: rates(&self.requests, &before.requests, 0),
             kinds: rates(&self.requests, &before.requests, 1),
             errors: rates(&self.errors, &before.errors, 1),
+            failed: rates(&self.failed, &before.failed, 1),
             write_us: percentiles(&write),
             read_us: percentiles(&read),
             sync_us: percentiles(&sync),

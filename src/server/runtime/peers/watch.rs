@@ -6,6 +6,7 @@ use protocol::message::{Envelope, Message};
 use protocol::{Index, Round, Term};
 
 use super::super::system;
+use super::silence::Silence;
 
 /// The latency sampler for one peer.
 pub(super) struct Watch {
@@ -14,16 +15,18 @@ pub(super) struct Watch {
     append: Option<(Term, Index, Time)>,
     /// The term and round of the last heartbeat that was timed, and when it was queued unless it is answered.
     heartbeat: (Term, Round, Option<Time>),
+    pub(super) silence: Silence,
 }
 
 impl Watch {
     /// `recorder` records this peer's metrics.
     pub(super) fn new(recorder: Recorder) -> Self {
-        Self { recorder, append: None, heartbeat: Default::default() }
+        Self { recorder, append: None, heartbeat: Default::default(), silence: Silence::default() }
     }
 
     /// Starts a sample if the queued message is an append with entries, and no other append of this term is being timed.
     pub(super) fn sent(&mut self, envelope: &Envelope) {
+        self.silence.sent(&envelope.message);
         let Message::AppendEntries(append) = &envelope.message else { return };
         let (term, round, queued) = self.heartbeat;
         // A peer answers a round only once.
@@ -38,6 +41,7 @@ impl Watch {
 
     /// Completes the sample if the received message acknowledges the timed append.
     pub(super) fn received(&mut self, envelope: &Envelope) {
+        self.silence.received();
         let Message::AppendReply(reply) = &envelope.message else { return };
         let (term, round, queued) = &mut self.heartbeat;
         if let Some(at) = queued.take_if(|_| *term == envelope.term && *round <= reply.round) {
@@ -55,5 +59,6 @@ impl Watch {
     pub(super) fn lost(&mut self) {
         self.append = None;
         self.heartbeat.2 = None;
+        self.silence = Silence::default();
     }
 }

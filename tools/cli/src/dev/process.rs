@@ -104,6 +104,7 @@ pub(super) fn spawn(dir: &Path, state: &State, node: u32, outlives: Outlives) ->
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["serve", "--id", &node.to_string(), "--peers", &state.peers(), "--data"]);
     command.arg(dir.join(format!("node-{node}")));
+    command.arg("--cluster-name").arg(&*dir.file_name().unwrap_or_default().to_string_lossy());
     super::tls::configure(dir, &mut command);
     for (flag, offset) in [("--listen-redis", 3), ("--listen-redis-cluster", 4)] {
         command.args([flag, &format!("127.0.0.1:{}", state.client_port(node) + offset)]);

@@ -1,12 +1,22 @@
 // Shows the state of the cluster: the sentence about its health, the picture and the table of nodes.
 
 const isUp = (node) => node.role !== "down" && node.role !== "denied";
+const downSince = (node) => (node.down_since_ms == null ? null : `since ${moment(node.down_since_ms)}`);
 const leaderOf = (nodes) => nodes.filter((node) => node.role === "leader").sort((one, other) => other.term - one.term)[0];
+
+// The title of the page, by which the tabs of several clusters are told apart.
+let title = "raftkv";
+
+function drawName({ cluster_name: name, cluster_id: id, node }) {
+  title = name ? `${name} · raftkv` : "raftkv";
+  const source = `${name || !id ? "" : `cluster ${id}, `}seen from node ${node}`;
+  update(byId("name"), name ? html("bdi", {}, name) : "raftkv", " ", html("span", { title: id && `cluster ${id}` }, source));
+}
 
 function showHealth(state, sentence, details = []) {
   byId("health").className = state;
   update(byId("health"), html("h2", {}, sentence), details.length > 0 && html("ul", {}, details.map((text) => html("li", {}, message(capitalized(text))))));
-  document.title = state === "good" ? "raftkv" : "⚠ raftkv";
+  document.title = state === "good" ? title : `⚠ ${title}`;
 }
 
 function drawHealth({ node: source, knows_leader: knowsLeader, problems, nodes, failures_tolerated: tolerated }) {
@@ -52,7 +62,7 @@ function drawPicture(nodes, syncTimeOf, writesPerSecond) {
     largestLags.set(node.id, isBehind ? Math.max(node.behind, largestLags.get(node.id) ?? 0, 1) : 0);
     const percent = Math.round(100 * (1 - node.behind / largestLags.get(node.id)));
     const lag = node.details?.is_installing_snapshot ? "receiving a snapshot" : `${count(node.behind)} behind`;
-    const caption = !isUp(node) ? "" : isBehind ? lag : syncTimeOf(node) == null ? `term ${node.term}` : `sync ${latency(syncTimeOf(node))}`;
+    const caption = !isUp(node) ? downSince(node) ?? "" : isBehind ? lag : syncTimeOf(node) == null ? `term ${node.term}` : `sync ${latency(syncTimeOf(node))}`;
     // The labels stand on the side that faces away from the links.
     const top = y < 135 ? -radius - 23 : radius + 18;
     return svg("g", { class: isBehind ? "behind" : node.role, transform: `translate(${x} ${y})`, "data-node": node.id },
@@ -67,16 +77,24 @@ function drawPicture(nodes, syncTimeOf, writesPerSecond) {
   update(byId("picture"), svg("svg", { viewBox: "0 0 360 290", role: "img", "aria-label": label }, links, nodes.map(shape)));
 }
 
+// A node remembers only the backups that it has sent since it started.
+function lastBackup(nodes) {
+  const reports = nodes.map((node) => node.details).filter(Boolean);
+  const ages = reports.filter((details) => details.last_backup_ms != null).map((details) => details.now_ms - details.last_backup_ms);
+  if (ages.length === 0) return "no backup was taken from the running nodes since they started";
+  return `last backup ${duration(Math.max(0, Math.min(...ages)))} ago`;
+}
+
 function drawNodes(nodes) {
   const ifUp = (cell) => (node) => (isUp(node) ? cell(node) : "–");
   const versions = new Set(nodes.filter(isUp).map((node) => node.version));
   update(byId("nodes"), table(nodes, {
     Node: (node) => [html("b", {}, String(node.id)), " ", html("span", { class: "muted", title: node.address }, node.address)],
-    Role: (node) => html("span", { class: `tag ${node.role}` }, node.role),
+    Role: (node) => html("span", { class: `tag ${node.role}` }, node.role, downSince(node) && html("small", {}, ` ${downSince(node)}`)),
     "#Term": ifUp((node) => count(node.term)),
     "#Applied": ifUp((node) => count(node.applied_index)),
     "#Lag": ifUp((node) => count(node.behind)),
     "#Up": ifUp((node) => duration(node.uptime_ms)),
     ...(versions.size > 1 && { Version: ifUp((node) => node.version) }),
-  }), note(`${plural((leaderOf(nodes) ?? nodes.find(isUp))?.keys ?? 0, "key")} · version ${[...versions].join(" and ")}`));
+  }), note(`${plural((leaderOf(nodes) ?? nodes.find(isUp))?.keys ?? 0, "key")} · version ${[...versions].join(" and ")} · ${lastBackup(nodes)}`));
 }

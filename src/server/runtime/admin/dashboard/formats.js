@@ -3,6 +3,8 @@
 const count = (number) => Math.round(number).toLocaleString("en-US");
 const plural = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
 const clock = (ms) => new Date(ms).toLocaleTimeString("en-GB");
+// A time, with its day unless that is today.
+const moment = (ms) => (new Date(ms).toDateString() === new Date().toDateString() ? clock(ms) : `${new Date(ms).toLocaleDateString("en-GB", { day: "numeric", month: "short" })} ${clock(ms)}`);
 
 // Divides by `step` until the number is small, and keeps three digits.
 function scaled(number, step, units) {

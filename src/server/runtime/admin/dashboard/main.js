@@ -19,6 +19,7 @@ async function pause(ms) {
   while (document.hidden) await new Promise((resume) => document.addEventListener("visibilitychange", resume, { once: true }));
 }
 
+const VIEWS = new Map(Object.entries({ usage: usageView, top: topView, clients: clientsView, leases: leasesView, keys: keysView }));
 const timeline = new Timeline();
 let overview = null;
 let spanMs = KEPT_MS;
@@ -52,7 +53,7 @@ async function followCluster() {
     document.body.classList.remove("stale");
     overview = answer;
     timeline.add(overview, seconds);
-    update(byId("source"), `seen from node ${overview.node}`);
+    drawName(overview);
     drawHealth(overview);
     drawOverview();
     const next = [overview.nodes.map((node) => node.role), overview.problems.map((problem) => problem.kind)].join();

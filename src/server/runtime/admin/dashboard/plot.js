@@ -15,6 +15,9 @@ function runsOf(values) {
   return runs.filter((run) => run.length > 0);
 }
 
+// A colour is a position in the palette, or the name of a state.
+const colorClass = (color) => (typeof color === "number" ? `color-${color % 7}` : color);
+
 class Plot {
   // The index of the selected time, or null for the newest.
   #cursor = null;
@@ -67,7 +70,7 @@ class Plot {
     const y = (value) => (PLOT_BOTTOM - ((PLOT_BOTTOM - PLOT_TOP) * value) / top).toFixed(1);
     const points = (run, values) => run.map((index) => `${x(index)},${y(values[index])}`).join(" ");
     const path = ({ color, values, bottoms, tops }) => svg("path", {
-      class: `${this.isStacked ? "area" : "curve"} color-${color % 7}`,
+      class: `${this.isStacked ? "area" : "curve"} ${colorClass(color)}`,
       d: runsOf(values).map((run) => `M${points(run, tops)}${this.isStacked ? ` ${points(run.toReversed(), bottoms)}z` : run.length > 1 ? "" : "m-3,0h3"}`).join(""),
     });
     const level = (value, kind) => svg("line", { class: kind, x1: PLOT_LEFT, x2: PLOT_LEFT + width, y1: y(value), y2: y(value) });
@@ -86,7 +89,7 @@ class Plot {
       showsLimit && level(limit, "limit"),
       this.#cursor != null && upright(selected, "cursor"));
     update(this.remark, this.#cursor == null ? remark : `at ${clock(times[selected])}`);
-    const entry = ({ name, color, values }) => html("li", { class: `color-${color % 7}` }, `${name} `,
+    const entry = ({ name, color, values }) => html("li", { class: colorClass(color) }, `${name} `,
       html("b", {}, values[selected] == null ? "–" : this.format(values[selected])));
     update(this.legend, series.map(entry));
   }

@@ -12,6 +12,8 @@ class Timeline {
   #samples = new Map();
   // Newest first.
   events = [];
+  // The failures of nodes and links. The server judges them anew for each overview.
+  outages = [];
   // When each node that was up at the last overview has answered.
   #answered = new Map();
 
@@ -21,7 +23,8 @@ class Timeline {
     return Math.ceil(Math.min(KEPT_MS, Number.isFinite(oldest) ? Date.now() - oldest + STEP_MS : KEPT_MS) / 1000);
   }
 
-  add({ node: source, nodes }, secondsAsked) {
+  add({ node: source, nodes, outages }, secondsAsked) {
+    this.outages = outages;
     this.now = nodes.find((node) => node.id === source)?.details?.now_ms ?? Date.now();
     const answered = new Map();
     for (const { id, details } of nodes.filter((node) => node.details)) {
@@ -59,7 +62,7 @@ class Timeline {
 const plots = {
   kinds: new Plot("Requests by kind", rate, { isStacked: true, whenEmpty: "no requests" }),
   protocols: new Plot("Requests by protocol", rate, { isStacked: true, whenEmpty: "no requests" }),
-  latency: new Plot("Latency", latency, { whenEmpty: "no requests" }),
+  latency: new Plot("Latency", latency, { whenEmpty: "no request was served" }),
   stages: new Plot("Stages of a write", latency, { isStacked: true, whenEmpty: "no writes" }),
   sync: new Plot("Log sync", latency, { whenEmpty: "no writes" }),
   errors: new Plot("Errors", rate, { isStacked: true, whenEmpty: "no errors" }),
@@ -67,6 +70,14 @@ const plots = {
   memory: new Plot("Memory", size, { base: 1024, isStacked: true, whenEmpty: "no samples yet" }),
   history: new Plot("History", size, { base: 1024, whenEmpty: "history is off" }),
 };
+
+// The rates by kind without the requests that got an error, which form a kind of their own.
+function servedRates({ kinds, failed }) {
+  const rates = Object.fromEntries(Object.entries(kinds).map(([kind, all]) => [kind, Math.max(0, all - (failed[kind] ?? 0))]));
+  // The native port counts every failed command as a write, also those about sessions and leases.
+  rates.lease = Math.max(0, (rates.lease ?? 0) - Math.max(0, (failed.write ?? 0) - (kinds.write ?? 0)));
+  return { ...rates, failed: Object.values(failed).reduce((sum, one) => sum + one, 0) };
+}
 
 function drawPlots(timeline, nodes, spanMs) {
   const steps = timeline.steps(spanMs);
@@ -78,16 +89,16 @@ function drawPlots(timeline, nodes, spanMs) {
     return values.length > 0 ? values.reduce(combine) : null;
   });
   const highest = (pick) => combined(pick, (one, other) => Math.max(one, other));
-  const rates = (field, names) => names
-    .map((name, color) => ({ name: name.replace("_", " "), color, values: combined((sample) => sample[field][name] ?? 0, (one, other) => one + other) }))
+  const rates = (ratesOf, names) => names
+    .map((name, color) => ({ name: name.replace("_", " "), color: name === "failed" ? "bad" : color, values: combined((sample) => ratesOf(sample)[name] ?? 0, (one, other) => one + other) }))
     .filter(({ values }) => values.some((value) => value > 0));
   const ofNodes = (pick) => nodes.map(({ id }, color) => ({
     name: `node ${id}`, color, values: steps.map(({ samples }) => (samples.has(id) ? pick(samples.get(id)) : null)),
   }));
   const perSecond = { remark: "per second" };
-  draw(plots.kinds, rates("kinds", ["write", "read", "watch", "lease", "other"]), perSecond);
-  draw(plots.protocols, rates("protocols", ["native", "redis", "etcd"]), perSecond);
-  draw(plots.errors, rates("errors", ["redirected", "unavailable", "invalid", "denied", "unknown_outcome", "no_space"]), perSecond);
+  draw(plots.kinds, rates(servedRates, ["write", "read", "watch", "lease", "other", "failed"]), perSecond);
+  draw(plots.protocols, rates((sample) => sample.protocols, ["native", "redis", "etcd"]), perSecond);
+  draw(plots.errors, rates((sample) => sample.errors, ["redirected", "unavailable", "invalid", "denied", "unknown_outcome", "no_space"]), perSecond);
   const percentiles = [["write", "p50", 0], ["write", "p99", 3], ["read", "p50", 1], ["read", "p99", 4]];
   const percentile = ([kind, rank, color]) => ({ name: `${kind} ${rank}`, color, values: highest((sample) => sample[`${kind}_us`]?.[rank]) });
   draw(plots.latency, percentiles.map(percentile), { remark: "on the slowest node" });
@@ -108,7 +119,8 @@ function drawPlots(timeline, nodes, spanMs) {
   draw(plots.history, ofNodes((sample) => sample.history_bytes), { ...history, remark: `${duration(details.history_seconds * 1000)}, ${history.remark}` });
 }
 
-function drawEvents({ events }) {
-  const entry = ({ at_ms: at, kind, text }) => html("li", { class: kind }, html("time", {}, clock(at)), html("span", {}, message(capitalized(text))));
+function drawEvents(timeline) {
+  const events = [...timeline.events, ...timeline.outages].sort((one, other) => other.at_ms - one.at_ms).slice(0, EVENTS_SHOWN);
+  const entry = ({ at_ms: at, kind, text }) => html("li", { class: kind }, html("time", {}, moment(at)), html("span", {}, message(capitalized(text))));
   update(byId("events"), events.length > 0 ? events.map(entry) : html("li", { class: "muted" }, "Nothing has happened in the last 15 minutes."));
 }

@@ -1,11 +1,10 @@
-// The views of keys and clients. A view is a function of its parameters, which stay percent-encoded, because keys need not be text.
+// The views of usage, clients and leases. A view is a function of its parameters, which stay percent-encoded, because keys need not be text.
 // It returns a form, a function that loads and shows its content, and how often to repeat that.
 
 const href = (view, parameters) => `#${view}?${Object.entries(parameters).map(([name, value]) => `${name}=${value}`).join("&")}`;
 const keyLink = (key) => html("a", { href: href("keys", { key: percentEncoded(key) }) }, data(key));
 const bar = (value, max) => html("progress", { value, max: max || 1 });
 const missingNodes = ({ missing }) => missing.map(({ node, why }) => html("p", { class: "error" }, `Node ${node} is not included: `, message(why)));
-const startOf = ({ value, value_bytes: bytes }) => [data(value), bytesOf(value).length < bytes && html("span", { class: "muted" }, "…")];
 const cards = (...children) => html("div", { class: "cards" }, children);
 
 function prefixForm(view, prefix, action, ...fields) {
@@ -49,24 +48,45 @@ function usageView({ prefix = "", depth = "1" }) {
   };
 }
 
-function topView() {
+function slowCard({ requests, stages, threshold_ms: threshold }) {
+  const whenEmpty = threshold == null ? message("They are not recorded, because `slow-request` is `never`.") : `No request has taken ${threshold} ms or more since the nodes started.`;
+  return card("Slow requests", stages.map(([stage, meaning]) => note(html("b", {}, stage), ": ", message(meaning))), table(requests, {
+    Time: (request) => html("time", {}, moment(request.at_ms)),
+    "#Took": (request) => latency(request.took_us),
+    Stage: ({ stage }) => stage,
+    Request: ({ operation, key }) => html("span", { class: "request" }, `${operation} `, key !== "" && keyLink(key)),
+    Result: ({ result }) => html("span", { class: result !== "done" && "error" }, result),
+    "#Sent": (request) => size(request.request_bytes),
+    "#Reply": (request) => size(request.reply_bytes),
+    User: ({ user }) => data(user),
+    From: ({ address }) => address,
+    Protocol: ({ protocol }) => protocol,
+    Node: ({ node }) => String(node),
+  }, whenEmpty));
+}
+
+function topView({ by = "cost" }) {
+  const order = (name) => (name === by ? name : html("a", { href: href("top", { by: name }) }, name));
   const load = async (ask, show) => {
-    const top = await ask("top");
+    const [top, slow] = [await ask("top"), await ask("slow")];
     const whenEmpty = top.is_starting ? "Sampling…" : "There are no requests.";
     const total = (key) => key.reads_per_second + key.writes_per_second;
     show(missingNodes(top), cards(
+      card(["Clients by ", order("cost"), " or ", order("count")], table(by === "count" ? top.clients : top.costliest, {
+        Host: ({ host, is_limited: isLimited }) => [host, isLimited && html("span", { class: "tag warning" }, " limited")],
+        User: ({ user }) => data(user),
+        "#Cost": (client) => `${Math.round(100 * client.cost_share)}%`,
+        "#Requests/s": (client) => rate(client.requests_per_second),
+        "#Bytes/s": (client) => size(Math.round(client.bytes_per_second)),
+        "#Scanned/s": (client) => rate(client.visits_per_second),
+        Protocol: ({ protocol }) => protocol,
+      }, whenEmpty), note(message("Requests and costs are estimates. `raftkv clients limit` slows a client."))),
       card("Hottest keys", table(top.keys, {
         Key: ({ key }) => keyLink(key),
         "#Reads/s": (key) => rate(key.reads_per_second),
         "#Writes/s": (key) => rate(key.writes_per_second),
         "": (key) => bar(total(key), total(top.keys[0])),
-      }, whenEmpty)),
-      card("Busiest clients", table(top.clients, {
-        Host: ({ host }) => host,
-        User: ({ user }) => data(user),
-        Protocol: ({ protocol }) => protocol,
-        "#Requests/s": (client) => rate(client.requests_per_second),
-      }, whenEmpty))), note("These rates are estimates from a sample of the requests."));
+      }, whenEmpty))), slowCard(slow));
   };
   return { load, everyMs: 1000 };
 }
@@ -77,6 +97,7 @@ function clientsView() {
     const connections = report.clients.reduce((sum, group) => sum + group.connections, report.omitted);
     show(missingNodes(report), card(plural(connections, "connection"), table(report.clients, {
       Node: ({ node }) => String(node),
+      Id: (group) => html("span", { class: "tag" }, group.connections === 1 ? group.ids[0] ?? "–" : "–"),
       From: (group) => (group.connections === 1 ? group.addresses[0] ?? group.host : group.host),
       User: ({ user }) => data(user),
       Protocol: ({ protocol }) => protocol,
@@ -112,36 +133,3 @@ function leasesView({ after = "0" }) {
   };
   return { load, everyMs: 5000 };
 }
-
-function keyCard(key, { current, history, has_more: hasMore }) {
-  const facts = current && [
-    size(current.value_bytes), `revision ${current.revision}`, `created at revision ${current.create_revision}`, `version ${current.version}`,
-    current.left_ms != null && `expires in ${duration(current.left_ms)}`, current.lease != null && `lease ${current.lease}`,
-  ];
-  return card(data(key),
-    current ? [note(facts.filter(Boolean).join(" · ")), html("h3", {}, "Value"), html("p", {}, startOf(current))] : note("This key does not exist now."),
-    html("h3", {}, "History"),
-    history == null ? note("History is off, so earlier values are not kept.") : table(history, {
-      Revision: ({ revision }) => String(revision),
-      Value: (version) => (version.value == null ? html("span", { class: "muted" }, "removed") : startOf(version)),
-      "#Size": (version) => (version.value == null ? "" : size(version.value_bytes)),
-    }, "The history has no change of this key."),
-    hasMore && note(message("`raftkv history` lists the older versions.")));
-}
-
-function keysView({ prefix = "", from = "", key }) {
-  const load = async (ask, show) => {
-    const details = key != null && keyCard(percentDecoded(key), await ask(`key?key=${key}`));
-    // A user may be allowed to read a key, but not to list all keys.
-    const page = await ask(`keys?prefix=${prefix}&from=${from}`).catch((error) => (details ? null : Promise.reject(error)));
-    show(cards(details, page && card("Keys", table(page.keys, {
-      Key: (entry) => html("a", { href: href("keys", { prefix, from, key: percentEncoded(entry.key) }) }, data(entry.key)),
-      Value: startOf,
-      "#Size": (entry) => size(entry.value_bytes),
-      "#Revision": (entry) => String(entry.revision),
-    }, "No key has this prefix."), page.next != null && note(html("a", { href: href("keys", { prefix, from: percentEncoded(page.next) }) }, "Next page")))));
-  };
-  return { form: prefixForm("keys", prefix, "List"), load };
-}
-
-const VIEWS = new Map(Object.entries({ usage: usageView, top: topView, clients: clientsView, leases: leasesView, keys: keysView }));

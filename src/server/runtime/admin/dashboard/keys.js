@@ -1,0 +1,122 @@
+// @ts-check
+// The view of keys: a folder with its subfolders and keys, or one key with its value and history. A list never shows values.
+
+// These are the reports in `src/reports/diagnostics/keys.rs`.
+/** @typedef {{prefix: Bytes, keys: number, bytes: number, has_more: boolean}} Folder */
+/** @typedef {{key: Bytes, value_bytes: number, revision: number, create_revision: number, version: number, left_ms: ?number, lease: ?number}} KeyEntry */
+/** @typedef {{folders: Folder[], keys: KeyEntry[], next: ?Bytes}} KeyPage */
+/** @typedef {{revision: number, value: ?Bytes, value_bytes: number}} Version */
+/** @typedef {{current: ?KeyEntry, value: ?Bytes, history: ?Version[], has_more: boolean}} KeyDetails */
+/** @typedef {(ask: (query: string) => Promise<any>, show: (...children: unknown[]) => void) => Promise<void>} Load */
+
+/** @type {(prefix: string) => string} */
+const folderHref = (prefix) => href("keys", { prefix });
+/** @type {(encoded: string) => boolean} */
+const isFolderEnd = (encoded) => encoded === "" || /(%2f|\/)$/i.test(encoded);
+
+// Splits a percent-encoded key after each slash. A slash that begins the key ends no folder.
+/** @type {(encoded: string) => string[]} */
+const partsOf = (encoded) => (encoded.replaceAll("/", "%2F").match(/(^%2f)?.*?(%2f|$)/gi) ?? []).filter(Boolean);
+
+// The name of a key or folder within the folder `parts`.
+/** @type {(parts: string[], text: Bytes) => Element} */
+const nameIn = (parts, text) => data(percentDecoded(partsOf(percentEncoded(text)).slice(parts.length).join("") || percentEncoded(text)));
+
+// Links to the folders that contain a key or a prefix.
+/** @type {(encoded: string) => unknown} */
+function breadcrumbs(encoded) {
+  const parts = partsOf(encoded);
+  /** @type {(part: string, index: number) => Element} */
+  const crumb = (part, index) => (index < parts.length - 1 ? html("a", { href: folderHref(parts.slice(0, index + 1).join("")) }, data(percentDecoded(part))) : data(percentDecoded(part)));
+  return parts.length === 0 ? "All keys" : [html("a", { href: folderHref("") }, "All keys"), " › ", html("span", { class: "path" }, parts.map(crumb))];
+}
+
+/** @type {(prefix: string, page: KeyPage) => Element} */
+function folderCard(prefix, page) {
+  const parts = isFolderEnd(prefix) ? partsOf(prefix) : partsOf(prefix).slice(0, -1);
+  // A folder is being counted, or its count has failed, while it has more.
+  /** @type {(folder: Folder, text: string) => unknown} */
+  const atLeast = (folder, text) => (folder.has_more ? html("span", { class: "muted" }, `over ${text}`) : text);
+  /** @type {(folder: Folder) => unknown[]} */
+  const folderRow = (folder) => [
+    html("a", { class: "folder", href: folderHref(percentEncoded(folder.prefix)) }, nameIn(parts, folder.prefix)),
+    atLeast(folder, count(folder.keys)), atLeast(folder, size(folder.bytes)), "",
+  ];
+  /** @type {(entry: KeyEntry) => unknown[]} */
+  const keyRow = (entry) => [
+    html("a", { href: href("keys", { key: percentEncoded(entry.key) }) }, nameIn(parts, entry.key)),
+    "", size(bytesOf(entry.key).length + entry.value_bytes), String(entry.revision),
+  ];
+  const columns = Object.fromEntries(["Name", "#Keys", "#Size", "#Revision"].map((heading, index) => [heading, (/** @type {unknown[]} */ row) => row[index]]));
+  return card(breadcrumbs(prefix),
+    table([...page.folders.map(folderRow), ...page.keys.map(keyRow)], columns, page.next == null ? "No key has this prefix." : "This page has only removed keys."),
+    page.next != null && note(html("a", { href: href("keys", { prefix, from: percentEncoded(page.next) }) }, "Next page")));
+}
+
+/** @type {(place: {prefix: string, from: string}, ...rest: Parameters<Load>) => Promise<void>} */
+async function loadFolder({ prefix, from }, ask, show) {
+  /** @type {KeyPage} */
+  const page = await ask(`keys?prefix=${prefix}&from=${from}`);
+  show(folderCard(prefix, page));
+  for (const folder of page.folders.filter((folder) => folder.has_more)) {
+    for (let query = `usage?prefix=${percentEncoded(folder.prefix)}`; query; ) {
+      const usage = await ask(query).catch(() => null);
+      if (!usage) return;
+      Object.assign(folder, { keys: usage.keys, bytes: usage.bytes, has_more: usage.cursor != null });
+      show(folderCard(prefix, page));
+      query = folder.has_more ? `usage?cursor=${usage.cursor}` : "";
+    }
+  }
+}
+
+// The facts in the heading of a version. `before` is the version before it, if the history has that.
+/** @type {(version: Version, before?: Version) => (string | false)[]} */
+function versionFacts(version, before) {
+  const what = version.value == null ? "removed" : before == null ? "written" : before.value == null ? "created" : "changed";
+  return [what, version.value != null && size(version.value_bytes)];
+}
+
+// How a version differs from the one before. A value that cannot be compared is folded away.
+/** @type {(version: Version, before?: Version) => unknown} */
+function versionBody({ value, value_bytes: bytes }, before) {
+  if (value == null) return null;
+  if (before?.value == null) return html("details", {}, html("summary", {}, "Show this value"), valueBlock(value, bytes));
+  return valueChange({ ...before, value: before.value }, { value, value_bytes: bytes });
+}
+
+/** @type {(version: Version, before?: Version) => Element} */
+function versionEntry(version, before) {
+  const facts = versionFacts(version, before).filter(Boolean).join(" · ");
+  return html("li", {}, html("h3", {}, `Revision ${version.revision} `, html("span", { class: "muted" }, facts)), versionBody(version, before));
+}
+
+/** @type {(key: string, details: KeyDetails) => Element} */
+function historyCard(key, { history, has_more: hasMore }) {
+  if (history == null) return card("History", note(message("History is off, so earlier values are not kept. `raftkv history on` turns it on.")));
+  // The last version of a page is only compared with. The next page begins with it.
+  const listed = hasMore ? history.slice(0, -1) : history;
+  return card("History",
+    listed.length === 0 ? note("The history has no change of this key.") : html("ol", { class: "versions" }, listed.map((version, index) => versionEntry(version, history[index + 1]))),
+    hasMore && note(html("a", { href: href("keys", { key, revision: history.at(-1)?.revision }) }, "Older versions")));
+}
+
+/** @type {(key: string, details: KeyDetails) => Element} */
+function keyCard(key, { current, value }) {
+  if (!current || value == null) return card(breadcrumbs(key), note("This key does not exist now."));
+  const facts = [
+    size(current.value_bytes), `revision ${current.revision}`, `created at revision ${current.create_revision}`, `version ${current.version}`,
+    current.left_ms != null && `expires in ${duration(current.left_ms)}`, current.lease != null && `lease ${current.lease}`,
+  ];
+  return card(breadcrumbs(key), note(facts.filter(Boolean).join(" · ")), valueBlock(value, current.value_bytes));
+}
+
+/** @type {(parameters: Record<string, string | undefined>) => {form?: Element, load: Load}} */
+function keysView({ prefix = "", from = "", key, revision = "0" }) {
+  if (key == null) return { form: prefixForm("keys", prefix, "List"), load: (ask, show) => loadFolder({ prefix, from }, ask, show) };
+  /** @type {Load} */
+  const load = async (ask, show) => {
+    const details = await ask(`key?key=${key}&revision=${revision}`);
+    show(cards(keyCard(key, details), historyCard(key, details)));
+  };
+  return { load };
+}
