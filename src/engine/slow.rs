@@ -135,6 +135,7 @@ impl Timer {
         match waits.longest(submitted, submitted + cluster) {
             Wait::Election => "election",
             Wait::Snapshot => "snapshot",
+            Wait::Memory => "memory",
             Wait::Apply => "apply",
             // A read needs only an exchange of messages, whatever the writes wait for.
             _ if !is_write => "confirm",

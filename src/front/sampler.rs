@@ -6,7 +6,7 @@ use core::net::IpAddr;
 use std::collections::BTreeMap;
 
 use engine::limits::diagnostics::{SAMPLED_KEY_BYTES_MAX, SAMPLES_MAX, SAMPLING_MS};
-use engine::limits::CLIENT_CONNECTIONS_MAX;
+use engine::limits::CLIENT_CONNECTIONS_MIN;
 use engine::random::SplitMix64;
 use engine::service::{Connection, Service};
 use engine::time::{Span, Time};
@@ -112,7 +112,7 @@ impl Sampler {
             sum.bytes += traffic.bytes;
             sum.visited += traffic.visited;
             sum.was_delayed |= traffic.was_delayed;
-        } else if self.is_on() && self.traffic.len() < CLIENT_CONNECTIONS_MAX {
+        } else if self.is_on() && self.traffic.len() < CLIENT_CONNECTIONS_MIN {
             self.traffic.insert(client, traffic);
         }
     }

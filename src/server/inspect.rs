@@ -63,7 +63,7 @@ pub fn totals(path: &Path) -> Result<Totals, RestoreError> {
         read => read,
     };
     let (revision, keys) = match of_etcd? {
-        Some(snapshot) => (snapshot.state.revision.0, snapshot.state.keys.len() as u64),
+        Some(state) => (state.revision.0, state.keys.len() as u64),
         None => snapshot::verify(path).map(|report| (report.summary().position.id.index.0, report.summary().keys))?,
     };
     let hash = || {

@@ -664,9 +664,7 @@ impl Replica {
             };
             self.published.set_numbers(now, &numbers);
             let last = raft.is_leader().then(|| raft.last().index);
-            self.published
-                .waits
-                .set(now, Wait::of(&numbers, last, numbers.paused && self.snapshot_holds_writes_back()));
+            self.published.waits.set(now, Wait::of(&numbers, last, !self.memory.admission.delayed.is_empty()));
             self.published.history.set(&self.store, self.trimming.bytes_max);
             self.published.set_log_time(now, raft.log_time(now), self.snapshots.log_time());
             self.published.set_clock_offset(self.clock.applied);

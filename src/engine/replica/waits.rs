@@ -26,8 +26,10 @@ pub enum Wait {
     Apply,
     /// A follower has applied all that it knows.
     Leader,
-    /// A snapshot that this node must fetch, or one that holds writes back.
+    /// A snapshot that this node must fetch.
     Snapshot,
+    /// Memory that is about to be freed.
+    Memory,
 }
 
 /// The latest changes. Only the raft thread stores. A reader that races with it may see a newer change in place of the
@@ -42,14 +44,23 @@ pub struct Waits {
 const WAIT_MASK: u64 = 0b111;
 
 impl Wait {
-    const ALL: [Wait; 7] =
-        [Wait::Election, Wait::Nothing, Wait::Sync, Wait::Replicate, Wait::Apply, Wait::Leader, Wait::Snapshot];
+    const ALL: [Wait; 8] = [
+        Wait::Election,
+        Wait::Nothing,
+        Wait::Sync,
+        Wait::Replicate,
+        Wait::Apply,
+        Wait::Leader,
+        Wait::Snapshot,
+        Wait::Memory,
+    ];
 
     /// `last` is the end of the log if this node leads.
-    pub(super) fn of(numbers: &Numbers, last: Option<Index>, snapshot_holds_writes: bool) -> Wait {
+    pub(super) fn of(numbers: &Numbers, last: Option<Index>, has_delayed_writes: bool) -> Wait {
         match last {
             _ if numbers.leader.is_none() => Wait::Election,
-            _ if numbers.needs_snapshot || snapshot_holds_writes => Wait::Snapshot,
+            _ if numbers.needs_snapshot => Wait::Snapshot,
+            _ if has_delayed_writes => Wait::Memory,
             _ if numbers.applied < numbers.leader_commit.unwrap_or_default() => Wait::Apply,
             None => Wait::Leader,
             Some(last) if last <= numbers.commit => Wait::Nothing,

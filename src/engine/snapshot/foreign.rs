@@ -57,6 +57,8 @@ impl ForeignState {
         let (cluster, index) = (ClusterId(1), self.revision.max(store.applied()));
         let (node, incarnation, [client_address, peer_address]) =
             (NodeId(0), Incarnation(1), ["-:1", "-:2"].map(str::to_owned));
+        let fits_history_level =
+            self.users.are_initial() && self.leases.len() <= crate::limits::named_leases_max(HISTORY_LEVEL);
         let header = Header {
             node,
             incarnation,
@@ -73,7 +75,7 @@ impl ForeignState {
             configuration: None,
             features: Features {
                 has_expiry: true,
-                level: if self.users.are_initial() { HISTORY_LEVEL } else { ROLES_LEVEL },
+                level: if fits_history_level { HISTORY_LEVEL } else { ROLES_LEVEL },
                 history: Some(Bounds::default().restarted_at(index, LOG_TIME)),
             },
             users: self.users.clone(),

@@ -96,12 +96,6 @@ pub fn read(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<ForeignSt
     })
 }
 
-/// Opens a file, if it begins like one of etcd.
-fn open(disk: &Disk, path: &Path) -> Option<File> {
-    let mut start = [0; RECOGNISED_BY];
-    disk.open_to_read(path).ok().filter(|file| file.read_at(0, &mut start).is_ok() && is_bolt(&start))
-}
-
 /// Refuses a snapshot of etcd that arrives as a stream, because its pages are read out of order. Returns any other stream whole.
 pub fn refuse_stream(mut stream: Box<dyn Read>) -> Result<Box<dyn Read>, RestoreError> {
     let mut start = Vec::new();

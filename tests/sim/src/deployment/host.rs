@@ -316,7 +316,6 @@ impl World {
             budgets: Default::default(),
             snapshot_log_bytes_min: self.random.pick(&[2_000, 20_000, u64::MAX]),
             snapshot_state_percent: 0,
-            snapshot_held_bytes_max: 1 << 20,
         };
         let taker = Taker { node: place.id, incarnation };
         let options = SnapshotOptions { taker, bytes_per_second: Some(1 << 40), chunk_bytes: 4_000 };
@@ -342,7 +341,7 @@ impl World {
 /// Opens the node's files, and sets them aside if they are damaged and another node may have a copy.
 fn open(disk: &Disk, place: &Place, options: &Options) -> Result<(Storage, Option<FormerIdentity>), StartError> {
     let open = || {
-        startup::open(disk, disk, dir(), options.clone(), |first, second| {
+        startup::open(disk, disk, dir(), options.clone(), Default::default(), |first, second| {
             first();
             second();
         })

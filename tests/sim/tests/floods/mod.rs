@@ -37,7 +37,7 @@ impl Client {
         match protocol {
             Protocol::Native => Hello::client().encode(&mut greeting),
             Protocol::Redis(_) => {}
-            Protocol::Etcd => greeting = grpc::greeting(1 << 30),
+            Protocol::Etcd | Protocol::EtcdPages => greeting = grpc::greeting(1 << 30),
         }
         cluster.send(socket, &greeting);
         cluster.settle();
@@ -50,7 +50,9 @@ impl Client {
         match self.protocol {
             Protocol::Native => self.native(cluster, Request::Write(Command::Update { key, value })),
             Protocol::Redis(_) => cluster.send(self.socket, &resp::encode(&[b"SET", key, value])),
-            Protocol::Etcd => self.etcd(cluster, "KV/Put", Message::default().with_bytes(1, key).with_bytes(2, value)),
+            Protocol::Etcd | Protocol::EtcdPages => {
+                self.etcd(cluster, "KV/Put", Message::default().with_bytes(1, key).with_bytes(2, value))
+            }
         }
     }
 
@@ -58,7 +60,9 @@ impl Client {
         match self.protocol {
             Protocol::Native => self.native(cluster, Request::Get { key: key.as_bytes() }),
             Protocol::Redis(_) => self.redis(cluster, &format!("GET {key}")),
-            Protocol::Etcd => self.etcd(cluster, "KV/Range", Message::default().with_bytes(1, key)),
+            Protocol::Etcd | Protocol::EtcdPages => {
+                self.etcd(cluster, "KV/Range", Message::default().with_bytes(1, key))
+            }
         }
     }
 
@@ -96,7 +100,7 @@ impl Client {
                 std::iter::from_fn(next).count()
             }
             Protocol::Redis(_) => rig::replies(rest).len(),
-            Protocol::Etcd => {
+            Protocol::Etcd | Protocol::EtcdPages => {
                 let frames = std::iter::from_fn(|| Frame::read(&mut rest));
                 frames.filter(|frame| frame.kind == grpc::HEADERS && frame.is_last).count()
             }
@@ -158,8 +162,9 @@ fn sabotage_of_logs_and_limits_is_noticed() {
     must_fail(
         slow::a_stalled_write_is_reported_before_it_ends_and_when_its_client_leaves_c140,
         Bug::SlowOnlyWhenAnswered,
+        "C-140",
     );
-    must_fail(audit::a_flood_of_denials_gets_few_lines_and_hides_no_other_user_c141, Bug::DenialsUnlimited);
-    must_fail(rates::all_connections_and_threads_of_a_user_share_its_rate_fairly_c142, Bug::RatePerConnection);
-    must_fail(rates::waiting_connections_leave_the_buffers_to_others_c143, Bug::LimitedKeepsBuffer);
+    must_fail(audit::a_flood_of_denials_gets_few_lines_and_hides_no_other_user_c141, Bug::DenialsUnlimited, "C-141");
+    must_fail(rates::all_connections_and_threads_of_a_user_share_its_rate_fairly_c142, Bug::RatePerConnection, "C-142");
+    must_fail(rates::waiting_connections_leave_the_buffers_to_others_c143, Bug::LimitedKeepsBuffer, "C-143");
 }
