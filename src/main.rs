@@ -11,13 +11,12 @@ use clap::error::ErrorKind;
 use clap::{ArgMatches, CommandFactory, FromArgMatches as _, Parser, Subcommand};
 use config::{ConfigCommand, IdentityArgs, ServeArgs};
 use engine::snapshot;
-use notation::{forget_empty_variables, forget_variables_of_clients};
+use notation::{forget_empty_variables, forget_variables_of_clients, Point};
 use protocol::reply::Build;
-use protocol::Index;
 use raftkv::inspect;
 use raftkv::logging;
 use raftkv::recover;
-use raftkv::restore::{self, etcd, NewNode, RestoreError, Source};
+use raftkv::restore::{self, etcd, past::PastKeys, NewNode, RestoreError, Source};
 use raftkv::runtime::{self, Hooks};
 use raftkv::system;
 
@@ -72,6 +71,9 @@ enum SnapshotVerb {
         node: IdentityArgs,
         #[command(flatten)]
         etcd: etcd::RestoreArgs,
+        /// Restore the keys as they were at this revision or time of the file's history, such as 14:05
+        #[arg(long, value_name = "WHEN")]
+        at: Option<Point>,
     },
     /// Write a backup as a snapshot that etcd's own tools restore
     #[command(before_help = CONVERT_EXAMPLES)]
@@ -110,9 +112,9 @@ enum RecoverVerb {
         dir: PathBuf,
         /// The file to write; it must not exist
         file: PathBuf,
-        /// Omit the writes after this revision [default: the node's last revision]
-        #[arg(long, value_name = "REVISION")]
-        until: Option<u64>,
+        /// Omit the writes after this revision or time, such as 14:05 [default: the node's last revision]
+        #[arg(long, value_name = "WHEN")]
+        until: Option<Point>,
     },
 }
 
@@ -131,6 +133,8 @@ impl Command {
 
 /// The settings file of the Debian package.
 const PACKAGE_SETTINGS: &str = "/etc/raftkv/raftkv.toml";
+
+const PROGRAM: cli::Program = cli::Program { whole: || cli::fit(Line::command()), open_backup };
 
 /// Set by `build.rs`.
 const COMMIT: &str = env!("RAFTKV_COMMIT");
@@ -247,6 +251,8 @@ Examples:
   raftkv snapshot restore b.snap --config raftkv.toml
                                      the node described by this settings file
   gunzip -c b.gz | raftkv snapshot restore - --data d0 --id 0
+  raftkv snapshot restore b.snap --at 14:05 --data d0 --id 0
+                                     the keys as they were at that time
 
 Three nodes: use the same file and --peers, but each node's own --id and --data:
   PEERS=0=a:7400/a:7401,1=b:7400/b:7401,2=c:7400/c:7401
@@ -308,7 +314,7 @@ fn main() -> ExitCode {
                     Err(error) => return refuse(error.exit_code(), "CONFIG", &error.to_string(), as_json),
                 }
             }
-            cli::run(command, &globals, || cli::fit(Line::command()))
+            cli::run(command, &globals, PROGRAM)
         }
     }
 }
@@ -389,7 +395,7 @@ fn run_snapshot(verb: &SnapshotVerb, globals: &cli::Globals) -> ExitCode {
     let as_json = globals.output == cli::Output::Json;
     match verb {
         SnapshotVerb::Save(arguments) => cli::save_snapshot(arguments, globals, check_snapshot),
-        SnapshotVerb::Restore { file, node, etcd } => restore(file, node, *etcd, globals),
+        SnapshotVerb::Restore { file, node, etcd, at } => restore(file, node, *etcd, at.as_ref(), globals),
         SnapshotVerb::Convert(arguments) => match etcd::convert::convert(arguments) {
             Ok(converted) if as_json => cli::print(&converted.json().to_string()),
             Ok(converted) => cli::print(&converted.to_string()),
@@ -410,7 +416,29 @@ fn check_snapshot() -> cli::SnapshotCheck {
     })
 }
 
-fn restore(file: &Path, node: &IdentityArgs, etcd: etcd::RestoreArgs, globals: &cli::Globals) -> ExitCode {
+/// Opens the file of `undo --from`.
+fn open_backup(file: &Path, at: Option<&Point>, scratch: &Path) -> Result<cli::BackupKeys, cli::BackupError> {
+    let unreadable = |error: RestoreError| {
+        let (name, exit) = error.code();
+        cli::BackupError { name, exit, what: error.to_string(), hint: error.hint() }
+    };
+    let keys = PastKeys::open(file, at, scratch).map_err(unreadable)?;
+    Ok(cli::BackupKeys {
+        cluster: keys.cluster(),
+        revision: keys.chosen.revision,
+        dated: keys.chosen.dated,
+        offset_ms: keys.offset_ms(),
+        read: Box::new(move |from, to, visit| keys.read(from, to, visit).map_err(unreadable)),
+    })
+}
+
+fn restore(
+    file: &Path,
+    node: &IdentityArgs,
+    etcd: etcd::RestoreArgs,
+    at: Option<&Point>,
+    globals: &cli::Globals,
+) -> ExitCode {
     let as_json = globals.output == cli::Output::Json;
     let identity = match config::identity(node.clone(), restore::has_diverged) {
         Ok(identity) => identity,
@@ -418,7 +446,7 @@ fn restore(file: &Path, node: &IdentityArgs, etcd: etcd::RestoreArgs, globals: &
     };
     let config::Identity { id, node_dir: data, members, .. } = identity.clone();
     let source = Source::open(file).map_err(RestoreError::Disk);
-    match source.and_then(|source| restore::restore(source, &NewNode { id, data, members }, etcd, system::random)) {
+    match source.and_then(|source| restore::restore(source, &NewNode { id, data, members }, etcd, at, system::random)) {
         Ok(restored) if as_json => cli::print(&restored.json().to_string()),
         Ok(restored) => {
             let next = identity.next_step(node.config.as_deref());
@@ -442,7 +470,7 @@ fn recover(verb: &RecoverVerb, globals: &cli::Globals) -> ExitCode {
         }),
         RecoverVerb::Save { dir, file, until } => {
             let boot = system::random().unwrap_or_default();
-            recover::save(dir, file, until.map(Index), boot).map(|saved| match as_json {
+            recover::save(dir, file, until.as_ref(), boot).map(|saved| match as_json {
                 true => saved.json().to_string(),
                 false => saved.to_string(),
             })
@@ -616,7 +644,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let (Line { globals, command }, _) = typed(&format!("raftkv man {}", dir.path().display())).expect("a command");
         let Command::Client(command) = command else { panic!("not the client's") };
-        let _ = cli::run(command, &globals, || cli::fit(Line::command()));
+        let _ = cli::run(command, &globals, PROGRAM);
         let page = std::fs::read_to_string(dir.path().join("raftkv-get.1")).expect("a page");
         assert_eq!(page.matches("\\fB\\-\\-endpoints\\fR").count(), 2, "in the synopsis and in the list: {page}");
     }

@@ -56,6 +56,7 @@ pub mod roster;
 pub mod snapshot;
 pub mod starts;
 mod text;
+pub mod timeline;
 pub mod transaction;
 pub mod users;
 pub mod watch;
@@ -82,5 +83,6 @@ pub const VERSION_MAX: u16 = 1;
 /// 6. History, transactions over ranges, nested transactions and named leases.
 /// 7. The state records its level ([`configuration::RECORDED_LEVEL`]). Named leases are extended after an election, and
 ///    attaching a key to one needs permission to write its other keys. There are [`roles`] and bcrypt passwords, and
-///    adjacent permissions add up. Members have names and URLs ([`roster`]).
+///    adjacent permissions add up. Members have names and URLs ([`roster`]). Revisions in the history have a
+///    [time and an author](timeline).
 pub const FEATURE_LEVEL: u32 = 7;

@@ -5,6 +5,7 @@ use crate::history::{HistoryStatus, Versions};
 use crate::ids::{ClusterId, Index, NodeId, RequestId, SessionId, Term};
 use crate::members::Members;
 use crate::request::ViewId;
+use crate::timeline::{DifferencePage, RevisionAt, RevisionPage};
 use crate::transaction::{Expiry, TransactionResult};
 use crate::users::UserList;
 
@@ -241,6 +242,12 @@ pub enum ReplyBody<'a> {
     /// The roles, sorted by name. An administrator sees all of them. Any other caller sees only those that apply to that
     /// caller, without their other users.
     Roles(Vec<crate::roles::Role>),
+    /// The revision at a time.
+    RevisionAt(RevisionAt),
+    /// A page of the revisions of a span.
+    Revisions(RevisionPage),
+    /// A page of the keys that a span has changed.
+    Differences(DifferencePage<'a>),
 }
 
 /// An open lease. A lease owns keys, which are removed when it expires or is closed.

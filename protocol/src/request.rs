@@ -4,6 +4,7 @@ use crate::command::Command;
 use crate::ids::{Index, NodeId, RequestId, Sequence, SessionId};
 use crate::members::MemberChange;
 use crate::password::Password;
+use crate::timeline::Span;
 use crate::transaction::Transaction;
 use crate::watch::Watch;
 
@@ -138,6 +139,25 @@ pub enum Request<'a> {
     },
     /// Reads the list of [roles](crate::roles::Role). Older servers refuse this request as unsupported.
     Roles,
+    /// Like [`Request::Versions`], but the reply's trailer also has the time and the author of each version
+    /// ([`Stamp::of_page`](crate::timeline::Stamp::of_page)). Older servers refuse this request and the next three as
+    /// unsupported.
+    VersionsWithStamps {
+        /// Key.
+        key: &'a [u8],
+        /// The first version is the one that the key had at this revision. 0 starts with the newest version.
+        revision: Index,
+    },
+    /// Looks up the [revision at a time](crate::timeline::RevisionAt), which needs history.
+    RevisionAt {
+        /// The time, in seconds since 1970.
+        time: u64,
+    },
+    /// Reads one [page of the revisions](crate::timeline::RevisionPage) of a span, as far as the history has them.
+    Revisions(Span<'a>),
+    /// Reads one [page of the keys](crate::timeline::DifferencePage) that a span has changed. The history must have
+    /// both ends of the span.
+    Differences(Span<'a>),
 }
 
 /// A decoded request frame.

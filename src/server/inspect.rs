@@ -4,10 +4,11 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 use engine::disk::{Disk, Failed};
-use engine::snapshot::{self, Report, SnapshotError};
+use engine::snapshot::{self, Past, Report, SnapshotError};
 use jiff::Timestamp;
+use notation::{full_time, rfc_3339};
 use ring::digest::{Context, SHA256};
-use serde_json::json;
+use serde_json::{json, Value};
 
 use crate::restore::etcd::{self, EtcdSummary, ReadArgs};
 use crate::restore::{RestoreError, Source};
@@ -34,8 +35,8 @@ pub fn run(file: &Path, reads_all: bool, args: ReadArgs, as_json: bool) -> u8 {
         Source::File(_) => snapshot::inspect(file),
     });
     let error = match report {
-        Ok(report) if as_json => return print(&report.json().to_string()),
-        Ok(report) => return print(&format!("{}{report}", dates(&report, file))),
+        Ok(report) if as_json => return print(&object(&report).to_string()),
+        Ok(report) => return print(&format!("{}{}{report}", dates(&report, file), history(&report))),
         Err(error) => error,
     };
     let code = match error {
@@ -86,6 +87,24 @@ fn refuse((name, exit): (&str, u8), what: &str, hint: &str, as_json: bool) -> u8
         true => eprintln!("{}", json!({ "ok": false, "code": name, "exit": exit, "message": what, "hint": hint })),
     }
     exit
+}
+
+fn object(report: &Report) -> Value {
+    let mut object = report.json();
+    let span = |past: &Past| {
+        let (first_time, last_time) = past.times().map(|(first, last)| (rfc_3339(first), rfc_3339(last))).unzip();
+        json!({ "first_revision": past.first.0, "last_revision": past.last.0, "first_time": first_time, "last_time": last_time })
+    };
+    object["history"] = report.past().map(span).into();
+    object
+}
+
+/// Formats the revisions and times at which the snapshot can be read.
+fn history(report: &Report) -> String {
+    let Some(past) = report.past() else { return String::new() };
+    let times =
+        past.times().map(|(first, last)| format!("             from {} to {}\n", full_time(first), full_time(last)));
+    format!("history      revisions {} to {}\n{}", past.first, past.last, times.unwrap_or_default())
 }
 
 /// Formats the earliest and latest dates at which the snapshot can have been taken. The earliest is its last entry's timestamp, from a clock

@@ -106,11 +106,11 @@ pub fn restore(
     let args = RestoreArgs { bump_revision: args.bump_revision.filter(is_needed), ..args };
     let source = Source::open(file)?;
     if node.data.exists() {
-        return restore::restore(source, &node, args, random);
+        return restore::restore(source, &node, args, None, random);
     }
     let place = restore::first_existing(data);
     create(data, |dir| {
-        let restored = restore::restore(source, &NewNode { data: dir.to_owned(), ..node }, args, random)?;
+        let restored = restore::restore(source, &NewNode { data: dir.to_owned(), ..node }, args, None, random)?;
         for dir in [NODE, "wal", "snap"].map(|name| dir.with_file_name(name)) {
             restore::give_to_owner_of(&place, &dir).map_err(Failed::to("change the owner of", &dir))?;
         }

@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use engine::disk::Failed;
 use engine::snapshot::SnapshotError;
 use engine::wal::WalError;
+use notation::Undated;
 use protocol::{ClusterId, Index};
 
 pub use plan::{plan, Plan};
@@ -44,9 +45,11 @@ pub enum RecoverError {
     Twice(PathBuf, PathBuf),
     /// `--until` is out of range.
     Until {
-        /// The valid range: from the index of the newest snapshot to that of the last entry.
+        /// The valid range: from the oldest revision in the newest snapshot's history to the last entry.
         possible: (Index, Index),
     },
+    /// `--until` is a time that stands for no revision.
+    Undated(Undated),
     /// The output file's name could be mistaken for one of a node's own files.
     Name(PathBuf),
     Exists(PathBuf),
@@ -71,6 +74,7 @@ impl RecoverError {
             RecoverError::OtherCluster { .. } => ("OTHER_CLUSTER", 2),
             RecoverError::Twice(..) => ("TWICE", 2),
             RecoverError::Until { .. } | RecoverError::Name(_) => ("USAGE", 2),
+            RecoverError::Undated(undated) => (undated.name, undated.exit),
             RecoverError::Exists(_) => ("EXISTS", 4),
             RecoverError::Log(WalError::Refused { .. }) => ("DAMAGED", 9),
             RecoverError::Log(error) if error.is_loss() => ("DAMAGED", 9),
@@ -90,6 +94,7 @@ impl RecoverError {
             RecoverError::OtherCluster { .. } => "give directories of only one cluster".to_owned(),
             RecoverError::Twice(..) => "one of them is a copy: give the one that the node used last".to_owned(),
             RecoverError::Until { possible: (first, last) } => format!("--until takes {first} to {last}"),
+            RecoverError::Undated(undated) => undated.hint.clone(),
             RecoverError::Exists(_) | RecoverError::Name(_) => "name another file".to_owned(),
             _ if self.is_full() => "free some space, or name a file on another disk".to_owned(),
             RecoverError::Disk(_) | RecoverError::Log(WalError::Disk(_)) => {
@@ -146,6 +151,7 @@ impl fmt::Display for RecoverError {
             RecoverError::Until { possible: (first, last) } => {
                 write!(f, "the state can be saved only at revisions {first} to {last}")
             }
+            RecoverError::Undated(undated) => f.write_str(&undated.what),
             RecoverError::Exists(file) => write!(f, "{} exists", file.display()),
             RecoverError::Name(file) => write!(f, "the name {} is reserved for a node's own files", file.display()),
             RecoverError::Log(error) => error.fmt(f),

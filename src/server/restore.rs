@@ -8,6 +8,7 @@ pub mod damaged;
 mod diverged;
 mod error;
 pub mod etcd;
+pub mod past;
 mod restored;
 
 use std::io::{self, Read};
@@ -19,6 +20,7 @@ use engine::replica;
 use engine::snapshot::{read_stream, Backup, Jump, Taker};
 use engine::wal::{self, Directory};
 use log::warn;
+use notation::Point;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::NodeId;
 
@@ -32,6 +34,8 @@ const MARKER: &str = "RESTORING";
 const SPOOL: &str = "RESTORING.source";
 /// The temporary snapshot that a snapshot of etcd, or a backup with a log, is converted to.
 const CONVERTED: &str = "RESTORING.converted";
+/// The temporary snapshot with the keys of an earlier revision.
+const REWOUND: &str = "RESTORING.rewound";
 /// The markers of the two phases in which `--force-new-cluster` swaps a node's files.
 pub(crate) const MOVING_OUT: &str = "FORCING";
 pub(crate) const MOVING_IN: &str = "FORCED";
@@ -75,11 +79,12 @@ pub struct NewNode {
     pub members: Vec<Member>,
 }
 
-/// Creates a node's data directory from a backup. All files are durable on return. `random` supplies system entropy.
+/// Creates a node's data directory from a backup, as of `at` or of its end. All files are durable on return. `random` supplies system entropy.
 pub fn restore(
     source: Source,
     node: &NewNode,
     args: etcd::RestoreArgs,
+    at: Option<&Point>,
     random: impl Fn() -> io::Result<u64>,
 ) -> Result<RestoredNode, RestoreError> {
     if let Source::File(path) = &source {
@@ -92,7 +97,7 @@ pub fn restore(
     }
     let random = || random().map_err(RestoreError::io("draw", Path::new("a random number")));
     let place = first_existing(&node.data);
-    restore_on(&Disk::real(), source, node, args, [random()?, random()?], &|dir| give_to_owner_of(&place, dir))
+    restore_on(&Disk::real(), source, node, args, at, [random()?, random()?], &|dir| give_to_owner_of(&place, dir))
 }
 
 /// Restores on `disk`. `set_owner` is called on the directory just before the marker is removed, to set the files' owner.
@@ -101,6 +106,7 @@ pub(crate) fn restore_on(
     source: Source,
     node: &NewNode,
     args: etcd::RestoreArgs,
+    at: Option<&Point>,
     random: [u64; 2],
     set_owner: &dyn Fn(&Path) -> io::Result<()>,
 ) -> Result<RestoredNode, RestoreError> {
@@ -108,9 +114,10 @@ pub(crate) fn restore_on(
     let converted = dir.join(CONVERTED);
     // A file is verified before anything is written. A stream is verified while it is spooled.
     let verified = match &source {
-        Source::File(path) => match etcd::read(disk, path, args.read)? {
-            Some(snapshot) => {
-                let origin = Origin::Etcd(etcd::EtcdSummary::of(&snapshot, args.read), args.jump());
+        Source::File(path) => match etcd::read_at(disk, path, args.read, at)? {
+            Some((mut snapshot, revision)) => {
+                let rewound = (revision < snapshot.revision).then(|| snapshot.finish_rewinding(revision));
+                let origin = Origin::Etcd(etcd::EtcdSummary::of(&snapshot, args.read), args.jump(), rewound);
                 let convert = move || snapshot.write(disk, &converted).and_then(|_| Backup::open(disk, &converted));
                 disk.create_dir(dir)?;
                 return create(disk, || Ok((convert()?, origin)), node, random, set_owner);
@@ -124,7 +131,8 @@ pub(crate) fn restore_on(
         args.bump_revision.map_or(Ok(backup), |_| Err(RestoreError::NotEtcd))
     };
     disk.create_dir(dir)?;
-    if diverged::is_marked(disk, dir) {
+    // An earlier state is one for a new cluster, for which the directory has to be empty.
+    if diverged::is_marked(disk, dir) && at.is_none() {
         remove(disk, dir, SPOOL)?;
         let replaced = backup().and_then(|backup| diverged::replace_state(disk, &backup, node.id, dir, random));
         remove(disk, dir, SPOOL)?;
@@ -134,13 +142,31 @@ pub(crate) fn restore_on(
     }
     let plain = || {
         let backup = backup()?;
-        Ok(match backup.log() {
+        Ok::<_, RestoreError>(match backup.log() {
             Some(log) => (backup.apply_log(&converted, replica::replay)?, Origin::Survivor(log)),
             None if is_beside_log(disk, backup.path()) => (backup, Origin::DataDirectory),
             None => (backup, Origin::Backup),
         })
     };
-    create(disk, plain, node, random, set_owner)
+    create(disk, || rewound(disk, dir, plain()?, at), node, random, set_owner)
+}
+
+/// Returns the backup as of `at`.
+fn rewound(
+    disk: &Disk,
+    dir: &Path,
+    (backup, origin): (Backup, Origin),
+    at: Option<&Point>,
+) -> Result<(Backup, Origin), RestoreError> {
+    let chosen = past::Chosen::of(backup.past(), at)?;
+    let path = dir.join(REWOUND);
+    let is_earlier = chosen.revision < backup.past().last;
+    let rewound = is_earlier.then(|| backup.rewind(chosen.revision, &path)).transpose()?;
+    let origin = match at {
+        Some(_) => Origin::Past { file: backup.summary(), origin: Box::new(origin), chosen, rewound },
+        None => origin,
+    };
+    Ok((if is_earlier { Backup::open(disk, &path)? } else { backup }, origin))
 }
 
 /// Whether the file is one of a node's own, in a directory that also has the node's log.
@@ -215,7 +241,7 @@ fn make(
     set_owner: &dyn Fn(&Path) -> io::Result<()>,
 ) -> Result<RestoredNode, RestoreError> {
     let dir = node.data.as_path();
-    let jump = if let Origin::Etcd(_, jump) = origin { Jump::Fixed(jump) } else { Jump::Growing };
+    let jump = if let Origin::Etcd(_, jump, _) = origin { Jump::Fixed(jump) } else { Jump::Growing };
     let beginning = backup.restore_point(&node.members, jump);
     let mut directory = Directory::open_locked(disk, dir, lock, &wal::Options::new(node.id, random[0]))?;
     directory.set_restored(beginning.position.id.term)?;
@@ -223,6 +249,7 @@ fn make(
     backup.write(&beginning, taker, random[1], dir)?;
     remove(disk, dir, SPOOL)?;
     remove(disk, dir, CONVERTED)?;
+    remove(disk, dir, REWOUND)?;
     remove(disk, dir, damaged::MOVED)?; // the node now belongs to another cluster
     set_owner(dir).map_err(RestoreError::io("change the owner of the files in", dir))?;
     disk.sync_dir(dir).map_err(RestoreError::io("sync", dir))?;
@@ -256,7 +283,7 @@ pub(crate) fn give_to_owner_of(place: &Path, dir: &Path) -> io::Result<()> {
 /// Removes everything that an earlier restore wrote, except the marker.
 fn clear(disk: &Disk, dir: &Path) -> Result<(), RestoreError> {
     let names = disk.list(dir).map_err(RestoreError::io("list", dir))?;
-    for name in names.iter().filter(|name| is_node_file(name) || begins_with(name, &[SPOOL, CONVERTED])) {
+    for name in names.iter().filter(|name| is_node_file(name) || begins_with(name, &[SPOOL, CONVERTED, REWOUND])) {
         let path = dir.join(name);
         disk.unlink(&path).map_err(RestoreError::io("remove", &path))?;
     }

@@ -186,6 +186,30 @@ withCluster("keys are browsed by folder, and values appear only in an open key, 
   }
 });
 
+withCluster("the history marks a large removal, and its command undoes it", 1, async (cluster, open) => {
+  await cluster.run("history", "on");
+  await cluster.run({ input: records(40_000, (number) => `my app/${number}`) }, "import");
+  await cluster.run("remove", "--prefix", "my app/");
+  for (let number = 0; number < 3; number++) await cluster.run("update", "<b>other</b>", number);
+  let command;
+  for (const [name, viewport] of [["", { width: 1320, height: 960 }], ["phone-", { width: 390, height: 780 }]]) {
+    const page = await open(0, { viewport });
+    await page.view("History");
+    await page.sees("tr", /\d\d:\d\d:\d\d1 changed<b>other<\/b>default/);
+    assert.deepEqual(await page.locator("#view .bad").allTextContents(), ["40,000 removed"]);
+    assert.equal(await page.keep(`${name}history`).then(() => overflow(page)), 0);
+    await page.getByRole("link", { name: "other" }).first().click();
+    await page.sees(".versions h3", /\d\d:\d\d:\d\d · by default/);
+    await page.evaluate(() => (location.hash = "#history?prefix=my%20app%2F1&removals=1"));
+    await page.sees("#view .bad", "11,111 removed");
+    command = await page.locator("#view td code").textContent();
+  }
+  await cluster.run(...command.split(" ").slice(1), "--yes");
+  const page = await open(0);
+  await page.view("Keys");
+  await page.sees("tr", /^my app\/11,111/);
+});
+
 withCluster("a hung node is one event, and its slow requests are explained", 3, async (cluster, open) => {
   const leader = await cluster.leader();
   const [hung, other] = [1, 2].map((offset) => (leader + offset) % 3);

@@ -9,6 +9,7 @@ Everything binds to 127.0.0.1. Exit 1 = a check failed, 2 = kube-apiserver did n
 """
 import argparse, concurrent.futures, http.client, json, os, re, secrets, shutil, signal, ssl
 import subprocess, sys, tempfile, time, urllib.parse
+from typing import Optional
 
 ap = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
 ap.add_argument("endpoints", help="comma-separated client URLs on loopback")
@@ -19,6 +20,7 @@ ap.add_argument("--no-watch-cache", action="store_true", help="send every read a
 ap.add_argument("--compact-every", type=int, default=8, metavar="SECONDS")
 ap.add_argument("--ready-within", type=int, default=180, metavar="SECONDS")
 ap.add_argument("--linger", type=int, default=0, metavar="SECONDS", help="stay idle this long before the restart")
+ap.add_argument("--raftkv", metavar="PROGRAM", help="with --controllers, also undo the deletion of a namespace")
 ap.add_argument("--only", default="", help="comma-separated check names")
 ap.add_argument("--keep", metavar="DIR", help="keep logs here")
 ap.add_argument("--flag", action="append", default=[], help="extra kube-apiserver flag, as --flag=--etcd-cafile=F")
@@ -316,6 +318,48 @@ def controllers():
     until("5 pods", 60, lambda: pods() == 5)
     kubectl("delete", "namespace", "apps", "--timeout=100s")
     stop(p)
+
+
+@check
+def undo_namespace() -> Optional[str]:
+    """A namespace with 1,000 objects is deleted, and one command brings it back while everything runs."""
+    if not (A.controllers and A.raftkv):
+        return "skipped"
+    p = spawn([program("kube-controller-manager"), "--kubeconfig", f"{DIR}/kubeconfig", "--bind-address", "127.0.0.1",
+               "--secure-port", "0", "--flex-volume-plugin-dir", f"{DIR}/flex"], "controllers.log")
+    base = namespace("shop")
+    kubectl("-n", "shop", "create", "deployment", "web", "--image=none", "--replicas=20")
+    kubectl("-n", "shop", "create", "service", "clusterip", "web", "--tcp=80")
+    with concurrent.futures.ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda i: api("POST", f"{base}/configmaps", configmap(f"c{i}", {"set": "shop"}, n=str(i))), range(980)))
+    paths = [f"{base}/{kind}" for kind in ("configmaps", "pods", "services")]
+    paths += [f"/apis/apps/v1/namespaces/shop/{kind}" for kind in ("deployments", "replicasets")]
+    uids = lambda: sorted(item["metadata"]["uid"] for path in paths for item in api("GET", path)["items"])
+    until("20 pods", 150, lambda: len(api("GET", f"{base}/pods")["items"]) == 20)
+    until("the namespace's own config map", 60, lambda: call("GET", f"{base}/configmaps/kube-root-ca.crt")[0] == 200)
+    before = uids()
+    kubectl("delete", "namespace", "shop", "--timeout=100s")
+    same(uids(), [])
+    later = api("POST", f"{CORE}/configmaps", configmap("after-the-deletion"))
+
+    endpoints = ",".join(urllib.parse.urlsplit(e).netloc for e in A.endpoints.split(","))
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        seen = pool.submit(watch, f"{base}/configmaps?labelSelector=set%3Dshop&resourceVersion={rv(later)}", 980, 60)
+        undo = subprocess.run([A.raftkv, "--endpoints", endpoints, "undo", "--namespace", "shop", "--prefix", PREFIX, "--yes",
+                               "--plan", f"{DIR}/undo.plan"], capture_output=True, text=True, timeout=120, check=False)
+        assert undo.returncode == 0, undo.stdout[-300:] + undo.stderr[:300]
+        same([e["type"] for e in seen.result()], ["ADDED"] * 980)
+    same(api("GET", base)["status"]["phase"], "Active")
+    same(rv(api("GET", f"{CORE}/configmaps/after-the-deletion")), rv(later))
+    # The controllers' informers have the objects again, or the deployment would get no further pod.
+    kubectl("-n", "shop", "scale", "deployment", "web", "--replicas=21")
+    until("21 pods", 60, lambda: len(api("GET", f"{base}/pods")["items"]) == 21)
+    # A controller may replace a pod or the namespace's own config map before the old one has returned.
+    kept = {item["metadata"]["uid"] for path in paths for item in api("GET", path)["items"]} & set(before)
+    assert len(before) > 1000 and len(kept) >= len(before) - 20, f"{len(kept)} of {len(before)} objects are the old ones"
+    print(f"{len(kept)} of {len(before)} objects are the old ones; {undo.stdout.splitlines()[-1]}")
+    stop(p)
+    return None
 
 
 @check

@@ -35,9 +35,9 @@ const MODULES: &[(&str, &[&str])] = &[
     ("space", &["protocol", "disk", "limits"]),
     ("replica", &["health", "raft", "kv", "protocol", "time", "limits", "exit"]),
     ("snapshot", &["kv", "disk", "protocol", "limits", "exit"]),
-    ("restore", &["protocol", "disk", "limits", "kv", "wal", "replica", "snapshot", "front"]),
+    ("restore", &["protocol", "disk", "limits", "kv", "wal", "replica", "snapshot", "front", "notation"]),
     ("layout", &["disk", "limits", "restore", "notation"]),
-    ("inspect", &["disk", "snapshot", "restore"]),
+    ("inspect", &["disk", "snapshot", "restore", "notation"]),
     ("recover", &["protocol", "disk", "kv", "wal", "replica", "snapshot", "restore", "layout", "notation"]),
     (
         "enrol",

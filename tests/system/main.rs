@@ -45,6 +45,7 @@ mod snapshots;
 mod stored;
 mod tls;
 mod transcripts;
+mod undo;
 mod upgrade;
 mod users;
 mod versions;

@@ -52,6 +52,7 @@ impl Stage<'_> {
         }
         // The developer's own profile must not lead these commands to a real cluster.
         command.env_remove("COLUMNS").env("NO_COLOR", "1").env("XDG_CONFIG_HOME", "/nonexistent");
+        command.env("TZ", "UTC0").env("XDG_STATE_HOME", self.dir);
         if let Some(cluster) = self.cluster {
             command.env("RAFTKV_ENDPOINTS", cluster.ports.client(self.order[0]));
         }
@@ -73,6 +74,7 @@ impl Stage<'_> {
     /// Normalises output: replaces ports with those in the documentation, and durations with "...".
     fn normalise(&self, text: &str) -> String {
         let text: String = text.split_inclusive('\n').map(|line| mask_memory_default(mask_timings(line))).collect();
+        let text = mask_times(text);
         let Some(cluster) = self.cluster else { return text };
         let address = |text: String, (number, node): (usize, &usize)| {
             text.replace(&cluster.ports.client(*node), &format!("127.0.0.1:{}", 7400 + 10 * number))
@@ -98,6 +100,21 @@ fn mask_timings(line: &str) -> String {
         are_numbers.then(|| format!("{before} in ... s (.../s){after}"))
     };
     parts().unwrap_or_else(|| line.to_owned())
+}
+
+/// Replaces the time of a revision with one from the documentation.
+fn mask_times(text: String) -> String {
+    let mut bytes = text.into_bytes();
+    for example in ["2027-01-31 14:05:00", "2027-01-31T14:05:00"].map(str::as_bytes) {
+        let is_like = |(own, other): (&u8, &u8)| own == other || own.is_ascii_digit() && other.is_ascii_digit();
+        for end in example.len()..=bytes.len() {
+            let window = &mut bytes[end - example.len()..end];
+            if window.iter().zip(example).all(is_like) {
+                window.copy_from_slice(example);
+            }
+        }
+    }
+    String::from_utf8(bytes).expect("only digits have changed")
 }
 
 /// Replaces the machine's memory, and the default of `state-bytes-max` that depends on it, with "...", and drops the padding after it.

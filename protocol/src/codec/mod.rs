@@ -18,6 +18,7 @@ mod roles;
 mod roster;
 mod snapshot;
 mod status;
+mod timeline;
 mod transaction;
 mod users;
 mod watch;

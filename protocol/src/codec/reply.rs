@@ -17,6 +17,7 @@ use crate::reply::{
 };
 use crate::request::ViewId;
 use crate::roles;
+use crate::timeline::{DifferencePage, RevisionAt, RevisionPage};
 use crate::transaction::{Expiry, TransactionResult};
 use crate::users::UserList;
 use crate::wire::{bytes_len, put_bytes, put_list, Fields};
@@ -54,10 +55,13 @@ const USERS: u8 = 14;
 const VERSIONS: u8 = 15;
 const HISTORY: u8 = 16;
 const ROLES: u8 = 17;
+const REVISION_AT: u8 = 18;
+const REVISIONS: u8 = 19;
+const DIFFERENCES: u8 = 20;
 /// Bytes of an open lease.
 const LEASE_BYTES: usize = 32;
 /// The size of an encoded `KeyExpiry`.
-const KEY_END_BYTES: usize = 24;
+pub(super) const KEY_END_BYTES: usize = 24;
 
 impl Status {
     /// All statuses.
@@ -240,6 +244,9 @@ impl<'a> ReplyBody<'a> {
             Self::Versions(_) => VERSIONS,
             Self::History(_) => HISTORY,
             Self::Roles(_) => ROLES,
+            Self::RevisionAt(_) => REVISION_AT,
+            Self::Revisions(_) => REVISIONS,
+            Self::Differences(_) => DIFFERENCES,
         }
     }
 
@@ -263,6 +270,9 @@ impl<'a> ReplyBody<'a> {
             Self::Versions(versions) => versions.encoded_len(),
             Self::Roles(roles) => roles::Role::list_len(roles),
             Self::History(_) => super::history::STATUS_BYTES,
+            Self::RevisionAt(_) => super::timeline::REVISION_AT_BYTES,
+            Self::Revisions(page) => page.encoded_len(),
+            Self::Differences(page) => page.encoded_len(),
         }
     }
 
@@ -285,6 +295,9 @@ impl<'a> ReplyBody<'a> {
             Self::Versions(versions) => versions.encode(out),
             Self::Roles(roles) => roles::Role::encode_list(roles, out),
             Self::History(status) => status.encode(out),
+            Self::RevisionAt(found) => found.encode(out),
+            Self::Revisions(page) => page.encode(out),
+            Self::Differences(page) => page.encode(out),
             Self::Leases(leases) => put_list(out, leases, |out, lease| lease.encode(out)),
         }
     }
@@ -307,6 +320,9 @@ impl<'a> ReplyBody<'a> {
             VERSIONS => Versions::decode(fields).map(Self::Versions),
             HISTORY => HistoryStatus::decode(fields).map(Self::History),
             ROLES => roles::Role::decode_list(fields).map(Self::Roles),
+            REVISION_AT => RevisionAt::decode(fields).map(Self::RevisionAt),
+            REVISIONS => RevisionPage::decode(fields).map(Self::Revisions),
+            DIFFERENCES => DifferencePage::decode(fields).map(Self::Differences),
             USERS => UserList::decode(fields).map(Self::Users),
             MEMBERS => Members::decode(fields).map(|members| Self::Members(Box::new(members))),
             other => Err(DecodeError::Value { field: "body kind", value: other.into() }),
@@ -333,7 +349,7 @@ impl KeyExpiry {
         Ok(ends)
     }
 
-    fn encode(&self, out: &mut impl BufMut) {
+    pub(super) fn encode(&self, out: &mut impl BufMut) {
         let (kind, number) = self.ends.to_wire();
         out.put_u8(kind);
         out.put_slice(&[0; 7]);
@@ -341,7 +357,7 @@ impl KeyExpiry {
         out.put_u64_le(self.left_ms);
     }
 
-    fn decode(fields: &mut Fields<'_>) -> Result<Self, DecodeError> {
+    pub(super) fn decode(fields: &mut Fields<'_>) -> Result<Self, DecodeError> {
         let kind = fields.u8("expiry kind")?;
         fields.zeroes(7, "expiry reserved")?;
         Ok(Self { ends: Expiry::from_wire(kind, fields.u64("expiry")?)?, left_ms: fields.u64("time left")? })

@@ -14,6 +14,7 @@ use crate::password::Password;
 use crate::request::{
     Incoming, LogLevel, ReadMode, Request, RequestHeader, Scan, ViewId, REQUEST_HEADER_BYTES, WRITE_HEAD_BYTES,
 };
+use crate::timeline::Span;
 use crate::transaction::Transaction;
 use crate::watch::Watch;
 use crate::wire::{bytes_len, put_bytes, Fields};
@@ -42,6 +43,10 @@ const SCAN_HISTORY: u8 = 3;
 const SCAN_TRANSACTION: u8 = 4;
 const SCAN_DIAGNOSTICS: u8 = 5;
 const SCAN_ROLES: u8 = 6;
+const SCAN_STAMPED_VERSIONS: u8 = 7;
+const SCAN_REVISION_AT: u8 = 8;
+const SCAN_REVISIONS: u8 = 9;
+const SCAN_DIFFERENCES: u8 = 10;
 
 impl ReadMode {
     /// The mode with this number.
@@ -88,6 +93,8 @@ impl<'a> Request<'a> {
             Self::GetEnd { .. } => Kind::GetEnd,
             Self::Scan(_) | Self::ScanWithExpiry(_) | Self::ScanAt { .. } | Self::Roles => Kind::Scan,
             Self::Versions { .. } | Self::History | Self::ReadTransaction(_) | Self::Diagnostics { .. } => Kind::Scan,
+            Self::VersionsWithStamps { .. } | Self::RevisionAt { .. } => Kind::Scan,
+            Self::Revisions(_) | Self::Differences(_) => Kind::Scan,
             Self::CloseView(_) => Kind::CloseView,
             Self::Watch(_) | Self::WatchWithPrevious(_) => Kind::Watch,
             Self::Unwatch(_) => Kind::Unwatch,
@@ -121,11 +128,14 @@ impl<'a> Request<'a> {
                     scan.encode(if *with_expiry { WITH_ENDS } else { 0 }, SCAN_AT, out);
                     out.put_u64_le(revision.0);
                 }
-                Self::Versions { key, revision } => {
-                    out.put_slice(&[0, SCAN_VERSIONS, 0, 0]);
-                    out.put_u64_le(revision.0);
-                    put_bytes(out, key);
+                Self::Versions { key, revision } => put_versions(out, SCAN_VERSIONS, key, *revision),
+                Self::VersionsWithStamps { key, revision } => put_versions(out, SCAN_STAMPED_VERSIONS, key, *revision),
+                Self::RevisionAt { time } => {
+                    out.put_slice(&[0, SCAN_REVISION_AT, 0, 0]);
+                    out.put_u64_le(*time);
                 }
+                Self::Revisions(span) => put_span(out, SCAN_REVISIONS, span),
+                Self::Differences(span) => put_span(out, SCAN_DIFFERENCES, span),
                 Self::History => out.put_slice(&[0, SCAN_HISTORY, 0, 0]),
                 Self::Roles => out.put_slice(&[0, SCAN_ROLES, 0, 0]),
                 Self::ReadTransaction(transaction) => {
@@ -210,7 +220,11 @@ impl<'a> Request<'a> {
             Self::Get { key } | Self::GetEnd { key } => REQUEST_HEADER_BYTES + bytes_len(key),
             Self::Scan(scan) | Self::ScanWithExpiry(scan) => REQUEST_HEADER_BYTES + scan.encoded_len(),
             Self::ScanAt { scan, .. } => REQUEST_HEADER_BYTES + scan.encoded_len() + 8,
-            Self::Versions { key, .. } => REQUEST_HEADER_BYTES + 12 + bytes_len(key),
+            Self::Versions { key, .. } | Self::VersionsWithStamps { key, .. } => {
+                REQUEST_HEADER_BYTES + 12 + bytes_len(key)
+            }
+            Self::RevisionAt { .. } => REQUEST_HEADER_BYTES + 12,
+            Self::Revisions(span) | Self::Differences(span) => REQUEST_HEADER_BYTES + 4 + span.encoded_len(),
             Self::History | Self::Roles => REQUEST_HEADER_BYTES + 4,
             Self::Diagnostics { query } => REQUEST_HEADER_BYTES + 4 + bytes_len(query),
             Self::ReadTransaction(transaction) => REQUEST_HEADER_BYTES + 4 + transaction.encoded_len(),
@@ -235,6 +249,17 @@ fn put_command(out: &mut impl Out, command: &Command<'_>) {
     command.encode(out);
     let (checksum, command) = out.written()[start..].split_at_mut(4);
     LittleEndian::write_u32(checksum, Entry::checksum(command));
+}
+
+fn put_versions(out: &mut impl BufMut, form: u8, key: &[u8], revision: Index) {
+    out.put_slice(&[0, form, 0, 0]);
+    out.put_u64_le(revision.0);
+    put_bytes(out, key);
+}
+
+fn put_span(out: &mut impl BufMut, form: u8, span: &Span<'_>) {
+    out.put_slice(&[0, form, 0, 0]);
+    span.encode(out);
 }
 
 fn decode_write<'a>(header: RequestHeader, mut fields: Fields<'a>) -> Result<Incoming<'a>, DecodeError> {
@@ -353,6 +378,12 @@ fn decode_scan<'a>(fields: &mut Fields<'a>) -> Result<Request<'a>, DecodeError> 
             with_expiry,
         },
         (SCAN_VERSIONS, 0) => Request::Versions { revision: Index(fields.u64("revision")?), key: fields.bytes("key")? },
+        (SCAN_STAMPED_VERSIONS, 0) => {
+            Request::VersionsWithStamps { revision: Index(fields.u64("revision")?), key: fields.bytes("key")? }
+        }
+        (SCAN_REVISION_AT, 0) => Request::RevisionAt { time: fields.u64("time")? },
+        (SCAN_REVISIONS, 0) => Request::Revisions(Span::decode(fields)?),
+        (SCAN_DIFFERENCES, 0) => Request::Differences(Span::decode(fields)?),
         (SCAN_HISTORY, 0) => Request::History,
         (SCAN_ROLES, 0) => Request::Roles,
         (SCAN_DIAGNOSTICS, 0) => Request::Diagnostics { query: fields.text("query")? },

@@ -8,6 +8,7 @@ mod history;
 mod refusals;
 mod roles;
 mod roster;
+mod timeline;
 mod vectors;
 
 /// The amount of work for a test: `small` by default, `full` with `RAFTKV_AMOUNT=full`.

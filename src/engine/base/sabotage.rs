@@ -231,6 +231,14 @@ mod switch {
         OldKeysBeforeHistory, "old-keys-before-history", "keys that were removed before history was turned on can be read (C-80)";
         StoreRevisionIsApplied, "store-revision-is-applied", "entries that change no key move the store revision (C-81)";
         HistoryNotTrimmed, "history-not-trimmed", "history grows beyond its size limit (C-82)";
+        TimesByOldOffset, "times-by-old-offset", "revisions are dated by an offset of the wall clock that an outage has made wrong (C-150)";
+        TimeGoesBack, "time-goes-back", "the times of revisions follow a wall clock that is set back (C-150)";
+        AuthorOfRunKept, "author-of-run-kept", "a revision gets the author of the previous one in the same second (C-150)";
+        SnapshotWithoutStamps, "snapshot-without-stamps", "a snapshot lacks the times and authors of its history (C-151)";
+        StampsNotTrimmed, "stamps-not-trimmed", "times and authors stay in memory after their revisions are compacted (C-151)";
+        AuthorsShownToAll, "authors-shown-to-all", "a user who is no administrator sees the authors of revisions (C-152)";
+        SetBackIgnored, "set-back-ignored", "a time that the leader's clock has shown twice is resolved without a warning (C-153)";
+        RewindKeepsOrphans, "rewind-keeps-orphans", "a restore to an earlier revision keeps keys whose lease has ended (C-156)";
         SnapshotSkipsCompacted, "snapshot-skips-compacted", "a snapshot loses the changes that are compacted while it is written (C-83)";
         JumpsTooFar, "jumps-too-far", "the search through a key's versions jumps past the wanted revision (C-84)";
         CountOfOtherRevision, "count-of-other-revision", "a remembered count of keys is used for another revision (C-84)";

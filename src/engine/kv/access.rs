@@ -40,7 +40,11 @@ impl Store {
             return Some(self.execute_once(revision, origin, |_, _| (Outcome::Denied, None)));
         }
         let change = |_: &mut Applying<'_>, users: &mut _| (change_users(users, revision, origin, command), None);
-        Users::are_changed_by(command).then(|| self.execute_once(revision, origin, change))
+        Users::are_changed_by(command).then(|| {
+            // The stamps need the names of their authors, and this entry may remove one.
+            self.share_stamps();
+            self.execute_once(revision, origin, change)
+        })
     }
 
     /// Whether the user may write all keys of the named leases that the command closes or attaches keys to. Such a lease

@@ -44,8 +44,10 @@ impl Store {
             }
             (Some(_), _) => unreachable!("an entry is continued with its own command"),
         };
-        if self.expiries.is_closing() {
-            return self.remove_closed(revision, origin.log_time, reply);
+        let reply =
+            if self.expiries.is_closing() { self.remove_closed(revision, origin.log_time, reply)? } else { reply };
+        if self.stamps.is_due(origin) {
+            self.stamp(revision, origin, command);
         }
         Some(reply)
     }
@@ -109,7 +111,10 @@ impl Store {
                 self.expiries.close(origin.session);
                 self.sessions.close(origin.session)
             }
-            Command::RemoveEnded => self.remove_expired(revision, origin.log_time),
+            Command::RemoveEnded => {
+                self.set_clock(origin);
+                self.remove_expired(revision, origin.log_time)
+            }
             Command::KeepLeases(leases) => {
                 let kept = leases.map(|lease| u8::from(self.sessions.keep_lease(lease, origin.log_time)));
                 self.results = Some(kept.collect());
@@ -129,7 +134,9 @@ impl Store {
                 let is_empty = self.keys == 0;
                 self.level = self.level.max(HISTORY_LEVEL);
                 let change = |keys: &mut Applying<'_>, _: &mut _| (keys.change_history(*action, is_empty), None);
-                return Some(Reply::Executed(self.execute_once(revision, origin, change)));
+                let executed = self.execute_once(revision, origin, change);
+                self.trim_stamps();
+                return Some(Reply::Executed(executed));
             }
             Command::Transaction(transaction)
                 if transaction.is_extended() && self.sessions.is_new(origin, revision) =>

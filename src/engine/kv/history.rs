@@ -193,6 +193,7 @@ impl Store {
         crate::mark!("kv: history shed");
         self.list.agreed.get_or_insert(own);
         self.list.set_bounds(self.applied(), Some(Bounds { compacted, since, is_trimmed: true, ..own }));
+        self.trim_stamps();
         true
     }
 
@@ -219,6 +220,7 @@ impl Store {
                 self.list.agreed = None;
                 self.list.set_bounds(revision, Some(bounds.restarted_at(revision, log_time)));
             }
+            self.replace_stamps(Default::default());
             self.publish(revision);
         }
     }

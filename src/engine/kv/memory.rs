@@ -14,6 +14,7 @@ pub struct StoreMemory {
     /// The existing keys, the leases and the sessions. `state-bytes-max` limits this.
     pub keys: u64,
     /// What makes searches for the existing keys fast: the jumps of their versions, and the writer's fingers.
+    /// The times and authors of the history count here too.
     pub overhead: u64,
     /// What compacting the whole history would free.
     pub history: u64,
@@ -79,7 +80,9 @@ impl Store {
     pub fn memory(&self) -> StoreMemory {
         let list = self.list.memory();
         let keys = list.keys + self.expiries.bytes() + self.sessions.bytes();
-        StoreMemory { keys, reserve: sabotage!(NoReserveForExpiry, self.expiries.keys() * REMOVAL_BYTES, 0), ..list }
+        let reserve = sabotage!(NoReserveForExpiry, self.expiries.keys() * REMOVAL_BYTES, 0);
+        // The last run of the stamps outlives every compaction, so they do not count as history.
+        StoreMemory { keys, overhead: list.overhead + self.stamps.bytes(), reserve, ..list }
     }
 
     /// The bytes that the store's heaps have mapped.

@@ -40,11 +40,13 @@ mod restored;
 pub mod sessions;
 mod skiplist;
 pub mod snapshot;
+mod stamps;
 #[cfg(all(test, not(loom)))]
 mod stress_tests;
 mod sync;
 #[cfg(all(test, not(loom)))]
 mod tests;
+mod timeline;
 mod transaction;
 mod users;
 mod view;
@@ -79,6 +81,8 @@ pub use skiplist::{
     Builder, Built, History, LoggedChange, OutOfOrder, Pinned, Range, Reader, ReplacedList as Retired, ViewPinned,
     WithExpiry,
 };
+pub use stamps::{Run, StampRecord, StampRecords, Stamps};
+pub use timeline::{expiry_at, Timeline};
 pub use transaction::{read, upper_bound, Paused, RangeCounts, Walks};
 pub use users::{Users, UsersRefusal};
 pub use view::{ViewCounts, ViewsFull};
@@ -91,6 +95,7 @@ pub struct Store {
     expiries: Expiries,
     sessions: Sessions,
     users: Arc<Users>,
+    stamps: stamps::Recorder,
     /// The step results of the last transaction, kept until [`Store::take_results`] is called.
     results: Option<Arc<[u8]>>,
     /// The entry that is partly applied, if any.
@@ -135,7 +140,12 @@ impl Store {
         self.open_leases();
         self.users = restored.users;
         self.list.users().put(&self.users);
-        self.list.replace(built)
+        let stamps = std::mem::take(&mut built.stamps);
+        // Readers of the new list need its stamps, but only that list has the bounds to trim them to.
+        *self.list.stamps().lock() = stamps.clone();
+        let retired = self.list.replace(built);
+        self.replace_stamps(stamps);
+        retired
     }
 
     /// Advances log time for a committed entry that has no command.
@@ -253,6 +263,7 @@ impl Store {
     /// number of old versions (C-20). Each call can free more versions than the entry created, so any backlog shrinks.
     pub fn publish(&mut self, applied: Index) {
         self.list.users().put(&self.users);
+        self.share_stamps();
         self.allowance = self.slice_keys;
         self.list.publish(applied.0, self.unfinished.is_some());
     }
@@ -280,13 +291,14 @@ impl Store {
     /// The state digest as of the last executed entry, published or not (C-43). Equal states have equal digests, whether they came
     /// from the log or from a snapshot. Different states collide with probability 2^-64, or 2^-32 if they differ in only one value.
     pub fn digest(&self) -> u64 {
-        self.list.digest().wrapping_add(self.sessions.digest()).wrapping_add(self.users.digest())
+        let parts = [self.list.digest(), self.sessions.digest(), self.users.digest(), self.stamps.digest()];
+        parts.into_iter().fold(0, u64::wrapping_add)
     }
 
     /// Bytes allocated for nodes and versions, including those waiting to be freed. The pages that hold them take a few percent more.
     /// A 16-byte key with a 64-byte value takes 154.7 bytes on average (measured by `tests::bytes_per_key`).
     pub fn bytes(&self) -> u64 {
-        self.list.bytes() as u64 + self.expiries.bytes()
+        self.list.bytes() as u64 + self.expiries.bytes() + self.stamps.bytes()
     }
 
     /// The number of old versions and nodes that [`Store::reclaim`] will unlink or free once the current pins have ended. What views,
@@ -343,6 +355,7 @@ impl Store {
 
     fn over(mut built: Built, sessions: Sessions, users: Arc<Users>) -> Self {
         let (keys, expiries, level) = (built.keys(), built.take_expiries(), built.level);
+        let stamps = std::mem::take(&mut built.stamps);
         let (list, slice_keys) = (skiplist::Writer::over(built), crate::limits::SLICE_KEYS);
         let mut store = Self {
             list,
@@ -350,6 +363,7 @@ impl Store {
             expiries,
             sessions,
             users,
+            stamps: stamps::Recorder::default(),
             results: None,
             unfinished: None,
             slice_keys,
@@ -358,6 +372,7 @@ impl Store {
         };
         store.list.users().put(&store.users);
         store.open_leases();
+        store.replace_stamps(stamps);
         store
     }
 

@@ -6,7 +6,7 @@ use protocol::format::ClusterIdentity;
 use protocol::roster::Membership;
 use protocol::Position;
 
-use super::{Bounds, Built, Session, Users};
+use super::{Bounds, Built, Session, Stamps, Users};
 
 /// The properties of a state that decide the format version of its snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,6 +32,7 @@ pub struct Contents {
     pub sessions: Vec<Arc<Session>>,
     pub users: Arc<Users>,
     pub features: Features,
+    pub stamps: Stamps,
 }
 
 /// The state loaded from a verified snapshot.

@@ -404,6 +404,11 @@ impl Session {
         self.lease.is_some()
     }
 
+    /// Returns the lease without the results of its writes, or `None` if the session is no lease.
+    pub fn lease_without_results(&self) -> Option<Session> {
+        self.lease.map(|lease| Session { lease: Some(lease), user: self.user, ..Session::new(self.id, self.last_use) })
+    }
+
     /// The name of a named lease, or 0.
     pub fn lease_name(&self) -> u64 {
         self.lease.map_or(0, |lease| lease.name)

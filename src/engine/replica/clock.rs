@@ -2,13 +2,17 @@
 //!
 //! Each entry that logs the time carries the offset. The state machine does not need the offset, because commands in the log use relative
 //! times. A node that has lost it in a restart therefore executes entries identically, but reports estimated times until it is logged again.
+//!
+//! From feature level 7, the state machine dates its revisions by the offset. The leader then makes sure that the offset
+//! in the log is right before it appends a write (C-150).
 
 use bytes::Bytes;
 use protocol::command::Command;
+use protocol::timeline::STAMPS_LEVEL;
 use protocol::{Entry, EntryHeader, LogTime, Sequence, Term};
 
 use super::waiting::Waiting;
-use super::Replica;
+use super::{Phase, Replica};
 use crate::limits::CLOCK_OFFSET_ERROR_MS_MAX;
 use crate::raft::Proposal;
 use crate::time::Time;
@@ -24,11 +28,16 @@ pub(super) struct Clock {
     appended: Option<(Term, i64)>,
     /// A member may have lost the offset, so the leader should log it again.
     pub(super) is_wanted: bool,
+    /// The term in which this node has logged an offset that the state machine adopts.
+    adopted_in: Option<Term>,
+    /// The time, term and feature level at which the offset was last found right. A batch needs only one check.
+    checked: (Time, Term, u32),
 }
 
 impl Clock {
     pub(super) fn set(&mut self, now: Time, wall_clock: LogTime) {
         self.reading = (wall_clock, now);
+        self.checked = Default::default();
     }
 
     /// Milliseconds since 1970.
@@ -67,6 +76,44 @@ impl Clock {
 }
 
 impl Replica {
+    /// Logs the time, if this node leads and the next entry would otherwise get a wrong one. Returns false if that is
+    /// needed but not possible now.
+    #[inline]
+    pub(super) fn log_time_if_wrong(&mut self, now: Time) -> bool {
+        let Phase::Member(raft) = &self.phase else { return true };
+        let moment = (now, raft.term(), raft.configuration().level);
+        moment == self.clock.checked || self.check_time(moment)
+    }
+
+    #[inline(never)]
+    fn check_time(&mut self, moment @ (now, term, level): (Time, Term, u32)) -> bool {
+        let Some(log_time) = self.raft().and_then(|raft| raft.log_time(now)) else { return true };
+        // A restored state has its level before the log has it.
+        let is_needed = level.max(self.store.level()) >= STAMPS_LEVEL;
+        // The log may end with an earlier leader's offset that is not applied yet, so each leader logs its own.
+        let is_right =
+            self.clock.adopted_in == Some(term) && self.clock.by_logged_offset(now, term, log_time).is_some();
+        if is_needed && !sabotage!(TimesByOldOffset, is_right, !self.store.lacks_time()) {
+            if !self.append_time_entry(now) {
+                return false;
+            }
+            self.clock.adopted_in = Some(term);
+        }
+        self.clock.checked = moment;
+        true
+    }
+
+    /// Leader only: logs the time once for a history that has none yet, so that its times begin before its next change.
+    /// Returns whether it has appended an entry.
+    pub(super) fn date_history_if_due(&mut self, now: Time) -> bool {
+        if !self.store.lacks_time() {
+            return false;
+        }
+        let last = self.raft().map(|raft| raft.last());
+        self.log_time_if_wrong(now);
+        self.raft().map(|raft| raft.last()) != last
+    }
+
     /// Like [`Replica::propose`], for a [`Command::DatedProgram`]. A write that has to wait is returned with its Unix times unconverted.
     #[cold]
     pub(super) fn propose_dated(&mut self, now: Time, write: Waiting) -> Option<Waiting> {

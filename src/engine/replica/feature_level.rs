@@ -36,7 +36,9 @@ impl Replica {
     pub(super) fn raise_level_if_due(&mut self, now: Time) -> bool {
         let Some(raft) = self.raft().filter(|raft| raft.is_leader()) else { return false };
         let current = raft.configuration();
-        let may_reach_newest = || self.is_newest_level_wanted && !self.is_level_held && self.all_support(FEATURE_LEVEL);
+        // A history needs the newest level for its times and authors.
+        let is_wanted = || self.is_newest_level_wanted || self.store.history_bounds().is_some();
+        let may_reach_newest = || is_wanted() && !self.is_level_held && self.all_support(FEATURE_LEVEL);
         let level = if current.level < FEATURE_LEVEL && may_reach_newest() {
             FEATURE_LEVEL
         } else {

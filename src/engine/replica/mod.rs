@@ -388,6 +388,7 @@ impl Replica {
             self.check_starts(effects);
             effects.more |= self.remove_expired_if_due(now);
             effects.more |= self.raise_level_if_due(now);
+            effects.more |= self.date_history_if_due(now);
             self.trim_history_if_due(now, effects);
             self.answer_reads(effects);
             self.announce_watches(effects);

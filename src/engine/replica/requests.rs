@@ -250,6 +250,9 @@ impl Replica {
                 }
             }
         }
+        if !self.log_time_if_wrong(now) {
+            return Some(write);
+        }
         let Phase::Member(raft) = &mut self.phase else {
             self.not_executed(write.reply_to, Reason::Forming, None);
             return None;

@@ -173,6 +173,7 @@ impl Replica {
             configuration,
             sessions: sabotage!(SnapshotWithoutSessions, self.store.capture_sessions(), Vec::new()),
             features: self.store.features(),
+            stamps: self.store.capture_stamps(),
             users: self.store.users().clone(),
         };
         assert_eq!(contents.position.id.index, self.store.applied(), "a view shows what is published");

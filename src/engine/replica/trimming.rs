@@ -209,7 +209,8 @@ impl Replica {
             return;
         }
         let is_raised = matches!(self.raise_level(now, HISTORY_LEVEL), Ok(Raised::Recorded));
-        if let (Phase::Member(raft), true) = (&mut self.phase, is_raised) {
+        let is_ready = is_raised && (action != HistoryAction::On || self.log_time_if_wrong(now));
+        if let (Phase::Member(raft), true) = (&mut self.phase, is_ready) {
             crate::mark!("replica: history trimmed");
             let proposal = Proposal { user: UserId::LOCAL, ..Proposal::own(EntryKind::Command, body) };
             self.trimming.last = raft.propose(now, proposal).ok();

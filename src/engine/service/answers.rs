@@ -14,12 +14,11 @@ use protocol::{Index, NodeId, SessionId};
 
 use super::logs::SlowRead;
 use super::overdue::{is_overdue, OVERDUE};
-use super::ranges::expiry_at;
 use super::reads::{Read, ReadKind};
 use super::transactions::Continue;
 use super::watches::WatchId;
 use super::{Connection, Login, PendingLogin, Refusal, Respond, Response, Service};
-use crate::kv::{NamedLeases, Outcome, Pinned};
+use crate::kv::{expiry_at, NamedLeases, Outcome, Pinned};
 use crate::limits;
 use crate::replica::{
     Called, Completion, ConnectionId, NotChanged, NotLed, ReplyTo, Request, SnapshotFile, WriteResult,
@@ -321,7 +320,7 @@ impl Service {
                     return self.open_view_for(read);
                 }
             }
-            ReadKind::Versions(versions) => respond(tag, self.versions(&versions.0, versions.1, pinned)),
+            ReadKind::Past(read) => respond(tag, self.read_past(read, user, pinned)),
             ReadKind::History => respond(tag, Response::History { status: self.history_status(pinned), revision }),
             ReadKind::Transaction(pending) => {
                 let keys = pending.command().accesses().filter(|access| access.to.is_none()).map(|access| access.key);

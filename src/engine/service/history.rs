@@ -1,13 +1,39 @@
-//! Reads of the history: a key's versions, and the history's extent.
+//! Reads of the history: a key's versions, the timeline, and the history's extent.
 
+use bytes::Bytes;
 use protocol::history::{HistoryStatus, Versions};
 use protocol::reply::Reason;
+use protocol::timeline::Span;
+use protocol::users::Rights;
 use protocol::watch::Change;
-use protocol::Index;
+use protocol::{Index, UserId};
 
-use super::{Refusal, Response, Service};
-use crate::kv::{self, History, Pinned};
+use super::{checks, Connection, Keys, Refusal, Response, Service};
+use crate::kv::{self, History, Pinned, Timeline, Users};
 use crate::limits;
+
+/// A read of the history that is answered with one page.
+#[derive(Clone, Copy, Debug)]
+pub enum PastQuery<'a> {
+    /// A key's versions, starting at `newest`, or at the current one if that is 0.
+    Versions {
+        key: &'a [u8],
+        newest: Index,
+        with_stamps: bool,
+    },
+    /// The revision at a time, in seconds since 1970.
+    RevisionAt(u64),
+    Revisions(Span<'a>),
+    Differences(Span<'a>),
+}
+
+/// A query that waits for its read permit. Its keys are kept beside it.
+#[derive(Debug)]
+pub(super) struct PastRead {
+    query: PastQuery<'static>,
+    from: Bytes,
+    to: Bytes,
+}
 
 /// Runs a read of `revision` on the history, and explains a refusal.
 pub(super) fn in_history<'p, T>(
@@ -28,25 +54,89 @@ pub(super) fn in_history<'p, T>(
     })
 }
 
+impl PastRead {
+    pub(super) fn keys(&self) -> Keys<'_> {
+        match self.query {
+            PastQuery::Versions { .. } => Keys::One(&self.from),
+            _ => Keys::Range(&self.from, &self.to),
+        }
+    }
+
+    pub(super) fn is_permitted(&self, users: &Users, user: UserId) -> bool {
+        match self.keys() {
+            // The timeline leaves out the keys that the user may not read.
+            Keys::Range([], []) => users.may_somewhere(user, Rights::READ),
+            keys => keys.may_be_read_by(users, user),
+        }
+    }
+
+    fn query(&self) -> PastQuery<'_> {
+        self.query.with_keys(&self.from, &self.to)
+    }
+}
+
+impl<'a> PastQuery<'a> {
+    fn keys(&self) -> (&'a [u8], &'a [u8]) {
+        match *self {
+            PastQuery::Versions { key, .. } => (key, &[]),
+            PastQuery::RevisionAt(_) => (&[], &[]),
+            PastQuery::Revisions(span) | PastQuery::Differences(span) => (span.from, span.to),
+        }
+    }
+
+    fn with_keys<'k>(self, from: &'k [u8], to: &'k [u8]) -> PastQuery<'k> {
+        let moved = |Span { after, up_to, skip, .. }| Span { from, to, after, up_to, skip };
+        match self {
+            PastQuery::Versions { newest, with_stamps, .. } => PastQuery::Versions { key: from, newest, with_stamps },
+            PastQuery::RevisionAt(time) => PastQuery::RevisionAt(time),
+            PastQuery::Revisions(span) => PastQuery::Revisions(moved(span)),
+            PastQuery::Differences(span) => PastQuery::Differences(moved(span)),
+        }
+    }
+}
+
 impl Service {
-    /// Returns one page of the versions of `key`, starting at `from`, or at the newest if that is 0.
-    pub(super) fn versions<'p>(&mut self, key: &[u8], from: Index, pinned: &'p Pinned<'_>) -> Response<'p> {
-        let from = if from == Index(0) { pinned.applied() } else { from };
-        let page = in_history(pinned, from, |history| {
-            let (mut page, mut bytes) = (Versions { compacted: history.bounds().compacted, ..Versions::default() }, 0);
-            for what in history.versions(key, from)? {
-                if bytes >= limits::PAGE_BYTES_MAX {
-                    // The oldest version may have been written before the compaction revision.
-                    page.resume = what.revision().max(history.bounds().first());
-                    break;
+    /// Checks a query, and copies its keys out of the read buffer.
+    pub(super) fn prepare_past(
+        &mut self,
+        connection: &mut Connection,
+        query: PastQuery<'_>,
+    ) -> Result<PastRead, Refusal> {
+        let (from, to) = query.keys();
+        match query {
+            PastQuery::Versions { key, .. } => checks::check_key(key)?,
+            _ => self.check_logged_in(connection).and_then(|()| checks::check_range(from, to))?,
+        }
+        Ok(PastRead { query: query.with_keys(&[], &[]), from: self.keys.keep(from), to: self.keys.keep(to) })
+    }
+
+    pub(super) fn read_past<'p>(&mut self, read: &PastRead, user: UserId, pinned: &'p Pinned<'_>) -> Response<'p> {
+        let (query, revision) = (read.query(), pinned.applied());
+        let named = match query {
+            PastQuery::Versions { newest: Index(0), .. } | PastQuery::RevisionAt(_) => revision,
+            PastQuery::Versions { newest, .. } => newest,
+            PastQuery::Differences(span) if span.up_to <= revision => span.after,
+            PastQuery::Revisions(span) | PastQuery::Differences(span) => span.up_to,
+        };
+        let log_time = self.published.log_time(self.now);
+        let response = in_history(pinned, named, |history| {
+            let mut timeline = Timeline::new(pinned, *history, user);
+            let response = match query {
+                PastQuery::Versions { key, with_stamps, .. } => {
+                    let (versions, stamps) = versions(history, with_stamps.then_some(&timeline), key, named)?;
+                    timeline.visited += versions.changes.len() as u64;
+                    Response::Versions { versions, stamps, revision }
                 }
-                bytes += Change { key: &[], what }.encoded_len();
-                page.changes.push(what);
-            }
-            Ok(page)
+                PastQuery::RevisionAt(time) => Response::RevisionAt { found: timeline.revision_at(time), revision },
+                PastQuery::Revisions(span) => Response::Revisions { page: timeline.revisions(&span)?, revision },
+                PastQuery::Differences(span) => {
+                    Response::Differences { page: timeline.differences(&span, log_time)?, revision }
+                }
+            };
+            self.scans.visited += timeline.visited;
+            Ok(response)
         });
-        self.scans.visited += page.as_ref().map_or(0, |page| page.changes.len() as u64);
-        page.map_or_else(Response::Refused, |versions| Response::Versions { versions, revision: pinned.applied() })
+        response.unwrap_or_else(Response::Refused)
     }
 
     /// Returns the extent of the history. Its revisions are those of `pinned`, and its sizes may be slightly older.
@@ -60,4 +150,27 @@ impl Service {
         status.bytes_max = published.bytes_max;
         status
     }
+}
+
+/// Returns one page of the versions of `key`, starting at `newest`. With a timeline, also returns their encoded stamps.
+fn versions<'p>(
+    history: &History<'p>,
+    timeline: Option<&Timeline<'_>>,
+    key: &[u8],
+    newest: Index,
+) -> Result<(Versions<'p>, Vec<u8>), kv::Refusal> {
+    let mut page = Versions { compacted: history.bounds().compacted, ..Versions::default() };
+    let mut stamps = Vec::new();
+    let mut bytes = 0;
+    for what in history.versions(key, newest)? {
+        if bytes + stamps.len() >= limits::PAGE_BYTES_MAX {
+            // The oldest version may have been written before the compaction revision.
+            page.resume = what.revision().max(history.bounds().first());
+            break;
+        }
+        bytes += Change { key: &[], what }.encoded_len();
+        page.changes.push(what);
+        timeline.inspect(|timeline| timeline.stamp_of(key, what).encode(&mut stamps));
+    }
+    Ok((page, stamps))
 }

@@ -52,6 +52,7 @@ pub use access::{Login, PendingLogin, Verification};
 pub use answers::Answer;
 pub use caller::{Caller, Identity, Keys};
 pub use checks::SizeLimits;
+pub use history::PastQuery;
 pub use logs::{Described, RequestLogs};
 pub use overdue::is_overdue;
 pub use reads::{Permitted, Query};

@@ -12,7 +12,7 @@ use protocol::{Index, LogTime};
 
 use super::{Connection, Refusal, Respond, Response, Service, Tag};
 pub use crate::kv::upper_bound;
-use crate::kv::{Pinned, Range, RangeCounts};
+use crate::kv::{expiry_at, Pinned, Range, RangeCounts};
 use crate::limits;
 use crate::replica::Request;
 
@@ -37,12 +37,6 @@ pub fn walk<'a>(range: Range<'a>, visited_max: u64, mut accept: impl FnMut(Item<
         }
     };
     Walked { resume, visited: range.looked() }
-}
-
-/// A key's expiry with the time that is left at `log_time`.
-pub(super) fn expiry_at(ends: Expiry, log_time: LogTime) -> KeyExpiry {
-    let left_ms = if let Expiry::At(time) = ends { time.0.saturating_sub(log_time.0) } else { 0 };
-    KeyExpiry { ends, left_ms }
 }
 
 /// A scan that waits for a read permit or a view.

@@ -12,6 +12,7 @@ use protocol::watch::{Start, Watch};
 use protocol::{ClusterId, Index, NodeId, SessionId, UserId};
 
 use super::answers::Due;
+use super::history::{PastQuery, PastRead};
 use super::ranges::PendingScan;
 use super::transactions::PendingTransaction;
 use super::watches::WatchedRange;
@@ -36,8 +37,7 @@ pub enum Query<'a> {
         /// The past revision to read, if any.
         revision: Option<Index>,
     },
-    /// One page of a key's versions, starting at this revision, or at the newest if it is 0.
-    Versions(&'a [u8], Index),
+    Past(PastQuery<'a>),
     History,
     /// A transaction without writes.
     Transaction(Transaction<'a>),
@@ -84,7 +84,7 @@ pub(super) enum ReadKind {
     Get(Bytes),
     Expiry(Bytes),
     Scan(Box<PendingScan>),
-    Versions(Box<(Bytes, Index)>),
+    Past(Box<PastRead>),
     History,
     Transaction(Box<PendingTransaction>),
     Watch(Box<(WatchedRange, Start)>),
@@ -236,9 +236,7 @@ impl Service {
                 let log_time = with_expiry.then(|| self.published.log_time(self.now));
                 ReadKind::Scan(Box::new(PendingScan::new(&scan, revision, log_time, |key| self.keys.keep(key))))
             }
-            Query::Versions(key, from) => {
-                checks::check_key(key).map(|()| ReadKind::Versions(Box::new((self.keys.keep(key), from))))?
-            }
+            Query::Past(query) => ReadKind::Past(Box::new(self.prepare_past(connection, query)?)),
             Query::History => self.check_logged_in(connection).map(|()| ReadKind::History)?,
             Query::Transaction(transaction) => {
                 self.check_logged_in(connection)?;
@@ -345,7 +343,7 @@ impl Default for Reads {
 impl Read {
     /// Whether the read may visit many keys or versions, and is therefore subject to the scan budget.
     pub(super) fn is_scan(&self) -> bool {
-        matches!(self.kind, ReadKind::Scan(_) | ReadKind::Versions(_) | ReadKind::Transaction(_))
+        matches!(self.kind, ReadKind::Scan(_) | ReadKind::Past(_) | ReadKind::Transaction(_))
     }
 
     /// The view that was opened for this read alone, and must be closed when the read ends.
@@ -364,7 +362,7 @@ impl ReadKind {
         match self {
             ReadKind::Get(key) | ReadKind::Expiry(key) => Some(Keys::One(key)),
             ReadKind::Scan(scan) => Some(Keys::Range(&scan.from, &scan.to)),
-            ReadKind::Versions(versions) => Some(Keys::One(&versions.0)),
+            ReadKind::Past(read) => Some(read.keys()),
             ReadKind::Transaction(pending) => pending.command().accesses().next().map(Keys::from),
             ReadKind::Watch(watch) => Some(watch.0.keys()),
             _ => None,
@@ -376,7 +374,7 @@ impl ReadKind {
         match self {
             ReadKind::Get(key) | ReadKind::Expiry(key) => Keys::One(key).may_be_read_by(users, user),
             ReadKind::Scan(scan) => Keys::Range(&scan.from, &scan.to).may_be_read_by(users, user),
-            ReadKind::Versions(versions) => Keys::One(&versions.0).may_be_read_by(users, user),
+            ReadKind::Past(read) => read.is_permitted(users, user),
             ReadKind::Transaction(pending) => users.may_read_all(user, &pending.command()),
             ReadKind::Watch(watch) => watch.0.is_permitted(users, user),
             ReadKind::History

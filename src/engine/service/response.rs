@@ -8,6 +8,7 @@ use protocol::member_calls::CallError;
 use protocol::password::PasswordHash;
 use protocol::reply::{Effect, KeyExpiry, OpenLease, Page, Reason, Versioned};
 use protocol::roles::Role;
+use protocol::timeline::{DifferencePage, RevisionAt, RevisionPage};
 use protocol::users::UserList;
 use protocol::watch::Part;
 use protocol::{Index, NodeId};
@@ -73,6 +74,20 @@ pub enum Response<'a> {
     },
     Versions {
         versions: Versions<'a>,
+        /// The encoded time and author of each version, if the query asked for them.
+        stamps: Vec<u8>,
+        revision: Index,
+    },
+    RevisionAt {
+        found: RevisionAt,
+        revision: Index,
+    },
+    Revisions {
+        page: RevisionPage,
+        revision: Index,
+    },
+    Differences {
+        page: DifferencePage<'a>,
         revision: Index,
     },
     History {

@@ -23,6 +23,7 @@ use super::error::READ;
 use super::SnapshotError;
 use crate::disk::{Disk, File};
 use crate::kv::snapshot::{Damaged, Decoder, Footer, Header, Piece, Reason};
+use crate::kv::Stamps;
 use crate::limits;
 
 const PRELUDE_MAGIC: &[u8; 8] = b"RKVSNAP+";
@@ -53,6 +54,7 @@ pub struct LogTail {
 pub(super) struct Verified {
     pub(super) header: Header,
     pub(super) footer: Footer,
+    pub(super) stamps: Stamps,
     pub(super) log: Option<LogTail>,
 }
 
@@ -194,7 +196,7 @@ impl<'a, E: From<SnapshotError>> Input<'a, E> {
 
     fn verify(mut self, visit: &mut dyn FnMut(Part<'_>) -> Result<(), E>) -> Result<Verified, E> {
         let log_bytes = self.prelude()?;
-        let (header, footer) = self.snapshot(visit)?;
+        let (header, footer, stamps) = self.snapshot(visit)?;
         let log = log_bytes.map(|bytes| self.entries(header.position, bytes, visit)).transpose()?;
         let hashed = self.trailer.as_ref().map(Trailer::finish);
         let end = self.offset;
@@ -202,7 +204,7 @@ impl<'a, E: From<SnapshotError>> Input<'a, E> {
         let is_hashed = hashed.as_deref() == Some(rest);
         let needs_no_hash = log.is_none() && (rest.is_empty() || rest == padding_without_hash(end));
         let reason = match () {
-            () if is_hashed || needs_no_hash => return Ok(Verified { header, footer, log }),
+            () if is_hashed || needs_no_hash => return Ok(Verified { header, footer, stamps, log }),
             () if log.is_some() && padding(end).starts_with(rest) => Reason::Truncated,
             () if rest.starts_with(&padding(end)) => Reason::Field("SHA-256"),
             () => Reason::Trailing,
@@ -220,19 +222,22 @@ impl<'a, E: From<SnapshotError>> Input<'a, E> {
         Ok(log_bytes)
     }
 
-    fn snapshot(&mut self, visit: &mut dyn FnMut(Part<'_>) -> Result<(), E>) -> Result<(Header, Footer), E> {
+    fn snapshot(&mut self, visit: &mut dyn FnMut(Part<'_>) -> Result<(), E>) -> Result<(Header, Footer, Stamps), E> {
         let (name, start) = (self.name, self.offset);
         let damaged =
             |Damaged { offset, reason }| SnapshotError::damaged(name, Damaged { offset: start + offset, reason });
         let mut decoder = Decoder::new();
         let mut header = None;
+        let mut stamps = Stamps::default();
         loop {
             let bytes = self.take(decoder.wants())?.ok_or_else(|| damaged(decoder.truncated()))?;
             match decoder.take(bytes).map_err(damaged)? {
-                Piece::End(footer) => return Ok((header.expect("the header comes first"), footer)),
+                Piece::End(footer) => return Ok((header.expect("the header comes first"), footer, stamps)),
                 piece => {
-                    if let Piece::Header(read) = &piece {
-                        header = Some(read.clone());
+                    match &piece {
+                        Piece::Header(read) => header = Some(read.clone()),
+                        Piece::Stamps(records) => records.iter().for_each(|record| stamps.add(record.clone())),
+                        _ => {}
                     }
                     visit(Part::Snapshot(piece))?;
                 }

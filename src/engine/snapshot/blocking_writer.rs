@@ -6,7 +6,7 @@ use protocol::transaction::Expiry;
 
 use crate::disk::Disk;
 use crate::kv::snapshot::{Encoder, Header};
-use crate::kv::{Item, KeyChange, Session};
+use crate::kv::{Item, KeyChange, Session, StampRecord};
 
 use super::output::Output;
 use super::{SnapshotError, Summary};
@@ -23,6 +23,14 @@ impl<'a> BlockingWriter<'a> {
         let mut output = Output::create(disk, path)?;
         let encoder = Encoder::begin(header, &mut output.next);
         Ok(Self { output, header, encoder })
+    }
+
+    /// Writes times and authors. Must be called before any changes are written.
+    pub(super) fn stamps(&mut self, mut records: impl Iterator<Item = StampRecord>) -> Result<(), SnapshotError> {
+        while self.encoder.stamps(&mut records, &mut self.output.next) > 0 {
+            self.output.write()?;
+        }
+        Ok(())
     }
 
     /// Writes changes of the history. Must be called before any items are written.

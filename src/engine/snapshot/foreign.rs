@@ -12,7 +12,7 @@ use protocol::transaction::Expiry;
 use protocol::{ClusterId, EntryId, Incarnation, Index, LogTime, NodeId, Position, SessionId, Term};
 
 use super::blocking_writer::BlockingWriter;
-use super::{SnapshotError, Summary};
+use super::{Rewound, SnapshotError, Summary};
 use crate::disk::Disk;
 use crate::kv::sessions::Origin;
 use crate::kv::snapshot::Header;
@@ -42,6 +42,14 @@ pub struct ForeignKey {
 }
 
 impl ForeignState {
+    /// For keys that are from the earlier `revision`: drops those whose lease has ended since, which would otherwise
+    /// live for ever (C-156).
+    pub fn finish_rewinding(&mut self, revision: Index) -> Rewound {
+        let before = self.keys.len();
+        self.keys.retain(|_, key| key.lease == 0 || self.leases.contains_key(&key.lease));
+        Rewound { revision, ended_keys: (before - self.keys.len()) as u64 }
+    }
+
     /// Writes the backup, which has history on. Each lease starts with its whole time to live.
     pub fn write(&self, disk: &Disk, path: &Path) -> Result<Summary, SnapshotError> {
         let (mut store, mut ids) = (Store::new(), BTreeMap::new());

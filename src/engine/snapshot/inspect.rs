@@ -4,6 +4,7 @@ use std::fmt;
 use std::io::Read;
 use std::path::Path;
 
+use protocol::timeline::STAMPS_LEVEL;
 use protocol::LogTime;
 use serde_json::{json, Value};
 
@@ -12,7 +13,7 @@ use crate::kv::snapshot::Header;
 
 use super::backup_file::{self, Verified};
 use super::reader::SnapshotReader;
-use super::{LogTail, SnapshotError, Summary};
+use super::{LogTail, Past, SnapshotError, Summary};
 
 /// A description of a snapshot file.
 #[derive(Clone, Debug)]
@@ -20,6 +21,7 @@ pub struct Report {
     header: Header,
     summary: Summary,
     log: Option<LogTail>,
+    past: Past,
     /// The whole file was read and checked.
     verified: bool,
 }
@@ -43,9 +45,12 @@ pub(super) fn inspect_on(disk: &Disk, file: &Path) -> Result<Report, SnapshotErr
     if backup_file::is_from_etcd_port(disk, file)? {
         return verify_on(disk, file);
     }
-    let header = SnapshotReader::open(disk, file.to_owned())?.header()?;
+    let mut reader = SnapshotReader::open(disk, file.to_owned())?;
+    let header = reader.header()?;
     let summary = SnapshotReader::open(disk, file.to_owned())?.summary()?;
-    Ok(Report { header, summary, log: None, verified: false })
+    let has_times = header.features.history.is_some() && header.features.level >= STAMPS_LEVEL;
+    let past = Past::of(&header, if has_times { reader.stamps()? } else { Default::default() });
+    Ok(Report { header, summary, log: None, past, verified: false })
 }
 
 pub(super) fn verify_on(disk: &Disk, file: &Path) -> Result<Report, SnapshotError> {
@@ -53,8 +58,13 @@ pub(super) fn verify_on(disk: &Disk, file: &Path) -> Result<Report, SnapshotErro
 }
 
 impl Report {
-    fn of(Verified { header, footer, log }: Verified) -> Report {
-        Report { summary: Summary::new(&header, &footer), header, log, verified: true }
+    fn of(Verified { header, footer, stamps, log }: Verified) -> Report {
+        Report { summary: Summary::new(&header, &footer), past: Past::of(&header, stamps), header, log, verified: true }
+    }
+
+    /// The revisions at which the snapshot can be read, or `None` if it has no history.
+    pub fn past(&self) -> Option<&Past> {
+        self.header.features.history.map(|_| &self.past)
     }
 
     pub fn summary(&self) -> &Summary {

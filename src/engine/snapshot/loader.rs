@@ -7,7 +7,7 @@ use protocol::Index;
 
 use crate::disk::Disk;
 use crate::kv::snapshot::{Header, Piece, Reason};
-use crate::kv::{Builder, Restored, Session, REMOVAL_BYTES};
+use crate::kv::{Builder, Restored, Session, Stamps, REMOVAL_BYTES};
 
 use super::reader::SnapshotReader;
 use super::{SnapshotError, Snapshots};
@@ -26,6 +26,7 @@ pub(super) struct PartialState {
     header: Option<Header>,
     builder: Builder,
     sessions: Vec<Session>,
+    stamps: Stamps,
     /// Set if only the last revision of the history is wanted.
     shedding: Option<Survey>,
 }
@@ -123,6 +124,7 @@ impl PartialState {
                 };
                 self.header = Some(header);
             }
+            Piece::Stamps(records) => records.into_iter().for_each(|record| self.stamps.add(record)),
             Piece::Changes(changes) => changes.for_each(|change| self.builder.push_change(&change)),
             Piece::Items(items) => {
                 for (item, ends) in items {
@@ -144,7 +146,8 @@ impl PartialState {
     /// Returns the state. Call this after the decoder has returned the end of the file.
     pub(super) fn finish(self) -> Result<Restored, Reason> {
         let Header { position, identity, configuration, users, .. } = self.header.expect("the header comes first");
-        let built = self.builder.finish(position.id.index);
+        let mut built = self.builder.finish(position.id.index);
+        built.stamps = self.stamps;
         if !built.is_consistent() {
             return Err(Reason::Field("history, which does not lead to the keys"));
         }

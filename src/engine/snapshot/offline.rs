@@ -58,6 +58,7 @@ pub fn write(disk: &Disk, path: &Path, header: &Header, store: &Store) -> Result
     let mut blocking_writer = BlockingWriter::create(disk, path, header)?;
     let mut reader = store.reader();
     let pinned = reader.pin();
+    blocking_writer.stamps(store.capture_stamps().into_records())?;
     if let Some(history) = pinned.history() {
         blocking_writer.changes(history.changes().stored(header.features.level))?;
     }

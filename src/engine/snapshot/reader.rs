@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use crate::disk::{Disk, File};
 use crate::kv::snapshot::{Damaged, Decoder, Header, Piece, Reason, FOOTER_BYTES};
+use crate::kv::Stamps;
 
 use super::error::READ;
 use super::{SnapshotError, Summary};
@@ -74,6 +75,18 @@ impl SnapshotReader {
         loop {
             if let Piece::Header(header) = self.next()? {
                 return Ok(header);
+            }
+        }
+    }
+
+    /// Reads the times and authors. Must be called after [`SnapshotReader::header`].
+    pub(super) fn stamps(&mut self) -> Result<Stamps, SnapshotError> {
+        let mut stamps = Stamps::default();
+        loop {
+            match self.next()? {
+                Piece::Part => {}
+                Piece::Stamps(records) => records.into_iter().for_each(|record| stamps.add(record)),
+                _ => return Ok(stamps),
             }
         }
     }

@@ -20,14 +20,15 @@ use super::backup_file::{self, Part, Verified};
 use super::blocking_writer::BlockingWriter;
 use super::loader::PartialState;
 use super::reader::SnapshotReader;
-use super::{offline, LogTail, SnapshotError, Summary, Taker, PREFIX};
+use super::{offline, LogTail, Past, SnapshotError, Summary, Taker, PREFIX};
 
 /// A fully verified snapshot file of any cluster.
 #[derive(Debug)]
 pub struct Backup {
-    disk: Disk,
+    pub(super) disk: Disk,
     path: PathBuf,
-    header: Header,
+    pub(super) header: Header,
+    pub(super) past: Past,
     summary: Summary,
     log: Option<LogTail>,
 }
@@ -55,14 +56,20 @@ pub struct RestorePoint {
 impl Backup {
     /// Reads and verifies a whole file.
     pub fn open(disk: &Disk, path: &Path) -> Result<Backup, SnapshotError> {
-        let Verified { header, footer, log } = backup_file::read_file(disk, path, &mut |_| Ok(()))?;
+        let Verified { header, footer, stamps, log } = backup_file::read_file(disk, path, &mut |_| Ok(()))?;
         let EntryId { term, index } = log.map_or(header.position, |log| log.last).id;
         if term == Term(0) || !(1..u64::MAX / 2).contains(&index.0) {
             let damaged = Damaged { offset: 0, reason: Reason::Field("position") };
             return Err(SnapshotError::damaged(path, damaged));
         }
         let summary = Summary::new(&header, &footer);
-        Ok(Backup { disk: disk.clone(), path: path.to_owned(), header, summary, log })
+        let past = Past::of(&header, stamps);
+        Ok(Backup { disk: disk.clone(), path: path.to_owned(), header, past, summary, log })
+    }
+
+    /// The revisions at which the snapshot can be read.
+    pub fn past(&self) -> &Past {
+        &self.past
     }
 
     /// The entries after the snapshot, if the backup is from a node without a majority.
@@ -190,7 +197,8 @@ impl Backup {
         loop {
             match reader.next()? {
                 Piece::Part | Piece::Header(_) => {}
-                Piece::Changes(_) if is_new_cluster => {}
+                Piece::Stamps(_) | Piece::Changes(_) if is_new_cluster => {}
+                Piece::Stamps(records) => blocking_writer.stamps(records.into_iter())?,
                 Piece::Changes(changes) => blocking_writer.changes(changes)?,
                 Piece::Items(items) => blocking_writer.items(items)?,
                 Piece::Sessions(sessions) => blocking_writer.sessions(sessions.iter())?,

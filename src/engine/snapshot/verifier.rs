@@ -64,6 +64,6 @@ fn note(piece: &Piece<'_>, header: &mut Option<Header>, footer: &mut Option<Foot
     match piece {
         Piece::Header(read) => *header = Some(read.clone()),
         Piece::End(read) => *footer = Some(*read),
-        Piece::Part | Piece::Changes(_) | Piece::Items(_) | Piece::Sessions(_) => {}
+        Piece::Part | Piece::Stamps(_) | Piece::Changes(_) | Piece::Items(_) | Piece::Sessions(_) => {}
     }
 }

@@ -5,7 +5,7 @@ use protocol::{Incarnation, Index, NodeId};
 
 use crate::disk::Disk;
 use crate::kv::snapshot::{Encoder, Footer, Header};
-use crate::kv::{Contents, Reader};
+use crate::kv::{Contents, Reader, StampRecords};
 
 use super::output::Output;
 use super::{Progress, SnapshotError, Snapshots, Summary, TAKING};
@@ -32,6 +32,7 @@ pub struct IncrementalWriter {
 /// The next section of the file to write.
 #[derive(Debug)]
 enum Next {
+    Stamps(StampRecords),
     /// The changes of a history that begins at this revision. The view knows how many are written.
     Changes(Index),
     /// The keys, starting at this key.
@@ -45,7 +46,12 @@ enum Next {
 
 impl IncrementalWriter {
     /// Creates the file. `contents` must have been captured when `view` was opened (C-22).
-    pub fn begin(snapshots: &Snapshots, taker: Taker, contents: Contents, view: ViewId) -> Result<Self, SnapshotError> {
+    pub fn begin(
+        snapshots: &Snapshots,
+        taker: Taker,
+        mut contents: Contents,
+        view: ViewId,
+    ) -> Result<Self, SnapshotError> {
         let Contents { position, identity, configuration, features, .. } = &contents;
         assert_eq!(view.revision, position.id.index, "contents and keys are those of one revision");
         let mut path = snapshots.path_of(position.id.index);
@@ -64,7 +70,10 @@ impl IncrementalWriter {
         let _ = disk.unlink(&path); // left by a `IncrementalWriter` that was dropped
         let mut output = Output::create(&disk, &path)?;
         let encoder = Encoder::begin(&header, &mut output.next);
-        let stage = features.history.map_or(Next::Items(Vec::new()), |bounds| Next::Changes(bounds.first()));
+        let stage = match contents.stamps.offset() {
+            Some(_) => Next::Stamps(std::mem::take(&mut contents.stamps).into_records()),
+            None => Next::after_stamps(&header),
+        };
         Ok(Self { disk, output, header, contents, view, stage, encoder })
     }
 
@@ -95,6 +104,11 @@ impl IncrementalWriter {
 
     fn advance(&mut self, snapshots: &mut Snapshots, reader: &mut Reader) -> Result<Progress<Summary>, SnapshotError> {
         match &mut self.stage {
+            Next::Stamps(records) => {
+                if self.encoder.stamps(records, &mut self.output.next) == 0 {
+                    self.stage = Next::after_stamps(&self.header);
+                }
+            }
             Next::Changes(first) => {
                 let pinned = reader.pin();
                 let Some(at_view) = pinned.at_view(self.view) else { return Ok(Progress::Abandoned) };
@@ -151,6 +165,12 @@ impl IncrementalWriter {
                 log::warn!("{} is left over until the next start: {error}", self.output.path.display());
             }
         }
+    }
+}
+
+impl Next {
+    fn after_stamps(header: &Header) -> Next {
+        header.features.history.map_or(Next::Items(Vec::new()), |bounds| Next::Changes(bounds.first()))
     }
 }
 

@@ -58,7 +58,12 @@ impl FrontEnd {
             Response::Leases { leases, revision } => body(out, request, revision, ReplyBody::Leases(leases)),
             Response::Users { users, revision } => body(out, request, revision, ReplyBody::Users(users)),
             Response::Roles { roles, revision } => body(out, request, revision, ReplyBody::Roles(roles)),
-            Response::Versions { versions, revision } => body(out, request, revision, ReplyBody::Versions(versions)),
+            Response::Versions { versions, stamps, revision } => {
+                with_trailer(out, request, revision, ReplyBody::Versions(versions), &stamps)
+            }
+            Response::RevisionAt { found, revision } => body(out, request, revision, ReplyBody::RevisionAt(found)),
+            Response::Revisions { page, revision } => body(out, request, revision, ReplyBody::Revisions(page)),
+            Response::Differences { page, revision } => body(out, request, revision, ReplyBody::Differences(page)),
             Response::History { status, revision } => body(out, request, revision, ReplyBody::History(status)),
             Response::Login(Ok(())) => ok(out, request),
             Response::Diagnostics(Ok(json)) => body(out, request, Index(0), ReplyBody::Message(&json)),

@@ -2,7 +2,7 @@
 
 use engine::kv::Reader;
 use engine::limits;
-use engine::service::{Answer, Call, Connection, Query, Refusal, Response, Route, Service, Write};
+use engine::service::{Answer, Call, Connection, PastQuery, Query, Refusal, Response, Route, Service, Write};
 use engine::time::Span;
 use protocol::command::Command;
 use protocol::reply::{Reason, ReplyBody, Status};
@@ -90,7 +90,13 @@ impl Context<'_> {
             Request::ScanAt { scan, revision, with_expiry } => {
                 Query::Scan { scan, with_expiry, revision: Some(revision) }
             }
-            Request::Versions { key, revision } => Query::Versions(key, revision),
+            Request::Versions { key, revision } | Request::VersionsWithStamps { key, revision } => {
+                let with_stamps = matches!(incoming.request, Request::VersionsWithStamps { .. });
+                Query::Past(PastQuery::Versions { key, newest: revision, with_stamps })
+            }
+            Request::RevisionAt { time } => Query::Past(PastQuery::RevisionAt(time)),
+            Request::Revisions(span) => Query::Past(PastQuery::Revisions(span)),
+            Request::Differences(span) => Query::Past(PastQuery::Differences(span)),
             Request::History => Query::History,
             Request::ReadTransaction(transaction) => Query::Transaction(transaction),
             Request::Watch(watch) => Query::Watch { watch, with_previous: false },
@@ -166,6 +172,9 @@ fn kind_of(request: &Request<'_>) -> RequestKind {
         | ScanWithExpiry(_)
         | ScanAt { .. }
         | Versions { .. }
+        | VersionsWithStamps { .. }
+        | Revisions(_)
+        | Differences(_)
         | ReadTransaction(_) => RequestKind::Read,
         Write(OpenSession | OfferSession | CloseSession | KeepAlive | QueryOutcome { .. }) => RequestKind::Lease,
         Write(OpenLease { .. } | OpenNamedLease { .. } | KeepLeases(_) | CloseLease { .. }) | Leases { .. } => {
@@ -213,6 +222,8 @@ fn first_key<'a>(request: &Request<'a>) -> &'a [u8] {
         Request::Write(command) => of(command),
         Request::ReadTransaction(transaction) => of(Command::Transaction(transaction)),
         Request::Get { key } | Request::GetEnd { key } | Request::Versions { key, .. } => key,
+        Request::VersionsWithStamps { key, .. } => key,
+        Request::Revisions(span) | Request::Differences(span) => span.from,
         Request::Scan(scan) | Request::ScanWithExpiry(scan) | Request::ScanAt { scan, .. } => scan.from,
         _ => &[],
     }

@@ -51,7 +51,35 @@ pub struct KeyDetails {
 #[derive(Clone, Debug, Serialize)]
 pub struct Version {
     pub revision: u64,
+    /// Seconds since 1970, if they were recorded.
+    pub time: Option<u64>,
+    /// Only administrators get the author.
+    pub author: Option<String>,
     /// The start of the value, or `None` for a removal.
     pub value: Option<Text>,
     pub value_bytes: usize,
+}
+
+/// One page of the revisions that have changed a prefix, newest first. It may be empty although it is not the last.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct RevisionList {
+    /// `None` if history is off.
+    pub revisions: Option<Vec<Revision>>,
+    /// The revision at which the next page starts, unless this is the last page.
+    pub next: Option<u64>,
+}
+
+/// What one revision has done to the keys of a prefix. Its time and author are as in [`Version`].
+#[derive(Clone, Debug, Serialize)]
+pub struct Revision {
+    pub revision: u64,
+    pub time: Option<u64>,
+    pub author: Option<String>,
+    pub created: u64,
+    pub changed: u64,
+    pub removed: u64,
+    /// The longest common prefix of those keys.
+    pub prefix: Text,
+    /// Whether the history has the revision before this one, which an undo needs.
+    pub can_be_undone: bool,
 }

@@ -24,7 +24,7 @@ pub use activity::{Activity, BusyClient, HotKey, Top};
 pub use clients::{ClientGroup, Clients};
 pub use control::{ClientId, Limit, NodeOrdered, Order, Ordered, Selection, Subject};
 pub use fitness::{Fitness, Machine, PeerDistance};
-pub use keys::{Folder, KeyDetails, KeyEntry, KeyPage, Version};
+pub use keys::{Folder, KeyDetails, KeyEntry, KeyPage, Revision, RevisionList, Version};
 pub use leases::{Contender, Lease, LeasePage, Lock, Locks};
 pub use memory::{memory_limit, MemoryMeter};
 pub use outages::{judge_outages, Outage};

@@ -35,6 +35,8 @@ pub enum Query {
     Keys { prefix: Vec<u8>, from: Vec<u8> },
     /// [`KeyDetails`](crate::KeyDetails), with the versions from `revision` back, or from the newest if that is 0.
     Key { key: Vec<u8>, revision: u64 },
+    /// [`RevisionList`](crate::RevisionList) from `revision` back, or from the newest if that is 0.
+    Revisions { prefix: Vec<u8>, revision: u64, only_removals: bool },
     /// [`NodeDetails`](crate::NodeDetails). Nodes send this and the following queries to each other, to build a report about the cluster.
     NodeDetails { seconds: u64 },
     /// [`Clients`](crate::Clients) of the answering node.
@@ -150,6 +152,11 @@ impl FromStr for Query {
             "usage" => Query::Usage { prefix: given.bytes("prefix"), depth: given.number("depth", 1)? },
             "keys" => Query::Keys { prefix: given.bytes("prefix"), from: given.bytes("from") },
             "key" => Query::Key { key: given.bytes("key"), revision: given.number("revision", 0)? },
+            "revisions" => Query::Revisions {
+                prefix: given.bytes("prefix"),
+                revision: given.number("revision", 0)?,
+                only_removals: given.number("removals", 0)? > 0,
+            },
             "node/details" => Query::NodeDetails { seconds: given.number("seconds", 0)? },
             "node/clients" => Query::NodeClients { each: given.number("each", 0)? > 0 },
             "node/slow" => Query::NodeSlow,
@@ -157,7 +164,7 @@ impl FromStr for Query {
             "node/activity" => Query::NodeActivity,
             "node/holders" => Query::NodeHolders,
             "node/clock" => Query::NodeClock,
-            _ => return Err("there is no such report; the reports are overview, clients, top, slow, leases, locks, fitness, usage, keys and key".to_owned()),
+            _ => return Err("there is no such report; the reports are overview, clients, top, slow, leases, locks, fitness, usage, keys, key and revisions".to_owned()),
         })
     }
 }
@@ -178,6 +185,14 @@ impl fmt::Display for Query {
             Query::MoreUsage { cursor } => write!(f, "usage?cursor={cursor}"),
             Query::Keys { prefix, from } => write!(f, "keys?prefix={}&from={}", encoded(prefix), encoded(from)),
             Query::Key { key, revision } => write!(f, "key?key={}&revision={revision}", encoded(key)),
+            Query::Revisions { prefix, revision, only_removals } => {
+                write!(
+                    f,
+                    "revisions?prefix={}&revision={revision}&removals={}",
+                    encoded(prefix),
+                    u8::from(*only_removals)
+                )
+            }
             Query::NodeDetails { seconds } => write!(f, "node/details?seconds={seconds}"),
             Query::NodeClients { each } => write!(f, "node/clients?each={}", u8::from(*each)),
             Query::NodeSlow => f.write_str("node/slow"),
@@ -205,6 +220,7 @@ mod tests {
             Usage { prefix: all_bytes(), depth: 3 },
             Keys { prefix: all_bytes(), from: b"&from=x".into() },
             Key { key: all_bytes(), revision: 7 },
+            Revisions { prefix: all_bytes(), revision: 7, only_removals: true },
         ];
         let with_number =
             [Overview { seconds: 9 }, Leases { after: u64::MAX }, MoreUsage { cursor: 0 }, NodeDetails { seconds: 1 }];

@@ -51,7 +51,8 @@ pub(super) fn new_cluster(
         members: vec![Member { id, peer_address: own.to_owned(), ..Member::default() }],
     };
     let random = [random()?, random()?];
-    let restored = restore::restore_on(disk, Source::File(file), &node, RestoreArgs::default(), random, &|_| Ok(()));
+    let restored =
+        restore::restore_on(disk, Source::File(file), &node, RestoreArgs::default(), None, random, &|_| Ok(()));
     let restored = restored.map_err(|error| not_forced(&error, &error.hint(), error.code().0))?;
     let record = Enrolment { intent: Intent::Restored, is_forced: true, ..Enrolment::default() };
     enrolment::write(disk, &new, &record)?;

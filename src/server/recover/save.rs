@@ -7,13 +7,15 @@ use engine::disk::Disk;
 use engine::kv::snapshot::Header;
 use engine::kv::{Restored, Store};
 use engine::replica;
-use engine::snapshot::{self, Summary};
+use engine::snapshot::{self, Backup, Rewound, Summary};
+use notation::{Dated, Point};
+use protocol::timeline::RevisionAt;
 use protocol::{Index, NodeId};
 use serde_json::{json, Value};
 
 use super::survivor::Survivor;
 use super::RecoverError;
-use crate::restore;
+use crate::restore::{self, past};
 
 /// A summary of the saved snapshot.
 #[derive(Debug)]
@@ -24,11 +26,16 @@ pub struct Saved {
     pub(crate) node: NodeId,
     /// The damage at which the log ended, if any.
     pub(crate) damage: Option<String>,
+    revision: Index,
+    /// Set if a time has chosen the revision.
+    dated: Option<Dated>,
+    /// Set if the revision is before the node's newest snapshot.
+    rewound: Option<Rewound>,
 }
 
 /// Replays the log in `dir` on top of its newest snapshot, up to the entry `until` or to the end, and writes the state to `file`.
-/// The file appears only when it is complete. `boot` must be a random number.
-pub fn save(dir: &Path, file: &Path, until: Option<Index>, boot: u64) -> Result<Saved, RecoverError> {
+/// An earlier revision comes from that snapshot's history (C-156). The file appears only when it is complete. `boot` must be a random number.
+pub fn save(dir: &Path, file: &Path, until: Option<&Point>, boot: u64) -> Result<Saved, RecoverError> {
     save_on(&Disk::real(), dir, file, until, boot)
 }
 
@@ -36,7 +43,7 @@ pub(crate) fn save_on(
     disk: &Disk,
     dir: &Path,
     file: &Path,
-    until: Option<Index>,
+    until: Option<&Point>,
     boot: u64,
 ) -> Result<Saved, RecoverError> {
     let (folder, name) = (file.parent().filter(|folder| *folder != Path::new("")), file.file_name());
@@ -49,27 +56,50 @@ pub(crate) fn save_on(
         return Err(RecoverError::Name(file.to_owned()));
     }
     let survivor = Survivor::open(disk, dir)?;
-    let possible = (survivor.certain().id.index.max(Index(1)), survivor.log.last.id.index);
-    let until = until.unwrap_or(possible.1);
-    if until < possible.0 || until > possible.1 {
+    let (certain, last) = (survivor.certain().id.index, survivor.log.last.id.index);
+    // The position of a restored snapshot is provisional, and its history is empty.
+    let history = survivor.snapshot.as_ref().filter(|backup| backup.past().last == certain);
+    let possible = (history.map_or(certain, |backup| backup.past().first).max(Index(1)), last);
+    let (revision, dated) = match until {
+        None => (last, None),
+        Some(Point::Revision(revision)) => (*revision, None),
+        Some(Point::Time { seconds, .. }) => {
+            date(disk, &survivor, *seconds).map(|dated| (dated.revision, Some(dated)))?
+        }
+    };
+    if revision < possible.0 || revision > possible.1 {
         return Err(RecoverError::Until { possible });
     }
-    let (header, store) = replay(disk, &survivor, until, boot)?;
+    let history = history.filter(|_| revision < certain);
+    let (header, store) = replay(disk, &survivor, if history.is_some() { last } else { revision }, boot)?;
     let partial = partial(file);
     let _ = disk.unlink(&partial); // left by an interrupted save
-    let written = snapshot::write(disk, &partial, &header, &store);
-    let summary = written.inspect_err(|_| drop(disk.unlink(&partial)))?;
+    let written = match history {
+        None => snapshot::write(disk, &partial, &header, &store).map(|summary| (summary, None)),
+        Some(backup) => backup
+            .rewind_with(revision, &header, &store.capture_sessions(), &partial)
+            .and_then(|rewound| Ok((Backup::open(disk, &partial)?.summary(), Some(rewound)))),
+    };
+    let (summary, rewound) = written.inspect_err(|_| drop(disk.unlink(&partial)))?;
     disk.rename(&partial, file).map_err(RecoverError::io("rename", &partial))?;
     disk.sync_dir(folder).map_err(RecoverError::io("sync", folder))?;
     let damage = survivor.log.damage.as_ref().map(ToString::to_string);
-    Ok(Saved { dir: dir.to_owned(), file: file.to_owned(), summary, node: header.node, damage })
+    Ok(Saved {
+        dir: dir.to_owned(),
+        file: file.to_owned(),
+        summary,
+        node: header.node,
+        damage,
+        revision,
+        dated,
+        rewound,
+    })
 }
 
 /// Returns the snapshot header and the state after applying the entry `until`.
 fn replay(disk: &Disk, survivor: &Survivor, until: Index, boot: u64) -> Result<(Header, Store), RecoverError> {
-    let restored = survivor.snapshot.as_ref().map(|backup| snapshot::load(disk, backup.path())).transpose()?;
     let mut position = survivor.certain();
-    let mut store = restored.map_or_else(Store::new, |restored| Store::restore(Restored { position, ..restored }));
+    let mut store = load(disk, survivor)?;
     survivor.uncertain(|entries| {
         let entries = &entries[..entries.partition_point(|entry| entry.header.id.index <= until)];
         replica::replay(&mut store, entries).map_err(RecoverError::Impossible)?;
@@ -85,6 +115,33 @@ fn replay(disk: &Disk, survivor: &Survivor, until: Index, boot: u64) -> Result<(
     ))
 }
 
+/// Finds the revision at a time. The log may have compacted that time later, so it is looked up as soon as it has passed.
+fn date(disk: &Disk, survivor: &Survivor, seconds: u64) -> Result<Dated, RecoverError> {
+    let mut store = load(disk, survivor)?;
+    let once_passed =
+        |store: &Store| store.last_time().filter(|time| *time > seconds).map(|_| store.revision_at(seconds));
+    let mut found = once_passed(&store);
+    survivor.uncertain(|entries| {
+        for entry in entries.chunks(1) {
+            replica::replay(&mut store, entry).map_err(RecoverError::Impossible)?;
+            found = found.or_else(|| once_passed(&store));
+        }
+        Ok(())
+    })?;
+    let found = match store.revision_at(seconds) {
+        ambiguous @ RevisionAt::Ambiguous { .. } => ambiguous,
+        at_end => found.unwrap_or(at_end),
+    };
+    Dated::of(seconds, found).map_err(RecoverError::Undated)
+}
+
+/// Loads the newest snapshot, at its position in the log.
+fn load(disk: &Disk, survivor: &Survivor) -> Result<Store, RecoverError> {
+    let restored = survivor.snapshot.as_ref().map(|backup| snapshot::load(disk, backup.path())).transpose()?;
+    let position = survivor.certain();
+    Ok(restored.map_or_else(Store::new, |restored| Store::restore(Restored { position, ..restored })))
+}
+
 fn partial(file: &Path) -> PathBuf {
     let mut name = file.as_os_str().to_owned();
     name.push(".partial");
@@ -95,8 +152,9 @@ impl Saved {
     pub fn json(&self) -> Value {
         let Summary { position, keys, sessions, bytes, .. } = self.summary;
         json!({
-            "ok": true, "file": self.file, "directory": self.dir, "revision": position.id.index.0, "keys": keys,
+            "ok": true, "file": self.file, "directory": self.dir, "revision": self.revision.0, "keys": keys,
             "sessions": sessions, "bytes": bytes,
+            "rewound": self.rewound.map(|rewound| past::json(rewound, position.id.index)),
         })
     }
 }
@@ -104,8 +162,10 @@ impl Saved {
 impl fmt::Display for Saved {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Summary { position, keys, bytes, .. } = self.summary;
-        let (index, file) = (position.id.index, self.file.display());
-        writeln!(f, "saved {keys} keys as of revision {index}: {bytes} bytes in {file}")?;
+        let file = self.file.display();
+        self.dated.iter().try_for_each(|dated| writeln!(f, "{dated}"))?;
+        writeln!(f, "saved {keys} keys as of revision {}: {bytes} bytes in {file}", self.revision)?;
+        self.rewound.iter().try_for_each(|rewound| writeln!(f, "{}", past::describe(*rewound, position.id.index)))?;
         write!(f, "create a new cluster from it: raftkv snapshot restore {file} --config raftkv.toml")
     }
 }

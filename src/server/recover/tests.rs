@@ -90,10 +90,11 @@ fn the_whole_log_is_saved_or_a_part_of_it_and_the_directory_stays() {
     assert_eq!(value(&disk, file), (b"3".to_vec(), Index(4)));
     assert!(matches!(save_on(&disk, &dir, file, None, 1), Err(RecoverError::Exists(_))));
     let part = Path::new("/out/part.snap");
-    save_on(&disk, &dir, part, Some(Index(2)), 1).expect("it can be read");
+    save_on(&disk, &dir, part, Some(&notation::Point::Revision(Index(2))), 1).expect("it can be read");
     assert_eq!(value(&disk, part), (b"1".to_vec(), Index(2)));
     for until in [0, 5] {
-        let refused = save_on(&disk, &dir, Path::new("/out/none.snap"), Some(Index(until)), 1);
+        let refused =
+            save_on(&disk, &dir, Path::new("/out/none.snap"), Some(&notation::Point::Revision(Index(until))), 1);
         assert!(matches!(refused, Err(RecoverError::Until { possible: (Index(1), Index(4)) })), "{refused:?}");
     }
     assert_eq!(disk.list(&dir).expect("it is there"), names);
@@ -101,7 +102,10 @@ fn the_whole_log_is_saved_or_a_part_of_it_and_the_directory_stays() {
 
     // Replaying from a snapshot gives the same state as replaying from the beginning.
     let own = dir.join("snapshot-0000000000000002");
-    assert!(matches!(save_on(&disk, &dir, &own, Some(Index(2)), 1), Err(RecoverError::Name(_))));
+    assert!(matches!(
+        save_on(&disk, &dir, &own, Some(&notation::Point::Revision(Index(2))), 1),
+        Err(RecoverError::Name(_))
+    ));
     let from = disk.open(part).expect("it is there");
     let mut bytes = vec![0; from.size().expect("it can be read") as usize];
     from.read_at(0, &mut bytes).expect("it can be read");

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use engine::disk::Failed;
 use engine::snapshot::SnapshotError;
 use engine::wal::WalError;
+use notation::Undated;
 use protocol::ClusterId;
 
 /// An error from a restore. Any partial output has been removed, or is marked so that a server refuses to start on it.
@@ -36,6 +37,10 @@ pub enum RestoreError {
     EtcdUnsupported(String),
     /// A snapshot of etcd was given as a pipe.
     EtcdStream,
+    /// The backup of an undo was given as a pipe.
+    Stream,
+    /// The file does not have the revision or the time that was asked for.
+    Point(Undated),
     /// Any other I/O error.
     Disk(Failed),
 }
@@ -53,7 +58,8 @@ impl RestoreError {
             | RestoreError::EtcdDamaged(_)
             | RestoreError::EtcdWithoutHash(_) => ("DAMAGED", 9),
             RestoreError::EtcdUnsupported(_) => ("TOO_LARGE", 2),
-            RestoreError::EtcdStream | RestoreError::NotEtcd => ("USAGE", 2),
+            RestoreError::EtcdStream | RestoreError::Stream | RestoreError::NotEtcd => ("USAGE", 2),
+            RestoreError::Point(undated) => (undated.name, undated.exit),
             RestoreError::Uncertain => ("UNCERTAIN", 4),
             RestoreError::HasData(_) => ("HAS_DATA", 4),
             RestoreError::OtherCluster(_) => ("OTHER_CLUSTER", 4),
@@ -88,7 +94,8 @@ impl RestoreError {
             }
             RestoreError::NotEtcd => "leave it out: the revisions jump far enough by themselves".to_owned(),
             RestoreError::EtcdUnsupported(_) => "change or remove that in etcd, and take a new snapshot".to_owned(),
-            RestoreError::EtcdStream => "save it to a file, and name that file".to_owned(),
+            RestoreError::EtcdStream | RestoreError::Stream => "save it to a file, and name that file".to_owned(),
+            RestoreError::Point(undated) => undated.hint.clone(),
             RestoreError::InUse(_) => "stop the server, or name another directory".to_owned(),
             _ if self.is_full() => "free some space, or name a directory on another disk".to_owned(),
             _ => "see the system's message above".to_owned(),
@@ -157,6 +164,8 @@ impl fmt::Display for RestoreError {
             RestoreError::EtcdStream => {
                 f.write_str("the input is a snapshot of etcd, which cannot be read from a pipe")
             }
+            RestoreError::Stream => f.write_str("the backup is read twice, so it cannot come from a pipe"),
+            RestoreError::Point(undated) => f.write_str(&undated.what),
             RestoreError::Disk(failed) => failed.fmt(f),
         }
     }

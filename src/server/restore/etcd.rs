@@ -12,9 +12,11 @@ use std::path::Path;
 use engine::disk::{Disk, File};
 use engine::limits::RESTORE_ETCD_REVISIONS_SKIPPED;
 use engine::snapshot::ForeignState;
+use notation::Point;
+use protocol::Index;
 use serde_json::{json, Value};
 
-use super::RestoreError;
+use super::{past, RestoreError};
 pub use bolt::Hash;
 use bolt::{is_bolt, ReadError, RECOGNISED_BY};
 pub use buckets::read as read_buckets;
@@ -70,7 +72,32 @@ pub fn open(disk: &Disk, path: &Path) -> Option<File> {
 
 /// Reads and checks the whole file. Returns `None` if it is not in etcd's format, or cannot be opened.
 pub fn read(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<ForeignState>, RestoreError> {
+    read_at(disk, path, args, None).map(|read| read.map(|(state, _)| state))
+}
+
+/// Like [`read`], but the keys are those at a point of the file's history, whose revision is returned too (C-156). The
+/// state keeps the file's last revision, its leases and its users.
+pub(super) fn read_at(
+    disk: &Disk,
+    path: &Path,
+    args: ReadArgs,
+    at: Option<&Point>,
+) -> Result<Option<(ForeignState, Index)>, RestoreError> {
     let Some(file) = open(disk, path) else { return Ok(None) };
+    let until = match at {
+        None => None,
+        Some(Point::Revision(revision)) => Some(*revision),
+        Some(Point::Time { .. }) => return Err(past::no_times_in_etcd()),
+    };
+    let (state, first) = read_file(&file, path, args, until.unwrap_or(Index(u64::MAX)))?;
+    let revision = until.unwrap_or(state.revision);
+    if !(first..=state.revision).contains(&revision) {
+        return Err(past::not_in_file(revision, first, state.revision));
+    }
+    Ok(Some((state, revision)))
+}
+
+fn read_file(file: &File, path: &Path, args: ReadArgs, until: Index) -> Result<(ForeignState, Index), RestoreError> {
     let (bytes, mut read, shows_progress) =
         (file.size().map_err(RestoreError::io("read", path))?, 0, std::io::stderr().is_terminal());
     let mut read_at = |offset, buffer: &mut [u8]| {
@@ -83,7 +110,7 @@ pub fn read(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<ForeignSt
         file.read_at(offset, buffer)
     };
     let hash = if args.skip_hash_check { Hash::Ignored } else { Hash::Required };
-    read_buckets(&mut read_at, bytes, hash).map(Some).map_err(|error| match error {
+    buckets::read_until(&mut read_at, bytes, hash, until).map_err(|error| match error {
         ReadError::NoHash => RestoreError::EtcdWithoutHash(path.to_owned()),
         ReadError::Io(error) => RestoreError::io("read", path)(error),
         ReadError::Damaged(0, why) => RestoreError::EtcdDamaged(format!("{} is damaged: {why}", path.display())),

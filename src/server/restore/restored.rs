@@ -2,11 +2,12 @@
 
 use std::fmt;
 
-use engine::snapshot::{LogTail, Summary};
+use engine::snapshot::{LogTail, Rewound, Summary};
 use protocol::ClusterId;
 use serde_json::{json, Value};
 
 use super::etcd::EtcdSummary;
+use super::past::{self, Chosen};
 
 #[derive(Clone, Debug)]
 pub struct RestoredNode {
@@ -25,14 +26,28 @@ pub enum Origin {
     DataDirectory,
     /// A backup from a node without a majority, with these entries after its snapshot.
     Survivor(LogTail),
-    /// A snapshot of etcd, and the jump of its revisions.
-    Etcd(EtcdSummary, u64),
+    /// A snapshot of etcd, and the jump of its revisions. The last field is set if its keys are from an earlier revision.
+    Etcd(EtcdSummary, u64, Option<Rewound>),
+    /// A revision of a file of one of the first three kinds. `rewound` is set unless that is the file's last revision.
+    Past {
+        file: Summary,
+        origin: Box<Origin>,
+        chosen: Chosen,
+        rewound: Option<Rewound>,
+    },
 }
 
 impl RestoredNode {
     /// Returns true if the restore repaired a diverged node by replacing its state. Such a node stays in its cluster.
     pub fn is_replaced_state(&self) -> bool {
         self.cluster == self.source.cluster
+    }
+
+    /// Describes the restore as if the file had ended at the chosen revision.
+    fn as_of(&self, file: &Summary, origin: &Origin, chosen: &Chosen) -> RestoredNode {
+        let mut source = Summary { cluster: file.cluster, ..self.source };
+        source.position.id.index = chosen.revision;
+        RestoredNode { source, cluster: self.cluster, origin: origin.clone() }
     }
 
     pub fn json(&self) -> Value {
@@ -44,7 +59,15 @@ impl RestoredNode {
         match &self.origin {
             Origin::Backup | Origin::DataDirectory => {}
             Origin::Survivor(log) => object["without_majority"] = json!({ "log_entries": log.entries }),
-            Origin::Etcd(summary, jump) => {
+            Origin::Past { file, origin, chosen, rewound } => {
+                object = self.as_of(file, origin, chosen).json();
+                object["rewound"] = rewound.map(|rewound| past::json(rewound, file.position.id.index)).into();
+            }
+            Origin::Etcd(summary, jump, rewound) => {
+                if let Some(rewound) = rewound {
+                    object["revision"] = json!(rewound.revision.0);
+                    object["rewound"] = past::json(*rewound, position.id.index);
+                }
                 object["etcd"] = summary.json();
                 object["etcd"]["bump_revision"] = json!(jump);
             }
@@ -57,14 +80,30 @@ impl fmt::Display for RestoredNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Summary { cluster, position, keys, .. } = self.source;
         let revision = position.id.index;
-        if let Origin::Etcd(summary, jump) = &self.origin {
+        if let Origin::Etcd(summary, jump, rewound) = &self.origin {
+            writeln!(f, "restored {summary}")?;
+            if let Some(rewound) = *rewound {
+                writeln!(
+                    f,
+                    "The keys are those of revision {}.\n{}",
+                    rewound.revision,
+                    past::describe(rewound, revision)
+                )?;
+            }
             return write!(
                 f,
-                "restored {summary}\n\
-                 New revisions begin above {}. A repeated restore of this file needs a larger\n\
+                "New revisions begin above {}. A repeated restore of this file needs a larger\n\
                  --bump-revision than {jump}, or it uses the same revisions again.",
                 revision.0 + jump
             );
+        }
+        if let Origin::Past { file, origin, chosen, rewound } = &self.origin {
+            if let Some(dated) = chosen.dated {
+                writeln!(f, "{dated}\nRestore the other nodes with --at {}.", dated.revision)?;
+            }
+            self.as_of(file, origin, chosen).fmt(f)?;
+            return rewound
+                .map_or(Ok(()), |rewound| write!(f, "\n{}", past::describe(rewound, file.position.id.index)));
         }
         if self.is_replaced_state() {
             return write!(f, "replaced this node's state by {keys} keys as of revision {revision}");
@@ -87,7 +126,7 @@ impl fmt::Display for RestoredNode {
                 "\nwarning: the file is a node's own snapshot, and lacks the writes in that node's\n\
                  log. `raftkv recover save` writes a file that has them."
             ),
-            Origin::Backup | Origin::Etcd(..) => Ok(()),
+            Origin::Backup | Origin::Etcd(..) | Origin::Past { .. } => Ok(()),
         }
     }
 }

@@ -55,6 +55,7 @@ fn backup(disk: &VirtualDisk, boot: u64) -> (Store, PathBuf) {
         configuration: None,
         sessions: store.capture_sessions(),
         features: Default::default(),
+        stamps: Default::default(),
         users: Default::default(),
     };
     let view = store.open_snapshot_view(boot).expect("a free view");
@@ -67,7 +68,15 @@ fn backup(disk: &VirtualDisk, boot: u64) -> (Store, PathBuf) {
 }
 
 fn run(disk: &VirtualDisk, source: Source, node: &NewNode) -> Result<RestoredNode, RestoreError> {
-    restore_on(&Disk::virtual_(disk.clone()), source, node, Default::default(), [node.id.0.into(), 5], &|_| Ok(()))
+    restore_on(
+        &Disk::virtual_(disk.clone()),
+        source,
+        node,
+        Default::default(),
+        None,
+        [node.id.0.into(), 5],
+        &|_| Ok(()),
+    )
 }
 
 fn names(disk: &VirtualDisk) -> Vec<String> {
@@ -348,8 +357,14 @@ fn restored_files_get_the_owner_of_their_directory() {
     let _ = std::os::unix::fs::chown(&home, Some(12_345), Some(12_346));
     let owner = |path: &Path| std::fs::metadata(path).map(|found| (found.uid(), found.gid())).expect("it is there");
     for data in [home.join("new/data"), home.clone()] {
-        restore(Source::File(source.clone()), &NewNode { data: data.clone(), ..node(0) }, Default::default(), || Ok(9))
-            .expect("it is restored");
+        restore(
+            Source::File(source.clone()),
+            &NewNode { data: data.clone(), ..node(0) },
+            Default::default(),
+            None,
+            || Ok(9),
+        )
+        .expect("it is restored");
         let files: Vec<_> = std::fs::read_dir(&data).expect("a directory").map(|file| file.expect("a file")).collect();
         assert!(files.len() >= 4, "{files:?}");
         for path in files.iter().map(|file| file.path()).chain([data]) {

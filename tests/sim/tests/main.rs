@@ -9,3 +9,4 @@ mod model_check;
 mod raft;
 mod redis;
 mod seeds;
+mod times;

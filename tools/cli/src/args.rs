@@ -7,19 +7,20 @@ use std::time::Duration;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
 use client::Number;
-use notation::{duration, existing_or_intended, items, plain, variable_or_flag};
+use notation::{duration, existing_or_intended, items, plain, variable_or_flag, Point};
 use protocol::{Sequence, SessionId};
 
 use crate::access::AccessArgs;
 use crate::certificate::CertificateArgs;
 use crate::clients::ClientsArgs;
-use crate::history::HistoryVerb;
+use crate::history::HistoryArgs;
 use crate::lease::LeaseId;
 use crate::role::RoleVerb;
 use crate::top::TopArgs;
+use crate::undo::UndoArgs;
 use crate::usage::UsageArgs;
 use crate::user::UserVerb;
-use crate::{examples, lease};
+use crate::{examples, lease, point};
 
 /// Help texts for the notations of keys and values.
 const KEY: &str =
@@ -138,9 +139,8 @@ pub enum ClientCommand {
     Get {
         #[arg(help = KEY, allow_negative_numbers = true)]
         key: String,
-        /// Read the key as it was at this revision (see `raftkv history`)
-        #[arg(long, value_name = "REVISION")]
-        at: Option<u64>,
+        #[arg(long, value_name = "WHEN", help = point::AT)]
+        at: Option<Point>,
     },
     /// Remove a key, or all keys with a prefix
     #[command(before_help = examples::REMOVE)]
@@ -153,9 +153,9 @@ pub enum ClientCommand {
         /// With --prefix: count the keys without removing them
         #[arg(long, requires = "prefix", conflicts_with = "key")]
         dry_run: bool,
-        /// Remove the key only if it is at this revision (see `get -o json`)
+        /// Remove the key only if it is at this revision (see `get -o json`), or unchanged since this time
         #[arg(long, value_name = "N")]
-        revision: Option<u64>,
+        revision: Option<Point>,
     },
     /// Show or change a key's time to live
     #[command(before_help = examples::TTL)]
@@ -171,8 +171,8 @@ pub enum ClientCommand {
     Cas {
         #[arg(help = KEY, allow_negative_numbers = true)]
         key: String,
-        /// Expected revision (see `get -o json`); 0 = the key must not exist
-        revision: u64,
+        /// Expected revision (see `get -o json`); 0 = the key must not exist; a time = its revision then
+        revision: Point,
         #[arg(help = VALUE, allow_negative_numbers = true)]
         value: String,
     },
@@ -201,9 +201,12 @@ pub enum ClientCommand {
     /// Print changes to keys as they happen, or run a command on changes
     #[command(before_help = examples::WATCH)]
     Watch(WatchArgs),
-    /// Show a key's earlier values, or turn history on, off or compact it
-    #[command(subcommand, before_help = examples::HISTORY)]
-    History(HistoryVerb),
+    /// Show who changed what and when, or turn history on, off or compact it
+    #[command(before_help = examples::HISTORY, arg_required_else_help = true)]
+    History(HistoryArgs),
+    /// Revert revisions, or make a prefix what it was
+    #[command(before_help = examples::UNDO)]
+    Undo(UndoArgs),
     /// Run a command while holding a lock, or list the locks
     #[command(before_help = examples::LOCK)]
     Lock(LockArgs),
@@ -333,9 +336,9 @@ pub struct WatchArgs {
     /// Only keys with this prefix
     #[arg(allow_negative_numbers = true)]
     pub prefix: Option<String>,
-    /// Start with the changes after this revision [default: from now on]
-    #[arg(long, value_name = "REVISION")]
-    pub from: Option<u64>,
+    /// Start with the changes after this revision or time, such as 14:05 or '10m ago' [default: from now on]
+    #[arg(long, value_name = "WHEN")]
+    pub from: Option<Point>,
     /// Start with all existing keys
     #[arg(long, conflicts_with = "from")]
     pub current: bool,
@@ -480,9 +483,8 @@ pub struct ScanArgs {
     /// Show only the number of keys
     #[arg(long, conflicts_with = "keys_only")]
     pub count: bool,
-    /// Read the state as it was at this revision (see `raftkv history`)
-    #[arg(long, value_name = "REVISION")]
-    pub at: Option<u64>,
+    #[arg(long, value_name = "WHEN", help = point::AT)]
+    pub at: Option<Point>,
 }
 
 #[derive(Args, Clone, Debug)]
@@ -502,9 +504,8 @@ pub struct ExportArgs {
     /// Export the first endpoint's local state, which may be stale; prints its applied index to standard error
     #[arg(long)]
     pub local: bool,
-    /// Read the state as it was at this revision (see `raftkv history`)
-    #[arg(long, value_name = "REVISION", conflicts_with = "local")]
-    pub at: Option<u64>,
+    #[arg(long, value_name = "WHEN", help = point::AT, conflicts_with = "local")]
+    pub at: Option<Point>,
 }
 
 #[derive(Subcommand, Clone, Debug, PartialEq, Eq)]

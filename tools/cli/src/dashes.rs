@@ -50,6 +50,8 @@ impl ClientCommand {
                 | Scan(_)
                 | Usage(_)
                 | Export(_)
+                | Self::History(_)
+                | Self::Undo(_)
         )
     }
 }

@@ -33,16 +33,31 @@ Examples:
 pub(crate) const HISTORY: &str = "\
 Examples:
   raftkv history on                  keep the changes from now on
-  raftkv history show hello          each value of a key, with its revision
-  raftkv get hello --at 42           also: scan --at, export --at
+  raftkv history hello               who changed a key, when, and to what
+  raftkv history log --removals      the revisions that removed keys
+  raftkv history diff app/ --from 14:05
+                                     what has changed since then
+  raftkv get hello --at '10m ago'    also: scan --at, export --at
   raftkv history status              how far back the history reaches
   raftkv history compact 42          discard everything before revision 42";
 
 pub(crate) const HISTORY_SHOW: &str = "\
 Examples:
-  raftkv history show hello          each value of a key, with its revision
+  raftkv history show hello          each value, with its time and author
   raftkv history show hello --limit 2
                                      the current and the previous value";
+
+pub(crate) const HISTORY_LOG: &str = "\
+Examples:
+  raftkv history log                 the latest revisions
+  raftkv history log app/ --since 14:05 --removals
+                                     what was removed there since 14:05";
+
+pub(crate) const HISTORY_DIFF: &str = "\
+Examples:
+  raftkv history diff app/ --from '10m ago'
+  raftkv history diff app/ --from 56 --to 57
+                                     what revision 57 did there";
 
 pub(crate) const HISTORY_STATUS: &str = "\
 Examples:
@@ -60,6 +75,16 @@ pub(crate) const HISTORY_COMPACT: &str = "\
 Examples:
   raftkv history compact 42          discard everything before revision 42
   raftkv history compact --all       forget a secret that was removed";
+
+pub(crate) const UNDO: &str = "\
+Examples:
+  raftkv undo 63                     revert a revision from `history log`
+  raftkv undo --prefix app/ --to 14:05
+                                     make the prefix what it was then
+  raftkv undo --prefix app/ --from backup.snap
+                                     make it what it is in a backup
+  raftkv undo --namespace shop       bring back a Kubernetes namespace
+It shows what it would do, and asks. Repeat it to continue after an error.";
 
 pub(crate) const TTL: &str = "\
 Examples:

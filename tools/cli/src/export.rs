@@ -15,7 +15,7 @@ use crate::args::{ExportArgs, Globals, Output};
 use crate::progress::Progress;
 use crate::report::Report;
 use crate::scan::{note_pattern, range};
-use crate::{exit, json, output, text, ttl};
+use crate::{exit, json, output, point, text, ttl};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -31,7 +31,8 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ExportArgs
         options.read_mode = ReadMode::Local;
         options.only = Some(address);
     }
-    let (count, revision) = write_all(client, options, arguments.at.map(Index), globals)?;
+    let at = point::resolve_some(client, globals, arguments.at.as_ref())?;
+    let (count, revision) = write_all(client, options, at, globals)?;
     if count == 0 {
         note_pattern(globals, arguments.prefix.as_deref());
     }

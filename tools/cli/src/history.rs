@@ -1,20 +1,40 @@
-//! `raftkv history`: shows the versions of a key, and turns history on, off or compacts it.
+//! `raftkv history`: shows the versions of a key and the timeline, and turns history on, off or compacts it.
 
-use std::io::{BufWriter, Write};
+mod diff;
+mod listing;
+mod log;
+mod show;
+
 use std::process::ExitCode;
 
-use clap::Subcommand;
-use client::{Client, Error, HistoryAction, HistoryStatus, Index, Reason, Version};
+use clap::{Args, Subcommand};
+use client::{Client, Error, HistoryAction, HistoryStatus, Index, Reason, RevisionAt};
+use notation::Point;
 use protocol::history::EVERYTHING;
 use serde_json::{json, Value};
 
-use crate::args::{Globals, Output};
+use crate::args::Globals;
 use crate::report::Report;
-use crate::{examples, exit, json, output, status, text, watch};
+use crate::{examples, output, point, status};
+pub(crate) use log::counts;
+
+const NO_TIMES: &str = "none yet; they need feature level 7";
+
+#[derive(Args, Clone, Debug, PartialEq, Eq)]
+pub struct HistoryArgs {
+    /// Short for `history show KEY`, unless the key is the name of a command
+    #[arg(allow_negative_numbers = true)]
+    key: Option<String>,
+    /// With KEY: maximum number of versions
+    #[arg(long, value_name = "N", requires = "key")]
+    limit: Option<usize>,
+    #[command(subcommand)]
+    verb: Option<HistoryVerb>,
+}
 
 #[derive(Subcommand, Clone, Debug, PartialEq, Eq)]
 pub enum HistoryVerb {
-    /// List a key's values and removals with their revisions, newest first
+    /// List a key's values and removals with their times and authors, newest first
     #[command(before_help = examples::HISTORY_SHOW)]
     Show {
         /// The key, in any notation that `raftkv get` accepts
@@ -24,6 +44,12 @@ pub enum HistoryVerb {
         #[arg(long, value_name = "N")]
         limit: Option<usize>,
     },
+    /// List the revisions with their times, authors and keys, newest first
+    #[command(before_help = examples::HISTORY_LOG)]
+    Log(log::LogArgs),
+    /// Show how the keys of a prefix differ between two revisions or times
+    #[command(before_help = examples::HISTORY_DIFF)]
+    Diff(diff::DiffArgs),
     /// Show whether history is on, and how far back it reaches
     #[command(before_help = examples::HISTORY_STATUS)]
     Status,
@@ -36,16 +62,24 @@ pub enum HistoryVerb {
     /// Discard the history before a revision
     #[command(before_help = examples::HISTORY_COMPACT)]
     Compact {
-        /// The oldest revision to keep
-        #[arg(required_unless_present = "all", value_parser = clap::value_parser!(u64).range(..u64::MAX))]
-        revision: Option<u64>,
+        /// The oldest revision to keep, or its time, such as '1h ago'
+        #[arg(required_unless_present = "all", value_parser = oldest)]
+        revision: Option<Point>,
         /// Keep only the current state
         #[arg(long, conflicts_with = "revision")]
         all: bool,
     },
 }
 
-pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &HistoryVerb) -> Result<ExitCode, Report> {
+pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &HistoryArgs) -> Result<ExitCode, Report> {
+    match (&arguments.key, &arguments.verb) {
+        (Some(key), None) => show::run(client, globals, key, arguments.limit),
+        (None, Some(verb)) => run_verb(client, globals, verb),
+        _ => Err(Report::usage("`history` takes either a key or a command")),
+    }
+}
+
+fn run_verb(client: &mut Client, globals: &Globals, verb: &HistoryVerb) -> Result<ExitCode, Report> {
     let failed = |error: Error| Report::of(&error, "history");
     let action = match *verb {
         HistoryVerb::On | HistoryVerb::Off if client.history().map_err(failed)?.is_on == (*verb == HistoryVerb::On) => {
@@ -53,14 +87,23 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &HistoryVerb) ->
             let text = if *verb == HistoryVerb::On { "history is already on" } else { "history is already off" };
             return output::done(globals, text, &json!({ "ok": true, "did": "nothing" }));
         }
-        HistoryVerb::Show { ref key, limit } => return show(client, globals, key, limit.unwrap_or(usize::MAX)),
+        HistoryVerb::Show { ref key, limit } => return show::run(client, globals, key, limit),
+        HistoryVerb::Log(ref arguments) => return log::run(client, globals, arguments),
+        HistoryVerb::Diff(ref arguments) => return diff::run(client, globals, arguments),
         HistoryVerb::Status => {
             let status = client.history().map_err(failed)?;
-            return output::show(globals, &describe(&status), &object(&status));
+            // An older node knows no times.
+            let dated_from = match status.is_on.then(|| client.revision_at(0)) {
+                Some(Ok(RevisionAt::TooEarly { time, .. })) => Some(time),
+                _ => None,
+            };
+            return output::show(globals, &describe(&status, dated_from), &object(&status, dated_from));
         }
         HistoryVerb::On => HistoryAction::On,
         HistoryVerb::Off => HistoryAction::Off,
-        HistoryVerb::Compact { revision, .. } => HistoryAction::Compact(revision.map_or(EVERYTHING, Index)),
+        HistoryVerb::Compact { ref revision, .. } => {
+            HistoryAction::Compact(point::resolve_some(client, globals, revision.as_ref())?.unwrap_or(EVERYTHING))
+        }
     };
     let revision = client.change_history(action).map_err(|error| match error.reason {
         Reason::Compacted => Report { what: "the history is already compacted that far".to_owned(), ..failed(error) },
@@ -78,55 +121,16 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &HistoryVerb) ->
     output::done(globals, &text, &json!({ "ok": true, "did": did, "revision": revision.0 }))
 }
 
-fn show(client: &mut Client, globals: &Globals, key: &str, limit: usize) -> Result<ExitCode, Report> {
-    let key = text::parse_key(key)?.bytes;
-    let (mut versions, mut out) = (client.versions(&key), BufWriter::new(std::io::stdout().lock()));
-    // The first revision is the highest, so it decides the width of the column.
-    let (mut width, mut oldest) = (None, None);
-    for version in versions.by_ref().take(limit) {
-        let version = match version {
-            Ok(version) => version,
-            Err(error) => return output::check(out.flush()).and(Err(Report::of(&error, &text::name(&key)))),
-        };
-        let revision = version.revision();
-        let line = match (globals.output, &version) {
-            (Output::Json, Version::Written(entry)) => json::with_entry(json!({ "event": "written", "key": json::from_bytes(&key) }), entry).to_string(),
-            (Output::Json, Version::Removed { why, .. }) => {
-                json!({ "event": "removed", "key": json::from_bytes(&key), "revision": revision.0, "why": watch::cause(*why) }).to_string()
-            }
-            (_, version) => {
-                let heading = if width.is_none() { "revision" } else { "" };
-                let width = *width.get_or_insert(revision.to_string().len().max(heading.len()));
-                let heading = if heading.is_empty() { String::new() } else { format!("{heading:>width$}  change\n") };
-                format!("{heading}{:>width$}  {}", revision.0, change(version))
-            }
-        };
-        output::check(output::write_line(&mut out, &line))?;
-        oldest = Some(version);
-    }
-    output::check(out.flush())?;
-    if oldest.is_none() && limit > 0 {
-        let what = format!("there has been no key `{}` since revision {}", text::name(&key), versions.compacted());
-        return Err(Report::new("NOT_FOUND", exit::NOT_FOUND, what, "`raftkv scan` lists keys"));
-    }
-    let is_creation = matches!(&oldest, Some(Version::Written(entry)) if entry.version == 1);
-    if !is_creation && limit > 0 && versions.next().is_none() {
-        output::note(globals, &format!("the history begins at revision {}", versions.compacted()));
-    }
-    Ok(ExitCode::from(exit::DONE))
-}
-
-fn change(version: &Version) -> String {
-    match version {
-        Version::Written(entry) => {
-            format!("{}  {}", if entry.version == 1 { "created" } else { "updated" }, text::show(&entry.value))
+fn oldest(text: &str) -> Result<Point, String> {
+    match text.parse()? {
+        Point::Revision(Index(u64::MAX)) => {
+            Err("no revision is that high; --all keeps only the current state".to_owned())
         }
-        Version::Removed { why, .. } => format!("removed{}", watch::reason(*why)),
-        _ => String::new(),
+        point => Ok(point),
     }
 }
 
-fn describe(status: &HistoryStatus) -> String {
+fn describe(status: &HistoryStatus, dated_from: Option<u64>) -> String {
     if !status.is_on {
         return "history is off; `raftkv history on` turns it on".to_owned();
     }
@@ -135,6 +139,7 @@ fn describe(status: &HistoryStatus) -> String {
         format!("oldest revision  {}", status.compacted),
         format!("last change      {}", status.revision),
         format!("reaches back     {}", status::span(status.seconds * 1_000)),
+        format!("times from       {}", dated_from.map_or(NO_TIMES.to_owned(), notation::full_time)),
         format!("changes          {}", status.changes),
         format!(
             "size             {} of {}",
@@ -145,9 +150,10 @@ fn describe(status: &HistoryStatus) -> String {
     .join("\n")
 }
 
-fn object(status: &HistoryStatus) -> Value {
+fn object(status: &HistoryStatus, dated_from: Option<u64>) -> Value {
     json!({
         "ok": true, "on": status.is_on, "compaction_revision": status.compacted.0, "store_revision": status.revision.0,
         "seconds": status.seconds, "changes": status.changes, "bytes": status.bytes, "bytes_max": status.bytes_max,
+        "times_from": dated_from.map(notation::rfc_3339),
     })
 }

@@ -23,6 +23,13 @@ pub(crate) fn with_entry(mut object: Value, entry: &client::Entry) -> Value {
     object
 }
 
+/// Adds a revision's time and author to a JSON object. Each is null if it is unknown.
+pub(crate) fn with_stamp(mut object: Value, stamp: &client::Stamp) -> Value {
+    object["time"] = stamp.time.map(notation::rfc_3339).into();
+    object["author"] = stamp.author.clone().into();
+    object
+}
+
 /// Decodes a JSON value produced by [`from_bytes`].
 pub(crate) fn to_bytes(value: &Value) -> Result<Vec<u8>, String> {
     if let Some(text) = value.as_str() {

@@ -90,6 +90,16 @@ fn details(client: &mut Client, globals: &Globals, leases: &[OpenLease]) -> BTre
     details
 }
 
+/// Returns raftkv's own ids of the leases that etcd's clients have opened, by the ids that those clients know.
+pub(crate) fn by_name(client: &mut Client, globals: &Globals) -> Result<BTreeMap<u64, SessionId>, Report> {
+    let mut ids = BTreeMap::new();
+    each_lease(client, globals, |lease| {
+        let name = lease.etcd_id.and_then(|name| u64::from_str_radix(&name, 16).ok());
+        ids.extend(name.map(|name| (name, SessionId(lease.id))));
+    })?;
+    Ok(ids)
+}
+
 fn each_lease(client: &mut Client, globals: &Globals, mut take: impl FnMut(Lease)) -> Result<(), Report> {
     let mut source = Source::choose(client, globals)?;
     let mut after = 0;

@@ -35,6 +35,7 @@ mod options;
 mod outcome;
 mod output;
 mod password;
+mod point;
 mod profile;
 mod progress;
 mod records;
@@ -52,6 +53,7 @@ mod text;
 mod top;
 mod transaction;
 mod ttl;
+mod undo;
 mod usage;
 mod user;
 mod verbs;
@@ -60,7 +62,7 @@ mod watch;
 
 use std::time::Duration;
 
-use client::{Client, Index, Settings, Ttl};
+use client::{Client, Settings, Ttl};
 use protocol::reply::Effect;
 
 pub use args::{ClientCommand, Globals, Output};
@@ -69,6 +71,7 @@ pub use options::{abridge, fit};
 use report::Report;
 pub use snapshot::{SaveArgs, SnapshotCheck, TakeArgs};
 pub use synonyms::suggest;
+pub use undo::{BackupError, BackupKeys, OpenBackup};
 use verbs::Verb;
 
 /// The maximum number of nodes in a local cluster of `raftkv dev`.
@@ -117,9 +120,18 @@ pub fn check_paths(globals: &Globals, matches: &clap::ArgMatches) -> Result<(), 
         .map_err(|why| Report::usage(why).with_hint(HINT_URL).show(globals.output))
 }
 
-/// Runs one client command. `whole` builds the complete command line of the binary, which only `completion` and `man` need.
-pub fn run(command: ClientCommand, globals: &Globals, whole: fn() -> clap::Command) -> ExitCode {
-    dispatch(command, globals, whole).unwrap_or_else(|report| report.show(globals.output))
+/// The parts of the binary that some client commands need.
+#[derive(Clone, Copy)]
+pub struct Program {
+    /// Builds the complete command line, for `completion` and `man`.
+    pub whole: fn() -> clap::Command,
+    /// Opens the file of `undo --from`.
+    pub open_backup: OpenBackup,
+}
+
+/// Runs one client command.
+pub fn run(command: ClientCommand, globals: &Globals, program: Program) -> ExitCode {
+    dispatch(command, globals, program).unwrap_or_else(|report| report.show(globals.output))
 }
 
 /// Runs `snapshot take`.
@@ -139,7 +151,8 @@ pub fn refuse(name: &str, exit: u8, what: String, hint: String, globals: &Global
     Report::new(name, exit, what, &hint).show(globals.output)
 }
 
-fn dispatch(command: ClientCommand, globals: &Globals, whole: fn() -> clap::Command) -> Result<ExitCode, Report> {
+fn dispatch(command: ClientCommand, globals: &Globals, program: Program) -> Result<ExitCode, Report> {
+    let Program { whole, open_backup } = program;
     match command {
         ClientCommand::Dev(arguments) => return dev::run(&arguments, globals),
         ClientCommand::Certificate(arguments) => return certificate::run(&arguments, globals),
@@ -168,7 +181,10 @@ fn dispatch(command: ClientCommand, globals: &Globals, whole: fn() -> clap::Comm
     if !matches!(command, ClientCommand::Import(_)) {
         client.pipeline().expect_single_write();
     }
-    ask(client, command, globals)
+    match command {
+        ClientCommand::Undo(arguments) => undo::run(client, globals, &arguments, open_backup),
+        command => ask(client, command, globals),
+    }
 }
 
 /// Runs a command that needs one client.
@@ -187,17 +203,17 @@ fn ask(client: &mut Client, command: ClientCommand, globals: &Globals) -> Result
             verbs::remove_prefix(client, globals, &prefix.unwrap_or_default(), dry_run)
         }
         ClientCommand::Remove { key: Some(key), revision: Some(revision), .. } => {
-            verbs::remove_unchanged(client, globals, &key, revision)
+            verbs::remove_unchanged(client, globals, &key, &revision)
         }
         ClientCommand::Remove { key: Some(key), revision: None, .. } => {
             verbs::write(client, globals, Verb::Remove, &key, None, Ttl::AsBefore)
         }
-        ClientCommand::History(verb) => history::run(client, globals, &verb),
+        ClientCommand::History(arguments) => history::run(client, globals, &arguments),
         ClientCommand::Ttl { key, ttl } => ttl::ttl(client, globals, &key, ttl),
         ClientCommand::Transaction { file } => transaction::run(client, globals, file.as_deref()),
         ClientCommand::Lease(verb) => lease::run(client, globals, &verb),
-        ClientCommand::Get { key, at } => verbs::get(client, globals, &key, at.map(Index)),
-        ClientCommand::Cas { key, revision, value } => verbs::cas(client, globals, &key, revision, &value),
+        ClientCommand::Get { key, at } => verbs::get(client, globals, &key, at.as_ref()),
+        ClientCommand::Cas { key, revision, value } => verbs::cas(client, globals, &key, &revision, &value),
         ClientCommand::Increment { key, by } => verbs::increment(client, globals, &key, by),
         ClientCommand::Batch { file } => batch::run(client, globals, file.as_deref()),
         ClientCommand::Outcome { number } => outcome::run(client, globals, number),
@@ -221,6 +237,7 @@ fn ask(client: &mut Client, command: ClientCommand, globals: &Globals) -> Result
         | ClientCommand::Man { .. }
         | ClientCommand::Doctor { .. }
         | ClientCommand::Watch(_)
+        | ClientCommand::Undo(_)
         | ClientCommand::Lock(_)
         | ClientCommand::Elect(_) => {
             unreachable!("dispatched above")

@@ -3,12 +3,12 @@
 use std::io::{BufWriter, Write};
 use std::process::ExitCode;
 
-use client::{Client, Index, ScanOptions};
+use client::{Client, ScanOptions};
 use serde_json::json;
 
 use crate::args::{Globals, Output, ScanArgs};
 use crate::report::Report;
-use crate::{exit, json, output, records, text, ttl};
+use crate::{exit, json, output, point, records, text, ttl};
 
 /// Returns the range of keys with `prefix`, intersected with `from..to`. An empty upper bound means unbounded.
 pub(crate) fn range(prefix: &[u8], from: Option<Vec<u8>>, to: Option<Vec<u8>>) -> (Vec<u8>, Vec<u8>) {
@@ -49,8 +49,9 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ScanArgs) 
         }
         return Ok(ExitCode::from(exit::DONE));
     }
+    let at = point::resolve_some(client, globals, arguments.at.as_ref())?;
     if arguments.count {
-        let counted = match arguments.at.map(Index) {
+        let counted = match at {
             Some(revision) => client.count_at(&options, revision).map(|count| (count, revision)),
             None => client.count(&options),
         };
@@ -66,8 +67,8 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ScanArgs) 
     let keys_only = options.keys_only;
     let mut out = BufWriter::new(std::io::stdout().lock());
     let mut scan = client.scan(options).map_err(|error| Report::of(&error, "scan"))?;
-    if let Some(revision) = arguments.at {
-        scan = scan.at(Index(revision));
+    if let Some(revision) = at {
+        scan = scan.at(revision);
     }
     if globals.output == Output::Json && !keys_only {
         scan = scan.with_expiry();

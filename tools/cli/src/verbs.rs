@@ -4,14 +4,14 @@ use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
 use client::{Client, Error, Operation, ScanOptions, Ttl, Written};
+use notation::Point;
 use protocol::reply::{Reason, Status};
-use protocol::Index;
 use serde_json::json;
 
 use crate::args::{Globals, Output};
 use crate::report::Report;
 use crate::text::Key;
-use crate::{exit, json, output, scan, text, ttl};
+use crate::{exit, json, output, point, scan, text, ttl};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Verb {
@@ -61,10 +61,11 @@ pub(crate) fn remove_unchanged(
     client: &mut Client,
     globals: &Globals,
     key: &str,
-    revision: u64,
+    revision: &Point,
 ) -> Result<ExitCode, Report> {
     let key = text::parse_key(key)?.bytes;
-    let removed = ttl::remove_unchanged(client, &key, Index(revision));
+    let expected = point::expected(client, globals, &key, revision)?;
+    let removed = ttl::remove_unchanged(client, &key, expected);
     let revision = removed.map_err(|error| Report::of(&error, &text::name(&key)))?;
     show_written(globals, "removed", &key, Written { created: false, revision })
 }
@@ -109,11 +110,12 @@ pub(crate) fn cas(
     client: &mut Client,
     globals: &Globals,
     key: &str,
-    revision: u64,
+    revision: &Point,
     value: &str,
 ) -> Result<ExitCode, Report> {
     let (Key { bytes: key, .. }, value) = text::parse_both(key, value)?;
-    let written = client.compare_and_set(&key, Index(revision), &value);
+    let expected = point::expected(client, globals, &key, revision)?;
+    let written = client.compare_and_set(&key, expected, &value);
     let written = written.map_err(|error| Report::of(&error, &text::name(&key)))?;
     show_written(globals, if written.created { "created" } else { "updated" }, &key, written)
 }
@@ -135,8 +137,9 @@ fn show_written(globals: &Globals, did: &str, key: &[u8], written: Written) -> R
     output::done(globals, &format!("{did} {} (revision {})", text::show(key), written.revision), &object)
 }
 
-pub(crate) fn get(client: &mut Client, globals: &Globals, key: &str, at: Option<Index>) -> Result<ExitCode, Report> {
+pub(crate) fn get(client: &mut Client, globals: &Globals, key: &str, at: Option<&Point>) -> Result<ExitCode, Report> {
     let Key { bytes: mut key, as_given } = text::parse_key(key)?;
+    let at = point::resolve_some(client, globals, at)?;
     let mut get = |key: &[u8]| {
         let entry = match at {
             Some(revision) if !key.is_empty() => client.get_at(key, revision),

@@ -5,7 +5,8 @@ use std::io::{BufWriter, Write as _};
 use std::process::{ExitCode, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use client::{Entry, Event, Index, Removal, Start, Watch, WatchOptions};
+use client::{Entry, Event, Removal, Start, Watch, WatchOptions};
+use notation::Point;
 use protocol::reply::Effect;
 use serde_json::{json, Value};
 
@@ -14,7 +15,7 @@ use crate::child::Launcher;
 use crate::report::Report;
 use crate::scan::range;
 use crate::signals::{self, Signals};
-use crate::{endpoints_of_one_cluster, json, output, records, text};
+use crate::{client_of, endpoints_of_one_cluster, json, output, point, records, text};
 
 /// The timeout of one wait for events. The wait is repeated indefinitely.
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -33,8 +34,9 @@ pub(crate) fn run(globals: &Globals, arguments: &WatchArgs) -> Result<ExitCode, 
     let prefix = arguments.prefix.as_deref().map(text::parse_key).transpose()?;
     let (from, to) = range(&prefix.unwrap_or_default().bytes, None, None);
     let has_command = !arguments.command.is_empty();
-    let start = match arguments.from {
-        Some(revision) => Start::After(Index(revision)),
+    let start = match &arguments.from {
+        Some(Point::Revision(revision)) => Start::After(*revision),
+        Some(time) => Start::After(point::resolve(&mut client_of(globals, endpoints.clone())?, globals, time)?),
         None if arguments.current || has_command => Start::State,
         None => Start::Now,
     };

@@ -239,6 +239,10 @@ impl Pipeline {
             | Request::ScanWithExpiry(_)
             | Request::ScanAt { .. }
             | Request::Versions { .. }
+            | Request::VersionsWithStamps { .. }
+            | Request::RevisionAt { .. }
+            | Request::Revisions(_)
+            | Request::Differences(_)
             | Request::History
             | Request::ReadTransaction(_)
             | Request::CloseView(_)
@@ -300,6 +304,11 @@ impl Pipeline {
     /// when the endpoints are guessed. By default, the client accepts a new cluster at the same addresses, such as one restored from a backup.
     pub fn stay_in_one_cluster(&mut self) {
         self.stays_in_cluster = true;
+    }
+
+    /// Returns the id of the cluster that has answered, or 0 before the first answer.
+    pub fn cluster(&self) -> ClusterId {
+        self.cluster
     }
 
     /// Returns the number of operations that have been submitted but not completed.

@@ -4,8 +4,9 @@ use std::collections::VecDeque;
 
 use protocol::command::Command;
 use protocol::history::{HistoryAction, HistoryStatus};
-use protocol::reply::ReplyBody;
+use protocol::reply::{Reason, ReplyBody};
 use protocol::request::Request;
+use protocol::timeline::Stamp;
 use protocol::watch::Happened;
 use protocol::Index;
 
@@ -37,6 +38,9 @@ pub struct Versions<'a> {
     /// The revision at which the next page starts, or `None` after the last page.
     resume: Option<Index>,
     compacted: Index,
+    /// The stamps of the versions in `page`, if requested.
+    stamps: Option<VecDeque<Stamp>>,
+    last_stamp: Stamp,
 }
 
 impl Version {
@@ -55,25 +59,43 @@ impl Versions<'_> {
         self.compacted
     }
 
+    /// Also requests each version's time and author: see [`Versions::last_stamp`]. Call this before reading the first
+    /// version.
+    pub fn with_stamps(self) -> Self {
+        Self { stamps: Some(VecDeque::new()), ..self }
+    }
+
+    /// Returns the time and the author of the most recently returned version. Both are unknown without
+    /// [`Versions::with_stamps`], or if the server is too old to record them.
+    pub fn last_stamp(&self) -> &Stamp {
+        &self.last_stamp
+    }
+
     fn fetch(&mut self, revision: Index) -> Result<(), Error> {
         let version = |what: &Happened<'_>| match what {
             Happened::Written(versioned) => Version::Written(owned(versioned)),
             removal => Version::Removed { revision: removal.revision(), why: Removal::of(removal) },
         };
-        let page =
-            self.client.call(
-                Request::Versions { key: &self.key, revision },
-                Call::default(),
-                |reply| match &reply.body {
-                    ReplyBody::Versions(page) => {
-                        Some((page.compacted, page.resume, page.changes.iter().map(version).collect()))
-                    }
-                    _ => None,
-                },
-            )?;
-        let resume;
-        (self.compacted, resume, self.page) =
-            page.ok_or_else(|| Error::unexpected("the reply does not list versions"))?;
+        let key = &self.key;
+        let request = match self.stamps {
+            Some(_) => Request::VersionsWithStamps { key, revision },
+            None => Request::Versions { key, revision },
+        };
+        let page = self.client.call(request, Call::default(), |reply| match &reply.body {
+            ReplyBody::Versions(page) => {
+                let stamps = Stamp::of_page(page.changes.len(), reply.trailer).unwrap_or_default();
+                Some((page.compacted, page.resume, page.changes.iter().map(version).collect(), stamps))
+            }
+            _ => None,
+        });
+        let is_unsupported = page.as_ref().is_err_and(|error| error.reason == Reason::Unsupported);
+        if is_unsupported && self.stamps.take().is_some() {
+            return self.fetch(revision);
+        }
+        let (resume, stamps);
+        (self.compacted, resume, self.page, stamps) =
+            page?.ok_or_else(|| Error::unexpected("the reply does not list versions"))?;
+        self.stamps = self.stamps.take().map(|_| stamps.into());
         self.resume = Some(resume).filter(|resume| *resume > Index(0));
         Ok(())
     }
@@ -89,6 +111,7 @@ impl Iterator for Versions<'_> {
                 return Some(Err(error));
             }
         }
+        self.last_stamp = self.stamps.as_mut().and_then(VecDeque::pop_front).unwrap_or_default();
         self.page.pop_front().map(Ok)
     }
 }
@@ -104,7 +127,15 @@ impl Client {
 
     /// Lists the versions of a key that the history has, newest first. If one entry changed the key several times, only its last change is listed.
     pub fn versions(&mut self, key: &[u8]) -> Versions<'_> {
-        Versions { client: self, key: key.to_vec(), page: VecDeque::new(), resume: Some(Index(0)), compacted: Index(0) }
+        Versions {
+            client: self,
+            key: key.to_vec(),
+            page: VecDeque::new(),
+            resume: Some(Index(0)),
+            compacted: Index(0),
+            stamps: None,
+            last_stamp: Stamp::default(),
+        }
     }
 
     /// Returns whether history is on, and how far back it reaches.

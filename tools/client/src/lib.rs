@@ -68,6 +68,7 @@ mod roles;
 #[cfg(all(feature = "sabotage", debug_assertions))]
 pub mod sabotage;
 mod socket;
+mod timeline;
 mod tls;
 mod transaction;
 mod transport;
@@ -86,6 +87,7 @@ pub use lease::Lease;
 pub use lock::{holder, Election, Lock};
 pub use machine::{EndpointId, Number, Token};
 pub use queue::{Job, Queue};
+pub use timeline::{Difference, Differences, PastKey, Revisions};
 pub use tls::{Tls, TlsError};
 pub use transaction::Decision;
 pub use transport::Transport;
@@ -101,6 +103,7 @@ pub use protocol::reply::{
 };
 pub use protocol::request::{LogLevel, ReadMode, Request};
 pub use protocol::roles::{KeyRange, Permission, Role as UserRole};
+pub use protocol::timeline::{RevisionAt, RevisionSummary, Span, Stamp};
 pub use protocol::transaction::{
     Action, CompareTarget, Comparison, Condition, Expiry, RangeRead, Results, Step, StepResult, Transaction,
     TransactionBuilder, Ttl,

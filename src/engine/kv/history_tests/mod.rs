@@ -78,7 +78,7 @@ impl Taking {
                 Piece::Changes(changes) => changes.for_each(|change| builder.push_change(&change)),
                 Piece::Items(items) => items.for_each(|(item, ends)| builder.push_with_expiry(&item, ends).unwrap()),
                 Piece::Sessions(more) => sessions.extend(more),
-                Piece::Part | Piece::End(_) => {}
+                Piece::Part | Piece::Stamps(_) | Piece::End(_) => {}
             }
         }
         let (Header { position, identity, users, .. }, built) = (self.header, builder.finish(self.view.revision));

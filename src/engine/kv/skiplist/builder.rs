@@ -17,7 +17,7 @@ use super::node::{Memory, NewVersion, Node, NodeRef, VersionRef};
 use crate::kv::changes::Cause;
 use crate::kv::expiries::Expiries;
 use crate::kv::sync::LEVELS;
-use crate::kv::{digest, Bounds, Features, Found, Item, KeyChange};
+use crate::kv::{digest, Bounds, Features, Found, Item, KeyChange, Stamps};
 use protocol::transaction::Expiry;
 use protocol::watch::Happened;
 use protocol::Index;
@@ -57,6 +57,7 @@ struct ByKey {
 pub struct Built {
     own: Unpublished,
     fingers: Fingers,
+    pub stamps: Stamps,
     applied: Index,
     keys: u64,
     digest: u64,
@@ -222,6 +223,7 @@ impl Builder {
         Built {
             own,
             fingers,
+            stamps: Stamps::default(),
             applied,
             keys,
             digest,

@@ -297,6 +297,11 @@ impl<'a> LoggedChange<'a> {
         older.map(VersionRef::found)
     }
 
+    /// Returns the revision of the key's previous change, which may be a removal. Returns 0 if none is known.
+    pub fn preceded_at(&self) -> Index {
+        Index(self.version.older().filter(|_| self.revision.0 > self.first).map_or(0, VersionRef::revision))
+    }
+
     /// Whether the change has written the key's value in `state`. The answer can be a false no while the key is being moved.
     fn is_current(&self, state: State<'a>) -> bool {
         let newest = Some(self.node).filter(|node| !node.is_moved()).and_then(NodeRef::newest);

@@ -68,6 +68,7 @@ use super::digest;
 use super::fifo::Fifo;
 use super::history::{seconds, Bounds};
 use super::operations::{Found, Write};
+use super::stamps::SharedStamps;
 use super::sync::{Arc, FINGER_HEIGHT, LEVELS};
 use super::users::RecentUsers;
 use super::view::{Purpose, Views, ViewsFull};
@@ -274,6 +275,10 @@ impl Writer {
     /// Returns the user tables that are shared with the readers.
     pub(super) fn users(&self) -> &RecentUsers {
         &self.shared.users
+    }
+
+    pub(super) fn stamps(&self) -> &SharedStamps {
+        &self.shared.stamps
     }
 
     pub(super) fn reader(&self) -> Option<Reader> {

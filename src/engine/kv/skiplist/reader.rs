@@ -8,7 +8,7 @@ use super::shared::Shared;
 use super::warm::{Lanes, LANES};
 use crate::kv::sync::{fence, Arc, Ordering};
 use crate::kv::view::snapshot_slot;
-use crate::kv::{Found, Item, Users, Versioned};
+use crate::kv::{Found, Item, Stamps, Users, Versioned};
 use protocol::request::ViewId;
 use protocol::transaction::Expiry;
 use protocol::Index;
@@ -171,6 +171,11 @@ impl Pinned<'_> {
     /// Returns the user table at this revision. Its permissions decide who may read the keys at this revision (C-59).
     pub fn users(&self) -> &Users {
         &self.reader.users
+    }
+
+    /// Locks the times and authors, for one lookup. They cover this revision, but follow a later compaction at once.
+    pub fn stamps(&self) -> impl std::ops::Deref<Target = Stamps> + '_ {
+        self.reader.shared.stamps.lock()
     }
 
     pub fn get(&self, key: &[u8]) -> Option<Versioned<'_>> {

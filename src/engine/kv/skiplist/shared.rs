@@ -4,6 +4,7 @@ use std::ptr::NonNull;
 use std::sync::Mutex;
 
 use super::list::{List, WholeList};
+use crate::kv::stamps::SharedStamps;
 use crate::kv::sync::{AtomicBool, AtomicPtr, AtomicU64, AtomicUsize, Ordering, READERS};
 use crate::kv::users::RecentUsers;
 use crate::kv::view::ViewTable;
@@ -20,6 +21,7 @@ pub(super) struct Shared {
     slots_used: AtomicUsize,
     pub(super) views: ViewTable,
     pub(super) users: RecentUsers,
+    pub(super) stamps: SharedStamps,
     /// The snapshot in progress holds memory that is needed. Only a hint, so it is accessed with relaxed ordering.
     pub(super) is_snapshot_urgent: AtomicBool,
     /// The list of a dropped store, and the remains of replaced lists (at least their headers, about 300 bytes each). The mutex is
@@ -62,6 +64,7 @@ impl Shared {
             slots_used: AtomicUsize::new(0),
             views: ViewTable::new(),
             users: RecentUsers::default(),
+            stamps: SharedStamps::default(),
             is_snapshot_urgent: AtomicBool::new(false),
             retired_lists: Mutex::new(Vec::new()),
         }

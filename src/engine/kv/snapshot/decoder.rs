@@ -17,6 +17,7 @@ use protocol::FEATURE_LEVEL;
 use protocol::{Chain, EntryId, Incarnation, Index, LogTime, NodeId, Position, Sequence, SessionId, Term};
 
 use super::records::{read_bounds, Items, KeyChanges, BOUNDS_BYTES};
+use super::stamps::StampDecoder;
 use super::{block_checksum, fold, header_checksum, Damaged, Footer, Header, Kind, Reason};
 use super::{
     BLOCK_BODY_BYTES_MAX, END_MAGIC, FOOTER_BODY_BYTES, FOOTER_BYTES, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC, VERSION,
@@ -24,7 +25,7 @@ use super::{
     VERSION_WITHOUT_USERS,
 };
 use crate::kv::users::Tokens;
-use crate::kv::{Features, Found, Session, Users, Versioned};
+use crate::kv::{Features, Found, Session, StampRecord, Users, Versioned};
 use crate::limits;
 
 /// Decodes and validates one file. Pass the next [`Decoder::wants`] bytes of the file to [`Decoder::take`] until `wants` returns 0. After
@@ -41,6 +42,7 @@ pub struct Decoder {
     features: Features,
     /// The revision of the last change.
     last_change: Index,
+    stamps: StampDecoder,
     /// The decoded header, held back until the block of users has been read.
     header: Option<Header>,
     hash: u64,
@@ -75,6 +77,8 @@ pub enum Piece<'a> {
     /// The header or block is incomplete and continues with the next call.
     Part,
     Header(Header),
+    /// A block of times and authors.
+    Stamps(Vec<StampRecord>),
     /// A block of the history's changes, none of them older than a previous one.
     Changes(KeyChanges<'a>),
     /// A block of items, with keys greater than all previous keys.
@@ -248,7 +252,7 @@ impl Decoder {
         let kind = Kind::of(&bytes[..4]).ok_or(Reason::Kind)?;
         let head = Head { kind, bytes: bytes.try_into().expect("as long as was wanted") };
         let bound = match kind {
-            Kind::Users | Kind::Changes | Kind::Items | Kind::Sessions => 1..=BLOCK_BODY_BYTES_MAX,
+            Kind::Users | Kind::Stamps | Kind::Changes | Kind::Items | Kind::Sessions => 1..=BLOCK_BODY_BYTES_MAX,
             Kind::Footer => FOOTER_BODY_BYTES..=FOOTER_BODY_BYTES,
         };
         if !bound.contains(&head.body_bytes()) {
@@ -256,7 +260,9 @@ impl Decoder {
         }
         let is_late =
             kind == Kind::Items && self.sessions > 0 || kind == Kind::Changes && self.keys + self.sessions > 0;
-        if is_late || (kind == Kind::Users) != self.header.is_some() {
+        let may_have_stamps =
+            self.features.level >= RECORDED_LEVEL && self.last_change == Index(0) && self.keys + self.sessions == 0;
+        if is_late || kind == Kind::Stamps && !may_have_stamps || (kind == Kind::Users) != self.header.is_some() {
             return Err(Reason::Kind);
         }
         self.next = Next::Body(head);
@@ -269,6 +275,11 @@ impl Decoder {
         }
         let piece = match head.kind {
             Kind::Users => self.users(head.count(), body)?,
+            Kind::Stamps => {
+                // Without history, there is only the offset.
+                let last = self.features.history.map_or(Index(0), |_| self.position.id.index);
+                Piece::Stamps(self.stamps.block(head.count(), body, last)?)
+            }
             Kind::Changes => self.changes(head.count(), body)?,
             Kind::Items => self.items(head.count(), body)?,
             Kind::Sessions => self.sessions(head.count(), body)?,

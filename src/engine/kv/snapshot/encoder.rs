@@ -10,13 +10,14 @@ use protocol::transaction::Expiry;
 use protocol::users::USERS_LEVEL;
 
 use super::records::{put_bounds, put_change, put_item};
+use super::stamps::put_stamp;
 use super::{block_checksum, fold, header_checksum, Footer, Header, Kind};
 use super::{
     END_MAGIC, FOOTER_BODY_BYTES, FOOTER_BYTES, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC, VERSION,
     VERSION_WITHOUT_CONFIGURATION, VERSION_WITHOUT_EXPIRY, VERSION_WITHOUT_HISTORY, VERSION_WITHOUT_LEVEL,
     VERSION_WITHOUT_USERS,
 };
-use crate::kv::{Item, KeyChange, Session};
+use crate::kv::{Item, KeyChange, Session, StampRecord};
 use crate::limits;
 
 /// Encodes one file: the header, the changes of the history, items in ascending order, sessions, and the footer. The encoder does no I/O. Each call appends the next
@@ -82,6 +83,11 @@ impl Encoder {
             });
         }
         encoder
+    }
+
+    /// Appends a block with as many of the times and authors as fit, as [`Encoder::items`] does. They precede the changes.
+    pub fn stamps(&mut self, records: &mut impl Iterator<Item = StampRecord>, out: &mut Vec<u8>) -> usize {
+        self.block(Kind::Stamps, records, out, put_stamp)
     }
 
     /// Appends a block with as many of the changes as fit, as [`Encoder::items`] does.

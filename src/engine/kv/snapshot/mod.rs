@@ -1,7 +1,7 @@
 //! The snapshot file format. This module does no I/O and works on slices.
 //!
-//! A file is a header followed by blocks: one block of users (from version 4), the blocks of changes (version 5), the item blocks,
-//! the session blocks, and the footer.
+//! A file is a header followed by blocks: one block of users (from version 4), the blocks of times and authors (version 6, see
+//! `stamps.rs`), the blocks of changes (version 5), the item blocks, the session blocks, and the footer.
 //!
 //! | offset | size | header |
 //! |---|---|---|
@@ -29,7 +29,7 @@
 //!
 //! | offset | size | head of a block |
 //! |---|---|---|
-//! | 0 | 4 | magic: `rkvU` users (one record: [`protocol::users::UserTable::encode`]), `rkvC` changes, `rkvI` items, `rkvN` sessions, `rkvF` footer |
+//! | 0 | 4 | magic: `rkvU` users (one record: [`protocol::users::UserTable::encode`]), `rkvT` times, `rkvC` changes, `rkvI` items, `rkvN` sessions, `rkvF` footer |
 //! | 4 | 4 | bytes after the head |
 //! | 8 | 4 | number of records; 0 for the footer |
 //! | 12 | 4 | CRC-32C of the header's checksum (4 bytes), the block's number from 0 (8), the 12 bytes before, and the records |
@@ -85,6 +85,7 @@
 mod decoder;
 mod encoder;
 mod records;
+mod stamps;
 #[cfg(all(test, not(loom)))]
 mod tests;
 
@@ -170,6 +171,7 @@ pub struct Footer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Users,
+    Stamps,
     Changes,
     Items,
     Sessions,
@@ -230,6 +232,7 @@ impl Kind {
     fn magic(self) -> &'static [u8; 4] {
         match self {
             Kind::Users => b"rkvU",
+            Kind::Stamps => b"rkvT",
             Kind::Changes => b"rkvC",
             Kind::Items => b"rkvI",
             Kind::Sessions => b"rkvN",
@@ -238,7 +241,7 @@ impl Kind {
     }
 
     fn of(magic: &[u8]) -> Option<Kind> {
-        [Kind::Users, Kind::Changes, Kind::Items, Kind::Sessions, Kind::Footer]
+        [Kind::Users, Kind::Stamps, Kind::Changes, Kind::Items, Kind::Sessions, Kind::Footer]
             .into_iter()
             .find(|kind| kind.magic() == magic)
     }

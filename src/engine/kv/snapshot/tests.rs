@@ -76,7 +76,7 @@ fn decode(bytes: &[u8]) -> Result<File, Damaged> {
         let from = decoder.offset() as usize;
         let next = bytes.get(from..from + wants).ok_or_else(|| decoder.truncated())?;
         match decoder.take(next)? {
-            Piece::Part | Piece::Changes(_) => {}
+            Piece::Part | Piece::Stamps(_) | Piece::Changes(_) => {}
             Piece::Header(read) => header = Some(read),
             Piece::Items(block) => items.extend(block.map(|(item, _)| {
                 let Versioned { value, revision, create_revision, version } = item.versioned;

@@ -2,6 +2,7 @@
 
 mod crash;
 mod damage;
+mod past;
 mod speed;
 mod transfer;
 
@@ -103,6 +104,7 @@ impl Rig {
             configuration: None,
             sessions,
             features: self.store.features(),
+            stamps: self.store.capture_stamps(),
             users: Default::default(),
         }
     }

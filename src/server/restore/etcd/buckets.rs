@@ -12,6 +12,18 @@ use super::bolt::{File, Hash, ReadAt, ReadError};
 
 /// Reads and checks a whole file of `bytes` bytes.
 pub fn read(read_at: ReadAt<'_>, bytes: u64, hash: Hash) -> Result<ForeignState, ReadError> {
+    read_until(read_at, bytes, hash, Index(u64::MAX)).map(|(state, _)| state)
+}
+
+/// Like [`read`], but leaves out the changes to keys after `until`. Also returns the oldest revision for which that
+/// gives the right keys.
+pub(super) fn read_until(
+    read_at: ReadAt<'_>,
+    bytes: u64,
+    hash: Hash,
+    until: Index,
+) -> Result<(ForeignState, Index), ReadError> {
+    let mut first = Index(1);
     let (mut file, mut state) =
         (File::open(read_at, bytes, hash)?, ForeignState { revision: Index(1), ..ForeignState::default() });
     // Each change is stored under its revision, an underscore and a sequence number. A removal has one more byte.
@@ -19,7 +31,7 @@ pub fn read(read_at: ReadAt<'_>, bytes: u64, hash: Hash) -> Result<ForeignState,
         let record = KeyValue::decode(key_value)?;
         state.revision = state.revision.max(revision(position)?);
         // etcd's own `--bump-revision` leaves an empty record, of which only the revision counts.
-        if key_value.is_empty() {
+        if key_value.is_empty() || revision(position)? > until {
             return Ok(());
         }
         if position.len() > 17 {
@@ -48,7 +60,8 @@ pub fn read(read_at: ReadAt<'_>, bytes: u64, hash: Hash) -> Result<ForeignState,
     // A compaction may have dropped the last change, if that was a removal.
     file.bucket("meta", &mut |name, value| {
         if name.ends_with(b"CompactRev") {
-            state.revision = state.revision.max(revision(value)?);
+            first = first.max(revision(value)?);
+            state.revision = state.revision.max(first);
         }
         Ok(())
     })?;
@@ -59,7 +72,7 @@ pub fn read(read_at: ReadAt<'_>, bytes: u64, hash: Hash) -> Result<ForeignState,
         Ok(())
     })?;
     check_limits(&state)?;
-    Ok(ForeignState { users: Arc::new(super::users::read(&mut file)?), ..state })
+    Ok((ForeignState { users: Arc::new(super::users::read(&mut file)?), ..state }, first))
 }
 
 fn check_limits(state: &ForeignState) -> Result<(), ReadError> {

@@ -24,6 +24,7 @@ const SCRIPT: &str = concat!(
     include_str!("dashboard/views.js"),
     include_str!("dashboard/diff.js"),
     include_str!("dashboard/keys.js"),
+    include_str!("dashboard/history.js"),
     include_str!("dashboard/main.js"),
 );
 

@@ -74,6 +74,7 @@ fn take(store: &mut Store, snapshots: &mut Snapshots, boot: u64) -> Summary {
         configuration: None,
         sessions: Vec::new(),
         features: Default::default(),
+        stamps: Default::default(),
         users: Default::default(),
     };
     let taker = Taker { node: FROM, incarnation: Incarnation(3) };

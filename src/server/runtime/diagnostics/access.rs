@@ -7,6 +7,7 @@ use engine::audit::{AuditResult, Audited};
 use engine::kv::Users;
 use engine::service::{Caller, Keys, Refusal};
 use protocol::reply::{Reason, Role};
+use protocol::timeline::Stamp;
 use protocol::UserId;
 
 use super::Reported;
@@ -50,6 +51,12 @@ impl Asker {
     pub(super) fn check_read(&mut self, pinned: &Users, from: &[u8], to: &[u8]) -> Result<(), Refusal> {
         self.check_knows_users()?;
         [pinned, &self.users].into_iter().try_for_each(|users| self.caller.check_read(users, Keys::Range(from, to)))
+    }
+
+    /// Hides the author from a user who is no longer an administrator in the newest users (C-152).
+    pub(super) fn shown(&self, mut stamp: Stamp) -> Stamp {
+        stamp.author = stamp.author.filter(|_| self.users.is_admin(self.user));
+        stamp
     }
 
     pub(super) fn may_read(&mut self, pinned: &Users, key: &[u8]) -> bool {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use diagnostics::{Folder, KeyDetails, KeyEntry, KeyPage, Query, Text, Usage, UsageCounter, Version};
-use engine::kv::{Found, Pinned, Reader};
+use engine::kv::{Found, Pinned, Reader, Timeline};
 use engine::limits::diagnostics::{
     COUNTS_MAX, COUNT_IDLE_MS, COUNT_PAUSE_US, COUNT_STEP_MS, DEPTH_MAX, KEYS_PER_PIN, PAGE_BYTES,
 };
@@ -11,12 +11,13 @@ use engine::service::Refusal;
 use engine::time::{Span, Time};
 use protocol::keys::prefix_end;
 use protocol::reply::Reason;
+use protocol::timeline::Stamp;
 use protocol::transaction::Expiry;
 use protocol::watch::Happened;
 use protocol::{Index, LogTime, UserId};
 
 use super::access::Asker;
-use super::{to_json, Reported};
+use super::{revisions, to_json, Reported};
 use crate::runtime::process::Process;
 use crate::system;
 
@@ -82,6 +83,10 @@ impl Keys {
             Query::Keys { prefix, from } => self.page(prefix, from.max(prefix), &mut asker).map(|page| to_json(&page)),
             Query::Key { key, revision } => {
                 self.details(key, Index(*revision), &mut asker).map(|details| to_json(&details))
+            }
+            Query::Revisions { prefix, revision, only_removals } => {
+                revisions::list(&mut self.reader, &mut asker, prefix, Index(*revision), *only_removals)
+                    .map(|list| to_json(&list))
             }
             _ => unreachable!("the survey thread gets the other queries"),
         }
@@ -156,12 +161,13 @@ impl Keys {
         let from =
             if from == Index(0) { pinned.applied() } else { from.max(history.bounds().first()).min(pinned.applied()) };
         let (listed, mut bytes) = (details.history.insert(Vec::new()), 0);
+        let timeline = Timeline::new(&pinned, history, asker.user);
         for happened in history.versions(key, from).into_iter().flatten() {
             if listed.len() == VERSIONS_MAX || bytes >= PAGE_BYTES {
                 details.has_more = true;
                 break;
             }
-            listed.push(version(happened));
+            listed.push(version(happened, asker.shown(timeline.stamp_of(key, happened))));
             bytes += listed.last().map_or(0, |version| version.value_bytes.min(SHOWN_BYTES));
         }
         Ok(details)
@@ -200,10 +206,12 @@ fn entry(key: &[u8], Found { versioned, ends }: Found<'_>, log_time: LogTime) ->
     }
 }
 
-fn version(happened: Happened<'_>) -> Version {
+fn version(happened: Happened<'_>, stamp: Stamp) -> Version {
     let value = if let Happened::Written(versioned) = happened { Some(versioned.value) } else { None };
     Version {
         revision: happened.revision().0,
+        time: stamp.time,
+        author: stamp.author,
         value: value.map(|value| Text::start_of(value, SHOWN_BYTES)),
         value_bytes: value.map_or(0, <[u8]>::len),
     }

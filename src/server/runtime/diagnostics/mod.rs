@@ -14,6 +14,7 @@ mod leases;
 mod node;
 mod orders;
 mod peers;
+mod revisions;
 mod timeline;
 
 use std::io;
@@ -84,8 +85,14 @@ impl Diagnostics {
         caller: Caller,
         report: impl FnOnce(Reported) + Send + 'static,
     ) -> Result<(), Refusal> {
-        let reads_keys =
-            matches!(query, Query::Usage { .. } | Query::MoreUsage { .. } | Query::Keys { .. } | Query::Key { .. });
+        let reads_keys = matches!(
+            query,
+            Query::Usage { .. }
+                | Query::MoreUsage { .. }
+                | Query::Keys { .. }
+                | Query::Key { .. }
+                | Query::Revisions { .. }
+        );
         let queue = if reads_keys { &self.threads().inspect } else { &self.threads().survey };
         let queued = queue.try_send(Job { query, caller, report: Box::new(report) });
         queued.map_err(|_| {

@@ -5,7 +5,7 @@
 /** @typedef {{prefix: Bytes, keys: number, bytes: number, has_more: boolean}} Folder */
 /** @typedef {{key: Bytes, value_bytes: number, revision: number, create_revision: number, version: number, left_ms: ?number, lease: ?number}} KeyEntry */
 /** @typedef {{folders: Folder[], keys: KeyEntry[], next: ?Bytes}} KeyPage */
-/** @typedef {{revision: number, value: ?Bytes, value_bytes: number}} Version */
+/** @typedef {{revision: number, time: ?number, author: ?string, value: ?Bytes, value_bytes: number}} Version */
 /** @typedef {{current: ?KeyEntry, value: ?Bytes, history: ?Version[], has_more: boolean}} KeyDetails */
 /** @typedef {(ask: (query: string) => Promise<any>, show: (...children: unknown[]) => void) => Promise<void>} Load */
 
@@ -73,7 +73,7 @@ async function loadFolder({ prefix, from }, ask, show) {
 /** @type {(version: Version, before?: Version) => (string | false)[]} */
 function versionFacts(version, before) {
   const what = version.value == null ? "removed" : before == null ? "written" : before.value == null ? "created" : "changed";
-  return [what, version.value != null && size(version.value_bytes)];
+  return [what, version.value != null && size(version.value_bytes), version.time != null && moment(1000 * version.time)];
 }
 
 // How a version differs from the one before. A value that cannot be compared is folded away.
@@ -87,7 +87,8 @@ function versionBody({ value, value_bytes: bytes }, before) {
 /** @type {(version: Version, before?: Version) => Element} */
 function versionEntry(version, before) {
   const facts = versionFacts(version, before).filter(Boolean).join(" · ");
-  return html("li", {}, html("h3", {}, `Revision ${version.revision} `, html("span", { class: "muted" }, facts)), versionBody(version, before));
+  const author = version.author != null && [" · by ", data(version.author)];
+  return html("li", {}, html("h3", {}, `Revision ${version.revision} `, html("span", { class: "muted" }, facts, author)), versionBody(version, before));
 }
 
 /** @type {(key: string, details: KeyDetails) => Element} */

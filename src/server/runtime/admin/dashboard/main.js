@@ -19,7 +19,7 @@ async function pause(ms) {
   while (document.hidden) await new Promise((resume) => document.addEventListener("visibilitychange", resume, { once: true }));
 }
 
-const VIEWS = new Map(Object.entries({ usage: usageView, top: topView, clients: clientsView, leases: leasesView, keys: keysView }));
+const VIEWS = new Map(Object.entries({ usage: usageView, top: topView, clients: clientsView, leases: leasesView, keys: keysView, history: historyView }));
 const timeline = new Timeline();
 let overview = null;
 let spanMs = KEPT_MS;

@@ -1,0 +1,163 @@
+//! The writer's side of the times and authors. An entry that continues a run costs two comparisons, and the runs of a
+//! whole batch are handed to the readers under one lock.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use protocol::command::Command;
+use protocol::timeline::{RevisionAt, STAMPS_LEVEL};
+use protocol::{Index, LogTime, Sequence, UserId};
+
+use super::{Run, Stamps, LEADER};
+use crate::kv::sessions::Origin;
+use crate::kv::{digest, Store};
+
+/// The stamps that readers see. They include those of every published revision.
+#[derive(Default)]
+pub(in crate::kv) struct SharedStamps(Mutex<Stamps>);
+
+#[derive(Default)]
+pub(in crate::kv) struct Recorder {
+    /// History is on, and the offset is known.
+    is_on: bool,
+    /// An entry of `author` with a log time before `until` continues the last run.
+    until: LogTime,
+    author: UserId,
+    offset: Option<i64>,
+    last: Option<Run>,
+    /// The runs that readers do not have yet.
+    pending: Vec<Run>,
+    /// The sum of the hashes of all runs, including the pending ones.
+    hash: u64,
+    bytes: u64,
+}
+
+impl SharedStamps {
+    /// The raft thread may be waiting for the lock, so hold it for one lookup only.
+    pub(in crate::kv) fn lock(&self) -> MutexGuard<'_, Stamps> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Recorder {
+    /// Whether this entry begins a new run if it has changed a key.
+    #[inline]
+    pub(in crate::kv) fn is_due(&self, origin: Origin) -> bool {
+        self.is_on && (origin.log_time >= self.until || sabotage!(AuthorOfRunKept, origin.user != self.author, false))
+    }
+
+    /// The memory of the stamps, in bytes.
+    pub(in crate::kv) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The stamps' part of the state digest, which is 0 below their feature level.
+    pub(in crate::kv) fn digest(&self) -> u64 {
+        self.offset.map_or(0, |offset| digest::hash([offset.cast_unsigned(), self.hash, 0, 0]))
+    }
+
+    fn record(&mut self, revision: Index, log_time: LogTime, author: UserId) {
+        let offset = self.offset.expect("the recorder is on");
+        let clock = u32::try_from(log_time.0.saturating_add_signed(offset) / 1_000).unwrap_or(u32::MAX);
+        let (time, lag) = match self.last {
+            Some(last) if sabotage!(TimeGoesBack, clock <= last.time, false) => {
+                (last.time, last.lag.max(last.time - clock))
+            }
+            _ => (clock, 0),
+        };
+        let run = Run { revision, time, lag, author };
+        if self.last.is_none_or(|last| Run { revision, ..last } != run) {
+            self.pending.push(run);
+            self.hash = self.hash.wrapping_add(run.hash());
+            self.last = Some(run);
+        }
+        self.until = LogTime(((u64::from(time) + 1) * 1_000).saturating_add_signed(offset.saturating_neg()));
+        self.author = author;
+    }
+}
+
+impl Store {
+    /// Whether the history is waiting for a leader to log the time.
+    pub fn lacks_time(&self) -> bool {
+        !self.stamps.is_on && self.level >= STAMPS_LEVEL && self.history_bounds().is_some()
+    }
+
+    /// The time of the history's last revision, in seconds since 1970.
+    pub fn last_time(&self) -> Option<u64> {
+        self.stamps.last.map(|run| run.time.into())
+    }
+
+    /// Looks up the last published revision whose time is at most `time`.
+    pub fn revision_at(&self, time: u64) -> RevisionAt {
+        self.list.stamps().lock().revision_at(time, self.applied())
+    }
+
+    /// Captures the times and authors up to the published revision, for a snapshot.
+    pub fn capture_stamps(&self) -> Stamps {
+        assert!(self.stamps.pending.is_empty(), "all executed entries are published");
+        sabotage!(SnapshotWithoutStamps, self.list.stamps().lock().clone(), Stamps::default())
+    }
+
+    /// Records the time and the author of the entry that has just been executed. An entry that has changed no key needs
+    /// none, except for the first one, which marks the time from which on the history is dated.
+    #[inline(never)]
+    pub(in crate::kv) fn stamp(&mut self, revision: Index, origin: Origin, command: &Command<'_>) {
+        if self.stamps.last.is_none() || self.list.log().last_revision() == Some(revision) {
+            let author = if matches!(command, Command::RemoveEnded) { LEADER } else { origin.user };
+            self.stamps.record(revision, origin.log_time, author);
+        }
+    }
+
+    /// Adopts the leader's wall clock from an entry that logs the time.
+    pub(in crate::kv) fn set_clock(&mut self, Origin { sequence: unix_ms, log_time, .. }: Origin) {
+        if self.level < STAMPS_LEVEL || unix_ms == Sequence(0) {
+            return;
+        }
+        // The entry's header cannot tell its author from a client that has not logged in.
+        self.stamps.until = LogTime(0);
+        let offset = Some(unix_ms.0.wrapping_sub(log_time.0).cast_signed());
+        if offset != self.stamps.offset {
+            self.list.stamps().lock().offset = offset;
+            self.stamps.offset = offset;
+            self.stamps.is_on = self.history_bounds().is_some();
+        }
+    }
+
+    /// Hands the new runs to the readers. Call this before their revisions are published, and before users change.
+    #[inline]
+    pub(in crate::kv) fn share_stamps(&mut self) {
+        if self.stamps.pending.is_empty() {
+            return;
+        }
+        let mut shared = self.list.stamps().lock();
+        for run in self.stamps.pending.drain(..) {
+            shared.push(run, if run.author == LEADER { "" } else { self.users.name_of(run.author) });
+        }
+        self.stamps.bytes = shared.bytes();
+    }
+
+    /// Drops the runs that have left the history. Call this whenever its bounds have changed.
+    pub(in crate::kv) fn trim_stamps(&mut self) {
+        self.share_stamps();
+        let bounds = self.history_bounds();
+        let mut shared = self.list.stamps().lock();
+        match bounds {
+            Some(bounds) => sabotage!(StampsNotTrimmed, shared.trim(bounds.first()), ()),
+            None => *shared = Stamps { offset: shared.offset, ..Stamps::default() },
+        }
+        self.stamps = Recorder {
+            is_on: bounds.is_some() && shared.offset.is_some(),
+            offset: shared.offset,
+            last: shared.last(),
+            hash: shared.hash,
+            bytes: shared.bytes(),
+            ..Recorder::default()
+        };
+    }
+
+    /// Replaces all times and authors, as with those of a snapshot.
+    pub(in crate::kv) fn replace_stamps(&mut self, stamps: Stamps) {
+        self.stamps.pending.clear();
+        *self.list.stamps().lock() = stamps;
+        self.trim_stamps();
+    }
+}

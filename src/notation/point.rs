@@ -1,0 +1,268 @@
+//! A point in the history, which is a revision or a time (C-153), and the notation in which times are shown.
+
+use std::fmt;
+use std::str::FromStr;
+
+use jiff::civil::{DateTime, Time};
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::{AmbiguousOffset, TimeZone};
+use jiff::Timestamp;
+use protocol::timeline::RevisionAt;
+use protocol::Index;
+
+use super::{plain, Millis, Notation as _};
+
+/// A time that is further ahead of this machine's clock is a mistake, such as yesterday's time without its date.
+const AHEAD_SECONDS_MAX: i64 = 60;
+const FORMS: &str = "write a revision, or a time such as 14:05, '2027-01-31 14:05' or '10m ago'";
+
+/// A revision, or a time that stands for the last revision up to the end of its second.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Point {
+    Revision(Index),
+    Time {
+        /// Seconds since 1970.
+        seconds: u64,
+        typed: String,
+    },
+}
+
+/// The revision that a time stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Dated {
+    /// The time that was given.
+    pub asked: u64,
+    pub revision: Index,
+    /// The time of the revision.
+    pub time: u64,
+}
+
+/// The reason why a time stands for no revision.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Undated {
+    /// The error's code for scripts.
+    pub name: &'static str,
+    pub exit: u8,
+    pub what: String,
+    pub hint: String,
+}
+
+impl Point {
+    /// Parses a point as of `now`. `zone` returns the local time zone, if a time needs it.
+    fn parse(text: &str, now: Timestamp, zone: impl FnOnce() -> Result<TimeZone, String>) -> Result<Point, String> {
+        let typed = plain(text).into_owned();
+        if typed.trim_start_matches('+').bytes().all(|byte| byte.is_ascii_digit()) {
+            return typed.parse().map(|revision| Point::Revision(Index(revision))).map_err(|_| FORMS.to_owned());
+        }
+        let seconds = match seconds_ago(&typed) {
+            Some(ago) => now.as_second().saturating_sub_unsigned(ago),
+            None => absolute(&typed, now, zone)?.as_second(),
+        };
+        if seconds > now.as_second() + AHEAD_SECONDS_MAX {
+            return Err(
+                "that time is in the future; a time of an earlier day needs its date, or `yesterday`".to_owned()
+            );
+        }
+        Ok(Point::Time { seconds: seconds.try_into().unwrap_or(0), typed })
+    }
+}
+
+impl FromStr for Point {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Point, String> {
+        Point::parse(text, Timestamp::now(), local_zone)
+    }
+}
+
+/// Formats the point as it was typed.
+impl fmt::Display for Point {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Point::Revision(revision) => revision.fmt(f),
+            Point::Time { typed, .. } => f.write_str(typed),
+        }
+    }
+}
+
+impl Dated {
+    /// Interprets the result of looking up the time `asked`.
+    pub fn of(asked: u64, found: RevisionAt) -> Result<Dated, Undated> {
+        let shown = full_time(asked);
+        let (name, exit, what, hint) = match found {
+            RevisionAt::Found { revision, time } => return Ok(Dated { asked, revision, time }),
+            RevisionAt::TooEarly { revision, time } => (
+                "COMPACTED",
+                1,
+                format!("{shown} is before the history, whose times begin at {}", full_time(time)),
+                format!("name a later time, or revision {revision}; an older backup may reach further back"),
+            ),
+            RevisionAt::Ambiguous { revision, time, set_back_to } => (
+                "AMBIGUOUS_TIME",
+                2,
+                format!(
+                    "{shown} is ambiguous: before revision {revision}, the leader's clock was set back from {} to {}",
+                    local_time(time),
+                    local_time(set_back_to)
+                ),
+                "name a revision instead; `raftkv history log` lists them".to_owned(),
+            ),
+            _ => (
+                "NO_TIMES",
+                1,
+                "no times are recorded: that needs history, and feature level 7".to_owned(),
+                "name a revision instead".to_owned(),
+            ),
+        };
+        Err(Undated { name, exit, what, hint })
+    }
+}
+
+impl fmt::Display for Dated {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} is revision {}, of {}", full_time(self.asked), self.revision, local_time(self.time))
+    }
+}
+
+/// Formats seconds since 1970 as a local time: `2027-01-31 14:05:00`.
+pub fn local_time(seconds: u64) -> String {
+    format_time(seconds, "%F %T")
+}
+
+/// Like [`local_time`], but with the offset of the zone: `2027-01-31 14:05:00 +01:00`.
+pub fn full_time(seconds: u64) -> String {
+    format_time(seconds, "%F %T %:z")
+}
+
+/// Formats seconds since 1970 for scripts: `2027-01-31T13:05:00Z`.
+pub fn rfc_3339(seconds: u64) -> String {
+    timestamp(seconds).to_string()
+}
+
+fn format_time(seconds: u64, format: &str) -> String {
+    timestamp(seconds).to_zoned(local_zone().unwrap_or(TimeZone::UTC)).strftime(format).to_string()
+}
+
+fn timestamp(seconds: u64) -> Timestamp {
+    i64::try_from(seconds).ok().and_then(|seconds| Timestamp::from_second(seconds).ok()).unwrap_or(Timestamp::MAX)
+}
+
+/// A machine without any setting uses UTC. An unknown zone is an error, because a guess could be wrong by hours.
+fn local_zone() -> Result<TimeZone, String> {
+    TimeZone::try_system().or_else(|_| match std::env::var_os("TZ") {
+        Some(name) => Err(format!("the time zone in TZ, {name:?}, is unknown here; add an offset such as +01:00")),
+        None => Ok(TimeZone::UTC),
+    })
+}
+
+/// Parses `now`, `10m ago` and `10m`.
+fn seconds_ago(typed: &str) -> Option<u64> {
+    if typed.eq_ignore_ascii_case("now") {
+        return Some(0);
+    }
+    let amount = typed.strip_suffix("ago").unwrap_or(typed).trim_end();
+    let has_unit = amount.ends_with(|last: char| last.is_ascii_alphabetic());
+    Millis::read(amount).ok().filter(|_| has_unit).map(|Millis(ms)| ms / 1_000)
+}
+
+/// Parses a time of day, with an optional date before it and an optional zone after it.
+fn absolute(
+    typed: &str,
+    now: Timestamp,
+    local: impl FnOnce() -> Result<TimeZone, String>,
+) -> Result<Timestamp, String> {
+    if let Some(seconds) = typed.strip_prefix('@') {
+        return seconds.parse().ok().and_then(|seconds| Timestamp::from_second(seconds).ok()).ok_or(FORMS.to_owned());
+    }
+    let text = typed.replace(" UTC", "Z").replace(" Z", "Z").replace(" +", "+").replace(" -", "-");
+    let (is_yesterday, text) = text.strip_prefix("yesterday ").map_or((false, &*text), |rest| (true, rest));
+    let hour_digits = text.find(':').filter(|digits| *digits <= 2);
+    // The parser needs a date, and two digits for the hour.
+    let dated = match hour_digits {
+        Some(digits) => format!("2000-01-01T{}{text}", "0".repeat(2 - digits)),
+        None if is_yesterday => return Err(FORMS.to_owned()),
+        None => text.to_owned(),
+    };
+    let pieces = Pieces::parse(&dated).map_err(|_| FORMS)?;
+    let zone = match pieces.to_numeric_offset() {
+        Some(offset) => TimeZone::fixed(offset),
+        None => pieces.to_time_zone().map_err(|_| "that time zone is unknown here")?.map_or_else(local, Ok)?,
+    };
+    let today = now.to_zoned(zone.clone()).date();
+    let date = match hour_digits {
+        Some(_) if is_yesterday => today.yesterday().map_err(|_| FORMS)?,
+        Some(_) => today,
+        None => pieces.date(),
+    };
+    in_zone(date.to_datetime(pieces.time().unwrap_or(Time::midnight())), &zone)
+}
+
+fn in_zone(civil: DateTime, zone: &TimeZone) -> Result<Timestamp, String> {
+    let shown = civil.strftime("%F %T");
+    match zone.to_ambiguous_timestamp(civil).offset() {
+        AmbiguousOffset::Unambiguous { offset } => offset.to_timestamp(civil).map_err(|_| FORMS.to_owned()),
+        AmbiguousOffset::Gap { .. } => Err(format!("{shown} did not exist, because the clocks were set forward")),
+        AmbiguousOffset::Fold { before, after } => Err(format!(
+            "{shown} is ambiguous, because the clocks were set back; write '{shown} {before}' or '{shown} {after}'"
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Parses a point in Central Europe, at noon on the day after the clocks were set back.
+    fn parse(text: &str) -> Result<String, String> {
+        let now = "2026-10-26T11:00:00Z".parse().expect("a time");
+        let zone = || Ok(TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").expect("a zone"));
+        Point::parse(text, now, zone).map(|point| match point {
+            Point::Revision(revision) => revision.to_string(),
+            Point::Time { seconds, .. } => rfc_3339(seconds),
+        })
+    }
+
+    #[test]
+    fn a_bare_number_is_a_revision_and_a_time_without_a_zone_is_local_c153() {
+        for (text, meant) in [
+            ("1405", "1405"),
+            ("20261025", "20261025"),
+            ("11:05", "2026-10-26T10:05:00Z"),
+            ("9:05:07", "2026-10-26T08:05:07Z"),
+            ("10:05Z", "2026-10-26T10:05:00Z"),
+            ("10:05 UTC", "2026-10-26T10:05:00Z"),
+            ("yesterday 23:00", "2026-10-25T22:00:00Z"),
+            ("2026-07-01", "2026-06-30T22:00:00Z"),
+            ("2026-07-01 14:05", "2026-07-01T12:05:00Z"),
+            ("2026-07-01T14:05:09.9-07:00", "2026-07-01T21:05:09Z"),
+            ("2026-10-25 02:30:00 +02:00", "2026-10-25T00:30:00Z"),
+            ("2026-10-25 02:30:00 +01", "2026-10-25T01:30:00Z"),
+            ("10m ago", "2026-10-26T10:50:00Z"),
+            ("1 hour 30 min ago\r", "2026-10-26T09:30:00Z"),
+            ("2d", "2026-10-24T11:00:00Z"),
+            ("99999999d ago", "1970-01-01T00:00:00Z"),
+            ("now", "2026-10-26T11:00:00Z"),
+            ("@1000000000", "2001-09-09T01:46:40Z"),
+        ] {
+            assert_eq!(parse(text).unwrap_or_default(), meant, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_time_that_is_ambiguous_or_has_not_been_is_refused_with_the_cause_c153() {
+        for (text, words) in [
+            ("yesterday 02:30", "set back; write '2026-10-25 02:30:00 +02' or '2026-10-25 02:30:00 +01'"),
+            ("2026-03-29 02:30", "did not exist"),
+            ("14:05", "in the future"),
+            ("10 ago", "write a revision"),
+            ("25:00", "write a revision"),
+            ("11:05 CET", "write a revision"),
+            ("99999999999999999999", "write a revision"),
+            ("-5", "write a revision"),
+            ("", "write a revision"),
+        ] {
+            let why = parse(text).expect_err(text);
+            assert!(why.contains(words), "{text}: {why}");
+        }
+    }
+}

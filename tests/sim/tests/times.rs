@@ -1,0 +1,43 @@
+//! The times of revisions in a cluster whose log time falls behind the wall clock.
+
+use engine::time::{Span, Time};
+use protocol::command::Command;
+use protocol::timeline::RevisionAt;
+use support::cluster::MemoryCluster;
+use support::rig::WALL_CLOCK_MS;
+
+#[test]
+fn an_outage_moves_neither_earlier_nor_later_times_and_all_nodes_agree_c150() {
+    let mut cluster = MemoryCluster::new(3);
+    let mut written = Vec::new();
+    for _ in 0..3 {
+        let time = (WALL_CLOCK_MS + cluster.now.since(Time(0)).as_millis()) / 1_000;
+        cluster.execute(&Command::Update { key: b"k", value: b"v" });
+        cluster.pass(Span::millis(500));
+        written.push((time, cluster.nodes[0].replica.store().get(b"k").expect("it is written").revision));
+        // Log time stands still without a majority.
+        for (is_cut_off, millis) in [(true, 10_000), (false, 3_000)] {
+            cluster.nodes.iter_mut().for_each(|node| node.is_cut_off = is_cut_off);
+            cluster.pass(Span::millis(millis));
+        }
+        // The next write comes in the middle of a second, where the error of the offset cannot change its time.
+        cluster.pass(Span::millis(1_500 - cluster.now.since(Time(0)).as_millis() % 1_000));
+    }
+    for store in cluster.nodes.iter().map(|node| node.replica.store()) {
+        let stamps = store.capture_stamps();
+        for (time, revision) in &written[1..] {
+            assert_eq!(stamps.run_of(*revision).map(|run| u64::from(run.time)), Some(*time), "C-150");
+            assert!(
+                matches!(store.revision_at(time - 1), RevisionAt::Found { revision: found, .. } if found < *revision)
+            );
+        }
+        assert_eq!(store.digest(), cluster.nodes[0].replica.store().digest());
+    }
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn sabotage_of_the_leaders_clock_is_noticed() {
+    use engine::sabotage::{must_fail, Bug};
+    must_fail(an_outage_moves_neither_earlier_nor_later_times_and_all_nodes_agree_c150, Bug::TimesByOldOffset, "C-150");
+}

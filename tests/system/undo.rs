@@ -1,0 +1,373 @@
+//! `raftkv undo`, the timeline and restores to an earlier revision, with real processes.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+use std::process::{Command, Output, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use client::{
+    Client, Expiry, HistoryAction, Index, Operation, Rights, ScanOptions, Settings, Step, TransactionBuilder, Ttl,
+};
+use serde_json::{json, Value};
+use support::wait_for;
+
+use crate::harness::{raftkv, Cluster, Setup};
+
+const LONG: Duration = Duration::from_secs(60);
+
+/// A cluster of one node with history.
+struct Scene {
+    cluster: Cluster,
+    client: Client,
+}
+
+fn connect(endpoint: String) -> Client {
+    Client::new(Settings { timeout: LONG, ..Settings::new(vec![endpoint]) }).expect("a client")
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+fn keys(prefix: &str, count: usize) -> Vec<String> {
+    (0..count).map(|number| format!("{prefix}{number:05}")).collect()
+}
+
+impl Scene {
+    fn new(name: &str) -> Scene {
+        let mut scene = Scene::of(Cluster::start(name, 1));
+        scene.client.change_history(HistoryAction::On).expect("it is turned on");
+        scene
+    }
+
+    fn of(cluster: Cluster) -> Scene {
+        Scene { client: connect(cluster.endpoints()), cluster }
+    }
+
+    /// Starts a new cluster from a file, and also returns what the restore has printed.
+    fn restored(name: &str, file: &std::path::Path, options: &[&str]) -> (Scene, String) {
+        let mut cluster = Cluster::prepare(name, 1, Setup::default());
+        let mut restore = Command::new(raftkv());
+        restore.args(["snapshot", "restore", "--id", "0", "--peers", &cluster.peers(), "--data"]);
+        let output = restore.arg(cluster.data(0)).arg(file).args(options).output().expect("it runs");
+        assert!(output.status.success(), "{output:?}");
+        cluster.start_all();
+        (Scene::of(cluster), text(&output.stdout))
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(raftkv());
+        command.args(["--endpoints", &self.cluster.endpoints(), "--timeout=60s"]).args(line.split(' '));
+        command.current_dir(&self.cluster.dir).env("XDG_STATE_HOME", &self.cluster.dir).stdin(Stdio::null());
+        command
+    }
+
+    /// Runs a command that must exit with `code`, and returns its standard output and then its standard error.
+    #[track_caller]
+    fn run(&self, line: &str, code: i32) -> String {
+        let Output { status, stdout, stderr } = self.command(line).output().expect("it runs");
+        let said = text(&stdout) + &text(&stderr);
+        assert_eq!(status.code(), Some(code), "{line}: {said}");
+        said
+    }
+
+    /// Runs a command that must succeed, and returns its objects.
+    #[track_caller]
+    fn objects(&self, line: &str) -> Vec<Value> {
+        let said = self.run(&format!("{line} -o json"), 0);
+        said.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
+    }
+
+    fn write_all(&mut self, keys: &[String], value: &str, ttl: Ttl) -> Index {
+        let mut revision = Index(0);
+        for part in keys.chunks(4_000) {
+            let mut builder = TransactionBuilder::default();
+            for key in part {
+                let operation = Operation::Update { key: key.as_bytes(), value: value.as_bytes() };
+                assert!(builder.then(Step::change(operation).with_ttl(ttl)));
+            }
+            revision = self.client.transaction(builder.transaction()).expect("written").revision;
+        }
+        revision
+    }
+
+    fn write(&mut self, key: &str, value: &str) -> Index {
+        self.client.update(key.as_bytes(), value.as_bytes()).expect("written").revision
+    }
+
+    /// Removes the keys under `app/`.
+    fn remove_app(&mut self) -> Index {
+        self.client.remove_range(b"app/", b"app0").expect("removed").1
+    }
+
+    fn state(&mut self) -> BTreeMap<String, String> {
+        let items = self.client.scan(ScanOptions::default()).expect("a scan").map(|item| item.expect("an item"));
+        items.map(|item| (text(&item.key), text(&item.entry.value))).collect()
+    }
+
+    /// Formats a small state.
+    fn listing(&mut self) -> String {
+        self.state().iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ")
+    }
+
+    fn plans(&self) -> Vec<PathBuf> {
+        let files = std::fs::read_dir(self.cluster.dir.join("raftkv")).into_iter().flatten();
+        files.map(|file| file.expect("an entry").path()).collect()
+    }
+}
+
+#[test]
+fn a_removed_prefix_is_found_in_the_log_and_returns_and_that_can_be_undone_too_c154() {
+    let mut scene = Scene::new("undo-prefix");
+    // The removal takes several pages of the timeline, and its undo several rounds.
+    scene.write_all(&keys("app/", 34_000), "v", Ttl::Forever);
+    scene.write("other", "1");
+    let before = scene.state();
+    let removal = scene.remove_app();
+    let after = scene.state();
+
+    let [logged] = &scene.objects("history log --removals")[..] else { panic!("there is one removal") };
+    let facts = ["revision", "removed", "prefix", "author"].map(|name| &logged[name]);
+    assert_eq!(facts, [&json!(removal.0), &json!(34_000), &json!("app/"), &json!("default")]);
+    let refused = scene.run(&format!("undo {removal}"), 1);
+    assert!(refused.contains("would restore 34000, in about 9 revisions: not atomic"), "{refused}");
+    assert_eq!((scene.state(), scene.plans()), (after.clone(), Vec::new()));
+
+    let done = scene.objects(&format!("undo {removal} --yes")).pop().expect("a result");
+    assert!(scene.state() == before && scene.plans().is_empty());
+    let revisions = done["revisions"].as_array().expect("a list").iter().filter_map(Value::as_str);
+    scene.run(&format!("undo --yes {}", revisions.collect::<Vec<_>>().join(" ")), 0);
+    assert_eq!(scene.state(), after);
+}
+
+#[test]
+fn a_prefix_becomes_what_it_was_at_a_time_in_one_revision_c153() {
+    let mut scene = Scene::new("undo-time");
+    scene.write("app/changed", "good");
+    scene.write("app/removed", "good");
+    let time_of_last = |scene: &Scene| scene.objects("history log --limit 1")[0]["time"].clone();
+    let good = time_of_last(&scene);
+    wait_for(LONG, "the next second", || {
+        scene.write("other", "kept");
+        (time_of_last(&scene) != good).then_some(())
+    });
+    scene.write("app/changed", "bad");
+    scene.write("app/added", "bad");
+    scene.client.remove(b"app/removed").expect("removed");
+    let good = good.as_str().expect("a time");
+
+    assert!(scene.run(&format!("get app/changed --at {good}"), 0).starts_with("good"));
+    assert!(scene.run("get app/changed --at 2001-01-01", 1).contains("is before the history"));
+    assert!(scene.run(&format!("history diff app/ --from {good}"), 0).contains("\n-good\n+bad\n"));
+    let said = scene.run(&format!("undo --prefix app/ --to {good} --yes"), 0);
+    assert!(said.contains("would restore 1, revert 1, remove 1, in one revision"), "{said}");
+    assert_eq!(scene.listing(), "app/changed=good app/removed=good other=kept");
+}
+
+#[test]
+fn no_change_is_overwritten_whether_it_comes_before_the_plan_or_after_it_c154() {
+    let mut scene = Scene::new("undo-conflicts");
+    let good = scene.write_all(&keys("app/old", 6), "good", Ttl::Forever);
+    scene.write_all(&[keys("app/old", 4), keys("app/new", 3)].concat(), "bad", Ttl::Forever);
+    let bad = scene.client.remove_range(b"app/old00004", b"app/z").expect("removed").1;
+    scene.write("app/old00000", "since");
+
+    let mut undo = scene.command(&format!("undo {}..{bad}", good.next()));
+    let mut undo = undo.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it runs");
+    let mut out = BufReader::new(undo.stdout.take().expect("a pipe"));
+    let mut said = String::new();
+    while !said.contains("would ") {
+        assert!(out.read_line(&mut said).expect("text") > 0, "{said}");
+    }
+    // Each kind of write meets a change: a revert, a restore and a removal.
+    for key in ["app/old00001", "app/old00004", "app/new00000"] {
+        scene.write(key, "meanwhile");
+    }
+    for key in ["app/old00002", "app/new00001"] {
+        scene.client.remove(key.as_bytes()).expect("removed");
+    }
+    undo.stdin.take().expect("a pipe").write_all(b"y\n").expect("it is read");
+    out.read_to_string(&mut said).expect("text");
+
+    assert_eq!(undo.wait().expect("it ends").code(), Some(4), "{said}");
+    assert_eq!([said.matches("changed since").count(), said.matches("after the plan").count()], [1, 4], "{said}");
+    assert_eq!(
+        scene.listing(),
+        "app/new00000=meanwhile app/old00000=since app/old00001=meanwhile app/old00003=good \
+         app/old00004=meanwhile app/old00005=good"
+    );
+}
+
+#[test]
+fn no_key_returns_without_its_lease_or_ttl_and_no_lock_changes_hands_c154() {
+    let mut scene = Scene::new("undo-leases");
+    let [lives, ends, other] = [0; 3].map(|_| scene.client.open_lease(LONG).expect("a lease").id);
+    let mut good = Index(0);
+    for (key, ttl) in [
+        ("app/lives", Ttl::With(lives)),
+        ("app/lock", Ttl::With(lives)),
+        ("app/ends", Ttl::With(ends)),
+        ("app/long", Ttl::For(3_600_000)),
+        ("app/short", Ttl::For(50)),
+    ] {
+        good = scene.write_all(&[key.to_owned()], "old", ttl);
+    }
+    wait_for(LONG, "it expires", || scene.client.get(b"app/short").expect("read").is_none().then_some(()));
+    scene.remove_app();
+    scene.client.close_lease(ends).expect("closed");
+    scene.write_all(&["app/lock".to_owned()], "new", Ttl::With(other));
+
+    let skips = |objects: Vec<Value>| {
+        let skips =
+            objects.iter().filter_map(|line| Some(format!("{} {}", line["key"].as_str()?, line["why"].as_str()?)));
+        skips.collect::<Vec<_>>().join(", ")
+    };
+    let undo = format!("undo --prefix app/ --to {good} --yes");
+    let skipped = skips(scene.objects(&undo));
+    for skip in ["app/lives leased", "app/ends leased", "app/lock held", "app/short expired"] {
+        assert!(skipped.contains(skip), "{skipped}");
+    }
+    assert_eq!(scene.listing(), "app/lock=new app/long=old");
+    assert!(skips(scene.objects(&format!("{undo} --leased"))).contains("app/ends lease_ended"));
+    assert_eq!(scene.listing(), "app/lives=old app/lock=new app/long=old");
+    let mut expiry = |key: &[u8]| scene.client.expiry_of(key).expect("read").expect("it exists");
+    assert_eq!(expiry(b"app/lives").ends, Expiry::With(lives));
+    assert!((3_500_000..3_600_000).contains(&expiry(b"app/long").left_ms));
+}
+
+#[test]
+fn an_undo_that_has_stopped_continues_from_its_private_plan_without_the_history_c154() {
+    let mut scene = Scene::new("undo-continued");
+    scene.write_all(&[keys("app/a", 4_096), keys("app/b", 10)].concat(), "v", Ttl::Forever);
+    let mut expected = scene.state();
+    let removal = scene.remove_app();
+    // The user may write the keys of the first transaction, but not those of the second.
+    scene.run("user add root --no-password", 0);
+    let mut admin = connect(format!("unix:{}", scene.cluster.data(0).display()));
+    admin.grant("root", Rights::ADMIN, b"").expect("granted");
+    admin.revoke("default", Rights::WRITE, b"").expect("revoked");
+    admin.grant("default", Rights::WRITE, b"app/a").expect("granted");
+
+    let undo = format!("undo {removal} --yes");
+    let said = text(&scene.command(&undo).output().expect("it runs").stderr);
+    assert!(said.contains("stopped after 4096 of 4106 keys") && said.contains("the same command again"), "{said}");
+    let [plan] = &scene.plans()[..] else { panic!("there is one plan") };
+    assert_eq!(plan.metadata().expect("a file").permissions().mode() & 0o777, 0o600);
+
+    admin.change_history(HistoryAction::Compact(protocol::history::EVERYTHING)).expect("compacted");
+    admin.grant("default", Rights::WRITE, b"app/b").expect("granted");
+    scene.client.remove(b"app/a00007").expect("removed");
+    expected.remove("app/a00007");
+    let said = scene.run(&undo, 4);
+    assert!(said.contains("continuing the plan") && said.contains("wrote 4105 keys"), "{said}");
+    assert!(scene.state() == expected && scene.plans().is_empty());
+}
+
+#[test]
+fn a_killed_undo_beside_a_writer_and_a_compaction_ends_as_the_model_says_c154() {
+    let mut scene = Scene::new("undo-killed");
+    let all = keys("app/", 2_000);
+    // Objects of Kubernetes get a revision each, so the undo takes many rounds.
+    scene.write_all(&all, "k8s\0old", Ttl::Forever);
+    let mut model = scene.state();
+    let removal = scene.remove_app();
+    let undo = format!("undo {removal} --yes");
+    let is_done = AtomicBool::new(false);
+    let mut writer = connect(scene.cluster.endpoints());
+    let written = std::thread::scope(|threads| {
+        let writing = threads.spawn(|| {
+            let chosen = all.iter().rev().step_by(3).take_while(|_| !is_done.load(Ordering::Relaxed));
+            chosen.inspect(|key| assert!(writer.update(key.as_bytes(), b"new").is_ok())).collect::<Vec<_>>()
+        });
+        let mut first = scene.command(&undo).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it runs");
+        wait_for(LONG, "the first key returns", || scene.client.get(all[0].as_bytes()).expect("read"));
+        first.kill().and_then(|()| first.wait()).expect("it ends");
+        // On a slow machine, the first run may have finished.
+        if !scene.plans().is_empty() {
+            scene.run("history compact --all", 0);
+            let second = scene.command(&undo).output().expect("it runs");
+            assert!(matches!(second.status.code(), Some(0 | 4)), "{second:?}");
+        }
+        is_done.store(true, Ordering::Relaxed);
+        writing.join().expect("the writer succeeds")
+    });
+    model.extend(written.into_iter().map(|key| (key.clone(), "new".to_owned())));
+    assert!(scene.state() == model && scene.plans().is_empty());
+}
+
+#[test]
+fn a_backup_gives_a_prefix_back_to_a_running_cluster_and_an_earlier_state_to_a_new_one_c156() {
+    let mut scene = Scene::new("undo-backup");
+    scene.write("app/changed", "good");
+    let good = scene.write("app/removed", "a value that is stored only once");
+    scene.write("app/changed", "bad");
+    let last = scene.write("app/added", "bad");
+    scene.run("snapshot save b.snap", 0);
+    scene.remove_app();
+    scene.write("app/stray", "later");
+    scene.write("other", "later");
+    scene.run("history off", 0);
+
+    let span = &scene.objects("snapshot inspect b.snap")[0]["history"];
+    assert!(span["first_revision"].as_u64() < Some(good.0) && span["last_revision"].as_u64() >= Some(last.0), "{span}");
+    scene.run(
+        &format!("undo --prefix app/ --from b.snap --to {} --yes", span["last_time"].as_str().expect("a time")),
+        0,
+    );
+    assert_eq!(
+        scene.listing(),
+        "app/added=bad app/changed=bad app/removed=a value that is stored only once other=later"
+    );
+    scene.run(&format!("undo --prefix app/ --from b.snap --to {good} --yes"), 0);
+    let earlier = "app/changed=good app/removed=a value that is stored only once";
+    assert_eq!(scene.listing(), format!("{earlier} other=later"));
+    assert!(scene.run("undo --prefix app/ --from b.snap --to 1 --yes", 1).contains("the file lacks revision 1"));
+
+    let (mut new, said) = Scene::restored("undo-at", &scene.cluster.dir.join("b.snap"), &["--at", &good.to_string()]);
+    assert!(said.contains(&format!("2 keys as of revision {good}")) && said.contains("Dropped: "), "{said}");
+    assert_eq!(new.listing(), earlier);
+
+    scene.cluster.kill(0);
+    scene.run(&format!("recover save {} good.snap --until {good}", scene.cluster.data(0).display()), 0);
+    assert_eq!(Scene::restored("undo-until", &scene.cluster.dir.join("good.snap"), &[]).0.listing(), earlier);
+}
+
+/// In the file, revision N + 1 has written N to the key N modulo 45, and revision 30 is the oldest.
+#[test]
+fn a_snapshot_of_etcd_serves_at_any_revision_that_it_has_c156() {
+    let mut scene = Scene::new("undo-etcd");
+    let file = scene.cluster.dir.join("etcd.db");
+    std::fs::write(&file, include_bytes!("etcd/etcd-3.4.db")).expect("a file");
+    scene.run("undo --prefix key/ --from etcd.db --to 40 --yes", 0);
+    let expected = (1..40).map(|number| (format!("key/{number}"), format!("{number:0100}")));
+    assert_eq!(scene.state(), expected.collect());
+    assert!(scene.run("undo --prefix key/ --from etcd.db --to 29", 1).contains("the revisions 30 to 64"));
+    assert!(scene.run("undo --prefix key/ --from etcd.db --to now", 1).contains("has no times"));
+    let said = scene.run("undo --all --from etcd.db --yes", 0);
+    assert!(said.contains("skip     leased") && scene.state().len() == 45, "{said}");
+
+    let restored = &scene.objects("snapshot restore etcd.db --at 40 --data new --id 0")[0];
+    assert_eq!([&restored["keys"], &restored["revision"], &restored["rewound"]["from_revision"]], [39, 40, 64]);
+}
+
+#[test]
+fn a_namespace_returns_alone_with_a_revision_for_each_object_c155() {
+    let mut scene = Scene::new("undo-namespace");
+    let objects = ["/registry/namespaces/shop", "/registry/services/specs/shop/web", "/registry/pods/shop/web"];
+    for key in objects {
+        scene.write(key, "k8s\0Active");
+    }
+    scene.write(objects[0], "k8s\0\x0a\x0bTerminating");
+    for key in objects.iter().rev() {
+        scene.client.remove(key.as_bytes()).expect("removed");
+        scene.write("/registry/pods/other/shop", key);
+    }
+    scene.run("undo --namespace shop --yes", 0);
+    let entries = objects.map(|key| scene.client.get(key.as_bytes()).expect("read").expect("it has returned"));
+    assert!(entries.iter().all(|entry| entry.value == b"k8s\0Active"));
+    assert!(entries.is_sorted_by(|earlier, later| earlier.revision < later.revision), "{entries:?}");
+    assert_eq!(scene.state()["/registry/pods/other/shop"], objects[0]);
+}

@@ -1,0 +1,127 @@
+//! `raftkv history diff`: shows how the keys of a prefix differ between two revisions.
+
+use std::io::{BufWriter, Write as _};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use client::{Client, Difference, Expiry, Index, PastKey, Span};
+use notation::Point;
+use serde_json::{json, Value};
+use similar::TextDiff;
+
+use crate::args::{Globals, Output};
+use crate::progress::Progress;
+use crate::report::Report;
+use crate::{exit, json, output, point, scan, text};
+
+/// After this time, the diff of one value stops looking for the fewest changes. It is still correct.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Args, Clone, Debug, PartialEq, Eq)]
+pub struct DiffArgs {
+    /// Only keys with this prefix [default: all keys that you may read]
+    #[arg(allow_negative_numbers = true)]
+    prefix: Option<String>,
+    /// The earlier revision or time, such as 14:05 or '10m ago'
+    #[arg(long, value_name = "WHEN")]
+    from: Point,
+    /// The later revision or time [default: now]
+    #[arg(long, value_name = "WHEN")]
+    to: Option<Point>,
+}
+
+pub(super) fn run(client: &mut Client, globals: &Globals, arguments: &DiffArgs) -> Result<ExitCode, Report> {
+    let failed = |error| Report::of(&error, "history");
+    let prefix = arguments.prefix.as_deref().map(text::parse_key).transpose()?;
+    let (from, to) = scan::range(&prefix.unwrap_or_default().bytes, None, None);
+    let after = point::resolve(client, globals, &arguments.from)?;
+    let up_to = match &arguments.to {
+        Some(to) => point::resolve(client, globals, to)?,
+        None => client.history().map_err(failed)?.revision.max(after),
+    };
+    if up_to < after {
+        return Err(Report::usage(format!("--from is revision {after}, which is later than --to, revision {up_to}")));
+    }
+    let mut progress = Progress::new(None);
+    let mut differences = Vec::new();
+    for difference in client.differences(Span { from: &from, to: &to, after, up_to, skip: 0 }) {
+        let difference = difference.map_err(failed)?;
+        if contents(&difference.before) != contents(&difference.after) {
+            differences.push(difference);
+        }
+        progress.show_part(differences.len() as u64, None);
+    }
+    progress.clear();
+    differences.sort_unstable_by(|one, other| one.key.cmp(&other.key));
+    let mut out = BufWriter::new(std::io::stdout().lock());
+    for difference in &differences {
+        let shown = match globals.output {
+            Output::Json => object(difference).to_string(),
+            Output::Text => unified(difference, [after, up_to]),
+        };
+        output::check(output::write_line(&mut out, &shown))?;
+    }
+    output::check(out.flush())?;
+    if differences.is_empty() {
+        output::note(globals, &format!("no key differs between the revisions {after} and {up_to}"));
+    }
+    Ok(ExitCode::from(exit::DONE))
+}
+
+fn contents(key: &PastKey) -> Option<(&[u8], Expiry)> {
+    key.value.as_ref().map(|(entry, expiry)| (&*entry.value, expiry.ends))
+}
+
+fn object(Difference { key, before, after, .. }: &Difference) -> Value {
+    let side = |key: &PastKey| key.value.as_ref().map(|(entry, _)| json::with_entry(json!({}), entry));
+    json!({ "key": json::from_bytes(key), "from": side(before), "to": side(after) })
+}
+
+fn unified(difference: &Difference, revisions: [Index; 2]) -> String {
+    let sides = [contents(&difference.before), contents(&difference.after)];
+    let heading = |mark: &str, side: usize| {
+        let state = match sides[side] {
+            None => ", missing".to_owned(),
+            Some((_, Expiry::Never)) => String::new(),
+            Some((_, expiry)) => expiry.lease().map_or(", with a TTL".to_owned(), |lease| format!(", lease {lease}")),
+        };
+        format!("{mark} {}\t(revision {}{state})", text::show(&difference.key), revisions[side])
+    };
+    let values = sides.map(|side| side.map_or(&[][..], |(value, _)| value));
+    let lines = [heading("---", 0), heading("+++", 1), hunks(values)];
+    lines.join("\n").trim_end_matches('\n').to_owned()
+}
+
+/// Returns the hunks of a unified diff, or one line for values that are not both text.
+fn hunks(values: [&[u8]; 2]) -> String {
+    let as_text = |value| str::from_utf8(value).ok().filter(|text| !text.contains('\0'));
+    let [Some(old), Some(new)] = values.map(as_text) else {
+        let verb = if values[0] == values[1] { "are equal" } else { "differ" };
+        return format!("binary values of {} and {} bytes {verb}", values[0].len(), values[1].len());
+    };
+    // Most values lack a last line end, which is worth a remark only if the other side has one.
+    let marks_line_end = !old.is_empty() && !new.is_empty() && old.ends_with('\n') != new.ends_with('\n');
+    let [old, new] = [old, new].map(printable_lines);
+    let diff = TextDiff::configure().timeout(SEARCH_TIME_MAX).diff_lines(&old, &new);
+    diff.unified_diff().missing_newline_hint(marks_line_end).to_string()
+}
+
+/// Escapes everything that could steer a terminal or forge a line, but keeps line ends and tabs.
+fn printable_lines(value: &str) -> String {
+    let line = |line: &str| line.split('\t').map(text::printable).collect::<Vec<_>>().join("\t");
+    value.split('\n').map(line).collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_is_compared_by_lines_and_cannot_steer_the_terminal() {
+        assert_eq!(hunks([b"a\nb\n", b"a\n\x1b[2J\r\n"]), "@@ -1,2 +1,2 @@\n a\n-b\n+\\u{1b}[2J\\r\n");
+        assert_eq!(hunks([b"80", b"8080"]), "@@ -1 +1 @@\n-80\n+8080\n");
+        assert!(hunks([b"80", b"80\n"]).contains("\\ No newline at end of file"));
+        assert_eq!(hunks([b"k8s\0", b""]), "binary values of 4 and 0 bytes differ");
+    }
+}

@@ -1,0 +1,112 @@
+//! `raftkv history log`: lists revisions, newest first, with what each did.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use client::{Client, Index, RevisionAt, RevisionSummary, Span};
+use notation::Point;
+use serde_json::{json, Value};
+
+use super::listing::Listing;
+use crate::args::{Globals, Output};
+use crate::progress::Progress;
+use crate::report::Report;
+use crate::{exit, json, output, point, scan, table, text};
+
+/// The number of revisions on a terminal, unless the user says how far back to go.
+const SCREEN_ROWS: usize = 40;
+const HEADING: &str = "keys           prefix";
+
+#[derive(Args, Clone, Debug, PartialEq, Eq)]
+pub struct LogArgs {
+    /// Only changes to keys with this prefix [default: all keys that you may read]
+    #[arg(allow_negative_numbers = true)]
+    prefix: Option<String>,
+    /// Go back to this revision or time, such as 14:05 or '10m ago'
+    #[arg(long, value_name = "WHEN")]
+    since: Option<Point>,
+    /// Only revisions that have removed keys
+    #[arg(long)]
+    removals: bool,
+    /// Maximum number of revisions [default: 40 on a terminal without --since, otherwise all]
+    #[arg(long, value_name = "N")]
+    limit: Option<usize>,
+}
+
+pub(super) fn run(client: &mut Client, globals: &Globals, arguments: &LogArgs) -> Result<ExitCode, Report> {
+    let prefix = arguments.prefix.as_deref().map(text::parse_key).transpose()?;
+    let (from, to) = scan::range(&prefix.unwrap_or_default().bytes, None, None);
+    let after = arguments.since.as_ref().map_or(Ok(Index(0)), |since| before(client, globals, since))?;
+    let fits_screen = arguments.limit.is_none() && arguments.since.is_none() && table::is_shortened();
+    let limit = arguments.limit.unwrap_or(if fits_screen { SCREEN_ROWS } else { usize::MAX });
+    let span = Span { from: &from, to: &to, after, up_to: Index(u64::MAX), skip: 0 };
+    let mut progress = Progress::new(None);
+    let mut listing = Listing::new(HEADING);
+    let mut count = 0;
+    let mut has_more = false;
+    for summary in client.revisions(span) {
+        let summary = match summary {
+            Ok(summary) => summary,
+            Err(error) => return listing.finish().and(Err(Report::of(&error, "history"))),
+        };
+        if arguments.removals && summary.removed == 0 {
+            progress.update(|_| format!("looking at revision {}", summary.revision));
+            continue;
+        }
+        has_more = count == limit;
+        if has_more {
+            break;
+        }
+        progress.clear();
+        match globals.output {
+            Output::Json => listing.line(&object(&summary).to_string())?,
+            Output::Text => listing.row(summary.revision, &summary.stamp, keys(&summary))?,
+        }
+        count += 1;
+    }
+    progress.clear();
+    listing.finish()?;
+    if has_more && fits_screen {
+        output::note(globals, "there are earlier revisions; --since or --limit shows them");
+    } else if count == 0 && !has_more {
+        output::note(globals, "the history has no such revision");
+    }
+    Ok(ExitCode::from(exit::DONE))
+}
+
+/// Returns the revision before `since`. If the history begins later, all of it is listed after a note.
+fn before(client: &mut Client, globals: &Globals, since: &Point) -> Result<Index, Report> {
+    if let Point::Time { seconds, .. } = since {
+        let found = client.revision_at(seconds.saturating_sub(1)).map_err(|error| Report::of(&error, "history"))?;
+        if let RevisionAt::TooEarly { revision, time } = found {
+            let note = format!("the history reaches back only to {}", notation::full_time(time));
+            output::note(globals, &note);
+            return Ok(revision.previous());
+        }
+    }
+    let revision = point::resolve_before(client, since)?;
+    if let Point::Time { seconds, .. } = since {
+        output::note(globals, &format!("{} follows revision {revision}", notation::full_time(*seconds)));
+    }
+    Ok(revision)
+}
+
+/// Says how many keys a revision has created, changed and removed.
+pub(crate) fn counts(summary: &RevisionSummary) -> String {
+    let counts = [(summary.created, "created"), (summary.changed, "changed"), (summary.removed, "removed")];
+    let parts = counts.iter().filter(|(count, _)| *count > 0).map(|(count, did)| format!("{count} {did}"));
+    parts.collect::<Vec<_>>().join(", ")
+}
+
+fn keys(summary: &RevisionSummary) -> String {
+    let prefix = if summary.prefix.is_empty() { "(various)".to_owned() } else { text::show(&summary.prefix) };
+    format!("{:13}  {prefix}", counts(summary))
+}
+
+fn object(summary: &RevisionSummary) -> Value {
+    let object = json!({
+        "revision": summary.revision.0, "created": summary.created, "changed": summary.changed,
+        "removed": summary.removed, "prefix": json::from_bytes(&summary.prefix),
+    });
+    json::with_stamp(object, &summary.stamp)
+}

@@ -1,0 +1,63 @@
+//! `raftkv history show`: lists the versions of a key, with their times and authors.
+
+use std::process::ExitCode;
+
+use client::{Client, Stamp, Version};
+use serde_json::{json, Value};
+
+use super::listing::Listing;
+use crate::args::{Globals, Output};
+use crate::report::Report;
+use crate::{exit, json, output, text, watch};
+
+pub(super) fn run(client: &mut Client, globals: &Globals, key: &str, limit: Option<usize>) -> Result<ExitCode, Report> {
+    let limit = limit.unwrap_or(usize::MAX);
+    let key = text::parse_key(key)?.bytes;
+    let mut versions = client.versions(&key).with_stamps();
+    let mut listing = Listing::new("change");
+    let mut oldest = None;
+    for _ in 0..limit {
+        let version = match versions.next() {
+            None => break,
+            Some(Ok(version)) => version,
+            Some(Err(error)) => return listing.finish().and(Err(Report::of(&error, &text::name(&key)))),
+        };
+        match globals.output {
+            Output::Json => listing.line(&object(&key, &version, versions.last_stamp()).to_string())?,
+            Output::Text => listing.row(version.revision(), versions.last_stamp(), change(&version))?,
+        }
+        oldest = Some(version);
+    }
+    listing.finish()?;
+    if oldest.is_none() && limit > 0 {
+        let what = format!("there has been no key `{}` since revision {}", text::name(&key), versions.compacted());
+        return Err(Report::new("NOT_FOUND", exit::NOT_FOUND, what, "`raftkv scan` lists keys"));
+    }
+    let is_creation = matches!(&oldest, Some(Version::Written(entry)) if entry.version == 1);
+    if !is_creation && limit > 0 && versions.next().is_none() {
+        output::note(globals, &format!("the history begins at revision {}", versions.compacted()));
+    }
+    Ok(ExitCode::from(exit::DONE))
+}
+
+fn object(key: &[u8], version: &Version, stamp: &Stamp) -> Value {
+    let key = json::from_bytes(key);
+    let object = match version {
+        Version::Written(entry) => json::with_entry(json!({ "event": "written", "key": key }), entry),
+        Version::Removed { revision, why } => {
+            json!({ "event": "removed", "key": key, "revision": revision.0, "why": watch::cause(*why) })
+        }
+        _ => json!({ "key": key, "revision": version.revision().0 }),
+    };
+    json::with_stamp(object, stamp)
+}
+
+fn change(version: &Version) -> String {
+    match version {
+        Version::Written(entry) => {
+            format!("{}  {}", if entry.version == 1 { "created" } else { "updated" }, text::show(&entry.value))
+        }
+        Version::Removed { why, .. } => format!("removed{}", watch::reason(*why)),
+        _ => String::new(),
+    }
+}

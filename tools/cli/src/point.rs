@@ -1,0 +1,56 @@
+//! Turns a time into a revision, for every command that accepts either (C-153).
+
+use client::{Client, Index};
+use notation::{Dated, Point, Undated};
+
+use crate::args::Globals;
+use crate::output;
+use crate::report::Report;
+
+/// The help of the option `--at`.
+pub(crate) const AT: &str =
+    "Read the past: a revision, or a time such as 14:05, '2027-01-31 14:05' or '10m ago' (needs `raftkv history on`)";
+
+/// Returns the revision that a point stands for. For a time, a note says which one that is.
+pub(crate) fn resolve(client: &mut Client, globals: &Globals, point: &Point) -> Result<Index, Report> {
+    match point {
+        Point::Revision(revision) => Ok(*revision),
+        Point::Time { seconds, .. } => {
+            let dated = look_up(client, *seconds)?;
+            output::note(globals, &dated.to_string());
+            Ok(dated.revision)
+        }
+    }
+}
+
+/// Like [`resolve`], for an option that may be absent.
+pub(crate) fn resolve_some(
+    client: &mut Client,
+    globals: &Globals,
+    at: Option<&Point>,
+) -> Result<Option<Index>, Report> {
+    at.map(|point| resolve(client, globals, point)).transpose()
+}
+
+/// Returns the last revision before a point. For a time, that is the last one before its second begins.
+pub(crate) fn resolve_before(client: &mut Client, point: &Point) -> Result<Index, Report> {
+    match point {
+        Point::Revision(revision) => Ok(Index(revision.0.saturating_sub(1))),
+        Point::Time { seconds, .. } => look_up(client, seconds.saturating_sub(1)).map(|dated| dated.revision),
+    }
+}
+
+/// Returns the revision that a conditional write expects. A time stands for the revision that the key had then.
+pub(crate) fn expected(client: &mut Client, globals: &Globals, key: &[u8], point: &Point) -> Result<Index, Report> {
+    let revision = resolve(client, globals, point)?;
+    if matches!(point, Point::Revision(_)) || key.is_empty() {
+        return Ok(revision);
+    }
+    let entry = client.get_at(key, revision).map_err(|error| Report::of(&error, "history"))?;
+    Ok(entry.map_or(Index(0), |entry| entry.revision))
+}
+
+fn look_up(client: &mut Client, seconds: u64) -> Result<Dated, Report> {
+    let found = client.revision_at(seconds).map_err(|error| Report::of(&error, "history"))?;
+    Dated::of(seconds, found).map_err(|Undated { name, exit, what, hint }| Report::new(name, exit, what, &hint))
+}

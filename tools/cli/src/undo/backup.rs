@@ -1,0 +1,36 @@
+//! The interface through which an undo reads a backup. The formats of backups belong to the server, so the program
+//! supplies the reader.
+
+use std::path::Path;
+
+use client::{ClusterId, Expiry, Index};
+use notation::{Dated, Point};
+use protocol::reply::Item;
+
+/// Opens a backup at a point in its history, or at its end. The last argument is a directory for temporary files.
+pub type OpenBackup = fn(&Path, Option<&Point>, &Path) -> Result<BackupKeys, BackupError>;
+
+/// Passes the keys from the first bound up to the second, in ascending order, to a function that returns whether to go on.
+type ReadKeys = Box<dyn FnOnce(&[u8], &[u8], &mut dyn FnMut(Item<'_>, Expiry) -> bool) -> Result<(), BackupError>>;
+
+/// The keys of a backup at one revision.
+pub struct BackupKeys {
+    /// The cluster that the backup is from, or 0 for etcd.
+    pub cluster: ClusterId,
+    pub revision: Index,
+    /// Set if the revision was chosen by a time.
+    pub dated: Option<Dated>,
+    /// The backup's wall clock minus its log time, in milliseconds.
+    pub offset_ms: i64,
+    pub read: ReadKeys,
+}
+
+/// The reason why a backup cannot be read.
+#[derive(Debug)]
+pub struct BackupError {
+    /// The error's code for scripts.
+    pub name: &'static str,
+    pub exit: u8,
+    pub what: String,
+    pub hint: String,
+}

@@ -1,0 +1,387 @@
+//! The plan of an undo, and the private file that keeps it until it is done.
+//!
+//! | size | file |
+//! |---|---|
+//! | 8 | magic `RKVUNDO1` |
+//! | 24 | progress, rewritten in place: bytes of writes that are done (8), how many took effect (8), how many did not (8) |
+//! | - | a record with the command's identity and its [`Tally`] in JSON, and then one record for each write |
+//!
+//! A record is its length (4), its CRC-32C (4) and its bytes. Those of a write are the expected revision (8), the old
+//! create revision (8), a deadline or a lease (8), the kind (1: 0 removal, 1 permanent, 2 with a deadline, 3 with a
+//! lease), the key's length (4), the key and the value.
+
+use std::fs::{DirBuilder, File, OpenOptions};
+use std::io::{self, BufRead as _, BufReader, BufWriter, ErrorKind, Read, Seek as _, SeekFrom, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use client::{Index, SessionId};
+use protocol::Entry;
+use serde::{Deserialize, Serialize};
+
+use super::apply::Packing;
+use super::view::Skip;
+use crate::exit;
+use crate::report::Report;
+
+const MAGIC: &[u8; 8] = b"RKVUNDO1";
+const PROGRESS_BYTES: usize = 24;
+const RECORD_HEAD_BYTES: usize = 8;
+/// No key and value together are this long.
+const RECORD_BYTES_MAX: usize = 2 << 20;
+const BUFFER_BYTES: usize = 1 << 20;
+
+/// One conditional write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Write {
+    pub(super) key: Vec<u8>,
+    /// The revision at which the planner saw the key, or 0 if the key was missing.
+    pub(super) expected: Index,
+    /// The revision at which the key that returns was first created.
+    pub(super) created: Index,
+    /// `None` removes the key.
+    pub(super) value: Option<Vec<u8>>,
+    pub(super) lifetime: Lifetime,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lifetime {
+    Forever,
+    /// The key expires at this time, in milliseconds since 1970. A plan may be continued much later.
+    Until(u64),
+    Lease(SessionId),
+}
+
+/// The totals of a plan.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Tally {
+    /// Missing keys that return, existing keys that get their old value, and keys that are removed.
+    pub(super) restore: u64,
+    pub(super) revert: u64,
+    pub(super) remove: u64,
+    /// The keys that are skipped, and those of them that others have changed.
+    pub(super) skipped: u64,
+    pub(super) changed_since: u64,
+    pub(super) transactions: u64,
+    /// Each key gets a revision of its own, in the order in which the keys were created (C-155).
+    pub(super) is_one_by_one: bool,
+    /// The store revision and the time in seconds at which the plan was made.
+    pub(super) revision: u64,
+    pub(super) time: u64,
+}
+
+/// How much of a plan is done.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Done {
+    bytes: u64,
+    pub(super) written: u64,
+    pub(super) not_written: u64,
+}
+
+/// Where the plan of a command is kept.
+pub(super) struct Place {
+    /// `None` if the user has no home directory.
+    path: Option<PathBuf>,
+    identity: String,
+}
+
+/// A plan that is being made. Its file has no name, so nothing is left behind if the user declines.
+pub(super) struct Spool {
+    file: Option<BufWriter<File>>,
+    tally: Tally,
+    packing: Packing,
+    record: Vec<u8>,
+}
+
+/// A plan in its file, which is read from the first write that is not done.
+pub(super) struct SavedPlan {
+    file: BufReader<File>,
+    path: PathBuf,
+    pub(super) tally: Tally,
+    pub(super) done: Done,
+    /// An earlier run may have made some writes after those that are marked as done.
+    pub(super) is_resumed: bool,
+    /// The bytes of writes that have been read.
+    position: u64,
+}
+
+impl Tally {
+    pub(super) fn writes(&self) -> u64 {
+        self.restore + self.revert + self.remove
+    }
+}
+
+impl Write {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let (kind, number) = match self.lifetime {
+            _ if self.value.is_none() => (0, 0),
+            Lifetime::Forever => (1, 0),
+            Lifetime::Until(deadline) => (2, deadline),
+            Lifetime::Lease(lease) => (3, lease.0),
+        };
+        [self.expected.0, self.created.0, number]
+            .iter()
+            .for_each(|number| out.extend_from_slice(&number.to_le_bytes()));
+        out.push(kind);
+        out.extend_from_slice(&(self.key.len() as u32).to_le_bytes());
+        out.extend_from_slice(&self.key);
+        out.extend_from_slice(self.value.as_deref().unwrap_or_default());
+    }
+
+    fn decode(mut record: &[u8]) -> Option<Write> {
+        let expected = Index(u64::from_le_bytes(take(&mut record)?));
+        let created = Index(u64::from_le_bytes(take(&mut record)?));
+        let number = u64::from_le_bytes(take(&mut record)?);
+        let [kind] = take(&mut record)?;
+        let key_bytes = u32::from_le_bytes(take(&mut record)?);
+        let (key, value) = record.split_at_checked(key_bytes as usize)?;
+        let lifetime = match kind {
+            0 | 1 => Lifetime::Forever,
+            2 => Lifetime::Until(number),
+            3 if number > 0 => Lifetime::Lease(SessionId(number)),
+            _ => return None,
+        };
+        Some(Write { key: key.to_vec(), expected, created, value: (kind != 0).then(|| value.to_vec()), lifetime })
+    }
+}
+
+impl Place {
+    pub(super) fn of(typed: Option<&Path>, identity: String) -> Place {
+        let absolute = |name| std::env::var_os(name).map(PathBuf::from).filter(|dir| dir.is_absolute());
+        let state = || absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")));
+        let name = format!("raftkv/undo-{:08x}.plan", Entry::checksum(identity.as_bytes()));
+        Place { path: typed.map(Path::to_owned).or_else(|| Some(state()?.join(name))), identity }
+    }
+
+    /// A directory for temporary files.
+    pub(super) fn scratch(&self) -> PathBuf {
+        self.path
+            .as_deref()
+            .map(directory_of)
+            .filter(|dir| dir.is_dir())
+            .map_or_else(std::env::temp_dir, Path::to_owned)
+    }
+
+    /// Removes the plan, because it is done.
+    pub(super) fn remove(&self) -> Result<(), Report> {
+        match std::fs::remove_file(self.path()?) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                let what = format!("the undo is done, but {} cannot be removed: {error}", self.path()?.display());
+                Err(Report::local(what, client::Effect::Applied).with_hint("remove the file, which holds old values"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn path(&self) -> Result<&Path, Report> {
+        self.path.as_deref().ok_or_else(|| not_saved("there is no home directory"))
+    }
+
+    /// Creates a private file beside the plan.
+    fn create_temporary(&self) -> Result<(File, PathBuf), Report> {
+        let mut name = self.path()?.as_os_str().to_owned();
+        name.push(format!(".{}.partial", std::process::id()));
+        let path = PathBuf::from(name);
+        // In a container, an interrupted run may have had the same process id.
+        let _ = std::fs::remove_file(&path);
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(directory_of(&path));
+        let file =
+            created.and_then(|()| OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path));
+        Ok((file.map_err(|error| not_saved(format!("{}: {error}", directory_of(&path).display())))?, path))
+    }
+}
+
+impl Spool {
+    /// Creates a plan that is only counted.
+    pub(super) fn without_file() -> Spool {
+        Spool { file: None, tally: Tally::default(), packing: Packing::default(), record: Vec::new() }
+    }
+
+    pub(super) fn beside(place: &Place) -> Result<Spool, Report> {
+        let (file, path) = place.create_temporary()?;
+        std::fs::remove_file(path).map_err(not_saved)?;
+        Ok(Spool { file: Some(BufWriter::with_capacity(BUFFER_BYTES, file)), ..Spool::without_file() })
+    }
+
+    /// Adds a write. `is_object` says that its key belongs to Kubernetes.
+    pub(super) fn push(&mut self, write: &Write, is_object: bool) -> Result<(), Report> {
+        match write {
+            Write { value: None, .. } => self.tally.remove += 1,
+            Write { expected: Index(0), .. } => self.tally.restore += 1,
+            _ => self.tally.revert += 1,
+        }
+        self.tally.transactions += u64::from(self.packing.begins_transaction(write));
+        self.tally.is_one_by_one |= is_object;
+        let Some(file) = &mut self.file else { return Ok(()) };
+        self.record.clear();
+        write.encode(&mut self.record);
+        put_record(file, &self.record).map_err(not_saved)
+    }
+
+    pub(super) fn count_skipped(&mut self, skip: Skip) {
+        self.tally.skipped += 1;
+        self.tally.changed_since += u64::from(matches!(skip, Skip::ChangedSince(_)));
+    }
+
+    /// Returns the totals of the plan, which was begun at the store revision `revision`.
+    pub(super) fn tally(&self, revision: Index, is_namespace: bool) -> Tally {
+        let is_one_by_one = self.tally.is_one_by_one || is_namespace;
+        let transactions = if is_one_by_one { self.tally.writes() } else { self.tally.transactions };
+        Tally { is_one_by_one, transactions, revision: revision.0, time: now_ms() / 1_000, ..self.tally.clone() }
+    }
+
+    /// Makes the plan durable under its name.
+    pub(super) fn save(self, place: &Place, tally: Tally) -> Result<SavedPlan, Report> {
+        let (file, partial) = place.create_temporary()?;
+        let path = place.path()?;
+        let saved = self.copy_to(file, &place.identity, &tally).and_then(|()| std::fs::rename(&partial, path));
+        if let Err(error) = saved.and_then(|()| File::open(directory_of(path))?.sync_all()) {
+            let _ = std::fs::remove_file(&partial);
+            return Err(not_saved(format!("{}: {error}", path.display())));
+        }
+        let plan = SavedPlan::open(place)?.ok_or_else(|| not_saved("its file has disappeared"))?;
+        Ok(SavedPlan { is_resumed: false, ..plan })
+    }
+
+    fn copy_to(self, file: File, identity: &str, tally: &Tally) -> io::Result<()> {
+        let mut spool = BufReader::new(self.file.expect("a dry run saves nothing").into_inner()?);
+        let mut out = BufWriter::with_capacity(BUFFER_BYTES, file);
+        out.write_all(MAGIC)?;
+        out.write_all(&[0; PROGRESS_BYTES])?;
+        put_record(&mut out, &serde_json::to_vec(&(identity, tally))?)?;
+        spool.rewind()?;
+        if tally.is_one_by_one {
+            for (_, offset) in in_order_of_creation(&mut spool)? {
+                spool.seek(SeekFrom::Start(offset))?;
+                put_record(&mut out, &read_record(&mut spool)?.ok_or(ErrorKind::UnexpectedEof)?)?;
+            }
+        } else {
+            io::copy(&mut spool, &mut out)?;
+        }
+        out.into_inner()?.sync_all()
+    }
+}
+
+impl SavedPlan {
+    /// Opens the plan that an earlier run of the same command has left, if there is one.
+    pub(super) fn open(place: &Place) -> Result<Option<SavedPlan>, Report> {
+        let Some(path) = &place.path else { return Ok(None) };
+        let file = match OpenOptions::new().read(true).write(true).open(path) {
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => return Ok(None),
+            file => file.map_err(|error| unreadable(path, &error))?,
+        };
+        let (identity, plan) = SavedPlan::read_start(file, path).map_err(|error| unreadable(path, &error))?;
+        if identity != place.identity {
+            let what = format!("{} is the plan of another undo, or for another cluster", path.display());
+            return Err(
+                Report::usage(what).with_hint("repeat that command to finish it, or name another file with --plan")
+            );
+        }
+        Ok(Some(plan))
+    }
+
+    /// Reads the next write.
+    pub(super) fn next(&mut self) -> Result<Option<Write>, Report> {
+        let mut read = || {
+            let Some(record) = read_record(&mut self.file)? else { return Ok(None) };
+            self.position += (RECORD_HEAD_BYTES + record.len()) as u64;
+            Write::decode(&record).map(Some).ok_or_else(damaged)
+        };
+        read().map_err(|error| unreadable(&self.path, &error))
+    }
+
+    /// Records that all writes that have been read are done. This needs no sync: after a power cut, the next run finds
+    /// out from the keys that it is repeating some.
+    pub(super) fn mark_done(&mut self) -> Result<(), Report> {
+        self.done.bytes = self.position;
+        let Done { bytes, written, not_written } = self.done;
+        let progress = [bytes, written, not_written].map(u64::to_le_bytes).concat();
+        self.file.get_ref().write_all_at(&progress, MAGIC.len() as u64).map_err(|error| unreadable(&self.path, &error))
+    }
+
+    /// Checks that the file had as many writes as were planned. Call this after the last one.
+    pub(super) fn check_complete(&self) -> Result<(), Report> {
+        let is_complete = self.done.written.checked_add(self.done.not_written) == Some(self.tally.writes());
+        is_complete.then_some(()).ok_or_else(|| unreadable(&self.path, &damaged()))
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    fn read_start(file: File, path: &Path) -> io::Result<(String, SavedPlan)> {
+        let mut file = BufReader::with_capacity(BUFFER_BYTES, file);
+        let mut start = [0; MAGIC.len() + PROGRESS_BYTES];
+        let is_read = file.read_exact(&mut start).is_ok();
+        let progress =
+            start.strip_prefix(MAGIC).filter(|_| is_read).ok_or_else(|| io::Error::other("it is no plan"))?;
+        let [bytes, written, not_written] = [0, 1, 2].map(|at| u64::from_le_bytes(progress.as_chunks().0[at]));
+        let (identity, tally): (String, Tally) = serde_json::from_slice(&read_record(&mut file)?.ok_or_else(damaged)?)?;
+        if written.saturating_add(not_written) > tally.writes() {
+            return Err(damaged());
+        }
+        file.seek_relative(bytes.try_into().map_err(|_| damaged())?)?;
+        let done = Done { bytes, written, not_written };
+        Ok((identity, SavedPlan { file, path: path.to_owned(), tally, done, is_resumed: true, position: bytes }))
+    }
+}
+
+/// The wall clock in milliseconds since 1970.
+pub(super) fn now_ms() -> u64 {
+    jiff::Timestamp::now().as_millisecond().try_into().unwrap_or(0)
+}
+
+/// Returns the old create revision and the offset of each write, in ascending order.
+fn in_order_of_creation(spool: &mut BufReader<File>) -> io::Result<Vec<(Index, u64)>> {
+    let mut order = Vec::new();
+    let mut offset = 0;
+    while let Some(record) = read_record(spool)? {
+        order.push((Write::decode(&record).ok_or_else(damaged)?.created, offset));
+        offset += (RECORD_HEAD_BYTES + record.len()) as u64;
+    }
+    order.sort_unstable();
+    Ok(order)
+}
+
+fn put_record(out: &mut BufWriter<File>, record: &[u8]) -> io::Result<()> {
+    out.write_all(&(record.len() as u32).to_le_bytes())?;
+    out.write_all(&Entry::checksum(record).to_le_bytes())?;
+    out.write_all(record)
+}
+
+fn read_record(input: &mut BufReader<File>) -> io::Result<Option<Vec<u8>>> {
+    if input.fill_buf()?.is_empty() {
+        return Ok(None);
+    }
+    let mut head = [0; RECORD_HEAD_BYTES];
+    input.read_exact(&mut head)?;
+    let [length, checksum] = [0, 1].map(|at| u32::from_le_bytes(head.as_chunks().0[at]));
+    if length as usize > RECORD_BYTES_MAX {
+        return Err(damaged());
+    }
+    let mut record = vec![0; length as usize];
+    input.read_exact(&mut record)?;
+    (Entry::checksum(&record) == checksum).then_some(Some(record)).ok_or_else(damaged)
+}
+
+fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+    bytes.split_off(..N)?.try_into().ok()
+}
+
+fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|dir| *dir != Path::new("")).unwrap_or(Path::new("."))
+}
+
+fn damaged() -> io::Error {
+    io::Error::other("it is damaged")
+}
+
+fn not_saved(why: impl std::fmt::Display) -> Report {
+    let hint = "name a file in a writable directory with --plan; it needs space for the old values, twice";
+    Report::new("LOCAL", exit::OTHER, format!("the plan cannot be saved: {why}"), hint)
+}
+
+fn unreadable(path: &Path, error: &io::Error) -> Report {
+    let hint = "name another file with --plan, or remove this one, to plan anew";
+    Report::new("LOCAL", exit::OTHER, format!("the plan {} cannot be used: {error}", path.display()), hint)
+}

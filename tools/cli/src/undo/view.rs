@@ -1,0 +1,235 @@
+//! What an undo prints: its plan, the keys that it skips, its progress and its result.
+
+use std::process::ExitCode;
+
+use client::Index;
+use serde_json::{json, Value};
+
+use super::apply::Applied;
+use super::plan::{SavedPlan, Tally, Write};
+use crate::args::{Globals, Output};
+use crate::progress::Progress;
+use crate::report::Report;
+use crate::{exit, json, output, table, text};
+
+/// The number of keys of each kind that a plan shows, except in a dry run.
+const SHOWN_MAX: u64 = 10;
+/// The number of runs of revisions that the result names.
+const RUNS_SHOWN_MAX: usize = 6;
+const ACTIONS: [&str; 4] = ["restore", "revert", "remove", "skip"];
+const SKIP: usize = 3;
+
+/// The reason why an undo leaves a key as it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Skip {
+    /// This revision, which is not undone, has changed the key.
+    ChangedSince(Index),
+    /// The key has changed after it was planned.
+    ChangedMeanwhile,
+    /// The key had a lease.
+    Leased,
+    /// The key has a lease now that it did not have before.
+    Held,
+    LeaseEnded,
+    Expired,
+    OverLimit,
+}
+
+pub(super) struct View<'g> {
+    globals: &'g Globals,
+    is_dry_run: bool,
+    progress: Progress,
+    looked_at: u64,
+    /// The number of keys so far for each of [`ACTIONS`], and how many of all those were left out.
+    listed: [u64; 4],
+    left_out: u64,
+}
+
+impl Skip {
+    /// Returns the name for scripts, and the words for people.
+    fn describe(self) -> (&'static str, String) {
+        let (name, words) = match self {
+            Skip::ChangedSince(revision) => return ("changed_since", format!("changed since, at revision {revision}")),
+            Skip::ChangedMeanwhile => ("changed_meanwhile", "changed after the plan was made"),
+            Skip::Leased => ("leased", "it had a lease; see --leased"),
+            Skip::Held => ("held", "a lease holds it now"),
+            Skip::LeaseEnded => ("lease_ended", "its lease has ended"),
+            Skip::Expired => ("expired", "its time to live has passed"),
+            Skip::OverLimit => ("over_limit", "it exceeds a limit of the server"),
+        };
+        (name, words.to_owned())
+    }
+}
+
+impl<'g> View<'g> {
+    pub(super) fn new(globals: &'g Globals, is_dry_run: bool) -> Self {
+        Self { globals, is_dry_run, progress: Progress::new(None), looked_at: 0, listed: [0; 4], left_out: 0 }
+    }
+
+    /// Prints a line that only people need.
+    pub(super) fn heading(&mut self, line: &str) -> Result<(), Report> {
+        if self.globals.output == Output::Text {
+            self.print(line)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn looked_at(&mut self) {
+        self.looked_at += 1;
+        self.progress.update(|_| format!("planning: {} keys", self.looked_at));
+    }
+
+    pub(super) fn planned_write(&mut self, write: &Write) -> Result<(), Report> {
+        let action = match write {
+            Write { value: None, .. } => 2,
+            Write { expected: Index(0), .. } => 0,
+            _ => 1,
+        };
+        let shown_max = if self.globals.output == Output::Text { SHOWN_MAX } else { 0 };
+        self.list(action, &write.key, None, shown_max)
+    }
+
+    /// Lists a key that the plan skips. Only a terminal gets a part of that list.
+    pub(super) fn skipped(&mut self, key: &[u8], skip: Skip) -> Result<(), Report> {
+        let is_shortened = self.globals.output == Output::Text && table::is_shortened();
+        self.list(SKIP, key, Some(skip), if is_shortened { SHOWN_MAX } else { u64::MAX })
+    }
+
+    /// Lists a key whose planned write was not made. No later command could list it.
+    pub(super) fn not_written(&mut self, key: &[u8], skip: Skip) -> Result<(), Report> {
+        self.list(SKIP, key, Some(skip), u64::MAX)
+    }
+
+    /// Ends the list of a new plan with its totals.
+    pub(super) fn planned(&mut self, tally: &Tally) -> Result<(), Report> {
+        if self.left_out > 0 {
+            self.heading(&format!("  and {} more; --dry-run lists all", self.left_out))?;
+        }
+        if tally.writes() > 0 {
+            self.heading(&format!("would {}", totals(tally)))?;
+        }
+        self.clear_progress();
+        Ok(())
+    }
+
+    pub(super) fn resumed(&mut self, plan: &SavedPlan) -> Result<(), Report> {
+        let (made, path) = (notation::full_time(plan.tally.time), plan.path().display());
+        let note = format!("continuing the plan of {made}; to plan anew, remove {path}");
+        output::note(self.globals, &text::printable(&note));
+        let done = plan.done.written + plan.done.not_written;
+        self.heading(&format!("would {}\nof those keys, {done} are done", totals(&plan.tally)))
+    }
+
+    pub(super) fn dry_run(&mut self, tally: &Tally) -> Result<ExitCode, Report> {
+        let text =
+            if tally.writes() == 0 { nothing(tally) } else { "this was a dry run; nothing has changed".to_owned() };
+        output::show(self.globals, &text, &object(tally, "planned"))
+    }
+
+    pub(super) fn begin_writing(&mut self) {
+        self.progress.restart();
+    }
+
+    pub(super) fn wrote(&mut self, keys: u64, all: u64) {
+        self.progress.show_part(keys, Some(all));
+    }
+
+    pub(super) fn clear_progress(&self) {
+        self.progress.clear();
+    }
+
+    /// Prints the result. The exit code is 4 if a change by someone else, or a limit, has kept a key from returning.
+    pub(super) fn done(&mut self, tally: &Tally, applied: &Applied) -> Result<ExitCode, Report> {
+        let is_complete = tally.changed_since == 0 && applied.conflicts == 0;
+        let runs = runs(&applied.revisions);
+        let skipped = tally.skipped + applied.not_written;
+        let mut object = object(tally, if applied.written == 0 { "nothing" } else { "undone" });
+        object["ok"] = json!(is_complete);
+        object["written"] = json!(applied.written);
+        object["skipped"] = json!(skipped);
+        object["revisions"] = json!(runs);
+        if tally.writes() == 0 {
+            output::show(self.globals, &nothing(tally), &object)?;
+        } else {
+            let skipped = if skipped > 0 { format!(", skipped {skipped}") } else { String::new() };
+            let text = format!("wrote {}{}{skipped}", text::counted(applied.written, "key"), revisions(applied, &runs));
+            output::done(self.globals, &text, &object)?;
+        }
+        Ok(ExitCode::from(if is_complete { exit::DONE } else { exit::CONFLICT }))
+    }
+
+    fn list(&mut self, action: usize, key: &[u8], skip: Option<Skip>, shown_max: u64) -> Result<(), Report> {
+        self.listed[action] += 1;
+        if self.listed[action] > shown_max && !self.is_dry_run {
+            self.left_out += 1;
+            return Ok(());
+        }
+        let (action, why) = (ACTIONS[action], skip.map(Skip::describe));
+        self.print(&match (self.globals.output, why) {
+            (Output::Text, None) => format!("  {action:7}  {}", text::show(key)),
+            (Output::Text, Some((_, words))) => format!("  {action:7}  {}  ({words})", text::show(key)),
+            (Output::Json, why) => {
+                json!({ "action": action, "key": json::from_bytes(key), "why": why.map(|(name, _)| name) }).to_string()
+            }
+        })
+    }
+
+    fn print(&mut self, line: &str) -> Result<(), Report> {
+        self.progress.clear();
+        match output::try_line(line) {
+            Ok(()) => Ok(()),
+            Err(error) if self.is_dry_run => output::check(Err(error)),
+            // A closed pipe must not end the process with success, as it does for commands that only print.
+            Err(error) => {
+                Err(Report::local(format!("standard output cannot be written: {error}"), client::Effect::None))
+            }
+        }
+    }
+}
+
+/// Says what a plan does, and whether it is atomic.
+fn totals(tally: &Tally) -> String {
+    let counts = ACTIONS.into_iter().zip([tally.restore, tally.revert, tally.remove, tally.skipped]);
+    let parts: Vec<String> =
+        counts.filter(|(_, count)| *count > 0).map(|(verb, count)| format!("{verb} {count}")).collect();
+    let how = match tally.transactions {
+        1 => "in one revision".to_owned(),
+        _ if tally.is_one_by_one => "one revision each, as Kubernetes needs: not atomic".to_owned(),
+        count => format!("in about {count} revisions: not atomic"),
+    };
+    format!("{}, {how}", parts.join(", "))
+}
+
+fn nothing(tally: &Tally) -> String {
+    match tally.skipped {
+        0 => "nothing to undo: no key differs".to_owned(),
+        skipped => format!("nothing to undo, apart from {} skipped", text::counted(skipped, "key")),
+    }
+}
+
+fn object(tally: &Tally, did: &str) -> Value {
+    json!({
+        "ok": true, "did": did, "restore": tally.restore, "revert": tally.revert, "remove": tally.remove,
+        "skipped": tally.skipped, "transactions": tally.transactions,
+    })
+}
+
+/// Writes ascending revisions in the notation that `undo` accepts.
+fn runs(revisions: &[Index]) -> Vec<String> {
+    let run = |run: &[Index]| match run {
+        [first, .., last] => format!("{first}..{last}"),
+        _ => run[0].to_string(),
+    };
+    revisions.chunk_by(|before, next| before.next() == *next).map(run).collect()
+}
+
+fn revisions(applied: &Applied, runs: &[String]) -> String {
+    match applied.revisions[..] {
+        [] => String::new(),
+        [revision] => format!(" (revision {revision})"),
+        [first, .., last] if runs.len() > RUNS_SHOWN_MAX => {
+            format!(" ({} of the revisions {first}..{last})", applied.revisions.len())
+        }
+        _ => format!(" (revisions {})", runs.join(" ")),
+    }
+}
