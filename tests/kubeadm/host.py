@@ -15,7 +15,16 @@ PKI = "/etc/kubernetes/pki"
 # No container runtime listens there. The phases that need one are left out.
 RUNTIME = "unix:///run/no-runtime.sock"
 FIRST_IP = f"{SUBNET}.11"
-SHARED_KEYS = ("ca.crt", "ca.key", "sa.key", "sa.pub", "front-proxy-ca.crt", "front-proxy-ca.key", "etcd/ca.crt", "etcd/ca.key")
+SHARED_KEYS = (
+    "ca.crt",
+    "ca.key",
+    "sa.key",
+    "sa.pub",
+    "front-proxy-ca.crt",
+    "front-proxy-ca.key",
+    "etcd/ca.crt",
+    "etcd/ca.key",
+)
 JOIN_ETCD = "join phase etcd-join --config /etc/join.yaml"
 
 
@@ -94,10 +103,16 @@ class Host(Machine):
             "controllerManager": {"extraArgs": [{"name": "flex-volume-plugin-dir", "value": "/var/lib/flex-volumes"}]},
         }
         discovery = {"file": {"kubeConfigPath": "/etc/discovery.conf"}}
-        kubelet = {"apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration", "containerRuntimeEndpoint": RUNTIME}
+        kubelet = {
+            "apiVersion": "kubelet.config.k8s.io/v1beta1",
+            "kind": "KubeletConfiguration",
+            "containerRuntimeEndpoint": RUNTIME,
+        }
         files: dict[str, list[object]] = {
             "/etc/init.yaml": [{**common, "kind": "InitConfiguration", **endpoint}, cluster],
-            "/etc/join.yaml": [{**common, "kind": "JoinConfiguration", "controlPlane": endpoint, "discovery": discovery}],
+            "/etc/join.yaml": [
+                {**common, "kind": "JoinConfiguration", "controlPlane": endpoint, "discovery": discovery}
+            ],
             "/var/lib/kubelet/instance-config.yaml": [kubelet],
         }
         for name, documents in files.items():

@@ -29,10 +29,13 @@ class Pod:
         self.machine = machine
         self.name = file.stem
         self.text = text
-        self.manifest: dict[str, Any] = json.loads(run(["kubectl", "patch", "--local", "-f", file, "-p", "{}", "-o", "json"]))
+        self.manifest: dict[str, Any] = json.loads(
+            run(["kubectl", "patch", "--local", "-f", file, "-p", "{}", "-o", "json"])
+        )
         self.container: dict[str, Any] = self.manifest["spec"]["containers"][0]
         self.process: subprocess.Popen[bytes] | None = None
         self.has_started = False
+        self.has_ignored_stop = False
         self.is_mirrored = False
         self.start_due = 0.0
 
@@ -46,7 +49,9 @@ class Pod:
         named_ports = {port["name"]: port["containerPort"] for port in self.container.get("ports", [])}
         client = http.client.HTTPConnection(request["host"])
         try:
-            client.sock = self.machine.connect(request["host"], named_ports.get(request["port"], request["port"]), seconds)
+            client.sock = self.machine.connect(
+                request["host"], named_ports.get(request["port"], request["port"]), seconds
+            )
             if request["scheme"] == "HTTPS":
                 # The kubelet neither checks a certificate nor has one.
                 context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -71,7 +76,12 @@ class Pod:
     def stop(self, how: signal.Signals) -> None:
         if self.process:
             self.process.send_signal(how)
-            self.process.wait(GRACE_SECONDS)
+            try:
+                self.process.wait(GRACE_SECONDS)
+            except subprocess.TimeoutExpired:
+                self.process.kill()
+                self.process.wait()
+                self.has_ignored_stop = True
         self.process = None
         self.has_started = False
 
@@ -116,7 +126,7 @@ class Kubelet:
         """Stops a pod until its name is taken out of `held`."""
         with self._lock:
             self.held.add(name)
-            self.pod(name).stop(how)
+            self._stop(self.pod(name), how)
 
     def forget_pods(self) -> None:
         with self._lock:
@@ -130,10 +140,19 @@ class Kubelet:
         while True:
             time.sleep(0.3)
             with self._lock:
-                for file in sorted(self.machine.path(MANIFESTS).glob("*.yaml")):
+                files = sorted(self.machine.path(MANIFESTS).glob("*.yaml"))
+                for name in self.pods.keys() - {file.stem for file in files}:
+                    self._stop(self.pods[name], signal.SIGTERM)
+                    del self.pods[name]
+                for file in files:
                     # kubeadm may be moving the manifest, and a slow answer to a probe proves nothing on a busy machine.
                     with contextlib.suppress(FileNotFoundError, CheckError, TimeoutError):
                         self._tend(self._current(file))
+
+    def _stop(self, pod: Pod, how: signal.Signals) -> None:
+        pod.stop(how)
+        if pod.name == "etcd" and pod.has_ignored_stop:
+            self.incidents.append(f"etcd ignored {how.name} for {GRACE_SECONDS} s")
 
     def _current(self, file: Path) -> Pod:
         """The pod of a manifest. That of an earlier version is stopped."""
@@ -143,7 +162,7 @@ class Kubelet:
             return old
         new = Pod(self.machine, file, text)
         if old:
-            old.stop(signal.SIGTERM)
+            self._stop(old, signal.SIGTERM)
         self.pods[new.name] = new
         return new
 

@@ -33,7 +33,23 @@ class Machine:
         self._enter = ["nsenter", "--target", str(holder), "--net", "--mount", "--uts"]
         # A socket belongs to the network namespace of the thread that creates it.
         self._inside = ThreadPoolExecutor(1, initializer=_enter_network, initargs=(holder,))
-        run(["ip", "link", "add", self.name, "up", "master", "bridge0", "type", "veth", "peer", "eth0", "netns", str(holder)])
+        run(
+            [
+                "ip",
+                "link",
+                "add",
+                self.name,
+                "up",
+                "master",
+                "bridge0",
+                "type",
+                "veth",
+                "peer",
+                "eth0",
+                "netns",
+                str(holder),
+            ]
+        )
         self.run(["ip", "address", "add", f"{self.ip}/24", "dev", "eth0"])
         for device in ("lo", "eth0"):
             self.run(["ip", "link", "set", device, "up"])

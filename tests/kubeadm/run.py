@@ -1,4 +1,4 @@
-"""Runs the scenario: run.py DIRECTORY. `.ci/kubeadm` provides the namespaces and the programs.
+"""Runs one scenario: run.py DIRECTORY life|move. `.ci/kubeadm` provides the namespaces and the programs.
 
 This must be process 1 of new PID, network and mount namespaces. Its exit then removes everything that it started.
 """
@@ -9,15 +9,18 @@ import time
 from pathlib import Path
 
 from machine import create_bridge
+from move import Move
 from scenario import Scenario
 from support import TRANSIENT, expect, run
 
+SCENARIOS = {"life": Scenario, "move": Move}
 
-def main(work: Path) -> int:
+
+def main(work: Path, name: str) -> int:
     expect((os.getpid(), run(["ip", "-oneline", "address"])), (1, ""), "the process id and the addresses")
     (work / "logs").mkdir()
     create_bridge()
-    scenario = Scenario(work)
+    scenario = SCENARIOS[name](work)
     for step in scenario.steps():
         began = time.monotonic()
         try:
@@ -32,4 +35,4 @@ def main(work: Path) -> int:
 
 if __name__ == "__main__":
     # The threads of the kubelets never end.
-    os._exit(main(Path(sys.argv[1])))
+    os._exit(main(Path(sys.argv[1]), sys.argv[2]))

@@ -169,7 +169,10 @@ class Scenario:
         self.cp2.kubelet.hold("etcd")
         old = cp1.etcd
         cluster = cp1.status()["header"]["cluster_id"]
-        write(cp1.path(f"{MANIFESTS}/etcd.yaml"), old.text.replace("    - etcd\n", "    - etcd\n    - --force-new-cluster\n"))
+        write(
+            cp1.path(f"{MANIFESTS}/etcd.yaml"),
+            old.text.replace("    - etcd\n", "    - etcd\n    - --force-new-cluster\n"),
+        )
         eventually(lambda: expect(cp1.etcd is old, False, "the old pod"))
         cp1.wait_until_ready()
         self._check_voters(cp1)
