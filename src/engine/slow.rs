@@ -132,18 +132,23 @@ impl Timer {
             return name;
         }
         let submitted = self.arrived + queue;
-        match waits.longest(submitted, submitted + cluster) {
-            Wait::Election => "election",
-            Wait::Snapshot => "snapshot",
-            Wait::Memory => "memory",
-            Wait::Apply => "apply",
-            // A read needs only an exchange of messages, whatever the writes wait for.
-            _ if !is_write => "confirm",
-            Wait::Sync => "sync",
-            Wait::Replicate => "replicate",
-            Wait::Leader => "forward",
-            Wait::Nothing => "cpu",
-        }
+        cluster_stage(waits.longest(submitted, submitted + cluster), is_write)
+    }
+}
+
+/// Names the stage of a request that has spent most of its time at a replica with this wait.
+pub fn cluster_stage(wait: Wait, is_write: bool) -> &'static str {
+    match wait {
+        Wait::Election => "election",
+        Wait::Snapshot => "snapshot",
+        Wait::Apply => "apply",
+        // A read needs only an exchange of messages, whatever the writes wait for.
+        _ if !is_write => "confirm",
+        Wait::Memory => "memory",
+        Wait::Sync => "sync",
+        Wait::Replicate => "replicate",
+        Wait::Leader => "forward",
+        Wait::Nothing => "cpu",
     }
 }
 

@@ -41,6 +41,8 @@ fn connections_are_closed_on_all_nodes_but_never_through_a_browser_c142() {
     assert_eq!(are_open(), [true; 3]);
     assert_eq!(get(&cluster, 0, "/api/order?do=close&user=default", "Host: localhost").0, 400);
     assert_eq!(get(&cluster, 0, "/api/node/order?do=close&user=default", "Host: localhost").0, 400);
+    assert_eq!(get(&cluster, 0, "/api/slow", "Host: example.org").0, 403);
+    wait_for_line(&cluster, &["raftkv::audit", "address=127.0.0.1:", r#"action="report slow" result=denied"#]);
     for (selection, code) in [("user=other", 3), ("address=192.0.2.1", 3), ("default", 2)] {
         assert_eq!(run(&cluster, &["clients", "close", selection]).0, code, "{selection}");
     }

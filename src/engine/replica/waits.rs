@@ -44,7 +44,7 @@ pub struct Waits {
 const WAIT_MASK: u64 = 0b111;
 
 impl Wait {
-    const ALL: [Wait; 8] = [
+    pub const ALL: [Wait; 8] = [
         Wait::Election,
         Wait::Nothing,
         Wait::Sync,

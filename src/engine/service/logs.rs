@@ -168,13 +168,7 @@ impl Service {
 
     /// Reports the oldest of the connection's writes in flight, if it is slow. The others wait for the same thing.
     pub fn report_unfinished(&mut self, connection: &mut Connection, ending: Ending) {
-        let Some(mut oldest) = connection.writes.pop_front() else {
-            // A connection that once had a deep pipeline need not keep the memory for it.
-            if self.now.since(connection.received) >= Span::millis(PENDING_REPORT_MS) {
-                connection.writes.shrink_to_fit();
-            }
-            return;
-        };
+        let Some(mut oldest) = connection.writes.pop_front() else { return };
         let is_repeated = ending == Ending::Pending && oldest.is_reported;
         if !is_repeated && self.is_unfinished_slow(oldest.timer.arrived(), ending) {
             oldest.is_reported = true;
@@ -265,6 +259,22 @@ impl Service {
     }
 }
 
+impl Connection {
+    #[inline]
+    pub(super) fn note_write(&mut self, write: Submitted) {
+        self.writes.push_back(write);
+        self.writes_peak = self.writes_peak.max(self.writes.len());
+    }
+
+    /// Frees the memory of a pipeline that is no longer as deep as it was. Call this about once a second.
+    pub fn settle(&mut self) {
+        let kept = 2 * std::mem::replace(&mut self.writes_peak, self.writes.len()).max(4);
+        if self.writes.capacity() > 2 * kept {
+            self.writes.shrink_to(kept);
+        }
+    }
+}
+
 impl SlowRead {
     #[cold]
     pub(super) fn of(read: &Read) -> SlowRead {
@@ -321,5 +331,31 @@ impl Response<'_> {
             _ => 0,
         };
         (Ending::Done, bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_connection_keeps_the_memory_of_a_deep_pipeline_only_while_it_has_one_c140() {
+        let mut connection = Connection::new(Default::default(), Default::default());
+        let write = || Submitted {
+            tag: Tag::default(),
+            operation: "put",
+            login: Identity::NONE,
+            timer: Timer::OFF,
+            body: Bytes::new(),
+            is_audited: false,
+            is_reported: false,
+        };
+        let capacities = [4_096, 3_000, 1].map(|depth| {
+            (0..depth).for_each(|_| connection.note_write(write()));
+            connection.writes.truncate(1);
+            connection.settle();
+            connection.writes.capacity()
+        });
+        assert_eq!(capacities, [4_096, 4_096, 8]);
     }
 }

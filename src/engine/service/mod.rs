@@ -89,6 +89,8 @@ pub struct Connection {
     pub visited: u64,
     /// The writes without a response, oldest first.
     writes: VecDeque<logs::Submitted>,
+    /// The most writes that there were since [`Connection::settle`].
+    writes_peak: usize,
     slow_reports: Allowance,
     /// The number of requests without a response.
     in_flight: u32,
@@ -337,6 +339,7 @@ impl Connection {
             received: Time::NEVER,
             visited: 0,
             writes: VecDeque::new(),
+            writes_peak: 0,
             slow_reports: Allowance::default(),
             in_flight: 0,
             postponed: VecDeque::new(),

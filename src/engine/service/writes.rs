@@ -138,11 +138,12 @@ impl Service {
     ) -> ReplyTo {
         let Write { body, checksum: body_checksum, session, sequence, route } = write;
         let (body, deadline) = (self.commands.keep(body), call.deadline);
-        connection.writes.push_back(Submitted {
+        let timer = self.timer_of(connection, call);
+        connection.note_write(Submitted {
             tag: call.tag,
             operation: call.operation.unwrap_or_default(),
             login: connection.caller.login(),
-            timer: self.timer_of(connection, call),
+            timer,
             body: body.clone(),
             is_audited: audited.is_some(),
             is_reported: false,

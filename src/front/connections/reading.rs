@@ -186,6 +186,7 @@ impl Connections {
         if client.input.untaken().len() < untaken || matches!(step, Step::Waits | Step::Again) {
             client.input_deadline = Time::NEVER;
         }
+        client.limited_since.take_if(|_| step != Step::Limited);
         if client.output.unsent().len() > unsent {
             self.unsent.note(client);
         }

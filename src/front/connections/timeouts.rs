@@ -30,6 +30,7 @@ impl Connections {
             let after = self.front_ends.sweep(&mut client.state, &self.service);
             client.apply(after, &mut self.readable);
             client.state.report_unfinished(&mut self.service, &mut client.connection, Ending::Pending);
+            client.connection.settle();
             let waits_for_us = client.is_paused && !client.is_starved;
             let is_barred = client.needs_restricted_default && !is_restricted && !client.state.is_greeting();
             if is_barred {

@@ -193,6 +193,8 @@ impl FrontEnd {
                 (_, Some(_)) => Step::Again,
                 // The end of an HTTP/1.1 response lets the next request begin, or closes the connection.
                 (Step::Waits | Step::Needs(_), None) if had_calls && !client.transport.is_http2() => continue,
+                // The rest of the input stays behind the call, and must not hold a buffer meanwhile (C-143).
+                (Step::Waits, None) if client.calls.open.values().any(|call| call.pass.waits()) => Step::Limited,
                 (step, None) => step,
             };
         }
@@ -202,8 +204,8 @@ impl FrontEnd {
     pub(crate) fn stop(&mut self, client: &mut Client, out: &mut Vec<u8>) {
         self.is_stopping = true;
         client.go_away("the server is stopping", out);
-        // No socket is read any more, so an incomplete request would never end either.
-        let is_endless = |call: &Call| call.is_open_ended() || !call.inbox.is_ended;
+        // No socket is read and no limited call is resumed any more, so those calls would never end either.
+        let is_endless = |call: &Call| call.is_open_ended() || !call.inbox.is_ended || call.pass.waits();
         client.calls.fail(|call| is_endless(call).then_some(Status::STOPPED));
     }
 

@@ -64,14 +64,15 @@ impl SlowRequests {
     }
 }
 
-const STAGES: [(&str, &str); 11] = [
+const STAGES: [(&str, &str); 12] = [
     ("queue", "waiting behind other requests; `raftkv top` shows who sends them"),
     ("election", "the node knew no leader; run `raftkv status`"),
     ("sync", "waiting for the leader's disk; `raftkv doctor` measures it"),
     ("replicate", "waiting for the followers' disks or the network; run `raftkv status`"),
     ("forward", "waiting for the leader; `raftkv explain update K V` shows its stages"),
     ("apply", "waiting for large writes to be applied, or for a lagging node to catch up"),
-    ("snapshot", "the node was fetching a snapshot, or one was holding writes back"),
+    ("snapshot", "the node was fetching a snapshot"),
+    ("memory", "writes waited for memory, or for the count of a range; run `raftkv status`"),
     ("confirm", "a read waited for the leader or for a majority; check the network"),
     ("scan", "visiting many keys; read smaller ranges, or use `raftkv clients limit`"),
     ("send", "the client was slow to read its replies"),

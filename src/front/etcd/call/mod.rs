@@ -32,6 +32,7 @@ use crate::etcd::{metrics, pages};
 use crate::http::{ErrorCode, Head, StreamId, Transport};
 use crate::rates::Pass;
 use crate::RequestKind;
+use timing::Ration;
 
 const GRPC: Head = Head { status: 200, content_type: "application/grpc", length: None };
 const JSON: &str = "application/json";
@@ -77,6 +78,7 @@ pub struct Call {
     is_reported: bool,
     reply_bytes: usize,
     pub pass: Pass,
+    ration: Ration,
 }
 
 /// The connection as a call needs it.
@@ -240,7 +242,7 @@ impl Call {
             self.await_messages(line)?;
         }
         let (is_ended, work, reply) = (self.inbox.is_ended, &mut self.work, &mut self.reply);
-        let request = self.inbox.first(method, self.headers.is_grpc)?;
+        let request = self.inbox.first(method, self.headers.is_grpc)?.filter(|_| self.ration != Ration::None);
         match (method.shape, &work.task) {
             (Shape::Unary(handler) | Shape::Repeated(handler) | Shape::Page(_, handler), _) => {
                 let Some(request) = request else { return self.await_request(context, line) };
@@ -269,6 +271,7 @@ impl Call {
         }
         if let Some(length) = request.map(<[u8]>::len) {
             self.inbox.pop(length);
+            self.ration.take();
         }
         Ok(())
     }

@@ -9,8 +9,27 @@ use engine::time::Time;
 use super::context::{Context, Halt, Operation};
 use super::pool::Pool;
 use super::{Call, Line};
+use crate::etcd::methods::{Method, Shape};
 use crate::rates::Gate;
 use crate::RequestKind;
+
+/// The number of requests that a stream may take in one run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Ration {
+    #[default]
+    Any,
+    One,
+    None,
+}
+
+impl Ration {
+    #[inline]
+    pub(super) fn take(&mut self) {
+        if *self == Ration::One {
+            *self = Ration::None;
+        }
+    }
+}
 
 impl Call {
     /// Like [`Call::run`], on a node that has rate limits. The events of a watch are not charged.
@@ -22,8 +41,10 @@ impl Call {
         line: &mut Line<'_>,
     ) -> Result<(), Halt> {
         // The error of a gateway call is sent like a reply, and must not wait.
-        if !self.is_answered {
-            self.pass_gate(gate, context, line.pool)?;
+        match self.method.filter(|method| !self.is_answered && !method.is_exempt()) {
+            Some(method) if matches!(method.shape, Shape::Watch) => return self.run_watch(method, gate, context, line),
+            Some(_) => self.pass_gate(gate, context, line.pool)?,
+            None => {}
         }
         let (now, before) = (context.service.now(), line.out.len());
         let result = self.run(context, line);
@@ -37,13 +58,36 @@ impl Call {
         result
     }
 
+    /// Runs a stream of watches, on which each message is a request. Events go on while a message waits.
+    fn run_watch(
+        &mut self,
+        method: &Method,
+        gate: &mut Gate<'_>,
+        context: &mut Context<'_>,
+        line: &mut Line<'_>,
+    ) -> Result<(), Halt> {
+        loop {
+            let bytes = self.inbox.first(method, self.headers.is_grpc)?.map(<[u8]>::len);
+            let admit = |bytes| gate.admit(context.service, context.connection, (&mut self.pass, self.stream), bytes);
+            let is_admitted = bytes.is_some_and(admit);
+            self.ration = if is_admitted { Ration::One } else { Ration::None };
+            let result = self.run(context, line);
+            let is_taken = std::mem::take(&mut self.ration) == Ration::None && is_admitted;
+            if is_taken {
+                gate.finish(context.service.now(), &mut self.pass, 1, 0);
+            }
+            if !is_taken || !matches!(result, Err(Halt::Wait)) {
+                return result;
+            }
+        }
+    }
+
     /// Halts the call until its rate limit lets it begin. That is before memory is reserved for a large request.
     fn pass_gate(&mut self, gate: &mut Gate<'_>, context: &mut Context<'_>, pool: &Pool) -> Result<(), Halt> {
-        let is_limited = self.method.is_some_and(|method| !method.is_exempt());
-        let bytes = self.inbox.announced(self.headers.is_grpc, self.headers.content_length);
-        // A stream is charged when it is opened. Any other call gets here again when its length has arrived.
-        let bytes = bytes.or(self.method.filter(|method| method.takes_stream()).map(|_| 0));
-        let Some(bytes) = bytes.filter(|_| is_limited) else { return Ok(()) };
+        // The call gets here again when its length has arrived.
+        let Some(bytes) = self.inbox.announced(self.headers.is_grpc, self.headers.content_length) else {
+            return Ok(());
+        };
         let has_waited = self.pass.waits();
         if gate.admit(context.service, context.connection, (&mut self.pass, self.stream), bytes) {
             if has_waited && self.inbox.is_ended {

@@ -10,7 +10,7 @@ use front::http::NamedHost;
 use protocol::reply::Reason;
 
 use crate::net::http::{Answer, Request, Status};
-use crate::runtime::diagnostics::Reported;
+use crate::runtime::diagnostics::{audit, Reported};
 use crate::runtime::process::Process;
 
 const STYLE: &str = include_str!("dashboard/style.css");
@@ -63,8 +63,10 @@ pub(super) fn ask(
     let is_open = matches!(query, Query::Overview { .. }) || process.config.shows_data_to_anyone;
     if !is_open && !caller.has_credentials() && (request.is_proxied || !is_local(caller.host(), request.host)) {
         let why = "keys and clients are shown only to a browser that opens this page at localhost, presents a certificate, or logs in \
-                   once `default` is restricted; `dashboard-data = true` shows them to all who reach this port\n";
-        return Some(Answer::text(Status::Forbidden, why.to_owned()));
+                   once `default` is restricted; `dashboard-data = true` shows them to all who reach this port";
+        let denied = Err(Refusal::invalid(Reason::Denied, why));
+        audit(process, &query, caller, &denied);
+        return Some(answer(denied));
     }
     process
         .diagnostics

@@ -65,7 +65,7 @@ impl Asker {
 }
 
 /// Writes the audit line of a query that was denied, or that has changed something (C-141).
-pub(super) fn audit(process: &Process, query: &Query, mut caller: Caller, reported: &Reported) {
+pub(in crate::runtime) fn audit(process: &Process, query: &Query, mut caller: Caller, reported: &Reported) {
     let result = match (reported, query) {
         (Err(refusal), _) if refusal.reason() == Reason::Denied => AuditResult::Denied,
         (Ok(_), Query::Order(order)) if *order != Order::ShowLimits => AuditResult::Done,

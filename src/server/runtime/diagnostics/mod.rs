@@ -32,6 +32,7 @@ use protocol::reply::Reason;
 use super::errands::Errands;
 use super::io_loop::IoLoop;
 use super::process::Process;
+pub(super) use access::audit;
 use access::Asker;
 pub(super) use peers::{answer, is_query};
 
@@ -110,7 +111,7 @@ fn run_inspect(process: &Process, mut keys: keys::Keys, jobs: &Receiver<Job>) {
     loop {
         if let Ok(Job { query, caller, report }) = jobs.recv_timeout(sampler.sample_if_due(process)) {
             let reported = Asker::new(process, caller.clone()).and_then(|asker| keys.report(&query, asker));
-            access::audit(process, &query, caller, &reported);
+            audit(process, &query, caller, &reported);
             report(reported);
         }
     }
@@ -119,7 +120,7 @@ fn run_inspect(process: &Process, mut keys: keys::Keys, jobs: &Receiver<Job>) {
 fn run_survey(process: &Process, mut survey: cluster::Survey, jobs: &Receiver<Job>) {
     for Job { query, caller, report } in jobs {
         let reported = survey.report(&query, caller.clone());
-        access::audit(process, &query, caller, &reported);
+        audit(process, &query, caller, &reported);
         report(reported);
     }
 }

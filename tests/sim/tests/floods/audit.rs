@@ -114,7 +114,7 @@ pub fn a_flood_of_denials_gets_few_lines_and_hides_no_other_user_c141() {
     let lines = audited(&mut cluster);
     assert!(
         lines.len() as u64 == AUDIT_LINES_BURST && lines.iter().all(|line| line.starts_with("user=default")),
-        "{lines:?}"
+        "C-141: {lines:?}"
     );
     Client::connect(&mut cluster, 0, REDIS, "app", 7).get(&mut cluster, "secret");
     assert_eq!(audited(&mut cluster).len(), 1);

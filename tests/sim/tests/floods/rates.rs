@@ -4,6 +4,7 @@ use diagnostics::{Limit, Subject};
 use engine::time::Span;
 use protocol::command::Leases;
 use protocol::watch::Watch;
+use support::cluster::Node;
 
 use super::*;
 
@@ -47,7 +48,7 @@ pub fn all_connections_and_threads_of_a_user_share_its_rate_fairly_c142() {
     let mut clients: Vec<_> = (0..9).map(connect).collect();
     let counts = flood(&mut cluster, &mut clients, 5, |client, cluster| client.get(cluster, "app/k"));
     // Five seconds, and a burst of one.
-    assert!(counts[..6].iter().all(|count| (59..=61).contains(count)), "{counts:?}");
+    assert!(counts[..6].iter().all(|count| (59..=61).contains(count)), "C-142: {counts:?}");
     assert_eq!(counts[6..], [500; 3]);
     assert_eq!(cluster.logs.slow.recent(), [], "a request that waits for its limit is not slow");
 }
@@ -166,6 +167,70 @@ fn requests_that_were_given_up_do_not_delay_later_ones_c142() {
 }
 
 #[test]
+fn large_json_requests_that_were_given_up_do_not_delay_later_ones_c142() {
+    let mut cluster = cluster();
+    limit(&cluster, app(), Some(1), None);
+    let body = format!(r#"{{"key":"YXBwL2s=","value":"{}"}}"#, "A".repeat(200_000));
+    let post = format!("POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    let caller = Caller::remote(Some(([10, 0, 0, 7], 5_000).into()), vec!["app".to_owned()]);
+    let sockets = [(); 12].map(|()| cluster.connect_as(0, Protocol::Etcd, caller.clone()));
+    sockets.iter().for_each(|socket| cluster.send(*socket, post.as_bytes()));
+    cluster.pass(Span::millis(1_100));
+    let answered = sockets.iter().filter(|socket| cluster.receive(**socket).starts_with(b"HTTP/1.1 200")).count();
+    assert_eq!(answered, 3);
+    sockets.iter().for_each(|socket| cluster.notify(*socket, true));
+    cluster.pass(Span::secs(3));
+    let mut late = Client::connect(&mut cluster, 0, REDIS, "app", 7);
+    late.get(&mut cluster, "app/k");
+    cluster.pass(Span::millis(1_100));
+    assert_eq!(late.replies(&mut cluster), 1);
+}
+
+#[test]
+fn each_watch_on_an_etcd_stream_is_a_request_and_events_pass_those_that_wait_c142() {
+    let mut cluster = cluster();
+    limit(&cluster, app(), Some(10), None);
+    let client = Client::connect(&mut cluster, 0, Protocol::Etcd, "app", 7);
+    let create = Message::default().with_bytes(1, Message::default().with_bytes(1, "app/k").0);
+    let call = grpc::call(1, "/etcdserverpb.Watch/Watch", &create);
+    // The call ends with the head of a frame, and a message with its prefix.
+    let (start, message) = call.split_at(call.len() - 5 - create.0.len());
+    cluster.send(
+        client.socket,
+        &[&start[..start.len() - 9], &grpc::frame(grpc::DATA, 0, 1, &message.repeat(100))].concat(),
+    );
+    let messages_within = |cluster: &mut MemoryCluster, ms| {
+        cluster.pass(Span::millis(ms));
+        let bytes = cluster.receive(client.socket);
+        let mut rest = &bytes[..];
+        let frames = std::iter::from_fn(|| Frame::read(&mut rest)).filter(|frame| frame.kind == grpc::DATA);
+        let mut data: Vec<u8> = frames.flat_map(|frame| frame.payload).collect();
+        std::iter::from_fn(|| grpc::take_message(&mut data)).count()
+    };
+    assert_eq!(messages_within(&mut cluster, 1_020), 21);
+    Client::connect(&mut cluster, 0, REDIS, "root", 1).put(&mut cluster, "app/k", b"v");
+    assert_eq!(messages_within(&mut cluster, 20), 21, "each watch has its event");
+    cluster.rates.reset();
+    assert_eq!(messages_within(&mut cluster, 20), 100 - 21);
+}
+
+#[test]
+fn a_node_that_stops_refuses_the_etcd_calls_that_wait_c142() {
+    let mut cluster = cluster();
+    limit(&cluster, app(), Some(1), None);
+    let mut client = Client::connect(&mut cluster, 0, Protocol::Etcd, "app", 7);
+    (0..10).for_each(|_| client.get(&mut cluster, "app/k"));
+    cluster.pass(Span::millis(20));
+    assert_eq!(client.replies(&mut cluster), 2);
+    let Node { front, host, .. } = &mut cluster.nodes[0];
+    front.stop();
+    front.finish_calls(host);
+    front.write(cluster.now, host);
+    assert!(!front.has_unfinished());
+    assert_eq!(client.replies(&mut cluster), 8);
+}
+
+#[test]
 pub fn waiting_connections_leave_the_buffers_to_others_c143() {
     for protocol in [Protocol::Native, REDIS] {
         let mut cluster = cluster();
@@ -180,7 +245,7 @@ pub fn waiting_connections_leave_the_buffers_to_others_c143() {
         let mut other = Client::connect(&mut cluster, 0, protocol, "job", 7);
         other.put(&mut cluster, "app/k", &[0; 1_000_000]);
         cluster.pass(Span::millis(10));
-        assert_eq!(other.replies(&mut cluster), 1, "{protocol:?}");
+        assert_eq!(other.replies(&mut cluster), 1, "C-143: {protocol:?}");
     }
 }
 

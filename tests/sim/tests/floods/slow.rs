@@ -1,7 +1,9 @@
 //! The log of slow requests.
 
+use diagnostics::{SlowRequest, SlowRequests};
 use engine::limits::floods::{SLOW_BURST_PER_CONNECTION, SLOW_LINES_BURST, SLOW_REQUESTS_KEPT};
-use engine::slow::Ending;
+use engine::replica::Wait;
+use engine::slow::{cluster_stage, Ending};
 use engine::time::Span;
 use protocol::watch::Watch;
 
@@ -95,7 +97,7 @@ pub fn a_stalled_write_is_reported_before_it_ends_and_when_its_client_leaves_c14
         assert_eq!(
             recorded(&cluster),
             [abandoned, ("sync", Ending::Pending, "app/patient".to_owned())],
-            "{protocol:?}"
+            "C-140: {protocol:?}"
         );
         cluster.pass(Span::secs(10));
         let all = recorded(&cluster);
@@ -192,4 +194,14 @@ fn a_stall_of_many_requests_gets_few_lines_that_count_the_rest_c140() {
     clients[0].put(&mut cluster, "app/k", b"v");
     stall(&mut cluster, &[0, 1, 2], 3_000);
     assert_eq!(logged("slow"), [""; 0]);
+}
+
+#[test]
+fn every_wait_of_the_replica_is_explained_and_no_read_waits_for_memory_c140() {
+    for stage in Wait::ALL.into_iter().flat_map(|wait| [true, false].map(|is_write| cluster_stage(wait, is_write))) {
+        let requests = vec![SlowRequest { stage: stage.to_owned(), ..SlowRequest::default() }];
+        let report = SlowRequests::of(0, vec![(0, SlowRequests { requests, ..SlowRequests::default() })], Vec::new());
+        assert_eq!(report.stages.len(), 1, "{stage}");
+    }
+    assert_eq!(cluster_stage(Wait::Memory, false), "confirm");
 }
