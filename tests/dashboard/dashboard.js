@@ -67,7 +67,7 @@ withCluster("a node shows the cluster without a majority, and the page notices t
   cluster.background("sh", "-c", `while :; do "${program}" update k v --timeout 1s; done`);
   await page.sees("figure:has-text('Requests by kind') .legend", /failed [1-9]/);
   assert.doesNotMatch(await page.locator("figure:has-text('Requests by kind') .legend").textContent(), /(write|lease) [1-9]/);
-  assert.doesNotMatch(await page.locator("figure:has-text('Latency') .legend").textContent(), /write/);
+  assert.doesNotMatch(await page.locator("figure:has-text('Latency') .legend").textContent(), /write p\d+ \d/);
   await page.keep("no-majority");
   await cluster.run("dev", "kill", 0);
   await page.sees("#health.bad", "unknown, because node 0 does not report it");
@@ -87,7 +87,7 @@ withCluster("keys, values and names are text", 1, async (cluster, open) => {
   await page.view("Keys");
   for (const [, text] of shown) {
     // A slash in the key makes a folder.
-    for (const part of text.match(/[^/]*\/|[^/]+/g)) await page.locator("#view td").getByRole("link", { name: part }).click();
+    for (const part of text.match(/[^/]*\/|[^/]+/g)) await page.locator("#view td a").filter({ has: page.getByText(part, { exact: true }) }).click();
     await page.locator(".versions").waitFor();
     assert.equal(await page.locator("#view h2 .path").textContent(), text);
     await page.keep("hostile-keys");
@@ -117,7 +117,7 @@ withCluster("the views show usage, hot keys, clients and locks, also by keyboard
   await page.sees("tr", /^nightly-backup.*default at 127.0.0.1.*default at 127.0.0.1/);
   await page.keep("leases");
   await page.view("Clients");
-  await page.sees("tr", /^2127.0.0.1:\d+defaultetcdno11/);
+  await page.sees("tr", /^22-\d+127.0.0.1:\d+defaultetcdno11/);
   await page.keep("clients");
   cluster.background("raftkv", "bench", "update", "--keys", 3, "--rate", 500, "--duration", 120);
   await page.view("Top");

@@ -24,7 +24,7 @@ function edits(before, after) {
   }
   /** @type {Run[]} */
   const runs = [];
-  /** @type {(sign: string, item: string) => void} */
+  /** @type {(sign: string, item: string) => unknown} */
   const add = (sign, item) => (runs.at(-1)?.sign === sign ? runs[runs.length - 1].items.push(item) : runs.push({ sign, items: [item] }));
   before.slice(0, start).forEach((item) => add(" ", item));
   for (let [i, j] = [0, 0]; i < old.length || j < next.length; ) {

@@ -74,7 +74,7 @@ function topView({ by = "cost" }) {
     show(missingNodes(top), cards(
       card(["Clients by ", order("cost"), " or ", order("count")], table(by === "count" ? top.clients : top.costliest, {
         Host: ({ host, is_limited: isLimited }) => [host, isLimited && html("span", { class: "tag warning" }, " limited")],
-        User: ({ user }) => data(user),
+        User: ({ user }) => html("span", { class: "name" }, data(user)),
         "#Cost": (client) => `${Math.round(100 * client.cost_share)}%`,
         "#Requests/s": (client) => rate(client.requests_per_second),
         "#Bytes/s": (client) => size(Math.round(client.bytes_per_second)),
