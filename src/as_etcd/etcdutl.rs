@@ -89,7 +89,7 @@ struct Restore {
 
 /// Runs the command line `words`, which begins with the program's name.
 pub fn run(words: &[OsString]) -> ExitCode {
-    let Line { write_out, command } = Line::parse_from(words);
+    let Line { write_out, command } = Line::parse_from(with_command_first(words));
     match command {
         Command::Version => {
             let (api, _) = ETCD_VERSION.rsplit_once('.').expect("a version has three parts");
@@ -101,6 +101,16 @@ pub fn run(words: &[OsString]) -> ExitCode {
         }
         Command::Snapshot(Verb::Restore(flags)) => restore(&flags),
     }
+}
+
+/// Moves `snapshot VERB` to the front. etcd's tool takes the flags of a command before that command too.
+fn with_command_first(words: &[OsString]) -> Vec<OsString> {
+    let mut words = words.to_vec();
+    let is_command = |pair: &[OsString]| pair[0] == "snapshot" && (pair[1] == "restore" || pair[1] == "status");
+    if let Some(position) = words[1..].windows(2).position(is_command) {
+        words[1..position + 3].rotate_right(2);
+    }
+    words
 }
 
 fn restore(flags: &Restore) -> ExitCode {

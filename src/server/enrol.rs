@@ -71,22 +71,22 @@ pub fn prepare(
     random: &mut dyn FnMut() -> io::Result<u64>,
 ) -> Result<Place, StartError> {
     force::resume(disk, dir)?;
-    if restore::was_removed(disk, dir) && !flags.forces_new_cluster {
+    let read = || enrolment::read(disk, dir);
+    let has_acted = sabotage!(ForcedAgain, read()?.is_some_and(|record| record.is_forced), false);
+    let is_force_due = flags.forces_new_cluster && !has_acted;
+    if restore::was_removed(disk, dir) && !is_force_due {
         let text =
             format!("{REMOVED_FOR_DEPLOYERS}. To add it again, remove {}, and run `etcdctl member add`", dir.display());
         return Err(StartError { exit_code: exit::OK, text });
     }
     restore::refuse_unfinished(disk, dir).map_err(refused)?;
     damaged::resume(disk, dir)?;
-    let read = || enrolment::read(disk, dir);
-    if flags.forces_new_cluster {
-        let has_acted = sabotage!(ForcedAgain, read()?.is_some_and(|record| record.is_forced), false);
-        if has_acted || !force::new_cluster(disk, dir, &flags.own, random)? {
-            warn!(
-                "--force-new-cluster is ignored: it acts once, on a directory with data. Remove the flag; it acts again only \
-                 after a start without it"
-            );
-        }
+    let is_forced = is_force_due && force::new_cluster(disk, dir, &flags.own, random)?;
+    if flags.forces_new_cluster && !is_forced {
+        warn!(
+            "--force-new-cluster is ignored: it acts once, on a directory with data. Remove the flag; it acts again only \
+             after a start without it"
+        );
     }
     let is_set_aside = damaged::resume(disk, dir)?.is_some();
     let found = match OfflineDirectory::open(disk, dir) {

@@ -1,6 +1,8 @@
 //! The effect of each member call on the membership (C-130 to C-132). Only the rules that need no knowledge of the
 //! connections are here.
 
+use std::net::IpAddr;
+
 use protocol::configuration::Configuration;
 use protocol::member_calls::{CallError, MemberCall};
 use protocol::roster::{address, peer_address, Description, Listing, Membership, ROSTER_LEVEL};
@@ -146,9 +148,10 @@ fn update(next: &mut Membership, node: NodeId, urls: &[String]) -> Result<NodeId
 }
 
 fn publish(next: &mut Membership, node: NodeId, own: &Description) -> Result<NodeId, CallError> {
+    let client_address = client_address(next, node, &own.client_urls)?;
     let member = member_mut(next, node).ok_or(CallError::NotFound)?;
-    if let Some(url) = own.client_urls.first() {
-        member.client_address = valid_address(url)?;
+    if let Some(address) = client_address {
+        member.client_address = address;
     }
     let is_at_own_urls = peer_address(&own.peer_urls).is_some_and(|address| address == member.peer_address);
     if *own == Description::default() && next.listing(node).is_none() {
@@ -164,6 +167,32 @@ fn publish(next: &mut Membership, node: NodeId, own: &Description) -> Result<Nod
         listing.description.peer_urls.clone_from(&own.peer_urls);
     }
     Ok(node)
+}
+
+/// The address to which native clients are sent for a member with these client URLs. On another member's host, loopback
+/// would lead to the wrong node. It is therefore replaced by the member's own host, which an error can then name.
+fn client_address(membership: &Membership, node: NodeId, urls: &[String]) -> Result<Option<String>, CallError> {
+    let addresses = urls.iter().map(|url| valid_address(url)).collect::<Result<Vec<_>, _>>()?;
+    let Some(first) = addresses.first() else { return Ok(None) };
+    let peer_address = &membership.member(node).ok_or(CallError::NotFound)?.peer_address;
+    let (own_host, _) = host_and_port(peer_address);
+    let has_other_hosts = membership.members().any(|member| host_and_port(&member.peer_address).0 != own_host);
+    if !has_other_hosts || is_local(peer_address) {
+        return Ok(Some(first.clone()));
+    }
+    let at_own_host = || format!("{own_host}:{}", host_and_port(first).1);
+    Ok(Some(addresses.iter().find(|address| !is_local(address)).cloned().unwrap_or_else(at_own_host)))
+}
+
+fn host_and_port(address: &str) -> (&str, &str) {
+    address.rsplit_once(':').unwrap_or((address, ""))
+}
+
+/// Whether the address means, on every machine, that machine itself.
+fn is_local(address: &str) -> bool {
+    let host = host_and_port(address).0.trim_matches(['[', ']']);
+    let ip = host.parse::<IpAddr>().map(|ip| ip.to_canonical());
+    ip.map_or(host == "localhost", |ip| ip.is_loopback() || ip.is_unspecified())
 }
 
 fn check_peer_urls(membership: &Membership, node: NodeId, urls: &[String]) -> Result<(), CallError> {

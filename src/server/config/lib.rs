@@ -270,7 +270,8 @@ fn members(id: NodeId, typed: &MergedSettings, warnings: &mut Vec<String>) -> Re
         // systemd's `Environment=` truncates an unquoted value at its first space.
         warnings.push(format!("{} lists only this node: it forms a single-node cluster", typed.name("peers")));
     }
-    if members.len() % 2 == 0 {
+    // A deployer of etcd lists the members of the day on which it added this one.
+    if members.len() % 2 == 0 && typed.etcd.is_none() {
         let (even, odd) = (members.len(), members.len() - 1);
         warnings.push(format!("{even} members tolerate no more failures than {odd}; use an odd number"));
     }

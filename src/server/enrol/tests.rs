@@ -97,10 +97,14 @@ fn a_sole_member_whose_files_are_gone_does_not_start_empty_c134() {
 
 #[test]
 fn a_removed_member_exits_with_0_at_every_start_c133() {
-    let files = member();
-    restore::mark_removed(&Disk::virtual_(files.clone()), dir(), String::new());
-    let stop = start(&files, &flags("b")).expect_err("it was removed");
-    assert!(stop.exit_code == exit::OK && stop.text.starts_with(REMOVED_FOR_DEPLOYERS), "{stop:?}");
+    // The flag of an earlier recovery may still be in the manifest.
+    for flags in [flags("b"), Flags { forces_new_cluster: true, ..flags("b") }] {
+        let files = member();
+        start(&files, &flags).expect("it starts");
+        restore::mark_removed(&Disk::virtual_(files.clone()), dir(), String::new());
+        let stop = start(&files, &flags).expect_err("it was removed");
+        assert!(stop.exit_code == exit::OK && stop.text.starts_with(REMOVED_FOR_DEPLOYERS), "{stop:?}");
+    }
 }
 
 /// The number of keys in the snapshot of a restored node.

@@ -259,6 +259,22 @@ fn etcdutl_restores_and_describes_both_formats() {
     }
 }
 
+/// Kubernetes' runbook names only the directory, so the restored member has etcd's default name and peer URL.
+#[test]
+fn a_member_that_was_restored_alone_starts_under_its_own_flags() {
+    let mut deployed = Deployed::prepare("as-etcd-runbook", 1);
+    fs::write(deployed.path("etcd.db"), include_bytes!("etcd-3.4.db")).expect("a file");
+    let (code, text) = said(deployed.run("etcdutl", "--data-dir node-0 snapshot restore etcd.db"));
+    assert_eq!(code, 0, "{text}");
+    deployed.start_plain("");
+    let mut gateway = Gateway::connect(&deployed.cluster, 0);
+    let member = &gateway.call("cluster/member/list", json!({}))["members"][0];
+    let peer_url = format!("http://{}", deployed.cluster.ports.peer(0));
+    assert_eq!((&member["name"], &member["peerURLs"]), (&json!("m0"), &json!([peer_url])));
+    gateway.log_in("root", "secret");
+    assert!(gateway.put("new", "") > 1_000_000_000);
+}
+
 #[test]
 fn the_metrics_have_etcds_series_with_their_meaning_c124() {
     let mut deployed = Deployed::prepare("as-etcd-metrics", 3);

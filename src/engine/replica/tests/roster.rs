@@ -94,6 +94,22 @@ fn a_member_publishes_its_name_and_client_urls_but_no_unverified_peer_url_c132()
 }
 
 #[test]
+fn no_client_is_sent_to_the_loopback_address_of_another_host_c132() {
+    for (members, urls, address) in [
+        (1, "https://127.0.0.1:2379", "127.0.0.1:2379"),
+        (3, "https://127.0.0.1:2379", "h0:2379"),
+        (3, "http://localhost:1 http://[::1]:2 http://0.0.0.0:3", "h0:1"),
+        (3, "http://localhost:1 http://public:2", "public:2"),
+    ] {
+        let mut membership = founders(members);
+        let own = Description { client_urls: urls.split(' ').map(str::to_owned).collect(), ..Description::default() };
+        call(&mut membership, &MemberCall::Publish(own.clone())).expect("a member");
+        assert_eq!(membership.voters[0].client_address, address);
+        assert_eq!(membership.listing(NodeId(0)).map(|listing| &listing.description), Some(&own));
+    }
+}
+
+#[test]
 fn a_name_is_published_only_at_its_feature_level_c132() {
     let mut rig = Rig::unformed_with(1, |settings| settings.description.name = "a".to_owned());
     rig.lead();

@@ -75,14 +75,15 @@ struct Translation<'a> {
     /// The flag that stands for each setting, as the user wrote it.
     sources: BTreeMap<&'static str, String>,
     warnings: Vec<String>,
+    /// The flags that have no effect with the values that they were given.
+    ignored: Vec<String>,
 }
 
 /// Adds etcd's flags to the settings from raftkv's variables. These hold, except for [`OWNED`] settings, because a
 /// deployer writes the flags and an operator often cannot change them.
 pub(super) fn merge(mut typed: MergedSettings, args: &EtcdArgs) -> Result<MergedSettings, ConfigError> {
     let given = Given::read(args)?;
-    let Translation { settings, own, sources, warnings, .. } = translate(&given)?;
-    let mut ignored = given.ignored.clone();
+    let Translation { settings, own, sources, warnings, mut ignored, .. } = translate(&given)?;
     for key in OWNED {
         if typed.origin(key) != Origin::Default {
             ignored.push(typed.name(key));
@@ -116,7 +117,8 @@ fn translate(given: &Given) -> Result<Translation<'_>, ConfigError> {
     };
     let has_gateway = given.parsed("enable-grpc-gateway", go::boolean)? != Some(false);
     let own = EtcdOnly { member: member.clone(), restrictions: Restrictions::default(), client_crl: None, has_gateway };
-    let mut translation = Translation { given, settings, own, sources: BTreeMap::new(), warnings: Vec::new() };
+    let ignored = given.ignored.clone();
+    let mut translation = Translation { given, settings, own, sources: BTreeMap::new(), warnings: Vec::new(), ignored };
     member::place(&member, &mut translation.settings);
     for (key, flag) in [("name", "name"), ("data", "data-dir"), ("id", "initial-cluster"), ("peers", "initial-cluster")]
     {
@@ -126,6 +128,7 @@ fn translate(given: &Given) -> Result<Translation<'_>, ConfigError> {
     translation.peer_tls(&member)?;
     translation.tls_restrictions()?;
     translation.limits()?;
+    translation.compaction()?;
     translation.logging()?;
     Ok(translation)
 }
@@ -187,6 +190,23 @@ impl Translation<'_> {
             let interval = self.bounded("etcd-progress-interval", flag, |text| Ok(go::duration(text, bare)?.0))?;
             self.settings.etcd_progress_interval = interval.map(Millis).or(self.settings.etcd_progress_interval);
         }
+        Ok(())
+    }
+
+    /// Translates the retention of periodic compaction. raftkv keeps no history by its number of revisions.
+    fn compaction(&mut self) -> Result<(), ConfigError> {
+        let flag = "auto-compaction-retention";
+        let counts_revisions = self.given.parsed("auto-compaction-mode", |mode| match mode {
+            "periodic" => Ok(false),
+            "revision" => Ok(true),
+            other => Err(format!("`{}` is neither `periodic` nor `revision`", other.escape_debug())),
+        })?;
+        if counts_revisions == Some(true) {
+            self.ignored.extend(self.given.get(flag).map(|retention| retention.source.clone()));
+            return Ok(());
+        }
+        let age = |text: &str| Ok(go::duration(text, Some(SignedDuration::from_hours(1)))?.0);
+        self.settings.history_min_age = self.bounded("history-min-age", flag, age)?.map(Millis);
         Ok(())
     }
 

@@ -58,6 +58,13 @@ pub(super) const TABLE: &[Row] = &[
         Honoured(Value, "`state-bytes-max`, at most what the memory allows, which is also the default"),
     ),
     row(
+        "auto-compaction-mode auto-compaction-retention",
+        Honoured(
+            Value,
+            "`history-min-age`; older changes stay up to `history-bytes-max`. The mode `revision` is ignored",
+        ),
+    ),
+    row(
         "max-txn-ops max-request-bytes",
         Honoured(Value, "`etcd-operations-max` up to 4,096, `etcd-request-bytes-max` up to 1.5 MiB"),
     ),
@@ -97,8 +104,7 @@ pub(super) const TABLE: &[Row] = &[
     row("proxy", Refused(Value, &["off"], "raftkv has no proxy; connect clients to the members")),
     row(
         "snapshot-count snapshot-catchup-entries max-snapshots max-wals backend-* unsafe-no-fsync memory-mlock \
-         bootstrap-defrag-threshold-megabytes compaction-* corrupt-check-time compact-hash-check-time \
-         auto-compaction-mode auto-compaction-retention",
+         bootstrap-defrag-threshold-megabytes compaction-* corrupt-check-time compact-hash-check-time",
         Ignored("storage"),
     ),
     row(

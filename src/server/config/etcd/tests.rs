@@ -94,8 +94,26 @@ fn what_is_ignored_is_named_once_and_without_its_value_c120() {
         config.warnings,
         ["raftkv ignores --auth-token, --experimental-new, --feature-gates, ETCD_ROOT_PASSWORD"]
     );
+    assert_eq!(loaded("--initial-cluster a=http://localhost:1,b=http://localhost:2380").warnings, [""; 0]);
     let config = in_file("name: a", "--name b ETCD_DATA_DIR=d").expect("valid");
     assert_eq!(config.warnings, ["raftkv ignores --name, ETCD_DATA_DIR"]);
+}
+
+#[test]
+fn periodic_compaction_sets_the_age_of_the_history_c120() {
+    let default = loaded("").history_min_age;
+    for (line, age) in [
+        ("ETCD_AUTO_COMPACTION_RETENTION=8", Span::secs(8 * 3600)),
+        ("--auto-compaction-mode periodic --auto-compaction-retention 5m", Span::secs(300)),
+        ("--auto-compaction-retention 0", default),
+    ] {
+        let config = loaded(line);
+        assert_eq!((config.history_min_age, config.warnings), (age, Vec::new()), "{line}");
+    }
+    let by_count = loaded("--auto-compaction-mode revision --auto-compaction-retention 1000");
+    assert_eq!(by_count.history_min_age, default);
+    assert_eq!(by_count.warnings, ["raftkv ignores --auto-compaction-retention"]);
+    assert!(refused("--auto-compaction-mode daily").contains("neither `periodic` nor `revision`"));
 }
 
 #[test]

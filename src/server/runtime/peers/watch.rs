@@ -29,8 +29,8 @@ impl Watch {
         self.silence.sent(&envelope.message);
         let Message::AppendEntries(append) = &envelope.message else { return };
         let (term, round, queued) = self.heartbeat;
-        // A peer answers a round only once.
-        if append.heartbeat && (envelope.term != term || queued.is_none() && append.round > round) {
+        // The heartbeat of a peer that keeps up is any append with a new round. The peer answers a round only once.
+        if envelope.term != term || queued.is_none() && append.round > round {
             self.heartbeat = (envelope.term, append.round, Some(system::now()));
         }
         let is_watching = self.append.is_some_and(|(term, ..)| term == envelope.term);
