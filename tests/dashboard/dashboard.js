@@ -215,12 +215,12 @@ withCluster("a hung node is one event, and its slow requests are explained", 3, 
   const [hung, other] = [1, 2].map((offset) => (leader + offset) % 3);
   const page = await open(leader);
   await page.sees("h1", "raftkv-dev");
-  cluster.signal(hung, "SIGSTOP");
+  await cluster.signal(hung, "SIGSTOP");
   await page.sees("#events", `Node ${hung} hangs or is cut off`);
   await page.keep("hung");
-  cluster.signal(other, "SIGSTOP");
+  await cluster.signal(other, "SIGSTOP");
   await cluster.run("--endpoints", `127.0.0.1:${port(leader, 0)}`, "--timeout", "2s", "update", "app/stalled", "v").catch(() => {});
-  for (const node of [hung, other]) cluster.signal(node, "SIGCONT");
+  for (const node of [hung, other]) await cluster.signal(node, "SIGCONT");
   await page.sees("#events", `Node ${hung} is back after`);
   assert.equal(await page.locator("#events li", { hasText: `Node ${hung} hangs` }).count(), 1);
   await cluster.run("clients", "limit", "user=default", "requests=200");

@@ -1,9 +1,10 @@
 // Starts a local cluster and a browser for the tests of the dashboard.
 
 const { execFile, execFileSync, spawn } = require("node:child_process");
-const { mkdtempSync, readFileSync, rmSync } = require("node:fs");
+const { mkdtempSync, readFileSync, readdirSync, rmSync } = require("node:fs");
 const { tmpdir } = require("node:os");
 const { join } = require("node:path");
+const { setTimeout } = require("node:timers/promises");
 const { chromium } = require("playwright-core");
 
 const [program, basePort, screenshots] = process.argv.slice(2);
@@ -38,9 +39,13 @@ class Cluster {
     return child;
   }
 
-  signal(node, name) {
+  // A process keeps running for a moment after SIGSTOP, so this waits for all its threads.
+  async signal(node, name) {
     const { processes } = JSON.parse(readFileSync(join(this.#directory, "raftkv-dev", "cluster.json")));
-    process.kill(processes.find(({ id }) => id === node).pid, name);
+    const { pid } = processes.find(({ id }) => id === node);
+    process.kill(pid, name);
+    const isStopped = (thread) => /\) T /.test(readFileSync(`/proc/${pid}/task/${thread}/stat`, "utf8"));
+    while (name === "SIGSTOP" && !readdirSync(`/proc/${pid}/task`).every(isStopped)) await setTimeout(5);
   }
 
   async leader() {

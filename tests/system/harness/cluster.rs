@@ -200,6 +200,10 @@ impl Cluster {
         let pid = i32::try_from(self.pid(node)).expect("pids fit");
         // SAFETY: kill takes a pid of a child that we still hold, so it cannot have been reused, and touches no memory.
         assert_eq!(unsafe { libc::kill(pid, signal) }, 0, "the node can be signalled");
+        // The other threads keep running until the one that takes the signal gets a core.
+        if signal == libc::SIGSTOP {
+            wait_for(Duration::from_secs(60), "all threads stop", || is_stopped(pid).then_some(()));
+        }
     }
 
     /// Waits for the process to exit by itself, and returns its exit code.
@@ -318,4 +322,11 @@ impl Drop for Cluster {
 /// Whether anything listens at `address`.
 pub fn listens(address: &str) -> bool {
     TcpStream::connect(address).is_ok()
+}
+
+/// Whether no thread of a process can run any more.
+fn is_stopped(pid: i32) -> bool {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the process is still held");
+    let mut stats = threads.flatten().filter_map(|thread| std::fs::read_to_string(thread.path().join("stat")).ok());
+    stats.all(|stat| stat.rsplit_once(") ").is_some_and(|(_, state)| state.starts_with(['T', 't', 'Z'])))
 }
