@@ -343,14 +343,27 @@ def undo_namespace() -> Optional[str]:
     later = api("POST", f"{CORE}/configmaps", configmap("after-the-deletion"))
 
     endpoints = ",".join(urllib.parse.urlsplit(e).netloc for e in A.endpoints.split(","))
+
+    def follow() -> list[dict]:
+        """Resumes as an informer does, because the API server ends a watch that falls behind."""
+        got: list[dict] = []
+        while len(got) < 980:
+            after = rv(got[-1]["object"] if got else later)
+            more = watch(f"{base}/configmaps?labelSelector=set%3Dshop&resourceVersion={after}", 980 - len(got), 60)
+            assert more and all(e["type"] == "ADDED" for e in more), f"after {len(got)} objects: {str(more[-1:])[:300]}"
+            got += more
+        return got
+
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
-        seen = pool.submit(watch, f"{base}/configmaps?labelSelector=set%3Dshop&resourceVersion={rv(later)}", 980, 60)
+        seen = pool.submit(follow)
         undo = subprocess.run([A.raftkv, "--endpoints", endpoints, "undo", "--namespace", "shop", "--prefix", PREFIX, "--yes",
                                "--plan", f"{DIR}/undo.plan"], capture_output=True, text=True, timeout=120, check=False)
         assert undo.returncode == 0, undo.stdout[-300:] + undo.stderr[:300]
-        same([e["type"] for e in seen.result()], ["ADDED"] * 980)
+        same(len({e["object"]["metadata"]["name"] for e in seen.result()}), 980)
     same(api("GET", base)["status"]["phase"], "Active")
     same(rv(api("GET", f"{CORE}/configmaps/after-the-deletion")), rv(later))
+    address = api("GET", f"{base}/services/web")["spec"]["clusterIP"]
+    until("the service's address is reserved again", 60, lambda: call("GET", f"/apis/networking.k8s.io/v1/ipaddresses/{address}")[0] == 200)
     # The controllers' informers have the objects again, or the deployment would get no further pod.
     kubectl("-n", "shop", "scale", "deployment", "web", "--replicas=21")
     until("21 pods", 60, lambda: len(api("GET", f"{base}/pods")["items"]) == 21)

@@ -1,9 +1,11 @@
 //! The times of revisions in a cluster whose log time falls behind the wall clock.
 
+use engine::replica::{Input, ReplyTo, Request};
 use engine::time::{Span, Time};
 use protocol::command::Command;
 use protocol::timeline::RevisionAt;
-use support::cluster::MemoryCluster;
+use protocol::NodeId;
+use support::cluster::{MemoryCluster, NO_IO_LOOP};
 use support::rig::WALL_CLOCK_MS;
 
 #[test]
@@ -20,9 +22,14 @@ fn an_outage_moves_neither_earlier_nor_later_times_and_all_nodes_agree_c150() {
             cluster.nodes.iter_mut().for_each(|node| node.is_cut_off = is_cut_off);
             cluster.pass(Span::millis(millis));
         }
+        for node in &mut cluster.nodes {
+            let reply_to = ReplyTo { io_loop: NO_IO_LOOP, ..ReplyTo::default() };
+            node.replica.step(cluster.now, Input::Request(Request::Lead { reply_to, member: Some(NodeId(0)) }));
+        }
         // The next write comes in the middle of a second, where the error of the offset cannot change its time.
         cluster.pass(Span::millis(1_500 - cluster.now.since(Time(0)).as_millis() % 1_000));
     }
+    assert!(written.is_sorted_by(|earlier, later| earlier.1 < later.1), "each write has taken effect: {written:?}");
     for store in cluster.nodes.iter().map(|node| node.replica.store()) {
         let stamps = store.capture_stamps();
         for (time, revision) in &written[1..] {

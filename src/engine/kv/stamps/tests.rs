@@ -32,6 +32,7 @@ impl Log {
             log.change_user(name, UserAction::Add(None));
             log.change_user(name, UserAction::Grant(rights, prefix.as_bytes()));
         }
+        log.change_user("default", UserAction::Revoke(both, b""));
         log.set_clock(START);
         log.execute(ROOT, &Command::History(HistoryAction::On));
         log
