@@ -111,6 +111,11 @@ impl PasswordHash {
         }
     }
 
+    /// Returns the memory that [`PasswordHash::verify`] takes, in bytes. That of bcrypt is too little to count.
+    pub fn memory_bytes(&self) -> u64 {
+        u64::from(self.cost().0) << 10
+    }
+
     fn salt(&self) -> [u8; 16] {
         self.0[SALT_AT..TAG_AT].try_into().expect("a salt has 16 bytes")
     }

@@ -186,6 +186,15 @@ pub fn exit_on_unreadable_map() {
     }
 }
 
+/// Returns the free pages of the C library's allocator to the system. It keeps them otherwise, for example after many keys have expired.
+pub fn trim_allocator() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: the call takes no pointers, and may run beside other threads.
+    unsafe {
+        libc::malloc_trim(0)
+    };
+}
+
 /// Returns the name of a signal that [`Signals::wait_for_shutdown`] may return.
 pub fn signal_name(signal: i32) -> &'static str {
     match signal {

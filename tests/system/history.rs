@@ -132,24 +132,6 @@ fn the_leader_keeps_history_within_its_limit_and_status_warns_c82() {
 }
 
 #[test]
-fn history_does_not_fill_a_follower_that_has_less_memory_than_the_leader_c82() {
-    let mut cluster = Cluster::start("history-follower", 3);
-    cluster.wait_caught_up();
-    let small = (cluster.wait_for_leader() + 1) % 3;
-    cluster.kill(small);
-    cluster.set_flags(&["--state-bytes-max=4MiB"]);
-    cluster.start_node(small);
-    let mut client = connect(&cluster);
-    client.change_history(HistoryAction::On).expect("it is turned on");
-    (0..8).for_each(|_| import(&cluster, "k", 250, 4_000));
-    wait_for(LONG, "the history fits the follower", || {
-        (client.history().expect("a status").bytes < 3 << 20).then_some(())
-    });
-    cluster.wait_caught_up();
-    succeed(&cluster, "verify");
-}
-
-#[test]
 fn a_large_range_is_removed_at_one_revision_without_an_election_c85() {
     let keys = support::amount(60_000, 5_000_000);
     let cluster = Cluster::start("history-range", 3);

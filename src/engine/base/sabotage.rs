@@ -179,7 +179,7 @@ mod switch {
         ForeignSessionUsed, "foreign-session-used", "a user can write in another user's session (C-59)";
         StartForgetsUsers, "start-forgets-users", "a restarted node uses the permissions in its snapshot and ignores later changes in its log (C-59)";
         LastAdministratorGoes, "last-administrator-goes", "a change to the users is accepted although it leaves no administrator (C-60)";
-        RangeCheckedAtItsStart, "range-checked-at-its-start", "permissions are checked only for the first key of a range (C-61)";
+        RangeCheckedAtItsStart, "range-checked-at-its-start", "permissions are checked only for the first key of a range (C-61, C-110)";
         RoleKeepsPermission, "role-keeps-permission", "the users of a role keep a permission that the role has lost (C-110)";
         AnyPasswordRecognised, "any-password-recognised", "after a user's first login, any password is accepted (C-62)";
         AuditNeedsItsClient, "audit-needs-its-client", "no audit line is written if an administrator disconnects before the reply (C-64)";
@@ -256,12 +256,16 @@ mod switch {
         RemovalPassesItsConnection, "removal-passes-its-connection", "a removal passes an earlier write of its connection (C-95)";
         EntryWaitsForTrim, "entry-waits-for-trim", "an entry waits for memory that only a later entry can free (C-95)";
         RemovalNotCounted, "removal-not-counted", "the removal of a range is logged although it does not fit into memory (C-95)";
+        RefusedRemovalTrims, "refused-removal-trims", "the history makes way for a removal that is then refused (C-95)";
         NeverDefragmented, "never-defragmented", "unused space in spans is never reclaimed (C-96)";
+        ViewsCauseRefusals, "views-cause-refusals", "unused space that a view keeps from being reclaimed causes refusals (C-96)";
         NoFloorForHistory, "no-floor-for-history", "a full store has no memory for history (C-97)";
         ReadersHoldEverything, "readers-hold-everything", "a slow reader holds compacted changes although their memory is needed (C-97)";
+        CompactedChangesCountedTwice, "compacted-changes-counted-twice", "readers get none of the memory that a compaction has just taken from the history (C-97)";
         YoungHistoryTrimmed, "young-history-trimmed", "young changes are discarded although memory is free (C-98)";
         CompactAfterTrimFails, "compact-after-trim-fails", "etcd's Compact fails because the store has compacted itself further (C-98)";
         MembersMemoryIgnored, "members-memory-ignored", "the leader ignores members that have less memory (C-98)";
+        BusyMemberIgnored, "busy-member-ignored", "the leader ignores a member whose buffers are large for a moment (C-98)";
         ShedDigestCompared, "shed-digest-compared", "a node that has shed history compares its digest with others (C-99)";
         OldVersionsAreKeys, "old-versions-are-keys", "the versions that a snapshot holds count towards the state's limit (C-21)";
         SnapshotFreesNothing, "snapshot-frees-nothing", "nothing waits for a snapshot that holds too much memory (C-21)";

@@ -258,7 +258,6 @@ fn readers_of_the_history_beside_moves_and_compactions_c96() {
     let mut store = Store::new();
     store.execute(Index(1), Default::default(), &Command::History(HistoryAction::On));
     store.publish(Index(1));
-    store.limit_readers(ReaderLimits { held_bytes: 20_000, view_bytes: 0, is_snapshot_urgent: false });
     let (stop, pins) = (AtomicBool::new(false), AtomicU64::new(0));
     thread::scope(|scope| {
         let _stop_readers = Stop(&stop);
@@ -272,6 +271,7 @@ fn readers_of_the_history_beside_moves_and_compactions_c96() {
             if revision.is_multiple_of(40) {
                 let compact = Command::History(HistoryAction::Compact(Index(revision.saturating_sub(150))));
                 store.execute(Index(revision), Default::default(), &compact);
+                store.limit_readers(ReaderLimits { held_bytes: 20_000, view_bytes: 0, is_snapshot_urgent: false });
             }
             apply(&mut store, revision);
             keep_moving(&mut store);

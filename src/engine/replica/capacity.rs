@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
+use protocol::memory::MemoryReport;
 use protocol::message::Capacity;
 use protocol::program::Op;
 use protocol::transaction::{Expiry, Ttl};
@@ -69,6 +70,12 @@ impl Fullness {
         }
     }
 
+    /// The same for a node's memory. Large buffers stop growth, but not the updates of keys that leave a quarter of the memory free.
+    fn within(self, bytes: u64, limits: &MemoryReport) -> Fullness {
+        let most = if bytes < limits.memory / 4 * 3 { Fullness::Beyond } else { Fullness::Exhausted };
+        self.at(bytes, limits.keys).min(most)
+    }
+
     fn capacity(self) -> Capacity {
         match self {
             Fullness::Below => Capacity::Enough,
@@ -128,8 +135,8 @@ impl Replica {
         let was_full = own.is_state_full() || own.is_memory_full();
         let keys = sabotage!(OldVersionsAreKeys, used.keys, used.keys + used.held);
         own.of_state = own.of_state.at(keys, own.state_bytes_max).min(Fullness::Beyond);
-        own.of_own_memory = own.of_own_memory.at(used.fixed(), self.memory.own.keys);
-        own.of_memory = own.of_memory.at(used.fixed(), self.memory.binding.keys);
+        own.of_own_memory = own.of_own_memory.within(used.fixed(), &self.memory.own);
+        own.of_memory = own.of_memory.within(used.fixed(), &self.memory.binding);
         if let Phase::Member(raft) = &mut self.phase {
             raft.set_capacity(own.disk.max(own.of_state.max(own.of_own_memory).capacity()));
         }

@@ -154,7 +154,10 @@ impl Rig {
             busy = false;
             for node in 0..self.replicas.len() {
                 self.replicas[node].effects(self.now, &mut effects);
-                assert_eq!(effects.stop, None, "no node stops, also not for lack of memory (C-21, C-95)");
+                assert_eq!(
+                    effects.stop, None,
+                    "no node stops, also not for lack of memory (C-21, C-94, C-95, C-96, C-97)"
+                );
                 self.takes.extend(effects.take_snapshot.take().map(|take| (node, take)));
                 self.fetches.extend(effects.fetch_snapshot.take().map(|fetch| (node, fetch)));
                 self.retired.extend(effects.retired.take());

@@ -27,7 +27,7 @@ pub const REFUSAL_DELAY_MS: u64 = 1_000;
 pub const PIECE_BYTES: usize = 128 * 1024;
 /// The number of keys or changes that a call visits before other calls get their turn.
 pub const VISITS_PER_STEP: u64 = 8 * 1024;
-/// The memory for the keys of one sorted listing, and for a reply that is converted to JSON.
+/// The most memory for the keys of one sorted listing, and for a reply that is converted to JSON.
 pub const COLLECTED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The least that unfinished calls may hold, and that large requests may reserve, however little memory the node has.
 pub const HELD_BYTES_MIN: usize = 4 * JSON_BYTES_MAX;

@@ -141,6 +141,11 @@ impl Shared {
         }
     }
 
+    /// The memory for the keys of one sorted listing or of one lease: about a sixteenth of the node's memory (C-94).
+    fn collected_bytes_max(&self) -> usize {
+        self.settings.budget_bytes.saturating_mul(4).clamp(limits::HELD_BYTES_MIN, limits::COLLECTED_BYTES_MAX)
+    }
+
     fn gives_up_on_leader_at(&self, published: &Published) -> Option<Time> {
         Some(published.leaderless_since()? + self.settings.election_timeout.times(3))
     }

@@ -3,6 +3,7 @@
 
 use std::io::{self, Write as _};
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use diagnostics::MemoryMeter;
@@ -10,21 +11,59 @@ use engine::limits::memory::Budgets;
 use engine::replica::ProcessMemory;
 use engine::{exit, pool};
 
-use crate::logging;
+use crate::{logging, system};
 
 /// The time between two measurements while more than half of the memory is in use, and while less is.
 const BUSY_INTERVAL: Duration = Duration::from_millis(50);
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// The shortest time between two attempts to return the allocator's free memory to the system. Each can stall other threads briefly.
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);
+/// How long [`borrow`] waits for the store to make way, and how often it looks meanwhile.
+const LOAN_TIMEOUT: Duration = Duration::from_secs(2);
+const LOAN_POLL: Duration = Duration::from_millis(10);
+/// Borrowed memory stays free for this long, so that the next loan does not wait again.
+const LOAN_KEPT: Duration = Duration::from_secs(10);
 
 /// The last measurement of [`ProcessMemory::outside_states`].
 static OUTSIDE_STATES: AtomicI64 = AtomicI64::new(0);
+static METER: OnceLock<Mutex<Meter>> = OnceLock::new();
+
+/// Measures the process. It is locked during a loan, whose memory would otherwise be counted twice.
+struct Meter {
+    budgets: Budgets,
+    process: Option<MemoryMeter>,
+    trimmed: Instant,
+    /// The bytes that count as used although they are free, and until when.
+    lent: (u64, Instant),
+}
 
 /// Starts the thread, which is never joined. Call this before loading a snapshot, which allocates much memory.
 pub(super) fn spawn(budgets: Budgets) -> io::Result<()> {
     pool::on_out_of_memory(exit_out_of_memory);
-    std::thread::Builder::new().name("memory".to_owned()).spawn(move || run(&budgets)).map(drop)
+    let now = Instant::now();
+    let meter =
+        METER.get_or_init(|| Mutex::new(Meter { budgets, process: MemoryMeter::open(), trimmed: now, lent: (0, now) }));
+    let run = move || loop {
+        let is_busy = meter.try_lock().map_or(true, |mut meter| meter.measure() > budgets.memory / 2);
+        prefault_for(if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL });
+    };
+    std::thread::Builder::new().name("memory".to_owned()).spawn(run).map(drop)
+}
+
+/// Runs `work`, which takes `bytes` for a moment, once that much memory is free. Returns `None` if the store does not make way in time.
+pub(super) fn borrow<T>(bytes: u64, work: impl FnOnce() -> T) -> Option<T> {
+    let Some(meter) = METER.get().filter(|_| bytes > 0) else { return Some(work()) };
+    let mut meter = logging::lock(meter);
+    let start = Instant::now();
+    // Entries wait before they have taken a quarter of the margin, so the rest of it is free anyway.
+    meter.lent = (bytes.saturating_sub(meter.budgets.margin / 4 * 3), start + LOAN_KEPT);
+    while meter.measure() + bytes > meter.budgets.memory {
+        if start.elapsed() >= LOAN_TIMEOUT {
+            return None;
+        }
+        std::thread::sleep(LOAN_POLL);
+    }
+    Some(work())
 }
 
 /// The memory of the process. Only the part that changes slowly comes from the last measurement.
@@ -32,22 +71,21 @@ pub(super) fn measured() -> ProcessMemory {
     ProcessMemory { outside_states: OUTSIDE_STATES.load(Ordering::Relaxed), states: pool::mapped_for_states() as u64 }
 }
 
-fn run(budgets: &Budgets) -> ! {
-    let meter = MemoryMeter::open();
-    let mut trimmed = Instant::now();
-    loop {
+impl Meter {
+    /// Publishes a measurement. Returns the bytes that the process uses, or 0 if that is unknown.
+    fn measure(&mut self) -> u64 {
         let before = pool::mapped_for_states();
-        let used = meter.as_ref().and_then(MemoryMeter::used).unwrap_or(0);
+        let Some(used) = self.process.as_ref().and_then(MemoryMeter::used) else { return 0 };
         // Spans that are mapped or unmapped during the measurement must not count as buffers.
         let outside = used.cast_signed() - before.max(pool::mapped_for_states()) as i64;
-        OUTSIDE_STATES.store(if used == 0 { 0 } else { outside }, Ordering::Relaxed);
-        let is_busy = used > budgets.memory / 2;
-        let exceeds_share = outside > (budgets.memory - budgets.store).cast_signed();
-        if exceeds_share && trimmed.elapsed() >= TRIM_INTERVAL {
-            trim_allocator();
-            trimmed = Instant::now();
+        let lent = if Instant::now() < self.lent.1 { self.lent.0 } else { 0 };
+        OUTSIDE_STATES.store(outside + lent.cast_signed(), Ordering::Relaxed);
+        let exceeds_share = outside > (self.budgets.memory - self.budgets.store).cast_signed();
+        if exceeds_share && self.trimmed.elapsed() >= TRIM_INTERVAL {
+            system::trim_allocator();
+            self.trimmed = Instant::now();
         }
-        prefault_for(if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL });
+        used
     }
 }
 
@@ -62,15 +100,6 @@ fn prefault_for(interval: Duration) {
 #[cfg(feature = "global-memory")]
 fn prefault_for(interval: Duration) {
     std::thread::sleep(interval);
-}
-
-/// Returns the free pages of the C library's allocator to the system. It keeps them otherwise, for example after many keys have expired.
-fn trim_allocator() {
-    #[cfg(target_env = "gnu")]
-    // SAFETY: the call takes no pointers, and may run beside other threads.
-    unsafe {
-        libc::malloc_trim(0)
-    };
 }
 
 /// Ends the process after a failed allocation, without allocating.

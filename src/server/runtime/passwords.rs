@@ -17,6 +17,7 @@ use protocol::password::PasswordHash;
 use protocol::UserId;
 use ring::hmac;
 
+use super::memory;
 use super::process::Process;
 use crate::logging::lock;
 use crate::net::stream::{Origin, Remote, Stream};
@@ -175,7 +176,10 @@ impl Passwords {
         let account = users.named(&attempt.name);
         let own = account.and_then(|account| account.password);
         let hash = own.unwrap_or_else(|| self.decoy(&users, &attempt.name));
-        if let (true, Some(account)) = (hash.verify(&attempt.password) && own.is_some(), account) {
+        let Some(is_match) = memory::borrow(hash.memory_bytes(), || hash.verify(&attempt.password)) else {
+            return Verification::Busy;
+        };
+        if let (true, Some(account)) = (is_match && own.is_some(), account) {
             let mut recognised = lock(&self.recognised);
             if recognised.len() >= 2 * limits::USERS_MAX {
                 recognised.clear(); // most entries belong to passwords that have since changed

@@ -48,8 +48,10 @@ impl Group {
 
     /// Removes nine keys in ten.
     pub fn thin_out(&self, cluster: &Cluster) {
-        let is_done = self.in_parallel(cluster, TRANSACTION_KEYS, |builder, number, key| {
-            number % 10 == 0 || builder.then(Step::change(Operation::Remove { key }))
+        let is_done = self.in_parallel(cluster, TRANSACTION_KEYS, |builder, number, _| {
+            // Removing a single key would fail if that key is missing.
+            let (from, to) = (self.key(number + 1), self.key(number + 10));
+            number % 10 != 0 || builder.then(Step::new(Action::RemoveRange { from: &from, to: &to }))
         });
         assert!(is_done, "removals are never refused");
     }

@@ -134,6 +134,44 @@ fn a_full_node_stays_within_4_gib_c21() {
     stays_within(4096, 32_000);
 }
 
+#[test]
+fn history_does_not_fill_a_follower_that_has_less_memory_than_the_leader_c82() {
+    let mut cluster = Cluster::start("history-follower", 3);
+    cluster.wait_caught_up();
+    let small = (cluster.wait_for_leader() + 1) % 3;
+    cluster.kill(small);
+    start_within(&mut cluster, small, raftkv(), 64);
+    cluster.wait_caught_up();
+    let mut client = client(&cluster);
+    client.change_history(HistoryAction::On).expect("history can be turned on");
+    let group = Group { name: 0, numbers: 0..200 };
+    (0..16).for_each(|_| assert!(group.write(&cluster, 20_000, Ttl::Forever)));
+    wait_for(LONG, "the history fits the follower", || {
+        (client.history().expect("history is on").bytes < 44 << 20).then_some(())
+    });
+    cluster.wait_caught_up();
+    assert!(cluster.is_running(small) && cluster.cli(&["verify"]).status.success());
+}
+
+/// A password's hash takes 19 MiB, which is more than a small node keeps free. Anybody can cause one, with any name.
+#[test]
+fn logins_do_not_take_a_node_over_its_memory_c94() {
+    const DENIED: i32 = 7;
+    let mut cluster = Cluster::prepare("logins", 1, Setup::default());
+    start_within(&mut cluster, 0, raftkv(), 64);
+    client(&cluster).change_history(HistoryAction::On).expect("history can be turned on");
+    let password = cluster.dir.join("password");
+    fs::write(&password, "a wrong password").expect("there is space");
+    let group = Group { name: 0, numbers: 0..400 };
+    for _ in 0..2 {
+        (0..4).for_each(|_| assert!(group.write(&cluster, 20_000, Ttl::Forever)));
+        for _ in 0..3 {
+            let login = cluster.cli(&["--user=app", "--password-file", &password.to_string_lossy(), "user", "whoami"]);
+            assert!(cluster.is_running(0) && login.status.code() == Some(DENIED), "{login:?}");
+        }
+    }
+}
+
 fn anonymous_bytes(cluster: &Cluster, node: usize) -> u64 {
     let status = fs::read_to_string(format!("/proc/{}/status", cluster.pid(node))).expect("the node runs");
     let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.trim().strip_suffix(" kB"));

@@ -20,7 +20,6 @@ const ODD: usize = 2;
 const VALUE_BYTES: [usize; 7] = [0, 30, 100, 700, 3_000, 20_000, 200_000];
 const LEASE_TTL: Duration = Duration::from_secs(3);
 const BEAT: &[u8] = b"beat";
-const TEN_MINUTES: Duration = Duration::from_secs(600);
 
 struct Plan {
     /// The memory of each node.
@@ -92,8 +91,10 @@ fn ten_minutes_beside_the_third_release_c98() {
 }
 
 impl Plan {
+    /// A run of ten minutes, or of `PRESSURE_SECONDS`.
     fn of(mib: [u64; 3]) -> Plan {
-        Plan { mib, odd_program: raftkv().to_owned(), value_bytes: &VALUE_BYTES, time: TEN_MINUTES }
+        let seconds = std::env::var("PRESSURE_SECONDS").map_or(600, |text| text.parse().expect("a number of seconds"));
+        Plan { mib, odd_program: raftkv().to_owned(), value_bytes: &VALUE_BYTES, time: Duration::from_secs(seconds) }
     }
 
     fn has_old_member(&self) -> bool {
@@ -249,7 +250,8 @@ impl Run {
     fn check_refusal(&self) {
         self.client_sees_its_writes_on(STEADY);
         let (bytes, limit) = (ledger(&self.cluster, STEADY, &["keys", "reserve"]), self.plan.state_bytes());
-        assert!(bytes >= limit / 8 * 7, "a write was refused at {bytes} of {limit} bytes");
+        let status = || String::from_utf8_lossy(&self.cluster.cli(&["status"]).stdout).into_owned();
+        assert!(bytes >= limit / 8 * 7, "a write was refused at {bytes} of {limit} bytes\n{}", status());
     }
 
     fn client_sees_its_writes_on(&self, node: usize) {

@@ -30,7 +30,7 @@ mod heap;
 mod pages;
 #[cfg(not(feature = "global-memory"))]
 mod sync;
-#[cfg(not(feature = "global-memory"))]
+#[cfg_attr(feature = "global-memory", allow(dead_code, reason = "only the process's allocator maps memory then"))]
 mod system;
 
 #[cfg(not(feature = "global-memory"))]

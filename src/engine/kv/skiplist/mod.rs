@@ -238,7 +238,11 @@ impl Writer {
 
     /// Sets the bounds of the history, as of the entry at `revision`.
     pub(super) fn set_bounds(&mut self, revision: Index, bounds: Option<Bounds>) {
+        let before = self.log.size().memory;
         self.log.set_bounds(revision.0, bounds);
+        // The readers' limit is what the history has left free, so it rises by what the history gives up (C-97).
+        let compacted = sabotage!(CompactedChangesCountedTwice, before.saturating_sub(self.log.size().memory), 0);
+        self.held_memory_max = self.held_memory_max.saturating_add(compacted);
     }
 
     #[inline]

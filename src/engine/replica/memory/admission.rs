@@ -49,7 +49,7 @@ struct Removal {
     bytes: u64,
     /// What the entries that were in flight during the count can add.
     unseen: u64,
-    /// The last of those entries, unless this is the second count.
+    /// The last of those entries, unless there are none or this is the second count.
     recount_after: Option<Index>,
 }
 
@@ -67,9 +67,12 @@ impl Admission {
         self.charged += bytes as u64 * GROWTH_FACTOR;
     }
 
-    /// The memory that the history must give up for a removal that waits.
-    pub(super) fn planned_removal(&self) -> u64 {
-        self.removal.as_ref().filter(|removal| removal.ranges.is_empty()).map_or(0, |removal| removal.bytes)
+    /// The memory that the history must give up for a removal that waits. A removal that may yet be refused gets none.
+    pub(super) fn planned_removal(&self) -> Option<u64> {
+        let is_planned = |removal: &&Removal| {
+            removal.ranges.is_empty() && sabotage!(RefusedRemovalTrims, removal.recount_after.is_none(), true)
+        };
+        self.removal.as_ref().filter(is_planned).map(|removal| removal.bytes)
     }
 
     #[inline]
@@ -164,7 +167,7 @@ impl Replica {
         // Only the first delayed write has its count continued.
         let is_first = self.memory.admission.delayed.is_empty();
         let begun = self.memory.admission.removal.take_if(|removal| is_first && removal.body == *body);
-        let mut removal = begun.unwrap_or_else(|| Removal::new(body, in_flight, Some(last)));
+        let mut removal = begun.unwrap_or_else(|| Removal::new(body, in_flight, (in_flight > 0).then_some(last)));
         if removal.ranges.is_empty() && removal.bytes == 0 {
             return RemovalFit::Fits;
         } else if self.is_catching_up() {
@@ -195,7 +198,7 @@ impl Replica {
             return RemovalFit::Fits;
         }
         // The entries in flight may add keys, or remove some.
-        if let Some(index) = removal.recount_after.filter(|_| removal.unseen > 0) {
+        if let Some(index) = removal.recount_after {
             if self.store.applied() >= index {
                 *removal = Removal::new(&removal.body, 0, None);
             }

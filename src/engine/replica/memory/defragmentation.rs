@@ -21,6 +21,8 @@ pub(super) struct Defragmentation {
     pub(super) irreducible: u64,
     /// When `irreducible` is tested again.
     irreducible_until: Time,
+    /// Memory is short, and views have kept a cycle from freeing any. The next cycle begins when they hold nothing.
+    pub(super) awaits_views: bool,
     /// The time of the next step, or of the start of a cycle in the background.
     pub(super) due: Time,
     cycle: Option<Cycle>,
@@ -32,11 +34,13 @@ struct Cycle {
     mapped: u64,
     /// Memory has been short all along, so that no writes have changed what the cycle had to do.
     is_urgent: bool,
+    /// Views have held old versions meanwhile. The keys of those versions cannot be moved.
+    has_met_views: bool,
 }
 
 impl Default for Defragmentation {
     fn default() -> Self {
-        Self { irreducible: 0, irreducible_until: Time(0), due: Time::NEVER, cycle: None }
+        Self { irreducible: 0, irreducible_until: Time(0), awaits_views: false, due: Time::NEVER, cycle: None }
     }
 }
 
@@ -49,8 +53,10 @@ impl Defragmentation {
 impl Replica {
     /// Moves all keys and versions that are in sparse spans, however little that frees. For tests.
     pub fn defragment_now(&mut self, now: Time) {
-        if !self.store.is_defragmenting() && self.store.begin_defragmenting(u64::MAX, u64::MAX) {
-            self.memory.defragmentation.cycle = Some(Cycle { mapped: 0, is_urgent: false });
+        // A node takes no steps of a cycle while its cluster forms.
+        let may_begin = self.raft().is_some() && !self.store.is_defragmenting();
+        if may_begin && self.store.begin_defragmenting(u64::MAX, u64::MAX) {
+            self.memory.defragmentation.cycle = Some(Cycle { mapped: 0, is_urgent: false, has_met_views: false });
             self.memory.defragmentation.due = now;
         }
     }
@@ -67,7 +73,12 @@ impl Replica {
         let (is_short, tolerated) = (self.memory.is_short(), self.memory.tolerated_unused());
         let own = &mut self.memory.defragmentation;
         own.cycle = None;
-        // Views keep keys from being moved, so an earlier failure does not count for ever.
+        own.awaits_views = own.awaits_views && is_short && self.store.views().held_bytes > 0;
+        if own.awaits_views {
+            own.due = Time::NEVER;
+            return;
+        }
+        // Later writes change the spans, so an earlier failure does not count for ever.
         let irreducible = if now < own.irreducible_until { own.irreducible } else { 0 };
         let reducible = sabotage!(NeverDefragmented, used.unused - irreducible, 0);
         // What is about to be freed may empty whole spans by itself.
@@ -86,7 +97,7 @@ impl Replica {
         self.store.release_idle();
         let reducible = reducible.saturating_sub(mapped - self.store.mapped());
         let free = self.memory.hard_limit.saturating_sub(used.pages());
-        let cycle = Cycle { mapped, is_urgent };
+        let cycle = Cycle { mapped, is_urgent, has_met_views: false };
         if reducible >= SPAN_BYTES as u64 && self.store.begin_defragmenting(reducible, free) {
             self.memory.counts.defragmentations += 1;
             (self.memory.defragmentation.cycle, self.memory.defragmentation.due) = (Some(cycle), now);
@@ -99,6 +110,7 @@ impl Replica {
     fn continue_cycle(&mut self, now: Time, mut cycle: Cycle) {
         let is_short = self.memory.is_short();
         cycle.is_urgent &= is_short;
+        cycle.has_met_views |= sabotage!(ViewsCauseRefusals, self.store.views().held_bytes > 0, false);
         self.memory.defragmentation.cycle = Some(cycle);
         if now < self.memory.defragmentation.due {
             return;
@@ -122,7 +134,8 @@ impl Replica {
         let own = &mut self.memory.defragmentation;
         own.cycle = None;
         own.due = if is_futile { now + FUTILE_PAUSE } else { now };
-        if is_futile && cycle.is_urgent {
+        own.awaits_views = is_futile && cycle.is_urgent && cycle.has_met_views;
+        if is_futile && cycle.is_urgent && !cycle.has_met_views {
             (own.irreducible, own.irreducible_until) = (self.store.memory().unused, now + FUTILE_PAUSE);
         }
         self.take_stock();

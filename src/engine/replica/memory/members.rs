@@ -29,9 +29,12 @@ impl Reports {
     }
 
     /// The lowest limits of this node and the members. A member that cannot hold `fixed` bytes is left out, because refusing writes
-    /// would not save it.
+    /// would not save it. Its buffers do not count for this, because they may be large only for a moment.
     pub(super) fn smallest(&self, members: &[Member], own: MemoryReport, fixed: u64) -> MemoryReport {
-        let reports = self.of(members).map(|(_, report)| report).filter(|report| report.store >= fixed);
+        let can_hold = |report: &&MemoryReport| {
+            fixed <= sabotage!(BusyMemberIgnored, report.store.max(report.memory / 8 * 7), report.store)
+        };
+        let reports = self.of(members).map(|(_, report)| report).filter(can_hold);
         let smallest = reports.fold(own, |smallest, report| MemoryReport {
             memory: smallest.memory.min(report.memory),
             state: smallest.state.min(report.state),

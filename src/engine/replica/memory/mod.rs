@@ -34,6 +34,8 @@ use crate::time::{Span, Time};
 
 /// Other heaps count as another state only above this size. An empty list maps up to three spans.
 const OTHER_STATE_BYTES_MIN: u64 = 3 * SPAN_BYTES as u64;
+/// The least memory for the history, if the margin allows. It is more than the largest value.
+const HISTORY_BYTES_MIN: u64 = 2 << 20;
 /// While anything waits for memory, each millisecond has this many rounds of reclamation, which take a few milliseconds.
 const URGENT_ROUNDS: usize = 16;
 
@@ -58,6 +60,8 @@ pub(super) struct Memory {
     limit: u64,
     /// The store cannot take more than this.
     hard_limit: u64,
+    /// The history may take this much of the margin.
+    history_min: u64,
     /// What this node can hold.
     pub(super) own: MemoryReport,
     /// The limits that this node keeps to: its own, and on a leader also those of the other members.
@@ -73,7 +77,7 @@ pub(super) struct Memory {
 
 impl Memory {
     pub(super) fn new(now: Time, budgets: &Budgets) -> Memory {
-        let Budgets { memory, store, state, .. } = *budgets;
+        let Budgets { memory, store, margin, state, .. } = *budgets;
         let own = MemoryReport { memory, state, store, keys: keys_within(store), is_disk_short: false };
         Memory {
             process: None,
@@ -82,6 +86,7 @@ impl Memory {
             other_states: 0,
             limit: store,
             hard_limit: memory,
+            history_min: (margin / 4).min(HISTORY_BYTES_MIN),
             own,
             binding: own,
             reports: Reports::new(now),
@@ -104,7 +109,9 @@ impl Memory {
 
     /// The memory that is left for the history within `limits`, if a snapshot and readers get none.
     pub(super) fn free_for_history(&self, limits: &MemoryReport) -> u64 {
-        limits.store.saturating_sub(self.used.fixed() + self.admission.planned_removal())
+        let free = limits.store.saturating_sub(self.used.fixed());
+        // However large the buffers are, watchers that keep up need the last few changes (C-97).
+        self.admission.planned_removal().map_or(free.max(self.history_min), |bytes| free.saturating_sub(bytes))
     }
 
     /// The memory that the history may take within `limits`.
@@ -214,10 +221,11 @@ impl Replica {
         let view_bytes = spare.saturating_sub(for_snapshot);
         let for_views = self.store.views().held_bytes - for_snapshot;
         let held_bytes = view_bytes.saturating_sub(for_views).min(limits::HELD_HISTORY_BYTES_MAX);
+        let must_end_views = memory.defragmentation.awaits_views;
         self.store.limit_readers(ReaderLimits {
             held_bytes: sabotage!(ReadersHoldEverything, held_bytes, u64::MAX),
-            view_bytes,
-            is_snapshot_urgent: for_snapshot > spare / 2,
+            view_bytes: if must_end_views { 0 } else { view_bytes },
+            is_snapshot_urgent: must_end_views || for_snapshot > spare / 2,
         });
     }
 
@@ -227,6 +235,7 @@ impl Replica {
         let significant = (self.memory.limit - below_limit(self.memory.limit)) / 2;
         self.store.can_free()
             || self.store.is_defragmenting()
+            || self.memory.defragmentation.awaits_views
             || self.memory.other_states > 0
             || sabotage!(SnapshotFreesNothing, self.store.snapshot_held_bytes() > significant, false)
     }

@@ -14,6 +14,11 @@ const NO_SPACE: WriteResult = WriteResult::NotExecuted { reason: Reason::NoSpace
 
 /// A cluster with history, led by node 0, whose nodes' stores may take these many bytes.
 fn cluster(stores: &[u64]) -> Rig {
+    cluster_after(stores, |_| {})
+}
+
+/// The same, with something done before history is turned on, which raises the feature level.
+fn cluster_after(stores: &[u64], prepare: impl FnOnce(&mut Rig)) -> Rig {
     let mut rig = Rig::unformed_with(stores.len() as u32, |settings| {
         let store = stores[settings.id.0 as usize];
         settings.budgets =
@@ -22,6 +27,7 @@ fn cluster(stores: &[u64]) -> Rig {
     });
     rig.replicas.iter_mut().zip(stores).for_each(|(replica, store)| replica.set_state_bytes_max(store / 4 * 3));
     rig.lead();
+    prepare(&mut rig);
     assert!(is_done(rig.execute(&Command::History(HistoryAction::On))));
     rig
 }
@@ -147,6 +153,26 @@ fn a_range_that_is_too_large_is_refused_and_can_be_removed_in_parts_c95() {
     assert!(rig.replicas[0].store.keys() == 0 && rig.peaks[&0] <= 4 * MIB, "{}", rig.peaks[&0]);
 }
 
+/// The removal is counted a second time once the write before it is applied, and is refused only then.
+#[test]
+fn a_refused_removal_leaves_the_history_alone_c95() {
+    let mut rig = cluster(&[4 * MIB; 3]);
+    let keys = rig.fill_with_tiny_keys(Ttl::AsBefore);
+    rig.run_for(100);
+    let history = rig.replicas[0].store.history_size().memory;
+    rig.cut.extend([1, 2]);
+    let (from, to) = (key(0), key(keys));
+    let mut removal = transaction([Step::new(Action::RemoveRange { from: &from, to: &to })]);
+    rig.send(1, &Command::Remove { key: &from });
+    rig.send(2, &Command::Transaction(removal.transaction()));
+    rig.run_for(50);
+    rig.cut.clear();
+    rig.run_for(1_000);
+    let too_large = WriteResult::NotExecuted { reason: Reason::RemovalTooLarge, leader: None };
+    assert_eq!(rig.results().pop(), Some((2, too_large)));
+    assert!(rig.replicas[0].store.history_size().memory > history / 2, "C-95: the history is lost");
+}
+
 /// Small commands can create much more than their own size, so the limit on uncommitted bytes does not bound them.
 #[test]
 fn writes_in_flight_do_not_take_a_store_over_its_memory_c95() {
@@ -243,6 +269,31 @@ fn scattered_removals_cause_no_refusal_and_their_space_is_returned_c96() {
     assert!(rig.replicas[0].store.memory().unused <= 8 * MIB, "C-94, C-96: {:?}", rig.replicas[0].store.memory());
 }
 
+/// Every sparse span has an old version that the snapshot needs, so none can be emptied before the snapshot is finished.
+#[test]
+#[cfg_attr(any(miri, feature = "global-memory"), ignore = "needs many spans")]
+fn unused_space_that_a_snapshot_pins_causes_no_refusal_c96() {
+    let mut rig = cluster(&[24 * MIB]);
+    rig.execute(&Command::History(HistoryAction::Off));
+    let name = |number: u32| if number.is_multiple_of(10) { number } else { 10_000 + number };
+    (0..1_000).for_each(|number| assert!(is_done(rig.put(name(number), 15_000))));
+    assert!(is_done(rig.remove_range(10_000, u32::MAX)));
+    let (file, reader) = (rig.begin_snapshot(0), rig.replicas[0].store.reader());
+    (0..1_000).step_by(10).for_each(|number| assert!(is_done(rig.put(number, 0))));
+    let waiting = (0..30).find(|number| {
+        rig.send(1, &Command::Update { key: &key(20_000 + number), value: &vec![7; 500_000] });
+        rig.run_for(100);
+        !rig.results().pop().is_some_and(|(_, result)| is_done(result) || panic!("C-96: {result:?}"))
+    });
+    let waiting = waiting.expect("C-96: a write waits");
+    assert!(reader.is_snapshot_urgent(), "C-96: the snapshot takes its time");
+
+    rig.replicas[0].step(rig.now, Input::SnapshotTaken(Ok(file)));
+    rig.run_for(100);
+    assert!(rig.results().pop().is_some_and(|(_, result)| is_done(result)), "C-96: the write that waited is refused");
+    (waiting..30).for_each(|number| assert!(is_done(rig.put(20_000 + number, 500_000)), "C-96: refused"));
+}
+
 #[test]
 fn a_full_store_has_history_and_a_slow_reader_delays_no_write_c97() {
     let mut rig = cluster(&[MIB]);
@@ -250,17 +301,52 @@ fn a_full_store_has_history_and_a_slow_reader_delays_no_write_c97() {
     let mut reader = rig.replicas[0].store.reader();
     reader.hold_history(Some(rig.compacted(0)));
     for number in 0..keys {
-        let WriteResult::Done(_, revision) = rig.put(number, 2_500) else { panic!("C-97: the same size is refused") };
+        // A trim follows the last one only after this time, and the history takes the reader's memory meanwhile.
+        rig.run_for(limits::HISTORY_TRIM_MS);
+        let result = rig.put(number, 2_500);
+        let used = rig.replicas[0].store.memory();
+        let WriteResult::Done(_, revision) = result else {
+            panic!("C-97: the same size gets {result:?} with {used:?}")
+        };
         let held = reader.pin().history().unwrap().held_from(Index(0)).compacted();
-        assert!(number < 60 || rig.compacted(0).0 < revision.0 - 25 && held < rig.compacted(0), "C-97: key {number}");
+        let compacted = rig.compacted(0);
+        let has_history = compacted.0 < revision.0 - 25 && held < compacted;
+        assert!(number < 60 || has_history, "C-97: {held} is held and {compacted} compacted at {revision}: {used:?}");
     }
     let counts = rig.replicas[0].published.memory.counts();
     assert!(rig.peaks[&0] <= MIB && counts == MemoryCounts::default(), "C-97: {counts:?}");
 }
 
+/// The history has most of the free memory, and is then compacted at once.
+#[test]
+fn a_reader_keeps_the_history_of_a_full_store_across_a_compaction_c97() {
+    let mut rig = cluster(&[MIB]);
+    rig.fill(2_500);
+    let (mut reader, compacted) = (rig.replicas[0].store.reader(), rig.compacted(0));
+    reader.hold_history(Some(compacted));
+    (0..30).for_each(|number| assert!(is_done(rig.put(number, 2_500))));
+    rig.execute(&Command::History(HistoryAction::Compact(EVERYTHING)));
+    rig.run_for(100);
+    assert_eq!(reader.pin().history().unwrap().held_from(Index(0)).compacted(), compacted, "C-97");
+}
+
+#[test]
+fn large_buffers_of_a_member_stop_growth_but_neither_updates_nor_watches_c98() {
+    let mut rig = cluster(&[64 * MIB, 64 * MIB, 16 * MIB]);
+    (0..100).for_each(|number| assert!(is_done(rig.put(number, 100_000))));
+    let states = rig.replicas[2].store.mapped();
+    rig.replicas[2].set_process_memory(ProcessMemory { outside_states: 4 * MIB as i64, states });
+    rig.run_for(100);
+    let (limits, used) = (rig.replicas[2].memory.own, rig.replicas[2].store.memory());
+    assert!(limits.store < used.fixed(), "{limits:?} for {used:?}");
+    assert_eq!(rig.put(100, 100_000), NO_SPACE, "C-98: the leader outgrows a member");
+    let WriteResult::Done(_, revision) = rig.put(0, 100_000) else { panic!("an update of the same size is refused") };
+    rig.run_for(100);
+    assert!(rig.compacted(2) < revision);
+}
+
 /// A cluster whose size limit for history is 64 KiB, with 1 MB of young history.
-fn with_young_history(stores: &[u64], prepare: impl FnOnce(&mut Rig)) -> Rig {
-    let mut rig = cluster(stores);
+fn with_young_history(mut rig: Rig, prepare: impl FnOnce(&mut Rig)) -> Rig {
     rig.replicas[0].set_history_bytes_max(64 << 10);
     rig.replicas[0].set_history_min_age(Span::secs(20));
     prepare(&mut rig);
@@ -272,7 +358,7 @@ fn with_young_history(stores: &[u64], prepare: impl FnOnce(&mut Rig)) -> Rig {
 #[test]
 fn young_history_stays_while_memory_is_free_c98() {
     let history = |rig: &Rig| rig.replicas[0].store.history_size().bytes;
-    let mut rig = with_young_history(&[8 * MIB; 3], |_| {});
+    let mut rig = with_young_history(cluster(&[8 * MIB; 3]), |_| {});
     rig.run_for(18_000);
     assert!(history(&rig) > 1_000_000, "C-98: young history is lost");
     rig.run_for(4_000);
@@ -280,17 +366,17 @@ fn young_history_stays_while_memory_is_free_c98() {
 
     let short_disk =
         |rig: &mut Rig| rig.replicas[2].step(rig.now, Input::Capacity(protocol::message::Capacity::NoGrowth));
-    assert!(history(&with_young_history(&[8 * MIB; 3], short_disk)) <= 64 << 10);
+    assert!(history(&with_young_history(cluster(&[8 * MIB; 3]), short_disk)) <= 64 << 10);
     let older_version = |rig: &mut Rig| {
         let hello = Hello { feature_level: 6, ..rig.replicas[2].hello() };
         rig.replicas[0].step(rig.now, Input::Connected(hello));
     };
-    assert!(history(&with_young_history(&[8 * MIB; 3], older_version)) <= 64 << 10);
+    assert!(history(&with_young_history(cluster_after(&[8 * MIB; 3], older_version), |_| {})) <= 64 << 10);
 }
 
 #[test]
 fn the_leader_keeps_within_a_small_member_that_is_down_c98() {
-    let mut rig = with_young_history(&[8 * MIB, 8 * MIB, MIB / 2], |rig| {
+    let mut rig = with_young_history(cluster(&[8 * MIB, 8 * MIB, MIB / 2]), |rig| {
         rig.cut.insert(2);
         rig.replicas[0].step(rig.now, Input::Disconnected(NodeId(2)));
     });
@@ -337,7 +423,7 @@ fn a_follower_whose_history_does_not_fit_sheds_it_and_catches_up_c99() {
 }
 
 #[test]
-#[should_panic(expected = "in its 1 MiB of memory: start it with at least 64 MiB more")]
+#[should_panic(expected = "in its 1 MiB of memory: start it with at least 48 MiB more")]
 fn a_node_whose_keys_do_not_fit_names_what_it_needs_c99() {
     let mut rig = with_a_small_member_behind();
     (0..200).for_each(|number| assert!(is_done(rig.put(number, 10_000))));
@@ -394,15 +480,20 @@ fn sabotage_of_the_memory_rules_is_noticed() {
     };
     check(a_lease_that_fills_the_store_expires_within_its_memory_c95, &[(NoReserveForExpiry, "C-95")]);
     check(a_range_that_is_too_large_is_refused_and_can_be_removed_in_parts_c95, &[(RemovalNotCounted, "C-95")]);
+    check(a_refused_removal_leaves_the_history_alone_c95, &[(RefusedRemovalTrims, "C-95")]);
     let with_snapshot = writes_wait_for_a_snapshot_while_removals_and_renewals_go_on_c21;
     check(with_snapshot, &[(SnapshotFreesNothing, "C-21"), (OldVersionsAreKeys, "C-21")]);
     check(with_snapshot, &[(WritesNeverWait, "C-95"), (RemovalsWait, "C-95"), (RemovalPassesItsConnection, "C-95")]);
     if !cfg!(feature = "global-memory") {
         let scattered = scattered_removals_cause_no_refusal_and_their_space_is_returned_c96;
         check(scattered, &[(NeverDefragmented, "C-96"), (UnusedSpaceNotCounted, "C-94")]);
+        check(unused_space_that_a_snapshot_pins_causes_no_refusal_c96, &[(ViewsCauseRefusals, "C-96")]);
     }
     let slow_reader = a_full_store_has_history_and_a_slow_reader_delays_no_write_c97;
     check(slow_reader, &[(NoFloorForHistory, "C-97"), (ReadersHoldEverything, "C-97")]);
+    let across = a_reader_keeps_the_history_of_a_full_store_across_a_compaction_c97;
+    check(across, &[(CompactedChangesCountedTwice, "C-97")]);
+    check(large_buffers_of_a_member_stop_growth_but_neither_updates_nor_watches_c98, &[(BusyMemberIgnored, "C-98")]);
     check(young_history_stays_while_memory_is_free_c98, &[(YoungHistoryTrimmed, "C-98")]);
     check(the_leader_keeps_within_a_small_member_that_is_down_c98, &[(MembersMemoryIgnored, "C-98")]);
     let sheds = a_follower_whose_history_does_not_fit_sheds_it_and_catches_up_c99;

@@ -10,7 +10,7 @@ use protocol::Index;
 use super::keys::{KeyRange, Span, StoredKey};
 use super::past_revision;
 use crate::etcd::call::context::{Context, Halt};
-use crate::etcd::limits::{COLLECTED_BYTES_MAX, VISITS_PER_STEP};
+use crate::etcd::limits::VISITS_PER_STEP;
 use crate::etcd::messages::{DeleteRangeResponse, PutResponse, RangeRequest, RangeResponse, SortOrder, SortTarget};
 use crate::etcd::status::Status;
 use crate::etcd::wire::table::View;
@@ -213,6 +213,7 @@ impl Listing {
 
     /// Counts the keys and their size. Yields until that is done.
     pub fn measure(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
+        let sorted_bytes_max = context.shared.collected_bytes_max();
         while self.stage != Stage::Measured {
             let allowance = context.allowance()?;
             let Some((span, revision)) = self.parts.get(self.position.0).cloned() else {
@@ -226,7 +227,10 @@ impl Listing {
             let mut is_page_full = false;
             while let Some((Item { key, versioned }, ends)) = range.next_with_expiry() {
                 is_page_full =
-                    !self.add(StoredKey { key, found: Found { versioned, ends } }, revision)? && was_measuring;
+                    !self.add(StoredKey { key, found: Found { versioned, ends } }, revision) && was_measuring;
+                if self.sorted_bytes > sorted_bytes_max {
+                    return Err(Status::SORT_TOO_LARGE.into());
+                }
                 if is_page_full {
                     self.count_rest(key, context);
                     break;
@@ -244,30 +248,24 @@ impl Listing {
 
     /// Takes the next key of the walk. Returns false if the page was full before it.
     #[inline]
-    fn add(&mut self, stored: StoredKey<'_>, revision: Index) -> Result<bool, Status> {
+    fn add(&mut self, stored: StoredKey<'_>, revision: Index) -> bool {
         self.count += 1;
         if self.stage != Stage::Measuring || !self.options.lists(&stored.found) || self.count > self.options.candidates
         {
-            return Ok(true);
+            return true;
         }
         self.matches += 1;
         let mut encoded_len = 0;
         self.listed.write(&stored.without_value(self.options.keys_only), &mut encoded_len);
         match self.options.order {
-            Some(order) => self.sort(order, stored, revision, encoded_len)?,
-            None if self.has_more() => return Ok(false),
+            Some(order) => self.sort(order, stored, revision, encoded_len),
+            None if self.has_more() => return false,
             None => self.bytes += encoded_len,
         }
-        Ok(true)
+        true
     }
 
-    fn sort(
-        &mut self,
-        order: Order,
-        StoredKey { key, found }: StoredKey<'_>,
-        revision: Index,
-        encoded_len: usize,
-    ) -> Result<(), Status> {
+    fn sort(&mut self, order: Order, StoredKey { key, found }: StoredKey<'_>, revision: Index, encoded_len: usize) {
         let (number, bytes) = match order.by {
             SortTarget::Key => (0, key),
             SortTarget::Value => (0, found.versioned.value),
@@ -281,7 +279,7 @@ impl Listing {
             Rank::Ascending(number, bytes.to_vec())
         };
         if self.has_more() && self.sorted.last().is_some_and(|last| last.rank <= rank) {
-            return Ok(());
+            return;
         }
         let ranked = Ranked { rank, key: key.to_vec(), revision, encoded_len };
         (self.bytes, self.sorted_bytes) = (self.bytes + encoded_len, self.sorted_bytes + ranked.held());
@@ -289,7 +287,6 @@ impl Listing {
         if let Some(last) = self.has_more().then(|| self.sorted.pop_last()).flatten() {
             (self.bytes, self.sorted_bytes) = (self.bytes - last.encoded_len, self.sorted_bytes - last.held());
         }
-        (self.sorted_bytes <= COLLECTED_BYTES_MAX).then_some(()).ok_or(Status::SORT_TOO_LARGE)
     }
 
     /// Chooses how to count the range once its page is full. `key` is the first key after the page, and is already counted.

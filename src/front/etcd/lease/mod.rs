@@ -12,7 +12,6 @@ use crate::etcd::call::context::{Context, Halt, Operation};
 use crate::etcd::call::reply::Reply;
 use crate::etcd::call::work::{Task, Work};
 use crate::etcd::kv::keys::KeyRange;
-use crate::etcd::limits::COLLECTED_BYTES_MAX;
 use crate::etcd::messages::{
     HeaderResponse, LeaseGrantRequest, LeaseId, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
@@ -87,7 +86,7 @@ pub fn time_to_live(context: &mut Context<'_>, request: &[u8], work: &mut Work, 
             LeaseTimeToLiveResponse::write(keys).keys(key);
         }
         match found.keys.last() {
-            _ if keys.len() > COLLECTED_BYTES_MAX => return Err(Status::TOO_MANY_LEASE_KEYS.into()),
+            _ if keys.len() > context.shared.collected_bytes_max() => return Err(Status::TOO_MANY_LEASE_KEYS.into()),
             Some(last) if found.keys.len() == engine::limits::LEASES_PER_PAGE => {
                 *from = [last, &[0][..]].concat().into()
             }

@@ -49,6 +49,23 @@ fn large_requests_beyond_the_budget_wait_their_turn_c90() {
     assert_eq!(statuses(exchange(&mut server, socket, &mut connection)), vec![(0, String::new()); 48]);
 }
 
+/// The nodes of these tests have the smallest budget, that of a node with 128 MiB.
+#[test]
+fn a_sorted_range_takes_only_a_share_of_the_memory_c94() {
+    let mut client = Player::new(Raftkv::new());
+    for number in 0..16 {
+        client
+            .server
+            .cluster
+            .execute(&Command::Update { key: &[b'k', b'a' + number], value: &vec![number; 1_000_000] });
+    }
+    let sorted = "KV/Range key=\"k\" range_end=\"l\" keys_only=true sort_order=DESCEND sort_target=VALUE";
+    let refusal = client.play(sorted).concat();
+    assert!(refusal.contains("too many keys to sort"), "{refusal}");
+    let page = client.play(&format!("{sorted} limit=1")).concat();
+    assert!(page.contains("kp"), "{page}");
+}
+
 #[test]
 fn a_sender_that_stalls_on_its_reservation_makes_way_c90() {
     let mut server = Raftkv::new();

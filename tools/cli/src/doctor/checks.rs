@@ -164,7 +164,7 @@ fn memory(machine: &Machine, node: Option<&Fitness>) -> Check {
             format!("the limit is {}", bytes(limit)),
             "a node needs 128 MiB or more",
         ),
-        (Some(limit), Some(Fitness { state_bytes_max, keys_bytes_max: None, .. })) if *state_bytes_max >= limit => {
+        (Some(limit), Some(Fitness { state_bytes_max, .. })) if *state_bytes_max >= limit => {
             let text = format!(
                 "state-bytes-max is {}, but the process may use only {}",
                 bytes(*state_bytes_max),
@@ -173,7 +173,7 @@ fn memory(machine: &Machine, node: Option<&Fitness>) -> Check {
             check(
                 Severity::Problem,
                 text,
-                "the node would be killed before it refuses writes: remove that setting, or lower it",
+                "the store is full sooner, and version 0.3.0 would be killed: remove that setting, or lower it",
             )
         }
         (Some(limit), Some(node)) => {
