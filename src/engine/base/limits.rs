@@ -129,7 +129,7 @@ pub const LEASE_MS: std::ops::RangeInclusive<u64> = 2_000..=24 * 3_600_000;
 pub const KEYS_PER_LEASE_MAX: usize = 1024;
 /// Maximum number of named leases at a feature level (C-87). They do not count towards [`SESSIONS_MAX`].
 pub const fn named_leases_max(level: u32) -> usize {
-    if level < protocol::configuration::RECORDED_LEVEL {
+    if level < 7 {
         return 256 * 1024;
     }
     2 * 1024 * 1024

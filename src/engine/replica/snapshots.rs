@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use protocol::configuration::RECORDED_LEVEL;
 use protocol::reply::Reason;
 use protocol::request::ViewId;
 use protocol::roster::Membership;
@@ -80,9 +79,7 @@ impl Snapshots {
     pub(super) fn size(&self, store: &Store) -> StateSize {
         let snapshot = self.newest.map_or(Index(0), |newest| newest.position.id.index);
         let history = store.history_size();
-        // From this level on, a change has only its key and its numbers in common with the keys.
-        let repeated_max = if store.level() >= RECORDED_LEVEL { history.changes * 128 } else { u64::MAX };
-        let repeated = history.bytes.saturating_sub(history.memory).min(repeated_max);
+        let repeated = history.bytes.saturating_sub(history.memory);
         StateSize { bytes: store.bytes(), repeated, snapshot, log_bytes: self.replay.bytes }
     }
 

@@ -17,6 +17,7 @@ use crate::disk::Disk;
 use crate::kv::sessions::Origin;
 use crate::kv::snapshot::Header;
 use crate::kv::{Bounds, Features, Item, Store, Users, Versioned};
+use crate::limits::named_leases_max;
 
 /// The log time of such a backup, which is the start of 2026. It is fixed because every node must write the same file.
 const LOG_TIME: LogTime = LogTime(1_767_225_600_000);
@@ -52,7 +53,11 @@ impl ForeignState {
 
     /// Writes the backup, which has history on. Each lease starts with its whole time to live.
     pub fn write(&self, disk: &Disk, path: &Path) -> Result<Summary, SnapshotError> {
+        let fits_history_level = self.users.are_initial() && self.leases.len() <= named_leases_max(HISTORY_LEVEL);
+        let level = if fits_history_level { HISTORY_LEVEL } else { ROLES_LEVEL };
+        assert!(self.leases.len() <= named_leases_max(level), "the reader of the other store bounds the leases");
         let (mut store, mut ids) = (Store::new(), BTreeMap::new());
+        store.reach_level(Index(1), level);
         for (id, (&name, &ttl_ms)) in (1..).zip(&self.leases) {
             store.execute(
                 Index(id),
@@ -65,8 +70,6 @@ impl ForeignState {
         let (cluster, index) = (ClusterId(1), self.revision.max(store.applied()));
         let (node, incarnation, [client_address, peer_address]) =
             (NodeId(0), Incarnation(1), ["-:1", "-:2"].map(str::to_owned));
-        let fits_history_level =
-            self.users.are_initial() && self.leases.len() <= crate::limits::named_leases_max(HISTORY_LEVEL);
         let header = Header {
             node,
             incarnation,
@@ -83,7 +86,7 @@ impl ForeignState {
             configuration: None,
             features: Features {
                 has_expiry: true,
-                level: if fits_history_level { HISTORY_LEVEL } else { ROLES_LEVEL },
+                level,
                 history: Some(Bounds::default().restarted_at(index, LOG_TIME)),
             },
             users: self.users.clone(),
@@ -95,7 +98,8 @@ impl ForeignState {
                 (Item { key, versioned: Versioned { value, revision, create_revision, version } }, expiry)
             },
         ))?;
-        writer.sessions(store.capture_sessions().iter().map(|session| &**session))?;
+        writer
+            .sessions(store.capture_sessions().iter().map(|session| &**session).filter(|session| session.is_lease()))?;
         writer.finish()
     }
 }

@@ -92,7 +92,7 @@ impl SnapshotLoader {
         while state.bytes() <= memory_max {
             match self.0.next()? {
                 Piece::End(_) => return state.finish().map(Some).map_err(|reason| self.0.damaged(reason)),
-                piece => state.add(piece),
+                piece => state.add(piece, memory_max),
             }
         }
         Ok(None)
@@ -111,8 +111,8 @@ impl SnapshotLoader {
 }
 
 impl PartialState {
-    /// Adds the next piece that a decoder has returned.
-    pub(super) fn add(&mut self, piece: Piece<'_>) {
+    /// Adds the next piece that a decoder has returned. A state that then takes more than `memory_max` may be incomplete.
+    pub(super) fn add(&mut self, piece: Piece<'_>, memory_max: u64) {
         match piece {
             Piece::Part | Piece::End(_) => {}
             Piece::Header(header) => {
@@ -125,7 +125,15 @@ impl PartialState {
                 self.header = Some(header);
             }
             Piece::Stamps(records) => records.into_iter().for_each(|record| self.stamps.add(record)),
-            Piece::Changes(changes) => changes.for_each(|change| self.builder.push_change(&change)),
+            Piece::Changes(changes) => {
+                for change in changes {
+                    self.builder.push_change(&change);
+                    // An omitted value takes memory but no space in the block, so one block can stand for hundreds of MiB.
+                    if change.omitted.is_some() && self.bytes() > memory_max {
+                        break;
+                    }
+                }
+            }
             Piece::Items(items) => {
                 for (item, ends) in items {
                     self.builder.push_with_expiry(&item, ends).expect("the decoder has compared the keys");

@@ -59,7 +59,7 @@ struct Loading {
 impl Loading {
     fn add(&mut self, piece: Piece<'_>) {
         let Some(state) = &mut self.state else { return };
-        state.add(piece);
+        state.add(piece, self.bytes_max);
         self.state.take_if(|state| state.keys() > self.keys_max || state.bytes() > self.bytes_max);
     }
 }

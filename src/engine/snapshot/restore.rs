@@ -106,7 +106,7 @@ impl Backup {
                     if let Piece::Items(items) = &piece {
                         on_keys(items.clone().count());
                     }
-                    state.add(piece);
+                    state.add(piece, u64::MAX);
                     return Ok(());
                 }
                 Part::Entry(entry) => entry,

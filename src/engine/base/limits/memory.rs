@@ -282,7 +282,7 @@ mod tests {
             [budgets.connections, budgets.watches].map(|limit| limit * usize::from(io_threads) / 1000)
         };
         assert_eq!([limits(1, 1), limits(1, 4)], [[16, 65], [65, 262]]);
-        assert_eq!([limits(64, 1), limits(64, 4)], [[104, 1048]; 2]);
+        assert_eq!([limits(64, 1), limits(64, 4)], [[99, 1048]; 2]);
     }
 
     const USUAL: Shape = Shape {

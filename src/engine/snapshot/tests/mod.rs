@@ -187,7 +187,7 @@ fn a_snapshot_that_is_too_large_loads_without_its_history_or_names_what_it_needs
     let load = |store| rig.open().expect("it opens").within(within(store)).load_newest(Some(CLUSTER));
     let [whole, mut shed] =
         [9 << 20, 4 << 20].map(|store| Store::restore(load(store).expect("it fits").expect("one").1));
-    let error = load(1 << 20).err().expect("the keys do not fit");
+    let error = load(900 << 10).err().expect("the keys do not fit");
     assert!(error.to_string().contains("in its 16 MiB of memory: start it with at least 48 MiB more"), "{error}");
     assert_eq!((error.exit_code(), names(&rig.disk).len()), (crate::exit::REFUSED, 1));
 
@@ -197,6 +197,35 @@ fn a_snapshot_that_is_too_large_loads_without_its_history_or_names_what_it_needs
         store.execute(store.applied().next(), Default::default(), &trim);
     }
     assert_eq!((shed.has_shed_history(), shed.digest()), (false, rig.store.digest()));
+}
+
+#[test]
+fn omitted_values_do_not_take_a_load_far_beyond_its_memory_c99() {
+    let mut rig = Rig::new();
+    rig.store.reach_level(Index(1), protocol::configuration::RECORDED_LEVEL);
+    rig.write(Command::History(protocol::history::HistoryAction::On));
+    rig.fill(100, 200_000);
+    let mut snapshots = rig.open().expect("an empty directory");
+    rig.take(&mut snapshots).expect("the disk works");
+    let mut reader = reader::SnapshotReader::open(&Disk::virtual_(rig.disk.clone()), dir().join(&names(&rig.disk)[0]))
+        .expect("it opens");
+    let mut state = loader::PartialState::default();
+    while state.bytes() <= 4 << 20 {
+        state.add(reader.next().expect("it is whole"), 4 << 20);
+    }
+    assert!(state.bytes() < 7 << 20, "{} bytes", state.bytes());
+}
+
+#[test]
+fn a_foreign_state_keeps_more_leases_than_level_6_allows() {
+    let leases = crate::limits::named_leases_max(protocol::history::HISTORY_LEVEL) as u64 + 1;
+    let state = ForeignState { leases: (1..=leases).map(|name| (name, 60_000)).collect(), ..ForeignState::default() };
+    let rig = Rig::new();
+    rig.open().expect("an empty directory");
+    assert_eq!(
+        state.write(&Disk::virtual_(rig.disk.clone()), &dir().join("backup")).expect("the disk works").sessions,
+        leases
+    );
 }
 
 /// An empty store has a valid snapshot too.
