@@ -348,8 +348,10 @@ impl Watches {
 
     /// Tells a watch of revisions that is about to end how far it has come.
     pub(super) fn send_position(&self, id: WatchId, respond: Respond<'_>) {
-        if !self.of_events.contains(&id) {
-            self.send_progress(id, respond);
+        let Some(watch) = self.watches.get(&id).filter(|watch| watch.range.revisions_only) else { return };
+        match watch.stage {
+            Stage::Live { hit: None } => self.send_progress(id, respond),
+            _ => EventBatch::default().send(id, Part::Changes, watch.delivered.revision, respond),
         }
     }
 

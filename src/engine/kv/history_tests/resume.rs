@@ -28,8 +28,9 @@ fn a_walk_leaps_over_the_changes_of_other_keys_and_misses_none_of_its_own_c88() 
     let mut reader = store.reader();
     let pinned = reader.pin();
     let history = pinned.history().unwrap();
+    // A walk looks at 64 changes before it leaps, and never leaps out of a transaction.
     let ranges: [([&[u8]; 2], usize); 4] =
-        [([b"w", b""], 1_000), ([b"w1", b"w1\0"], 1_000), ([b"x", b"y"], 70), ([b"\0\0\x01", b""], usize::MAX)];
+        [([b"w", b""], 1_000), ([b"w1", b"w1\0"], 1_000), ([b"x", b"y"], 64 + 101), ([b"\0\0\x01", b""], usize::MAX)];
     for (range @ [from, to], visits_max) in ranges {
         for (after, up_to) in [(1, 6_004), (1, 4_002), (1_990, 6_003), (2_002, 6_004)] {
             let (after, up_to) = (Index(after), Index(up_to));

@@ -190,6 +190,25 @@ fn a_slow_client_resumes_at_its_position_c47() {
     assert_eq!(rig.delivered(1), changes(4, &["d"]));
 }
 
+#[test]
+fn a_postponed_watch_of_revisions_reports_how_long_it_was_quiet_c88() {
+    let mut rig = Rig::new();
+    let range = WatchedRange::new(&Watch { from: b"w", ..Watch::default() }, false);
+    let range = WatchedRange { revisions_only: true, ..range };
+    rig.watches.begin(id(1), Identity::NONE, range, Start::Now, [Index(0), Index(u64::MAX)]);
+    rig.watches.take_recent(rig.recent.clone(), &mut Vec::new());
+    rig.send(1);
+    rig.write(&["a", "b"]);
+    assert_eq!(rig.write(&["w"]), [id(1)]);
+    rig.watches.postpone(id(1));
+    let mut reported = None;
+    rig.watches.send_position(id(1), &mut |_, response| {
+        let Response::Events(events) = response else { panic!("not events") };
+        reported = Some(events.revision);
+    });
+    assert_eq!(reported, Some(Index(2)));
+}
+
 /// Keys change while a range of many pages is being sent.
 #[test]
 fn changes_during_a_range_read_are_sent_between_pages_c46() {

@@ -63,7 +63,9 @@ impl Reply {
             if *at > self.taken[0] {
                 return Ok(&self.bytes[self.taken[0]..*at]);
             }
-            context.allowance()?;
+            if list.is_scan() {
+                context.allowance()?;
+            }
             self.piece.clear();
             self.taken[1] = 0;
             list.write(context, &mut self.piece)?;
@@ -96,6 +98,13 @@ impl List {
         match self {
             List::Keys(listing) => listing.bytes,
             List::Events(events) => events.bytes,
+        }
+    }
+
+    fn is_scan(&self) -> bool {
+        match self {
+            List::Keys(_) => true,
+            List::Events(events) => events.is_scan(),
         }
     }
 

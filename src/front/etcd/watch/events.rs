@@ -90,6 +90,11 @@ impl Events {
         }
     }
 
+    /// Whether the next piece takes its turn with scans. The first piece of a live revision does not, however large its event is.
+    pub fn is_scan(&self) -> bool {
+        !self.is_live || self.next.is_inside_revision()
+    }
+
     /// Appends the next piece of the measured events.
     pub fn write(&mut self, context: &mut Context<'_>, out: &mut Vec<u8>) -> Result<(), Halt> {
         let (start, mut visited) = (out.len(), 0);
