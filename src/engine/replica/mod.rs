@@ -423,7 +423,7 @@ impl Replica {
     /// The latest time at which the caller must deliver [`Input::Tick`].
     pub fn next_deadline(&self) -> Time {
         let raft = match &self.phase {
-            Phase::Member(raft) => raft.next_deadline(),
+            Phase::Member(raft) => raft.next_deadline().min(self.memory.next_deadline()),
             Phase::Forming => Time::NEVER,
         };
         let others = [
@@ -436,7 +436,6 @@ impl Replica {
             self.views.next_deadline(),
             self.snapshots.next_deadline(),
             self.reclaim.next_deadline(),
-            self.memory.next_deadline(),
             self.expiry.next,
             self.trimming.next,
             self.lease_renewals.due,

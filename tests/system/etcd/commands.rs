@@ -117,8 +117,9 @@ fn a_command_at_another_port_is_sent_to_the_client_port() {
     let redis = format!("127.0.0.1:{}", cluster.ports.redis(0));
     cluster.set_flags(&["--listen-redis", &redis]);
     super::start_all(&mut cluster);
-    for port in [cluster.ports.etcd(0), redis, cluster.ports.admin(0), cluster.ports.peer(0)] {
+    for port in [redis, cluster.ports.admin(0), cluster.ports.peer(0)] {
         let refusal = String::from_utf8(cluster.cli_at(&port, &["status"]).stderr).expect("UTF-8");
         assert!(refusal.contains("need the client port"), "{port}: {refusal}");
     }
+    assert!(cluster.cli_at(&cluster.ports.etcd(0), &["update", "k", "v"]).status.success(), "the etcd port answers");
 }

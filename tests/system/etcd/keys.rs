@@ -131,7 +131,7 @@ fn the_gateway_explains_bad_requests_and_refuses_web_pages() {
         ("POST /v3/kv/put", "Host: example.com\r\n", r#"{"key":"YQ=="}"#, 403, "etcd-allowed-hosts"),
         ("GET /version", "Host: Proxy.example:80\r\n", "", 200, "etcdserver"),
         ("GET /v3/kv/put", "", r#"{"key":"YQ=="}"#, 501, "POST"),
-        ("POST /v3/auth/user/add", "", "{}", 501, "`raftkv user`"),
+        ("POST /v3/auth/user/add", "", "{}", 400, "user name is empty"),
         ("POST /v2/keys", "", "", 404, "/v3/"),
     ] {
         let response = etcd.raw(line, headers, body);

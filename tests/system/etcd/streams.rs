@@ -1,7 +1,7 @@
 //! Watches, and replies that are larger than a client's window.
 
 use serde_json::{json, Value};
-use support::grpc::{self, DATA, GOAWAY, HEADERS, RST_STREAM};
+use support::grpc::{self, DATA, GOAWAY, HEADERS};
 
 use super::clients::Grpc;
 use super::{b64, int, pairs, revision, start, text, Gateway, LONG};
@@ -150,7 +150,7 @@ fn a_stream_that_is_not_read_holds_up_no_other_c91() {
     grpc.call(5, "/etcdserverpb.KV/DeleteRange", &[(1, b"k"), (2, b"l")]);
     assert!(grpc.finish(5, &mut received).is_ok());
 
-    // The first listing still shows its own revision. The second loses that revision to a compaction.
+    // Both listings still show their own revision, the second even after a compaction (C-97).
     grpc.grant(1, 1 << 24);
     assert!(grpc.finish(1, &mut received).is_ok());
     let length = u32::from_be_bytes(received[1][1..5].try_into().expect("a prefix")) as usize;
@@ -158,8 +158,8 @@ fn a_stream_that_is_not_read_holds_up_no_other_c91() {
     let last = etcd.put("x", "");
     etcd.call("kv/compaction", json!({ "revision": last }));
     grpc.grant(3, 1 << 24);
-    assert_eq!(grpc.finish(3, &mut received).kind, RST_STREAM);
-    assert!(received[3].len() < 400_000, "the server had buffered {} bytes", received[3].len());
+    assert!(grpc.finish(3, &mut received).is_ok());
+    assert!(received[3] == received[1]);
 }
 
 #[test]

@@ -74,7 +74,7 @@ fn watches_and_replies_that_are_behind_outlast_a_compaction_c97() {
     assert_eq!(list.read(&mut server, 2).iter().map(first_byte).collect::<Vec<_>>(), [1; 3]);
     assert_eq!(removal.read(&mut server, 3).iter().map(first_byte).collect::<Vec<_>>(), [2; 3]);
     let previous = watch.read(&mut server, 11).into_iter().map(|event| first_byte(&event.nested(3)));
-    assert_eq!(previous.collect::<Vec<_>>(), [1, 1, 1, 2, 2, 2]);
+    assert_eq!(previous.collect::<Vec<_>>(), [1, 1, 1, 2, 2, 2], "C-97");
     assert_eq!(held_bytes(&mut server), 0, "a watch with nothing to send holds nothing");
 }
 
