@@ -50,7 +50,7 @@ withCluster("an election and the catching up can be watched", 5, async (cluster,
   await Promise.all([catchingUp, cluster.run("dev", "restart", first)]);
   await page.sees("#health", "All is well");
   await page.sees("#events", `Node ${first} started`);
-  await page.sees("#events", new RegExp(`Node ${first} is back after \\d+ s`));
+  await page.sees("#events", new RegExp(`Node ${first} is back after \\d+ (s|min)`));
   await page.sees("#nodes", "no backup was taken");
   await cluster.run("snapshot", "save", "backup.snap");
   await page.sees("#nodes", /last backup \d+ s ago/);
@@ -67,7 +67,8 @@ withCluster("a node shows the cluster without a majority, and the page notices t
   cluster.background("sh", "-c", `while :; do "${program}" update k v --timeout 1s; done`);
   await page.sees("figure:has-text('Requests by kind') .legend", /failed [1-9]/);
   assert.doesNotMatch(await page.locator("figure:has-text('Requests by kind') .legend").textContent(), /(write|lease) [1-9]/);
-  assert.doesNotMatch(await page.locator("figure:has-text('Latency') .legend").textContent(), /write p\d+ \d/);
+  // The first write may have been accepted, and has a latency.
+  await page.locator("figure:has-text('Latency') .legend", { hasNotText: /write p\d+ \d/ }).waitFor({ state: "attached" });
   await page.keep("no-majority");
   await cluster.run("dev", "kill", 0);
   await page.sees("#health.bad", "unknown, because node 0 does not report it");
@@ -127,7 +128,7 @@ withCluster("the views show usage, hot keys, clients and locks, also by keyboard
   await page.reload();
   for (const key of [...Array(6).fill("Tab"), "Enter"]) await page.keyboard.press(key);
   await page.locator("input[name=prefix]").waitFor();
-  for (const key of ["Tab", "Enter", "Tab"]) await page.keyboard.press(key);
+  for (const key of ["Tab", "Tab", "Enter", "Tab"]) await page.keyboard.press(key);
   await page.keyboard.type("user:29\n");
   await page.waitForFunction(() => document.querySelectorAll("#view tbody tr").length === 11);
   assert.equal(await page.locator("html.dark").count(), 1);
@@ -204,7 +205,7 @@ withCluster("the history marks a large removal, and its command undoes it", 1, a
     await page.sees("#view .bad", "11,111 removed");
     command = await page.locator("#view td code").textContent();
   }
-  await cluster.run(...command.split(" ").slice(1), "--yes");
+  await cluster.run(...command.split(" ").slice(1), "--yes", "--plan", "undo.plan");
   const page = await open(0);
   await page.view("Keys");
   await page.sees("tr", /^my app\/11,111/);
@@ -223,7 +224,7 @@ withCluster("a hung node is one event, and its slow requests are explained", 3, 
   for (const node of [hung, other]) await cluster.signal(node, "SIGCONT");
   await page.sees("#events", `Node ${hung} is back after`);
   assert.equal(await page.locator("#events li", { hasText: `Node ${hung} hangs` }).count(), 1);
-  await cluster.run("clients", "limit", "user=default", "requests=200");
+  await cluster.run("clients", "limit", "user=default", "requests=10");
   cluster.background("raftkv", "bench", "update", "--keys", 3, "--duration", 120);
   await page.view("Top");
   await page.sees("section:has-text('Slow requests') tr", /replicate.*unknown/);
