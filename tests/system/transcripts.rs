@@ -37,7 +37,9 @@ impl Stage<'_> {
     fn run(&self, line: &str) -> String {
         let mut words = line.split_whitespace();
         assert_eq!(words.next(), Some("raftkv"), "{line}");
-        let mut command = Command::new(crate::harness::raftkv());
+        // Limits and budgets follow the memory, so every machine must offer the same 4 GiB.
+        let mut command = Command::new("sh");
+        command.args(["-c", r#"ulimit -d 4194304 && exec "$0" "$@""#]).arg(crate::harness::raftkv());
         command.current_dir(self.dir).stdin(Stdio::null());
         let file = |path: &str, options: &OpenOptions| options.open(self.dir.join(path)).expect("the file opens");
         for word in words {

@@ -1,7 +1,7 @@
 //! The effect of each member call on the membership (C-130 to C-132). Only the rules that need no knowledge of the
 //! connections are here.
 
-use std::net::IpAddr;
+use core::net::IpAddr;
 
 use protocol::configuration::Configuration;
 use protocol::member_calls::{CallError, MemberCall};
