@@ -8,6 +8,9 @@ use protocol::UserId;
 
 use super::*;
 
+/// The items of a [`State`], in the order in which they were read.
+type Listing = Vec<(Vec<u8>, (Vec<u8>, u64, u64, u64))>;
+
 /// The wall clock minus log time, in milliseconds.
 const OFFSET_MS: u64 = 123_456;
 
@@ -27,9 +30,12 @@ fn churn(store: &mut Store, revisions: u64) {
         let number = store.applied().0;
         let key = ((number * 7 % 23) as u32).to_be_bytes();
         let value = vec![number as u8; (number % 40) as usize];
-        let command =
-            if number % 5 == 0 { Command::Remove { key: &key } } else { Command::Update { key: &key, value: &value } };
-        execute(store, if number % 3 == 0 { UserId::LOCAL } else { UserId::ANONYMOUS }, command);
+        let command = if number.is_multiple_of(5) {
+            Command::Remove { key: &key }
+        } else {
+            Command::Update { key: &key, value: &value }
+        };
+        execute(store, if number.is_multiple_of(3) { UserId::LOCAL } else { UserId::ANONYMOUS }, command);
     }
 }
 
@@ -50,7 +56,7 @@ fn backup(rig: &mut Rig) -> Backup {
     Backup::open(&Disk::virtual_(rig.disk.clone()), &snapshots.path_of(summary.position.id.index)).expect("intact")
 }
 
-fn keys_at(backup: &Backup, revision: Index, range: (&[u8], &[u8])) -> Vec<(Vec<u8>, (Vec<u8>, u64, u64, u64))> {
+fn keys_at(backup: &Backup, revision: Index, range: (&[u8], &[u8])) -> Listing {
     let mut keys = Vec::new();
     let read = backup.keys_at(revision, range, &mut |items| {
         for (item, _) in items {
