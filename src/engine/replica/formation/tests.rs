@@ -303,7 +303,8 @@ fn another_backup_a_new_node_and_another_cluster_are_refused_by_name_c42() {
     let other = restored(2, 78, 501);
     assert_eq!(
         why(&ours, &other.hello()),
-        "refused node 2: it was restored from another snapshot than node 0; restore both from the same file"
+        "refused node 2: it was restored from another snapshot than node 0, or with another --bump-revision; restore \
+         both from the same file"
     );
     // The HELLO of a new node, which an older version sends too.
     let new = node(2, 12, 3, None);
