@@ -1,6 +1,7 @@
 // Starts a local cluster and a browser for the tests of the dashboard.
 
 const { execFile, execFileSync, spawn } = require("node:child_process");
+const { once } = require("node:events");
 const { mkdtempSync, readFileSync, readdirSync, rmSync } = require("node:fs");
 const { tmpdir } = require("node:os");
 const { join } = require("node:path");
@@ -35,7 +36,7 @@ class Cluster {
   // Starts a program that runs until it is killed or the cluster is stopped.
   background(name, ...all) {
     const child = spawn(name === "raftkv" ? program : name, all.map(String), { ...this.#options, stdio: "ignore" });
-    this.#background.push(child);
+    this.#background.push({ child, exit: once(child, "exit") });
     return child;
   }
 
@@ -53,7 +54,9 @@ class Cluster {
   }
 
   async stop() {
-    this.#background.forEach((child) => child.kill());
+    // A benchmark removes its keys when it is stopped, and must not reach the next cluster on these ports.
+    this.#background.forEach(({ child }) => child.kill());
+    await Promise.all(this.#background.map(({ exit }) => exit));
     await this.run("dev", "wipe");
     rmSync(this.#directory, { recursive: true });
   }

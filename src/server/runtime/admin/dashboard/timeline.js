@@ -90,7 +90,7 @@ function drawPlots(timeline, nodes, spanMs) {
   });
   const highest = (pick) => combined(pick, (one, other) => Math.max(one, other));
   const rates = (ratesOf, names) => names
-    .map((name, color) => ({ name: name.replace("_", " "), color: name === "failed" ? "bad" : color, values: combined((sample) => ratesOf(sample)[name] ?? 0, (one, other) => one + other) }))
+    .map((name, color) => ({ name: name.replace("_", " "), color: { failed: "bad", other: 5 }[name] ?? color, values: combined((sample) => ratesOf(sample)[name] ?? 0, (one, other) => one + other) }))
     .filter(({ values }) => values.some((value) => value > 0));
   const ofNodes = (pick) => nodes.map(({ id }, color) => ({
     name: `node ${id}`, color, values: steps.map(({ samples }) => (samples.has(id) ? pick(samples.get(id)) : null)),
