@@ -270,6 +270,7 @@ mod switch {
         OldVersionsAreKeys, "old-versions-are-keys", "the versions that a snapshot holds count towards the state's limit (C-21)";
         SnapshotFreesNothing, "snapshot-frees-nothing", "nothing waits for a snapshot that holds too much memory (C-21)";
         FullStoreGrows, "full-store-grows", "removals earn credit however far the store is above its limit (C-41)";
+        SilenceIsNoSpace, "silence-is-no-space", "a leader whose majority is silent refuses writes for lack of space (C-41)";
         EpochIsRevision, "epoch-is-revision", "a busy reader keeps memory from being freed while no entry is applied (C-95)";
         NoReserveForExpiry, "no-reserve-for-expiry", "no memory is set aside for the removal of keys that expire (C-95)";
         MovedNodeUsed, "moved-node-used", "a change expires through a node that has been moved (C-96)";

@@ -17,11 +17,13 @@ pub(super) struct Capacities {
     pub(super) majority: Capacity,
     /// Since when a majority of the voters has had more capacity than this node, or `None` if that is not the case.
     others_have_more: Option<Time>,
+    /// No majority has answered for an election timeout, so nothing is known about its capacity.
+    is_cut_off: bool,
 }
 
 impl Capacities {
     pub(super) const ENOUGH: Capacities =
-        Capacities { own: Capacity::Enough, majority: Capacity::Enough, others_have_more: None };
+        Capacities { own: Capacity::Enough, majority: Capacity::Enough, others_have_more: None, is_cut_off: false };
 }
 
 impl Raft {
@@ -33,8 +35,10 @@ impl Raft {
     /// The capacity for proposals on this node. On a leader, this is the lower of its own capacity and the majority's. As an exception, a leader
     /// that is about to step down for lack of capacity uses its reserved space until then, so that clients see fewer refusals.
     pub fn capacity(&self) -> Capacity {
-        let Capacities { own, majority, others_have_more, .. } = self.capacities;
+        let Capacities { own, majority, others_have_more, is_cut_off } = self.capacities;
         match self.is_leader() {
+            // Clients do not retry a refusal for lack of space, and operators would look for a full disk.
+            true if sabotage!(SilenceIsNoSpace, is_cut_off, false) => own,
             true if others_have_more.is_some() && own == Capacity::NoGrowth => majority,
             true => own.max(majority),
             false => own,
@@ -50,7 +54,9 @@ impl Raft {
         let has_more = |peer: &&Progress| peer.capacity.is_some() && peer.capacity_at(now, timeout) < own;
         let more = leader.voters().filter(has_more).count();
         let others_have_more = (more >= self.majority()).then(|| self.capacities.others_have_more.unwrap_or(now));
-        self.capacities = Capacities { own, majority, others_have_more };
+        let answering = leader.voters().filter(|peer| now.since(peer.contacted) < timeout).count();
+        let is_cut_off = answering + 1 < self.majority();
+        self.capacities = Capacities { own, majority, others_have_more, is_cut_off };
     }
 
     /// Leader: whether to step down because a majority of the voters has had more capacity than this node for two election timeouts. Those

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use client::{Client, Event, HistoryAction, Index, NodeId, ScanOptions, Start, Ttl, Watch, WatchOptions};
+use client::{Client, Event, HistoryAction, Index, NodeId, ScanOptions, Settings, Start, Ttl, Watch, WatchOptions};
 use engine::random::SplitMix64;
 use support::wait_for;
 
@@ -19,6 +19,7 @@ const STEADY: usize = 0;
 const ODD: usize = 2;
 const VALUE_BYTES: [usize; 7] = [0, 30, 100, 700, 3_000, 20_000, 200_000];
 const LEASE_TTL: Duration = Duration::from_secs(3);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 const BEAT: &[u8] = b"beat";
 
 struct Plan {
@@ -56,6 +57,8 @@ struct Run {
     random: SplitMix64,
     groups: Vec<Group>,
     names: u64,
+    /// The largest buffers that each node has reported. The limit that follows from them stays in force while a node is down.
+    buffers: [u64; 3],
 }
 
 /// Ends the background clients, also if the test fails.
@@ -133,7 +136,8 @@ impl Run {
     fn start(plan: Plan) -> Run {
         let cluster = Cluster::prepare("pressure", 3, Setup::default());
         let random = SplitMix64::new(support::seed());
-        let mut run = Run { plan, client: client(&cluster), cluster, random, groups: Vec::new(), names: 0 };
+        let mut run =
+            Run { plan, client: client(&cluster), cluster, random, groups: Vec::new(), names: 0, buffers: [0; 3] };
         (0..3).for_each(|node| run.start_node(node));
         run.cluster.wait_caught_up();
         run.client.change_history(HistoryAction::On).expect("history can be turned on");
@@ -155,6 +159,7 @@ impl Run {
         let victim = self.pick(&[1, ODD]);
         let trouble = self.pick(&[Trouble::None, Trouble::Snapshots, Trouble::Pause(victim), Trouble::Restart(victim)]);
         self.report(work, trouble);
+        self.note_buffers();
         if self.plan.has_old_member() {
             // An old leader would not keep the promises.
             wait_for(TIMEOUT, "the steady node leads", || self.client.lead(Some(NodeId(STEADY as u32))).ok());
@@ -246,12 +251,28 @@ impl Run {
         }
     }
 
-    /// Checks that the refusal of a write was justified. Search indexes and the ends of spans may take a part of the limit.
-    fn check_refusal(&self) {
+    /// Checks that the refusal of a write was justified: the keys are near their limit, of which search indexes and the ends of
+    /// spans may take a part, or they and the buffers leave a node no more than its margin and its unused space.
+    fn check_refusal(&mut self) {
         self.client_sees_its_writes_on(STEADY);
+        self.note_buffers();
         let (bytes, limit) = (ledger(&self.cluster, STEADY, &["keys", "reserve"]), self.plan.state_bytes());
-        let status = || String::from_utf8_lossy(&self.cluster.cli(&["status"]).stdout).into_owned();
-        assert!(bytes >= limit / 8 * 7, "a write was refused at {bytes} of {limit} bytes\n{}", status());
+        let is_filled = |(mib, buffers): (&u64, u64)| bytes + buffers >= (mib << 20) - ((mib << 20) / 4).min(32 << 20);
+        let is_justified = bytes >= limit / 8 * 7 || self.plan.mib.iter().zip(self.buffers).any(is_filled);
+        assert!(is_justified, "a write was refused at {bytes} of {limit} bytes, with buffers of {:?}", self.buffers);
+    }
+
+    fn note_buffers(&mut self) {
+        for (node, most) in self.buffers.iter_mut().enumerate() {
+            // The node may be paused, down or of an older version.
+            let address = self.cluster.ports.client(node);
+            let settings = Settings { timeout: STATUS_TIMEOUT, ..Settings::new(vec![address.clone()]) };
+            let status = Client::new(settings).expect("a client").status_of(&address);
+            let counters = status.map(|status| status.counters).unwrap_or_default();
+            let buffers =
+                counters.iter().find(|(name, _)| name == "memory_buffers_bytes").map_or(0, |(_, bytes)| *bytes);
+            *most = buffers.max(*most);
+        }
     }
 
     fn client_sees_its_writes_on(&self, node: usize) {

@@ -451,6 +451,18 @@ fn a_full_store_stays_within_a_thirty_second_above_its_limit_c41() {
     assert!(rig.notices.pop().is_some_and(|notice| notice.starts_with("the store is no longer full")));
 }
 
+/// The raft thread was stalled between its timers and its effects, so it has not read its followers' replies for an election timeout.
+#[test]
+fn a_leader_that_is_cut_off_reports_no_lack_of_space_c41() {
+    let mut rig = cluster(&[64 * MIB; 3]);
+    rig.cut.extend([1, 2]);
+    rig.now += Span::secs(2);
+    rig.settle();
+    rig.send(1, &Command::Remove { key: b"k" });
+    rig.settle();
+    assert!(rig.leads(0) && rig.results().is_empty(), "C-41");
+}
+
 #[test]
 fn buffers_and_another_state_take_memory_from_the_history_and_cause_no_refusal_c94() {
     let mut rig = cluster(&[32 * MIB]);
@@ -498,5 +510,6 @@ fn sabotage_of_the_memory_rules_is_noticed() {
     check(the_leader_keeps_within_a_small_member_that_is_down_c98, &[(MembersMemoryIgnored, "C-98")]);
     let sheds = a_follower_whose_history_does_not_fit_sheds_it_and_catches_up_c99;
     check(sheds, &[(EntryWaitsForTrim, "C-95"), (ShedDigestCompared, "C-99")]);
+    check(a_leader_that_is_cut_off_reports_no_lack_of_space_c41, &[(SilenceIsNoSpace, "C-41")]);
     check(a_full_store_stays_within_a_thirty_second_above_its_limit_c41, &[(FullStoreGrows, "C-41")]);
 }
