@@ -5,6 +5,7 @@ mod pressure;
 
 use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
+use std::num::NonZeroU64;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -210,9 +211,9 @@ fn a_directory_on_which_the_third_release_aborts_starts_or_names_its_need_c99() 
         start_within(&mut cluster, 0, &third_release(), 128);
         let mut client = client(&cluster);
         client.change_history(HistoryAction::On).expect("history can be turned on");
-        let lease = client.open_lease(LONG).expect("the store is empty").id;
+        let lease = client.open_named_lease(NonZeroU64::MIN, LONG).expect("the store is empty").id;
         let group = Group { name: 0, numbers: 0..2_000_000 };
-        assert!(!group.write(&cluster, 0, if has_lease { Ttl::With(lease) } else { Ttl::Forever }));
+        assert!(!group.write(&cluster, 0, if has_lease { Ttl::Named(1) } else { Ttl::Forever }));
         let (lease, timeout) = (lease.0.to_string(), "--timeout=5s");
         cluster.cli(&if has_lease {
             ["lease", "close", &lease, timeout]

@@ -2,6 +2,7 @@
 //! no event, no request waits for ever, and no write is refused while the keys and their reserve fit.
 
 use std::io::Write as _;
+use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -230,7 +231,11 @@ impl Run {
     }
 
     fn fill_a_lease_and_end_it(&mut self, closes: bool) {
-        let lease = self.client.open_lease(if closes { TIMEOUT } else { LEASE_TTL }).expect("there is space").id;
+        // Only a named lease can have more than 1,024 keys.
+        self.names += 1;
+        let name = NonZeroU64::new(self.names).expect("it was raised");
+        let ttl = if closes { TIMEOUT } else { LEASE_TTL };
+        let lease = self.client.open_named_lease(name, ttl).expect("there is space").id;
         let (kept, is_filled, mut keeper) = (self.groups.len(), AtomicBool::new(false), client(&self.cluster));
         std::thread::scope(|scope| {
             let _stop = Stop(&is_filled);
@@ -240,7 +245,7 @@ impl Run {
                     std::thread::park_timeout(LEASE_TTL / 30);
                 }
             });
-            while self.add_group(Ttl::With(lease)) {}
+            while self.add_group(Ttl::Named(name.get())) {}
             self.check_refusal();
         });
         if closes {

@@ -17,6 +17,7 @@ mod published;
 
 use protocol::command::Command;
 use protocol::memory::MemoryReport;
+use protocol::Index;
 
 use self::admission::Admission;
 pub(super) use self::admission::RemovalFit;
@@ -71,6 +72,8 @@ pub(super) struct Memory {
     pub(super) admission: Admission,
     /// Committed entries are not applied, until memory has been freed.
     pub(super) is_apply_delayed: bool,
+    /// The last entry that the log had when the process started.
+    replayed_up_to: Option<Index>,
     counts: MemoryCounts,
     next: Time,
 }
@@ -93,6 +96,7 @@ impl Memory {
             defragmentation: Defragmentation::default(),
             admission: Admission::default(),
             is_apply_delayed: false,
+            replayed_up_to: None,
             counts: MemoryCounts::default(),
             next: Time::NEVER,
         }
@@ -242,8 +246,15 @@ impl Replica {
 
     /// Decides whether entries wait, sheds history if waiting would not help, and stops the process if that does not help either.
     fn delay_entries_if_due(&mut self, effects: &mut Effects) {
-        let Budgets { store, margin, .. } = self.settings.budgets;
+        let Budgets { store, margin, state, .. } = self.settings.budgets;
         let pages = self.memory.used.pages();
+        let last = self.raft().map_or(Index(0), |raft| raft.last().index);
+        let is_replaying = self.store.applied() < *self.memory.replayed_up_to.get_or_insert(last);
+        // Large buffers soon shrink, so they normally stop no node. A large entry that is replayed will get no more memory than it has now.
+        let pages_max = match is_replaying && self.store.is_unfinished() {
+            true => self.memory.hard_limit.saturating_sub(margin / 4).max(state),
+            false => store.max(self.memory.hard_limit),
+        };
         self.memory.is_apply_delayed = false;
         if pages <= self.memory.limit + margin / 4 {
             return;
@@ -254,7 +265,7 @@ impl Replica {
             self.memory.is_apply_delayed = true;
         } else if pages > self.memory.limit + margin / 2 && self.shed_history(allowed, effects) {
             self.memory.is_apply_delayed = true;
-        } else if pages > store.max(self.memory.hard_limit) {
+        } else if pages > pages_max {
             // A partly applied entry may go on to remove every key.
             let rest = if self.store.is_unfinished() { self.store.memory_to_remove_all() } else { 0 };
             effects.stop = Some(self.out_of_memory("its data", pages + self.memory.used.reserve + rest));
