@@ -56,12 +56,20 @@ impl<T> Streams<T> {
         self.0.iter_mut().map(|(_, state)| state)
     }
 
-    #[inline]
+    #[inline(always)]
     fn position(&self, id: StreamId) -> Option<usize> {
-        let (first, last) = (self.0.front()?.0, self.0.back()?.0);
-        if id == first {
+        if id == self.0.front()?.0 {
             return Some(0);
         }
+        let last = self.0.back()?.0;
+        if id == last {
+            return Some(self.0.len() - 1);
+        }
+        self.inner_position(id, last)
+    }
+
+    #[inline(never)]
+    fn inner_position(&self, id: StreamId, last: StreamId) -> Option<usize> {
         // This is the position if no later stream has ended, because a client uses every second id.
         let guess = (self.0.len() - 1).saturating_sub(last.checked_sub(id)? as usize / 2);
         Some(guess)

@@ -23,11 +23,10 @@ use self::pool::Pool;
 use self::reply::Reply;
 use self::work::{Task, Work};
 use crate::etcd::limits::{COLLECTED_BYTES_MAX, PIECE_BYTES};
-use crate::etcd::messages::RangeRequest;
 use crate::etcd::methods::{Method, Shape};
 use crate::etcd::status::Status;
 use crate::etcd::watch::Watches;
-use crate::etcd::wire::json;
+use crate::etcd::wire::{json, Fields, Value};
 use crate::etcd::{metrics, pages};
 use crate::http::{ErrorCode, Head, StreamId, Transport};
 use crate::rates::Pass;
@@ -134,7 +133,9 @@ impl Call {
         if !matches!(self.work.operation, Operation::Done) || !self.headers.is_grpc {
             return None;
         }
-        RangeRequest::decode(self.inbox.peek()?).ok().map(|range| range.key)
+        // Clients write the key first, so the rest of the request need not be decoded for a guess.
+        let (_, Value::Bytes(key)) = Fields(self.inbox.peek()?).next()? else { return None };
+        Some(key)
     }
 
     /// The compaction revision that the call needs in order to finish its replies, if any (C-97).
