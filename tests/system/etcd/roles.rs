@@ -77,7 +77,9 @@ fn what_a_follower_is_told_holds_at_all_ports_and_after_a_restart_c112() {
 #[test]
 fn a_held_feature_level_refuses_roles_and_names_the_remedy_c36() {
     let mut cluster = Cluster::start("etcd-roles-held", 1);
-    assert!(cluster.cli(&["history", "on"]).status.success());
+    // The removal of a range raises the level to 6, and no further.
+    assert!(cluster.cli(&["put", "old/k", "v"]).status.success());
+    assert!(cluster.cli(&["remove", "--prefix", "old/"]).status.success());
     cluster.kill(0);
     cluster.set_flags(&["--cluster-level", "hold"]);
     super::start_all(&mut cluster);

@@ -251,6 +251,14 @@ Every client has the permissions of `default`, initially all. To restrict them:
   raftkv user grant root admin ''
   raftkv user revoke default read,write ''";
 
+pub(crate) const GRANT_ROLE: &str = "\
+Examples:
+  raftkv user grant-role app1 web";
+
+pub(crate) const REVOKE_ROLE: &str = "\
+Examples:
+  raftkv user revoke-role app1 web";
+
 pub(crate) const ROLE: &str = "\
 Examples:
   raftkv role add web
@@ -258,6 +266,8 @@ Examples:
   raftkv role grant web read --key flags
   raftkv role grant web read --from shard/0 --to shard/8
   raftkv user grant-role app1 web
+  raftkv role revoke web read --key flags
+  raftkv role remove web
   raftkv role list";
 
 pub(crate) const USER_PASSWORD: &str = "\

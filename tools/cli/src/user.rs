@@ -38,10 +38,10 @@ pub enum UserVerb {
     #[command(before_help = examples::USER)]
     Revoke(Permission),
     /// Give a user a role; the role `root` is admin on all keys
-    #[command(before_help = examples::ROLE)]
+    #[command(before_help = examples::GRANT_ROLE)]
     GrantRole(Assignment),
     /// Take a role from a user
-    #[command(before_help = examples::ROLE)]
+    #[command(before_help = examples::REVOKE_ROLE)]
     RevokeRole(Assignment),
     /// Show the users and their permissions
     #[command(before_help = examples::USER)]
