@@ -141,8 +141,8 @@ fn debians_unit_starts_a_cluster_with_the_drop_in_of_the_manual() {
     let drop_in = page.split("```ini").nth(1).and_then(|rest| rest.split("```").next()).expect("a drop-in");
     let lines = || unit.lines().chain(drop_in.lines());
     let values = |key: &'static str| lines().filter_map(move |line| line.strip_prefix(key)?.strip_prefix('='));
-    assert_eq!(values("Type").last(), Some("notify"));
-    let exec: Vec<&str> = values("ExecStart").last().expect("a command").split(' ').collect();
+    assert_eq!(values("Type").next_back(), Some("notify"));
+    let exec: Vec<&str> = values("ExecStart").next_back().expect("a command").split(' ').collect();
     let ["@/usr/bin/raftkv", name, "$DAEMON_ARGS"] = exec[..] else { panic!("{exec:?}") };
     let mut deployed = Deployed::prepare("debian-unit", 3);
     for node in 0..3 {
