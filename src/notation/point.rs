@@ -58,11 +58,6 @@ impl Point {
             Some(ago) => now.as_second().saturating_sub_unsigned(ago),
             None => absolute(&typed, now, zone)?.as_second(),
         };
-        if seconds > now.as_second() + AHEAD_SECONDS_MAX {
-            return Err(
-                "that time is in the future; a time of an earlier day needs its date, or `yesterday`".to_owned()
-            );
-        }
         Ok(Point::Time { seconds: seconds.try_into().unwrap_or(0), typed })
     }
 }
@@ -89,6 +84,11 @@ impl Dated {
     /// Interprets the result of looking up the time `asked`.
     pub fn of(asked: u64, found: RevisionAt) -> Result<Dated, Undated> {
         let shown = full_time(asked);
+        // This is not checked while parsing, so that a saved undo can be continued after midnight.
+        if asked > (Timestamp::now().as_second() + AHEAD_SECONDS_MAX).unsigned_abs() {
+            let hint = "a time of an earlier day needs its date, or `yesterday`".to_owned();
+            return Err(Undated { name: "USAGE", exit: 2, what: format!("{shown} is in the future"), hint });
+        }
         let (name, exit, what, hint) = match found {
             RevisionAt::Found { revision, time } => return Ok(Dated { asked, revision, time }),
             RevisionAt::TooEarly { revision, time } => (
@@ -249,11 +249,17 @@ mod tests {
     }
 
     #[test]
+    fn a_time_in_the_future_has_no_revision_c153() {
+        let asked = Timestamp::now().as_second().unsigned_abs() + 86_400;
+        let refusal = Dated::of(asked, RevisionAt::Found { revision: Index(7), time: 0 }).expect_err("it is tomorrow");
+        assert!(refusal.what.contains("in the future"), "{refusal:?}");
+    }
+
+    #[test]
     fn a_time_that_is_ambiguous_or_has_not_been_is_refused_with_the_cause_c153() {
         for (text, words) in [
             ("yesterday 02:30", "set back; write '2026-10-25 02:30:00 +02' or '2026-10-25 02:30:00 +01'"),
             ("2026-03-29 02:30", "did not exist"),
-            ("14:05", "in the future"),
             ("10 ago", "write a revision"),
             ("25:00", "write a revision"),
             ("11:05 CET", "write a revision"),

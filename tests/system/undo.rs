@@ -261,7 +261,12 @@ fn an_undo_that_has_stopped_continues_from_its_private_plan_without_the_history_
     admin.grant("default", Rights::WRITE, b"app/b").expect("granted");
     scene.client.remove(b"app/a00007").expect("removed");
     expected.remove("app/a00007");
+    let other_run = std::fs::File::open(plan).expect("the plan");
+    rustix::fs::flock(&other_run, rustix::fs::FlockOperation::LockExclusive).expect("no undo runs");
+    assert!(scene.run(&undo, 1).contains("another undo"));
+    drop(other_run);
     let said = scene.run(&undo, 4);
+    assert!(said.contains("does not reach back to the plan"), "{said}");
     assert!(said.contains("continuing the plan") && said.contains("wrote 4105 keys"), "{said}");
     assert!(scene.state() == expected && scene.plans().is_empty());
 }

@@ -117,7 +117,7 @@ impl UndoArgs {
     fn identity(&self, selection: &Selection) -> String {
         let revisions: Vec<String> = self.revisions.iter().map(|run| format!("{}..{}", run.first, run.last)).collect();
         let to = self.to.as_ref().map(Point::to_string);
-        let from = self.from.as_ref().map(|file| file.canonicalize().unwrap_or_else(|_| file.clone()));
+        let from = self.from.as_ref().map(|file| std::path::absolute(file).unwrap_or_else(|_| file.clone()));
         let parts = (revisions, text::show(&selection.prefix), &self.namespace, to, from, self.leased);
         format!("{parts:?}")
     }
@@ -137,7 +137,8 @@ pub(crate) fn run(
     let mut view = View::new(globals, arguments.dry_run);
     let plan = match SavedPlan::open(&place)? {
         Some(plan) => {
-            view.resumed(&plan)?;
+            let is_covered = history.is_on && history.compacted.0 <= plan.tally.revision + 1;
+            view.resumed(&plan, is_covered)?;
             if arguments.dry_run {
                 return view.dry_run(&plan.tally);
             }

@@ -107,8 +107,9 @@ impl Run<'_, '_> {
                 return self.plan.check_complete();
             }
             if std::mem::take(&mut self.plan.is_resumed) {
-                batches =
-                    batches.into_iter().map(|batch| self.without_removed_again(batch)).collect::<Result<_, _>>()?;
+                // A key that exists must leave first: if it is removed later, its write's condition holds again.
+                let check = |batch| self.without_changed(batch).and_then(|rest| self.without_removed_again(rest));
+                batches = batches.into_iter().map(check).collect::<Result<_, _>>()?;
             }
             while !batches.is_empty() {
                 batches = self.send(batches)?;

@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 
 use client::{Index, SessionId};
 use protocol::Entry;
+use rustix::fs::{flock, FlockOperation};
 use serde::{Deserialize, Serialize};
 
 use super::apply::Packing;
@@ -270,6 +271,10 @@ impl SavedPlan {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => return Ok(None),
             file => file.map_err(|error| unreadable(path, &error))?,
         };
+        flock(&file, FlockOperation::NonBlockingLockExclusive).map_err(|error| {
+            let what = format!("the plan {} cannot be locked: {error}", path.display());
+            Report::new("LOCAL", exit::OTHER, what, "another undo is probably using it; wait until that has ended")
+        })?;
         let (identity, plan) = SavedPlan::read_start(file, path).map_err(|error| unreadable(path, &error))?;
         if identity != place.identity {
             let what = format!("{} is the plan of another undo, or for another cluster", path.display());
@@ -290,13 +295,15 @@ impl SavedPlan {
         read().map_err(|error| unreadable(&self.path, &error))
     }
 
-    /// Records that all writes that have been read are done. This needs no sync: after a power cut, the next run finds
-    /// out from the keys that it is repeating some.
+    /// Records that all writes that have been read are done. This is synced, because a continued undo checks only
+    /// its first round for keys that it has already written.
     pub(super) fn mark_done(&mut self) -> Result<(), Report> {
         self.done.bytes = self.position;
         let Done { bytes, written, not_written } = self.done;
         let progress = [bytes, written, not_written].map(u64::to_le_bytes).concat();
-        self.file.get_ref().write_all_at(&progress, MAGIC.len() as u64).map_err(|error| unreadable(&self.path, &error))
+        let file = self.file.get_ref();
+        let saved = file.write_all_at(&progress, MAGIC.len() as u64).and_then(|()| file.sync_data());
+        saved.map_err(|error| unreadable(&self.path, &error))
     }
 
     /// Checks that the file had as many writes as were planned. Call this after the last one.

@@ -112,10 +112,17 @@ impl<'g> View<'g> {
         Ok(())
     }
 
-    pub(super) fn resumed(&mut self, plan: &SavedPlan) -> Result<(), Report> {
+    /// `is_covered` says whether the history has all changes since the plan was made.
+    pub(super) fn resumed(&mut self, plan: &SavedPlan, is_covered: bool) -> Result<(), Report> {
         let (made, path) = (notation::full_time(plan.tally.time), plan.path().display());
         let note = format!("continuing the plan of {made}; to plan anew, remove {path}");
         output::note(self.globals, &text::printable(&note));
+        if !is_covered {
+            let note =
+                "the history does not reach back to the plan, so a key that the undo wrote just before it stopped, \
+                        and that was then removed, would return";
+            output::note(self.globals, note);
+        }
         let done = plan.done.written + plan.done.not_written;
         self.heading(&format!("would {}\nof those keys, {done} are done", totals(&plan.tally)))
     }
@@ -202,7 +209,7 @@ fn totals(tally: &Tally) -> String {
 
 fn nothing(tally: &Tally) -> String {
     match tally.skipped {
-        0 => "nothing to undo: no key differs".to_owned(),
+        0 => "nothing to undo: no key differs, or there are no such keys".to_owned(),
         skipped => format!("nothing to undo, apart from {} skipped", text::counted(skipped, "key")),
     }
 }
