@@ -122,7 +122,7 @@ fn mask_times(text: String) -> String {
 /// Replaces the machine's memory, and the default of `state-bytes-max` that depends on it, with "...", and drops the padding after it.
 fn mask_memory_default(mut line: String) -> String {
     if let Some((before, _)) = line.split_once(" MiB of ").filter(|_| line.contains("are left for buffers")) {
-        return format!("{before} MiB of ... MiB are left for buffers and snapshots (--memory)\n");
+        return format!("{before} MiB of ... MiB are left for buffers and snapshots; --memory lists them\n");
     }
     let before_number = [
         "the state is limited to ",

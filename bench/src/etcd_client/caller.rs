@@ -38,7 +38,11 @@ impl Caller {
         connect().map_err(|error: io::Error| {
             // A port of another protocol just closes the connection.
             let is_closed = matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset);
-            let hint = if is_closed { "; name the etcd port, and --tls-ca if it has TLS" } else { "" };
+            let hint = if is_closed {
+                "; give the etcd ports (7405 of `raftkv dev`) to --endpoints, and --tls-ca if it has TLS"
+            } else {
+                ""
+            };
             io::Error::new(error.kind(), format!("{address}: {error}{hint}"))
         })
     }

@@ -118,7 +118,7 @@ fn summary(config: &Config) -> String {
     let memory = match config.memory {
         Some(memory) if memory > config.state_bytes_max => {
             format!(
-                "\n{} MiB of {} MiB are left for buffers and snapshots (--memory)",
+                "\n{} MiB of {} MiB are left for buffers and snapshots; --memory lists them",
                 mib(memory - config.state_bytes_max),
                 mib(memory)
             )

@@ -45,7 +45,9 @@ pub(crate) fn lock(globals: &Globals, arguments: &LockArgs) -> Result<ExitCode, 
         }
         Err(GaveUp::TimeIsUp) => {
             let has = connect(globals).ok().and_then(|mut client| client::holder(&mut client, &name).ok().flatten());
-            let has = has.map(|(who, _)| format!(" by {}", text::show(&who))).unwrap_or_default();
+            // etcd's clients give their keys no value.
+            let has = has.filter(|(who, _)| !who.is_empty()).map(|(who, _)| format!(" by {}", text::show(&who)));
+            let has = has.unwrap_or_else(|| "; `raftkv lock list` shows by whom".to_owned());
             let what = format!("the lock `{}` is held{has}", text::name(&name));
             Err(Report::new("LOCKED", exit::CONFLICT, what, "the command was not run; use a longer --wait"))
         }

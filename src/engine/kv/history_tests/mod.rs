@@ -82,7 +82,7 @@ impl Taking {
             }
         }
         let (Header { position, identity, users, .. }, built) = (self.header, builder.finish(self.view.revision));
-        assert!(built.is_consistent(), "C-80, C-83: the history does not lead to the keys");
+        assert!(built.is_consistent(), "C-80, C-83, C-84: the values that were read do not lead to the keys");
         Restored { position, identity, configuration: None, sessions, users, built }
     }
 }

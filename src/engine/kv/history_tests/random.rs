@@ -135,7 +135,7 @@ impl Run {
         assert_eq!(
             self.store.take_results().as_deref(),
             results.as_deref(),
-            "C-86: the results differ for {command:?}"
+            "C-86, C-87: the results differ for {command:?}"
         );
         self.store.publish(revision);
         self.twin.execute(revision, origin, &command);
