@@ -186,6 +186,21 @@ pub fn exit_on_unreadable_map() {
     }
 }
 
+/// Makes the C library's allocator keep as little free memory as it can, at some cost in speed. By default, each thread
+/// keeps its own peak, which adds up to 20 MiB and more.
+pub fn keep_allocator_small() {
+    #[cfg(target_env = "gnu")]
+    for (option, value) in [
+        (libc::M_ARENA_MAX, 1),
+        (libc::M_MMAP_THRESHOLD, 64 << 10),
+        (libc::M_TRIM_THRESHOLD, 128 << 10),
+        (libc::M_TOP_PAD, 0),
+    ] {
+        // SAFETY: the call takes no pointers, and locks the allocator.
+        unsafe { libc::mallopt(option, value) };
+    }
+}
+
 /// Returns the free pages of the C library's allocator to the system. It keeps them otherwise, for example after many keys have expired.
 pub fn trim_allocator() {
     #[cfg(target_env = "gnu")]

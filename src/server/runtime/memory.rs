@@ -18,6 +18,8 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(50);
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// The shortest time between two attempts to return the allocator's free memory to the system. Each can stall other threads briefly.
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);
+/// A node with no more memory than this cannot spare what the C library's allocator would keep.
+const SMALL_MEMORY_BYTES: u64 = 256 << 20;
 /// How long [`borrow`] waits for the store to make way, and how often it looks meanwhile.
 const LOAN_TIMEOUT: Duration = Duration::from_secs(2);
 const LOAN_POLL: Duration = Duration::from_millis(10);
@@ -40,6 +42,9 @@ struct Meter {
 /// Starts the thread, which is never joined. Call this before loading a snapshot, which allocates much memory.
 pub(super) fn spawn(budgets: Budgets) -> io::Result<()> {
     pool::on_out_of_memory(exit_out_of_memory);
+    if budgets.memory <= SMALL_MEMORY_BYTES {
+        system::keep_allocator_small();
+    }
     let now = Instant::now();
     let meter =
         METER.get_or_init(|| Mutex::new(Meter { budgets, process: MemoryMeter::open(), trimmed: now, lent: (0, now) }));
