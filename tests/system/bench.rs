@@ -11,7 +11,7 @@ use rustix::process::{kill_process, Pid, Signal};
 use serde_json::Value;
 use support::wait_for;
 
-use crate::harness::{raftkv, Cluster, Setup};
+use crate::harness::{interruptible, raftkv, Cluster, Setup};
 
 /// A timeout long enough that a stalled machine causes no election, which would make the requests in flight fail.
 const ELECTION_TIMEOUT: &str = "4s";
@@ -92,7 +92,7 @@ fn loads_leave_other_keys_alone_and_remove_their_own_also_on_ctrl_c() {
     assert!(String::from_utf8_lossy(&refused.stderr).contains("keys that no benchmark wrote"), "{refused:?}");
 
     let load = ["--endpoints", &cluster.endpoints(), "bench", "put", "-d", "8", "--duration", "600"];
-    let child = Command::new(raftkv()).args(load).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    let child = interruptible().args(load).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let child = child.expect("it starts");
     wait_for(Duration::from_secs(60), "new keys", || (cluster.status()[0]["keys"].as_u64() > Some(50)).then_some(()));
     kill_process(Pid::from_child(&child), Signal::INT).expect("it runs still");

@@ -14,20 +14,21 @@ fn a_deployer_gets_the_cluster_that_it_wants() {
 #[cfg(debug_assertions)]
 fn sabotage_of_deployments_is_found() {
     use engine::sabotage::Bug;
-    for (bug, invariant) in [
-        (Bug::IdReused, "C-130"),
-        (Bug::RankTakenForId, "C-130: a member is the node at its peer URL"),
-        (Bug::LearnerGetsVote, "C-131"),
-        (Bug::FlagsOutrankDirectory, "C-134: the data directory outranks the flags"),
-        (Bug::MemberListNotKept, "C-134: a node starts"),
-        (Bug::SoleFounderFormsAtOnce, "C-135: a sole founder listens"),
-        (Bug::FindingForgotten, "C-135: a second cluster serves no more"),
-        (Bug::StaleDirectoryStays, "C-136"),
-        (Bug::ForcedAgain, "C-137"),
-        (Bug::ForcedClusterYields, "C-137: the deployer's own cluster"),
+    // Each search begins at a seed that finds its bug. If a change moves that seed, the search only takes longer.
+    for (bug, invariant, first_seed) in [
+        (Bug::IdReused, "C-130", 0),
+        (Bug::RankTakenForId, "C-130: a member is the node at its peer URL", 0),
+        (Bug::LearnerGetsVote, "C-131", 0),
+        (Bug::FlagsOutrankDirectory, "C-134: the data directory outranks the flags", 155),
+        (Bug::MemberListNotKept, "C-134: a node starts", 0),
+        (Bug::SoleFounderFormsAtOnce, "C-135: a sole founder listens", 0),
+        (Bug::FindingForgotten, "C-135: a second cluster serves no more", 15),
+        (Bug::StaleDirectoryStays, "C-136", 0),
+        (Bug::ForcedAgain, "C-137", 0),
+        (Bug::ForcedClusterYields, "C-137: the deployer's own cluster", 0),
     ] {
         let run = |seed| raftkv_sim::hunt::with(bug, || deployment::run(seed)).err();
-        let line = (0..200).filter_map(run).find(|line| line.contains(invariant));
+        let line = (first_seed..first_seed + 400).filter_map(run).find(|line| line.contains(invariant));
         println!("{}", line.unwrap_or_else(|| panic!("no seed finds {bug:?}")));
     }
 }

@@ -13,14 +13,14 @@ use serde_json::{json, Value};
 use support::wait_for;
 
 use super::{b64, int, pairs, revision, start, Gateway, LONG};
-use crate::harness::{raftkv, Cluster, Setup};
+use crate::harness::{interruptible, raftkv, Cluster, Setup};
 
 /// A small store, and a rate at which the lease of the first events is revoked after a few writes.
 const SMALL: &str = "--nodes 20 --pods 30 --events 990 --rate 244 --duration 1 --warm-up 0";
 
 /// Returns a command whose waits, and whose servers' election timeouts, outlast a stall of the machine.
 fn command(line: &str) -> Command {
-    let mut command = Command::new(raftkv());
+    let mut command = interruptible();
     command.args(["bench", "kubernetes", "--timeout", "60s"]).args(line.split(' ')).stdin(Stdio::null());
     command.env_remove("RAFTKV_ENDPOINTS").env("RAFTKV_PROFILE", "none");
     command.env("RAFTKV_ELECTION_TIMEOUT", "4s").env("ETCD_ELECTION_TIMEOUT", "3000");

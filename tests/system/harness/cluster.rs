@@ -18,6 +18,13 @@ pub fn raftkv() -> &'static str {
     NAMED.as_deref().unwrap_or(env!("CARGO_BIN_EXE_raftkv"))
 }
 
+/// A command for the binary under test that Ctrl-C reaches, even if the tests were started with that signal ignored.
+pub fn interruptible() -> Command {
+    let mut command = Command::new("env");
+    command.args(["--default-signal=INT", raftkv()]);
+    command
+}
+
 /// The environment and flags of the server processes.
 #[derive(Clone, Debug, Default)]
 pub struct Setup {

@@ -5,4 +5,4 @@ mod cluster;
 pub mod load;
 pub mod raw;
 
-pub use cluster::{listens, raftkv, Cluster, Setup};
+pub use cluster::{interruptible, listens, raftkv, Cluster, Setup};

@@ -163,7 +163,7 @@ impl Writer {
         let wanted = Wanted::new(node.key());
         let unlink = |level, before: NodeRef<'_>| {
             if level < node.height() {
-                assert!(before.next(level) == Some(node), "a node is linked on each of its levels");
+                assert!(before.next(level) == Some(node), "a node is linked on each of its levels (C-96)");
                 before.set_next(level, successor(level));
             }
         };
