@@ -14,7 +14,7 @@ use super::snapshot_worker::Shared;
 use crate::kv::snapshot::{Encoder, Header};
 use crate::kv::Users;
 use crate::limits::SNAPSHOT_CHUNK_BYTES_MAX;
-use crate::snapshot::{prelude, SnapshotError, SnapshotSender, StreamVerifier, Taker, Trailer};
+use crate::snapshot::{position_in, prelude, SnapshotError, SnapshotSender, StreamVerifier, Taker, Trailer};
 use crate::wal::{LogReader, ReadResult};
 
 /// The part of a backup that a client asks for.
@@ -62,6 +62,7 @@ pub(super) struct Download {
 struct Log {
     /// The header of the snapshot, until the entries are measured.
     header: Option<Header>,
+    cluster: ClusterId,
     last: Index,
     measured: Position,
     bytes: u64,
@@ -85,12 +86,15 @@ impl Download {
             None if reader.last() == Index(0) => return Err("this node has never received any data".to_owned()),
             None => (Download::new(None), empty_state(cluster, shared.taker)),
         };
+        let start = position_in(cluster, &header.identity, header.position);
+        let start = start.ok_or("this node's snapshot is from another cluster")?;
         let log = Log {
+            cluster,
             last: reader.last(),
-            measured: header.position,
+            measured: start,
             bytes: 0,
             user_changes: Vec::new(),
-            sent: header.position,
+            sent: start,
             header: Some(header),
         };
         Ok(Download { log: Some(log), ..download })
@@ -160,7 +164,7 @@ impl Download {
             }
         }
         let Some(header) = log.header.take_if(|_| log.measured.id.index >= log.last) else { return Ok(None) };
-        self.start = prelude(log.bytes);
+        self.start = prelude(log.cluster, log.bytes);
         if self.file.is_none() {
             Encoder::begin(&header, &mut self.start).finish(&mut self.start);
         }

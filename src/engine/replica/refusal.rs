@@ -172,7 +172,8 @@ impl fmt::Display for Refusal {
             Refusal::Removed(node) => write!(
                 f,
                 "refused node {node}: it was removed from the cluster; to add it again, start it with a new data directory \
-                 and --join, and admit it with `raftkv member add {node}`"
+                 and --join, and admit it with `raftkv member add {node}`. Under etcd's flags, run `etcdctl member add` \
+                 and then start it with a new data directory"
             ),
             Refusal::Replaced { node, by } => write!(
                 f,

@@ -11,15 +11,17 @@
 //! In files of earlier versions, the mark and the number take the place of the hash.
 //!
 //! A node without a majority cannot know which entries of its log are committed, so it sends them all. The prelude has
-//! the number of their bytes. It comes first, so that a file that is cut off after the snapshot is not a valid backup.
+//! the id of their cluster and the number of their bytes. It comes first, so that a file that is cut off after the
+//! snapshot is not a valid backup.
 
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
-use protocol::{Entry, EntryHeader, Position};
+use protocol::{ClusterId, Entry, EntryHeader, Position};
 use ring::digest::{Context as Hasher, SHA256, SHA256_OUTPUT_LEN};
 
 use super::error::READ;
+use super::restore::position_in;
 use super::SnapshotError;
 use crate::disk::{Disk, File};
 use crate::kv::snapshot::{Damaged, Decoder, Footer, Header, Piece, Reason};
@@ -27,7 +29,7 @@ use crate::kv::Stamps;
 use crate::limits;
 
 const PRELUDE_MAGIC: &[u8; 8] = b"RKVSNAP+";
-const PRELUDE_BYTES: usize = PRELUDE_MAGIC.len() + size_of::<u64>();
+const PRELUDE_BYTES: usize = PRELUDE_MAGIC.len() + 2 * size_of::<u64>();
 const MARK: &[u8; 24] = b"padded for etcd clients\n";
 /// The size of the mark and the number after it.
 const MARKED_BYTES: usize = MARK.len() + size_of::<u64>();
@@ -44,6 +46,7 @@ pub struct Trailer {
 /// The entries that follow the snapshot in a backup from a node without a majority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogTail {
+    pub cluster: ClusterId,
     pub entries: u64,
     /// The position of the last entry, or of the snapshot if there is no entry.
     pub last: Position,
@@ -61,6 +64,8 @@ pub(super) struct Verified {
 /// A checked part of a backup.
 pub(super) enum Part<'a> {
     Snapshot(Piece<'a>),
+    /// The snapshot's position in the log that follows. It differs from the header's if a restore wrote the snapshot.
+    LogStart(Position),
     Entry(Entry),
 }
 
@@ -77,9 +82,9 @@ struct Input<'a, E> {
     trailer: Option<Trailer>,
 }
 
-/// The start of a backup whose snapshot is followed by `log_bytes` bytes of entries.
-pub fn prelude(log_bytes: u64) -> Vec<u8> {
-    [&PRELUDE_MAGIC[..], &log_bytes.to_le_bytes()].concat()
+/// The start of a backup whose snapshot is followed by `log_bytes` bytes of the entries of `cluster`.
+pub fn prelude(cluster: ClusterId, log_bytes: u64) -> Vec<u8> {
+    [&PRELUDE_MAGIC[..], &cluster.0.to_le_bytes(), &log_bytes.to_le_bytes()].concat()
 }
 
 impl Trailer {
@@ -195,9 +200,9 @@ impl<'a, E: From<SnapshotError>> Input<'a, E> {
     }
 
     fn verify(mut self, visit: &mut dyn FnMut(Part<'_>) -> Result<(), E>) -> Result<Verified, E> {
-        let log_bytes = self.prelude()?;
+        let prelude = self.prelude()?;
         let (header, footer, stamps) = self.snapshot(visit)?;
-        let log = log_bytes.map(|bytes| self.entries(header.position, bytes, visit)).transpose()?;
+        let log = prelude.map(|(cluster, bytes)| self.entries(&header, cluster, bytes, visit)).transpose()?;
         let hashed = self.trailer.as_ref().map(Trailer::finish);
         let end = self.offset;
         let rest = self.peek(TRAILER_BYTES_MAX + 1)?;
@@ -212,14 +217,12 @@ impl<'a, E: From<SnapshotError>> Input<'a, E> {
         Err(self.damaged(end, reason))
     }
 
-    /// Takes the prelude if there is one, and returns the size of the entries.
-    fn prelude(&mut self) -> Result<Option<u64>, E> {
-        let number = self.peek(PRELUDE_BYTES)?.strip_prefix(PRELUDE_MAGIC).and_then(<[u8]>::first_chunk);
-        let log_bytes = number.copied().map(u64::from_le_bytes);
-        if log_bytes.is_some() {
-            self.take(PRELUDE_BYTES)?;
-        }
-        Ok(log_bytes)
+    /// Takes the prelude if there is one, and returns the cluster and the size of the entries.
+    fn prelude(&mut self) -> Result<Option<(ClusterId, u64)>, E> {
+        let numbers = self.peek(PRELUDE_BYTES)?.strip_prefix(PRELUDE_MAGIC).unwrap_or_default();
+        let &[cluster, log_bytes] = numbers.as_chunks().0 else { return Ok(None) };
+        self.take(PRELUDE_BYTES)?;
+        Ok(Some((ClusterId(u64::from_le_bytes(cluster)), u64::from_le_bytes(log_bytes))))
     }
 
     fn snapshot(&mut self, visit: &mut dyn FnMut(Part<'_>) -> Result<(), E>) -> Result<(Header, Footer, Stamps), E> {
@@ -245,22 +248,26 @@ impl<'a, E: From<SnapshotError>> Input<'a, E> {
         }
     }
 
-    /// Takes `bytes` bytes of entries, which must continue the log after `last`.
+    /// Takes `bytes` bytes of entries, which must continue the log of `cluster` after the snapshot.
     fn entries(
         &mut self,
-        last: Position,
+        snapshot: &Header,
+        cluster: ClusterId,
         bytes: u64,
         visit: &mut dyn FnMut(Part<'_>) -> Result<(), E>,
     ) -> Result<LogTail, E> {
         let end = self.offset.saturating_add(bytes);
-        let mut log = LogTail { entries: 0, last };
+        let last = position_in(cluster, &snapshot.identity, snapshot.position);
+        let last = last.ok_or_else(|| self.damaged(PRELUDE_MAGIC.len() as u64, Reason::Field("cluster of the log")))?;
+        visit(Part::LogStart(last))?;
+        let mut log = LogTail { cluster, entries: 0, last };
         while self.offset < end {
             let offset = self.offset;
             let entry = self.entry(log.last)?.map_err(|reason| self.damaged(offset, reason))?;
             if self.offset > end {
                 return Err(self.damaged(offset, Reason::Length("length of the log")));
             }
-            log = LogTail { entries: log.entries + 1, last: entry.header.position() };
+            log = LogTail { cluster, entries: log.entries + 1, last: entry.header.position() };
             visit(Part::Entry(entry))?;
         }
         Ok(log)

@@ -110,7 +110,7 @@ impl fmt::Display for Report {
         writeln!(f, "sessions     {sessions}")?;
         writeln!(f, "bytes        {bytes}")?;
         writeln!(f, "hash         {hash:016x}")?;
-        if let Some(LogTail { entries, last }) = self.log {
+        if let Some(LogTail { entries, last, .. }) = self.log {
             writeln!(f, "log          {entries} further entries, up to index {}", last.id.index)?;
             writeln!(f, "             (the node had no majority; a restore applies them all)")?;
         }

@@ -51,6 +51,7 @@ pub use loader::SnapshotLoader;
 pub use offline::{load, write, Newest};
 pub use past::{Past, Rewound};
 pub use receiver::{Offer, SnapshotReceiver};
+pub(crate) use restore::position_in;
 pub use restore::{is_restore_point, Backup, Jump, RestorePoint};
 pub use sender::{Checked, Rechecks, SnapshotSender};
 pub use verifier::StreamVerifier;

@@ -13,7 +13,7 @@ use protocol::{Chain, ClusterId, Entry, EntryId, Incarnation, Index, Position, T
 
 use crate::disk::Disk;
 use crate::kv::snapshot::{fold, Damaged, Header, Piece, Reason};
-use crate::kv::{provisional, Store};
+use crate::kv::{provisional, Restored, Store};
 use crate::limits;
 
 use super::backup_file::{self, Part, Verified};
@@ -97,29 +97,29 @@ impl Backup {
         on_keys: &mut dyn FnMut(usize),
     ) -> Result<(Header, Store), SnapshotError> {
         let damaged = |reason| SnapshotError::damaged(&self.path, Damaged { offset: self.summary.bytes, reason });
-        let load = |state: &mut PartialState| std::mem::take(state).finish().map(Store::restore).map_err(damaged);
+        let finish = |state: &mut PartialState| std::mem::take(state).finish().map_err(damaged);
         let mut state = PartialState::default();
         let mut store = None;
         let verified = backup_file::read_file(&self.disk, &self.path, &mut |part| {
-            let entry = match part {
+            match part {
                 Part::Snapshot(piece) => {
                     if let Piece::Items(items) = &piece {
                         on_keys(items.clone().count());
                     }
                     state.add(piece, u64::MAX);
-                    return Ok(());
                 }
-                Part::Entry(entry) => entry,
-            };
-            let store = match &mut store {
-                Some(store) => store,
-                None => store.insert(load(&mut state)?),
-            };
-            apply(store, &[entry]).map_err(|_| damaged(Reason::Field("log entry, or one of a newer version")))
+                Part::LogStart(position) => store = Some(Store::restore(Restored { position, ..finish(&mut state)? })),
+                Part::Entry(entry) => apply(store.as_mut().expect("the log has started"), &[entry])
+                    .map_err(|_| damaged(Reason::Field("log entry, or one of a newer version")))?,
+            }
+            Ok(())
         })?;
-        let store = store.map_or_else(|| load(&mut state), Ok)?;
-        let position = verified.log.map_or(verified.header.position, |log| log.last);
-        let header = Header { position, features: store.features(), users: store.users().clone(), ..verified.header };
+        let store = store.map_or_else(|| finish(&mut state).map(Store::restore), Ok)?;
+        let mut header = Header { features: store.features(), users: store.users().clone(), ..verified.header };
+        if let Some(log) = verified.log {
+            header.identity.cluster = log.cluster;
+            header.position = log.last;
+        }
         Ok((header, store))
     }
 
@@ -221,7 +221,7 @@ pub fn is_restore_point(identity: &ClusterIdentity) -> bool {
 }
 
 /// Maps the position of a snapshot with this cluster identity to the log of `cluster`. Returns `None` if the snapshot belongs to another cluster.
-pub(super) fn position_in(cluster: ClusterId, identity: &ClusterIdentity, position: Position) -> Option<Position> {
+pub(crate) fn position_in(cluster: ClusterId, identity: &ClusterIdentity, position: Position) -> Option<Position> {
     let is_own =
         identity.cluster == cluster || is_restore_point(identity) && provisional::becomes(identity.cluster, cluster);
     is_own.then(|| provisional::position((identity.cluster, position), cluster))

@@ -80,7 +80,16 @@ fn a_restarted_survivor_without_a_snapshot_sends_the_writes_that_it_has_not_appl
 
     assert!(save(&cluster, 1).is_err_and(|why| why.contains("belongs to no cluster yet")));
     let file = save(&cluster, 0).expect("a file");
-    assert_eq!(pairs(&all_keys(&restored("etcd-survivor-restarted-new", &file), 2)), "k=acknowledged");
+    let mut cluster = restored("etcd-survivor-restarted-new", &file);
+    assert_eq!(pairs(&all_keys(&cluster, 2)), "k=acknowledged");
+
+    // The only snapshot of the new cluster is the one that the restore wrote, whose position is provisional.
+    Gateway::connect(&cluster, 0).put("l", "too");
+    cluster.wait_caught_up();
+    (0..3).for_each(|node| cluster.kill(node));
+    start_node(&mut cluster, 0);
+    let file = save(&cluster, 0).expect("a file");
+    assert_eq!(pairs(&all_keys(&restored("etcd-survivor-restarted-again", &file), 1)), "k=acknowledged l=too");
 }
 
 /// The applied state of the restarted node is empty, and would let everyone save.

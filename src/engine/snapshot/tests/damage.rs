@@ -127,13 +127,13 @@ fn a_backup_with_a_log_is_refused_wherever_it_is_cut_or_changed() {
     let whole = rig.disk.contents(&path(&second)).expect("it is there");
     let entry = protocol::Entry::after(&second.position, Term(9), protocol::EntryKind::Command, &b"a body"[..]);
     let log = [&entry.header.encode()[..], &entry.body].concat();
-    let content = [&prelude(log.len() as u64)[..], &whole, &log].concat();
+    let content = [&prelude(second.cluster, log.len() as u64)[..], &whole, &log].concat();
     let backup = with_trailer(&content);
     assert_eq!(is_accepted(&backup), [true; 3]);
-    for at in (0..20).chain(content.len() - log.len() - 1..backup.len()) {
+    for at in (0..28).chain(content.len() - log.len() - 1..backup.len()) {
         assert_eq!(is_accepted(&backup[..at]), [false; 3], "cut at {at}");
     }
-    for at in (0..20).chain(content.len() - log.len()..content.len()) {
+    for at in (0..28).chain(content.len() - log.len()..content.len()) {
         let mut flipped = content.clone();
         flipped[at] ^= 1;
         assert_eq!(is_accepted(&with_trailer(&flipped)), [false; 3], "changed at {at}, with a matching hash");
