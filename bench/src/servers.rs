@@ -31,7 +31,7 @@ pub struct Servers {
     /// The program to run, if it is not this one.
     program: Option<PathBuf>,
     flags: Vec<String>,
-    /// What a client needs to connect.
+    /// The credentials that a client needs to connect.
     access: Access,
     has_etcd: bool,
     children: Children,

@@ -10,7 +10,7 @@ use crate::wire::Fields;
 pub const MEMORY_REPORT_LEVEL: u32 = 7;
 const PAYLOAD_BYTES: usize = 40;
 
-/// What the sending node can hold. All sizes are in bytes.
+/// The capacity of the sending node. All sizes are in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemoryReport {
     /// The memory of its process.

@@ -69,7 +69,7 @@ pub struct Span<'a> {
     pub skip: u64,
 }
 
-/// What one revision has done to the keys of a [`Span`].
+/// The changes of one revision to the keys of a [`Span`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RevisionSummary {

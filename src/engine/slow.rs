@@ -14,16 +14,16 @@ use crate::time::{Span, Time};
 
 const LINES: Rate = Rate { burst: SLOW_LINES_BURST, interval: Span::millis(SLOW_LINES_INTERVAL_MS) };
 
-/// What a request is doing, as its io thread sees it.
+/// The activity of a request, as its io thread sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// It waits for earlier requests of its connection, for a credit, or for memory.
+    /// The request waits for earlier ones of its connection, for a credit, or for memory.
     Queue,
-    /// It waits for the replica.
+    /// The request waits for the replica.
     Cluster,
-    /// It visits keys, or waits for its turn to do so.
+    /// The request visits keys, or waits for its turn to do so.
     Scan,
-    /// It waits for its client to read.
+    /// The reply waits for its client to read.
     Send,
 }
 

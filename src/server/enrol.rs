@@ -27,7 +27,7 @@ use protocol::NodeId;
 
 use crate::restore::{self, damaged};
 
-/// What etcd's flags say about formation. All addresses are peer addresses.
+/// The settings for formation from etcd's flags. All addresses are peer addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flags {
     pub own: String,

@@ -46,7 +46,7 @@ pub fn run(file: &Path, reads_all: bool, args: ReadArgs, as_json: bool) -> u8 {
     refuse(code, &error.to_string(), error.hint(), as_json)
 }
 
-/// What `etcdutl snapshot status` shows of a file.
+/// The figures of a file that `etcdutl snapshot status` shows.
 #[derive(Clone, Copy, Debug)]
 pub struct Totals {
     /// The start of the SHA-256 of the whole file. It is not the number that etcd's tools compute.

@@ -1,4 +1,4 @@
-//! What a release has stored keeps its meaning.
+//! Data that a release has stored keeps its meaning.
 //!
 //! `stored/0.3.0.log` has the entries that 3971c554 wrote, each as its header and body, and `stored/0.3.0.snap` is that
 //! program's state after them. A user attaches a key to the lease of another, and an election follows. Both would have

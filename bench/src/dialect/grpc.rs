@@ -64,7 +64,7 @@ struct Call<T> {
     taken: u32,
 }
 
-/// What a call receives: any number of messages, and then exactly one end.
+/// The reply to a call: any number of messages, and then exactly one end.
 #[derive(Debug)]
 pub(crate) enum Received<'a> {
     Message(&'a [u8]),

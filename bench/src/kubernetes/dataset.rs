@@ -267,7 +267,7 @@ fn explain_denial(error: io::Error) -> io::Error {
     }
 }
 
-/// What a page of a list tells about the next.
+/// The facts in a page of a list that lead to the next page.
 struct Page {
     revision: i64,
     keys: u64,

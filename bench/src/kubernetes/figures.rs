@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::verdict::Verdict;
+use super::conclusion::Conclusion;
 
 #[derive(Default)]
 pub(super) struct Figures {
@@ -11,7 +11,7 @@ pub(super) struct Figures {
     pub(super) failures: BTreeMap<String, u64>,
     /// Sentences that the reader needs to judge the figures.
     pub(super) notes: Vec<String>,
-    pub(super) verdict: Option<Verdict>,
+    pub(super) conclusion: Option<Conclusion>,
 }
 
 pub(super) struct Row {

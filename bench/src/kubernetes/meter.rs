@@ -17,7 +17,7 @@ pub(super) struct Reading {
     threads: Vec<BTreeMap<u32, (String, Duration)>>,
 }
 
-/// What was used between two readings.
+/// The resources that were used between two readings.
 pub(super) struct Used {
     pub(super) elapsed: Duration,
     pub(super) usage: Usage,

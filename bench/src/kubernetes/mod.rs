@@ -5,6 +5,7 @@
 
 mod args;
 mod cases;
+mod conclusion;
 mod dataset;
 mod figures;
 mod load;
@@ -13,7 +14,6 @@ mod objects;
 mod plan;
 mod report;
 mod stores;
-mod verdict;
 
 use std::io::{self, ErrorKind};
 use std::process::ExitCode;

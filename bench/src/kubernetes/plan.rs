@@ -12,7 +12,7 @@ pub(super) enum Resource {
     Event,
 }
 
-/// What a write does to its object.
+/// The effect of a write on its object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Create,

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use serde_json::{json, Map, Value};
 
+use super::conclusion::Conclusion;
 use super::figures::{Figures, Row};
-use super::verdict::Verdict;
 use crate::figure::Figure;
 use crate::limits::summary;
 use crate::machine;
@@ -45,9 +45,9 @@ impl Side {
         (!ratios.is_empty()).then(|| Figure::of(ratios.into_iter()))
     }
 
-    /// Returns the worst verdict of all runs.
-    fn verdict(&self) -> Option<&Verdict> {
-        self.runs.iter().filter_map(|run| run.verdict.as_ref()).max_by_key(|verdict| verdict.carries)
+    /// Returns the worst conclusion of all runs.
+    fn conclusion(&self) -> Option<&Conclusion> {
+        self.runs.iter().filter_map(|run| run.conclusion.as_ref()).max_by_key(|conclusion| conclusion.carries)
     }
 
     fn failures(&self) -> BTreeMap<&str, u64> {
@@ -104,8 +104,8 @@ pub(super) fn as_text(title: &str, sides: &[Side]) -> String {
     text += "\n";
     for (letter, side) in letters().zip(sides) {
         let failures = side.failures().into_iter().map(|(why, count)| format!("{count} failed: {why}"));
-        let verdict = side.verdict().map(|verdict| format!("Will it carry the cluster? {}", verdict.text));
-        let lines = failures.chain(side.notes().into_iter().map(str::to_owned)).chain(verdict);
+        let conclusion = side.conclusion().map(|conclusion| format!("Will it carry the cluster? {}", conclusion.text));
+        let lines = failures.chain(side.notes().into_iter().map(str::to_owned)).chain(conclusion);
         text.extend(lines.map(|line| wrap(&mark(letter), &line)));
     }
     if sides[0].runs.len() > 1 {
@@ -123,7 +123,7 @@ pub(super) fn as_json(mut settings: Value, sides: &[Side]) -> Value {
     };
     let side = |side: &Side| {
         let run = |run: &Figures| by_name(&|row| run.value(&row.name).map(Value::from));
-        let verdict = |verdict: &Verdict| json!({ "carries": verdict.carries.name(), "generator_was_limit": verdict.is_generator_limit, "text": verdict.text });
+        let conclusion = |conclusion: &Conclusion| json!({ "carries": conclusion.carries.name(), "generator_was_limit": conclusion.is_generator_limit, "text": conclusion.text });
         json!({
             "peer": side.name,
             "version": side.description,
@@ -131,7 +131,7 @@ pub(super) fn as_json(mut settings: Value, sides: &[Side]) -> Value {
             "runs": side.runs.iter().map(run).collect::<Vec<_>>(),
             "failures": side.failures(),
             "notes": side.notes(),
-            "verdict": side.verdict().map(verdict),
+            "conclusion": side.conclusion().map(conclusion),
         })
     };
     let ratios = |other: &Side| {

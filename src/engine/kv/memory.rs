@@ -8,15 +8,15 @@ use crate::pool::SPAN_BYTES;
 /// The memory that the removal of one key takes until its change is compacted and freed, in bytes.
 pub const REMOVAL_BYTES: u64 = skiplist::REMOVAL_BYTES;
 
-/// What the store's memory is used for, in bytes.
+/// The uses of the store's memory, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreMemory {
     /// The existing keys, the leases and the sessions. `state-bytes-max` limits this.
     pub keys: u64,
-    /// What makes searches for the existing keys fast: the jumps of their versions, and the writer's fingers.
+    /// The indexes of the existing keys: the jumps of their versions, and the writer's fingers.
     /// The times and authors of the history count here too.
     pub overhead: u64,
-    /// What compacting the whole history would free.
+    /// The bytes that compacting the whole history would free.
     pub history: u64,
     /// Old versions outside the history. Snapshots, views or readers hold them, or they are about to be freed.
     pub held: u64,
@@ -26,7 +26,7 @@ pub struct StoreMemory {
     pub unused: u64,
 }
 
-/// What the readers of a store may hold.
+/// The limits on the memory that the readers of a store hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReaderLimits {
     /// Bytes of compacted changes (C-97).

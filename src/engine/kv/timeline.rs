@@ -28,7 +28,7 @@ pub struct Timeline<'a> {
     pub visited: u64,
 }
 
-/// What has made some changes of a revision. Where they differ, the later variant names the author.
+/// The cause of some changes of a revision. Where they differ, the later variant names the author.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Agent {
     Expiry,

@@ -1,4 +1,4 @@
-//! What a node under etcd's flags remembers about its place in a cluster. The record outranks the flags, and outlives
+//! The record of a node's place in a cluster, under etcd's flags. It outranks the flags, and outlives
 //! the node's data (C-134).
 
 use protocol::{ClusterId, NodeId};

@@ -11,7 +11,7 @@ use protocol::NodeId;
 use super::effects::MemberChange;
 use crate::limits;
 
-/// What the leader must do for a call.
+/// The leader's action for a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// Append this membership, which has the same voters.

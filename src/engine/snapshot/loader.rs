@@ -31,7 +31,7 @@ pub(super) struct PartialState {
     shedding: Option<Survey>,
 }
 
-/// What a snapshot needs if only the last revision of its history is loaded (C-99).
+/// The memory that a snapshot needs if only the last revision of its history is loaded (C-99).
 #[derive(Clone, Copy, Default)]
 pub(super) struct Survey {
     /// The last revision that has changes, and their time.

@@ -27,7 +27,7 @@ pub struct Past {
     pub stamps: Stamps,
 }
 
-/// What a return to an earlier revision has left out.
+/// The state that a return to an earlier revision has left out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rewound {
     pub revision: Index,

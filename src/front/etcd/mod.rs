@@ -316,14 +316,14 @@ impl FrontEnd {
         }
         // A contender that has given up may try again at once. Its new key must be written after the old one is removed.
         pool.submit_withdrawals(context.service);
-        let room = if turn.pressure == Pressure::Full {
+        let free_bytes = if turn.pressure == Pressure::Full {
             0
         } else {
             CLIENT_OUT_BYTES_MAX.saturating_sub(turn.output.unsent().len())
         };
         let compacted = context.history.map_or(Index(0), |history| history.bounds().compacted);
         let (out, mut halted) = (turn.output.out(), None);
-        let mut line = Line { out_max: out.len() + room, out, transport: &mut client.transport, pool };
+        let mut line = Line { out_max: out.len() + free_bytes, out, transport: &mut client.transport, pool };
         for _ in 0..client.calls.ready.len() {
             let Some(stream) = client.calls.ready.pop_front() else { break };
             let Some(call) = client.calls.open.get_mut(stream) else { continue };

@@ -69,7 +69,7 @@ pub struct RevisionList {
     pub next: Option<u64>,
 }
 
-/// What one revision has done to the keys of a prefix. Its time and author are as in [`Version`].
+/// The changes of one revision to the keys of a prefix. Its time and author are as in [`Version`].
 #[derive(Clone, Debug, Serialize)]
 pub struct Revision {
     pub revision: u64,

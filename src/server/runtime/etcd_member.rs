@@ -1,4 +1,4 @@
-//! What etcd's flags say about a node and its cluster.
+//! A node and its cluster, as etcd's flags describe them.
 
 use std::path::PathBuf;
 
@@ -48,7 +48,7 @@ impl EtcdMember {
         }
     }
 
-    /// What the member publishes about itself.
+    /// The description that the member publishes about itself.
     pub fn description(&self, name: &str) -> Description {
         let texts = |urls: &[Url]| urls.iter().map(|url| url.text.clone()).collect();
         Description { name: name.to_owned(), peer_urls: texts(&self.peer_urls), client_urls: texts(&self.client_urls) }

@@ -59,7 +59,7 @@ pub struct Permissions {
     tenant: Option<(UserId, Rights)>,
     /// The state of each of [`ROLES`], if it exists.
     roles: [Option<Role>; 2],
-    /// What the tenant may read from each revision on. Before the first, it may read everything.
+    /// The keys that the tenant may read from each revision on. Before the first, it may read everything.
     history: Vec<(u64, Readable)>,
 }
 

@@ -152,7 +152,7 @@ fn a_missed_event_is_reported() {
     let report = report(&format!("{SMALL} --endpoints {}", lossy_relay(cluster.ports.etcd(0))));
     let peer = &report["peers"][0];
     assert_eq!(["events_missed", "events_wrong", "failed"].map(|name| figure(peer, name)), [1.0, 0.0, 0.0], "{peer}");
-    assert_eq!((&report["ok"], &peer["verdict"]["carries"]), (&false.into(), &"no".into()), "{report}");
+    assert_eq!((&report["ok"], &peer["conclusion"]["carries"]), (&false.into(), &"no".into()), "{report}");
     let first = json!({ "key": b64("k"), "revision": (current_revision(&cluster, 0) - 10).to_string() });
     let past = Gateway::connect(&cluster, 0).try_call("kv/range", first);
     assert!(past.is_err_and(|why| why.contains("compacted")), "a store without other keys is compacted");
@@ -254,6 +254,6 @@ fn at_scale_the_watches_resume_without_a_gap_when_the_leader_is_killed() {
     let report = report_in(&child.wait_with_output().expect("it ends"));
     let peer = &report["peers"][0];
     assert_eq!(["events_missed", "events_wrong"].map(|name| figure(peer, name)), [0.0; 2], "{peer}");
-    assert!(figure(peer, "failed") >= 60.0 && peer["verdict"]["carries"] != "yes", "its watches ended: {peer}");
+    assert!(figure(peer, "failed") >= 60.0 && peer["conclusion"]["carries"] != "yes", "its watches ended: {peer}");
     assert_eq!(contents(&cluster, (leader + 1) % 3), (String::new(), 0));
 }

@@ -14,7 +14,7 @@ use crate::harness::{raftkv, Cluster, Setup};
 const COUNTED: &str = "counted";
 const LEASE: i64 = 7;
 
-/// What the clients know about the store.
+/// The clients' knowledge of the store.
 struct Known {
     /// The revision at which the key `past` had its first value.
     past: i64,

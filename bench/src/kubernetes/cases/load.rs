@@ -8,12 +8,12 @@ use hdrhistogram::Histogram;
 
 use crate::dialect::grpc::path;
 use crate::etcd_client::{Caller, Endpoints};
+use crate::kubernetes::conclusion::{achieved, judge};
 use crate::kubernetes::dataset::Dataset;
 use crate::kubernetes::figures::Figures;
 use crate::kubernetes::load::{self, Tally};
 use crate::kubernetes::meter::{Meter, Used};
 use crate::kubernetes::plan::{Pace, Plan};
-use crate::kubernetes::verdict::{achieved, judge};
 use crate::measured::percentile_us;
 use crate::stolen::DISTURBED_PERCENT;
 
@@ -39,7 +39,7 @@ pub(in crate::kubernetes) fn load(dataset: &mut Dataset<'_>, meter: &Meter, figu
         figures.add("generator_late_p99_ms", "  late, p99 ms", 1, ms(&tally.lateness, 99.0));
     }
     figures.notes.extend(notes(&tally, &used));
-    figures.verdict = Some(judge(dataset.plan, &tally, busy));
+    figures.conclusion = Some(judge(dataset.plan, &tally, busy));
     figures.failures = tally.failures;
     if tally.unsent > 0 {
         figures.failures.insert("due and never sent: the rate is too high".to_owned(), tally.unsent);

@@ -1,4 +1,4 @@
-//! What can be measured on a filled store.
+//! The cases that are measured on a filled store.
 
 mod load;
 mod restart;

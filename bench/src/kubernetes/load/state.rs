@@ -1,4 +1,4 @@
-//! What the API servers know, and how replies and events change it. Nothing here sends a request.
+//! The state of the API servers, and how replies and events change it. Nothing here sends a request.
 
 use front::etcd::messages::{KeyValue, RangeResponse, ResponseOp, TxnResponse};
 

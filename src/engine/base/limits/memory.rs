@@ -23,9 +23,9 @@ const WATCH_BYTES: usize = 2 * (WATCHED_KEY_BYTES + 256);
 pub struct Budgets {
     /// The memory of the process.
     pub memory: u64,
-    /// What the store may take, including its history and the unused space in its spans (C-94).
+    /// The bytes that the store may take, including its history and the unused space in its spans (C-94).
     pub store: u64,
-    /// What is kept free between the store and the other consumers, for the entries that are being applied and for defragmentation.
+    /// The bytes kept free between the store and the other consumers, for the entries that are being applied and for defragmentation.
     pub margin: u64,
     /// The default of `state-bytes-max`.
     pub state: u64,

@@ -1,4 +1,4 @@
-//! What the list's memory is used for, and the limits on what readers may hold of it (C-94, C-97).
+//! The uses of the list's memory, and the limits on what readers may hold of it (C-94, C-97).
 
 use super::change_log::RECORD_BYTES;
 use super::node::TOMBSTONE_BYTES;

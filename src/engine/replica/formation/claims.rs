@@ -82,7 +82,7 @@ impl Formation {
         self.wait_by_url().map(|why| format!("no cluster yet: {why}"))
     }
 
-    /// What a node under etcd's flags is waiting for, if it has no cluster.
+    /// Describes the wait of a node under etcd's flags that has no cluster.
     pub(super) fn wait_by_url(&self) -> Option<String> {
         let enrolled = self.enrolled.as_ref().filter(|_| self.identity().is_none())?;
         let own = &self.own()?.peer_address;

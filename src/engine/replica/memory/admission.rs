@@ -47,7 +47,7 @@ struct Removal {
     /// The ranges that are not counted yet, and the memory that removing the others takes.
     ranges: Vec<RemovalCount>,
     bytes: u64,
-    /// What the entries that were in flight during the count can add.
+    /// The amount that entries in flight during the count can add.
     unseen: u64,
     /// The last of those entries, unless there are none or this is the second count.
     recount_after: Option<Index>,

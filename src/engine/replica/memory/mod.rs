@@ -45,7 +45,7 @@ const URGENT_ROUNDS: usize = 16;
 pub struct ProcessMemory {
     /// Everything but the heaps of states. This is negative while mapped spans are not resident.
     pub outside_states: i64,
-    /// What the heaps of all states have mapped now. A state that is being received or freed counts too.
+    /// The bytes that the heaps of all states have mapped now. A state that is being received or freed counts too.
     pub states: u64,
 }
 
@@ -63,7 +63,7 @@ pub(super) struct Memory {
     hard_limit: u64,
     /// The history may take this much of the margin.
     history_min: u64,
-    /// What this node can hold.
+    /// The capacity of this node.
     pub(super) own: MemoryReport,
     /// The limits that this node keeps to: its own, and on a leader also those of the other members.
     pub(super) binding: MemoryReport,

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use health::{Finding, Kind};
 use protocol::NodeId;
 
-/// What a node's memory is used for, in bytes. Without `reserve`, the parts add up to the anonymous memory of the process.
+/// The uses of a node's memory, in bytes. Without `reserve`, the parts add up to the anonymous memory of the process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ledger {
     /// The existing keys, the leases and the sessions. `state-bytes-max` limits this.
     pub keys: u64,
-    /// What compacting the whole history would free.
+    /// The bytes that compacting the whole history would free.
     pub history: u64,
     /// Old versions that snapshots and readers hold or that are about to be freed, and a state that is being received or freed.
     pub held: u64,

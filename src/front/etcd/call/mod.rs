@@ -70,7 +70,7 @@ pub struct Call {
     /// The memory that is counted for the call.
     pub counted: usize,
     pub is_ready: bool,
-    /// It runs from the end of the request.
+    /// The timer runs from the end of the request.
     pub timer: Timer,
     pub ending: Ending,
     /// The call was reported as pending.
@@ -226,7 +226,7 @@ impl Call {
                 .ok_or(Status::REPLY_ABOVE_2_GIB)?;
             self.reply.bytes[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
         } else if !matches!(method.shape, Shape::Page(..)) {
-            let bytes_max = line.pool.room().clamp(PIECE_BYTES, COLLECTED_BYTES_MAX);
+            let bytes_max = line.pool.free_bytes().clamp(PIECE_BYTES, COLLECTED_BYTES_MAX);
             if length > bytes_max {
                 return Err(Status::reply_too_large(length, bytes_max).into());
             }

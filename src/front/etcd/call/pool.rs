@@ -96,7 +96,7 @@ impl Pool {
     }
 
     /// The memory that a reply may take in addition to what is held.
-    pub fn room(&self) -> usize {
+    pub fn free_bytes(&self) -> usize {
         self.budget.held_max.saturating_sub(self.held.total())
     }
 

@@ -331,11 +331,11 @@ impl Listing {
             let revision = engine::sabotage!(PiecesShowPresent, *revision, context.revision());
             let range = history.at(revision)?.range(&self.position.1, upper_bound(&span.to));
             let walked = walk(range, VISITS_PER_STEP, |Item { key, versioned }, ends| {
-                let (has_room, found) = (out.len() < end, Found { versioned, ends });
-                if has_room && options.lists(&found) {
+                let (fits, found) = (out.len() < end, Found { versioned, ends });
+                if fits && options.lists(&found) {
                     listed.write(&StoredKey { key, found }.without_value(options.keys_only), out);
                 }
-                has_room
+                fits
             });
             visited += walked.visited + 1;
             match walked.resume.map(<[u8]>::to_vec) {

@@ -85,7 +85,7 @@ pub fn hash(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &
         let mut cost = 0;
         let allowance = context.allowance()?;
         let walked = walk(history.at(*revision)?.range(from, None), allowance, |item, ends| {
-            let (versioned, has_room) = (item.versioned, cost < allowance);
+            let (versioned, fits) = (item.versioned, cost < allowance);
             let numbers = [
                 item.key.len() as u64,
                 versioned.revision.0,
@@ -93,13 +93,13 @@ pub fn hash(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &
                 versioned.version,
                 ends.lease_name(),
             ];
-            if has_room {
+            if fits {
                 *hash = [numbers.map(u64::to_le_bytes).as_flattened(), item.key, versioned.value]
                     .into_iter()
                     .fold(*hash, crc32c::crc32c_append);
                 cost += 1 + versioned.value.len() as u64 / 1024;
             }
-            has_room
+            fits
         });
         context.scanned(walked.visited.max(cost));
         let Some(key) = walked.resume else { break };

@@ -100,12 +100,12 @@ impl Events {
         let (start, mut visited) = (out.len(), 0);
         let end = start + self.bytes.min(context.piece_bytes());
         visit(context.history()?, &self.filter, &mut self.next, self.last, |change, _| {
-            let has_room = out.len() < end && visited < VISITS_PER_STEP;
-            if let Some(event) = self.filter.event(change).filter(|_| has_room) {
+            let fits = out.len() < end && visited < VISITS_PER_STEP;
+            if let Some(event) = self.filter.event(change).filter(|_| fits) {
                 WatchResponse::write(out).events(&event);
             }
             visited += 1;
-            has_room
+            fits
         })?;
         if !self.is_live || visited >= VISITS_PER_STEP {
             context.scanned(visited);

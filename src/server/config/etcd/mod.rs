@@ -59,7 +59,7 @@ const OWNED: [&str; 19] = [
 /// kubeadm's startup probe allows a member about 250 s, which must cover this wait and the transfer of the data.
 const REPLACE_LOST_DISK: Millis = Millis(60_000);
 
-/// What etcd's flags say beyond raftkv's settings.
+/// The values of etcd's flags for which raftkv has no setting.
 #[derive(Clone, Debug)]
 pub(super) struct EtcdOnly {
     pub(super) member: EtcdMember,

@@ -59,12 +59,12 @@ pub struct Policy {
     pub restrictions: Restrictions,
 }
 
-/// What makes a server certificate of the nodes' CA that of a node.
+/// The mark that makes a server certificate of the nodes' CA that of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeRule {
-    /// It has this DNS name (C-57).
+    /// The certificate has this DNS name (C-57).
     ClusterName(DnsName<'static>),
-    /// It covers the host of the node's peer URL (C-122).
+    /// The certificate covers the host of the node's peer URL (C-122).
     Host {
         /// Whether this node's own peer URL is on loopback. Only then does a loopback host count.
         allows_loopback: bool,

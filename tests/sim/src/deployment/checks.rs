@@ -35,7 +35,7 @@ pub(super) struct Observed {
     checked: [Arc<Membership>; HOSTS],
 }
 
-/// What has happened to a host's current disk.
+/// The history of a host's current disk.
 #[derive(Clone, Copy, Default)]
 pub(super) struct DiskHistory {
     /// The disk was started to join a cluster, or has been in one.

@@ -19,7 +19,7 @@ pub(super) type Connection = u64;
 #[derive(Debug)]
 pub(super) enum Arrival {
     Opened(Connection),
-    /// Nobody listens at the address that was dialled.
+    /// No process listens at the address that was dialled.
     Refused(Connection),
     Frame(Connection, Vec<u8>),
     Closed(Connection),

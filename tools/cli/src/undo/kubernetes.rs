@@ -1,4 +1,4 @@
-//! What an undo knows about the keys of Kubernetes' API server (C-155).
+//! The rules for an undo of the keys of Kubernetes' API server (C-155).
 //!
 //! The deletion of a namespace is one revision that marks it as terminating, one or more for each of its objects under
 //! a prefix per resource, and one that removes it. Other namespaces are written in between.

@@ -1,4 +1,4 @@
-//! What an undo prints: its plan, the keys that it skips, its progress and its result.
+//! The output of an undo: its plan, the keys that it skips, its progress and its result.
 
 use std::process::ExitCode;
 

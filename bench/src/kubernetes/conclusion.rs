@@ -13,7 +13,7 @@ pub(super) enum Carries {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Verdict {
+pub(super) struct Conclusion {
     pub(super) carries: Carries,
     /// Whether the generator, and not the store, may have caused the figures.
     pub(super) is_generator_limit: bool,
@@ -39,17 +39,17 @@ impl Carries {
 }
 
 /// Judges a run in which the generator used the share `busy` of one core.
-pub(super) fn judge(plan: &Plan, tally: &Tally, busy: f64) -> Verdict {
+pub(super) fn judge(plan: &Plan, tally: &Tally, busy: f64) -> Conclusion {
     let is_busy = busy >= BUSY;
-    let verdict = |carries, text: String| Verdict { carries, is_generator_limit: is_busy, text };
+    let conclusion = |carries, text: String| Conclusion { carries, is_generator_limit: is_busy, text };
     // No slowness of the generator explains these.
     if tally.wrong > 0 {
-        return verdict(Carries::No, format!("No: {} events were repeated, out of order or wrong.", tally.wrong));
+        return conclusion(Carries::No, format!("No: {} events were repeated, out of order or wrong.", tally.wrong));
     }
     if tally.skipped > 0 && tally.cancelled == 0 {
-        return verdict(Carries::No, format!("No: the watches missed {} events.", tally.missed()));
+        return conclusion(Carries::No, format!("No: the watches missed {} events.", tally.missed()));
     }
-    let limited = |problem: &str, cause: String| Verdict {
+    let limited = |problem: &str, cause: String| Conclusion {
         carries: Carries::Unknown,
         is_generator_limit: true,
         text: format!("Unknown: {problem}, but the load generator was the limit: {cause}. Give it a core of its own."),
@@ -60,11 +60,11 @@ pub(super) fn judge(plan: &Plan, tally: &Tally, busy: f64) -> Verdict {
         Some((problem, excess_ms)) if lateness_ms >= excess_ms / 2.0 => {
             limited(&problem, format!("it sent writes {lateness_ms:.0} ms late (p99)"))
         }
-        Some((problem, _)) => verdict(Carries::No, format!("No: {problem}.")),
+        Some((problem, _)) => conclusion(Carries::No, format!("No: {problem}.")),
         None if tally.small_writes.is_empty() => {
-            verdict(Carries::Unknown, "Unknown: the run was too short for a single lease renewal.".to_owned())
+            conclusion(Carries::Unknown, "Unknown: the run was too short for a single lease renewal.".to_owned())
         }
-        None => verdict(Carries::Yes, success(plan, tally, is_busy)),
+        None => conclusion(Carries::Yes, success(plan, tally, is_busy)),
     }
 }
 
@@ -133,8 +133,8 @@ mod tests {
         tally.acknowledged = 61_020;
         tally.small_writes.saturating_record(5 * MS);
         change(&mut tally);
-        let verdict = judge(plan, &tally, busy);
-        (verdict.carries, verdict.is_generator_limit, verdict.text)
+        let conclusion = judge(plan, &tally, busy);
+        (conclusion.carries, conclusion.is_generator_limit, conclusion.text)
     }
 
     #[test]
