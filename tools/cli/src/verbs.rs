@@ -47,7 +47,12 @@ pub(crate) fn write(
         }
         (_, written, _) => (key, written),
     };
-    let written: Written = written.map_err(|error: Error| Report::of(&error, &text::name(&key)))?;
+    let written: Written = written.map_err(|error: Error| match Report::of(&error, &text::name(&key)) {
+        report if error.status == Status::NotFound && key.ends_with(b"/") => {
+            report.with_hint("to remove all keys that begin with it, add --prefix")
+        }
+        report => report,
+    })?;
     let did = match (verb, written.created) {
         (Verb::Put, _) | (Verb::Update, true) => "created",
         (Verb::Update, false) => "updated",
