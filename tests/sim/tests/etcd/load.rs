@@ -150,6 +150,15 @@ fn a_watch_that_keeps_up_gets_one_revision_in_each_reply_c91() {
 
 #[test]
 fn events_and_other_scans_do_not_wait_for_the_counts_of_another_connection_c26() {
+    put_beside_counts(b"");
+}
+
+#[test]
+fn an_event_that_is_larger_than_a_piece_does_not_wait_for_counts_c26() {
+    put_beside_counts(&[7; front::etcd::limits::PIECE_BYTES + 1]);
+}
+
+fn put_beside_counts(value: &[u8]) {
     let mut client = Player::new(Raftkv::new());
     for batch in 0..10_u32 {
         let mut builder = TransactionBuilder::default();
@@ -178,7 +187,7 @@ fn events_and_other_scans_do_not_wait_for_the_counts_of_another_connection_c26()
     calls.take_input(&cluster.receive(other), &mut Vec::new());
 
     (0..20).for_each(|_| call(&mut counts, "/etcdserverpb.KV/Range", range("k/")));
-    call(&mut calls, PUT, Message::default().with_bytes(1, "w"));
+    call(&mut calls, PUT, Message::default().with_bytes(1, "w").with_bytes(2, value));
     call(&mut calls, "/etcdserverpb.KV/Range", range("k/9"));
     cluster.send(counter, &counts.take_output());
     cluster.send(other, &calls.take_output());
