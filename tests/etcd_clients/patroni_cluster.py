@@ -84,7 +84,7 @@ try:
     step("n1 sees a change of configuration through its watch", lambda: sql(1, "show work_mem") == "7MB", 30)
     step("switchover", lambda: rest(1, "/primary") or rest(0, "/switchover", "POST", {"leader": "n0", "candidate": "n1"}))
     step("roles are swapped", lambda: rest(1, "/primary") and rest(0, "/replica"))
-    sql(1, "insert into t values (2)")
+    step("n1 accepts a write", lambda: sql(1, "insert into t values (2) returning x") == "2")  # its promotion may still run
     step("n0 follows n1", lambda: sql(0, "select count(*) from t") == "2")
     time.sleep(TTL + 2)
     step("keep-alives hold the leader key past one TTL", lambda: rest(1, "/primary") and rest(0, "/replica"), 0)
