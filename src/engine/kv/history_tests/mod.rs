@@ -223,6 +223,19 @@ fn a_history_that_does_not_lead_to_the_keys_is_detected() {
     );
 }
 
+#[test]
+fn changed_keys_that_differ_only_late_or_in_trailing_zeros_are_restored_in_order() {
+    let mut store = with_history();
+    for length in (1..48).map(|step| step * 29 % 48) {
+        for last in [1, 0, 255] {
+            execute(&mut store, &Command::Update { key: &[vec![0; length - 1], vec![last]].concat(), value: b"v" });
+        }
+        execute(&mut store, &Command::Remove { key: &vec![0; length / 3 + 1] });
+    }
+    let restored = Store::restore(Taking::begin(&mut store).unwrap().finish(&mut store));
+    assert_eq!(restored.digest(), store.digest());
+}
+
 /// Searched linearly, these reads would take billions of steps.
 #[test]
 fn every_version_of_a_key_with_very_many_is_found_c84() {

@@ -1,12 +1,13 @@
 //! Builds a list from keys in ascending order, on any single thread, while another list is being read. An append needs no search, because
 //! the last node of each level is known.
 //!
-//! A history is loaded before the keys, in the order of its changes. Its nodes wait unlinked, and are merged in as the keys arrive.
+//! A history is loaded before the keys, in the order of its changes. Its nodes wait unlinked. They are sorted once, and
+//! merged in as the keys arrive.
 
 use std::borrow::Borrow;
 use std::cell::Cell;
-use std::cmp::Ordering;
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::hash::{Hash, Hasher};
 use std::mem;
 use std::ptr::NonNull;
 
@@ -21,6 +22,13 @@ use crate::kv::{digest, Bounds, Features, Found, Item, KeyChange, Stamps};
 use protocol::transaction::Expiry;
 use protocol::watch::Happened;
 use protocol::Index;
+
+/// The history's nodes are scattered in memory, so each is prefetched this many keys ahead, and its version half as many.
+const LOOK_AHEAD: usize = 8;
+
+/// A search tree would read a node for each comparison, which took half the time of a start.
+#[allow(clippy::disallowed_types, reason = "the nodes are sorted before their order matters")]
+type NodeSet = std::collections::HashSet<ByKey>;
 
 /// The error for a key that is not greater than the previous key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,14 +47,16 @@ pub struct Builder {
     digest: u64,
     expiries: Expiries,
     log: ChangeLog,
-    /// The nodes of the history that are not linked yet.
-    unlinked: BTreeSet<ByKey>,
+    /// The nodes of the history, until the first key arrives.
+    changed: NodeSet,
+    /// From then on, those that are not linked yet, in descending order.
+    unlinked: Vec<ByKey>,
     is_consistent: bool,
     level: u32,
     agreed: Option<Bounds>,
 }
 
-/// A node of a builder, ordered by its key.
+/// A node of a builder, identified by its key.
 struct ByKey {
     node: NonNull<Node>,
     /// The node's newest version has not got its value yet.
@@ -102,7 +112,8 @@ impl Builder {
             digest: 0,
             expiries: Expiries::default(),
             log,
-            unlinked: BTreeSet::new(),
+            changed: NodeSet::default(),
+            unlinked: Vec::new(),
             is_consistent: true,
             level: features.level,
             agreed: None,
@@ -133,7 +144,7 @@ impl Builder {
         // Changes at the compaction revision have no previous values.
         let base = change.base.filter(|_| self.agreed.is_none());
         let memory = &mut self.own.whole().memory;
-        let node = match self.unlinked.get(change.key) {
+        let node = match self.changed.get(change.key) {
             Some(ByKey { node, is_blank }) => {
                 let was_blank = is_blank.replace(change.omitted.is_some());
                 self.is_consistent &= base.is_none() && !was_blank;
@@ -142,7 +153,7 @@ impl Builder {
             None => {
                 let base = base.map(|base| NewVersion::of(&base.versioned, base.ends));
                 let node = new_node(memory, change.key, self.heights.draw(), base.as_ref());
-                self.unlinked.insert(ByKey { node, is_blank: Cell::new(change.omitted.is_some()) });
+                self.changed.insert(ByKey { node, is_blank: Cell::new(change.omitted.is_some()) });
                 node
             }
         };
@@ -206,7 +217,8 @@ impl Builder {
 
     /// Returns the memory that the builder takes so far, including its indexes.
     pub fn memory(&self) -> u64 {
-        let unlinked = self.unlinked.len() * 2 * size_of::<ByKey>();
+        // The set is copied when it grows, and its sort needs a piece of each key.
+        let unlinked = (3 * self.changed.capacity() + self.unlinked.capacity()) * size_of::<ByKey>();
         let fingers = self.fingers.mapped().saturating_sub(crate::pool::SPAN_BYTES);
         self.bytes() + (self.log.record_bytes() + fingers + unlinked) as u64 + self.expiries.bytes()
     }
@@ -249,8 +261,18 @@ impl Builder {
 
     /// Links the history's nodes before `key`, or all of them. They belong to removed keys. Returns the history's node for `key` itself.
     fn link_removed_before(&mut self, key: Option<&[u8]>) -> Option<ByKey> {
-        while self.unlinked.first().is_some_and(|first| key.is_none_or(|key| first.key() <= key)) {
-            let first = self.unlinked.pop_first().expect("there is one");
+        if !self.changed.is_empty() {
+            self.unlinked = mem::take(&mut self.changed).into_iter().collect();
+            sort_descending(&mut self.unlinked);
+        }
+        while let Some(first) = self.unlinked.pop_if(|first| key.is_none_or(|key| first.key() <= key)) {
+            if let Some(next) = self.unlinked.last_chunk::<LOOK_AHEAD>() {
+                next[0].node().prefetch(0);
+                next[LOOK_AHEAD / 2].node().prefetch_found();
+            }
+            if self.unlinked.len() < self.unlinked.capacity() / 2 {
+                self.unlinked.shrink_to_fit();
+            }
             if key == Some(first.key()) {
                 return Some(first);
             }
@@ -277,8 +299,8 @@ impl Builder {
 
 impl Drop for Builder {
     fn drop(&mut self) {
-        for ByKey { node, .. } in mem::take(&mut self.unlinked) {
-            // SAFETY: the list was never published, and only `unlinked` owns this node.
+        for ByKey { node, .. } in self.changed.drain().chain(self.unlinked.drain(..)) {
+            // SAFETY: the list was never published, and the node is not linked.
             unsafe { free_unlinked(&mut self.own.whole().memory, Unlinked::Node(node)) };
         }
     }
@@ -295,10 +317,34 @@ fn new_node(memory: &mut Memory, key: &[u8], height: usize, value: Option<&NewVe
     node
 }
 
+/// Sorts nodes with distinct keys. It sorts by copies of the keys' first bytes, and then each run of equal copies by the next bytes, so
+/// that a node is read a few times instead of once per comparison.
+fn sort_descending(nodes: &mut [ByKey]) {
+    const PIECE_BYTES: usize = size_of::<u128>() - 1;
+    let mut runs = vec![(nodes, 0)];
+    while let Some((run, start)) = runs.pop() {
+        // The last byte holds the length, which orders a key before the same key with more zero bytes.
+        let piece = |node: &ByKey| {
+            let (rest, mut piece) = (&node.key()[start..], [0; PIECE_BYTES + 1]);
+            let length = rest.len().min(PIECE_BYTES);
+            piece[..length].copy_from_slice(&rest[..length]);
+            piece[PIECE_BYTES] = length as u8;
+            Reverse(u128::from_be_bytes(piece))
+        };
+        run.sort_by_cached_key(piece);
+        let equal = run.chunk_by_mut(|one, other| piece(one) == piece(other)).filter(|run| run.len() > 1);
+        runs.extend(equal.map(|run| (run, start + PIECE_BYTES)));
+    }
+}
+
 impl ByKey {
+    fn node(&self) -> NodeRef<'_> {
+        // SAFETY: the builder frees a node only after it has given up this entry.
+        unsafe { NodeRef::new(self.node) }
+    }
+
     fn key(&self) -> &[u8] {
-        // SAFETY: the builder frees a node only after it has taken the node out of its set.
-        unsafe { NodeRef::new(self.node) }.key()
+        self.node().key()
     }
 }
 
@@ -308,15 +354,9 @@ impl Borrow<[u8]> for ByKey {
     }
 }
 
-impl Ord for ByKey {
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.key().cmp(other.key())
-    }
-}
-
-impl PartialOrd for ByKey {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
+impl Hash for ByKey {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.key().hash(state);
     }
 }
 
