@@ -113,10 +113,14 @@ impl Service {
     }
 
     /// The `ReplyTo` for a request's completion. An audited request gets a unique alias, because a client may use one tag for two requests.
-    #[inline]
+    #[inline(always)]
     pub(super) fn audited_reply_to(&mut self, connection: &Connection, tag: Tag, audited: Option<Audited>) -> ReplyTo {
         let reply_to = self.reply_to(connection.id, tag);
-        let Some(audited) = audited else { return reply_to };
+        audited.map_or(reply_to, |audited| self.alias_of(reply_to, audited))
+    }
+
+    #[cold]
+    fn alias_of(&mut self, reply_to: ReplyTo, audited: Audited) -> ReplyTo {
         let alias = RequestId(self.next_token());
         self.audited.insert(alias, (reply_to, audited));
         self.reply_to(AUDITED, alias)

@@ -36,7 +36,8 @@ pub(super) fn class_for(bytes: usize) -> usize {
 #[inline]
 pub(super) fn rounded(bytes: usize) -> usize {
     let last = bytes.saturating_sub(1);
-    let step = if last < SMALL_MAX { SMALL_STEP } else { 1 << (last.ilog2() - STEPS.ilog2()) };
+    // The small classes have the step of the doubling below `SMALL_MAX`, so no branch is needed.
+    let step = 1 << ((last | (STEPS * SMALL_STEP)).ilog2() - STEPS.ilog2());
     (last | (step - 1)) + 1
 }
 

@@ -370,6 +370,12 @@ impl<'a> VersionRef<'a> {
         block_bytes(self.header().size())
     }
 
+    /// Returns whether both versions have the same optional fields, and values of the same length.
+    #[inline]
+    fn has_layout_of(self, other: VersionRef<'_>) -> bool {
+        self.header().value_bytes == other.header().value_bytes
+    }
+
     /// Returns the size that the version's block would have without a jump.
     #[inline]
     fn plain_bytes(self) -> usize {

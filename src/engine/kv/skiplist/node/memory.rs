@@ -51,6 +51,9 @@ impl Memory {
         replaced: Option<VersionRef<'_>>,
         new: VersionRef<'_>,
     ) -> usize {
+        if !new.is_tombstone() && replaced.is_some_and(|old| old.has_layout_of(new)) {
+            return new.bytes();
+        }
         let (bytes, plain_bytes) = replaced.map_or((0, 0), |old| (old.bytes(), old.plain_bytes()));
         if new.is_tombstone() {
             let node_bytes = node.bytes();
@@ -159,7 +162,7 @@ impl Memory {
     }
 
     /// Allocates a version, and returns it with the address of its value, which the caller must initialise.
-    #[inline]
+    #[inline(always)]
     fn version_without_value(
         &mut self,
         new: &NewVersion<'_>,
