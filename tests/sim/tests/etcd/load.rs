@@ -158,8 +158,10 @@ fn an_event_that_is_larger_than_a_piece_does_not_wait_for_counts_c26() {
     put_beside_counts(&[7; front::etcd::limits::PIECE_BYTES + 1]);
 }
 
-fn put_beside_counts(value: &[u8]) {
+/// The put's event carries `previous`, the value that the put replaces.
+fn put_beside_counts(previous: &[u8]) {
     let mut client = Player::new(Raftkv::new());
+    client.server.cluster.execute(&Command::Update { key: b"w", value: previous });
     for batch in 0..10_u32 {
         let mut builder = TransactionBuilder::default();
         let keys: Vec<String> = (0..4_000).map(|number| format!("k/{batch}/{number}")).collect();
@@ -179,7 +181,7 @@ fn put_beside_counts(value: &[u8]) {
     call(
         &mut calls,
         "/etcdserverpb.Watch/Watch",
-        Message::default().with_bytes(1, Message::default().with_bytes(1, "w")),
+        Message::default().with_bytes(1, Message::default().with_bytes(1, "w").with_number(6, 1)),
     );
     let cluster = &mut client.server.cluster;
     cluster.send(other, &calls.take_output());
@@ -187,7 +189,7 @@ fn put_beside_counts(value: &[u8]) {
     calls.take_input(&cluster.receive(other), &mut Vec::new());
 
     (0..20).for_each(|_| call(&mut counts, "/etcdserverpb.KV/Range", range("k/")));
-    call(&mut calls, PUT, Message::default().with_bytes(1, "w").with_bytes(2, value));
+    call(&mut calls, PUT, Message::default().with_bytes(1, "w"));
     call(&mut calls, "/etcdserverpb.KV/Range", range("k/9"));
     cluster.send(counter, &counts.take_output());
     cluster.send(other, &calls.take_output());
