@@ -46,7 +46,8 @@ fn history_leases_and_watches_survive_an_upgrade_and_a_downgrade_under_load() {
             known.writes += replace_under_writes(&mut cluster, node, program, level);
             check(&cluster, node, &known);
         }
-        let is_reached = || cluster.status().iter().all(|node| node["feature_level"] == reached);
+        let is_at_level = |node: &Value| node["counters"]["feature_level"] == reached;
+        let is_reached = || cluster.status().into_iter().filter(is_at_level).count() == 3;
         wait_for(LONG, &format!("feature level {reached}"), || is_reached().then_some(()));
     }
     load.finish().check(&cluster);
