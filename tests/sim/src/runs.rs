@@ -75,6 +75,7 @@ const MARKS: &[&str] = &[
     "simulation: power lost while the log was written",
     "simulation: promise compared with the disk",
     "simulation: request copied when it was old",
+    "simulation: restarted to load a snapshot",
     "simulation: rot found by a read",
     "simulation: session expired with a retry under way",
     "simulation: sync failed",

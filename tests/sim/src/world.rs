@@ -477,6 +477,13 @@ impl World {
                 self.nodes[id as usize].damage.out = Some(Out::Off);
                 return;
             }
+            if let (Some(Stop { mark: Some(Mark::Reload), .. }), true) = (&effects.stop, self.profile.scarce_memory) {
+                // The process replaces itself, and loads the snapshot that it has stored (C-5).
+                engine::mark!("simulation: restarted to load a snapshot");
+                let back_after = Span::millis(self.random.between(1, 100));
+                self.crash(id, false, back_after);
+                return;
+            }
             if let (Some(_), true) = (&effects.stop, self.profile.beyond) {
                 engine::mark!("simulation: stopped beyond the promise");
                 self.crash(id, false, Span::ZERO);

@@ -47,6 +47,17 @@ fn clocks_beyond_the_margin_make_a_read_stale_c14() {
     runs::run(Profile { read_leases: false, ..profile }).expect("rounds need no clocks");
 }
 
+#[test]
+#[cfg(debug_assertions)]
+fn a_node_without_memory_for_two_states_restarts_and_catches_up_c05() {
+    let restarts = |seed| {
+        let summary = runs::run(Profile { scarce_memory: true, ..Profile::short(seed) }).expect("nothing is wrong");
+        summary.marks.contains_key("simulation: restarted to load a snapshot")
+    };
+    // The search begins at a seed that is known to have such a restart.
+    assert!((28..200).any(restarts));
+}
+
 /// Each counter equals the sum of its increments, although requests are duplicated, misrouted, abandoned and queried.
 #[test]
 fn every_increment_counts_once() {
