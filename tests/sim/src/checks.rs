@@ -113,14 +113,16 @@ impl World {
         if let Some((key, _)) = expected.next() {
             violated("I-13: a snapshot is the state at its index", id, format!("{key:?} is missing at {applied}"));
         }
-        self.check_history(id, &pinned);
+        self.check_history(id, &pinned, crate::memory::shed(process.replica.store()));
     }
 
     /// Checks that a node's history has the model's bounds, its state at the compaction revision, and its changes since then (C-80).
-    fn check_history(&self, id: u32, pinned: &Pinned<'_>) {
+    /// The history of a node that has discarded changes for lack of memory begins at `shed` instead (C-99).
+    fn check_history(&self, id: u32, pinned: &Pinned<'_>, shed: u64) {
         let (model, applied) = (&self.oracle.model, pinned.applied().0);
         let is_right = match (pinned.history(), model.history.at(applied)) {
-            (Some(history), Some(bounds)) => {
+            (Some(history), Some(mut bounds)) => {
+                bounds.compacted = bounds.compacted.max(shed);
                 let oldest = history.at(history.bounds().compacted).ok().map(|state| state.range(b"", None).collect());
                 let changes: BTreeSet<_> = history.changes().map(|change| (change.key(), change.revision.0)).collect();
                 history.bounds().compacted.0 == bounds.compacted

@@ -9,8 +9,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use engine::disk::{Disk, VirtualDisk};
+use engine::limits::WAITING_KEPT_MS;
 use engine::node::startup::Storage;
-use engine::time::Span;
+use engine::time::{Span, Time};
 use engine::wal;
 use protocol::format::{Life, Member};
 use protocol::roster::Membership;
@@ -41,6 +42,8 @@ pub struct Damage {
     backup: Option<VirtualDisk>,
     /// The node's previous disk, which may be found again later.
     lost: Option<LostDisk>,
+    /// A lost disk has returned, but until this time a leader may still replace it with the disk that stood in for it (C-33).
+    may_be_replaced_until: Time,
 }
 
 /// A disk that its node has lost, with the oracle's record of that disk.
@@ -179,7 +182,10 @@ impl World {
         let Some(members) = self.oracle.configuration().filter(|members| members.voters.len() >= 3) else {
             return false;
         };
-        let is_here = |voter: &Member| self.nodes[voter.id.0 as usize].incarnation() == Some(voter.incarnation);
+        let is_here = |voter: &Member| {
+            let node = &self.nodes[voter.id.0 as usize];
+            node.incarnation() == Some(voter.incarnation) && node.damage.may_be_replaced_until <= self.queue.now()
+        };
         members.learners.is_empty()
             && members.is_voter(NodeId(id))
             && self.is_settled(&members)
@@ -205,7 +211,8 @@ impl World {
         engine::mark!("simulation: a lost disk is back");
         self.crash(id, true, Span::millis(100));
         let node = &mut self.nodes[id as usize];
-        (node.disk, node.damage, node.former) = (disk, Damage::default(), None);
+        let may_be_replaced_until = self.queue.now() + Span::millis(WAITING_KEPT_MS);
+        (node.disk, node.damage, node.former) = (disk, Damage { may_be_replaced_until, ..Damage::default() }, None);
         node.empty_disk();
         self.oracle.remembers(id, memory);
     }

@@ -216,11 +216,11 @@ impl World {
         let idle = self.clients.iter().all(|client| client.is_idle(&self.oracle)) && self.works();
         let unsettled = self.unsettled_disk();
         if self.queue.now() > since + CONVERGE_WITHIN {
-            if let Some((id, promise)) = unsettled {
-                violated(promise, id, format!("{:?}", self.oracle.configuration()));
-            }
             if crate::verbose() {
                 self.nodes.iter().for_each(|node| println!("{}", node.describe()));
+            }
+            if let Some((id, promise)) = unsettled {
+                violated(promise, id, format!("{:?}", self.oracle.configuration()));
             }
             violated(
                 "a healed cluster converges",
