@@ -222,9 +222,12 @@ impl Call {
 /// A watch may be cancelled as compacted only if the history has lost a change that the watch has not received.
 fn check_cancellation(seen: Option<u64>, reply: &Message, node: u32, oracle: &Oracle) {
     let (compacted, bounds) = (reply.number(5), oracle.model.history.at(oracle.commit_index()));
+    // The reply may be older than the current bounds, which begin anew when history is turned off and on.
+    let mut possible = oracle.model.history.since(seen.unwrap_or_default()).flatten();
+    let was_compacted = possible.any(|bounds| compacted <= bounds.compacted.max(oracle.shed));
     let is_right = match compacted {
         0 => !reply.nested(6).0.is_empty(),
-        _ => seen < Some(compacted) && bounds.is_none_or(|bounds| compacted <= bounds.compacted.max(oracle.shed)),
+        _ => seen < Some(compacted) && (bounds.is_none() || was_compacted),
     };
     if !is_right {
         violated(

@@ -258,7 +258,7 @@ impl HistoryModel {
     }
 
     /// The bounds at `revision`, and all later ones.
-    fn since(&self, revision: u64) -> impl Iterator<Item = Option<Bounds>> + '_ {
+    pub fn since(&self, revision: u64) -> impl Iterator<Item = Option<Bounds>> + '_ {
         let (earlier, later) = self.bounds.split_at(self.bounds.partition_point(|(from, _)| *from <= revision));
         std::iter::once(earlier.last().and_then(|(_, bounds)| *bounds)).chain(later.iter().map(|(_, bounds)| *bounds))
     }
