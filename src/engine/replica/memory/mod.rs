@@ -149,7 +149,7 @@ impl Replica {
     /// Takes stock, frees memory if it is short, and decides what has to wait. Called once per batch, before entries are applied.
     pub(super) fn manage_memory(&mut self, now: Time, effects: &mut Effects) {
         self.take_stock();
-        self.limit_readers();
+        self.limit_readers(self.memory.defragmentation.awaits_views);
         if self.memory.is_short() && now >= self.memory.next {
             (0..URGENT_ROUNDS).for_each(|_| self.store.reclaim());
             self.store.release_idle();
@@ -217,7 +217,7 @@ impl Replica {
     }
 
     /// Gives readers the memory that neither the keys, nor the history, nor a snapshot needs (C-97).
-    fn limit_readers(&mut self) {
+    fn limit_readers(&mut self, must_end_views: bool) {
         let memory = &self.memory;
         let taken = memory.used.history + memory.other_states;
         let spare = memory.free_for_history(&memory.own).saturating_sub(taken);
@@ -225,7 +225,6 @@ impl Replica {
         let view_bytes = spare.saturating_sub(for_snapshot);
         let for_views = self.store.views().held_bytes - for_snapshot;
         let held_bytes = view_bytes.saturating_sub(for_views).min(limits::HELD_HISTORY_BYTES_MAX);
-        let must_end_views = memory.defragmentation.awaits_views;
         self.store.limit_readers(ReaderLimits {
             held_bytes: sabotage!(ReadersHoldEverything, held_bytes, u64::MAX),
             view_bytes: if must_end_views { 0 } else { view_bytes },
@@ -258,6 +257,11 @@ impl Replica {
         self.memory.is_apply_delayed = false;
         if pages <= self.memory.limit + margin / 4 {
             return;
+        }
+        if sabotage!(ReadersHoldEverything, !self.has_local_relief(), false) {
+            // A view is charged for its old versions, but it also keeps the nodes and tombstones of removed keys, which can be
+            // several times as large. Ending the views is relief.
+            self.limit_readers(true);
         }
         let allowed = self.memory.allowed_history(&self.memory.own);
         if self.has_local_relief() || sabotage!(EntryWaitsForTrim, false, self.memory.used.history > allowed) {

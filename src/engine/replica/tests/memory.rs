@@ -153,6 +153,22 @@ fn a_range_that_is_too_large_is_refused_and_can_be_removed_in_parts_c95() {
     assert!(rig.replicas[0].store.keys() == 0 && rig.peaks[&0] <= 4 * MIB, "{}", rig.peaks[&0]);
 }
 
+#[test]
+fn a_view_of_tiny_keys_that_are_removed_ends_before_memory_does_c97() {
+    let store = 32 * MIB;
+    let mut rig = cluster(&[store]);
+    let keys = rig.fill_with_tiny_keys(Ttl::AsBefore);
+    for from in (0..keys).step_by(200) {
+        // A client begins its listing again whenever the node has ended it.
+        if rig.replicas[0].store.views().open == 0 {
+            rig.replicas[0].store.open_view(1).expect("a slot is free");
+        }
+        assert!(is_done(rig.remove_range(from, from + 200)));
+    }
+    let peak = rig.peaks[&0];
+    assert!(rig.replicas[0].store.keys() == 0 && peak <= store + store / 16, "C-97: {peak}");
+}
+
 /// The removal is counted a second time once the write before it is applied, and is refused only then.
 #[test]
 fn a_refused_removal_leaves_the_history_alone_c95() {
@@ -503,6 +519,7 @@ fn sabotage_of_the_memory_rules_is_noticed() {
     }
     let slow_reader = a_full_store_has_history_and_a_slow_reader_delays_no_write_c97;
     check(slow_reader, &[(NoFloorForHistory, "C-97"), (ReadersHoldEverything, "C-97")]);
+    check(a_view_of_tiny_keys_that_are_removed_ends_before_memory_does_c97, &[(ReadersHoldEverything, "C-97")]);
     let across = a_reader_keeps_the_history_of_a_full_store_across_a_compaction_c97;
     check(across, &[(CompactedChangesCountedTwice, "C-97")]);
     check(large_buffers_of_a_member_stop_growth_but_neither_updates_nor_watches_c98, &[(BusyMemberIgnored, "C-98")]);
