@@ -223,7 +223,8 @@ impl Replica {
         let spare = memory.free_for_history(&memory.own).saturating_sub(taken);
         let for_snapshot = self.store.snapshot_held_bytes();
         let view_bytes = spare.saturating_sub(for_snapshot);
-        let for_views = self.store.views().held_bytes - for_snapshot;
+        // The snapshot's writer releases changes on its own thread, also between these two readings.
+        let for_views = self.store.views().held_bytes.saturating_sub(for_snapshot);
         let held_bytes = view_bytes.saturating_sub(for_views).min(limits::HELD_HISTORY_BYTES_MAX);
         self.store.limit_readers(ReaderLimits {
             held_bytes: sabotage!(ReadersHoldEverything, held_bytes, u64::MAX),
