@@ -656,6 +656,8 @@ impl Raft {
     fn trim_tail(&mut self) {
         let bytes_max = self.settings.tuning.tail_bytes_max;
         self.log.trim(self.delivered, bytes_max);
+        // Entries can arrive faster than they are applied, for example while the node replays its log. They are then read back later.
+        self.log.trim(self.commit, bytes_max + APPLY_BYTES_MAX);
         // Keep the last entry that each follower has, because the next AppendEntries needs its chain value.
         let passed = self.followers().map(|(_, matched)| Index(matched.0.saturating_sub(1)));
         self.log.trim(passed.fold(self.applied, Index::min), bytes_max / limits::RAFT_TAIL_SPARE_SHARE);

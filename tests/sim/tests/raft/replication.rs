@@ -415,6 +415,33 @@ fn entries_stay_in_memory_only_while_a_follower_lacks_them() {
 const BIG_BYTES: usize = engine::limits::STORED_VALUE_BYTES_MAX * 2 / 7;
 static BIG: [u8; BIG_BYTES] = [7; BIG_BYTES];
 
+#[test]
+fn a_follower_that_still_replays_its_log_keeps_no_more_new_entries_than_its_tail_may_have_c09() {
+    let mut net = Net::with(&vec![Image::default(); 3], |settings| settings.tuning.tail_bytes_max = 0);
+    let write = |net: &mut Net| {
+        for _ in 0..12 {
+            net.propose_bytes(0, Bytes::from_static(&BIG)).expect("leads");
+            net.settle();
+        }
+        net.run(HB.times(5));
+    };
+    net.elect(0);
+    write(&mut net);
+    net.crash(2);
+    net.restart(2);
+    net.node_mut(2).log_reads_held = true;
+    write(&mut net);
+    assert!(
+        net.commit(2) == net.commit(0) && !net.node(2).log_reads.is_empty(),
+        "it has all entries, and waits for old ones"
+    );
+    let held = net.raft(2).memory_usage().tail_bytes;
+    assert!(held <= 3 * BIG_BYTES, "C-9: {held} bytes");
+    net.node_mut(2).log_reads_held = false;
+    net.run(HB.times(5));
+    net.assert_converged();
+}
+
 /// Returns a log with the given number of entries of term 1.
 fn log_of(entries: usize, body: &'static [u8]) -> Image {
     let mut log = Image::default();
