@@ -42,6 +42,53 @@ pub struct Deadlines {
 
 /// Overhead per key: its slot in a B-tree whose nodes are about three quarters full.
 const PLACE_BYTES: usize = 40;
+/// An [`ExpiriesBuilder`] collects at least this many keys before it indexes them.
+const PENDING_KEYS_MIN: usize = 4096;
+
+/// Builds the index from the keys of a snapshot. They come in no order of their leases, so each would find its lease's tree outside the
+/// CPU caches. They are therefore collected, and indexed lease by lease.
+#[derive(Default)]
+pub(super) struct ExpiriesBuilder {
+    index: Expiries,
+    /// At most a quarter as many keys as the index has, so they take less memory than the reserve that the state will need (C-95).
+    pending: Vec<(Expiry, Box<[u8]>)>,
+    pending_bytes: usize,
+}
+
+impl ExpiriesBuilder {
+    pub(super) fn push(&mut self, key: &[u8], ends: Expiry) {
+        if self.pending.len() == self.pending.capacity() {
+            self.index_pending();
+            self.pending.reserve_exact(PENDING_KEYS_MIN.max(self.index.keys as usize / 4));
+        }
+        self.pending.push((ends, key.into()));
+        self.pending_bytes += PLACE_BYTES + key.len();
+    }
+
+    /// The memory of the finished index.
+    pub(super) fn bytes(&self) -> u64 {
+        self.index.bytes() + self.pending_bytes as u64
+    }
+
+    pub(super) fn finish(mut self) -> Expiries {
+        self.index_pending();
+        self.index
+    }
+
+    fn index_pending(&mut self) {
+        let mut pending = std::mem::take(&mut self.pending);
+        pending.sort_by_key(|(ends, _)| ends.to_wire());
+        pending.into_iter().for_each(|(ends, key)| self.index.insert(key, ends));
+        self.pending_bytes = 0;
+    }
+}
+
+fn deadline_of(ends: Expiry) -> u128 {
+    match ends {
+        Expiry::At(LogTime(time)) => time.into(),
+        _ => 0,
+    }
+}
 
 impl Expiries {
     /// Updates the index after a key's expiry changed from `before` to `after`.
@@ -52,18 +99,27 @@ impl Expiries {
                 before.lease().and_then(|lease| self.owned.get_mut(&lease)).is_some_and(|owned| owned.keys.remove(key))
             }
         };
-        let is_there = match after {
-            Expiry::At(time) => self.deadlines.insert((time, key.into())),
-            _ => after.lease().is_some_and(|lease| self.owned.entry(lease).or_default().keys.insert(key.into())),
+        if was_there {
+            self.key_bytes -= PLACE_BYTES + key.len();
+            self.keys -= 1;
+            self.deadline_sum -= deadline_of(before);
+        }
+        if after != Expiry::Never {
+            self.insert(key.into(), after);
+        }
+    }
+
+    fn insert(&mut self, key: Box<[u8]>, ends: Expiry) {
+        let bytes = PLACE_BYTES + key.len();
+        let is_new = match ends {
+            Expiry::At(time) => self.deadlines.insert((time, key)),
+            _ => ends.lease().is_some_and(|lease| self.owned.entry(lease).or_default().keys.insert(key)),
         };
-        self.key_bytes += usize::from(is_there) * (PLACE_BYTES + key.len());
-        self.key_bytes -= usize::from(was_there) * (PLACE_BYTES + key.len());
-        self.keys = self.keys + u64::from(is_there) - u64::from(was_there);
-        let deadline = |ends, counts| match ends {
-            Expiry::At(LogTime(time)) if counts => u128::from(time),
-            _ => 0,
-        };
-        self.deadline_sum = self.deadline_sum + deadline(after, is_there) - deadline(before, was_there);
+        if is_new {
+            self.key_bytes += bytes;
+            self.keys += 1;
+            self.deadline_sum += deadline_of(ends);
+        }
     }
 
     /// Registers a lease, so that it can own keys. `name` is 0 unless it is a named lease.
@@ -199,5 +255,19 @@ mod tests {
         assert_eq!(std::iter::from_fn(|| expiries.pop_closed()).count(), 1);
         assert!(expiries.is_empty());
         assert_eq!((expiries.bytes(), expiries.keys()), (0, 0));
+    }
+
+    #[test]
+    fn an_index_that_is_built_in_batches_equals_one_that_is_built_key_by_key() {
+        let (mut builder, mut expected) = (ExpiriesBuilder::default(), Expiries::default());
+        for number in 0..6 * PENDING_KEYS_MIN as u64 {
+            let scattered = 1 + number * 7 % 13;
+            let ends =
+                if number % 3 == 0 { Expiry::At(LogTime(scattered)) } else { Expiry::With(SessionId(scattered)) };
+            builder.push(&number.to_be_bytes(), ends);
+            expected.moved(&number.to_be_bytes(), Expiry::Never, ends);
+            assert_eq!(builder.bytes(), expected.bytes());
+        }
+        assert!(format!("{:?}", builder.finish()) == format!("{expected:?}"));
     }
 }

@@ -16,7 +16,7 @@ use crate::kv::{Restored, Store};
 use crate::limits::memory::Budgets;
 use crate::raft;
 use crate::replica::{self, SnapshotFile};
-use crate::snapshot::{self, SnapshotError, Snapshots, Summary};
+use crate::snapshot::{self, RunBoth, SnapshotError, Snapshots, Summary};
 use crate::wal::{self, Directory, Wal, WalError};
 
 use super::start_history::Starts;
@@ -53,9 +53,6 @@ pub enum StorageError {
     NotRestored(PathBuf),
 }
 
-/// Runs two tasks once each, and returns when both are done. They use different files, so they may run at the same time (D-55).
-pub type RunBoth = fn(&mut dyn FnMut(), &mut (dyn FnMut() + Send));
-
 /// Opens the node's files in `dir`. The log and the snapshots may use separate `Disk` handles.
 pub fn open(
     log: &Disk,
@@ -66,7 +63,8 @@ pub fn open(
     run_both: RunBoth,
 ) -> Result<Storage, StorageError> {
     let directory = Directory::open(log, dir, &options).map_err(StorageError::Wal)?;
-    let mut snapshots = Snapshots::open(snapshots, dir).map_err(StorageError::Snapshot)?.within(budgets);
+    let mut snapshots =
+        Snapshots::open(snapshots, dir).map_err(StorageError::Snapshot)?.within(budgets).loading_with(run_both);
     let is_restored = directory.meta().is_restored();
     let (mut loaded, mut segments) = (None, None);
     run_both(&mut || loaded = Some(load(&directory, &mut snapshots, dir)), &mut || {

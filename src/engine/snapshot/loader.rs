@@ -17,6 +17,18 @@ const KEY_OVERHEAD_BYTES: u64 = 88;
 /// The same for an expiring key's place in the expiry index.
 const EXPIRY_OVERHEAD_BYTES: u64 = 48;
 
+/// The bytes that are read and verified while the previous ones are added to the state. Starting a thread takes far less time than that.
+const READ_AHEAD_BYTES: usize = 2 << 20;
+
+/// Runs two tasks once each, and returns when both are done. They share nothing, so they may run at the same time (D-55).
+pub type RunBoth = fn(&mut dyn FnMut(), &mut (dyn FnMut() + Send));
+
+/// The [`RunBoth`] that needs no thread.
+pub fn in_turn(first: &mut dyn FnMut(), second: &mut (dyn FnMut() + Send)) {
+    first();
+    second();
+}
+
 /// A snapshot file to load. Each block is verified as it is read.
 pub struct SnapshotLoader(SnapshotReader);
 
@@ -79,7 +91,7 @@ impl SnapshotLoader {
     }
 
     pub fn run(self) -> Result<Restored, SnapshotError> {
-        Ok(self.run_within(u64::MAX, None)?.expect("there is no limit"))
+        Ok(self.run_within(u64::MAX, None, in_turn)?.expect("there is no limit"))
     }
 
     /// Loads the state, unless it takes more than `memory_max`. With a survey of the file, loads only the last revision of the history.
@@ -87,15 +99,39 @@ impl SnapshotLoader {
         mut self,
         memory_max: u64,
         shedding: Option<Survey>,
+        run_both: RunBoth,
     ) -> Result<Option<Restored>, SnapshotError> {
         let mut state = PartialState { shedding, ..PartialState::default() };
-        while state.bytes() <= memory_max {
-            match self.0.next()? {
-                Piece::End(_) => return state.finish().map(Some).map_err(|reason| self.0.damaged(reason)),
-                piece => state.add(piece, memory_max),
-            }
+        let (mut one, mut other) = (Vec::new(), Vec::new());
+        let mut pieces = self.0.next_several(&mut one, READ_AHEAD_BYTES)?;
+        while !pieces.is_empty() && state.bytes() <= memory_max {
+            let more = self.add_and_read(pieces, (&mut state, memory_max), &mut other, run_both)?;
+            pieces = self.add_and_read(more, (&mut state, memory_max), &mut one, run_both)?;
         }
-        Ok(None)
+        if state.bytes() > memory_max {
+            return Ok(None);
+        }
+        state.finish().map(Some).map_err(|reason| self.0.damaged(reason))
+    }
+
+    /// Adds `pieces` to the state as far as its memory allows, and meanwhile reads the next ones into `buffer`. There are none after the end.
+    fn add_and_read<'b>(
+        &mut self,
+        mut pieces: Vec<Piece<'_>>,
+        (state, memory_max): (&mut PartialState, u64),
+        buffer: &'b mut Vec<u8>,
+        run_both: RunBoth,
+    ) -> Result<Vec<Piece<'b>>, SnapshotError> {
+        let (mut buffer, mut next) = (Some(buffer), None);
+        let mut add = || {
+            for piece in pieces.drain(..) {
+                if state.bytes() <= memory_max {
+                    state.add(piece, memory_max);
+                }
+            }
+        };
+        run_both(&mut add, &mut || next = buffer.take().map(|buffer| self.0.next_several(buffer, READ_AHEAD_BYTES)));
+        next.expect("both tasks have run")
     }
 
     /// Reads the file without loading it.

@@ -47,7 +47,7 @@ pub use backup_file::{prelude, read_stream, LogTail, Trailer};
 pub use error::SnapshotError;
 pub use foreign::{ForeignKey, ForeignState};
 pub use inspect::{inspect, verify, verify_stream, Report};
-pub use loader::SnapshotLoader;
+pub use loader::{in_turn, RunBoth, SnapshotLoader};
 pub use offline::{load, write, Newest};
 pub use past::{Past, Rewound};
 pub use receiver::{Offer, SnapshotReceiver};
@@ -92,6 +92,7 @@ pub struct Snapshots {
     kept: Vec<Kept>,
     /// The memory into which [`Snapshots::load_newest`] loads.
     budgets: Budgets,
+    run_both: RunBoth,
 }
 
 #[derive(Debug)]
@@ -108,8 +109,13 @@ impl Snapshots {
     /// found are durable when this returns.
     pub fn open(disk: &Disk, dir: &Path) -> Result<Snapshots, SnapshotError> {
         disk.create_dir(dir)?;
-        let mut snapshots =
-            Snapshots { disk: disk.clone(), dir: dir.to_owned(), kept: Vec::new(), budgets: Budgets::UNLIMITED };
+        let mut snapshots = Snapshots {
+            disk: disk.clone(),
+            dir: dir.to_owned(),
+            kept: Vec::new(),
+            budgets: Budgets::UNLIMITED,
+            run_both: in_turn,
+        };
         for name in snapshots.names()? {
             let path = dir.join(&name);
             match name.rsplit_once('.') {
@@ -163,10 +169,15 @@ impl Snapshots {
         Snapshots { budgets, ..self }
     }
 
+    /// Makes [`Snapshots::load_newest`] read the file and build the state as two tasks of `run_both`.
+    pub fn loading_with(self, run_both: RunBoth) -> Snapshots {
+        Snapshots { run_both, ..self }
+    }
+
     /// Loads a snapshot with its whole history, or else with as little as possible (C-99).
     fn load(&self, index: Index) -> Result<Restored, SnapshotError> {
         let begin = || SnapshotLoader::begin(self, index);
-        if let Some(restored) = begin()?.run_within(self.budgets.store, None)? {
+        if let Some(restored) = begin()?.run_within(self.budgets.store, None, self.run_both)? {
             return Ok(restored);
         }
         let survey = begin()?.survey()?;
@@ -175,7 +186,7 @@ impl Snapshots {
             memory: self.budgets.memory,
             missing: self.budgets.missing_for(survey.bytes()),
         };
-        let restored = begin()?.run_within(self.budgets.store, Some(survey))?.ok_or_else(too_large)?;
+        let restored = begin()?.run_within(self.budgets.store, Some(survey), self.run_both)?.ok_or_else(too_large)?;
         crate::mark!("snapshot: loaded without its history");
         log::warn!("the history in the snapshot at index {index} does not fit into memory: this node asks the leader to compact it");
         Ok(restored)

@@ -12,11 +12,34 @@ use super::{SnapshotError, Summary};
 /// An open snapshot file being read sequentially.
 #[derive(Debug)]
 pub(super) struct SnapshotReader {
+    source: Source,
+    buffer: Vec<u8>,
+}
+
+#[derive(Debug)]
+struct Source {
     path: PathBuf,
     file: File,
     bytes: u64,
     decoder: Decoder,
-    buffer: Vec<u8>,
+}
+
+impl Source {
+    /// Reads and decodes as many bytes as the decoder wants, which is the length of `buffer`.
+    fn read_into<'b>(&mut self, buffer: &'b mut [u8]) -> Result<Piece<'b>, SnapshotError> {
+        let offset = self.decoder.offset();
+        if self.bytes - offset < buffer.len() as u64 {
+            return Err(SnapshotError::damaged(&self.path, self.decoder.truncated()));
+        }
+        self.file.read_once_at(offset, buffer).map_err(SnapshotError::io(READ, &self.path))?;
+        match self.decoder.take(buffer).map_err(|damaged| SnapshotError::damaged(&self.path, damaged))? {
+            Piece::End(footer) if footer.bytes < self.bytes => {
+                let damaged = Damaged { offset: footer.bytes, reason: Reason::Trailing };
+                Err(SnapshotError::damaged(&self.path, damaged))
+            }
+            piece => Ok(piece),
+        }
+    }
 }
 
 impl SnapshotReader {
@@ -27,47 +50,51 @@ impl SnapshotReader {
 
     /// Opens the snapshot of `bytes` bytes at the start of a file that may have a trailer.
     pub(super) fn open_start(disk: &Disk, path: PathBuf, bytes: u64) -> Result<Self, SnapshotError> {
-        let reader = Self::open(disk, path)?;
-        Ok(Self { bytes: bytes.min(reader.bytes), ..reader })
+        let mut reader = Self::open(disk, path)?;
+        reader.source.bytes = bytes.min(reader.bytes());
+        Ok(reader)
     }
 
     /// Starts reading `file` from its beginning.
     pub(super) fn over(file: File, path: PathBuf) -> Result<Self, SnapshotError> {
         let bytes = file.size().map_err(SnapshotError::io(READ, &path))?;
-        Ok(Self { path, file, bytes, decoder: Decoder::new(), buffer: Vec::new() })
+        Ok(Self { source: Source { path, file, bytes, decoder: Decoder::new() }, buffer: Vec::new() })
     }
 
     /// The size of the file in bytes.
     pub(super) fn bytes(&self) -> u64 {
-        self.bytes
+        self.source.bytes
     }
 
     /// The number of bytes read so far.
     pub(super) fn offset(&self) -> u64 {
-        self.decoder.offset()
+        self.source.decoder.offset()
     }
 
     /// Reads the next piece. Call this until it returns [`Piece::End`].
     pub(super) fn next(&mut self) -> Result<Piece<'_>, SnapshotError> {
-        let (offset, wants) = (self.decoder.offset(), self.decoder.wants());
-        if self.bytes - offset < wants as u64 {
-            return Err(SnapshotError::damaged(&self.path, self.decoder.truncated()));
+        self.buffer.resize(self.source.decoder.wants(), 0);
+        self.source.read_into(&mut self.buffer)
+    }
+
+    /// Reads as many pieces as fit into `bytes`, but at least one unless the file has ended. They borrow `buffer` and not the reader, so the
+    /// reader can go on while they are in use.
+    pub(super) fn next_several<'b>(
+        &mut self,
+        buffer: &'b mut Vec<u8>,
+        bytes: usize,
+    ) -> Result<Vec<Piece<'b>>, SnapshotError> {
+        buffer.resize(self.source.decoder.wants().max(self.bytes().min(bytes as u64) as usize), 0);
+        let (mut free, mut pieces) = (&mut buffer[..], Vec::new());
+        while let Some(bytes) = free.split_off_mut(..self.source.decoder.wants()).filter(|bytes| !bytes.is_empty()) {
+            pieces.push(self.source.read_into(bytes)?);
         }
-        self.buffer.resize(wants, 0);
-        self.file.read_once_at(offset, &mut self.buffer).map_err(SnapshotError::io(READ, &self.path))?;
-        let piece = self.decoder.take(&self.buffer).map_err(|damaged| SnapshotError::damaged(&self.path, damaged))?;
-        match piece {
-            Piece::End(footer) if footer.bytes < self.bytes => {
-                let damaged = Damaged { offset: footer.bytes, reason: Reason::Trailing };
-                Err(SnapshotError::damaged(&self.path, damaged))
-            }
-            piece => Ok(piece),
-        }
+        Ok(pieces)
     }
 
     /// The error for a defect that the caller has found in the pieces so far.
     pub(super) fn damaged(&self, reason: Reason) -> SnapshotError {
-        SnapshotError::damaged(&self.path, Damaged { offset: self.offset(), reason })
+        SnapshotError::damaged(&self.source.path, Damaged { offset: self.offset(), reason })
     }
 
     /// Reads the header. Must be called at the beginning of the file.
@@ -94,20 +121,21 @@ impl SnapshotReader {
     /// Builds the summary from the header and footer, skipping the blocks between them. Must be called at the beginning of the file.
     pub(super) fn summary(&mut self) -> Result<Summary, SnapshotError> {
         let header = self.header()?;
+        let Source { path, file, bytes, decoder } = &self.source;
         let mut tail = [0; FOOTER_BYTES];
-        let offset = self.bytes.checked_sub(FOOTER_BYTES as u64).filter(|&offset| offset >= self.decoder.offset());
-        let offset = offset.ok_or_else(|| SnapshotError::damaged(&self.path, self.decoder.truncated()))?;
-        self.file.read_at(offset, &mut tail).map_err(SnapshotError::io(READ, &self.path))?;
-        let footer = self.decoder.footer_ahead(&tail).and_then(|footer| match footer.bytes == self.bytes {
+        let offset = bytes.checked_sub(FOOTER_BYTES as u64).filter(|&offset| offset >= decoder.offset());
+        let offset = offset.ok_or_else(|| SnapshotError::damaged(path, decoder.truncated()))?;
+        file.read_at(offset, &mut tail).map_err(SnapshotError::io(READ, path))?;
+        let footer = decoder.footer_ahead(&tail).and_then(|footer| match footer.bytes == *bytes {
             true => Ok(footer),
             false => Err(Reason::Footer),
         });
-        let footer = footer.map_err(|reason| SnapshotError::damaged(&self.path, Damaged { offset, reason }))?;
+        let footer = footer.map_err(|reason| SnapshotError::damaged(path, Damaged { offset, reason }))?;
         Ok(Summary::new(&header, &footer))
     }
 
     /// Returns the file and the decoder, so that writing can resume where reading stopped.
     pub(super) fn into_parts(self) -> (File, Decoder) {
-        (self.file, self.decoder)
+        (self.source.file, self.source.decoder)
     }
 }

@@ -341,10 +341,7 @@ impl Node {
 /// Opens and recovers the storage on a disk, as a starting node does.
 pub fn open(disk: VirtualDisk, options: Options) -> Result<Storage, StorageError> {
     let disk = Disk::virtual_(disk);
-    startup::open(&disk, &disk, Path::new(DATA), options, Default::default(), |first, second| {
-        first();
-        second();
-    })
+    startup::open(&disk, &disk, Path::new(DATA), options, Default::default(), engine::snapshot::in_turn)
 }
 
 /// Whether the error is an I/O failure or a full disk, in which case the stored data may be intact.

@@ -4,31 +4,23 @@
 //! A history is loaded before the keys, in the order of its changes. Its nodes wait unlinked. They are sorted once, and
 //! merged in as the keys arrive.
 
-use std::borrow::Borrow;
-use std::cell::Cell;
-use std::cmp::Reverse;
-use std::hash::{Hash, Hasher};
+mod changed;
+
 use std::mem;
 use std::ptr::NonNull;
 
+use self::changed::{Changed, ChangedNodes};
 use super::change_log::ChangeLog;
 use super::fingers::Fingers;
 use super::list::{free_unlinked, Heights, List, Unlinked, WholeList};
 use super::node::{Memory, NewVersion, Node, NodeRef, VersionRef};
 use crate::kv::changes::Cause;
-use crate::kv::expiries::Expiries;
+use crate::kv::expiries::{Expiries, ExpiriesBuilder};
 use crate::kv::sync::LEVELS;
-use crate::kv::{digest, Bounds, Features, Found, Item, KeyChange, Stamps};
+use crate::kv::{digest, Bounds, Features, Found, Item, KeyChange, Stamps, Versioned};
 use protocol::transaction::Expiry;
 use protocol::watch::Happened;
 use protocol::Index;
-
-/// The history's nodes are scattered in memory, so each is prefetched this many keys ahead, and its version half as many.
-const LOOK_AHEAD: usize = 8;
-
-/// A search tree would read a node for each comparison, which took half the time of a start.
-#[allow(clippy::disallowed_types, reason = "the nodes are sorted before their order matters")]
-type NodeSet = std::collections::HashSet<ByKey>;
 
 /// The error for a key that is not greater than the previous key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,22 +37,13 @@ pub struct Builder {
     /// The highest revision of any value.
     newest: Index,
     digest: u64,
-    expiries: Expiries,
+    expiries: ExpiriesBuilder,
     log: ChangeLog,
-    /// The nodes of the history, until the first key arrives.
-    changed: NodeSet,
-    /// From then on, those that are not linked yet, in descending order.
-    unlinked: Vec<ByKey>,
+    /// The nodes of the history that are not linked yet.
+    changed: ChangedNodes,
     is_consistent: bool,
     level: u32,
     agreed: Option<Bounds>,
-}
-
-/// A node of a builder, identified by its key.
-struct ByKey {
-    node: NonNull<Node>,
-    /// The node's newest version has not got its value yet.
-    is_blank: Cell<bool>,
 }
 
 /// A finished list at some revision that is not published yet. Dropping it frees the list, in time proportional to its size.
@@ -110,10 +93,9 @@ impl Builder {
             keys: 0,
             newest: Index(0),
             digest: 0,
-            expiries: Expiries::default(),
+            expiries: ExpiriesBuilder::default(),
             log,
-            changed: NodeSet::default(),
-            unlinked: Vec::new(),
+            changed: ChangedNodes::default(),
             is_consistent: true,
             level: features.level,
             agreed: None,
@@ -144,19 +126,15 @@ impl Builder {
         // Changes at the compaction revision have no previous values.
         let base = change.base.filter(|_| self.agreed.is_none());
         let memory = &mut self.own.whole().memory;
-        let node = match self.changed.get(change.key) {
-            Some(ByKey { node, is_blank }) => {
-                let was_blank = is_blank.replace(change.omitted.is_some());
-                self.is_consistent &= base.is_none() && !was_blank;
-                *node
-            }
-            None => {
-                let base = base.map(|base| NewVersion::of(&base.versioned, base.ends));
-                let node = new_node(memory, change.key, self.heights.draw(), base.as_ref());
-                self.changed.insert(ByKey { node, is_blank: Cell::new(change.omitted.is_some()) });
-                node
-            }
+        let create = || {
+            let base = base.map(|base| NewVersion::of(&base.versioned, base.ends));
+            new_node(memory, change.key, self.heights.draw(), base.as_ref())
         };
+        // SAFETY: the node has this key, and the builder frees it only after it has taken it out.
+        let (changed, is_new) = unsafe { self.changed.find_or_create(change.key, create) };
+        let was_blank = mem::replace(&mut changed.is_blank, change.omitted.is_some());
+        self.is_consistent &= is_new || base.is_none() && !was_blank;
+        let node = changed.node;
         let new = match change.what {
             Happened::Written(versioned) => NewVersion::of(&versioned, change.ends),
             removal => NewVersion::tombstone(self.newest.0, Cause::of(removal)),
@@ -201,7 +179,7 @@ impl Builder {
         self.newest = self.newest.max(item.versioned.revision);
         self.digest = self.digest.wrapping_add(hash);
         if ends != Expiry::Never {
-            self.expiries.moved(item.key, Expiry::Never, ends);
+            self.expiries.push(item.key, ends);
         }
         Ok(())
     }
@@ -217,10 +195,8 @@ impl Builder {
 
     /// Returns the memory that the builder takes so far, including its indexes.
     pub fn memory(&self) -> u64 {
-        // The set is copied when it grows, and its sort needs a piece of each key.
-        let unlinked = (3 * self.changed.capacity() + self.unlinked.capacity()) * size_of::<ByKey>();
         let fingers = self.fingers.mapped().saturating_sub(crate::pool::SPAN_BYTES);
-        self.bytes() + (self.log.record_bytes() + fingers + unlinked) as u64 + self.expiries.bytes()
+        self.bytes() + (self.log.record_bytes() + fingers + self.changed.memory()) as u64 + self.expiries.bytes()
     }
 
     /// Finishes the list as the state at revision `applied`. Panics if a value has a higher revision, so validate data from files first.
@@ -230,7 +206,7 @@ impl Builder {
         self.log.publish();
         let own = mem::replace(&mut self.own, Unpublished(None));
         own.as_ref().list().publish(applied.0);
-        let (fingers, expiries) = (mem::take(&mut self.fingers), mem::take(&mut self.expiries));
+        let (fingers, expiries) = (mem::take(&mut self.fingers), mem::take(&mut self.expiries).finish());
         let Builder { keys, digest, is_consistent, level, agreed, .. } = self;
         Built {
             own,
@@ -248,31 +224,23 @@ impl Builder {
     }
 
     /// Gives a node of the history the value that its last change has omitted, and checks that this change leads to `expected`.
-    fn complete(&mut self, ByKey { node, is_blank }: ByKey, expected: Found<'_>) -> NonNull<Node> {
+    fn complete(&mut self, Changed { node, is_blank, .. }: Changed, expected: Found<'_>) -> NonNull<Node> {
         // SAFETY: the builder frees nothing before it is dropped.
         let current = unsafe { NodeRef::new(node) }.current();
-        if let Some(blank) = current.filter(|_| is_blank.get()) {
-            // SAFETY: as above, and the builder keeps no reference to a value.
-            self.is_consistent &= unsafe { self.own.whole().memory.fill(blank.pointer(), expected.versioned.value) };
-        }
-        self.is_consistent &= current.map(VersionRef::found) == Some(expected);
+        self.is_consistent &= match current {
+            Some(blank) if is_blank => {
+                // SAFETY: as above, and the builder keeps no reference to a value.
+                let is_filled = unsafe { self.own.whole().memory.fill(blank.pointer(), expected.versioned.value) };
+                is_filled && without_value(blank.found()) == without_value(expected)
+            }
+            _ => current.map(VersionRef::found) == Some(expected),
+        };
         node
     }
 
     /// Links the history's nodes before `key`, or all of them. They belong to removed keys. Returns the history's node for `key` itself.
-    fn link_removed_before(&mut self, key: Option<&[u8]>) -> Option<ByKey> {
-        if !self.changed.is_empty() {
-            self.unlinked = mem::take(&mut self.changed).into_iter().collect();
-            sort_descending(&mut self.unlinked);
-        }
-        while let Some(first) = self.unlinked.pop_if(|first| key.is_none_or(|key| first.key() <= key)) {
-            if let Some(next) = self.unlinked.last_chunk::<LOOK_AHEAD>() {
-                next[0].node().prefetch(0);
-                next[LOOK_AHEAD / 2].node().prefetch_found();
-            }
-            if self.unlinked.len() < self.unlinked.capacity() / 2 {
-                self.unlinked.shrink_to_fit();
-            }
+    fn link_removed_before(&mut self, key: Option<&[u8]>) -> Option<Changed> {
+        while let Some(first) = self.changed.pop_up_to(key) {
             if key == Some(first.key()) {
                 return Some(first);
             }
@@ -299,7 +267,7 @@ impl Builder {
 
 impl Drop for Builder {
     fn drop(&mut self) {
-        for ByKey { node, .. } in self.changed.drain().chain(self.unlinked.drain(..)) {
+        for node in self.changed.drain() {
             // SAFETY: the list was never published, and the node is not linked.
             unsafe { free_unlinked(&mut self.own.whole().memory, Unlinked::Node(node)) };
         }
@@ -317,56 +285,9 @@ fn new_node(memory: &mut Memory, key: &[u8], height: usize, value: Option<&NewVe
     node
 }
 
-/// Sorts nodes with distinct keys. It sorts by copies of the keys' first bytes, and then each run of equal copies by the next bytes, so
-/// that a node is read a few times instead of once per comparison.
-fn sort_descending(nodes: &mut [ByKey]) {
-    const PIECE_BYTES: usize = size_of::<u128>() - 1;
-    let mut runs = vec![(nodes, 0)];
-    while let Some((run, start)) = runs.pop() {
-        // The last byte holds the length, which orders a key before the same key with more zero bytes.
-        let piece = |node: &ByKey| {
-            let (rest, mut piece) = (&node.key()[start..], [0; PIECE_BYTES + 1]);
-            let length = rest.len().min(PIECE_BYTES);
-            piece[..length].copy_from_slice(&rest[..length]);
-            piece[PIECE_BYTES] = length as u8;
-            Reverse(u128::from_be_bytes(piece))
-        };
-        run.sort_by_cached_key(piece);
-        let equal = run.chunk_by_mut(|one, other| piece(one) == piece(other)).filter(|run| run.len() > 1);
-        runs.extend(equal.map(|run| (run, start + PIECE_BYTES)));
-    }
+fn without_value(found: Found<'_>) -> Found<'_> {
+    Found { versioned: Versioned { value: &[], ..found.versioned }, ..found }
 }
-
-impl ByKey {
-    fn node(&self) -> NodeRef<'_> {
-        // SAFETY: the builder frees a node only after it has given up this entry.
-        unsafe { NodeRef::new(self.node) }
-    }
-
-    fn key(&self) -> &[u8] {
-        self.node().key()
-    }
-}
-
-impl Borrow<[u8]> for ByKey {
-    fn borrow(&self) -> &[u8] {
-        self.key()
-    }
-}
-
-impl Hash for ByKey {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        self.key().hash(state);
-    }
-}
-
-impl PartialEq for ByKey {
-    fn eq(&self, other: &Self) -> bool {
-        self.key() == other.key()
-    }
-}
-
-impl Eq for ByKey {}
 
 impl Built {
     /// Returns the revision of this state.

@@ -293,12 +293,17 @@ impl<'a> NodeRef<'a> {
     /// Prefetches the parts that are read when a search ends at this node: the key and the header of the newest version.
     #[inline]
     pub(super) fn prefetch_found(self) {
+        self.prefetch_key();
+        prefetch_version(self.header().newest.load(Ordering::Relaxed));
+    }
+
+    #[inline]
+    pub(super) fn prefetch_key(self) {
         let header = self.header();
         let tower = self.node.as_ptr().wrapping_add(1).cast::<AtomicPtr<Node>>();
         let key = tower.wrapping_add(usize::from(header.height)).cast::<i8>();
         prefetch(key);
         prefetch(key.wrapping_add(header.key_bytes as usize).wrapping_sub(1));
-        prefetch_version(header.newest.load(Ordering::Relaxed));
     }
 
     /// Sets the next node on `level`. Writer only. The release store pairs with [`NodeRef::next`]. Unlinking needs release ordering too,

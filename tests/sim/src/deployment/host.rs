@@ -340,12 +340,7 @@ impl World {
 
 /// Opens the node's files, and sets them aside if they are damaged and another node may have a copy.
 fn open(disk: &Disk, place: &Place, options: &Options) -> Result<(Storage, Option<FormerIdentity>), StartError> {
-    let open = || {
-        startup::open(disk, disk, dir(), options.clone(), Default::default(), |first, second| {
-            first();
-            second();
-        })
-    };
+    let open = || startup::open(disk, disk, dir(), options.clone(), Default::default(), engine::snapshot::in_turn);
     let unopened = |error: StorageError| StartError { exit_code: exit::REFUSED, text: error.to_string() };
     let former = damaged::resume(disk, dir())?;
     match open() {
