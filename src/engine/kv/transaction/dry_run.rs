@@ -32,7 +32,8 @@ pub(super) struct DryRun<'s, K> {
     /// Remembered counts, which only a transaction without writes may use.
     pub(super) counts: Option<&'s mut RangeCounts>,
     overlay: Overlay<'s>,
-    /// The net change in the number of keys that each lease owns. Removals of ranges are not counted.
+    /// The net change in the number of keys that each lease owns. Removals of ranges are not counted, nor are the gains of named
+    /// leases, which have no limit.
     owned: BTreeMap<SessionId, i64>,
     /// Bytes of values that are rewritten only because their key's TTL changes.
     rewritten: usize,
@@ -72,8 +73,8 @@ impl<'s, K: Keys> DryRun<'s, K> {
         nested: &[bool],
         mut results: Option<&mut Vec<u8>>,
     ) -> Result<(), Halt> {
-        let mut nested = nested.iter().copied();
-        for (position, step) in steps {
+        let (mut steps, mut nested) = (steps.peekable(), nested.iter().copied());
+        while let Some((position, step)) = steps.next() {
             let mut report = |result: StepResult<'_>| results.iter_mut().for_each(|results| result.encode(results));
             let refused = |why| Halt::Refused(position, why);
             match step.action {
@@ -87,7 +88,7 @@ impl<'s, K: Keys> DryRun<'s, K> {
                     report(StepResult::RemovedRange(self.read_range(&count_only).map_err(refused)??.count));
                     self.overlay.remove_range(from, upper_bound(to));
                 }
-                _ => self.step(&step, report).map_err(refused)?,
+                _ => self.step(&step, steps.peek().is_none(), report).map_err(refused)?,
             }
             if results.as_ref().is_some_and(|results| results.len().max(self.rewritten) > RESULTS_BYTES_MAX) {
                 return Err(refused(Refusal::ResultsTooLarge));
@@ -150,8 +151,8 @@ impl<'s, K: Keys> DryRun<'s, K> {
         Ok(walk)
     }
 
-    /// Computes the result of a step on a single key.
-    fn step(&mut self, step: &Step<'s>, report: impl FnOnce(StepResult<'_>)) -> Result<(), Refusal> {
+    /// Computes the result of a step on a single key. No step sees the effect of the last one, so most transactions need no overlay.
+    fn step(&mut self, step: &Step<'s>, is_last: bool, report: impl FnOnce(StepResult<'_>)) -> Result<(), Refusal> {
         let (key, keys) = (step.key(), self.keys);
         let draft = self.overlay.get(key);
         let stored = if draft.is_none() { keys.found(key) } else { None };
@@ -177,9 +178,11 @@ impl<'s, K: Keys> DryRun<'s, K> {
                 if matches!(write.value, Written::Same) {
                     self.rewritten += found.as_ref().map_or(0, |found| found.versioned.value.len());
                 }
-                let same = draft.flatten().map(|draft| draft.written());
-                let same = same.or(stored.map(|found| Written::Value(found.versioned.value)));
-                self.overlay.insert(key, Draft::after(found.as_ref(), &write, keys.revision().next(), same));
+                if !is_last {
+                    let same = draft.flatten().map(|draft| draft.written());
+                    let same = same.or(stored.map(|found| Written::Value(found.versioned.value)));
+                    self.overlay.insert(key, Draft::after(found.as_ref(), &write, keys.revision().next(), same));
+                }
                 outcome
             }
             Err(why) if step.may_be_refused => why.into(),
@@ -200,9 +203,12 @@ impl<'s, K: Keys> DryRun<'s, K> {
         }
         let Some(after) = after else { return Ok(()) };
         let so_far = self.expiries.owned_by(after).ok_or(Refusal::OwnerEnded)?;
+        if write.ends.lease_name() != 0 {
+            return Ok(());
+        }
         let more = self.owned.entry(after).or_default();
         *more += 1;
-        if write.ends.lease_name() == 0 && so_far as i64 + *more > limits::KEYS_PER_LEASE_MAX as i64 {
+        if so_far as i64 + *more > limits::KEYS_PER_LEASE_MAX as i64 {
             return Err(Refusal::OwnsTooMany);
         }
         Ok(())

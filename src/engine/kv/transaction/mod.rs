@@ -7,10 +7,10 @@ mod dry_run;
 mod ranges;
 mod read_only;
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use protocol::command::{Batch, Operation};
-use protocol::transaction::{Action, Step, Steps, Transaction, Ttl, NESTING_MAX};
+use protocol::transaction::{Action, Step, StepResult, Steps, Transaction, Ttl, NESTING_MAX};
 use protocol::Index;
 
 use super::changes::Cause;
@@ -23,6 +23,15 @@ pub use read_only::read;
 
 /// The results of a transaction's steps, encoded as in a reply.
 pub(super) type Results = Arc<[u8]>;
+
+/// The two results that a single update can have. Sharing them saves an allocation per write, which another thread would free.
+static RESULTS_OF_AN_UPDATE: LazyLock<[Results; 2]> = LazyLock::new(|| {
+    [StepResult::Created, StepResult::Updated].map(|result| {
+        let mut encoded = Vec::new();
+        result.encode(&mut encoded);
+        encoded.into()
+    })
+});
 
 /// The turn's allowance of keys is used up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,10 +131,12 @@ impl Applying<'_> {
         {
             return None;
         }
-        let outcome = self.change(&update, step.lasts).ok().and_then(|outcome| outcome.as_result());
-        let mut results = Vec::new();
-        outcome.expect("an update has a result").encode(&mut results);
-        Some(results.into())
+        let [created, updated] = &*RESULTS_OF_AN_UPDATE;
+        match self.change(&update, step.lasts) {
+            Ok(Outcome::Created) => Some(created.clone()),
+            Ok(Outcome::Updated) => Some(updated.clone()),
+            other => unreachable!("an update has ended with {other:?}"),
+        }
     }
 
     /// Executes a batch, which is a transaction without conditions and results.

@@ -62,7 +62,7 @@ pub fn range_stream(context: &mut Context<'_>, request: &[u8], work: &mut Work, 
 }
 
 /// Checks a request for a range, and waits until the state is recent enough for it.
-#[inline]
+#[inline(always)]
 fn admit<'r>(context: &mut Context<'_>, request: &'r [u8], work: &mut Work) -> Result<RangeQuery<'r>, Halt> {
     let request = RangeRequest::decode(request)?;
     if !request.serializable {
