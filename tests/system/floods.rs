@@ -66,6 +66,8 @@ fn a_flood_is_found_and_limited_by_command_and_by_reload_c142() {
     let is_limited = |top: &Value| top["costliest"][0]["is_limited"] == true;
     let load = Load::start(&cluster, "flood", 16, u64::MAX);
     until(&cluster, &["top"], |top| top["costliest"][0]["writes_per_second"].as_f64() > Some(0.0) && !is_limited(top));
+    let (code, mistyped) = run(&cluster, &["clients", "limit", "user=defualt", "requests=20"]);
+    assert!(code == 2 && mistyped.to_string().contains("there is no user `defualt`") && limits() == 1, "{mistyped}");
     let table = ok(&cluster, &["clients", "limit", "user=default", "requests=20"]);
     assert!(table.contains("user=default") && table.contains("0, 1, 2") && limits() == 2, "{table}");
     until(&cluster, &["top"], is_limited);

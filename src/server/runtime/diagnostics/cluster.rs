@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 
 use super::access::Asker;
 use super::peers::{NoAnswer, PeerThreads};
-use super::{leases, timeline, to_json, Reported};
+use super::{leases, orders, timeline, to_json, Reported};
 use crate::runtime::process::Process;
 use crate::system;
 
@@ -52,6 +52,7 @@ impl Survey {
             }
             Query::Order(order) => {
                 asker.check_admin()?;
+                orders::check(order, &asker.users)?;
                 let (nodes, missing) = self.gather(&Query::NodeOrder { order: order.clone(), giver });
                 to_json(&Ordered { nodes: nodes.into_iter().collect(), missing })
             }

@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use diagnostics::{ClientId, NodeOrdered, Order, Selection, SlowRequest, SlowRequests};
+use diagnostics::{ClientId, Limit, NodeOrdered, Order, Selection, SlowRequest, SlowRequests, Subject};
+use engine::kv::Users;
 use engine::limits::floods::RATE_LIMITS_MAX;
 use engine::service::Refusal;
 use front::ClientInfo;
@@ -13,6 +14,17 @@ use protocol::reply::Reason;
 use super::thread_is_busy;
 use crate::runtime::process::Process;
 use crate::system;
+
+/// Refuses a limit for a user who does not exist. It would look as if it had stopped a flood.
+pub(super) fn check(order: &Order, users: &Users) -> Result<(), Refusal> {
+    match order {
+        Order::Limit(Limit { subject: Subject::User(Some(name)), .. }) if users.named(name).is_none() => {
+            let text = format!("there is no user `{name}`, so nothing was limited; `raftkv top` shows who is busy");
+            Err(Refusal::invalid(Reason::None, text))
+        }
+        _ => Ok(()),
+    }
+}
 
 /// `giver` is the address of the client that has given the order, or `None` on a Unix socket.
 pub(super) fn carry_out(process: &Process, order: &Order, giver: Option<SocketAddr>) -> Result<NodeOrdered, Refusal> {

@@ -15,7 +15,6 @@ use crate::{exit, json, output, point, scan, table, text};
 
 /// The number of revisions on a terminal, unless the user says how far back to go.
 const SCREEN_ROWS: usize = 40;
-const HEADING: &str = "keys           prefix";
 
 #[derive(Args, Clone, Debug, PartialEq, Eq)]
 pub struct LogArgs {
@@ -41,7 +40,7 @@ pub(super) fn run(client: &mut Client, globals: &Globals, arguments: &LogArgs) -
     let limit = arguments.limit.unwrap_or(if fits_screen { SCREEN_ROWS } else { usize::MAX });
     let span = Span { from: &from, to: &to, after, up_to: Index(u64::MAX), skip: 0 };
     let mut progress = Progress::new(None);
-    let mut listing = Listing::new(HEADING);
+    let mut listing = Listing::new(["keys", "prefix"]);
     let mut count = 0;
     let mut has_more = false;
     for summary in client.revisions(span) {
@@ -98,9 +97,9 @@ pub(crate) fn counts(summary: &RevisionSummary) -> String {
     parts.collect::<Vec<_>>().join(", ")
 }
 
-fn keys(summary: &RevisionSummary) -> String {
+fn keys(summary: &RevisionSummary) -> [String; 2] {
     let prefix = if summary.prefix.is_empty() { "(various)".to_owned() } else { text::show(&summary.prefix) };
-    format!("{:13}  {prefix}", counts(summary))
+    [counts(summary), prefix]
 }
 
 fn object(summary: &RevisionSummary) -> Value {

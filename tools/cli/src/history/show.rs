@@ -14,7 +14,7 @@ pub(super) fn run(client: &mut Client, globals: &Globals, key: &str, limit: Opti
     let limit = limit.unwrap_or(usize::MAX);
     let key = text::parse_key(key)?.bytes;
     let mut versions = client.versions(&key).with_stamps();
-    let mut listing = Listing::new("change");
+    let mut listing = Listing::new(["", "change"]);
     let mut oldest = None;
     for _ in 0..limit {
         let version = match versions.next() {
@@ -24,7 +24,9 @@ pub(super) fn run(client: &mut Client, globals: &Globals, key: &str, limit: Opti
         };
         match globals.output {
             Output::Json => listing.line(&object(&key, &version, versions.last_stamp()).to_string())?,
-            Output::Text => listing.row(version.revision(), versions.last_stamp(), change(&version))?,
+            Output::Text => {
+                listing.row(version.revision(), versions.last_stamp(), [String::new(), change(&version)])?
+            }
         }
         oldest = Some(version);
     }
