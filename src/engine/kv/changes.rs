@@ -13,11 +13,30 @@ pub struct Changes {
     up_to: Index,
     /// The newest revision, and the offset in `encoded` at which its changes begin.
     newest: (Index, usize),
-    /// A revision that has too many changes to record. All changes up to it are missing.
-    gap: Option<Index>,
+    gap: Option<Gap>,
     /// The last revision whose values were left out, and the size of all such values.
     without_values: Index,
     omitted_bytes: usize,
+}
+
+/// The changes that are missing from a list, because one revision has too many to record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Gap {
+    /// All changes up to this revision are missing.
+    pub revision: Index,
+    /// The smallest and the largest key among them. A watch of other keys has missed nothing.
+    pub first_key: Vec<u8>,
+    pub last_key: Vec<u8>,
+}
+
+impl Gap {
+    fn include(&mut self, key: &[u8]) {
+        if key > &self.last_key[..] {
+            key.clone_into(&mut self.last_key);
+        } else if key < &self.first_key[..] {
+            key.clone_into(&mut self.first_key);
+        }
+    }
 }
 
 /// The location of one change in the encoded buffer.
@@ -85,11 +104,10 @@ impl Changes {
         let (revision, start) = (what.revision(), self.encoded.len());
         if revision > self.newest.0 {
             self.newest = (revision, start);
-        } else if self.gap == Some(revision) {
-            return;
+        } else if let Some(gap) = self.gap.as_mut().filter(|gap| gap.revision == revision) {
+            return gap.include(key);
         } else if start - self.newest.1 > revision_bytes_max {
-            *self = Changes { newest: (revision, 0), gap: Some(revision), ..Changes::default() };
-            return;
+            return self.give_up(revision, key);
         }
         if let (Happened::Written(versioned), false) = (what, has_value) {
             self.without_values = revision;
@@ -109,6 +127,15 @@ impl Changes {
         });
     }
 
+    /// Replaces all changes with a gap, which also covers the change of `key` at `revision`.
+    #[cold]
+    fn give_up(&mut self, revision: Index, key: &[u8]) {
+        let mut gap = Gap { revision, first_key: key.to_vec(), last_key: key.to_vec() };
+        let earlier = self.gap.iter().flat_map(|earlier| [&earlier.first_key[..], &earlier.last_key[..]]);
+        earlier.chain((0..self.len()).map(|place| self.at(place).key)).for_each(|key| gap.include(key));
+        *self = Changes { newest: (revision, 0), gap: Some(gap), ..Changes::default() };
+    }
+
     /// Takes the changes up to revision `up_to`. Only those of a partly applied entry stay.
     pub(super) fn take_up_to(&mut self, up_to: Index) -> Changes {
         let (newest, offset) = self.newest;
@@ -122,15 +149,14 @@ impl Changes {
                 Mark { start: back(mark.start), key_at: back(mark.key_at), bare, ..mark }
             };
             (self.encoded, self.marks) = (taken.encoded.split_off(offset), marks.into_iter().map(moved).collect());
-            (self.newest, self.gap) = ((newest, 0), taken.gap.filter(|gap| *gap > up_to));
+            (self.newest, self.gap) = ((newest, 0), taken.gap.clone().filter(|gap| gap.revision > up_to));
         }
-        taken.gap = taken.gap.map(|gap| gap.min(up_to));
+        taken.gap = taken.gap.map(|gap| Gap { revision: gap.revision.min(up_to), ..gap });
         taken
     }
 
-    /// The revision up to which changes are missing from this list, because one entry made too many.
-    pub fn gap(&self) -> Option<Index> {
-        self.gap
+    pub fn gap(&self) -> Option<&Gap> {
+        self.gap.as_ref()
     }
 
     /// The revision up to which changes may lack their values.

@@ -66,7 +66,7 @@ use protocol::{Index, LogTime, SessionId, UserId};
 use sessions::Sessions;
 use view::Purpose;
 
-pub use changes::{Changes, RecordedChange};
+pub use changes::{Changes, Gap, RecordedChange};
 pub use cursor::{Cursor, Revised};
 pub use history::{Bounds, HistoryLimit, HistorySize, KeyChange, OmittedValue};
 pub use memory::{ReaderLimits, RemovalCount, StoreMemory, REMOVAL_BYTES};

@@ -45,7 +45,7 @@ impl RecentChanges {
         self.without_values = self.without_values.max(changes.without_values());
         if let Some(gap) = changes.gap() {
             self.blocks.clear();
-            (self.bytes, self.after) = (0, self.after.max(gap));
+            (self.bytes, self.after) = (0, self.after.max(gap.revision));
         }
         if changes.is_empty() {
             return;

@@ -19,7 +19,7 @@ use protocol::{Index, RequestId, UserId};
 
 use super::ranges::{upper_bound, walk};
 use super::{Caller, Identity, Keys, Refusal, Respond, Tag};
-use crate::kv::{Changes, Cursor, Pinned, Users};
+use crate::kv::{Changes, Cursor, Gap, Pinned, Users};
 use crate::limits;
 use crate::replica::{ConnectionId, RecentChanges};
 use batch::{EventBatch, SharedBatch, Sources};
@@ -156,6 +156,10 @@ impl WatchedRange {
 
     fn has(&self, key: &[u8]) -> bool {
         key >= &*self.from && (self.to.is_empty() || key < &*self.to)
+    }
+
+    fn overlaps(&self, gap: &Gap) -> bool {
+        *self.from <= *gap.last_key && (self.to.is_empty() || *gap.first_key < *self.to)
     }
 }
 
@@ -299,11 +303,16 @@ impl Watches {
     pub(super) fn take_changes(&mut self, changes: Arc<Changes>, due: &mut Vec<WatchId>) {
         let Some(recent) = &mut self.recent else { return };
         let (before, block) = (recent.up_to(), changes.up_to());
-        if changes.gap().is_some() || !recent.goes_back_to(before) {
-            // Some changes were not recorded, so any watch may be affected.
-            let live = self.watches.iter().filter(|(_, watch)| matches!(watch.stage, Stage::Live { hit: None }));
-            due.extend(live.map(|(id, _)| *id));
-            self.watches.values_mut().for_each(|watch| watch.fall_behind(Some(before)));
+        let has_missed_all = !recent.goes_back_to(before);
+        if changes.gap().is_some() || has_missed_all {
+            // A watch that stays live needs none of the unrecorded changes, whose memory the store may soon take back (C-97).
+            for (id, watch) in &mut self.watches {
+                let is_idle = matches!(watch.stage, Stage::Live { hit: None });
+                if !is_idle || has_missed_all || changes.gap().is_some_and(|gap| watch.range.overlaps(gap)) {
+                    due.extend(is_idle.then_some(*id));
+                    watch.fall_behind(Some(before));
+                }
+            }
         }
         self.index.each_hit(&changes, |id, first, last| {
             let watch = self.watches.get_mut(&id).expect("what is in the index is a watch");
@@ -312,7 +321,7 @@ impl Watches {
                 Stage::Live { hit: Some(_) } => watch.stage = Stage::Behind,
                 Stage::Live { hit } => {
                     *hit = Some(Hit { block, first, last });
-                    watch.delivered = Cursor::after(before);
+                    watch.delivered = Cursor::after(changes.at(first).revision.previous());
                     due.push(id);
                 }
                 Stage::Behind | Stage::Reading(_) => {}

@@ -165,12 +165,13 @@ impl Run {
         if let Some((_, _, revision)) = self.holder.as_ref().filter(|(_, era, _)| *era == enabled_at) {
             assert_eq!(history.held_from(*revision).compacted(), *revision, "C-97: held changes are lost");
         }
-        let first = held.first();
+        let first = held.oldest_state().max(enabled_at);
         assert_eq!(held.at(first).map(keys_of).as_ref(), Ok(&self.model.states[first.0 as usize]));
         for change in held.changes_after(first, 0, pinned.applied()).unwrap() {
             let before = &self.model.states[change.revision.0 as usize - 1];
-            let previous = change.previous().filter(|previous| previous.versioned.revision < change.revision);
-            assert!(previous.is_none_or(|previous| before.get(change.key()) == Some(&Stored::of(previous))));
+            if change.preceded_at() < change.revision {
+                assert_eq!(before.get(change.key()), change.previous().map(Stored::of).as_ref());
+            }
         }
         if self.random.below(40) == 0 {
             let (reader, compacted) = (self.store.reader(), history.bounds().compacted);

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use protocol::Index;
 
-pub(super) use self::readers::{Cursor, LogCache, PinnedLog, SharedLog};
+pub(super) use self::readers::{Cursor, LogCache, PinnedLog, Retained, SharedLog};
 use super::node::{prefetch_node, prefetch_version, Node, NodeRef, Version, VersionRef};
 use crate::kv::digest;
 use crate::kv::history::{seconds, Bounds, HistoryLimit, HistorySize};
@@ -252,13 +252,13 @@ impl ChangeLog {
             let (_, bounds) = shared.newer.pop_front().expect("both lists have the same length");
             if !is_same_history(shared.bounds, bounds) {
                 // No pin can read an earlier history, so nothing of it is held.
-                shared.retained = bounds.map_or(Index(0), |bounds| bounds.compacted);
+                shared.retained = bounds.map(Retained::initially).unwrap_or_default();
                 self.retained = if bounds.is_some() { start } else { u64::MAX };
                 self.expirable = self.retained;
                 self.released.clear();
             }
             shared.bounds = bounds;
-            let retained = shared.retained.0;
+            let retained = shared.retained.revision.0;
             self.settled = bounds.map(|bounds| Settled { compacted: bounds.compacted.0, start, retained });
         }
     }
@@ -279,7 +279,7 @@ impl ChangeLog {
         if revision > settled.retained {
             // The records before `start` may be older than the history, whose compaction revision is then lower than theirs.
             let retained = revision.min(settled.compacted);
-            self.shared.edit().limits.retained = Index(retained);
+            self.shared.edit().limits.retained = Retained { revision: Index(retained), has_previous: true };
             self.settled = Some(Settled { retained, ..settled });
             self.retained = position;
             self.released.push_back((epoch, position));

@@ -8,7 +8,7 @@ use protocol::configuration::RECORDED_LEVEL;
 use protocol::watch::Happened;
 use protocol::Index;
 
-use super::change_log::{Cursor, PinnedLog, RELEASED};
+use super::change_log::{Cursor, PinnedLog, Retained, RELEASED};
 use super::node::{NodeRef, VersionRef};
 use super::reader::{State, ViewPinned};
 use crate::kv::history::{Bounds, KeyChange, OmittedValue};
@@ -27,8 +27,9 @@ pub struct History<'a> {
     bounds: Bounds,
     /// The compaction revision that applies to reads. It is that of `bounds`, except for a reader that holds compacted changes.
     compacted: Index,
-    /// The lowest compaction revision that the store can still serve.
-    retained: Index,
+    /// See [`History::oldest_state`].
+    oldest_state: Index,
+    retained: Retained,
 }
 
 /// An iterator over changes, in the order in which they were made.
@@ -36,7 +37,7 @@ pub struct LoggedChanges<'a> {
     state: State<'a>,
     cursor: Cursor<'a>,
     up_to: u64,
-    /// The first revision of the history. Its changes have no previous values.
+    /// The changes up to this revision have no previous values.
     first: u64,
 }
 
@@ -69,25 +70,24 @@ pub struct LoggedChange<'a> {
 impl<'a> History<'a> {
     /// # Safety
     /// The records of the state's list from `retained` on do not expire during `'a`.
-    pub(super) unsafe fn new(state: State<'a>, log: PinnedLog<'a>, bounds: Bounds, retained: Index) -> History<'a> {
+    pub(super) unsafe fn new(state: State<'a>, log: PinnedLog<'a>, bounds: Bounds, retained: Retained) -> History<'a> {
         // SAFETY: see the module docs.
-        let state = unsafe { state.intact_above(retained.max(bounds.enabled_at).0) };
-        History { state, log, bounds, compacted: bounds.compacted, retained }
+        let state = unsafe { state.intact_above(retained.revision.max(bounds.enabled_at).0) };
+        History { state, log, bounds, compacted: bounds.compacted, oldest_state: bounds.compacted, retained }
     }
 
     /// Returns the history for a reader that began when the compaction revision was `compacted`. Later compactions apply to that
     /// reader only as far as the store has not held their changes (C-97).
     pub fn held_from(self, compacted: Index) -> History<'a> {
-        History {
-            compacted: sabotage!(ReadersHoldNothing, compacted, self.compacted)
-                .clamp(self.retained, self.bounds.compacted),
-            ..self
-        }
+        let wanted = sabotage!(ReadersHoldNothing, compacted, self.compacted);
+        let compacted = wanted.clamp(self.retained.revision, self.bounds.compacted);
+        let has_previous = wanted < compacted && self.retained.has_previous && compacted > self.bounds.enabled_at;
+        History { compacted, oldest_state: if has_previous { compacted.previous() } else { compacted }, ..self }
     }
 
     /// Accepts reads from `compacted` on, although their keys may be missing. See [`crate::kv::Store::shed_history`].
     pub(super) fn pretending(self, compacted: Index) -> History<'a> {
-        History { compacted, ..self }
+        History { compacted, oldest_state: compacted, ..self }
     }
 
     /// The compaction revision that applies to this reader.
@@ -95,9 +95,23 @@ impl<'a> History<'a> {
         self.compacted
     }
 
+    /// The oldest revision at which this reader can read the keys. All later changes have their previous values.
+    ///
+    /// This is the compaction revision, or the revision before it for a reader that began earlier. Such a reader thus goes on after a
+    /// revision whose own changes were too many to hold (C-97).
+    pub fn oldest_state(&self) -> Index {
+        self.oldest_state
+    }
+
     /// The first revision whose changes this reader can read.
     pub fn first(&self) -> Index {
-        self.compacted.max(self.retained).max(self.bounds.enabled_at)
+        self.compacted.max(self.retained.revision).max(self.bounds.enabled_at)
+    }
+
+    /// Returns an iterator that begins at `cursor`.
+    fn changes_from(&self, cursor: Cursor<'a>, up_to: u64) -> LoggedChanges<'a> {
+        let first = self.first().0 - (self.compacted.0 - self.oldest_state.0);
+        LoggedChanges { state: self.state, cursor, up_to: up_to.min(self.state.revision()), first }
     }
 
     pub(super) fn state(self) -> State<'a> {
@@ -140,7 +154,7 @@ impl<'a> History<'a> {
         }
         let mut cursor = self.log.seek(revision.next().max(sabotage!(ChangeAtBoundLost, first, first.next())).0);
         cursor.position += skip;
-        Some(LoggedChanges { state: self.state, cursor, up_to: up_to.0.min(self.state.revision()), first: first.0 })
+        Some(self.changes_from(cursor, up_to.0))
     }
 
     /// Like [`History::changes_after`], but may leave out the revisions that change no key in `from..to`. An empty `to` is no bound.
@@ -157,8 +171,7 @@ impl<'a> History<'a> {
 
     /// Returns all changes of the history.
     pub fn changes(&self) -> LoggedChanges<'a> {
-        let first = self.first().0;
-        LoggedChanges { state: self.state, cursor: self.log.seek(first), up_to: self.state.revision(), first }
+        self.changes_from(self.log.seek(self.first().0), u64::MAX)
     }
 
     /// Returns the versions of `key`, newest first, starting with the one at `revision`. Each revision appears once, with its last change.
@@ -182,7 +195,7 @@ impl<'a> History<'a> {
     fn check(&self, revision: Index) -> Result<(), Refusal> {
         match revision {
             _ if revision.0 > self.state.revision() => Err(Refusal::FutureRevision),
-            _ if revision < sabotage!(CompactedRevisionRead, self.compacted, Index(0)) => Err(Refusal::Compacted),
+            _ if revision < sabotage!(CompactedRevisionRead, self.oldest_state, Index(0)) => Err(Refusal::Compacted),
             _ => Ok(()),
         }
     }

@@ -261,8 +261,10 @@ impl Writer {
         let compacted = sabotage!(ShedChangesResults, self.agreed.unwrap_or(bounds), bounds).compacted;
         // SAFETY: these are the newest bounds, and `self` is borrowed, so no record expires meanwhile.
         Some(
-            unsafe { History::new(self.state(revision.0), self.log.pinned(), bounds, bounds.compacted) }
-                .pretending(compacted),
+            unsafe {
+                History::new(self.state(revision.0), self.log.pinned(), bounds, change_log::Retained::initially(bounds))
+            }
+            .pretending(compacted),
         )
     }
 

@@ -225,7 +225,9 @@ impl Replica {
         let view_bytes = spare.saturating_sub(for_snapshot);
         // The snapshot's writer releases changes on its own thread, also between these two readings.
         let for_views = self.store.views().held_bytes.saturating_sub(for_snapshot);
-        let held_bytes = view_bytes.saturating_sub(for_views).min(limits::HELD_HISTORY_BYTES_MAX);
+        // Neither a view nor a removal may take the last few changes from the watchers that keep up.
+        let held_bytes =
+            view_bytes.saturating_sub(for_views).clamp(memory.history_min / 2, limits::HELD_HISTORY_BYTES_MAX);
         self.store.limit_readers(ReaderLimits {
             held_bytes: sabotage!(ReadersHoldEverything, held_bytes, u64::MAX),
             view_bytes: if must_end_views { 0 } else { view_bytes },

@@ -144,8 +144,7 @@ impl EventBatch {
         wants: impl Fn(&[u8], Index) -> bool,
     ) -> Option<Cursor> {
         let history = sabotage!(HistoryUnusedByWatches, sources.pinned.history(), None)?.held_from(sources.compacted);
-        // The changes at the compaction revision have no previous values.
-        if range.with_previous && from.revision < history.compacted() {
+        if range.with_previous && from.revision < history.oldest_state() {
             return None;
         }
         let up_to = sources.recent.up_to().min(sources.pinned.applied());

@@ -420,3 +420,32 @@ fn a_very_large_revision_is_split_and_completed_by_its_last_frame_c88() {
     assert_eq!(parts(removal_of_range(HistoryAction::On, 2_500, 4_000)), split);
     assert_eq!(parts(removal_of_range(HistoryAction::Off, 2_500, 4_000)), [Part::First, Part::Changes]);
 }
+
+/// The removal is neither recorded nor held, and the history is compacted before the watches get their turn.
+#[test]
+fn a_removal_that_is_too_large_to_hold_ends_only_the_watches_of_its_keys_c97() {
+    let mut rig = Rig::new();
+    rig.execute(&Command::History(HistoryAction::On));
+    let keys: Vec<String> = (0..100).map(|number| format!("m{number:02}")).collect();
+    rig.write(&["a", "z"]);
+    rig.write(&keys.iter().map(String::as_str).collect::<Vec<_>>());
+    let ranges: [[&[u8]; 2]; 4] = [[b"a", b"m00"], [b"m99\0", b""], [b"a", b"m00\0"], [b"m99", b"n"]];
+    for (request, [from, to]) in (1..).zip(ranges) {
+        let range = WatchedRange::new(&Watch { from, to, ..Watch::default() }, true);
+        rig.watches.begin(id(request), Identity::NONE, range, Start::Now, [Index(103), Index(0)]);
+    }
+    rig.watches.take_recent(rig.recent.clone(), &mut Vec::new());
+    (1..=4).for_each(|request| assert_eq!(rig.delivered(request), changes(103, &[])));
+
+    rig.store.limit_recording(500);
+    let mut builder = TransactionBuilder::default();
+    builder.then(Step::new(Action::RemoveRange { from: b"m", to: b"n" }));
+    assert_eq!(rig.execute(&Command::Transaction(builder.transaction())), [id(3), id(4)]);
+    rig.write(&["a", "z"]);
+    rig.execute(&Command::History(HistoryAction::Compact(Index(105))));
+    (0..4).for_each(|_| rig.store.reclaim());
+    assert_eq!(rig.reader.pin().history().expect("it is on").held_from(Index(0)).compacted(), Index(105));
+    assert_eq!(rig.delivered(1), changes(107, &["was 2", "a"]), "C-97");
+    assert_eq!(rig.delivered(2), changes(107, &["was 3", "z"]), "C-97");
+    assert_eq!([3, 4].map(|request| rig.delivered(request)[0].0), [Part::First; 2]);
+}

@@ -126,8 +126,8 @@ fn visit<'h>(
     accept: impl FnMut(LoggedChange<'h>, Cursor) -> bool,
 ) -> Result<(), Status> {
     let history = history.held_from(filter.compacted);
-    // The changes at the compaction revision have lost their previous values. Only a watch that began there expects that.
-    let has_lost_previous = history.compacted() > filter.compacted.max(cursor.revision);
+    // Only a watch that began at the compaction revision expects changes without their previous values.
+    let has_lost_previous = history.oldest_state() > filter.compacted.max(cursor.revision);
     if filter.has_previous && has_lost_previous && history.compacted() > history.bounds().enabled_at {
         return Err(Status::COMPACTED);
     }

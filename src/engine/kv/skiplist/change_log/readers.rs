@@ -44,10 +44,25 @@ pub(super) struct Directory {
 pub(super) struct Limits {
     /// The bounds that every pin sees, unless it has reached one of the `newer` ones.
     pub(super) bounds: Option<Bounds>,
-    /// The lowest compaction revision that readers can be served from. Meaningful while `bounds` is set.
-    pub(super) retained: Index,
+    /// Meaningful while `bounds` is set.
+    pub(super) retained: Retained,
     /// Later bounds, each with the revision of the entry that set it.
     pub(super) newer: VecDeque<(u64, Option<Bounds>)>,
+}
+
+/// The lowest compaction revision that readers can be served from.
+#[derive(Clone, Copy, Default)]
+pub(in crate::kv::skiplist) struct Retained {
+    pub(in crate::kv::skiplist) revision: Index,
+    /// The values that the changes at that revision have replaced are still linked. They are not if the history began or was loaded there.
+    pub(in crate::kv::skiplist) has_previous: bool,
+}
+
+impl Retained {
+    /// The retained revision of a history that begins with these bounds.
+    pub(in crate::kv::skiplist) fn initially(bounds: Bounds) -> Retained {
+        Retained { revision: bounds.compacted, has_previous: false }
+    }
 }
 
 /// One reader's copy of a directory, with only the last chunks.
@@ -143,12 +158,12 @@ impl LogCache {
     }
 
     /// Returns the bounds as of the pinned revision, and the retained revision.
-    pub(in crate::kv::skiplist) fn bounds_at(&self, revision: u64) -> Option<(Bounds, Index)> {
+    pub(in crate::kv::skiplist) fn bounds_at(&self, revision: u64) -> Option<(Bounds, Retained)> {
         let limits = &self.directory.limits;
         let newer = limits.newer.iter().rfind(|(since, _)| *since <= revision);
         let bounds = newer.map_or(limits.bounds, |(_, bounds)| *bounds)?;
         let is_continued = is_same_history(limits.bounds, Some(bounds));
-        Some((bounds, if is_continued { limits.retained } else { bounds.compacted }))
+        Some((bounds, if is_continued { limits.retained } else { Retained::initially(bounds) }))
     }
 }
 
