@@ -13,6 +13,8 @@ use crate::time::{Span, Time};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Capacities {
     pub(super) own: Capacity,
+    /// The same without the limits that would bind any other leader too.
+    own_alone: Capacity,
     /// The capacity of a majority, as of the last `ready`.
     pub(super) majority: Capacity,
     /// Since when a majority of the voters has had more capacity than this node, or `None` if that is not the case.
@@ -22,20 +24,30 @@ pub(super) struct Capacities {
 }
 
 impl Capacities {
-    pub(super) const ENOUGH: Capacities =
-        Capacities { own: Capacity::Enough, majority: Capacity::Enough, others_have_more: None, is_cut_off: false };
+    pub(super) const ENOUGH: Capacities = Capacities {
+        own: Capacity::Enough,
+        own_alone: Capacity::Enough,
+        majority: Capacity::Enough,
+        others_have_more: None,
+        is_cut_off: false,
+    };
 }
 
 impl Raft {
-    /// Sets this node's capacity, as determined by its free disk space and memory.
+    /// Sets this node's capacity, as determined by its free disk space and its settings.
     pub fn set_capacity(&mut self, capacity: Capacity) {
-        self.capacities.own = capacity;
+        (self.capacities.own, self.capacities.own_alone) = (capacity, capacity);
+    }
+
+    /// Lowers the capacity that was just set. Every leader keeps within this node's memory (C-98), so it is no reason to step down.
+    pub fn limit_capacity_by_memory(&mut self, capacity: Capacity) {
+        self.capacities.own = self.capacities.own.max(capacity);
     }
 
     /// The capacity for proposals on this node. On a leader, this is the lower of its own capacity and the majority's. As an exception, a leader
     /// that is about to step down for lack of capacity uses its reserved space until then, so that clients see fewer refusals.
     pub fn capacity(&self) -> Capacity {
-        let Capacities { own, majority, others_have_more, is_cut_off } = self.capacities;
+        let Capacities { own, majority, others_have_more, is_cut_off, .. } = self.capacities;
         match self.is_leader() {
             // Clients do not retry a refusal for lack of space, and operators would look for a full disk.
             true if sabotage!(SilenceIsNoSpace, is_cut_off, false) => own,
@@ -51,12 +63,13 @@ impl Raft {
         let (own, timeout) = (self.capacities.own, self.settings.tuning.election_timeout_min);
         let capacities = leader.voters().map(|peer| Reverse(peer.capacity_at(now, timeout)));
         let majority = quorum::committed_with(Reverse(own), capacities).0;
-        let has_more = |peer: &&Progress| peer.capacity.is_some() && peer.capacity_at(now, timeout) < own;
+        let own_alone = self.capacities.own_alone;
+        let has_more = |peer: &&Progress| peer.capacity.is_some() && peer.capacity_at(now, timeout) < own_alone;
         let more = leader.voters().filter(has_more).count();
         let others_have_more = (more >= self.majority()).then(|| self.capacities.others_have_more.unwrap_or(now));
         let answering = leader.voters().filter(|peer| now.since(peer.contacted) < timeout).count();
         let is_cut_off = answering + 1 < self.majority();
-        self.capacities = Capacities { own, majority, others_have_more, is_cut_off };
+        self.capacities = Capacities { own, own_alone, majority, others_have_more, is_cut_off };
     }
 
     /// Leader: whether to step down because a majority of the voters has had more capacity than this node for two election timeouts. Those

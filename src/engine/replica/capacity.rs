@@ -138,7 +138,8 @@ impl Replica {
         own.of_own_memory = own.of_own_memory.within(used.fixed(), &self.memory.own);
         own.of_memory = own.of_memory.within(used.fixed(), &self.memory.binding);
         if let Phase::Member(raft) = &mut self.phase {
-            raft.set_capacity(own.disk.max(own.of_state.max(own.of_own_memory).capacity()));
+            raft.set_capacity(own.disk.max(own.of_state.capacity()));
+            raft.limit_capacity_by_memory(own.of_own_memory.capacity());
         }
         let is_full = own.is_state_full() || own.is_memory_full();
         if is_full != was_full {
