@@ -153,6 +153,8 @@ pub enum Request {
         token: u64,
         /// The latest deadline of the reads that the permit covers.
         deadline: Time,
+        /// The permit covers no read, but the progress reports of watches (C-45).
+        is_for_watches: bool,
     },
     /// Opens a view for a paged scan immediately. The scan already has its read permit, or needs none.
     OpenView {

@@ -40,6 +40,10 @@ struct Read {
     reader: Reader,
     deadline: Time,
     state: State,
+    /// The permit only confirms that the node's watches are in touch with the cluster (C-45).
+    is_for_watches: bool,
+    /// The node has applied a part of a large entry while this request waited.
+    has_met_large_entry: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,8 +58,9 @@ enum State {
 
 impl Reads {
     /// Adds a request, which the next call to [`Reads::ask`] returns.
-    pub(super) fn add(&mut self, now: Time, reader: Reader, deadline: Time) {
-        self.waiting.insert(self.next_token, Read { reader, deadline, state: State::AskAt(now) });
+    pub(super) fn add(&mut self, now: Time, reader: Reader, deadline: Time, is_for_watches: bool) {
+        let read = Read { reader, deadline, state: State::AskAt(now), is_for_watches, has_met_large_entry: false };
+        self.waiting.insert(self.next_token, read);
         self.next_token += 1;
     }
 
@@ -99,6 +104,17 @@ impl Reads {
             _ => true,
         });
         self.count_granted();
+    }
+
+    /// Makes the overdue permits of watches ready if only a large entry has delayed them. Every node is as late then, so closing the
+    /// watches would help no client, and they could not resume if the entry is trimmed from the history at once.
+    pub(super) fn excuse_watches(&mut self, now: Time, is_in_large_entry: bool) {
+        for read in self.waiting.values_mut().filter(|read| read.is_for_watches) {
+            read.has_met_large_entry |= is_in_large_entry;
+            if read.deadline <= now && read.has_met_large_entry && matches!(read.state, State::Granted(_)) {
+                (read.state, read.deadline) = (State::Granted(Index(0)), Time::NEVER);
+            }
+        }
     }
 
     /// Removes and collects the requests whose deadline has passed.
@@ -146,7 +162,7 @@ mod tests {
     #[test]
     fn waits_until_the_read_index_is_applied_c18() {
         let mut reads = Reads::default();
-        reads.add(Time(0), reader(7), Time(1_000));
+        reads.add(Time(0), reader(7), Time(1_000), false);
         assert_eq!(asked(&mut reads, Time(0)), [0]);
         let mut ready = Vec::new();
         reads.take_ready(Index(9), &mut ready);
@@ -164,7 +180,7 @@ mod tests {
     fn a_refused_read_is_retried_until_the_deadline() {
         let mut reads = Reads::default();
         let deadline = Time(0) + Span::millis(READ_RETRY_MS * 4);
-        reads.add(Time(0), reader(1), deadline);
+        reads.add(Time(0), reader(1), deadline, false);
         assert_eq!(asked(&mut reads, Time(0)), [0]);
         assert!(asked(&mut reads, deadline).is_empty(), "raft has it");
         reads.answered(Time(0), 0, None);
@@ -183,12 +199,32 @@ mod tests {
     #[test]
     fn a_granted_read_that_is_never_applied_times_out() {
         let mut reads = Reads::default();
-        reads.add(Time(0), reader(1), Time(50));
+        reads.add(Time(0), reader(1), Time(50), false);
         assert_eq!(asked(&mut reads, Time(0)), [0]);
         reads.answered(Time(0), 0, Some(Index(10)));
         assert_eq!(reads.next_deadline(), Time(50));
         let mut refused = Vec::new();
         reads.expire(Time(50), Some(NodeId(2)), &mut refused);
         assert_eq!(refused, [Refused { reader: reader(1), reason: Reason::Deadline, leader: Some(NodeId(2)) }]);
+    }
+
+    #[test]
+    fn a_large_entry_closes_no_watch_of_a_node_that_a_majority_has_answered_c45() {
+        let mut reads = Reads::default();
+        // A read, watches that a majority has answered, and watches that it has not.
+        for (token, is_for_watches) in [(0, false), (1, true), (2, true)] {
+            reads.add(Time(0), reader(token), Time(50), is_for_watches);
+        }
+        asked(&mut reads, Time(0));
+        reads.excuse_watches(Time(10), true);
+        // These watches are behind for another reason.
+        reads.add(Time(20), reader(3), Time(50), true);
+        [0, 1, 3].into_iter().for_each(|token| reads.answered(Time(20), token, Some(Index(10))));
+        reads.excuse_watches(Time(50), false);
+        let (mut ready, mut refused) = (Vec::new(), Vec::new());
+        reads.expire(Time(50), None, &mut refused);
+        reads.take_ready(Index(9), &mut ready);
+        assert_eq!(ready, [(reader(1), Index(0))]);
+        assert_eq!(refused.iter().map(|refused| refused.reader.token).collect::<Vec<_>>(), [0, 2, 3]);
     }
 }

@@ -37,7 +37,9 @@ impl Replica {
                 let found = Box::new(self.store.named_leases(&query, self.published.log_time(now)));
                 self.outbox.completions.push((reply_to.io_loop, Completion::NamedLeases { reply_to, found }));
             }
-            Request::Read { io_loop, token, deadline } => self.read(now, Reader { io_loop, token }, deadline),
+            Request::Read { io_loop, token, deadline, is_for_watches } => {
+                self.read(now, Reader { io_loop, token }, deadline, is_for_watches)
+            }
             Request::OpenView { io_loop, token } => {
                 let result = self.open_view(now);
                 self.outbox.completions.push((io_loop, Completion::View { token, result }));
@@ -283,11 +285,11 @@ impl Replica {
         self.outbox.completions.push((reply_to.io_loop, Completion::Write { reply_to, result, credit: true }));
     }
 
-    fn read(&mut self, now: Time, reader: Reader, deadline: Time) {
+    fn read(&mut self, now: Time, reader: Reader, deadline: Time, is_for_watches: bool) {
         match self.phase {
             Phase::Forming => self.refuse(reader, Reason::Forming, None),
             Phase::Member(_) if self.formation.is_shadow() => self.refuse(reader, Reason::Forming, None),
-            Phase::Member(_) => self.reads.add(now, reader, deadline),
+            Phase::Member(_) => self.reads.add(now, reader, deadline, is_for_watches),
         }
     }
 
@@ -334,6 +336,7 @@ impl Replica {
 
     fn expire_reads(&mut self, now: Time) {
         let mut refused = std::mem::take(&mut self.scratch.refused);
+        self.reads.excuse_watches(now, self.store.is_unfinished());
         self.reads.expire(now, self.leader, &mut refused);
         for refusal in refused.drain(..) {
             self.refuse(refusal.reader, refusal.reason, refusal.leader);

@@ -269,7 +269,7 @@ fn nothing_is_served_before_the_cluster_is_formed() {
     rig.replicas[0].step(Time(0), Input::Disconnected(NodeId(2)));
     rig.replicas[2].step(Time(0), Input::Disconnected(NodeId(0)));
     rig.write(0, 1, TIMEOUT);
-    rig.ask(0, Request::Read { io_loop: 0, token: 4, deadline: Time::NEVER });
+    rig.ask(0, Request::Read { io_loop: 0, token: 4, deadline: Time::NEVER, is_for_watches: false });
     let result = WriteResult::NotExecuted { reason: Reason::Forming, leader: None };
     let read = Completion::Read { token: 4, result: Err((Reason::Forming, None)) };
     assert_eq!(rig.take_done(), [write(1, result, true), read]);
@@ -310,7 +310,7 @@ fn a_follower_reads_after_it_has_applied_what_the_leader_had_committed_c18() {
     rig.write(0, 1, TIMEOUT);
     rig.settle();
     rig.take_done();
-    rig.ask(2, Request::Read { io_loop: 0, token: 9, deadline: Time::NEVER });
+    rig.ask(2, Request::Read { io_loop: 0, token: 9, deadline: Time::NEVER, is_for_watches: false });
     assert_eq!(rig.take_done(), [Completion::Read { token: 9, result: Ok(Index(2)) }]);
 }
 
@@ -320,7 +320,7 @@ fn a_read_waits_for_a_leader_until_its_deadline() {
     rig.cut.extend([0, 1]);
     rig.pass(Span::secs(2));
     let deadline = rig.now + Span::secs(1);
-    rig.ask(2, Request::Read { io_loop: 0, token: 1, deadline });
+    rig.ask(2, Request::Read { io_loop: 0, token: 1, deadline, is_for_watches: false });
     rig.pass(Span::millis(999));
     assert_eq!(rig.take_done(), []);
     rig.pass(Span::millis(1));

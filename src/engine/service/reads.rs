@@ -218,7 +218,7 @@ impl Service {
         let token = self.next_token();
         let collected = std::mem::replace(&mut self.reads.collected, self.reads.spare.pop().unwrap_or_default());
         self.reads.waiting.insert(token, collected);
-        self.batch.requests.push(Request::Read { io_loop: self.io_loop, token, deadline });
+        self.batch.requests.push(Request::Read { io_loop: self.io_loop, token, deadline, is_for_watches: false });
         if let Some((reply_to, arrived)) = self.reads.explained.take() {
             self.reads.explained_token = Some(token);
             self.explain_last(reply_to, What::Read(token), arrived);

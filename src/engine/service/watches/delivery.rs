@@ -158,7 +158,7 @@ impl Service {
     pub(in crate::service) fn check_watch_progress(&mut self) {
         if self.now >= self.progress.next_check() {
             let (token, deadline) = (self.next_token(), self.now + Span::millis(limits::WATCH_SILENCE_MS));
-            self.batch.requests.push(Request::Read { io_loop: self.io_loop, token, deadline });
+            self.batch.requests.push(Request::Read { io_loop: self.io_loop, token, deadline, is_for_watches: true });
             self.progress.token = Some(token);
             self.progress.next = Some(self.now + Span::millis(limits::WATCH_PROGRESS_MS));
         }
