@@ -83,6 +83,11 @@ impl Store {
         self.unfinished.is_some()
     }
 
+    /// Whether the partly applied entry is removing the keys of leases.
+    pub fn is_closing_leases(&self) -> bool {
+        self.expiries.is_closing()
+    }
+
     /// Sets the number of keys per slice, so that tests can pause entries that change few keys.
     pub fn set_slice_keys(&mut self, keys: u64) {
         assert!(keys > 0, "a slice must make progress");

@@ -246,7 +246,12 @@ fn held_changes_that_are_released_under_their_reader() {
         );
         store.publish(Index(6));
         let reading = thread::spawn(move || sees_the_held_history(&reader.pin()));
-        store.limit_readers(ReaderLimits { held_bytes: 0, view_bytes: 0, is_snapshot_urgent: false });
+        store.limit_readers(ReaderLimits {
+            held_bytes: 0,
+            unseen: Index(u64::MAX),
+            view_bytes: 0,
+            is_snapshot_urgent: false,
+        });
         (0..3).for_each(|_| store.reclaim());
         reading.join().unwrap();
     });

@@ -2,6 +2,8 @@
 
 use protocol::transaction::Expiry;
 
+use protocol::Index;
+
 use super::{skiplist, Store};
 use crate::pool::SPAN_BYTES;
 
@@ -31,6 +33,8 @@ pub struct StoreMemory {
 pub struct ReaderLimits {
     /// Bytes of compacted changes (C-97).
     pub held_bytes: u64,
+    /// Readers have had no time to see the changes from this revision on, so those are held even beyond `held_bytes`.
+    pub unseen: Index,
     /// Bytes of old versions in all client views together.
     pub view_bytes: u64,
     /// The snapshot in progress should finish as soon as possible.

@@ -271,7 +271,12 @@ fn readers_of_the_history_beside_moves_and_compactions_c96() {
             if revision.is_multiple_of(40) {
                 let compact = Command::History(HistoryAction::Compact(Index(revision.saturating_sub(150))));
                 store.execute(Index(revision), Default::default(), &compact);
-                store.limit_readers(ReaderLimits { held_bytes: 20_000, view_bytes: 0, is_snapshot_urgent: false });
+                store.limit_readers(ReaderLimits {
+                    held_bytes: 20_000,
+                    unseen: Index(u64::MAX),
+                    view_bytes: 0,
+                    is_snapshot_urgent: false,
+                });
             }
             apply(&mut store, revision);
             keep_moving(&mut store);

@@ -102,7 +102,12 @@ fn held_changes_are_released_oldest_first_when_their_memory_is_needed_c97() {
     (0..100).for_each(|_| put(&mut store, 0, 1_000));
     compact_all(&mut store);
     let mut first_held = |store: &mut Store, held_bytes| {
-        store.limit_readers(ReaderLimits { held_bytes, view_bytes: 0, is_snapshot_urgent: false });
+        store.limit_readers(ReaderLimits {
+            held_bytes,
+            unseen: Index(u64::MAX),
+            view_bytes: 0,
+            is_snapshot_urgent: false,
+        });
         (0..4).for_each(|_| store.reclaim());
         assert!(store.memory().held <= held_bytes && !store.can_free());
         let pinned = reader.pin();

@@ -263,17 +263,17 @@ impl ChangeLog {
         }
     }
 
-    /// Stops retaining the compacted changes below `wanted`, and as many others as needed to retain at most `memory_max` bytes.
-    pub(super) fn release(&mut self, wanted: impl FnOnce() -> u64, memory_max: u64, epoch: u64) {
+    /// Stops retaining the compacted changes below `wanted`, and as many of those below `unseen` as needed to retain at most `memory_max` bytes.
+    pub(super) fn release(&mut self, wanted: impl FnOnce() -> u64, memory_max: u64, unseen: u64, epoch: u64) {
         let Some(settled) = self.settled.filter(|settled| settled.retained < settled.compacted) else { return };
         let seek =
             |revision| self.chunks.partition(self.retained, settled.start, |record| record.revision() < revision);
         let mut revision = wanted().clamp(settled.retained, settled.compacted);
         let mut position = if revision == settled.retained { self.retained } else { seek(revision) };
-        if self.memory_between(position, settled.start) > memory_max {
+        if revision < unseen && self.memory_between(position, settled.start) > memory_max {
             crate::mark!("kv: held changes released for memory");
             let kept = self.first_within(position, settled.start, |totals| totals.memory, memory_max - memory_max / 16);
-            revision = self.chunks.get(kept - 1).revision() + 1;
+            revision = unseen.min(self.chunks.get(kept - 1).revision() + 1);
             position = seek(revision);
         }
         if revision > settled.retained {

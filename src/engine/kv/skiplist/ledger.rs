@@ -58,7 +58,7 @@ impl Writer {
     }
 
     pub(in crate::kv) fn limit_readers(&mut self, limits: ReaderLimits) {
-        self.held_memory_max = limits.held_bytes;
+        (self.held_memory_max, self.unseen) = (limits.held_bytes, limits.unseen.0);
         self.views.limit_clients(&self.shared.views, limits.view_bytes, self.epoch);
         // Readers load this cache line for every pin, so it is written only when the flag changes.
         if self.shared.is_snapshot_urgent.load(Ordering::Relaxed) != limits.is_snapshot_urgent {

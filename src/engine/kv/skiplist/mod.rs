@@ -105,6 +105,8 @@ pub(super) struct Writer {
     views: Views<Held>,
     /// The memory that readers may hold in compacted changes (C-97).
     held_memory_max: u64,
+    /// See [`crate::kv::ReaderLimits::unseen`].
+    unseen: u64,
     /// The defragmentation in progress.
     cycle: Option<Cycle>,
     /// The changes recorded for watches, or `None` if recording is off.
@@ -186,6 +188,7 @@ impl Writer {
             retired: Fifo::default(),
             views: Views::default(),
             held_memory_max: limits::HELD_HISTORY_BYTES_MAX,
+            unseen: u64::MAX,
             cycle: None,
             noted: None,
             are_values_wanted: false,

@@ -48,6 +48,13 @@ impl Defragmentation {
     pub(super) fn note_unused(&mut self, bytes: u64) {
         self.irreducible = self.irreducible.min(bytes);
     }
+
+    /// Notes an urgent cycle that no view has hindered. One that has freed nothing proves little: it may have had room to move only one span,
+    /// or entries may have taken what it freed. The space that is given up therefore doubles with each failure, which also ends the waiting.
+    fn note_attempt(&mut self, is_futile: bool, unused: u64) {
+        let given_up = if is_futile { (2 * self.irreducible).max(2 * SPAN_BYTES as u64) } else { self.irreducible / 2 };
+        self.irreducible = given_up.min(unused);
+    }
 }
 
 impl Replica {
@@ -103,6 +110,9 @@ impl Replica {
             (self.memory.defragmentation.cycle, self.memory.defragmentation.due) = (Some(cycle), now);
         } else {
             // No span is sparse, whatever has been written meanwhile.
+            if self.store.mapped() >= mapped {
+                self.memory.defragmentation.irreducible = used.unused;
+            }
             self.end_cycle(now, Cycle { is_urgent: true, ..cycle });
         }
     }
@@ -135,9 +145,27 @@ impl Replica {
         own.cycle = None;
         own.due = if is_futile { now + FUTILE_PAUSE } else { now };
         own.awaits_views = is_futile && cycle.is_urgent && cycle.has_met_views;
-        if is_futile && cycle.is_urgent && !cycle.has_met_views {
-            (own.irreducible, own.irreducible_until) = (self.store.memory().unused, now + FUTILE_PAUSE);
+        if cycle.is_urgent && !cycle.has_met_views {
+            own.note_attempt(is_futile, self.store.memory().unused);
+            if is_futile {
+                own.irreducible_until = now + FUTILE_PAUSE;
+            }
         }
-        self.take_stock();
+        self.take_stock(now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_repeated_failures_give_much_space_up_c96() {
+        let mut own = Defragmentation::default();
+        let given_up = [true, false, true, true, true, true, true, true].map(|is_futile| {
+            own.note_attempt(is_futile, 100 << 20);
+            own.irreducible >> 20
+        });
+        assert_eq!(given_up, [4, 2, 4, 8, 16, 32, 64, 100]);
     }
 }

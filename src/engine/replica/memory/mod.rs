@@ -12,6 +12,7 @@
 
 mod admission;
 mod defragmentation;
+mod lasting_limit;
 mod members;
 mod published;
 
@@ -22,6 +23,7 @@ use protocol::Index;
 use self::admission::Admission;
 pub(super) use self::admission::RemovalFit;
 use self::defragmentation::Defragmentation;
+use self::lasting_limit::LastingLimit;
 use self::members::Reports;
 pub use self::published::{Ledger, MemoryCounts, PublishedMemory};
 use super::{Effects, Replica, Stop};
@@ -39,6 +41,9 @@ const OTHER_STATE_BYTES_MIN: u64 = 3 * SPAN_BYTES as u64;
 const HISTORY_BYTES_MIN: u64 = 2 << 20;
 /// While anything waits for memory, each millisecond has this many rounds of reclamation, which take a few milliseconds.
 const URGENT_ROUNDS: usize = 16;
+/// The io threads get at least this long, and at most twice as long, to pass a change on before its memory is taken back. Without that, a
+/// follower that catches up would apply a change and its trim at once.
+const DELIVERY: Span = Span::millis(200);
 
 /// The memory of the process, as its owner has measured it.
 #[derive(Clone, Copy, Debug, Default)]
@@ -76,6 +81,12 @@ pub(super) struct Memory {
     replayed_up_to: Option<Index>,
     counts: MemoryCounts,
     next: Time,
+    /// The first revision that the io threads may not have passed on yet.
+    unseen: Index,
+    /// The next value of `unseen`, and when it takes effect.
+    next_unseen: (Index, Time),
+    /// The memory beside the buffers, from which the limit of the keys follows.
+    available_for_keys: LastingLimit,
 }
 
 impl Memory {
@@ -99,6 +110,9 @@ impl Memory {
             replayed_up_to: None,
             counts: MemoryCounts::default(),
             next: Time::NEVER,
+            unseen: Index(0),
+            next_unseen: (Index(0), now),
+            available_for_keys: LastingLimit::new(now),
         }
     }
 
@@ -148,12 +162,16 @@ impl Replica {
 
     /// Takes stock, frees memory if it is short, and decides what has to wait. Called once per batch, before entries are applied.
     pub(super) fn manage_memory(&mut self, now: Time, effects: &mut Effects) {
-        self.take_stock();
+        self.take_stock(now);
+        if now >= self.memory.next_unseen.1 {
+            self.memory.unseen = self.memory.next_unseen.0;
+            self.memory.next_unseen = (self.store.applied().next(), now + DELIVERY);
+        }
         self.limit_readers(self.memory.defragmentation.awaits_views);
         if self.memory.is_short() && now >= self.memory.next {
             (0..URGENT_ROUNDS).for_each(|_| self.store.reclaim());
             self.store.release_idle();
-            self.take_stock();
+            self.take_stock(now);
         }
         self.defragment(now);
         self.delay_entries_if_due(effects);
@@ -183,7 +201,7 @@ impl Replica {
     }
 
     /// Updates the ledger and the limits that follow from it.
-    fn take_stock(&mut self) {
+    fn take_stock(&mut self, now: Time) {
         let Budgets { memory: total, store, margin, .. } = self.settings.budgets;
         let memory = &mut self.memory;
         memory.used = self.store.memory();
@@ -201,15 +219,18 @@ impl Replica {
         memory.defragmentation.note_unused(memory.used.unused);
 
         // Another state is soon gone, so it delays writes but refuses none.
-        let target = below_limit(available.saturating_sub(margin).min(store));
-        let usable = target.saturating_sub(memory.tolerated_unused() + memory.defragmentation.irreducible);
+        let unusable = memory.tolerated_unused() + memory.defragmentation.irreducible;
+        let usable = |available: u64| below_limit(available.saturating_sub(margin).min(store)).saturating_sub(unusable);
+        // The index of a large lease counts as buffers while its keys are removed. A member that lags would make the leader refuse writes for
+        // that time, although it adds no key until the memory is back.
+        let lasting = memory.available_for_keys.update(now, available, self.store.is_closing_leases());
         let state = self.capacity.state_bytes_max();
         let has_history = self.store.history_bounds().is_some();
         let floor = if has_history { history_floor(state.min(self.settings.budgets.state)) } else { 0 };
         // The history's floor yields only if buffers take more than their share.
-        let keys = keys_within(usable.min(below_limit(store).saturating_sub(floor)));
-        memory.own =
-            MemoryReport { memory: total, state, store: usable, keys, is_disk_short: self.capacity.is_disk_short() };
+        let keys = keys_within(usable(lasting).min(below_limit(store).saturating_sub(floor)));
+        let is_disk_short = self.capacity.is_disk_short();
+        memory.own = MemoryReport { memory: total, state, store: usable(available), keys, is_disk_short };
         self.memory.binding = match self.raft().is_some_and(Raft::is_leader) {
             true => self.memory.reports.smallest(self.formation.members(), self.memory.own, self.memory.used.fixed()),
             false => self.memory.own,
@@ -230,6 +251,7 @@ impl Replica {
             view_bytes.saturating_sub(for_views).clamp(memory.history_min / 2, limits::HELD_HISTORY_BYTES_MAX);
         self.store.limit_readers(ReaderLimits {
             held_bytes: sabotage!(ReadersHoldEverything, held_bytes, u64::MAX),
+            unseen: memory.unseen,
             view_bytes: if must_end_views { 0 } else { view_bytes },
             is_snapshot_urgent: must_end_views || for_snapshot > spare / 2,
         });

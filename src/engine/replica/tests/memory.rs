@@ -347,12 +347,67 @@ fn a_reader_keeps_the_history_of_a_full_store_across_a_compaction_c97() {
 }
 
 #[test]
+fn a_change_is_held_until_the_io_threads_have_had_time_to_pass_it_on_c97() {
+    let mut rig = cluster(&[MIB]);
+    let keys = rig.fill(2_500);
+    rig.run_for(500);
+    let (mut reader, position) = (rig.replicas[0].store.reader(), rig.replicas[0].store.applied());
+    let mut oldest_state = move || {
+        reader.hold_history(Some(position));
+        reader.pin().history().unwrap().held_from(Index(0)).oldest_state()
+    };
+    assert!(oldest_state() <= position);
+    assert!(is_done(rig.put(0, 2_500)) && is_done(rig.remove_range(0, keys)));
+    // New keys take the memory of the removed ones.
+    let (start, mut number) = (rig.now, 0);
+    while oldest_state() <= position {
+        assert!(is_done(rig.put(number % 20, 20_000)), "C-97: write {number} is refused");
+        number += 1;
+        assert!(number < 10 * keys, "C-97: the reader is never ended");
+    }
+    assert!(rig.now.since(start) >= Span::millis(190), "C-97: the reader has had {:?}", rig.now.since(start));
+}
+
+#[test]
+fn a_member_does_not_lower_its_limit_while_it_ends_a_lease_c98() {
+    let mut rig = cluster(&[16 * MIB]);
+    assert!(is_done(rig.execute(&Command::OpenNamedLease { name: 7, ttl_ms: 3_600_000 })));
+    let lease = SessionId(rig.replicas[0].store.applied().0);
+    let keys = [key(1), key(2), key(3)];
+    let steps = keys.iter().map(|key| Step::change(Operation::Update { key, value: b"" }).with_ttl(Ttl::Named(7)));
+    assert!(is_done(rig.execute(&Command::Transaction(transaction(steps).transaction()))));
+
+    let replica = &mut rig.replicas[0];
+    let (before, revision, close) =
+        (replica.memory.own.keys, replica.store.applied().next(), Command::CloseLease { lease });
+    replica.store.set_slice_keys(1);
+    assert_eq!(replica.store.execute_slice(revision, Default::default(), &close), None);
+    replica.set_process_memory(ProcessMemory { outside_states: 8 * MIB as i64, states: replica.store.mapped() });
+    (0..3).for_each(|seconds| replica.manage_memory(rig.now + Span::secs(seconds), &mut Effects::default()));
+    assert_eq!(replica.memory.own.keys, before, "C-98");
+    replica.store.execute(revision, Default::default(), &close);
+    replica.store.publish(revision);
+    (3..6).for_each(|seconds| replica.manage_memory(rig.now + Span::secs(seconds), &mut Effects::default()));
+    assert!(replica.memory.own.keys < before, "buffers that stay do count");
+}
+
+#[test]
+fn a_leader_whose_memory_is_full_keeps_leading_c98() {
+    let mut rig = cluster(&[MIB, 64 * MIB, 64 * MIB]);
+    rig.replicas[0].set_state_bytes_max(u64::MAX);
+    let term = rig.replicas[0].published.term();
+    rig.fill(2_500);
+    rig.run_for(10_000);
+    assert_eq!((rig.replicas[0].published.term(), rig.put(u32::MAX, 2_500)), (term, NO_SPACE));
+}
+
+#[test]
 fn large_buffers_of_a_member_stop_growth_but_neither_updates_nor_watches_c98() {
     let mut rig = cluster(&[64 * MIB, 64 * MIB, 16 * MIB]);
     (0..100).for_each(|number| assert!(is_done(rig.put(number, 100_000))));
     let states = rig.replicas[2].store.mapped();
     rig.replicas[2].set_process_memory(ProcessMemory { outside_states: 4 * MIB as i64, states });
-    rig.run_for(100);
+    rig.run_for(600);
     let (limits, used) = (rig.replicas[2].memory.own, rig.replicas[2].store.memory());
     assert!(limits.store < used.fixed(), "{limits:?} for {used:?}");
     assert_eq!(rig.put(100, 100_000), NO_SPACE, "C-98: the leader outgrows a member");
