@@ -26,10 +26,17 @@ fn third_release() -> String {
 }
 
 fn start_within(cluster: &mut Cluster, node: usize, program: &str, mib: u64) {
+    start_with_flags_within(cluster, node, (program, &[]), mib);
+}
+
+fn start_with_flags_within(cluster: &mut Cluster, node: usize, (program, flags): (&str, &[&str]), mib: u64) {
     let mut command = Command::new("sh");
     command.args(["-c", &format!("ulimit -d {} && exec \"$@\"", (mib + STACKS_MIB) << 10), "sh", program]);
     // The rate is fixed, and scales with the limit so that a snapshot always takes the same time.
-    command.args(cluster.command(node).get_args()).arg(format!("--snapshot-bytes-per-second={}MiB", mib / 8));
+    command
+        .args(cluster.command(node).get_args())
+        .args(flags)
+        .arg(format!("--snapshot-bytes-per-second={}MiB", mib / 8));
     cluster.start_as(node, command);
 }
 

@@ -11,7 +11,7 @@ use engine::random::SplitMix64;
 use support::wait_for;
 
 use super::keys::{client, ledger, Group, TIMEOUT};
-use super::{start_watchers, start_within, third_release};
+use super::{start_watchers, start_with_flags_within, third_release};
 use crate::harness::{raftkv, Cluster, Setup};
 
 /// This node is never paused or restarted, so its watcher keeps up.
@@ -101,10 +101,6 @@ impl Plan {
         Plan { mib, odd_program: raftkv().to_owned(), value_bytes: &VALUE_BYTES, time: Duration::from_secs(seconds) }
     }
 
-    fn has_old_member(&self) -> bool {
-        self.odd_program != raftkv()
-    }
-
     /// The default of `state-bytes-max` on the smallest node.
     fn state_bytes(&self) -> u64 {
         let mib = self.mib.into_iter().min().expect("there are three");
@@ -121,6 +117,11 @@ fn run(plan: Plan) {
     std::thread::scope(|scope| {
         let _stop = Stop(&is_over);
         let background = [scope.spawn(|| beat(beater, &steady, &is_over)), scope.spawn(|| list(lister, &is_over))];
+        if run.plan.odd_program != raftkv() {
+            let (client, is_over) = (client(&run.cluster), &is_over);
+            let steady = &steady;
+            scope.spawn(move || keep_odd_node_following(client, steady, is_over));
+        }
         let end = Instant::now() + run.plan.time;
         let kinds = [Overwrite, ThinOut, CloseLease, RemoveRange, ExpireLease, Compact];
         kinds.into_iter().for_each(|work| run.round(work));
@@ -148,7 +149,10 @@ impl Run {
 
     fn start_node(&mut self, node: usize) {
         let program = if node == ODD { &self.plan.odd_program } else { raftkv() };
-        start_within(&mut self.cluster, node, program, self.plan.mib[node]);
+        // An old leader knows nothing of the others' memory, so it gets their limit, and they get to stand first.
+        let limit = format!("--state-bytes-max={}", self.plan.state_bytes());
+        let flags: &[&str] = if program == raftkv() { &[] } else { &["--election-timeout=10s", &limit] };
+        start_with_flags_within(&mut self.cluster, node, (program, flags), self.plan.mib[node]);
     }
 
     fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
@@ -161,10 +165,6 @@ impl Run {
         let trouble = self.pick(&[Trouble::None, Trouble::Snapshots, Trouble::Pause(victim), Trouble::Restart(victim)]);
         self.report(work, trouble);
         self.note_buffers();
-        if self.plan.has_old_member() {
-            // An old leader would not keep the promises.
-            wait_for(TIMEOUT, "the steady node leads", || self.client.lead(Some(NodeId(STEADY as u32))).ok());
-        }
         match trouble {
             Trouble::Pause(node) => self.cluster.signal(node, libc::SIGSTOP),
             Trouble::Restart(node) => self.cluster.kill(node),
@@ -194,12 +194,7 @@ impl Run {
         }
         let at = self.random.below(self.groups.len() as u64) as usize;
         match work {
-            Work::Overwrite => {
-                let value_bytes = self.pick(self.plan.value_bytes);
-                if !self.groups[at].write(&self.cluster, value_bytes, Ttl::Forever) {
-                    self.check_refusal();
-                }
-            }
+            Work::Overwrite => self.overwrite(at),
             Work::ThinOut => self.groups.iter().rev().take(4).for_each(|group| group.thin_out(&self.cluster)),
             Work::RemoveRange => self.remove_groups_from(at),
             Work::CloseLease | Work::ExpireLease => {
@@ -211,6 +206,18 @@ impl Run {
                 // A trim may have come first.
                 let _ = self.client.change_history(HistoryAction::Compact(revision));
             }
+        }
+    }
+
+    /// One writer may be refused while the others make values smaller, so only a refusal after which the keys have not shrunk is judged.
+    fn overwrite(&mut self, group: usize) {
+        let (value_bytes, mut before) = (self.pick(self.plan.value_bytes), u64::MAX);
+        while !self.groups[group].write(&self.cluster, value_bytes, Ttl::Forever) {
+            let after = self.key_bytes();
+            if after >= before {
+                return self.check_refusal();
+            }
+            before = after;
         }
     }
 
@@ -257,12 +264,14 @@ impl Run {
     }
 
     /// Checks that the refusal of a write was justified: the keys are near their limit, of which search indexes and the ends of
-    /// spans may take a part, or they and the buffers leave a node no more than its margin and its unused space.
+    /// spans may take a part, or they and the buffers leave a node no more than its margin and its unused space. Those grow with
+    /// the memory: a thirty-second each, and as much again twice for the growth of a full store.
     fn check_refusal(&mut self) {
-        self.client_sees_its_writes_on(STEADY);
+        let (bytes, limit) = (self.key_bytes(), self.plan.state_bytes());
         self.note_buffers();
-        let (bytes, limit) = (ledger(&self.cluster, STEADY, &["keys", "reserve"]), self.plan.state_bytes());
-        let is_filled = |(mib, buffers): (&u64, u64)| bytes + buffers >= (mib << 20) - ((mib << 20) / 4).min(32 << 20);
+        let is_filled = |(mib, buffers): (&u64, u64)| {
+            bytes + buffers >= (mib << 20) - ((mib << 20) / 6).max(((mib << 20) / 4).min(32 << 20))
+        };
         let is_justified = bytes >= limit / 8 * 7 || self.plan.mib.iter().zip(self.buffers).any(is_filled);
         assert!(is_justified, "a write was refused at {bytes} of {limit} bytes, with buffers of {:?}", self.buffers);
     }
@@ -280,10 +289,12 @@ impl Run {
         }
     }
 
-    fn client_sees_its_writes_on(&self, node: usize) {
-        let only = Some(self.cluster.ports.client(node));
+    /// The keys and their reserve, once the steady node has applied all acknowledged writes.
+    fn key_bytes(&self) -> u64 {
+        let only = Some(self.cluster.ports.client(STEADY));
         let options = ScanOptions { to: BEAT.to_vec(), only, ..ScanOptions::default() };
         client(&self.cluster).count(&options).expect("a linearizable read");
+        ledger(&self.cluster, STEADY, &["keys", "reserve"])
     }
 
     fn check_nodes(&mut self) {
@@ -338,6 +349,17 @@ fn events_up_to(watch: &mut Watch, revision: Index) -> Vec<Event> {
             Ok(Some(Event::Complete(_)) | None) | Err(_) => {}
             Ok(Some(event)) => events.push(event),
         }
+    }
+}
+
+/// Takes the lead from the odd node whenever it has won an election, because an old leader would not keep the promises.
+fn keep_odd_node_following(mut client: Client, steady: &str, is_over: &AtomicBool) {
+    while !is_over.load(Ordering::Relaxed) {
+        if client.status_of(steady).is_ok_and(|status| status.leader == Some(NodeId(ODD as u32))) {
+            // A transfer that fails is tried again.
+            let _ = client.lead(Some(NodeId(STEADY as u32)));
+        }
+        std::thread::park_timeout(Duration::from_millis(50));
     }
 }
 
