@@ -110,6 +110,11 @@ impl Budgets {
     }
 }
 
+/// The part of a process's `memory` that its reserve always leaves to the state.
+pub fn beside_reserve(memory: u64) -> u64 {
+    memory.saturating_sub((memory / 4).max(RESERVE_BYTES_MIN))
+}
+
 /// The size that a node aims at for a store that may take `limit`. Writes wait only above the limit.
 pub fn below_limit(limit: u64) -> u64 {
     limit - limit / 64

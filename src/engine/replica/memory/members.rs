@@ -7,6 +7,8 @@ use protocol::memory::{MemoryReport, MEMORY_REPORT_LEVEL};
 use protocol::NodeId;
 
 use super::{Effects, Replica};
+use crate::kv::StoreMemory;
+use crate::limits::memory::beside_reserve;
 use crate::time::{Span, Time};
 
 /// After its start, a node waits this long for the members' reports before it assumes that a silent member has little memory.
@@ -28,9 +30,18 @@ impl Reports {
         Reports { received, sent, uninformed, grace_until: now + GRACE }
     }
 
-    /// The lowest limits of this node and the members. A member that cannot hold `fixed` bytes is left out, because refusing writes
+    /// The lowest limits of this node and the members. A member that cannot hold the present keys is left out, because refusing writes
     /// would not save it. Its buffers do not count for this, because they may be large only for a moment.
-    pub(super) fn smallest(&self, members: &[Member], own: MemoryReport, fixed: u64) -> MemoryReport {
+    pub(super) fn smallest(&self, members: &[Member], own: MemoryReport, used: &StoreMemory) -> MemoryReport {
+        let fixed = used.fixed();
+        // A member that is down or has just started reports few buffers. It needs more to catch up, so a larger leader leaves it the
+        // reserve that its own default would.
+        let keys_of = |report: &MemoryReport| match report.state.max(beside_reserve(report.memory)) {
+            most if most < own.state && report.memory < own.memory => {
+                report.keys.min(most.saturating_add(fixed - used.keys))
+            }
+            _ => report.keys,
+        };
         let can_hold = |report: &&MemoryReport| {
             fixed <= sabotage!(BusyMemberIgnored, report.store.max(report.memory / 8 * 7), report.store)
         };
@@ -39,7 +50,7 @@ impl Reports {
             memory: smallest.memory.min(report.memory),
             state: smallest.state.min(report.state),
             store: smallest.store.min(report.store),
-            keys: smallest.keys.min(report.keys),
+            keys: smallest.keys.min(keys_of(report)),
             is_disk_short: smallest.is_disk_short || report.is_disk_short,
         });
         sabotage!(MembersMemoryIgnored, smallest, own)

@@ -216,10 +216,12 @@ impl Replica {
         let available = total.saturating_sub(memory.buffers);
         memory.hard_limit = available.saturating_sub(memory.other_states + margin / 4);
         memory.limit = available.saturating_sub(memory.other_states + margin).min(store);
-        memory.defragmentation.note_unused(memory.used.unused);
+        let (has_room, is_leader) = (self.has_room_to_move(), self.raft().is_some_and(Raft::is_leader));
+        let memory = &mut self.memory;
+        memory.defragmentation.note_unused(memory.used.unused, has_room);
 
         // Another state is soon gone, so it delays writes but refuses none.
-        let unusable = memory.tolerated_unused() + memory.defragmentation.irreducible;
+        let unusable = memory.tolerated_unused() + memory.defragmentation.lost(is_leader);
         let usable = |available: u64| below_limit(available.saturating_sub(margin).min(store)).saturating_sub(unusable);
         // The index of a large lease counts as buffers while its keys are removed. A member that lags would make the leader refuse writes for
         // that time, although it adds no key until the memory is back.
@@ -231,8 +233,8 @@ impl Replica {
         let keys = keys_within(usable(lasting).min(below_limit(store).saturating_sub(floor)));
         let is_disk_short = self.capacity.is_disk_short();
         memory.own = MemoryReport { memory: total, state, store: usable(available), keys, is_disk_short };
-        self.memory.binding = match self.raft().is_some_and(Raft::is_leader) {
-            true => self.memory.reports.smallest(self.formation.members(), self.memory.own, self.memory.used.fixed()),
+        self.memory.binding = match is_leader {
+            true => self.memory.reports.smallest(self.formation.members(), self.memory.own, &self.memory.used),
             false => self.memory.own,
         };
     }

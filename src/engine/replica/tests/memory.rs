@@ -402,6 +402,14 @@ fn a_leader_whose_memory_is_full_keeps_leading_c98() {
 }
 
 #[test]
+fn a_larger_leader_leaves_a_small_member_its_reserve_c98() {
+    let mut rig = cluster(&[64 * MIB, 64 * MIB, 4 * MIB]);
+    rig.fill(10_000);
+    let keys = rig.replicas[0].store.memory().keys;
+    assert!((2 * MIB..3 * MIB + 20_000).contains(&keys), "C-98: {keys}");
+}
+
+#[test]
 fn large_buffers_of_a_member_stop_growth_but_neither_updates_nor_watches_c98() {
     let mut rig = cluster(&[64 * MIB, 64 * MIB, 16 * MIB]);
     (0..100).for_each(|number| assert!(is_done(rig.put(number, 100_000))));
