@@ -64,10 +64,14 @@ fn a_flood_is_found_and_limited_by_command_and_by_reload_c142() {
     let cluster = start("limit", "client-limits = [\"user=other,bytes=1MiB\"]\n");
     let limits = || list(&run(&cluster, &["clients", "limit"]).1["nodes"]["2"]["limits"]).len();
     let is_limited = |top: &Value| top["costliest"][0]["is_limited"] == true;
+    let mistyped = cluster.cli(&["clients", "limit", "user=defualt", "requests=20"]);
+    let said = String::from_utf8_lossy(&mistyped.stderr);
+    assert!(
+        mistyped.status.code() == Some(2) && said.contains("there is no user `defualt`") && limits() == 1,
+        "{said}"
+    );
     let load = Load::start(&cluster, "flood", 16, u64::MAX);
     until(&cluster, &["top"], |top| top["costliest"][0]["writes_per_second"].as_f64() > Some(0.0) && !is_limited(top));
-    let (code, mistyped) = run(&cluster, &["clients", "limit", "user=defualt", "requests=20"]);
-    assert!(code == 2 && mistyped.to_string().contains("there is no user `defualt`") && limits() == 1, "{mistyped}");
     let table = ok(&cluster, &["clients", "limit", "user=default", "requests=20"]);
     assert!(table.contains("user=default") && table.contains("0, 1, 2") && limits() == 2, "{table}");
     until(&cluster, &["top"], is_limited);

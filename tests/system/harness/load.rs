@@ -32,6 +32,17 @@ pub struct Ledger {
 pub struct Load {
     shared: Arc<Shared>,
     thread: JoinHandle<Ledger>,
+    _stop: StopOnFailure,
+}
+
+/// Ends the writer of a test that fails. It would otherwise write to the next cluster on these ports, and fail that test too.
+#[derive(Debug)]
+struct StopOnFailure(Arc<Shared>);
+
+impl Drop for StopOnFailure {
+    fn drop(&mut self) {
+        self.0.stop.fetch_or(std::thread::panicking(), Ordering::Release);
+    }
 }
 
 #[derive(Debug, Default)]
@@ -67,7 +78,7 @@ impl Load {
         let shared = Arc::new(Shared { wanted: wanted.into(), ..Shared::default() });
         let writer = Arc::clone(&shared);
         let thread = std::thread::spawn(move || write(endpoints, access, &prefix, depth, count, &writer));
-        Load { shared, thread }
+        Load { _stop: StopOnFailure(Arc::clone(&shared)), shared, thread }
     }
 
     pub fn acknowledged(&self) -> u64 {

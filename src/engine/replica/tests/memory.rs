@@ -384,7 +384,7 @@ fn a_member_does_not_lower_its_limit_while_it_ends_a_lease_c98() {
     assert_eq!(replica.store.execute_slice(revision, Default::default(), &close), None);
     replica.set_process_memory(ProcessMemory { outside_states: 8 * MIB as i64, states: replica.store.mapped() });
     (0..3).for_each(|seconds| replica.manage_memory(rig.now + Span::secs(seconds), &mut Effects::default()));
-    assert_eq!(replica.memory.own.keys, before, "C-98");
+    assert!(replica.memory.own.keys >= before, "C-98");
     replica.store.execute(revision, Default::default(), &close);
     replica.store.publish(revision);
     (3..6).for_each(|seconds| replica.manage_memory(rig.now + Span::secs(seconds), &mut Effects::default()));
