@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
-use protocol::memory::MemoryReport;
+use protocol::memory::{MemoryReport, MEMORY_REPORT_LEVEL};
 use protocol::message::Capacity;
 use protocol::program::Op;
 use protocol::transaction::{Expiry, Ttl};
@@ -139,7 +139,11 @@ impl Replica {
         own.of_memory = own.of_memory.within(used.fixed(), &self.memory.binding);
         if let Phase::Member(raft) = &mut self.phase {
             raft.set_capacity(own.disk.max(own.of_state.capacity()));
-            raft.limit_capacity_by_memory(own.of_own_memory.capacity());
+            // A leader that gets memory reports compares them with its own keys. Those of a follower may be long gone.
+            let reads_reports = |leader| self.formation.supports_level(leader, MEMORY_REPORT_LEVEL);
+            if raft.is_leader() || !raft.leader().is_some_and(reads_reports) {
+                raft.limit_capacity_by_memory(own.of_own_memory.capacity());
+            }
         }
         let is_full = own.is_state_full() || own.is_memory_full();
         if is_full != was_full {

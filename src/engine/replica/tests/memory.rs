@@ -4,6 +4,7 @@ use protocol::command::Operation;
 use protocol::forward::Write;
 use protocol::history::{HistoryAction, EVERYTHING};
 use protocol::memory::MemoryReport;
+use protocol::message::Capacity;
 use protocol::transaction::{Action, Step, TransactionBuilder, Ttl};
 
 use super::*;
@@ -407,6 +408,18 @@ fn a_larger_leader_leaves_a_small_member_its_reserve_c98() {
     rig.fill(10_000);
     let keys = rig.replicas[0].store.memory().keys;
     assert!((2 * MIB..3 * MIB + 20_000).contains(&keys), "C-98: {keys}");
+}
+
+/// Otherwise a follower that passes through a full state while it catches up would make its leader refuse writes.
+#[test]
+fn a_follower_leaves_it_to_the_leader_to_keep_within_its_memory_c98() {
+    let mut rig = cluster(&[MIB, MIB]);
+    rig.replicas.iter_mut().for_each(|replica| replica.set_state_bytes_max(u64::MAX));
+    rig.fill(2_500);
+    rig.run_for(100);
+    let follower = &rig.replicas[1];
+    assert!(follower.capacity.is_memory_full() && follower.published.capacity() != Capacity::Enough);
+    assert_eq!(follower.raft().map(|raft| raft.capacity()), Some(Capacity::Enough), "C-98");
 }
 
 #[test]
