@@ -10,6 +10,9 @@ use protocol::{Index, NodeId};
 use crate::limits::READ_RETRY_MS;
 use crate::time::{Span, Time};
 
+/// An entry that takes this long to apply can be the reason why a permit is late.
+const LARGE_ENTRY: Span = Span::secs(1);
+
 /// Identifies an io loop's request for a read permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Reader {
@@ -33,6 +36,8 @@ pub(super) struct Reads {
     next_token: u64,
     /// The number of granted requests in `waiting`.
     granted: usize,
+    /// The index of the entry that is partly applied, and since when it is.
+    partly_applied: Option<(Index, Time)>,
 }
 
 #[derive(Debug)]
@@ -42,7 +47,7 @@ struct Read {
     state: State,
     /// The permit only confirms that the node's watches are in touch with the cluster (C-45).
     is_for_watches: bool,
-    /// The node has applied a part of a large entry while this request waited.
+    /// This request has waited for an entry that took at least [`LARGE_ENTRY`].
     has_met_large_entry: bool,
 }
 
@@ -106,9 +111,12 @@ impl Reads {
         self.count_granted();
     }
 
-    /// Makes the overdue permits of watches ready if only a large entry has delayed them. Every node is as late then, so closing the
-    /// watches would help no client, and they could not resume if the entry is trimmed from the history at once.
-    pub(super) fn excuse_watches(&mut self, now: Time, is_in_large_entry: bool) {
+    /// Makes the overdue permits of watches ready if a majority has answered and a large entry has delayed them. The other nodes have
+    /// to apply that entry too, and the watches could not resume there if it is trimmed from the history at once.
+    pub(super) fn excuse_watches(&mut self, now: Time, partly_applied: Option<Index>) {
+        let same = self.partly_applied.filter(|(index, _)| Some(*index) == partly_applied);
+        self.partly_applied = same.or(partly_applied.map(|index| (index, now)));
+        let is_in_large_entry = same.is_some_and(|(_, since)| now.since(since) >= LARGE_ENTRY);
         for read in self.waiting.values_mut().filter(|read| read.is_for_watches) {
             read.has_met_large_entry |= is_in_large_entry;
             if read.deadline <= now && read.has_met_large_entry && matches!(read.state, State::Granted(_)) {
@@ -211,18 +219,19 @@ mod tests {
     #[test]
     fn a_large_entry_closes_no_watch_of_a_node_that_a_majority_has_answered_c45() {
         let mut reads = Reads::default();
+        let at = |seconds| Time(0) + Span::secs(seconds);
         // A read, watches that a majority has answered, and watches that it has not.
         for (token, is_for_watches) in [(0, false), (1, true), (2, true)] {
-            reads.add(Time(0), reader(token), Time(50), is_for_watches);
+            reads.add(Time(0), reader(token), at(3), is_for_watches);
         }
         asked(&mut reads, Time(0));
-        reads.excuse_watches(Time(10), true);
-        // These watches are behind for another reason.
-        reads.add(Time(20), reader(3), Time(50), true);
-        [0, 1, 3].into_iter().for_each(|token| reads.answered(Time(20), token, Some(Index(10))));
-        reads.excuse_watches(Time(50), false);
+        [0, 1].into_iter().for_each(|seconds| reads.excuse_watches(at(seconds), Some(Index(8))));
+        // These watches meet only entries that are soon finished.
+        reads.add(at(1), reader(3), at(3), true);
+        [0, 1, 3].into_iter().for_each(|token| reads.answered(at(1), token, Some(Index(10))));
+        [2, 3].into_iter().for_each(|seconds| reads.excuse_watches(at(seconds), Some(Index(7 + seconds))));
         let (mut ready, mut refused) = (Vec::new(), Vec::new());
-        reads.expire(Time(50), None, &mut refused);
+        reads.expire(at(3), None, &mut refused);
         reads.take_ready(Index(9), &mut ready);
         assert_eq!(ready, [(reader(1), Index(0))]);
         assert_eq!(refused.iter().map(|refused| refused.reader.token).collect::<Vec<_>>(), [0, 2, 3]);

@@ -336,7 +336,7 @@ impl Replica {
 
     fn expire_reads(&mut self, now: Time) {
         let mut refused = std::mem::take(&mut self.scratch.refused);
-        self.reads.excuse_watches(now, self.store.is_unfinished());
+        self.reads.excuse_watches(now, self.store.is_unfinished().then(|| self.store.applied().next()));
         self.reads.expire(now, self.leader, &mut refused);
         for refusal in refused.drain(..) {
             self.refuse(refusal.reader, refusal.reason, refusal.leader);

@@ -364,7 +364,7 @@ impl Watches {
         }
     }
 
-    /// Sends an empty batch with the current revision if the watch is live. The buffer must include all committed entries.
+    /// Sends an empty batch with the current revision if the watch is live. A majority must just have confirmed this node (C-45).
     pub(super) fn send_progress(&self, id: WatchId, respond: Respond<'_>) {
         let is_live = matches!(self.watches.get(&id), Some(Watch { stage: Stage::Live { hit: None }, .. }));
         if let Some(recent) = self.recent.as_ref().filter(|_| is_live) {

@@ -56,7 +56,7 @@ impl Service {
         self.watches.position(WatchId::new(connection.id, tag))
     }
 
-    /// Whether a majority has recently confirmed that the watches have missed no change.
+    /// Whether a majority has recently confirmed that the watches lag by no more than a large entry (C-45).
     pub fn are_watches_confirmed(&self) -> bool {
         self.progress.is_confirmed
     }
