@@ -68,6 +68,15 @@ fn a_survivor_sends_its_snapshot_and_its_whole_log_c42() {
     assert!(all_keys(&restored("etcd-survivor-new", &file), 1) == before);
 }
 
+#[test]
+fn a_node_that_is_still_forming_its_cluster_gives_an_error_that_clients_retry() {
+    let setup = Setup { flags: vec!["--election-timeout=10s".to_owned()], ..Setup::default() };
+    let mut cluster = Cluster::prepare("etcd-snapshot-forming", 3, setup);
+    start_node(&mut cluster, 0);
+    let why = save(&cluster, 0).expect_err("the other members are missing");
+    assert!(why.contains("etcdserver: no leader"), "{why}");
+}
+
 /// A node that restarts without a majority applies nothing, so all its writes are only in its log.
 #[test]
 fn a_restarted_survivor_without_a_snapshot_sends_the_writes_that_it_has_not_applied_c42() {
@@ -78,7 +87,9 @@ fn a_restarted_survivor_without_a_snapshot_sends_the_writes_that_it_has_not_appl
     std::fs::remove_dir_all(cluster.data(1)).expect("a directory");
     (0..2).for_each(|node| start_node(&mut cluster, node));
 
-    assert!(save(&cluster, 1).is_err_and(|why| why.contains("belongs to no cluster yet")));
+    let refusal = || save(&cluster, 1).expect_err("the node has no data");
+    let why = wait_for(LONG, "the node gives up", || Some(refusal()).filter(|why| !why.contains("no leader")));
+    assert!(why.contains("belongs to no cluster yet"), "{why}");
     let file = save(&cluster, 0).expect("a file");
     let mut cluster = restored("etcd-survivor-restarted-new", &file);
     assert_eq!(pairs(&all_keys(&cluster, 2)), "k=acknowledged");
