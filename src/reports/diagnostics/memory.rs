@@ -25,6 +25,11 @@ impl MemoryMeter {
         Some(MemoryMeter { statm: fs::File::open("/proc/self/statm").ok()?, counts_mappings })
     }
 
+    /// Whether memory counts as used for as long as it is mapped, even if its pages were returned to the system.
+    pub fn counts_mappings(&self) -> bool {
+        self.counts_mappings
+    }
+
     /// The anonymous memory in bytes. Pages of files are left out, because the system can drop them.
     pub fn used(&self) -> Option<u64> {
         let mut text = [0; 160];

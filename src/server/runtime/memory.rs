@@ -42,12 +42,13 @@ struct Meter {
 /// Starts the thread, which is never joined. Call this before loading a snapshot, which allocates much memory.
 pub(super) fn spawn(budgets: Budgets) -> io::Result<()> {
     pool::on_out_of_memory(exit_out_of_memory);
-    if budgets.memory <= SMALL_MEMORY_BYTES {
+    let process = MemoryMeter::open();
+    // The allocator returns a thread's free pages, but keeps them mapped. Each thread's peak would then count for ever.
+    if budgets.memory <= SMALL_MEMORY_BYTES || process.as_ref().is_some_and(MemoryMeter::counts_mappings) {
         system::keep_allocator_small();
     }
     let now = Instant::now();
-    let meter =
-        METER.get_or_init(|| Mutex::new(Meter { budgets, process: MemoryMeter::open(), trimmed: now, lent: (0, now) }));
+    let meter = METER.get_or_init(|| Mutex::new(Meter { budgets, process, trimmed: now, lent: (0, now) }));
     let run = move || loop {
         let is_busy = meter.try_lock().map_or(true, |mut meter| meter.measure() > budgets.memory / 2);
         prefault_for(if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL });

@@ -264,14 +264,11 @@ impl Run {
     }
 
     /// Checks that the refusal of a write was justified: the keys are near their limit, of which search indexes and the ends of
-    /// spans may take a part, or they and the buffers leave a node no more than its margin and its unused space. Those grow with
-    /// the memory: a thirty-second each, and as much again twice for the growth of a full store.
+    /// spans may take a part, or they and the buffers leave a node no more than its margin and its unused space.
     fn check_refusal(&mut self) {
         let (bytes, limit) = (self.key_bytes(), self.plan.state_bytes());
         self.note_buffers();
-        let is_filled = |(mib, buffers): (&u64, u64)| {
-            bytes + buffers >= (mib << 20) - ((mib << 20) / 6).max(((mib << 20) / 4).min(32 << 20))
-        };
+        let is_filled = |(mib, buffers): (&u64, u64)| bytes + buffers >= (mib << 20) - ((mib << 20) / 4).min(32 << 20);
         let is_justified = bytes >= limit / 8 * 7 || self.plan.mib.iter().zip(self.buffers).any(is_filled);
         assert!(is_justified, "a write was refused at {bytes} of {limit} bytes, with buffers of {:?}", self.buffers);
     }
