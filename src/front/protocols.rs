@@ -314,10 +314,10 @@ impl State {
         matches!(self, State::Etcd(client) if client.has_calls())
     }
 
-    /// The compaction revision that the front end's unfinished replies need, if any (C-97).
-    pub(crate) fn history_needed_after(&mut self) -> Option<Index> {
+    /// The lowest compaction revision from `floor` on that one of the front end's unfinished replies needs (C-97).
+    pub(crate) fn history_needed_after(&mut self, floor: Index) -> Option<Index> {
         let State::Etcd(client) = self else { return None };
-        client.history_needed_after()
+        client.history_needed_after(floor)
     }
 
     /// Reports the connection's slow requests that have no answer.

@@ -238,7 +238,7 @@ fn held_changes_that_are_released_under_their_reader() {
     model(3, || {
         let mut store = with_history();
         let mut reader = store.reader();
-        reader.hold_history(Some(Index(0)));
+        reader.hold_history(Some(Hold::at(Index(0))));
         store.execute(
             Index(6),
             Default::default(),

@@ -33,12 +33,23 @@ pub struct StoreMemory {
 pub struct ReaderLimits {
     /// Bytes of compacted changes (C-97).
     pub held_bytes: u64,
-    /// Readers have had no time to see the changes from this revision on, so those are held even beyond `held_bytes`.
+    /// Readers have had no time to see the changes from this revision on. Those that [`Hold::keeping_up`] asks for are
+    /// held even beyond `held_bytes`.
     pub unseen: Index,
     /// Bytes of old versions in all client views together.
     pub view_bytes: u64,
     /// The snapshot in progress should finish as soon as possible.
     pub is_snapshot_urgent: bool,
+}
+
+/// The compacted changes that the clients of one reader still need (C-97).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Hold {
+    /// The store keeps the history readable as if it were compacted at this revision, while it has the memory.
+    pub revision: Index,
+    /// The same without the clients that the store has already overtaken. Only these changes are kept beyond
+    /// [`ReaderLimits::held_bytes`], so a client that has stopped reading delays no write.
+    pub keeping_up: Index,
 }
 
 /// A count, in slices, of the keys in a range whose removal has no reserve.
@@ -59,6 +70,13 @@ impl StoreMemory {
     /// The memory that only removing keys can free.
     pub fn fixed(&self) -> u64 {
         self.keys + self.overhead + self.reserve
+    }
+}
+
+impl Hold {
+    /// The hold of clients that all keep up.
+    pub fn at(revision: Index) -> Hold {
+        Hold { revision, keeping_up: revision }
     }
 }
 

@@ -69,7 +69,7 @@ use view::Purpose;
 pub use changes::{Changes, Gap, RecordedChange};
 pub use cursor::{Cursor, Revised};
 pub use history::{Bounds, HistoryLimit, HistorySize, KeyChange, OmittedValue};
-pub use memory::{ReaderLimits, RemovalCount, StoreMemory, REMOVAL_BYTES};
+pub use memory::{Hold, ReaderLimits, RemovalCount, StoreMemory, REMOVAL_BYTES};
 pub use named_leases::{NamedLeaseQuery, NamedLeases};
 pub use numbers::integer;
 pub use operations::Found;
@@ -341,6 +341,11 @@ impl Store {
     /// Bytes of old versions that are retained only for open snapshot views.
     pub fn snapshot_held_bytes(&self) -> u64 {
         self.list.snapshot_held_bytes()
+    }
+
+    /// Bytes of old versions that are retained for all other views.
+    pub fn client_held_bytes(&self) -> u64 {
+        self.list.client_held_bytes()
     }
 
     /// Closes a view. Returns false if it was already closed, or abandoned for holding too many bytes. Readers that found the view

@@ -39,8 +39,9 @@ impl Raft {
         (self.capacities.own, self.capacities.own_alone) = (capacity, capacity);
     }
 
-    /// Lowers the capacity that was just set. Every leader keeps within this node's memory (C-98), so it is no reason to step down.
-    pub fn limit_capacity_by_memory(&mut self, capacity: Capacity) {
+    /// Lowers the capacity that was just set, by a limit that would bind every leader, such as this node's memory (C-98).
+    /// That is no reason to step down.
+    pub fn limit_capacity_for_all(&mut self, capacity: Capacity) {
         self.capacities.own = self.capacities.own.max(capacity);
     }
 

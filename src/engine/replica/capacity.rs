@@ -38,6 +38,8 @@ pub(super) struct OwnCapacity {
     /// The size limit of the state, in bytes.
     state_bytes_max: u64,
     of_state: Fullness,
+    /// The same if all members have this limit, which then binds any leader.
+    of_shared_limit: Fullness,
     of_own_memory: Fullness,
     /// On a leader, the fullness of the smallest member's memory. On other nodes, that of their own.
     of_memory: Fullness,
@@ -50,6 +52,7 @@ impl Default for OwnCapacity {
             disk: Capacity::Enough,
             state_bytes_max: u64::MAX,
             of_state: Fullness::Below,
+            of_shared_limit: Fullness::Below,
             of_own_memory: Fullness::Below,
             of_memory: Fullness::Below,
             refused: 0,
@@ -112,7 +115,7 @@ impl OwnCapacity {
     /// memory would stop, so the smallest decides about memory.
     #[inline]
     pub(super) fn for_writes(&self, of_raft: Capacity) -> Capacity {
-        of_raft.max(self.of_memory.capacity())
+        of_raft.max(self.of_memory.max(self.of_shared_limit).capacity())
     }
 }
 
@@ -137,12 +140,16 @@ impl Replica {
         own.of_state = own.of_state.at(keys, own.state_bytes_max).min(Fullness::Beyond);
         own.of_own_memory = own.of_own_memory.within(used.fixed(), &self.memory.own);
         own.of_memory = own.of_memory.within(used.fixed(), &self.memory.binding);
+        let is_limit_shared = own.is_state_full() && self.is_state_limit_shared();
+        let own = &mut self.capacity;
+        own.of_shared_limit = if is_limit_shared { own.of_state } else { Fullness::Below };
         if let Phase::Member(raft) = &mut self.phase {
-            raft.set_capacity(own.disk.max(own.of_state.capacity()));
+            let of_own_limit = if is_limit_shared { Fullness::Below } else { own.of_state };
+            raft.set_capacity(own.disk.max(of_own_limit.capacity()));
             // A leader that gets memory reports compares them with its own keys. Those of a follower may be long gone.
             let reads_reports = |leader| self.formation.supports_level(leader, MEMORY_REPORT_LEVEL);
             if raft.is_leader() || !raft.leader().is_some_and(reads_reports) {
-                raft.limit_capacity_by_memory(own.of_own_memory.capacity());
+                raft.limit_capacity_for_all(own.of_own_memory.max(own.of_shared_limit).capacity());
             }
         }
         let is_full = own.is_state_full() || own.is_memory_full();

@@ -168,7 +168,7 @@ impl Watches {
         Watches { watches_max, ..Watches::default() }
     }
 
-    /// Refuses a watch of this range for which the limits have no room.
+    /// Refuses a watch of this range if it would exceed a limit.
     pub(super) fn check_capacity(&self, connection: ConnectionId, range: &WatchedRange) -> Result<(), Refusal> {
         let [first, last] = [0, u64::MAX].map(|request| WatchId::new(connection, RequestId(request)));
         let of_connection = || self.of_events.range(first..=last).count();
@@ -209,13 +209,14 @@ impl Watches {
         }
     }
 
-    /// The revision after which some watch may still need changes. A watch that has nothing to send needs only those that are on their way here.
-    pub(super) fn needed_after(&self) -> Option<Index> {
+    /// The revision after which some watch may still need changes, leaving out the watches that are behind `floor`. A
+    /// watch that has nothing to send is never behind, and needs only the changes that are on their way here.
+    pub(super) fn needed_after(&self, floor: Index) -> Option<Index> {
         let needed = |watch: &Watch| match (&watch.stage, &self.recent) {
-            (Stage::Live { hit: None }, Some(recent)) => recent.up_to(),
-            _ => watch.delivered.revision.max(watch.compacted),
+            (Stage::Live { hit: None }, Some(recent)) => Some(recent.up_to()),
+            _ => Some(watch.delivered.revision.max(watch.compacted)).filter(|needed| *needed >= floor),
         };
-        self.watches.values().map(needed).min()
+        self.watches.values().filter_map(needed).min()
     }
 
     /// Returns the user of the watch if that user may not read its range.

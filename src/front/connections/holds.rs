@@ -3,6 +3,7 @@
 //! The thread cannot know what a change will be needed for before it has received the change. So while it has clients, it holds every
 //! compaction until it has seen it, and then releases what none of them needs.
 
+use engine::kv;
 use engine::time::{Span, Time};
 use protocol::Index;
 
@@ -22,7 +23,7 @@ impl Connections {
     /// Holds all of the history for a first client, whose requests come before the next [`Connections::release_history`].
     pub(super) fn hold_history(&mut self) {
         if self.hold.revision.is_none() {
-            self.set_hold(Some(Index(0)));
+            self.set_hold(Some(kv::Hold::at(Index(0))));
         }
     }
 
@@ -37,13 +38,22 @@ impl Connections {
             return;
         }
         self.hold.not_before = now + INTERVAL;
-        let of_calls = self.clients.iter_mut().filter_map(|client| client.state.history_needed_after());
-        let needed = of_calls.chain(self.service.history_needed_after()).fold(compacted, Index::min);
-        self.set_hold(Some(needed));
+        let revision = self.needed_after(Index(0), compacted);
+        let held = self.reader.pin().history().map(|history| history.held_from(Index(0)).compacted());
+        // A client that is behind this revision has been overtaken, and ends when it reads again.
+        let floor = Index(held.unwrap_or_default().0.saturating_sub(1));
+        let keeping_up = if revision < floor { self.needed_after(floor, compacted) } else { revision };
+        self.set_hold(Some(kv::Hold { revision, keeping_up }));
     }
 
-    fn set_hold(&mut self, revision: Option<Index>) {
-        self.hold.revision = revision;
-        self.reader.hold_history(revision);
+    /// The revision after which the clients that are not behind `floor` need changes. It is at most `compacted`.
+    fn needed_after(&mut self, floor: Index, compacted: Index) -> Index {
+        let of_calls = self.clients.iter_mut().filter_map(|client| client.state.history_needed_after(floor));
+        of_calls.chain(self.service.history_needed_after(floor)).fold(compacted, Index::min)
+    }
+
+    fn set_hold(&mut self, hold: Option<kv::Hold>) {
+        self.hold.revision = hold.map(|hold| hold.revision);
+        self.reader.hold_history(hold);
     }
 }

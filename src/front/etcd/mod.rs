@@ -431,8 +431,8 @@ impl Client {
         self.calls.open.len() > 0
     }
 
-    pub(crate) fn history_needed_after(&mut self) -> Option<Index> {
-        self.calls.open.values_mut().filter_map(|call| call.history_needed_after()).min()
+    pub(crate) fn history_needed_after(&mut self, floor: Index) -> Option<Index> {
+        self.calls.open.values_mut().filter_map(|call| call.history_needed_after(floor)).min()
     }
 
     /// Lets a call continue that has waited for memory or for a rate limit.

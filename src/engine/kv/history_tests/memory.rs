@@ -98,7 +98,7 @@ fn a_list_that_is_replaced_during_a_cycle_is_freed_whole_c96() {
 fn held_changes_are_released_oldest_first_when_their_memory_is_needed_c97() {
     let mut store = with_history();
     let mut reader = store.reader();
-    reader.hold_history(Some(Index(0)));
+    reader.hold_history(Some(Hold::at(Index(0))));
     (0..100).for_each(|_| put(&mut store, 0, 1_000));
     compact_all(&mut store);
     let mut first_held = |store: &mut Store, held_bytes| {
@@ -116,6 +116,23 @@ fn held_changes_are_released_oldest_first_when_their_memory_is_needed_c97() {
         history.held_from(Index(0)).compacted().0
     };
     assert_eq!([200_000, 50_000, 200_000, 0].map(|bytes| first_held(&mut store, bytes)), [0, 61, 61, 102]);
+}
+
+#[test]
+fn only_a_reader_that_keeps_up_holds_unseen_changes_beyond_the_limit_c97() {
+    let mut store = with_history();
+    let reader = store.reader();
+    reader.hold_history(Some(Hold::at(Index(0))));
+    store.limit_readers(ReaderLimits { held_bytes: 5_000, unseen: Index(0), view_bytes: 0, is_snapshot_urgent: false });
+    (0..100).for_each(|_| put(&mut store, 0, 1_000));
+    compact_all(&mut store);
+    let holds = [Hold::at(Index(0)), Hold { revision: Index(0), keeping_up: store.applied() }];
+    let [for_live, for_stalled] = holds.map(|hold| {
+        reader.hold_history(Some(hold));
+        (0..4).for_each(|_| store.reclaim());
+        store.memory().held
+    });
+    assert!(for_live > 90_000 && (1..=5_000).contains(&for_stalled), "C-97: {for_live} and {for_stalled} bytes");
 }
 
 #[test]

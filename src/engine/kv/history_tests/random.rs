@@ -175,7 +175,7 @@ impl Run {
         }
         if self.random.below(40) == 0 {
             let (reader, compacted) = (self.store.reader(), history.bounds().compacted);
-            reader.hold_history(Some(compacted));
+            reader.hold_history(Some(Hold::at(compacted)));
             self.holder = self.holder.is_none().then_some((reader, enabled_at, compacted));
         }
     }

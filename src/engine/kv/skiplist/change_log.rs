@@ -27,6 +27,7 @@ use super::node::{prefetch_node, prefetch_version, Node, NodeRef, Version, Versi
 use crate::kv::digest;
 use crate::kv::history::{seconds, Bounds, HistoryLimit, HistorySize};
 use crate::kv::sync::{AtomicPtr, Chunk, ChunkHeap, LOG_CHUNK as CHUNK};
+use crate::kv::Hold;
 use crate::limits;
 
 pub(super) const RECORD_BYTES: u64 = size_of::<Record>() as u64;
@@ -263,12 +264,15 @@ impl ChangeLog {
         }
     }
 
-    /// Stops retaining the compacted changes below `wanted`, and as many of those below `unseen` as needed to retain at most `memory_max` bytes.
-    pub(super) fn release(&mut self, wanted: impl FnOnce() -> u64, memory_max: u64, unseen: u64, epoch: u64) {
+    /// Stops retaining the compacted changes that no reader holds. To retain at most `memory_max` bytes, it also gives
+    /// up held ones, except those from `unseen` on that a client needs which keeps up.
+    pub(super) fn release(&mut self, oldest_hold: impl FnOnce() -> Hold, memory_max: u64, unseen: u64, epoch: u64) {
         let Some(settled) = self.settled.filter(|settled| settled.retained < settled.compacted) else { return };
         let seek =
             |revision| self.chunks.partition(self.retained, settled.start, |record| record.revision() < revision);
-        let mut revision = wanted().clamp(settled.retained, settled.compacted);
+        let hold = oldest_hold();
+        let unseen = unseen.max(hold.keeping_up.0);
+        let mut revision = hold.revision.0.clamp(settled.retained, settled.compacted);
         let mut position = if revision == settled.retained { self.retained } else { seek(revision) };
         if revision < unseen && self.memory_between(position, settled.start) > memory_max {
             crate::mark!("kv: held changes released for memory");

@@ -57,6 +57,10 @@ impl Writer {
         self.views.snapshot_held_bytes() as u64 + self.changes_held_by_snapshots()
     }
 
+    pub(in crate::kv) fn client_held_bytes(&self) -> u64 {
+        self.views.counts().held_bytes - self.views.snapshot_held_bytes() as u64
+    }
+
     pub(in crate::kv) fn limit_readers(&mut self, limits: ReaderLimits) {
         (self.held_memory_max, self.unseen) = (limits.held_bytes, limits.unseen.0);
         self.views.limit_clients(&self.shared.views, limits.view_bytes, self.epoch);

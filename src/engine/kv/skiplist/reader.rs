@@ -8,7 +8,7 @@ use super::shared::Shared;
 use super::warm::{Lanes, LANES};
 use crate::kv::sync::{fence, Arc, Ordering};
 use crate::kv::view::snapshot_slot;
-use crate::kv::{Found, Item, Stamps, Users, Versioned};
+use crate::kv::{Found, Hold, Item, Stamps, Users, Versioned};
 use protocol::request::ViewId;
 use protocol::transaction::Expiry;
 use protocol::Index;
@@ -57,10 +57,10 @@ impl Reader {
         Pinned { reader: self, state: unsafe { State::new(list, head, revision) } }
     }
 
-    /// Asks the store to keep the history readable as if it were compacted at `revision`, until the next call (C-97). The store
-    /// complies while it has the memory. [`History::held_from`] reads what it has kept.
-    pub fn hold_history(&self, revision: Option<Index>) {
-        self.shared.slot(self.slot).hold(revision.map(|revision| revision.0));
+    /// Asks the store to keep compacted changes, until the next call (C-97). [`History::held_from`] reads what it has
+    /// kept.
+    pub fn hold_history(&self, hold: Option<Hold>) {
+        self.shared.slot(self.slot).hold(hold);
     }
 
     /// Whether the snapshot in progress should be written at full speed, because it holds memory that is needed (C-21).

@@ -43,7 +43,7 @@ impl Writer {
         if self.log.has_compacted() {
             self.log.leave_epochs(oldest.epoch);
             self.log.settle(visible);
-            self.log.release(|| self.shared.oldest_held(), self.held_memory_max, self.unseen, self.epoch);
+            self.log.release(|| self.shared.oldest_hold(), self.held_memory_max, self.unseen, self.epoch);
             self.expire_changes(visible, &mut steps);
         }
         self.drain_views(visible, &mut steps);

@@ -3,11 +3,14 @@
 use std::ptr::NonNull;
 use std::sync::Mutex;
 
+use protocol::Index;
+
 use super::list::{List, WholeList};
 use crate::kv::stamps::SharedStamps;
 use crate::kv::sync::{AtomicBool, AtomicPtr, AtomicU64, AtomicUsize, Ordering, READERS};
 use crate::kv::users::RecentUsers;
 use crate::kv::view::ViewTable;
+use crate::kv::Hold;
 
 /// The value of a slot that pins no revision.
 const IDLE: u64 = u64::MAX;
@@ -37,9 +40,10 @@ pub(super) struct Slot {
     revision: AtomicU64,
     /// The epoch in which the pin began, or an earlier one. Meaningless while `revision` is `IDLE`.
     epoch: AtomicU64,
-    /// The compaction revision from which the reader wants to read the history in later pins, or `IDLE` (C-97). Only a request, so it
-    /// is accessed with relaxed ordering.
+    /// The two revisions of the reader's [`Hold`], or `IDLE`. They are only a request, so they are accessed with
+    /// relaxed ordering.
     held: AtomicU64,
+    keeping_up: AtomicU64,
     taken: AtomicBool,
 }
 
@@ -56,6 +60,7 @@ impl Shared {
             revision: AtomicU64::new(IDLE),
             epoch: AtomicU64::new(0),
             held: AtomicU64::new(IDLE),
+            keeping_up: AtomicU64::new(IDLE),
             taken: AtomicBool::new(false),
         };
         Self {
@@ -109,9 +114,12 @@ impl Shared {
         })
     }
 
-    /// Returns the lowest revision from which a reader wants the history, or `u64::MAX`.
-    pub(super) fn oldest_held(&self) -> u64 {
-        self.used_slots().iter().map(|slot| slot.held.load(Ordering::Relaxed)).min().unwrap_or(IDLE)
+    /// Returns the lowest revisions among the readers' holds. Both are `u64::MAX` if there is no hold.
+    pub(super) fn oldest_hold(&self) -> Hold {
+        self.used_slots().iter().fold(Hold::at(Index(IDLE)), |oldest, slot| Hold {
+            revision: oldest.revision.min(Index(slot.held.load(Ordering::Relaxed))),
+            keeping_up: oldest.keeping_up.min(Index(slot.keeping_up.load(Ordering::Relaxed))),
+        })
     }
 
     fn used_slots(&self) -> &[Slot] {
@@ -155,8 +163,10 @@ impl Slot {
         (revision != IDLE).then(|| Oldest { revision, epoch: self.epoch.load(Ordering::Acquire) })
     }
 
-    pub(super) fn hold(&self, revision: Option<u64>) {
-        self.held.store(revision.unwrap_or(IDLE), Ordering::Relaxed);
+    pub(super) fn hold(&self, hold: Option<Hold>) {
+        let Hold { revision, keeping_up } = hold.unwrap_or(Hold::at(Index(IDLE)));
+        self.held.store(revision.0, Ordering::Relaxed);
+        self.keeping_up.store(keeping_up.0, Ordering::Relaxed);
     }
 
     /// Tries to claim the slot. The acquire pairs with [`Slot::release`], so the previous owner's retraction is visible.

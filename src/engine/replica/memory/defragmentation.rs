@@ -1,6 +1,7 @@
 //! Decides when the store is defragmented (C-96): in the background once much space has been unused for a while, and at once when memory
 //! is short.
 
+use super::irreducible::Irreducible;
 use super::Replica;
 use crate::pool::SPAN_BYTES;
 use crate::time::{Span, Time};
@@ -17,10 +18,7 @@ const URGENT_PACE: (usize, Span) = (16 * 1024, Span::millis(1));
 
 #[derive(Debug)]
 pub(super) struct Defragmentation {
-    /// The unused space that defragmenting has failed to reclaim, such as the ends of spans that no block fits into.
-    pub(super) irreducible: u64,
-    /// The failure may be due to a lack of room for the moves, so it counts only until there is room again.
-    is_in_doubt: bool,
+    pub(super) irreducible: Irreducible,
     /// When `irreducible` is tested again.
     irreducible_until: Time,
     /// Memory is short, and views have kept a cycle from freeing any. The next cycle begins when they hold nothing.
@@ -38,49 +36,19 @@ struct Cycle {
     is_urgent: bool,
     /// Views have held old versions meanwhile. The keys of those versions cannot be moved.
     has_met_views: bool,
-    has_room: bool,
+    /// There was free space for the moves at the beginning.
+    can_move: bool,
 }
 
 impl Default for Defragmentation {
     fn default() -> Self {
         Self {
-            irreducible: 0,
-            is_in_doubt: false,
+            irreducible: Irreducible::default(),
             irreducible_until: Time(0),
             awaits_views: false,
             due: Time::NEVER,
             cycle: None,
         }
-    }
-}
-
-impl Defragmentation {
-    pub(super) fn note_unused(&mut self, bytes: u64, has_room: bool) {
-        self.irreducible = if self.is_in_doubt && has_room { 0 } else { self.irreducible.min(bytes) };
-        self.is_in_doubt &= !has_room;
-    }
-
-    /// The unused space that lowers the limit of the keys. A follower runs out of room while it catches up, which must not refuse the
-    /// leader's writes.
-    pub(super) fn lost(&self, is_leader: bool) -> u64 {
-        if self.is_in_doubt && !is_leader {
-            0
-        } else {
-            self.irreducible
-        }
-    }
-
-    /// Notes an urgent cycle that no view has hindered. One that has freed nothing proves little, because entries may have taken what it
-    /// freed. The space that is given up therefore doubles with each failure, which also ends the waiting. Without room, a further
-    /// attempt would only map more.
-    fn note_attempt(&mut self, is_futile: bool, has_room: bool, unused: u64) {
-        let given_up = match (is_futile, has_room) {
-            (false, _) => self.irreducible / 2,
-            (true, true) => (2 * self.irreducible).max(2 * SPAN_BYTES as u64),
-            (true, false) => unused,
-        };
-        self.irreducible = given_up.min(unused);
-        self.is_in_doubt |= is_futile && !has_room;
     }
 }
 
@@ -91,7 +59,7 @@ impl Replica {
         let may_begin = self.raft().is_some() && !self.store.is_defragmenting();
         if may_begin && self.store.begin_defragmenting(u64::MAX, u64::MAX) {
             self.memory.defragmentation.cycle =
-                Some(Cycle { mapped: 0, is_urgent: false, has_met_views: false, has_room: true });
+                Some(Cycle { mapped: 0, is_urgent: false, has_met_views: false, can_move: true });
             self.memory.defragmentation.due = now;
         }
     }
@@ -103,7 +71,7 @@ impl Replica {
         }
     }
 
-    pub(super) fn has_room_to_move(&self) -> bool {
+    pub(super) fn has_space_for_moves(&self) -> bool {
         self.memory.used.pages() + self.settings.budgets.margin / 2 <= self.memory.hard_limit
     }
 
@@ -118,7 +86,7 @@ impl Replica {
             return;
         }
         // Later writes change the spans, so an earlier failure does not count for ever.
-        let irreducible = if now < own.irreducible_until { own.irreducible } else { 0 };
+        let irreducible = if now < own.irreducible_until { own.irreducible.bytes() } else { 0 };
         let reducible = sabotage!(NeverDefragmented, used.unused - irreducible, 0);
         // What is about to be freed may empty whole spans by itself.
         let is_urgent = is_short && reducible > tolerated && !self.store.can_free();
@@ -136,16 +104,16 @@ impl Replica {
         self.store.release_idle();
         let reducible = reducible.saturating_sub(mapped - self.store.mapped());
         let free = self.memory.hard_limit.saturating_sub(used.pages());
-        let cycle = Cycle { mapped, is_urgent, has_met_views: false, has_room: self.has_room_to_move() };
+        let cycle = Cycle { mapped, is_urgent, has_met_views: false, can_move: self.has_space_for_moves() };
         if reducible >= SPAN_BYTES as u64 && self.store.begin_defragmenting(reducible, free) {
             self.memory.counts.defragmentations += 1;
             (self.memory.defragmentation.cycle, self.memory.defragmentation.due) = (Some(cycle), now);
         } else {
             // No span is sparse, whatever has been written meanwhile.
             if self.store.mapped() >= mapped {
-                self.memory.defragmentation.irreducible = used.unused;
+                self.memory.defragmentation.irreducible.give_up(used.unused);
             }
-            self.end_cycle(now, Cycle { is_urgent: true, has_room: true, ..cycle });
+            self.end_cycle(now, Cycle { is_urgent: true, can_move: true, ..cycle });
         }
     }
 
@@ -178,36 +146,11 @@ impl Replica {
         own.due = if is_futile { now + FUTILE_PAUSE } else { now };
         own.awaits_views = is_futile && cycle.is_urgent && cycle.has_met_views;
         if cycle.is_urgent && !cycle.has_met_views {
-            own.note_attempt(is_futile, cycle.has_room, self.store.memory().unused);
+            own.irreducible.note_attempt(is_futile, cycle.can_move, self.store.memory().unused);
             if is_futile {
                 own.irreducible_until = now + FUTILE_PAUSE;
             }
         }
         self.take_stock(now);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_repeated_failures_give_much_space_up_c96() {
-        let mut own = Defragmentation::default();
-        let given_up = [true, false, true, true, true, true, true, true].map(|is_futile| {
-            own.note_attempt(is_futile, true, 100 << 20);
-            own.irreducible >> 20
-        });
-        assert_eq!(given_up, [4, 2, 4, 8, 16, 32, 64, 100]);
-    }
-
-    #[test]
-    fn a_failure_for_lack_of_room_limits_only_a_leader_and_only_until_there_is_room_c96() {
-        let mut own = Defragmentation::default();
-        own.note_attempt(true, false, 100);
-        own.note_unused(90, false);
-        assert_eq!([own.irreducible, own.lost(true), own.lost(false)], [90, 90, 0]);
-        own.note_unused(90, true);
-        assert_eq!(own.lost(true), 0);
     }
 }

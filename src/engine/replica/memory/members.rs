@@ -90,13 +90,25 @@ impl Replica {
     pub(in crate::replica) fn knows_all_memory(&self, now: Time) -> bool {
         let reports = &self.memory.reports;
         let is_known = |member: &Member| {
-            let is_older = self.formation.is_disk_connected(member)
-                && !self.formation.supports_level(member.id, MEMORY_REPORT_LEVEL);
             member.id == self.settings.id
                 || reports.received.contains_key(&member.id)
-                || !is_older && now < reports.grace_until
+                || !self.sends_no_reports(member) && now < reports.grace_until
         };
         self.formation.members().iter().all(is_known)
+    }
+
+    /// Whether all members have this node's `state-bytes-max`, as far as it knows.
+    pub(in crate::replica) fn is_state_limit_shared(&self) -> bool {
+        let has_same = |member: &Member| match self.memory.reports.received.get(&member.id) {
+            Some(report) => report.state == self.capacity.state_bytes_max(),
+            None => member.id == self.settings.id || !self.sends_no_reports(member),
+        };
+        self.formation.members().iter().all(has_same)
+    }
+
+    /// Whether the member is connected, and runs a version without memory reports.
+    fn sends_no_reports(&self, member: &Member) -> bool {
+        self.formation.is_disk_connected(member) && !self.formation.supports_level(member.id, MEMORY_REPORT_LEVEL)
     }
 
     /// Sends this node's report to new connections, and to all nodes if it has changed noticeably.

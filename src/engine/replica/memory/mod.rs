@@ -12,6 +12,7 @@
 
 mod admission;
 mod defragmentation;
+mod irreducible;
 mod lasting_limit;
 mod members;
 mod published;
@@ -216,12 +217,15 @@ impl Replica {
         let available = total.saturating_sub(memory.buffers);
         memory.hard_limit = available.saturating_sub(memory.other_states + margin / 4);
         memory.limit = available.saturating_sub(memory.other_states + margin).min(store);
-        let (has_room, is_leader) = (self.has_room_to_move(), self.raft().is_some_and(Raft::is_leader));
+        let can_move = self.has_space_for_moves();
+        let is_leader = self.raft().is_some_and(Raft::is_leader);
+        let leader_commit = self.raft().and_then(Raft::leader_commit);
+        let has_caught_up = is_leader || leader_commit.is_some_and(|commit| self.store.applied() >= commit);
         let memory = &mut self.memory;
-        memory.defragmentation.note_unused(memory.used.unused, has_room);
+        memory.defragmentation.irreducible.update(memory.used.unused, can_move, has_caught_up);
 
         // Another state is soon gone, so it delays writes but refuses none.
-        let unusable = memory.tolerated_unused() + memory.defragmentation.lost(is_leader);
+        let unusable = memory.tolerated_unused() + memory.defragmentation.irreducible.lost();
         let usable = |available: u64| below_limit(available.saturating_sub(margin).min(store)).saturating_sub(unusable);
         // The index of a large lease counts as buffers while its keys are removed. A member that lags would make the leader refuse writes for
         // that time, although it adds no key until the memory is back.
@@ -246,8 +250,7 @@ impl Replica {
         let spare = memory.free_for_history(&memory.own).saturating_sub(taken);
         let for_snapshot = self.store.snapshot_held_bytes();
         let view_bytes = spare.saturating_sub(for_snapshot);
-        // The snapshot's writer releases changes on its own thread, also between these two readings.
-        let for_views = self.store.views().held_bytes.saturating_sub(for_snapshot);
+        let for_views = self.store.client_held_bytes();
         // Neither a view nor a removal may take the last few changes from the watchers that keep up.
         let held_bytes =
             view_bytes.saturating_sub(for_views).clamp(memory.history_min / 2, limits::HELD_HISTORY_BYTES_MAX);

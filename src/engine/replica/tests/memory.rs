@@ -8,6 +8,7 @@ use protocol::message::Capacity;
 use protocol::transaction::{Action, Step, TransactionBuilder, Ttl};
 
 use super::*;
+use crate::kv::Hold;
 
 const MIB: u64 = 1 << 20;
 const MILLISECOND: Span = Span::millis(1);
@@ -316,7 +317,7 @@ fn a_full_store_has_history_and_a_slow_reader_delays_no_write_c97() {
     let mut rig = cluster(&[MIB]);
     let keys = rig.fill(2_500);
     let mut reader = rig.replicas[0].store.reader();
-    reader.hold_history(Some(rig.compacted(0)));
+    reader.hold_history(Some(Hold::at(rig.compacted(0))));
     for number in 0..keys {
         // A trim follows the last one only after this time, and the history takes the reader's memory meanwhile.
         rig.run_for(limits::HISTORY_TRIM_MS);
@@ -340,7 +341,7 @@ fn a_reader_keeps_the_history_of_a_full_store_across_a_compaction_c97() {
     let mut rig = cluster(&[MIB]);
     rig.fill(2_500);
     let (mut reader, compacted) = (rig.replicas[0].store.reader(), rig.compacted(0));
-    reader.hold_history(Some(compacted));
+    reader.hold_history(Some(Hold::at(compacted)));
     (0..30).for_each(|number| assert!(is_done(rig.put(number, 2_500))));
     rig.execute(&Command::History(HistoryAction::Compact(EVERYTHING)));
     rig.run_for(100);
@@ -354,7 +355,7 @@ fn a_change_is_held_until_the_io_threads_have_had_time_to_pass_it_on_c97() {
     rig.run_for(500);
     let (mut reader, position) = (rig.replicas[0].store.reader(), rig.replicas[0].store.applied());
     let mut oldest_state = move || {
-        reader.hold_history(Some(position));
+        reader.hold_history(Some(Hold::at(position)));
         reader.pin().history().unwrap().held_from(Index(0)).oldest_state()
     };
     assert!(oldest_state() <= position);
@@ -420,6 +421,25 @@ fn a_follower_leaves_it_to_the_leader_to_keep_within_its_memory_c98() {
     let follower = &rig.replicas[1];
     assert!(follower.capacity.is_memory_full() && follower.published.capacity() != Capacity::Enough);
     assert_eq!(follower.raft().map(|raft| raft.capacity()), Some(Capacity::Enough), "C-98");
+}
+
+/// Otherwise the leader would refuse a write that follows a large removal, until the followers have applied the removal.
+#[test]
+fn a_follower_leaves_a_size_limit_that_all_share_to_the_leader_c41() {
+    let mut rig = cluster(&[64 * MIB; 3]);
+    rig.replicas.iter_mut().for_each(|replica| replica.set_state_bytes_max(MIB));
+    let term = rig.replicas[0].published.term();
+    rig.fill(10_000);
+    rig.run_for(10_000);
+    assert_eq!((rig.replicas[0].published.term(), rig.put(u32::MAX, 10_000)), (term, NO_SPACE));
+    let reported = |rig: &Rig| rig.replicas[1].raft().map(|raft| raft.capacity());
+    assert_eq!(reported(&rig), Some(Capacity::Enough), "C-41");
+    assert_eq!(rig.replicas[1].published.capacity(), Capacity::NoGrowth, "its status still says that it is full");
+
+    // The majority decides about limits that differ.
+    rig.replicas[0].set_state_bytes_max(2 * MIB);
+    rig.run_for(1_000);
+    assert_eq!((reported(&rig), rig.put(u32::MAX, 10_000)), (Some(Capacity::NoGrowth), NO_SPACE));
 }
 
 #[test]

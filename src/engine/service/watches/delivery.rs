@@ -61,9 +61,9 @@ impl Service {
         self.progress.is_confirmed
     }
 
-    /// The revision after which the watches may still need changes from the history, if there are watches.
-    pub fn history_needed_after(&self) -> Option<Index> {
-        self.watches.needed_after()
+    /// The revision after which the watches that are not behind `floor` may still need changes from the history.
+    pub fn history_needed_after(&self, floor: Index) -> Option<Index> {
+        self.watches.needed_after(floor)
     }
 
     /// Takes applied changes, and returns an answer for each watch that they concern. The front end may delay these answers.

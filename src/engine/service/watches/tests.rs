@@ -191,6 +191,21 @@ fn a_slow_client_resumes_at_its_position_c47() {
 }
 
 #[test]
+fn a_watch_that_was_overtaken_does_not_count_as_keeping_up_c97() {
+    let mut rig = Rig::new();
+    for (request, key) in [(1, b"a"), (2, b"b")] {
+        let range = WatchedRange::new(&Watch { from: key, to: &[key[0], 0], ..Watch::default() }, false);
+        rig.watches.begin(id(request), Identity::NONE, range, Start::Now, [Index(0); 2]);
+    }
+    rig.watches.take_recent(rig.recent.clone(), &mut Vec::new());
+    (1..=2).for_each(|request| drop(rig.delivered(request)));
+    assert_eq!(rig.write(&["z", "a", "z"]), [id(1)]);
+    rig.watches.postpone(id(1));
+    let needed = [0, 1, 2, 9].map(|floor| rig.watches.needed_after(Index(floor)).map(|revision| revision.0));
+    assert_eq!(needed, [1, 1, 3, 3].map(Some));
+}
+
+#[test]
 fn a_postponed_watch_of_revisions_reports_how_long_it_was_quiet_c88() {
     let mut rig = Rig::new();
     let range = WatchedRange::new(&Watch { from: b"w", ..Watch::default() }, false);

@@ -138,15 +138,15 @@ impl Call {
         Some(key)
     }
 
-    /// The compaction revision that the call needs in order to finish its replies, if any (C-97).
-    pub fn history_needed_after(&self) -> Option<Index> {
+    /// The lowest compaction revision from `floor` on that the call needs in order to finish a reply (C-97).
+    pub fn history_needed_after(&self, floor: Index) -> Option<Index> {
         match &self.work.task {
-            Task::Watching(watches) => watches.history_needed_after(self.has_output()),
+            Task::Watching(watches) => watches.history_needed_after(self.has_output(), floor),
             // These can last for any time, and never read a past revision.
             Task::Renewing(_) | Task::Reporting(_) | Task::Saving(_) => None,
             // A search whose revision is compacted begins again.
             Task::Waiting(_) => None,
-            _ => self.compacted,
+            _ => self.compacted.filter(|needed| *needed >= floor),
         }
     }
 

@@ -80,11 +80,12 @@ impl Watches {
         Watches::default()
     }
 
-    /// The revision after which the stream has events to send, if it has any. `is_replying` says that the last reply is unfinished.
-    pub fn history_needed_after(&self, is_replying: bool) -> Option<Index> {
+    /// The lowest revision from `floor` on after which the stream has events to send. `is_replying` says that the last
+    /// reply is unfinished.
+    pub fn history_needed_after(&self, is_replying: bool, floor: Index) -> Option<Index> {
         let due = self.due.iter().filter_map(|number| self.watches.get(number));
         let behind = due.map(|watch| watch.sent.revision.max(watch.filter.compacted));
-        behind.chain(is_replying.then_some(self.replied_after)).min()
+        behind.chain(is_replying.then_some(self.replied_after)).filter(|needed| *needed >= floor).min()
     }
 
     pub fn numbers(&self) -> impl Iterator<Item = u32> + '_ {

@@ -205,7 +205,7 @@ impl<'a> PinnedLog<'a> {
 }
 
 impl Chunks {
-    /// The positions for which these chunks have room.
+    /// The positions that these chunks cover.
     fn positions(&self) -> std::ops::Range<u64> {
         self.first * CHUNK..(self.first + self.chunks.len() as u64) * CHUNK
     }

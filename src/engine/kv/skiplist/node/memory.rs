@@ -124,7 +124,7 @@ impl Memory {
         jump: Option<Jump>,
     ) -> NonNull<Version> {
         let (version, value) = self.version_without_value(new, OmittedValue::of(new.value), older, jump);
-        // SAFETY: the new block has room for a value of this length.
+        // SAFETY: the new block is large enough for a value of this length.
         unsafe { ptr::copy_nonoverlapping(new.value.as_ptr(), value, new.value.len()) };
         version
     }
@@ -138,7 +138,7 @@ impl Memory {
         jump: Option<Jump>,
     ) -> NonNull<Version> {
         let (version, value) = self.version_without_value(new, omitted, older, jump);
-        // SAFETY: the new block has room for a value of this length.
+        // SAFETY: the new block is large enough for a value of this length.
         unsafe { value.write_bytes(0, omitted.bytes as usize) };
         version
     }
