@@ -216,8 +216,8 @@ impl Generator {
 /// The minimum key size: sixteen hexadecimal digits.
 pub const KEY_BYTES_MIN: usize = 16;
 
-/// Appends the key for `number` on a cluster that may have other keys: `prefix` and eleven digits of six bits, padded to
-/// `length` bytes. Such keys have the same lengths and the same order as those of [`put_key`].
+/// Appends the key for `number` on a cluster that may have other keys: `prefix` and eleven digits of six bits, padded
+/// to `length` bytes. Such keys have the same lengths and the same order as those of [`put_key`].
 pub(crate) fn put_prefixed_key(out: &mut Vec<u8>, prefix: Prefix, number: u64, length: usize) {
     const DIGITS: &[u8; 64] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz~";
     const PLACES: usize = KEY_BYTES_MIN - PREFIX_BYTES;

@@ -1,4 +1,5 @@
-//! Reports about a member's memory, with which the leader keeps the keys and the history within what every member can hold.
+//! Reports about a member's memory, with which the leader keeps the keys and the history within what every member can
+//! hold.
 //!
 //! The frame has no [`Kind`](crate::Kind), for the same reason as that of [`starts`](crate::starts).
 

@@ -61,7 +61,8 @@ impl PasswordHash {
         Self::from_bcrypt(&parts.format_for_version(BcryptVersion::TwoA))
     }
 
-    /// Parses bcrypt's text form, `$2a$10$...`. Returns `None` if it is invalid, or its cost is outside [`BCRYPT_COSTS`].
+    /// Parses bcrypt's text form, `$2a$10$...`. Returns `None` if it is invalid, or its cost is outside
+    /// [`BCRYPT_COSTS`].
     pub fn from_bcrypt(text: &str) -> Option<Self> {
         let parts: HashParts = text.parse().ok()?;
         let mut bytes = [0; PASSWORD_HASH_BYTES];

@@ -239,8 +239,8 @@ pub enum ReplyBody<'a> {
     Versions(Versions<'a>),
     /// The extent of the history.
     History(HistoryStatus),
-    /// The roles, sorted by name. An administrator sees all of them. Any other caller sees only those that apply to that
-    /// caller, without their other users.
+    /// The roles, sorted by name. An administrator sees all of them. Any other caller sees only those that apply to
+    /// that caller, without their other users.
     Roles(Vec<crate::roles::Role>),
     /// The revision at a time.
     RevisionAt(RevisionAt),

@@ -14,7 +14,8 @@ pub const ROOT_NAME: &str = "root";
 /// The maximum length of each bound of a [`KeyRange`] in bytes: that of the longest key followed by a zero byte.
 pub const BOUND_BYTES_MAX: usize = 4097;
 
-/// The keys of a role's permission, in the notation of etcd's API. A revocation must use the same notation as its grant.
+/// The keys of a role's permission, in the notation of etcd's API. A revocation must use the same notation as its
+/// grant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyRange {
     /// The first key.
@@ -86,7 +87,8 @@ impl KeyRange {
         KeyRange { key: or_zero(from), end: or_zero(to) }
     }
 
-    /// Returns the start and the exclusive end, each empty if that side is open. Returns `None` if the range has no key.
+    /// Returns the start and the exclusive end, each empty if that side is open. Returns `None` if the range has no
+    /// key.
     pub fn bounds(&self) -> Option<(Vec<u8>, Vec<u8>)> {
         let to = match &self.end[..] {
             _ if self.key.is_empty() => return None,

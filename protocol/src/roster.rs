@@ -132,8 +132,8 @@ pub fn address(url: &str) -> Option<String> {
     is_host.then(|| format!("{host}:{port}"))
 }
 
-/// Returns the address at which a member with these peer URLs is dialled, or `None` if one of them is invalid. It is the
-/// smallest of their addresses, so that their order does not matter.
+/// Returns the address at which a member with these peer URLs is dialled, or `None` if one of them is invalid. It is
+/// the smallest of their addresses, so that their order does not matter.
 pub fn peer_address(urls: &[String]) -> Option<String> {
     urls.iter().map(|url| address(url)).min()?
 }

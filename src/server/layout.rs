@@ -49,8 +49,8 @@ impl Layout {
     }
 }
 
-/// Returns the directory with the node's files, which has the layout `if_new` if there are none yet. Fails if `data` has
-/// the files of two nodes, or those of etcd. The error has the remedy.
+/// Returns the directory with the node's files, which has the layout `if_new` if there are none yet. Fails if `data`
+/// has the files of two nodes, or those of etcd. The error has the remedy.
 pub fn node_dir(data: &Path, if_new: Layout) -> Result<PathBuf, String> {
     // Whoever opens a directory that cannot be listed reports that.
     let is_flat = list(data).unwrap_or_default().iter().any(|name| restore::is_sign_of_node(name));
@@ -101,7 +101,8 @@ pub fn restore(
     args: RestoreArgs,
     random: fn() -> io::Result<u64>,
 ) -> Result<RestoredNode, RestoreError> {
-    // etcd's runbooks pass a jump whatever the file. After raftkv's own files, the revisions jump further by themselves.
+    // etcd's runbooks pass a jump whatever the file. After raftkv's own files, the revisions jump further by
+    // themselves.
     let is_needed = |jump: &u64| *jump > RESTORE_REVISIONS_SKIPPED || etcd::open(&Disk::real(), file).is_some();
     let args = RestoreArgs { bump_revision: args.bump_revision.filter(is_needed), ..args };
     let source = Source::open(file)?;

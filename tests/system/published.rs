@@ -65,7 +65,8 @@ fn commands_that_install_take_the_tested_versions_and_flags() {
     assert!(flags.contains(flag) && from_url.starts_with(&format!("RUSTFLAGS=-C{flag} ")), "{from_url}");
 }
 
-/// Cargo unifies features over the selected packages. If they differ, a switch between the two commands rebuilds the crate and all its dependents.
+/// Cargo unifies features over the selected packages. If they differ, a switch between the two commands rebuilds the
+/// crate and all its dependents.
 #[test]
 fn building_the_workspace_enables_the_same_features_as_building_the_program() {
     let tree = ["tree", "--offline", "--edges=normal,build", "--prefix=none", "--no-dedupe", "--format={p} {f}"];

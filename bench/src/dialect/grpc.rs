@@ -1,4 +1,5 @@
-//! The client side of gRPC on one HTTP/2 connection, without sockets or clocks. All calls to an etcd port go through it.
+//! The client side of gRPC on one HTTP/2 connection, without sockets or clocks. All calls to an etcd port go through
+//! it.
 //!
 //! A request is encoded straight into the connection's output, and a reply that arrives in one frame is decoded in
 //! place. Only what waits for a send window or spans several frames is copied.

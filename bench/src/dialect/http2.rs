@@ -68,7 +68,8 @@ impl<'a> Frame<'a> {
         self.flags & flag != 0
     }
 
-    /// Returns the payload of a DATA or HEADERS frame without padding and priority, or `None` if it is too short for them.
+    /// Returns the payload of a DATA or HEADERS frame without padding and priority, or `None` if it is too short for
+    /// them.
     pub(super) fn content(&self) -> Option<&'a [u8]> {
         let mut content = self.payload;
         if self.has(flag::PADDED) {

@@ -1,4 +1,5 @@
-//! The load of a Kubernetes cluster as numbers. Sizes and churn are assumptions; the intervals are Kubernetes' defaults.
+//! The load of a Kubernetes cluster as numbers. Sizes and churn are assumptions; the intervals are Kubernetes'
+//! defaults.
 
 use std::time::Duration;
 
@@ -106,7 +107,8 @@ pub(super) fn rate_of(nodes: u32) -> f64 {
     Resource::ALL.iter().map(|resource| resource.rate_per_node() * f64::from(nodes)).sum()
 }
 
-/// Returns the usual number of pods: 30 per node up to Kubernetes' limit of 150,000, and 10 per node in larger clusters.
+/// Returns the usual number of pods: 30 per node up to Kubernetes' limit of 150,000, and 10 per node in larger
+/// clusters.
 pub(super) fn pods_of(nodes: u32) -> u32 {
     (30 * nodes).min(150_000).max(10 * nodes)
 }
@@ -137,8 +139,8 @@ impl Plan {
         }
     }
 
-    /// Returns the number of writes that a slot has had when the load starts. Pods start at all stages of their life, so
-    /// that the mix of actions is the same at any time.
+    /// Returns the number of writes that a slot has had when the load starts. Pods start at all stages of their life,
+    /// so that the mix of actions is the same at any time.
     pub(super) fn first_writes(&self, resource: Resource, slot: u32) -> u32 {
         match resource {
             Resource::Lease | Resource::Node => 1,

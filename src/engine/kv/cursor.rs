@@ -7,8 +7,8 @@ use protocol::Index;
 pub struct Cursor {
     /// All changes up to this revision are before the cursor.
     pub revision: Index,
-    /// The number of changes of the next revision that are before the cursor. This is 0 unless a walk has stopped inside
-    /// that revision.
+    /// The number of changes of the next revision that are before the cursor. This is 0 unless a walk has stopped
+    /// inside that revision.
     pub skip: u64,
 }
 

@@ -117,7 +117,8 @@ impl Store {
         self.keys.saturating_sub(self.expiries.keys()) * REMOVAL_BYTES
     }
 
-    /// Sets what readers may hold. Client views above the limit are closed at once, and held changes by the next reclamation.
+    /// Sets what readers may hold. Client views above the limit are closed at once, and held changes by the next
+    /// reclamation.
     pub fn limit_readers(&mut self, limits: ReaderLimits) {
         self.list.limit_readers(limits);
     }
@@ -132,8 +133,8 @@ impl Store {
         self.list.release_idle();
     }
 
-    /// Begins to empty the sparsest spans, as many as `unused_bytes` would fill (C-96). The moves may map up to `free_bytes` meanwhile.
-    /// Returns false if no span is sparse.
+    /// Begins to empty the sparsest spans, as many as `unused_bytes` would fill (C-96). The moves may map up to
+    /// `free_bytes` meanwhile. Returns false if no span is sparse.
     pub fn begin_defragmenting(&mut self, unused_bytes: u64, free_bytes: u64) -> bool {
         let clamp = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
         self.list.begin_defragmenting((clamp(unused_bytes) / SPAN_BYTES).max(1), clamp(free_bytes))
@@ -143,7 +144,8 @@ impl Store {
         self.list.is_defragmenting()
     }
 
-    /// Continues to defragment, for about `steps` visited keys or changes. Unless `may_move`, only finishes what has been begun.
+    /// Continues to defragment, for about `steps` visited keys or changes. Unless `may_move`, only finishes what has
+    /// been begun.
     pub fn defragment(&mut self, steps: usize, may_move: bool) {
         self.list.defragment(steps, may_move);
     }

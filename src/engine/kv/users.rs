@@ -1,5 +1,5 @@
-//! Users, roles and their permissions, which are replicated state (C-59 to C-61, C-110). The tables are immutable and an
-//! entry replaces them as a whole, so readers and snapshots can share them without a lock.
+//! Users, roles and their permissions, which are replicated state (C-59 to C-61, C-110). The tables are immutable and
+//! an entry replaces them as a whole, so readers and snapshots can share them without a lock.
 
 mod changes;
 mod needs;

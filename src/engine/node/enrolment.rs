@@ -1,5 +1,5 @@
-//! The file `members`, which holds the [`Enrolment`] of a node under etcd's flags (C-134). It is never set aside with the
-//! node's data. The file is human-readable text:
+//! The file `members`, which holds the [`Enrolment`] of a node under etcd's flags (C-134). It is never set aside with
+//! the node's data. The file is human-readable text:
 //!
 //! ```text
 //! raftkv members 1
@@ -35,8 +35,8 @@ pub fn founders(mut peer_addresses: Vec<String>) -> Vec<Member> {
     ranked.map(|(id, peer_address)| Member { id, peer_address, ..Member::default() }).collect()
 }
 
-/// Reads the record, if there is one. A damaged record becomes the one with which a node can do the least harm: it forms
-/// no cluster, whether by its flags or by force.
+/// Reads the record, if there is one. A damaged record becomes the one with which a node can do the least harm: it
+/// forms no cluster, whether by its flags or by force.
 pub fn read(disk: &Disk, dir: &Path) -> Result<Option<Enrolment>, Failed> {
     let path = dir.join(NAME);
     let record = match text_file::read(disk, &path) {

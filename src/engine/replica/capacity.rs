@@ -14,7 +14,8 @@ use protocol::transaction::{Expiry, Ttl};
 use super::{Effects, Phase, Replica};
 use crate::kv::Store;
 
-/// A store that has just become full still accepts updates that enlarge a value by this many bytes, such as the heartbeats of Kubernetes.
+/// A store that has just become full still accepts updates that enlarge a value by this many bytes, such as the
+/// heartbeats of Kubernetes.
 const SMALL_GROWTH_BYTES: i64 = 1024;
 
 /// How far the keys are above a limit.
@@ -61,7 +62,8 @@ impl Default for OwnCapacity {
 }
 
 impl Fullness {
-    /// The fullness that follows this one at a size of `bytes`. A full store must shrink by a thirty-second before it stops being full.
+    /// The fullness that follows this one at a size of `bytes`. A full store must shrink by a thirty-second before it
+    /// stops being full.
     fn at(self, bytes: u64, limit: u64) -> Fullness {
         let step = limit / 32;
         match bytes.checked_sub(limit) {
@@ -73,7 +75,8 @@ impl Fullness {
         }
     }
 
-    /// The same for a node's memory. Large buffers stop growth, but not the updates of keys that leave a quarter of the memory free.
+    /// The same for a node's memory. Large buffers stop growth, but not the updates of keys that leave a quarter of the
+    /// memory free.
     fn within(self, bytes: u64, limits: &MemoryReport) -> Fullness {
         let most = if bytes < limits.memory / 4 * 3 { Fullness::Beyond } else { Fullness::Exhausted };
         self.at(bytes, limits.keys).min(most)
@@ -111,8 +114,8 @@ impl OwnCapacity {
         self.disk != Capacity::Enough
     }
 
-    /// The capacity for writes, given Raft's. A majority decides about disk space and `state-bytes-max`, but a member that runs out of
-    /// memory would stop, so the smallest decides about memory.
+    /// The capacity for writes, given Raft's. A majority decides about disk space and `state-bytes-max`, but a member
+    /// that runs out of memory would stop, so the smallest decides about memory.
     #[inline]
     pub(super) fn for_writes(&self, of_raft: Capacity) -> Capacity {
         of_raft.max(self.of_memory.max(self.of_shared_limit).capacity())
@@ -192,7 +195,8 @@ impl Replica {
         fits
     }
 
-    /// How full the store is, on a leader that restricts writes. A short disk counts as not full, because it leaves no margin.
+    /// How full the store is, on a leader that restricts writes. A short disk counts as not full, because it leaves no
+    /// margin.
     fn fullness(&self) -> Fullness {
         let of_state = Fullness::Full.at(self.memory.used.keys, self.memory.binding.state);
         match of_state.max(self.capacity.of_memory) {
@@ -222,7 +226,8 @@ fn fits(capacity: Capacity, fullness: Fullness, command: &Command<'_>, store: &S
     }
 }
 
-/// Whether the command removes as many bytes as it writes. Each group must do so on its own, because the removals of another group may be skipped.
+/// Whether the command removes as many bytes as it writes. Each group must do so on its own, because the removals of
+/// another group may be skipped.
 fn frees_what_it_adds(command: &Command<'_>, store: &Store) -> bool {
     let mut accesses = command.accesses().peekable();
     while let Some(group) = accesses.peek().map(|access| access.group) {
@@ -256,7 +261,8 @@ fn growth(access: &Access<'_>, store: &Store) -> Option<i64> {
     })
 }
 
-/// Whether the command gives a deadline or a lease to a key that has neither. That takes a place in an index, and a reserve.
+/// Whether the command gives a deadline or a lease to a key that has neither. That takes a place in an index, and a
+/// reserve.
 fn adds_expiry(command: &Command<'_>, store: &Store) -> bool {
     let has_none = |key: &[u8]| store.ends(key) == Some(Expiry::Never);
     match command {

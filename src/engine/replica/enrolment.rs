@@ -7,7 +7,8 @@ use protocol::{ClusterId, NodeId};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Enrolment {
     pub intent: Intent,
-    /// The node's cluster and its id there. Until the node has the cluster identity, a leader may give it another place.
+    /// The node's cluster and its id there. Until the node has the cluster identity, a leader may give it another
+    /// place.
     pub place: Option<(ClusterId, NodeId)>,
     /// The peer addresses of all members, as last committed. Before that, a founder has those of the founders here.
     pub members: Vec<(NodeId, String)>,

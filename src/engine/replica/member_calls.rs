@@ -1,7 +1,8 @@
 //! Carries member calls from the node that received them to the leader, and their results back (C-132). A node also
 //! publishes its own name and URLs in this way.
 //!
-//! A call is sent again only after a node has replied that it did not take it. An addition is therefore never made twice.
+//! A call is sent again only after a node has replied that it did not take it. An addition is therefore never made
+//! twice.
 
 use std::collections::VecDeque;
 
@@ -62,14 +63,15 @@ impl MemberCalls {
         Self { number: boot, made: Vec::new(), received: VecDeque::new(), publish_due: Time::NEVER }
     }
 
-    /// A call that waits for a leader is tried again whenever something happens, and at least with each election timeout.
+    /// A call that waits for a leader is tried again whenever something happens, and at least with each election
+    /// timeout.
     pub(super) fn next_deadline(&self) -> Time {
         let waiting = self.received.front().filter(|first| first.entry.is_none()).map(|first| first.until);
         self.made.iter().map(|made| made.deadline).chain(waiting).fold(self.publish_due, Time::min)
     }
 
-    /// Gives up the calls that were sent to a node whose connection has closed. A member that has asked for its own removal
-    /// expects that, and learns the result when it is refused.
+    /// Gives up the calls that were sent to a node whose connection has closed. A member that has asked for its own
+    /// removal expects that, and learns the result when it is refused.
     pub(super) fn disconnected(&mut self, node: NodeId, own: NodeId) {
         let is_lost = |made: &&mut Made| made.stage == Stage::Sent(node) && made.call != MemberCall::Remove(own);
         for made in self.made.iter_mut().filter(is_lost) {
@@ -225,7 +227,8 @@ impl Replica {
         Ok(None)
     }
 
-    /// Hands the leadership over, because the successor must remove this node (C-35). Returns why it is not removed now.
+    /// Hands the leadership over, because the successor must remove this node (C-35). Returns why it is not removed
+    /// now.
     fn step_aside(&mut self, now: Time) -> NotChanged {
         self.hand_over(now);
         match self.raft() {

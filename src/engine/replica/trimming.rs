@@ -1,7 +1,8 @@
 //! Keeps the history within its limits, by proposing compactions (C-82), and turns it on for a node that needs it.
 //!
-//! The leader applies its own `history-bytes-max` and `history-min-age`, within the memory of the smallest member (C-98). Any node also asks for
-//! a compaction when the history takes memory that it needs. A compaction is an ordinary entry, so all nodes keep the same history.
+//! The leader applies its own `history-bytes-max` and `history-min-age`, within the memory of the smallest member
+//! (C-98). Any node also asks for a compaction when the history takes memory that it needs. A compaction is an ordinary
+//! entry, so all nodes keep the same history.
 
 use std::collections::VecDeque;
 

@@ -241,7 +241,8 @@ impl Service {
         self.report_slow(connection, write.timer, described);
     }
 
-    /// The result of a write does not say which of its keys was denied, so the line names the first that this node denies.
+    /// The result of a write does not say which of its keys was denied, so the line names the first that this node
+    /// denies.
     #[cold]
     fn audit_denied_write(&mut self, connection: &mut Connection, write: &Submitted) {
         let users = &self.known_users().users;

@@ -17,10 +17,12 @@ const KEY_OVERHEAD_BYTES: u64 = 88;
 /// The same for an expiring key's place in the expiry index.
 const EXPIRY_OVERHEAD_BYTES: u64 = 48;
 
-/// The bytes that are read and verified while the previous ones are added to the state. Starting a thread takes far less time than that.
+/// The bytes that are read and verified while the previous ones are added to the state. Starting a thread takes far
+/// less time than that.
 const READ_AHEAD_BYTES: usize = 2 << 20;
 
-/// Runs two tasks once each, and returns when both are done. They share nothing, so they may run at the same time (D-55).
+/// Runs two tasks once each, and returns when both are done. They share nothing, so they may run at the same time
+/// (D-55).
 pub type RunBoth = fn(&mut dyn FnMut(), &mut (dyn FnMut() + Send));
 
 /// The [`RunBoth`] that needs no thread.
@@ -94,7 +96,8 @@ impl SnapshotLoader {
         Ok(self.run_within(u64::MAX, None, in_turn)?.expect("there is no limit"))
     }
 
-    /// Loads the state, unless it takes more than `memory_max`. With a survey of the file, loads only the last revision of the history.
+    /// Loads the state, unless it takes more than `memory_max`. With a survey of the file, loads only the last revision
+    /// of the history.
     pub(super) fn run_within(
         mut self,
         memory_max: u64,
@@ -114,7 +117,8 @@ impl SnapshotLoader {
         state.finish().map(Some).map_err(|reason| self.0.damaged(reason))
     }
 
-    /// Adds `pieces` to the state as far as its memory allows, and meanwhile reads the next ones into `buffer`. There are none after the end.
+    /// Adds `pieces` to the state as far as its memory allows, and meanwhile reads the next ones into `buffer`. There
+    /// are none after the end.
     fn add_and_read<'b>(
         &mut self,
         mut pieces: Vec<Piece<'_>>,
@@ -147,7 +151,8 @@ impl SnapshotLoader {
 }
 
 impl PartialState {
-    /// Adds the next piece that a decoder has returned. A state that then takes more than `memory_max` may be incomplete.
+    /// Adds the next piece that a decoder has returned. A state that then takes more than `memory_max` may be
+    /// incomplete.
     pub(super) fn add(&mut self, piece: Piece<'_>, memory_max: u64) {
         match piece {
             Piece::Part | Piece::End(_) => {}
@@ -164,7 +169,8 @@ impl PartialState {
             Piece::Changes(changes) => {
                 for change in changes {
                     self.builder.push_change(&change);
-                    // An omitted value takes memory but no space in the block, so one block can stand for hundreds of MiB.
+                    // An omitted value takes memory but no space in the block, so one block can stand for hundreds of
+                    // MiB.
                     if change.omitted.is_some() && self.bytes() > memory_max {
                         break;
                     }

@@ -77,8 +77,8 @@ impl SnapshotReader {
         self.source.read_into(&mut self.buffer)
     }
 
-    /// Reads as many pieces as fit into `bytes`, but at least one unless the file has ended. They borrow `buffer` and not the reader, so the
-    /// reader can go on while they are in use.
+    /// Reads as many pieces as fit into `bytes`, but at least one unless the file has ended. They borrow `buffer` and
+    /// not the reader, so the reader can go on while they are in use.
     pub(super) fn next_several<'b>(
         &mut self,
         buffer: &'b mut Vec<u8>,

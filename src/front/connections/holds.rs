@@ -1,7 +1,7 @@
 //! Asks the store to keep the compacted changes that this thread's watches and replies still need (C-97).
 //!
-//! The thread cannot know what a change will be needed for before it has received the change. So while it has clients, it holds every
-//! compaction until it has seen it, and then releases what none of them needs.
+//! The thread cannot know what a change will be needed for before it has received the change. So while it has clients,
+//! it holds every compaction until it has seen it, and then releases what none of them needs.
 
 use engine::kv;
 use engine::time::{Span, Time};
@@ -20,7 +20,8 @@ pub(super) struct Hold {
 }
 
 impl Connections {
-    /// Holds all of the history for a first client, whose requests come before the next [`Connections::release_history`].
+    /// Holds all of the history for a first client, whose requests come before the next
+    /// [`Connections::release_history`].
     pub(super) fn hold_history(&mut self) {
         if self.hold.revision.is_none() {
             self.set_hold(Some(kv::Hold::at(Index(0))));

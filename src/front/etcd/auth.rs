@@ -56,7 +56,8 @@ pub struct Recognised {
     valid: Option<(Identity, LogTime)>,
 }
 
-/// A login in progress. The token is made before the password is verified, so that a change of the password in between is noticed.
+/// A login in progress. The token is made before the password is verified, so that a change of the password in between
+/// is noticed.
 pub struct Login {
     user: Option<UserId>,
     token: String,
@@ -65,7 +66,8 @@ pub struct Login {
 }
 
 impl Recognised {
-    /// Returns the login of a call's token. A token counts as invalid only after a read permit, because another node may have just issued it.
+    /// Returns the login of a call's token. A token counts as invalid only after a read permit, because another node
+    /// may have just issued it.
     #[inline]
     pub fn login(&mut self, context: &mut Context<'_>, token: &[u8], work: &mut Work) -> Result<Identity, Halt> {
         let users = context.pinned.users();

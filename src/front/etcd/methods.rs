@@ -184,7 +184,8 @@ impl Method {
             && !matches!(self.gateway, "lock/lock" | "election/campaign" | "lease/keepalive")
     }
 
-    /// Whether no rate limit applies: to probes, to renewals of leases, and to the login that decides which limit applies.
+    /// Whether no rate limit applies: to probes, to renewals of leases, and to the login that decides which limit
+    /// applies.
     pub fn is_exempt(&self) -> bool {
         self.is_probe() || matches!(self.gateway, "maintenance/status" | "lease/keepalive" | "auth/authenticate")
     }

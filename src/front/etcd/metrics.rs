@@ -32,7 +32,8 @@ pub const OK: u8 = 0;
 /// The result of a call whose client has gone.
 pub const CANCELED: u8 = 1;
 
-/// The bounds of the durations are powers of two of nanoseconds, from about a millisecond. The last bucket has no bound.
+/// The bounds of the durations are powers of two of nanoseconds, from about a millisecond. The last bucket has no
+/// bound.
 const FIRST_EXPONENT: u32 = 20;
 const BUCKETS: usize = 16;
 

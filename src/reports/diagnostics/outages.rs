@@ -136,8 +136,8 @@ mod tests {
 
     const NOW_MS: u64 = 100_000;
 
-    /// Each entry is the observer, the peer, the start and the end in seconds, and whether the peer was silent. Nodes in
-    /// `down` give no report.
+    /// Each entry is the observer, the peer, the start and the end in seconds, and whether the peer was silent. Nodes
+    /// in `down` give no report.
     fn judged(down: &[u32], noticed: &[(u32, u32, u64, Option<u64>, bool)]) -> (Vec<String>, Vec<Option<u64>>) {
         let node = |id: u32| {
             let outage = |&(_, peer, since, until, is_silent): &(u32, u32, u64, Option<u64>, bool)| Outage {

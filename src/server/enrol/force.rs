@@ -97,7 +97,8 @@ fn save(disk: &Disk, dir: &Path, boot: u64) -> Result<Option<(PathBuf, NodeId, C
         Err(RecoverError::NoNode(_) | RecoverError::Empty(_)) => {}
         Err(error) => return Err(not_forced(&error, &error.hint(), error.code().0)),
     }
-    // A restored directory has only its snapshot until its cluster has a leader. It may have been restored for several members.
+    // A restored directory has only its snapshot until its cluster has a leader. It may have been restored for several
+    // members.
     let Some(id) = OfflineDirectory::open(disk, dir)?.map(|directory| directory.meta().node) else { return Ok(None) };
     let names = list(disk, dir)?;
     let is_snapshot = |name: &&PathBuf| name.extension().is_none() && name.to_string_lossy().starts_with("snapshot-");

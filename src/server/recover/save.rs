@@ -34,7 +34,8 @@ pub struct Saved {
 }
 
 /// Replays the log in `dir` on top of its newest snapshot, up to the entry `until` or to the end, and writes the state to `file`.
-/// An earlier revision comes from that snapshot's history (C-156). The file appears only when it is complete. `boot` must be a random number.
+/// An earlier revision comes from that snapshot's history (C-156). The file appears only when it is complete. `boot`
+/// must be a random number.
 pub fn save(dir: &Path, file: &Path, until: Option<&Point>, boot: u64) -> Result<Saved, RecoverError> {
     save_on(&Disk::real(), dir, file, until, boot)
 }
@@ -115,7 +116,8 @@ fn replay(disk: &Disk, survivor: &Survivor, until: Index, boot: u64) -> Result<(
     ))
 }
 
-/// Finds the revision at a time. The log may have compacted that time later, so it is looked up as soon as it has passed.
+/// Finds the revision at a time. The log may have compacted that time later, so it is looked up as soon as it has
+/// passed.
 fn date(disk: &Disk, survivor: &Survivor, seconds: u64) -> Result<Dated, RecoverError> {
     let mut store = load(disk, survivor)?;
     let once_passed =

@@ -26,7 +26,8 @@ pub enum Origin {
     DataDirectory,
     /// A backup from a node without a majority, with these entries after its snapshot.
     Survivor(LogTail),
-    /// A snapshot of etcd, and the jump of its revisions. The last field is set if its keys are from an earlier revision.
+    /// A snapshot of etcd, and the jump of its revisions. The last field is set if its keys are from an earlier
+    /// revision.
     Etcd(EtcdSummary, u64, Option<Rewound>),
     /// A revision of a file of one of the first three kinds. `rewound` is set unless that is the file's last revision.
     Past {

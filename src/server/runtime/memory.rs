@@ -1,5 +1,5 @@
-//! The memory thread. It measures the process for the replica's ledger (C-94), and pre-faults spans for the store. This module also ends
-//! a process whose allocation fails (C-99).
+//! The memory thread. It measures the process for the replica's ledger (C-94), and pre-faults spans for the store. This
+//! module also ends a process whose allocation fails (C-99).
 
 use std::io::{self, Write as _};
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -16,7 +16,8 @@ use crate::{logging, system};
 /// The time between two measurements while more than half of the memory is in use, and while less is.
 const BUSY_INTERVAL: Duration = Duration::from_millis(50);
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
-/// The shortest time between two attempts to return the allocator's free memory to the system. Each can stall other threads briefly.
+/// The shortest time between two attempts to return the allocator's free memory to the system. Each can stall other
+/// threads briefly.
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 /// A node with no more memory than this cannot spare what the C library's allocator would keep.
 const SMALL_MEMORY_BYTES: u64 = 256 << 20;
@@ -56,7 +57,8 @@ pub(super) fn spawn(budgets: Budgets) -> io::Result<()> {
     std::thread::Builder::new().name("memory".to_owned()).spawn(run).map(drop)
 }
 
-/// Runs `work`, which takes `bytes` for a moment, once that much memory is free. Returns `None` if the store does not make way in time.
+/// Runs `work`, which takes `bytes` for a moment, once that much memory is free. Returns `None` if the store does not
+/// make way in time.
 pub(super) fn borrow<T>(bytes: u64, work: impl FnOnce() -> T) -> Option<T> {
     let Some(meter) = METER.get().filter(|_| bytes > 0) else { return Some(work()) };
     let mut meter = logging::lock(meter);

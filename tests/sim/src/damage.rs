@@ -42,7 +42,8 @@ pub struct Damage {
     backup: Option<VirtualDisk>,
     /// The node's previous disk, which may be found again later.
     lost: Option<LostDisk>,
-    /// A lost disk has returned, but until this time a leader may still replace it with the disk that stood in for it (C-33).
+    /// A lost disk has returned, but until this time a leader may still replace it with the disk that stood in for it
+    /// (C-33).
     may_be_replaced_until: Time,
 }
 

@@ -1,7 +1,7 @@
 //! Scarce memory and defragmentation (C-94 to C-99).
 //!
-//! The keys of a run are too few to fill any memory. So the rest of a simulated process takes memory instead, and leaves
-//! the store about as much as it uses: sometimes more, sometimes less. That ends with the other faults.
+//! The keys of a run are too few to fill any memory. So the rest of a simulated process takes memory instead, and
+//! leaves the store about as much as it uses: sometimes more, sometimes less. That ends with the other faults.
 
 use engine::kv::Store;
 use engine::limits::memory::Budgets;

@@ -1,6 +1,7 @@
-//! A client whose permissions change under load (C-59, C-110). It alternates between two identities. One is an administrator
-//! who adds and removes the user `tenant` and two roles, and changes their rights. The other is that user, who writes and
-//! reads one key, and scans and watches a range around it. All other clients in the run are administrators.
+//! A client whose permissions change under load (C-59, C-110). It alternates between two identities. One is an
+//! administrator who adds and removes the user `tenant` and two roles, and changes their rights. The other is that
+//! user, who writes and reads one key, and scans and watches a range around it. All other clients in the run are
+//! administrators.
 
 use client::machine::{ConnectionId, EndpointId, Time};
 use engine::kv::{self, Outcome};

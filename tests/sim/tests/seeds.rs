@@ -125,7 +125,8 @@ mod sabotage {
     use raftkv_sim::hunt;
     use raftkv_sim::shrink::{invariant, shrink};
 
-    /// Asserts that a profile passes without a bug. Most bugs are found by the same few seeds, so each profile is run only once.
+    /// Asserts that a profile passes without a bug. Most bugs are found by the same few seeds, so each profile is run
+    /// only once.
     fn assert_passes(profile: Profile) {
         static TAKEN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
         let is_new = TAKEN.lock().expect("nothing panics under the lock").insert(format!("{profile:?}"));

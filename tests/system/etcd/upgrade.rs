@@ -1,4 +1,5 @@
-//! A rolling upgrade from 0.3.0, and back, while etcd clients write and watch. `.ci/upgrade` builds that release and runs this.
+//! A rolling upgrade from 0.3.0, and back, while etcd clients write and watch. `.ci/upgrade` builds that release and
+//! runs this.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -78,8 +79,8 @@ fn succeed(program: &str, cluster: &Cluster, arguments: &[&str]) {
     assert!(output.status.success(), "{arguments:?}: {output:?}");
 }
 
-/// Restarts `node` as `program`, while clients of the other nodes write and watch. No write may fail, and the watcher must get each once.
-/// Returns the number of writes.
+/// Restarts `node` as `program`, while clients of the other nodes write and watch. No write may fail, and the watcher
+/// must get each once. Returns the number of writes.
 fn replace_under_writes(cluster: &mut Cluster, node: usize, program: &str, level: &str) -> i64 {
     let others = [1, 2].map(|offset| (node + offset) % 3);
     let before = Gateway::connect(cluster, others[0]).call("kv/range", json!({ "key": b64(COUNTED) }));

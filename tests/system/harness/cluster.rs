@@ -246,8 +246,8 @@ impl Cluster {
             .unwrap_or_default()
     }
 
-    /// Returns a client of the library, unless the cluster needs the credentials in `client_flags`. Polls should use it, because starting
-    /// a process costs twenty times as much.
+    /// Returns a client of the library, unless the cluster needs the credentials in `client_flags`. Polls should use
+    /// it, because starting a process costs twenty times as much.
     pub fn library(&self, timeout: Duration) -> Option<Client> {
         let endpoints = (0..self.size).map(|node| self.ports.client(node)).collect();
         let settings = Settings { timeout, ..Settings::new(endpoints) };

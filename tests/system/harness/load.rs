@@ -35,7 +35,8 @@ pub struct Load {
     _stop: StopOnFailure,
 }
 
-/// Ends the writer of a test that fails. It would otherwise write to the next cluster on these ports, and fail that test too.
+/// Ends the writer of a test that fails. It would otherwise write to the next cluster on these ports, and fail that
+/// test too.
 #[derive(Debug)]
 struct StopOnFailure(Arc<Shared>);
 

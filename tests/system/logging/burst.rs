@@ -1,5 +1,5 @@
-//! Logs a million lines during puts. No put fails, and every line is either written or counted as dropped. `src/server/benches/logging`
-//! measures the latency of the puts.
+//! Logs a million lines during puts. No put fails, and every line is either written or counted as dropped.
+//! `src/server/benches/logging` measures the latency of the puts.
 
 use std::io::Write as _;
 use std::process::Stdio;

@@ -58,7 +58,8 @@ struct Run {
     random: SplitMix64,
     groups: Vec<Group>,
     names: u64,
-    /// The largest buffers that each node has reported. The limit that follows from them stays in force while a node is down.
+    /// The largest buffers that each node has reported. The limit that follows from them stays in force while a node is
+    /// down.
     buffers: [u64; 3],
 }
 
@@ -209,7 +210,8 @@ impl Run {
         }
     }
 
-    /// One writer may be refused while the others make values smaller, so only a refusal after which the keys have not shrunk is judged.
+    /// One writer may be refused while the others make values smaller, so only a refusal after which the keys have not
+    /// shrunk is judged.
     fn overwrite(&mut self, group: usize) {
         let (value_bytes, mut before) = (self.pick(self.plan.value_bytes), u64::MAX);
         while !self.groups[group].write(&self.cluster, value_bytes, Ttl::Forever) {
@@ -263,8 +265,9 @@ impl Run {
         }
     }
 
-    /// Checks that the refusal of a write was justified: the keys are near their limit, of which search indexes and the ends of
-    /// spans may take a part, or they and the buffers leave a node no more than its margin and its unused space.
+    /// Checks that the refusal of a write was justified: the keys are near their limit, of which search indexes and the
+    /// ends of spans may take a part, or they and the buffers leave a node no more than its margin and its unused
+    /// space.
     fn check_refusal(&mut self) {
         let (bytes, limit) = (self.key_bytes(), self.plan.state_bytes());
         self.note_buffers();

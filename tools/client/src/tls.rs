@@ -74,7 +74,8 @@ impl Tls {
         Ok(Self { server_name: Some(server_name(name).map_err(TlsError::ServerName)?), ..self })
     }
 
-    /// Offers an application protocol (ALPN) such as `h2`, for a [`crate::Transport`] to another port than the client port.
+    /// Offers an application protocol (ALPN) such as `h2`, for a [`crate::Transport`] to another port than the client
+    /// port.
     #[must_use]
     pub fn with_application_protocol(mut self, name: &str) -> Self {
         Arc::make_mut(&mut self.config).alpn_protocols = vec![name.as_bytes().to_vec()];

@@ -1,4 +1,5 @@
-//! The watches of the API servers, and the check that each delivers every write once, in order and with the value before.
+//! The watches of the API servers, and the check that each delivers every write once, in order and with the value
+//! before.
 
 use front::etcd::messages::{Event, EventType, KeyValue, WatchCreateRequest, WatchRequest, WatchResponse};
 

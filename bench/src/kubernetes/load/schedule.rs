@@ -1,4 +1,5 @@
-//! The times at which writes are due. Each resource has a schedule of its own, so that one that must wait delays no other.
+//! The times at which writes are due. Each resource has a schedule of its own, so that one that must wait delays no
+//! other.
 
 use crate::kubernetes::plan::{rate_of, Resource};
 

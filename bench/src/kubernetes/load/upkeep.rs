@@ -20,7 +20,8 @@ pub(super) struct Upkeep {
     /// The number of regular counts and key lists so far.
     counts: u64,
     next_compaction: u64,
-    /// The revision for the next compaction, which was the newest one interval earlier, and the one that was noted since.
+    /// The revision for the next compaction, which was the newest one interval earlier, and the one that was noted
+    /// since.
     compacts_to: i64,
     noted_revision: i64,
     /// When to log in again, if there is a login.

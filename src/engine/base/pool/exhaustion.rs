@@ -42,8 +42,8 @@ fn checked(block: *mut u8, bytes: usize) -> *mut u8 {
     block
 }
 
-/// Returns the length of the mapping for a block that bypasses the system's allocator. glibc keeps a large aligned block after it is
-/// freed, and often cannot use it again. Each password hash would leave 19 MiB behind.
+/// Returns the length of the mapping for a block that bypasses the system's allocator. glibc keeps a large aligned
+/// block after it is freed, and often cannot use it again. Each password hash would leave 19 MiB behind.
 #[inline]
 fn mapped_bytes(layout: Layout) -> Option<usize> {
     let is_mapped =
@@ -56,8 +56,8 @@ fn map(bytes: usize) -> *mut u8 {
     system::map(bytes, SYSTEM_PAGE_BYTES).map_or(ptr::null_mut(), NonNull::as_ptr)
 }
 
-// SAFETY: a block's layout decides whether it is a zeroed mapping of its own or comes from the system's allocator, so it is freed
-// where it came from. A mapping is aligned to a page. The handler does not unwind.
+// SAFETY: a block's layout decides whether it is a zeroed mapping of its own or comes from the system's allocator, so
+// it is freed where it came from. A mapping is aligned to a page. The handler does not unwind.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -77,7 +77,8 @@ unsafe impl GlobalAlloc for Allocator {
             // SAFETY: guaranteed by the caller. No block with this alignment is a mapping.
             return checked(unsafe { System.realloc(block, layout, bytes) }, bytes);
         }
-        // SAFETY: the caller guarantees that the new layout is valid, and that `block` has the old one. The blocks are distinct.
+        // SAFETY: the caller guarantees that the new layout is valid, and that `block` has the old one. The blocks are
+        // distinct.
         unsafe {
             let new = self.alloc(Layout::from_size_align_unchecked(bytes, layout.align()));
             if !new.is_null() {
@@ -90,7 +91,8 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        // SAFETY: the caller guarantees that the block was allocated with this layout, so it is not null, and is no longer used.
+        // SAFETY: the caller guarantees that the block was allocated with this layout, so it is not null, and is no
+        // longer used.
         unsafe {
             match mapped_bytes(layout) {
                 Some(bytes) => system::unmap(NonNull::new_unchecked(block), bytes),

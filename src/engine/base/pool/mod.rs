@@ -12,8 +12,8 @@
 //! A growing heap uses spans that a background thread has pre-faulted ([`keep_span_ahead`]). An owner that can move its
 //! blocks gets sparse spans back by *draining* them ([`Cache::begin_drain`]).
 //!
-//! The feature `global-memory` replaces all three levels with the global allocator. It exists for benchmark comparisons (`.ci/long
-//! pool`) and is never shipped.
+//! The feature `global-memory` replaces all three levels with the global allocator. It exists for benchmark comparisons
+//! (`.ci/long pool`) and is never shipped.
 
 #[cfg(not(feature = "global-memory"))]
 mod ahead;

@@ -2,8 +2,8 @@
 
 use super::*;
 
-/// A history of 6,000 changes of other keys, with three revisions that concern the keys from `w`. Each of those has changes of
-/// other keys first, so many that a walk comes to its leap inside the revision.
+/// A history of 6,000 changes of other keys, with three revisions that concern the keys from `w`. Each of those has
+/// changes of other keys first, so many that a walk comes to its leap inside the revision.
 fn with_rare_changes() -> Store {
     let mut store = with_history();
     for rare in [Some(b"w1"), Some(b"w2"), None] {

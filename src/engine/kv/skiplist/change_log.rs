@@ -10,8 +10,8 @@
 //!             |              |  see them         |  held for readers  |                |
 //! ```
 //!
-//! Each record stores the totals of all earlier records, so a compaction knows the new size and digest of the history without visiting what it
-//! discards. A record changes only when its node or version is moved (C-96).
+//! Each record stores the totals of all earlier records, so a compaction knows the new size and digest of the history
+//! without visiting what it discards. A record changes only when its node or version is moved (C-96).
 
 mod readers;
 
@@ -40,8 +40,8 @@ const LOOK_AHEAD: u64 = 8;
 /// The position of a snapshot that needs no more records.
 pub(super) const RELEASED: u64 = u64::MAX;
 
-/// One change. The fields are written before the end of the shared log covers them, so relaxed ordering suffices. Only the pointers are
-/// written again, with release ordering.
+/// One change. The fields are written before the end of the shared log covers them, so relaxed ordering suffices. Only
+/// the pointers are written again, with release ordering.
 #[derive(Default)]
 pub(super) struct Record {
     node: AtomicPtr<Node>,
@@ -91,9 +91,11 @@ pub(in crate::kv) struct ChangeLog {
     bounds: Option<Bounds>,
     /// For each of the newer bounds of the shared log: its revision, and the value of `start` as of that revision.
     pending: VecDeque<(u64, u64)>,
-    /// The compaction revision and `start` that all pins have reached, and the retained revision. `None` if history is off for them.
+    /// The compaction revision and `start` that all pins have reached, and the retained revision. `None` if history is
+    /// off for them.
     settled: Option<Settled>,
-    /// The values that `retained` has had, each with its epoch. They become `expirable` once all pins are in a later epoch.
+    /// The values that `retained` has had, each with its epoch. They become `expirable` once all pins are in a later
+    /// epoch.
     released: VecDeque<(u64, u64)>,
 }
 
@@ -120,7 +122,8 @@ impl Record {
     pub(super) unsafe fn change<'a>(&self) -> (NodeRef<'a>, VersionRef<'a>) {
         let node = NonNull::new(self.node.load(Ordering::Acquire)).expect("the record was written");
         let version = NonNull::new(self.version.load(Ordering::Acquire)).expect("the record was written");
-        // SAFETY: a version and its node are not retired while an unexpired record points to them, and the caller guarantees the rest.
+        // SAFETY: a version and its node are not retired while an unexpired record points to them, and the caller
+        // guarantees the rest.
         unsafe { (NodeRef::new(node), VersionRef::new(version)) }
     }
 
@@ -188,8 +191,8 @@ impl ChangeLog {
         self.bounds.is_some() || self.front < self.end
     }
 
-    /// Appends the change that has just made `version` the newest of `node`. `key_hash` is the hash of the node's key. `old_bytes` are
-    /// the bytes of blocks that the keys no longer need because of the change.
+    /// Appends the change that has just made `version` the newest of `node`. `key_hash` is the hash of the node's key.
+    /// `old_bytes` are the bytes of blocks that the keys no longer need because of the change.
     pub(super) fn push(
         &mut self,
         node: NodeRef<'_>,
@@ -281,7 +284,8 @@ impl ChangeLog {
             position = seek(revision);
         }
         if revision > settled.retained {
-            // The records before `start` may be older than the history, whose compaction revision is then lower than theirs.
+            // The records before `start` may be older than the history, whose compaction revision is then lower than
+            // theirs.
             let retained = revision.min(settled.compacted);
             self.shared.edit().limits.retained = Retained { revision: Index(retained), has_previous: true };
             self.settled = Some(Settled { retained, ..settled });
@@ -290,7 +294,8 @@ impl ChangeLog {
         }
     }
 
-    /// Lets the records expire that were released before every pin began, given that no pin is in an epoch below `oldest_epoch`.
+    /// Lets the records expire that were released before every pin began, given that no pin is in an epoch below
+    /// `oldest_epoch`.
     pub(super) fn leave_epochs(&mut self, oldest_epoch: u64) {
         while let Some(&(_, position)) = self.released.front().filter(|(epoch, _)| *epoch < oldest_epoch) {
             self.released.pop_front();
@@ -353,8 +358,8 @@ impl ChangeLog {
         self.front < self.start || !self.pending.is_empty() || !self.released.is_empty() || is_retaining
     }
 
-    /// Returns the number of compacted records that neither readers nor the snapshot at position `needed` hold, and whose revision is at
-    /// most `applied`. Bounds that have yet to reach all pins count as one each.
+    /// Returns the number of compacted records that neither readers nor the snapshot at position `needed` hold, and
+    /// whose revision is at most `applied`. Bounds that have yet to reach all pins count as one each.
     pub(super) fn backlog(&self, needed: u64, applied: u64) -> usize {
         let is_published = self.front_revision().is_some_and(|revision| revision <= applied);
         let released =
@@ -433,7 +438,8 @@ impl ChangeLog {
         (position > self.start).then(|| Index(self.chunks.get(position - 1).revision()))
     }
 
-    /// Returns the first changed revision from which on the history is within `limit`. Returns `None` if even the last is not.
+    /// Returns the first changed revision from which on the history is within `limit`. Returns `None` if even the last
+    /// is not.
     pub(in crate::kv) fn first_revision_within(&self, limit: HistoryLimit) -> Option<Index> {
         let mut position = match limit {
             HistoryLimit::Bytes(bytes) => self.first_within(self.start, self.end, |totals| totals.bytes, bytes),

@@ -1,10 +1,12 @@
 //! Defragmentation: the writer moves nodes and versions out of sparse spans, so that the spans can be unmapped (C-96).
 //!
-//! A move allocates a copy, points everything to the copy, and retires the original like anything else that is unlinked. Readers may meet
-//! either of the two. That is safe, because the original keeps the pointers that it had when it was copied. They lead to what was linked
-//! then, and only a pin that began before the move can reach the original. Such a pin needs nothing that was written after the move.
+//! A move allocates a copy, points everything to the copy, and retires the original like anything else that is
+//! unlinked. Readers may meet either of the two. That is safe, because the original keeps the pointers that it had when
+//! it was copied. They lead to what was linked then, and only a pin that began before the move can reach the original.
+//! Such a pin needs nothing that was written after the move.
 //!
-//! A block has no pointer back to what refers to it, so a *cycle* visits all references in bounded steps, between which entries are applied:
+//! A block has no pointer back to what refers to it, so a *cycle* visits all references in bounded steps, between which
+//! entries are applied:
 //!
 //! | pass | visits | moves | redirects |
 //! |---|---|---|---|
@@ -12,11 +14,12 @@
 //! | 2 | the keys | the version that is older than the log, and the node | the same without a record; the predecessors and the fingers |
 //! | 3 | the change log | nothing | the records that still point to a moved node |
 //!
-//! A version whose record expires before pass 1 reaches it is found by pass 2. Between passes 2 and 3 a record can point to a moved node.
-//! Readers then use only its key, the writer looks the key up, and the node is retired after pass 3.
+//! A version whose record expires before pass 1 reaches it is found by pass 2. Between passes 2 and 3 a record can
+//! point to a moved node. Readers then use only its key, the writer looks the key up, and the node is retired after
+//! pass 3.
 //!
-//! Views and the queue of superseded versions also point to nodes and versions. Pass 2 skips the keys that they can refer to, which have
-//! two versions older than the log. A later cycle moves those.
+//! Views and the queue of superseded versions also point to nodes and versions. Pass 2 skips the keys that they can
+//! refer to, which have two versions older than the log. A later cycle moves those.
 
 use std::ptr::NonNull;
 
@@ -50,8 +53,8 @@ enum Pass {
 }
 
 impl Writer {
-    /// Begins a cycle over at most `spans_max` spans, whose blocks take at most `bytes_max` unless there is only one. Returns false if no span
-    /// is sparse.
+    /// Begins a cycle over at most `spans_max` spans, whose blocks take at most `bytes_max` unless there is only one.
+    /// Returns false if no span is sparse.
     pub(in crate::kv) fn begin_defragmenting(&mut self, spans_max: usize, bytes_max: usize) -> bool {
         assert!(self.cycle.is_none(), "one cycle at a time");
         if self.memory.blocks.begin_drain(spans_max, bytes_max) {
@@ -101,7 +104,8 @@ impl Writer {
         self.memory.blocks.end_drain();
     }
 
-    /// Returns the node that is linked in place of the node of an unexpired record. That is the node itself unless it has been moved.
+    /// Returns the node that is linked in place of the node of an unexpired record. That is the node itself unless it
+    /// has been moved.
     #[inline]
     pub(super) fn linked_node<'a>(&self, node: NodeRef<'a>) -> NodeRef<'a> {
         if !self.memory.blocks.is_draining(node.pointer()) {
@@ -114,7 +118,8 @@ impl Writer {
             .expect("a key stays linked until its records have expired")
     }
 
-    /// Calls `visit` with the unexpired records among `positions`, until it has returned `steps` steps in all. Returns the rest, if any.
+    /// Calls `visit` with the unexpired records among `positions`, until it has returned `steps` steps in all. Returns
+    /// the rest, if any.
     fn visit_records(
         &mut self,
         mut positions: std::ops::Range<u64>,
@@ -140,7 +145,8 @@ impl Writer {
         steps
     }
 
-    /// Pass 2: moves nodes and the versions that are older than the log, from the key `from` on. Returns the key at which to continue.
+    /// Pass 2: moves nodes and the versions that are older than the log, from the key `from` on. Returns the key at
+    /// which to continue.
     fn move_keys(&mut self, from: &[u8], mut steps: usize, moved: &mut Fifo<NonNull<Node>>) -> Option<Vec<u8>> {
         // SAFETY: nothing is freed in this function.
         let mut node = self.list().seek(unsafe { self.list().head() }, from, |_, _| {})?;
@@ -224,7 +230,8 @@ impl Writer {
 
 #[cfg(all(test, not(loom)))]
 impl Writer {
-    /// Checks that every pointer that can be followed leads to something that is linked, and that the keys' bytes are counted right.
+    /// Checks that every pointer that can be followed leads to something that is linked, and that the keys' bytes are
+    /// counted right.
     pub(in crate::kv) fn check_pointers(&self) {
         use std::collections::BTreeSet;
         use std::iter::successors;

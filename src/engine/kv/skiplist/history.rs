@@ -1,8 +1,9 @@
 //! The readers' side of the history: past revisions, the changes since a revision, and the versions of a key.
 //!
-//! **Why this is safe.** A [`History`] knows the *retained* revision that the change log had at some moment of its pin. The writer lets the
-//! records below a new retained revision expire only once all pins have begun after it was set. While the pin lasts, every record from
-//! its retained revision on is therefore unexpired, and no version that such a record created or superseded is unlinked.
+//! **Why this is safe.** A [`History`] knows the *retained* revision that the change log had at some moment of its pin.
+//! The writer lets the records below a new retained revision expire only once all pins have begun after it was set.
+//! While the pin lasts, every record from its retained revision on is therefore unexpired, and no version that such a
+//! record created or superseded is unlinked.
 
 use protocol::configuration::RECORDED_LEVEL;
 use protocol::watch::Happened;
@@ -25,7 +26,8 @@ pub struct History<'a> {
     state: State<'a>,
     log: PinnedLog<'a>,
     bounds: Bounds,
-    /// The compaction revision that applies to reads. It is that of `bounds`, except for a reader that holds compacted changes.
+    /// The compaction revision that applies to reads. It is that of `bounds`, except for a reader that holds compacted
+    /// changes.
     compacted: Index,
     /// See [`History::oldest_state`].
     oldest_state: Index,
@@ -41,10 +43,12 @@ pub struct LoggedChanges<'a> {
     first: u64,
 }
 
-/// An iterator over the changes of all revisions that concern a range of keys. It may also yield other revisions, each of them whole.
+/// An iterator over the changes of all revisions that concern a range of keys. It may also yield other revisions, each
+/// of them whole.
 ///
-/// The versions of a range's keys tell which revision concerns it next, so a walk can leap there. That costs a visit to each key,
-/// and is tried only after the walk itself has cost as much. A wide or busy range is thus hardly slower than without leaps.
+/// The versions of a range's keys tell which revision concerns it next, so a walk can leap there. That costs a visit to
+/// each key, and is tried only after the walk itself has cost as much. A wide or busy range is thus hardly slower than
+/// without leaps.
 pub struct RangeChanges<'a, 'k> {
     log: PinnedLog<'a>,
     changes: LoggedChanges<'a>,
@@ -76,8 +80,8 @@ impl<'a> History<'a> {
         History { state, log, bounds, compacted: bounds.compacted, oldest_state: bounds.compacted, retained }
     }
 
-    /// Returns the history for a reader that began when the compaction revision was `compacted`. Later compactions apply to that
-    /// reader only as far as the store has not held their changes (C-97).
+    /// Returns the history for a reader that began when the compaction revision was `compacted`. Later compactions
+    /// apply to that reader only as far as the store has not held their changes (C-97).
     pub fn held_from(self, compacted: Index) -> History<'a> {
         let wanted = sabotage!(ReadersHoldNothing, compacted, self.compacted);
         let compacted = wanted.clamp(self.retained.revision, self.bounds.compacted);
@@ -97,8 +101,8 @@ impl<'a> History<'a> {
 
     /// The oldest revision at which this reader can read the keys. All later changes have their previous values.
     ///
-    /// This is the compaction revision, or the revision before it for a reader that began earlier. Such a reader thus goes on after a
-    /// revision whose own changes were too many to hold (C-97).
+    /// This is the compaction revision, or the revision before it for a reader that began earlier. Such a reader thus
+    /// goes on after a revision whose own changes were too many to hold (C-97).
     pub fn oldest_state(&self) -> Index {
         self.oldest_state
     }
@@ -157,7 +161,8 @@ impl<'a> History<'a> {
         Some(self.changes_from(cursor, up_to.0))
     }
 
-    /// Like [`History::changes_after`], but may leave out the revisions that change no key in `from..to`. An empty `to` is no bound.
+    /// Like [`History::changes_after`], but may leave out the revisions that change no key in `from..to`. An empty `to`
+    /// is no bound.
     pub fn changes_of<'k>(
         &self,
         [from, to]: [&'k [u8]; 2],
@@ -221,8 +226,8 @@ impl<'a> LoggedChanges<'a> {
         result
     }
 
-    /// Returns the changes for a snapshot of a state with this feature level. From [`RECORDED_LEVEL`] on, a snapshot stores a value
-    /// that is still current only with its key.
+    /// Returns the changes for a snapshot of a state with this feature level. From [`RECORDED_LEVEL`] on, a snapshot
+    /// stores a value that is still current only with its key.
     pub fn stored(&mut self, level: u32) -> impl Iterator<Item = KeyChange<'a>> + '_ {
         let state = self.state;
         self.map(move |change| match change.stored() {
@@ -272,7 +277,8 @@ impl<'a> Iterator for RangeChanges<'a, '_> {
 }
 
 impl RangeChanges<'_, '_> {
-    /// Moves to the first revision after the last one that concerns the range. Returns false if the range has too many keys.
+    /// Moves to the first revision after the last one that concerns the range. Returns false if the range has too many
+    /// keys.
     #[cold]
     fn leap(&mut self) -> bool {
         let keys_max = self.allowance / CHANGES_PER_KEY;
@@ -315,7 +321,8 @@ impl<'a> LoggedChange<'a> {
         Index(self.version.older().filter(|_| self.revision.0 > self.first).map_or(0, VersionRef::revision))
     }
 
-    /// Whether the change has written the key's value in `state`. The answer can be a false no while the key is being moved.
+    /// Whether the change has written the key's value in `state`. The answer can be a false no while the key is being
+    /// moved.
     fn is_current(&self, state: State<'a>) -> bool {
         let newest = Some(self.node).filter(|node| !node.is_moved()).and_then(NodeRef::newest);
         newest.and_then(|newest| state.version_at(newest, state.revision())) == Some(self.version)

@@ -7,7 +7,8 @@ use crate::kv::sync::Ordering;
 use crate::kv::{ReaderLimits, StoreMemory, ViewCounts};
 use crate::pool::SPAN_BYTES;
 
-/// The memory that the removal of a key takes until it is freed: a tombstone, and a record in the change log or in a queue.
+/// The memory that the removal of a key takes until it is freed: a tombstone, and a record in the change log or in a
+/// queue.
 pub(in crate::kv) const REMOVAL_BYTES: u64 = TOMBSTONE_BYTES as u64 + RECORD_BYTES;
 
 impl Writer {

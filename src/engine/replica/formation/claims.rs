@@ -71,7 +71,8 @@ impl Formation {
         std::mem::take(&mut enrolled.has_changed).then(|| enrolled.record.clone())
     }
 
-    /// Runs the timers of a node without a cluster. Returns a line for the server log that says what the node waits for.
+    /// Runs the timers of a node without a cluster. Returns a line for the server log that says what the node waits
+    /// for.
     pub(in crate::replica) fn report_if_due(&mut self, now: Time) -> Option<String> {
         let enrolled = self.enrolled.as_mut()?;
         enrolled.listens_until.take_if(|until| *until <= now);
@@ -214,7 +215,8 @@ impl Formation {
         }))
     }
 
-    /// Handles a claim on a node that has a cluster. The node stops serving if it has formed that cluster by mistake (C-40).
+    /// Handles a claim on a node that has a cluster. The node stops serving if it has formed that cluster by mistake
+    /// (C-40).
     fn give_way(&mut self, now: Time, listed: &[Member], claimant: &str) -> Option<String> {
         let founders = &self.identity().filter(|identity| names(identity, self.id, self.incarnation))?.members;
         let is_claimed = |founder: &&Member| listed.iter().any(|member| member.peer_address == founder.peer_address);

@@ -1,4 +1,5 @@
-//! The list of nodes that are not members with their current data directories, but could be admitted (C-32, C-33, C-131).
+//! The list of nodes that are not members with their current data directories, but could be admitted (C-32, C-33,
+//! C-131).
 
 use protocol::format::{Hello, Member};
 use protocol::roster::ROSTER_LEVEL;
@@ -45,8 +46,8 @@ impl Formation {
         self.waiting.iter().filter(move |waiting| waiting.is_current(now) || self.is_disk_connected(&waiting.member))
     }
 
-    /// Lists a node that has answered at the address that is recorded for its id, if only that can get it admitted. Returns
-    /// whether it was listed.
+    /// Lists a node that has answered at the address that is recorded for its id, if only that can get it admitted.
+    /// Returns whether it was listed.
     pub(in crate::replica) fn answered(&mut self, now: Time, hello: &Hello) -> bool {
         let (node, incarnation) = (hello.node, hello.incarnation);
         let may_join = hello.cluster == ClusterId(0)

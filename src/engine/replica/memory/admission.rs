@@ -1,6 +1,7 @@
 //! Decides which of the leader's writes wait for memory, and which removals of ranges are too large (C-95).
 //!
-//! Delayed writes have a queue of their own, so that removals can pass them. No write passes an earlier one of its connection.
+//! Delayed writes have a queue of their own, so that removals can pass them. No write passes an earlier one of its
+//! connection.
 
 use std::collections::VecDeque;
 
@@ -153,7 +154,8 @@ impl Replica {
         (self.memory.admission.delayed, self.memory.counts.delayed_writes) = (delayed, count);
     }
 
-    /// Decides whether the ranges that a command removes fit into every member's memory. Each key takes memory until its removal is freed.
+    /// Decides whether the ranges that a command removes fit into every member's memory. Each key takes memory until
+    /// its removal is freed.
     pub(in crate::replica) fn removal_fit(&mut self, body: &Bytes) -> RemovalFit {
         let Some(last) = self.raft().filter(|raft| raft.is_leader()).map(|raft| raft.last().index) else {
             return RemovalFit::Fits;

@@ -1,5 +1,5 @@
-//! Decides when the store is defragmented (C-96): in the background once much space has been unused for a while, and at once when memory
-//! is short.
+//! Decides when the store is defragmented (C-96): in the background once much space has been unused for a while, and at
+//! once when memory is short.
 
 use super::irreducible::Irreducible;
 use super::Replica;
@@ -12,7 +12,8 @@ const BACKGROUND_BYTES_MIN: u64 = 4 * SPAN_BYTES as u64;
 const IDLE: Span = Span::secs(5);
 /// The pause after a cycle that has freed nothing.
 const FUTILE_PAUSE: Span = Span::secs(30);
-/// The steps of a cycle between two pauses, and the pause. In the background this takes about a tenth of the raft thread's time.
+/// The steps of a cycle between two pauses, and the pause. In the background this takes about a tenth of the raft
+/// thread's time.
 const BACKGROUND_PACE: (usize, Span) = (1024, Span::millis(2));
 const URGENT_PACE: (usize, Span) = (16 * 1024, Span::millis(1));
 

@@ -1,9 +1,10 @@
-//! A limit that ignores short peaks of the buffers, because clients do not retry a refusal for lack of space (C-98). That adds no risk:
-//! the keys reach only a size that they could have had before the peak.
+//! A limit that ignores short peaks of the buffers, because clients do not retry a refusal for lack of space (C-98).
+//! That adds no risk: the keys reach only a size that they could have had before the peak.
 
 use crate::time::{Span, Time};
 
-/// A lower limit takes effect once it has lasted for one to two of these periods. Each has several measurements of the process.
+/// A lower limit takes effect once it has lasted for one to two of these periods. Each has several measurements of the
+/// process.
 const PERIOD: Span = Span::millis(250);
 
 #[derive(Debug)]

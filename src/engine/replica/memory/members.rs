@@ -11,7 +11,8 @@ use crate::kv::StoreMemory;
 use crate::limits::memory::beside_reserve;
 use crate::time::{Span, Time};
 
-/// After its start, a node waits this long for the members' reports before it assumes that a silent member has little memory.
+/// After its start, a node waits this long for the members' reports before it assumes that a silent member has little
+/// memory.
 const GRACE: Span = Span::secs(10);
 
 #[derive(Debug)]
@@ -30,12 +31,13 @@ impl Reports {
         Reports { received, sent, uninformed, grace_until: now + GRACE }
     }
 
-    /// The lowest limits of this node and the members. A member that cannot hold the present keys is left out, because refusing writes
-    /// would not save it. Its buffers do not count for this, because they may be large only for a moment.
+    /// The lowest limits of this node and the members. A member that cannot hold the present keys is left out, because
+    /// refusing writes would not save it. Its buffers do not count for this, because they may be large only for a
+    /// moment.
     pub(super) fn smallest(&self, members: &[Member], own: MemoryReport, used: &StoreMemory) -> MemoryReport {
         let fixed = used.fixed();
-        // A member that is down or has just started reports few buffers. It needs more to catch up, so a larger leader leaves it the
-        // reserve that its own default would.
+        // A member that is down or has just started reports few buffers. It needs more to catch up, so a larger leader
+        // leaves it the reserve that its own default would.
         let keys_of = |report: &MemoryReport| match report.state.max(beside_reserve(report.memory)) {
             most if most < own.state && report.memory < own.memory => {
                 report.keys.min(most.saturating_add(fixed - used.keys))
@@ -56,7 +58,8 @@ impl Reports {
         sabotage!(MembersMemoryIgnored, smallest, own)
     }
 
-    /// The member with the most memory, and that memory, if it is clearly more than `memory`. Equal machines differ by a little.
+    /// The member with the most memory, and that memory, if it is clearly more than `memory`. Equal machines differ by
+    /// a little.
     pub(super) fn larger_member(&self, members: &[Member], memory: u64) -> Option<(NodeId, u64)> {
         let all = self.of(members).map(|(node, report)| (node, report.memory));
         all.max_by_key(|(_, memory)| *memory).filter(|(_, most)| memory < most - most / 16)

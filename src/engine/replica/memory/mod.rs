@@ -1,5 +1,6 @@
-//! Keeps a node within its memory (C-94 to C-99). Once per batch, the replica takes stock of the store and the process, and derives from
-//! that *ledger* what readers may hold, how long the history may be, and whether writes or entries have to wait.
+//! Keeps a node within its memory (C-94 to C-99). Once per batch, the replica takes stock of the store and the process,
+//! and derives from that *ledger* what readers may hold, how long the history may be, and whether writes or entries
+//! have to wait.
 //!
 //! ```text
 //!  0           keys           target    limit         + margin/4      + margin/2        memory - buffers
@@ -7,8 +8,8 @@
 //!  |  reserve   |  what is held  |        |  writes wait   |  wait        |  shed           |
 //! ```
 //!
-//! Nothing waits unless [relief](Replica::has_local_relief) is under way that needs no further entry. The one exception is a write, which
-//! may wait for a trim, because the leader appends trims regardless.
+//! Nothing waits unless [relief](Replica::has_local_relief) is under way that needs no further entry. The one exception
+//! is a write, which may wait for a trim, because the leader appends trims regardless.
 
 mod admission;
 mod defragmentation;
@@ -40,10 +41,11 @@ use crate::time::{Span, Time};
 const OTHER_STATE_BYTES_MIN: u64 = 3 * SPAN_BYTES as u64;
 /// The least memory for the history, if the margin allows. It is more than the largest value.
 const HISTORY_BYTES_MIN: u64 = 2 << 20;
-/// While anything waits for memory, each millisecond has this many rounds of reclamation, which take a few milliseconds.
+/// While anything waits for memory, each millisecond has this many rounds of reclamation, which take a few
+/// milliseconds.
 const URGENT_ROUNDS: usize = 16;
-/// The io threads get at least this long, and at most twice as long, to pass a change on before its memory is taken back. Without that, a
-/// follower that catches up would apply a change and its trim at once.
+/// The io threads get at least this long, and at most twice as long, to pass a change on before its memory is taken
+/// back. Without that, a follower that catches up would apply a change and its trim at once.
 const DELIVERY: Span = Span::millis(200);
 
 /// The memory of the process, as its owner has measured it.
@@ -161,7 +163,8 @@ impl Replica {
         self.memory.process = Some(process);
     }
 
-    /// Takes stock, frees memory if it is short, and decides what has to wait. Called once per batch, before entries are applied.
+    /// Takes stock, frees memory if it is short, and decides what has to wait. Called once per batch, before entries
+    /// are applied.
     pub(super) fn manage_memory(&mut self, now: Time, effects: &mut Effects) {
         self.take_stock(now);
         if now >= self.memory.next_unseen.1 {
@@ -227,8 +230,8 @@ impl Replica {
         // Another state is soon gone, so it delays writes but refuses none.
         let unusable = memory.tolerated_unused() + memory.defragmentation.irreducible.lost();
         let usable = |available: u64| below_limit(available.saturating_sub(margin).min(store)).saturating_sub(unusable);
-        // The index of a large lease counts as buffers while its keys are removed. A member that lags would make the leader refuse writes for
-        // that time, although it adds no key until the memory is back.
+        // The index of a large lease counts as buffers while its keys are removed. A member that lags would make the
+        // leader refuse writes for that time, although it adds no key until the memory is back.
         let lasting = memory.available_for_keys.update(now, available, self.store.is_closing_leases());
         let state = self.capacity.state_bytes_max();
         let has_history = self.store.history_bounds().is_some();
@@ -273,13 +276,15 @@ impl Replica {
             || sabotage!(SnapshotFreesNothing, self.store.snapshot_held_bytes() > significant, false)
     }
 
-    /// Decides whether entries wait, sheds history if waiting would not help, and stops the process if that does not help either.
+    /// Decides whether entries wait, sheds history if waiting would not help, and stops the process if that does not
+    /// help either.
     fn delay_entries_if_due(&mut self, effects: &mut Effects) {
         let Budgets { store, margin, state, .. } = self.settings.budgets;
         let pages = self.memory.used.pages();
         let last = self.raft().map_or(Index(0), |raft| raft.last().index);
         let is_replaying = self.store.applied() < *self.memory.replayed_up_to.get_or_insert(last);
-        // Large buffers soon shrink, so they normally stop no node. A large entry that is replayed will get no more memory than it has now.
+        // Large buffers soon shrink, so they normally stop no node. A large entry that is replayed will get no more
+        // memory than it has now.
         let pages_max = match is_replaying && self.store.is_unfinished() {
             true => self.memory.hard_limit.saturating_sub(margin / 4).max(state),
             false => store.max(self.memory.hard_limit),
@@ -289,8 +294,8 @@ impl Replica {
             return;
         }
         if sabotage!(ReadersHoldEverything, !self.has_local_relief(), false) {
-            // A view is charged for its old versions, but it also keeps the nodes and tombstones of removed keys, which can be
-            // several times as large. Ending the views is relief.
+            // A view is charged for its old versions, but it also keeps the nodes and tombstones of removed keys, which
+            // can be several times as large. Ending the views is relief.
             self.limit_readers(true);
         }
         let allowed = self.memory.allowed_history(&self.memory.own);

@@ -12,7 +12,8 @@ pub struct Ledger {
     pub keys: u64,
     /// The bytes that compacting the whole history would free.
     pub history: u64,
-    /// Old versions that snapshots and readers hold or that are about to be freed, and a state that is being received or freed.
+    /// Old versions that snapshots and readers hold or that are about to be freed, and a state that is being received
+    /// or freed.
     pub held: u64,
     /// Not in use, but set aside for the removal of the keys that expire.
     pub reserve: u64,
@@ -68,7 +69,8 @@ impl PublishedMemory {
         MemoryCounts { delayed_writes, defragmentations, sheds }
     }
 
-    /// The size of [`Ledger::keys`] at which this node is full: `state-bytes-max`, or less if its memory is full sooner.
+    /// The size of [`Ledger::keys`] at which this node is full: `state-bytes-max`, or less if its memory is full
+    /// sooner.
     pub fn keys_max(&self) -> u64 {
         load(&self.limits)[1]
     }

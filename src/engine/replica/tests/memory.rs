@@ -287,7 +287,8 @@ fn scattered_removals_cause_no_refusal_and_their_space_is_returned_c96() {
     assert!(rig.replicas[0].store.memory().unused <= 8 * MIB, "C-94, C-96: {:?}", rig.replicas[0].store.memory());
 }
 
-/// Every sparse span has an old version that the snapshot needs, so none can be emptied before the snapshot is finished.
+/// Every sparse span has an old version that the snapshot needs, so none can be emptied before the snapshot is
+/// finished.
 #[test]
 #[cfg_attr(any(miri, feature = "global-memory"), ignore = "needs many spans")]
 fn unused_space_that_a_snapshot_pins_causes_no_refusal_c96() {
@@ -423,7 +424,8 @@ fn a_follower_leaves_it_to_the_leader_to_keep_within_its_memory_c98() {
     assert_eq!(follower.raft().map(|raft| raft.capacity()), Some(Capacity::Enough), "C-98");
 }
 
-/// Otherwise the leader would refuse a write that follows a large removal, until the followers have applied the removal.
+/// Otherwise the leader would refuse a write that follows a large removal, until the followers have applied the
+/// removal.
 #[test]
 fn a_follower_leaves_a_size_limit_that_all_share_to_the_leader_c41() {
     let mut rig = cluster(&[64 * MIB; 3]);
@@ -563,7 +565,8 @@ fn a_full_store_stays_within_a_thirty_second_above_its_limit_c41() {
     assert!(rig.notices.pop().is_some_and(|notice| notice.starts_with("the store is no longer full")));
 }
 
-/// The raft thread was stalled between its timers and its effects, so it has not read its followers' replies for an election timeout.
+/// The raft thread was stalled between its timers and its effects, so it has not read its followers' replies for an
+/// election timeout.
 #[test]
 fn a_leader_that_is_cut_off_reports_no_lack_of_space_c41() {
     let mut rig = cluster(&[64 * MIB; 3]);

@@ -1,4 +1,5 @@
-//! The conditions under which a call may begin and continue: its deadline, a leader, a login, and memory for its request.
+//! The conditions under which a call may begin and continue: its deadline, a leader, a login, and memory for its
+//! request.
 
 use std::sync::atomic::Ordering;
 
@@ -116,7 +117,8 @@ impl Call {
         self.deadline.is_some_and(|deadline| deadline <= now)
     }
 
-    /// Holds the call during an election. Clients take `no leader` as final, and they reconnect just when a leader has died.
+    /// Holds the call during an election. Clients take `no leader` as final, and they reconnect just when a leader has
+    /// died.
     fn wait_for_leader(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
         let gives_up_at = context.gives_up_on_leader_at();
         if !self.is_held && (gives_up_at.is_none() || !matches!(self.work.operation, Operation::None)) {

@@ -85,8 +85,8 @@ impl Pool {
         )))
     }
 
-    /// Refuses a call that would wait for its rate limit while the node is short of memory for calls. Waiting calls must
-    /// leave the other half to clients without a limit (C-143).
+    /// Refuses a call that would wait for its rate limit while the node is short of memory for calls. Waiting calls
+    /// must leave the other half to clients without a limit (C-143).
     pub fn check_waiting(&self) -> Result<(), Status> {
         let half = self.budget.held_max / 2;
         if self.held.total() <= half && self.calls.total() <= half / BUDGET_BYTES_PER_CALL {

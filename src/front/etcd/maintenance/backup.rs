@@ -102,7 +102,8 @@ fn confirm(context: &mut Context<'_>, operation: &mut Operation, until: &mut Tim
             Ok(Save::Taking)
         }
         Err(Halt::Failed(_)) if gives_up_at.is_some() && now >= *until => Ok(Save::Confirming(Time::NEVER)),
-        // A node that has just started may yet form its cluster. Until it gives up, its error is one that clients retry.
+        // A node that has just started may yet form its cluster. Until it gives up, its error is one that clients
+        // retry.
         Err(Halt::Failed(_)) if gives_up_at.is_none() && context.service.published().cluster().0 == 0 => {
             without_majority(context)
         }

@@ -25,7 +25,8 @@ pub struct Filter {
     pub has_previous: bool,
     /// A large revision may be split over several replies.
     pub may_split: bool,
-    /// The compaction revision when the watch was created. Later compactions do not end it while the store holds their changes (C-97).
+    /// The compaction revision when the watch was created. Later compactions do not end it while the store holds their
+    /// changes (C-97).
     pub compacted: Index,
 }
 
@@ -90,7 +91,8 @@ impl Events {
         }
     }
 
-    /// Whether the next piece takes its turn with scans. The first piece of a live revision does not, however large its event is.
+    /// Whether the next piece takes its turn with scans. The first piece of a live revision does not, however large its
+    /// event is.
     pub fn is_scan(&self) -> bool {
         !self.is_live || self.next.is_inside_revision()
     }

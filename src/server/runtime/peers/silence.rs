@@ -37,7 +37,8 @@ impl Silence {
         self.has_received = true;
     }
 
-    /// `timeout` is the election timeout. A leader asks far more often than that, and a candidate at least every second one.
+    /// `timeout` is the election timeout. A leader asks far more often than that, and a candidate at least every second
+    /// one.
     pub(super) fn check(&mut self, now: Time, timeout: Span) -> Option<Change> {
         let (has_asked, long) = (std::mem::take(&mut self.has_asked), timeout.times(2) + CHECK_INTERVAL);
         if std::mem::take(&mut self.has_received) {

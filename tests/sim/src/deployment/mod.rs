@@ -1,4 +1,5 @@
-//! Simulates a deployer that installs, grows, shrinks and repairs a cluster of nodes under etcd's flags (C-130 to C-137).
+//! Simulates a deployer that installs, grows, shrinks and repairs a cluster of nodes under etcd's flags (C-130 to
+//! C-137).
 //!
 //! This is a world of its own, because its hosts change their node ids and several clusters may exist at once. Each
 //! host runs the server's own startup, `--force-new-cluster` included, and the real replica, links and log.

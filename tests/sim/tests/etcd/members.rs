@@ -1,4 +1,5 @@
-//! The Cluster service in states that no transcript can reach: at a follower, without a majority, and through the gateway.
+//! The Cluster service in states that no transcript can reach: at a follower, without a majority, and through the
+//! gateway.
 
 use engine::time::Span;
 use front::Protocol;

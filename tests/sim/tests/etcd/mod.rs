@@ -24,8 +24,8 @@
 //! raftkv's revisions have gaps, so they are renumbered as etcd counts them. `2+` stands for a number in the gap after
 //! revision 2. The transcripts come from etcd 3.4, so `differs: etcd 3.6` marks where raftkv follows that version.
 //!
-//! `.ci/etcd RAFTKV transcripts` checks that etcd still gives these replies. With `RAFTKV_BLESS=1` it writes the replies
-//! of both servers under the steps.
+//! `.ci/etcd RAFTKV transcripts` checks that etcd still gives these replies. With `RAFTKV_BLESS=1` it writes the
+//! replies of both servers under the steps.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "transcripts are files, and etcd is a process")]
 
 mod compaction;

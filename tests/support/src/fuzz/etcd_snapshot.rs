@@ -25,10 +25,12 @@ static USED: LazyLock<Vec<usize>> = LazyLock::new(|| {
     (0..FILE.len()).filter(is_used).collect()
 });
 
-/// Reads a file of the given size through the given function. The server has the reader, and this crate does not depend on the server.
+/// Reads a file of the given size through the given function. The server has the reader, and this crate does not depend
+/// on the server.
 pub type Reader = fn(&mut dyn FnMut(u64, &mut [u8]) -> io::Result<()>, u64) -> Option<ForeignState>;
 
-/// Overwrites parts of a real snapshot as the input directs. If `read` accepts the file, its state must become a backup that loads.
+/// Overwrites parts of a real snapshot as the input directs. If `read` accepts the file, its state must become a backup
+/// that loads.
 pub fn etcd_snapshot(data: &[u8], read: Reader) {
     let file = patched(&mut Input(data));
     let mut read_at = |offset: u64, buffer: &mut [u8]| {

@@ -11,7 +11,8 @@ const TABLE_BYTES_MAX: usize = 4096;
 
 type Header = (Vec<u8>, Vec<u8>);
 
-/// Decodes the header blocks of one connection. The decoder must give the model's headers, and refuse what the model refuses.
+/// Decodes the header blocks of one connection. The decoder must give the model's headers, and refuse what the model
+/// refuses.
 pub fn hpack(data: &[u8]) {
     let mut input = Input(data);
     let mut decoder = Decoder::default();
@@ -37,7 +38,8 @@ fn decode(decoder: &mut Decoder, block: &[u8]) -> Option<Vec<Header>> {
     Some(headers)
 }
 
-/// The model has no static table and no Huffman code of its own. It asks a new decoder for them, because they have no state.
+/// The model has no static table and no Huffman code of its own. It asks a new decoder for them, because they have no
+/// state.
 struct Model {
     /// The newest entry is first.
     table: VecDeque<Header>,

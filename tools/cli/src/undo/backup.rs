@@ -10,7 +10,8 @@ use protocol::reply::Item;
 /// Opens a backup at a point in its history, or at its end. The last argument is a directory for temporary files.
 pub type OpenBackup = fn(&Path, Option<&Point>, &Path) -> Result<BackupKeys, BackupError>;
 
-/// Passes the keys from the first bound up to the second, in ascending order, to a function that returns whether to go on.
+/// Passes the keys from the first bound up to the second, in ascending order, to a function that returns whether to go
+/// on.
 type ReadKeys = Box<dyn FnOnce(&[u8], &[u8], &mut dyn FnMut(Item<'_>, Expiry) -> bool) -> Result<(), BackupError>>;
 
 /// The keys of a backup at one revision.

@@ -53,8 +53,8 @@ pub(super) fn is_in(namespace: &str, path: &[u8]) -> bool {
     own == namespace.as_bytes()
 }
 
-/// Whether a key is an object of an API server. Its clients resume a watch at a revision, so they could miss all but the
-/// first of several objects that share one.
+/// Whether a key is an object of an API server. Its clients resume a watch at a revision, so they could miss all but
+/// the first of several objects that share one.
 pub(super) fn is_object(key: &[u8], value: &[u8]) -> bool {
     value.starts_with(PROTOBUF) || value.starts_with(ENCRYPTED) || key.starts_with(ROOT) && value.starts_with(JSON)
 }

@@ -1,6 +1,7 @@
 //! Draining: sparse spans are closed to allocation while their owner moves its blocks out of them (C-96).
 //!
-//! A draining span is unmapped as soon as its last block is freed. Spans that still have blocks at the end are opened again.
+//! A draining span is unmapped as soon as its last block is freed. Spans that still have blocks at the end are opened
+//! again.
 
 use std::ptr::NonNull;
 
@@ -63,11 +64,12 @@ impl Pages {
         }
     }
 
-    /// Takes a span that has blocks, and its slabs, out of the lists from which blocks are allocated, or puts them back.
+    /// Takes a span that has blocks, and its slabs, out of the lists from which blocks are allocated, or puts them
+    /// back.
     fn set_draining(&mut self, span: NonNull<Span>, is_draining: bool) {
         let this = span.as_ptr();
-        // SAFETY: the span is mapped, and `self` is borrowed exclusively. Outside a drain, a span is in `open` exactly if it has
-        // a free page, and a slab is in its list exactly if it has a free block.
+        // SAFETY: the span is mapped, and `self` is borrowed exclusively. Outside a drain, a span is in `open` exactly
+        // if it has a free page, and a slab is in its list exactly if it has a free block.
         unsafe {
             assert!((*this).is_draining != is_draining && (*this).given > 0, "one drain at a time, of spans in use");
             (*this).is_draining = is_draining;

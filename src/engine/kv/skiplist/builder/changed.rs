@@ -1,4 +1,5 @@
-//! The nodes of a history that is being loaded. They are found by their keys while the changes arrive, and then sorted once.
+//! The nodes of a history that is being loaded. They are found by their keys while the changes arrive, and then sorted
+//! once.
 
 use std::cmp::Reverse;
 use std::hash::{BuildHasher, RandomState};
@@ -17,7 +18,8 @@ const PIECE_BYTES: usize = 15;
 /// The unlinked nodes of the keys that a history has changed. Its owner frees none of them before it has taken it out.
 #[derive(Default)]
 pub(super) struct ChangedNodes {
-    /// The nodes, until the first is taken. A search tree would read a node for each comparison, which took half the time of a start.
+    /// The nodes, until the first is taken. A search tree would read a node for each comparison, which took half the
+    /// time of a start.
     by_key: HashTable<Changed>,
     /// Clients choose the keys, so the hash function is keyed.
     hasher: RandomState,
@@ -76,8 +78,8 @@ impl ChangedNodes {
         self.by_key.drain().chain(self.sorted.drain(..)).map(|changed| changed.node)
     }
 
-    /// The most memory that this collection takes at its present size. The table is copied when it grows, and its sort needs a piece
-    /// of each key.
+    /// The most memory that this collection takes at its present size. The table is copied when it grows, and its sort
+    /// needs a piece of each key.
     pub(super) fn memory(&self) -> usize {
         (3 * self.by_key.capacity() + self.sorted.capacity()) * size_of::<Changed>()
     }
@@ -93,8 +95,8 @@ impl Changed {
         self.node().key()
     }
 
-    /// Returns the key's bytes from `start` as a number. Its last byte is their count, which orders a key before the same key with
-    /// more zero bytes.
+    /// Returns the key's bytes from `start` as a number. Its last byte is their count, which orders a key before the
+    /// same key with more zero bytes.
     fn piece(&self, start: usize) -> u128 {
         let (rest, mut piece) = (&self.key()[start..], [0; PIECE_BYTES + 1]);
         match rest.first_chunk::<PIECE_BYTES>() {
@@ -106,8 +108,8 @@ impl Changed {
     }
 }
 
-/// Sorts nodes with distinct keys. It sorts by copies of the keys' first bytes, and then each run of equal copies by the next bytes, so
-/// that a node is read once per round instead of once per comparison.
+/// Sorts nodes with distinct keys. It sorts by copies of the keys' first bytes, and then each run of equal copies by
+/// the next bytes, so that a node is read once per round instead of once per comparison.
 fn sorted_descending(nodes: Vec<Changed>) -> Vec<Changed> {
     let mut pieces: Vec<(u128, Changed)> = nodes.into_iter().map(|node| (0, node)).collect();
     let mut runs = vec![(&mut pieces[..], 0)];

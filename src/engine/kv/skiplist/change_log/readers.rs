@@ -1,8 +1,9 @@
 //! The readers' side of the change log.
 //!
-//! A lock guards the *directory*: the bounds of the history and the list of chunks. Each reader caches the bounds and the last chunks,
-//! and renews its cache only if the directory's version has changed, which happens once per chunk or compaction. A reader that keeps
-//! up therefore takes no lock and writes no memory that other threads use. A reader of older changes takes the lock once per chunk.
+//! A lock guards the *directory*: the bounds of the history and the list of chunks. Each reader caches the bounds and
+//! the last chunks, and renews its cache only if the directory's version has changed, which happens once per chunk or
+//! compaction. A reader that keeps up therefore takes no lock and writes no memory that other threads use. A reader of
+//! older changes takes the lock once per chunk.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -54,7 +55,8 @@ pub(super) struct Limits {
 #[derive(Clone, Copy, Default)]
 pub(in crate::kv::skiplist) struct Retained {
     pub(in crate::kv::skiplist) revision: Index,
-    /// The values that the changes at that revision have replaced are still linked. They are not if the history began or was loaded there.
+    /// The values that the changes at that revision have replaced are still linked. They are not if the history began
+    /// or was loaded there.
     pub(in crate::kv::skiplist) has_previous: bool,
 }
 
@@ -111,14 +113,16 @@ impl SharedLog {
         *self.edit() = Directory::default();
     }
 
-    /// Locks the directory for a change that readers must see. A reader that loads the new version then waits for the lock.
+    /// Locks the directory for a change that readers must see. A reader that loads the new version then waits for the
+    /// lock.
     pub(super) fn edit(&self) -> MutexGuard<'_, Directory> {
         let directory = self.directory();
         self.version.store(LAST_VERSION.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Release);
         directory
     }
 
-    /// Drops a chunk whose records have expired. Caches need not hear of that, unless they would keep the chunk's memory.
+    /// Drops a chunk whose records have expired. Caches need not hear of that, unless they would keep the chunk's
+    /// memory.
     pub(super) fn drop_first_chunk(&self) {
         let is_cached = self.directory().chunks.chunks.len() <= CACHED_CHUNKS;
         let mut directory = if is_cached { self.edit() } else { self.directory() };
@@ -131,8 +135,9 @@ impl SharedLog {
 }
 
 impl LogCache {
-    /// Makes the cache equal to the directory at some moment of this call. A pin calls this after it has loaded its revision, so the
-    /// cache then has the bounds of that revision, and no chunk with a record up to that revision comes after the cached ones.
+    /// Makes the cache equal to the directory at some moment of this call. A pin calls this after it has loaded its
+    /// revision, so the cache then has the bounds of that revision, and no chunk with a record up to that revision
+    /// comes after the cached ones.
     #[inline]
     pub(in crate::kv::skiplist) fn renew(&mut self, shared: &SharedLog) {
         if shared.version.load(Ordering::Acquire) != self.version {
@@ -168,7 +173,8 @@ impl LogCache {
 }
 
 impl<'a> PinnedLog<'a> {
-    /// Returns a cursor at the first record of `revision` or a later one. It ends at some point after the pinned revision.
+    /// Returns a cursor at the first record of `revision` or a later one. It ends at some point after the pinned
+    /// revision.
     pub(in crate::kv::skiplist) fn seek(self, revision: u64) -> Cursor<'a> {
         let (position, end) = self.search(revision, |position, _| position);
         Cursor { shared: self.shared, cached: Some(self.cached), chunk: None, position, end }
@@ -182,8 +188,8 @@ impl<'a> PinnedLog<'a> {
         self.search(revision + 1, last).0
     }
 
-    /// Calls `found` with the position of the first record of `revision` or a later one, and with chunks that include the previous
-    /// record if it is still there. Also returns the end of the records that were searched.
+    /// Calls `found` with the position of the first record of `revision` or a later one, and with chunks that include
+    /// the previous record if it is still there. Also returns the end of the records that were searched.
     fn search<R>(self, revision: u64, found: impl FnOnce(u64, &Chunks) -> R) -> (R, u64) {
         let is_before = |record: &Record| record.revision() < revision;
         let cached = self.cached;

@@ -42,8 +42,8 @@ impl Memory {
         self.live
     }
 
-    /// Counts that `new` has become the newest version of `node`, in place of the value `replaced`. Returns the bytes that the
-    /// keys no longer need because of this change.
+    /// Counts that `new` has become the newest version of `node`, in place of the value `replaced`. Returns the bytes
+    /// that the keys no longer need because of this change.
     #[inline]
     pub(in crate::kv::skiplist) fn count_change(
         &mut self,
@@ -143,7 +143,8 @@ impl Memory {
         version
     }
 
-    /// Supplies the value of a blank version. Returns false, and changes nothing, if its length or hash is not the expected one.
+    /// Supplies the value of a blank version. Returns false, and changes nothing, if its length or hash is not the
+    /// expected one.
     ///
     /// # Safety
     /// The version came from this `Memory`, has not been freed, and no reference to its value exists.
@@ -152,7 +153,8 @@ impl Memory {
         let blank = unsafe { VersionRef::new(version) };
         let is_expected = blank.omitted_value() == OmittedValue::of(value);
         if is_expected {
-            // SAFETY: the value follows the optional fields and has this length, and the caller guarantees that nobody reads it.
+            // SAFETY: the value follows the optional fields and has this length, and the caller guarantees that nobody
+            // reads it.
             unsafe {
                 let start = version.as_ptr().add(1).cast::<u8>().add(blank.header().extra_bytes());
                 ptr::copy_nonoverlapping(value.as_ptr(), start, value.len());

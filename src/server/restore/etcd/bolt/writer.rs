@@ -1,7 +1,8 @@
 //! Writes a bbolt file from sorted keys, in one pass and with one open page for each level of a tree.
 //!
-//! The file has two meta pages, an empty list of free pages, the pages of each bucket, and last the tree of the buckets.
-//! A library for bbolt would hold a whole transaction in memory, and offers updates that this file never needs.
+//! The file has two meta pages, an empty list of free pages, the pages of each bucket, and last the tree of the
+//! buckets. A library for bbolt would hold a whole transaction in memory, and offers updates that this file never
+//! needs.
 
 use std::io;
 
