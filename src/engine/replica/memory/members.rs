@@ -9,6 +9,7 @@ use protocol::NodeId;
 use super::{Effects, Replica};
 use crate::kv::StoreMemory;
 use crate::limits::memory::beside_reserve;
+use crate::replica::formation::Formation;
 use crate::time::{Span, Time};
 
 /// After its start, a node waits this long for the members' reports before it assumes that a silent member has little
@@ -34,8 +35,15 @@ impl Reports {
     /// The lowest limits of this node and the members. A member that cannot hold the present keys is left out, because
     /// refusing writes would not save it. Its buffers do not count for this, because they may be large only for a
     /// moment.
-    pub(super) fn smallest(&self, members: &[Member], own: MemoryReport, used: &StoreMemory) -> MemoryReport {
+    pub(super) fn smallest(&self, formation: &Formation, own: MemoryReport, used: &StoreMemory) -> MemoryReport {
         let fixed = used.fixed();
+        // Only a member itself can withdraw a low report, and a restart ends both its buffers and its fragmentation.
+        let in_force = |member: &Member| {
+            let report = *self.received.get(&member.id)?;
+            let after_restart = report.state.min(beside_reserve(report.memory));
+            let least = if formation.is_disk_connected(member) { 0 } else { after_restart };
+            Some(MemoryReport { store: report.store.max(least), keys: report.keys.max(least), ..report })
+        };
         // A member that is down or has just started reports few buffers. It needs more to catch up, so a larger leader
         // leaves it the reserve that its own default would.
         let keys_of = |report: &MemoryReport| match report.state.max(beside_reserve(report.memory)) {
@@ -44,15 +52,15 @@ impl Reports {
             }
             _ => report.keys,
         };
-        let can_hold = |report: &&MemoryReport| {
+        let can_hold = |report: &MemoryReport| {
             fixed <= sabotage!(BusyMemberIgnored, report.store.max(report.memory / 8 * 7), report.store)
         };
-        let reports = self.of(members).map(|(_, report)| report).filter(can_hold);
+        let reports = formation.members().iter().filter_map(in_force).filter(can_hold);
         let smallest = reports.fold(own, |smallest, report| MemoryReport {
             memory: smallest.memory.min(report.memory),
             state: smallest.state.min(report.state),
             store: smallest.store.min(report.store),
-            keys: smallest.keys.min(keys_of(report)),
+            keys: smallest.keys.min(keys_of(&report)),
             is_disk_short: smallest.is_disk_short || report.is_disk_short,
         });
         sabotage!(MembersMemoryIgnored, smallest, own)
@@ -61,12 +69,8 @@ impl Reports {
     /// The member with the most memory, and that memory, if it is clearly more than `memory`. Equal machines differ by
     /// a little.
     pub(super) fn larger_member(&self, members: &[Member], memory: u64) -> Option<(NodeId, u64)> {
-        let all = self.of(members).map(|(node, report)| (node, report.memory));
+        let all = members.iter().filter_map(|member| Some((member.id, self.received.get(&member.id)?.memory)));
         all.max_by_key(|(_, memory)| *memory).filter(|(_, most)| memory < most - most / 16)
-    }
-
-    fn of<'a>(&'a self, members: &'a [Member]) -> impl Iterator<Item = (NodeId, &'a MemoryReport)> {
-        members.iter().filter_map(|member| Some((member.id, self.received.get(&member.id)?)))
     }
 }
 
@@ -100,10 +104,13 @@ impl Replica {
         self.formation.members().iter().all(is_known)
     }
 
-    /// Whether all members have this node's `state-bytes-max`, as far as it knows.
+    /// Whether all connected members have this node's `state-bytes-max`, as far as it knows. The others do not count,
+    /// because the nodes may disagree about their last reports.
     pub(in crate::replica) fn is_state_limit_shared(&self) -> bool {
         let has_same = |member: &Member| match self.memory.reports.received.get(&member.id) {
-            Some(report) => report.state == self.capacity.state_bytes_max(),
+            Some(report) => {
+                report.state == self.capacity.state_bytes_max() || !self.formation.is_disk_connected(member)
+            }
             None => member.id == self.settings.id || !self.sends_no_reports(member),
         };
         self.formation.members().iter().all(has_same)

@@ -241,7 +241,7 @@ impl Replica {
         let is_disk_short = self.capacity.is_disk_short();
         memory.own = MemoryReport { memory: total, state, store: usable(available), keys, is_disk_short };
         self.memory.binding = match is_leader {
-            true => self.memory.reports.smallest(self.formation.members(), self.memory.own, &self.memory.used),
+            true => self.memory.reports.smallest(&self.formation, self.memory.own, &self.memory.used),
             false => self.memory.own,
         };
     }

@@ -504,6 +504,19 @@ fn the_leader_keeps_within_a_small_member_that_is_down_c98() {
     assert!(rig.replicas[2].published.notes(rig.now).contains(&warning.to_owned()));
 }
 
+#[test]
+fn the_passing_shortage_of_a_member_ends_with_its_connection_c98() {
+    let mut rig = cluster(&[256 * MIB; 3]);
+    rig.run_for(100);
+    rig.cut.insert(2);
+    let report = MemoryReport { store: MIB, keys: MIB, ..rig.replicas[2].memory.own };
+    rig.replicas[0].step(rig.now, Input::MemoryReported { from: NodeId(2), report });
+    let keys = rig.fill(100_000);
+    assert!(keys < 12, "{keys} keys");
+    rig.replicas[0].step(rig.now, Input::Disconnected(NodeId(2)));
+    assert!(is_done(rig.put(keys, 100_000)), "C-98");
+}
+
 /// A cluster whose node 2 has 1 MiB and is cut off, and whose leader believes that it has more.
 fn with_a_small_member_behind() -> Rig {
     let mut rig = cluster(&[64 * MIB, 64 * MIB, MIB]);

@@ -140,14 +140,18 @@ impl Call {
 
     /// The lowest compaction revision from `floor` on that the call needs in order to finish a reply (C-97).
     pub fn history_needed_after(&self, floor: Index) -> Option<Index> {
-        match &self.work.task {
-            Task::Watching(watches) => watches.history_needed_after(self.has_output(), floor),
+        let reads_at = match &self.work.task {
+            Task::Watching(watches) => return watches.history_needed_after(self.has_output(), floor),
             // These can last for any time, and never read a past revision.
-            Task::Renewing(_) | Task::Reporting(_) | Task::Saving(_) => None,
+            Task::Renewing(_) | Task::Reporting(_) | Task::Saving(_) => return None,
             // A search whose revision is compacted begins again.
-            Task::Waiting(_) => None,
-            _ => self.compacted.filter(|needed| *needed >= floor),
-        }
+            Task::Waiting(_) => return None,
+            Task::Streaming(listing, _) => listing.oldest_revision(),
+            _ => self.reply.oldest_revision(),
+        };
+        // The call may read much later revisions than the compaction revision at its start.
+        let is_overtaken = reads_at.is_some_and(|revision| revision < floor);
+        self.compacted.filter(|_| !is_overtaken).map(|compacted| compacted.max(floor))
     }
 
     /// Whether the call waits for flow control.

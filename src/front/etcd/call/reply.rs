@@ -5,6 +5,8 @@
 
 use std::collections::VecDeque;
 
+use protocol::Index;
+
 use super::context::{Context, Halt};
 use crate::etcd::kv::listing::Listing;
 use crate::etcd::watch::events::Events;
@@ -48,6 +50,15 @@ impl Reply {
     #[inline]
     pub fn held(&self) -> usize {
         self.bytes.len() + self.piece.capacity() + self.gaps.iter().map(|(_, list)| list.held()).sum::<usize>()
+    }
+
+    /// The oldest revision at which the reply has yet to read keys.
+    pub fn oldest_revision(&self) -> Option<Index> {
+        let of_list = |(_, list): &(usize, List)| match list {
+            List::Keys(listing) => listing.oldest_revision(),
+            List::Events(_) => None,
+        };
+        self.gaps.iter().filter_map(of_list).min()
     }
 
     #[inline]

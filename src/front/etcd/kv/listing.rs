@@ -211,6 +211,11 @@ impl Listing {
         self.sorted_bytes
     }
 
+    /// The oldest revision at which a part of the range is read.
+    pub fn oldest_revision(&self) -> Option<Index> {
+        self.parts.iter().map(|(_, revision)| *revision).min()
+    }
+
     /// Counts the keys and their size. Yields until that is done.
     pub fn measure(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
         let sorted_bytes_max = context.shared.collected_bytes_max();
