@@ -123,9 +123,9 @@ fn only_a_reader_that_keeps_up_holds_unseen_changes_beyond_the_limit_c97() {
     let mut store = with_history();
     let reader = store.reader();
     reader.hold_history(Some(Hold::at(Index(0))));
-    store.limit_readers(ReaderLimits { held_bytes: 5_000, unseen: Index(0), view_bytes: 0, is_snapshot_urgent: false });
     (0..100).for_each(|_| put(&mut store, 0, 1_000));
     compact_all(&mut store);
+    store.limit_readers(ReaderLimits { held_bytes: 5_000, unseen: Index(0), view_bytes: 0, is_snapshot_urgent: false });
     let holds = [Hold::at(Index(0)), Hold { revision: Index(0), keeping_up: store.applied() }];
     let [for_live, for_stalled] = holds.map(|hold| {
         reader.hold_history(Some(hold));

@@ -1,8 +1,11 @@
 //! Decides when the store is defragmented (C-96): in the background once much space has been unused for a while, and at
 //! once when memory is short.
 
+use protocol::Index;
+
 use super::irreducible::Irreducible;
 use super::Replica;
+use crate::kv::StoreMemory;
 use crate::pool::SPAN_BYTES;
 use crate::time::{Span, Time};
 
@@ -27,18 +30,44 @@ pub(super) struct Defragmentation {
     /// The time of the next step, or of the start of a cycle in the background.
     pub(super) due: Time,
     cycle: Option<Cycle>,
+    /// The applied index at the last call of [`Replica::retry_defragmenting`] that asked for a cycle.
+    retried_at: Option<Index>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Cycle {
     /// The store's mapped bytes at the beginning.
     mapped: u64,
-    /// Memory has been short all along, so that no writes have changed what the cycle had to do.
+    /// Memory has been short all along.
     is_urgent: bool,
     /// Views have held old versions meanwhile. The keys of those versions cannot be moved.
     has_met_views: bool,
     /// There was free space for the moves at the beginning.
     can_move: bool,
+    churn: Churn,
+}
+
+/// The bytes by which entries have changed the keys and the history during a cycle.
+#[derive(Clone, Copy, Debug, Default)]
+struct Churn {
+    last: StoreMemory,
+    bytes: u64,
+}
+
+impl Churn {
+    fn since(used: StoreMemory) -> Churn {
+        Churn { last: used, bytes: 0 }
+    }
+
+    fn note(&mut self, used: StoreMemory) {
+        self.bytes += used.keys.abs_diff(self.last.keys) + used.history.abs_diff(self.last.history);
+        self.last = used;
+    }
+
+    /// Whether the entries can have taken what the cycle has freed, as those of a follower do while it catches up.
+    fn hides_result(&self) -> bool {
+        self.bytes >= SPAN_BYTES as u64
+    }
 }
 
 impl Default for Defragmentation {
@@ -49,6 +78,7 @@ impl Default for Defragmentation {
             awaits_views: false,
             due: Time::NEVER,
             cycle: None,
+            retried_at: None,
         }
     }
 }
@@ -59,8 +89,9 @@ impl Replica {
         // A node takes no steps of a cycle while its cluster forms.
         let may_begin = self.raft().is_some() && !self.store.is_defragmenting();
         if may_begin && self.store.begin_defragmenting(u64::MAX, u64::MAX) {
+            let churn = Churn::default();
             self.memory.defragmentation.cycle =
-                Some(Cycle { mapped: 0, is_urgent: false, has_met_views: false, can_move: true });
+                Some(Cycle { mapped: 0, is_urgent: false, has_met_views: false, can_move: true, churn });
             self.memory.defragmentation.due = now;
         }
     }
@@ -70,6 +101,20 @@ impl Replica {
             Some(cycle) if self.store.is_defragmenting() => self.continue_cycle(now, cycle),
             _ => self.begin_cycle_if_due(now),
         }
+    }
+
+    /// Asks for a cycle in spite of earlier failures, because the node would otherwise stop. Returns false if that has
+    /// been tried since the last entry, or cannot help.
+    pub(super) fn retry_defragmenting(&mut self) -> bool {
+        let applied = Some(self.store.applied());
+        let may_help = self.memory.used.unused > self.memory.tolerated_unused();
+        let own = &mut self.memory.defragmentation;
+        if !may_help || own.retried_at == applied {
+            return false;
+        }
+        own.retried_at = applied;
+        own.irreducible_until = Time(0);
+        true
     }
 
     pub(super) fn has_space_for_moves(&self) -> bool {
@@ -105,7 +150,8 @@ impl Replica {
         self.store.release_idle();
         let reducible = reducible.saturating_sub(mapped - self.store.mapped());
         let free = self.memory.hard_limit.saturating_sub(used.pages());
-        let cycle = Cycle { mapped, is_urgent, has_met_views: false, can_move: self.has_space_for_moves() };
+        let can_move = self.has_space_for_moves();
+        let cycle = Cycle { mapped, is_urgent, has_met_views: false, can_move, churn: Churn::since(used) };
         if reducible >= SPAN_BYTES as u64 && self.store.begin_defragmenting(reducible, free) {
             self.memory.counts.defragmentations += 1;
             (self.memory.defragmentation.cycle, self.memory.defragmentation.due) = (Some(cycle), now);
@@ -121,6 +167,7 @@ impl Replica {
     fn continue_cycle(&mut self, now: Time, mut cycle: Cycle) {
         let is_short = self.memory.is_short();
         cycle.is_urgent &= is_short;
+        cycle.churn.note(self.memory.used);
         cycle.has_met_views |= sabotage!(ViewsCauseRefusals, self.store.views().held_bytes > 0, false);
         self.memory.defragmentation.cycle = Some(cycle);
         if now < self.memory.defragmentation.due {
@@ -145,13 +192,33 @@ impl Replica {
         let own = &mut self.memory.defragmentation;
         own.cycle = None;
         own.due = if is_futile { now + FUTILE_PAUSE } else { now };
-        own.awaits_views = is_futile && cycle.is_urgent && cycle.has_met_views;
-        if cycle.is_urgent && !cycle.has_met_views {
+        // Entries stop once a cycle frees nothing for them, so a later cycle has a clear result.
+        let is_conclusive = cycle.is_urgent && !(is_futile && cycle.churn.hides_result());
+        own.awaits_views = is_futile && is_conclusive && cycle.has_met_views;
+        if is_conclusive && !cycle.has_met_views {
             own.irreducible.note_attempt(is_futile, cycle.can_move, self.store.memory().unused);
             if is_futile {
                 own.irreducible_until = now + FUTILE_PAUSE;
             }
         }
         self.take_stock(now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writes_and_trims_that_cancel_out_still_hide_the_result_of_a_cycle_c96() {
+        let used = |keys, history| StoreMemory { keys, history, ..StoreMemory::default() };
+        let half = SPAN_BYTES as u64 / 2;
+        let mut churn = Churn::since(used(half, half));
+        let batches = [used(half + 100, half), used(half + 100, 2 * half), used(half, half)];
+        let is_hidden = batches.map(|used| {
+            churn.note(used);
+            churn.hides_result()
+        });
+        assert_eq!(is_hidden, [false, false, true]);
     }
 }

@@ -48,9 +48,9 @@ impl Irreducible {
         self.bytes = unused;
     }
 
-    /// Notes an urgent cycle that no view has hindered. One that has freed nothing proves little, because entries may
-    /// have taken what it freed. The space that is given up therefore doubles with each failure, which also ends the
-    /// waiting. Without free space, a further attempt would only map more.
+    /// Notes an urgent cycle that neither views nor entries have hindered. A cycle tries only some of the spans, so the
+    /// space that is given up doubles with each failure, which also ends the waiting. Without free space, a further
+    /// attempt would only map more.
     pub(super) fn note_attempt(&mut self, is_futile: bool, can_move: bool, unused: u64) {
         let given_up = match (is_futile, can_move) {
             (false, _) => self.bytes / 2,

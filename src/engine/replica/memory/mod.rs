@@ -304,6 +304,8 @@ impl Replica {
             self.memory.is_apply_delayed = true;
         } else if pages > self.memory.limit + margin / 2 && self.shed_history(allowed, effects) {
             self.memory.is_apply_delayed = true;
+        } else if pages > pages_max && self.retry_defragmenting() {
+            self.memory.is_apply_delayed = true;
         } else if pages > pages_max {
             // A partly applied entry may go on to remove every key.
             let rest = if self.store.is_unfinished() { self.store.memory_to_remove_all() } else { 0 };

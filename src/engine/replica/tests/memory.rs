@@ -511,9 +511,11 @@ fn the_passing_shortage_of_a_member_ends_with_its_connection_c98() {
     rig.cut.insert(2);
     let report = MemoryReport { store: MIB, keys: MIB, ..rig.replicas[2].memory.own };
     rig.replicas[0].step(rig.now, Input::MemoryReported { from: NodeId(2), report });
+    rig.run_for(10);
     let keys = rig.fill(100_000);
     assert!(keys < 12, "{keys} keys");
     rig.replicas[0].step(rig.now, Input::Disconnected(NodeId(2)));
+    rig.run_for(10);
     assert!(is_done(rig.put(keys, 100_000)), "C-98");
 }
 
