@@ -34,7 +34,7 @@ pub(super) struct Defragmentation {
     retried_at: Option<Index>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Cycle {
     /// The store's mapped bytes at the beginning.
     mapped: u64,
@@ -44,6 +44,8 @@ struct Cycle {
     has_met_views: bool,
     /// There was free space for the moves at the beginning.
     can_move: bool,
+    /// The memory that the moves may yet map, beyond their share of the margin.
+    set_aside: u64,
     churn: Churn,
 }
 
@@ -83,15 +85,30 @@ impl Default for Defragmentation {
     }
 }
 
+impl Defragmentation {
+    /// The memory that entries must leave to the running cycle. A span is freed only when all its blocks have been
+    /// moved, so a cycle that runs out of memory halfway has mapped more and freed nothing.
+    pub(super) fn set_aside(&self) -> u64 {
+        self.cycle.map_or(0, |cycle| cycle.set_aside)
+    }
+}
+
+/// Divides the `free` memory below the hard limit. Returns the bytes that a cycle may move, and the part of them that
+/// must be set aside. Entries always leave half of the margin, of which a quarter is for buffers that grow meanwhile.
+/// The moves get the rest of that, and half of any further free memory.
+fn plan_moves(free: u64, margin: u64) -> (u64, u64) {
+    let set_aside = free.saturating_sub(margin / 2) / 2;
+    let of_margin = free.min(margin / 2).saturating_sub(margin / 8);
+    (of_margin + set_aside, set_aside)
+}
+
 impl Replica {
     /// Moves all keys and versions that are in sparse spans, however little that frees. For tests.
     pub fn defragment_now(&mut self, now: Time) {
         // A node takes no steps of a cycle while its cluster forms.
         let may_begin = self.raft().is_some() && !self.store.is_defragmenting();
         if may_begin && self.store.begin_defragmenting(u64::MAX, u64::MAX) {
-            let churn = Churn::default();
-            self.memory.defragmentation.cycle =
-                Some(Cycle { mapped: 0, is_urgent: false, has_met_views: false, can_move: true, churn });
+            self.memory.defragmentation.cycle = Some(Cycle { can_move: true, ..Cycle::default() });
             self.memory.defragmentation.due = now;
         }
     }
@@ -151,8 +168,10 @@ impl Replica {
         let reducible = reducible.saturating_sub(mapped - self.store.mapped());
         let free = self.memory.hard_limit.saturating_sub(used.pages());
         let can_move = self.has_space_for_moves();
-        let cycle = Cycle { mapped, is_urgent, has_met_views: false, can_move, churn: Churn::since(used) };
-        if reducible >= SPAN_BYTES as u64 && self.store.begin_defragmenting(reducible, free) {
+        let (moved_max, set_aside) = plan_moves(free, self.settings.budgets.margin);
+        let set_aside = set_aside.min(used.pages() - used.unused);
+        let cycle = Cycle { mapped, is_urgent, has_met_views: false, can_move, set_aside, churn: Churn::since(used) };
+        if reducible >= SPAN_BYTES as u64 && self.store.begin_defragmenting(reducible, moved_max) {
             self.memory.counts.defragmentations += 1;
             (self.memory.defragmentation.cycle, self.memory.defragmentation.due) = (Some(cycle), now);
         } else {
@@ -175,7 +194,10 @@ impl Replica {
         }
         let (steps, pause) = if is_short { URGENT_PACE } else { BACKGROUND_PACE };
         let may_move = self.memory.used.pages() < self.memory.hard_limit || self.store.mapped() <= cycle.mapped;
+        let before = self.store.mapped();
         self.store.defragment(steps, may_move);
+        cycle.set_aside = cycle.set_aside.saturating_sub(self.store.mapped().saturating_sub(before));
+        self.memory.defragmentation.cycle = Some(cycle);
         self.memory.defragmentation.due = now + pause;
         if !self.store.is_defragmenting() {
             self.end_cycle(now, cycle);
@@ -208,6 +230,12 @@ impl Replica {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn moves_fit_into_what_entries_leave_c96() {
+        let plans = [2, 10, 16, 24, 60].map(|free| plan_moves(free, 32));
+        assert_eq!(plans, [(0, 0), (6, 0), (12, 0), (16, 4), (34, 22)]);
+    }
 
     #[test]
     fn writes_and_trims_that_cancel_out_still_hide_the_result_of_a_cycle_c96() {

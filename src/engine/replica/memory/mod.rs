@@ -143,7 +143,7 @@ impl Memory {
     }
 
     fn is_short(&self) -> bool {
-        self.used.pages() + self.used.reserve > self.limit
+        self.used.pages() + self.used.reserve + self.defragmentation.set_aside() > self.limit
     }
 
     /// The unused space that is not worth defragmenting.
@@ -290,7 +290,7 @@ impl Replica {
             false => store.max(self.memory.hard_limit),
         };
         self.memory.is_apply_delayed = false;
-        if pages <= self.memory.limit + margin / 4 {
+        if pages + self.memory.defragmentation.set_aside() <= self.memory.limit + margin / 4 {
             return;
         }
         if sabotage!(ReadersHoldEverything, !self.has_local_relief(), false) {
