@@ -115,6 +115,13 @@ pub fn beside_reserve(memory: u64) -> u64 {
     memory.saturating_sub((memory / 4).max(RESERVE_BYTES_MIN))
 }
 
+/// The part of a process's `memory` that is left to the state under heavy load, when the buffers and the margin take up
+/// to a quarter more than the reserve.
+pub fn beside_busy_buffers(memory: u64) -> u64 {
+    let state = beside_reserve(memory);
+    state.saturating_sub((memory - state) / 4)
+}
+
 /// The size that a node aims at for a store that may take `limit`. Writes wait only above the limit.
 pub fn below_limit(limit: u64) -> u64 {
     limit - limit / 64

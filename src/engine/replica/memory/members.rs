@@ -8,7 +8,7 @@ use protocol::NodeId;
 
 use super::{Effects, Replica};
 use crate::kv::StoreMemory;
-use crate::limits::memory::beside_reserve;
+use crate::limits::memory::{beside_busy_buffers, beside_reserve};
 use crate::replica::formation::Formation;
 use crate::time::{Span, Time};
 
@@ -44,13 +44,15 @@ impl Reports {
             let least = if formation.is_disk_connected(member) { 0 } else { after_restart };
             Some(MemoryReport { store: report.store.max(least), keys: report.keys.max(least), ..report })
         };
-        // A member that is down or has just started reports few buffers. It needs more to catch up, so a larger leader
-        // leaves it the reserve that its own default would.
-        let keys_of = |report: &MemoryReport| match report.state.max(beside_reserve(report.memory)) {
-            most if most < own.state && report.memory < own.memory => {
-                report.keys.min(most.saturating_add(fixed - used.keys))
+        // A member that is down or has just started reports few buffers, and needs more to catch up. An equal leader is
+        // limited by its own buffers. A larger one must assume them, unless the operator has chosen a higher limit.
+        let keys_of = |report: &MemoryReport| {
+            let is_raised = report.state > beside_reserve(report.memory);
+            let most = if is_raised { report.state } else { beside_busy_buffers(report.memory) };
+            match most < own.state && is_clearly_less(report.memory, own.memory) {
+                true => report.keys.min(most.saturating_add(fixed - used.keys)),
+                false => report.keys,
             }
-            _ => report.keys,
         };
         let can_hold = |report: &MemoryReport| {
             fixed <= sabotage!(BusyMemberIgnored, report.store.max(report.memory / 8 * 7), report.store)
@@ -66,12 +68,16 @@ impl Reports {
         sabotage!(MembersMemoryIgnored, smallest, own)
     }
 
-    /// The member with the most memory, and that memory, if it is clearly more than `memory`. Equal machines differ by
-    /// a little.
+    /// The member with the most memory, and that memory, if it is clearly more than `memory`.
     pub(super) fn larger_member(&self, members: &[Member], memory: u64) -> Option<(NodeId, u64)> {
         let all = members.iter().filter_map(|member| Some((member.id, self.received.get(&member.id)?.memory)));
-        all.max_by_key(|(_, memory)| *memory).filter(|(_, most)| memory < most - most / 16)
+        all.max_by_key(|(_, memory)| *memory).filter(|(_, most)| is_clearly_less(memory, *most))
     }
+}
+
+/// Compares the memory of two nodes. Equal machines differ by a little.
+fn is_clearly_less(memory: u64, other: u64) -> bool {
+    memory < other - other / 16
 }
 
 impl Replica {

@@ -412,6 +412,18 @@ fn a_larger_leader_leaves_a_small_member_its_reserve_c98() {
     assert!((2 * MIB..3 * MIB + 20_000).contains(&keys), "C-98: {keys}");
 }
 
+#[test]
+fn a_larger_leader_assumes_that_a_small_member_will_be_busy_c98() {
+    let mut rig = cluster(&[512 * MIB; 3]);
+    rig.run_for(100);
+    rig.cut.insert(2);
+    let report =
+        MemoryReport { memory: 128 * MIB, state: 80 * MIB, store: 108 * MIB, keys: 92 * MIB, is_disk_short: false };
+    rig.replicas[0].step(rig.now, Input::MemoryReported { from: NodeId(2), report });
+    rig.run_for(10);
+    assert_eq!(rig.replicas[0].memory.binding.keys / MIB, 68, "C-98");
+}
+
 /// Otherwise a follower that passes through a full state while it catches up would make its leader refuse writes.
 #[test]
 fn a_follower_leaves_it_to_the_leader_to_keep_within_its_memory_c98() {
