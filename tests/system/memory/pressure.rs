@@ -58,8 +58,7 @@ struct Run {
     random: SplitMix64,
     groups: Vec<Group>,
     names: u64,
-    /// The largest buffers that each node has reported. The limit that follows from them stays in force while a node is
-    /// down.
+    /// The largest buffers that each node has reported. The limit that follows from them can outlast them.
     buffers: [u64; 3],
 }
 
@@ -320,10 +319,13 @@ impl Drop for Stop<'_> {
 
 /// Counts up in one key without enlarging it, and expects each number with its predecessor from a watch on one node.
 fn beat(mut client: Client, address: &str, is_over: &AtomicBool) {
-    let mut options = WatchOptions::default();
-    (options.from, options.to, options.with_previous) = (BEAT.to_vec(), [BEAT, b"\0"].concat(), true);
-    options.start = Start::After(client.get(BEAT).expect("a read").expect("it was written").revision);
-    let mut watch = Watch::new(vec![address.to_owned()], options);
+    let watch_after = |revision| {
+        let mut options = WatchOptions::default();
+        (options.from, options.to, options.with_previous) = (BEAT.to_vec(), [BEAT, b"\0"].concat(), true);
+        options.start = Start::After(revision);
+        Watch::new(vec![address.to_owned()], options)
+    };
+    let mut watch = watch_after(client.get(BEAT).expect("a read").expect("it was written").revision);
     let term = |client: &mut Client| client.status_of(address).expect("the node answers").term;
     let (mut last_term, mut is_open) = (term(&mut client), false);
     for number in (1u64..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
@@ -333,9 +335,14 @@ fn beat(mut client: Client, address: &str, is_over: &AtomicBool) {
             if old.value == (number - 1).to_be_bytes() && entry.value == number.to_be_bytes());
         // An election closes the watch, and a watch that is not open holds no history.
         let this_term = term(&mut client);
-        is_open &= std::mem::replace(&mut last_term, this_term) == this_term;
+        let has_elected = std::mem::replace(&mut last_term, this_term) != this_term;
+        is_open &= !has_elected;
         assert!(is_whole || !is_open && events.contains(&Event::Reset), "write {number}: {events:?}");
-        is_open = true;
+        is_open = !has_elected;
+        if has_elected {
+            // The watch has moved on to another node, which may be paused, behind or of an older version.
+            watch = watch_after(revision);
+        }
         std::thread::park_timeout(Duration::from_millis(20));
     }
 }
