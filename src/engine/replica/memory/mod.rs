@@ -302,9 +302,9 @@ impl Replica {
         if self.has_local_relief() || sabotage!(EntryWaitsForTrim, false, self.memory.used.history > allowed) {
             crate::mark!("replica: entries wait for memory");
             self.memory.is_apply_delayed = true;
-        } else if pages > self.memory.limit + margin / 2 && self.shed_history(allowed, effects) {
-            self.memory.is_apply_delayed = true;
-        } else if pages > pages_max && self.retry_defragmenting() {
+        } else if (pages > self.memory.limit + margin / 2 && self.shed_history(allowed, effects))
+            || (pages > pages_max && self.retry_defragmenting())
+        {
             self.memory.is_apply_delayed = true;
         } else if pages > pages_max {
             // A partly applied entry may go on to remove every key.
