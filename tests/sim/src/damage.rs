@@ -164,6 +164,9 @@ impl World {
         if let Some(path) = node.disk.take_misdirected() {
             engine::mark!("simulation: page astray");
             let file = path.file_name().expect("it is a file's").to_string_lossy().into_owned();
+            if crate::verbose() {
+                println!("             a write to {file} of node {id} was misdirected");
+            }
             node.damage.harm(&file);
             if is_log(&file) {
                 node.damage.uncovered = Some(node.written());

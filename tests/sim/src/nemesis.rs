@@ -135,6 +135,9 @@ impl Nemesis {
     fn commit(&mut self, fault: Fault, node: u32, world: &mut World) {
         let at = world.queue.now().since(START);
         for deed in self.deeds(fault, node, world) {
+            if crate::verbose() {
+                println!("             fault: {deed:?}");
+            }
             deed.commit(world);
             record(ScheduledFault { at, deed });
         }
