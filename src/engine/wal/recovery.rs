@@ -74,6 +74,12 @@ pub(super) fn open_segments(disk: &Disk, dir: &std::path::Path) -> Result<Segmen
     if let Some(why) = segments.why.take_if(|_| segments.lost.iter().any(|lost| Some(lost) > newest.as_ref())) {
         return Err(why);
     }
+    // A file gets its name after its header is synced. If the disk loses that write, a recycled file keeps the header of
+    // an old segment, and the log would seem to end before it.
+    let last_name = segments.readable.last().map(|last| dir.join(segment::file_name(last.header.sequence)));
+    if let Some(stale) = segments.readable.iter().find(|segment| Some(&segment.path) > last_name.as_ref()) {
+        return Err(stale.damaged(0, format!("it has the header of the older segment {}", stale.header.sequence)));
+    }
     let hole = segments.readable.windows(2).rposition(|pair| pair[1].header.sequence != pair[0].header.sequence + 1);
     if let Some(hole) = hole {
         let (before, following) = (&segments.readable[hole], &segments.readable[hole + 1]);

@@ -439,6 +439,21 @@ fn a_hole_in_the_sequence_is_refused_and_names_do_not_matter_c2() {
     assert!(error.to_string().contains("the log has a hole"), "{error}");
 }
 
+/// The disk has lost the write that gave a recycled file its new header.
+#[test]
+fn a_newest_file_with_the_header_of_an_old_segment_is_damage_c2() {
+    let (mut rig, _) = rig_of_c5();
+    rig.wal = None;
+    let paths = rig.disk.files().into_iter().map(|(path, _)| path);
+    let is_segment = |name: &std::ffi::OsStr| crate::wal::segment::is_segment(name.as_ref());
+    let newest = paths.filter(|path| path.file_name().is_some_and(is_segment)).max().unwrap();
+    let old = rig.disk.contents(&Rig::segment_path(2)).unwrap();
+    rig.disk.overwrite(&newest, 0, &old[..crate::wal::record::RECORDS_AT as usize]);
+    let error = rig.open().unwrap_err();
+    assert_eq!(error.exit_code(), 78);
+    assert!(error.to_string().contains("the header of the older segment 2"), "{error}");
+}
+
 #[test]
 fn missing_log_files_are_refused() {
     let mut rig = Rig::new();
