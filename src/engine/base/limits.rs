@@ -579,6 +579,8 @@ pub const ADMIN_DRAIN_MS: u64 = 1_000;
 pub const READY_BEHIND_ENTRIES_MAX: u64 = 10_000;
 /// Number of skip list searches that are interleaved: enough to hide memory latency, and few enough that their nodes fit in the L1 cache.
 pub const WARM_KEYS: usize = 16;
+/// Number of nodes that a reader keeps from its interleaved searches, for the lookups that follow.
+pub const WARM_KEYS_KEPT: usize = 4 * WARM_KEYS;
 /// Maximum size of the skip list writer's cache of overwritten keys, in bytes. The cache then holds up to 327,680 keys.
 pub const SHORTCUT_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// How long a leader waits to piggyback a new commit index on entries before it sends the index in a separate message, in microseconds.

@@ -437,6 +437,32 @@ fn prefetching_any_number_of_keys_has_no_visible_effect() {
     assert_eq!(empty.get(b"a"), None);
 }
 
+#[test]
+fn lookups_after_warming_see_the_pinned_state_in_any_order_and_despite_later_writes() {
+    let keys: Vec<[u8; 16]> = (0..200).map(key).collect();
+    let orders: [fn(usize) -> usize; 4] = [|step| step, |step| 199 - step, |step| step / 2, |step| step * 3 % 200];
+    for order in orders {
+        let mut store = Store::new();
+        let write = |store: &mut Store, command: Command<'_>| {
+            let index = store.applied().next();
+            store.apply(index, &command);
+            store.publish(index);
+        };
+        keys.iter().step_by(2).for_each(|key| write(&mut store, Command::Update { key, value: key }));
+        let mut reader = store.reader();
+        let pinned = reader.pin();
+        // Some keys are created before the searches, and all change after them.
+        keys.iter().step_by(3).for_each(|key| write(&mut store, Command::Update { key, value: b"later" }));
+        pinned.warm(keys.iter().map(|key| &key[..]));
+        keys.iter().for_each(|key| write(&mut store, Command::Remove { key }));
+        keys.iter().step_by(5).for_each(|key| write(&mut store, Command::Update { key, value: b"again" }));
+        for number in (0..200).map(order) {
+            let key = &keys[number][..];
+            assert_eq!(pinned.get(key).map(|found| found.value), (number % 2 == 0).then_some(key), "{number}");
+        }
+    }
+}
+
 /// The target is at most 80 bytes of overhead per key.
 #[test]
 fn bytes_per_key() {

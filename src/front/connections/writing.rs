@@ -73,8 +73,12 @@ impl Connections {
             return;
         }
         let pinned = self.reader.pin();
-        pinned.warm(due.iter().filter_map(Answer::key));
-        for answer in due.drain(..) {
+        let mut answers = due.drain(..);
+        for position in 0.. {
+            if position % limits::WARM_KEYS_KEPT == 0 {
+                pinned.warm(answers.as_slice().iter().take(limits::WARM_KEYS_KEPT).filter_map(Answer::key));
+            }
+            let Some(answer) = answers.next() else { break };
             let Some(client) = clients.get_mut(answer.connection()) else {
                 service.discard(answer);
                 continue;

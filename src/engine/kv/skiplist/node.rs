@@ -354,6 +354,16 @@ impl<'a> VersionRef<'a> {
         self.version
     }
 
+    /// Prefetches the start of the value. The processor fetches the rest of a long value by itself while it is copied.
+    #[inline]
+    pub(super) fn prefetch_value(self) {
+        self.versioned()
+            .value
+            .chunks(CACHE_LINE)
+            .take(6)
+            .for_each(|line| prefetch(line.as_ptr_range().end.wrapping_sub(1).cast()));
+    }
+
     fn header(self) -> &'a Version {
         // SAFETY: the version lives during 'a and is initialised; only `older` changes in the header, and it is atomic.
         let header = unsafe { self.version.as_ref() };

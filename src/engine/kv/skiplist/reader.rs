@@ -5,7 +5,7 @@ use super::history::{History, LoggedChanges};
 use super::list::{descend, List};
 use super::node::{NodeRef, VersionRef, Wanted};
 use super::shared::Shared;
-use super::warm::{Lanes, LANES};
+use super::warm::{Lanes, Warmed, LANES};
 use crate::kv::sync::{fence, Arc, Ordering};
 use crate::kv::view::snapshot_slot;
 use crate::kv::{Found, Hold, Item, Stamps, Users, Versioned};
@@ -54,7 +54,8 @@ impl Reader {
         // SAFETY: the pin has begun, and lasts as long as the reader is borrowed.
         let head = unsafe { list.head() };
         // SAFETY: a version is unlinked only once a newer one is visible to all pins.
-        Pinned { reader: self, state: unsafe { State::new(list, head, revision) } }
+        let state = unsafe { State::new(list, head, revision) };
+        Pinned { reader: self, state, warmed: Warmed::new() }
     }
 
     /// Asks the store to keep compacted changes, until the next call (C-97). [`History::held_from`] reads what it has
@@ -146,8 +147,13 @@ impl<'a> State<'a> {
 
     #[inline]
     fn version(self, key: &[u8]) -> Option<VersionRef<'a>> {
+        self.version_of(self.node(key)?)
+    }
+
+    #[inline]
+    fn version_of(self, node: NodeRef<'a>) -> Option<VersionRef<'a>> {
         // SAFETY: see `intact`.
-        unsafe { self.node(key)?.at(self.revision, self.intact) }
+        unsafe { node.at(self.revision, self.intact) }
     }
 
     pub(super) fn range(self, from: &[u8], to: Option<&'a [u8]>) -> Range<'a> {
@@ -160,6 +166,8 @@ impl<'a> State<'a> {
 pub struct Pinned<'a> {
     reader: &'a Reader,
     state: State<'a>,
+    /// Holds only nodes that were reached from the head of `state`.
+    warmed: Warmed,
 }
 
 impl Pinned<'_> {
@@ -179,21 +187,41 @@ impl Pinned<'_> {
     }
 
     pub fn get(&self, key: &[u8]) -> Option<Versioned<'_>> {
-        self.state.get(key)
+        self.version(key).map(VersionRef::versioned)
     }
 
     /// Returns the value of `key` and its expiry.
     pub fn found(&self, key: &[u8]) -> Option<Found<'_>> {
-        self.state.version(key).map(VersionRef::found)
+        self.version(key).map(VersionRef::found)
     }
 
-    /// Prefetches the search paths of these keys by interleaving the searches. Call this before a batch of [`Pinned::get`] calls.
+    #[inline]
+    fn version(&self, key: &[u8]) -> Option<VersionRef<'_>> {
+        let Some(node) = self.next_warmed().filter(|node| node.is(&Wanted::new(key))) else {
+            return self.state.version(key);
+        };
+        self.warmed.remove_first();
+        self.next_warmed().and_then(NodeRef::newest).into_iter().for_each(VersionRef::prefetch_value);
+        self.state.version_of(node)
+    }
+
+    #[inline]
+    fn next_warmed(&self) -> Option<NodeRef<'_>> {
+        // SAFETY: the node was reached during this pin, so it lives as long as the pin.
+        self.warmed.first().map(|node| unsafe { NodeRef::new(node) })
+    }
+
+    /// Searches for these keys in an interleaved way. Lookups that follow in the same order need no search of their own
+    /// for the first [`WARM_KEYS_KEPT`](crate::limits::WARM_KEYS_KEPT) keys. Any others find their paths in the cache.
     pub fn warm<'k>(&self, mut keys: impl Iterator<Item = &'k [u8]>) {
         let State { list, head, .. } = self.state;
+        self.warmed.clear();
         loop {
             let mut lanes = Lanes::new(head, list.levels(), &mut keys, |_, _| {});
+            // A single search gains nothing from interleaving.
             if lanes.len() > 1 {
-                lanes.walk(|_, _, _| {}); // a single search gains nothing from interleaving
+                lanes.walk(|_, _, _| {});
+                lanes.found().for_each(|node| self.warmed.push(node));
             }
             if lanes.len() < LANES {
                 return;

@@ -5,8 +5,10 @@
 //! other searches are being prefetched.
 
 use std::array;
+use std::cell::Cell;
+use std::ptr::NonNull;
 
-use super::node::{NodeRef, Wanted};
+use super::node::{Node, NodeRef, Wanted};
 use crate::limits;
 
 /// Number of searches that are interleaved.
@@ -58,6 +60,11 @@ impl<'a, 'k> Lanes<'a, 'k> {
         &self.wanted[lane]
     }
 
+    /// Returns the nodes that have the lanes' keys, in the order of the lanes. Call this after [`Lanes::walk`].
+    pub(super) fn found(&self) -> impl Iterator<Item = NodeRef<'a>> + '_ {
+        (0..self.len).filter_map(|lane| self.next[lane].filter(|node| node.is(&self.wanted[lane])))
+    }
+
     /// Runs all searches to completion. Calls `passed` with the lane, the level and the last node before the lane's key on that level.
     #[inline]
     pub(super) fn walk(&mut self, mut passed: impl FnMut(usize, usize, NodeRef<'a>)) {
@@ -107,5 +114,40 @@ impl<'a, 'k> Lanes<'a, 'k> {
         let level = self.level[lane];
         self.next[lane] = self.node[lane].next(level);
         self.next[lane].into_iter().for_each(|next| next.prefetch_for(level, &self.wanted[lane]));
+    }
+}
+
+/// A queue of the nodes that a reader's interleaved searches have found, so that their keys are not searched again.
+pub(super) struct Warmed {
+    nodes: [Cell<Option<NonNull<Node>>>; limits::WARM_KEYS_KEPT],
+    first: Cell<usize>,
+    end: Cell<usize>,
+}
+
+impl Warmed {
+    pub(super) fn new() -> Self {
+        Self { nodes: [const { Cell::new(None) }; limits::WARM_KEYS_KEPT], first: Cell::new(0), end: Cell::new(0) }
+    }
+
+    pub(super) fn clear(&self) {
+        self.first.set(0);
+        self.end.set(0);
+    }
+
+    /// Does nothing if the queue is full.
+    pub(super) fn push(&self, node: NodeRef<'_>) {
+        let Some(slot) = self.nodes.get(self.end.get()) else { return };
+        slot.set(Some(node.pointer()));
+        self.end.set(self.end.get() + 1);
+    }
+
+    #[inline]
+    pub(super) fn first(&self) -> Option<NonNull<Node>> {
+        self.nodes[..self.end.get()].get(self.first.get())?.get()
+    }
+
+    #[inline]
+    pub(super) fn remove_first(&self) {
+        self.first.set(self.first.get() + 1);
     }
 }
