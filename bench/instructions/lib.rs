@@ -17,7 +17,7 @@ use engine::random::SplitMix64;
 use engine::wal::{Options, Wal};
 use front::resp::{Bounds, Parsed, Parser};
 use protocol::command::Command;
-use protocol::format::{ClusterIdentity, Member};
+use protocol::format::{ClusterIdentity, Hello, Member};
 use protocol::reply::{Effect, Reason, Reply, ReplyBody, ReplyHeader, Status};
 use protocol::request::{Request, RequestHeader};
 use protocol::users::{Rights, UserAction, UserChange};
@@ -48,7 +48,7 @@ pub struct Case {
     pub times: [u64; 2],
 }
 
-pub const CASES: [Case; 20] = [
+pub const CASES: [Case; 21] = [
     Case { name: "decode-request", ready: decode_request, times: [1_000, 3_000] },
     Case { name: "encode-reply", ready: encode_reply, times: [1_000, 5_000] },
     Case { name: "entry-header", ready: entry_header, times: [1_000, 5_000] },
@@ -63,6 +63,7 @@ pub const CASES: [Case; 20] = [
     Case { name: "wal-append", ready: wal_append, times: [1_600, 3_200] },
     Case { name: "wal-group-of-1", ready: wal_group_of_1, times: [200, 1_000] },
     Case { name: "recover-entry", ready: recover_entry, times: [2_000, 6_000] },
+    Case { name: "native-get", ready: native_get, times: [1_600, 4_800] },
     Case { name: "resp-parse", ready: resp_parse, times: [1_000, 5_000] },
     Case { name: "redis-get", ready: || redis(&[b"GET", &key(7)]), times: [1_600, 4_800] },
     Case { name: "redis-set", ready: || redis(&[b"SET", &key(7), &VALUE]), times: [1_600, 4_800] },
@@ -150,6 +151,27 @@ fn redis_series() -> Run {
     let mut rig = rig::Rig::new();
     let packet: Vec<u8> = (0..BATCH).flat_map(|number| resp::encode(&[b"SET", &key(number), &VALUE])).collect();
     Box::new(move |times| (0..times / BATCH).for_each(|_| _ = black_box(rig.send(0, &packet))))
+}
+
+// --- the native protocol ---
+
+/// Handles a get from packet to reply, with sixteen different keys per packet.
+fn native_get() -> Run {
+    let mut rig = rig::Rig::native();
+    write_all(&mut rig.store, KEYS, |number| number);
+    let mut packet = Vec::new();
+    Hello::client().encode(&mut packet);
+    rig.send(0, &packet);
+    packet.clear();
+    for number in 0..BATCH {
+        let header = RequestHeader { request: RequestId(number + 1), ..RequestHeader::default() };
+        Request::Get { key: &key(mixed(number) % KEYS) }.encode(&header, &mut packet);
+    }
+    Box::new(move |times| {
+        for _ in 0..times / BATCH {
+            assert!(rig.send(0, &packet).len() > BATCH as usize * VALUE.len());
+        }
+    })
 }
 
 // --- etcd ---

@@ -69,6 +69,10 @@ impl Rig {
         rig
     }
 
+    pub fn native() -> Rig {
+        Rig::with(Protocol::Native, CREDITS)
+    }
+
     fn with(protocol: Protocol, credits: u32) -> Rig {
         let (store, mut host, pool) = (Store::new(), MemoryHost::default(), Pool::new(1 << 24));
         let settings = Settings { wall_clock: || WALL_CLOCK_MS, ..unlimited(credits) };
