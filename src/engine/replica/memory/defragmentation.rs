@@ -174,6 +174,7 @@ impl Replica {
         if reducible >= SPAN_BYTES as u64 && self.store.begin_defragmenting(reducible, moved_max) {
             self.memory.counts.defragmentations += 1;
             (self.memory.defragmentation.cycle, self.memory.defragmentation.due) = (Some(cycle), now);
+            self.take_stock(now);
         } else {
             // No span is sparse, whatever has been written meanwhile.
             if self.store.mapped() >= mapped {

@@ -65,7 +65,7 @@ pub(super) struct Memory {
     pub(super) used: StoreMemory,
     buffers: u64,
     other_states: u64,
-    /// The store may take this much.
+    /// Entries may let the store grow to this size.
     limit: u64,
     /// The store cannot take more than this.
     hard_limit: u64,
@@ -143,7 +143,7 @@ impl Memory {
     }
 
     fn is_short(&self) -> bool {
-        self.used.pages() + self.used.reserve + self.defragmentation.set_aside() > self.limit
+        self.used.pages() + self.used.reserve > self.limit
     }
 
     /// The unused space that is not worth defragmenting.
@@ -219,7 +219,8 @@ impl Replica {
         }
         let available = total.saturating_sub(memory.buffers);
         memory.hard_limit = available.saturating_sub(memory.other_states + margin / 4);
-        memory.limit = available.saturating_sub(memory.other_states + margin).min(store);
+        let set_aside = memory.defragmentation.set_aside();
+        memory.limit = available.saturating_sub(memory.other_states + margin + set_aside).min(store);
         let can_move = self.has_space_for_moves();
         let is_leader = self.raft().is_some_and(Raft::is_leader);
         let leader_commit = self.raft().and_then(Raft::leader_commit);
@@ -290,7 +291,7 @@ impl Replica {
             false => store.max(self.memory.hard_limit),
         };
         self.memory.is_apply_delayed = false;
-        if pages + self.memory.defragmentation.set_aside() <= self.memory.limit + margin / 4 {
+        if pages <= self.memory.limit + margin / 4 {
             return;
         }
         if sabotage!(ReadersHoldEverything, !self.has_local_relief(), false) {

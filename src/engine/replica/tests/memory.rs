@@ -287,6 +287,25 @@ fn scattered_removals_cause_no_refusal_and_their_space_is_returned_c96() {
     assert!(rig.replicas[0].store.memory().unused <= 8 * MIB, "C-94, C-96: {:?}", rig.replicas[0].store.memory());
 }
 
+#[test]
+#[cfg_attr(any(miri, feature = "global-memory"), ignore = "needs many spans")]
+fn a_cycle_delays_no_write_while_memory_is_free_beyond_the_stores_limit_c96() {
+    let mut rig = cluster_after(&[48 * MIB], |rig| rig.replicas[0].settings.budgets.memory = 128 * MIB);
+    rig.execute(&Command::History(HistoryAction::Off));
+    let name = |number: u32| if number.is_multiple_of(2) { number } else { 10_000 + number };
+    (0..2_300).for_each(|number| assert!(is_done(rig.put(name(number), 15_000))));
+    assert!(is_done(rig.remove_range(10_000, u32::MAX)));
+    let mut has_overlapped = false;
+    for _ in 0..6_000 {
+        let (store, used) = (&rig.replicas[0].store, rig.replicas[0].store.memory());
+        has_overlapped |= store.is_defragmenting() && 2 * used.pages() - used.unused > 48 * MIB;
+        rig.send(1, &Command::Update { key: &key(1), value: b"" });
+        rig.pass(MILLISECOND);
+        assert!(rig.results().pop().is_some_and(|(_, result)| is_done(result)), "C-96: a write waits");
+    }
+    assert!(has_overlapped, "the store and a copy of its keys never exceeded the limit during a cycle");
+}
+
 /// Every sparse span has an old version that the snapshot needs, so none can be emptied before the snapshot is
 /// finished.
 #[test]
