@@ -331,7 +331,7 @@ impl FrontEnd {
             call.compacted.get_or_insert(compacted);
             let logins = (&mut client.recognised, &mut client.last_login);
             if let Err(halt) = run_call(call, &mut context, &mut line, logins, &mut turn.gate, &self.counts) {
-                call.note_halt(&halt, &line, context.service.now());
+                call.note_halt(&halt, &line, &context);
                 if !matches!(halt, Halt::Wait)
                     && wake(call, &mut client.calls.ready)
                     && !matches!(halted, Some(Halt::Yield))

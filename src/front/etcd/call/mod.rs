@@ -54,6 +54,8 @@ pub struct Call {
     pub login: Option<Identity>,
     /// The compaction revision when the call first ran. Its reply reads no earlier revision.
     pub compacted: Option<Index>,
+    /// The store's revision when the call began to wait for its client or its connection.
+    waits_from: Option<Index>,
     reply: Reply,
     /// The protobuf of a reply that is being collected for its conversion to JSON.
     collected: Option<Vec<u8>>,
@@ -100,6 +102,7 @@ impl Call {
         (self.failure, self.login, self.collected, self.stalled_since, self.counted) = Default::default();
         (self.is_answered, self.has_head, self.is_mid_message, self.is_ready, self.is_held) = Default::default();
         self.compacted = None;
+        self.waits_from = None;
         (self.timer, self.ending, self.is_reported, self.reply_bytes, self.pass) = Default::default();
     }
 
@@ -150,7 +153,7 @@ impl Call {
             _ => self.reply.oldest_revision(),
         };
         // The call may read much later revisions than the compaction revision at its start.
-        let is_overtaken = reads_at.is_some_and(|revision| revision < floor);
+        let is_overtaken = reads_at.or(self.waits_from).is_some_and(|revision| revision < floor);
         self.compacted.filter(|_| !is_overtaken).map(|compacted| compacted.max(floor))
     }
 

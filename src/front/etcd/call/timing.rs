@@ -5,6 +5,7 @@
 use engine::service::{Connection, Described, Identity, Service};
 use engine::slow::{Ending, Phase, Timer};
 use engine::time::Time;
+use protocol::Index;
 
 use super::context::{Context, Halt, Operation};
 use super::pool::Pool;
@@ -103,14 +104,20 @@ impl Call {
 
     /// Notes what a call that has halted waits for.
     #[inline]
-    pub fn note_halt(&mut self, halt: &Halt, line: &Line<'_>, now: Time) {
+    pub fn note_halt(&mut self, halt: &Halt, line: &Line<'_>, context: &Context<'_>) {
         let phase = match halt {
             Halt::Yield => Phase::Scan,
             _ if matches!(self.work.operation, Operation::Started) => Phase::Cluster,
             _ if self.has_output() || line.out.len() >= line.out_max => Phase::Send,
             _ => Phase::Queue,
         };
+        self.enter(phase, context.service.now(), context.pinned.applied());
+    }
+
+    #[inline]
+    fn enter(&mut self, phase: Phase, now: Time, revision: Index) {
         self.timer.enter(phase, now);
+        self.waits_from = matches!(phase, Phase::Queue | Phase::Send).then(|| self.waits_from.unwrap_or(revision));
     }
 
     /// Reports a call that is slow, unless it is of a kind that may take any time.
@@ -135,6 +142,25 @@ impl Call {
         if !is_repeated && service.is_unfinished_slow(self.timer.arrived(), ending) {
             self.is_reported = true;
             self.report_slow(service, connection, ending);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_call_that_waits_for_its_client_is_overtaken_like_any_reader_c97() {
+        let needed =
+            |call: &Call| [0, 20, 21].map(|floor| call.history_needed_after(Index(floor)).map(|index| index.0));
+        for phase in [Phase::Queue, Phase::Send] {
+            let mut call = Call { compacted: Some(Index(5)), ..Call::default() };
+            call.enter(phase, Time(0), Index(20));
+            call.enter(phase, Time(1), Index(30));
+            assert_eq!(needed(&call), [Some(5), Some(20), None], "{phase:?}");
+            call.enter(Phase::Cluster, Time(2), Index(40));
+            assert_eq!(needed(&call), [Some(5), Some(20), Some(21)], "a write's reply may need its change");
         }
     }
 }
