@@ -10,7 +10,7 @@ use notation::{full_time, rfc_3339};
 use ring::digest::{Context, SHA256};
 use serde_json::{json, Value};
 
-use crate::restore::etcd::{self, EtcdSummary, ReadArgs};
+use crate::restore::etcd::{self, ReadArgs};
 use crate::restore::{RestoreError, Source};
 
 /// Prints a snapshot file's metadata or the reason why the file is unusable. Returns the exit code, which is 9 for a damaged file.
@@ -21,12 +21,19 @@ pub fn run(file: &Path, reads_all: bool, args: ReadArgs, as_json: bool) -> u8 {
             Ok(stream) => (Ok(Source::Stream(stream)), Ok(None)),
             Err(error) => return refuse(error.code(), &error.to_string(), &error.hint(), as_json),
         },
-        source => (source, etcd::read(&Disk::real(), file, args)),
+        source => (source, etcd::summarise(&Disk::real(), file, args)),
     };
-    match of_etcd.map(|snapshot| snapshot.as_ref().map(|snapshot| EtcdSummary::of(snapshot, args))) {
+    match of_etcd {
         Ok(None) => {}
-        Ok(Some(summary)) if as_json => return print(&json!({ "ok": true, "etcd": summary.json() }).to_string()),
-        Ok(Some(summary)) => return print(&summary.to_string()),
+        Ok(Some((summary, [first, last]))) if as_json => {
+            let history =
+                json!({ "first_revision": first.0, "last_revision": last.0, "first_time": null, "last_time": null });
+            return print(&json!({ "ok": true, "etcd": summary.json(), "history": history }).to_string());
+        }
+        Ok(Some((summary, [first, last]))) if !reads_all => {
+            return print(&format!("{summary}\nhistory: revisions {first} to {last}"))
+        }
+        Ok(Some((summary, _))) => return print(&summary.to_string()),
         Err(error) => return refuse(error.code(), &error.to_string(), &error.hint(), as_json),
     }
     let report = source.and_then(|source| match source {

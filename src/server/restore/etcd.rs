@@ -75,6 +75,13 @@ pub fn read(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<ForeignSt
     read_at(disk, path, args, None).map(|read| read.map(|(state, _)| state))
 }
 
+/// Like [`read`], but returns a summary, and the revisions at which the file can be read.
+pub fn summarise(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<(EtcdSummary, [Index; 2])>, RestoreError> {
+    let Some(file) = open(disk, path) else { return Ok(None) };
+    let (state, first) = read_file(&file, path, args, Index(u64::MAX))?;
+    Ok(Some((EtcdSummary::of(&state, args), [first, state.revision])))
+}
+
 /// Like [`read`], but the keys are those at a point of the file's history, whose revision is returned too (C-156). The
 /// state keeps the file's last revision, its leases and its users.
 pub(super) fn read_at(
