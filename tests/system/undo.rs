@@ -108,6 +108,24 @@ impl Scene {
         items.map(|item| (text(&item.key), text(&item.entry.value))).collect()
     }
 
+    /// Lets the default user write only the keys with this prefix, so that an undo stops at the first other key.
+    fn confine(&mut self, prefix: &str) -> Client {
+        self.run("user add root --no-password", 0);
+        let mut admin = connect(format!("unix:{}", self.cluster.data(0).display()));
+        admin.grant("root", Rights::ADMIN, b"").expect("granted");
+        admin.revoke("default", Rights::WRITE, b"").expect("revoked");
+        admin.grant("default", Rights::WRITE, prefix.as_bytes()).expect("granted");
+        admin
+    }
+
+    /// Runs an undo that must stop after it has saved its plan.
+    #[track_caller]
+    fn interrupt(&self, line: &str) -> String {
+        let said = text(&self.command(line).output().expect("it runs").stderr);
+        assert!(said.contains("the same command again") && self.plans().len() == 1, "{said}");
+        said
+    }
+
     /// Formats a small state.
     fn listing(&mut self) -> String {
         self.state().iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ")
@@ -165,6 +183,10 @@ fn a_prefix_becomes_what_it_was_at_a_time_in_one_revision_c153() {
     let said = scene.run(&format!("undo --prefix app/ --to {good} --yes"), 0);
     assert!(said.contains("would restore 1, revert 1, remove 1, in one revision"), "{said}");
     assert_eq!(scene.listing(), "app/changed=good app/removed=good other=kept");
+    let said = wait_for(LONG, "a second without a revision", || {
+        Some(scene.command("undo now --dry-run").output().expect("it runs")).filter(|output| !output.status.success())
+    });
+    assert!(text(&said.stderr).contains("no revision was made at that time"), "{said:?}");
 }
 
 #[test]
@@ -245,15 +267,11 @@ fn an_undo_that_has_stopped_continues_from_its_private_plan_without_the_history_
     let mut expected = scene.state();
     let removal = scene.remove_app();
     // The user may write the keys of the first transaction, but not those of the second.
-    scene.run("user add root --no-password", 0);
-    let mut admin = connect(format!("unix:{}", scene.cluster.data(0).display()));
-    admin.grant("root", Rights::ADMIN, b"").expect("granted");
-    admin.revoke("default", Rights::WRITE, b"").expect("revoked");
-    admin.grant("default", Rights::WRITE, b"app/a").expect("granted");
+    let mut admin = scene.confine("app/a");
 
     let undo = format!("undo {removal} --yes");
-    let said = text(&scene.command(&undo).output().expect("it runs").stderr);
-    assert!(said.contains("stopped after 4096 of 4106 keys") && said.contains("the same command again"), "{said}");
+    let said = scene.interrupt(&undo);
+    assert!(said.contains("stopped after 4096 of 4106 keys"), "{said}");
     let [plan] = &scene.plans()[..] else { panic!("there is one plan") };
     assert_eq!(plan.metadata().expect("a file").permissions().mode() & 0o777, 0o600);
 
@@ -269,6 +287,58 @@ fn an_undo_that_has_stopped_continues_from_its_private_plan_without_the_history_
     assert!(said.contains("does not reach back to the plan"), "{said}");
     assert!(said.contains("continuing the plan") && said.contains("wrote 4105 keys"), "{said}");
     assert!(scene.state() == expected && scene.plans().is_empty());
+}
+
+#[test]
+fn a_continued_undo_lists_its_rest_and_reports_the_revisions_of_all_runs_c154() {
+    let mut scene = Scene::new("undo-all-runs");
+    // Objects get a revision each, in the order of creation, and removals come last. A round has 256 of them.
+    scene.write_all(&keys("app/a", 300), "k8s\0", Ttl::Forever);
+    let good = scene.write("other", "kept");
+    let wanted = scene.state();
+    scene.remove_app();
+    scene.write_all(&[keys("app/added", 5), keys("app/b", 5)].concat(), "v", Ttl::Forever);
+    let spoilt = scene.state();
+    let mut admin = scene.confine("app/a");
+    let undo = format!("undo --prefix app/ --to {good} --yes");
+    scene.interrupt(&undo);
+    admin.grant("default", Rights::WRITE, b"app/b").expect("granted");
+
+    let said = scene.run(&format!("{undo} --dry-run"), 0);
+    assert!(said.contains("at least 256 are done") && said.contains("remove   app/b00004"), "{said}");
+    assert_eq!(said.matches("restore  app/").count(), 44, "{said}");
+    let done = scene.objects(&undo).into_iter().find(|object| object["did"] == "undone").expect("a result");
+    assert_eq!((scene.state(), &done["written"]), (wanted, &json!(310)));
+    let revisions = done["revisions"].as_array().expect("a list").iter().filter_map(Value::as_str);
+    scene.run(&format!("undo --yes {}", revisions.collect::<Vec<_>>().join(" ")), 0);
+    assert_eq!(scene.state(), spoilt);
+}
+
+#[test]
+fn a_plan_is_not_continued_for_another_backup_or_another_deletion_c154() {
+    let mut scene = Scene::new("undo-other-source");
+    let namespace = "/registry/namespaces/shop";
+    for key in [namespace, "/registry/pods/shop/web"] {
+        scene.write(key, "k8s\0Active");
+    }
+    scene.run("snapshot save b.snap", 0);
+    scene.run("remove --prefix /registry/", 0);
+    scene.run("snapshot save empty.snap", 0);
+    scene.confine(namespace);
+
+    let undo = "undo --namespace shop --yes";
+    scene.interrupt(undo);
+    scene.client.remove(namespace.as_bytes()).expect("it had returned");
+    assert!(scene.run(undo, 4).contains("`shop` was deleted again since the unfinished undo"));
+    std::fs::remove_file(&scene.plans()[0]).expect("removed");
+
+    let undo = "undo --namespace shop --from b.snap --yes";
+    scene.interrupt(undo);
+    std::fs::rename(scene.cluster.dir.join("empty.snap"), scene.cluster.dir.join("b.snap")).expect("replaced");
+    assert!(scene.run(undo, 4).contains("b.snap has changed since the unfinished undo"));
+    std::fs::remove_file(&scene.plans()[0]).expect("removed");
+    assert!(scene.run(undo, 3).contains("b.snap has none of those keys"));
+    assert_eq!(scene.state().into_keys().collect::<Vec<_>>(), [namespace]);
 }
 
 #[test]
@@ -346,6 +416,7 @@ fn a_snapshot_of_etcd_serves_at_any_revision_that_it_has_c156() {
     let mut scene = Scene::new("undo-etcd");
     let file = scene.cluster.dir.join("etcd.db");
     std::fs::write(&file, include_bytes!("etcd/etcd-3.4.db")).expect("a file");
+    assert!(scene.run("snapshot inspect etcd.db", 0).contains("history: revisions 30 to 64"));
     scene.run("undo --prefix key/ --from etcd.db --to 40 --yes", 0);
     let expected = (1..40).map(|number| (format!("key/{number}"), format!("{number:0100}")));
     assert_eq!(scene.state(), expected.collect());
@@ -362,9 +433,11 @@ fn a_snapshot_of_etcd_serves_at_any_revision_that_it_has_c156() {
 fn a_namespace_returns_alone_with_a_revision_for_each_object_c155() {
     let mut scene = Scene::new("undo-namespace");
     let objects = ["/registry/namespaces/shop", "/registry/services/specs/shop/web", "/registry/pods/shop/web"];
+    let before = scene.write("other", "1");
     for key in objects {
         scene.write(key, "k8s\0Active");
     }
+    assert!(scene.run(&format!("undo --namespace shop --to {before} --yes"), 3).contains("there was no namespace"));
     scene.write(objects[0], "k8s\0\x0a\x0bTerminating");
     for key in objects.iter().rev() {
         scene.client.remove(key.as_bytes()).expect("removed");

@@ -36,7 +36,11 @@ pub(crate) fn resolve_some(
 pub(crate) fn resolve_before(client: &mut Client, point: &Point) -> Result<Index, Report> {
     match point {
         Point::Revision(revision) => Ok(Index(revision.0.saturating_sub(1))),
-        Point::Time { seconds, .. } => look_up(client, seconds.saturating_sub(1)).map(|dated| dated.revision),
+        Point::Time { seconds, .. } => {
+            // An error should name the time that was typed, if that one has an error too.
+            look_up(client, *seconds)?;
+            look_up(client, seconds.saturating_sub(1)).map(|dated| dated.revision)
+        }
     }
 }
 

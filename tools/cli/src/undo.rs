@@ -24,7 +24,7 @@ use crate::args::{Globals, Output};
 use crate::report::Report;
 use crate::{exit, output, scan, text};
 pub use backup::{BackupError, BackupKeys, OpenBackup};
-use plan::{Place, SavedPlan, Spool};
+use plan::{FileStamp, Place, SavedPlan, Spool, Tally};
 use view::View;
 
 #[derive(Args, Clone, Debug)]
@@ -136,9 +136,10 @@ pub(crate) fn run(
     let place = Place::of(arguments.plan.as_deref(), identity);
     let mut view = View::new(globals, arguments.dry_run);
     let plan = match SavedPlan::open(&place)? {
-        Some(plan) => {
+        Some(mut plan) => {
+            check_same_source(client, arguments, &selection, &plan)?;
             let is_covered = history.is_on && history.compacted.0 <= plan.tally.revision + 1;
-            view.resumed(&plan, is_covered)?;
+            view.resumed(&mut plan, is_covered)?;
             if arguments.dry_run {
                 return view.dry_run(&plan.tally);
             }
@@ -146,10 +147,11 @@ pub(crate) fn run(
             plan
         }
         None => {
+            let backup = arguments.from.as_deref().and_then(FileStamp::of);
             let mut spool = if arguments.dry_run { Spool::without_file() } else { Spool::beside(&place)? };
             let mut planner = planner::Planner::new(globals, arguments, &selection, &mut spool, &mut view);
             planner.run(client, &history, open_backup, &place)?;
-            let tally = spool.tally(history.revision, selection.namespace.is_some());
+            let tally = Tally { backup, ..spool.tally(history.revision, selection.namespace.is_some()) };
             view.planned(&tally)?;
             if arguments.dry_run {
                 return view.dry_run(&tally);
@@ -164,6 +166,32 @@ pub(crate) fn run(
     let applied = apply::run(client, globals, plan, &mut view)?;
     place.remove()?;
     view.done(&tally, &applied)
+}
+
+/// Refuses to continue a plan if the same words now name another backup or another deletion. A plan has its values, so
+/// it does not matter if either is gone.
+fn check_same_source(
+    client: &mut Client,
+    arguments: &UndoArgs,
+    selection: &Selection,
+    plan: &SavedPlan,
+) -> Result<(), Report> {
+    let change = match (&arguments.from, &selection.namespace) {
+        (Some(file), _) => FileStamp::of(file)
+            .filter(|stamp| Some(*stamp) != plan.tally.backup)
+            .map(|_| format!("{} has changed", file.display())),
+        (None, Some(name)) if arguments.to.is_none() && arguments.revisions.is_empty() => {
+            let deletion = kubernetes::last_deletion(client, selection, name).ok();
+            deletion
+                .filter(|deletion| deletion.first.0 > plan.tally.revision)
+                .map(|_| format!("`{name}` was deleted again"))
+        }
+        _ => None,
+    };
+    let Some(change) = change else { return Ok(()) };
+    let what = format!("{change} since the unfinished undo of {}", notation::full_time(plan.tally.time));
+    let hint = format!("remove {} and repeat the command to plan anew", plan.path().display());
+    Err(Report::new("PLAN_OUTDATED", exit::CONFLICT, what, &hint))
 }
 
 fn confirm(globals: &Globals, arguments: &UndoArgs) -> Result<(), Report> {

@@ -68,7 +68,7 @@ pub(super) fn run(client: &mut Client, globals: &Globals, arguments: &LogArgs) -
     if has_more && fits_screen {
         output::note(globals, "there are earlier revisions; --since or --limit shows them");
     } else if count == 0 && !has_more {
-        output::note(globals, "the history has no such revision");
+        output::note(globals, "no change in the history matches; `raftkv history status` shows how far it reaches");
     }
     Ok(ExitCode::from(exit::DONE))
 }

@@ -4,6 +4,7 @@
 //! and it is sent again without those that have changed. The same step finds the writes that an interrupted run has
 //! made without recording them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use client::{
@@ -42,9 +43,9 @@ pub(super) struct Packing {
 pub(super) struct Applied {
     pub(super) written: u64,
     pub(super) not_written: u64,
-    /// The keys that others have changed meanwhile, in this run.
+    /// The keys that others have changed meanwhile, or that exceed a limit.
     pub(super) conflicts: u64,
-    /// The revisions of this run, in ascending order.
+    /// The revisions of the writes, in ascending order.
     pub(super) revisions: Vec<Index>,
 }
 
@@ -56,8 +57,8 @@ struct Run<'a, 'g> {
     view: &'a mut View<'g>,
     plan: SavedPlan,
     timeout: Duration,
-    revisions: Vec<Index>,
-    conflicts: u64,
+    /// The revisions of the current round.
+    revisions: BTreeSet<Index>,
 }
 
 impl Packing {
@@ -82,9 +83,9 @@ pub(super) fn run(
     view: &mut View<'_>,
 ) -> Result<Applied, Report> {
     let timeout = globals.timeout.unwrap_or(REQUEST_TIMEOUT);
-    let mut run = Run { client, view, plan, timeout, revisions: Vec::new(), conflicts: 0 };
+    let mut run = Run { client, view, plan, timeout, revisions: BTreeSet::new() };
     let result = run.all_rounds();
-    let Run { plan, mut revisions, conflicts, view, .. } = run;
+    let Run { plan, view, .. } = run;
     view.clear_progress();
     if let Err(report) = result {
         let (written, writes) = (plan.done.written, plan.tally.writes());
@@ -94,8 +95,10 @@ pub(super) fn run(
         let effect = if written > 0 && report.effect == Effect::None { Effect::Applied } else { report.effect };
         return Err(Report { what, hint, effect, ..report });
     }
+    let SavedPlan { done, mut revisions, .. } = plan;
     revisions.sort_unstable();
-    Ok(Applied { written: plan.done.written, not_written: plan.done.not_written, conflicts, revisions })
+    revisions.dedup();
+    Ok(Applied { written: done.written, not_written: done.not_written, conflicts: done.conflicts, revisions })
 }
 
 impl Run<'_, '_> {
@@ -106,15 +109,16 @@ impl Run<'_, '_> {
             if batches.is_empty() {
                 return self.plan.check_complete();
             }
-            if std::mem::take(&mut self.plan.is_resumed) {
+            if self.plan.is_resumed {
                 // A key that exists must leave first: if it is removed later, its write's condition holds again.
                 let check = |batch| self.without_changed(batch).and_then(|rest| self.without_removed_again(rest));
                 batches = batches.into_iter().map(check).collect::<Result<_, _>>()?;
+                self.plan.is_resumed = false;
             }
             while !batches.is_empty() {
                 batches = self.send(batches)?;
             }
-            self.plan.mark_done()?;
+            self.plan.mark_done(&Vec::from_iter(std::mem::take(&mut self.revisions)))?;
             self.view.wrote(self.plan.done.written + self.plan.done.not_written, self.plan.tally.writes());
         }
     }
@@ -158,7 +162,7 @@ impl Run<'_, '_> {
         for (batch, result) in sent.into_iter().zip(results) {
             if let Ok(Some(revision)) = result {
                 self.plan.done.written += batch.len() as u64;
-                self.revisions.push(revision);
+                self.revisions.insert(revision);
             } else {
                 refused.push((batch, result.err()));
             }
@@ -211,6 +215,9 @@ impl Run<'_, '_> {
                     rest.push(write.clone());
                 } else if is_as_wanted {
                     self.plan.done.written += 1;
+                    if self.plan.is_resumed {
+                        self.note_earlier_write(write, revision)?;
+                    }
                 } else {
                     self.skip(write, Skip::ChangedMeanwhile)?;
                 }
@@ -219,18 +226,33 @@ impl Run<'_, '_> {
         Ok(rest)
     }
 
+    /// Notes the revision of a write that the interrupted run has made. `revision` is that of the key, if it exists.
+    fn note_earlier_write(&mut self, write: &Write, revision: Index) -> Result<(), Report> {
+        let revision = if write.value.is_some() { Some(revision) } else { self.removal_of(&write.key)? };
+        self.revisions.extend(revision);
+        Ok(())
+    }
+
+    /// Returns the revision at which a missing key was removed, if the history has it and it is later than the plan.
+    fn removal_of(&mut self, key: &[u8]) -> Result<Option<Index>, Report> {
+        match self.client.versions(key).next() {
+            Some(Ok(client::Version::Removed { revision, .. })) if revision.0 > self.plan.tally.revision => {
+                Ok(Some(revision))
+            }
+            Some(Err(error)) if error.reason != Reason::HistoryOff => Err(Report::of(&error, "undo")),
+            _ => Ok(None),
+        }
+    }
+
     /// Drops the writes of keys that have been removed since the plan was made. Such a key may be one that the
     /// interrupted run has brought back, and its condition would hold again. Only the history can tell.
     fn without_removed_again(&mut self, batch: Batch) -> Result<Batch, Report> {
         let mut rest = Vec::new();
         for write in batch {
-            let newest = (write.expected == Index(0)).then(|| self.client.versions(&write.key).next()).flatten();
-            match newest {
-                Some(Ok(client::Version::Removed { revision, .. })) if revision.0 > self.plan.tally.revision => {
-                    self.skip(&write, Skip::ChangedMeanwhile)?;
-                }
-                Some(Err(error)) if error.reason != Reason::HistoryOff => return Err(Report::of(&error, "undo")),
-                _ => rest.push(write),
+            if write.expected == Index(0) && self.removal_of(&write.key)?.is_some() {
+                self.skip(&write, Skip::ChangedMeanwhile)?;
+            } else {
+                rest.push(write);
             }
         }
         Ok(rest)
@@ -243,7 +265,7 @@ impl Run<'_, '_> {
 
     fn skip(&mut self, write: &Write, skip: Skip) -> Result<(), Report> {
         self.plan.done.not_written += 1;
-        self.conflicts += u64::from(matches!(skip, Skip::ChangedMeanwhile | Skip::OverLimit));
+        self.plan.done.conflicts += u64::from(matches!(skip, Skip::ChangedMeanwhile | Skip::OverLimit));
         self.view.not_written(&write.key, skip)
     }
 

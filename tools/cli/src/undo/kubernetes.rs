@@ -59,9 +59,29 @@ pub(super) fn is_object(key: &[u8], value: &[u8]) -> bool {
     value.starts_with(PROTOBUF) || value.starts_with(ENCRYPTED) || key.starts_with(ROOT) && value.starts_with(JSON)
 }
 
+fn key_of(selection: &Selection, name: &str) -> Vec<u8> {
+    [&selection.prefix, &b"namespaces/"[..], name.as_bytes()].concat()
+}
+
+/// Refuses a revision at which the namespace did not exist. Returning to it would remove every object, and bypass
+/// their finalizers.
+pub(super) fn check_existed(
+    client: &mut Client,
+    selection: &Selection,
+    name: &str,
+    revision: Index,
+) -> Result<(), Report> {
+    // Any error recurs when the changes are read, which has the better hints.
+    if !matches!(client.get_at(&key_of(selection, name), revision), Ok(None)) {
+        return Ok(());
+    }
+    let what = format!("there was no namespace `{name}` at revision {revision}");
+    Err(Report::new("NOT_FOUND", exit::NOT_FOUND, what, "name a time at which it existed, or leave --to out"))
+}
+
 /// Finds the last deletion of the selected namespace in the history.
 pub(super) fn last_deletion(client: &mut Client, selection: &Selection, name: &str) -> Result<Deletion, Report> {
-    let key = [&selection.prefix, &b"namespaces/"[..], name.as_bytes()].concat();
+    let key = key_of(selection, name);
     let mut deletion: Option<Deletion> = None;
     for (position, version) in client.versions(&key).enumerate() {
         let version = version.map_err(|error| Report::of(&error, &text::name(&key)))?;

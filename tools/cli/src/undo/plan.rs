@@ -3,8 +3,10 @@
 //! | size | file |
 //! |---|---|
 //! | 8 | magic `RKVUNDO1` |
-//! | 24 | progress, rewritten in place: bytes of writes that are done (8), how many took effect (8), how many did not (8) |
-//! | - | a record with the command's identity and its [`Tally`] in JSON, and then one record for each write |
+//! | 32 | progress, rewritten in place: the four fields of [`Done`], 8 bytes each |
+//! | - | a record with the command's identity and its [`Tally`] in JSON |
+//! | 8 per write | zeroes; each finished round stores its revisions from the place of its first write on |
+//! | - | one record for each write |
 //!
 //! A record is its length (4), its CRC-32C (4) and its bytes. Those of a write are the expected revision (8), the old
 //! create revision (8), a deadline or a lease (8), the kind (1: 0 removal, 1 permanent, 2 with a deadline, 3 with a
@@ -12,7 +14,7 @@
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, BufWriter, ErrorKind, Read, Seek as _, SeekFrom, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use client::{Index, SessionId};
@@ -26,7 +28,8 @@ use crate::exit;
 use crate::report::Report;
 
 const MAGIC: &[u8; 8] = b"RKVUNDO1";
-const PROGRESS_BYTES: usize = 24;
+const PROGRESS_BYTES: usize = 32;
+const REVISION_BYTES: u64 = 8;
 const RECORD_HEAD_BYTES: usize = 8;
 /// No key and value together are this long.
 const RECORD_BYTES_MAX: usize = 2 << 20;
@@ -69,14 +72,26 @@ pub(super) struct Tally {
     /// The store revision and the time in seconds at which the plan was made.
     pub(super) revision: u64,
     pub(super) time: u64,
+    /// The backup that the plan was made from, if that was a regular file.
+    pub(super) backup: Option<FileStamp>,
+}
+
+/// The size and the modification time of a file, which tell whether it has been replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct FileStamp {
+    bytes: u64,
+    modified: (i64, i64),
 }
 
 /// How much of a plan is done.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Done {
+    /// The size of the records of the writes that are done.
     bytes: u64,
     pub(super) written: u64,
     pub(super) not_written: u64,
+    /// The writes that were not made because of another change or a limit.
+    pub(super) conflicts: u64,
 }
 
 /// Where the plan of a command is kept.
@@ -102,8 +117,20 @@ pub(super) struct SavedPlan {
     pub(super) done: Done,
     /// An earlier run may have made some writes after those that are marked as done.
     pub(super) is_resumed: bool,
-    /// The bytes of writes that have been read.
-    position: u64,
+    /// The revisions of the rounds that are done.
+    pub(super) revisions: Vec<Index>,
+    /// The offset at which the revisions of the next round are stored.
+    revisions_at: u64,
+    /// The bytes and the number of the writes that have been read since the last round was done.
+    round_bytes: u64,
+    round_writes: u64,
+}
+
+impl FileStamp {
+    pub(super) fn of(path: &Path) -> Option<FileStamp> {
+        let file = path.metadata().ok().filter(|file| file.is_file())?;
+        Some(FileStamp { bytes: file.len(), modified: (file.mtime(), file.mtime_nsec()) })
+    }
 }
 
 impl Tally {
@@ -250,6 +277,7 @@ impl Spool {
         out.write_all(MAGIC)?;
         out.write_all(&[0; PROGRESS_BYTES])?;
         put_record(&mut out, &serde_json::to_vec(&(identity, tally))?)?;
+        out.seek_relative((REVISION_BYTES * tally.writes()).cast_signed())?;
         spool.rewind()?;
         if tally.is_one_by_one {
             for (_, offset) in in_order_of_creation(&mut spool)? {
@@ -289,21 +317,39 @@ impl SavedPlan {
     pub(super) fn next(&mut self) -> Result<Option<Write>, Report> {
         let mut read = || {
             let Some(record) = read_record(&mut self.file)? else { return Ok(None) };
-            self.position += (RECORD_HEAD_BYTES + record.len()) as u64;
+            self.round_bytes += (RECORD_HEAD_BYTES + record.len()) as u64;
+            self.round_writes += 1;
             Write::decode(&record).map(Some).ok_or_else(damaged)
         };
         read().map_err(|error| unreadable(&self.path, &error))
     }
 
-    /// Records that all writes that have been read are done. This is synced, because a continued undo checks only
-    /// its first round for keys that it has already written.
-    pub(super) fn mark_done(&mut self) -> Result<(), Report> {
-        self.done.bytes = self.position;
-        let Done { bytes, written, not_written } = self.done;
-        let progress = [bytes, written, not_written].map(u64::to_le_bytes).concat();
+    /// Passes each write that is not done to `visit`. [`SavedPlan::next`] still begins at the first of them.
+    pub(super) fn preview(&mut self, mut visit: impl FnMut(&Write) -> Result<(), Report>) -> Result<(), Report> {
+        while let Some(write) = self.next()? {
+            visit(&write)?;
+        }
+        self.round_writes = 0;
+        let bytes = std::mem::take(&mut self.round_bytes).cast_signed();
+        self.file.seek_relative(-bytes).map_err(|error| unreadable(&self.path, &error))
+    }
+
+    /// Records that all writes that have been read are done, at these revisions, of which there is at most one for each
+    /// write. This is synced, because a continued undo checks only its first round for keys that it has already
+    /// written.
+    pub(super) fn mark_done(&mut self, revisions: &[Index]) -> Result<(), Report> {
+        self.done.bytes += std::mem::take(&mut self.round_bytes);
+        let Done { bytes, written, not_written, conflicts } = self.done;
+        let progress = [bytes, written, not_written, conflicts].map(u64::to_le_bytes).concat();
+        let encoded: Vec<u8> = revisions.iter().flat_map(|revision| revision.0.to_le_bytes()).collect();
         let file = self.file.get_ref();
-        let saved = file.write_all_at(&progress, MAGIC.len() as u64).and_then(|()| file.sync_data());
-        saved.map_err(|error| unreadable(&self.path, &error))
+        file.write_all_at(&encoded, self.revisions_at)
+            .and_then(|()| file.write_all_at(&progress, MAGIC.len() as u64))
+            .and_then(|()| file.sync_data())
+            .map_err(|error| unreadable(&self.path, &error))?;
+        self.revisions_at += REVISION_BYTES * std::mem::take(&mut self.round_writes);
+        self.revisions.extend(revisions);
+        Ok(())
     }
 
     /// Checks that the file had as many writes as were planned. Call this after the last one.
@@ -322,14 +368,33 @@ impl SavedPlan {
         let is_read = file.read_exact(&mut start).is_ok();
         let progress =
             start.strip_prefix(MAGIC).filter(|_| is_read).ok_or_else(|| io::Error::other("it is no plan"))?;
-        let [bytes, written, not_written] = [0, 1, 2].map(|at| u64::from_le_bytes(progress.as_chunks().0[at]));
+        let [bytes, written, not_written, conflicts] =
+            [0, 1, 2, 3].map(|at| u64::from_le_bytes(progress.as_chunks().0[at]));
         let (identity, tally): (String, Tally) = serde_json::from_slice(&read_record(&mut file)?.ok_or_else(damaged)?)?;
         if written.saturating_add(not_written) > tally.writes() {
             return Err(damaged());
         }
-        file.seek_relative(bytes.try_into().map_err(|_| damaged())?)?;
-        let done = Done { bytes, written, not_written };
-        Ok((identity, SavedPlan { file, path: path.to_owned(), tally, done, is_resumed: true, position: bytes }))
+        let mut revisions = Vec::new();
+        for _ in 0..written + not_written {
+            let mut revision = [0; REVISION_BYTES as usize];
+            file.read_exact(&mut revision)?;
+            revisions.extend(Some(Index(u64::from_le_bytes(revision))).filter(|revision| revision.0 > 0));
+        }
+        let revisions_at = file.stream_position()?;
+        let skipped = (tally.writes() - written - not_written).saturating_mul(REVISION_BYTES).saturating_add(bytes);
+        file.seek_relative(skipped.try_into().map_err(|_| damaged())?)?;
+        let plan = SavedPlan {
+            file,
+            path: path.to_owned(),
+            tally,
+            done: Done { bytes, written, not_written, conflicts },
+            is_resumed: true,
+            revisions,
+            revisions_at,
+            round_bytes: 0,
+            round_writes: 0,
+        };
+        Ok((identity, plan))
     }
 }
 

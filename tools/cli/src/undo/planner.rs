@@ -6,6 +6,7 @@ use std::path::Path;
 use client::{
     Client, Difference, Entry, Error, Expiry, HistoryStatus, Index, KeyExpiry, Scan, ScanOptions, SessionId, Span,
 };
+use notation::Point;
 
 use super::backup::{BackupError, OpenBackup};
 use super::plan::{now_ms, Lifetime, Place, Spool, Write};
@@ -13,7 +14,7 @@ use super::view::{Skip, View};
 use super::{kubernetes, Selection, UndoArgs};
 use crate::args::Globals;
 use crate::report::Report;
-use crate::{history, lease, output, point, text};
+use crate::{exit, history, lease, output, point, text};
 
 pub(super) struct Planner<'a, 'g> {
     globals: &'a Globals,
@@ -90,6 +91,11 @@ impl<'a, 'g> Planner<'a, 'g> {
                     typed.first, typed.last
                 )));
             }
+            if up_to == after && matches!(typed.last, Point::Time { .. }) {
+                let hint =
+                    "`raftkv history log` lists the revisions with their times; --to returns to the state at a time";
+                return Err(Report::new("NOT_FOUND", exit::NOT_FOUND, "no revision was made at that time", hint));
+            }
             runs.push((after, up_to));
         }
         if let [(after, up_to)] = runs[..] {
@@ -98,7 +104,11 @@ impl<'a, 'g> Planner<'a, 'g> {
             }
         }
         let after = match (&self.arguments.to, &self.selection.namespace) {
-            (Some(to), _) => point::resolve(client, self.globals, to)?,
+            (Some(to), None) => point::resolve(client, self.globals, to)?,
+            (Some(to), Some(name)) => {
+                let revision = point::resolve(client, self.globals, to)?;
+                kubernetes::check_existed(client, self.selection, name, revision).map(|()| revision)?
+            }
             (None, Some(name)) if runs.is_empty() => {
                 let deletion = kubernetes::last_deletion(client, self.selection, name)?;
                 if deletion.is_under_way {
@@ -194,7 +204,13 @@ impl<'a, 'g> Planner<'a, 'g> {
         let options = ScanOptions { from: from.clone(), to: to.clone(), ..ScanOptions::default() };
         let mut current = Current { scan: client.scan(options).map_err(failed)?.with_expiry(), next: None };
         let mut result = Ok(());
+        let mut has_keys = false;
         (backup.read)(from, to, &mut |item, expiry| {
+            if !self.selection.includes(item.key) {
+                self.view.looked_at();
+                return true;
+            }
+            has_keys = true;
             let deadline_ms =
                 if let Expiry::At(time) = expiry { time.0.saturating_add_signed(backup.offset_ms) } else { 0 };
             let (value, create_revision) = (item.versioned.value.to_vec(), item.versioned.create_revision);
@@ -206,6 +222,12 @@ impl<'a, 'g> Planner<'a, 'g> {
             result.is_ok()
         })
         .map_err(unreadable)?;
+        // The wrong file is far more likely than the wish to remove everything.
+        if !has_keys {
+            let what = format!("{} has none of those keys at revision {}", file.display(), backup.revision);
+            let hint = "check the name and the file; --to chooses an earlier point in the file's history";
+            return Err(Report::new("NOT_FOUND", exit::NOT_FOUND, what, hint));
+        }
         result.and_then(|()| self.remove_before(None, &mut current))
     }
 

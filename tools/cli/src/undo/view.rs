@@ -100,7 +100,7 @@ impl<'g> View<'g> {
         self.list(SKIP, key, Some(skip), u64::MAX)
     }
 
-    /// Ends the list of a new plan with its totals.
+    /// Ends the list of a plan with its totals.
     pub(super) fn planned(&mut self, tally: &Tally) -> Result<(), Report> {
         if self.left_out > 0 {
             self.heading(&format!("  and {} more; --dry-run lists all", self.left_out))?;
@@ -112,8 +112,8 @@ impl<'g> View<'g> {
         Ok(())
     }
 
-    /// `is_covered` says whether the history has all changes since the plan was made.
-    pub(super) fn resumed(&mut self, plan: &SavedPlan, is_covered: bool) -> Result<(), Report> {
+    /// Shows the rest of a saved plan. `is_covered` says whether the history has all changes since the plan was made.
+    pub(super) fn resumed(&mut self, plan: &mut SavedPlan, is_covered: bool) -> Result<(), Report> {
         let (made, path) = (notation::full_time(plan.tally.time), plan.path().display());
         let note = format!("continuing the plan of {made}; to plan anew, remove {path}");
         output::note(self.globals, &text::printable(&note));
@@ -123,8 +123,13 @@ impl<'g> View<'g> {
                         and that was then removed, would return";
             output::note(self.globals, note);
         }
-        let done = plan.done.written + plan.done.not_written;
-        self.heading(&format!("would {}\nof those keys, {done} are done", totals(&plan.tally)))
+        plan.preview(|write| self.planned_write(write))?;
+        self.planned(&plan.tally)?;
+        // Progress is saved once per round.
+        self.heading(&match plan.done.written + plan.done.not_written {
+            0 => "some of those keys may be done already".to_owned(),
+            done => format!("of those keys, at least {done} are done already"),
+        })
     }
 
     pub(super) fn dry_run(&mut self, tally: &Tally) -> Result<ExitCode, Report> {
