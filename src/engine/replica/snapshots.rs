@@ -130,7 +130,9 @@ impl Replica {
         sabotage!(SessionsCapturedLate: { self.capture_late(effects) });
         self.answer_with_newest();
         let snapshots = &mut self.snapshots;
+        // Deadlines that have passed are cleared even if no snapshot can start, or the thread would never sleep.
         snapshots.not_before = snapshots.not_before.filter(|not_before| now < *not_before);
+        snapshots.is_forced |= snapshots.retry_at.take_if(|at| *at <= now).is_some();
         let empty = snapshots.applied.id.index == Index(0);
         if snapshots.taking.is_some()
             || empty
@@ -146,7 +148,6 @@ impl Replica {
         let [load_cost, growth] =
             [bytes, growth].map(|cost| cost.saturating_mul(self.settings.snapshot_state_percent) / 100);
         let threshold = Threshold { log_bytes: self.settings.snapshot_log_bytes_min, load_cost, growth };
-        snapshots.is_forced |= snapshots.retry_at.take_if(|at| *at <= now).is_some();
         let is_due = snapshots.schedule.is_due(now, snapshots.replay, threshold, self.capacity.is_disk_short());
         let enough = snapshots.damaged || snapshots.is_forced || is_due;
         if !enough && snapshots.asked.is_empty() {

@@ -583,6 +583,22 @@ fn a_follower_whose_history_does_not_fit_sheds_it_and_catches_up_c99() {
 }
 
 #[test]
+fn a_node_that_has_shed_history_sleeps_until_it_can_retry_a_snapshot_c99() {
+    let mut rig = cluster(&[4 * MIB; 3]);
+    (0..5).for_each(|_| assert!(is_done(rig.put(0, 1_000))));
+    rig.run_for(500);
+    rig.begin_snapshot(2);
+    rig.replicas[2].step(rig.now, Input::SnapshotTaken(Err(NotTaken::NoSpace("full".to_owned()))));
+    rig.cut.insert(2);
+    assert!(rig.replicas[2].store.shed_history(0));
+    rig.run_for(limits::SNAPSHOT_RETAKE_MS + 100);
+    assert!(rig.takes.is_empty() && rig.replicas[2].next_deadline() > rig.now, "C-99: a busy loop");
+    rig.cut.clear();
+    rig.run_for(3_000);
+    assert!(matches!(rig.takes[..], [(2, _)]), "the retry follows the compaction");
+}
+
+#[test]
 #[should_panic(expected = "in its 1 MiB of memory: start it with at least 48 MiB more")]
 fn a_node_whose_keys_do_not_fit_names_what_it_needs_c99() {
     let mut rig = with_a_small_member_behind();
