@@ -100,9 +100,9 @@ impl Cache {
         0
     }
 
-    /// Returns no spans, because there are none.
+    /// Returns one span at address 0 that stands for all memory, so that the sanitizer sees every block being moved.
     pub fn begin_drain(&mut self, _spans_max: usize, _bytes_max: usize) -> DrainingSpans {
-        DrainingSpans::default()
+        DrainingSpans(vec![0])
     }
 
     pub fn end_drain(&mut self) -> usize {

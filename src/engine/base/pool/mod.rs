@@ -67,7 +67,8 @@ impl DrainingSpans {
 
     #[inline]
     fn position<T>(&self, block: std::ptr::NonNull<T>) -> Option<usize> {
-        self.0.binary_search(&(block.addr().get() & !(SPAN_BYTES - 1))).ok()
+        let span = if cfg!(feature = "global-memory") { 0 } else { block.addr().get() & !(SPAN_BYTES - 1) };
+        self.0.binary_search(&span).ok()
     }
 }
 

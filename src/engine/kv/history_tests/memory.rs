@@ -95,6 +95,7 @@ fn a_list_that_is_replaced_during_a_cycle_is_freed_whole_c96() {
 }
 
 #[test]
+#[cfg_attr(feature = "global-memory", ignore = "needs the sizes that the pool reports")]
 fn held_changes_are_released_oldest_first_when_their_memory_is_needed_c97() {
     let mut store = with_history();
     let mut reader = store.reader();

@@ -476,6 +476,7 @@ fn a_follower_leaves_a_size_limit_that_all_share_to_the_leader_c41() {
 }
 
 #[test]
+#[cfg_attr(feature = "global-memory", ignore = "needs the sizes that the pool reports")]
 fn large_buffers_of_a_member_stop_growth_but_neither_updates_nor_watches_c98() {
     let mut rig = cluster(&[64 * MIB, 64 * MIB, 16 * MIB]);
     (0..100).for_each(|number| assert!(is_done(rig.put(number, 100_000))));
@@ -641,6 +642,7 @@ fn a_leader_that_is_cut_off_reports_no_lack_of_space_c41() {
 }
 
 #[test]
+#[cfg_attr(feature = "global-memory", ignore = "needs the sizes that the pool reports")]
 fn buffers_and_another_state_take_memory_from_the_history_and_cause_no_refusal_c94() {
     let mut rig = cluster(&[32 * MIB]);
     (0..200).for_each(|_| assert!(is_done(rig.put(0, 100_000))));
@@ -677,13 +679,14 @@ fn sabotage_of_the_memory_rules_is_noticed() {
         let scattered = scattered_removals_cause_no_refusal_and_their_space_is_returned_c96;
         check(scattered, &[(NeverDefragmented, "C-96"), (UnusedSpaceNotCounted, "C-94")]);
         check(unused_space_that_a_snapshot_pins_causes_no_refusal_c96, &[(ViewsCauseRefusals, "C-96")]);
+        let large_buffers = large_buffers_of_a_member_stop_growth_but_neither_updates_nor_watches_c98;
+        check(large_buffers, &[(BusyMemberIgnored, "C-98")]);
     }
     let slow_reader = a_full_store_has_history_and_a_slow_reader_delays_no_write_c97;
     check(slow_reader, &[(NoFloorForHistory, "C-97"), (ReadersHoldEverything, "C-97")]);
     check(a_view_of_tiny_keys_that_are_removed_ends_before_memory_does_c97, &[(ReadersHoldEverything, "C-97")]);
     let across = a_reader_keeps_the_history_of_a_full_store_across_a_compaction_c97;
     check(across, &[(CompactedChangesCountedTwice, "C-97")]);
-    check(large_buffers_of_a_member_stop_growth_but_neither_updates_nor_watches_c98, &[(BusyMemberIgnored, "C-98")]);
     check(young_history_stays_while_memory_is_free_c98, &[(YoungHistoryTrimmed, "C-98")]);
     check(the_leader_keeps_within_a_small_member_that_is_down_c98, &[(MembersMemoryIgnored, "C-98")]);
     let sheds = a_follower_whose_history_does_not_fit_sheds_it_and_catches_up_c99;
