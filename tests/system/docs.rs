@@ -65,7 +65,7 @@ fn all_links_lead_to_a_file_and_a_heading() {
 fn the_index_links_to_every_page() {
     let docs = root().join("docs");
     let mut listed = Vec::new();
-    for index in [docs.join("README.md"), docs.join("internals/contracts.md")] {
+    for index in ["README.md", "internals/contracts.md", "reference/protocol.md"].map(|page| docs.join(page)) {
         let text = fs::read_to_string(&index).expect("an index");
         listed.extend(links(&text).filter_map(|link| link.split('#').next()).map(|file| index.with_file_name(file)));
     }

@@ -18,14 +18,14 @@ const CLIENT_FRAME_BYTES_MAX: usize = 1_060_368;
 /// The documented number of answers that a session retains.
 const WINDOW: u64 = 256;
 
-/// The page states the limits that these tests verify.
+/// The page of limits states the limits that these tests verify.
 #[test]
 fn the_page_names_these_limits() {
-    let page = include_str!("../../docs/reference/protocol.md");
+    let page = include_str!("../../docs/reference/limits.md");
     for (what, limit) in [
         ("frame from client to server", "1,060,368 by default, the length field included"),
-        ("deadline", "60 s"),
-        ("open sessions", "16,384"),
+        ("request timeout", "60 s"),
+        ("session", "16,384 open"),
         ("batch", "1 to 128 operations"),
     ] {
         let row = page.lines().find(|line| line.starts_with(&format!("| {what} | "))).expect(what);
@@ -195,8 +195,7 @@ fn the_documented_number_of_sessions_can_be_open() {
 /// Runs the page's example client, with only the port changed.
 #[test]
 fn the_pages_client_puts_and_gets() {
-    let page =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/protocol.md")).expect("the page");
+    let page = include_str!("../../docs/reference/protocol/example.md");
     let client = page.split("```python\n").nth(1).and_then(|rest| rest.split("```").next()).expect("a client");
     let cluster = Cluster::start("page-client", 1);
     let address = cluster.ports.client(0);

@@ -1,4 +1,4 @@
-//! `docs/reference/protocol.md` matches the code: its tables list every wire value, and its example client works.
+//! The pages of the wire protocol match the code: their tables list every wire value, and their example client works.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,8 +12,9 @@ fn crate_path(below: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(below)
 }
 
-fn document() -> String {
-    fs::read_to_string(crate_path("docs/reference/protocol.md")).expect("the specification is committed")
+/// A page of the manual, by its path below `docs`.
+fn page(path: &str) -> String {
+    fs::read_to_string(crate_path("docs").join(path)).expect("the specification is committed")
 }
 
 /// The part of the document under a heading.
@@ -34,17 +35,21 @@ fn rows(section: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn the_table_of_kinds_matches_the_code() {
+fn the_tables_of_kinds_match_the_code() {
     let expected: Vec<(String, String)> =
         Kind::ALL.iter().map(|kind| (format!("{:#04x}", *kind as u8), kind.name().to_owned())).collect();
-    assert_eq!(rows(section(&document(), "## 2. Kinds")), expected);
+    let mut documented = rows(section(&page("reference/protocol.md"), "## Kinds"));
+    let between_nodes = rows(section(&page("internals/peer-protocol.md"), "## Messages"));
+    documented.extend(between_nodes.into_iter().filter(|(number, _)| number.starts_with("0x")));
+    documented.sort();
+    assert_eq!(documented, expected);
 }
 
 #[test]
 fn the_table_of_statuses_matches_the_code() {
     let expected: Vec<String> = Status::ALL.iter().map(Status::to_string).collect();
-    let document = document();
-    let rows = rows(section(&document, "### 5.1 Statuses"));
+    let document = page("reference/protocol/replies.md");
+    let rows = rows(section(&document, "## Statuses"));
     let documented: Vec<String> = rows.iter().map(|(number, name)| format!("{number} {name}")).collect();
     let plain: Vec<String> = expected.iter().map(|name| name.replace(" error", "")).collect();
     assert_eq!(documented, plain);
@@ -54,34 +59,35 @@ fn the_table_of_statuses_matches_the_code() {
 fn the_table_of_stages_matches_the_code() {
     let expected: Vec<(String, String)> =
         Stage::ALL.iter().map(|stage| (stage.to_wire().to_string(), stage.name().to_owned())).collect();
-    let document = document();
-    let receipts = section(&document, "### 5.5 Receipts");
+    let document = page("reference/protocol/administration.md");
+    let receipts = section(&document, "## Receipts");
     let stages = receipts.split_once("| stage |").expect("a table of stages").1;
-    assert_eq!(rows(stages.split_once("\n\n").expect("it ends").0), expected);
+    assert_eq!(rows(stages), expected);
 }
 
 #[test]
 fn the_table_of_reasons_matches_the_code() {
     let expected: Vec<String> = Reason::ALL.iter().map(|reason| (*reason as u16).to_string()).collect();
-    let document = document();
+    let document = page("reference/protocol/replies.md");
     let documented: Vec<String> =
-        rows(section(&document, "### 5.2 Reasons")).into_iter().map(|(number, _)| number).collect();
+        rows(section(&document, "## Reasons")).into_iter().map(|(number, _)| number).collect();
     assert_eq!(documented, expected);
 }
 
 #[test]
 fn every_file_of_vectors_is_named() {
-    let document = document();
+    let document = page("reference/protocol.md");
+    let vectors = section(&document, "## Test vectors");
     for file in fs::read_dir(crate_path("protocol/vectors")).unwrap() {
         let name = file.unwrap().file_name().into_string().unwrap();
-        assert!(document.contains(&format!("| `{name}` |")), "{name} is not in the table of section 9");
+        assert!(vectors.contains(&format!("`{name}`")), "{name} is not listed with the test vectors");
     }
 }
 
 /// Runs the document's client, an independent implementation in another language, against the test vectors.
 #[test]
 fn the_documents_client_agrees_with_the_vectors() {
-    let document = document();
+    let document = page("reference/protocol/example.md");
     let client = document.split("```python\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
     let checks = r##"
 import os
