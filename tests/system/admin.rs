@@ -218,7 +218,7 @@ fn every_metric_is_documented() {
         .collect();
     let documented: BTreeSet<&str> = rows.iter().map(|row| row[0].trim_matches('`')).collect();
     assert_eq!(documented, exported, "left: docs/reference/metrics.md, right: /metrics");
-    assert!(rows.iter().all(|row| row.len() == 4), "name, unit, meaning, what to do");
+    assert!(rows.iter().all(|row| row.len() == 3), "name, meaning, what to do");
 }
 
 #[test]
