@@ -96,7 +96,7 @@ impl AuditLog {
             // Any client can cause an unknown result, by giving a deadline that passes before the commit.
             AuditResult::Unknown => ("unknown", !audited.is_admin),
             AuditResult::Refused => ("refused", true),
-            AuditResult::Denied => ("denied", sabotage!(DenialsUnlimited, true, false)),
+            AuditResult::Denied => ("denied", true),
         };
         let mut omitted = 0;
         if is_limited {

@@ -172,7 +172,6 @@ impl Table {
                 bytes: bytes_per_second.map(Bucket::new),
             })
         };
-        engine::sabotage!(RatePerConnection: { return Some(open()); });
         Some(self.accounts.entry(subject).or_insert_with(open).clone())
     }
 }

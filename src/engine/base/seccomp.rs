@@ -42,7 +42,7 @@ fn survives_in_child(call: fn()) -> bool {
     }
 }
 
-#[cfg(all(test, not(miri)))]
+#[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "a filter holds for one thread")]
 mod tests {
     use super::*;

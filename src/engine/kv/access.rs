@@ -27,16 +27,13 @@ impl Store {
     #[inline(never)]
     pub(super) fn guard(&mut self, revision: Index, origin: Origin, command: &Command<'_>) -> Option<Executed> {
         // Another user's session is reported as expired, so that the client opens its own.
-        if sabotage!(ForeignSessionUsed, self.sessions.is_foreign(origin), false) || !self.may_use_session(origin) {
+        if self.sessions.is_foreign(origin) || !self.may_use_session(origin) {
             return Some(Executed { outcome: Outcome::SessionExpired, revision });
         }
         // A retried write gets its original result, even if permissions have changed since (C-24).
-        if sabotage!(
-            WriteNotAuthorised,
-            !self.users.permit(origin.user, command, &self.sessions, self.level)
-                || !self.may_use_named_leases(origin, command),
-            false
-        ) {
+        if !self.users.permit(origin.user, command, &self.sessions, self.level)
+            || !self.may_use_named_leases(origin, command)
+        {
             return Some(self.execute_once(revision, origin, |_, _| (Outcome::Denied, None)));
         }
         let change = |_: &mut Applying<'_>, users: &mut _| (change_users(users, revision, origin, command), None);

@@ -178,15 +178,15 @@ fn copied(store: &Store) -> Restored {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: if cfg!(miri) { 2 } else { crate::amount(16, 64) },
+        cases: crate::amount(16, 64),
         failure_persistence: None,
         ..ProptestConfig::default()
     })]
 
     #[test]
     fn a_snapshot_has_the_digest_of_the_log_c43(
-        before in proptest::collection::vec(entry(), 1..if cfg!(miri) { 30 } else { 300 }),
-        after in proptest::collection::vec(entry(), 0..if cfg!(miri) { 10 } else { 100 }),
+        before in proptest::collection::vec(entry(), 1..300),
+        after in proptest::collection::vec(entry(), 0..100),
     ) {
         let (mut log, mut first) = (Log::default(), Store::new());
         before.iter().for_each(|entry| log.apply(entry, &mut [&mut first]));

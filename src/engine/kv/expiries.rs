@@ -135,7 +135,6 @@ impl Expiries {
         let Some(Owned { keys, name }) = self.owned.remove(&lease) else { return };
         self.named.remove(&name);
         self.closing.push_back(keys);
-        sabotage!(OwnedKeyStays: { self.pop_closed(); });
     }
 
     #[inline]

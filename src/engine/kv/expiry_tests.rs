@@ -668,7 +668,6 @@ mod model {
     }
 
     #[test]
-    #[cfg_attr(miri, ignore = "80,000 entries")]
     fn expiry_leases_and_transactions_agree_with_the_model() {
         let mut outcomes = BTreeSet::new();
         for seed in 0..200 {
@@ -679,17 +678,6 @@ mod model {
         }
         for part in ["held: true", "held: false", "OwnerEnded", "Overflow", "SessionClosed", "SessionExpired"] {
             assert!(outcomes.iter().any(|outcome| outcome.contains(part)), "no outcome with {part}");
-        }
-    }
-
-    #[cfg(debug_assertions)]
-    #[test]
-    fn sabotage_of_expiry_is_noticed() {
-        use crate::sabotage::{must_fail, Bug};
-        for (bug, rule) in
-            [(Bug::EndedKeyFound, "C-50"), (Bug::OwnedKeyStays, "C-52"), (Bug::OverdueSessionKept, "C-44")]
-        {
-            must_fail(expiry_leases_and_transactions_agree_with_the_model, bug, rule);
         }
     }
 }

@@ -85,9 +85,7 @@ impl Bounds {
 
     /// The bounds of a history that begins anew at `revision`, so that all earlier revisions are compacted.
     pub fn restarted_at(self, revision: Index, log_time: LogTime) -> Bounds {
-        let restarted =
-            Bounds { compacted: revision, enabled_at: revision, since: seconds(log_time), is_trimmed: false };
-        sabotage!(RestoreKeepsBounds, restarted, self)
+        Bounds { compacted: revision, enabled_at: revision, since: seconds(log_time), is_trimmed: false }
     }
 
     /// How far back the history reaches at `log_time`, in seconds.
@@ -120,11 +118,7 @@ impl Applying<'_> {
             (HistoryAction::Compact(to) | HistoryAction::Trim(to), Some(bounds)) => {
                 let compacted = if to == EVERYTHING { revision } else { to };
                 if compacted <= bounds.compacted {
-                    return sabotage!(
-                        CompactionGoesBack,
-                        Outcome::HistoryRefused(Refusal::Compacted),
-                        Outcome::Updated
-                    );
+                    return Outcome::HistoryRefused(Refusal::Compacted);
                 } else if compacted > revision {
                     return Outcome::HistoryRefused(Refusal::FutureRevision);
                 }

@@ -102,7 +102,7 @@ impl Store {
     pub fn memory(&self) -> StoreMemory {
         let list = self.list.memory();
         let keys = list.keys + self.expiries.bytes() + self.sessions.bytes();
-        let reserve = sabotage!(NoReserveForExpiry, self.expiries.keys() * REMOVAL_BYTES, 0);
+        let reserve = self.expiries.keys() * REMOVAL_BYTES;
         // The last run of the stamps outlives every compaction, so they do not count as history.
         StoreMemory { keys, overhead: list.overhead + self.stamps.bytes(), reserve, ..list }
     }

@@ -309,13 +309,13 @@ fn check<'a>(
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: if cfg!(miri) { 3 } else { crate::amount(100, 400) },
+        cases: crate::amount(100, 400),
         failure_persistence: None,
         ..ProptestConfig::default()
     })]
 
     #[test]
-    fn agrees_with_the_model(steps in proptest::collection::vec(step(), 1..if cfg!(miri) { 40 } else { 150 })) {
+    fn agrees_with_the_model(steps in proptest::collection::vec(step(), 1..150)) {
         let mut model = Model { store: Store::new(), history: vec![State::new()], views: Vec::new() };
         let empty = model.store.bytes();
         model.run(&steps);

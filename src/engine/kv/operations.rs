@@ -139,7 +139,7 @@ impl<'s> Applying<'s> {
         }
         for key in keys() {
             let ends = self.list.found(key).map(|found| found.ends);
-            if matches!(ends, Some(Expiry::At(time)) if time <= sabotage!(EndedKeyFound, self.log_time, LogTime(0))) {
+            if matches!(ends, Some(Expiry::At(time)) if time <= self.log_time) {
                 self.remove_all(std::iter::once(key), Cause::Expired);
             }
         }
@@ -258,11 +258,7 @@ impl Lifetime {
         Some(match ttl {
             Ttl::For(ms) => Self::Set(Expiry::At(LogTime(log_time.0.saturating_add(ms)))),
             Ttl::With(lease) => Self::Claimed(expiries.named_expiry(ttl).unwrap_or(Expiry::With(lease))),
-            Ttl::Named(_) => sabotage!(
-                NamedLeaseResetsKey,
-                Self::Set(expiries.named_expiry(ttl)?),
-                Self::Claimed(expiries.named_expiry(ttl)?)
-            ),
+            Ttl::Named(_) => Self::Set(expiries.named_expiry(ttl)?),
             Ttl::Forever => Self::Set(Expiry::Never),
             _ => Self::Kept,
         })

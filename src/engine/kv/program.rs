@@ -109,7 +109,7 @@ impl Applying<'_> {
                 _ if when != When::Always && held != (when == When::Held) => SKIPPED,
                 Op::Stop => return (Outcome::TransactionResult { held: false }, None),
                 Op::Test(test) => {
-                    held = sabotage!(ProgramTestHolds, holds(test, self.list.found(key), self.log_time), true);
+                    held = holds(test, self.list.found(key), self.log_time);
                     if held {
                         Outcome::Exists
                     } else {

@@ -35,7 +35,7 @@ pub fn draw(provisional: ClusterId, log_time: LogTime, wall_clock: LogTime, rand
     };
     let random = 1 + random % ((1 << RANDOM_BITS) - 1);
     let drawn = Some(provisional.0 ^ (random << TICK_BITS | ticks)).filter(|id| *id != 0);
-    sabotage!(RestoreRepeats, drawn.map_or(provisional, ClusterId), provisional)
+    drawn.map_or(provisional, ClusterId)
 }
 
 /// Marks a provisional id, so that the time until the formation adds no revisions.
@@ -91,16 +91,5 @@ mod tests {
         let [first, second] = [7, 7 << 20].map(|random| draw(fixed, at.log_time, LogTime(86_400_000), random));
         assert!(first != second && becomes(fixed, first) && becomes(fixed, second));
         assert_eq!([first, second].map(|cluster| position((fixed, at), cluster).id), [at.id; 2]);
-    }
-
-    #[cfg(debug_assertions)]
-    #[test]
-    fn sabotage_of_the_drawn_id_is_noticed() {
-        use crate::sabotage::{must_fail, Bug};
-        must_fail(
-            a_later_formation_begins_a_hundred_revisions_further_for_each_millisecond_c42,
-            Bug::RestoreRepeats,
-            "C-42",
-        );
     }
 }

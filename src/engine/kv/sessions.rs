@@ -355,7 +355,7 @@ impl Sessions {
             None => {
                 let never = Executed { outcome: Outcome::Never, revision };
                 let before = session.hash();
-                self.places += sabotage!(NeverNotKept, Arc::make_mut(session).keep(sequence, never), 0);
+                self.places += Arc::make_mut(session).keep(sequence, never);
                 self.digest = self.digest.wrapping_sub(before).wrapping_add(session.hash());
                 Fate::Never
             }
@@ -481,8 +481,7 @@ impl Session {
 
     /// Whether the sequence number is 0, or so far below the highest number that it has left the window.
     fn has_forgotten(&self, sequence: Sequence) -> bool {
-        let window = sabotage!(WindowOffByOne, WINDOW, WINDOW + 1);
-        sequence.0 == 0 || self.highest.0.saturating_sub(sequence.0) >= window
+        sequence.0 == 0 || self.highest.0.saturating_sub(sequence.0) >= WINDOW
     }
 
     /// The last log time at which the session is still valid.

@@ -129,7 +129,7 @@ impl Stamps {
             let repeated = u64::from(chunk.time - chunk.lag)..u64::from(chunk.time);
             chunk.lag >= SET_BACK_SECONDS_MIN && chunk.revision <= last && repeated.contains(&time)
         };
-        if let Some(chunk) = sabotage!(SetBackIgnored, self.chunks.iter().find(shows_twice), None) {
+        if let Some(chunk) = self.chunks.iter().find(shows_twice) {
             let set_back_to = (chunk.time - chunk.lag).into();
             return RevisionAt::Ambiguous { revision: chunk.revision, time: chunk.time.into(), set_back_to };
         }

@@ -1,5 +1,5 @@
-//! Reader threads running concurrently with the writer on real hardware, for sanitizers and Miri. The tests are bounded by counts and
-//! use no clocks or sleeps.
+//! Reader threads running concurrently with the writer on real hardware, for sanitizers. The tests are
+//! bounded by counts and use no clocks or sleeps.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -12,11 +12,11 @@ use protocol::history::HistoryAction;
 
 const READERS: usize = 3;
 const KEYS: u64 = 16;
-const ENTRIES: u64 = if cfg!(miri) { 200 } else { 60_000 };
+const ENTRIES: u64 = 60_000;
 /// The number of entries between snapshot installations. Each snapshot is slightly newer than the list.
 const ENTRIES_PER_LIST: u64 = ENTRIES / 60;
 /// Number of times that every reader must have pinned the store before the writer stops.
-const PINS: u64 = if cfg!(miri) { 10 } else { 2_000 };
+const PINS: u64 = 2_000;
 
 /// Entry r writes the value r to "left/k" and "right/k", or removes both, with k = r % KEYS.
 fn names(number: u64) -> [Vec<u8>; 2] {
@@ -196,7 +196,7 @@ fn readers_beside_the_writer() {
                 }
                 view.into_iter().for_each(|view| posted.post(view));
             }
-            if cfg!(miri) || store.backlog() > 100_000 {
+            if store.backlog() > 100_000 {
                 thread::yield_now(); // a reader was interrupted within a pin
             }
         }
@@ -280,7 +280,7 @@ fn readers_of_the_history_beside_moves_and_compactions_c96() {
             }
             apply(&mut store, revision);
             keep_moving(&mut store);
-            if cfg!(miri) || store.backlog() > 100_000 {
+            if store.backlog() > 100_000 {
                 thread::yield_now(); // a reader was interrupted within a pin
             }
         }

@@ -144,7 +144,7 @@ fn key(number: u64) -> [u8; 16] {
     key
 }
 
-const MANY: u64 = if cfg!(miri) { 50 } else { 5_000 };
+const MANY: u64 = 5_000;
 
 #[test]
 fn unpublished_entries_are_not_seen() {
@@ -467,14 +467,14 @@ fn lookups_after_warming_see_the_pinned_state_in_any_order_and_despite_later_wri
 #[test]
 fn bytes_per_key() {
     let mut store = Store::new();
-    let keys = if cfg!(miri) { 500 } else { 100_000 };
+    let keys = 100_000;
     for number in 0..keys {
         write(&mut store, Command::Put { key: &key(number), value: &[1; 64] });
     }
     let overhead = store.bytes() as f64 / keys as f64 - 80.0;
     println!("{overhead:.1} bytes besides key and value");
     assert_eq!(store.keys(), keys);
-    assert!((68.0..if cfg!(miri) { 88.0 } else { 75.5 }).contains(&overhead), "{overhead:.1} bytes per key");
+    assert!((68.0..75.5).contains(&overhead), "{overhead:.1} bytes per key");
 }
 
 /// Reading one page of a view must not walk an unbounded number of keys that were written after the view was opened.

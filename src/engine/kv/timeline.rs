@@ -167,8 +167,7 @@ impl<'a> Timeline<'a> {
             Agent::Lease(_) | Agent::Client => stamps.name_of(run.author).map(str::to_owned),
         };
         stamp.time = Some(run.time.into());
-        stamp.author =
-            sabotage!(AuthorsShownToAll, self.pinned.users().is_admin(self.user), true).then(author).flatten();
+        stamp.author = self.pinned.users().is_admin(self.user).then(author).flatten();
         stamp
     }
 

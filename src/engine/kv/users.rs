@@ -241,5 +241,5 @@ fn roles_fit(roles: &[Role]) -> bool {
 
 /// Whether `from` and all keys in `from..to` begin with `prefix`.
 fn covers(prefix: &[u8], from: &[u8], to: &[u8]) -> bool {
-    from.starts_with(prefix) && sabotage!(RangeCheckedAtItsStart, ends_within_prefix(to, prefix), true)
+    from.starts_with(prefix) && ends_within_prefix(to, prefix)
 }

@@ -442,7 +442,7 @@ impl<K: Copy + Ord> Links<K> {
 
     /// Makes an admitted connection the peer's active connection for Raft.
     fn up(&mut self, now: Time, key: K, hello: Hello, replica: &mut Replica) -> LinkAction<K> {
-        if sabotage!(VoteReachesOtherDisk, replica.has_vote_for_other_disk(&hello), false) {
+        if replica.has_vote_for_other_disk(&hello) {
             return LinkAction::Drop("a vote reply to another data directory of this node is still pending");
         }
         let (node, target) = (hello.node, Target::Node(hello.node));
@@ -489,8 +489,7 @@ impl<K: Copy + Ord> Links<K> {
             // A stray disk does not take the place of a member's (C-31).
             let is_member = |hello: &Hello| replica.is_member(hello.node, hello.incarnation);
             let is_stray = is_member(known) && !is_member(hello);
-            return sabotage!(StrayTakesPlace, is_stray, false)
-                .then_some("this node is already connected with another data directory");
+            return is_stray.then_some("this node is already connected with another data directory");
         }
         let of_higher = |connection: &Connection| connection.is_dialled == (self.own > hello.node);
         let have_crossed = now.since(old.at) < Span::millis(limits::PEER_CROSSING_MS);

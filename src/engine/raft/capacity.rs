@@ -51,7 +51,7 @@ impl Raft {
         let Capacities { own, majority, others_have_more, is_cut_off, .. } = self.capacities;
         match self.is_leader() {
             // Clients do not retry a refusal for lack of space, and operators would look for a full disk.
-            true if sabotage!(SilenceIsNoSpace, is_cut_off, false) => own,
+            true if is_cut_off => own,
             true if others_have_more.is_some() && own == Capacity::NoGrowth => majority,
             true => own.max(majority),
             false => own,

@@ -42,7 +42,7 @@ pub(super) struct Early {
 impl Timers {
     fn next(&self) -> Time {
         let due = self.early.map_or(self.election, |early| early.at.min(self.election));
-        sabotage!(CampaignDespitePromise, due.max(self.promised_until), due)
+        due.max(self.promised_until)
     }
 }
 
@@ -191,12 +191,6 @@ impl Raft {
     /// replies and vote replies are different message kinds, so neither can be counted as the other (T-15).
     pub(super) fn pre_vote_answered(&mut self, now: Time, from: NodeId, term: Term, granted: bool) {
         let asked = self.hard_state.term.next();
-        sabotage!(PreVoteCountsAsVote: {
-            if let (true, Role::Candidate(campaign)) = (granted && term == self.hard_state.term, &mut self.role) {
-                campaign.answer(from, true);
-                return self.conclude(now);
-            }
-        });
         if let (true, Role::PreCandidate(campaign)) = (!granted || term == asked, &mut self.role) {
             campaign.answer(from, granted);
             self.conclude(now);
@@ -279,8 +273,7 @@ impl Raft {
             self.hard_state = HardState { term, vote: None, ..self.hard_state };
         }
         let led = self.is_leader();
-        let _was = std::mem::replace(&mut self.role, Role::Follower(Follower::of(leader, now)));
-        sabotage!(MatchedSurvivesTerm: { self.keep_matched(&_was) });
+        self.role = Role::Follower(Follower::of(leader, now));
         if leader.is_some() {
             self.reset_leader_timers(now);
         } else if led || now >= self.timers.election {
@@ -347,7 +340,7 @@ impl Raft {
         let others = configuration.voters.iter().filter(|voter| Some(voter.id) != lost);
         let rank = others.take_while(|voter| voter.id != own).count() as u64;
         let spread = self.random.span(Span::ZERO, RANK_SPREAD);
-        let waits = sabotage!(CampaignDespitePromise, now < self.timers.promised_until, false);
+        let waits = now < self.timers.promised_until;
         let free = if waits { self.timers.promised_until + PROMISES_SPREAD } else { now };
         self.timers.early = Some(Early { at: free + RANK_STEP.times(rank) + spread, retries: RETRIES });
     }

@@ -173,7 +173,7 @@ impl Log {
             if append.last > keep.index {
                 crate::mark!("raft: overwritten while a sync was under way");
             }
-            append.last = sabotage!(CompletionByIndex, append.last.min(keep.index), append.last);
+            append.last = append.last.min(keep.index);
         }
     }
 
@@ -240,7 +240,6 @@ impl Log {
         }
         let written = self.in_flight.iter().filter(|append| append.first <= append.last).map(|append| append.first);
         let durable = written.min().map_or(self.handed, Index::previous);
-        let durable = sabotage!(CompletionByIndex, durable, self.handed.max(self.durable));
         assert!(durable >= self.durable, "a completed append takes nothing back");
         self.durable = durable;
     }

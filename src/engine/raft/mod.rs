@@ -252,7 +252,7 @@ impl Raft {
         let applied = applied.id.index;
         let membership = Configurations::new(applied, configuration, changes);
         // The previous process may have made a read lease promise just before it stopped (C-14).
-        let promised_until = now + Span::micros(1).times(sabotage!(PromiseEndsAtStart, hard_state.lease_span_us, 0));
+        let promised_until = now + Span::micros(1).times(hard_state.lease_span_us);
         let mut raft = Self {
             membership,
             links: BTreeSet::new(),
@@ -606,7 +606,11 @@ impl Raft {
         let mut entries = self.spare();
         self.log.hand_over(sequence, now, &mut entries);
         let append = Append {
-            hard_state: if changed { self.hard_state_to_store() } else { None },
+            hard_state: changed.then_some(sabotage!(
+                VoteNotPersisted,
+                self.hard_state,
+                HardState { vote: None, ..self.hard_state }
+            )),
             base,
             entries,
             compact: base.or(compacted),
@@ -614,14 +618,6 @@ impl Raft {
             ..Append::empty(sequence)
         };
         Some(sabotage!(AnswerBeforeSync, append, self.answer_early(now, append)))
-    }
-
-    /// The hard state to write to disk.
-    fn hard_state_to_store(&self) -> Option<HardState> {
-        let state = self.hard_state;
-        let state = sabotage!(VoteNotPersisted, state, HardState { vote: None, ..state });
-        let stored = sabotage!(TermNotPersisted, true, state.vote.is_some());
-        stored.then_some(state)
     }
 
     /// Collects committed entries for applying. Entries that are no longer in memory are requested from the log first.
@@ -691,7 +687,7 @@ impl Raft {
     /// Sends a message that depends on the vote. The message waits for the append that makes the vote durable.
     fn send_when_durable(&mut self, to: NodeId, message: Message) {
         let envelope = self.envelope(to, self.hard_state.term, message);
-        sabotage!(VoteLeavesEarly, &mut self.waiting, &mut self.outbox).push(envelope);
+        self.waiting.push(envelope);
     }
 
     fn envelope(&self, to: NodeId, term: Term, message: Message) -> Envelope {

@@ -1,7 +1,7 @@
 //! Planted bugs (`sabotage.rs`) that need more than one expression. Release builds do not include this file.
 
 use super::ready::Append;
-use super::{Raft, Role};
+use super::Raft;
 use crate::time::Time;
 
 impl Raft {
@@ -19,13 +19,6 @@ impl Raft {
     pub(super) fn lead_at_once(&mut self, now: Time) {
         if self.durable_hard_state == self.hard_state {
             self.lead(now);
-        }
-    }
-
-    /// Carries the match index verified against one leader over to the next leader.
-    pub(super) fn keep_matched(&mut self, before: &Role) {
-        if let (Role::Follower(before), Role::Follower(follower)) = (before, &mut self.role) {
-            follower.matched = before.matched;
         }
     }
 }

@@ -61,11 +61,9 @@ impl ReadLease {
     /// Until when the leader may rely on the follower's promise not to vote. The time is counted from the start of the latest round, at or before
     /// `reply.round`, that asked for a promise. This is safe because the follower made its promise after that round had begun.
     pub(super) fn reliable_until(&self, reply: &AppendReply, span: Span) -> Option<Time> {
-        let is_echoed = |round: Round| sabotage!(LeaseByUnechoedRound, round <= reply.round, true);
-        let (_, begun) = self.asked.iter().flatten().find(|(round, _)| is_echoed(*round))?;
+        let (_, begun) = self.asked.iter().flatten().find(|(round, _)| *round <= reply.round)?;
         let promised = Span::micros(reply.lease_span_us.min(span.as_micros()));
-        let percent = sabotage!(LeaseWithoutMargin, limits::READ_LEASE_RELIED_PERCENT, 100);
-        (promised > Span::ZERO).then(|| *begun + Span(promised.0 * percent / 100))
+        (promised > Span::ZERO).then(|| *begun + Span(promised.0 * limits::READ_LEASE_RELIED_PERCENT / 100))
     }
 }
 
@@ -82,12 +80,11 @@ impl Raft {
     /// Any input or [`Raft::ready`] can revoke the read lease. Call this again, and update the readers, before sending the messages of a `ready`.
     pub fn lease_until(&self) -> Option<Time> {
         let Role::Leader(leader) = &self.role else { return None };
-        let is_current = sabotage!(LeaseBeforeOwnCommit, self.has_committed_in_own_term(), true);
-        if !is_current || leader.read_lease.is_renounced || self.stop.is_some() {
+        if !self.has_committed_in_own_term() || leader.read_lease.is_renounced || self.stop.is_some() {
             return None;
         }
         // Recomputed on every call: after a membership change, the nodes that promised may no longer be a majority (C-28).
-        let voters = leader.peers.iter().filter(|peer| sabotage!(LeaseByLearners, peer.votes, true));
+        let voters = leader.peers.iter().filter(|peer| peer.votes);
         quorum::committed_with(Some(Time::NEVER), voters.map(|peer| peer.promised_until))
     }
 
@@ -112,7 +109,7 @@ impl Raft {
     /// Follower: promises not to vote for the next `asked_us` microseconds, and returns the span actually promised. The promise is capped at the
     /// span stored on disk, because after a restart the node waits only that long before it votes.
     pub(super) fn promise(&mut self, now: Time, asked_us: u64) -> u64 {
-        let stored = sabotage!(PromiseBeforeDurable, self.durable_hard_state, self.hard_state).lease_span_us;
+        let stored = self.durable_hard_state.lease_span_us;
         let span_us = asked_us.min(stored).min(self.lease_span().as_micros());
         if span_us > 0 {
             self.timers.promised_until = self.timers.promised_until.max(now + Span::micros(span_us));
@@ -122,6 +119,6 @@ impl Raft {
 
     /// Whether this node has promised a leader not to vote, and the promise is still in force.
     pub(super) fn has_promised(&self, now: Time) -> bool {
-        sabotage!(VoteDespitePromise, now < self.timers.promised_until, false)
+        now < self.timers.promised_until
     }
 }

@@ -34,11 +34,7 @@ impl Raft {
         let id = EntryId { term, index: self.log.last().index.next() };
         let mut header = EntryHeader {
             id,
-            log_time: sabotage!(
-                LogTimeFromWallClock,
-                leader.clock.advance(now).max(self.log.end().log_time),
-                self.wall_clock
-            ),
+            log_time: leader.clock.advance(now).max(self.log.end().log_time),
             session: proposal.session,
             sequence: proposal.sequence,
             user: proposal.user,
@@ -406,11 +402,6 @@ impl Raft {
         if !append.heartbeat {
             (follower.leader_commit, follower.needs_snapshot) = (append.commit, false);
         }
-        sabotage!(HeartbeatMatches: {
-            if append.heartbeat {
-                follower.matched = self.log.last().index;
-            }
-        });
         if append.round > follower.round {
             follower.round = append.round;
             follower.asked_span_us = follower.asked_span_us.max(append.lease_span_us);

@@ -139,7 +139,7 @@ impl Raft {
     /// Leader: begins a round if one is due. A read starts a new round only if no other read is waiting for a round to be confirmed. Reads that
     /// arrive during that wait share the next round, so higher load means more reads per round instead of more rounds.
     pub(super) fn begin_round_if_due(&mut self, now: Time) {
-        let committed_own = sabotage!(ReadBeforeOwnCommit, self.has_committed_in_own_term(), true);
+        let committed_own = self.has_committed_in_own_term();
         let (heartbeat, timeout) = (self.settings.tuning.heartbeat, self.settings.tuning.election_timeout_min);
         let (commit, span) = (self.commit, self.lease_span());
         let Role::Leader(leader) = &mut self.role else { return };
@@ -164,9 +164,8 @@ impl Raft {
         }
         // Reads wait until an entry of this term is committed, because the commit index may be stale before that (C-18, T-31).
         if committed_own {
-            let round = sabotage!(ReadByOldRound, leader.round, Round(leader.round.0 - 1));
             let reads = &mut leader.reads;
-            reads.waiting.extend(reads.arrived.drain(..).map(|reader| (round, commit, reader)));
+            reads.waiting.extend(reads.arrived.drain(..).map(|reader| (leader.round, commit, reader)));
         }
         self.confirm_reads();
     }
@@ -242,7 +241,7 @@ const NS_PER_MS: u64 = 1_000_000;
 impl LogClock {
     /// Starts the clock at `last`, the log time of the last entry, or at the wall clock if the log is empty.
     pub(super) fn new(now: Time, last: LogTime, log_is_empty: bool, wall: LogTime, timeout: Span) -> Self {
-        let start = sabotage!(LogTimeStartsAnew, if log_is_empty { wall } else { last }, wall);
+        let start = if log_is_empty { wall } else { last };
         let (value_ns, until) = (start.0.saturating_mul(NS_PER_MS), now + timeout);
         Self { value_ns, at: now, until, moved: (now, Index(0)) }
     }
@@ -259,7 +258,7 @@ impl LogClock {
     }
 
     pub(super) fn advance(&mut self, now: Time) -> LogTime {
-        let Span(elapsed) = sabotage!(LogTimeWithoutMajority, now.min(self.until), now).since(self.at);
+        let Span(elapsed) = now.min(self.until).since(self.at);
         let elapsed = sabotage!(LogTimeCatchesUp, elapsed, elapsed + elapsed / 10);
         self.value_ns = self.value_ns.saturating_add(elapsed);
         self.at = self.at.max(now);
@@ -375,17 +374,5 @@ mod tests {
         // Rounds are confirmed, and the disks hang.
         let stuck = passed(60_000, 0..0, 10_000..40_000);
         assert!((30_000..=32_100).contains(&stuck), "{stuck}");
-    }
-
-    #[cfg(debug_assertions)]
-    #[test]
-    fn sabotage_of_log_time_is_noticed() {
-        use crate::sabotage::{must_fail, Bug};
-        must_fail(log_time_advances_only_while_a_majority_makes_progress_c51, Bug::LogTimeWithoutMajority, "C-51");
-        must_fail(
-            log_time_runs_at_the_rate_of_real_time_whatever_the_wall_clock_says_c25,
-            Bug::LogTimeCatchesUp,
-            "C-25",
-        );
     }
 }

@@ -57,8 +57,7 @@ impl Snapshots {
     /// The result may equal `base` and still free segments. This happens when recovery could not verify the entries before a snapshot: it then
     /// moved the base to that snapshot, but left the older segments on disk.
     fn compaction_point(&self, base: Index, floor: Index) -> Option<Position> {
-        let newest = sabotage!(CompactedToNewest, 1, 0);
-        let older = self.ends.iter().take(self.ends.len().saturating_sub(newest));
+        let older = self.ends.iter().take(self.ends.len().saturating_sub(1));
         let full = self.ends.len() == limits::SNAPSHOTS_HELD_MAX;
         let below = older.clone().rev().find(|end| end.id.index <= floor);
         below.or_else(|| older.clone().next().filter(|_| full)).filter(|end| end.id.index >= base).copied()
@@ -101,7 +100,7 @@ impl Raft {
             self.halt(format!("chains differ at {:?}: the log or the snapshot is damaged", end.id));
             return Installed::Ignored;
         }
-        let kept = sabotage!(ConflictSurvivesInstall, own == Some(end.id.term), own.is_some());
+        let kept = own == Some(end.id.term);
         if !kept {
             if self.is_leader() {
                 self.halt(format!("the leader lacks committed entries that the snapshot at {:?} contains", end.id));

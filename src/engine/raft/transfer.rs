@@ -74,7 +74,7 @@ impl Raft {
         let has_all = commit == last && peers.iter().any(|peer| peer.id == transfer.to && peer.matched == last);
         if has_all && transfer.sent_in != Some(round) {
             transfer.sent_in = Some(round);
-            leader.read_lease.is_renounced = sabotage!(LeaseSurvivesTransfer, true, false);
+            leader.read_lease.is_renounced = true;
             let to = transfer.to;
             self.send(to, Message::TimeoutNow);
         }

@@ -56,7 +56,7 @@ impl Replica {
     /// Publishes the user table at startup, including changes that are logged but not applied yet. The state machine holds only the last
     /// snapshot until a leader reports the commit index. In that snapshot, the user `default` may have permissions that were since revoked.
     pub(super) fn predict_users(&mut self, logged: &[protocol::Entry]) {
-        if let Some(users) = sabotage!(StartForgetsUsers, self.store.predict_users(logged), None) {
+        if let Some(users) = self.store.predict_users(logged) {
             self.known_users = self.published.users.set(Arc::new(users), true);
         }
         self.publish_users();
@@ -133,16 +133,6 @@ mod tests {
         assert!(
             known.are_foreseen && known.users.named("app").is_some() && replica.store.users().are_initial(),
             "C-59: the users in the log must be known before they are applied"
-        );
-    }
-
-    #[cfg(debug_assertions)]
-    #[test]
-    fn sabotage_of_the_users_at_a_start_is_noticed() {
-        crate::sabotage::must_fail(
-            a_node_that_restarts_knows_the_users_in_its_log_c59,
-            crate::sabotage::Bug::StartForgetsUsers,
-            "C-59",
         );
     }
 }

@@ -127,9 +127,7 @@ impl Replica {
             }
             (Some(Committed::Own(end)), Some(executed)) => self.end(end, executed, effects),
             (Some(Committed::Own(_)), None) => panic!("a client waited for entry {id:?}, which is no command"),
-            (Some(Committed::Other(end)), _) => {
-                self.end(end, sabotage!(ReplyByIndexOnly, replaced, executed.unwrap_or(replaced)), effects);
-            }
+            (Some(Committed::Other(end)), _) => self.end(end, replaced, effects),
             (None, _) => {}
         }
         Some(result_bytes)

@@ -139,8 +139,7 @@ impl Replica {
     pub(super) fn update_capacity(&mut self, effects: &mut Effects) {
         let (used, own) = (self.memory.used, &mut self.capacity);
         let was_full = own.is_state_full() || own.is_memory_full();
-        let keys = sabotage!(OldVersionsAreKeys, used.keys, used.keys + used.held);
-        own.of_state = own.of_state.at(keys, own.state_bytes_max).min(Fullness::Beyond);
+        own.of_state = own.of_state.at(used.keys, own.state_bytes_max).min(Fullness::Beyond);
         own.of_own_memory = own.of_own_memory.within(used.fixed(), &self.memory.own);
         own.of_memory = own.of_memory.within(used.fixed(), &self.memory.binding);
         let is_limit_shared = own.is_state_full() && self.is_state_limit_shared();
@@ -201,7 +200,7 @@ impl Replica {
         let of_state = Fullness::Full.at(self.memory.used.keys, self.memory.binding.state);
         match of_state.max(self.capacity.of_memory) {
             Fullness::Full if self.memory.binding.is_disk_short => Fullness::Below,
-            fullness => sabotage!(FullStoreGrows, fullness, fullness.min(Fullness::Full)),
+            fullness => fullness,
         }
     }
 }

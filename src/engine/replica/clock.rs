@@ -93,7 +93,7 @@ impl Replica {
         // The log may end with an earlier leader's offset that is not applied yet, so each leader logs its own.
         let is_right =
             self.clock.adopted_in == Some(term) && self.clock.by_logged_offset(now, term, log_time).is_some();
-        if is_needed && !sabotage!(TimesByOldOffset, is_right, !self.store.lacks_time()) {
+        if is_needed && !is_right {
             if !self.append_time_entry(now) {
                 return false;
             }

@@ -32,7 +32,7 @@ impl Replica {
 
     /// Whether this node has the same history as the others (C-99).
     fn is_comparable(&self) -> bool {
-        sabotage!(ShedDigestCompared, !self.store.has_shed_history(), true)
+        !self.store.has_shed_history()
     }
 
     pub(super) fn publish_digest(&self, raft: &Raft) {
@@ -107,7 +107,7 @@ mod tests {
     fn a_digest_is_never_seen_with_another_index() {
         let pair = Pair::default();
         assert_eq!(pair.get(), None);
-        let last = if cfg!(miri) { 200 } else { 100_000 };
+        let last = 100_000;
         std::thread::scope(|scope| {
             scope.spawn(|| (1..=last).for_each(|index| pair.set(Index(index), Digest::new(index << 16))));
             let mut seen = 0;

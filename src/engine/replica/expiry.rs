@@ -45,7 +45,7 @@ impl Replica {
         let removal = LogTime(end.0.saturating_add(limits::KEYS_EXPIRED_WAIT_MS));
         let last = raft.last_log_time().0;
         let (least, most) = limits::LOG_TIME_SILENCE_MS.into_inner();
-        let silence = sabotage!(IdleTimeNotLogged, (end.0.saturating_sub(last) / 10).clamp(least, most), most);
+        let silence = (end.0.saturating_sub(last) / 10).clamp(least, most);
         let due = Some(LogTime(last.saturating_add(silence))).filter(|time| *time < end).unwrap_or(removal);
         if log_time < due && !self.clock.is_due(now, raft.term(), log_time) {
             self.expiry.next = now + Span::millis(due.0 - log_time.0);

@@ -106,7 +106,7 @@ impl Formation {
     pub(super) fn new(now: Time, settings: &Settings, identity: Option<ClusterIdentity>) -> Self {
         let mut initial_members = settings.initial_members.clone();
         initial_members.sort();
-        let joins = settings.joins || sabotage!(DamagedFormsCluster, settings.life.former != NEW, false);
+        let joins = settings.joins || settings.life.former != NEW;
         let record = settings.enrolment.as_ref();
         let enrolled = record.map(|record| Enrolled::new(now, record.clone(), joins, initial_members.len()));
         let mut formation = Self {
@@ -295,8 +295,7 @@ impl Formation {
         let Hello { node, incarnation, cluster, .. } = *hello;
         let member = self.configuration.member(node);
         let is_member = member.is_some_and(|member| member.incarnation == incarnation);
-        let certain = sabotage!(RemovedEarly, &self.committed, &self.configuration);
-        let is_removed = sabotage!(RemovedIsHeard, certain.has_removed(node, incarnation), false);
+        let is_removed = sabotage!(RemovedIsHeard, self.committed.has_removed(node, incarnation), false);
         match cluster {
             ClusterId(0) => {}
             theirs if theirs != identity.cluster => {
@@ -341,9 +340,7 @@ impl Formation {
         match hello.cluster {
             ClusterId(0) if self.joins => Err(Refusal::NoCluster { node, own }),
             ClusterId(0) if !self.members.iter().any(|member| member.id == node) => Err(Refusal::NotAMember(node)),
-            ClusterId(0) if sabotage!(DamagedFormsCluster, hello.life.former != NEW, false) => {
-                Err(Refusal::HasCluster { node, own })
-            }
+            ClusterId(0) if hello.life.former != NEW => Err(Refusal::HasCluster { node, own }),
             ClusterId(0) => self.compare_lists(hello),
             // A restored node knows which cluster it is to belong to.
             theirs if self.is_restored_for_other_than(theirs) => Err(Refusal::NotRestored { node, theirs, own }),
@@ -418,7 +415,6 @@ impl Formation {
         let called = hello.initial_members.iter().find(|member| member.id != hello.node);
         let is_other = ![ClusterId(0), self.cluster()].contains(&hello.cluster);
         let is_shadow = self.enrolled.is_none() && is_alone && is_other && called.is_some_and(is_meant);
-        let is_shadow = sabotage!(SecondClusterServes, is_shadow, false);
         if is_shadow {
             self.shadowed_by = Some(format!(
                 "this node is alone in a cluster of its own, and cluster {:016x} lists it as a member with another data directory. \
@@ -515,8 +511,7 @@ impl Formation {
         envelope: &Envelope,
         identity: &ClusterIdentity,
     ) -> Result<ClusterIdentity, &'static str> {
-        let uninitialised = matches!(self.stage, FormationStage::Uninitialised);
-        if !sabotage!(SecondFormatTaken, uninitialised, true) {
+        if !matches!(self.stage, FormationStage::Uninitialised) {
             return Err("this node already has a cluster identity");
         }
         let is_restored_for_other = self.is_restored_for_other_than(identity.cluster);
@@ -599,7 +594,7 @@ impl Formation {
     /// Sends the cluster identity to every connected member that is not known to have it and whose resend time has come.
     pub(super) fn give(&mut self, now: Time, messages: &mut Vec<Envelope>) {
         let durable = matches!(self.stage, FormationStage::Initialised(_));
-        if !sabotage!(FormatLeavesEarly, durable, self.identity().is_some()) {
+        if !durable {
             return;
         }
         let due = |link: &Connection| self.awaits_identity(link) && link.identity_due <= now;
@@ -612,7 +607,7 @@ impl Formation {
 
     pub(super) fn next_deadline(&self) -> Time {
         let durable = matches!(self.stage, FormationStage::Initialised(_));
-        if !sabotage!(FormatLeavesEarly, durable, self.identity().is_some()) {
+        if !durable {
             return self.rivals.deadline().min(self.enrolled.as_ref().map_or(Time::NEVER, Enrolled::deadline));
         }
         let uninitialised = self.links.values().filter(|link| self.awaits_identity(link));
@@ -621,8 +616,7 @@ impl Formation {
 
     /// Whether the peer is an uninitialised member whose admission is committed. An uncommitted admission may still be undone (C-32).
     fn awaits_identity(&self, link: &Connection) -> bool {
-        let certain = sabotage!(AdmittedEarly, &self.committed, &self.configuration);
-        link.cluster == ClusterId(0) && certain.names(link.hello.node, link.hello.incarnation)
+        link.cluster == ClusterId(0) && self.committed.names(link.hello.node, link.hello.incarnation)
     }
 
     fn identity_message(&self, to: NodeId) -> Envelope {

@@ -164,10 +164,7 @@ impl Replica {
             }
             let timeout = match configuration.is_voter(member.id) {
                 // The operator's time to mount the volume begins when the new disk appears.
-                true => self
-                    .settings
-                    .replace_lost_after
-                    .filter(|delay| sabotage!(ReplacedWithoutDelay, now.since(waiting.since) >= *delay, true)),
+                true => self.settings.replace_lost_after.filter(|delay| now.since(waiting.since) >= *delay),
                 false => Some(self.settings.tuning.election_timeout_min), // a learner has no vote to lose
             };
             !self.formation.is_disk_connected(member)
@@ -252,7 +249,7 @@ impl Replica {
             return Err(NotChanged::TooLarge);
         }
         let current = raft.configuration();
-        if sabotage!(OldVersionIgnored, current.level < next.level, false) {
+        if current.level < next.level {
             self.check_versions(current, next)?;
         }
         Ok(())

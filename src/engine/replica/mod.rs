@@ -646,7 +646,7 @@ impl Replica {
                 leader_commit: raft.leader_commit(),
                 needs_snapshot: raft.needs_snapshot(),
                 is_second_cluster: self.formation.is_shadow(),
-                awaits_vote: sabotage!(ReadyBeforeVote, raft.awaits_vote(), false),
+                awaits_vote: raft.awaits_vote(),
                 commit: raft.commit_index(),
                 applied: self.store.applied(),
                 durable: raft.durable_index(),

@@ -107,8 +107,7 @@ impl Replica {
     /// Zeroes the read lease duration in an incoming message where it must not count: in a leader's request that this node will not grant,
     /// and in a reply from an older version, which echoes the field but does not withhold its vote.
     pub(super) fn filter_promise(&self, envelope: &mut Envelope) {
-        let keeps_promises =
-            |id| sabotage!(OldVersionPromises, self.formation.supports_level(id, READ_LEASE_LEVEL), true);
+        let keeps_promises = |id| self.formation.supports_level(id, READ_LEASE_LEVEL);
         match &mut envelope.message {
             Message::AppendEntries(append) if !self.may_promise() => append.lease_span_us = 0,
             Message::AppendReply(reply) if !keeps_promises(envelope.from) => reply.lease_span_us = 0,
@@ -137,7 +136,7 @@ impl Replica {
     pub(super) fn publish_read_lease(&self, effects: &Effects) {
         let serves = self.uses_leases() && effects.stop.is_none() && !self.formation.is_shadow();
         let until = self.raft().filter(|_| serves).and_then(|raft| {
-            let is_applied = sabotage!(LeaseBeforeApplied, self.store.applied() >= raft.commit_index(), true);
+            let is_applied = self.store.applied() >= raft.commit_index();
             raft.lease_until().filter(|_| is_applied)
         });
         self.published.read_lease.set(until);

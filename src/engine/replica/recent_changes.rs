@@ -66,12 +66,12 @@ impl RecentChanges {
 
     /// Whether the buffer has all changes after `revision`.
     pub fn goes_back_to(&self, revision: Index) -> bool {
-        revision >= sabotage!(ResetLeftOut, self.after, Index(0))
+        revision >= self.after
     }
 
     /// Whether the changes after `revision` have their values.
     pub fn has_values_after(&self, revision: Index) -> bool {
-        revision >= sabotage!(OmittedValuesSent, self.without_values, Index(0))
+        revision >= self.without_values
     }
 
     /// The blocks in which there may be changes after this revision.

@@ -116,10 +116,7 @@ impl Replica {
             let mut ends = std::mem::take(&mut self.scratch.ends);
             self.pending.step_down(commit, &mut ends);
             for end in ends.drain(..) {
-                let reason = Reason::LeaderChanged;
-                let result = WriteResult::Unknown { reason };
-                let result = sabotage!(DefiniteOnStepDown, result, WriteResult::NotExecuted { reason, leader });
-                self.end(end, result, effects);
+                self.end(end, WriteResult::Unknown { reason: Reason::LeaderChanged }, effects);
             }
             self.scratch.ends = ends;
         }

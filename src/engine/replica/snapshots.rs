@@ -43,9 +43,6 @@ pub(super) struct Snapshots {
     is_forced: bool,
     /// The clients that wait for the next snapshot to start. The io loops' credits bound their number.
     asked: Vec<Waiter>,
-    /// See `planted_bugs.rs`.
-    #[cfg(debug_assertions)]
-    pub(super) late: Option<TakeSnapshot>,
 }
 
 #[derive(Debug)]
@@ -127,7 +124,6 @@ impl Replica {
 
     /// Starts a snapshot if the [`Schedule`] says that one is due, or a client has requested one.
     pub(super) fn take_snapshot_if_due(&mut self, now: Time, effects: &mut Effects) {
-        sabotage!(SessionsCapturedLate: { self.capture_late(effects) });
         self.answer_with_newest();
         let snapshots = &mut self.snapshots;
         // Deadlines that have passed are cleared even if no snapshot can start, or the thread would never sleep.
@@ -169,7 +165,7 @@ impl Replica {
             position: self.snapshots.applied,
             identity: self.formation.identity().expect("a member has a Format").clone(),
             configuration,
-            sessions: sabotage!(SnapshotWithoutSessions, self.store.capture_sessions(), Vec::new()),
+            sessions: self.store.capture_sessions(),
             features: self.store.features(),
             stamps: self.store.capture_stamps(),
             users: self.store.users().clone(),
@@ -180,7 +176,6 @@ impl Replica {
         let replay = std::mem::take(&mut self.snapshots.replay);
         let askers = std::mem::take(&mut self.snapshots.asked);
         self.snapshots.taking = Some(ActiveSnapshot { view, replay, askers, is_superseded: false });
-        sabotage!(SessionsCapturedLate: { return self.snapshots.late = Some(TakeSnapshot { contents, view }) });
         effects.take_snapshot = Some(TakeSnapshot { contents, view });
     }
 

@@ -163,9 +163,7 @@ impl Replica {
         let for_limit = || to_keep(HistoryLimit::Bytes(with_slack(self.trimming.bytes_max)));
         let is_memory_free = self.knows_all_memory(now) && !self.memory.binding.is_disk_short;
         let log_time = self.raft().and_then(|raft| raft.log_time(now));
-        let Some(log_time) =
-            log_time.filter(|_| self.trimming.min_age_ms > 0 && sabotage!(YoungHistoryTrimmed, is_memory_free, false))
-        else {
+        let Some(log_time) = log_time.filter(|_| self.trimming.min_age_ms > 0 && is_memory_free) else {
             return for_limit();
         };
         let young_since = LogTime(log_time.0.saturating_sub(self.trimming.min_age_ms));

@@ -226,7 +226,7 @@ impl Service {
         match answer.0 {
             Due::Finished(..) | Due::Watch(_) | Due::Progress(_) | Due::Unwatched(..) => {}
             Due::Read(read, _) | Due::Refused(read, ..) => {
-                self.credits += sabotage!(CreditLost, 1, 0);
+                self.credits += 1;
                 self.close_own_view(&read);
             }
             Due::View(_, view) => {
@@ -290,7 +290,7 @@ impl Service {
     }
 
     fn execute(&mut self, mut read: Read, connection: &mut Connection, pinned: &Pinned<'_>, respond: Respond<'_>) {
-        let users = sabotage!(ReadAuthorisedEarly, pinned.users(), &*self.known.users);
+        let users = pinned.users();
         let user = connection.caller.user_of(read.login, users);
         let (revision, tag) = (pinned.applied(), read.tag);
         match &mut read.kind {

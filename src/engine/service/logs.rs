@@ -132,7 +132,7 @@ impl Service {
     /// Whether a request without an answer is to be reported with this `ending`.
     pub fn is_unfinished_slow(&self, arrived: Time, ending: Ending) -> bool {
         let is_old_enough = ending != Ending::Pending || self.now.since(arrived) >= Span::millis(PENDING_REPORT_MS);
-        sabotage!(SlowOnlyWhenAnswered, self.is_slow(arrived) && is_old_enough, false)
+        self.is_slow(arrived) && is_old_enough
     }
 
     /// Counts a slow request, and records it unless its connection has had too many.

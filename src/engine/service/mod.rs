@@ -257,7 +257,6 @@ impl Service {
 
     /// Releases the credits and watches of a closed connection. Later answers for it go to [`Service::discard`].
     pub fn close(&mut self, connection: &mut Connection) {
-        sabotage!(AuditNeedsItsClient: { self.audited.clear() });
         connection.postponed.drain(..).for_each(|answer| self.discard(answer));
         for id in self.watches.of(connection.id) {
             self.end_watch(id);

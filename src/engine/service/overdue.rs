@@ -44,7 +44,7 @@ impl Overdue {
 /// Whether the key's time to live has passed at `log_time`.
 #[inline]
 pub fn is_overdue(found: Option<Found<'_>>, log_time: impl FnOnce() -> LogTime) -> bool {
-    sabotage!(OverdueKeyRead, matches!(found, Some(Found { ends: Expiry::At(time), .. }) if time <= log_time()), false)
+    matches!(found, Some(Found { ends: Expiry::At(time), .. }) if time <= log_time())
 }
 
 impl Service {

@@ -136,7 +136,7 @@ impl Service {
             self.check_unconfirmed(connection, &kind, mode)?;
         }
         let read = Read { removes_overdue: mode != ReadMode::Local, ..self.begin_read(connection, call, kind) };
-        if !needs_permit || sabotage!(ViewBeforePermission, false, read.is_scan()) {
+        if !needs_permit {
             return Ok(Some(Answer(Due::Read(read, Index(0)))));
         }
         if call.explain {
@@ -163,7 +163,7 @@ impl Service {
             return None;
         }
         self.published.read_lease.want();
-        let now = sabotage!(LeaseByEarlyClock, clock(), self.now);
+        let now = clock();
         let awaits_receipt = self.reads.explained_token.is_some_and(|token| self.reads.waiting.contains_key(&token));
         if awaits_receipt || !self.published.read_lease.permits(now) {
             return Some(Permitted::ByRound(count));

@@ -179,13 +179,6 @@ fn the_read_lease_is_checked_by_a_clock_that_is_read_after_the_request_c18() {
     assert!(!rig.service.published.read_lease.take_wanted(), "an iteration without reads renews nothing");
 }
 
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_the_leases_clock_is_noticed() {
-    use crate::sabotage::{must_fail, Bug};
-    must_fail(the_read_lease_is_checked_by_a_clock_that_is_read_after_the_request_c18, Bug::LeaseByEarlyClock, "C-18");
-}
-
 #[test]
 fn reads_under_the_read_lease_need_no_round_and_keep_their_order_c14() {
     let mut rig = Rig::new();

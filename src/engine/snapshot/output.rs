@@ -44,6 +44,6 @@ impl Output {
     /// Syncs the file. This is done often, so that the log's syncs never wait for a large write-back.
     pub(super) fn sync(&mut self) -> Result<(), SnapshotError> {
         self.unsynced = 0;
-        sabotage!(SnapshotNotSynced, self.file.sync(), Ok(())).map_err(SnapshotError::io("sync", &self.path))
+        self.file.sync().map_err(SnapshotError::io("sync", &self.path))
     }
 }

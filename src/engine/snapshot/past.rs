@@ -134,7 +134,7 @@ impl Backup {
         let open: BTreeSet<_> = leases.iter().map(Session::id).collect();
         let lives = |expiry: Expiry| match expiry {
             Expiry::At(deadline) => deadline > log_time,
-            _ => expiry.lease().is_none_or(|lease| sabotage!(RewindKeepsOrphans, open.contains(&lease), true)),
+            _ => expiry.lease().is_none_or(|lease| open.contains(&lease)),
         };
         let mut rewound = Rewound { revision, ended_keys: 0 };
         let mut writer = BlockingWriter::create(&self.disk, path, &header)?;

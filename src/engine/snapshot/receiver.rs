@@ -214,7 +214,7 @@ impl SnapshotReceiver {
         };
         let damaged = |reason| SnapshotError::damaged(&self.path, Damaged { offset: footer.bytes, reason });
         let restored = self.loading.state.take().map(|state| state.finish()).transpose().map_err(damaged)?;
-        sabotage!(ReceivedNotSynced, file.sync(), Ok(())).map_err(SnapshotError::io("sync", &self.path))?;
+        file.sync().map_err(SnapshotError::io("sync", &self.path))?;
         let summary = Summary::new(header, footer);
         snapshots.adopt(&self.path, summary)?;
         Ok((summary, restored))

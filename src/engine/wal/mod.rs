@@ -480,7 +480,7 @@ impl Wal {
                 return Err(WalError::impossible(reason));
             }
             next.hard_state = hard_state;
-            if sabotage!(PromiseAllowsDowngrade, hard_state.lease_span_us > 0, false) {
+            if hard_state.lease_span_us > 0 {
                 // An older version would not wait out the read lease span after a restart (C-14).
                 next.level = next.level.max(READ_LEASE_LEVEL);
             }

@@ -238,7 +238,7 @@ impl Preparer {
     fn begin(&self, next: &mut Next, item_bytes: u64, bytes_min: u64) -> Result<Unfinished, WalError> {
         let needed = (RECORDS_AT + BATCH_BYTES + item_bytes).next_multiple_of(PAGE_BYTES);
         let owner = next.owner.expect("segments are made for a formed cluster");
-        let salt = sabotage!(SaltReused, next.salts.draw(), 1);
+        let salt = next.salts.draw();
         let header =
             SegmentHeader { sequence: next.sequence, salt, bytes: bytes_min.max(needed), owner, is_recycled: false };
         let Shared { disk, dir, segment_bytes, writes, recycler, .. } = &*self.shared;

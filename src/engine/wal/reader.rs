@@ -143,7 +143,7 @@ impl View {
                     return Some(Found { segment: segment.clone(), mark, bound });
                 }
                 if !mark.continues {
-                    bound = sabotage!(OverwrittenIsRead, bound.min(mark.index), bound);
+                    bound = bound.min(mark.index);
                 }
             }
         }

@@ -269,15 +269,7 @@ impl Replay<'_> {
                     self.take(segment, offset, record)?;
                     offset = end;
                 }
-                Err(error) => {
-                    sabotage!(HoleSkipped: {
-                        if let Some((next, _)) = record::find_batch(segment.bytes(), segment.salt(), offset + 8) {
-                            offset = next;
-                            continue;
-                        }
-                    });
-                    break error.0;
-                }
+                Err(error) => break error.0,
             }
         };
         let cut = segment.position(offset);
@@ -319,7 +311,7 @@ impl Replay<'_> {
         let fits = batch.segment == segment.header.sequence
             && batch.number == self.batch_number + 1
             && batch.synced_to <= here
-            && sabotage!(ReplaySkipsCovered, batch.before == self.tip.last, true);
+            && batch.before == self.tip.last;
         if !fits {
             return Err(segment.damaged(offset, format!("{batch:?} does not follow Batch {}", self.batch_number)));
         }
@@ -329,11 +321,6 @@ impl Replay<'_> {
 
     fn entry(&mut self, segment: &Arc<Segment>, offset: u64, header: EntryHeader, body: &[u8]) -> Result<(), WalError> {
         let index = header.id.index;
-        sabotage!(ReplaySkipsCovered: {
-            if index <= self.tip.last.id.index && self.snapshot.is_some_and(|snapshot| index <= snapshot.id.index) {
-                return Ok(());
-            }
-        });
         if index <= self.tip.base.id.index && self.may_begin_lower {
             self.begin_below(header);
         }
@@ -407,7 +394,7 @@ impl Replay<'_> {
                 _ => Err(WalError::Uncovered { begin, snapshot: None }),
             };
         };
-        if sabotage!(UncoveredLossDropped, begin > snapshot.id.index, false) {
+        if begin > snapshot.id.index {
             return Err(WalError::Uncovered { begin, snapshot: Some(snapshot.id.index) });
         }
         if self.tip.last.id.index < snapshot.id.index {
@@ -418,8 +405,6 @@ impl Replay<'_> {
             true => self.first.is_some_and(|header| header.verify_chain(snapshot.chain).is_ok()),
             false => self.at_snapshot.is_some_and(|header| (header.id, header.chain) == (snapshot.id, snapshot.chain)),
         };
-        let continues = sabotage!(ReplaySkipsCovered, continues, true);
-        let continues = sabotage!(ConflictSurvivesStart, continues, true);
         if continues && !self.tip.base_known {
             self.begin_at(snapshot);
         }

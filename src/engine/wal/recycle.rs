@@ -149,7 +149,7 @@ impl Recycler {
         crate::mark!("wal: segment removed");
         drop(segment);
         // Without this sync, a power cut could bring back the old name after the file has got a new header.
-        sabotage!(SpareNameNotSynced, self.disk.sync_dir(&self.dir), Ok(())).map_err(WalError::sync(&self.dir))?;
+        self.disk.sync_dir(&self.dir).map_err(WalError::sync(&self.dir))?;
         if is_kept {
             self.files().spares.push(spare);
         }

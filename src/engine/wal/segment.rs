@@ -154,7 +154,7 @@ impl Unfinished {
         self.sync()?;
         disk.rename(&self.path, &path).map_err(WalError::io("rename to", &path))?;
         self.path = path;
-        sabotage!(NoDirectorySync, disk.sync_dir(dir), Ok(())).map_err(WalError::sync(dir))
+        disk.sync_dir(dir).map_err(WalError::sync(dir))
     }
 
     /// Opens the completed segment for writing.
@@ -210,8 +210,7 @@ impl Segment {
     /// disk (C-6). The segment is never written again (C-4).
     pub(super) fn open(disk: &Disk, path: PathBuf) -> Result<Segment, WalError> {
         let file = disk.open(&path).map_err(WalError::io("open", &path))?;
-        let dropped = sabotage!(RecoveredNotSynced, file.drop_cache(), Ok(Dropped::Yes))
-            .map_err(WalError::io("sync and re-read", &path))?;
+        let dropped = file.drop_cache().map_err(WalError::io("sync and re-read", &path))?;
         if dropped == Dropped::Unverified {
             log::warn!("{}: read through the page cache, which may differ from the disk", path.display());
         }

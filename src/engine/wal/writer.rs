@@ -183,10 +183,7 @@ impl Writer {
     fn flush(&mut self) -> Result<(), WalError> {
         let segment = &self.active.segment;
         self.active.file.append(&mut self.pages).map_err(WalError::io("write", &segment.path))?;
-        let sync = || self.active.file.sync();
-        let synced = sabotage!(DroppedSync, sync(), Ok(()));
-        let synced = sabotage!(RetriedSync, synced, synced.or_else(|_| sync()));
-        synced.map_err(WalError::sync(&segment.path))
+        sabotage!(DroppedSync, self.active.file.sync(), Ok(())).map_err(WalError::sync(&segment.path))
     }
 
     /// Records the synced items in the tip and the index, and publishes them to readers.

@@ -85,8 +85,7 @@ impl Connections {
                 self.service.discard(answer);
                 continue;
             };
-            let has_capacity =
-                engine::sabotage!(UnreadWatchIsTold, client.has_capacity(staged.len(), self.unsent.pressure()), true);
+            let has_capacity = client.has_capacity(staged.len(), self.unsent.pressure());
             let mut after = After::Nothing;
             self.service.answer(answer, &mut client.connection, has_capacity, &pinned, &mut |tag, response| {
                 after = self.front_ends.respond(&mut client.state, tag, response, true, host, staged);

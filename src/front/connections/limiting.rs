@@ -45,7 +45,6 @@ impl Client {
     pub(super) fn wait_for_limit(&mut self, now: Time, buffers: &mut Buffers) {
         self.limited_since.get_or_insert(now);
         self.input_deadline = Time::NEVER;
-        engine::sabotage!(LimitedKeepsBuffer: { return; });
         self.input.park(buffers);
     }
 

@@ -313,10 +313,3 @@ fn a_client_that_does_not_read_is_sent_nothing_and_misses_nothing_c47() {
     assert!(!rig.front.is_busy(), "the loop may sleep meanwhile");
     rig.read_changes(id, 4, 100);
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_slow_watchers_is_noticed() {
-    use engine::sabotage::{must_fail, Bug};
-    must_fail(a_client_that_does_not_read_is_sent_nothing_and_misses_nothing_c47, Bug::UnreadWatchIsTold, "C-47");
-}

@@ -1,9 +1,9 @@
 //! Encodes responses as reply frames. Status 503 means not executed, 504 an unknown outcome, and 302 that another node is the leader.
 
 use engine::kv::{Executed, Outcome};
+use engine::limits;
 use engine::replica::{NotChanged, NotLed, Published, SnapshotFile, WriteResult};
 use engine::service::{Events, Refusal, Response};
-use engine::{limits, sabotage};
 use protocol::reply::{
     Answer, Detail, Effect, LeaderHint, Reason, Reply, ReplyBody, ReplyHeader, SessionTerms, Status, TakenSnapshot,
 };
@@ -149,7 +149,6 @@ fn write(out: &mut Vec<u8>, request: RequestId, result: &WriteResult, published:
         WriteResult::Fate(fate, revision) => body(out, request, revision, ReplyBody::Fate(fate.into())),
         WriteResult::NotExecuted { reason, leader } => not_executed(out, request, reason, leader, published),
         WriteResult::Unknown { reason } => {
-            sabotage!(UnknownIsNotExecuted: { return not_executed(out, request, reason, None, published); });
             let text = match reason {
                 Reason::LeaderChanged => "the leader changed while the request was in flight; it may have taken effect",
                 _ => "the deadline passed before a majority had confirmed the request; it may have taken effect",

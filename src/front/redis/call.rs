@@ -150,7 +150,7 @@ impl Call<'_, '_> {
     pub(super) fn bounds(&mut self) -> Bounds {
         let argument_bytes = self.turn.service.sizes().value_bytes_max.max(redis::SCRIPT_BYTES_MAX);
         let command_bytes = if self.must_log_in() { redis::SHORT_COMMAND_BYTES_MAX } else { redis::COMMAND_BYTES_MAX };
-        Bounds { argument_bytes: engine::sabotage!(LengthNotChecked, argument_bytes, command_bytes), command_bytes }
+        Bounds { argument_bytes, command_bytes }
     }
 
     pub(super) fn out(&mut self) -> Writer<'_> {
@@ -164,7 +164,7 @@ impl Call<'_, '_> {
 
     /// Suspends the command until the connection has a read permit, which makes local reads linearizable.
     pub(super) fn permitted(&mut self) -> Done {
-        engine::sabotage!(ReadOvertakesWrite, self.after_writes(), Done::Ok(()))?;
+        self.after_writes()?;
         if self.client.permit == Permit::Granted {
             return Ok(());
         }

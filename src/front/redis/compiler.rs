@@ -128,9 +128,7 @@ impl<'c> Compiler<'c> {
         let ms = integer(text)?.checked_mul(factor).ok_or_else(|| self.invalid_time())?;
         match unit {
             _ if ms <= 0 => Ok(0),
-            Unit::UnixSeconds | Unit::UnixMillis => {
-                Ok(ms.cast_unsigned() | engine::sabotage!(WallTimeKept, UNIX_TIME, 0))
-            }
+            Unit::UnixSeconds | Unit::UnixMillis => Ok(ms.cast_unsigned() | UNIX_TIME),
             _ if ms.checked_add_unsigned((self.wall_clock)()).is_none() => Err(self.invalid_time()),
             Unit::Seconds | Unit::Millis => Ok(ms.cast_unsigned()),
         }

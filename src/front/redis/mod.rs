@@ -392,7 +392,7 @@ impl Client {
     /// Called when more input arrives after [`Step::Needs`]. Drops the read permit, because the new commands arrived after it was requested.
     pub(crate) fn received(&mut self) {
         (self.has_written, self.has_lone_set) = (false, false);
-        self.permit = engine::sabotage!(PermitOutlivesPacket, Permit::None, self.permit);
+        self.permit = Permit::None;
     }
 
     pub(crate) fn protocol(&self) -> Protocol {

@@ -50,6 +50,6 @@ impl Pipeline {
     }
 
     fn is_alone(self, own: u32, has_more: bool) -> bool {
-        engine::sabotage!(PipelineIsLoading, self.taken == own && !has_more && !self.has_pipelined_write, true)
+        self.taken == own && !has_more && !self.has_pipelined_write
     }
 }

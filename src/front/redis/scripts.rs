@@ -42,9 +42,7 @@ impl Loaded {
             return Ok((name, form));
         }
         let normal = (text.len() <= SCRIPT_BYTES_MAX).then(|| sha(&normalised(text)));
-        let Some(&(_, form)) =
-            KNOWN.iter().find(|(known, _)| engine::sabotage!(AnyScriptRuns, Some(**known) == normal, true))
-        else {
+        let Some(&(_, form)) = KNOWN.iter().find(|(known, _)| Some(**known) == normal) else {
             self.log_once(name);
             return Err(Halt::refused(UNKNOWN));
         };

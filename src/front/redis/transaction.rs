@@ -40,7 +40,7 @@ impl Call<'_, '_> {
     pub(super) fn prefix(&self) -> &'static [u8] {
         let queued = self.client.transaction.as_ref().and_then(|transaction| transaction.selects);
         let database = queued.unwrap_or(self.client.choices.database);
-        PREFIXES[usize::from(engine::sabotage!(SelectIgnored, database, 0u8))].as_bytes()
+        PREFIXES[usize::from(database)].as_bytes()
     }
 
     /// Queues the compiled command. If compiling failed, queues the error, which EXEC will return as that command's result.

@@ -130,7 +130,7 @@ pub(super) fn scan(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Don
         let unknown = Halt::failed("ERR invalid cursor: it has expired or belongs to another node; start again with 0");
         let resume = locked(&call.shared.cursors).resume(cursor).ok_or(unknown)?;
         // Any client can name any cursor: it must not lead out of the range that was authorised.
-        walk.next = engine::sabotage!(CursorLeavesRange, walk.next.max(Some(resume)), Some(resume));
+        walk.next = walk.next.max(Some(resume));
     }
     walk.next = walk.next.filter(|_| wants_strings);
     walk.step(call.turn, pattern, |walk, item| {

@@ -167,8 +167,7 @@ impl Passwords {
         if !is_same {
             suspects.insert(asker, now + Span::millis(limits::LOGIN_SUSPECT_MS));
         }
-        engine::sabotage!(AnyPasswordRecognised, is_same, true)
-            .then(|| Verification::Accepted(Identity::new(account.user.id, &attempt.name)))
+        is_same.then(|| Verification::Accepted(Identity::new(account.user.id, &attempt.name)))
     }
 
     fn hash(&self, attempt: &Attempt) -> Verification {
@@ -295,12 +294,5 @@ mod tests {
         passwords.run_next();
         passwords.run_next();
         assert!(matches!(honest.try_recv(), Ok(Verification::Accepted(login)) if login != Identity::NONE));
-    }
-
-    #[cfg(debug_assertions)]
-    #[test]
-    fn sabotage_of_passwords_is_noticed() {
-        use engine::sabotage::{must_fail, Bug};
-        must_fail(only_the_current_password_is_recognised_without_hashing_c62, Bug::AnyPasswordRecognised, "C-62");
     }
 }

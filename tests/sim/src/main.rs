@@ -24,7 +24,7 @@ struct Args {
     /// The first seed (default: random). Without --seeds or --minutes, only this seed is run.
     #[arg(long)]
     seed: Option<u64>,
-    /// Number of seeds to run. With --hunt, the maximum per range.
+    /// Number of seeds to run. With --hunt, the maximum per bug.
     #[arg(long)]
     seeds: Option<u64>,
     /// Run seeds for this many minutes.
@@ -55,18 +55,10 @@ struct Args {
     #[cfg(debug_assertions)]
     #[arg(long, value_delimiter = ',', value_parser = |name: &str| engine::sabotage::Bug::named(name).ok_or("no such bug"))]
     bug: Vec<engine::sabotage::Bug>,
-    /// Search for the bugs given with --bug, or for all planted bugs. Each must be found in every range of fresh seeds.
+    /// Search fresh seeds for the bugs of tests/sim/bugs.txt, or for those of them that are given with --bug.
     #[cfg(debug_assertions)]
     #[arg(long)]
     hunt: bool,
-    /// Number of seed ranges to search for each bug.
-    #[cfg(debug_assertions)]
-    #[arg(long, default_value_t = 3)]
-    ranges: usize,
-    /// Write a table row for each bug to this file. Bugs that already have a row for the current sources are skipped.
-    #[cfg(debug_assertions)]
-    #[arg(long)]
-    report: Option<std::path::PathBuf>,
     /// Minimise the failing run of this seed and print it as a scenario (see tests/sim/scenarios).
     #[arg(long, requires = "seed")]
     shrink: bool,
@@ -97,7 +89,7 @@ fn main() -> ExitCode {
     let first = args.seed.unwrap_or_else(fresh_seed);
     #[cfg(debug_assertions)]
     match args.bug.first() {
-        _ if args.hunt => return hunt(args, profile, first),
+        _ if args.hunt => return hunt(&args, profile, first),
         Some(bug) => {
             hunt::arm_everywhere(*bug);
             runs::ARMED.get_or_init(|| bug.name().to_owned());
@@ -222,18 +214,21 @@ fn print_result(result: Result<runs::Summary, String>) -> ExitCode {
     }
 }
 
-/// Default for the maximum number of seeds per range of a bug hunt (`--seeds`).
+/// Default for the maximum number of seeds that a hunt tries for one bug (`--seeds`).
 #[cfg(debug_assertions)]
-const HUNTED_SEEDS: u64 = 200;
+const HUNTED_SEEDS: u64 = 1_000;
 
 #[cfg(debug_assertions)]
-fn hunt(args: Args, profile: fn(u64) -> Profile, first_seed: u64) -> ExitCode {
-    let Args { bug: mut bugs, ranges, seeds, jobs, report, .. } = args;
-    if bugs.is_empty() {
-        bugs.extend(engine::sabotage::Bug::ALL);
+fn hunt(args: &Args, profile: fn(u64) -> Profile, first_seed: u64) -> ExitCode {
+    let mut targets = hunt::targets();
+    if let Some(bug) = args.bug.iter().find(|bug| targets.iter().all(|target| target.bug != **bug)) {
+        eprintln!("tests/sim/bugs.txt does not list {}", bug.name());
+        return ExitCode::FAILURE;
     }
-    let seeds = seeds.unwrap_or(HUNTED_SEEDS);
-    match (hunt::Hunt { bugs, first_seed, ranges, seeds, jobs: jobs.max(1), profile, report }).run() {
+    targets.retain(|target| args.bug.is_empty() || args.bug.contains(&target.bug));
+    let seeds = first_seed..first_seed.saturating_add(args.seeds.unwrap_or(HUNTED_SEEDS));
+    println!("seeds from {first_seed}");
+    match hunt::find_all(&targets, &seeds, profile, args.jobs.max(1)) {
         true => ExitCode::SUCCESS,
         false => ExitCode::FAILURE,
     }

@@ -303,23 +303,6 @@ fn subcommands_are_listed_and_described() {
 }
 
 #[test]
-#[cfg(debug_assertions)]
-fn sabotage_of_each_rule_is_noticed() {
-    use engine::sabotage::{must_fail, Bug};
-    must_fail(a_read_sees_the_writes_before_it_and_none_after_c65, Bug::ReadOvertakesWrite, "C-65");
-    must_fail(a_read_waits_for_one_entry_that_removes_its_overdue_keys_c50, Bug::OverdueKeyRead, "C-50");
-    must_fail(each_packet_needs_its_own_read_permit_c65, Bug::PermitOutlivesPacket, "C-65");
-    must_fail(watch_compares_revisions_c66, Bug::ProgramTestHolds, "C-66");
-    must_fail(each_write_gets_its_own_error_and_the_connection_stays_c67, Bug::UnknownIsLoading, "C-67");
-    must_fail(loading_answers_only_a_command_that_is_alone_c68, Bug::PipelineIsLoading, "C-68");
-    must_fail(databases_are_prefixes_c70, Bug::SelectIgnored, "C-70");
-    must_fail(scripts_are_known_by_their_normalised_text_c71, Bug::AnyScriptRuns, "C-71");
-    must_fail(wall_clock_times_become_relative_c72, Bug::WallTimeKept, "C-72");
-    must_fail(a_cursor_serves_every_connection_and_stays_in_its_range_c73, Bug::CursorLeavesRange, "C-73");
-    must_fail(refusals_have_the_words_that_clients_look_for_c74, Bug::LengthNotChecked, "C-74");
-}
-
-#[test]
 fn pipelined_sets_of_different_keys_share_an_entry_c75() {
     let many: String = (0..70).map(|n| format!("SET k{n} v; ")).collect();
     let large: String = (0..5).map(|n| format!("SET k{n} {}; ", "v".repeat(1_500))).collect();

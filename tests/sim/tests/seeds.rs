@@ -90,7 +90,8 @@ fn a_recorded_schedule_makes_the_same_run() {
     }
 }
 
-/// Replays minimised failures from past and planted bugs. Each scenario must pass, and must fail with its planted bug enabled.
+/// Replays minimised failures from past and planted bugs. Each scenario must pass. With its planted bug enabled, it must
+/// violate the invariant that `bugs.txt` names.
 #[test]
 fn scenarios_and_their_sabotage() {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
@@ -103,10 +104,7 @@ fn scenarios_and_their_sabotage() {
         result.unwrap_or_else(|line| panic!("{}: {line}", path.display()));
         #[cfg(debug_assertions)]
         if let Some(bug) = &scenario.bug {
-            engine::sabotage::arm(Some(engine::sabotage::Bug::named(bug).expect("it is a bug")));
-            let (result, _) = run_scheduled(scenario.profile, Some(scenario.schedule));
-            engine::sabotage::arm(None);
-            println!("{}: {}", path.display(), result.expect_err("its bug is there"));
+            sabotage::assert_found_by_scenario(bug, &scenario);
         }
         count += 1;
     }
@@ -115,44 +113,60 @@ fn scenarios_and_their_sabotage() {
 
 #[cfg(debug_assertions)]
 mod sabotage {
-    use std::collections::BTreeSet;
-    use std::sync::Mutex;
+    use std::path::Path;
 
-    use engine::sabotage::{arm, Bug};
+    use engine::sabotage::Bug;
     use engine::time::Span;
 
     use super::*;
     use raftkv_sim::hunt;
     use raftkv_sim::shrink::{invariant, shrink};
 
-    /// Asserts that a profile passes without a bug. Most bugs are found by the same few seeds, so each profile is run
-    /// only once.
-    fn assert_passes(profile: Profile) {
-        static TAKEN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-        let is_new = TAKEN.lock().expect("nothing panics under the lock").insert(format!("{profile:?}"));
-        if is_new {
-            runs::run(profile).expect("without the bug nothing is wrong");
+    /// Asserts that `bug` makes one of the profiles violate the `expected` invariant, and that this profile passes
+    /// without the bug. Returns the profile.
+    fn assert_found(bug: Bug, expected: &str, profiles: impl Iterator<Item = Profile>) -> Profile {
+        let profile = hunt::find(bug, expected, profiles).unwrap_or_else(|line| panic!("{line}"));
+        println!("seed {} finds {bug:?}", profile.seed);
+        profile
+    }
+
+    pub fn assert_found_by_scenario(name: &str, scenario: &Scenario) {
+        let target = hunt::targets().into_iter().find(|target| target.bug.name() == name).expect("bugs.txt lists it");
+        let replay = || run_scheduled(scenario.profile.clone(), Some(scenario.schedule.clone())).0;
+        let line = hunt::with(target.bug, replay).expect_err("the scenario finds its bug");
+        assert!(invariant(&line).starts_with(target.invariant), "{name}: {line}");
+    }
+
+    /// Returns the text of all Rust files below a folder.
+    fn sources(folder: &Path) -> String {
+        let paths = folder.read_dir().expect("it is a folder").map(|item| item.expect("it can be listed").path());
+        let text = |path: std::path::PathBuf| match path.extension() {
+            _ if path.is_dir() => sources(&path),
+            Some(extension) if extension == "rs" => std::fs::read_to_string(&path).expect("it can be read"),
+            _ => String::new(),
+        };
+        paths.map(text).collect()
+    }
+
+    #[test]
+    fn every_planted_bug_is_armed_by_some_test() {
+        let package = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let simulations = sources(&package.join("tests"));
+        let system_tests = sources(&package.join("../system"));
+        let targets = hunt::targets();
+        for bug in Bug::ALL {
+            let is_armed = targets.iter().any(|target| target.bug == *bug)
+                || simulations.contains(&format!("Bug::{bug:?},"))
+                || system_tests.contains(&format!("{:?}", bug.name()));
+            assert!(is_armed, "no test arms {bug:?}: add it to bugs.txt, or remove it");
         }
     }
 
     #[test]
     fn sabotage_of_redis_clients_is_found() {
-        for bug in [Bug::ForwardedTwice, Bug::UnknownIsLoading] {
-            arm(Some(bug));
-            let found =
-                (0..500).map(Profile::short).find(|profile| profile.redis && runs::run(profile.clone()).is_err());
-            arm(None);
-            assert_passes(found.unwrap_or_else(|| panic!("no seed finds {bug:?}")));
-        }
-    }
-
-    /// Asserts that the first profile that fails with `bug` violates `contract`, and that it passes without the bug.
-    fn assert_found(bug: Bug, contract: &str, mut profiles: impl Iterator<Item = Profile>) {
-        let fails = |profile: Profile| Some((hunt::with(bug, || runs::run(profile.clone())).err()?, profile));
-        let (line, profile) = profiles.find_map(fails).unwrap_or_else(|| panic!("no seed finds {bug:?}"));
-        println!("seed {} finds {bug:?}", profile.seed);
-        assert!(line.contains(contract), "{bug:?}: {line}");
-        assert_passes(profile);
+        let seeds = || (0..500).map(Profile::short).filter(|profile| profile.redis);
+        assert_found(Bug::ForwardedTwice, "C-69", seeds());
+        assert_found(Bug::UnknownIsLoading, "C-23", seeds());
     }
 
     #[test]
@@ -214,14 +228,8 @@ mod sabotage {
 
     #[test]
     fn sabotage_of_each_layer_is_found() {
-        let names = include_str!("../bugs.txt").lines();
-        for bug in names.map(|name| Bug::named(name).expect("it is a bug")) {
-            arm(Some(bug));
-            let found = (0..100).map(Profile::short).find(|profile| runs::run(profile.clone()).is_err());
-            arm(None);
-            let profile = found.unwrap_or_else(|| panic!("no seed finds {bug:?}"));
-            println!("seed {} finds {bug:?}", profile.seed);
-            assert_passes(profile);
+        for target in hunt::targets().into_iter().filter(|target| target.is_in_gate) {
+            assert_found(target.bug, target.invariant, (0..200).map(Profile::short));
         }
     }
 
@@ -229,11 +237,9 @@ mod sabotage {
     #[ignore = "it runs a seed 300 times: .ci/long runs it"]
     fn sabotage_is_shrunk_to_a_few_faults() {
         let bug = Bug::ReadWithoutRound;
-        arm(Some(bug));
-        let profile = (0..100).map(Profile::short).find(|profile| runs::run(profile.clone()).is_err());
-        let profile = profile.expect("a seed finds it");
-        let (_, drawn) = run_scheduled(profile.clone(), None);
-        let shrunk = shrink(profile, Some(bug.name().to_owned()), 300).expect("it fails again");
+        let profile = assert_found(bug, "real-time order", (0..200).map(Profile::short));
+        let (_, drawn) = hunt::with(bug, || run_scheduled(profile.clone(), None));
+        let shrunk = hunt::with(bug, || shrink(profile, Some(bug.name().to_owned()), 300)).expect("it fails again");
         println!(
             "{} of {} faults left, {} runs: {}",
             shrunk.scenario.schedule.len(),
@@ -243,10 +249,8 @@ mod sabotage {
         );
         println!("{}", shrunk.scenario);
         let scenario = Scenario::parse(&shrunk.scenario.to_string()).expect("it is what was written");
-        let (again, _) = run_scheduled(scenario.profile.clone(), Some(scenario.schedule.clone()));
-        assert_eq!(invariant(&again.expect_err("it fails from its text")), invariant(&shrunk.line));
+        assert_found_by_scenario(bug.name(), &scenario);
         assert!(scenario.schedule.len() <= 6, "{} faults are left of {}", scenario.schedule.len(), drawn.len());
-        arm(None);
         let (honest, _) = run_scheduled(scenario.profile, Some(scenario.schedule));
         honest.expect("without the bug nothing is wrong");
     }

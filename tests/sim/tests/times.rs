@@ -41,10 +41,3 @@ fn an_outage_moves_neither_earlier_nor_later_times_and_all_nodes_agree_c150() {
         assert_eq!(store.digest(), cluster.nodes[0].replica.store().digest());
     }
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_the_leaders_clock_is_noticed() {
-    use engine::sabotage::{must_fail, Bug};
-    must_fail(an_outage_moves_neither_earlier_nor_later_times_and_all_nodes_agree_c150, Bug::TimesByOldOffset, "C-150");
-}

@@ -179,7 +179,7 @@ impl Rig {
         resp::assert_replies(&self.ask(0, commands), expected);
     }
 
-    /// Like [`Rig::check`], but a failure cites `rule`, as `must_fail` requires.
+    /// Like [`Rig::check`], but a failure cites `rule`.
     #[track_caller]
     pub fn check_rule(&mut self, rule: &str, commands: &str, expected: &str) {
         let replies = self.ask(0, commands);

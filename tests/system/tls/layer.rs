@@ -226,14 +226,3 @@ fn a_revoked_intermediate_is_not_trusted() {
     let node = |serial| root.node().credentials(&both, Some(&root.revoke(&[serial])));
     assert_eq!([7, 8].map(|serial| nodes(&other, &node(serial)).is_ok()), [false, true]);
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_each_rule_is_noticed() {
-    use engine::sabotage::{must_fail, Bug};
-    must_fail(no_hello_is_taken_for_tls_c54, Bug::FirstByteMeansTls, "C-54");
-    must_fail(decrypted_bytes_keep_a_stream_readable_c55, Bug::DecryptedIsForgotten, "C-55");
-    must_fail(a_handshake_has_at_most_16_kib_c56, Bug::HandshakeUnbounded, "C-56");
-    must_fail(a_node_dials_only_nodes_c57, Bug::AnyCertificateIsNode, "C-57");
-    must_fail(a_renewed_node_works_with_both_cas_until_the_former_is_retired_c58, Bug::FormerAuthorityDropped, "C-58");
-}

@@ -77,7 +77,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(if cfg!(miri) { 4 } else { 128 }))]
+    #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
     fn blocks_never_overlap_and_every_byte_is_counted_where_it_lies(steps in steps()) {
@@ -113,7 +113,7 @@ proptest! {
 #[test]
 fn blocks_go_back_on_another_thread() {
     let heap = Heap::new(usize::MAX);
-    let rounds = if cfg!(miri) { 300 } else { 50_000 };
+    let rounds = 50_000;
     let (to_other, blocks) = mpsc::sync_channel(1000);
     let mut cache = heap.cache();
     let mut others = heap.cache();
@@ -156,7 +156,7 @@ fn the_limit_is_exact_and_freed_blocks_are_reused() {
 fn spans_go_back_to_the_system_and_a_few_stay() {
     let heap = Heap::new(usize::MAX);
     let mut cache = heap.cache();
-    let spans = if cfg!(miri) { 3 } else { 64 };
+    let spans = 64;
     let count = spans * SPAN_BYTES / 1024;
     let mut blocks: Vec<Filled> = (0..count).map(|_| Filled::take(&mut cache, 1024, 9).expect("no limit")).collect();
     let full = heap.levels().mapped;
@@ -183,7 +183,7 @@ fn spans_go_back_to_the_system_and_a_few_stay() {
 fn small_blocks_cost_little_more_than_themselves() {
     let heap = Heap::new(usize::MAX);
     let mut cache = heap.cache();
-    let count: u64 = if cfg!(miri) { 1000 } else { 500_000 };
+    let count: u64 = 500_000;
     let sizes = |number: u64| [40 + 8 * (number.trailing_ones() as usize / 2), 40 + 64];
     let blocks: Vec<Filled> =
         (0..count).flat_map(sizes).map(|bytes| Filled::take(&mut cache, bytes, 5).expect("no limit")).collect();
@@ -273,7 +273,6 @@ fn a_block_that_comes_back_as_another_class_is_noticed() {
 }
 
 #[test]
-#[cfg_attr(miri, ignore = "needs many spans")]
 fn drained_spans_take_no_new_blocks_and_are_unmapped_with_their_last_block() {
     let heap = Heap::new(usize::MAX);
     let mut cache = heap.cache();

@@ -6,7 +6,6 @@ use std::ptr::NonNull;
 pub(super) const SYSTEM_PAGE_BYTES: usize = 4096;
 
 /// Maps `bytes` of zeroes aligned to `align`, a power of two. Returns `None` if the system is out of memory.
-#[cfg(not(miri))]
 pub(super) fn map(bytes: usize, align: usize) -> Option<NonNull<u8>> {
     // If huge pages are enabled, the kernel already aligns mappings of the size of a huge page.
     let memory = map_anywhere(bytes)?;
@@ -27,7 +26,6 @@ pub(super) fn map(bytes: usize, align: usize) -> Option<NonNull<u8>> {
     }
 }
 
-#[cfg(not(miri))]
 fn map_anywhere(bytes: usize) -> Option<NonNull<u8>> {
     let (protection, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
     // SAFETY: a new private mapping at an address chosen by the kernel changes no existing memory.
@@ -39,7 +37,6 @@ fn map_anywhere(bytes: usize) -> Option<NonNull<u8>> {
 ///
 /// # Safety
 /// The range consists of whole system pages within a mapping from [`map`], and is not used now or later.
-#[cfg(not(miri))]
 pub(super) unsafe fn unmap(memory: NonNull<u8>, bytes: usize) {
     if bytes == 0 {
         return;
@@ -54,44 +51,7 @@ pub(super) unsafe fn unmap(memory: NonNull<u8>, bytes: usize) {
 }
 
 /// Advises the kernel to use huge pages. Has no effect if the system has none.
-#[cfg(not(miri))]
 pub(super) fn advise_huge(memory: NonNull<u8>, bytes: usize) {
     // SAFETY: the advice changes no contents, and a wrong address only makes the call fail.
     unsafe { libc::madvise(memory.as_ptr().cast(), bytes, libc::MADV_HUGEPAGE) };
 }
-
-/// Replacements for Miri, which does not support aligned mappings.
-#[cfg(miri)]
-mod instead {
-    use std::alloc::{alloc_zeroed, dealloc, Layout};
-    use std::collections::BTreeMap;
-    use std::ptr::NonNull;
-    use std::sync::Mutex;
-
-    static LAYOUTS: Mutex<BTreeMap<usize, Layout>> = Mutex::new(BTreeMap::new());
-
-    pub(in super::super) fn map(bytes: usize, align: usize) -> Option<NonNull<u8>> {
-        let layout = Layout::from_size_align(bytes, align).ok()?;
-        // SAFETY: mappings are never empty.
-        let memory = NonNull::new(unsafe { alloc_zeroed(layout) })?;
-        LAYOUTS.lock().expect("no code panics while holding this lock").insert(memory.addr().get(), layout);
-        Some(memory)
-    }
-
-    /// # Safety
-    /// Same requirements as the real `unmap`.
-    pub(in super::super) unsafe fn unmap(memory: NonNull<u8>, _bytes: usize) {
-        let layout = LAYOUTS
-            .lock()
-            .expect("no code panics while holding this lock")
-            .remove(&memory.addr().get())
-            .expect("mapped");
-        // SAFETY: the memory was allocated with this layout, and the caller guarantees that it is unused.
-        unsafe { dealloc(memory.as_ptr(), layout) };
-    }
-
-    pub(in super::super) fn advise_huge(_memory: NonNull<u8>, _bytes: usize) {}
-}
-
-#[cfg(miri)]
-pub(super) use instead::*;

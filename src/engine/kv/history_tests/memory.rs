@@ -58,7 +58,7 @@ fn memory_is_freed_beside_a_busy_reader_while_no_entry_is_applied_c95() {
 }
 
 #[test]
-#[cfg_attr(any(miri, feature = "global-memory"), ignore = "needs many spans")]
+#[cfg_attr(feature = "global-memory", ignore = "needs many spans")]
 fn sparse_spans_are_unmapped_with_and_without_history_c96() {
     for mut store in [Store::new(), with_history()] {
         (0..8_000).for_each(|key| put(&mut store, key, 3_000));
@@ -166,13 +166,4 @@ fn a_node_that_has_shed_history_gives_the_same_results_and_recovers_c99() {
         both(&mut stores, &Command::Transaction(read(b"k").transaction()));
     }
     assert!(!stores[1].has_shed_history() && stores[0].digest() == stores[1].digest());
-}
-
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_the_store_s_memory_is_noticed() {
-    use crate::sabotage::{must_fail, Bug::*};
-    must_fail(the_reserve_covers_the_removal_of_the_keys_that_expire_c95, NoReserveForExpiry, "C-95");
-    must_fail(memory_is_freed_beside_a_busy_reader_while_no_entry_is_applied_c95, EpochIsRevision, "C-95");
-    must_fail(a_node_that_has_shed_history_gives_the_same_results_and_recovers_c99, ShedChangesResults, "C-99");
 }

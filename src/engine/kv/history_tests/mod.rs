@@ -197,16 +197,6 @@ fn a_restored_cluster_begins_its_history_at_its_first_revision_c80() {
     assert!(reader.pin().history().unwrap().changes_after(Index(900), 0, Index(1_000)).is_none());
 }
 
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_a_restored_history_is_noticed() {
-    crate::sabotage::must_fail(
-        a_restored_cluster_begins_its_history_at_its_first_revision_c80,
-        crate::sabotage::Bug::RestoreKeepsBounds,
-        "C-80",
-    );
-}
-
 #[test]
 fn a_history_that_does_not_lead_to_the_keys_is_detected() {
     let versioned = Versioned { value: b"v", revision: Index(2), create_revision: Index(2), version: 1 };
@@ -239,7 +229,7 @@ fn changed_keys_that_differ_only_late_or_in_trailing_zeros_are_restored_in_order
 /// Searched linearly, these reads would take billions of steps.
 #[test]
 fn every_version_of_a_key_with_very_many_is_found_c84() {
-    let (mut store, versions) = (with_history(), if cfg!(miri) { 200 } else { 200_000 });
+    let (mut store, versions) = (with_history(), 200_000);
     let compaction = versions / 2;
     for revision in 2..versions {
         let compact = Command::History(HistoryAction::Compact(Index(versions / 5)));
@@ -339,7 +329,6 @@ fn a_named_lease_lasts_for_years_and_takes_any_number_of_keys_with_it_c87() {
 }
 
 #[test]
-#[cfg_attr(miri, ignore = "it opens 262,144 leases")]
 fn named_leases_take_no_places_from_sessions_c87() {
     let mut store = Store::new();
     let open = |store: &mut Store, name| execute(store, &Command::OpenNamedLease { name, ttl_ms: 60_000 });

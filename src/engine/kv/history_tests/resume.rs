@@ -45,10 +45,3 @@ fn a_walk_leaps_over_the_changes_of_other_keys_and_misses_none_of_its_own_c88() 
         }
     }
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_leaps_is_noticed() {
-    let test = a_walk_leaps_over_the_changes_of_other_keys_and_misses_none_of_its_own_c88;
-    crate::sabotage::must_fail(test, crate::sabotage::Bug::LeapInsideRevision, "C-88");
-}

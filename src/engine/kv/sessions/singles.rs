@@ -145,7 +145,7 @@ impl Singles {
         self.first_expiry = self.order.first().map(|(expiry, _)| *expiry);
         self.digest = self.digest.wrapping_sub(session.hash());
         self.result_bytes -= session.step_results.bytes;
-        self.floor = sabotage!(FloorStays, self.floor.max(Some(session.id)), self.floor);
+        self.floor = self.floor.max(Some(session.id));
     }
 
     fn floor_record(&self) -> Option<Session> {

@@ -378,12 +378,6 @@ impl ChangeLog {
         self.shared.needed[slot].store(if self.bounds.is_some() { self.start } else { RELEASED }, Ordering::Relaxed);
     }
 
-    /// A planted bug: lets the snapshot view in `slot` skip the changes that are compacted.
-    #[cfg(debug_assertions)]
-    pub(super) fn skip_compacted(&self, slot: usize) {
-        self.shared.release(slot, self.start);
-    }
-
     /// Returns the memory of the compacted changes from `position` on.
     pub(super) fn compacted_memory_from(&self, position: u64) -> u64 {
         self.memory_between(position.clamp(self.front, self.start), self.start)

@@ -89,8 +89,8 @@ fn check_fingers(list: &List, fingers: &Fingers) {
 fn every_tall_node_has_a_finger_after_inserts_and_removals() {
     let mut random = SplitMix64::new(7);
     let mut rig = Rig::new();
-    let keys = if cfg!(miri) { 300 } else { crate::amount(15_000, 60_000) };
-    let rounds = if cfg!(miri) { 4 } else { 10 };
+    let keys = crate::amount(15_000, 60_000);
+    let rounds = 10;
     for round in 0..rounds {
         // The list mostly grows at first, then mostly shrinks, and ends up nearly empty.
         let removes = [0, 2, 4, 8, 10, 10, 5, 0, 9, 10][round];
@@ -120,7 +120,7 @@ fn every_tall_node_has_a_finger_after_inserts_and_removals() {
 fn changes_find_their_keys_whatever_was_warmed() {
     let mut random = SplitMix64::new(11);
     let mut rig = Rig::new();
-    let rounds = if cfg!(miri) { 60 } else { 20_000 };
+    let rounds = 20_000;
     for round in 0..rounds {
         let range = if round % 2 == 0 { 40 } else { 4_000 };
         let count = random.below(LANES as u64 + 4);
@@ -151,7 +151,7 @@ fn changes_find_their_keys_whatever_was_warmed() {
 fn a_path_to_another_key_is_abandoned() {
     let mut rig = Rig::new();
     let key = |number: u64| format!("customers/{number:06}/name").into_bytes();
-    let keys = if cfg!(miri) { 200 } else { 20_000 };
+    let keys = 20_000;
     for number in 0..keys {
         rig.change(&key(2 * number), false);
     }
@@ -177,7 +177,7 @@ fn a_path_to_another_key_is_abandoned() {
 /// Keys inserted in order leave full chunks, not half-full ones.
 #[test]
 fn a_built_list_has_its_fingers_in_full_chunks() {
-    let keys: u64 = if cfg!(miri) { 200 } else { 100_000 };
+    let keys: u64 = 100_000;
     let mut builder = Builder::new();
     for number in 0..keys {
         let versioned = Versioned { value: b"v", revision: Index(1), create_revision: Index(1), version: 1 };
@@ -198,7 +198,6 @@ fn a_built_list_has_its_fingers_in_full_chunks() {
 }
 
 #[test]
-#[cfg_attr(miri, ignore = "takes hours there")]
 fn keys_that_are_written_again_get_shortcuts_up_to_a_bound() {
     for (keys, remembered) in
         [(10_000, 9_800..=10_000), (400_000, 280_000..=327_680)].into_iter().take(crate::amount(1, 2))
@@ -217,7 +216,6 @@ fn keys_that_are_written_again_get_shortcuts_up_to_a_bound() {
 }
 
 #[test]
-#[cfg_attr(miri, ignore = "takes hours there")]
 fn keys_with_the_same_tag_are_distinguished() {
     let mut seen = BTreeMap::new();
     let twin = |key: Vec<u8>| Some([seen.insert(Tag::of(digest::of_bytes(&key)), key.clone())?, key]);

@@ -80,10 +80,9 @@ impl<'a> History<'a> {
         History { state, log, bounds, compacted: bounds.compacted, oldest_state: bounds.compacted, retained }
     }
 
-    /// Returns the history for a reader that began when the compaction revision was `compacted`. Later compactions
+    /// Returns the history for a reader that began when the compaction revision was `wanted`. Later compactions
     /// apply to that reader only as far as the store has not held their changes (C-97).
-    pub fn held_from(self, compacted: Index) -> History<'a> {
-        let wanted = sabotage!(ReadersHoldNothing, compacted, self.compacted);
+    pub fn held_from(self, wanted: Index) -> History<'a> {
         let compacted = wanted.clamp(self.retained.revision, self.bounds.compacted);
         let has_previous = wanted < compacted && self.retained.has_previous && compacted > self.bounds.enabled_at;
         History { compacted, oldest_state: if has_previous { compacted.previous() } else { compacted }, ..self }
@@ -141,8 +140,7 @@ impl<'a> History<'a> {
     pub fn at(&self, revision: Index) -> Result<ViewPinned<'a>, Refusal> {
         self.check(revision)?;
         // No key has revision 0.
-        let revision =
-            if revision < sabotage!(OldKeysBeforeHistory, self.bounds.enabled_at, Index(0)) { 0 } else { revision.0 };
+        let revision = if revision < self.bounds.enabled_at { 0 } else { revision.0 };
         Ok(ViewPinned::new(self.state.at(revision)))
     }
 
@@ -153,10 +151,10 @@ impl<'a> History<'a> {
     pub fn changes_after(&self, revision: Index, skip: u64, up_to: Index) -> Option<LoggedChanges<'a>> {
         let first = self.first();
         let is_from_start = revision <= Index(1) && self.compacted == Index(0);
-        if sabotage!(CompactedChangesSkipped, revision.next() < first, false) && !is_from_start {
+        if revision.next() < first && !is_from_start {
             return None;
         }
-        let mut cursor = self.log.seek(revision.next().max(sabotage!(ChangeAtBoundLost, first, first.next())).0);
+        let mut cursor = self.log.seek(revision.next().max(first).0);
         cursor.position += skip;
         Some(self.changes_from(cursor, up_to.0))
     }
@@ -200,7 +198,7 @@ impl<'a> History<'a> {
     fn check(&self, revision: Index) -> Result<(), Refusal> {
         match revision {
             _ if revision.0 > self.state.revision() => Err(Refusal::FutureRevision),
-            _ if revision < sabotage!(CompactedRevisionRead, self.oldest_state, Index(0)) => Err(Refusal::Compacted),
+            _ if revision < self.oldest_state => Err(Refusal::Compacted),
             _ => Ok(()),
         }
     }
@@ -267,7 +265,7 @@ impl<'a> Iterator for RangeChanges<'a, '_> {
     #[inline]
     fn next(&mut self) -> Option<LoggedChange<'a>> {
         let mut change = self.changes.next()?;
-        if self.left == 0 && sabotage!(LeapInsideRevision, change.revision.0 > self.last, true) && self.leap() {
+        if self.left == 0 && change.revision.0 > self.last && self.leap() {
             change = self.changes.next()?;
         }
         self.left = self.left.saturating_sub(1);

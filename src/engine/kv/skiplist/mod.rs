@@ -244,7 +244,7 @@ impl Writer {
         let before = self.log.size().memory;
         self.log.set_bounds(revision.0, bounds);
         // The readers' limit is what the history has left free, so it rises by what the history gives up (C-97).
-        let compacted = sabotage!(CompactedChangesCountedTwice, before.saturating_sub(self.log.size().memory), 0);
+        let compacted = before.saturating_sub(self.log.size().memory);
         self.held_memory_max = self.held_memory_max.saturating_add(compacted);
     }
 
@@ -261,7 +261,7 @@ impl Writer {
     /// Returns the history up to `revision`, which must not be below the published revision.
     pub(super) fn history(&self, revision: Index) -> Option<History<'_>> {
         let bounds = self.log.bounds()?;
-        let compacted = sabotage!(ShedChangesResults, self.agreed.unwrap_or(bounds), bounds).compacted;
+        let compacted = self.agreed.unwrap_or(bounds).compacted;
         // SAFETY: these are the newest bounds, and `self` is borrowed, so no record expires meanwhile.
         Some(
             unsafe {
@@ -404,7 +404,7 @@ impl Writer {
     pub(super) fn publish(&mut self, applied: u64, is_unfinished: bool) {
         assert!(applied >= self.applied, "applied went back from {} to {applied}", self.applied);
         assert!(
-            applied + u64::from(is_unfinished) >= sabotage!(HalfVisibleEntry, self.written, applied),
+            applied + u64::from(is_unfinished) >= self.written,
             "revision {} was written, {applied} is published",
             self.written
         );

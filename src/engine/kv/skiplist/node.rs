@@ -448,7 +448,7 @@ impl<'a> VersionRef<'a> {
     #[inline]
     pub(super) unsafe fn step_towards(self, revision: u64, intact: u64) -> Option<VersionRef<'a>> {
         // SAFETY: guaranteed by the caller.
-        let far = unsafe { self.jump_above(sabotage!(JumpsTooFar, revision.max(intact), intact)) };
+        let far = unsafe { self.jump_above(revision.max(intact)) };
         far.or_else(|| self.older().filter(|older| older.revision() > revision))
     }
 
@@ -597,14 +597,14 @@ fn is_less(a: &[u8], b: &[u8]) -> bool {
     }
 }
 
-#[cfg(all(target_arch = "x86_64", not(loom), not(miri)))]
+#[cfg(all(target_arch = "x86_64", not(loom)))]
 #[inline]
 pub(super) fn prefetch(address: *const i8) {
     // SAFETY: a prefetch is a hint. It never faults and changes nothing.
     unsafe { std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(address) }
 }
 
-#[cfg(not(all(target_arch = "x86_64", not(loom), not(miri))))]
+#[cfg(not(all(target_arch = "x86_64", not(loom))))]
 pub(super) fn prefetch(_address: *const i8) {}
 
 fn raw<T>(pointer: Option<NonNull<T>>) -> *mut T {

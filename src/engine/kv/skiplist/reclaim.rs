@@ -30,7 +30,7 @@ impl Writer {
         if !self.is_reclaiming() {
             return;
         }
-        self.epoch = sabotage!(EpochIsRevision, self.epoch + 1, self.epoch.max(self.applied));
+        self.epoch += 1;
         self.list().begin_epoch(self.epoch);
         // Pairs with the fence in `Reader::pin`: a pin that `oldest` misses sees everything stored before this fence.
         fence(Ordering::SeqCst);
@@ -80,12 +80,11 @@ impl Writer {
 
     /// Unlinks the versions that compacted changes have superseded.
     fn expire_changes(&mut self, visible: u64, steps: &mut usize) {
-        sabotage!(SnapshotSkipsCompacted: { self.views.snapshot_slots().for_each(|slot| self.log.skip_compacted(slot)) });
         let needed = self.needed_by_snapshots();
         while *steps > 0 && self.superseded.is_empty() {
             // SAFETY: nothing is freed in this function.
             let Some((node, by)) = (unsafe { self.log.expire(visible, needed) }) else { return };
-            let node = sabotage!(MovedNodeUsed, self.linked_node(node), node);
+            let node = self.linked_node(node);
             match by.older() {
                 Some(old) => self.hold_or_unlink(node, by, old, visible),
                 // A snapshot does not store the previous value of a removal at the compaction revision.

@@ -42,7 +42,7 @@ impl Recorder {
     /// Whether this entry begins a new run if it has changed a key.
     #[inline]
     pub(in crate::kv) fn is_due(&self, origin: Origin) -> bool {
-        self.is_on && (origin.log_time >= self.until || sabotage!(AuthorOfRunKept, origin.user != self.author, false))
+        self.is_on && (origin.log_time >= self.until || origin.user != self.author)
     }
 
     /// The memory of the stamps, in bytes.
@@ -59,9 +59,7 @@ impl Recorder {
         let offset = self.offset.expect("the recorder is on");
         let clock = u32::try_from(log_time.0.saturating_add_signed(offset) / 1_000).unwrap_or(u32::MAX);
         let (time, lag) = match self.last {
-            Some(last) if sabotage!(TimeGoesBack, clock <= last.time, false) => {
-                (last.time, last.lag.max(last.time - clock))
-            }
+            Some(last) if clock <= last.time => (last.time, last.lag.max(last.time - clock)),
             _ => (clock, 0),
         };
         let run = Run { revision, time, lag, author };
@@ -94,7 +92,7 @@ impl Store {
     /// Captures the times and authors up to the published revision, for a snapshot.
     pub fn capture_stamps(&self) -> Stamps {
         assert!(self.stamps.pending.is_empty(), "all executed entries are published");
-        sabotage!(SnapshotWithoutStamps, self.list.stamps().lock().clone(), Stamps::default())
+        self.list.stamps().lock().clone()
     }
 
     /// Records the time and the author of the entry that has just been executed. An entry that has changed no key needs
@@ -141,7 +139,7 @@ impl Store {
         let bounds = self.history_bounds();
         let mut shared = self.list.stamps().lock();
         match bounds {
-            Some(bounds) => sabotage!(StampsNotTrimmed, shared.trim(bounds.first()), ()),
+            Some(bounds) => shared.trim(bounds.first()),
             None => *shared = Stamps { offset: shared.offset, ..Stamps::default() },
         }
         self.stamps = Recorder {

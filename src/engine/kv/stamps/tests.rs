@@ -261,16 +261,3 @@ fn the_pages_of_a_span_have_each_key_once_with_its_ends_and_its_latest_change_c1
     log.execute(ROOT, &Command::History(HistoryAction::Compact(after.next())));
     assert_eq!(count(&log, span), Err(Refusal::Compacted));
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_times_and_authors_is_noticed() {
-    use crate::sabotage::{must_fail, Bug};
-    let authors = each_revision_has_its_second_and_its_author_even_after_that_user_is_removed_c150;
-    must_fail(authors, Bug::AuthorOfRunKept, "C-150");
-    must_fail(times_do_not_follow_a_clock_that_is_set_back_c150, Bug::TimeGoesBack, "C-150");
-    must_fail(stamps_take_eight_bytes_a_run_and_leave_with_their_revisions_c151, Bug::StampsNotTrimmed, "C-151");
-    must_fail(a_user_sees_the_times_of_readable_keys_and_no_authors_c152, Bug::AuthorsShownToAll, "C-152");
-    let twice = a_time_stands_for_the_last_revision_of_its_second_unless_the_clock_has_shown_it_twice_c153;
-    must_fail(twice, Bug::SetBackIgnored, "C-153");
-}

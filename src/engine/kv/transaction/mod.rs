@@ -145,16 +145,13 @@ impl Applying<'_> {
         let (steps, mut progress) = (batch.operations().map(Step::change), Progress::default());
         let checked =
             self.dry_run(&mut progress.walks, &mut 0).steps((0..).zip(batch.operations().map(Step::change)), &[], None);
-        let (count, outcome) = match checked {
-            Ok(()) => (usize::MAX, Outcome::BatchApplied),
-            Err(Halt::Refused(position, why)) => (
-                sabotage!(BatchHalfApplied, 0, position.into()),
-                Outcome::BatchRefused { position: position as u8, why },
-            ),
+        match checked {
+            Ok(()) => {}
+            Err(Halt::Refused(position, why)) => return Outcome::BatchRefused { position: position as u8, why },
             Err(Halt::Paused) => unreachable!("a batch has no ranges"),
-        };
-        self.apply_steps(steps.take(count), &mut progress, &mut 0).expect("a batch has no ranges");
-        outcome
+        }
+        self.apply_steps(steps, &mut progress, &mut 0).expect("a batch has no ranges");
+        Outcome::BatchApplied
     }
 
     /// Removes the expired keys that the transaction could see (C-50). A transaction that may have ranges first removes all expired keys.
@@ -184,7 +181,6 @@ impl Applying<'_> {
         allowance: &mut u64,
     ) -> Result<(), Paused> {
         for step in steps.skip(progress.applied) {
-            sabotage!(HalfVisibleEntry: { self.revision = Index(self.revision.0 + u64::from(progress.applied == 1)) });
             // The refusal of an optional step is already among the results.
             let _: Result<Outcome, Refusal> = match step.action {
                 Action::Change(operation) => self.change(&operation, step.lasts),
@@ -218,7 +214,7 @@ impl Applying<'_> {
                 break;
             }
         }
-        *resume = sabotage!(RangeRemovedInPart, range.rest(), None).map(<[u8]>::to_vec);
+        *resume = range.rest().map(<[u8]>::to_vec);
         *allowance -= range.looked();
         self.remove_all(ends.windows(2).map(|ends| &bytes[ends[0]..ends[1]]), Cause::Asked);
         resume.as_ref().map_or(Ok(()), |_| Err(Paused))

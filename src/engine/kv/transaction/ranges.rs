@@ -177,7 +177,7 @@ impl<'s> Overlay<'s> {
             }
             let Some((Item { key, versioned }, ends)) = next else { return true };
             let is_changed = drafts.peek().is_some_and(|(drafted, _)| **drafted == key) || self.is_removed(key);
-            if sabotage!(RangeIgnoresSteps, !is_changed, true) && !visit(key, Found { versioned, ends }) {
+            if !is_changed && !visit(key, Found { versioned, ends }) {
                 return false;
             }
         }
@@ -192,8 +192,7 @@ impl RangeCounts {
     /// Returns the shortest known range that ends at `to` and includes `from..to`, as its start and its number of keys. A listing whose pages go
     /// to several nodes then has to count only the keys in between.
     pub fn nearest(&self, from: &[u8], to: &[u8], revision: Index) -> Option<(&[u8], u64)> {
-        let is_same =
-            |rest: &&Remaining| sabotage!(CountOfOtherRevision, rest.revision == revision, true) && *rest.to == *to;
+        let is_same = |rest: &&Remaining| rest.revision == revision && *rest.to == *to;
         self.0.iter().filter(is_same).map(|rest| (&*rest.from, rest.count)).filter(|(start, _)| *start <= from).max()
     }
 

@@ -91,7 +91,7 @@ impl Users {
         };
         let permissions = keeps_permissions.then(|| self.permissions.clone());
         let users = Users::of_draft(draft, permissions).ok_or(UsersRefusal::TooMany)?;
-        if sabotage!(LastAdministratorGoes, !users.have_administrator(self, by), false) {
+        if !users.have_administrator(self, by) {
             return Err(UsersRefusal::LastAdministrator.into());
         }
         Ok((users, outcome))

@@ -103,7 +103,7 @@ impl Held {
     pub(super) fn covers(&self, right: Rights, from: &[u8], to: &[u8]) -> bool {
         let mut key = from;
         while let Some(end) = self.until(right, key) {
-            if sabotage!(RangeCheckedAtItsStart, is_within(to, end), true) {
+            if is_within(to, end) {
                 return true;
             }
             key = end;

@@ -317,13 +317,3 @@ proptest! {
         prop_assert_eq!(covers(&prefix, &from, &to), inside.all(|key| key.starts_with(&prefix)));
     }
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_users_is_noticed() {
-    use crate::sabotage::{must_fail, Bug};
-    must_fail(an_id_is_never_reused_c59, Bug::WriteNotAuthorised, "C-59");
-    must_fail(a_session_belongs_to_its_user_c59, Bug::ForeignSessionUsed, "C-59");
-    must_fail(adding_users_changes_nothing_and_an_administrator_always_remains_c60, Bug::LastAdministratorGoes, "C-60");
-    must_fail(a_request_needs_its_permission_for_everything_that_it_names_c61, Bug::RangeCheckedAtItsStart, "C-61");
-}

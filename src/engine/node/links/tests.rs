@@ -314,17 +314,3 @@ fn a_node_is_probed_at_its_advertised_address_c37() {
     assert!(!rig.calls().contains(&Target::Check(NodeId(2))), "it was found");
     assert_eq!(rig.links.of(NodeId(2)), Some(key));
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_the_connections_is_noticed() {
-    use crate::sabotage::{must_fail, Bug};
-    must_fail(a_stray_disk_does_not_take_the_place_of_a_members, Bug::StrayTakesPlace, "C-31");
-    must_fail(a_vote_never_reaches_another_disk_of_the_candidate_c31, Bug::VoteReachesOtherDisk, "C-31");
-    must_fail(the_original_is_the_process_at_the_recorded_address_c77, Bug::FirstCallerIsOriginal, "C-77");
-    must_fail(
-        a_process_that_no_leader_has_accepted_is_answered_after_the_probe_c77,
-        Bug::FirstCallerIsOriginal,
-        "C-77",
-    );
-}

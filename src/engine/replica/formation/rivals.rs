@@ -57,7 +57,7 @@ impl Formation {
     /// Checks whether a dialling node belongs to an older cluster of the same nodes. Returns the message for the
     /// operator if so.
     pub(in crate::replica) fn note_caller(&mut self, now: Time, hello: &Hello) -> Option<String> {
-        if !sabotage!(FoundersIgnoreRival, self.is_rival(hello), false) {
+        if !self.is_rival(hello) {
             return None;
         }
         let address = hello.initial_members.iter().find(|member| member.id == hello.node);

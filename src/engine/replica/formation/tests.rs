@@ -354,13 +354,6 @@ fn nodes_that_have_lost_their_data_form_no_cluster_c34() {
     assert_eq!(new.create(None), None);
 }
 
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_the_formation_is_noticed() {
-    use crate::sabotage::{must_fail, Bug};
-    must_fail(nodes_that_have_lost_their_data_form_no_cluster_c34, Bug::DamagedFormsCluster, "C-34");
-}
-
 /// The node connected before the membership change, so it sends no new HELLO.
 #[test]
 fn a_connected_disk_that_is_no_member_any_more_waits_to_be_one_c33() {

@@ -70,9 +70,7 @@ impl Admission {
 
     /// The memory that the history must give up for a removal that waits. A removal that may yet be refused gets none.
     pub(super) fn planned_removal(&self) -> Option<u64> {
-        let is_planned = |removal: &&Removal| {
-            removal.ranges.is_empty() && sabotage!(RefusedRemovalTrims, removal.recount_after.is_none(), true)
-        };
+        let is_planned = |removal: &&Removal| removal.ranges.is_empty() && removal.recount_after.is_none();
         self.removal.as_ref().filter(is_planned).map(|removal| removal.bytes)
     }
 
@@ -97,7 +95,8 @@ impl Replica {
         let space = if self.is_catching_up() { free.min(self.settings.budgets.margin) } else { free };
 
         let admission = &mut self.memory.admission;
-        (admission.is_closed, admission.space) = (sabotage!(WritesNeverWait, is_closed, false), space);
+        admission.is_closed = is_closed;
+        admission.space = space;
         if admission.batches.back().map_or(admission.settled, |(_, charged)| *charged) < admission.charged {
             admission.batches.push_back((last, admission.charged));
         }
@@ -123,9 +122,8 @@ impl Replica {
     #[cold]
     fn may_pass(&self, write: &Waiting) -> bool {
         let frees = Command::decode(&write.proposal.body).is_ok_and(|command| only_frees(&command));
-        let is_in_order =
-            sabotage!(RemovalPassesItsConnection, !self.memory.admission.delayed.has_from(write.reply_to), true);
-        sabotage!(RemovalsWait, frees, false) && is_in_order
+        let is_in_order = !self.memory.admission.delayed.has_from(write.reply_to);
+        frees && is_in_order
     }
 
     pub(in crate::replica) fn delay(&mut self, write: Waiting) {
@@ -163,7 +161,7 @@ impl Replica {
         let (memory, in_flight) = (&self.memory, self.memory.admission.in_flight());
         let free = memory.binding.store.saturating_sub(memory.used.fixed());
         let is_any_small = self.store.memory_to_remove_all() + in_flight + memory.used.history <= free;
-        if sabotage!(RemovalNotCounted, is_any_small && !self.is_catching_up(), true) {
+        if is_any_small && !self.is_catching_up() {
             return RemovalFit::Fits;
         }
         // Only the first delayed write has its count continued.

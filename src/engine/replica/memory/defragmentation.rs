@@ -150,7 +150,7 @@ impl Replica {
         }
         // Later writes change the spans, so an earlier failure does not count for ever.
         let irreducible = if now < own.irreducible_until { own.irreducible.bytes() } else { 0 };
-        let reducible = sabotage!(NeverDefragmented, used.unused - irreducible, 0);
+        let reducible = used.unused - irreducible;
         // What is about to be freed may empty whole spans by itself.
         let is_urgent = is_short && reducible > tolerated && !self.store.can_free();
         if !is_urgent {
@@ -188,7 +188,7 @@ impl Replica {
         let is_short = self.memory.is_short();
         cycle.is_urgent &= is_short;
         cycle.churn.note(self.memory.used);
-        cycle.has_met_views |= sabotage!(ViewsCauseRefusals, self.store.views().held_bytes > 0, false);
+        cycle.has_met_views |= self.store.views().held_bytes > 0;
         self.memory.defragmentation.cycle = Some(cycle);
         if now < self.memory.defragmentation.due {
             return;

@@ -54,18 +54,15 @@ impl Reports {
                 false => report.keys,
             }
         };
-        let can_hold = |report: &MemoryReport| {
-            fixed <= sabotage!(BusyMemberIgnored, report.store.max(report.memory / 8 * 7), report.store)
-        };
+        let can_hold = |report: &MemoryReport| fixed <= report.store.max(report.memory / 8 * 7);
         let reports = formation.members().iter().filter_map(in_force).filter(can_hold);
-        let smallest = reports.fold(own, |smallest, report| MemoryReport {
+        reports.fold(own, |smallest, report| MemoryReport {
             memory: smallest.memory.min(report.memory),
             state: smallest.state.min(report.state),
             store: smallest.store.min(report.store),
             keys: smallest.keys.min(keys_of(&report)),
             is_disk_short: smallest.is_disk_short || report.is_disk_short,
-        });
-        sabotage!(MembersMemoryIgnored, smallest, own)
+        })
     }
 
     /// The member with the most memory, and that memory, if it is clearly more than `memory`.

@@ -138,7 +138,7 @@ impl Memory {
     /// The memory that the history may take within `limits`.
     pub(super) fn allowed_history(&self, limits: &MemoryReport) -> u64 {
         let free = self.free_for_history(limits);
-        let floor = sabotage!(NoFloorForHistory, history_floor(limits.state.min(limits.keys)), 0);
+        let floor = history_floor(limits.state.min(limits.keys));
         free.saturating_sub(snapshot_allowance(limits.store)).max(floor.min(free))
     }
 
@@ -209,7 +209,6 @@ impl Replica {
         let Budgets { memory: total, store, margin, .. } = self.settings.budgets;
         let memory = &mut self.memory;
         memory.used = self.store.memory();
-        sabotage!(UnusedSpaceNotCounted: { memory.used.unused = 0 });
         if let Some(ProcessMemory { outside_states, states }) = memory.process {
             memory.other_states = Some(states.saturating_sub(self.store.mapped()))
                 .filter(|bytes| *bytes > OTHER_STATE_BYTES_MIN)
@@ -259,7 +258,7 @@ impl Replica {
         let held_bytes =
             view_bytes.saturating_sub(for_views).clamp(memory.history_min / 2, limits::HELD_HISTORY_BYTES_MAX);
         self.store.limit_readers(ReaderLimits {
-            held_bytes: sabotage!(ReadersHoldEverything, held_bytes, u64::MAX),
+            held_bytes,
             unseen: memory.unseen,
             view_bytes: if must_end_views { 0 } else { view_bytes },
             is_snapshot_urgent: must_end_views || for_snapshot > spare / 2,
@@ -274,7 +273,7 @@ impl Replica {
             || self.store.is_defragmenting()
             || self.memory.defragmentation.awaits_views
             || self.memory.other_states > 0
-            || sabotage!(SnapshotFreesNothing, self.store.snapshot_held_bytes() > significant, false)
+            || self.store.snapshot_held_bytes() > significant
     }
 
     /// Decides whether entries wait, sheds history if waiting would not help, and stops the process if that does not
@@ -294,13 +293,13 @@ impl Replica {
         if pages <= self.memory.limit + margin / 4 {
             return;
         }
-        if sabotage!(ReadersHoldEverything, !self.has_local_relief(), false) {
+        if !self.has_local_relief() {
             // A view is charged for its old versions, but it also keeps the nodes and tombstones of removed keys, which
             // can be several times as large. Ending the views is relief.
             self.limit_readers(true);
         }
         let allowed = self.memory.allowed_history(&self.memory.own);
-        if self.has_local_relief() || sabotage!(EntryWaitsForTrim, false, self.memory.used.history > allowed) {
+        if self.has_local_relief() {
             crate::mark!("replica: entries wait for memory");
             self.memory.is_apply_delayed = true;
         } else if (pages > self.memory.limit + margin / 2 && self.shed_history(allowed, effects))

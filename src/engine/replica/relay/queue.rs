@@ -238,7 +238,7 @@ impl Queue {
     fn completion_time(&self, slot: &Slot) -> Time {
         match slot.state {
             State::Completed(_) | State::Applied(..) => Time(0),
-            _ if self.is_leaderless() => sabotage!(LeaderNotAwaited, slot.relayed.deadline, Time(0)),
+            _ if self.is_leaderless() => slot.relayed.deadline,
             _ => slot.relayed.deadline + Span::millis(limits::WRITE_MS),
         }
     }
@@ -409,13 +409,6 @@ mod tests {
         }
     }
 
-    #[cfg(debug_assertions)]
-    #[test]
-    fn sabotage_of_tags_is_noticed() {
-        use crate::sabotage::{must_fail, Bug};
-        must_fail(the_log_settles_tagged_writes_whose_leader_is_gone_c89, Bug::TaggedWriteResentEarly, "C-89");
-    }
-
     #[test]
     fn writes_without_a_result_are_never_resent_c69() {
         let mut queue = in_flight();
@@ -447,14 +440,6 @@ mod tests {
             [unknown.clone(), unknown, ForwardResult::NotExecuted(Reason::NoLeader)]
         );
         assert_eq!((queue.bytes, queue.sent_bytes, queue.next_deadline()), (0, 0, Time::NEVER));
-    }
-
-    #[test]
-    #[cfg(debug_assertions)]
-    fn sabotage_of_forwarding_is_noticed() {
-        use crate::sabotage::{must_fail, Bug};
-        must_fail(writes_without_a_result_are_never_resent_c69, Bug::ForwardedTwice, "C-69");
-        must_fail(only_a_write_that_was_not_sent_is_certainly_not_executed_c68, Bug::LeaderNotAwaited, "C-68");
     }
 
     #[test]

@@ -199,13 +199,6 @@ fn a_leader_without_a_successor_logs_the_time_before_it_stops_c51() {
     assert_eq!(rig.replicas[0].raft().expect("formed").last_log_time().0 - began.0, 50_000);
 }
 
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_the_logged_time_is_noticed() {
-    use crate::sabotage::{must_fail, Bug};
-    must_fail(an_idle_leader_logs_the_time_after_a_tenth_of_the_nearest_deadline_c51, Bug::IdleTimeNotLogged, "C-51");
-}
-
 #[test]
 fn an_offer_costs_no_entry_once_the_level_has_risen_c53() {
     let mut rig = Rig::led(3);

@@ -572,17 +572,3 @@ fn a_dry_run_changes_nothing() {
     }
     assert!(rig.leads(0) && rig.voters(0).len() == 3);
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_the_members_is_noticed() {
-    use crate::sabotage::{must_fail, Bug};
-    must_fail(an_uncommitted_admission_lets_no_node_join_c32, Bug::AdmittedEarly, "C-32");
-    must_fail(an_uncommitted_removal_is_not_reported_to_the_node_c35, Bug::RemovedEarly, "C-35");
-    must_fail(a_removed_node_is_notified_and_exits_c35, Bug::RemovedIsHeard, "C-35");
-    must_fail(the_first_change_waits_for_all_versions_c36, Bug::OldVersionIgnored, "C-36");
-    must_fail(a_node_that_another_cluster_expects_serves_no_clients_c40, Bug::SecondClusterServes, "C-40");
-    must_fail(founders_wait_while_another_cluster_claims_most_of_them_c40, Bug::FoundersIgnoreRival, "C-40");
-    must_fail(the_time_to_mount_a_volume_begins_when_the_empty_disk_appears_c33, Bug::ReplacedWithoutDelay, "C-33");
-    must_fail(a_node_that_is_due_to_vote_is_ready_only_with_its_vote_c32, Bug::ReadyBeforeVote, "C-32");
-}

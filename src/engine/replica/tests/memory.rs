@@ -270,7 +270,7 @@ fn a_follower_applies_nothing_while_its_snapshot_holds_too_much_c21() {
 }
 
 #[test]
-#[cfg_attr(any(miri, feature = "global-memory"), ignore = "needs many spans")]
+#[cfg_attr(feature = "global-memory", ignore = "needs many spans")]
 fn scattered_removals_cause_no_refusal_and_their_space_is_returned_c96() {
     let mut rig = cluster(&[24 * MIB]);
     let mut kept = 0;
@@ -288,7 +288,7 @@ fn scattered_removals_cause_no_refusal_and_their_space_is_returned_c96() {
 }
 
 #[test]
-#[cfg_attr(any(miri, feature = "global-memory"), ignore = "needs many spans")]
+#[cfg_attr(feature = "global-memory", ignore = "needs many spans")]
 fn a_cycle_delays_no_write_while_memory_is_free_beyond_the_stores_limit_c96() {
     let mut rig = cluster_after(&[48 * MIB], |rig| rig.replicas[0].settings.budgets.memory = 128 * MIB);
     rig.execute(&Command::History(HistoryAction::Off));
@@ -309,7 +309,7 @@ fn a_cycle_delays_no_write_while_memory_is_free_beyond_the_stores_limit_c96() {
 /// Every sparse span has an old version that the snapshot needs, so none can be emptied before the snapshot is
 /// finished.
 #[test]
-#[cfg_attr(any(miri, feature = "global-memory"), ignore = "needs many spans")]
+#[cfg_attr(feature = "global-memory", ignore = "needs many spans")]
 fn unused_space_that_a_snapshot_pins_causes_no_refusal_c96() {
     let mut rig = cluster(&[24 * MIB]);
     rig.execute(&Command::History(HistoryAction::Off));
@@ -660,37 +660,4 @@ fn buffers_and_another_state_take_memory_from_the_history_and_cause_no_refusal_c
     assert!(rig.compacted(0) > before);
     rig.run_for(100);
     assert!(rig.replicas[0].store.get(b"second").is_some());
-}
-
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_the_memory_rules_is_noticed() {
-    use crate::sabotage::{must_fail, Bug::*};
-    let check = |test: fn(), bugs: &[(crate::sabotage::Bug, &str)]| {
-        bugs.iter().for_each(|(bug, rule)| must_fail(test, *bug, rule));
-    };
-    check(a_lease_that_fills_the_store_expires_within_its_memory_c95, &[(NoReserveForExpiry, "C-95")]);
-    check(a_range_that_is_too_large_is_refused_and_can_be_removed_in_parts_c95, &[(RemovalNotCounted, "C-95")]);
-    check(a_refused_removal_leaves_the_history_alone_c95, &[(RefusedRemovalTrims, "C-95")]);
-    let with_snapshot = writes_wait_for_a_snapshot_while_removals_and_renewals_go_on_c21;
-    check(with_snapshot, &[(SnapshotFreesNothing, "C-21"), (OldVersionsAreKeys, "C-21")]);
-    check(with_snapshot, &[(WritesNeverWait, "C-95"), (RemovalsWait, "C-95"), (RemovalPassesItsConnection, "C-95")]);
-    if !cfg!(feature = "global-memory") {
-        let scattered = scattered_removals_cause_no_refusal_and_their_space_is_returned_c96;
-        check(scattered, &[(NeverDefragmented, "C-96"), (UnusedSpaceNotCounted, "C-94")]);
-        check(unused_space_that_a_snapshot_pins_causes_no_refusal_c96, &[(ViewsCauseRefusals, "C-96")]);
-        let large_buffers = large_buffers_of_a_member_stop_growth_but_neither_updates_nor_watches_c98;
-        check(large_buffers, &[(BusyMemberIgnored, "C-98")]);
-    }
-    let slow_reader = a_full_store_has_history_and_a_slow_reader_delays_no_write_c97;
-    check(slow_reader, &[(NoFloorForHistory, "C-97"), (ReadersHoldEverything, "C-97")]);
-    check(a_view_of_tiny_keys_that_are_removed_ends_before_memory_does_c97, &[(ReadersHoldEverything, "C-97")]);
-    let across = a_reader_keeps_the_history_of_a_full_store_across_a_compaction_c97;
-    check(across, &[(CompactedChangesCountedTwice, "C-97")]);
-    check(young_history_stays_while_memory_is_free_c98, &[(YoungHistoryTrimmed, "C-98")]);
-    check(the_leader_keeps_within_a_small_member_that_is_down_c98, &[(MembersMemoryIgnored, "C-98")]);
-    let sheds = a_follower_whose_history_does_not_fit_sheds_it_and_catches_up_c99;
-    check(sheds, &[(EntryWaitsForTrim, "C-95"), (ShedDigestCompared, "C-99")]);
-    check(a_leader_that_is_cut_off_reports_no_lack_of_space_c41, &[(SilenceIsNoSpace, "C-41")]);
-    check(a_full_store_stays_within_a_thirty_second_above_its_limit_c41, &[(FullStoreGrows, "C-41")]);
 }

@@ -157,11 +157,3 @@ fn the_lease_is_withdrawn_before_timeout_now_leaves_c39() {
     assert!((0..20).all(|_| !rig.gets_lease()) && rig.leads(0), "the transfer has failed");
     assert!(rig.warnings.iter().any(|warning| warning.contains("did not take over leadership")), "{:?}", rig.warnings);
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_the_read_lease_is_noticed() {
-    use crate::sabotage::{must_fail, Bug};
-    must_fail(the_echo_of_an_older_version_is_no_promise_c14, Bug::OldVersionPromises, "C-14");
-    must_fail(the_lease_rests_while_committed_entries_are_not_applied_c18, Bug::LeaseBeforeApplied, "C-18");
-}

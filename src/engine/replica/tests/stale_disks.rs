@@ -128,14 +128,3 @@ fn a_leader_whose_follower_holds_more_of_its_term_is_stale_c78() {
     let stop = effects_of_leader(&mut rig).stop.expect("C-78: it ends");
     assert_eq!((stop.exit_code, stop.mark), (78, Some(Mark::Stale)));
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_the_checks_for_copies_is_noticed() {
-    use crate::sabotage::{must_fail, Bug};
-    must_fail(only_a_leader_stops_a_process_that_lacks_an_accepted_start_c38, Bug::OldDiskAccepted, "C-38");
-    must_fail(only_a_leader_stops_a_process_that_lacks_an_accepted_start_c38, Bug::FollowerEndsCopy, "C-38");
-    must_fail(a_copy_that_no_leader_accepts_does_not_lock_the_original_out_c38, Bug::UnacceptedStartRecorded, "C-38");
-    must_fail(a_follower_is_rolled_back_only_if_it_rejects_a_later_probe_c78, Bug::RollbackIgnored, "C-78");
-    must_fail(a_leader_whose_follower_holds_more_of_its_term_is_stale_c78, Bug::RollbackIgnored, "C-78");
-}

@@ -89,12 +89,3 @@ fn an_action_is_audited_even_if_its_client_has_gone_c64() {
     rig.service.complete(Completion::Write { reply_to, result, credit: true });
     assert!(rig.service.audited.is_empty());
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_access_is_noticed() {
-    use crate::sabotage::{must_fail, Bug};
-    must_fail(a_read_is_authorised_by_the_state_that_it_returns_c59, Bug::ReadAuthorisedEarly, "C-59");
-    must_fail(a_watch_gets_no_change_from_after_its_revocation_c59, Bug::WatchOutlivesPermission, "C-59");
-    must_fail(an_action_is_audited_even_if_its_client_has_gone_c64, Bug::AuditNeedsItsClient, "C-64");
-}

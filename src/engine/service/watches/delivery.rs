@@ -146,8 +146,7 @@ impl Service {
         respond: Respond<'_>,
     ) -> bool {
         let users = pinned.users();
-        let denied =
-            sabotage!(WatchOutlivesPermission, self.watches.denied_user(id, &mut connection.caller, users), None);
+        let denied = self.watches.denied_user(id, &mut connection.caller, users);
         let Some(user) = denied else { return true };
         self.end_watch(id);
         self.audit_denial(connection, "watch", None);

@@ -346,13 +346,6 @@ fn a_watch_catches_up_from_the_history_until_that_is_compacted_c88() {
     assert_eq!(rig.delivered(2)[0].0, Part::First);
 }
 
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_catching_up_is_noticed() {
-    let bug = crate::sabotage::Bug::HistoryUnusedByWatches;
-    crate::sabotage::must_fail(a_watch_catches_up_from_the_history_until_that_is_compacted_c88, bug, "C-88");
-}
-
 #[test]
 fn values_that_were_not_recorded_come_from_the_history_c88() {
     let mut rig = Rig::new();
@@ -365,13 +358,6 @@ fn values_that_were_not_recorded_come_from_the_history_c88() {
     let frames = rig.send(1).1;
     let has_value = |change: &Change<'_>| matches!(change.what, Happened::Written(written) if written.value == b"v");
     assert_eq!(decode(&frames[0]).changes.iter().filter(|change| has_value(change)).count(), 2, "C-88");
-}
-
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_omitted_values_is_noticed() {
-    let bug = crate::sabotage::Bug::OmittedValuesSent;
-    crate::sabotage::must_fail(values_that_were_not_recorded_come_from_the_history_c88, bug, "C-88");
 }
 
 #[test]

@@ -139,13 +139,3 @@ fn a_rewound_backup_drops_the_keys_whose_lease_or_time_has_ended_and_keeps_its_l
     expected.retain(|key, _| key != b"ends" && key != b"short");
     assert_eq!(state_of(restored), expected);
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_the_past_in_snapshots_is_noticed() {
-    use crate::sabotage::{must_fail, Bug};
-    let replay = a_node_that_loads_a_snapshot_and_replays_the_log_has_the_same_times_and_authors_c151;
-    must_fail(replay, Bug::SnapshotWithoutStamps, "C-151");
-    let rewind = a_rewound_backup_drops_the_keys_whose_lease_or_time_has_ended_and_keeps_its_last_revision_c156;
-    must_fail(rewind, Bug::RewindKeepsOrphans, "C-156");
-}

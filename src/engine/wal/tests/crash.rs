@@ -340,22 +340,3 @@ fn a_failed_write_poisons_the_log() {
     rig.entries.truncate(1);
     rig.reopen();
 }
-
-/// A power cut exposes the planted bug that skips the sync.
-#[cfg(debug_assertions)]
-#[test]
-fn dropped_syncs_lose_what_was_acknowledged() {
-    let mut lost = 0;
-    for seed in 0..20 {
-        let mut rig = Rig::new();
-        rig.reopen();
-        crate::sabotage::arm(Some(crate::sabotage::Bug::DroppedSync));
-        for _ in 0..10 {
-            rig.append(1, &[1; 700]);
-        }
-        crate::sabotage::arm(None);
-        rig.disk.power_cut(seed);
-        lost += u64::from(!matches!(rig.open(), Ok(recovered) if recovered.last.id.index.0 == 10));
-    }
-    assert!(lost > 10, "{lost} of 20 cuts lost something");
-}

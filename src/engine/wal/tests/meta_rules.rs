@@ -265,14 +265,3 @@ fn versions_that_keep_no_promises_refuse_a_directory_with_a_lease_span_c14() {
         "C-14: a promise must raise the level"
     );
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_the_lease_spans_level_is_noticed() {
-    use crate::sabotage::{must_fail, Bug};
-    must_fail(
-        versions_that_keep_no_promises_refuse_a_directory_with_a_lease_span_c14,
-        Bug::PromiseAllowsDowngrade,
-        "C-14",
-    );
-}

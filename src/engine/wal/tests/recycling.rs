@@ -90,18 +90,6 @@ fn a_crash_at_each_operation_of_recycling_loses_nothing_c2() {
     assert_eq!(crash_everywhere(), Ok(()));
 }
 
-#[cfg(debug_assertions)]
-#[test]
-fn the_crashes_find_the_planted_bugs_of_recycling_c2() {
-    use crate::sabotage::{arm, Bug};
-    for bug in [Bug::SaltReused, Bug::SpareNameNotSynced] {
-        arm(Some(bug));
-        let found = crash_everywhere();
-        arm(None);
-        assert!(found.is_err(), "{bug:?}");
-    }
-}
-
 #[test]
 fn a_steady_log_writes_no_zeroes_and_keeps_its_number_of_files() {
     let mut rig = Rig::after_cycles(6);

@@ -204,13 +204,6 @@ fn a_damaged_segment_is_dropped_once_a_snapshot_covers_it_c34() {
     assert!(dropped > 10 && refused > 10, "{dropped} dropped, {refused} refused");
 }
 
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_a_damaged_log_is_noticed() {
-    use crate::sabotage::{must_fail, Bug};
-    must_fail(a_damaged_segment_is_dropped_once_a_snapshot_covers_it_c34, Bug::UncoveredLossDropped, "C-34");
-}
-
 /// Only the end of an entry's body is left of the last write. That must count as a torn tail, so that the node rejoins by itself (C-34).
 #[test]
 fn a_write_that_has_lost_its_first_page_is_a_torn_tail_c3() {

@@ -165,7 +165,7 @@ pub fn compact(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply
     work.confirm(context)?;
     // A client cannot know how far the store has compacted itself, so that is no error (C-98).
     let bounds = context.history()?.bounds();
-    let is_trimmed = engine::sabotage!(CompactAfterTrimFails, bounds.is_trimmed && revision <= bounds.compacted, false);
+    let is_trimmed = bounds.is_trimmed && revision <= bounds.compacted;
     let has_begun = !matches!(work.operation, Operation::None);
     if !has_begun && is_trimmed {
         context.service.authorise(context.connection, None)?;

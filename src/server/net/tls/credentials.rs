@@ -58,7 +58,7 @@ impl Credentials {
     pub fn renewed(&self, material: Material) -> Credentials {
         let (new, mut trust) = (&material.trust, material.trust.clone());
         let former = self.trust.ca_certs.iter().filter(|ca| !new.ca_certs.contains(ca));
-        trust.ca_certs.extend(former.take(engine::sabotage!(FormerAuthorityDropped, CA_CERTIFICATES_MAX, 0)).cloned());
+        trust.ca_certs.extend(former.take(CA_CERTIFICATES_MAX).cloned());
         if trust.ca_certs.len() > new.ca_certs.len() {
             let lists = self.trust.revocations.iter().chain(&self.newer_lists);
             trust

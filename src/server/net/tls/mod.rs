@@ -145,9 +145,7 @@ pub fn begins(protocol_kind: PortProtocol, first_bytes: &[u8]) -> Option<bool> {
         (_, []) | (PortProtocol::Frames, [HANDSHAKE] | [HANDSHAKE, _]) => None,
         (PortProtocol::HttpOrFrames, [_] | [_, _]) => None,
         // A HELLO begins with its length, which is below 65,536. In TLS the third byte is the minor version.
-        (PortProtocol::Frames | PortProtocol::HttpOrFrames, [HANDSHAKE, _, third, ..]) => {
-            Some(engine::sabotage!(FirstByteMeansTls, *third != 0, true))
-        }
+        (PortProtocol::Frames | PortProtocol::HttpOrFrames, [HANDSHAKE, _, third, ..]) => Some(*third != 0),
         (_, [first, ..]) => Some(*first == HANDSHAKE),
     }
 }

@@ -138,7 +138,7 @@ impl Session {
                 return Err(invalid(format!("the handshake is longer than {HANDSHAKE_BYTES_MAX} bytes")));
             }
             match self.read(self.allowance, &mut [])?.0 {
-                Received::More(n) | Received::All(n) => self.allowance -= engine::sabotage!(HandshakeUnbounded, n, 0),
+                Received::More(n) | Received::All(n) => self.allowance -= n,
                 Received::Nothing => break,
                 Received::End => return Err(io::Error::new(ErrorKind::UnexpectedEof, "closed during the handshake")),
             }
@@ -160,8 +160,7 @@ impl Session {
         // Read at least enough to complete a record. Read little more than fits in `into`, so that at most one record is left to buffer.
         let wanted = into.len().clamp(RECORD_BYTES_MAX - self.partial.len(), CHUNK_BYTES);
         let (read, n) = self.read(wanted, into)?;
-        let has_more = engine::sabotage!(DecryptedIsForgotten, !self.pending.plaintext.is_empty(), false)
-            || self.pending.is_closed;
+        let has_more = !self.pending.plaintext.is_empty() || self.pending.is_closed;
         Ok(match read {
             Received::All(_) if !has_more => Received::All(n),
             Received::All(_) | Received::More(_) => Received::More(n),

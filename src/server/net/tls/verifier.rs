@@ -166,7 +166,7 @@ impl NodeVerifier {
         now: UnixTime,
     ) -> Result<(), Error> {
         verify_issued(&self.trust.ca_certs, own, intermediates, now)?;
-        engine::sabotage!(AnyCertificateIsNode, self.rule.check(own), Ok::<(), Error>(()))?;
+        self.rule.check(own)?;
         self.allowed.check(own)?;
         self.trust.refuse_revoked(own, intermediates)
     }

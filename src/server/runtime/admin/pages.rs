@@ -71,7 +71,7 @@ impl Pages {
 /// TLS requirements as the client port (C-63).
 fn refusal(path: &str, port: Port, origin: Origin<'_>, policy: Option<&Policy>) -> Option<Answer> {
     let (status, why) = match origin {
-        _ if engine::sabotage!(ProbesNeedCertificate, Question::of(path, "").is_some(), false) => return None,
+        _ if Question::of(path, "").is_some() => return None,
         _ if port == Port::Probes => (Status::NotFound, "not found; this port serves only /livez, /readyz and /health"),
         Origin::Plain if policy?.mode == Mode::Require => (Status::Forbidden, "this page needs https"),
         Origin::Tls if policy?.requires_client_certs => (Status::Forbidden, "this page needs a client certificate"),
@@ -138,13 +138,6 @@ mod tests {
                 );
             }
         }
-    }
-
-    #[cfg(debug_assertions)]
-    #[test]
-    fn sabotage_of_probes_is_noticed() {
-        use engine::sabotage::{must_fail, Bug};
-        must_fail(probes_are_open_and_other_pages_follow_the_port_for_clients_c63, Bug::ProbesNeedCertificate, "C-63");
     }
 
     #[test]

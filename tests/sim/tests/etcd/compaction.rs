@@ -106,11 +106,3 @@ fn a_compaction_that_a_trim_has_overtaken_succeeds_and_logs_nothing_c98() {
     assert_eq!(client.play("KV/Compact revision=5"), ["@5"]);
     assert!(client.play("KV/Compact revision=4")[0].ends_with("has been compacted"));
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_held_history_is_noticed() {
-    use engine::sabotage::{must_fail, Bug};
-    must_fail(watches_and_replies_that_are_behind_outlast_a_compaction_c97, Bug::ReadersHoldNothing, "C-97");
-    must_fail(a_compaction_that_a_trim_has_overtaken_succeeds_and_logs_nothing_c98, Bug::CompactAfterTrimFails, "C-98");
-}

@@ -154,17 +154,3 @@ fn logged(logger: &str) -> Vec<String> {
     let lines = LINES.replace(Some(Vec::new())).unwrap_or_default();
     lines.into_iter().filter(|(name, _)| name.ends_with(logger)).map(|(_, line)| line).collect()
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_logs_and_limits_is_noticed() {
-    use engine::sabotage::{must_fail, Bug};
-    must_fail(
-        slow::a_stalled_write_is_reported_before_it_ends_and_when_its_client_leaves_c140,
-        Bug::SlowOnlyWhenAnswered,
-        "C-140",
-    );
-    must_fail(audit::a_flood_of_denials_gets_few_lines_and_hides_no_other_user_c141, Bug::DenialsUnlimited, "C-141");
-    must_fail(rates::all_connections_and_threads_of_a_user_share_its_rate_fairly_c142, Bug::RatePerConnection, "C-142");
-    must_fail(rates::waiting_connections_leave_the_buffers_to_others_c143, Bug::LimitedKeepsBuffer, "C-143");
-}

@@ -233,20 +233,3 @@ fn the_only_voter_needs_no_clock_until_there_is_another_c14() {
     change(&mut net, 0, &[0, 1], &[]).expect("it leads");
     assert_eq!(net.raft(0).lease_until(), None);
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_the_lease_is_noticed() {
-    use engine::sabotage::{must_fail, Bug};
-    for bug in [Bug::LeaseByUnechoedRound, Bug::LeaseWithoutMargin] {
-        must_fail(a_lease_counts_from_the_beginning_of_the_echoed_round_and_leaves_a_margin_c14, bug, "C-14");
-    }
-    for bug in [Bug::VoteDespitePromise, Bug::CampaignDespitePromise] {
-        must_fail(a_promise_outlasts_the_leaders_connection_and_its_term_c14, bug, "C-14");
-    }
-    must_fail(no_lease_before_an_entry_of_the_own_term_is_committed_c18, Bug::LeaseBeforeOwnCommit, "C-18");
-    must_fail(a_span_is_promised_once_it_is_durable_and_never_a_longer_one_c14, Bug::PromiseBeforeDurable, "C-14");
-    must_fail(a_start_waits_the_stored_span_out_c14, Bug::PromiseEndsAtStart, "C-14");
-    must_fail(there_is_no_lease_for_the_rest_of_the_term_c39, Bug::LeaseSurvivesTransfer, "C-39");
-    must_fail(only_promises_of_the_voters_in_force_count_c14, Bug::LeaseByLearners, "C-14");
-}

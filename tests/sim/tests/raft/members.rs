@@ -289,13 +289,3 @@ fn a_cluster_grows_from_one_to_seven_and_shrinks_to_three() {
     net.run(ET.times(10));
     assert_eq!(net.leader(), Some(0), "those who were removed disturb nobody");
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_the_members_is_noticed() {
-    use engine::sabotage::{must_fail, Bug};
-    must_fail(a_configuration_counts_until_its_entry_is_cut_off_c28, Bug::ConfigurationOutlivesEntry, "C-28");
-    must_fail(a_new_leader_changes_nothing_before_it_has_committed_in_its_term_c29, Bug::ChangeBeforeOwnCommit, "C-29");
-    must_fail(one_change_at_a_time_c29, Bug::TwoChangesAtOnce, "C-29");
-    must_fail(a_leader_is_followed_even_if_unknown_but_only_replies_of_members_count_c30, Bug::StrangersCount, "C-30");
-}

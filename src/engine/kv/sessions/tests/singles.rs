@@ -149,10 +149,3 @@ proptest! {
         }
     }
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_the_floor_is_noticed() {
-    use crate::sabotage::{must_fail, Bug};
-    must_fail(a_copy_gets_the_first_result_for_five_minutes_and_is_refused_afterwards_c53, Bug::FloorStays, "C-53");
-}

@@ -222,11 +222,3 @@ proptest! {
         }
     }
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn sabotage_of_roles_is_noticed() {
-    use crate::sabotage::{must_fail, Bug};
-    must_fail(each_change_to_a_role_applies_to_its_users_at_once_c110, Bug::RoleKeepsPermission, "C-110");
-    must_fail(adjacent_prefixes_add_up_only_in_the_entries_of_level_7_c110, Bug::RangeCheckedAtItsStart, "C-110");
-}
