@@ -58,7 +58,7 @@ measured! {
         LogReads = "log_reads",
         /// Snapshots taken.
         SnapshotsTaken = "snapshots_taken",
-        /// Snapshots abandoned because the data overwritten in the meantime used too much memory (C-21).
+        /// Snapshots abandoned because a newer one from the leader replaced the state.
         SnapshotsAbandoned = "snapshots_abandoned",
         /// Snapshots from other nodes that replaced this node's state.
         SnapshotsInstalled = "snapshots_installed",

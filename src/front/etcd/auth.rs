@@ -2,6 +2,9 @@
 //!
 //! A token is a user's id and 32 random bytes. The cluster stores only a hash, which also covers the cluster's id and the user's password hash. A
 //! restore or a new password therefore invalidates the token.
+//!
+//! A node returns its last token for a user again while more than half of the token's lifetime remains. A token applies
+//! to one call, and its expiry ends no stream.
 
 pub mod admin;
 pub mod roles;

@@ -1,5 +1,8 @@
-//! Decides when the store is defragmented (C-96): in the background once much space has been unused for a while, and at
-//! once when memory is short.
+//! Decides when the store is defragmented (C-96): in the background once over an eighth of it has been unused for a
+//! while, and at once when memory is short.
+//!
+//! A cycle plans with about half of the free memory, and entries leave that half to it. Otherwise a follower that
+//! catches up would take the memory, the cycle would stop halfway with no span freed, and the node would exit.
 
 use protocol::Index;
 

@@ -1,5 +1,6 @@
 //! The unused space that defragmenting has failed to reclaim, such as the ends of spans that no block fits into (C-96).
-//! Only this part of the unused space lowers the limit of the keys.
+//! Only this part of the unused space lowers the limit of the keys. It begins at two spans, and doubles with each
+//! further failure. All unused space counts at once if no span is sparse, or if the moves lack free memory.
 
 use crate::pool::SPAN_BYTES;
 

@@ -2,6 +2,10 @@
 //!
 //! A large request reserves its whole size before its client may send it, in the order of arrival. If requests took
 //! memory as they arrived instead, half-received ones could fill the budget, and none of them could complete.
+//!
+//! A reservation ends when its call waits for a lock or for its client to read. Otherwise a few campaigns with large
+//! values would stop all large writes. Small requests reserve nothing, and are refused only once the calls hold two
+//! and a half times their budget.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
