@@ -294,6 +294,24 @@ fn doctor_names_a_problem_with_its_remedy_and_exits_with_9() {
 }
 
 #[test]
+fn doctor_says_that_an_undo_needs_history_and_passes_a_cluster_without_it() {
+    let cluster = Cluster::start("doctor-history", 1);
+    let history_check = || {
+        let find = |report: &Value| list(&report["checks"]).iter().find(|check| check["name"] == "history").cloned();
+        let report = until(&cluster, &["doctor"], |report| find(report).is_some());
+        find(&report).expect("it was waited for")
+    };
+    let off = history_check();
+    assert_eq!(off["result"], "ok");
+    assert!(off["text"].to_string().contains("off, so `raftkv undo` needs a backup; `raftkv history on`"), "{off}");
+
+    ok(&cluster, &["history", "on"]);
+    let on = history_check();
+    assert_eq!(on["result"], "ok");
+    assert!(on["text"].to_string().contains("on, so `raftkv undo` can go back"), "{on}");
+}
+
+#[test]
 fn a_profile_gives_the_endpoints_and_flags_override_it() {
     let cluster = Cluster::start("profile", 1);
     let profiles = cluster.dir.join(".config/raftkv");

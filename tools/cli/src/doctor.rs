@@ -47,6 +47,11 @@ fn of_cluster(globals: &Globals) -> Result<Vec<Check>, Report> {
         }
     }
     checks.extend(checks::of_nodes(&facts));
+    // Without a leader, this read would only wait for its timeout. Other checks report why a node cannot answer it.
+    let has_leader = nodes.iter().any(|node| node.role() == "leader");
+    if has_leader {
+        checks.extend(client.history().ok().map(checks::history));
+    }
     Ok(checks)
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use client::HistoryStatus;
 use diagnostics::{Fitness, Machine, Percentiles};
 use serde::{Serialize, Serializer};
 
@@ -102,6 +103,17 @@ pub(super) fn of_statuses(nodes: &[Row]) -> Vec<Check> {
     };
     checks.push(Check::new("versions", Severity::of(false, differ), text, "finish the upgrade"));
     checks
+}
+
+/// Says how far back an undo can go. History is optional, so a cluster without it passes too.
+pub(super) fn history(history: HistoryStatus) -> Check {
+    let text = if history.is_on {
+        let reach = crate::status::span(history.seconds.saturating_mul(1_000));
+        format!("on, so `raftkv undo` can go back {reach}")
+    } else {
+        "off, so `raftkv undo` needs a backup; `raftkv history on` keeps the changes from then on".to_owned()
+    };
+    Check::new("history", Severity::Ok, text, "")
 }
 
 pub(super) fn of_nodes(nodes: &[(u32, Fitness)]) -> Vec<Check> {
