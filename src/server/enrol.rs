@@ -14,18 +14,18 @@ mod tests;
 use std::io;
 use std::path::Path;
 
-use engine::disk::{DirLock, Disk, Failed, LockError};
+use engine::disk::Disk;
 use engine::exit::{self, StartError};
 use engine::limits::MEMBERS_MAX;
 use engine::node::enrolment;
 use engine::replica::{Enrolment, Intent, REMOVED_FOR_DEPLOYERS};
 use engine::sabotage;
-use engine::wal::{Meta, OfflineDirectory, WalError};
+use engine::wal::{Meta, OfflineDirectory};
 use log::warn;
 use protocol::format::Member;
 use protocol::NodeId;
 
-use crate::restore::{self, damaged};
+use crate::data_directory::{DataDirectory, State};
 
 /// The settings for formation from etcd's flags. All addresses are peer addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,32 +70,33 @@ pub fn prepare(
     flags: &Flags,
     random: &mut dyn FnMut() -> io::Result<u64>,
 ) -> Result<Place, StartError> {
-    force::resume(disk, dir)?;
+    let directory = DataDirectory::new(disk, dir);
+    directory.finish_swap()?;
     let read = || enrolment::read(disk, dir);
     let has_acted = sabotage!(ForcedAgain, read()?.is_some_and(|record| record.is_forced), false);
     let is_force_due = flags.forces_new_cluster && !has_acted;
-    if restore::was_removed(disk, dir) && !is_force_due {
+    if directory.state()? == State::Removed && !is_force_due {
         let text =
             format!("{REMOVED_FOR_DEPLOYERS}. To add it again, remove {}, and run `etcdctl member add`", dir.display());
         return Err(StartError { exit_code: exit::OK, text });
     }
-    restore::refuse_unfinished(disk, dir).map_err(refused)?;
-    damaged::resume(disk, dir)?;
-    let is_forced = is_force_due && force::new_cluster(disk, dir, &flags.own, random)?;
+    directory.check_usable()?;
+    directory.finish_setting_aside()?;
+    let is_forced = is_force_due && force::new_cluster(&directory, &flags.own, random)?;
     if flags.forces_new_cluster && !is_forced {
         warn!(
             "--force-new-cluster is ignored: it acts once, on a directory with data. Remove the flag; it acts again only \
              after a start without it"
         );
     }
-    let is_set_aside = damaged::resume(disk, dir)?.is_some();
+    let is_set_aside = directory.state()? == State::Rejoins;
     let found = match OfflineDirectory::open(disk, dir) {
         Ok(None) => Found::Nothing,
-        Ok(Some(directory)) => Found::Meta(directory.meta().clone()),
+        Ok(Some(offline)) => Found::Meta(offline.meta().clone()),
         Err(error) if error.is_loss() => Found::Damage,
         Err(error) => return Err(error.into()),
     };
-    let _lock = lock(disk, dir)?;
+    let _lock = directory.lock()?;
     let stored = read()?;
     let place = decide(flags, stored.clone(), &found, is_set_aside)?;
     if stored.as_ref() != Some(&place.record) {
@@ -192,13 +193,6 @@ impl Flags {
     fn first_record(&self) -> Enrolment {
         Enrolment { intent: if self.is_existing { Intent::Joins } else { Intent::Founds }, ..Enrolment::default() }
     }
-}
-
-fn lock(disk: &Disk, dir: &Path) -> Result<DirLock, WalError> {
-    disk.lock_dir(dir).map_err(|error| match error {
-        LockError::Held => WalError::Locked { dir: dir.to_owned() },
-        LockError::Io(failed) => Failed::into(failed),
-    })
 }
 
 fn refused(text: String) -> StartError {

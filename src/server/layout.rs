@@ -17,6 +17,7 @@ use engine::limits::RESTORE_REVISIONS_SKIPPED;
 use notation::quoted;
 use rustix::fs::{flock, FlockOperation};
 
+use crate::data_directory::is_sign_of_node;
 use crate::restore::etcd::{self, RestoreArgs};
 use crate::restore::{self, NewNode, RestoreError, RestoredNode, Source};
 
@@ -53,7 +54,7 @@ impl Layout {
 /// has the files of two nodes, or those of etcd. The error has the remedy.
 pub fn node_dir(data: &Path, if_new: Layout) -> Result<PathBuf, String> {
     // Whoever opens a directory that cannot be listed reports that.
-    let is_flat = list(data).unwrap_or_default().iter().any(|name| restore::is_sign_of_node(name));
+    let is_flat = list(data).unwrap_or_default().iter().any(|name| is_sign_of_node(name));
     let (member, nested) = (data.join(MEMBER), Layout::Member.node_dir(data));
     if !member.is_dir() || is_flat && !nested.is_dir() {
         return Ok(if is_flat { Layout::Flat } else { if_new }.node_dir(data));

@@ -3,6 +3,7 @@
 //! See `docs/internals/architecture.md` for an overview.
 
 pub mod background;
+pub mod data_directory;
 pub mod enrol;
 pub mod inspect;
 pub mod layout;

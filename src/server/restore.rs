@@ -4,7 +4,6 @@
 //! A marker file exists while the files are being written, and is removed last. If the marker is present, a server refuses to start,
 //! and a new restore begins again from scratch.
 
-pub mod damaged;
 mod diverged;
 mod error;
 pub mod etcd;
@@ -15,7 +14,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use engine::disk::{DirLock, Disk, Failed, LockError};
+use engine::disk::{DirLock, Disk, Failed};
 use engine::replica;
 use engine::snapshot::{read_stream, Backup, Jump, Taker};
 use engine::wal::{self, Directory};
@@ -24,25 +23,17 @@ use notation::Point;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::NodeId;
 
-pub use diverged::{mark as mark_diverged, mark_removed, mark_stale};
+use crate::data_directory::{begins_with, is_node_file, DataDirectory, State, LOG_FILES};
+
 pub use error::RestoreError;
 pub use restored::{Origin, RestoredNode};
 
-/// The marker file of a restore in progress.
-const MARKER: &str = "RESTORING";
 /// The temporary copy of a streamed backup, kept until it has been verified and rewritten.
 const SPOOL: &str = "RESTORING.source";
 /// The temporary snapshot that a snapshot of etcd, or a backup with a log, is converted to.
 const CONVERTED: &str = "RESTORING.converted";
 /// The temporary snapshot with the keys of an earlier revision.
 const REWOUND: &str = "RESTORING.rewound";
-/// The markers of the two phases in which `--force-new-cluster` swaps a node's files.
-pub(crate) const MOVING_OUT: &str = "FORCING";
-pub(crate) const MOVING_IN: &str = "FORCED";
-/// The name prefixes of a node's files.
-const NODE_FILES: [&str; 3] = ["meta-", "log-", "snapshot-"];
-/// The name prefix of log segments, which only a server writes.
-const LOG_FILES: &str = "log-";
 
 /// Where the backup comes from.
 pub enum Source {
@@ -67,7 +58,7 @@ impl Source {
 
 /// Returns true if the node in this directory stopped because its state diverged from its cluster's (C-43).
 pub fn has_diverged(dir: &Path) -> bool {
-    diverged::is_marked(&Disk::real(), dir)
+    DataDirectory::new(&Disk::real(), dir).state().is_ok_and(|state| state == State::Diverged)
 }
 
 /// The node whose data directory is to be created.
@@ -91,7 +82,7 @@ pub fn restore(
         // A restore deletes leftover node files in the data directory, so refuse a backup that looks like such a file.
         let place = |path: &Path| std::fs::canonicalize(path).ok();
         let is_inside = place(path).is_some_and(|file| file.parent() == place(&node.data).as_deref());
-        if is_inside && path.file_name().is_some_and(|name| begins_with(Path::new(name), &NODE_FILES)) {
+        if is_inside && path.file_name().is_some_and(|name| is_node_file(Path::new(name))) {
             return Err(RestoreError::HasData(path.clone()));
         }
     }
@@ -111,6 +102,7 @@ pub(crate) fn restore_on(
     set_owner: &dyn Fn(&Path) -> io::Result<()>,
 ) -> Result<RestoredNode, RestoreError> {
     let dir = node.data.as_path();
+    let directory = &DataDirectory::new(disk, dir);
     let converted = dir.join(CONVERTED);
     // A file is verified before anything is written. A stream is verified while it is spooled.
     let verified = match &source {
@@ -119,8 +111,8 @@ pub(crate) fn restore_on(
                 let rewound = (revision < snapshot.revision).then(|| snapshot.finish_rewinding(revision));
                 let origin = Origin::Etcd(etcd::EtcdSummary::of(&snapshot, args.read), args.jump(), rewound);
                 let convert = move || snapshot.write(disk, &converted).and_then(|_| Backup::open(disk, &converted));
-                disk.create_dir(dir)?;
-                return create(disk, || Ok((convert()?, origin)), node, random, set_owner);
+                directory.create()?;
+                return create(directory, || Ok((convert()?, origin)), node, random, set_owner);
             }
             None => Some(Backup::open(disk, path)?),
         },
@@ -130,15 +122,16 @@ pub(crate) fn restore_on(
         let backup = verified.map_or_else(|| spool(disk, dir, source), Ok)?;
         args.bump_revision.map_or(Ok(backup), |_| Err(RestoreError::NotEtcd))
     };
-    disk.create_dir(dir)?;
+    directory.create()?;
     // An earlier state is one for a new cluster, for which the directory has to be empty.
-    if diverged::is_marked(disk, dir) && at.is_none() {
-        remove(disk, dir, SPOOL)?;
-        let replaced = backup().and_then(|backup| diverged::replace_state(disk, &backup, node.id, dir, random));
-        remove(disk, dir, SPOOL)?;
+    if directory.state()? == State::Diverged && at.is_none() {
+        directory.remove(SPOOL)?;
+        let replaced = backup().and_then(|backup| diverged::replace_state(directory, &backup, node.id, random));
+        directory.remove(SPOOL)?;
         let replaced = replaced?;
         set_owner(dir).map_err(RestoreError::io("change the owner of the files in", dir))?;
-        return diverged::unmark(disk, dir).map(|()| replaced);
+        directory.leave(State::Diverged)?;
+        return Ok(replaced);
     }
     let plain = || {
         let backup = backup()?;
@@ -148,7 +141,7 @@ pub(crate) fn restore_on(
             None => (backup, Origin::Backup),
         })
     };
-    create(disk, || rewound(disk, dir, plain()?, at), node, random, set_owner)
+    create(directory, || rewound(disk, dir, plain()?, at), node, random, set_owner)
 }
 
 /// Returns the backup as of `at`.
@@ -178,41 +171,40 @@ fn is_beside_log(disk: &Disk, file: &Path) -> bool {
 
 /// Makes a new node in its existing directory, from the backup that `backup` returns. A failure leaves no file behind.
 fn create(
-    disk: &Disk,
+    directory: &DataDirectory,
     backup: impl FnOnce() -> Result<(Backup, Origin), RestoreError>,
     node: &NewNode,
     random: [u64; 2],
     set_owner: &dyn Fn(&Path) -> io::Result<()>,
 ) -> Result<RestoredNode, RestoreError> {
-    let dir = node.data.as_path();
-    let lock = begin(disk, dir)?; // from here on, a server refuses to start on the directory
-    let made = backup().and_then(|backup| make(disk, backup, node, lock.clone(), random, set_owner));
+    let lock = begin(directory)?; // from here on, a server refuses to start on the directory
+    let made = backup().and_then(|backup| make(directory, backup, node, lock.clone(), random, set_owner));
     if made.is_err() {
         // If the cleanup fails too, the marker remains, and the next start explains what to do.
-        let _ = clear(disk, dir).and_then(|()| remove(disk, dir, MARKER));
+        let _ = clear(directory).and_then(|()| directory.remove(State::Restoring.marker()));
     }
     made
 }
 
 /// Locks the directory, checks that it has no node data, and creates the marker.
-fn begin(disk: &Disk, dir: &Path) -> Result<DirLock, RestoreError> {
-    let lock = disk.lock_dir(dir).map_err(|error| match error {
-        LockError::Held => RestoreError::InUse(dir.to_owned()),
-        LockError::Io(failed) => failed.into(),
-    })?;
-    let names = disk.list(dir).map_err(RestoreError::io("list", dir))?;
-    let is_interrupted = names.iter().any(|name| name == Path::new(MARKER));
-    let refused = if is_interrupted { &[LOG_FILES][..] } else { &NODE_FILES };
-    if let Some(data) = names.iter().find(|name| begins_with(name, refused) || is_swap_marker(name)) {
-        return Err(RestoreError::HasData(dir.join(data)));
+fn begin(directory: &DataDirectory) -> Result<DirLock, RestoreError> {
+    let lock = directory.lock()?;
+    let state = directory.state()?;
+    if state.is_moving() {
+        return Err(RestoreError::HasData(directory.join(state.marker())));
+    }
+    let is_interrupted = state == State::Restoring;
+    // Only a server writes a log. The other files may be those of the interrupted restore.
+    let is_data = |name: &&PathBuf| if is_interrupted { begins_with(name, &[LOG_FILES]) } else { is_node_file(name) };
+    if let Some(data) = directory.list()?.iter().find(is_data) {
+        return Err(RestoreError::HasData(directory.join(data)));
     }
     if is_interrupted {
-        clear(disk, dir)?;
+        clear(directory)?;
     } else {
-        let marker = dir.join(MARKER);
-        disk.create(&marker).map_err(RestoreError::io("create", &marker))?;
+        directory.create_marker(State::Restoring)?;
     }
-    disk.sync_dir(dir).map_err(RestoreError::io("sync", dir))?;
+    directory.sync()?;
     Ok(lock)
 }
 
@@ -233,7 +225,7 @@ fn spool(disk: &Disk, dir: &Path, source: Source) -> Result<Backup, RestoreError
 
 /// Writes the node's files. Removing the marker at the end commits the restore.
 fn make(
-    disk: &Disk,
+    directory: &DataDirectory,
     (backup, origin): (Backup, Origin),
     node: &NewNode,
     lock: DirLock,
@@ -243,18 +235,17 @@ fn make(
     let dir = node.data.as_path();
     let jump = if let Origin::Etcd(_, jump, _) = origin { Jump::Fixed(jump) } else { Jump::Growing };
     let beginning = backup.restore_point(&node.members, jump);
-    let mut directory = Directory::open_locked(disk, dir, lock, &wal::Options::new(node.id, random[0]))?;
-    directory.set_restored(beginning.position.id.term)?;
-    let taker = Taker { node: node.id, incarnation: directory.meta().incarnation };
+    let mut locked = Directory::open_locked(directory.disk(), dir, lock, &wal::Options::new(node.id, random[0]))?;
+    locked.set_restored(beginning.position.id.term)?;
+    let taker = Taker { node: node.id, incarnation: locked.meta().incarnation };
     backup.write(&beginning, taker, random[1], dir)?;
-    remove(disk, dir, SPOOL)?;
-    remove(disk, dir, CONVERTED)?;
-    remove(disk, dir, REWOUND)?;
-    remove(disk, dir, damaged::MOVED)?; // the node now belongs to another cluster
+    directory.remove(SPOOL)?;
+    directory.remove(CONVERTED)?;
+    directory.remove(REWOUND)?;
+    directory.remove(State::Rejoins.marker())?; // the node now belongs to another cluster
     set_owner(dir).map_err(RestoreError::io("change the owner of the files in", dir))?;
-    disk.sync_dir(dir).map_err(RestoreError::io("sync", dir))?;
-    remove(disk, dir, MARKER)?;
-    disk.sync_dir(dir).map_err(RestoreError::io("sync", dir))?;
+    directory.sync()?;
+    directory.leave(State::Restoring)?;
     Ok(RestoredNode { source: backup.summary(), cluster: beginning.identity.cluster, origin })
 }
 
@@ -281,83 +272,10 @@ pub(crate) fn give_to_owner_of(place: &Path, dir: &Path) -> io::Result<()> {
 }
 
 /// Removes everything that an earlier restore wrote, except the marker.
-fn clear(disk: &Disk, dir: &Path) -> Result<(), RestoreError> {
-    let names = disk.list(dir).map_err(RestoreError::io("list", dir))?;
-    for name in names.iter().filter(|name| is_node_file(name) || begins_with(name, &[SPOOL, CONVERTED, REWOUND])) {
-        let path = dir.join(name);
-        disk.unlink(&path).map_err(RestoreError::io("remove", &path))?;
-    }
-    disk.sync_dir(dir).map_err(RestoreError::io("sync", dir))
-}
-
-/// Removes a file if it exists.
-fn remove(disk: &Disk, dir: &Path, name: &str) -> Result<(), RestoreError> {
-    let path = dir.join(name);
-    match disk.unlink(&path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(RestoreError::io("remove", &path)(error)),
-        _ => Ok(()),
-    }
-}
-
-/// Returns true if a node would treat a file with this name as its own.
-pub fn is_node_file(name: &Path) -> bool {
-    begins_with(name, &NODE_FILES)
-}
-
-/// Returns true for a log segment or a meta file, which a running node must not lose (C-76).
-pub fn is_log_or_meta(name: &Path) -> bool {
-    begins_with(name, &[LOG_FILES, "meta-"]) && name.extension().is_none()
-}
-
-/// Returns true for a name that shows that its directory is a node's, also if that node has no data at the moment.
-pub fn is_sign_of_node(name: &Path) -> bool {
-    let signs = [MARKER, MOVING_OUT, MOVING_IN, damaged::MOVED, damaged::ASIDE];
-    is_log_or_meta(name) || signs.iter().any(|sign| name == Path::new(sign))
-}
-
-fn is_swap_marker(name: &Path) -> bool {
-    [MOVING_OUT, MOVING_IN].iter().any(|marker| name == Path::new(marker))
-}
-
-/// Returns true if the node in this directory was removed from its cluster (C-35).
-pub fn was_removed(disk: &Disk, dir: &Path) -> bool {
-    disk.list(dir).is_ok_and(|names| names.iter().any(|name| name == Path::new(diverged::REMOVED)))
-}
-
-fn begins_with(name: &Path, beginnings: &[&str]) -> bool {
-    name.to_str().is_some_and(|name| beginnings.iter().any(|beginning| name.starts_with(beginning)))
-}
-
-/// Checks the directory's markers at startup. Fails if a restore was interrupted, or if the node is diverged, removed or stale.
-pub fn refuse_unfinished(disk: &Disk, dir: &Path) -> Result<(), String> {
-    if diverged::is_marked(disk, dir) {
-        return Err(diverged::refusal(dir));
-    }
-    let names = disk.list(dir).unwrap_or_default(); // a missing directory has no markers
-    if names.iter().any(|name| is_swap_marker(name)) {
-        return Err(format!(
-            "--force-new-cluster was interrupted in {}: start the node as etcd to finish it",
-            dir.display()
-        ));
-    }
-    if was_removed(disk, dir) {
-        return Err(format!(
-            "this node was removed from the cluster (see {}). To add it again, start it with a new data directory \
-             and --join, and admit it with `raftkv member add`",
-            dir.join(diverged::REMOVED).display()
-        ));
-    }
-    if names.iter().any(|name| name == Path::new(diverged::STALE)) {
-        return Err(format!(
-            "this data directory is a copy, or was rolled back, and must not vote (see {} for details). Start the node with \
-             the original. If that is lost, remove this directory: `raftkv member replace` then admits the new one",
-            dir.join(diverged::STALE).display()
-        ));
-    }
-    if !names.iter().any(|name| name == Path::new(MARKER)) {
-        return Ok(());
-    }
-    Err(format!("the restore of {} from a backup was interrupted: run `raftkv snapshot restore` again", dir.display()))
+fn clear(directory: &DataDirectory) -> Result<(), Failed> {
+    let is_written = |name: &&PathBuf| is_node_file(name) || begins_with(name, &[SPOOL, CONVERTED, REWOUND]);
+    directory.list()?.iter().filter(is_written).try_for_each(|name| directory.remove(name))?;
+    directory.sync()
 }
 
 /// Returns the identity of the cluster that a restored node forms at startup. `beginning` holds the members given to the restore, and

@@ -24,7 +24,7 @@ use super::text_file;
 use crate::disk::{Disk, Failed};
 use crate::replica::Seen;
 
-const NAME: &str = "starts";
+pub const NAME: &str = "starts";
 const HEAD: &str = "raftkv starts 1\n";
 /// How many of the node's own runs the history keeps. A node that fails right after starting may be restarted many times.
 const KEPT: usize = 256;

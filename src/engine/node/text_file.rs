@@ -8,14 +8,19 @@ use crate::disk::{Disk, Failed};
 /// The maximum size of a valid file.
 const BYTES_MAX: u64 = 64 * 1024;
 
-/// Replaces the file `name` atomically and durably. `lines` must end with a line break.
+/// Like [`replace`], and adds the checksum. `lines` must end with a line break.
 pub fn write(disk: &Disk, dir: &Path, name: &str, mut lines: String) -> Result<(), Failed> {
     lines.push_str(&format!("end {:08x}\n", crc32c::crc32c(lines.as_bytes())));
+    replace(disk, dir, name, &lines)
+}
+
+/// Replaces the file `name` atomically and durably.
+pub fn replace(disk: &Disk, dir: &Path, name: &str, text: &str) -> Result<(), Failed> {
     let path = dir.join(name);
     let unfinished = path.with_extension("tmp");
     let _ = disk.unlink(&unfinished); // left by an interrupted write
     let file = disk.create(&unfinished).map_err(Failed::to("create", &unfinished))?;
-    file.write_at(0, lines.as_bytes()).map_err(Failed::to("write", &unfinished))?;
+    file.write_at(0, text.as_bytes()).map_err(Failed::to("write", &unfinished))?;
     file.sync().map_err(Failed::to("sync", &unfinished))?;
     disk.rename(&unfinished, &path).map_err(Failed::to("rename", &unfinished))?;
     disk.sync_dir(dir).map_err(Failed::to("sync", dir))

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use protocol::Index;
 
-use crate::disk::Failed;
+use crate::disk::{Failed, LockError};
 use crate::exit;
 
 /// The name of the sync operation. A failed sync may have lost written data.
@@ -123,6 +123,15 @@ impl fmt::Display for WalError {
 impl From<Failed> for WalError {
     fn from(failed: Failed) -> Self {
         WalError::Disk(failed)
+    }
+}
+
+impl From<LockError> for WalError {
+    fn from(error: LockError) -> Self {
+        match error {
+            LockError::Held(dir) => WalError::Locked { dir },
+            LockError::Io(failed) => WalError::Disk(failed),
+        }
     }
 }
 

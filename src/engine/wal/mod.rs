@@ -18,7 +18,7 @@ use protocol::message::READ_LEASE_LEVEL;
 use protocol::roster::Membership;
 use protocol::{ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, NodeId, Position, Term};
 
-use crate::disk::{self, DirLock, Disk, LockError, PAGE_BYTES};
+use crate::disk::{self, DirLock, Disk, PAGE_BYTES};
 use crate::limits;
 use crate::random::SplitMix64;
 
@@ -187,10 +187,7 @@ impl Directory {
     /// Creates `dir` if it does not exist, locks it, and reads its meta files. In a new directory, creates the meta files.
     pub fn open(disk: &Disk, dir: &Path, options: &Options) -> Result<Directory, WalError> {
         disk.create_dir(dir)?;
-        let lock = disk.lock_dir(dir).map_err(|error| match error {
-            LockError::Held => WalError::Locked { dir: dir.to_owned() },
-            LockError::Io(failed) => failed.into(),
-        })?;
+        let lock = disk.lock_dir(dir)?;
         Directory::open_locked(disk, dir, lock, options)
     }
 

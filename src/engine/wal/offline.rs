@@ -8,7 +8,7 @@ use protocol::{Entry, Index, Position};
 
 use super::meta::MetaFiles;
 use super::{owner, recovery, LogReader, Meta, ReadResult, WalError};
-use crate::disk::{DirLock, Disk, LockError};
+use crate::disk::{DirLock, Disk};
 
 /// How many bytes of entries are read at once.
 const READ_BYTES: usize = 4 * 1024 * 1024;
@@ -42,10 +42,7 @@ impl OfflineDirectory {
         if MetaFiles::missing(disk, dir)? {
             return Ok(None);
         }
-        let lock = disk.lock_dir(dir).map_err(|error| match error {
-            LockError::Held => WalError::Locked { dir: dir.to_owned() },
-            LockError::Io(failed) => failed.into(),
-        })?;
+        let lock = disk.lock_dir(dir)?;
         let meta = MetaFiles::read(disk, dir)?;
         Ok(Some(OfflineDirectory { disk: disk.clone(), path: dir.to_owned(), meta, _lock: lock }))
     }

@@ -11,6 +11,7 @@ use protocol::format::{ClusterIdentity, HardState};
 use protocol::{ClusterId, Entry, EntryKind, Incarnation, Position, Term};
 
 use super::*;
+use crate::data_directory::is_log_or_meta;
 
 const CLUSTER: ClusterId = ClusterId(7);
 
@@ -101,7 +102,7 @@ fn a_removed_member_exits_with_0_at_every_start_c133() {
     for flags in [flags("b"), Flags { forces_new_cluster: true, ..flags("b") }] {
         let files = member();
         start(&files, &flags).expect("it starts");
-        restore::mark_removed(&Disk::virtual_(files.clone()), dir(), String::new());
+        DataDirectory::new(&Disk::virtual_(files.clone()), dir()).mark_unusable(State::Removed, "");
         let stop = start(&files, &flags).expect_err("it was removed");
         assert!(stop.exit_code == exit::OK && stop.text.starts_with(REMOVED_FOR_DEPLOYERS), "{stop:?}");
     }
@@ -122,7 +123,7 @@ fn restored_keys(files: &VirtualDisk) -> u64 {
 fn forcing_keeps_the_data_and_the_old_files_wherever_the_power_fails_c137() {
     let (original, forcing) = (member(), Flags { forces_new_cluster: true, ..flags("a,b,c") });
     let kept = dir().join(format!("before-force-{:016x}", CLUSTER.0));
-    let is_old = |path: &&PathBuf| restore::is_log_or_meta(Path::new(path.file_name().expect("a file")));
+    let is_old = |path: &&PathBuf| is_log_or_meta(Path::new(path.file_name().expect("a file")));
     for operation in 1.. {
         let files = original.duplicate();
         files.crash_at(files.operations() + operation);
@@ -157,8 +158,9 @@ fn forcing_acts_once_until_a_start_without_the_flag_c137() {
 #[test]
 fn forcing_takes_the_data_that_was_set_aside_c137() {
     let files = member();
-    damaged::set_aside(&Disk::virtual_(files.clone()), dir(), "it was rolled back").expect("set aside");
+    let directory = DataDirectory::new(&Disk::virtual_(files.clone()), dir());
+    directory.set_aside("it was rolled back").expect("set aside");
     assert_eq!(outcome(&files, &Flags { forces_new_cluster: true, ..flags("b") }), (1, Some(1)));
     assert_eq!(restored_keys(&files), 1);
-    assert!(damaged::resume(&Disk::virtual_(files), dir()).is_ok_and(|former| former.is_none()));
+    assert_eq!(directory.state().expect("the disk works"), State::Unmarked);
 }

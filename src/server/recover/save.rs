@@ -15,7 +15,8 @@ use serde_json::{json, Value};
 
 use super::survivor::Survivor;
 use super::RecoverError;
-use crate::restore::{self, past};
+use crate::data_directory::is_node_file;
+use crate::restore::past;
 
 /// A summary of the saved snapshot.
 #[derive(Debug)]
@@ -53,7 +54,7 @@ pub(crate) fn save_on(
     if names.iter().any(|there| there == name) {
         return Err(RecoverError::Exists(file.to_owned()));
     }
-    if restore::is_node_file(name) {
+    if is_node_file(name) {
         return Err(RecoverError::Name(file.to_owned()));
     }
     let survivor = Survivor::open(disk, dir)?;

@@ -11,8 +11,8 @@ use protocol::roster::Membership;
 use protocol::{Entry, Position};
 
 use super::RecoverError;
+use crate::data_directory::{DataDirectory, ASIDE};
 use crate::layout::{self, Layout};
-use crate::restore::{self, damaged};
 
 /// A stopped node's data directory, locked and opened read-only.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ impl Survivor {
     pub(super) fn open(disk: &Disk, dir: &Path) -> Result<Survivor, RecoverError> {
         let dir = &layout::node_dir(dir, Layout::Flat).map_err(RecoverError::Unfit)?;
         // A node that is waiting for a new copy keeps its old files in a subdirectory (C-34).
-        let aside = dir.join(damaged::ASIDE);
+        let aside = dir.join(ASIDE);
         match Self::open_at(disk, dir) {
             Err(RecoverError::Empty(_) | RecoverError::NoNode(_))
                 if disk.list(&aside).is_ok_and(|files| !files.is_empty()) =>
@@ -43,7 +43,7 @@ impl Survivor {
 
     fn open_at(disk: &Disk, dir: &Path) -> Result<Survivor, RecoverError> {
         let frozen = OfflineDirectory::open(disk, dir)?.ok_or_else(|| RecoverError::NoNode(dir.to_owned()))?;
-        restore::refuse_unfinished(disk, dir).map_err(RecoverError::Unfit)?;
+        DataDirectory::new(disk, dir).check_usable().map_err(|error| RecoverError::Unfit(error.to_string()))?;
         let empty = || RecoverError::Empty(dir.to_owned());
         let identity = frozen.meta().identity.clone().ok_or_else(empty)?;
         let newest = Newest::find(disk, dir, identity.cluster)?;

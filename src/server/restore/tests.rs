@@ -84,10 +84,14 @@ fn names(disk: &VirtualDisk) -> Vec<String> {
     names.into_iter().map(|name| name.to_string_lossy().into_owned()).filter(|name| name != "LOCK").collect()
 }
 
+fn directory(disk: &VirtualDisk) -> DataDirectory {
+    DataDirectory::new(&Disk::virtual_(disk.clone()), Path::new("/new"))
+}
+
 /// Opens the directory as a starting node would, and returns its meta data and state.
 fn start(disk: &VirtualDisk, node: &NewNode) -> (wal::Meta, Restored) {
+    directory(disk).check_usable().expect("it is finished");
     let disk = Disk::virtual_(disk.clone());
-    refuse_unfinished(&disk, &node.data).expect("it is finished");
     let directory = Directory::open(&disk, &node.data, &wal::Options::new(node.id, 1)).expect("meta files");
     let mut snapshots = Snapshots::open(&disk, &node.data).expect("a snapshot");
     let (_, restored) = snapshots.load_newest(None).expect("a good one").expect("it is there");
@@ -168,7 +172,7 @@ fn a_crash_at_each_operation_leaves_a_directory_that_is_refused_or_empty_or_whol
             disk
         });
         for disk in killed.chain(cut) {
-            let refused = refuse_unfinished(&Disk::virtual_(disk.clone()), Path::new("/new"));
+            let refused = directory(&disk).check_usable();
             let is_whole = refused.is_ok() && !names(&disk).is_empty();
             seen[if refused.is_err() { 0 } else { 1 + usize::from(is_whole) }] += 1;
             if !is_whole {
@@ -225,6 +229,18 @@ fn what_cannot_be_restored_leaves_nothing() {
     assert!(matches!(run(&disk, Source::File(file), &node(0)), Err(RestoreError::InUse(_))));
 }
 
+/// The next start would move the restored files out, over the only copy of the node's former data.
+#[test]
+fn a_directory_whose_files_are_being_moved_is_refused_c34() {
+    for state in [State::Damaged, State::Forcing, State::Forced] {
+        let disk = VirtualDisk::new();
+        let (_, file) = backup(&disk, 1);
+        directory(&disk).create_marker(state).expect("the disk works");
+        let error = run(&disk, Source::File(file), &node(0)).expect_err("the move has not ended");
+        assert_eq!((error.code(), names(&disk)), (("HAS_DATA", 4), vec![state.marker().to_owned()]));
+    }
+}
+
 /// Creates a diverged node of `cluster` with a log and a snapshot up to `index`.
 fn diverged(disk: &VirtualDisk, cluster: ClusterId, index: u64) {
     let disk = Disk::virtual_(disk.clone());
@@ -233,7 +249,7 @@ fn diverged(disk: &VirtualDisk, cluster: ClusterId, index: u64) {
         ClusterIdentity { cluster, members: vec![Member { incarnation: log.meta().incarnation, ..member(1) }] };
     let voted = HardState { term: Term(9), vote: Some(NodeId(2)), ..HardState::default() };
     log.push(Some(voted), Some(&identity), &[]).and_then(|()| log.commit()).expect("it is stored");
-    for name in [format!("snapshot-{index:016x}"), diverged::MARKER.to_owned()] {
+    for name in [format!("snapshot-{index:016x}"), "DIVERGED".to_owned()] {
         disk.create(&Path::new("/new").join(name)).and_then(|file| file.sync()).expect("a file");
     }
     disk.sync_dir(Path::new("/new")).expect("durable");
@@ -245,8 +261,8 @@ fn a_good_state_takes_the_place_of_a_diverged_one_and_the_vote_stays_c43() {
     let (old, file) = backup(&whole, 1);
     diverged(&whole, OLD_CLUSTER, 300);
     let (untouched, before) = (whole.duplicate(), whole.operations());
-    let refused = refuse_unfinished(&Disk::virtual_(whole.clone()), Path::new("/new")).expect_err("it differs");
-    assert!(refused.contains("raftkv snapshot restore"), "{refused}");
+    let refused = directory(&whole).check_usable().expect_err("it differs");
+    assert!(refused.to_string().contains("raftkv snapshot restore"), "{refused}");
     assert!(run(&whole, Source::File(file.clone()), &node(1)).expect("it is replaced").is_replaced_state());
     let operations = whole.operations() - before;
     assert!(operations > 8, "{operations} operations");
@@ -256,12 +272,12 @@ fn a_good_state_takes_the_place_of_a_diverged_one_and_the_vote_stays_c43() {
         run(&disk, Source::File(file.clone()), &node(1)).expect_err("the disk is gone");
         let disk = disk.duplicate();
         disk.power_cut(operation);
-        if refuse_unfinished(&Disk::virtual_(disk.clone()), Path::new("/new")).is_err() {
+        if directory(&disk).check_usable().is_err() {
             run(&disk, Source::File(file.clone()), &node(1)).expect("it is replaced after all");
         }
         assert_eq!(names(&disk).iter().filter(|name| name.starts_with("snapshot-")).count(), 1, "{:?}", names(&disk));
+        directory(&disk).check_usable().expect("it is finished");
         let disk = Disk::virtual_(disk);
-        refuse_unfinished(&disk, Path::new("/new")).expect("it is finished");
         let mut snapshots = Snapshots::open(&disk, Path::new("/new")).expect("a snapshot");
         let (_, restored) = snapshots.load_newest(Some(OLD_CLUSTER)).expect("a good one").expect("it is there");
         let options = wal::Options { snapshot: Some(restored.position), ..wal::Options::new(NodeId(1), 2) };

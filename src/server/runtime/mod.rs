@@ -28,7 +28,6 @@ mod admin;
 mod build;
 mod bulk_worker;
 mod certificates;
-mod data_directory;
 mod diagnostics;
 mod errands;
 mod etcd_member;
@@ -46,6 +45,7 @@ mod raft_loop;
 mod running;
 mod settings;
 mod slow_disk;
+mod start;
 mod stop;
 mod threads;
 mod wal_loop;
@@ -131,8 +131,8 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     memory::spawn(config.budgets).map_err(cannot_start)?;
     let supervisor = Supervisor::from_environment();
     let cpu_time = || Span(system::cpu_time().iter().map(|time| time.0).sum());
-    let data_directory::Opened { disk, storage, space, formation, former, place } =
-        supervisor.while_loading(cpu_time, || data_directory::open(&mut config))?;
+    let start::Opened { disk, storage, space, formation, former, place } =
+        supervisor.while_loading(cpu_time, || start::open(&mut config))?;
     let Storage { wal, snapshots, store, recovered, incarnation, mut starts, is_torn, .. } = storage;
     let for_clients = listen_clients(&config)?;
     let for_peers = listen(Port::Peers, &config.listen_peer)?;

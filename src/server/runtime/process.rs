@@ -24,6 +24,7 @@ use super::passwords::Passwords;
 use super::settings::{Config, Live};
 use super::slow_disk::SlowDisk;
 use crate::background::{Background, Task};
+use crate::data_directory::DataDirectory;
 use crate::logging;
 use crate::net::hosts::Hosts;
 use crate::net::port::Port;
@@ -105,6 +106,10 @@ impl Process {
             disk,
             build,
         }
+    }
+
+    pub(super) fn directory(&self) -> DataDirectory {
+        DataDirectory::new(&self.disk, &self.config.data)
     }
 
     /// Counts a new client against its address's limit. Returns false if the limit is exceeded and the connection must be closed.

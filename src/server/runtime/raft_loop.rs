@@ -31,9 +31,9 @@ use super::peers::Peers;
 use super::process::Process;
 use super::threads::{spawn, Place, Running};
 use super::wal_loop::{Persisted, Queued};
+use crate::data_directory::{FormerIdentity, State};
 use crate::logging;
 use crate::net::sockets::WAKER;
-use crate::restore;
 use crate::supervisor::Watchdog;
 use crate::system;
 
@@ -422,33 +422,33 @@ impl RaftLoop {
     /// Marks the data directory as removed, and has the server stop as on a signal, so that its last replies are sent (C-35).
     fn retire(&self, stop: Stop) {
         if self.process.removal.set(stop.clone()).is_ok() {
-            error!("stopping: {}", restore::mark_removed(&self.process.disk, &self.process.config.data, stop.text));
+            error!("stopping: {}", self.process.directory().mark_unusable(State::Removed, &stop.text));
             system::ask_for_shutdown();
         }
     }
 
     /// Marks the data directory and exits the process, or restarts it with a new disk id or node id.
     fn stop(&self, Stop { exit_code, text, mark }: Stop, record: Option<&Enrolment>) -> ! {
-        let (disk, data) = (&self.process.disk, &self.process.config.data);
+        let directory = self.process.directory();
         let renew = |why: &str| -> ! {
             let own = self.replica.hello();
-            let former = restore::damaged::FormerIdentity { cluster: own.cluster, incarnation: own.incarnation };
-            end(&super::data_directory::restart_with_new_disk(&self.process, former, why))
+            let former = FormerIdentity { cluster: own.cluster, incarnation: own.incarnation };
+            end(&super::start::restart_with_new_disk(&self.process, former, why))
         };
         let text = match mark {
-            Some(Mark::Diverged) => restore::mark_diverged(disk, data, &text),
+            Some(Mark::Diverged) => directory.mark_unusable(State::Diverged, &text),
             Some(Mark::Replaced) => renew(&text),
             Some(Mark::ShortLog) if self.is_torn => {
                 renew("the end of the log is damaged: it lacks entries that this node has acknowledged")
             }
-            Some(Mark::ShortLog | Mark::Stale) => restore::mark_stale(disk, data, text),
+            Some(Mark::ShortLog | Mark::Stale) => directory.mark_unusable(State::Stale, &text),
             Some(Mark::Reload) => {
                 info!("{text}");
-                end(&super::data_directory::restart(&text))
+                end(&super::start::restart(&text))
             }
             Some(Mark::Enrolled) => {
                 info!("{text}");
-                end(&super::data_directory::restart_as(&self.process, record.expect("the record has changed"), &text))
+                end(&super::start::restart_as(&self.process, record.expect("the record has changed"), &text))
             }
             Some(Mark::Removed) | None => text,
         };

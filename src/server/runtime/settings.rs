@@ -19,11 +19,11 @@ use protocol::roster::Description;
 use protocol::{ClusterId, Incarnation, NodeId};
 
 use super::EtcdMember;
+use crate::data_directory::FormerIdentity;
 use crate::enrol::Place;
 use crate::logging;
 use crate::net::listen::{Endpoint, ListenAt};
 use crate::net::tls::{Credentials, Files, Mode, Policy};
-use crate::restore::damaged::FormerIdentity;
 use crate::system;
 
 /// A validated configuration. The server does not check it again.

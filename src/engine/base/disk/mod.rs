@@ -137,8 +137,8 @@ pub struct Failed {
 
 #[derive(Debug)]
 pub enum LockError {
-    /// Another process or handle holds the lock.
-    Held,
+    /// Another process or handle holds the lock on this directory.
+    Held(PathBuf),
     /// The lock file cannot be opened or locked.
     Io(Failed),
 }

@@ -154,7 +154,7 @@ impl Files {
 
     pub(super) fn lock_dir(&self, dir: &Path) -> Result<Lock, LockError> {
         let path = dir.join(LOCK_FILE);
-        lock(self.open_with(&path, OFlags::RDWR | OFlags::CREATE).map_err(Failed::to("open", &path))?, &path)
+        lock(self.open_with(&path, OFlags::RDWR | OFlags::CREATE).map_err(Failed::to("open", &path))?, dir)
     }
 
     fn open_with(&self, path: &Path, flags: OFlags) -> io::Result<fs::File> {
@@ -200,10 +200,11 @@ impl Drop for Lock {
     }
 }
 
-fn lock(file: fs::File, path: &Path) -> Result<Lock, LockError> {
+fn lock(file: fs::File, dir: &Path) -> Result<Lock, LockError> {
+    let path = &dir.join(LOCK_FILE);
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(Lock(file)),
-        Err(Errno::WOULDBLOCK) => Err(LockError::Held),
+        Err(Errno::WOULDBLOCK) => Err(LockError::Held(dir.to_owned())),
         Err(error @ (Errno::NOLCK | Errno::OPNOTSUPP | Errno::NOSYS)) => {
             let error = io::Error::from(error);
             let words = format!("its file system does not support locks ({error}); keep the data on a local disk");
@@ -246,7 +247,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let lock = lock_dir(dir.path()).expect("it is free");
         let _of_a_child = lock.0.try_clone().expect("a copy");
-        assert!(matches!(lock_dir(dir.path()), Err(LockError::Held)));
+        assert!(matches!(lock_dir(dir.path()), Err(LockError::Held(_))));
         drop(lock);
         lock_dir(dir.path()).expect("it is free again");
     }

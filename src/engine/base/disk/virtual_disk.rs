@@ -304,7 +304,7 @@ impl VirtualDisk {
         let mut state = self.lock();
         state.powered().map_err(Failed::to("lock", dir))?;
         if !state.locks.insert(dir.to_owned()) {
-            return Err(LockError::Held);
+            return Err(LockError::Held(dir.to_owned()));
         }
         Ok(Lock { disk: self.clone(), dir: dir.to_owned(), generation: state.generation })
     }

@@ -34,7 +34,6 @@ use crate::background::{Background, Task};
 use crate::logging::throttle::LogThrottle;
 use crate::net::peer::PeerConnection;
 use crate::net::sockets::WAKER;
-use crate::restore::damaged;
 use crate::system;
 use disk_space::SpaceMonitor;
 pub(super) use fetching::Fetch;
@@ -219,7 +218,7 @@ impl BulkWorker {
                     Job::Drop(state) => drop(state),
                     Job::Remember(seen) => self.starts.remember(seen),
                     Job::Enrol(record) => self.unstored = Some(record),
-                    Job::Forget => damaged::forget(&self.process.disk, &self.process.config.data),
+                    Job::Forget => self.process.directory().forget_damaged(),
                 }
             }
         }

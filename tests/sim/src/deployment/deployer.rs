@@ -9,8 +9,8 @@ use protocol::command::Command;
 use protocol::member_calls::{CallError, MemberCall};
 use protocol::roster::Membership;
 use protocol::{Entry, NodeId, RequestId, UserId};
+use raftkv::data_directory::ASIDE;
 use raftkv::enrol::Flags;
-use raftkv::restore::damaged::ASIDE;
 
 use super::host::{dir, Host};
 use super::{peer_address, peer_url, Event, World, HOSTS};

@@ -19,8 +19,8 @@ use engine::wal::Options;
 use protocol::format::{ClusterIdentity, Life};
 use protocol::roster::Description;
 use protocol::{ClusterId, Incarnation, LogTime};
+use raftkv::data_directory::{DataDirectory, FormerIdentity};
 use raftkv::enrol::{self, Flags, Place};
-use raftkv::restore::damaged::{self, FormerIdentity};
 
 use super::network::Connection;
 use super::{host_at, peer_url, Event, World};
@@ -211,7 +211,7 @@ impl World {
         if let Some(members) = effects.members.take() {
             process.links.set_members(now, &members);
             if process.replica.is_committed_voter() && std::mem::take(&mut process.has_set_aside) {
-                damaged::forget(&disk, dir());
+                DataDirectory::new(&disk, dir()).forget_damaged();
             }
         }
         process.appends.extend(effects.append.take());
@@ -261,7 +261,7 @@ impl World {
                 self.check_outdated(host, stop);
                 let own = self.process(host).replica.hello();
                 let former = FormerIdentity { cluster: own.cluster, incarnation: own.incarnation };
-                damaged::mark(&disk, dir(), former, &stop.text).expect("nothing is set aside yet");
+                DataDirectory::new(&disk, dir()).mark_damaged(former, &stop.text).expect("nothing is set aside yet");
             }
             Some(Mark::Removed) => {
                 self.check_removed(host, stop);
@@ -342,10 +342,10 @@ impl World {
 fn open(disk: &Disk, place: &Place, options: &Options) -> Result<(Storage, Option<FormerIdentity>), StartError> {
     let open = || startup::open(disk, disk, dir(), options.clone(), Default::default(), engine::snapshot::in_turn);
     let unopened = |error: StorageError| StartError { exit_code: exit::REFUSED, text: error.to_string() };
-    let former = damaged::resume(disk, dir())?;
+    let former = DataDirectory::new(disk, dir()).finish_setting_aside()?;
     match open() {
         Err(error) if error.is_loss() && place.has_others => {
-            let former = damaged::set_aside(disk, dir(), &error.to_string())?;
+            let former = DataDirectory::new(disk, dir()).set_aside(&error.to_string())?;
             Ok((open().map_err(unopened)?, Some(former)))
         }
         opened => Ok((opened.map_err(unopened)?, former)),

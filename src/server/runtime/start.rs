@@ -13,10 +13,10 @@ use protocol::Incarnation;
 use super::process::Process;
 use super::settings::Config;
 use super::StartError;
+use crate::data_directory::{is_log_or_meta, DataDirectory, FormerIdentity};
 use crate::enrol::{self, Place};
 use crate::layout;
 use crate::restore;
-use crate::restore::damaged::{self, FormerIdentity};
 use crate::system;
 
 /// Runs `second` on a thread of its own, or after `first` if no thread can be started.
@@ -62,8 +62,8 @@ pub(super) fn open(config: &mut Config) -> Result<Opened, StartError> {
     let refused = |text| StartError { exit_code: exit::REFUSED, text };
     let place = find_place(config)?;
     let dir = &config.data;
-    let disk = Disk::anchored(dir, restore::is_log_or_meta)?;
-    restore::refuse_unfinished(&disk, dir).map_err(refused)?;
+    let disk = Disk::anchored(dir, is_log_or_meta)?;
+    DataDirectory::new(&disk, dir).check_usable()?;
     let mut options = wal::Options::new(config.id, system::random().map_err(super::cannot_start)?);
     options.may_renumber = place.is_some();
     options.segment_bytes = config.segment_bytes;
@@ -73,8 +73,8 @@ pub(super) fn open(config: &mut Config) -> Result<Opened, StartError> {
         exit_code: exit::IO,
         text: format!("cannot open the reserve files in {}: {error}", dir.display()),
     })?;
-    let mut former = damaged::resume(&space.for_log(), dir)
-        .map_err(|error| StartError { exit_code: error.exit_code(), text: error.to_string() })?;
+    let directory = DataDirectory::new(&space.for_log(), dir);
+    let mut former = directory.finish_setting_aside()?;
     let open =
         || startup::open(&space.for_log(), &space.for_snapshots(), dir, options.clone(), config.budgets, in_parallel);
     let unopened = |error: StorageError| StartError { exit_code: error.exit_code(), text: error.to_string() };
@@ -82,7 +82,7 @@ pub(super) fn open(config: &mut Config) -> Result<Opened, StartError> {
         if !error.is_loss() {
             return Err(unopened(error));
         }
-        former = Some(set_damaged_data_aside(&space.for_log(), config, place.as_ref(), &error)?);
+        former = Some(set_damaged_data_aside(&directory, config, place.as_ref(), &error)?);
         open().map_err(unopened)
     })?;
     let beginning = storage.beginning.as_ref();
@@ -98,7 +98,7 @@ pub(super) fn open(config: &mut Config) -> Result<Opened, StartError> {
 /// Moves damaged data aside when acknowledged writes were lost, so that the node can fetch a new copy from its peers. A node without peers
 /// keeps its files and refuses to start.
 fn set_damaged_data_aside(
-    disk: &Disk,
+    directory: &DataDirectory,
     config: &Config,
     place: Option<&Place>,
     why: &StorageError,
@@ -116,14 +116,13 @@ fn set_damaged_data_aside(
              start the node with --join and the address of one of them; otherwise `raftkv recover plan` shows what can be saved",
         ));
     }
-    damaged::set_aside(disk, &config.data, &why.to_string())
-        .map_err(|error| refused(&format!("The data cannot be set aside: {error}")))
+    directory.set_aside(&why.to_string()).map_err(|error| refused(&format!("The data cannot be set aside: {error}")))
 }
 
 /// Restarts the node with empty data and a new disk id, because of `why` (C-33, C-34). Marks the data as damaged and re-executes the process,
 /// which moves the data aside at startup. Returns only on failure, with the exit code and message.
 pub(super) fn restart_with_new_disk(process: &Process, former: FormerIdentity, why: &str) -> Stop {
-    match damaged::mark(&process.disk, &process.config.data, former, why) {
+    match process.directory().mark_damaged(former, why) {
         Ok(()) => restart(why),
         Err(error) => {
             Stop { exit_code: exit::REFUSED, text: format!("{why}. The data cannot be set aside: {error}"), mark: None }

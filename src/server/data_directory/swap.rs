@@ -1,0 +1,74 @@
+//! Replaces all of a node's files by new ones, for `--force-new-cluster` (C-137).
+//!
+//! ```text
+//! forced.tmp/            the new files, until they are moved in
+//! FORCING, then FORCED   the name of the next directory, with a checksum
+//! before-force-ID/       the old files, named after their cluster
+//! ```
+//!
+//! Before the first marker nothing has changed. After it, every start under etcd's flags continues the swap.
+
+use std::path::{Path, PathBuf};
+
+use engine::disk::Failed;
+use engine::node::{enrolment, text_file};
+use engine::wal::WalError;
+use protocol::ClusterId;
+
+use super::damaged::belongs_to_disk_id;
+use super::{DataDirectory, State, ASIDE};
+
+const KEPT: &str = "before-force";
+
+impl DataDirectory {
+    /// The subdirectory in which the new files are prepared.
+    pub(crate) fn staging(&self) -> DataDirectory {
+        self.subdirectory("forced.tmp")
+    }
+
+    /// Replaces the node's files of `cluster` by the durable ones in [`DataDirectory::staging`]. Returns the directory
+    /// in which the old files are kept.
+    pub(crate) fn swap(&self, cluster: ClusterId) -> Result<PathBuf, WalError> {
+        let kept = format!("{KEPT}-{:016x}", cluster.0);
+        text_file::write(&self.disk, &self.path, State::Forcing.marker(), format!("{kept}\n"))?;
+        self.finish_swap()?;
+        Ok(self.join(kept))
+    }
+
+    /// Finishes a swap, if one has begun.
+    pub(crate) fn finish_swap(&self) -> Result<(), WalError> {
+        self.create()?;
+        let _lock = self.lock()?;
+        if self.state()? == State::Forcing {
+            self.move_out()?;
+        }
+        if self.state()? == State::Forced {
+            self.move_in()?;
+        }
+        Ok(())
+    }
+
+    fn move_out(&self) -> Result<(), Failed> {
+        let marker = self.join(State::Forcing.marker());
+        let name = text_file::read(&self.disk, &marker).map_err(Failed::to("read", &marker))?;
+        // The name only helps the operator, so a damaged marker does not stop the swap.
+        let kept = self.subdirectory(name.as_deref().map_or(KEPT, str::trim));
+        let aside = self.subdirectory(ASIDE);
+        if !aside.list()?.is_empty() {
+            aside.move_files(&kept.subdirectory(ASIDE), |_| true)?;
+        }
+        self.move_files(&kept, is_swapped)?;
+        self.advance(State::Forcing, State::Forced)
+    }
+
+    fn move_in(&self) -> Result<(), Failed> {
+        let staging = self.staging();
+        staging.move_files(self, is_swapped)?;
+        staging.delete()?;
+        self.leave(State::Forced)
+    }
+}
+
+fn is_swapped(name: &Path) -> bool {
+    belongs_to_disk_id(name) || name == Path::new(State::Rejoins.marker()) || name == Path::new(enrolment::NAME)
+}
