@@ -634,13 +634,13 @@ impl Replica {
     fn publish(&mut self, now: Time) {
         self.publish_users();
         if let Phase::Member(raft) = &self.phase {
+            self.published.set_standing(match raft.leads_from() {
+                None => Standing::Follows,
+                Some(first) if self.store.applied() < first => Standing::CatchesUp,
+                Some(_) => Standing::Leads,
+            });
             let numbers = Numbers {
                 role: raft.status_role(),
-                standing: match raft.leads_from() {
-                    None => Standing::Follows,
-                    Some(first) if self.store.applied() < first => Standing::CatchesUp,
-                    Some(_) => Standing::Leads,
-                },
                 term: raft.term(),
                 leader: raft.leader(),
                 leader_commit: raft.leader_commit(),
@@ -657,7 +657,7 @@ impl Replica {
                 capacity: self.capacity.for_writes(raft.capacity()),
                 is_state_full: self.capacity.is_state_full(),
                 is_memory_full: self.capacity.is_memory_full(),
-                refused: self.capacity.refused(),
+                writes_refused: self.capacity.refused(),
                 paused: self.waiting.is_blocked()
                     || self.relay.is_full()
                     || self.memory.admission.delayed.bytes() >= self.settings.budgets.uncommitted,

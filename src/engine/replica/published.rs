@@ -1,6 +1,8 @@
 //! The replica state that any thread may read. Numbers are atomics. A lock guards the membership details, and is held only to clone or swap an `Arc`.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicU8, Ordering};
+mod atomic;
+
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, TryLockError};
 
 use health::{Finding, Kind};
@@ -24,46 +26,24 @@ use crate::kv::sessions::SessionCounts;
 use crate::kv::Deadlines;
 use crate::limits;
 use crate::time::{Span, Time};
+use atomic::Packed;
+pub(super) use atomic::Words;
 
 /// Replica state that the raft thread stores and all other threads load. Two values may be from different moments, so use them only for
 /// status, redirects and metrics. Client reads do not depend on them, because the state machine publishes its data separately (C-19).
 #[derive(Debug)]
 pub struct Published {
-    role: AtomicU8,
+    numbers: AtomicNumbers,
     standing: AtomicU8,
-    term: AtomicU64,
-    leader: AtomicU64,
+    /// [`Time::NEVER`] while a leader is known.
     leaderless_since: AtomicU64,
-    leader_commit: AtomicU64,
-    needs_snapshot: AtomicBool,
-    awaits_vote: AtomicBool,
-    is_second_cluster: AtomicBool,
-    commit: AtomicU64,
     log_time: AtomicU64,
     log_time_at: AtomicU64,
     applied_log_time: AtomicU64,
     /// [`NO_OFFSET`] until an entry with an offset is applied.
     clock_offset: AtomicI64,
-    applied: AtomicU64,
-    durable: AtomicU64,
     cluster: AtomicU64,
-    keys: AtomicU64,
-    /// The fields of [`Deadlines`].
-    deadlines: [AtomicU64; 2],
-    sessions: AtomicU64,
-    leases: AtomicU64,
-    sessions_expired: AtomicU64,
-    requests_repeated: AtomicU64,
-    state_bytes: AtomicU64,
-    repeated_bytes: AtomicU64,
-    snapshot: AtomicU64,
-    snapshot_log_bytes: AtomicU64,
     refused_messages: AtomicU64,
-    paused: AtomicBool,
-    capacity: AtomicU8,
-    is_state_full: AtomicBool,
-    is_memory_full: AtomicBool,
-    writes_refused: AtomicU64,
     /// The digests of the state (C-43).
     pub digests: PublishedDigests,
     /// The read lease. Unlike the other fields it affects correctness: it decides whether a read needs a round trip to a majority (C-14).
@@ -100,30 +80,77 @@ pub(crate) struct Names {
     pub(crate) obstacle: Option<String>,
 }
 
-/// The values that are published after every batch.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Numbers {
-    pub(crate) role: Role,
-    pub(crate) standing: Standing,
-    pub(crate) term: Term,
-    pub(crate) leader: Option<NodeId>,
-    pub(crate) leader_commit: Option<Index>,
-    pub(crate) needs_snapshot: bool,
-    pub(crate) awaits_vote: bool,
-    /// The node has formed a second cluster by mistake, and serves no clients (C-40).
-    pub(crate) is_second_cluster: bool,
-    pub(crate) commit: Index,
-    pub(crate) applied: Index,
-    pub(crate) durable: Index,
-    pub(crate) keys: u64,
-    pub(crate) deadlines: Deadlines,
-    pub(crate) sessions: SessionCounts,
-    pub(crate) state: StateSize,
-    pub(crate) paused: bool,
-    pub(crate) capacity: Capacity,
-    pub(crate) is_state_full: bool,
-    pub(crate) is_memory_full: bool,
-    pub(crate) refused: u64,
+/// Declares each value once: as a field of [`Numbers`], as an atomic, and as the method of [`Published`] that reads it.
+/// One struct under a lock would be simpler, but the raft thread would then have to wait for a reader or skip an update.
+macro_rules! numbers {
+    ($($(#[$doc:meta])* $name:ident: $type:ty,)*) => {
+        /// The values that are published after every batch.
+        #[derive(Clone, Copy, Debug, Default)]
+        pub(crate) struct Numbers {
+            $(pub(crate) $name: $type,)*
+        }
+
+        #[derive(Debug, Default)]
+        struct AtomicNumbers {
+            $($name: <$type as Packed>::Cells,)*
+        }
+
+        impl AtomicNumbers {
+            #[inline]
+            fn set(&self, numbers: &Numbers) {
+                $(numbers.$name.store(&self.$name);)*
+            }
+        }
+
+        impl Published {
+            $(
+                $(#[$doc])*
+                #[inline]
+                pub fn $name(&self) -> $type {
+                    Packed::load(&self.numbers.$name)
+                }
+            )*
+        }
+    };
+}
+
+numbers! {
+    role: Role,
+    term: Term,
+    /// The leader's commit index, as last received in this term. On a leader, its own commit index.
+    leader_commit: Option<Index>,
+    /// Whether the node is meant to become a voter, and that is not committed yet.
+    awaits_vote: bool,
+    /// Whether the node has formed a second cluster by mistake, and serves no clients (C-40).
+    is_second_cluster: bool,
+    /// Whether the leader has compacted entries that this node lacks, so that it must fetch a snapshot.
+    needs_snapshot: bool,
+    commit: Index,
+    /// The index of the last applied entry.
+    applied: Index,
+    /// The index of the last durable entry.
+    durable: Index,
+    keys: u64,
+    /// The number of keys that expire at a deadline, and their mean deadline.
+    deadlines: Deadlines,
+    /// The counts of open sessions, sessions expired since startup, and repeated requests that got their original result.
+    sessions: SessionCounts,
+    /// The size of the state machine and the position of its newest snapshot.
+    state: StateSize,
+    /// Whether io loops should stop reading from clients because writes are blocked, for example by the limit on
+    /// uncommitted bytes (C-26). Without this flag the loops would stop a little later, when they run out of credits.
+    paused: bool,
+    /// The kinds of writes that the node accepts. Writes are restricted when the node is low on disk space or memory. A
+    /// leader also restricts them when a majority of the nodes is low (C-41).
+    capacity: Capacity,
+    /// Whether the state has reached its size limit.
+    is_state_full: bool,
+    /// Whether the keys fill the memory of the smallest member.
+    is_memory_full: bool,
+    /// The number of writes refused for lack of disk space or memory.
+    writes_refused: u64,
+    /// The current leader, if known.
+    leader: Option<NodeId>,
 }
 
 /// Whether a node's state is recent enough to conclude that a missing key does not exist.
@@ -138,8 +165,6 @@ pub enum Standing {
     Leads,
 }
 
-/// Stands for "no leader" in the atomic; node ids have 32 bits.
-const NO_LEADER: u64 = u64::MAX;
 const NO_OFFSET: i64 = i64::MIN;
 
 /// The size of the state machine, and the amount of log since its newest snapshot.
@@ -158,40 +183,18 @@ pub struct StateSize {
 impl Published {
     /// Creates the state of a node that has no cluster and no leader yet.
     pub fn new(now: Time) -> Self {
+        let numbers = AtomicNumbers::default();
+        numbers.set(&Numbers::default());
         Self {
-            role: AtomicU8::new(Role::Follower as u8),
+            numbers,
             standing: AtomicU8::new(Standing::Follows as u8),
-            term: AtomicU64::new(0),
-            leader: AtomicU64::new(NO_LEADER),
             leaderless_since: AtomicU64::new(now.0),
-            leader_commit: AtomicU64::new(0),
-            needs_snapshot: AtomicBool::new(false),
-            awaits_vote: AtomicBool::new(false),
-            is_second_cluster: AtomicBool::new(false),
-            commit: AtomicU64::new(0),
             log_time: AtomicU64::new(0),
             log_time_at: AtomicU64::new(now.0),
             applied_log_time: AtomicU64::new(0),
             clock_offset: AtomicI64::new(NO_OFFSET),
-            applied: AtomicU64::new(0),
-            durable: AtomicU64::new(0),
             cluster: AtomicU64::new(0),
-            keys: AtomicU64::new(0),
-            deadlines: Default::default(),
-            sessions: AtomicU64::new(0),
-            leases: AtomicU64::new(0),
-            sessions_expired: AtomicU64::new(0),
-            requests_repeated: AtomicU64::new(0),
-            state_bytes: AtomicU64::new(0),
-            repeated_bytes: AtomicU64::new(0),
-            snapshot: AtomicU64::new(0),
-            snapshot_log_bytes: AtomicU64::new(0),
             refused_messages: AtomicU64::new(0),
-            paused: AtomicBool::new(false),
-            capacity: AtomicU8::new(Capacity::Enough as u8),
-            is_state_full: AtomicBool::new(false),
-            is_memory_full: AtomicBool::new(false),
-            writes_refused: AtomicU64::new(0),
             digests: PublishedDigests::default(),
             read_lease: ReadLease::default(),
             users: PublishedUsers::default(),
@@ -199,15 +202,6 @@ impl Published {
             history: PublishedHistory::default(),
             memory: PublishedMemory::default(),
             names: Mutex::default(),
-        }
-    }
-
-    pub fn role(&self) -> Role {
-        match self.role.load(Ordering::Relaxed) {
-            role if role == Role::Leader as u8 => Role::Leader,
-            role if role == Role::Candidate as u8 => Role::Candidate,
-            role if role == Role::Learner as u8 => Role::Learner,
-            _ => Role::Follower,
         }
     }
 
@@ -220,42 +214,9 @@ impl Published {
         }
     }
 
-    pub fn term(&self) -> Term {
-        Term(self.term.load(Ordering::Relaxed))
-    }
-
-    /// The current leader, if known.
-    pub fn leader(&self) -> Option<NodeId> {
-        u32::try_from(self.leader.load(Ordering::Relaxed)).ok().map(NodeId)
-    }
-
     /// The time since which no leader is known.
     pub fn leaderless_since(&self) -> Option<Time> {
         Some(Time(self.leaderless_since.load(Ordering::Relaxed))).filter(|since| *since != Time::NEVER)
-    }
-
-    /// The leader's commit index, as last received in this term. On a leader, its own commit index.
-    pub fn leader_commit(&self) -> Option<Index> {
-        Some(Index(self.leader_commit.load(Ordering::Relaxed))).filter(|index| *index > Index(0))
-    }
-
-    /// Whether the leader has compacted entries that this node lacks, so that it must fetch a snapshot.
-    pub fn needs_snapshot(&self) -> bool {
-        self.needs_snapshot.load(Ordering::Relaxed)
-    }
-
-    pub fn commit(&self) -> Index {
-        Index(self.commit.load(Ordering::Relaxed))
-    }
-
-    /// The index of the last applied entry.
-    pub fn applied(&self) -> Index {
-        Index(self.applied.load(Ordering::Relaxed))
-    }
-
-    /// The index of the last durable entry.
-    pub fn durable(&self) -> Index {
-        Index(self.durable.load(Ordering::Relaxed))
     }
 
     /// An estimate of the cluster's log time (C-25). A follower uses the time of the last applied entry plus the local time since then.
@@ -288,36 +249,6 @@ impl Published {
         ClusterId(self.cluster.load(Ordering::Relaxed))
     }
 
-    pub fn keys(&self) -> u64 {
-        self.keys.load(Ordering::Relaxed)
-    }
-
-    /// The number of keys that expire at a deadline, and their mean deadline.
-    pub fn deadlines(&self) -> Deadlines {
-        let [keys, mean] = self.deadlines.each_ref().map(|number| number.load(Ordering::Relaxed));
-        Deadlines { keys, mean: LogTime(mean) }
-    }
-
-    /// The counts of open sessions, sessions expired since startup, and repeated requests that got their original result.
-    pub fn sessions(&self) -> SessionCounts {
-        SessionCounts {
-            open: self.sessions.load(Ordering::Relaxed),
-            leases: self.leases.load(Ordering::Relaxed),
-            expired: self.sessions_expired.load(Ordering::Relaxed),
-            repeated: self.requests_repeated.load(Ordering::Relaxed),
-        }
-    }
-
-    /// The size of the state machine and the position of its newest snapshot.
-    pub fn state(&self) -> StateSize {
-        StateSize {
-            bytes: self.state_bytes.load(Ordering::Relaxed),
-            repeated: self.repeated_bytes.load(Ordering::Relaxed),
-            snapshot: Index(self.snapshot.load(Ordering::Relaxed)),
-            log_bytes: self.snapshot_log_bytes.load(Ordering::Relaxed),
-        }
-    }
-
     pub fn history(&self, now: Time) -> HistoryStatus {
         self.history.get(self.log_time(now)).0
     }
@@ -333,20 +264,14 @@ impl Published {
         self.refused_messages.load(Ordering::Relaxed)
     }
 
-    /// Whether io loops should stop reading from clients because writes are blocked, for example by the limit on uncommitted bytes (C-26).
-    /// Without this flag the loops would stop a little later, when they run out of credits.
-    pub fn paused(&self) -> bool {
-        self.paused.load(Ordering::Relaxed)
-    }
-
     /// Checks that the node is ready, so that a rolling restart may stop the next node. A ready node has caught up, and is a voter if it is
     /// meant to become one.
     pub fn ready(&self) -> Result<(), Finding> {
-        if self.is_second_cluster.load(Ordering::Relaxed) {
+        if self.is_second_cluster() {
             return Err(Finding::new(Kind::Refused, self.why_not_formed()));
         }
         self.caught_up()?;
-        match self.awaits_vote.load(Ordering::Relaxed) {
+        match self.awaits_vote() {
             true => Err(Finding::new(Kind::CatchingUp, "catching up: this node's vote is not committed yet")),
             false if self.names().is_unpublished => Err(Finding::new(
                 Kind::CatchingUp,
@@ -379,27 +304,6 @@ impl Published {
     /// The number of entries that the leader has committed and this node has not applied, or 0 if unknown.
     pub fn behind(&self) -> u64 {
         self.leader_commit().map_or(0, |index| index.0.saturating_sub(self.applied().0))
-    }
-
-    /// The kinds of writes that the node accepts. Writes are restricted when the node is low on disk space or memory. A leader also restricts
-    /// them when a majority of the nodes is low (C-41).
-    pub fn capacity(&self) -> Capacity {
-        match self.capacity.load(Ordering::Relaxed) {
-            0 => Capacity::Enough,
-            1 => Capacity::NoGrowth,
-            2 => Capacity::Removals,
-            _ => Capacity::None,
-        }
-    }
-
-    /// Whether the state has reached its size limit.
-    pub fn is_state_full(&self) -> bool {
-        self.is_state_full.load(Ordering::Relaxed)
-    }
-
-    /// The number of writes refused for lack of disk space or memory.
-    pub fn writes_refused(&self) -> u64 {
-        self.writes_refused.load(Ordering::Relaxed)
     }
 
     /// All members sorted by id, each with its connection status. This node counts as connected.
@@ -469,16 +373,15 @@ impl Published {
         refused.for_each(|(_, text)| find(Kind::Refused, text));
         let replacements = names.replacements.iter().filter(|(waiting, _)| waiting.is_current(now));
         replacements.for_each(|(waiting, due)| find(Kind::Replacement, &countdown(waiting.member.id, due.since(now))));
-        let since = self.leaderless_since.load(Ordering::Relaxed);
-        if self.cluster().0 != 0 && since != Time::NEVER.0 {
-            find(Kind::NoLeader, &format!("no leader for {:.1} s", now.since(Time(since)).as_millis() as f64 / 1e3));
+        if let Some(since) = self.leaderless_since().filter(|_| self.cluster().0 != 0) {
+            find(Kind::NoLeader, &format!("no leader for {:.1} s", now.since(since).as_millis() as f64 / 1e3));
         }
         if self.paused() {
             find(Kind::Paused, "client requests are paused until a backlog of writes has cleared");
         }
         if self.is_state_full() {
             find(Kind::StateFull, "the state has reached state-bytes-max");
-        } else if self.is_memory_full.load(Ordering::Relaxed) {
+        } else if self.is_memory_full() {
             find(Kind::StateFull, "the keys fill the memory of the smallest member");
         }
         let refused = match self.capacity() {
@@ -495,7 +398,7 @@ impl Published {
         }
         findings.extend(self.memory.finding());
         // A small lag resolves itself and is not reported. Clients detect lag by comparing the nodes.
-        if self.needs_snapshot() || self.awaits_vote.load(Ordering::Relaxed) {
+        if self.needs_snapshot() || self.awaits_vote() {
             findings.extend(self.ready().err().filter(|finding| finding.kind == Kind::CatchingUp));
         }
         findings
@@ -508,40 +411,16 @@ impl Published {
     }
 
     pub(crate) fn set_numbers(&self, now: Time, numbers: &Numbers) {
-        self.role.store(numbers.role as u8, Ordering::Relaxed);
-        self.standing.store(numbers.standing as u8, Ordering::Release); // partner: `standing`
-        self.term.store(numbers.term.0, Ordering::Relaxed);
-        self.leader_commit.store(numbers.leader_commit.unwrap_or_default().0, Ordering::Relaxed);
-        self.awaits_vote.store(numbers.awaits_vote, Ordering::Relaxed);
-        self.is_second_cluster.store(numbers.is_second_cluster, Ordering::Relaxed);
-        self.needs_snapshot.store(numbers.needs_snapshot, Ordering::Relaxed);
-        self.commit.store(numbers.commit.0, Ordering::Relaxed);
-        self.applied.store(numbers.applied.0, Ordering::Relaxed);
-        self.durable.store(numbers.durable.0, Ordering::Relaxed);
-        self.keys.store(numbers.keys, Ordering::Relaxed);
-        self.deadlines[0].store(numbers.deadlines.keys, Ordering::Relaxed);
-        self.deadlines[1].store(numbers.deadlines.mean.0, Ordering::Relaxed);
-        self.sessions.store(numbers.sessions.open, Ordering::Relaxed);
-        self.leases.store(numbers.sessions.leases, Ordering::Relaxed);
-        self.sessions_expired.store(numbers.sessions.expired, Ordering::Relaxed);
-        self.requests_repeated.store(numbers.sessions.repeated, Ordering::Relaxed);
-        self.state_bytes.store(numbers.state.bytes, Ordering::Relaxed);
-        self.repeated_bytes.store(numbers.state.repeated, Ordering::Relaxed);
-        self.snapshot.store(numbers.state.snapshot.0, Ordering::Relaxed);
-        self.snapshot_log_bytes.store(numbers.state.log_bytes, Ordering::Relaxed);
-        self.paused.store(numbers.paused, Ordering::Relaxed);
-        self.capacity.store(numbers.capacity as u8, Ordering::Relaxed);
-        self.is_state_full.store(numbers.is_state_full, Ordering::Relaxed);
-        self.is_memory_full.store(numbers.is_memory_full, Ordering::Relaxed);
-        self.writes_refused.store(numbers.refused, Ordering::Relaxed);
-        self.leader.store(numbers.leader.map_or(NO_LEADER, |id| u64::from(id.0)), Ordering::Relaxed);
+        self.numbers.set(numbers);
         match numbers.leader {
             Some(_) => self.leaderless_since.store(Time::NEVER.0, Ordering::Relaxed),
-            None if self.leaderless_since.load(Ordering::Relaxed) == Time::NEVER.0 => {
-                self.leaderless_since.store(now.0, Ordering::Relaxed);
-            }
+            None if self.leaderless_since().is_none() => self.leaderless_since.store(now.0, Ordering::Relaxed),
             None => {}
         }
+    }
+
+    pub(crate) fn set_standing(&self, standing: Standing) {
+        self.standing.store(standing as u8, Ordering::Release); // partner: `standing`
     }
 
     /// Publishes the membership details without blocking. Returns false if a reader holds the lock; retry with the next batch.
@@ -558,7 +437,7 @@ impl Published {
 
     /// Sets only the pause flag, for use while the cluster is forming.
     pub fn set_paused(&self, is_paused: bool) {
-        self.paused.store(is_paused, Ordering::Relaxed);
+        is_paused.store(&self.numbers.paused);
     }
 
     pub(super) fn count_refused_message(&self) {

@@ -1,17 +1,16 @@
 //! The extent of the history, as any thread may read it for status and metrics.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use health::{Finding, Kind};
 use protocol::history::HistoryStatus;
 use protocol::{Index, LogTime};
 
+use super::published::Words;
 use crate::kv::{Bounds, Store};
 use crate::limits;
 
 /// Two of these numbers may be from different moments.
 #[derive(Debug, Default)]
-pub(super) struct PublishedHistory([AtomicU64; 8]);
+pub(super) struct PublishedHistory(Words<8>);
 
 impl PublishedHistory {
     pub(super) fn set(&self, store: &Store, bytes_max: u64) {
@@ -19,13 +18,12 @@ impl PublishedHistory {
         let Bounds { since, is_trimmed, .. } = store.history_bounds().unwrap_or_default();
         let numbers =
             [is_on.into(), compacted.0, revision.0, changes, bytes, bytes_max, since.into(), is_trimmed.into()];
-        self.0.iter().zip(numbers).for_each(|(cell, number)| cell.store(number, Ordering::Relaxed));
+        self.0.set(numbers);
     }
 
     /// Returns the status at `log_time`, and whether the last compaction was due to a size limit.
     pub(super) fn get(&self, log_time: LogTime) -> (HistoryStatus, bool) {
-        let [is_on, compacted, revision, changes, bytes, bytes_max, since, is_trimmed] =
-            self.0.each_ref().map(|cell| cell.load(Ordering::Relaxed));
+        let [is_on, compacted, revision, changes, bytes, bytes_max, since, is_trimmed] = self.0.get();
         let mut status = HistoryStatus::default();
         (status.is_on, status.compacted, status.revision) = (is_on == 1, Index(compacted), Index(revision));
         (status.changes, status.bytes, status.bytes_max) = (changes, bytes, bytes_max);
@@ -35,7 +33,7 @@ impl PublishedHistory {
 
     #[inline]
     pub(super) fn compacted(&self) -> Index {
-        Index(self.0[1].load(Ordering::Relaxed))
+        Index(self.0.at(1))
     }
 
     /// Returns a warning if the size limit leaves little history.

@@ -1,9 +1,9 @@
 //! The memory ledger, as any thread may read it for status and metrics (C-94).
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use health::{Finding, Kind};
 use protocol::NodeId;
+
+use crate::replica::published::Words;
 
 /// The uses of a node's memory, in bytes. Without `reserve`, the parts add up to the anonymous memory of the process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,10 +37,10 @@ pub struct MemoryCounts {
 /// Two of these numbers may be from different moments.
 #[derive(Debug, Default)]
 pub struct PublishedMemory {
-    ledger: [AtomicU64; 6],
-    counts: [AtomicU64; 3],
+    ledger: Words<6>,
+    counts: Words<3>,
     /// The memory of this node, the limit of its keys, and the id and the memory of a larger member or 0.
-    limits: [AtomicU64; 4],
+    limits: Words<4>,
 }
 
 impl Ledger {
@@ -60,19 +60,19 @@ impl Ledger {
 
 impl PublishedMemory {
     pub fn ledger(&self) -> Ledger {
-        let [keys, history, held, reserve, unused, buffers] = load(&self.ledger);
+        let [keys, history, held, reserve, unused, buffers] = self.ledger.get();
         Ledger { keys, history, held, reserve, unused, buffers }
     }
 
     pub fn counts(&self) -> MemoryCounts {
-        let [delayed_writes, defragmentations, sheds] = load(&self.counts);
+        let [delayed_writes, defragmentations, sheds] = self.counts.get();
         MemoryCounts { delayed_writes, defragmentations, sheds }
     }
 
     /// The size of [`Ledger::keys`] at which this node is full: `state-bytes-max`, or less if its memory is full
     /// sooner.
     pub fn keys_max(&self) -> u64 {
-        load(&self.limits)[1]
+        self.limits.get()[1]
     }
 
     pub(super) fn set(
@@ -83,14 +83,14 @@ impl PublishedMemory {
         larger: Option<(NodeId, u64)>,
     ) {
         let (node, most) = larger.unwrap_or((NodeId(0), 0));
-        store(&self.ledger, ledger.parts().map(|(_, bytes)| bytes));
-        store(&self.counts, [counts.delayed_writes, counts.defragmentations, counts.sheds]);
-        store(&self.limits, [memory, keys_max, node.0.into(), most]);
+        self.ledger.set(ledger.parts().map(|(_, bytes)| bytes));
+        self.counts.set([counts.delayed_writes, counts.defragmentations, counts.sheds]);
+        self.limits.set([memory, keys_max, node.0.into(), most]);
     }
 
     /// Returns a warning if another member has more memory.
     pub(in crate::replica) fn finding(&self) -> Option<Finding> {
-        let [memory, _, node, most] = load(&self.limits);
+        let [memory, _, node, most] = self.limits.get();
         (most > 0).then(|| {
             let text = format!(
                 "this node has {} MiB of memory, and node {node} has {} MiB; the cluster keeps within the smaller",
@@ -100,12 +100,4 @@ impl PublishedMemory {
             Finding::new(Kind::LessMemory, text)
         })
     }
-}
-
-fn load<const N: usize>(cells: &[AtomicU64; N]) -> [u64; N] {
-    cells.each_ref().map(|cell| cell.load(Ordering::Relaxed))
-}
-
-fn store<const N: usize>(cells: &[AtomicU64; N], numbers: [u64; N]) {
-    cells.iter().zip(numbers).for_each(|(cell, number)| cell.store(number, Ordering::Relaxed));
 }

@@ -1,0 +1,134 @@
+//! Keeps published values in atomics. All accesses are relaxed, so they cost no more than plain loads and stores, and
+//! the fields of a struct may be from different moments.
+
+use std::fmt::Debug;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use protocol::message::Capacity;
+use protocol::reply::Role;
+use protocol::{Index, LogTime, NodeId, Term};
+
+use super::StateSize;
+use crate::kv::sessions::SessionCounts;
+use crate::kv::Deadlines;
+
+/// Numbers that one thread sets and any thread gets.
+#[derive(Debug)]
+pub(in crate::replica) struct Words<const N: usize>([AtomicU64; N]);
+
+/// A type whose values can be kept in atomics.
+pub(super) trait Packed: Copy {
+    type Cells: Debug + Default;
+
+    fn load(cells: &Self::Cells) -> Self;
+    fn store(self, cells: &Self::Cells);
+}
+
+impl<const N: usize> Words<N> {
+    #[inline]
+    pub(in crate::replica) fn get(&self) -> [u64; N] {
+        std::array::from_fn(|index| self.at(index))
+    }
+
+    #[inline]
+    pub(in crate::replica) fn at(&self, index: usize) -> u64 {
+        self.0[index].load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    pub(in crate::replica) fn set(&self, words: [u64; N]) {
+        self.0.iter().zip(words).for_each(|(cell, word)| cell.store(word, Ordering::Relaxed));
+    }
+}
+
+impl<const N: usize> Default for Words<N> {
+    fn default() -> Self {
+        Words([const { AtomicU64::new(0) }; N])
+    }
+}
+
+impl Packed for bool {
+    type Cells = AtomicBool;
+
+    #[inline]
+    fn load(cell: &AtomicBool) -> bool {
+        cell.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    fn store(self, cell: &AtomicBool) {
+        cell.store(self, Ordering::Relaxed);
+    }
+}
+
+/// Implements [`Packed`] from the number of words, a conversion to them, and its inverse.
+macro_rules! packed {
+    ($type:ty, $count:literal, |$value:ident| $pack:expr, |$words:pat_param| $unpack:expr) => {
+        impl Packed for $type {
+            type Cells = Words<$count>;
+
+            #[inline]
+            fn load(cells: &Self::Cells) -> Self {
+                let $words = cells.get();
+                $unpack
+            }
+
+            #[inline]
+            fn store(self, cells: &Self::Cells) {
+                let $value = self;
+                cells.set($pack);
+            }
+        }
+    };
+}
+
+/// The variants in the order of their discriminants.
+const ROLES: [Role; 4] = [Role::Follower, Role::Candidate, Role::Leader, Role::Learner];
+const CAPACITIES: [Capacity; 4] = [Capacity::Enough, Capacity::NoGrowth, Capacity::Removals, Capacity::None];
+
+packed!(u64, 1, |number| [number], |[word]| word);
+packed!(Term, 1, |term| [term.0], |[word]| Term(word));
+packed!(Index, 1, |index| [index.0], |[word]| Index(word));
+packed!(Role, 1, |role| [role as u64], |[word]| ROLES[word as usize % ROLES.len()]);
+packed!(Capacity, 1, |capacity| [capacity as u64], |[word]| CAPACITIES[word as usize % CAPACITIES.len()]);
+// `None` takes a word that no value needs: node ids have 32 bits, and no entry has the index 0.
+packed!(Option<NodeId>, 1, |node| [node.map_or(u64::MAX, |id| id.0.into())], |[word]| word.try_into().ok().map(NodeId));
+packed!(Option<Index>, 1, |index| [index.unwrap_or_default().0], |[word]| (word > 0).then_some(Index(word)));
+packed!(Deadlines, 2, |deadlines| [deadlines.keys, deadlines.mean.0], |[keys, mean]| {
+    Deadlines { keys, mean: LogTime(mean) }
+});
+packed!(
+    SessionCounts,
+    4,
+    |counts| [counts.open, counts.leases, counts.expired, counts.repeated],
+    |[open, leases, expired, repeated]| SessionCounts { open, leases, expired, repeated }
+);
+packed!(
+    StateSize,
+    4,
+    |size| [size.bytes, size.repeated, size.snapshot.0, size.log_bytes],
+    |[bytes, repeated, snapshot, log_bytes]| StateSize { bytes, repeated, snapshot: Index(snapshot), log_bytes }
+);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn assert_kept<T: Packed + Debug + PartialEq>(values: &[T]) {
+        let cells = T::Cells::default();
+        for value in values {
+            value.store(&cells);
+            assert_eq!(T::load(&cells), *value);
+        }
+    }
+
+    #[test]
+    fn every_variant_and_field_is_read_as_it_was_set() {
+        assert_kept(&ROLES);
+        assert_kept(&CAPACITIES);
+        assert_kept(&[None, Some(NodeId(0)), Some(NodeId(u32::MAX))]);
+        assert_kept(&[None, Some(Index(1))]);
+        assert_kept(&[SessionCounts { open: 1, leases: 2, expired: 3, repeated: 4 }]);
+        assert_kept(&[StateSize { bytes: 1, repeated: 2, snapshot: Index(3), log_bytes: 4 }]);
+    }
+}
