@@ -10,11 +10,9 @@ use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
 use protocol::Index;
 
-use crate::allowance::{Allowance, Rate};
+use crate::bucket::Bucket;
 use crate::limits::floods::{AUDIT_LINES_BURST, AUDIT_LINES_INTERVAL_MS, LOGGED_KEY_BYTES_MAX};
 use crate::time::{Span, Time};
-
-const LINES: Rate = Rate { burst: AUDIT_LINES_BURST, interval: Span::millis(AUDIT_LINES_INTERVAL_MS) };
 
 /// An audited action whose result is not known yet.
 #[derive(Debug)]
@@ -42,9 +40,9 @@ pub enum AuditResult {
 #[derive(Debug, Default)]
 pub struct AuditLog(Mutex<BTreeMap<String, Account>>);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Account {
-    lines: Allowance,
+    lines: Bucket,
     omitted: u64,
 }
 
@@ -101,8 +99,9 @@ impl AuditLog {
         let mut omitted = 0;
         if is_limited {
             let mut accounts = self.lock();
-            let account = accounts.entry(audited.account.clone()).or_default();
-            if !account.lines.take(now, LINES) {
+            let lines = Bucket::of_events(AUDIT_LINES_BURST, Span::millis(AUDIT_LINES_INTERVAL_MS));
+            let account = accounts.entry(audited.account.clone()).or_insert(Account { lines, omitted: 0 });
+            if !account.lines.take(now) {
                 account.omitted += 1;
                 return;
             }
@@ -122,8 +121,7 @@ impl AuditLog {
     pub(crate) fn flush(&self, now: Time) {
         self.lock().retain(|user, account| {
             // While the flood lasts, its next request takes the line and carries the number.
-            let mut ahead = account.lines;
-            let is_over = ahead.take(now, LINES) && ahead.take(now, LINES);
+            let is_over = account.lines.allows(now, 2);
             if account.omitted > 0 && is_over {
                 log::info!("user={user} omitted={}", std::mem::take(&mut account.omitted));
             }

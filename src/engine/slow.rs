@@ -6,13 +6,11 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::allowance::{Allowance, Rate};
 use crate::audit::{Quoted, Who};
+use crate::bucket::Bucket;
 use crate::limits::floods::{SLOW_LINES_BURST, SLOW_LINES_INTERVAL_MS, SLOW_REQUESTS_KEPT, SLOW_REQUEST_MS};
 use crate::replica::{Wait, Waits};
 use crate::time::{Span, Time};
-
-const LINES: Rate = Rate { burst: SLOW_LINES_BURST, interval: Span::millis(SLOW_LINES_INTERVAL_MS) };
 
 /// The activity of a request, as its io thread sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,11 +80,11 @@ pub struct SlowLog {
     state: Mutex<State>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct State {
     /// Oldest first.
     recent: VecDeque<SlowRequest>,
-    lines: Allowance,
+    lines: Bucket,
     /// The number of slow requests without a line since the last line.
     omitted: u64,
 }
@@ -190,7 +188,7 @@ impl SlowLog {
     pub(crate) fn add(&self, request: SlowRequest, omitted: u64, shows_key: bool) {
         let mut state = self.lock();
         state.omitted += omitted;
-        if state.lines.take(request.arrived + request.took, LINES) {
+        if state.lines.take(request.arrived + request.took) {
             log::warn!("{}", Line { request: &request, shows_key, omitted: std::mem::take(&mut state.omitted) });
         } else {
             state.omitted += 1;
@@ -210,7 +208,7 @@ impl SlowLog {
     pub(crate) fn flush(&self, now: Time, omitted: u64) {
         let mut state = self.lock();
         state.omitted += omitted;
-        if state.omitted > 0 && state.lines.is_full(now) && state.lines.take(now, LINES) {
+        if state.omitted > 0 && state.lines.is_full(now) && state.lines.take(now) {
             log::warn!("further slow requests: omitted={}", std::mem::take(&mut state.omitted));
         }
     }
@@ -222,7 +220,9 @@ impl SlowLog {
 
 impl Default for SlowLog {
     fn default() -> SlowLog {
-        SlowLog { threshold: AtomicU64::new(Span::millis(SLOW_REQUEST_MS).0), state: Mutex::default() }
+        let lines = Bucket::of_events(SLOW_LINES_BURST, Span::millis(SLOW_LINES_INTERVAL_MS));
+        let state = Mutex::new(State { recent: VecDeque::new(), lines, omitted: 0 });
+        SlowLog { threshold: AtomicU64::new(Span::millis(SLOW_REQUEST_MS).0), state }
     }
 }
 

@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use diagnostics::{Limit, Subject};
+use engine::bucket::Bucket;
 use engine::limits::floods::{RATE_BURST_MS, RATE_LIMITS_MAX};
 use engine::replica::ConnectionId;
 use engine::service::{Connection, Service};
@@ -45,14 +46,6 @@ struct Table {
 struct Account {
     requests: Option<Bucket>,
     bytes: Option<Bucket>,
-}
-
-/// A token bucket that is shared without a lock.
-#[derive(Debug)]
-struct Bucket {
-    per_second: u64,
-    /// The time by which all charges so far are paid for.
-    paid_by: AtomicU64,
 }
 
 /// The accounts of a user and of an address.
@@ -166,39 +159,10 @@ impl Table {
         let Limit { requests_per_second, bytes_per_second, .. } =
             *limit_of(&subject).or_else(|| limit_of(&wildcard))?;
         requests_per_second.or(bytes_per_second)?;
-        let open = || {
-            Arc::new(Account {
-                requests: requests_per_second.map(Bucket::new),
-                bytes: bytes_per_second.map(Bucket::new),
-            })
-        };
+        let bucket = |per_second| Bucket::per_second(per_second, Span::millis(RATE_BURST_MS));
+        let open =
+            || Arc::new(Account { requests: requests_per_second.map(bucket), bytes: bytes_per_second.map(bucket) });
         Some(self.accounts.entry(subject).or_insert_with(open).clone())
-    }
-}
-
-impl Bucket {
-    fn new(per_second: u64) -> Bucket {
-        Bucket { per_second, paid_by: AtomicU64::new(0) }
-    }
-
-    /// Returns the time by which the earlier charges are paid for, apart from one burst.
-    fn charge(&self, now: Time, amount: u64) -> Time {
-        let price = self.price(amount);
-        let add = |paid_by: u64| Some(paid_by.max(now.0).saturating_add(price));
-        let before = self.paid_by.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).unwrap_or_default();
-        Time(before.saturating_sub(Span::millis(RATE_BURST_MS).0))
-    }
-
-    fn refund(&self, amount: u64) {
-        let price = self.price(amount);
-        let _ = self
-            .paid_by
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |paid_by| Some(paid_by.saturating_sub(price)));
-    }
-
-    /// In nanoseconds.
-    fn price(&self, amount: u64) -> u64 {
-        u64::try_from(u128::from(amount) * 1_000_000_000 / u128::from(self.per_second)).unwrap_or(u64::MAX)
     }
 }
 
@@ -260,7 +224,7 @@ impl Limiter {
     /// Forgets the requests that were given up, and the accounts that are idle. Call this about once a second.
     pub(crate) fn settle(&mut self, now: Time) {
         self.waiting.retain(|_, waiter| waiter.ticket.strong_count() > 0);
-        let has_debts = |bucket: &Bucket| bucket.paid_by.load(Ordering::Relaxed) > now.0;
+        let has_debts = |bucket: &Bucket| !bucket.is_full(now);
         self.shared.lock().accounts.retain(|_, account| {
             Arc::strong_count(account) > 1 || account.requests.iter().chain(&account.bytes).any(has_debts)
         });

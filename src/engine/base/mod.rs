@@ -3,7 +3,7 @@
 #[macro_use]
 pub mod sabotage;
 
-pub mod allowance;
+pub mod bucket;
 pub mod disk;
 pub mod exit;
 pub mod limits;

@@ -17,18 +17,12 @@ use protocol::users::Rights;
 use super::answers::Finished;
 use super::reads::Read;
 use super::{Connection, Identity, Keys, Response, Service, Tag};
-use crate::allowance::Rate;
 use crate::audit::{AuditLog, AuditResult, Audited};
 use crate::kv::Outcome;
-use crate::limits::floods::{
-    LOGGED_KEY_BYTES_MAX, PENDING_REPORT_MS, SLOW_BURST_PER_CONNECTION, SLOW_INTERVAL_PER_CONNECTION_MS,
-};
+use crate::limits::floods::{LOGGED_KEY_BYTES_MAX, PENDING_REPORT_MS};
 use crate::replica::WriteResult;
 use crate::slow::{Ending, SlowLog, SlowRequest, Timer};
 use crate::time::{Span, Time};
-
-const PER_CONNECTION: Rate =
-    Rate { burst: SLOW_BURST_PER_CONNECTION, interval: Span::millis(SLOW_INTERVAL_PER_CONNECTION_MS) };
 
 /// The logs about requests, which all io threads of a node share.
 #[derive(Debug, Default)]
@@ -142,7 +136,7 @@ impl Service {
         // A pending request is counted at its end.
         let count = u64::from(ending != Ending::Pending);
         self.logs.count += count;
-        if !connection.slow_reports.take(self.now, PER_CONNECTION) {
+        if !connection.slow_reports.take(self.now) {
             self.logs.omitted += count;
             return;
         }

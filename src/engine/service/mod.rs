@@ -38,16 +38,17 @@ use std::sync::Arc;
 
 use protocol::{RequestId, SessionId};
 
-use crate::allowance::Allowance;
 use crate::audit::Audited;
+use crate::bucket::Bucket;
 use crate::kv::RangeCounts;
 use crate::limits;
+use crate::limits::floods::{SLOW_BURST_PER_CONNECTION, SLOW_INTERVAL_PER_CONNECTION_MS};
 use crate::limits::memory::Budgets;
 use crate::node::arena::Arena;
 use crate::node::receipt::{Explained, What};
 use crate::replica::{ConnectionId, KnownUsers, Published, ReplyTo, Request};
 use crate::slow::Timer;
-use crate::time::Time;
+use crate::time::{Span, Time};
 pub use access::{Login, PendingLogin, Verification};
 pub use answers::Answer;
 pub use caller::{Caller, Identity, Keys};
@@ -91,7 +92,7 @@ pub struct Connection {
     writes: VecDeque<logs::Submitted>,
     /// The most writes that there were since [`Connection::settle`].
     writes_peak: usize,
-    slow_reports: Allowance,
+    slow_reports: Bucket,
     /// The number of requests without a response.
     in_flight: u32,
     /// Reads and watches that wait until the client has read its earlier output.
@@ -339,7 +340,7 @@ impl Connection {
             visited: 0,
             writes: VecDeque::new(),
             writes_peak: 0,
-            slow_reports: Allowance::default(),
+            slow_reports: Bucket::of_events(SLOW_BURST_PER_CONNECTION, Span::millis(SLOW_INTERVAL_PER_CONNECTION_MS)),
             in_flight: 0,
             postponed: VecDeque::new(),
             leases: Vec::new(),

@@ -10,7 +10,6 @@ use protocol::{Entry, Index, Sequence, SessionId};
 use super::*;
 use crate::kv::{Reader, Store};
 use crate::replica::Completion;
-use crate::time::Span;
 
 const CREDITS: u32 = 8;
 const ID: ConnectionId = ConnectionId { slot: 1, generation: 1 };
