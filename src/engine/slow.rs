@@ -109,6 +109,12 @@ impl Timer {
         self.arrived
     }
 
+    /// When the request entered its current phase.
+    #[inline]
+    pub(crate) fn entered(&self) -> Time {
+        self.entered
+    }
+
     #[inline]
     pub fn enter(&mut self, phase: Phase, now: Time) {
         if let Some(index) = (self.phase as usize).checked_sub(1) {

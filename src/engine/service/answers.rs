@@ -141,7 +141,6 @@ impl Service {
             Due::Finished(reply_to, finished) => {
                 connection.in_flight -= 1;
                 if let Finished::Written(_) | Finished::Transaction { .. } | Finished::Forwarded(_) = finished {
-                    self.write_stopwatch.answered(connection.id, reply_to.request, finished.ending() == Ending::Failed);
                     self.finish_write(connection, reply_to.request, &finished);
                 }
                 if let Finished::Written(WriteResult::Done(Outcome::LeaseOpened { .. }, revision)) = finished {
@@ -151,7 +150,6 @@ impl Service {
             }
             Due::Read(mut read, index) => {
                 let applied = pinned.applied();
-                self.read_stopwatch.answered(connection.id, read.tag, false);
                 assert!(applied >= index, "a read was permitted at {index}, but only {applied} is published");
                 let has_output = !matches!(read.kind, ReadKind::Permit | ReadKind::Login(_));
                 if has_output && !has_capacity || read.is_scan() && !self.may_scan(connection) {
@@ -193,7 +191,6 @@ impl Service {
                 self.look_up(read, connection, pinned, respond);
             }
             Due::Refused(read, reason, leader) => {
-                self.read_stopwatch.answered(connection.id, read.tag, true);
                 self.return_credit(connection);
                 if self.is_slow(read.timer.arrived()) {
                     SlowRead::of(&read).report(self, connection, (Ending::Failed, 0));
@@ -221,8 +218,6 @@ impl Service {
 
     /// Releases the credit and the view of an answer whose connection is closed.
     pub fn discard(&mut self, answer: Answer) {
-        self.write_stopwatch.forget(answer.connection());
-        self.read_stopwatch.forget(answer.connection());
         match answer.0 {
             Due::Finished(..) | Due::Watch(_) | Due::Progress(_) | Due::Unwatched(..) => {}
             Due::Read(read, _) | Due::Refused(read, ..) => {

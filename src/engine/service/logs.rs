@@ -1,4 +1,4 @@
-//! Reports slow requests and denials, for all client protocols (C-140, C-141).
+//! Reports slow requests and denials, and samples latencies, for all client protocols (C-140, C-141).
 //!
 //! A request that is not slow costs one comparison: it is described only after [`Service::is_slow`]. The service times
 //! the requests whose [`Call`](super::Call) names an operation. A front end that takes several steps for one request
@@ -42,6 +42,8 @@ pub(super) struct Logs {
     count: u64,
     /// The slow requests that exceeded their connection's allowance, and that the shared log has not counted yet.
     omitted: u64,
+    /// When the first write that got its result in this iteration was submitted.
+    sampled_write: Option<Time>,
 }
 
 /// A slow request, in the terms of its protocol.
@@ -76,7 +78,9 @@ pub(super) struct SlowRead {
     operation: &'static str,
     login: Identity,
     timer: Timer,
-    key: Vec<u8>,
+    /// The start of the key. It is not on the heap, because most slow reads of a flood are only counted.
+    key: [u8; LOGGED_KEY_BYTES_MAX],
+    key_bytes: usize,
 }
 
 impl RequestLogs {
@@ -177,6 +181,15 @@ impl Service {
         std::mem::take(&mut self.logs.count)
     }
 
+    /// Returns the latencies of the first write and the first read that were answered in this iteration. Call this after
+    /// sending the responses. Refusals do not count, because a node that can do nothing refuses faster than a healthy one
+    /// answers. Neither do reads that need no permit.
+    #[inline]
+    pub fn take_latencies(&mut self, clock: impl Fn() -> Time) -> [Option<Span>; 2] {
+        let submitted = [self.logs.sampled_write.take(), self.reads.sampled.take()];
+        submitted.map(|submitted| submitted.map(|submitted| clock().since(submitted)))
+    }
+
     /// Writes the audit line of a request that the connection's user may not make.
     #[cold]
     pub fn audit_denial(&mut self, connection: &mut Connection, action: &str, keys: Option<Keys<'_>>) {
@@ -206,6 +219,9 @@ impl Service {
             position => position.and_then(|position| connection.writes.remove(position)),
         };
         let Some(write) = write else { return };
+        if self.logs.sampled_write.is_none() && finished.ending() != Ending::Failed {
+            self.logs.sampled_write = Some(write.timer.entered());
+        }
         let is_denied = matches!(
             finished,
             Finished::Written(
@@ -273,15 +289,18 @@ impl Connection {
 impl SlowRead {
     #[cold]
     pub(super) fn of(read: &Read) -> SlowRead {
-        let key = read.kind.keys().map_or(Vec::new(), |(Keys::One(key) | Keys::Range(key, _))| key.to_vec());
-        SlowRead { operation: read.operation, login: read.login, timer: read.timer, key }
+        let whole = read.kind.keys().map_or(&[][..], |(Keys::One(key) | Keys::Range(key, _))| key);
+        let mut key = [0; LOGGED_KEY_BYTES_MAX];
+        key.iter_mut().zip(whole).for_each(|(kept, byte)| *kept = *byte);
+        SlowRead { operation: read.operation, login: read.login, timer: read.timer, key, key_bytes: whole.len() }
     }
 
     pub(super) fn report(self, service: &mut Service, connection: &mut Connection, summary: (Ending, usize)) {
-        let SlowRead { operation, login, timer, ref key } = self;
+        let SlowRead { operation, login, timer, key, key_bytes } = self;
+        let key = &key[..key_bytes.min(key.len())];
         let (ending, reply_bytes) = summary;
         let described =
-            Described { operation, is_write: false, login, key, request_bytes: key.len(), reply_bytes, ending };
+            Described { operation, is_write: false, login, key, request_bytes: key_bytes, reply_bytes, ending };
         service.report_slow(connection, timer, described);
     }
 }

@@ -20,7 +20,6 @@ mod answers;
 mod caller;
 mod checks;
 mod history;
-mod latency;
 mod logs;
 mod overdue;
 pub mod ranges;
@@ -132,8 +131,6 @@ pub struct Service {
     /// Administrative requests in flight, by the alias under which the replica knows them.
     audited: BTreeMap<Tag, (ReplyTo, Audited)>,
     logs: logs::Logs,
-    write_stopwatch: latency::Stopwatch,
-    read_stopwatch: latency::Stopwatch,
 }
 
 /// The requests that are being collected for the replica.
@@ -174,8 +171,6 @@ impl Service {
             logins: Vec::new(),
             audited: BTreeMap::new(),
             logs: logs::Logs::default(),
-            write_stopwatch: Default::default(),
-            read_stopwatch: Default::default(),
         }
     }
 
@@ -274,8 +269,6 @@ impl Service {
         self.commands.settle();
         self.keys.settle();
         self.logs.flush(self.now);
-        self.write_stopwatch.expire(self.now);
-        self.read_stopwatch.expire(self.now);
     }
 
     /// Frees all memory that is kept for future requests.

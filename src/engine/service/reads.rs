@@ -115,6 +115,8 @@ pub(super) struct Reads {
     explained: Option<(ReplyTo, Time)>,
     /// The token of the last permit that was requested with a receipt.
     explained_token: Option<u64>,
+    /// When the first read that got its permit in this iteration was submitted.
+    pub(super) sampled: Option<Time>,
 }
 
 impl Service {
@@ -130,9 +132,7 @@ impl Service {
         let kind = self.prepare(connection, query)?;
         // The later pages of a view are covered by the permit of its first page.
         let needs_permit = mode != ReadMode::Local && !matches!(&kind, ReadKind::Scan(scan) if scan.view.is_some());
-        if needs_permit {
-            self.read_stopwatch.start(self.now, connection, call.tag);
-        } else {
+        if !needs_permit {
             self.check_unconfirmed(connection, &kind, mode)?;
         }
         let read = Read { removes_overdue: mode != ReadMode::Local, ..self.begin_read(connection, call, kind) };
@@ -149,7 +149,6 @@ impl Service {
 
     /// Requests a read permit alone, for a front end that looks its keys up itself.
     pub fn permit(&mut self, connection: &mut Connection, call: Call) {
-        self.read_stopwatch.start(self.now, connection, call.tag);
         let read = self.begin_read(connection, call, ReadKind::Permit);
         self.reads.collect(read);
     }
@@ -173,6 +172,7 @@ impl Service {
         while let Some((&token, _)) = self.reads.waiting.first_key_value() {
             self.reads.complete(token, Ok(Index(0)), &mut self.due);
         }
+        self.reads.sampled.get_or_insert(self.reads.collected[0].timer.entered());
         self.due.extend(self.reads.collected.drain(..).map(|read| Answer(Due::Read(read, Index(0)))));
         self.reads.next_deadline = earliest_deadline(self.overdue.reads().flat_map(|reads| &*reads));
         if let Some(((reply_to, arrived), node)) = self.reads.explained.take().zip(self.published.leader()) {
@@ -315,6 +315,9 @@ impl Reads {
         due: &mut Vec<Answer>,
     ) {
         let Some(mut reads) = self.waiting.remove(&token) else { return };
+        if let Some(first) = reads.first().filter(|_| result.is_ok()) {
+            self.sampled.get_or_insert(first.timer.entered());
+        }
         due.extend(reads.drain(..).map(|read| match result {
             Ok(index) => Answer(Due::Read(read, index)),
             Err((reason, leader)) => Answer(Due::Refused(read, reason, leader)),
@@ -336,6 +339,7 @@ impl Default for Reads {
             next_deadline: Time::NEVER,
             explained: None,
             explained_token: None,
+            sampled: None,
         }
     }
 }

@@ -9,7 +9,7 @@ use protocol::{Entry, Index, Sequence, SessionId};
 
 use super::*;
 use crate::kv::{Reader, Store};
-use crate::replica::Completion;
+use crate::replica::{Completion, WriteResult};
 
 const CREDITS: u32 = 8;
 const ID: ConnectionId = ConnectionId { slot: 1, generation: 1 };
@@ -160,6 +160,29 @@ fn scan(view: Option<ViewId>, from: &[u8]) -> Query<'_> {
         with_expiry: false,
         revision: None,
     }
+}
+
+#[test]
+fn the_first_answer_of_each_kind_is_sampled_and_a_refusal_is_no_fast_request() {
+    let mut rig = Rig::new();
+    let [refused, first, second] = [1, 2, 3].map(|time| {
+        rig.service.set_time(Time(time));
+        let reply_to = rig.submit(Command::Put { key: b"a", value: b"new" });
+        rig.read(time, Query::Get(b"a"));
+        (reply_to, rig.end_turn())
+    });
+    let mut answer = |(reply_to, token), write, read| {
+        rig.service.complete(Completion::Write { reply_to, result: write, credit: true });
+        rig.service.complete(Completion::Read { token, result: read });
+        for answer in std::mem::take(&mut rig.service.due) {
+            rig.service.answer(answer, &mut rig.connection, true, &rig.reader.pin(), &mut |_, _| {});
+        }
+    };
+    answer(refused, WriteResult::NotExecuted { reason: Reason::NoLeader, leader: None }, Err((Reason::NoLeader, None)));
+    answer(first, WriteResult::Unknown { reason: Reason::Deadline }, Ok(Index(3)));
+    answer(second, WriteResult::Unknown { reason: Reason::Deadline }, Ok(Index(3)));
+    assert_eq!(rig.service.take_latencies(|| Time(10)), [Some(Span(8)); 2]);
+    assert_eq!(rig.service.take_latencies(|| unreachable!("no clock is read without a sample")), [None; 2]);
 }
 
 #[test]

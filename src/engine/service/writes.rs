@@ -163,7 +163,6 @@ impl Service {
                 }
             }
         });
-        self.write_stopwatch.start(self.now, connection, call.tag);
         self.take_credit(connection);
         reply_to
     }
