@@ -173,6 +173,20 @@ pub enum Capacity {
     None = 3,
 }
 
+impl Capacity {
+    /// Returns the capacity that allows fewer kinds of writes.
+    #[inline]
+    pub fn lower(self, other: Capacity) -> Capacity {
+        self.max(other)
+    }
+
+    /// Returns whether this capacity allows more kinds of writes than `other`.
+    #[inline]
+    pub fn exceeds(self, other: Capacity) -> bool {
+        self < other
+    }
+}
+
 impl AppendReply {
     /// Returns the follower's capacity. An unknown level counts as [`Capacity::None`].
     pub fn capacity(&self) -> Capacity {

@@ -118,11 +118,8 @@ impl Space {
             let margin = if self.capacity == Capacity::Enough { 0 } else { log_needs / 4 };
             all < log_needs.saturating_add(snapshots_need).saturating_add(margin)
         };
-        self.capacity = capacity(self.capacity, log, log_needs).max(if lacks_snapshot {
-            Capacity::NoGrowth
-        } else {
-            Capacity::Enough
-        });
+        let for_snapshots = if lacks_snapshot { Capacity::NoGrowth } else { Capacity::Enough };
+        self.capacity = capacity(self.capacity, log, log_needs).lower(for_snapshots);
         let reserved = self.log.bytes() + self.snapshots.bytes();
         Ok(SpaceReport { capacity: self.capacity, free, reserved, log_needs, snapshots_need })
     }

@@ -36,13 +36,14 @@ impl Capacities {
 impl Raft {
     /// Sets this node's capacity, as determined by its free disk space and its settings.
     pub fn set_capacity(&mut self, capacity: Capacity) {
-        (self.capacities.own, self.capacities.own_alone) = (capacity, capacity);
+        self.capacities.own = capacity;
+        self.capacities.own_alone = capacity;
     }
 
     /// Lowers the capacity that was just set, by a limit that would bind every leader, such as this node's memory (C-98).
     /// That is no reason to step down.
     pub fn limit_capacity_for_all(&mut self, capacity: Capacity) {
-        self.capacities.own = self.capacities.own.max(capacity);
+        self.capacities.own = self.capacities.own.lower(capacity);
     }
 
     /// The capacity for proposals on this node. On a leader, this is the lower of its own capacity and the majority's. As an exception, a leader
@@ -53,7 +54,7 @@ impl Raft {
             // Clients do not retry a refusal for lack of space, and operators would look for a full disk.
             true if is_cut_off => own,
             true if others_have_more.is_some() && own == Capacity::NoGrowth => majority,
-            true => own.max(majority),
+            true => own.lower(majority),
             false => own,
         }
     }
@@ -61,11 +62,13 @@ impl Raft {
     /// Leader: recomputes the capacity of a majority. An unresponsive follower counts as having none.
     pub(super) fn update_capacities(&mut self, now: Time) {
         let Role::Leader(leader) = &self.role else { return };
-        let (own, timeout) = (self.capacities.own, self.settings.tuning.election_timeout_min);
+        let own = self.capacities.own;
+        let timeout = self.settings.tuning.election_timeout_min;
+        // A quorum finds the greatest value that a majority has reached, and the greatest `Capacity` allows the least.
         let capacities = leader.voters().map(|peer| Reverse(peer.capacity_at(now, timeout)));
         let majority = quorum::committed_with(Reverse(own), capacities).0;
         let own_alone = self.capacities.own_alone;
-        let has_more = |peer: &&Progress| peer.capacity.is_some() && peer.capacity_at(now, timeout) < own_alone;
+        let has_more = |peer: &&Progress| peer.capacity.is_some() && peer.capacity_at(now, timeout).exceeds(own_alone);
         let more = leader.voters().filter(has_more).count();
         let others_have_more = (more >= self.majority()).then(|| self.capacities.others_have_more.unwrap_or(now));
         let answering = leader.voters().filter(|peer| now.since(peer.contacted) < timeout).count();
@@ -93,7 +96,8 @@ impl Progress {
 
     /// Whether the follower has at least the leader's capacity, and can at least store deletions.
     pub(super) fn has_capacity_of(&self, leader: Capacity) -> bool {
-        self.capacity.unwrap_or_default() <= leader.min(Capacity::Removals)
+        let own = self.capacity.unwrap_or_default();
+        !leader.exceeds(own) && own != Capacity::None
     }
 
     /// Whether to stop sending entries to this follower, because its log is full and a majority can store the entries without it. The pause

@@ -147,7 +147,7 @@ impl Replica {
         own.of_shared_limit = if is_limit_shared { own.of_state } else { Fullness::Below };
         if let Phase::Member(raft) = &mut self.phase {
             let of_own_limit = if is_limit_shared { Fullness::Below } else { own.of_state };
-            raft.set_capacity(own.disk.max(of_own_limit.capacity()));
+            raft.set_capacity(own.disk.lower(of_own_limit.capacity()));
             // A leader that gets memory reports compares them with its own keys. Those of a follower may be long gone.
             let reads_reports = |leader| self.formation.supports_level(leader, MEMORY_REPORT_LEVEL);
             if raft.is_leader() || !raft.leader().is_some_and(reads_reports) {

@@ -20,9 +20,8 @@ use super::records::{read_bounds, Items, KeyChanges, BOUNDS_BYTES};
 use super::stamps::StampDecoder;
 use super::{block_checksum, fold, header_checksum, Damaged, Footer, Header, Kind, Reason};
 use super::{
-    BLOCK_BODY_BYTES_MAX, END_MAGIC, FOOTER_BODY_BYTES, FOOTER_BYTES, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC, VERSION,
-    VERSION_WITHOUT_CONFIGURATION, VERSION_WITHOUT_EXPIRY, VERSION_WITHOUT_HISTORY, VERSION_WITHOUT_LEVEL,
-    VERSION_WITHOUT_USERS,
+    BLOCK_BODY_BYTES_MAX, END_MAGIC, FIRST_VERSION, FOOTER_BODY_BYTES, FOOTER_BYTES, HEADER_FIXED_BYTES, HEAD_BYTES,
+    MAGIC, VERSION, VERSION_WITH_CONFIGURATION, VERSION_WITH_EXPIRY, VERSION_WITH_HISTORY, VERSION_WITH_USERS,
 };
 use crate::kv::users::Tokens;
 use crate::kv::{Features, Found, Session, StampRecord, Users, Versioned};
@@ -179,38 +178,45 @@ impl Decoder {
         Ok(Piece::Part)
     }
 
-    fn identity<'a>(&mut self, fixed: &[u8], identity: &[u8]) -> Result<Piece<'a>, Reason> {
-        let whole = [fixed, identity].concat();
+    fn identity<'a>(&mut self, fixed: &[u8], rest: &[u8]) -> Result<Piece<'a>, Reason> {
+        let whole = [fixed, rest].concat();
         self.checksum = header_checksum(&whole);
         if self.checksum != LittleEndian::read_u32(&fixed[16..]) {
             return Err(Reason::Checksum);
         }
         // Check the version only after the checksum. A corrupt version field is damage, not a later version, so the previous snapshot can be used.
         let version = LittleEndian::read_u32(&fixed[8..]);
-        if !(VERSION_WITHOUT_CONFIGURATION..=VERSION).contains(&version) {
+        if !(FIRST_VERSION..=VERSION).contains(&version) {
             return Err(Reason::Version(version));
         }
-        let [first, changed] = [80, 84].map(|at| LittleEndian::read_u32(&fixed[at..]) as usize);
-        if first.checked_add(changed) != Some(identity.len())
-            || (version < VERSION_WITHOUT_USERS && (changed > 0) != (version == VERSION_WITHOUT_EXPIRY))
-        {
+        let identity_bytes = LittleEndian::read_u32(&fixed[80..]) as usize;
+        let configuration_bytes = LittleEndian::read_u32(&fixed[84..]) as usize;
+        let fills_header = identity_bytes.checked_add(configuration_bytes) == Some(rest.len());
+        // A file has the lowest version that can hold its state, so the first two differ only in the configuration.
+        let fits_version = match version {
+            FIRST_VERSION => configuration_bytes == 0,
+            VERSION_WITH_CONFIGURATION => configuration_bytes > 0,
+            _ => true,
+        };
+        if !fills_header || !fits_version {
             return Err(Reason::Length("length of the cluster identity"));
         }
-        let (identity, configuration) = identity.split_at(first);
+        let (identity, configuration) = rest.split_at(identity_bytes);
         self.features = Features {
-            has_expiry: version >= VERSION_WITHOUT_USERS,
+            has_expiry: version >= VERSION_WITH_EXPIRY,
             // From version 6, the block of users has the exact level.
             level: match version {
-                ..=VERSION_WITHOUT_HISTORY => 0,
-                VERSION_WITHOUT_LEVEL => HISTORY_LEVEL,
+                ..VERSION_WITH_HISTORY => 0,
+                VERSION_WITH_HISTORY => HISTORY_LEVEL,
                 _ => RECORDED_LEVEL,
             },
             history: None,
         };
         let header = Header { features: self.features, ..read_header(fixed, identity, configuration)? };
-        (self.position, self.hash) = (header.position, fold(0, &whole));
+        self.position = header.position;
+        self.hash = fold(0, &whole);
         self.next = Next::Head;
-        if version > VERSION_WITHOUT_USERS {
+        if version >= VERSION_WITH_USERS {
             self.header = Some(header);
             return Ok(Piece::Part);
         }

@@ -13,9 +13,8 @@ use super::records::{put_bounds, put_change, put_item};
 use super::stamps::put_stamp;
 use super::{block_checksum, fold, header_checksum, Footer, Header, Kind};
 use super::{
-    END_MAGIC, FOOTER_BODY_BYTES, FOOTER_BYTES, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC, VERSION,
-    VERSION_WITHOUT_CONFIGURATION, VERSION_WITHOUT_EXPIRY, VERSION_WITHOUT_HISTORY, VERSION_WITHOUT_LEVEL,
-    VERSION_WITHOUT_USERS,
+    END_MAGIC, FIRST_VERSION, FOOTER_BODY_BYTES, FOOTER_BYTES, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC,
+    VERSION_WITH_CONFIGURATION, VERSION_WITH_EXPIRY, VERSION_WITH_HISTORY, VERSION_WITH_LEVEL, VERSION_WITH_USERS,
 };
 use crate::kv::{Item, KeyChange, Session, StampRecord};
 use crate::limits;
@@ -39,14 +38,17 @@ impl Encoder {
         let has_users =
             !header.users.are_initial() || configuration.is_some_and(|members| members.level >= USERS_LEVEL);
         let version = match configuration {
-            _ if header.features.level >= RECORDED_LEVEL => VERSION,
-            _ if header.features.level >= HISTORY_LEVEL => VERSION_WITHOUT_LEVEL,
-            _ if has_users => VERSION_WITHOUT_HISTORY,
-            _ if header.features.has_expiry => VERSION_WITHOUT_USERS,
-            Some(_) => VERSION_WITHOUT_EXPIRY,
-            None => VERSION_WITHOUT_CONFIGURATION,
+            _ if header.features.level >= RECORDED_LEVEL => VERSION_WITH_LEVEL,
+            _ if header.features.level >= HISTORY_LEVEL => VERSION_WITH_HISTORY,
+            _ if has_users => VERSION_WITH_USERS,
+            _ if header.features.has_expiry => VERSION_WITH_EXPIRY,
+            Some(_) => VERSION_WITH_CONFIGURATION,
+            None => FIRST_VERSION,
         };
-        assert!(version == VERSION || header.users.roles().is_empty(), "a state with roles has recorded its level");
+        assert!(
+            version >= VERSION_WITH_LEVEL || header.users.roles().is_empty(),
+            "a state with roles has recorded its level"
+        );
         out.put_u32_le(version);
         out.put_u32_le((HEADER_FIXED_BYTES + identity + changed) as u32);
         out.put_u32_le(0);
@@ -69,13 +71,13 @@ impl Encoder {
         LittleEndian::write_u32(&mut bytes[16..], checksum);
         let footer = Footer { blocks: 0, keys: 0, sessions: 0, bytes: bytes.len() as u64, hash: fold(0, bytes) };
         let mut encoder = Self { checksum, footer };
-        if version > VERSION_WITHOUT_USERS {
+        if version >= VERSION_WITH_USERS {
             encoder.block(Kind::Users, &mut [header.users.table()].into_iter(), out, |table, out| {
-                if version > VERSION_WITHOUT_HISTORY {
+                if version >= VERSION_WITH_HISTORY {
                     put_bounds(out, header.features.history);
                     header.users.tokens().encode(out);
                 }
-                if version > VERSION_WITHOUT_LEVEL {
+                if version >= VERSION_WITH_LEVEL {
                     out.put_u32_le(header.features.level);
                     Role::encode_list(header.users.roles(), out);
                 }

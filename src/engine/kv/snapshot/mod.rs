@@ -111,17 +111,15 @@ pub const FOOTER_BYTES: usize = HEAD_BYTES + FOOTER_BODY_BYTES;
 const MAGIC: &[u8; 8] = b"RKVSNAP\n";
 const END_MAGIC: &[u8; 8] = b"RKVSEND\n";
 /// The newest version of the file format.
-pub const VERSION: u32 = 6;
-/// The version of a snapshot that does not state the feature level of its state.
-const VERSION_WITHOUT_LEVEL: u32 = 5;
-/// The version of a snapshot without the bounds of a history.
-const VERSION_WITHOUT_HISTORY: u32 = 4;
-/// The version of a snapshot without a block of users.
-const VERSION_WITHOUT_USERS: u32 = 3;
-/// The version of a snapshot without expiring keys.
-const VERSION_WITHOUT_EXPIRY: u32 = 2;
-/// The version of a snapshot whose members are still the initial ones. Earlier releases of raftkv can read it.
-const VERSION_WITHOUT_CONFIGURATION: u32 = 1;
+pub const VERSION: u32 = VERSION_WITH_LEVEL;
+/// The version of a snapshot whose members are still the initial ones. Each later version is named after what it adds.
+const FIRST_VERSION: u32 = 1;
+const VERSION_WITH_CONFIGURATION: u32 = 2;
+const VERSION_WITH_EXPIRY: u32 = 3;
+const VERSION_WITH_USERS: u32 = 4;
+const VERSION_WITH_HISTORY: u32 = 5;
+/// The first version that states the feature level of its state.
+const VERSION_WITH_LEVEL: u32 = 6;
 /// The magic bytes of compressed files, with the name of the compression program.
 const COMPRESSED: [(&[u8], &str); 5] = [
     (b"\x1f\x8b", "gzip"),

@@ -59,36 +59,48 @@ impl Events {
 
     /// Adds the changes up to `up_to`, or fewer if they fill a reply. Yields if a revision has very many changes.
     pub fn measure(&mut self, context: &mut Context<'_>, up_to: Index) -> Result<(), Halt> {
-        loop {
-            let is_scan = !self.is_live || self.end != self.next && self.end.is_inside_revision();
-            let (allowance, mut visited) = (if is_scan { context.allowance()? } else { VISITS_PER_STEP }, 0);
-            let Events { filter, is_live, next, end, last, bytes } = self;
-            let joined_bytes_max = if *is_live { 1 } else { context.piece_bytes() / 2 };
-            let mut is_complete = true;
-            visit(context.history()?, filter, end, up_to, |change, before| {
-                let is_full = !before.is_inside_revision() && (*bytes >= joined_bytes_max || visited >= allowance);
-                is_complete = is_full || visited < allowance;
-                if is_full || !is_complete {
-                    return false;
-                }
-                visited += 1;
-                let Some(event) = filter.event(change) else { return true };
-                let mut grown = *bytes;
-                WatchResponse::write(&mut grown).events(&event);
-                if filter.may_split && *bytes > 0 && grown > FRAGMENT_BYTES_MAX {
-                    return false;
-                }
-                *next = if *bytes == 0 { before } else { *next };
-                (*bytes, *last) = (grown, change.revision);
-                true
-            })?;
-            if is_scan {
-                context.scanned(visited + 1);
+        while !self.measure_step(context, up_to)? {}
+        Ok(())
+    }
+
+    /// Measures as many changes as one step may visit. Returns false if it has stopped inside a revision for that
+    /// reason, because a reply ends there only if it is a fragment.
+    #[inline]
+    fn measure_step(&mut self, context: &mut Context<'_>, up_to: Index) -> Result<bool, Halt> {
+        // A live watch gets its first step at once. The further steps of a large revision take turns with scans.
+        let is_continued = self.end != self.next && self.end.is_inside_revision();
+        let is_scan = !self.is_live || is_continued;
+        let visits_max = if is_scan { context.allowance()? } else { VISITS_PER_STEP };
+        // No further revision is added to a reply of this size.
+        let full_bytes = if self.is_live { 1 } else { context.piece_bytes() / 2 };
+        let Events { filter, next, end, last, bytes, .. } = self;
+        let mut visited = 0;
+        let mut is_complete = true;
+        visit(context.history()?, filter, end, up_to, |change, before| {
+            if visited >= visits_max {
+                is_complete = !before.is_inside_revision();
+                return false;
             }
-            if is_complete {
-                return Ok(());
+            if *bytes >= full_bytes && !before.is_inside_revision() {
+                return false;
             }
+            visited += 1;
+            let Some(event) = filter.event(change) else { return true };
+            let mut with_event = *bytes;
+            WatchResponse::write(&mut with_event).events(&event);
+            if *bytes == 0 {
+                *next = before; // writing begins at the first event, and skips the unwanted changes before it
+            } else if filter.may_split && with_event > FRAGMENT_BYTES_MAX {
+                return false;
+            }
+            *bytes = with_event;
+            *last = change.revision;
+            true
+        })?;
+        if is_scan {
+            context.scanned(visited + 1);
         }
+        Ok(is_complete)
     }
 
     /// Whether the next piece takes its turn with scans. The first piece of a live revision does not, however large its
