@@ -14,11 +14,15 @@ const PADDED_DIGITS: usize = 16;
 
 /// A key that has the form `NAME/ID`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Claim<'a> {
+pub struct LockKey<'a> {
     name: &'a [u8],
     id: u64,
     is_padded: bool,
 }
+
+/// The former name of [`LockKey`].
+#[deprecated(note = "use `LockKey`")]
+pub type Claim<'a> = LockKey<'a>;
 
 /// Returns the key with which a native client contends for the lock `name`.
 pub fn key(name: &[u8], lease: SessionId) -> Vec<u8> {
@@ -44,9 +48,9 @@ pub fn lease_name_from(random: u64) -> u64 {
     LEAST + random % (7 * LEAST)
 }
 
-impl<'a> Claim<'a> {
+impl<'a> LockKey<'a> {
     /// Splits a key. Returns `None` if it does not end in an id.
-    pub fn of(key: &'a [u8]) -> Option<Claim<'a>> {
+    pub fn of(key: &'a [u8]) -> Option<LockKey<'a>> {
         let slash = key.iter().rposition(|byte| *byte == b'/')?;
         let text = str::from_utf8(&key[slash + 1..]).ok()?;
         let digits = text.strip_prefix('-').unwrap_or(text);
@@ -55,13 +59,13 @@ impl<'a> Claim<'a> {
         }
         let magnitude = u64::from_str_radix(digits, 16).ok()?;
         let is_negative = digits.len() < text.len();
-        let claim = Claim {
+        let lock_key = LockKey {
             name: &key[..slash],
             id: if is_negative { magnitude.wrapping_neg() } else { magnitude },
             is_padded: !is_negative && digits.len() == PADDED_DIGITS,
         };
         // No lease has the name 0, which stands for a key without a named lease.
-        (claim.is_padded || claim.id != 0).then_some(claim)
+        (lock_key.is_padded || lock_key.id != 0).then_some(lock_key)
     }
 
     /// The name of the lock.
@@ -86,7 +90,9 @@ mod tests {
 
     #[test]
     fn ids_are_read_as_native_clients_and_those_of_etcd_print_them() {
-        let read = |key: &'static str| Claim::of(key.as_bytes()).map(|claim| (claim.name(), claim.required_lease()));
+        let read = |key: &'static str| {
+            LockKey::of(key.as_bytes()).map(|lock_key| (lock_key.name(), lock_key.required_lease()))
+        };
         assert_eq!(read("jobs/night/000000000000002a"), Some((&b"jobs/night"[..], None)));
         assert_eq!(read("job/2a"), Some((&b"job"[..], Some(42))));
         assert_eq!(read("job/-2a"), Some((&b"job"[..], Some((-42_i64).cast_unsigned()))));
@@ -98,7 +104,8 @@ mod tests {
 
     #[test]
     fn a_lease_makes_only_its_own_key() {
-        let is_made = |key: &[u8], name| Claim::of(key).is_some_and(|claim| claim.is_made_by(SessionId(42), name));
+        let is_made =
+            |key: &[u8], name| LockKey::of(key).is_some_and(|lock_key| lock_key.is_made_by(SessionId(42), name));
         assert!(is_made(&key(b"job", SessionId(42)), 0) && is_made(&key_of_named_lease(b"job", 7), 7));
         assert!(!is_made(b"job/2a", 0) && !is_made(b"job/000000000000002b", 0) && !is_made(b"job/8", 7));
     }

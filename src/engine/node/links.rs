@@ -24,7 +24,7 @@ use super::greeting::{check_answer, greet_node, refused_as};
 use crate::limits;
 use crate::replica::{self, advertised, is_known_by_url, Input, Replica};
 use crate::time::{Span, Time};
-use copy_check::{Claim, Probed};
+use copy_check::{CopyCheck, Probed};
 
 /// All of a node's peer connections, identified by keys of type `K`.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub struct Links<K> {
     /// The members in this node's settings, whose addresses may be more recent.
     configured: Vec<Member>,
     /// The checks, pending or finished, of whether a connecting process runs on a copy of a member's data directory (C-77).
-    claims: Vec<Claim>,
+    copy_checks: Vec<CopyCheck>,
 }
 
 /// The destination of an outgoing connection.
@@ -141,7 +141,7 @@ impl<K: Copy + Ord> Links<K> {
     /// Creates the state without connections. `configured` are the members in the node's settings, and `join` the `--join` addresses.
     pub fn new(own: NodeId, configured: Vec<Member>, join: &[String], seed: u64) -> Self {
         let (connections, routes, members) = (BTreeMap::new(), Vec::new(), Vec::new());
-        let mut links = Self { own, seed, connections, routes, members, configured, claims: Vec::new() };
+        let mut links = Self { own, seed, connections, routes, members, configured, copy_checks: Vec::new() };
         for (target, address) in (0..).map(Target::Join).zip(join) {
             links.add_route(target, address, Time(0));
         }
@@ -177,7 +177,7 @@ impl<K: Copy + Ord> Links<K> {
         if let Some(route) = self.route(target) {
             route.dial.failed(now);
             if let Target::Original(node) = target {
-                self.judge_claims(now, node, Probed::Silent);
+                self.apply_probe(now, node, Probed::Silent);
             }
         }
     }
@@ -235,41 +235,51 @@ impl<K: Copy + Ord> Links<K> {
     /// Answers a HELLO. If the peer's recorded address must be probed first, the answer is postponed, at most once.
     fn greet(&mut self, now: Time, key: K, hello: Hello, replica: &mut Replica) -> Answered<K> {
         let greeted = self.refuse_copy(&hello).and_then(|()| greet_node(&hello, replica));
-        let Some(connection) = self.connections.get_mut(&key) else { return (None, LinkAction::Wait) };
+        let Some(stage) = self.stage(key) else { return (None, LinkAction::Wait) };
         let answer = match greeted {
             Ok(answer) => HelloReply::Accepted(answer),
             Err(refusal) => {
-                connection.stage = Stage::Closing;
-                let text = refusal.text.clone();
                 if hello.purpose == Purpose::Peer {
-                    replica.step(now, Input::Refused { hello, text });
+                    replica.step(now, Input::Refused { hello, text: refusal.text.clone() });
                 }
-                return (Some(HelloReply::Refused(refusal)), LinkAction::Close);
+                return self.refuse(key, refusal);
             }
         };
         if hello.purpose == Purpose::Snapshot {
             self.connections.remove(&key);
             return (Some(answer), LinkAction::Snapshot(hello.node));
         }
-        let unproven = self.is_unproven(now, &hello, false, replica);
-        let connection = self.connections.get_mut(&key).expect("seen above");
-        if unproven.is_some() && connection.stage == Stage::Accepted {
-            (connection.stage, connection.hello) = (Stage::Held, Some(hello));
-            connection.at = now + Span::millis(limits::PEER_HOLD_MS);
+        if let Some(why) = self.why_unproven(now, &hello, false, replica) {
+            // The peer may be a copy. It gets one chance to wait for the probe, after which `greet` runs again.
+            let has_waited = stage != Stage::Accepted;
+            if has_waited {
+                return self.refuse(key, Refusal::new(Reason::None, why));
+            }
+            self.postpone(key, Stage::Held, hello, now + Span::millis(limits::PEER_HOLD_MS));
             return (None, LinkAction::Wait);
         }
-        if let Some(why) = unproven.or_else(|| self.is_surplus(now, key, &hello, replica)) {
-            self.connections.get_mut(&key).expect("seen above").stage = Stage::Closing;
-            return (Some(HelloReply::Refused(Refusal::new(Reason::None, why))), LinkAction::Close);
+        if let Some(why) = self.why_surplus(now, key, &hello, replica) {
+            return self.refuse(key, Refusal::new(Reason::None, why));
         }
         if self.route(Target::Node(hello.node)).is_some_and(|route| route.is_doubted) {
-            let connection = self.connections.get_mut(&key).expect("seen above");
-            connection.stage = Stage::Doubted;
-            connection.at = now + Span::millis(limits::PEER_DOUBT_MS);
-            connection.hello = Some(hello);
+            self.postpone(key, Stage::Doubted, hello, now + Span::millis(limits::PEER_DOUBT_MS));
             return (Some(answer), LinkAction::Wait);
         }
         (Some(answer), self.up(now, key, hello, replica))
+    }
+
+    /// Sends a refusal on a connection, and then closes it.
+    fn refuse(&mut self, key: K, refusal: Refusal) -> Answered<K> {
+        self.connections.get_mut(&key).expect("it has a stage").stage = Stage::Closing;
+        (Some(HelloReply::Refused(refusal)), LinkAction::Close)
+    }
+
+    /// Keeps a connection's HELLO, so that its handshake can continue at the time `until`.
+    fn postpone(&mut self, key: K, stage: Stage, hello: Hello, until: Time) {
+        let connection = self.connections.get_mut(&key).expect("it has a stage");
+        connection.stage = stage;
+        connection.hello = Some(hello);
+        connection.at = until;
     }
 
     /// Handles the reply to this node's HELLO.
@@ -290,19 +300,17 @@ impl<K: Copy + Ord> Links<K> {
             if is_at_recorded_address {
                 replica.step(now, Input::Answered(hello.clone()));
             }
-            // The peer has already admitted this node, so send it the reason for closing.
-            let connection = self.connections.get_mut(&key).expect("it has a stage");
-            connection.stage = Stage::Closing;
             if let Some(route) = self.route(asked) {
                 route.dial.refused(now);
             }
             replica.step(now, Input::Refused { hello, text: refusal.text.clone() });
-            return (Some(HelloReply::Refused(refusal)), LinkAction::Close);
+            // The peer has already admitted this node, so send it the reason for closing.
+            return self.refuse(key, refusal);
         }
-        if let Some(why) = self.is_unproven(now, &hello, is_at_recorded_address, replica) {
+        if let Some(why) = self.why_unproven(now, &hello, is_at_recorded_address, replica) {
             return (None, LinkAction::Drop(why));
         }
-        if self.is_surplus(now, key, &hello, replica).is_some() {
+        if self.why_surplus(now, key, &hello, replica).is_some() {
             return (None, LinkAction::Drop("another connection to this node is active"));
         }
         if let Some(route) = self.route(asked) {
@@ -481,7 +489,7 @@ impl<K: Copy + Ord> Links<K> {
     }
 
     /// The reason to keep the peer's existing connection instead of this one, if any.
-    fn is_surplus(&self, now: Time, key: K, hello: &Hello, replica: &Replica) -> Option<&'static str> {
+    fn why_surplus(&self, now: Time, key: K, hello: &Hello, replica: &Replica) -> Option<&'static str> {
         let old = self.of(hello.node).and_then(|key| self.connections.get(&key))?;
         let new = self.connections.get(&key)?;
         let known = old.hello.as_ref()?;

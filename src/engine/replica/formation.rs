@@ -27,7 +27,7 @@ use super::start_records::StartRecords;
 use crate::kv::provisional;
 use crate::limits::IDENTITY_RESEND_MS;
 use crate::time::{Span, Time};
-pub(super) use claims::Claim;
+pub(super) use claims::ClaimResult;
 use claims::Enrolled;
 use rivals::Rivals;
 pub use waiting::Waiting;

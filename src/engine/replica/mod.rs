@@ -93,7 +93,7 @@ use capacity::OwnCapacity;
 use clock::Clock;
 use expiry::ExpirySchedule;
 pub(crate) use formation::{advertised, is_known_by_url};
-use formation::{Claim, Formation, Sender};
+use formation::{ClaimResult, Formation, Sender};
 pub use group_commit::Hold;
 use lease_renewals::LeaseRenewals;
 use member_calls::MemberCalls;
@@ -271,10 +271,10 @@ impl Replica {
     /// Records the HELLO of a node that has dialled this node, whether or not the caller is admitted.
     pub fn called(&mut self, now: Time, hello: &Hello) {
         match self.formation.note_claim(now, hello) {
-            Some(Claim::Restart(text)) => {
+            Some(ClaimResult::Restart(text)) => {
                 self.outbox.stop = Some(Stop { exit_code: crate::exit::TRY_AGAIN, text, mark: Some(Mark::Enrolled) });
             }
-            Some(Claim::Warn(text)) => {
+            Some(ClaimResult::Warn(text)) => {
                 self.outbox.warnings.push(text);
                 self.names_changed = true;
             }

@@ -108,7 +108,7 @@ impl MetaFiles {
     }
 
     /// Writes and syncs file A, then file B (C-7). Messages that depend on `meta` may be sent once this has returned.
-    pub(super) fn store(&mut self, meta: Meta) -> Result<u32, WalError> {
+    pub(super) fn replace(&mut self, meta: Meta) -> Result<u32, WalError> {
         let sequence = self.sequence + 1;
         let bytes = encode(&meta, sequence)?;
         for (path, file) in &self.files[..sabotage!(OneCopyMeta, 2, 1)] {

@@ -213,7 +213,7 @@ impl Directory {
     pub fn set_restored(&mut self, term: Term) -> Result<(), WalError> {
         assert!(self.meta().identity.is_none(), "only a node without a cluster is restored");
         let hard_state = HardState { term, ..HardState::default() };
-        self.meta.store(Meta { hard_state, ..self.meta().clone() }).map(|_| ())
+        self.meta.replace(Meta { hard_state, ..self.meta().clone() }).map(|_| ())
     }
 }
 
@@ -510,7 +510,7 @@ impl Wal {
             if let (None, Some(owner)) = (&self.writer, owner(&meta)) {
                 self.begin_log(owner)?;
             }
-            synced.syncs += self.meta.store(meta)?; // C-7: complete before any entry is written
+            synced.syncs += self.meta.replace(meta)?; // C-7: complete before any entry is written
         }
         self.next_meta = None;
         if let (Some(writer), false) = (&mut self.writer, self.group.items.is_empty()) {
@@ -603,7 +603,7 @@ fn open_meta(disk: &Disk, dir: &Path, options: &Options, salts: &mut SplitMix64)
         let is_unused = meta.meta().identity.is_none() && !meta.meta().is_restored();
         if theirs != options.node && is_unused && options.may_renumber {
             let incarnation = Incarnation(salts.draw().max(1));
-            meta.store(Meta { node: options.node, incarnation, ..meta.meta().clone() })?;
+            meta.replace(Meta { node: options.node, incarnation, ..meta.meta().clone() })?;
         } else if theirs != options.node {
             return Err(WalError::refused(format!(
                 "{} is the data directory of node {theirs}, this is node {}: give each node its own",

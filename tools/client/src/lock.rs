@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use protocol::command::Operation;
-use protocol::locks::{self, Claim};
+use protocol::locks::{self, LockKey};
 use protocol::reply::{Effect, Reason, Status};
 use protocol::transaction::{Action, CompareTarget, Comparison, Condition, Step, StepResult, TransactionBuilder, Ttl};
 use protocol::watch::Start;
@@ -241,8 +241,8 @@ fn holders(client: &mut Client, name: &[u8]) -> Result<(Vec<ScanItem>, Index), E
     let mut unsure = Vec::new();
     for item in items {
         // The range also has the keys of nested locks, such as NAME/MORE.
-        let Some(claim) = Claim::of(&item.key).filter(|claim| claim.name() == name) else { continue };
-        match claim.required_lease() {
+        let Some(lock_key) = LockKey::of(&item.key).filter(|lock_key| lock_key.name() == name) else { continue };
+        match lock_key.required_lease() {
             None => contenders.push(item),
             Some(lease) => unsure.push((item, lease)),
         }

@@ -1,7 +1,7 @@
 //! Detects copies of a data directory (C-77). The original is the one whose process answers at the address in the cluster's configuration.
 //!
 //! This node probes that recorded address before admitting a process that no leader is known to have accepted, that advertises a different
-//! address, or that has the same disk id as a connected process. A [`Claim`] tracks the check. If a different process answers the probe,
+//! address, or that has the same disk id as a connected process. A [`CopyCheck`] tracks the check. If a different process answers the probe,
 //! the connecting process is a copy or has exited. A restart cannot explain the difference: the old process exits before the new one starts,
 //! but the probe was answered after the connection was made.
 
@@ -17,7 +17,7 @@ use crate::time::{Span, Time};
 
 /// The check of whether one process runs on a member's original data directory or on a copy.
 #[derive(Debug)]
-pub(super) struct Claim {
+pub(super) struct CopyCheck {
     node: NodeId,
     start: Start,
     progress: Progress,
@@ -61,7 +61,7 @@ impl<K: Copy + Ord> Links<K> {
 
     /// The reason why the sender of `hello` must wait for a probe, if any. `is_at_recorded_address` means that this node has just reached the
     /// sender at the member's recorded address.
-    pub(super) fn is_unproven(
+    pub(super) fn why_unproven(
         &mut self,
         now: Time,
         hello: &Hello,
@@ -72,7 +72,7 @@ impl<K: Copy + Ord> Links<K> {
         let why = match self.connected_as(node).filter(|known| known.incarnation == hello.incarnation) {
             Some(known) => {
                 let connected = known.life.now().filter(|connected| *connected != start)?;
-                self.open_claim(now, node, connected, progress(known));
+                self.open_check(now, node, connected, progress(known));
                 "another process with this disk id is connected: the new process is admitted once the other has exited"
             }
             None => {
@@ -92,7 +92,7 @@ impl<K: Copy + Ord> Links<K> {
                 }
             }
         };
-        self.open_claim(now, node, start, progress(hello));
+        self.open_check(now, node, start, progress(hello));
         if self.route(Target::Original(node)).is_none() {
             self.add_route(Target::Original(node), &recorded, now);
         }
@@ -102,7 +102,7 @@ impl<K: Copy + Ord> Links<K> {
     /// Records that the target's host refused the connection. A refusal is the only failure that proves that no process listens there.
     pub fn connection_refused(&mut self, now: Time, target: Target) {
         if let Target::Original(node) = target {
-            self.judge_claims(now, node, Probed::Vacant);
+            self.apply_probe(now, node, Probed::Vacant);
         }
     }
 
@@ -125,7 +125,7 @@ impl<K: Copy + Ord> Links<K> {
         };
         if let Some(route) = self.route(Target::Original(node)) {
             route.dial.failed(now);
-            self.judge_claims(now, node, probed);
+            self.apply_probe(now, node, probed);
         }
         let is_copy = self.connected_as(node).is_some_and(|known| self.state_of(known) == Some(State::Copy));
         if let Some(copy) = self.of(node).filter(|_| is_copy) {
@@ -137,15 +137,15 @@ impl<K: Copy + Ord> Links<K> {
         LinkAction::Drop("the probe is complete")
     }
 
-    /// Applies a probe's result to each [`Claim`] that was already open when the probe began. Probing continues while any remains open.
-    pub(super) fn judge_claims(&mut self, now: Time, node: NodeId, probed: Probed) {
+    /// Applies a probe's result to each [`CopyCheck`] that was already open when the probe began. Probing continues while any remains open.
+    pub(super) fn apply_probe(&mut self, now: Time, node: NodeId, probed: Probed) {
         let Some(began) = self.route(Target::Original(node)).map(|route| route.called) else { return };
-        for claim in self.claims.iter_mut().filter(|claim| claim.node == node) {
-            claim.state = match (claim.state, probed) {
+        for check in self.copy_checks.iter_mut().filter(|check| check.node == node) {
+            check.state = match (check.state, probed) {
                 (State::Open(since), _) if since > began => continue,
-                (State::Open(_), Probed::Answered(other, progress)) if other != Some(claim.start) => {
-                    // This node may have missed a move, and the former machine may be running again. So a claimant that is ahead keeps waiting.
-                    if claim.progress > progress {
+                (State::Open(_), Probed::Answered(other, progress)) if other != Some(check.start) => {
+                    // This node may have missed a move, and the former machine may be running again. So a process that is ahead keeps waiting.
+                    if check.progress > progress {
                         continue;
                     }
                     State::Copy
@@ -166,27 +166,27 @@ impl<K: Copy + Ord> Links<K> {
         for key in released {
             self.connections.get_mut(&key).expect("it was just found").at = now;
         }
-        if !self.claims.iter().any(|claim| claim.node == node && matches!(claim.state, State::Open(_))) {
+        if !self.copy_checks.iter().any(|check| check.node == node && matches!(check.state, State::Open(_))) {
             self.routes.retain(|route| route.target != Target::Original(node));
         }
     }
 
-    fn open_claim(&mut self, now: Time, node: NodeId, start: Start, progress: Progress) {
-        match self.claims.iter_mut().find(|claim| (claim.node, claim.start) == (node, start)) {
-            Some(Claim { state: state @ State::Upheld(_), .. }) => *state = State::Open(now),
+    fn open_check(&mut self, now: Time, node: NodeId, start: Start, progress: Progress) {
+        match self.copy_checks.iter_mut().find(|check| (check.node, check.start) == (node, start)) {
+            Some(CopyCheck { state: state @ State::Upheld(_), .. }) => *state = State::Open(now),
             Some(_) => {}
             None => {
-                if self.claims.len() == limits::PEER_UNAUTHENTICATED_MAX {
-                    self.claims.remove(0);
+                if self.copy_checks.len() == limits::PEER_UNAUTHENTICATED_MAX {
+                    self.copy_checks.remove(0);
                 }
-                self.claims.push(Claim { node, start, progress, state: State::Open(now) });
+                self.copy_checks.push(CopyCheck { node, start, progress, state: State::Open(now) });
             }
         }
     }
 
     fn state_of(&self, hello: &Hello) -> Option<State> {
-        let is_its = |claim: &&Claim| claim.node == hello.node && Some(claim.start) == hello.life.now();
-        self.claims.iter().find(is_its).map(|claim| claim.state)
+        let is_its = |check: &&CopyCheck| check.node == hello.node && Some(check.start) == hello.life.now();
+        self.copy_checks.iter().find(is_its).map(|check| check.state)
     }
 
     /// The member that has the node id and disk id in `hello`.

@@ -180,7 +180,7 @@ fn the_original_is_the_process_at_the_recorded_address_c77() {
     assert!(refusal(&answer).contains("it is at a new address"));
     assert!(rig.calls().contains(&ORIGINAL));
     rig.dial(ORIGINAL, rig.hello(2, 3));
-    assert!(!rig.calls().contains(&ORIGINAL), "the claim is decided");
+    assert!(!rig.calls().contains(&ORIGINAL), "the check is decided");
     rig.now += Span::secs(100);
     let (_, answer) = rig.accept(elsewhere(&rig, 4));
     assert!(refusal(&answer).contains("is a copy, and the original runs"), "it stays out while the original is away");

@@ -29,7 +29,7 @@ pub(super) struct Enrolled {
 
 /// The consequence of a claim, with its message for the operator.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::replica) enum Claim {
+pub(in crate::replica) enum ClaimResult {
     /// The node must store its record and restart, because its id is fixed for the life of a process.
     Restart(String),
     Warn(String),
@@ -159,7 +159,7 @@ impl Formation {
     }
 
     /// Acts on the HELLO of a node that has dialled this one, if another cluster claims this node's peer address in it.
-    pub(in crate::replica) fn note_claim(&mut self, now: Time, hello: &Hello) -> Option<Claim> {
+    pub(in crate::replica) fn note_claim(&mut self, now: Time, hello: &Hello) -> Option<ClaimResult> {
         let is_other_cluster = ![ClusterId(0), self.cluster()].contains(&hello.cluster);
         let own = &self.own().filter(|_| is_other_cluster && self.enrolled.is_some())?.peer_address;
         let (caller, listed) = hello.initial_members.split_first()?;
@@ -174,12 +174,12 @@ impl Formation {
             None => self.take_place(now, hello, claimed, &claimant),
             // A reservation shows only that somebody has typed this address.
             Some(_) if claimed.incarnation == NEW => None,
-            Some(_) => self.give_way(now, listed, &claimant).map(Claim::Warn),
+            Some(_) => self.give_way(now, listed, &claimant).map(ClaimResult::Warn),
         }
     }
 
     /// Handles a claim on a node that has no cluster.
-    fn take_place(&mut self, now: Time, hello: &Hello, claimed: &Member, claimant: &str) -> Option<Claim> {
+    fn take_place(&mut self, now: Time, hello: &Hello, claimed: &Member, claimant: &str) -> Option<ClaimResult> {
         let enrolled = self.enrolled.as_mut()?;
         let is_this_disk = (claimed.id, claimed.incarnation) == (self.id, self.incarnation);
         let is_restored = super::mark(&self.initial_members) != NEW;
@@ -187,7 +187,7 @@ impl Formation {
             return None;
         }
         if self.start_records.own.former != NEW && hello.cluster != self.cluster_if_formed {
-            return Some(Claim::Warn(format!(
+            return Some(ClaimResult::Warn(format!(
                 "{claimant} has a member at this node's peer URL, but this node's damaged data belongs to another cluster. \
                  To join that cluster, remove this node's data directory"
             )));
@@ -209,7 +209,7 @@ impl Formation {
         enrolled.change(Enrolment { intent: Intent::Joins, place, ..enrolled.record.clone() });
         // Nothing may be formed or admitted under the old id until the process has restarted.
         (self.joins, enrolled.has_id) = (true, false);
-        Some(Claim::Restart(match place {
+        Some(ClaimResult::Restart(match place {
             Some((_, id)) => format!("{claimant} has a member at this node's peer URL: joining as node {id}"),
             None => format!("{claimant} has a member at this node's peer URL: this node forms no cluster"),
         }))

@@ -8,7 +8,7 @@ use engine::limits::diagnostics::{LEASE_SEARCH_MS, LEASE_VISITS_PER_STEP, PAGE_B
 use engine::replica::Replica;
 use engine::service::Refusal;
 use engine::time::{Span, Time};
-use protocol::locks::{self, Claim};
+use protocol::locks::{self, LockKey};
 use protocol::reply::{OpenLease, Reason};
 use protocol::{SessionId, UserId};
 
@@ -45,7 +45,7 @@ fn step(replica: &Replica, after: u64, selection: KeySelection) -> Vec<LeaseWith
         let keys = keys
             .take(if selection == KeySelection::First { FIRST_KEYS } else { LEASE_VISITS_PER_STEP })
             .inspect(|_| visits += 1);
-        let is_contender = |key| Claim::of(key).is_some_and(|claim| claim.is_made_by(lease.id, etcd_id));
+        let is_contender = |key| LockKey::of(key).is_some_and(|lock_key| lock_key.is_made_by(lease.id, etcd_id));
         let keys = keys.filter(|key| selection == KeySelection::First || is_contender(key));
         let keys = keys.take_while(|key| {
             let fits = bytes < 2 * PAGE_BYTES;
@@ -137,7 +137,7 @@ pub(super) fn locks(process: &Process, reader: &mut Reader, asker: &mut Asker) -
         for LeaseWithKeys { lease, user, keys, .. } in leases {
             let is_visible = (user == asker.user && user != UserId::ANONYMOUS) || asker.users.is_admin(asker.user);
             for key in keys {
-                let name = Claim::of(&key.0).expect("only contenders were selected").name();
+                let name = LockKey::of(&key.0).expect("only contenders were selected").name();
                 let (from, to) = locks::range(name);
                 let is_readable = asker.check_read(pinned.users(), &from, &to).is_ok();
                 let Some(found) = pinned.get(&key.0).filter(|_| is_readable) else { continue };

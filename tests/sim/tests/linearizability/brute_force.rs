@@ -2,15 +2,15 @@
 
 use raftkv_sim::linearizability::by_index::Log;
 use raftkv_sim::linearizability::history::{History, Operation, Outcome};
-use raftkv_sim::linearizability::lifetimes::Store;
+use raftkv_sim::linearizability::lifetimes::Keyspace;
 
 /// Returns operation numbers in an order that explains all answers. Indeterminate operations without an effect are omitted.
 pub fn order(history: &History) -> Option<Vec<usize>> {
     let mut order = Vec::new();
-    extend(history, &Store::default(), &mut order).then_some(order)
+    extend(history, &Keyspace::default(), &mut order).then_some(order)
 }
 
-fn extend(history: &History, store: &Store, order: &mut Vec<usize>) -> bool {
+fn extend(history: &History, store: &Keyspace, order: &mut Vec<usize>) -> bool {
     let left = |number: &usize| !order.contains(number);
     let all = 0..history.operations.len();
     let waiting: Vec<usize> =

@@ -87,13 +87,13 @@ impl Shape {
 
 /// The reference store. It uses its log index as its log time.
 #[derive(Default)]
-struct Store {
+struct ReferenceStore {
     log: Log,
     model: Model,
     index: u64,
 }
 
-impl Store {
+impl ReferenceStore {
     fn execute(&mut self, action: &Action) -> Answer {
         if let Action::KeepAlive(lease) = action {
             self.execute(&Action::Renew(vec![*lease]));
@@ -118,7 +118,7 @@ enum Client {
 pub fn generate(seed: u64, shape: &Shape) -> Generated {
     let mut random = Random::new(seed);
     let mut clients: Vec<Client> = (0..shape.clients).map(|_| Client::Idle).collect();
-    let (mut history, mut store) = (History::default(), Store::default());
+    let (mut history, mut store) = (History::default(), ReferenceStore::default());
     // The leases whose ids a client has received.
     let mut leases: Vec<Lease> = Vec::new();
     // Duplicated writes. Each may be executed, but no client gets the reply.

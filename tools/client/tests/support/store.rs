@@ -12,12 +12,12 @@ use raftkv_client::protocol::request::{Incoming, Request};
 use raftkv_client::protocol::{Index, SessionId};
 
 #[derive(Default)]
-struct Store {
+struct FakeStore {
     keys: BTreeMap<Vec<u8>, (Vec<u8>, u64)>,
     revision: u64,
 }
 
-impl Store {
+impl FakeStore {
     fn answer(&mut self, incoming: &Incoming<'_>, out: &mut Vec<u8>) {
         let revision_of = |key: &[u8]| self.keys.get(key).map_or(0, |(_, revision)| *revision);
         let (status, body) = match incoming.request {
@@ -82,7 +82,7 @@ pub fn start() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("it has one").to_string();
     std::thread::spawn(move || {
-        let mut store = Store::default();
+        let mut store = FakeStore::default();
         while let Ok((stream, _)) = listener.accept() {
             let _ = store.serve(stream);
         }
