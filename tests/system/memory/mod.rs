@@ -1,5 +1,6 @@
 //! A node with default settings stays within its memory limit. The kernel enforces the limit, so exceeding it terminates the process.
 
+mod buffers;
 mod keys;
 mod pressure;
 

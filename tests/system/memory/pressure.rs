@@ -6,10 +6,11 @@ use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use client::{Client, Event, HistoryAction, Index, NodeId, ScanOptions, Settings, Start, Ttl, Watch, WatchOptions};
+use client::{Client, Event, HistoryAction, Index, NodeId, ScanOptions, Start, Ttl, Watch, WatchOptions};
 use engine::random::SplitMix64;
 use support::wait_for;
 
+use super::buffers::Buffers;
 use super::keys::{client, ledger, Group, TIMEOUT};
 use super::{start_watchers, start_with_flags_within, third_release};
 use crate::harness::{raftkv, Cluster, Setup};
@@ -20,7 +21,6 @@ const STEADY: usize = 0;
 const ODD: usize = 2;
 const VALUE_BYTES: [usize; 7] = [0, 30, 100, 700, 3_000, 20_000, 200_000];
 const LEASE_TTL: Duration = Duration::from_secs(3);
-const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 const BEAT: &[u8] = b"beat";
 
 struct Plan {
@@ -51,14 +51,20 @@ enum Trouble {
     Restart(usize),
 }
 
-struct Run {
+struct Run<'a> {
     plan: Plan,
     cluster: Cluster,
     client: Client,
     random: SplitMix64,
     groups: Vec<Group>,
     names: u64,
-    /// The largest buffers that each node has reported. The limit that follows from them can outlast them.
+    buffers: &'a [Buffers; 3],
+}
+
+/// The memory in use when a write was refused.
+#[derive(Debug)]
+struct Refusal {
+    key_bytes: u64,
     buffers: [u64; 3],
 }
 
@@ -110,12 +116,18 @@ impl Plan {
 
 fn run(plan: Plan) {
     use Work::*;
-    let mut run = Run::start(plan);
+    let buffers = Default::default();
+    let mut run = Run::start(plan, &buffers);
     let _watchers = start_watchers(&run.cluster);
     let is_over = AtomicBool::new(false);
     let (beater, lister, steady) = (client(&run.cluster), client(&run.cluster), run.cluster.ports.client(STEADY));
     std::thread::scope(|scope| {
         let _stop = Stop(&is_over);
+        for (node, buffers) in run.buffers.iter().enumerate() {
+            let address = run.cluster.ports.client(node);
+            let is_over = &is_over;
+            scope.spawn(move || buffers.follow(&address, is_over));
+        }
         let background = [scope.spawn(|| beat(beater, &steady, &is_over)), scope.spawn(|| list(lister, &is_over))];
         if run.plan.odd_program != raftkv() {
             let (client, is_over) = (client(&run.cluster), &is_over);
@@ -134,12 +146,11 @@ fn run(plan: Plan) {
     run.check_nodes();
 }
 
-impl Run {
-    fn start(plan: Plan) -> Run {
+impl<'a> Run<'a> {
+    fn start(plan: Plan, buffers: &'a [Buffers; 3]) -> Run<'a> {
         let cluster = Cluster::prepare("pressure", 3, Setup::default());
         let random = SplitMix64::new(support::seed());
-        let mut run =
-            Run { plan, client: client(&cluster), cluster, random, groups: Vec::new(), names: 0, buffers: [0; 3] };
+        let mut run = Run { plan, client: client(&cluster), cluster, random, groups: Vec::new(), names: 0, buffers };
         (0..3).for_each(|node| run.start_node(node));
         run.cluster.wait_caught_up();
         run.client.change_history(HistoryAction::On).expect("history can be turned on");
@@ -164,7 +175,6 @@ impl Run {
         let victim = self.pick(&[1, ODD]);
         let trouble = self.pick(&[Trouble::None, Trouble::Snapshots, Trouble::Pause(victim), Trouble::Restart(victim)]);
         self.report(work, trouble);
-        self.note_buffers();
         match trouble {
             Trouble::Pause(node) => self.cluster.signal(node, libc::SIGSTOP),
             Trouble::Restart(node) => self.cluster.kill(node),
@@ -183,7 +193,6 @@ impl Run {
             Trouble::None | Trouble::Snapshots => {}
         }
         while self.add_group(Ttl::Forever) {}
-        self.check_refusal();
         snapshots.into_iter().for_each(|thread| thread.join().expect("it has finished"));
         self.check_nodes();
     }
@@ -214,11 +223,11 @@ impl Run {
     fn overwrite(&mut self, group: usize) {
         let (value_bytes, mut before) = (self.pick(self.plan.value_bytes), u64::MAX);
         while !self.groups[group].write(&self.cluster, value_bytes, Ttl::Forever) {
-            let after = self.key_bytes();
-            if after >= before {
-                return self.check_refusal();
+            let refusal = self.measure_refusal();
+            if refusal.key_bytes >= before {
+                return self.check_refusal(&refusal);
             }
-            before = after;
+            before = refusal.key_bytes;
         }
     }
 
@@ -226,12 +235,15 @@ impl Run {
         self.groups.drain(at..).for_each(|group| group.remove(&mut self.client));
     }
 
-    /// Writes new keys that would take about half of the store. Returns whether they fit.
+    /// Writes new keys that would take about half of the store. Returns whether they fit, and judges the refusal if not.
     fn add_group(&mut self, ttl: Ttl) -> bool {
         let value_bytes = self.pick(self.plan.value_bytes);
         self.names += 1;
         let group = Group { name: self.names, numbers: 0..self.plan.state_bytes() / 2 / (value_bytes as u64 + 100) };
         let fits = group.write(&self.cluster, value_bytes, ttl);
+        if !fits {
+            self.check_refusal(&self.measure_refusal());
+        }
         // The keys of a refused group may be few, but each later piece of work on it would visit all its numbers.
         let written = group.count(&mut self.client);
         self.groups.push(Group { numbers: 0..group.numbers.end.min(4 * written + 8_000), ..group });
@@ -254,7 +266,6 @@ impl Run {
                 }
             });
             while self.add_group(Ttl::Named(name.get())) {}
-            self.check_refusal();
         });
         if closes {
             self.client.close_lease(lease).expect("a lease can always be closed");
@@ -264,28 +275,23 @@ impl Run {
         }
     }
 
+    /// Call this right after a refusal, because the buffers shrink when the load ends.
+    fn measure_refusal(&self) -> Refusal {
+        let buffers = self.buffers.each_ref().map(Buffers::bytes);
+        Refusal { buffers, key_bytes: self.key_bytes() }
+    }
+
     /// Checks that the refusal of a write was justified: the keys are near their limit, of which search indexes and the
     /// ends of spans may take a part, or they and the buffers leave a node no more than its margin and its unused
     /// space.
-    fn check_refusal(&mut self) {
-        let (bytes, limit) = (self.key_bytes(), self.plan.state_bytes());
-        self.note_buffers();
-        let is_filled = |(mib, buffers): (&u64, u64)| bytes + buffers >= (mib << 20) - ((mib << 20) / 4).min(32 << 20);
-        let is_justified = bytes >= limit / 8 * 7 || self.plan.mib.iter().zip(self.buffers).any(is_filled);
-        assert!(is_justified, "a write was refused at {bytes} of {limit} bytes, with buffers of {:?}", self.buffers);
-    }
-
-    fn note_buffers(&mut self) {
-        for (node, most) in self.buffers.iter_mut().enumerate() {
-            // The node may be paused, down or of an older version.
-            let address = self.cluster.ports.client(node);
-            let settings = Settings { timeout: STATUS_TIMEOUT, ..Settings::new(vec![address.clone()]) };
-            let status = Client::new(settings).expect("a client").status_of(&address);
-            let counters = status.map(|status| status.counters).unwrap_or_default();
-            let buffers =
-                counters.iter().find(|(name, _)| name == "memory_buffers_bytes").map_or(0, |(_, bytes)| *bytes);
-            *most = buffers.max(*most);
-        }
+    fn check_refusal(&self, refusal: &Refusal) {
+        let limit = self.plan.state_bytes();
+        let is_filled = |node: usize| {
+            let memory = self.plan.mib[node] << 20;
+            refusal.key_bytes + refusal.buffers[node] >= memory - (memory / 4).min(32 << 20)
+        };
+        let is_justified = refusal.key_bytes >= limit / 8 * 7 || (0..3).any(is_filled);
+        assert!(is_justified, "a write was refused below the limit of {limit} bytes: {refusal:?}");
     }
 
     /// The keys and their reserve, once the steady node has applied all acknowledged writes.
