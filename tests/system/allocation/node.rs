@@ -2,9 +2,10 @@
 //! binary's allocator counts calls by kind of thread.
 
 use std::sync::LazyLock;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use client::{Client, Completion, Pipeline, Settings, Submission, Token};
+use engine::limits::floods::{SLOW_BURST_PER_CONNECTION, SLOW_INTERVAL_PER_CONNECTION_MS};
 use engine::limits::RAFT_TAIL_BYTES_MAX;
 use protocol::command::Command;
 use protocol::reply::NodeStatus;
@@ -37,6 +38,8 @@ const RARE: u64 = 300;
 const MARKED_BYTES: u64 = 512 * 4096;
 const SEGMENT_BYTES: u64 = 16 << 20;
 const SEGMENT_CALLS: u64 = 8;
+/// The record of a slow request has a user's name and a key. Each connection gets only a few records per second.
+const SLOW_RECORD_CALLS: u64 = 2;
 
 #[test]
 fn operations_cost_no_allocation() {
@@ -44,7 +47,7 @@ fn operations_cost_no_allocation() {
         counting::count_in_file();
         return again::serve();
     }
-    let cluster = Counted::start();
+    let cluster = Counted::start(&[]);
     let mut probe = cluster.client();
     let mut connections = cluster.connections();
     run_all(&mut connections, 0, FILL, fill);
@@ -64,6 +67,20 @@ fn operations_cost_no_allocation() {
     }
 }
 
+/// An overloaded node finds every request slow, and must not have more work with each for that.
+#[test]
+fn slow_reads_cost_no_allocation_c140() {
+    if again::role().is_some() {
+        counting::count_in_file();
+        return again::serve();
+    }
+    let cluster = Counted::start(&["--slow-request=0ms"]);
+    let mut connections = cluster.connections();
+    run_all(&mut connections, 0, KEYS, update);
+    run_all(&mut connections, 0, *WARM_UP, get);
+    count("get", &cluster, &mut cluster.client(), || run_all(&mut connections, 0, *OPERATIONS, get));
+}
+
 fn run_redis(connections: &mut [Resp], operations: u64, packet: &[&str]) {
     for round in 0..operations as usize / packet.len() {
         let replies = connections[round % connections.len()].pipeline(packet);
@@ -72,13 +89,14 @@ fn run_redis(connections: &mut [Resp], operations: u64, packet: &[&str]) {
 }
 
 fn count(name: &str, cluster: &Counted, probe: &mut Client, work: impl FnOnce()) {
+    let began = Instant::now();
     let before = cluster.seen(probe);
     work();
     let calls = cluster.calls(); // first, because a status costs calls
     let after = cluster.seen(probe);
     let seen = |node: usize| Seen { calls: calls[node], ..after[node] }.since(&before[node]);
     (0..NODES).for_each(|node| seen(node).show(name, node));
-    (0..NODES).for_each(|node| seen(node).check(name, node));
+    (0..NODES).for_each(|node| seen(node).check(name, node, began.elapsed()));
 }
 
 #[derive(Clone, Copy)]
@@ -87,6 +105,7 @@ struct Seen {
     calls: [Calls; 3],
     /// Bytes appended to the log.
     appended: u64,
+    slow_requests: u64,
 }
 
 impl Seen {
@@ -94,15 +113,21 @@ impl Seen {
         Seen {
             calls: std::array::from_fn(|kind| self.calls[kind].since(&before.calls[kind])),
             appended: self.appended - before.appended,
+            slow_requests: self.slow_requests - before.slow_requests,
         }
     }
 
     /// Asserts that the allocator calls are within the allowance. Timing affects how many operations a message carries, but not the number
     /// of allocator calls per message.
-    fn check(&self, name: &str, node: usize) {
+    fn check(&self, name: &str, node: usize, took: Duration) {
+        let records_each = SLOW_BURST_PER_CONNECTION + took.as_millis() as u64 / SLOW_INTERVAL_PER_CONNECTION_MS;
+        let slow_records = self.slow_requests.min(CONNECTIONS as u64 * records_each);
         let segments = self.appended / SEGMENT_BYTES + 1;
-        let most =
-            [("io", RARE), ("raft", RARE), ("wal", self.appended / MARKED_BYTES + SEGMENT_CALLS * segments + RARE)];
+        let most = [
+            ("io", SLOW_RECORD_CALLS * slow_records + RARE),
+            ("raft", RARE),
+            ("wal", self.appended / MARKED_BYTES + SEGMENT_CALLS * segments + RARE),
+        ];
         for ((thread, most), calls) in most.into_iter().zip(&self.calls) {
             assert!(calls.taken <= most, "{name}: node {node}'s {thread}: {calls:?}, at most {most} are expected");
         }
@@ -158,20 +183,13 @@ struct Counted {
 }
 
 impl Counted {
-    fn start() -> Counted {
+    fn start(flags: &[&str]) -> Counted {
         let mut cluster = Cluster::prepare("allocation", NODES, Setup::default());
         let start = |node: usize| {
             let redis = format!("--listen-redis=127.0.0.1:{}", cluster.ports.redis(node));
             // Prevent snapshots and elections during the measurement.
             let calm = ["--snapshot-log-bytes=1GiB", "--election-timeout=20s"];
-            cluster.set_flags(&[
-                &redis,
-                "--redis-leader-wait=20s",
-                "--log=warn",
-                "--slow-request=never",
-                calm[0],
-                calm[1],
-            ]);
+            cluster.set_flags(&[&[&redis, "--redis-leader-wait=20s", "--log=warn"], &calm[..], flags].concat());
             let path = cluster.dir.join(format!("counts-{node}"));
             let counts = Counts::create(&path);
             let mut command = again::as_node(&cluster, node);
@@ -204,7 +222,7 @@ impl Counted {
         let statuses: Vec<_> = (0..NODES).map(&mut status).collect();
         let seen = |(calls, status): ([Calls; 3], NodeStatus)| {
             let counter = |name| status.counters.iter().find(|(counter, _)| counter == name).expect("a counter").1;
-            Seen { calls, appended: counter("bytes_appended") }
+            Seen { calls, appended: counter("bytes_appended"), slow_requests: counter("slow_requests") }
         };
         self.calls().into_iter().zip(statuses).map(seen).collect()
     }
