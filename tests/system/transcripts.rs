@@ -10,6 +10,7 @@
 //! ? 3                  and its exit code, if that is not 0
 //! ```
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
@@ -244,24 +245,63 @@ fn errors_of_a_cluster_that_waits_for_its_nodes() {
     transcript("forming.txt", Some(&cluster), &[0]);
 }
 
-/// Checks the help of every command, one file each. The commands are discovered through the help itself.
+/// Checks the help of every command. The commands are discovered through the help itself.
 #[test]
 fn the_help_of_every_command() {
     let dir = tempfile::tempdir().expect("a directory");
     let stage = Stage { dir: dir.path(), cluster: None, order: &[] };
+    let mut transcript = HelpTranscript::default();
     let mut waiting = vec!["raftkv".to_owned()];
-    let mut seen = 0;
     while let Some(command) = waiting.pop() {
-        let line = format!("{command} --help");
-        let said = stage.run(&line);
-        let name = command.replace(' ', "-");
-        compare_or_bless(&folder().join("help").join(format!("{name}.txt")), &format!("$ {line}\n{said}"));
-        waiting.extend(commands(&said).map(|word| format!("{command} {word}")));
-        seen += 1;
+        let help = stage.run(&format!("{command} --help"));
+        transcript.add(&command, &help);
+        let subcommands = Vec::from_iter(commands(&help).map(|word| format!("{command} {word}")));
+        waiting.extend(subcommands.into_iter().rev());
     }
-    assert!(seen > 15, "found only {seen} commands");
-    let files = std::fs::read_dir(folder().join("help")).expect("the folder").count();
-    assert_eq!(files, seen, "tests/transcripts/help has a file of a command that is gone");
+    compare_or_bless(&folder().join("help.txt"), &transcript.text);
+}
+
+/// The help of many commands, with the text of each option only once. If an option has the same words as in an earlier
+/// command, a line that begins with `=` names that command and the option.
+#[derive(Default)]
+struct HelpTranscript {
+    text: String,
+    /// The first command that had an option, by the words of that option's help.
+    first_commands: BTreeMap<Vec<String>, String>,
+}
+
+impl HelpTranscript {
+    const FLAGS_PER_LINE: usize = 5;
+
+    fn add(&mut self, command: &str, help: &str) {
+        let _ = writeln!(self.text, "$ {command} --help");
+        // An item of the help begins within the first columns. Empty lines and its wrapped text belong to it.
+        let lines = Vec::from_iter(help.lines());
+        let items = lines.chunk_by(|_, line| *line == ":" || line.starts_with(":        "));
+        let items = Vec::from_iter(items.map(|item| (self.earlier_command(command, item), item)));
+        for run in items.chunk_by(|one, next| one.0 == next.0).flat_map(|run| run.chunks(Self::FLAGS_PER_LINE)) {
+            let items = run.iter().map(|(_, item)| item);
+            let text = match &run[0].0 {
+                Some(earlier) => {
+                    let flags = items.filter_map(|item| item[0].split_whitespace().find(|word| word.starts_with("--")));
+                    format!("= as in `{earlier}`: {}", Vec::from_iter(flags).join(" "))
+                }
+                None => Vec::from_iter(items.map(|item| item.join("\n"))).join("\n"),
+            };
+            let _ = writeln!(self.text, "{text}");
+        }
+    }
+
+    /// Returns the earlier command that has this item, if the item is an option.
+    fn earlier_command(&mut self, command: &str, item: &[&str]) -> Option<String> {
+        let words = Vec::from_iter(item.iter().flat_map(|line| line[1..].split_whitespace()).map(str::to_owned));
+        let is_option = item[0].starts_with(":  ") && words.first()?.starts_with('-');
+        if !is_option {
+            return None;
+        }
+        let first = self.first_commands.entry(words).or_insert_with(|| command.to_owned());
+        (first != command).then(|| first.clone())
+    }
 }
 
 /// Returns the names in a help text's list of commands.
