@@ -64,8 +64,7 @@ fn a_leader_uses_its_read_lease_but_not_after_a_pause_c14() {
     assert!(cluster.cli(&["put", "k", "old"]).status.success());
     let (leader, mut reader) = wait_for(LONG, "a read by lease", || {
         let leader = cluster.leader()?;
-        let settings = client::Settings { timeout: LONG, ..client::Settings::new(vec![cluster.ports.client(leader)]) };
-        let mut reader = client::Client::new(settings).expect("a client");
+        let mut reader = cluster.client_at(leader, LONG);
         (0..100).for_each(|_| drop(reader.get(b"k").expect("an answer")));
         let leased = sample(&get(&cluster, leader, "/metrics").1, "raftkv_reads_by_lease_total");
         (leased > Some(0.0)).then_some((leader, reader))
@@ -380,7 +379,7 @@ fn hangup_reloads_what_can_be_reloaded() {
     cluster.wait_for_leader();
     let put = |value: &str| cluster.cli(&["update", "k", value]).status.code();
     assert_eq!((put("short"), put("longer than ten")), (Some(0), Some(8)));
-    let log = cluster.dir.join("node-0.err");
+    let log = cluster.log_path(0);
     let hang_up = |words: &str| {
         cluster.signal(0, libc::SIGHUP);
         wait_for(LONG, words, || std::fs::read_to_string(&log).ok()?.contains(words).then_some(()));

@@ -9,13 +9,9 @@ use support::{amount, wait_for};
 
 use crate::harness::again::in_own_network;
 use crate::harness::load::Load;
-use crate::harness::{raftkv, Cluster, Setup};
+use crate::harness::{raftkv, text, Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(30);
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
-}
 
 #[test]
 fn the_leader_is_killed_again_and_again_under_load() {
@@ -247,7 +243,7 @@ fn a_replaced_disk_is_refused_until_a_membership_change() {
     }
     let status = text(&cluster.cli_at(&fresh, &["status", "--timeout", "1s"]).stdout);
     assert!(status.contains(because), "{status}");
-    let log = std::fs::read_to_string(cluster.dir.join("node-0.err")).expect("the node logs");
+    let log = cluster.log(0);
     let restarted = log.rfind("listens for clients").expect("it has started again");
     let lines: Vec<&str> = log[restarted..].lines().collect();
     assert!((1..=2).contains(&lines.iter().filter(|line| line.contains(because)).count()), "once for each peer: {log}");
@@ -456,11 +452,6 @@ fn a_local_cluster_speaks_json() {
     assert!(!dir.exists());
 }
 
-/// Returns a node's server log.
-fn log_of(cluster: &Cluster, node: usize) -> String {
-    std::fs::read_to_string(cluster.dir.join(format!("node-{node}.err"))).expect("its log")
-}
-
 /// C-39. A stopping leader waits until another node leads, so its log names the new leader.
 #[test]
 fn a_leader_that_is_stopped_lets_another_node_lead_first() {
@@ -470,10 +461,10 @@ fn a_leader_that_is_stopped_lets_another_node_lead_first() {
         load.wait_for_more(100, LONG);
         cluster.wait_caught_up();
         let leader = cluster.wait_for_leader();
-        let before = log_of(&cluster, leader).len();
+        let before = cluster.log(leader).len();
         cluster.signal(leader, libc::SIGTERM);
         assert_eq!(cluster.wait_exit(leader, LONG), Some(0));
-        let last = log_of(&cluster, leader).split_off(before);
+        let last = cluster.log(leader).split_off(before);
         let others: Vec<_> = (0..3).filter(|node| *node != leader).map(|node| format!("node {node} leads")).collect();
         assert!(others.iter().any(|said| last.contains(said)), "stop {stop}: {last}");
         cluster.start_node(leader);

@@ -4,12 +4,12 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use crate::harness::succeeded;
+
 const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
 
 fn run(command: &mut Command) -> String {
-    let output = command.output().expect("it runs");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).expect("text")
+    succeeded(&command.output().expect("it runs"))
 }
 
 /// Runs the build script in a tree. Returns the commit, and the number of git files that trigger a rerun.

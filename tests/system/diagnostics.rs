@@ -20,12 +20,6 @@ pub(crate) fn run(cluster: &Cluster, arguments: &[&str]) -> (i32, Value) {
     (output.status.code().expect("it exits"), serde_json::from_slice(&output.stdout).unwrap_or_default())
 }
 
-pub(crate) fn ok(cluster: &Cluster, arguments: &[&str]) -> String {
-    let output = cluster.cli(arguments);
-    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).expect("text")
-}
-
 /// Repeats a command until its output satisfies `holds`.
 pub(crate) fn until(cluster: &Cluster, arguments: &[&str], holds: impl Fn(&Value) -> bool) -> Value {
     wait_for(LONG, &arguments.join(" "), || Some(run(cluster, arguments).1).filter(&holds))
@@ -77,8 +71,8 @@ fn usage_counts_keys_by_prefix_and_shows_them_as_text_c93() {
     let load = Load::start(&cluster, "/registry/pods", 64, 3_000);
     wait_for(LONG, "the keys are written", || load.is_finished().then_some(()));
     let written = load.acknowledged();
-    ok(&cluster, &["put", "/registry/secrets/large", &"v".repeat(100_000)]);
-    ok(&cluster, &["put", "text:\u{1b}[2J:key", "v"]);
+    cluster.ok(&["put", "/registry/secrets/large", &"v".repeat(100_000)]);
+    cluster.ok(&["put", "text:\u{1b}[2J:key", "v"]);
     let (all, (code, usage)) = (cluster.status()[0]["keys"].clone(), run(&cluster, &["usage"]));
     assert_eq!((code, &usage["keys"], &usage["groups"][0]["prefix"]), (0, &all, &json!("/registry/")), "{usage}");
     assert_eq!(usage["groups"][0]["keys"], written + 1);
@@ -87,9 +81,9 @@ fn usage_counts_keys_by_prefix_and_shows_them_as_text_c93() {
         let secrets = json!({ "prefix": "/registry/secrets/", "keys": 1, "bytes": 100_023 });
         assert!(list(&run(&cluster, arguments).1["groups"]).contains(&secrets), "{arguments:?}");
     }
-    let table = ok(&cluster, &["usage"]);
+    let table = cluster.ok(&["usage"]);
     assert!(!table.contains('\u{1b}') && table.lines().all(|line| line.len() <= 80), "{table}");
-    assert_eq!(ok(&cluster, &["usage", "absent"]), "there are no keys with the prefix `absent`\n");
+    assert_eq!(cluster.ok(&["usage", "absent"]), "there are no keys with the prefix `absent`\n");
 }
 
 #[test]
@@ -103,7 +97,7 @@ fn keys_are_listed_by_folder_and_without_values_c93() {
         keys.map(|key| format!("{}\n", json!({ "key": key, "value": "canary" }))).collect::<String>(),
     )
     .expect("a file");
-    ok(&cluster, &["import", &file.display().to_string()]);
+    cluster.ok(&["import", &file.display().to_string()]);
     let root = report(&cluster, 0, "keys");
     assert_eq!([&root["folders"][0]["prefix"], &root["keys"][0]["key"], &root["keys"][1]["key"]], ["/a/", "/a0", "b"]);
     let first = report(&cluster, 0, "keys?prefix=/a/");
@@ -185,7 +179,7 @@ fn a_follower_shows_all_nodes_while_one_hangs_or_is_down_c93() {
     let overview = |cluster: &Cluster, what: &str, holds: &dyn Fn(&Value) -> bool| {
         wait_for(LONG, what, || Some(report(cluster, asked, "overview?seconds=900")).filter(holds))
     };
-    ok(&cluster, &["put", "k", "v"]);
+    cluster.ok(&["put", "k", "v"]);
     overview(&cluster, "all is well", &|all| all["problems"] == json!([]) && all["failures_tolerated"] == 1);
     overview(&cluster, "a sample of the write", &|all| {
         list(&all["nodes"])
@@ -210,10 +204,10 @@ fn a_follower_shows_all_nodes_while_one_hangs_or_is_down_c93() {
 #[test]
 fn keys_and_clients_are_shown_only_to_those_who_may_see_them_c93() {
     let mut cluster = Cluster::start("reports", 1);
-    ok(&cluster, &["put", "app/own", "v"]);
-    ok(&cluster, &["put", "secret", "v"]);
+    cluster.ok(&["put", "app/own", "v"]);
+    cluster.ok(&["put", "secret", "v"]);
     let lease = run(&cluster, &["lease", "open", "--ttl", "1h"]).1["session"].as_u64().expect("an id");
-    ok(&cluster, &["put", &format!("secret-lock/{lease:016x}"), "v", "--lease", &lease.to_string()]);
+    cluster.ok(&["put", &format!("secret-lock/{lease:016x}"), "v", "--lease", &lease.to_string()]);
     let (code, page) = get(&cluster, 0, "/", "Host: raftkv");
     assert!(code == 200 && page.contains("Content-Security-Policy: default-src 'none'; script-src 'sha256-"), "{code}");
     let private = ["clients", "top", "fitness", "usage", "keys", "key?key=secret", "leases", "locks"];
@@ -234,13 +228,10 @@ fn keys_and_clients_are_shown_only_to_those_who_may_see_them_c93() {
     let password = cluster.dir.join("password").display().to_string();
     std::fs::write(&password, "a password").expect("a file");
     for (user, rights, prefix) in [("root", "admin", ""), ("app", "read", "app/")] {
-        ok(&cluster, &["user", "add", user, "--new-password-file", &password]);
-        ok(&cluster, &["user", "grant", user, rights, prefix]);
+        cluster.ok(&["user", "add", user, "--new-password-file", &password]);
+        cluster.ok(&["user", "grant", user, rights, prefix]);
     }
-    ok(
-        &cluster,
-        &["--user", "root", "--password-file", &password, "user", "revoke", "default", "read,write,admin", ""],
-    );
+    cluster.ok(&["--user", "root", "--password-file", &password, "user", "revoke", "default", "read,write,admin", ""]);
     assert_eq!(codes(&cluster, "Host: localhost"), [401; 8]);
     assert_eq!(["/", "/api/overview"].map(|path| get(&cluster, 0, path, "Host: localhost").0), [401; 2]);
     // This is `app:a password` in Base64.
@@ -305,7 +296,7 @@ fn doctor_says_that_an_undo_needs_history_and_passes_a_cluster_without_it() {
     assert_eq!(off["result"], "ok");
     assert!(off["text"].to_string().contains("off, so `raftkv undo` needs a backup; `raftkv history on`"), "{off}");
 
-    ok(&cluster, &["history", "on"]);
+    cluster.ok(&["history", "on"]);
     let on = history_check();
     assert_eq!(on["result"], "ok");
     assert!(on["text"].to_string().contains("on, so `raftkv undo` can go back"), "{on}");

@@ -12,10 +12,6 @@ use crate::harness::{raftkv, Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(60);
 
-fn log_of(cluster: &Cluster, node: usize) -> String {
-    fs::read_to_string(cluster.dir.join(format!("node-{node}.err"))).expect("a log")
-}
-
 /// Copies a node's directory as a snapshot of its volume would.
 fn copy_data(cluster: &mut Cluster, node: usize, to: &Path) {
     cluster.kill(node);
@@ -45,7 +41,7 @@ fn a_refused_copy_never_starts_again_and_the_original_does_c38() {
     fs::rename(&copy, &data).expect("it is there");
     cluster.start_node(node);
     assert_eq!(cluster.wait_exit(node, LONG), Some(78));
-    assert!(log_of(&cluster, node).contains("is a copy, or was restored from a backup"), "{}", log_of(&cluster, node));
+    assert!(cluster.log(node).contains("is a copy, or was restored from a backup"), "{}", cluster.log(node));
     let again = cluster.command(node).output().expect("the server runs");
     assert_eq!(again.status.code(), Some(78));
     assert!(String::from_utf8_lossy(&again.stderr).contains("STALE for details"), "{again:?}");
@@ -72,7 +68,7 @@ fn a_drill_copy_exits_and_the_original_keeps_running_c77() {
     cluster.size = 4;
     cluster.start_as(3, drill);
     assert_eq!(cluster.wait_exit(3, LONG), Some(78));
-    assert!(copy.join("STALE").exists(), "{}", log_of(&cluster, 3));
+    assert!(copy.join("STALE").exists(), "{}", cluster.log(3));
     assert!((0..3).all(|node| cluster.is_running(node)));
 }
 
@@ -83,8 +79,8 @@ fn a_node_exits_when_its_directory_or_log_is_removed_c76() {
     let (data, hidden) = (cluster.data(0), cluster.dir.join("hidden"));
     fs::rename(&data, &hidden).expect("it is there");
     fs::create_dir(&data).expect("it is new");
-    assert_eq!(cluster.wait_exit(0, LONG), Some(75), "{}", log_of(&cluster, 0));
-    assert!(log_of(&cluster, 0).contains("was removed, replaced or hidden by a mount"));
+    assert_eq!(cluster.wait_exit(0, LONG), Some(75), "{}", cluster.log(0));
+    assert!(cluster.log(0).contains("was removed, replaced or hidden by a mount"));
     fs::rename(&hidden, &data).expect("nothing was written to the other directory");
 
     cluster.start_node(0);
@@ -92,7 +88,7 @@ fn a_node_exits_when_its_directory_or_log_is_removed_c76() {
     assert_eq!(cluster.cli(&["get", "k"]).stdout, b"v");
     fs::remove_file(data.join("meta-a")).expect("it is there");
     assert_eq!(cluster.wait_exit(0, LONG), Some(75));
-    assert!(log_of(&cluster, 0).contains("meta-a was removed"));
+    assert!(cluster.log(0).contains("meta-a was removed"));
 }
 
 #[test]
@@ -104,7 +100,7 @@ fn a_volume_that_returns_after_its_replacement_becomes_a_new_disk_c33() {
     cluster.wait_caught_up();
     let node = (cluster.wait_for_leader() + 1) % 3;
     let (data, volume) = (cluster.data(node), cluster.dir.join("volume"));
-    let all_logs = |cluster: &Cluster| (0..3).map(|node| log_of(cluster, node)).collect::<String>();
+    let all_logs = |cluster: &Cluster| (0..3).map(|node| cluster.log(node)).collect::<String>();
     let wait_for_vote = |cluster: &Cluster, votes: usize| {
         let has_vote = || all_logs(cluster).matches("has caught up, and gets its vote").count() >= votes;
         wait_for(LONG, "the new disk votes", || has_vote().then_some(()));
@@ -121,6 +117,6 @@ fn a_volume_that_returns_after_its_replacement_becomes_a_new_disk_c33() {
     fs::rename(&volume, &data).expect("it is there");
     cluster.start_node(node);
     wait_for_vote(&cluster, 2);
-    assert!(log_of(&cluster, node).contains("it lies beneath the mount point"), "{}", log_of(&cluster, node));
+    assert!(cluster.log(node).contains("it lies beneath the mount point"), "{}", cluster.log(node));
     load.finish().check(&cluster);
 }

@@ -4,23 +4,13 @@
 
 use std::fmt::Write as _;
 use std::fs;
-use std::process::Output;
 use std::time::Duration;
 
-use crate::harness::{raftkv, Cluster, Setup};
+use crate::harness::{raftkv, succeeded, text, Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(60);
 /// The planted bug. It is enabled on all nodes, but affects only node 1.
 const BUG: (&str, &str) = ("RAFTKV_SABOTAGE", "write-counted-twice");
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
-}
-
-fn done(output: &Output) -> String {
-    assert!(output.status.success(), "{}{}", text(&output.stdout), text(&output.stderr));
-    text(&output.stdout)
-}
 
 /// Writes one key for each number in the range.
 fn import(cluster: &Cluster, numbers: std::ops::Range<u32>) {
@@ -30,7 +20,7 @@ fn import(cluster: &Cluster, numbers: std::ops::Range<u32>) {
     }
     let file = cluster.dir.join("records");
     fs::write(&file, records).expect("a file");
-    done(&cluster.cli(&["import", file.to_str().expect("text")]));
+    cluster.ok(&["import", file.to_str().expect("text")]);
 }
 
 #[test]
@@ -48,30 +38,30 @@ fn sabotage_a_node_that_differs_stops_and_comes_back_with_a_good_state() {
     // By then, the nodes have compared their states themselves.
     import(&cluster, 300..5_000);
     assert_eq!(cluster.wait_exit(1, LONG), Some(70));
-    let log = || fs::read_to_string(cluster.dir.join("node-1.err")).expect("a log");
+    let log = || cluster.log(1);
     assert!(log().contains("differs from that of the majority at index 4096 ("), "{}", log());
-    done(&cluster.cli(&["put", "after", "x"]));
+    cluster.ok(&["put", "after", "x"]);
 
     cluster.start_node(1);
     assert_eq!(cluster.wait_exit(1, LONG), Some(78));
-    let log = fs::read_to_string(cluster.dir.join("node-1.err")).expect("a log");
+    let log = cluster.log(1);
     assert!(log.contains("DIVERGED for details") && log.contains("raftkv snapshot restore"), "{log}");
 
     let file = cluster.dir.join("good.snap");
     let file = file.to_str().expect("text");
-    done(&cluster.cli(&["snapshot", "save", file]));
+    cluster.ok(&["snapshot", "save", file]);
     let (data, peers) = (cluster.data(1), cluster.peers());
     let node = ["--id", "1", "--peers", &peers, "--data", data.to_str().expect("text")];
     let restored = std::process::Command::new(raftkv()).args(["snapshot", "restore", file]).args(node).output();
-    let said = done(&restored.expect("the command runs"));
+    let said = succeeded(&restored.expect("the command runs"));
     assert!(said.starts_with("replaced this node's state by 5001 keys"), "{said}");
     let mut command = cluster.command(1);
     command.env_remove(BUG.0);
     cluster.start_as(1, command);
     cluster.wait_caught_up();
-    assert!(done(&cluster.cli(&["verify"])).starts_with("all states are equal at index "));
+    assert!(cluster.ok(&["verify"]).starts_with("all states are equal at index "));
     // The node votes and counts towards the quorum again.
     cluster.kill(0);
-    done(&cluster.cli(&["put", "more", "x", "--timeout", "20s"]));
+    cluster.ok(&["put", "more", "x", "--timeout", "20s"]);
     assert!(cluster.is_running(1) && cluster.is_running(2));
 }

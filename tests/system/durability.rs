@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use client::{Client, Settings};
 use support::wait_for;
 
 use crate::harness::{Cluster, Setup};
@@ -181,8 +180,7 @@ fn trace_writes(name: &str, count: usize, setup: Setup) -> TraceReport {
         });
     }
     let keys: Vec<String> = (0..count).map(|number| format!("ordered-{number:06}")).collect();
-    let settings = Settings { timeout: LONG, ..Settings::new(vec![cluster.ports.client(leader)]) };
-    let mut client = Client::new(settings).expect("a client");
+    let mut client = cluster.client_at(leader, LONG);
     for key in &keys {
         client.update(key.as_bytes(), b"value").expect("a healthy cluster writes");
     }

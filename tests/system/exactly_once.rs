@@ -240,9 +240,7 @@ impl Incrementer {
 }
 
 fn sum_of(cluster: &Cluster, key: &str) -> String {
-    let output = cluster.cli(&["get", key]);
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8_lossy(&output.stdout).into_owned()
+    cluster.ok(&["get", key])
 }
 
 /// Four clients send up to 50,000 increments while leaders are killed. Every fifth request is duplicated, to the same node or another.

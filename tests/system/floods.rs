@@ -6,7 +6,7 @@ use serde_json::{json, Value};
 use support::resp::Resp;
 use support::wait_for;
 
-use crate::diagnostics::{get, list, ok, report, run, until};
+use crate::diagnostics::{get, list, report, run, until};
 use crate::harness::load::Load;
 use crate::harness::{Cluster, Setup};
 
@@ -27,7 +27,7 @@ fn start(name: &str, settings: &str) -> Cluster {
 }
 
 fn wait_for_line(cluster: &Cluster, parts: &[&str]) -> String {
-    let log = |node| std::fs::read_to_string(cluster.dir.join(format!("node-{node}.err"))).expect("a log");
+    let log = |node| cluster.log(node);
     let is_wanted = |line: &&str| parts.iter().all(|part| line.contains(part));
     wait_for(LONG, &parts.join(" "), || (0..3).map(log).collect::<String>().lines().find(is_wanted).map(str::to_owned))
 }
@@ -49,9 +49,9 @@ fn connections_are_closed_on_all_nodes_but_never_through_a_browser_c142() {
     let each = run(&cluster, &["clients", "--each"]).1;
     let of_second = list(&each["clients"]).iter().find(|one| one["protocol"] == "redis" && one["node"] == 1);
     let id = format!("id={}", of_second.expect("it is listed")["ids"][0].as_str().expect("an id"));
-    assert!(ok(&cluster, &["clients", "close", &id]).starts_with("closed 1 connection;"));
+    assert!(cluster.ok(&["clients", "close", &id]).starts_with("closed 1 connection;"));
     assert_eq!(are_open(), [true, false, true]);
-    ok(&cluster, &["clients", "close", "user=default", "address=127.0.0.1"]);
+    cluster.ok(&["clients", "close", "user=default", "address=127.0.0.1"]);
     assert_eq!(are_open(), [false; 3]);
     wait_for_line(&cluster, &["raftkv::audit", r#"action="clients close user=default address=127.0.0.1" result=done"#]);
     cluster.kill(2);
@@ -72,10 +72,10 @@ fn a_flood_is_found_and_limited_by_command_and_by_reload_c142() {
     );
     let load = Load::start(&cluster, "flood", 16, u64::MAX);
     until(&cluster, &["top"], |top| top["costliest"][0]["writes_per_second"].as_f64() > Some(0.0) && !is_limited(top));
-    let table = ok(&cluster, &["clients", "limit", "user=default", "requests=20"]);
+    let table = cluster.ok(&["clients", "limit", "user=default", "requests=20"]);
     assert!(table.contains("user=default") && table.contains("0, 1, 2") && limits() == 2, "{table}");
     until(&cluster, &["top"], is_limited);
-    assert!(ok(&cluster, &["top"]).lines().all(|line| line.len() <= 80));
+    assert!(cluster.ok(&["top"]).lines().all(|line| line.len() <= 80));
 
     std::fs::write(cluster.dir.join("raftkv.toml"), "client-limits = \"address=127.0.0.1,requests=30\"\n")
         .expect("a file");
@@ -84,7 +84,7 @@ fn a_flood_is_found_and_limited_by_command_and_by_reload_c142() {
     until(&cluster, &["clients", "limit"], |all| {
         ["0", "1", "2"].iter().all(|node| all["nodes"][node]["limits"] == reloaded)
     });
-    ok(&cluster, &["clients", "limit", "address=127.0.0.1", "unlimited"]);
+    cluster.ok(&["clients", "limit", "address=127.0.0.1", "unlimited"]);
     until(&cluster, &["top"], |top| top["costliest"][0]["writes_per_second"].as_f64() > Some(0.0) && !is_limited(top));
     assert_eq!(run(&cluster, &["clients", "limit", "--reset"]).1["nodes"]["0"]["limits"], reloaded);
     load.finish();
@@ -117,6 +117,6 @@ fn a_write_without_a_majority_is_logged_and_listed_and_the_hung_nodes_are_events
     until(&cluster, &["top", "--slow"], |slow| {
         list(&slow["requests"]).iter().any(|request| request["key"] == "stalled")
     });
-    let table = ok(&cluster, &["top", "--slow"]);
+    let table = cluster.ok(&["top", "--slow"]);
     assert!(table.lines().all(|line| line.len() <= 80), "{table}");
 }

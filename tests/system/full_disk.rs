@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use client::{Client, Settings};
 use protocol::reply::{Effect, Reason};
 use support::wait_for;
 
@@ -134,7 +133,7 @@ fn all_run(cluster: &mut Cluster) {
 }
 
 fn log_tail(cluster: &Cluster, node: usize) -> String {
-    let log = fs::read_to_string(cluster.dir.join(format!("node-{node}.err"))).unwrap_or_default();
+    let log = fs::read_to_string(cluster.log_path(node)).unwrap_or_default();
     log.lines().rev().take(5).collect::<Vec<_>>().join("\n")
 }
 
@@ -165,8 +164,7 @@ fn filled_and_freed(kind: Kind) {
     });
     let get = cluster.cli(&["get", "kept"]);
     assert_eq!((get.status.code(), get.stdout.as_slice()), (Some(0), b"value".as_slice()), "reads go on");
-    let removed = cluster.cli(&["remove", "removed"]);
-    assert!(removed.status.success(), "removals go on: {}", String::from_utf8_lossy(&removed.stderr));
+    cluster.ok(&["remove", "removed"]);
     all_run(&mut cluster);
 
     // There is space again.
@@ -205,8 +203,7 @@ fn said(output: &Output) -> String {
 
 /// Writes `count` values of 100,000 bytes, stopping at the first refusal.
 fn write_large(cluster: &Cluster, count: usize) -> Result<(), client::Error> {
-    let settings = Settings { timeout: LONG, ..Settings::new(vec![cluster.ports.client(0)]) };
-    let mut client = Client::new(settings).expect("a client");
+    let mut client = cluster.client_at(0, LONG);
     (0..count).try_for_each(|number| client.update(format!("k{number}").as_bytes(), &[b'v'; 100_000]).map(drop))
 }
 

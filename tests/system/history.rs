@@ -15,29 +15,18 @@ use crate::snapshots;
 
 const LONG: Duration = Duration::from_secs(60);
 
-fn connect(cluster: &Cluster) -> Client {
-    let endpoints = cluster.endpoints().split(',').map(str::to_owned).collect();
-    Client::new(Settings { timeout: LONG, ..Settings::new(endpoints) }).expect("a client")
-}
-
 fn with_flags(flags: &[&str]) -> Setup {
     Setup { flags: flags.iter().map(|flag| (*flag).to_owned()).collect(), ..Setup::default() }
 }
 
 /// Runs a command that must succeed, and returns its standard output.
 #[track_caller]
-fn succeed(cluster: &Cluster, line: &str) -> String {
-    let output = cluster.cli(&line.split(' ').chain(["--timeout=60s"]).collect::<Vec<_>>());
-    assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).expect("text")
-}
-
 /// Reads a key at a past revision from one node's own state.
 fn local_value_at(cluster: &Cluster, node: usize, key: &str, revision: Index) -> Result<Option<Vec<u8>>, Reason> {
     let (from, to) = (key.into(), format!("{key}\0").into_bytes());
     let only = Some(cluster.ports.client(node));
     let options = ScanOptions { from, to, read_mode: ReadMode::Local, only, ..ScanOptions::default() };
-    let item = connect(cluster).scan(options).expect("a scan").at(revision).next().transpose();
+    let item = cluster.client(LONG).scan(options).expect("a scan").at(revision).next().transpose();
     item.map(|item| item.map(|item| item.entry.value)).map_err(|error| error.reason)
 }
 
@@ -47,32 +36,32 @@ fn import(cluster: &Cluster, prefix: &str, keys: usize, value_bytes: usize) {
     let line = |number| format!("{{\"key\":\"{prefix}{number:08}\",\"value\":\"{value}\"}}\n");
     let file = cluster.dir.join("records");
     std::fs::write(&file, (0..keys).map(line).collect::<String>()).expect("a file");
-    succeed(cluster, &format!("import {}", file.display()));
+    cluster.succeed(&format!("import {}", file.display()));
 }
 
 #[test]
 fn a_bad_change_of_configuration_is_undone() {
     let cluster = Cluster::start("history-undo", 1);
-    let mut client = connect(&cluster);
-    succeed(&cluster, "history on");
+    let mut client = cluster.client(LONG);
+    cluster.succeed("history on");
     client.put(b"config/pool", b"16").expect("written");
     let good = client.put(b"config/timeout", b"30s").expect("written").revision;
-    let before = succeed(&cluster, "scan config/");
+    let before = cluster.succeed("scan config/");
     client.update(b"config/timeout", b"3ms").expect("written");
     client.remove(b"config/pool").expect("removed");
     client.put(b"config/stray", b"1").expect("written");
 
     let file = cluster.dir.join("good.ndjson");
-    std::fs::write(&file, succeed(&cluster, &format!("export config/ --at {good}"))).expect("a file");
-    succeed(&cluster, "remove --prefix config/");
-    succeed(&cluster, &format!("import {}", file.display()));
-    assert_eq!(succeed(&cluster, "scan config/"), before);
+    std::fs::write(&file, cluster.succeed(&format!("export config/ --at {good}"))).expect("a file");
+    cluster.succeed("remove --prefix config/");
+    cluster.succeed(&format!("import {}", file.display()));
+    assert_eq!(cluster.succeed("scan config/"), before);
 }
 
 #[test]
 fn history_survives_restarts_and_a_snapshot_transfer_c80() {
     let mut cluster = snapshots::cluster("history-transfer", 3, &snapshots::BY_HAND);
-    let mut client = connect(&cluster);
+    let mut client = cluster.client(LONG);
     let away = (cluster.wait_for_leader() + 1) % 3;
     cluster.wait_caught_up();
     client.change_history(HistoryAction::On).expect("it is turned on");
@@ -103,13 +92,13 @@ fn history_survives_restarts_and_a_snapshot_transfer_c80() {
         };
         assert_eq!((&previous.value[..], *revision), (&b"first"[..], removed));
     }
-    succeed(&cluster, "verify");
+    cluster.succeed("verify");
 }
 
 #[test]
 fn a_watch_for_previous_values_is_refused_while_history_is_off() {
     let cluster = Cluster::start_with("history-off-watch", 1, with_flags(&[]));
-    connect(&cluster).put(b"k", b"v").expect("written");
+    cluster.client(LONG).put(b"k", b"v").expect("written");
     let mut options = WatchOptions::default();
     options.with_previous = true;
     let refused = Watch::new(vec![cluster.ports.client(0)], options).next(LONG).expect_err("there is no history");
@@ -119,31 +108,31 @@ fn a_watch_for_previous_values_is_refused_while_history_is_off() {
 #[test]
 fn the_leader_keeps_history_within_its_limit_and_status_warns_c82() {
     let cluster = Cluster::start_with("history-limit", 1, with_flags(&["--history-bytes-max=256KiB"]));
-    let mut client = connect(&cluster);
+    let mut client = cluster.client(LONG);
     let start = client.change_history(HistoryAction::On).expect("it is turned on");
-    assert!(!succeed(&cluster, "status -o json").contains("history_short"));
+    assert!(!cluster.succeed("status -o json").contains("history_short"));
     (0..4).for_each(|_| import(&cluster, "k", 500, 1_000));
     let history = wait_for(LONG, "the history is within its limit", || {
         Some(client.history().expect("a status")).filter(|history| history.bytes <= 256 << 10)
     });
     assert!(history.compacted > start, "{history:?}");
     assert_eq!(client.get_at(b"k", start).map_err(|error| error.reason), Err(Reason::Compacted));
-    wait_for(LONG, "status warns", || succeed(&cluster, "status -o json").contains("history_short").then_some(()));
+    wait_for(LONG, "status warns", || cluster.succeed("status -o json").contains("history_short").then_some(()));
 }
 
 #[test]
 fn a_large_range_is_removed_at_one_revision_without_an_election_c85() {
     let keys = support::amount(60_000, 5_000_000);
     let cluster = Cluster::start("history-range", 3);
-    let mut client = connect(&cluster);
+    let mut client = cluster.client(LONG);
     client.change_history(HistoryAction::On).expect("it is turned on");
     import(&cluster, "old/", keys, 1);
-    assert!(succeed(&cluster, "remove --prefix old/ --dry-run").contains(&keys.to_string()));
+    assert!(cluster.succeed("remove --prefix old/ --dry-run").contains(&keys.to_string()));
     let terms = || cluster.status().iter().filter_map(|node| node["term"].as_u64()).max();
     let (load, term) = (Load::paced(&cluster, "k", 16), terms());
     load.wait_for_more(100, LONG);
 
-    let removed: Value = serde_json::from_str(&succeed(&cluster, "remove --prefix old/ -o json")).expect("JSON");
+    let removed: Value = serde_json::from_str(&cluster.succeed("remove --prefix old/ -o json")).expect("JSON");
     assert_eq!(removed["count"].as_u64(), Some(keys as u64), "{removed}");
     load.wait_for_more(100, LONG);
     let ledger = load.finish();
@@ -164,7 +153,7 @@ fn a_transaction_without_writes_takes_no_entry_c86() {
     let mut builder = TransactionBuilder::default();
     let count = RangeRead { from: b"k", to: b"l", count_only: true, ..RangeRead::default() };
     assert!(builder.then(Step::new(Action::ReadRange(count))));
-    let mut client = connect(&cluster);
+    let mut client = cluster.client(LONG);
     let last = client.put(b"last", b"").expect("written").revision;
     for node in 0..3 {
         let settings = Settings { timeout: LONG, ..Settings::new(vec![cluster.ports.client(node)]) };
@@ -179,7 +168,7 @@ fn a_transaction_without_writes_takes_no_entry_c86() {
 #[test]
 fn a_held_feature_level_refuses_history_c80() {
     let cluster = Cluster::start_with("history-hold", 1, with_flags(&["--cluster-level=hold"]));
-    let mut client = connect(&cluster);
+    let mut client = cluster.client(LONG);
     let refused = client.change_history(HistoryAction::On).expect_err("the level is held");
     assert!(refused.to_string().contains("cluster-level"), "{refused}");
     assert!(!client.history().expect("a status").is_on);

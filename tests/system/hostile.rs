@@ -112,7 +112,7 @@ fn wrong_protocols_at_a_port_are_logged_once_and_counted() {
             // The server log is written asynchronously.
             let at = format!("at the port for {port}s: ");
             let lines = || {
-                let log = std::fs::read_to_string(cluster.dir.join("node-0.err")).expect("the node logs");
+                let log = cluster.log(0);
                 log.lines().filter(|line| line.contains(&at) && line.contains(words)).count()
             };
             wait_for(LONG, words, || (lines() > 0).then_some(()));
@@ -568,7 +568,7 @@ fn a_client_that_could_not_be_accepted_is_accepted_later() {
     let free = (0..).find(|number| !open.contains(number)).expect("there is a free number");
     let before = set_files_max(pid, free);
     let stream = TcpStream::connect(cluster.ports.client(0)).expect("it waits to be accepted");
-    let log = cluster.dir.join("node-0.err");
+    let log = cluster.log_path(0);
     wait_for(LONG, "the node has tried", || {
         let text = std::fs::read_to_string(&log).expect("the node logs");
         text.contains("cannot accept a client").then_some(())

@@ -10,17 +10,7 @@ use std::time::Duration;
 
 use support::wait_for;
 
-use crate::harness::Cluster;
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
-}
-
-/// Asserts that a command succeeded, and returns its output.
-fn done(output: &Output) -> String {
-    assert!(output.status.success(), "{}", text(&output.stderr));
-    text(&output.stdout)
-}
+use crate::harness::{succeeded, text, Cluster};
 
 /// Runs the client with `input` on its standard input.
 fn piped(cluster: &Cluster, arguments: &[&str], input: &[u8]) -> Output {
@@ -59,60 +49,62 @@ fn every_command_accepts_the_output_of_the_others() {
         ("{\"a\":1}", "{\"b\":2}"),
         (" blank", ""),
     ] {
-        done(&cluster.cli(&["put", key, value]));
+        cluster.ok(&["put", key, value]);
     }
-    assert_eq!(done(&cluster.cli(&["increment", "-7", "-3"])), "-3\n");
+    assert_eq!(cluster.ok(&["increment", "-7", "-3"]), "-3\n");
     // A file name in a legacy encoding is a valid key.
     let older = OsStr::from_bytes(b"caf\xe9");
     let mut client = Command::new(crate::harness::raftkv());
-    done(&client.args(["--endpoints", &cluster.endpoints(), "put"]).args([older, older]).output().expect("it runs"));
+    succeeded(
+        &client.args(["--endpoints", &cluster.endpoints(), "put"]).args([older, older]).output().expect("it runs"),
+    );
     assert_eq!(cluster.cli(&["get", "hex:636166e9"]).stdout, older.as_bytes());
-    done(&cluster.cli(&["remove", "hex:636166e9"]));
-    assert_eq!(done(&cluster.cli(&["get", "app.toml"])), config);
-    assert_eq!(done(&cluster.cli(&["get", "cert"])), certificate);
-    let rows = done(&cluster.cli(&["scan"]));
+    cluster.ok(&["remove", "hex:636166e9"]);
+    assert_eq!(cluster.ok(&["get", "app.toml"]), config);
+    assert_eq!(cluster.ok(&["get", "cert"]), certificate);
+    let rows = cluster.ok(&["scan"]);
     assert!(rows.contains("\napp.toml\t$'port = 80\\n\\n[names]\\n\\tfirst = \\'a\\'\\n'\n"), "{rows}");
-    let keys = done(&cluster.cli(&["scan", "--keys-only"]));
+    let keys = cluster.ok(&["scan", "--keys-only"]);
     assert_eq!(keys.lines().count(), 10);
     for key in keys.lines() {
-        done(&cluster.cli(&["get", key]));
-        done(&cluster.cli(&["explain", "get", key]));
-        assert_eq!(done(&cluster.cli(&["scan", key, "--limit", "1", "--keys-only"])), format!("{key}\n"));
-        assert_eq!(done(&cluster.cli(&["scan", "--from", key, "--limit", "1", "--keys-only"])), format!("{key}\n"));
+        cluster.ok(&["get", key]);
+        cluster.ok(&["explain", "get", key]);
+        assert_eq!(cluster.ok(&["scan", key, "--limit", "1", "--keys-only"]), format!("{key}\n"));
+        assert_eq!(cluster.ok(&["scan", "--from", key, "--limit", "1", "--keys-only"]), format!("{key}\n"));
     }
     // Every output format that shows keys with their values can be imported.
-    let export = done(&cluster.cli(&["export"]));
-    for shown in [rows, done(&cluster.cli(&["scan", "-o", "json"])), export.clone()] {
+    let export = cluster.ok(&["export"]);
+    for shown in [rows, cluster.ok(&["scan", "-o", "json"]), export.clone()] {
         for key in keys.lines() {
-            done(&cluster.cli(&["remove", key]));
+            cluster.ok(&["remove", key]);
         }
-        assert_eq!(done(&cluster.cli(&["export"])), "");
-        assert!(done(&piped(&cluster, &["import"], shown.as_bytes())).starts_with("imported 10 keys"));
-        assert_eq!(done(&cluster.cli(&["export"])), export);
+        assert_eq!(cluster.ok(&["export"]), "");
+        assert!(succeeded(&piped(&cluster, &["import"], shown.as_bytes())).starts_with("imported 10 keys"));
+        assert_eq!(cluster.ok(&["export"]), export);
     }
-    let got = done(&cluster.cli(&["get", "-o", "json", "app.toml"]));
-    done(&cluster.cli(&["remove", "app.toml"]));
-    done(&piped(&cluster, &["import", "--create"], got.as_bytes()));
-    assert_eq!(done(&cluster.cli(&["get", "app.toml"])), config);
+    let got = cluster.ok(&["get", "-o", "json", "app.toml"]);
+    cluster.ok(&["remove", "app.toml"]);
+    succeeded(&piped(&cluster, &["import", "--create"], got.as_bytes()));
+    assert_eq!(cluster.ok(&["get", "app.toml"]), config);
 }
 
 #[test]
 fn a_key_from_a_pipe_or_a_file_loses_its_line_end_and_older_keys_stay_reachable() {
     let cluster = Cluster::start("input-line-end", 1);
     let named = format!("@{}", file(&cluster, "key", b"mykey\r\n"));
-    done(&piped(&cluster, &["put", "-", "one"], b"mykey\n"));
-    assert_eq!(done(&cluster.cli(&["get", "mykey"])), "one");
-    assert_eq!(done(&cluster.cli(&["get", &named])), "one");
-    assert_eq!(done(&piped(&cluster, &["get", "-"], b"\xef\xbb\xbfmykey\r\n")), "one");
+    succeeded(&piped(&cluster, &["put", "-", "one"], b"mykey\n"));
+    assert_eq!(cluster.ok(&["get", "mykey"]), "one");
+    assert_eq!(cluster.ok(&["get", &named]), "one");
+    assert_eq!(succeeded(&piped(&cluster, &["get", "-"], b"\xef\xbb\xbfmykey\r\n")), "one");
     // A value keeps its bytes.
-    done(&piped(&cluster, &["update", "mykey", "-"], b"two\n"));
-    assert_eq!(done(&cluster.cli(&["get", "mykey"])), "two\n");
+    succeeded(&piped(&cluster, &["update", "mykey", "-"], b"two\n"));
+    assert_eq!(cluster.ok(&["get", "mykey"]), "two\n");
     // A key that ends with a newline, as older versions created.
-    done(&cluster.cli(&["put", "hex:6d796b65790a", "old"]));
-    assert_eq!(done(&piped(&cluster, &["get", "-"], b"mykey\n")), "two\n", "the shorter one comes first");
-    assert!(done(&piped(&cluster, &["remove", "-"], b"mykey\n")).starts_with("removed mykey "));
-    assert_eq!(done(&piped(&cluster, &["get", "-"], b"mykey\n")), "old");
-    assert!(done(&piped(&cluster, &["remove", "-"], b"mykey\n")).starts_with(r"removed $'mykey\n' "));
+    cluster.ok(&["put", "hex:6d796b65790a", "old"]);
+    assert_eq!(succeeded(&piped(&cluster, &["get", "-"], b"mykey\n")), "two\n", "the shorter one comes first");
+    assert!(succeeded(&piped(&cluster, &["remove", "-"], b"mykey\n")).starts_with("removed mykey "));
+    assert_eq!(succeeded(&piped(&cluster, &["get", "-"], b"mykey\n")), "old");
+    assert!(succeeded(&piped(&cluster, &["remove", "-"], b"mykey\n")).starts_with(r"removed $'mykey\n' "));
     let gone = piped(&cluster, &["remove", "-"], b"mykey\n");
     assert_eq!(gone.status.code(), Some(3));
     assert!(text(&gone.stderr).contains("there is no key `mykey`"), "{}", text(&gone.stderr));
@@ -133,7 +125,7 @@ fn a_file_is_validated_before_its_first_record_is_written() {
         let words = text(&refused.stderr);
         assert_eq!(refused.status.code(), Some(2), "{words}");
         assert!(words.contains("effect: not applied"), "{words}");
-        assert_eq!(done(&cluster.cli(&["export"])), "");
+        assert_eq!(cluster.ok(&["export"]), "");
     }
     // A pipe cannot be validated first, so the error reports how many records were written.
     let partly = piped(&cluster, &["import"], lines);
@@ -141,10 +133,10 @@ fn a_file_is_validated_before_its_first_record_is_written() {
     assert_eq!(partly.status.code(), Some(2), "{words}");
     assert!(words.contains("line 3: \"value\": 3 is neither") && words.contains("2 records were imported"), "{words}");
     assert!(words.contains("effect: applied") && words.contains("import all of it again"), "{words}");
-    assert_eq!(done(&cluster.cli(&["scan"])), "a\t1\nb\t2\n");
+    assert_eq!(cluster.ok(&["scan"]), "a\t1\nb\t2\n");
     // The same for a record that the cluster refuses.
     let all = b"{\"key\":\"d\",\"value\":\"4\"}\n";
-    assert!(done(&piped(&cluster, &["import"], all)).starts_with("imported 1 key in"));
+    assert!(succeeded(&piped(&cluster, &["import"], all)).starts_with("imported 1 key in"));
 }
 
 #[test]
@@ -152,7 +144,7 @@ fn an_export_fails_on_a_full_disk_but_not_on_a_closed_pipe() {
     let cluster = Cluster::start("input-cut-off", 1);
     let value = "x".repeat(100_000);
     let lines: String = (0..40).map(|key| format!("{{\"key\":\"{key:02}\",\"value\":\"{value}\"}}\n")).collect();
-    done(&piped(&cluster, &["import"], lines.as_bytes()));
+    succeeded(&piped(&cluster, &["import"], lines.as_bytes()));
     let export = |out: Stdio| {
         let mut command = Command::new(crate::harness::raftkv());
         command.args(["--endpoints", &cluster.endpoints(), "export"]).stdout(out).stderr(Stdio::piped());
@@ -172,10 +164,10 @@ fn an_export_fails_on_a_full_disk_but_not_on_a_closed_pipe() {
 #[test]
 fn the_survivor_of_a_lost_quorum_warns_that_its_export_may_lack_writes() {
     let mut cluster = Cluster::start("input-survivor", 3);
-    done(&cluster.cli(&["put", "a", "1"]));
+    cluster.ok(&["put", "a", "1"]);
     cluster.wait_caught_up();
     let node = cluster.ports.client(0);
-    let before = done(&cluster.cli_at(&node, &["export", "--local"]));
+    let before = succeeded(&cluster.cli_at(&node, &["export", "--local"]));
     assert_eq!(before, "{\"key\":\"a\",\"value\":\"1\"}\n");
     let without_leader = |cluster: &Cluster| {
         wait_until_leaderless(cluster);
@@ -198,7 +190,7 @@ fn the_survivor_of_a_lost_quorum_warns_that_its_export_may_lack_writes() {
 #[test]
 fn the_survivor_of_a_lost_quorum_warns_that_its_backup_may_lack_writes() {
     let mut cluster = Cluster::start("input-survivor-backup", 3);
-    done(&cluster.cli(&["put", "a", "1"]));
+    cluster.ok(&["put", "a", "1"]);
     cluster.wait_caught_up();
     cluster.kill(1);
     cluster.kill(2);
@@ -208,7 +200,7 @@ fn the_survivor_of_a_lost_quorum_warns_that_its_backup_may_lack_writes() {
     let saved = cluster.cli(&save);
     let words = text(&saved.stderr);
     assert!(saved.status.code() == Some(9) && words.contains("later writes may be missing"), "{words}");
-    done(&cluster.cli(&["snapshot", "verify", save[3]]));
+    cluster.ok(&["snapshot", "verify", save[3]]);
     // After a restart without a snapshot the node has nothing to save, and reports that instead of waiting.
     cluster.kill(0);
     let files = fs::read_dir(cluster.data(0)).expect("its directory").map(|file| file.expect("a file").path());

@@ -44,9 +44,7 @@ fn has(cluster: &Cluster, key: &str) -> bool {
 }
 
 pub fn run_ok(cluster: &Cluster, arguments: &[&str]) -> String {
-    let said = cluster.cli(arguments);
-    assert!(said.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&said.stderr));
-    String::from_utf8_lossy(&said.stdout).trim().to_owned()
+    cluster.ok(arguments).trim().to_owned()
 }
 
 #[test]

@@ -10,7 +10,7 @@ use serde_json::Value;
 use support::wait_for;
 
 use crate::harness::load::{parse_export, Ledger, Load};
-use crate::harness::{raftkv, Cluster, Setup};
+use crate::harness::{raftkv, succeeded, Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -101,7 +101,7 @@ fn a_cluster_grows_loses_a_disk_and_shrinks_while_it_is_written_to() {
     member(&cluster, &["replace", &lost.to_string()]);
     assert!(has_vote(&cluster, lost));
     wait_for(LONG, "the audit line", || {
-        let log = |node| std::fs::read_to_string(cluster.dir.join(format!("node-{node}.err"))).expect("a log");
+        let log = |node| cluster.log(node);
         (0..5).any(|node| log(node).contains(&format!("action=\"member replace {lost}"))).then_some(())
     });
 
@@ -313,8 +313,7 @@ fn all_nodes_move_at_once_c37() {
     (0..3).for_each(|node| start_moved(&mut cluster, node, 3));
     (0..3).for_each(|node| wait_until_moved(&cluster, node));
     for slot in 3..6 {
-        let written = cluster.cli_at(&cluster.ports.client(slot), &["update", "k", "v"]);
-        assert!(written.status.success(), "{}", String::from_utf8_lossy(&written.stderr));
+        succeeded(&cluster.cli_at(&cluster.ports.client(slot), &["update", "k", "v"]));
     }
 }
 

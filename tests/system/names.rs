@@ -3,13 +3,13 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output};
+use std::process::{Command, Output};
 use std::time::Duration;
 
 use support::wait_for;
 
 use crate::harness::again::in_own_network;
-use crate::harness::raftkv;
+use crate::harness::{raftkv, text, Killed};
 
 const LONG: Duration = Duration::from_secs(30);
 /// Gives this machine the address 10.99.0.1, alone on its network, and mounts two files from the working directory over those in `/etc`.
@@ -23,10 +23,6 @@ fn inside() -> Option<PathBuf> {
     in_own_network(SETUP).then(|| std::env::current_dir().expect("a working directory"))
 }
 
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
-}
-
 fn run(folder: &Path, line: &str) -> Output {
     Command::new(raftkv()).args(line.split(' ')).current_dir(folder).output().expect("the binary runs")
 }
@@ -37,22 +33,13 @@ fn learn(folder: &Path, names: &str) {
     hosts.write_all(names.as_bytes()).expect("written");
 }
 
-/// A process that is killed on drop.
-struct Node(Child);
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.0.kill().and_then(|()| self.0.wait()).expect("it runs");
-    }
-}
-
 #[test]
 fn a_node_starts_once_its_own_name_resolves() {
     let Some(folder) = inside() else { return };
     let log = folder.join("log");
     let mut command = Command::new(raftkv());
     command.args(["serve", "--id", "0", "--data", "d", "--peers", "0=kv-0:7400/kv-0:7401"]).current_dir(&folder);
-    let _node = Node(command.stderr(File::create(&log).expect("a file")).spawn().expect("the server starts"));
+    let _node = Killed(command.stderr(File::create(&log).expect("a file")).spawn().expect("the server starts"));
     let said = || fs::read_to_string(&log).expect("the log");
     wait_for(LONG, "the reason", || said().contains("kv-0 has no address yet").then_some(()));
     learn(&folder, "127.0.0.1 kv-0\n");

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use support::wait_for;
 
-use crate::harness::{raftkv, Cluster, Setup};
+use crate::harness::{raftkv, said, Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -15,10 +15,7 @@ const LONG: Duration = Duration::from_secs(60);
 fn shell(dir: &Path, line: &str) -> (i32, String) {
     let output = Command::new("sh").args(["-c", line, raftkv()]).current_dir(dir).stdin(Stdio::null()).output();
     let output = output.expect("the shell runs");
-    (
-        output.status.code().expect("an exit"),
-        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
-    )
+    said(output)
 }
 
 #[track_caller]

@@ -6,13 +6,13 @@ use std::process::Command;
 
 use serde_json::Value;
 
+use crate::harness::succeeded;
+
 const PUBLISHED: [&str; 2] = ["raftkv-protocol", "raftkv-client"];
 
 fn cargo(arguments: &[&str]) -> String {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let output = Command::new(env!("CARGO")).current_dir(root).args(arguments).output().expect("cargo runs");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).expect("text")
+    succeeded(&Command::new(env!("CARGO")).current_dir(root).args(arguments).output().expect("cargo runs"))
 }
 
 /// A path dependency without a version works only inside the workspace, so `cargo package` refuses it.

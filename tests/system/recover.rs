@@ -11,9 +11,7 @@ use crate::harness::Cluster;
 const LONG: Duration = Duration::from_secs(60);
 
 fn said(cluster: &Cluster, arguments: &[&str]) -> Value {
-    let output = cluster.cli(&[arguments, &["-o", "json"]].concat());
-    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-    serde_json::from_slice(&output.stdout).expect("one object")
+    serde_json::from_str(&cluster.ok(&[arguments, &["-o", "json"]].concat())).expect("one object")
 }
 
 /// Two of three nodes are lost with their data. The survivor has every acknowledged write, and so does the new three-node cluster.

@@ -2,10 +2,12 @@
 
 use std::net::{TcpListener, TcpStream, ToSocketAddrs as _};
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use support::{wait_for, Ports};
+
+use crate::harness::{succeeded, Killed};
 
 const ALL: [&str; 4] = ["RAFTKV_HEARTBEAT", "RAFTKV_INSECURE", "RAFTKV_LOG", "RAFTKV_CREDITS"];
 
@@ -19,9 +21,7 @@ fn raftkv(line: &str, variables: &[(&str, &str)]) -> Output {
 }
 
 fn shown(line: &str, variables: &[(&str, &str)]) -> String {
-    let output = raftkv(line, variables);
-    assert!(output.status.success(), "{variables:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).expect("UTF-8")
+    succeeded(&raftkv(line, variables))
 }
 
 /// Asserts that a command exits with `code`, and returns its standard error.
@@ -124,15 +124,6 @@ fn a_long_timeout_in_a_variable_needs_a_unit() {
     }
 }
 
-/// A process that is killed on drop.
-struct Node(Child);
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.0.kill().and_then(|()| self.0.wait()).expect("it runs");
-    }
-}
-
 /// `localhost` is 127.0.0.1 and, on most machines, `[::1]`; a client may ask for either.
 #[test]
 fn a_node_on_localhost_is_there_at_each_of_its_addresses() {
@@ -142,7 +133,7 @@ fn a_node_on_localhost_is_there_at_each_of_its_addresses() {
     let mut command = Command::new(crate::harness::raftkv());
     command.args(["serve", "--id", "0", "--peers", &format!("0={client}/{peer}"), "--listen-admin", &admin, "--data"]);
     let command = command.arg(directory.path().join("data")).stderr(Stdio::null());
-    let _node = Node(command.spawn().expect("the server starts"));
+    let _node = Killed(command.spawn().expect("the server starts"));
     for name in [client, peer, admin] {
         for address in name.to_socket_addrs().expect("localhost has an address") {
             if TcpListener::bind((address.ip(), 0)).is_err() {
@@ -179,7 +170,7 @@ fn core_dumps_can_be_forbidden() {
 #[test]
 fn direct_io_can_be_turned_off_and_on_and_the_node_says_which_it_uses() {
     let mut cluster = crate::harness::Cluster::prepare("direct-io", 1, crate::harness::Setup::default());
-    let log = cluster.dir.join("node-0.err");
+    let log = cluster.log_path(0);
     let is_fit = [libc::EXT4_SUPER_MAGIC, libc::XFS_SUPER_MAGIC]
         .contains(&rustix::fs::statfs(&cluster.dir).expect("it exists").f_type);
     for (start, is_wanted) in [true, false, true].into_iter().enumerate() {

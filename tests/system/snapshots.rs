@@ -4,7 +4,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use protocol::format::{ClusterIdentity, Hello, HelloReply, Purpose};
@@ -14,15 +14,11 @@ use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, NodeId, Term};
 use support::wait_for;
 
 use crate::harness::load::{Ledger, Load};
-use crate::harness::{raftkv, Cluster, Setup};
+use crate::harness::{raftkv, text, Cluster, Killed, Setup};
 
 const LONG: Duration = Duration::from_secs(60);
 /// Flags that prevent automatic snapshots.
 pub const BY_HAND: [&str; 2] = ["--snapshot-log-bytes", "1GiB"];
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
-}
 
 /// Starts a cluster with these flags and small segments, so that the log is compacted soon.
 pub fn cluster(name: &str, size: usize, flags: &[&str]) -> Cluster {
@@ -72,8 +68,7 @@ fn fill(cluster: &Cluster, keys: u32) {
         (0..keys).map(|number| format!("{{\"key\":\"fill/{number}\",\"value\":\"{value}\"}}\n")).collect();
     let file = cluster.dir.join("fill.ndjson");
     std::fs::write(&file, lines).expect("a file for the input");
-    let imported = cluster.cli(&["import", &file.display().to_string(), "--timeout", "60s"]);
-    assert!(imported.status.success(), "{}", text(&imported.stderr));
+    cluster.ok(&["import", &file.display().to_string(), "--timeout", "60s"]);
 }
 
 /// Takes snapshots on these nodes until they stop retaining entries for the node that is down, so that their logs start after its
@@ -266,7 +261,7 @@ fn one_corrupt_snapshot_is_tolerated_and_two_are_refused() {
     cluster.wait_caught_up();
     assert!(cluster.local_export(0) == before, "the state is another one");
     check(&ledger, &cluster);
-    let logged = std::fs::read_to_string(cluster.dir.join("node-0.err")).expect("a log");
+    let logged = cluster.log(0);
     assert!(logged.contains("damaged"), "a warning names the file: {logged}");
     assert!(names(&cluster.data(0)).iter().any(|name| name.ends_with(".damaged")));
     cluster.kill(0);
@@ -274,16 +269,6 @@ fn one_corrupt_snapshot_is_tolerated_and_two_are_refused() {
     let refused = cluster.command(0).output().expect("the server runs");
     assert_eq!(refused.status.code(), Some(78), "{}", text(&refused.stderr));
     assert!(text(&refused.stderr).contains("damaged"), "it says why: {}", text(&refused.stderr));
-}
-
-/// A child process that is killed on drop.
-struct Killed(Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 fn bytes_in(dir: &Path) -> u64 {

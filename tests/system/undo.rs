@@ -14,7 +14,7 @@ use client::{
 use serde_json::{json, Value};
 use support::wait_for;
 
-use crate::harness::{raftkv, Cluster, Setup};
+use crate::harness::{raftkv, text, Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -26,10 +26,6 @@ struct Scene {
 
 fn connect(endpoint: String) -> Client {
     Client::new(Settings { timeout: LONG, ..Settings::new(vec![endpoint]) }).expect("a client")
-}
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
 }
 
 fn keys(prefix: &str, count: usize) -> Vec<String> {

@@ -240,7 +240,7 @@ fn pages_need_a_user_actions_are_audited_and_no_secret_shows_c63_c64() {
     admin.take_snapshot(None).expect("taken");
     cluster.signal(0, libc::SIGTERM);
     assert_eq!(cluster.wait_exit(0, LONG), Some(0));
-    let log = std::fs::read_to_string(cluster.dir.join("node-0.err")).expect("the text log");
+    let log = cluster.log(0);
     for (user, rest) in [
         ("default", r#""user add admin" result=done"#),
         ("(unknown)", r#""login" result=refused"#),

@@ -10,9 +10,9 @@ use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use serde_json::{json, Value};
 use support::wait_for;
 
-use super::deployed::{plain, request, said, secure, Deployed};
+use super::deployed::{plain, request, secure, Deployed};
 use super::{b64, pairs, Gateway, LONG};
-use crate::harness::raftkv;
+use crate::harness::{raftkv, said};
 use crate::tls::pki::{self, Identity};
 
 const PEER_TLS: &str = "--peer-cert-file=peer.cert --peer-key-file=peer.key --peer-trusted-ca-file=peer.ca";

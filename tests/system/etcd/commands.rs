@@ -7,7 +7,7 @@ use serde_json::{json, Value};
 
 use super::{b64, start, Gateway};
 use crate::admin::terminal;
-use crate::harness::{raftkv, Cluster, Setup};
+use crate::harness::{raftkv, succeeded, Cluster, Setup};
 
 const MARK: char = '\u{202e}';
 
@@ -19,9 +19,7 @@ fn command(cluster: &Cluster, line: &str) -> Command {
 }
 
 fn said(cluster: &Cluster, line: &str) -> String {
-    let output = command(cluster, line).output().expect("it runs");
-    assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).expect("UTF-8")
+    succeeded(&command(cluster, line).output().expect("it runs"))
 }
 
 fn on_terminal(cluster: &Cluster, line: &str) -> String {

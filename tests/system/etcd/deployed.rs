@@ -119,9 +119,3 @@ pub(super) fn request(mut stream: impl Read + Write, line: &str, body: &str) -> 
     stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes())?;
     io::read_to_string(stream)
 }
-
-/// Returns the exit code and everything that a command has printed.
-pub(super) fn said(output: Output) -> (i32, String) {
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    (output.status.code().expect("it has exited"), text)
-}

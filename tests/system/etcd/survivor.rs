@@ -42,17 +42,12 @@ fn restored(name: &str, file: &[u8]) -> Cluster {
     cluster
 }
 
-fn succeed(cluster: &Cluster, line: &str) {
-    let output = cluster.cli(&line.split(' ').chain(["--timeout=60s"]).collect::<Vec<_>>());
-    assert!(output.status.success(), "{line}: {output:?}");
-}
-
 #[test]
 fn a_survivor_sends_its_snapshot_and_its_whole_log_c42() {
     let mut cluster = start("etcd-survivor", 3, Setup::default());
     let mut etcd = Gateway::connect(&cluster, 0);
     etcd.put("in-snapshot", "1");
-    succeed(&cluster, "snapshot take --node 0");
+    cluster.succeed("snapshot take --node 0");
     let lease = etcd.call("lease/grant", json!({ "TTL": 3_600 }))["ID"].clone();
     etcd.call("kv/put", json!({ "key": b64("leased"), "lease": lease }));
     // The log takes several replies.
@@ -109,14 +104,14 @@ fn a_survivor_checks_the_users_in_its_log_c42() {
     let mut cluster = start("etcd-survivor-users", 3, Setup::default());
     let password = cluster.dir.join("password").display().to_string();
     std::fs::write(&password, "a-long-enough-password").expect("a file");
-    succeed(&cluster, &format!("user add root --new-password-file {password}"));
-    succeed(&cluster, "user grant root admin ");
-    succeed(&cluster, "user revoke default write ");
+    cluster.succeed(&format!("user add root --new-password-file {password}"));
+    cluster.succeed("user grant root admin ");
+    cluster.succeed("user revoke default write ");
     cluster.wait_caught_up();
     (0..3).for_each(|node| cluster.kill(node));
     start_node(&mut cluster, 0);
     assert_eq!(save(&cluster, 0), Err("etcdserver: user name is empty".to_owned()));
-    let log = || std::fs::read_to_string(cluster.dir.join("node-0.err")).expect("a log");
+    let log = || cluster.log(0);
     let is_denial = |line: &str| line.contains("snapshot save without a majority") && line.contains("denied");
     wait_for(LONG, "the audit line", || log().lines().any(is_denial).then_some(()));
 }

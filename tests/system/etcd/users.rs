@@ -18,8 +18,7 @@ fn a_token_is_valid_at_every_node_until_the_password_changes_c92() {
     let admin = |cluster: &Cluster, line: &str, has_login: bool| {
         let line = line.replace("FILE", &password);
         let login = ["--user", "root", "--password-file", &password].into_iter().filter(|_| has_login);
-        let output = cluster.cli(&line.split(' ').chain(login).chain(["--timeout=60s"]).collect::<Vec<_>>());
-        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+        cluster.ok(&line.split(' ').chain(login).chain(["--timeout=60s"]).collect::<Vec<_>>());
     };
     for line in [
         "user add root --new-password-file FILE",
@@ -88,6 +87,6 @@ fn a_compaction_is_audited_c64() {
     etcd.call("kv/compaction", json!({ "revision": written }));
     let is_audited =
         |line: &str| line.contains("user=default") && line.contains("compact") && line.contains("result=done");
-    let log = || std::fs::read_to_string(cluster.dir.join("node-0.err")).expect("a log");
+    let log = || cluster.log(0);
     support::wait_for(super::LONG, "the audit line", || log().lines().any(is_audited).then_some(()));
 }

@@ -12,6 +12,8 @@ use protocol::reply::NodeStatus;
 use serde_json::Value;
 use support::{wait_for, Ports};
 
+use super::text;
+
 /// The path of the binary under test: `TEST_PROGRAM` if set, otherwise this build's binary.
 pub fn raftkv() -> &'static str {
     static NAMED: std::sync::LazyLock<Option<String>> = std::sync::LazyLock::new(|| std::env::var("TEST_PROGRAM").ok());
@@ -127,6 +129,15 @@ impl Cluster {
         self.dir.join(format!("node-{node}"))
     }
 
+    /// The file that receives a node's standard error, over all its starts.
+    pub fn log_path(&self, node: usize) -> PathBuf {
+        self.dir.join(format!("node-{node}.err"))
+    }
+
+    pub fn log(&self, node: usize) -> String {
+        fs::read_to_string(self.log_path(node)).expect("the node has been started")
+    }
+
     pub fn peers(&self) -> String {
         let list: Vec<_> = (0..self.founders)
             .map(|node| format!("{node}={}/{}", self.ports.client(node), self.ports.peer(node)))
@@ -225,6 +236,20 @@ impl Cluster {
         self.cli_at(&self.endpoints(), arguments)
     }
 
+    /// Like [`Cluster::cli`], but asserts success and returns the standard output.
+    #[track_caller]
+    pub fn ok(&self, arguments: &[&str]) -> String {
+        let output = self.cli(arguments);
+        assert!(output.status.success(), "{arguments:?}: {}{}", text(&output.stdout), text(&output.stderr));
+        String::from_utf8(output.stdout).expect("the output is text")
+    }
+
+    /// Like [`Cluster::ok`], for arguments that are separated by spaces, and with a timeout that suits a busy machine.
+    #[track_caller]
+    pub fn succeed(&self, line: &str) -> String {
+        self.ok(&Vec::from_iter(line.split(' ').chain(["--timeout=60s"])))
+    }
+
     pub fn cli_at(&self, endpoints: &str, arguments: &[&str]) -> Output {
         Command::new(raftkv())
             .args(["--endpoints", endpoints])
@@ -246,12 +271,21 @@ impl Cluster {
             .unwrap_or_default()
     }
 
+    /// Returns a client of the library for all nodes.
+    pub fn client(&self, timeout: Duration) -> Client {
+        let endpoints = (0..self.size).map(|node| self.ports.client(node)).collect();
+        Client::new(Settings { timeout, ..Settings::new(endpoints) }).expect("a client")
+    }
+
+    /// Returns a client of the library that knows only one node.
+    pub fn client_at(&self, node: usize, timeout: Duration) -> Client {
+        Client::new(Settings { timeout, ..Settings::new(vec![self.ports.client(node)]) }).expect("a client")
+    }
+
     /// Returns a client of the library, unless the cluster needs the credentials in `client_flags`. Polls should use
     /// it, because starting a process costs twenty times as much.
     pub fn library(&self, timeout: Duration) -> Option<Client> {
-        let endpoints = (0..self.size).map(|node| self.ports.client(node)).collect();
-        let settings = Settings { timeout, ..Settings::new(endpoints) };
-        self.client_flags.is_empty().then(|| Client::new(settings).expect("a client"))
+        self.client_flags.is_empty().then(|| self.client(timeout))
     }
 
     pub fn leader(&self) -> Option<usize> {

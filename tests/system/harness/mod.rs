@@ -3,6 +3,8 @@
 pub mod again;
 mod cluster;
 pub mod load;
+mod process;
 pub mod raw;
 
 pub use cluster::{interruptible, listens, raftkv, Cluster, Setup};
+pub use process::{said, succeeded, text, Killed};

@@ -44,8 +44,7 @@ fn counter(cluster: &Cluster, name: &str) -> u64 {
 }
 
 fn put_works(cluster: &Cluster, key: &str) {
-    let put = cluster.cli(&["put", key, "value"]);
-    assert!(put.status.success(), "{}", String::from_utf8_lossy(&put.stderr));
+    cluster.ok(&["put", key, "value"]);
 }
 
 #[test]
@@ -109,7 +108,7 @@ fn a_full_disk_under_the_log_does_not_stop_the_server() {
     put_works(&cluster, "key");
     wait_for(LONG, "lost lines are counted", || (counter(&cluster, "log_lines_lost") > 0).then_some(()));
     assert!(counter(&cluster, "log_failures") > 0);
-    let stderr = read(&cluster.dir.join("node-0.err"));
+    let stderr = read(&cluster.log_path(0));
     assert!(stderr.contains("log: cannot write /dev/full: No space left on device"), "{stderr}");
     assert!(stderr.lines().count() < 10, "it is said once, not with every line: {stderr}");
     put_works(&cluster, "another");
@@ -120,7 +119,7 @@ fn a_vanished_directory_under_the_log_does_not_stop_the_server() {
     let name = "log-vanished";
     let cluster = one(name, |logs| vec!["--log-file".into(), logs.join("log").display().to_string()]);
     fs::remove_dir_all(logs(name)).expect("removed");
-    let stderr = cluster.dir.join("node-0.err");
+    let stderr = cluster.log_path(0);
     wait_for_text(&stderr, "log: cannot open");
     put_works(&cluster, "key");
     wait_for(LONG, "it is counted", || (counter(&cluster, "log_failures") > 0).then_some(()));
@@ -134,16 +133,12 @@ fn a_vanished_directory_under_the_log_does_not_stop_the_server() {
 #[test]
 fn levels_change_at_run_time_on_one_node() {
     let mut cluster = Cluster::start("log-levels", 3);
-    let say = |arguments: &[&str]| {
-        let output = cluster.cli(arguments);
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8_lossy(&output.stdout).into_owned()
-    };
+    let say = |arguments: &[&str]| cluster.ok(arguments);
     assert_eq!(say(&["log", "level"]), "node 0: info\nnode 1: info\nnode 2: info\n");
     assert_eq!(say(&["log", "level", "server=debug", "--node", "1"]), "node 1: info,server=debug\n");
     assert_eq!(say(&["log", "level"]), "node 0: info\nnode 1: info,server=debug\nnode 2: info\n");
     assert_eq!(say(&["-o", "json", "log", "level", "--node", "1"]), "{\"filter\":\"info,server=debug\",\"node\":1}\n");
-    let stderr = |node: usize| cluster.dir.join(format!("node-{node}.err"));
+    let stderr = |node: usize| cluster.log_path(node);
     (0..2).for_each(|node| send_garbage(&cluster.ports.peer(node)));
     wait_for_text(&stderr(1), " DEBUG ");
     // Anything that node 0 logged about the garbage precedes its next line.
@@ -196,7 +191,7 @@ fn a_hangup_reloads_what_is_logged() {
     cluster.set_flags(&["--config", file.to_str().expect("UTF-8")]);
     cluster.start_all();
     cluster.wait_for_leader();
-    let stderr = cluster.dir.join("node-0.err");
+    let stderr = cluster.log_path(0);
     let level = || {
         let shown = cluster.cli(&["log", "level"]);
         String::from_utf8_lossy(&shown.stdout).into_owned()
@@ -262,7 +257,7 @@ fn without_log_keys_no_key_or_value_is_logged() {
     let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     assert_eq!(change_filter_and_wait(&cluster, "trace,mio=debug", &others), Some(5), "one node is down");
     for node in 0..3 {
-        let text = read(&cluster.dir.join(format!("node-{node}.err")));
+        let text = read(&cluster.log_path(node));
         assert!(text.contains("leads in term"), "node {node} logs");
         for canary in
             ["canary", &hex(key), &hex(value), &format!("{:?}", &value.as_bytes()[..6]).replace(['[', ']'], "")]
@@ -277,7 +272,7 @@ fn without_log_keys_no_key_or_value_is_logged() {
 fn change_filter_and_wait(cluster: &Cluster, filter: &str, nodes: &[usize]) -> Option<i32> {
     let changed = cluster.cli(&["log", "level", filter]);
     for node in nodes {
-        let stderr = cluster.dir.join(format!("node-{node}.err"));
+        let stderr = cluster.log_path(*node);
         wait_for_text(&stderr, &format!("a client changed what is logged: {filter}"));
     }
     changed.status.code()

@@ -7,14 +7,14 @@ mod pressure;
 use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
 use std::num::NonZeroU64;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use client::{HistoryAction, Ttl};
 use support::wait_for;
 
 use self::keys::{client, ledger, Group};
-use crate::harness::{raftkv, Cluster, Setup};
+use crate::harness::{raftkv, succeeded, Cluster, Killed, Setup};
 
 const LONG: Duration = Duration::from_secs(600);
 /// Added to the memory limit, because `ulimit -d` also counts the untouched parts of the threads' stacks.
@@ -48,8 +48,7 @@ fn fill(cluster: &Cluster) {
 }
 
 fn take_snapshot(cluster: &Cluster, node: usize) {
-    let taken = cluster.cli_at(&cluster.ports.client(node), &["snapshot", "take", "--timeout", "600s"]);
-    assert!(taken.status.success(), "{}", String::from_utf8_lossy(&taken.stderr));
+    succeeded(&cluster.cli_at(&cluster.ports.client(node), &["snapshot", "take", "--timeout", "600s"]));
 }
 
 /// The names of the files of a node's log, oldest first.
@@ -61,21 +60,12 @@ fn segments(cluster: &Cluster, node: usize) -> Vec<String> {
     names
 }
 
-/// A `watch` process that is killed on drop. A leftover process would connect to the next cluster on these ports.
-struct Watcher(Child);
-
-impl Drop for Watcher {
-    fn drop(&mut self) {
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
-}
-
 /// Starts one watcher that reads all changes, and several whose output is never read.
-fn start_watchers(cluster: &Cluster) -> Vec<Watcher> {
+fn start_watchers(cluster: &Cluster) -> Vec<Killed> {
     let watch = |output: Stdio| {
         let mut command = Command::new(raftkv());
         command.args(["--endpoints", &cluster.endpoints(), "watch", "key"]);
-        Watcher(command.stdout(output).stderr(Stdio::null()).spawn().expect("it runs"))
+        Killed(command.stdout(output).stderr(Stdio::null()).spawn().expect("it runs"))
     };
     [Stdio::null(), Stdio::piped(), Stdio::piped(), Stdio::piped()].into_iter().map(watch).collect()
 }
@@ -115,7 +105,7 @@ fn stays_within(mib: u64, value_bytes: usize) {
         let applied: Vec<_> = cluster.status().iter().map(|node| node["applied_index"].as_u64()).collect();
         (applied[0].is_some() && applied == [applied[0]; 3]).then_some(())
     });
-    let log = fs::read_to_string(cluster.dir.join(format!("node-{away}.err"))).expect("a log");
+    let log = cluster.log(away);
     assert!(log.contains("does not fit"), "the snapshot was to be too large beside the state: {log}");
 }
 
@@ -251,7 +241,7 @@ fn missing_mib(cluster: &mut Cluster, mib: u64) -> Option<u64> {
         return None;
     }
     assert_eq!(cluster.wait_exit(0, LONG), Some(REFUSED));
-    let log = fs::read_to_string(cluster.dir.join("node-0.err")).expect("a log");
+    let log = cluster.log(0);
     let (_, rest) = log.rsplit_once("start it with at least ").expect("the node names its need");
     Some(rest.split(' ').next().and_then(|mib| mib.parse().ok()).expect("a number"))
 }

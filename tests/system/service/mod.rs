@@ -16,6 +16,8 @@ use syscalls::Sysno;
 use launcher::Service;
 use unit::{Filter, Unit};
 
+use crate::harness::succeeded;
+
 fn is_possible() -> bool {
     support::is_installed_for("the systemd unit", "systemd-analyze")
 }
@@ -35,9 +37,7 @@ fn client(service: &Service, ports: &Ports, arguments: &[&str]) -> String {
         }
     };
     command.env_remove("RAFTKV_ENDPOINTS").args(["--endpoints", &ports.client(0), "--timeout", "30s"]).args(arguments);
-    let output = command.output().expect("the client runs");
-    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
+    succeeded(&command.output().expect("the client runs")).trim_end().to_owned()
 }
 
 /// Puts and gets a key, restarts the node and gets the key again, checking the node's notifications throughout.

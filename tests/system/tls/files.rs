@@ -8,7 +8,7 @@ use rcgen::{date_time_ymd, GeneralSubtree, NameConstraints};
 
 use super::pki::{ca_params, load, load_as, node_params, params, Identity};
 use super::{cli, counter, file_flags, get, prepare, secure, start, status, until};
-use crate::harness::{raftkv, Cluster};
+use crate::harness::{raftkv, said, Cluster};
 
 const DAY: i64 = 86_400;
 
@@ -17,10 +17,7 @@ fn check(cluster: &Cluster, flags: &str) -> (i32, String) {
     let mut command = Command::new(raftkv());
     command.args(["config", "check", "--id=0", "--data=data"]).args(file_flags(cluster, "0"));
     let output = command.args(flags.split_whitespace()).current_dir(&cluster.dir).output().expect("it runs");
-    (
-        output.status.code().expect("an exit"),
-        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
-    )
+    said(output)
 }
 
 #[test]

@@ -52,9 +52,7 @@ fn file_flags(cluster: &Cluster, name: &str) -> Vec<String> {
 
 /// Runs a client command that must succeed, and returns its output.
 fn cli(cluster: &Cluster, arguments: &[&str]) -> String {
-    let output = cluster.cli(&[arguments, &["--timeout=60s"]].concat());
-    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8_lossy(&output.stdout).into_owned()
+    cluster.ok(&[arguments, &["--timeout=60s"]].concat())
 }
 
 fn status(cluster: &Cluster, node: usize) -> serde_json::Value {
@@ -68,10 +66,6 @@ fn counter(cluster: &Cluster, node: usize, name: &str) -> u64 {
 
 fn until(what: &str, mut holds: impl FnMut() -> bool) {
     wait_for(LONG, what, || holds().then_some(()));
-}
-
-fn log(cluster: &Cluster, node: usize) -> String {
-    std::fs::read_to_string(cluster.dir.join(format!("node-{node}.err"))).expect("the node logs")
 }
 
 fn hello() -> Vec<u8> {

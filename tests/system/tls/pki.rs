@@ -15,6 +15,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
+use crate::harness::succeeded;
+
 /// A certificate with its key, in PEM.
 #[derive(Clone)]
 pub struct Identity {
@@ -198,9 +200,7 @@ pub fn client_config(ca: &Identity, own: Option<&Identity>) -> Arc<ClientConfig>
 /// Runs an `openssl` command that must succeed, and returns its output.
 pub fn openssl(dir: &Path, arguments: &str) -> String {
     let output = Command::new("openssl").args(arguments.split_whitespace()).current_dir(dir).output();
-    let output = output.expect("openssl is installed");
-    assert!(output.status.success(), "openssl {arguments}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).expect("text")
+    succeeded(&output.expect("openssl is installed"))
 }
 
 /// Arguments for [`Identity::by_openssl`].

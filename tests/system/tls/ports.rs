@@ -11,8 +11,8 @@ use protocol::request::Request;
 
 use super::pki::{node_params, Identity};
 use super::{
-    assert_alert, bad, cli, counter, get, greet, hello, log, ping, plain, prepare, read_frame, refusal, secure,
-    set_flags, start, until,
+    assert_alert, bad, cli, counter, get, greet, hello, ping, plain, prepare, read_frame, refusal, secure, set_flags,
+    start, until,
 };
 use crate::harness::raw::encoded;
 
@@ -51,7 +51,7 @@ fn bad_certificates_are_refused_at_every_port_c57() {
         assert!(admin(Some(&good)).expect("an answer").starts_with("HTTP/1.1 200"));
     }
     assert!(counter(&cluster, 0, "tls_handshakes_failed") >= 14 * 5 + 3 + 4);
-    until("the log has the cause", || log(&cluster, 0).contains("(its certificate is not from a trusted CA"));
+    until("the log has the cause", || cluster.log(0).contains("(its certificate is not from a trusted CA"));
 }
 
 #[test]
@@ -196,7 +196,7 @@ fn an_address_has_a_bound_with_and_without_tls_c56() {
             let said = std::io::read_to_string(from_elsewhere(&cluster.ports.client(1))).expect("a reason");
             assert!(said.starts_with("-ERR max number of clients"), "{said}");
         }
-        until("the log names the remedy", || log(&cluster, 0).contains("raise `clients-per-address`"));
+        until("the log names the remedy", || cluster.log(0).contains("raise `clients-per-address`"));
         cli(&cluster, &["put", "another", "address"]);
         open.pop();
         until("its place is free", || greet(connect()).is_ok());
@@ -226,7 +226,7 @@ fn a_list_that_revokes_the_node_s_own_certificate_counts_c58() {
     let connect = || greet(secure(&cluster.ports.peer(0), &ca, Some(&leaked)));
     connect().expect("not revoked yet");
     fs::write(cluster.dir.join("crl"), ca.revoke(&[7])).expect("a file");
-    until("the node has read the list", || log(&cluster, 0).contains("the certificate is revoked"));
+    until("the node has read the list", || cluster.log(0).contains("the certificate is revoked"));
     assert_alert(connect(), "revoked");
 }
 

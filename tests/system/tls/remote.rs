@@ -5,6 +5,7 @@ use protocol::reply::Reason;
 use super::pki::Identity;
 use super::{cli, file_flags, get, greet, ping, prepare, refusal, secure, set_flags, start};
 use crate::harness::again::in_own_network;
+use crate::harness::succeeded;
 
 const HOST: &str = "192.0.2.1";
 
@@ -40,6 +41,5 @@ fn other_machines_need_a_certificate_until_default_is_restricted() {
     assert_eq!(answers(HOST, Some(&own)), served);
     cluster.client_flags = file_flags(&cluster, "client").split_off(2);
     let login = ["--tls-server-name=localhost", "--user=app", "--password-file", &password, "put", "key", "value"];
-    let output = cluster.cli_at(&format!("{HOST}:{base}"), &login);
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    succeeded(&cluster.cli_at(&format!("{HOST}:{base}"), &login));
 }

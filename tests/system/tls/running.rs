@@ -9,7 +9,7 @@ use std::thread::{self, JoinHandle};
 use client::{Client, Settings};
 
 use super::pki::Identity;
-use super::{assert_alert, cli, counter, get, greet, log, prepare, secure, set_flags, start, status, until, LONG};
+use super::{assert_alert, cli, counter, get, greet, prepare, secure, set_flags, start, status, until, LONG};
 use crate::harness::load::{Ledger, Load};
 use crate::harness::Cluster;
 
@@ -112,8 +112,8 @@ fn nodes_with_incompatible_tls_modes_log_why() {
     cluster.start_node(0);
     set_flags(&mut cluster, &["--tls=off"]);
     cluster.start_node(1);
-    until("node 0 says why", || log(&cluster, 0).contains("no TLS connection with node 1: it does not speak TLS"));
-    until("node 1 says why", || log(&cluster, 1).contains("node 0 refuses this node: the node accepts only TLS"));
+    until("node 0 says why", || cluster.log(0).contains("no TLS connection with node 1: it does not speak TLS"));
+    until("node 1 says why", || cluster.log(1).contains("node 0 refuses this node: the node accepts only TLS"));
 }
 
 /// Forwards one port, and records both directions.
@@ -197,7 +197,7 @@ fn record(mode: &str) -> [String; 2] {
     until("a snapshot is installed", || counter(&cluster, 2, "snapshots_installed") > 0);
     assert!(cli(&cluster, &["get", "key"]) == value);
     cli(&cluster, &["snapshot", "save", &cluster.dir.join("backup").to_string_lossy()]);
-    let (key, log) = (std::fs::read_to_string(cluster.dir.join("0.key")).expect("a key"), log(&cluster, 0));
+    let (key, log) = (std::fs::read_to_string(cluster.dir.join("0.key")).expect("a key"), cluster.log(0));
     assert!(key.lines().chain(["canary"]).all(|secret| !log.contains(secret)));
     [clients, peers].map(|proxies| proxies.map(Proxy::finish).concat())
 }
