@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use notation::{Millis, Notation as _, ParseError};
 
-use crate::distribution::Spread;
+use crate::load::distribution::Spread;
+use crate::load::workload::{Kind, Mix, ValueBytes};
 use crate::load::Load;
-use crate::workload::{Kind, Mix, ValueBytes};
 
-/// Flags of a load. Without --rate the load is a closed loop: every connection keeps a fixed number of requests in flight.
+/// Flags of a load. Without --rate the load is a closed loop: every connection keeps a fixed number of requests in
+/// flight.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct LoadArgs {
     /// Number of connections
@@ -60,8 +61,8 @@ pub(crate) struct MixArgs {
     /// Fraction of the requests that are reads; the rest are updates
     #[arg(long, value_parser = parse_part, conflicts_with = "ycsb", value_name = "PART", default_value_t = 0.5)]
     read: f64,
-    /// A workload of the Yahoo! Cloud Serving Benchmark: a (half updates), b (5 % updates), c (only reads), d (5 % new keys, reads of
-    /// the newest), e (scans, 5 % new keys), f (half read-modify-write)
+    /// A workload of the Yahoo! Cloud Serving Benchmark: a (half updates), b (5 % updates), c (only reads), d (5 % new
+    /// keys, reads of the newest), e (scans, 5 % new keys), f (half read-modify-write)
     #[arg(long, value_name = "MIX")]
     ycsb: Option<Ycsb>,
     #[command(flatten)]
@@ -128,6 +129,12 @@ pub(crate) struct Concurrency {
     pub(crate) depth: u32,
 }
 
+impl Concurrency {
+    pub(crate) const fn new(connections: u32, depth: u32) -> Concurrency {
+        Concurrency { connections, depth }
+    }
+}
+
 impl FromStr for Concurrency {
     type Err = String;
 
@@ -145,8 +152,7 @@ impl FromStr for Concurrency {
 pub(crate) struct Shape {
     pub(crate) name: &'static str,
     pub(crate) mix: Mix,
-    pub(crate) connections: u32,
-    pub(crate) depth: u32,
+    pub(crate) width: Concurrency,
 }
 
 impl FromStr for Shape {
@@ -161,9 +167,13 @@ impl FromStr for Shape {
             "mix" => ("mix", Mix::reads(0.5)),
             other => return Err(format!("unknown load `{other}`; use put, update, get or mix")),
         };
-        let Concurrency { connections, depth } = numbers.parse()?;
-        Ok(Shape { name, mix, connections, depth })
+        Ok(Shape { name, mix, width: numbers.parse()? })
     }
+}
+
+/// Returns the name that a value has on the command line.
+pub(crate) fn name_of(value: &impl clap::ValueEnum) -> String {
+    value.to_possible_value().expect("no value is skipped").get_name().to_owned()
 }
 
 /// Parses a finite number above 0.
@@ -233,9 +243,9 @@ mod tests {
     #[test]
     fn loads_parse_from_short_notation() {
         let shape: Shape = "put:64x16".parse().expect("a load");
-        assert_eq!((shape.name, shape.connections, shape.depth), ("put", 64, 16));
+        assert_eq!((shape.name, shape.width), ("put", Concurrency::new(64, 16)));
         let shape: Shape = "get".parse().expect("a load");
-        assert_eq!((shape.mix, shape.connections, shape.depth), (Mix::only(Kind::Read), 1, 1));
+        assert_eq!((shape.mix, shape.width), (Mix::only(Kind::Read), Concurrency::new(1, 1)));
         for wrong in ["set:1", "put:0", "put:1x", "put:x", "put:1x1x1", ""] {
             assert!(wrong.parse::<Shape>().is_err(), "{wrong}");
         }

@@ -1,4 +1,17 @@
 //! `raftkv bench`: a load generator that measures performance as clients see it, and benchmarks of the machine itself.
+//!
+//! | folder | job |
+//! |---|---|
+//! | `benchmarks` | one module for each subcommand, built from the folders below |
+//! | `stores` | starts raftkv, etcd, Redis or the baseline as a local `Cluster` |
+//! | `load` | generates requests, drives them in a closed or open loop, and records the replies |
+//! | `dialect` | the client side of each protocol, without sockets |
+//! | `net` | the event loop of all loads, and the gRPC client |
+//! | `machine` | the machine's limits, and what processes use of it |
+//! | `report` | figures, their medians and ratios, and tables and pages |
+//!
+//! Stores are compared in [`rounds`]. Only `net`, `dialect`, `load` and the load of `benchmarks/kubernetes` run for
+//! every request.
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -6,47 +19,19 @@
 )]
 
 mod args;
-mod baseline;
-mod calibrate;
-mod certificates;
-mod child;
-mod compare;
+mod benchmarks;
 mod dialect;
-mod distribution;
-mod driver;
-mod edges;
-mod etcd_client;
-mod expiring;
-mod failover;
-mod figure;
 pub mod flamegraph;
-mod goals;
-mod html;
 mod interrupt;
-mod kubernetes;
-mod limits;
 mod load;
 mod machine;
-mod measured;
-mod own_keys;
-mod peers;
-mod probe;
-mod process;
+mod net;
 mod progress;
 mod random;
 mod report;
-pub mod restart;
-mod scratch;
-mod servers;
-pub mod snapshot;
-
-mod stages;
-mod stolen;
-pub mod storage;
-mod sweep;
-mod watchers;
-mod watching;
-mod workload;
+mod rounds;
+mod stores;
+mod threads;
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -56,16 +41,15 @@ use std::time::Duration;
 use clap::Subcommand;
 use protocol::reply::Effect;
 
-pub use load::Load;
-pub use measured::Measured;
-pub use report::{Report, Run};
-
 use args::{LoadArgs, MixArgs};
-use expiring::{expiry, leases};
-use html::Page;
-use load::Target;
-use own_keys::OwnKeys;
-use workload::{Kind, Mix};
+use benchmarks::expiring::{expiry, leases};
+use benchmarks::{
+    calibrate, compare, edges, failover, kubernetes, limits, loads, restart, snapshot, storage, sweep, watch,
+};
+use load::workload::{Kind, Mix};
+use load::Load;
+use report::{html, Output};
+use stores::baseline;
 
 /// Arguments of `raftkv bench`.
 #[derive(clap::Args, Clone, Debug)]
@@ -103,14 +87,14 @@ enum Workload {
     Compare(Reported<compare::Args>),
     /// Check this load generator against the benchmark tools of Redis and etcd
     Calibrate(calibrate::Args),
-    /// Measure edge cases, each on its own cluster: one client, thousands of connections, deep pipelines, small and large values,
-    /// hot keys, a slow follower, a snapshot in progress, ten million keys
+    /// Measure edge cases, each on its own cluster: one client, thousands of connections, deep pipelines, small and
+    /// large values, hot keys, a slow follower, a snapshot in progress, ten million keys
     Edges(edges::Args),
     /// Measure how long writes pause after a leader change or a start; starts raftkv and etcd locally
     Failover(failover::Args),
     /// Measure watch throughput and its effect on writes; starts raftkv and etcd locally
-    #[command(before_help = watching::EXAMPLES)]
-    Watch(watching::Args),
+    #[command(before_help = watch::EXAMPLES)]
+    Watch(watch::Args),
     /// Measure the removal delay when many keys expire in the same second; starts raftkv and etcd locally
     #[command(before_help = expiry::EXAMPLES)]
     Expiry(expiry::Args),
@@ -167,16 +151,6 @@ struct Reported<A: clap::Args> {
     report: Option<PathBuf>,
 }
 
-impl<A: clap::Args> Reported<A> {
-    /// Writes the page that `fill` builds, if an HTML report was requested.
-    fn write(&self, title: &str, fill: impl FnOnce(Page) -> Page) -> io::Result<()> {
-        match &self.report {
-            Some(path) => fill(Page::new(title, Path::new("."))).write(path),
-            None => Ok(()),
-        }
-    }
-}
-
 /// The flags of a benchmark that shares a running cluster with the keys of others.
 #[derive(clap::Args, Clone, Debug)]
 struct Shared<A: clap::Args> {
@@ -187,34 +161,8 @@ struct Shared<A: clap::Args> {
     keep_keys: bool,
 }
 
-impl<A: clap::Args> Shared<A> {
-    /// Runs `measure` on the cluster of the command line, with keys that are removed afterwards.
-    fn on_cluster(&self, environment: &Environment, measure: impl FnOnce(&Target) -> ExitCode) -> ExitCode {
-        let target = match load::leader_first_with(&environment.endpoints, &environment.access, environment.timeout) {
-            Ok(target) => target,
-            Err(error) => return environment.failed(NOT_STARTED, &error, Effect::Unknown),
-        };
-        interrupt::defer();
-        let keys = match OwnKeys::claim(environment, self.keep_keys) {
-            Ok(keys) => keys,
-            Err(error) => return environment.failed(NOT_STARTED, &error, Effect::Unknown),
-        };
-        let prefix = keys.prefix;
-        let measured = measure(&Target { prefix: Some(prefix), ..target });
-        if self.keep_keys {
-            return measured;
-        }
-        match keys.remove() {
-            Ok(()) => measured,
-            Err(error) => {
-                let what = format!("the benchmark's keys remain until `raftkv remove --prefix '{prefix}'`");
-                environment.failed(&what, &error, Effect::Unknown)
-            }
-        }
-    }
-}
-
 const NOT_STARTED: &str = "the load could not be started";
+const FAILED: &str = "the benchmark failed";
 
 /// The target cluster and the output format, from the global command-line flags.
 #[derive(Clone, Debug)]
@@ -229,16 +177,34 @@ pub struct Environment {
     pub timeout: Duration,
     /// Whether to print a JSON object instead of a table.
     pub json: bool,
-    /// Prints an error in the command line's format and returns the exit code. The arguments are a headline, the error (which may wrap
-    /// a [`client::Error`]), the effect to report if the error does not state one, and whether to print JSON.
+    /// Prints an error in the command line's format and returns the exit code. The arguments are a headline, the error
+    /// (which may wrap a [`client::Error`]), the effect to report if the error does not state one, and whether to print
+    /// JSON.
     pub fail: fn(&str, &io::Error, Effect, bool) -> ExitCode,
 }
 
 impl Environment {
-    fn ended(&self, measured: io::Result<()>) -> ExitCode {
-        match measured {
+    /// Prints a report and writes its page to `path`, or prints the error. Returns the exit code.
+    fn finish(&self, output: io::Result<Output>, path: Option<&Path>) -> ExitCode {
+        let shown = output.and_then(|output| {
+            self.print(&output)?;
+            output.page.zip(path).map_or(Ok(()), |(page, path)| page.write(path))
+        });
+        match shown {
             Ok(()) => ExitCode::SUCCESS,
-            Err(error) => self.failed("the benchmark failed", &error, Effect::Unknown),
+            Err(error) => self.failed(FAILED, &error, Effect::Unknown),
+        }
+    }
+
+    /// Prints a report as one line of JSON or as text. A broken pipe is not an error.
+    fn print(&self, output: &Output) -> io::Result<()> {
+        let report = if self.json { &format!("{}\n", output.json) } else { &output.text };
+        let mut out = io::stdout().lock();
+        match out.write_all(report.as_bytes()).and_then(|()| out.flush()) {
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+                Err(io::Error::new(error.kind(), format!("standard output cannot be written: {error}")))
+            }
+            _ => Ok(()),
         }
     }
 
@@ -251,99 +217,53 @@ impl Environment {
     }
 }
 
-/// Prints a report. A broken pipe is not an error.
-fn print(report: &str) -> io::Result<()> {
-    let mut out = io::stdout().lock();
-    match out.write_all(report.as_bytes()).and_then(|()| out.flush()) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            Err(io::Error::new(error.kind(), format!("standard output cannot be written: {error}")))
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Prints a report as one line of JSON or as text.
-fn print_report(in_json: bool, json: impl FnOnce() -> serde_json::Value, text: impl FnOnce() -> String) {
-    if in_json {
-        println!("{}", json());
-    } else {
-        print!("{}", text());
-    }
-}
-
-/// Waits for a thread and returns its result. If the thread panicked, the panic continues in the caller.
-fn join<T>(thread: std::thread::ScopedJoinHandle<'_, T>) -> T {
-    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-}
-
-/// Fails if no request in the report succeeded.
-fn answered(report: &Report) -> io::Result<()> {
-    if report.completed() > 0 {
-        return Ok(());
-    }
-    let named = report.runs.iter().find_map(|run| run.measured.failures_by_name().keys().next());
-    let why = named.map_or_else(String::new, |name| format!(": {name}"));
-    Err(io::Error::other(format!("no request succeeded, and {} failed{why}", report.failures())))
-}
-
 pub fn run(args: BenchArgs, environment: &Environment) -> ExitCode {
-    let code = run_workload(args, environment);
+    let code = run_workload(&args.workload, environment);
     interrupt::resume();
     code
 }
 
-fn run_workload(args: BenchArgs, environment: &Environment) -> ExitCode {
-    let Environment { timeout, json, .. } = environment;
-    let ended = |measured| environment.ended(measured);
-    if let Some(Err(error)) = args.workload.page().map(html::check_writable) {
-        return ended(Err(error));
+fn run_workload(workload: &Workload, environment: &Environment) -> ExitCode {
+    let page = workload.page();
+    if let Some(Err(error)) = page.map(html::check_writable) {
+        return environment.failed(FAILED, &error, Effect::Unknown);
     }
-    if args.workload.reports_limits() {
-        // Measure the limits first. After a load the disk is still writing back, and a sync takes a hundred times as long.
-        limits::summary::summary(Path::new("."));
+    if workload.reports_limits() {
+        // Measure the limits first. After a load the disk is still writing back, and a sync takes far longer.
+        machine::limits::summary();
     }
-    match args.workload {
-        Workload::Put(args) => run_load_of(&args, args.own.args.load("put", Mix::only(Kind::Create)), environment),
-        Workload::Update(args) => {
-            run_load_of(&args, args.own.args.load("update", Mix::only(Kind::Update)), environment)
+    let run_load = |load: Load, keep_keys: bool| {
+        loads::on_running_cluster(environment, keep_keys, page, &|target| loads::run(&load, target))
+    };
+    let run_only =
+        |args: &Shared<LoadArgs>, name, kind| run_load(args.own.args.load(name, Mix::only(kind)), args.keep_keys);
+    let timeout = environment.timeout;
+    let output = match workload {
+        Workload::Put(args) => return run_only(args, "put", Kind::Create),
+        Workload::Update(args) => return run_only(args, "update", Kind::Update),
+        Workload::Get(args) => return run_only(args, "get", Kind::Read),
+        Workload::Mix(args) => return run_load(args.own.args.load(), args.keep_keys),
+        Workload::Sweep(args) => {
+            return loads::on_running_cluster(environment, args.keep_keys, page, &|target| {
+                sweep::run(&args.own.args, target)
+            });
         }
-        Workload::Get(args) => run_load_of(&args, args.own.args.load("get", Mix::only(Kind::Read)), environment),
-        Workload::Mix(args) => run_load_of(&args, args.own.args.load(), environment),
-        Workload::Compare(args) => {
-            ended(compare::run(&args.args, *json, *timeout).and_then(|compared| {
-                args.write("raftkv compared with other stores", |page| page.comparison(&compared))
-            }))
-        }
-        Workload::Calibrate(args) => ended(calibrate::run(&args, *json, *timeout)),
-        Workload::Sweep(args) => args.on_cluster(environment, |target| {
-            let swept = sweep::run(&args.own.args, target, environment);
-            ended(swept.and_then(|swept| args.own.write("raftkv under rising load", |page| page.sweep(&swept))))
-        }),
-        Workload::Kubernetes(args) => kubernetes::run(&args, environment),
-        Workload::Edges(args) => ended(edges::run(&args, *json, *timeout)),
-        Workload::Failover(args) => ended(failover::run(&args, *json, *timeout)),
-        Workload::Watch(args) => ended(watching::run(&args, *json, *timeout)),
-        Workload::Expiry(args) => ended(expiry::run(&args, *json, *timeout)),
-        Workload::Leases(args) => ended(leases::run(&args, *json, *timeout)),
-        Workload::Limits(args) => ended(limits::run(&args, *json)),
-        Workload::Restart(args) => ended(restart::run(&args, *json)),
-        Workload::Snapshot(args) => ended(snapshot::run(&args, *json)),
-        Workload::Storage(args) => ended(storage::run(&args, *json)),
-        Workload::BaselineNode(args) => ended(baseline::run_node(&args)),
-    }
-}
-
-/// Runs a load on the cluster given on the command line.
-fn run_load_of<A: clap::Args>(args: &Shared<A>, load: Load, environment: &Environment) -> ExitCode {
-    args.on_cluster(environment, |target| match load::run(&load, target, environment.timeout) {
-        Ok(report) => {
-            let text = || match environment.json {
-                true => report.json(),
-                false => report.text() + &limits::summary::foot(Path::new(".")),
-            };
-            let shown = answered(&report).and_then(|()| print(&text()));
-            environment.ended(shown.and_then(|()| args.own.write("raftkv under load", |page| page.report(&report))))
-        }
-        Err(error) => environment.failed(NOT_STARTED, &error, Effect::Unknown),
-    })
+        Workload::Kubernetes(args) => return kubernetes::run(args, environment),
+        Workload::Compare(args) => compare::run(&args.args, timeout),
+        Workload::Calibrate(args) => calibrate::run(args, timeout),
+        Workload::Edges(args) => edges::run(args, timeout),
+        Workload::Failover(args) => failover::run(args, timeout),
+        Workload::Watch(args) => watch::run(args, timeout),
+        Workload::Expiry(args) => expiry::run(args, timeout),
+        Workload::Leases(args) => leases::run(args, timeout),
+        Workload::Limits(args) => limits::run(args),
+        Workload::Restart(args) => restart::run(args),
+        Workload::Snapshot(args) => snapshot::run(args),
+        Workload::Storage(args) => storage::run(args),
+        Workload::BaselineNode(args) => match baseline::run_node(args) {
+            Ok(()) => return ExitCode::SUCCESS,
+            Err(error) => Err(error),
+        },
+    };
+    environment.finish(output, page)
 }

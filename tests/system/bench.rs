@@ -156,19 +156,8 @@ fn the_baseline_is_measured_without_a_server() {
 fn a_comparison_takes_turns_and_writes_a_page() {
     let dir = tempfile::tempdir().expect("a directory");
     let page = dir.path().join("page.html");
-    let line =
-        "bench compare --against skeleton --loads put:4x4,get:2 --duration 1 --warm-up 0.1 --keys 100 --repeats 2";
-    let output = with_long_election_timeout()
-        .args(line.split(' '))
-        .args(["-o", "json", "--report"])
-        .arg(&page)
-        .arg("--dir")
-        .arg(dir.path().join("files"))
-        .stdin(Stdio::null())
-        .output()
-        .expect("it runs");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let report: Value = serde_json::from_slice(&output.stdout).expect("one object");
+    let line = "compare --against skeleton --loads put:4x4,get:2 --duration 1 --warm-up 0.1 --keys 100 --repeats 2";
+    let report = own_report(&format!("{line} --report {}", page.display()));
     let (put, get) = (&report["loads"][0], &report["loads"][1]);
     assert_eq!(put["peers"].as_array().map(Vec::len), Some(2), "{put}");
     assert_eq!(get["peers"].as_array().map(Vec::len), Some(1), "the skeleton has no store: {get}");
@@ -185,7 +174,6 @@ fn a_comparison_takes_turns_and_writes_a_page() {
     assert!(page.contains("content=\"width=device-width") && page.contains("@media (max-width: 600px)"), "{page}");
     let tables = page.matches("<table").count();
     assert!(tables > 0 && page.matches("<div class=\"scroll\"><table").count() == tables, "{page}");
-    assert!(!dir.path().join("files").exists(), "nothing is left behind");
 }
 
 /// Returns the names of the databases in `peers` that are installed.

@@ -1,4 +1,5 @@
-//! The baseline's protocol: a length, a slot and the bytes to make durable. The server does not validate or index the bytes.
+//! The baseline's protocol: a length, a slot and the bytes to make durable. The server does not validate or index the
+//! bytes.
 //!
 //! | request offset | field | reply offset | field |
 //! |---|---|---|---|
@@ -6,22 +7,18 @@
 //! | 4 | slot (u32) | | |
 //! | 8 | the record | | |
 
-use super::{Answer, Dialect, ProtocolError, Request, Step};
-use crate::workload::Kind;
+use super::{Answer, Dialect, Protocol, ProtocolError, Replies, Request};
+use crate::load::workload::Kind;
 
 pub(crate) const HEAD_BYTES: usize = 8;
-pub(crate) const ANSWER_BYTES: usize = 4;
+const ANSWER_BYTES: usize = 4;
 
-/// The client side of the baseline's protocol, which has no state.
-pub(crate) struct Baseline;
+pub(crate) static BASELINE: Protocol =
+    Protocol { kinds: &[Kind::Create, Kind::Update], value_bytes_max: 64 * 1024, open: |_, _| Box::new(Baseline) };
+
+struct Baseline;
 
 impl Dialect for Baseline {
-    const VALUE_BYTES_MAX: u32 = 64 * 1024;
-
-    fn new() -> Self {
-        Self
-    }
-
     fn ask(&mut self, slot: u32, request: &Request<'_>, out: &mut Vec<u8>) {
         let record = request.key.len() + request.value.len();
         let length = u32::try_from(HEAD_BYTES - 4 + record).expect("keys and values have bounds");
@@ -31,12 +28,9 @@ impl Dialect for Baseline {
         out.extend_from_slice(request.value);
     }
 
-    fn next(&mut self, input: &[u8], _: &mut Vec<u8>) -> Result<Step, ProtocolError> {
-        let Some(slot) = input.first_chunk::<ANSWER_BYTES>() else { return Ok(Step::More) };
-        Ok(Step::Answered { bytes: ANSWER_BYTES, slot: u32::from_le_bytes(*slot), answer: Answer::Done })
-    }
-
-    fn supports(kind: Kind) -> bool {
-        matches!(kind, Kind::Create | Kind::Update)
+    fn take(&mut self, input: &[u8], _: &mut Vec<u8>, replies: &mut Replies) -> Result<usize, ProtocolError> {
+        let Some(slot) = input.first_chunk::<ANSWER_BYTES>() else { return Ok(0) };
+        replies.push((u32::from_le_bytes(*slot), Answer::Done));
+        Ok(ANSWER_BYTES)
     }
 }

@@ -2,12 +2,18 @@
 
 use front::etcd::messages::{PutRequest, RangeRequest, RangeResponse};
 
-use super::grpc::{path, Channel, Method, Received};
-use super::{Answer, Dialect, ProtocolError, Request, Step};
-use crate::workload::Kind;
+use super::{Answer, Dialect, Protocol, ProtocolError, Replies, Request, SINGLE_KEY_KINDS};
+use crate::load::workload::Kind;
+use crate::net::grpc::{path, Channel, Method, Received};
 
-/// The client state of one connection to etcd.
-pub(crate) struct Etcd {
+pub(crate) static ETCD: Protocol = Protocol {
+    kinds: SINGLE_KEY_KINDS,
+    // A key and its value must fit in one frame.
+    value_bytes_max: 12 * 1024,
+    open: |_, out| Box::new(Etcd::new(out)),
+};
+
+struct Etcd {
     channel: Channel<Call>,
     put: Method,
     range: Method,
@@ -19,70 +25,55 @@ struct Call {
     is_missing: bool,
 }
 
+impl Etcd {
+    fn new(out: &mut Vec<u8>) -> Self {
+        Self { channel: Channel::new(out), put: Method::new(path::PUT, None), range: Method::new(path::RANGE, None) }
+    }
+}
+
 impl Dialect for Etcd {
-    /// The largest value size, chosen so that a key and its value fit in one frame.
-    const VALUE_BYTES_MAX: u32 = 12 * 1024;
-
-    fn new() -> Self {
-        Self { channel: Channel::new(), put: Method::new(path::PUT, None), range: Method::new(path::RANGE, None) }
-    }
-
-    fn greet(&mut self, out: &mut Vec<u8>) {
-        self.channel.greet(out);
-    }
-
     fn is_ready(&self) -> bool {
         self.channel.is_open()
     }
 
     fn ask(&mut self, slot: u32, request: &Request<'_>, out: &mut Vec<u8>) {
         if matches!(request.kind, Kind::Create | Kind::Update) {
-            self.channel.call(&self.put, Call { slot, is_missing: false }, out, |out| {
+            self.channel.call(&self.put, Call { slot, is_missing: false }, out, &mut |out| {
                 PutRequest::write(out).key(request.key).value(request.value);
             });
         } else {
-            self.channel.call(&self.range, Call { slot, is_missing: true }, out, |out| {
+            self.channel.call(&self.range, Call { slot, is_missing: true }, out, &mut |out| {
                 RangeRequest::write(out).key(request.key);
             });
         }
     }
 
-    fn next(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Step, ProtocolError> {
-        let mut ended = None;
-        let bytes = self.channel.take(input, out, |call, received| match received {
+    fn take(&mut self, input: &[u8], out: &mut Vec<u8>, replies: &mut Replies) -> Result<usize, ProtocolError> {
+        self.channel.take(input, out, &mut |call, received| match received {
             Received::Message(reply) if call.is_missing => {
                 call.is_missing = !RangeResponse::decode(reply).is_ok_and(|range| range.kvs.count > 0);
             }
             Received::Message(_) => {}
-            Received::End(Ok(())) if call.is_missing => ended = Some((call.slot, Answer::Missing)),
-            Received::End(Ok(())) => ended = Some((call.slot, Answer::Done)),
-            Received::End(Err(status)) => ended = Some((call.slot, Answer::Failed(status.text))),
-        })?;
-        Ok(match ended {
-            Some((slot, answer)) => Step::Answered { bytes, slot, answer },
-            None if bytes == 0 => Step::More,
-            None => Step::Consumed { bytes },
+            Received::End(Ok(())) if call.is_missing => replies.push((call.slot, Answer::Missing)),
+            Received::End(Ok(())) => replies.push((call.slot, Answer::Done)),
+            Received::End(Err(status)) => replies.push((call.slot, Answer::Failed(status.text))),
         })
-    }
-
-    fn supports(kind: Kind) -> bool {
-        kind != Kind::Scan
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::grpc::tests::{put_trailers, with_prefix};
-    use super::super::http2::{flag, kind, put_frame, put_settings, Frame, INITIAL_WINDOW, PREFACE};
     use super::*;
+    use crate::net::grpc::tests::{put_trailers, with_prefix};
+    use crate::net::http2::{flag, kind, put_frame, put_settings, Frame, INITIAL_WINDOW, PREFACE};
 
     fn opened() -> (Etcd, Vec<u8>) {
-        let (mut etcd, mut out, mut incoming) = (Etcd::new(), Vec::new(), Vec::new());
-        etcd.greet(&mut out);
+        let (mut out, mut incoming) = (Vec::new(), Vec::new());
+        let mut etcd = Etcd::new(&mut out);
         assert!(out.starts_with(PREFACE) && !etcd.is_ready());
         out.clear();
         put_settings(&mut incoming, &[]);
-        assert_eq!(etcd.next(&incoming, &mut out), Ok(Step::Consumed { bytes: incoming.len() }));
+        assert_eq!(etcd.take(&incoming, &mut out, &mut Vec::new()), Ok(incoming.len()));
         assert!(etcd.is_ready() && Frame::split(&out).is_some_and(|frame| frame.has(flag::ACK)));
         out.clear();
         (etcd, out)
@@ -106,17 +97,9 @@ mod tests {
     }
 
     fn take(etcd: &mut Etcd, incoming: &[u8]) -> Vec<(u32, Answer)> {
-        let (mut at, mut answers) = (0, Vec::new());
-        loop {
-            match etcd.next(&incoming[at..], &mut Vec::new()).expect("it makes sense") {
-                Step::More => return answers,
-                Step::Consumed { bytes } => at += bytes,
-                Step::Answered { bytes, slot, answer } => {
-                    at += bytes;
-                    answers.push((slot, answer));
-                }
-            }
-        }
+        let mut replies = Vec::new();
+        assert_eq!(etcd.take_all(incoming, &mut Vec::new(), &mut replies), Ok(incoming.len()));
+        replies
     }
 
     #[test]
@@ -158,7 +141,7 @@ mod tests {
         assert_eq!(first, INITIAL_WINDOW as usize / 213);
         let mut update = Vec::new();
         put_frame(&mut update, kind::WINDOW_UPDATE, 0, 0, &100_000_u32.to_be_bytes());
-        etcd.next(&update, &mut out).expect("it makes sense");
+        etcd.take(&update, &mut out, &mut Vec::new()).expect("it makes sense");
         assert_eq!(sent(&out), (0..calls).map(|call| 2 * call + 1).collect::<Vec<_>>());
     }
 }

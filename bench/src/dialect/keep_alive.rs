@@ -7,34 +7,39 @@ use protocol::command::{Command, Leases};
 use protocol::request::{Request as Wire, RequestHeader};
 use protocol::RequestId;
 
-use super::grpc::{path, Channel, Method};
-use super::{Answer, Dialect, ProtocolError, Raftkv, Request, Step};
-use crate::workload::{number_of_key, Kind};
+use super::raftkv::Raftkv;
+use super::{Answer, Dialect, Protocol, ProtocolError, Replies, Request};
+use crate::load::workload::{number_of_key, Kind};
+use crate::net::grpc::{path, Channel, Method, Status};
+
+pub(crate) static RAFTKV_KEEP_ALIVE: Protocol = Protocol {
+    kinds: &[Kind::Update],
+    value_bytes_max: 0,
+    open: |access, out| Box::new(RaftkvKeepAlive(Raftkv::new(access, out))),
+};
+
+pub(crate) static ETCD_KEEP_ALIVE: Protocol = Protocol {
+    kinds: &[Kind::Update],
+    value_bytes_max: 0,
+    open: |_, out| {
+        let mut channel = Channel::new(out);
+        let stream = channel.open(&Method::new(path::KEEP_ALIVE, None), (), out);
+        Box::new(EtcdKeepAlive { channel, stream, slots: VecDeque::new() })
+    },
+};
 
 /// Keep-alives for raftkv: each is a separate request, as in the client library.
-pub(crate) struct RaftkvKeepAlive(Raftkv);
+struct RaftkvKeepAlive(Raftkv);
 
 /// Keep-alives for etcd: a connection sends all of them on one streaming call, as etcd's client library does.
-pub(crate) struct EtcdKeepAlive {
+struct EtcdKeepAlive {
     channel: Channel<()>,
     stream: u32,
     /// The slots of the keep-alives in flight. Responses arrive in request order.
     slots: VecDeque<u32>,
-    /// For each response that is not handed out yet, whether its lease is alive.
-    responses: VecDeque<bool>,
 }
 
 impl Dialect for RaftkvKeepAlive {
-    const VALUE_BYTES_MAX: u32 = 0;
-
-    fn new() -> Self {
-        Self(Raftkv::new())
-    }
-
-    fn greet(&mut self, out: &mut Vec<u8>) {
-        self.0.greet(out);
-    }
-
     fn is_ready(&self) -> bool {
         self.0.is_ready()
     }
@@ -45,48 +50,25 @@ impl Dialect for RaftkvKeepAlive {
         Wire::Write(Command::KeepLeases(Leases::one(&id))).encode(&header, out);
     }
 
-    fn next(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Step, ProtocolError> {
-        self.0.next(input, out)
-    }
-
-    fn supports(kind: Kind) -> bool {
-        kind == Kind::Update
+    fn take(&mut self, input: &[u8], out: &mut Vec<u8>, replies: &mut Replies) -> Result<usize, ProtocolError> {
+        self.0.take(input, out, replies)
     }
 }
 
 impl Dialect for EtcdKeepAlive {
-    const VALUE_BYTES_MAX: u32 = 0;
-
-    fn new() -> Self {
-        Self { channel: Channel::new(), stream: 0, slots: VecDeque::new(), responses: VecDeque::new() }
-    }
-
-    fn greet(&mut self, out: &mut Vec<u8>) {
-        self.channel.greet(out);
-        self.stream = self.channel.open(&Method::new(path::KEEP_ALIVE, None), (), out);
-    }
-
     fn ask(&mut self, slot: u32, request: &Request<'_>, out: &mut Vec<u8>) {
         self.slots.push_back(slot);
-        self.channel.send(self.stream, out, |out| {
+        self.channel.send(self.stream, out, &mut |out| {
             LeaseId::write(out).id(number_of_key(request.key));
         });
     }
 
-    fn next(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Step, ProtocolError> {
-        let bytes = self.channel.take_streamed(input, out, |response| {
-            self.responses.push_back(LeaseResponse::decode(response)?.ttl > 0);
+    fn take(&mut self, input: &[u8], out: &mut Vec<u8>, replies: &mut Replies) -> Result<usize, ProtocolError> {
+        self.channel.take_streamed(input, out, &mut |response| {
+            let is_alive = LeaseResponse::decode(response)?.ttl > 0;
+            let slot = self.slots.pop_front().ok_or_else(|| Status::local("a reply that matches no request"))?;
+            replies.push((slot, if is_alive { Answer::Done } else { Answer::Failed("the lease is gone".to_owned()) }));
             Ok(())
-        })?;
-        let Some(is_alive) = self.responses.pop_front() else {
-            return Ok(if bytes == 0 { Step::More } else { Step::Consumed { bytes } });
-        };
-        let slot = self.slots.pop_front().ok_or_else(|| ProtocolError("a reply that matches no request".into()))?;
-        let answer = if is_alive { Answer::Done } else { Answer::Failed("the lease is gone".to_owned()) };
-        Ok(Step::Answered { bytes, slot, answer })
-    }
-
-    fn supports(kind: Kind) -> bool {
-        kind == Kind::Update
+        })
     }
 }

@@ -1,7 +1,8 @@
 //! Connections that open many watches on one key range and count the events they receive.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 
+use client::Access;
 use front::etcd::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
 use protocol::frame;
 use protocol::kind::Kind;
@@ -10,8 +11,9 @@ use protocol::request::{Request, RequestHeader};
 use protocol::watch::{Part, Watch};
 use protocol::RequestId;
 
-use super::grpc::{path, Channel, Method};
-use super::{Dialect, ProtocolError, Raftkv, Step};
+use super::raftkv::{Raftkv, FRAME_BYTES_MAX};
+use super::{Dialect, ProtocolError};
+use crate::net::grpc::{path, Channel, Method};
 
 /// Counts of the events that one connection has received.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,15 +24,9 @@ pub(crate) struct WatchCounts {
     pub(crate) changes: u64,
 }
 
-/// The client side of a watch protocol on one connection.
+/// The client side of a watch protocol on one connection. Each watch covers the key `from` and all later keys.
 pub(crate) trait Listener {
-    /// Creates the state of a new connection with the given number of watches. Each watch covers the key `from` and all later keys.
-    fn new(watches: u32, from: &'static [u8]) -> Self;
-
-    /// Appends the first bytes to send.
-    fn greet(&mut self, out: &mut Vec<u8>);
-
-    /// Processes the first frame of `input` and returns its length, or 0 if it is incomplete. Protocol messages to send go to `out`.
+    /// Processes frames at the start of `input` and returns their length, or 0 if the first is incomplete.
     fn take(&mut self, input: &[u8], out: &mut Vec<u8>, counts: &mut WatchCounts) -> Result<usize, ProtocolError>;
 }
 
@@ -39,27 +35,24 @@ pub(crate) struct RaftkvListener {
     greeting: Raftkv,
     watches: u32,
     from: &'static [u8],
-    begun: HashSet<RequestId>,
+    begun: BTreeSet<u64>,
 }
 
-const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Offset of the `part` field in an events frame, after the request id and the revision.
 const PART_AT: usize = 16;
 /// Offset of the change count in an events frame, after the `part` field.
 const CHANGES_AT: usize = 20;
 
+impl RaftkvListener {
+    pub(crate) fn new(watches: u32, from: &'static [u8], out: &mut Vec<u8>) -> Self {
+        Self { greeting: Raftkv::new(&Access::default(), out), watches, from, begun: BTreeSet::new() }
+    }
+}
+
 impl Listener for RaftkvListener {
-    fn new(watches: u32, from: &'static [u8]) -> Self {
-        Self { greeting: Raftkv::new(), watches, from, begun: HashSet::new() }
-    }
-
-    fn greet(&mut self, out: &mut Vec<u8>) {
-        self.greeting.greet(out);
-    }
-
     fn take(&mut self, input: &[u8], out: &mut Vec<u8>, counts: &mut WatchCounts) -> Result<usize, ProtocolError> {
         if !self.greeting.is_ready() {
-            let Step::Consumed { bytes } = self.greeting.next(input, out)? else { return Ok(0) };
+            let bytes @ 1.. = self.greeting.take(input, out, &mut Vec::new())? else { return Ok(0) };
             for request in 1..=u64::from(self.watches) {
                 let header = RequestHeader { request: RequestId(request), ..RequestHeader::default() };
                 Request::Watch(Watch { from: self.from, ..Watch::default() }).encode(&header, out);
@@ -80,7 +73,7 @@ impl Listener for RaftkvListener {
         let (Some(request), Some(changes)) = (payload.first_chunk(), changes) else {
             return Err(ProtocolError("truncated events frame".into()));
         };
-        if self.begun.len() < self.watches as usize && self.begun.insert(RequestId(u64::from_le_bytes(*request))) {
+        if self.begun.len() < self.watches as usize && self.begun.insert(u64::from_le_bytes(*request)) {
             counts.begun += 1;
         }
         // Count only changes, not the existing keys that the server sends when a watch is reset.
@@ -92,32 +85,27 @@ impl Listener for RaftkvListener {
 }
 
 /// Watches on etcd: all watches of a connection share one streaming call.
-pub(crate) struct EtcdListener {
-    watches: u32,
-    from: &'static [u8],
-    channel: Channel<()>,
-}
+pub(crate) struct EtcdListener(Channel<()>);
 
-impl Listener for EtcdListener {
-    fn new(watches: u32, from: &'static [u8]) -> Self {
-        Self { watches, from, channel: Channel::new() }
-    }
-
-    fn greet(&mut self, out: &mut Vec<u8>) {
-        self.channel.greet(out);
-        let stream = self.channel.open(&Method::new(path::WATCH, None), (), out);
+impl EtcdListener {
+    pub(crate) fn new(watches: u32, from: &[u8], out: &mut Vec<u8>) -> Self {
+        let mut channel = Channel::new(out);
+        let stream = channel.open(&Method::new(path::WATCH, None), (), out);
         // A 0 byte means the start or the end of the key space.
-        let from = if self.from.is_empty() { &[0] } else { self.from };
+        let from = if from.is_empty() { &[0] } else { from };
         let create = WatchCreateRequest::build(|create| create.key(from).range_end(&[0]));
-        for _ in 0..self.watches {
-            self.channel.send(stream, out, |out| {
+        for _ in 0..watches {
+            channel.send(stream, out, &mut |out| {
                 WatchRequest::write(out).create_request(&create);
             });
         }
+        Self(channel)
     }
+}
 
+impl Listener for EtcdListener {
     fn take(&mut self, input: &[u8], out: &mut Vec<u8>, counts: &mut WatchCounts) -> Result<usize, ProtocolError> {
-        self.channel.take_streamed(input, out, |response| {
+        self.0.take_streamed(input, out, &mut |response| {
             let response = WatchResponse::decode(response)?;
             counts.begun += u64::from(response.created);
             counts.changes += response.events.count as u64;
@@ -131,8 +119,8 @@ mod tests {
     use protocol::watch::{Change, Events, Happened};
     use protocol::Index;
 
-    use super::super::http2::{flag, kind, put_frame, put_settings};
     use super::*;
+    use crate::net::http2::{flag, kind, put_frame, put_settings};
 
     /// The id of a connection's first stream.
     const STREAM: u32 = 1;
@@ -165,15 +153,14 @@ mod tests {
         let messages = [&created[..], &delivered, &delivered].concat();
         messages.chunks(9).for_each(|piece| put_frame(&mut incoming, kind::DATA, 0, STREAM, piece));
         for piece in [1, 7, incoming.len()] {
-            let mut listener = EtcdListener::new(1, b"");
-            listener.greet(&mut Vec::new());
+            let mut listener = EtcdListener::new(1, b"", &mut Vec::new());
             assert_eq!(feed(&mut listener, &incoming, piece), WatchCounts { begun: 1, changes: 4 });
         }
     }
 
     #[test]
     fn changes_of_raftkv_are_counted_for_each_watch() {
-        let mut listener = RaftkvListener::new(2, b"");
+        let mut listener = RaftkvListener::new(2, b"", &mut Vec::new());
         let mut incoming = Vec::new();
         protocol::format::HelloReply::Accepted(protocol::format::Hello::client()).encode(&mut incoming);
         let change = Change { key: b"k", what: Happened::Removed(Index(3)) };

@@ -2,21 +2,60 @@
 
 pub(crate) mod baseline;
 mod etcd;
-pub(crate) mod grpc;
-mod http2;
 mod keep_alive;
 mod listener;
 mod raftkv;
 mod redis;
 
-pub(crate) use baseline::Baseline;
-pub(crate) use etcd::Etcd;
-pub(crate) use keep_alive::{EtcdKeepAlive, RaftkvKeepAlive};
-pub(crate) use listener::{EtcdListener, Listener, RaftkvListener, WatchCounts};
-pub(crate) use raftkv::Raftkv;
-pub(crate) use redis::Redis;
+use client::Access;
 
-use crate::workload::Kind;
+pub(crate) use baseline::BASELINE;
+pub(crate) use etcd::ETCD;
+pub(crate) use keep_alive::{ETCD_KEEP_ALIVE, RAFTKV_KEEP_ALIVE};
+pub(crate) use listener::{EtcdListener, Listener, RaftkvListener, WatchCounts};
+pub(crate) use raftkv::RAFTKV;
+pub(crate) use redis::REDIS;
+
+use crate::load::workload::Kind;
+use crate::net::ProtocolError;
+
+/// What a protocol supports, and how a connection begins to speak it.
+#[derive(Debug)]
+pub(crate) struct Protocol {
+    pub(crate) kinds: &'static [Kind],
+    pub(crate) value_bytes_max: u32,
+    /// Creates the state of a new connection. Appends its handshake and, if the protocol has one, its login.
+    pub(crate) open: fn(&Access, &mut Vec<u8>) -> Box<dyn Dialect>,
+}
+
+/// The client side of a protocol on one connection.
+pub(crate) trait Dialect {
+    /// Whether requests may be sent yet.
+    fn is_ready(&self) -> bool {
+        true
+    }
+
+    /// Appends a request. `slot` must be free, and identifies the reply.
+    fn ask(&mut self, slot: u32, request: &Request<'_>, out: &mut Vec<u8>);
+
+    /// Parses the first message of `input` and returns its length, or 0 if it is incomplete. Appends the slots and the
+    /// outcomes of the requests that it answers to `replies`, and messages such as acknowledgements to `out`.
+    fn take(&mut self, input: &[u8], out: &mut Vec<u8>, replies: &mut Replies) -> Result<usize, ProtocolError>;
+
+    /// Like [`Self::take`], for all complete messages.
+    fn take_all(&mut self, input: &[u8], out: &mut Vec<u8>, replies: &mut Replies) -> Result<usize, ProtocolError> {
+        let mut taken = 0;
+        while let bytes @ 1.. = self.take(&input[taken..], out, replies)? {
+            taken += bytes;
+        }
+        Ok(taken)
+    }
+}
+
+pub(crate) type Replies = Vec<(u32, Answer)>;
+
+/// The kinds of requests that have only one key.
+const SINGLE_KEY_KINDS: &[Kind] = &[Kind::Create, Kind::Update, Kind::Read, Kind::ReadThenUpdate];
 
 /// A request, ready to be encoded.
 #[derive(Clone, Copy, Debug)]
@@ -43,48 +82,4 @@ pub(crate) enum Answer {
         why: String,
         leader: Option<String>,
     },
-}
-
-/// The result of parsing the start of the received bytes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
-    /// The next message is incomplete.
-    More,
-    /// A message was consumed that is not the reply to a request.
-    Consumed { bytes: usize },
-    /// The reply to the request in `slot` was consumed.
-    Answered { bytes: usize, slot: u32, answer: Answer },
-}
-
-/// A protocol error, which makes the connection unusable.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ProtocolError(pub(crate) String);
-
-/// The client side of a protocol on one connection.
-pub(crate) trait Dialect {
-    /// The largest value that this dialect can write.
-    const VALUE_BYTES_MAX: u32;
-
-    fn new() -> Self;
-
-    /// Appends the handshake, if the protocol has one.
-    fn greet(&mut self, _out: &mut Vec<u8>) {}
-
-    /// Appends the handshake and, if the protocol supports it, the login from `access`.
-    fn greet_as(&mut self, _access: &client::Access, out: &mut Vec<u8>) {
-        self.greet(out);
-    }
-
-    /// Whether requests may be sent yet.
-    fn is_ready(&self) -> bool {
-        true
-    }
-
-    /// Appends a request. `slot` must be free, and identifies the reply.
-    fn ask(&mut self, slot: u32, request: &Request<'_>, out: &mut Vec<u8>);
-
-    /// Parses the next message in `input`. Protocol messages to send, such as acknowledgements, go to `out`.
-    fn next(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Step, ProtocolError>;
-
-    fn supports(kind: Kind) -> bool;
 }

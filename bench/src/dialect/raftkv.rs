@@ -1,5 +1,6 @@
 //! The raftkv protocol, without sessions: a lost request counts as failed and is not retried.
 
+use client::Access;
 use protocol::command::Command;
 use protocol::format::{negotiate, Hello, HelloReply};
 use protocol::frame::{self, Frame};
@@ -7,37 +8,28 @@ use protocol::reply::{Reason, Reply, ReplyBody, Status};
 use protocol::request::{Request as Frames, RequestHeader, Scan, ViewId};
 use protocol::RequestId;
 
-use super::{Answer, Dialect, ProtocolError, Request, Step};
-use crate::workload::Kind;
+use super::{Answer, Dialect, Protocol, ProtocolError, Replies, Request};
+use crate::load::workload::Kind;
+
+pub(crate) static RAFTKV: Protocol = Protocol {
+    kinds: &Kind::ALL,
+    value_bytes_max: 1024 * 1024,
+    open: |access, out| Box::new(Raftkv::new(access, out)),
+};
 
 /// The largest accepted frame, which holds a scan page or a value.
-const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
+pub(super) const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The id of requests whose replies are ignored. The id of any other request is its slot number plus one.
 const IGNORED: RequestId = RequestId(u64::MAX);
 
 /// The client state of one connection to raftkv.
-pub(crate) struct Raftkv {
+pub(super) struct Raftkv {
     welcome: bool,
     /// Whether the reply to LOGIN is outstanding. Requests wait for it, so that their latency excludes the login.
     logs_in: bool,
 }
 
 impl Dialect for Raftkv {
-    const VALUE_BYTES_MAX: u32 = 1024 * 1024;
-
-    fn new() -> Self {
-        Self { welcome: false, logs_in: false }
-    }
-
-    fn greet(&mut self, out: &mut Vec<u8>) {
-        Hello::client().encode(out);
-    }
-
-    fn greet_as(&mut self, access: &client::Access, out: &mut Vec<u8>) {
-        access.greet(&Hello::client(), out);
-        self.logs_in = access.user().is_some();
-    }
-
     fn is_ready(&self) -> bool {
         self.welcome && !self.logs_in
     }
@@ -56,12 +48,12 @@ impl Dialect for Raftkv {
         asked.encode(&header, out);
     }
 
-    fn next(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Step, ProtocolError> {
+    fn take(&mut self, input: &[u8], out: &mut Vec<u8>, replies: &mut Replies) -> Result<usize, ProtocolError> {
         let split = frame::split(input, FRAME_BYTES_MAX).map_err(|error| ProtocolError(error.to_string()))?;
-        let Some((frame, bytes)) = split else { return Ok(Step::More) };
+        let Some((frame, bytes)) = split else { return Ok(0) };
         if !self.welcome {
             self.welcome(&frame)?;
-            return Ok(Step::Consumed { bytes });
+            return Ok(bytes);
         }
         let reply = Reply::decode(&frame).map_err(|error| ProtocolError(error.to_string()))?;
         if self.logs_in {
@@ -69,10 +61,10 @@ impl Dialect for Raftkv {
                 return Err(ProtocolError(error_text(&reply)));
             }
             self.logs_in = false;
-            return Ok(Step::Consumed { bytes });
+            return Ok(bytes);
         }
         match reply.header.request {
-            IGNORED => Ok(Step::Consumed { bytes }),
+            IGNORED => Ok(bytes),
             RequestId(0) => Err(ProtocolError(error_text(&reply))),
             RequestId(id) => {
                 if let Some(view) = opened_view(&reply) {
@@ -81,17 +73,19 @@ impl Dialect for Raftkv {
                 }
                 let slot =
                     u32::try_from(id - 1).map_err(|_| ProtocolError("a reply that matches no request".into()))?;
-                Ok(Step::Answered { bytes, slot, answer: answer(&reply) })
+                replies.push((slot, answer(&reply)));
+                Ok(bytes)
             }
         }
-    }
-
-    fn supports(_: Kind) -> bool {
-        true
     }
 }
 
 impl Raftkv {
+    pub(super) fn new(access: &Access, out: &mut Vec<u8>) -> Self {
+        access.greet(&Hello::client(), out);
+        Self { welcome: false, logs_in: access.user().is_some() }
+    }
+
     fn welcome(&mut self, frame: &Frame<'_>) -> Result<(), ProtocolError> {
         match HelloReply::decode(frame) {
             Ok(HelloReply::Accepted(theirs)) if negotiate(&Hello::client(), &theirs).is_ok() => {
@@ -104,7 +98,8 @@ impl Raftkv {
     }
 }
 
-/// Returns the id of the point-in-time view that the server opened for a scan, so that the caller can close the view immediately.
+/// Returns the id of the point-in-time view that the server opened for a scan, so that the caller can close the view
+/// immediately.
 fn opened_view(reply: &Reply<'_>) -> Option<ViewId> {
     match &reply.body {
         ReplyBody::Page(page) => page.view,
@@ -139,15 +134,19 @@ mod tests {
     use super::*;
 
     fn welcomed() -> Raftkv {
-        let mut dialect = Raftkv::new();
         let (mut incoming, mut out) = (Vec::new(), Vec::new());
-        dialect.greet(&mut out);
+        let mut dialect = Raftkv::new(&Access::default(), &mut out);
         assert!(frame::split(&out, 1024).expect("a frame").is_some() && !dialect.is_ready());
         HelloReply::Accepted(Hello::client()).encode(&mut incoming);
-        assert_eq!(dialect.next(&incoming[..incoming.len() - 1], &mut out), Ok(Step::More));
-        assert_eq!(dialect.next(&incoming, &mut out), Ok(Step::Consumed { bytes: incoming.len() }));
+        assert_eq!(dialect.take(&incoming[..incoming.len() - 1], &mut out, &mut Vec::new()), Ok(0));
+        assert_eq!(dialect.take(&incoming, &mut out, &mut Vec::new()), Ok(incoming.len()));
         assert!(dialect.is_ready());
         dialect
+    }
+
+    fn take(dialect: &mut Raftkv, bytes: &[u8]) -> Result<Replies, ProtocolError> {
+        let mut replies = Vec::new();
+        dialect.take(bytes, &mut Vec::new(), &mut replies).map(|_| replies)
     }
 
     fn reply(request: u64, status: Status, reason: Reason, leader: Option<LeaderHint<'_>>) -> Vec<u8> {
@@ -162,10 +161,7 @@ mod tests {
     fn replies_carry_their_slot_and_the_leader_hint() {
         let mut dialect = welcomed();
         let mut out = Vec::new();
-        let next = |dialect: &mut Raftkv, bytes: &[u8]| match dialect.next(bytes, &mut Vec::new()) {
-            Ok(Step::Answered { slot, answer, .. }) => (slot, answer),
-            other => panic!("{other:?}"),
-        };
+        let next = |dialect: &mut Raftkv, bytes: &[u8]| take(dialect, bytes).expect("it is valid").remove(0);
         dialect.ask(6, &Request { kind: Kind::Create, key: b"k", value: b"v", keys: 0 }, &mut out);
         let (frame, _) = frame::split(&out, 1024).expect("a frame").expect("whole");
         assert_eq!(Frames::id(&frame), Some(RequestId(7)));
@@ -185,8 +181,9 @@ mod tests {
     fn corrupt_frames_and_other_protocols_break_the_connection() {
         let mut damaged = reply(1, Status::Ok, Reason::None, None);
         *damaged.last_mut().expect("not empty") ^= 1;
-        assert!(welcomed().next(&damaged, &mut Vec::new()).is_err());
-        assert!(welcomed().next(&reply(0, Status::TooLarge, Reason::FrameTooLarge, None), &mut Vec::new()).is_err());
-        assert!(Raftkv::new().next(b"HTTP/1.1 400 Bad Request\r\n", &mut Vec::new()).is_err());
+        assert!(take(&mut welcomed(), &damaged).is_err());
+        assert!(take(&mut welcomed(), &reply(0, Status::TooLarge, Reason::FrameTooLarge, None)).is_err());
+        let mut greeting = Raftkv::new(&Access::default(), &mut Vec::new());
+        assert!(take(&mut greeting, b"HTTP/1.1 400 Bad Request\r\n").is_err());
     }
 }

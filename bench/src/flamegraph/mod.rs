@@ -1,5 +1,5 @@
-//! `raftkv flamegraph`: profiles a node's CPU time under its current load. `perf record` takes the samples and unwinds the stacks
-//! by frame pointers; this module draws the graph.
+//! `raftkv flamegraph`: profiles a node's CPU time under its current load. `perf record` takes the samples and unwinds
+//! the stacks by frame pointers; this module draws the graph.
 
 mod picture;
 mod stacks;
@@ -12,8 +12,8 @@ use client::{Client, NodeReport, Settings};
 use protocol::reply::{Effect, Role};
 use protocol::NodeId;
 
-use crate::load::resolve;
-use crate::process::Monitored;
+use crate::machine::process::Monitored;
+use crate::net::resolve;
 use crate::Environment;
 use stacks::Stacks;
 
@@ -96,8 +96,9 @@ fn error_if_unreachable(reports: &[NodeReport]) -> Option<client::Error> {
     reports.iter().all(|report| report.status.is_err()).then(|| first.clone())
 }
 
-/// The method by which perf unwinds stacks: frame pointers if this program was built with them, otherwise DWARF. DWARF copies the
-/// stack for each sample, which slows the node more. The node is assumed to be built the same way as this program.
+/// The method by which perf unwinds stacks: frame pointers if this program was built with them, otherwise DWARF. DWARF
+/// copies the stack for each sample, which slows the node more. The node is assumed to be built the same way as this
+/// program.
 const CALLERS: &str = if cfg!(frame_pointers) { "fp" } else { "dwarf" };
 
 /// Runs `perf record` and returns the output of `perf script`.

@@ -1,10 +1,10 @@
-//! Draws the flame graph: each function is a rectangle above its caller, as wide as its share of the samples. A click zooms in and
-//! a search highlights names. The graph is also readable with scripts disabled.
+//! Draws the flame graph: each function is a rectangle above its caller, as wide as its share of the samples. A click
+//! zooms in and a search highlights names. The graph is also readable with scripts disabled.
 
 use std::fmt::Write as _;
 
 use super::stacks::{Node, Place, Stacks};
-use crate::html::escaped;
+use crate::report::html::escaped;
 
 const WIDTH: f64 = 1200.0;
 const ROW: f64 = 18.0;

@@ -31,8 +31,8 @@ pub(super) enum Place {
 }
 
 impl Stacks {
-    /// Parses the output of `perf script -F comm,tid,ip,sym,dso`. Each sample is a line with the thread, one line per frame
-    /// (innermost first), and an empty line.
+    /// Parses the output of `perf script -F comm,tid,ip,sym,dso`. Each sample is a line with the thread, one line per
+    /// frame (innermost first), and an empty line.
     pub(super) fn parse(script: &str) -> Stacks {
         let mut stacks = Stacks::default();
         for sample in script.split("\n\n") {
