@@ -3,12 +3,10 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
-use proptest::prelude::*;
-use proptest::test_runner::TestRunner;
 use raftkv_protocol::kind::Kind;
 
 use crate::common::writer::raw_frame;
-use crate::common::Sample;
+use crate::common::{samples, Sample};
 
 /// Wraps the system allocator and counts the bytes that each thread allocates.
 struct Counting;
@@ -34,8 +32,7 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// Returns the bytes allocated while decoding this frame. This includes the copies that the test's sample types make of
-/// borrowed data, which are also proportional to the input.
+/// Returns the bytes allocated while decoding this frame.
 fn asked(frame: &[u8]) -> usize {
     let before = ASKED.get();
     let received = Sample::receive(frame);
@@ -46,10 +43,9 @@ fn asked(frame: &[u8]) -> usize {
 
 #[test]
 fn lying_lengths_and_counts_cost_nothing() {
-    let mut runner = TestRunner::deterministic();
     for &kind in Kind::ALL {
-        for _ in 0..crate::amount(4, 30) {
-            let payload = Sample::any(kind).new_tree(&mut runner).unwrap().current().encode().split_off(16);
+        for sample in samples(kind, crate::amount(4, 30)) {
+            let payload = sample.encode().split_off(16);
             for at in 0..payload.len().saturating_sub(3) {
                 for lie in [u32::MAX, 0x7fff_ffff, 0x00ff_ffff, 0x0001_0000] {
                     let mut payload = payload.clone();

@@ -7,14 +7,15 @@ use raftkv_protocol::format::{HelloReply, Life, Purpose};
 use raftkv_protocol::frame::{needed, split};
 use raftkv_protocol::kind::Kind;
 use raftkv_protocol::message::{Envelope, Message};
+use raftkv_protocol::reply::{Reply, ReplyBody};
 use raftkv_protocol::request::Request;
 use raftkv_protocol::{DecodeError, EntryHeader, FrameError};
 
 use crate::common::writer::raw_frame;
-use crate::common::{Refused, Sample, MAX};
+use crate::common::{encoded_command, round_trip, samples, Refused, Sample, MAX};
 
 /// Runs `check` on `cases` samples of each kind.
-fn for_every_kind(cases: u32, check: impl Fn(Kind, Sample)) {
+fn for_every_kind(cases: u32, check: impl Fn(Kind, Sample<'static>)) {
     for &kind in Kind::ALL {
         let mut runner = TestRunner::new(Config { cases, failure_persistence: None, ..Config::default() });
         let result = runner.run(&Sample::any(kind), |sample| {
@@ -25,43 +26,29 @@ fn for_every_kind(cases: u32, check: impl Fn(Kind, Sample)) {
     }
 }
 
+fn any_sample() -> impl Strategy<Value = Sample<'static>> {
+    let strategies: Vec<_> = Kind::ALL.iter().copied().map(Sample::any).collect();
+    prop::sample::select(strategies).prop_flat_map(|strategy| strategy)
+}
+
 #[test]
 fn every_kind_round_trips() {
     for_every_kind(300, |kind, sample| {
-        let bytes = sample.encode();
-        assert_eq!(bytes.len(), sample.encoded_len(), "the length is known before encoding");
+        let bytes = round_trip(&sample);
         assert_eq!(needed(&bytes[..4], MAX), Ok(bytes.len()));
         let (frame, consumed) = split(&bytes, bytes.len()).unwrap().unwrap();
         assert_eq!((frame.kind(), consumed), (Ok(kind), bytes.len()));
-        assert_eq!(Sample::receive(&bytes).unwrap(), sample);
-    });
-}
+        assert_eq!(bytes, raw_frame(kind as u8, kind.head_bytes(), &bytes[16..]), "the frame is as specified");
 
-#[test]
-fn frames_are_as_the_specification_says() {
-    for_every_kind(20, |kind, sample| {
-        let bytes = sample.encode();
-        assert_eq!(bytes, raw_frame(kind as u8, kind.head_bytes(), &bytes[16..]));
-    });
-}
-
-#[test]
-fn encoding_appends() {
-    for_every_kind(10, |_, sample| {
         let mut out = b"before".to_vec();
         sample.encode_to(&mut out);
-        assert_eq!(&out[..6], b"before");
-        assert_eq!(out[6..], sample.encode());
+        assert_eq!(out, [b"before", &bytes[..]].concat(), "encoding appends");
     });
 }
 
 #[test]
 fn a_stream_split_anywhere_yields_the_same_frames() {
-    let mut samples = Vec::new();
-    for &kind in Kind::ALL {
-        let mut runner = TestRunner::deterministic();
-        samples.push(Sample::any(kind).new_tree(&mut runner).unwrap().current());
-    }
+    let samples: Vec<_> = Kind::ALL.iter().flat_map(|kind| samples(*kind, 1)).collect();
     let stream: Vec<u8> = samples.iter().flat_map(Sample::encode).collect();
     for cut in 0..=stream.len() {
         let mut received = Vec::new();
@@ -76,23 +63,12 @@ fn a_stream_split_anywhere_yields_the_same_frames() {
     }
 }
 
-#[test]
-fn a_truncated_frame_needs_more() {
-    for_every_kind(5, |_, sample| {
-        let bytes = sample.encode();
-        for cut in 0..bytes.len() {
-            assert_eq!(split(&bytes[..cut], MAX), Ok(None), "cut at {cut}");
-            assert!(needed(&bytes[..cut], MAX).unwrap() > cut);
-        }
-    });
-}
-
 /// Returns the sample as an older sender would encode it: a status without its `build` field, or a HELLO without its `life` field.
-fn older(sample: &Sample) -> Option<(usize, Sample)> {
+fn older<'a>(sample: &Sample<'a>) -> Option<(usize, Sample<'a>)> {
     let whole = sample.encode().len();
     let mut sample = sample.clone();
     match &mut sample {
-        Sample::Reply(crate::common::OwnedReply { body: crate::common::OwnedBody::Status(status), .. }) => {
+        Sample::Reply(Reply { body: ReplyBody::Status(status), .. }) => {
             status.build = Default::default();
             Some((sample.encode().len(), sample))
         }
@@ -106,9 +82,13 @@ fn older(sample: &Sample) -> Option<(usize, Sample)> {
 }
 
 #[test]
-fn a_truncated_payload_is_an_error() {
+fn a_truncated_frame_needs_more_and_a_truncated_payload_is_an_error() {
     for_every_kind(20, |kind, sample| {
         let bytes = sample.encode();
+        for cut in 0..bytes.len() {
+            assert_eq!(split(&bytes[..cut], MAX), Ok(None), "cut at {cut}");
+            assert!(needed(&bytes[..cut], MAX).unwrap() > cut);
+        }
         let older = older(&sample);
         for cut in 16..bytes.len() {
             let frame = raw_frame(kind as u8, kind.head_bytes(), &bytes[16..cut]);
@@ -128,10 +108,8 @@ fn a_longer_payload_is_an_error_where_it_is_not_left_to_newer_versions() {
         bytes.push(0);
         let frame = raw_frame(kind as u8, kind.head_bytes(), &bytes[16..]);
         let received = Sample::receive(&frame);
-        let grows = |body: &crate::common::OwnedBody| {
-            matches!(body, crate::common::OwnedBody::Status(_) | crate::common::OwnedBody::Members(_))
-        };
-        let may_grow = matches!(&sample, Sample::Reply(reply) if grows(&reply.body));
+        let may_grow =
+            matches!(&sample, Sample::Reply(Reply { body: ReplyBody::Status(_) | ReplyBody::Members(_), .. }));
         if may_grow || matches!(kind, Kind::Hello | Kind::HelloReply | Kind::Refusal) {
             assert_eq!(received, Ok(sample));
         } else if kind == Kind::Write {
@@ -161,9 +139,7 @@ fn every_flipped_bit_is_noticed() {
 #[test]
 fn flipped_bits_of_entries_are_noticed_by_decoding_or_by_the_chain() {
     let mut seen_by_chain = 0;
-    let mut runner = TestRunner::deterministic();
-    for _ in 0..20 {
-        let sample = Sample::any(Kind::AppendEntries).new_tree(&mut runner).unwrap().current();
+    for sample in samples(Kind::AppendEntries, 20) {
         let good = sample.encode();
         let entries_at = 16 + raftkv_protocol::message::APPEND_ENTRIES_HEAD_BYTES;
         for bit in entries_at * 8..good.len() * 8 {
@@ -197,9 +173,7 @@ fn an_encoder_without_bodies_and_the_bodies_make_the_whole_frame() {
 #[test]
 fn bodies_share_the_read_buffer() {
     let mut bodies = 0;
-    let mut runner = TestRunner::deterministic();
-    for _ in 0..20 {
-        let sample = Sample::any(Kind::AppendEntries).new_tree(&mut runner).unwrap().current();
+    for sample in samples(Kind::AppendEntries, 20) {
         let buffer = Bytes::from(sample.encode());
         let (frame, _) = split(&buffer, MAX).unwrap().unwrap();
         let envelope = Envelope::decode(&frame, |body| buffer.slice_ref(body)).unwrap();
@@ -213,10 +187,9 @@ fn bodies_share_the_read_buffer() {
 
 #[test]
 fn decoded_entries_reuse_the_spare_vector() {
-    let mut runner = TestRunner::deterministic();
     let mut filled = 0;
-    for _ in 0..50 {
-        let bytes = Sample::any(Kind::AppendEntries).new_tree(&mut runner).unwrap().current().encode();
+    for sample in samples(Kind::AppendEntries, 50) {
+        let bytes = sample.encode();
         let (frame, _) = split(&bytes, MAX).unwrap().unwrap();
         let mut spare = Vec::with_capacity(1_000);
         let place = spare.as_ptr();
@@ -233,16 +206,13 @@ fn decoded_entries_reuse_the_spare_vector() {
 
 #[test]
 fn a_write_carries_the_entry_body_unchanged() {
-    let mut runner = TestRunner::deterministic();
-    for _ in 0..50 {
-        let sample = Sample::any(Kind::Write).new_tree(&mut runner).unwrap().current();
+    for sample in samples(Kind::Write, 50) {
         let Sample::Request(header, request) = &sample else { unreachable!("WRITE is a request") };
         let bytes = sample.encode();
         let (frame, _) = split(&bytes, MAX).unwrap().unwrap();
         let incoming = Request::decode(&frame).unwrap();
-        let Request::Write(command) = request.borrow() else { unreachable!("WRITE carries a command") };
-        let mut body = Vec::new();
-        command.encode(&mut body);
+        let Request::Write(command) = *request else { unreachable!("WRITE carries a command") };
+        let body = encoded_command(command);
         assert_eq!(body.len(), command.encoded_len());
         assert_eq!(incoming.command, body);
         assert_eq!(incoming.command_checksum, raftkv_protocol::Entry::checksum(&body));
@@ -273,9 +243,7 @@ fn each_kind_is_accepted_by_only_one_decoder() {
 
 #[test]
 fn entry_headers_round_trip_and_refuse_what_is_reserved() {
-    let mut runner = TestRunner::deterministic();
-    for _ in 0..20 {
-        let sample = Sample::any(Kind::AppendEntries).new_tree(&mut runner).unwrap().current();
+    for sample in samples(Kind::AppendEntries, 20) {
         let Sample::Envelope(Envelope { message: Message::AppendEntries(append), .. }) = sample else { continue };
         for entry in &append.entries {
             let bytes = entry.header.encode();
@@ -313,14 +281,12 @@ proptest! {
 
     #[test]
     fn damaged_payloads_with_a_valid_checksum_never_panic(
-        which in 0..Kind::ALL.len(),
-        seed: [u8; 32],
+        sample in any_sample(),
         damage in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
     ) {
-        let kind = Kind::ALL[which];
-        let rng = proptest::test_runner::TestRng::from_seed(proptest::test_runner::RngAlgorithm::ChaCha, &seed);
-        let mut runner = TestRunner::new_with_rng(Config::default(), rng);
-        let mut payload = Sample::any(kind).new_tree(&mut runner).unwrap().current().encode().split_off(16);
+        let mut header = sample.encode();
+        let mut payload = header.split_off(16);
+        let kind = Kind::from_wire(header[12]).unwrap();
         for (at, byte) in damage.iter().filter(|_| !payload.is_empty()).collect::<Vec<_>>() {
             let at = at.index(payload.len());
             payload[at] = *byte;

@@ -6,6 +6,8 @@ use raftkv_protocol::frame::split;
 use raftkv_protocol::kind::{Group, Kind};
 use raftkv_protocol::reply::{Effect, Reason, Status};
 
+use crate::common::Sample;
+
 fn speaking(version_min: u16, version_max: u16) -> Hello {
     Hello { version_min, version_max, ..Hello::client() }
 }
@@ -19,6 +21,8 @@ fn both_sides_find_the_newest_common_version() {
         ((1, 4), (2, 3), Some(3)),
         ((1, 1), (2, 3), None),
         ((4, 5), (2, 3), None),
+        // A range that is upside down has nothing in common with any other.
+        ((1, 1), (2, 1), None),
     ] {
         let (ours, theirs) = (speaking(ours.0, ours.1), speaking(theirs.0, theirs.1));
         let expected = common.ok_or(VersionError {
@@ -31,19 +35,10 @@ fn both_sides_find_the_newest_common_version() {
 }
 
 #[test]
-fn a_range_that_is_upside_down_has_nothing_in_common() {
-    assert!(negotiate(&speaking(1, 1), &speaking(2, 1)).is_err());
-    assert!(negotiate(&speaking(2, 1), &speaking(1, 1)).is_err());
-}
-
-#[test]
 fn a_hello_is_recognised_from_any_number_of_its_bytes() {
     let answers = [HelloReply::Accepted(Hello::client()), HelloReply::Refused(Refusal::new(Reason::Version, "no"))];
-    let mut frames = vec![Vec::new(), Vec::new(), Vec::new()];
-    Hello::client().encode(&mut frames[0]);
-    answers[0].encode(&mut frames[1]);
-    answers[1].encode(&mut frames[2]);
-    for frame in frames {
+    for sample in answers.map(Sample::HelloReply).into_iter().chain([Sample::Hello(Hello::client())]) {
+        let frame = sample.encode();
         for end in 0..=frame.len() {
             assert_eq!(Hello::recognise(&frame[..end]), Ok(()), "{end} bytes");
         }
@@ -68,8 +63,7 @@ fn other_protocols_are_rejected() {
 
 #[test]
 fn a_wrong_kind_or_magic_is_seen_before_the_frame_is_complete() {
-    let mut hello = Vec::new();
-    Hello::client().encode(&mut hello);
+    let hello = Sample::Hello(Hello::client()).encode();
     let mut other_kind = hello.clone();
     other_kind[12] = Kind::Get as u8;
     assert_eq!(Hello::recognise(&other_kind[..13]), Err(DecodeError::NotRaftkv));

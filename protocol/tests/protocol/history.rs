@@ -3,46 +3,40 @@
 //! `vectors/history.txt` was computed from the documented layouts without this crate's encoder, so `RAFTKV_WRITE_VECTORS` does not rewrite it.
 
 use raftkv_protocol::command::{level_of, Command, Operation};
-use raftkv_protocol::history::{HistoryAction, HistoryStatus, EVERYTHING, HISTORY_LEVEL};
+use raftkv_protocol::history::{HistoryAction, HistoryStatus, Versions, EVERYTHING, HISTORY_LEVEL};
 use raftkv_protocol::kind::Kind;
-use raftkv_protocol::reply::{Effect, Item, Reason, ReplyHeader, Status};
+use raftkv_protocol::reply::{Item, Reason, ReplyBody, Status};
 use raftkv_protocol::request::{Request, RequestHeader, Scan};
 use raftkv_protocol::transaction::{
     Action, CompareTarget, Comparison, Condition, Expiry, RangeItemsBuilder, RangeRead, Step, StepResult,
-    TransactionBuilder, Ttl, NESTING_MAX, STEPS_MAX,
+    TransactionResult, Ttl, NESTING_MAX, STEPS_MAX,
 };
-use raftkv_protocol::watch::{Part, Start, Watch};
+use raftkv_protocol::watch::{Change, Happened, Part, Start, Watch};
 use raftkv_protocol::{ClusterId, DecodeError, Index, RequestId, SessionId};
 
-use crate::common::writer::raw_frame;
 use crate::common::{
-    encoded_command, OwnedBody, OwnedEvents, OwnedReply, OwnedRequest, OwnedVersioned, Refused, Sample,
+    applied, built, encoded_command, events_of, failed, found, leak, results, round_trip, second_version, Refused,
+    Sample,
 };
+use crate::refusals;
 use crate::vectors::{hex, read};
 
 /// The offset of the command in a WRITE frame.
 const COMMAND_AT: usize = 16 + 36;
 
-fn built(conditions: &[Condition<'_>], then: &[Step<'_>], otherwise: &[Step<'_>]) -> TransactionBuilder {
-    let mut builder = TransactionBuilder::default();
-    assert!(conditions.iter().all(|condition| builder.condition(*condition)));
-    assert!(then.iter().all(|step| builder.then(*step)) && otherwise.iter().all(|step| builder.otherwise(*step)));
-    builder
-}
-
 fn equal<'a>(key: &'a [u8], fact: CompareTarget<'a>) -> Condition<'a> {
     Condition { key, fact, is: Comparison::Equal }
 }
 
-fn requests() -> Vec<(&'static str, Sample)> {
+fn requests() -> Vec<(&'static str, Sample<'static>)> {
     let is_old = Condition { key: b"a", fact: CompareTarget::Revision(Index(43)), is: Comparison::Less }.up_to(b"b");
     let count = Action::ReadRange(RangeRead { from: b"a", count_only: true, ..RangeRead::default() });
-    let mut removal = built(&[is_old], &[Step::new(Action::RemoveRange { from: b"a", to: b"b" })], &[Step::new(count)]);
+    let removal = built(&[is_old], &[Step::new(Action::RemoveRange { from: b"a", to: b"b" })], &[Step::new(count)]);
     let update = Step::change(Operation::Update { key: b"k", value: b"v" }).with_ttl(Ttl::Named(7));
-    let mut inner = built(&[equal(b"k", CompareTarget::LeaseName(7))], &[update], &[]);
-    let mut outer = built(&[], &[Step::new(Action::Nested(inner.transaction()))], &[]);
+    let inner = built(&[equal(b"k", CompareTarget::LeaseName(7))], &[update], &[]);
+    let outer = built(&[], &[Step::new(Action::Nested(inner))], &[]);
     let past = RangeRead { from: b"a", to: b"b", revision: Index(42), limit: 10, keys_only: true, count_only: false };
-    let mut reading =
+    let reading =
         built(&[equal(b"a", CompareTarget::Value(b"v")).up_to(b"b")], &[Step::new(Action::ReadRange(past))], &[]);
     let scan = Scan { view: None, from: b"a", to: b"b", limit: 100, keys_only: true, count_only: false };
     let watch = Watch { from: b"a", to: b"b", start: Start::After(Index(42)), cluster: ClusterId(0), keys_only: false };
@@ -54,47 +48,42 @@ fn requests() -> Vec<(&'static str, Sample)> {
         ("history_compact_all", history(HistoryAction::Compact(EVERYTHING))),
         ("history_trim", history(HistoryAction::Trim(Index(42)))),
         ("open_named_lease", Request::Write(Command::OpenNamedLease { name: 7, ttl_ms: 10_000 })),
-        ("remove_range", Request::Write(Command::Transaction(removal.transaction()))),
-        ("nested", Request::Write(Command::Transaction(outer.transaction()))),
+        ("remove_range", Request::Write(Command::Transaction(removal))),
+        ("nested", Request::Write(Command::Transaction(outer))),
         ("scan_at", Request::ScanAt { scan, revision: Index(42), with_expiry: true }),
         ("versions", Request::Versions { key: b"hello", revision: Index(42) }),
         ("history_status", Request::History),
-        ("read_transaction", Request::ReadTransaction(reading.transaction())),
+        ("read_transaction", Request::ReadTransaction(reading)),
         ("watch_previous", Request::WatchWithPrevious(watch)),
         ("diagnostics", Request::Diagnostics { query: "usage?depth=2" }),
     ];
     let header = RequestHeader { request: RequestId(1), deadline_ms: 5000, ..RequestHeader::default() };
-    requests.iter().map(|(name, request)| (*name, Sample::Request(header, OwnedRequest::of(request)))).collect()
+    requests.map(|(name, request)| (name, Sample::Request(header, request))).to_vec()
 }
 
-fn replies() -> Vec<(&'static str, Sample)> {
-    let reply = |status, reason, effect, revision, body| {
-        let header = ReplyHeader { request: RequestId(1), status, reason, effect, revision: Index(revision) };
-        Sample::Reply(OwnedReply { header, leader: None, body, trailer: Vec::new() })
-    };
-    let found = |body| reply(Status::Ok, Reason::None, Effect::None, 50, body);
-    let refused = |status, reason| reply(status, reason, Effect::None, 0, OwnedBody::Empty);
-    let value = |value: &[u8]| OwnedVersioned { value: value.to_vec(), revision: 42, create_revision: 41, version: 2 };
-    let gone = |revision| OwnedVersioned { value: Vec::new(), revision, create_revision: 0, version: 0 };
+fn replies() -> Vec<(&'static str, Sample<'static>)> {
+    let refused = |status, reason| failed(status, reason, 0, ReplyBody::Empty);
+    let value = |value| second_version(value, 42);
+    let changes = vec![Happened::Removed(Index(43)), Happened::Written(value(b"raftkv"))];
+    let versions = Versions { compacted: Index(30), resume: Index(41), changes };
     let mut status = HistoryStatus::default();
     (status.is_on, status.compacted, status.revision) = (true, Index(30), Index(43));
     (status.changes, status.bytes, status.bytes_max, status.seconds) = (5, 640, 65_536, 90);
-    let (mut range, mut results) = (RangeItemsBuilder::default(), Vec::new());
-    range.push(&Item { key: b"a", versioned: value(b"1").borrow() }, Expiry::Named { lease: SessionId(9), name: 7 });
-    StepResult::Nested { held: true }.encode(&mut results);
-    StepResult::Range { count: 3, items: range.items() }.encode(&mut results);
-    StepResult::RemovedRange(3).encode(&mut results);
-    let results = OwnedBody::TransactionResult(true, Some(results));
-    let events = |part, changes| Sample::Events(OwnedEvents(7, 45, part, changes));
+    let range = leak(RangeItemsBuilder::default());
+    range.push(&Item { key: b"a", versioned: value(b"1") }, Expiry::Named { lease: SessionId(9), name: 7 });
+    let range = StepResult::Range { count: 3, items: range.items() };
+    let results = Some(results(&[StepResult::Nested { held: true }, range, StepResult::RemovedRange(3)]));
+    let previous = Change { key: b"", what: Happened::Previous(value(b"1")) };
+    let removal = |key, revision| Change { key, what: Happened::Removed(Index(revision)) };
     vec![
-        ("versions_page", found(OwnedBody::Versions(30, 41, vec![(2, gone(43)), (1, value(b"raftkv"))]))),
-        ("history_extent", found(OwnedBody::History(status))),
-        ("range_results", reply(Status::Ok, Reason::None, Effect::Applied, 51, results)),
+        ("versions_page", found(50, ReplyBody::Versions(versions))),
+        ("history_extent", found(50, ReplyBody::History(status))),
+        ("range_results", applied(Status::Ok, 51, ReplyBody::Decided(TransactionResult { held: true, results }))),
         ("compacted", refused(Status::ViewExpired, Reason::Compacted)),
         ("future_revision", refused(Status::BadRequest, Reason::FutureRevision)),
         ("no_history", refused(Status::ViewExpired, Reason::HistoryOff)),
-        ("events_previous", events(Part::Changes, vec![(Vec::new(), 5, value(b"1")), (b"a".to_vec(), 2, gone(43))])),
-        ("events_split", events(Part::More, vec![(b"b".to_vec(), 2, gone(46))])),
+        ("events_previous", events_of(45, Part::Changes, vec![previous, removal(b"a", 43)])),
+        ("events_split", events_of(45, Part::More, vec![removal(b"b", 46)])),
     ]
 }
 
@@ -104,9 +93,7 @@ fn vector(name: &str) -> Vec<u8> {
 
 /// Returns the error for a vector's payload in which one byte is replaced.
 fn refused_payload(name: &str, at: usize, byte: u8) -> DecodeError {
-    let mut frame = vector(name);
-    frame[16 + at] = byte;
-    match Sample::receive(&raw_frame(frame[12], None, &frame[16..])) {
+    match refusals::damaged(&vector(name), |payload| payload[at] = byte) {
         Err(Refused::Decode(error)) => error,
         other => panic!("{name}, offset {at}: {other:?}"),
     }
@@ -114,9 +101,7 @@ fn refused_payload(name: &str, at: usize, byte: u8) -> DecodeError {
 
 /// Returns the error for the command of a WRITE vector in which one byte is replaced.
 fn refused_command(name: &str, at: usize, byte: u8) -> DecodeError {
-    let mut command = vector(name).split_off(COMMAND_AT);
-    command[at] = byte;
-    Command::decode(&command).expect_err(name)
+    refusals::refused_command(&vector(name)[COMMAND_AT..], at, byte)
 }
 
 fn invalid(field: &'static str, value: u64) -> DecodeError {
@@ -137,8 +122,7 @@ fn frames_match_the_vectors() {
     let (committed, samples) = (read("history.txt"), [requests(), replies()].concat());
     assert!(committed.iter().map(|(name, _)| name.as_str()).eq(samples.iter().map(|(name, _)| *name)));
     for ((name, bytes), (_, sample)) in committed.iter().zip(&samples) {
-        assert_eq!((hex(&sample.encode()), sample.encoded_len()), (hex(bytes), bytes.len()), "{name}");
-        assert_eq!(Sample::receive(bytes).as_ref(), Ok(sample), "{name}");
+        assert_eq!(hex(&round_trip(sample)), hex(bytes), "{name}");
     }
 }
 
@@ -159,7 +143,7 @@ fn the_new_commands_need_the_level_of_history_and_have_an_exact_length() {
 #[test]
 fn a_transaction_has_kind_22_exactly_if_it_is_extended() {
     let (get, keep) = (Step::get(b"k"), Step::new(Action::Keep { key: b"k" }));
-    let mut plain =
+    let plain =
         built(&[equal(b"k", CompareTarget::Owner(SessionId(1)))], &[keep.with_ttl(Ttl::With(SessionId(1)))], &[get]);
     let transactions = [
         (22, built(&[Condition::exists(b"a").up_to(b"")], &[get], &[])),
@@ -167,11 +151,11 @@ fn a_transaction_has_kind_22_exactly_if_it_is_extended() {
         (22, built(&[], &[keep.with_ttl(Ttl::Named(1))], &[])),
         (22, built(&[], &[], &[Step::new(Action::ReadRange(RangeRead::default()))])),
         (22, built(&[], &[Step::new(Action::RemoveRange { from: b"", to: b"" })], &[])),
-        (22, built(&[], &[Step::new(Action::Nested(plain.transaction()))], &[])),
+        (22, built(&[], &[Step::new(Action::Nested(plain))], &[])),
         (11, plain),
     ];
-    for (kind, mut builder) in transactions {
-        let mut command = encoded_command(Command::Transaction(builder.transaction()));
+    for (kind, transaction) in transactions {
+        let mut command = encoded_command(Command::Transaction(transaction));
         assert_eq!((command[0], level_of(&command)), (kind, if kind == 22 { HISTORY_LEVEL } else { 3 }));
         command[0] = if kind == 22 { 11 } else { 22 };
         assert_eq!(Command::decode(&command), Err(invalid("kind of transaction", command[0].into())));
@@ -213,8 +197,8 @@ fn invalid_conditions_and_steps_are_refused() {
 #[test]
 fn the_decoder_limits_depth_steps_and_conditions_over_all_levels() {
     let command = |conditions, steps| {
-        let mut builder = built(&vec![Condition::exists(b"k"); conditions], &vec![Step::get(b"k"); steps], &[]);
-        encoded_command(Command::Transaction(builder.transaction()))
+        let transaction = built(&vec![Condition::exists(b"k"); conditions], &vec![Step::get(b"k"); steps], &[]);
+        encoded_command(Command::Transaction(transaction))
     };
     let error = |command: Vec<u8>| Command::decode(&command).err();
     let deep = |depth| (0..depth).fold(command(0, 1), |inner, _| nest(&inner, 1));

@@ -8,13 +8,13 @@ use raftkv_protocol::frame::{client_frame_bytes_max, split};
 use raftkv_protocol::kind::Kind;
 use raftkv_protocol::message::{AppendEntries, AppendReply, Envelope, Message, RejectHint, SnapshotOffer};
 use raftkv_protocol::receipt::Receipt;
-use raftkv_protocol::reply::{Answer, Detail, Effect, Fate, Reason, Reply, ReplyBody, ReplyHeader, Status};
-use raftkv_protocol::request::{Request, RequestHeader};
+use raftkv_protocol::reply::{Answer, Detail, Effect, Fate, Reason, ReplyBody, Status};
+use raftkv_protocol::request::{LogLevel, Request, RequestHeader, Scan};
 use raftkv_protocol::snapshot::{Chunk, Transfer};
 use raftkv_protocol::*;
 
 use crate::common::writer::{chained, crc32c_slow, raw_frame};
-use crate::common::{OwnedRequest, Refused, Sample, MAX};
+use crate::common::{encoded_command, failed, found, Refused, Sample, MAX};
 
 fn append() -> AppendEntries {
     let previous = EntryId { term: Term(3), index: Index(10) };
@@ -31,50 +31,49 @@ fn append() -> AppendEntries {
     }
 }
 
-fn envelope(term: u64, message: Message) -> Envelope {
-    Envelope {
+fn frame_of(term: u64, message: Message) -> Vec<u8> {
+    let envelope = Envelope {
         cluster: ClusterId(1),
         incarnation: Incarnation(2),
         from: NodeId(0),
         to: NodeId(1),
         term: Term(term),
         message,
-    }
+    };
+    Sample::Envelope(envelope).encode()
 }
 
-fn receive(term: u64, append: AppendEntries) -> Result<Sample, Refused> {
-    Sample::receive(&Sample::Envelope(envelope(term, Message::AppendEntries(append))).encode())
+fn receive(term: u64, append: AppendEntries) -> Result<Sample<'static>, Refused> {
+    Sample::receive(frame_of(term, Message::AppendEntries(append)).leak())
 }
 
 /// Applies `damage` to the payload of `good`, frames the result with a valid checksum, and decodes it.
-fn damaged(good: &[u8], damage: impl FnOnce(&mut Vec<u8>)) -> Result<Sample, Refused> {
+pub fn damaged(good: &[u8], damage: impl FnOnce(&mut Vec<u8>)) -> Result<Sample<'static>, Refused> {
     let mut payload = good[16..].to_vec();
     damage(&mut payload);
-    Sample::receive(&raw_frame(good[12], Kind::from_wire(good[12]).unwrap().head_bytes(), &payload))
+    Sample::receive(raw_frame(good[12], Kind::from_wire(good[12]).unwrap().head_bytes(), &payload).leak())
 }
 
 fn encoded(request: Request<'_>) -> Vec<u8> {
-    let mut out = Vec::new();
-    request.encode(&RequestHeader::default(), &mut out);
-    out
+    Sample::Request(RequestHeader::default(), request).encode()
 }
 
-fn decode_error(error: DecodeError) -> Result<Sample, Refused> {
+/// Returns the error for an encoded command in which one byte is replaced.
+pub fn refused_command(command: &[u8], at: usize, byte: u8) -> DecodeError {
+    let mut command = command.to_vec();
+    command[at] = byte;
+    Command::decode(&command).expect_err("the command is invalid")
+}
+
+fn decode_error(error: DecodeError) -> Result<Sample<'static>, Refused> {
     Err(Refused::Decode(error))
-}
-
-#[test]
-fn good_entries_are_accepted() {
-    assert!(receive(5, append()).is_ok());
 }
 
 #[test]
 fn a_chunk_stays_within_its_file() {
     let chunk = |offset, total| {
         let chunk = Chunk { index: Index(5), offset, total, hash: 9, bytes: b"four" };
-        let mut out = Vec::new();
-        Transfer::Chunk(chunk).encode(&mut out);
-        Sample::receive(&out).map(|_| ())
+        Sample::receive(&Sample::Transfer(Transfer::Chunk(chunk)).encode()).map(|_| ())
     };
     assert_eq!(chunk(10, 14), Ok(()));
     for (offset, total) in [(10, 13), (u64::MAX - 3, u64::MAX), (u64::MAX, u64::MAX), (1, 0)] {
@@ -110,6 +109,7 @@ fn indexes_do_not_wrap() {
 #[test]
 fn terms_neither_fall_nor_exceed_the_senders() {
     let error = |from, to, received| DecodeError::Term { from: Term(from), to: Term(to), received: Term(received) };
+    assert!(receive(5, append()).is_ok());
     assert_eq!(receive(4, append()), decode_error(error(3, 4, 5)));
 
     let mut falls = append();
@@ -184,8 +184,7 @@ fn flags_of_the_frame_header_are_refused() {
 
 #[test]
 fn damage_is_reported_before_the_frame_is_complete() {
-    let sample = Sample::Envelope(envelope(5, Message::AppendEntries(append())));
-    let mut frame = sample.encode();
+    let mut frame = frame_of(5, Message::AppendEntries(append()));
     frame[40] ^= 1;
     assert!(split(&frame[..100], MAX).unwrap().is_none(), "the head is not there yet");
     assert!(matches!(split(&frame[..16 + 112], MAX), Err(FrameError::Checksum { .. })));
@@ -207,14 +206,9 @@ fn unknown_kinds_report_their_number_and_request_id() {
 
 #[test]
 fn commands_are_exact() {
-    let mut body = Vec::new();
-    Command::Update { key: b"key", value: b"value" }.encode(&mut body);
+    let body = encoded_command(Command::Update { key: b"key", value: b"value" });
     assert_eq!(Command::decode(&body), Ok(Command::Update { key: b"key", value: b"value" }));
-    let with = |at: usize, byte: u8| {
-        let mut body = body.clone();
-        body[at] = byte;
-        Command::decode(&body).map(|_| ()).unwrap_err()
-    };
+    let with = |at, byte| refused_command(&body, at, byte);
     for kind in [0, 100, 255] {
         assert_eq!(with(0, kind), DecodeError::UnknownCommand(kind));
     }
@@ -229,8 +223,7 @@ fn commands_are_exact() {
 #[test]
 fn increments_have_no_value_and_session_commands_no_payload() {
     let refused = |command: Command<'_>, damage: &dyn Fn(&mut Vec<u8>)| {
-        let mut body = Vec::new();
-        command.encode(&mut body);
+        let mut body = encoded_command(command);
         damage(&mut body);
         Command::decode(&body).map(|_| ()).unwrap_err()
     };
@@ -276,15 +269,10 @@ fn batches_have_1_to_128_operations_and_nothing_else_in_them() {
     }
     assert!(!builder.push(Operation::Remove { key: b"k" }), "it is full");
     let batch = Command::Batch(builder.batch().unwrap());
-    let mut body = Vec::new();
-    batch.encode(&mut body);
+    let body = encoded_command(batch);
     assert_eq!(Command::decode(&body), Ok(batch));
     assert_eq!(batch.operations().count(), BATCH_OPERATIONS_MAX);
-    let with = |at: usize, byte: u8| {
-        let mut body = body.clone();
-        body[at] = byte;
-        Command::decode(&body).map(|_| ()).unwrap_err()
-    };
+    let with = |at, byte| refused_command(&body, at, byte);
     let count = |value| DecodeError::Value { field: "operation count", value };
     assert_eq!([with(4, 0), with(4, 129)], [count(0), count(129)]);
     assert_eq!(with(4, 127), DecodeError::Trailing(13));
@@ -293,25 +281,15 @@ fn batches_have_1_to_128_operations_and_nothing_else_in_them() {
         let nested = DecodeError::Value { field: "operation kind", value: kind.into() };
         assert_eq!(with(12, kind), nested, "batches and session commands do not nest");
     }
-    body.push(0);
-    assert_eq!(Command::decode(&body), Err(DecodeError::Trailing(1)));
+    assert_eq!(Command::decode(&[&body[..], &[0]].concat()), Err(DecodeError::Trailing(1)));
 }
 
 #[test]
 fn fates_that_are_not_known_are_refused() {
-    let header = ReplyHeader {
-        request: RequestId(1),
-        status: Status::Ok,
-        reason: Reason::None,
-        effect: Effect::None,
-        revision: Index(9),
-    };
     let detail = Detail::Number(-3);
     let answer =
         Answer { status: Status::Created, reason: Reason::None, effect: Effect::Applied, revision: Index(7), detail };
-    let body = ReplyBody::Fate(Fate::Executed(answer));
-    let mut good = Vec::new();
-    Reply { header, leader: None, body, trailer: &[] }.encode(&mut good);
+    let good = found(9, ReplyBody::Fate(Fate::Executed(answer))).encode();
     assert!(damaged(&good, |_| {}).is_ok());
     assert_eq!(damaged(&good, |p| p[24] = 5), decode_error(DecodeError::Value { field: "fate", value: 5 }));
     assert_eq!(damaged(&good, |p| p[25] = 1), decode_error(DecodeError::Reserved("fate reserved")));
@@ -326,21 +304,15 @@ fn unknown_flags_and_modes_of_requests_are_refused() {
     assert_eq!(damaged(&get, |p| p[28] = 2), decode_error(DecodeError::Reserved("request flags")));
     assert_eq!(damaged(&get, |p| p[29] = 2), decode_error(DecodeError::Value { field: "read mode", value: 2 }));
     assert_eq!(damaged(&get, |p| p[30] = 1), decode_error(DecodeError::Reserved("request reserved")));
-    let scan = encoded(Request::Scan(raftkv_protocol::request::Scan {
-        view: None,
-        from: b"a",
-        to: b"",
-        limit: 0,
-        keys_only: false,
-        count_only: false,
-    }));
+    let scan =
+        encoded(Request::Scan(Scan { view: None, from: b"a", to: b"", limit: 0, keys_only: false, count_only: false }));
     assert_eq!(damaged(&scan, |p| p[32] = 16), decode_error(DecodeError::Reserved("scan flags")));
     assert_eq!(damaged(&scan, |p| p[40] = 1), decode_error(DecodeError::Reserved("absent view")));
 }
 
 #[test]
 fn peer_messages_of_another_version_are_refused() {
-    let message = Sample::Envelope(envelope(5, Message::TimeoutNow)).encode();
+    let message = frame_of(5, Message::TimeoutNow);
     for version in [VERSION_MIN - 1, VERSION_MAX + 1, u16::MAX] {
         let received = damaged(&message, |p| p[32..34].copy_from_slice(&version.to_le_bytes()));
         assert_eq!(received, decode_error(DecodeError::Version(version)));
@@ -354,13 +326,13 @@ fn absent_fields_must_be_zero() {
         reject: Some(RejectHint { rejected: Index(4), hint: EntryId::default() }),
         ..AppendReply::default()
     });
-    let reply = Sample::Envelope(envelope(5, reply)).encode();
+    let reply = frame_of(5, reply);
     let flag = 40 + 72;
     assert_eq!(damaged(&reply, |p| p[flag] = 0), decode_error(DecodeError::Reserved("rejected flag")));
     assert_eq!(damaged(&reply, |p| p[flag] = 2), decode_error(DecodeError::Value { field: "rejected flag", value: 2 }));
 
     let index = Message::ReadIndexReply { context: 1, index: Some(Index(5)) };
-    let index = Sample::Envelope(envelope(5, index)).encode();
+    let index = frame_of(5, index);
     assert_eq!(damaged(&index, |p| p[56] = 0), decode_error(DecodeError::Reserved("read index known")));
 }
 
@@ -368,7 +340,7 @@ fn absent_fields_must_be_zero() {
 fn a_snapshot_offer_needs_an_index_and_no_future_term() {
     let last = EntryId { term: Term(5), index: Index(9) };
     let offer = Message::InstallSnapshot(SnapshotOffer { last, chain: Chain(1), bytes: 7 });
-    let offer = Sample::Envelope(envelope(5, offer)).encode();
+    let offer = frame_of(5, offer);
     let nothing = DecodeError::Value { field: "last index of a snapshot", value: 0 };
     assert_eq!(damaged(&offer, |p| p[48] = 0), decode_error(nothing));
     let newer = DecodeError::Term { from: Term(0), to: Term(5), received: Term(6) };
@@ -377,9 +349,7 @@ fn a_snapshot_offer_needs_an_index_and_no_future_term() {
 
 #[test]
 fn invalid_log_level_requests_name_the_field() {
-    let header = RequestHeader::default();
-    let encode = |request| Sample::Request(header, request).encode();
-    let change = encode(OwnedRequest::ChangeLogLevel("raft=debug".to_owned()));
+    let change = encoded(Request::LogLevel(LogLevel::Change("raft=debug")));
     let action = |value| decode_error(DecodeError::Value { field: "log level action", value });
     assert_eq!(damaged(&change, |p| p[32] = 3), action(3));
     assert_eq!(damaged(&change, |p| p[32] = 0), decode_error(DecodeError::Reserved("filter")));
@@ -390,17 +360,8 @@ fn invalid_log_level_requests_name_the_field() {
 
 #[test]
 fn replies_of_a_newer_server() {
-    let header = ReplyHeader {
-        request: RequestId(1),
-        status: Status::Redirect,
-        reason: Reason::NotLeader,
-        effect: Effect::None,
-        revision: Index(0),
-    };
-    let reply = Reply { header, leader: None, body: ReplyBody::Message("go there"), trailer: &[] };
-    let mut good = Vec::new();
-    reply.encode(&mut good);
-    let header_of = |received: Result<Sample, Refused>| match received {
+    let good = failed(Status::Redirect, Reason::NotLeader, 0, ReplyBody::Message("go there")).encode();
+    let header_of = |received: Result<Sample<'static>, Refused>| match received {
         Ok(Sample::Reply(reply)) => reply.header,
         other => panic!("{other:?}"),
     };
@@ -414,8 +375,7 @@ fn replies_of_a_newer_server() {
 
 #[test]
 fn a_hello_of_an_unknown_purpose_or_magic_is_refused() {
-    let mut hello = Vec::new();
-    Hello::client().encode(&mut hello);
+    let hello = Sample::Hello(Hello::client()).encode();
     assert_eq!(damaged(&hello, |p| p[16] = 9), decode_error(DecodeError::Value { field: "purpose", value: 9 }));
     assert_eq!(damaged(&hello, |p| p[0] = b'r'), decode_error(DecodeError::NotRaftkv));
     assert!(damaged(&hello, |p| p[17] = 1).is_ok(), "reserved bytes of a HELLO are a newer version's");

@@ -1,7 +1,6 @@
 //! The formats of the timeline. The expected bytes follow the documented layouts.
 
-use raftkv_protocol::frame::split;
-use raftkv_protocol::reply::{Effect, KeyExpiry, Reason, Reply, ReplyBody, ReplyHeader, Status, Versioned};
+use raftkv_protocol::reply::{KeyExpiry, ReplyBody, Versioned};
 use raftkv_protocol::request::{Request, RequestHeader};
 use raftkv_protocol::timeline::{
     Difference, DifferencePage, KeyState, RevisionAt, RevisionPage, RevisionSummary, Span, Stamp,
@@ -9,7 +8,7 @@ use raftkv_protocol::timeline::{
 use raftkv_protocol::transaction::Expiry;
 use raftkv_protocol::{Index, RequestId};
 
-use crate::common::MAX;
+use crate::common::{found, round_trip, Sample};
 
 fn numbers(numbers: &[u64]) -> Vec<u8> {
     numbers.iter().flat_map(|number| number.to_le_bytes()).collect()
@@ -25,12 +24,9 @@ fn each_request_has_its_form_and_its_layout() {
         (Request::Revisions(span), 9, of_span.clone()),
         (Request::Differences(span), 10, of_span),
     ] {
-        let mut bytes = Vec::new();
-        request.encode(&RequestHeader { request: RequestId(1), ..RequestHeader::default() }, &mut bytes);
+        let header = RequestHeader { request: RequestId(1), ..RequestHeader::default() };
+        let bytes = round_trip(&Sample::Request(header, request));
         assert_eq!(bytes[16 + 32..], [&[0, form, 0, 0], &fields[..]].concat());
-        let (frame, _) = split(&bytes, MAX).expect("a frame").expect("it is whole");
-        assert_eq!(Request::decode(&frame).map(|incoming| incoming.request), Ok(request));
-        assert_eq!(request.encoded_len(), bytes.len());
     }
 }
 
@@ -63,14 +59,8 @@ fn each_reply_has_its_layout() {
             .concat(),
         ),
     ] {
-        let (status, reason, effect) = (Status::Ok, Reason::None, Effect::None);
-        let header = ReplyHeader { request: RequestId(1), status, reason, effect, revision: Index(50) };
-        let reply = Reply { header, leader: None, body, trailer: &[] };
-        let mut bytes = Vec::new();
-        reply.encode(&mut bytes);
-        assert!(bytes.ends_with(&expected) && reply.encoded_len() == bytes.len(), "{bytes:?}");
-        let (frame, _) = split(&bytes, MAX).expect("a frame").expect("it is whole");
-        assert_eq!(Reply::decode(&frame), Ok(reply));
+        let bytes = round_trip(&found(50, body));
+        assert!(bytes.ends_with(&expected), "{bytes:?}");
     }
 }
 

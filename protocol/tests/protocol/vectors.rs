@@ -7,30 +7,33 @@ mod samples;
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
-use raftkv_protocol::command::{BatchBuilder, Command, Leases, Operation};
+use raftkv_protocol::command::{Command, Leases, Operation};
 use raftkv_protocol::format::{ClusterIdentity, Hello, HelloReply, Life, Member, Purpose, Refusal};
 use raftkv_protocol::forward::{ForwardResult, Write};
 use raftkv_protocol::kind::Kind;
-use raftkv_protocol::members::{MemberState, Members, Vote, WaitingNode};
+use raftkv_protocol::members::{MemberAction, MemberChange, MemberState, Members, Vote, WaitingNode};
 use raftkv_protocol::message::{AppendEntries, AppendReply, Envelope, Message, RejectHint, SnapshotOffer};
-use raftkv_protocol::password::PasswordHash;
+use raftkv_protocol::password::{Password, PasswordHash};
 use raftkv_protocol::program::{Instruction, Op, ProgramBuilder, Property, Test, When};
 use raftkv_protocol::receipt::{MemberTimes, Receipt, Stage};
 use raftkv_protocol::reply::{
-    Answer, Build, Detail, Effect, Fate, KeyExpiry, MemberStatus, NodeStatus, OpenLease, Reason, RefusedOperation,
-    ReplyHeader, Role, SessionTerms, Status, TakenSnapshot,
+    Answer, Build, Detail, Effect, Fate, Item, KeyExpiry, LeaderHint, MemberStatus, NodeStatus, OpenLease, Page,
+    Reason, RefusedOperation, Reply, ReplyBody, Role, SessionTerms, Status, TakenSnapshot,
 };
-use raftkv_protocol::request::{ReadMode, RequestHeader, ViewId};
-use raftkv_protocol::snapshot::{Fetch, GoneReason};
-use raftkv_protocol::transaction::{Condition, Expiry, Step, StepResult, TransactionBuilder, Ttl};
+use raftkv_protocol::request::{LogLevel, ReadMode, Request, RequestHeader, Scan, ViewId};
+use raftkv_protocol::snapshot::{Chunk, Fetch, Gone, GoneReason, Transfer};
+use raftkv_protocol::transaction::{Condition, Expiry, Step, StepResult, TransactionResult, Ttl};
 use raftkv_protocol::users::{Grant, Rights, User, UserAction, UserChange, UserList};
-use raftkv_protocol::watch::{Part, Start};
+use raftkv_protocol::watch::{Change, Happened, Part, Start, Watch};
 use raftkv_protocol::UserId;
 use raftkv_protocol::*;
 
 use self::samples::*;
 use crate::common::writer::chained;
-use crate::common::{OwnedBody, OwnedEvents, OwnedReply, OwnedRequest, OwnedTransfer, OwnedVersioned, Sample};
+use crate::common::{
+    applied, batch, built, encoded_command, events_of, failed, found, reply_of, results, round_trip, second_version,
+    Sample,
+};
 
 /// A test vector: its name, description and bytes.
 struct Vector {
@@ -38,6 +41,9 @@ struct Vector {
     note: &'static str,
     bytes: Vec<u8>,
 }
+
+/// A frame for a test vector, after the vector's name and description.
+type Described = (&'static str, &'static str, Sample<'static>);
 
 fn path(file: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("vectors").join(file)
@@ -86,14 +92,10 @@ fn check(file: &str, title: &str, vectors: &[Vector]) {
     }
 }
 
-fn check_frames(file: &str, title: &str, samples: Vec<(&'static str, &'static str, Sample)>) -> Vec<Kind> {
+fn check_frames(file: &str, title: &str, samples: Vec<Described>) -> Vec<Kind> {
     let vectors: Vec<Vector> =
-        samples.iter().map(|(name, note, sample)| Vector { name, note, bytes: sample.encode() }).collect();
+        samples.iter().map(|(name, note, sample)| Vector { name, note, bytes: round_trip(sample) }).collect();
     check(file, title, &vectors);
-    let committed = read(file);
-    for ((name, bytes), (_, _, sample)) in committed.iter().zip(&samples) {
-        assert_eq!(Sample::receive(bytes).as_ref(), Ok(sample), "{file}: {name}");
-    }
     vectors.iter().map(|vector| Kind::from_wire(vector.bytes[12]).unwrap()).collect()
 }
 
@@ -152,13 +154,10 @@ fn the_roster_and_its_calls_are_encoded_as_committed() {
 
 #[test]
 fn commands_are_encoded_as_committed() {
-    let mut operations = BatchBuilder::default();
-    assert!(operations.push(Operation::CompareAndSet { key: b"lock", expected: Index(0), value: b"me" }));
-    assert!(operations.push(Operation::Increment { key: b"hits", by: -2 }));
-    let batch = operations.batch().unwrap();
-    let mut lock = TransactionBuilder::default();
+    let lock_if_free = Operation::CompareAndSet { key: b"lock", expected: Index(0), value: b"me" };
+    let batch = batch(&[lock_if_free, Operation::Increment { key: b"hits", by: -2 }]);
     let take = Step::change(Operation::Put { key: b"lock", value: b"me" }).with_ttl(Ttl::With(SessionId(42)));
-    assert!(lock.condition(Condition::missing(b"lock")) && lock.then(take) && lock.otherwise(Step::get(b"lock")));
+    let lock = built(&[Condition::missing(b"lock")], &[take], &[Step::get(b"lock")]);
     let query = Command::QueryOutcome { session: SessionId(42), sequence: Sequence(7) };
     let hash = PasswordHash::new(b"secret", [b's'; 16]);
     let of_app = |action| Command::ChangeUsers(UserChange { name: "app", action });
@@ -181,7 +180,7 @@ fn commands_are_encoded_as_committed() {
         (
             "transaction",
             "if lock does not exist, put lock = me, which session 42 owns; else get lock",
-            Command::Transaction(lock.transaction()),
+            Command::Transaction(lock),
         ),
         ("open_lease", "open a session that lasts 10 s without being used", Command::OpenLease { ttl_ms: 10_000 }),
         ("remove_ended", "remove what has come to its end", Command::RemoveEnded),
@@ -196,11 +195,7 @@ fn commands_are_encoded_as_committed() {
         ),
         ("grant", "let app read app/", of_app(UserAction::Grant(Rights::READ, b"app/"))),
     ];
-    let vectors = commands.map(|(name, note, command)| {
-        let mut bytes = Vec::new();
-        command.encode(&mut bytes);
-        Vector { name, note, bytes }
-    });
+    let vectors = commands.map(|(name, note, command)| Vector { name, note, bytes: encoded_command(command) });
     check("commands.txt", "Commands: the body of an entry, and the end of a WRITE.", &vectors);
     for ((_, bytes), (_, _, command)) in read("commands.txt").iter().zip(&commands) {
         assert_eq!(Command::decode(bytes), Ok(*command));

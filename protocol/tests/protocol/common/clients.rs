@@ -68,112 +68,135 @@ prop_compose! {
     }
 }
 
-pub(super) fn key() -> impl Strategy<Value = Vec<u8>> {
-    vec(any::<u8>(), 0..20)
+pub(super) fn key() -> impl Strategy<Value = &'static [u8]> {
+    vec(any::<u8>(), 0..20).prop_map(|key| &*key.leak())
 }
 
-pub(super) fn value() -> impl Strategy<Value = Vec<u8>> {
-    vec(any::<u8>(), 0..60)
+pub(super) fn value() -> impl Strategy<Value = &'static [u8]> {
+    vec(any::<u8>(), 0..60).prop_map(|value| &*value.leak())
 }
 
-pub(super) fn request(kind: Kind) -> BoxedStrategy<OwnedRequest> {
+pub(super) fn text(pattern: &'static str) -> impl Strategy<Value = &'static str> {
+    pattern.prop_map(|text| &*text.leak())
+}
+
+pub(super) fn index() -> impl Strategy<Value = Index> {
+    any::<u64>().prop_map(Index)
+}
+
+pub(super) fn request(kind: Kind) -> BoxedStrategy<Request<'static>> {
     match kind {
-        Kind::Write => prop_oneof![
-            (key(), value()).prop_map(|(key, value)| OwnedRequest::Put(key, value)),
-            (key(), value()).prop_map(|(key, value)| OwnedRequest::Update(key, value)),
-            key().prop_map(OwnedRequest::Remove),
-            (key(), any::<u64>(), value()).prop_map(|(key, at, value)| OwnedRequest::CompareAndSet(key, at, value)),
-            (key(), any::<i64>()).prop_map(|(key, by)| OwnedRequest::Increment(key, by)),
-            vec(operation(), 1..6).prop_map(batch),
-            Just(OwnedRequest::OpenSession),
-            Just(OwnedRequest::CloseSession),
-            Just(OwnedRequest::KeepAlive),
-            any::<(u64, u64)>().prop_map(|(session, sequence)| OwnedRequest::QueryOutcome(session, sequence)),
-            transaction().prop_map(OwnedRequest::Command),
-            any::<u64>().prop_map(|ttl_ms| OwnedRequest::Command(encoded_command(Command::OpenLease { ttl_ms }))),
-            (1_u64.., any::<u64>()).prop_map(|(name, ttl_ms)| OwnedRequest::Command(encoded_command(
-                Command::OpenNamedLease { name, ttl_ms }
-            ))),
-            history_action().prop_map(|action| OwnedRequest::Command(encoded_command(Command::History(action)))),
-            vec(any::<u64>(), 1..4).prop_map(|leases| {
-                let mut encoded = Vec::new();
-                let leases: Vec<SessionId> = leases.into_iter().map(SessionId).collect();
-                Command::encode_keep_leases(&leases, &mut encoded);
-                OwnedRequest::Command(encoded)
-            }),
-        ]
-        .boxed(),
-        Kind::Get => key().prop_map(OwnedRequest::Get).boxed(),
-        Kind::GetEnd => key().prop_map(OwnedRequest::GetEnd).boxed(),
-        Kind::Login => (".{0,9}", key()).prop_map(|(user, password)| OwnedRequest::Login(user, password)).boxed(),
-        Kind::Users => Just(OwnedRequest::Users).boxed(),
-        Kind::Leases => any::<u64>().prop_map(OwnedRequest::Leases).boxed(),
-        Kind::Watch => (key(), key(), start(), any::<(u64, bool, bool)>())
-            .prop_map(|(from, to, start, (cluster, keys_only, with_previous))| {
-                let watch = if with_previous { OwnedRequest::WatchWithPrevious } else { OwnedRequest::Watch };
-                watch(from, to, start, cluster, keys_only)
-            })
+        Kind::Write => command().prop_map(Request::Write).boxed(),
+        Kind::Get => key().prop_map(|key| Request::Get { key }).boxed(),
+        Kind::GetEnd => key().prop_map(|key| Request::GetEnd { key }).boxed(),
+        Kind::Login => (text(".{0,9}"), key().prop_map(Password))
+            .prop_map(|(user, password)| Request::Login { user, password })
             .boxed(),
-        Kind::Unwatch => any::<u64>().prop_map(OwnedRequest::Unwatch).boxed(),
+        Kind::Users => Just(Request::Users).boxed(),
+        Kind::Leases => any::<u64>().prop_map(|after| Request::Leases { after: SessionId(after) }).boxed(),
+        Kind::Watch => {
+            prop_oneof![watch().prop_map(Request::Watch), watch().prop_map(Request::WatchWithPrevious)].boxed()
+        }
+        Kind::Unwatch => any::<u64>().prop_map(RequestId).prop_map(Request::Unwatch).boxed(),
         Kind::Scan => prop_oneof![
-            scan(option::of(view())),
-            scan(option::of(view())).prop_map(|scan| OwnedRequest::ScanWithExpiry(scan.into())),
-            (scan(Just(None)), any::<(u64, bool)>()).prop_map(|(scan, (revision, with_expiry))| {
-                OwnedRequest::ScanAt(scan.into(), revision, with_expiry)
+            scan().prop_map(Request::Scan),
+            scan().prop_map(Request::ScanWithExpiry),
+            (scan(), index(), any::<bool>()).prop_map(|(scan, revision, with_expiry)| {
+                Request::ScanAt { scan: Scan { view: None, ..scan }, revision, with_expiry }
             }),
-            (key(), any::<u64>()).prop_map(|(key, revision)| OwnedRequest::Versions(key, revision)),
-            Just(OwnedRequest::History),
-            Just(OwnedRequest::Roles),
-            ".{0,40}".prop_map(OwnedRequest::Diagnostics),
-            transaction().prop_map(OwnedRequest::ReadTransaction),
+            (key(), index()).prop_map(|(key, revision)| Request::Versions { key, revision }),
+            Just(Request::History),
+            Just(Request::Roles),
+            text(".{0,40}").prop_map(|query| Request::Diagnostics { query }),
+            transaction().prop_map(Request::ReadTransaction),
         ]
         .boxed(),
-        Kind::CloseView => view().prop_map(OwnedRequest::CloseView).boxed(),
-        Kind::Status => Just(OwnedRequest::Status).boxed(),
-        Kind::SnapshotTake => Just(OwnedRequest::TakeSnapshot).boxed(),
-        Kind::Lead => prop::option::of(0..u32::MAX).prop_map(OwnedRequest::Lead).boxed(),
-        Kind::Members => Just(OwnedRequest::Members).boxed(),
-        Kind::MemberChange => (0..4_u8, any::<(bool, bool, u32, u64)>(), ".{0,24}", ".{0,24}")
-            .prop_map(|(action, (is_rehearsal, is_to_vote, node, disk), client, peer)| {
-                let addresses = if action == 0 || action == 3 { [client, peer] } else { Default::default() };
-                OwnedRequest::ChangeMembers(action, is_rehearsal, is_to_vote && action == 0, node, disk, addresses)
-            })
-            .boxed(),
-        Kind::LogLevel => prop_oneof![
-            Just(OwnedRequest::ShowLogLevel),
-            ".{0,40}".prop_map(OwnedRequest::ChangeLogLevel),
-            Just(OwnedRequest::ResetLogLevel),
-        ]
-        .boxed(),
+        Kind::CloseView => view().prop_map(Request::CloseView).boxed(),
+        Kind::Status => Just(Request::Status).boxed(),
+        Kind::SnapshotTake => Just(Request::TakeSnapshot).boxed(),
+        Kind::Lead => option::of((0..u32::MAX).prop_map(NodeId)).prop_map(Request::Lead).boxed(),
+        Kind::Members => Just(Request::Members).boxed(),
+        Kind::MemberChange => member_change().prop_map(Request::ChangeMembers).boxed(),
+        Kind::LogLevel => {
+            let change = text(".{0,40}").prop_map(LogLevel::Change);
+            prop_oneof![Just(LogLevel::Show), change, Just(LogLevel::Reset)].prop_map(Request::LogLevel).boxed()
+        }
         other => panic!("{other} is not a request"),
     }
 }
 
-pub(super) fn scan(view: impl Strategy<Value = Option<ViewId>>) -> impl Strategy<Value = OwnedRequest> {
-    (view, key(), key(), any::<(u32, bool, bool)>()).prop_map(|(view, from, to, (limit, keys_only, count_only))| {
-        OwnedRequest::Scan { view, from, to, limit, keys_only, count_only }
-    })
+fn command() -> impl Strategy<Value = Command<'static>> {
+    prop_oneof![
+        (key(), value()).prop_map(|(key, value)| Command::Put { key, value }),
+        (key(), value()).prop_map(|(key, value)| Command::Update { key, value }),
+        key().prop_map(|key| Command::Remove { key }),
+        (key(), index(), value()).prop_map(|(key, expected, value)| Command::CompareAndSet { key, expected, value }),
+        (key(), any::<i64>()).prop_map(|(key, by)| Command::Increment { key, by }),
+        vec(operation(), 1..6).prop_map(|operations| Command::Batch(batch(&operations))),
+        Just(Command::OpenSession),
+        Just(Command::CloseSession),
+        Just(Command::KeepAlive),
+        (any::<u64>().prop_map(SessionId), any::<u64>().prop_map(Sequence))
+            .prop_map(|(session, sequence)| Command::QueryOutcome { session, sequence }),
+        transaction().prop_map(Command::Transaction),
+        any::<u64>().prop_map(|ttl_ms| Command::OpenLease { ttl_ms }),
+        (1_u64.., any::<u64>()).prop_map(|(name, ttl_ms)| Command::OpenNamedLease { name, ttl_ms }),
+        history_action().prop_map(Command::History),
+        vec(any::<u64>().prop_map(SessionId), 1..4).prop_map(|leases| {
+            let encoded = leak(Vec::new());
+            Command::encode_keep_leases(&leases, encoded);
+            Command::decode(encoded).expect("it is a command")
+        }),
+    ]
 }
 
-type OwnedOperation = (u8, Vec<u8>, u64, Vec<u8>);
-
-pub(super) fn operation() -> impl Strategy<Value = OwnedOperation> {
-    (0..5_u8, key(), any::<u64>(), value())
+pub(super) fn operation() -> impl Strategy<Value = Operation<'static>> {
+    prop_oneof![
+        (key(), value()).prop_map(|(key, value)| Operation::Put { key, value }),
+        (key(), value()).prop_map(|(key, value)| Operation::Update { key, value }),
+        key().prop_map(|key| Operation::Remove { key }),
+        (key(), index(), value()).prop_map(|(key, expected, value)| Operation::CompareAndSet { key, expected, value }),
+        (key(), any::<i64>()).prop_map(|(key, by)| Operation::Increment { key, by }),
+    ]
 }
 
-pub(super) fn batch(operations: Vec<OwnedOperation>) -> OwnedRequest {
-    let mut builder = BatchBuilder::default();
-    for (kind, key, number, value) in &operations {
-        let pushed = builder.push(match kind {
-            0 => Operation::Put { key, value },
-            1 => Operation::Update { key, value },
-            2 => Operation::Remove { key },
-            3 => Operation::CompareAndSet { key, expected: Index(*number), value },
-            _ => Operation::Increment { key, by: number.cast_signed() },
-        });
-        assert!(pushed);
+prop_compose! {
+    fn watch()(from in key(), to in key(), start in start(), cluster: u64, keys_only: bool) -> Watch<'static> {
+        Watch { from, to, start, cluster: ClusterId(cluster), keys_only }
     }
-    OwnedRequest::Batch(builder)
+}
+
+prop_compose! {
+    fn scan()(
+        view in option::of(view()),
+        from in key(),
+        to in key(),
+        limit: u32,
+        keys_only: bool,
+        count_only: bool,
+    ) -> Scan<'static> {
+        Scan { view, from, to, limit, keys_only, count_only }
+    }
+}
+
+prop_compose! {
+    fn member_change()(
+        action in 0..4,
+        is_rehearsal: bool,
+        is_to_vote: bool,
+        node: u32,
+        disk: u64,
+        client_address in text(".{0,24}"),
+        peer_address in text(".{0,24}"),
+    ) -> MemberChange<'static> {
+        let action = match action {
+            0 => MemberAction::Admit { is_to_vote, client_address, peer_address },
+            1 => MemberAction::Remove,
+            2 => MemberAction::Promote,
+            _ => MemberAction::Move { client_address, peer_address },
+        };
+        MemberChange { action, is_rehearsal, node: NodeId(node), incarnation: Incarnation(disk) }
+    }
 }
 
 prop_compose! {
@@ -211,8 +234,13 @@ pub(super) fn fate() -> impl Strategy<Value = Fate> {
 }
 
 prop_compose! {
-    pub(super) fn versioned()(value in value(), revision: u64, create_revision: u64, version: u64) -> OwnedVersioned {
-        OwnedVersioned { value, revision, create_revision, version }
+    pub(super) fn versioned()(
+        value in value(),
+        revision in index(),
+        create_revision in index(),
+        version: u64,
+    ) -> Versioned<'static> {
+        Versioned { value, revision, create_revision, version }
     }
 }
 
@@ -272,42 +300,42 @@ prop_compose! {
     }
 }
 
-pub(super) fn body() -> impl Strategy<Value = OwnedBody> {
+pub(super) fn body() -> impl Strategy<Value = ReplyBody<'static>> {
+    let item = (key(), versioned()).prop_map(|(key, versioned)| Item { key, versioned });
     prop_oneof![
-        Just(OwnedBody::Empty),
-        ".{0,60}".prop_map(OwnedBody::Message),
-        versioned().prop_map(OwnedBody::Value),
-        (option::of(view()), any::<u64>(), vec((key(), versioned()), 0..5), key())
-            .prop_map(|(view, count, items, resume)| OwnedBody::Page { view, count, items, resume }),
-        node_status().prop_map(|status| OwnedBody::Status(Box::new(status))),
-        any::<i64>().prop_map(OwnedBody::Number),
+        Just(ReplyBody::Empty),
+        text(".{0,60}").prop_map(ReplyBody::Message),
+        versioned().prop_map(ReplyBody::Value),
+        (option::of(view()), any::<u64>(), vec(item, 0..5), key())
+            .prop_map(|(view, count, items, resume)| ReplyBody::Page(Page { view, count, items, resume })),
+        node_status().prop_map(|status| ReplyBody::Status(Box::new(status))),
+        any::<i64>().prop_map(ReplyBody::Number),
         any::<(u64, u64, u32)>().prop_map(|(id, ttl_ms, window)| {
-            OwnedBody::Session(SessionTerms { id: SessionId(id), ttl_ms, window })
+            ReplyBody::Session(SessionTerms { id: SessionId(id), ttl_ms, window })
         }),
-        refused().prop_map(OwnedBody::Refused),
-        fate().prop_map(OwnedBody::Fate),
-        known_members().prop_map(|members| OwnedBody::Members(Box::new(members))),
-        (any::<bool>(), option::of(vec((0..13_u8, any::<u64>(), versioned()), 0..5))).prop_map(|(held, results)| {
-            OwnedBody::TransactionResult(held, results.map(|results| encoded_results(&results)))
-        }),
+        refused().prop_map(ReplyBody::Refused),
+        fate().prop_map(ReplyBody::Fate),
+        known_members().prop_map(|members| ReplyBody::Members(Box::new(members))),
+        (any::<bool>(), option::of(vec(step_result(), 0..5).prop_map(|steps| results(&steps))))
+            .prop_map(|(held, results)| ReplyBody::Decided(TransactionResult { held, results })),
         any::<(u64, u64)>()
-            .prop_map(|(time, left_ms)| OwnedBody::KeyExpiry(KeyExpiry { ends: Expiry::At(LogTime(time)), left_ms })),
+            .prop_map(|(time, left_ms)| ReplyBody::KeyEnd(KeyExpiry { ends: Expiry::At(LogTime(time)), left_ms })),
         (any::<(u32, u32, bool)>(), "[a-z]{1,9}", any::<Vec<u8>>()).prop_map(
             |((caller, id, has_password), name, prefix)| {
                 let user =
                     User { id: UserId(id), name, has_password, grants: vec![Grant { prefix, rights: Rights::READ }] };
-                OwnedBody::Users(UserList { caller: UserId(caller), users: vec![user] })
+                ReplyBody::Users(UserList { caller: UserId(caller), users: vec![user] })
             }
         ),
         proptest::collection::vec(any::<[u64; 4]>(), 0..4).prop_map(|leases| {
             let lease = |[id, ttl_ms, left_ms, keys]: [u64; 4]| OpenLease { id: SessionId(id), ttl_ms, left_ms, keys };
-            OwnedBody::Leases(leases.into_iter().map(lease).collect())
+            ReplyBody::Leases(leases.into_iter().map(lease).collect())
         }),
-        (any::<(u64, u64)>(), vec(version(1..5), 0..5))
-            .prop_map(|((compacted, resume), changes)| OwnedBody::Versions(compacted, resume, changes)),
-        history_status().prop_map(OwnedBody::History),
-        "[a-z]{1,9}".prop_map(|name| OwnedBody::Roles(vec![raftkv_protocol::roles::Role::new(&name)])),
-        (any::<u32>(), entry_id(), any::<u64>()).prop_map(|(node, last, bytes)| OwnedBody::Snapshot(TakenSnapshot {
+        (index(), index(), vec(version(), 0..5))
+            .prop_map(|(compacted, resume, changes)| ReplyBody::Versions(Versions { compacted, resume, changes })),
+        history_status().prop_map(ReplyBody::History),
+        "[a-z]{1,9}".prop_map(|name| ReplyBody::Roles(vec![raftkv_protocol::roles::Role::new(&name)])),
+        (any::<u32>(), entry_id(), any::<u64>()).prop_map(|(node, last, bytes)| ReplyBody::Snapshot(TakenSnapshot {
             node: NodeId(node),
             last,
             bytes
@@ -322,13 +350,13 @@ prop_compose! {
         reason in reason(),
         effect in prop::sample::select(vec![Effect::None, Effect::Applied, Effect::Unknown]),
         revision: u64,
-        leader in option::of((any::<u32>(), ".{0,24}")),
+        leader in option::of((any::<u32>(), text(".{0,24}"))),
         body in body(),
         trailer in key(),
-    ) -> OwnedReply {
-        let leader = leader.map(|(node, address)| (NodeId(node), address));
+    ) -> Reply<'static> {
+        let leader = leader.map(|(node, address)| LeaderHint { node: NodeId(node), address });
         let header = ReplyHeader { request: RequestId(request), status, reason, effect, revision: Index(revision) };
-        OwnedReply { header, leader, body, trailer }
+        Reply { header, leader, body, trailer }
     }
 }
 

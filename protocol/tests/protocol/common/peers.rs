@@ -12,7 +12,7 @@ prop_compose! {
         previous in (0..1000_u64, 0..1000_u64),
         previous_chain: u64,
         heartbeat: bool,
-        parts in vec((0..3_u64, value()), 0..6),
+        parts in vec((0..3_u64, value().prop_map(Vec::from)), 0..6),
     ) -> AppendEntries {
         let previous = EntryId { term: Term(previous.0), index: Index(previous.1) };
         let parts = if heartbeat { Vec::new() } else { parts };
@@ -100,22 +100,22 @@ fn result() -> impl Strategy<Value = ForwardResult> {
     ])
 }
 
-pub(super) fn transfer(kind: Kind) -> BoxedStrategy<OwnedTransfer> {
+pub(super) fn transfer(kind: Kind) -> BoxedStrategy<Transfer<'static>> {
     match kind {
         Kind::SnapshotFetch => (entry_id(), any::<(u64, u64, u32)>())
             .prop_map(|(last, (chain, offset, bytes_max))| {
-                OwnedTransfer::Fetch(Fetch { last, chain: Chain(chain), offset, bytes_max })
+                Transfer::Fetch(Fetch { last, chain: Chain(chain), offset, bytes_max })
             })
             .boxed(),
         Kind::SnapshotChunk => (any::<(u64, u32, u32, u64)>(), value())
             .prop_map(|((index, offset, remaining, hash), bytes)| {
                 let offset = u64::from(offset);
                 let total = offset + bytes.len() as u64 + u64::from(remaining);
-                OwnedTransfer::Chunk { index, offset, total, hash, bytes }
+                Transfer::Chunk(Chunk { index: Index(index), offset, total, hash, bytes })
             })
             .boxed(),
-        Kind::SnapshotGone => (prop::sample::select(GoneReason::ALL.to_vec()), ".{0,60}")
-            .prop_map(|(reason, text)| OwnedTransfer::Gone(reason, text))
+        Kind::SnapshotGone => (prop::sample::select(GoneReason::ALL.to_vec()), text(".{0,60}"))
+            .prop_map(|(reason, text)| Transfer::Gone(Gone { reason, text }))
             .boxed(),
         other => panic!("{other} is no part of a transfer"),
     }

@@ -12,7 +12,7 @@ pub(super) fn members(incarnations: [u64; 3]) -> Vec<Member> {
     (0..3).zip(incarnations).map(member).collect()
 }
 
-pub(super) fn hellos() -> Vec<(&'static str, &'static str, Sample)> {
+pub(super) fn hellos() -> Vec<Described> {
     let formatted = Hello {
         purpose: Purpose::Peer,
         cluster: ClusterId(0x1122_3344_5566_7788),
@@ -60,7 +60,7 @@ pub(super) fn hellos() -> Vec<(&'static str, &'static str, Sample)> {
     ]
 }
 
-pub(super) fn requests() -> Vec<(&'static str, &'static str, Sample)> {
+pub(super) fn requests() -> Vec<Described> {
     let header = RequestHeader { request: RequestId(1), deadline_ms: 5000, ..RequestHeader::default() };
     let all = RequestHeader {
         request: RequestId(0x0102_0304_0506_0708),
@@ -71,304 +71,247 @@ pub(super) fn requests() -> Vec<(&'static str, &'static str, Sample)> {
         read_mode: ReadMode::Local,
     };
     let view = ViewId { boot: 0xb007, revision: Index(42), serial: 3 };
-    let scan = |view, from: &[u8], to: &[u8], limit, keys_only, count_only| OwnedRequest::Scan {
-        view,
-        from: from.to_vec(),
-        to: to.to_vec(),
-        limit,
-        keys_only,
-        count_only,
-    };
+    let scan = Scan { view: None, from: b"", to: b"", limit: 0, keys_only: false, count_only: false };
+    let everything = Watch { from: b"", to: b"", start: Start::State, cluster: ClusterId(0), keys_only: true };
+    let cluster = ClusterId(0x1122_3344_5566_7788);
+    let resumed = Watch { from: b"a", to: b"b", start: Start::After(Index(42)), cluster, keys_only: false };
+    let admit = MemberAction::Admit { is_to_vote: true, client_address: "h:7400", peer_address: "h:7401" };
     let request = |request| Sample::Request(header, request);
+    let write = |command| request(Request::Write(command));
+    let change_members = |action, is_rehearsal, node, disk| {
+        let incarnation = Incarnation(disk);
+        request(Request::ChangeMembers(MemberChange { action, is_rehearsal, node: NodeId(node), incarnation }))
+    };
     vec![
         (
             "put",
             "Request 1, deadline 5,000 ms: put hello = raftkv.",
-            request(OwnedRequest::Put(b"hello".to_vec(), b"raftkv".to_vec())),
+            write(Command::Put { key: b"hello", value: b"raftkv" }),
         ),
-        ("update", "update hello = an empty value.", request(OwnedRequest::Update(b"hello".to_vec(), Vec::new()))),
-        ("remove", "remove hello.", request(OwnedRequest::Remove(b"hello".to_vec()))),
+        ("update", "update hello = an empty value.", write(Command::Update { key: b"hello", value: b"" })),
+        ("remove", "remove hello.", write(Command::Remove { key: b"hello" })),
         (
             "put_every_field",
             "put 00 ff = ff 00 with every header field set.",
-            Sample::Request(all, OwnedRequest::Put(vec![0, 255], vec![255, 0])),
+            Sample::Request(all, Request::Write(Command::Put { key: &[0, 255], value: &[255, 0] })),
         ),
         (
             "increment_in_session",
             "Sequence 7 of session 42: increment hits by 1.",
             Sample::Request(
                 RequestHeader { session: SessionId(42), sequence: Sequence(7), ..header },
-                OwnedRequest::Increment(b"hits".to_vec(), 1),
+                Request::Write(Command::Increment { key: b"hits", by: 1 }),
             ),
         ),
-        ("open_session", "Open a session.", request(OwnedRequest::OpenSession)),
-        ("get", "get hello.", request(OwnedRequest::Get(b"hello".to_vec()))),
-        ("get_end", "When does hello end by itself?", request(OwnedRequest::GetEnd(b"hello".to_vec()))),
-        ("login", "As app, with the password secret.", request(OwnedRequest::Login("app".into(), b"secret".into()))),
-        ("users", "The users.", request(OwnedRequest::Users)),
-        ("leases", "The leases with ids above 40.", request(OwnedRequest::Leases(40))),
+        ("open_session", "Open a session.", write(Command::OpenSession)),
+        ("get", "get hello.", request(Request::Get { key: b"hello" })),
+        ("get_end", "When does hello end by itself?", request(Request::GetEnd { key: b"hello" })),
+        (
+            "login",
+            "As app, with the password secret.",
+            request(Request::Login { user: "app", password: Password(b"secret") }),
+        ),
+        ("users", "The users.", request(Request::Users)),
+        ("leases", "The leases with ids above 40.", request(Request::Leases { after: SessionId(40) })),
         (
             "watch",
             "The changes from a (included) to b (excluded) after revision 42 of cluster 0x1122334455667788.",
-            request(OwnedRequest::Watch(
-                b"a".to_vec(),
-                b"b".to_vec(),
-                Start::After(Index(42)),
-                0x1122_3344_5566_7788,
-                false,
-            )),
+            request(Request::Watch(resumed)),
         ),
-        (
-            "watch_state",
-            "All keys there are, then their changes, without values.",
-            request(OwnedRequest::Watch(Vec::new(), Vec::new(), Start::State, 0, true)),
-        ),
-        ("unwatch", "End the watch that request 7 began.", request(OwnedRequest::Unwatch(7))),
+        ("watch_state", "All keys there are, then their changes, without values.", request(Request::Watch(everything))),
+        ("unwatch", "End the watch that request 7 began.", request(Request::Unwatch(RequestId(7)))),
         (
             "get_every_field",
             "get hello with every header field set, local.",
-            Sample::Request(all, OwnedRequest::Get(b"hello".to_vec())),
+            Sample::Request(all, Request::Get { key: b"hello" }),
         ),
         (
             "scan_first",
             "First page: from a (included) to b (excluded), server's page size.",
-            request(scan(None, b"a", b"b", 0, false, false)),
+            request(Request::Scan(Scan { from: b"a", to: b"b", ..scan })),
         ),
         (
             "scan_next",
             "Next page on view (0xb007, 42, 3) from am to the end, at most 100 keys, without values.",
-            request(scan(Some(view), b"am", b"", 100, true, false)),
+            request(Request::Scan(Scan { view: Some(view), from: b"am", limit: 100, keys_only: true, ..scan })),
         ),
-        ("scan_count", "Count all keys.", request(scan(None, b"", b"", 0, false, true))),
-        ("close_view", "Close view (0xb007, 42, 3).", request(OwnedRequest::CloseView(view))),
-        ("status", "The asked node's status.", request(OwnedRequest::Status)),
-        ("snapshot_take", "Take a snapshot of the asked node's state.", request(OwnedRequest::TakeSnapshot)),
-        ("log_level_show", "The asked node's log filter.", request(OwnedRequest::ShowLogLevel)),
+        ("scan_count", "Count all keys.", request(Request::Scan(Scan { count_only: true, ..scan }))),
+        ("close_view", "Close view (0xb007, 42, 3).", request(Request::CloseView(view))),
+        ("status", "The asked node's status.", request(Request::Status)),
+        ("snapshot_take", "Take a snapshot of the asked node's state.", request(Request::TakeSnapshot)),
+        ("log_level_show", "The asked node's log filter.", request(Request::LogLevel(LogLevel::Show))),
         (
             "log_level_change",
             "From now on, its rooms raft and wal log at debug and at warn.",
-            request(OwnedRequest::ChangeLogLevel("raft=debug,wal=warn".to_owned())),
+            request(Request::LogLevel(LogLevel::Change("raft=debug,wal=warn"))),
         ),
-        ("log_level_reset", "Back to what it was started with.", request(OwnedRequest::ResetLogLevel)),
-        ("lead", "Member 2 is to lead.", request(OwnedRequest::Lead(Some(2)))),
-        ("lead_any", "Whichever member suits best is to lead.", request(OwnedRequest::Lead(None))),
-        ("members", "The members as the asked node knows them.", request(OwnedRequest::Members)),
+        ("log_level_reset", "Back to what it was started with.", request(Request::LogLevel(LogLevel::Reset))),
+        ("lead", "Member 2 is to lead.", request(Request::Lead(Some(NodeId(2))))),
+        ("lead_any", "Whichever member suits best is to lead.", request(Request::Lead(None))),
+        ("members", "The members as the asked node knows them.", request(Request::Members)),
         (
             "member_admit",
             "Node 3 with disk 0x33 becomes a member, and votes when it has caught up.",
-            request(OwnedRequest::ChangeMembers(0, false, true, 3, 0x33, ["h:7400".to_owned(), "h:7401".to_owned()])),
+            change_members(admit, false, 3, 0x33),
         ),
         (
             "member_remove",
             "Could node 1 with disk 0x11 be taken out?",
-            request(OwnedRequest::ChangeMembers(1, true, false, 1, 0x11, Default::default())),
+            change_members(MemberAction::Remove, true, 1, 0x11),
         ),
     ]
 }
 
-pub(super) fn replies() -> Vec<(&'static str, &'static str, Sample)> {
-    let header = |status, reason, effect, revision| ReplyHeader {
-        request: RequestId(1),
-        status,
-        reason,
-        effect,
-        revision: Index(revision),
-    };
-    let reply = |header, leader: Option<(u32, &str)>, body| {
-        let leader = leader.map(|(node, address)| (NodeId(node), address.to_owned()));
-        Sample::Reply(OwnedReply { header, leader, body, trailer: Vec::new() })
-    };
-    let value =
-        |value: &[u8], revision| OwnedVersioned { value: value.to_vec(), revision, create_revision: 41, version: 2 };
-    let page = OwnedBody::Page {
+pub(super) fn replies() -> Vec<Described> {
+    let item = |key, value, revision| Item { key, versioned: second_version(value, revision) };
+    let page = ReplyBody::Page(Page {
         view: Some(ViewId { boot: 0xb007, revision: Index(42), serial: 3 }),
         count: 2,
-        items: vec![(b"a".to_vec(), value(b"1", 41)), (b"al".to_vec(), value(b"", 42))],
-        resume: b"am".to_vec(),
-    };
-    let last_page = OwnedBody::Page { view: None, count: 0, items: Vec::new(), resume: Vec::new() };
-    let message = |text: &str| OwnedBody::Message(text.to_owned());
-    let with_trailer = OwnedReply {
-        header: header(Status::Ok, Reason::None, Effect::Applied, 43),
-        leader: Some((NodeId(0), "127.0.0.1:7400".to_owned())),
-        body: OwnedBody::Empty,
-        trailer: b"receipt".to_vec(),
-    };
-    use Effect::{Applied, None as Nothing, Unknown};
+        items: vec![item(b"a", b"1", 41), item(b"al", b"", 42)],
+        resume: b"am",
+    });
+    let last_page = ReplyBody::Page(Page { view: None, count: 0, items: Vec::new(), resume: b"" });
+    let hint = |node, address| Some(LeaderHint { node: NodeId(node), address });
+    let updated = reply_of(Status::Ok, Reason::None, Effect::Applied, 43, ReplyBody::Empty);
+    let redirect = reply_of(Status::Redirect, Reason::NotLeader, Effect::None, 0, ReplyBody::Empty);
+    let decided = |results| ReplyBody::Decided(TransactionResult { held: true, results });
+    let read = StepResult::Found { versioned: second_version(b"raftkv", 42), ends: Expiry::With(SessionId(9)) };
+    let grants = vec![Grant { prefix: b"app/".into(), rights: Rights::READ }];
+    let app = User { id: UserId(2), name: "app".into(), has_password: true, grants };
+    let written = Change { key: b"a", what: Happened::Written(second_version(b"1", 42)) };
+    let removed = Change { key: b"b", what: Happened::Removed(Index(43)) };
     vec![
-        (
-            "created",
-            "Request 1 created a key at revision 42.",
-            reply(header(Status::Created, Reason::None, Applied, 42), None, OwnedBody::Empty),
-        ),
+        ("created", "Request 1 created a key at revision 42.", applied(Status::Created, 42, ReplyBody::Empty)),
         (
             "updated",
             "Request 1 replaced a value at revision 43; with leader hint and trailer.",
-            Sample::Reply(with_trailer),
+            Sample::Reply(Reply { leader: hint(0, "127.0.0.1:7400"), trailer: b"receipt", ..updated }),
         ),
         (
             "value",
             "The value raftkv: revision 42, created at 41, version 2; read at applied index 50.",
-            reply(header(Status::Ok, Reason::None, Nothing, 50), None, OwnedBody::Value(value(b"raftkv", 42))),
+            found(50, ReplyBody::Value(second_version(b"raftkv", 42))),
         ),
         (
             "decided",
-            "All conditions of a transaction held; its steps created a key, and read raftkv, which ends with session 9.",
-            reply(
-                header(Status::Ok, Reason::None, Applied, 51),
-                None,
-                OwnedBody::TransactionResult(true, Some(results(&value(b"raftkv", 42)))),
-            ),
+            "All conditions of a transaction held; its steps created a key, \
+             and read raftkv, which ends with session 9.",
+            applied(Status::Ok, 51, decided(Some(results(&[StepResult::Created, read])))),
         ),
         (
             "decided_again",
             "The same as an answer to a copy, when the results are not kept any more.",
-            reply(header(Status::Ok, Reason::None, Applied, 51), None, OwnedBody::TransactionResult(true, None)),
+            applied(Status::Ok, 51, decided(None)),
         ),
         (
             "key_end",
             "The key ends when log time is 1,700,000,000,000 ms, in 30 s.",
-            reply(
-                header(Status::Ok, Reason::None, Nothing, 50),
-                None,
-                OwnedBody::KeyExpiry(KeyExpiry { ends: Expiry::At(LogTime(1_700_000_000_000)), left_ms: 30_000 }),
-            ),
+            found(50, ReplyBody::KeyEnd(KeyExpiry { ends: Expiry::At(LogTime(1_700_000_000_000)), left_ms: 30_000 })),
         ),
         (
             "leases",
             "At revision 50 lease 42 owns 2 keys; 7 of its 10 seconds are left.",
-            reply(
-                header(Status::Ok, Reason::None, Nothing, 50),
-                None,
-                OwnedBody::Leases(vec![OpenLease { id: SessionId(42), ttl_ms: 10_000, left_ms: 7_000, keys: 2 }]),
+            found(
+                50,
+                ReplyBody::Leases(vec![OpenLease { id: SessionId(42), ttl_ms: 10_000, left_ms: 7_000, keys: 2 }]),
             ),
         ),
-("users", "To user 2: it is app, has a password, and may read app/.", reply(header(Status::Ok, Reason::None, Nothing, 50), None,
-OwnedBody::Users(UserList { caller: UserId(2), users: vec![User { id: UserId(2), name: "app".into(), has_password: true, grants: vec![Grant { prefix: b"app/".into(), rights: Rights::READ }] }] }))),
+        (
+            "users",
+            "To user 2: it is app, has a password, and may read app/.",
+            found(50, ReplyBody::Users(UserList { caller: UserId(2), users: vec![app] })),
+        ),
         (
             "events",
-            "Of the watch that request 7 began: a was written at 42, b removed at 43, and there is nothing more up to 45.",
-            Sample::Events(OwnedEvents(
-                7,
-                45,
-                Part::Changes,
-                vec![(b"a".to_vec(), 1, value(b"1", 42)), (b"b".to_vec(), 2, gone(43))],
-            )),
+            "Of the watch that request 7 began: a was written at 42, b removed at 43, \
+             and there is nothing more up to 45.",
+            events_of(45, Part::Changes, vec![written, removed]),
         ),
         (
             "events_first",
             "The first keys of the range, as of revision 50: what was known of it is void.",
-            Sample::Events(OwnedEvents(7, 50, Part::First, vec![(b"a".to_vec(), 1, value(b"1", 42))])),
+            events_of(50, Part::First, vec![written]),
         ),
         (
             "not_found",
             "No such key, read at applied index 50.",
-            reply(header(Status::NotFound, Reason::None, Nothing, 50), None, OwnedBody::Empty),
+            failed(Status::NotFound, Reason::None, 50, ReplyBody::Empty),
         ),
-        ("exists", "The key exists.", reply(header(Status::Exists, Reason::None, Nothing, 44), None, OwnedBody::Empty)),
-        (
-            "redirect",
-            "Ask node 2.",
-            reply(
-                header(Status::Redirect, Reason::NotLeader, Nothing, 0),
-                Some((2, "127.0.0.1:7420")),
-                OwnedBody::Empty,
-            ),
-        ),
+        ("exists", "The key exists.", failed(Status::Exists, Reason::None, 44, ReplyBody::Empty)),
+        ("redirect", "Ask node 2.", Sample::Reply(Reply { leader: hint(2, "127.0.0.1:7420"), ..redirect })),
         (
             "no_leader",
             "Not executed: no leader is known.",
-            reply(
-                header(Status::NotExecuted, Reason::NoLeader, Nothing, 0),
-                None,
-                message("no leader: 1 of 3 nodes connected"),
-            ),
+            failed(Status::NotExecuted, Reason::NoLeader, 0, ReplyBody::Message("no leader: 1 of 3 nodes connected")),
         ),
         (
             "unknown",
             "The deadline passed; the outcome is unknown.",
-            reply(header(Status::Unknown, Reason::Deadline, Unknown, 0), None, OwnedBody::Empty),
+            Sample::Reply(reply_of(Status::Unknown, Reason::Deadline, Effect::Unknown, 0, ReplyBody::Empty)),
         ),
         (
             "bad_request",
             "Malformed, with a sentence.",
-            reply(
-                header(Status::BadRequest, Reason::Malformed, Nothing, 0),
-                None,
-                message("the bytes end inside `key`"),
-            ),
+            failed(Status::BadRequest, Reason::Malformed, 0, ReplyBody::Message("the bytes end inside `key`")),
         ),
         (
             "incremented",
             "The sum after an increment at revision 45 is -2.",
-            reply(header(Status::Ok, Reason::None, Applied, 45), None, OwnedBody::Number(-2)),
+            applied(Status::Ok, 45, ReplyBody::Number(-2)),
         ),
         (
             "session",
             "Session 46 was opened: it lives 300,000 ms without use and has a window of 256.",
-            reply(
-                header(Status::Created, Reason::None, Applied, 46),
-                None,
-                OwnedBody::Session(SessionTerms { id: SessionId(46), ttl_ms: 300_000, window: 256 }),
+            applied(
+                Status::Created,
+                46,
+                ReplyBody::Session(SessionTerms { id: SessionId(46), ttl_ms: 300_000, window: 256 }),
             ),
         ),
         (
             "refused",
             "The third operation of a batch found its key at revision 40, which it did not expect.",
-            reply(
-                header(Status::ConditionFailed, Reason::RevisionMismatch, Nothing, 47),
-                None,
-                OwnedBody::Refused(RefusedOperation { position: 2, revision: Index(40) }),
+            failed(
+                Status::ConditionFailed,
+                Reason::RevisionMismatch,
+                47,
+                ReplyBody::Refused(RefusedOperation { position: 2, revision: Index(40) }),
             ),
         ),
         (
             "session_expired",
             "The session is gone: this attempt was not applied.",
-            reply(header(Status::NotExecuted, Reason::SessionExpired, Nothing, 0), None, OwnedBody::Empty),
+            failed(Status::NotExecuted, Reason::SessionExpired, 0, ReplyBody::Empty),
         ),
         (
             "fate_executed",
             "What was asked about was an increment, executed at revision 45, with the sum -2.",
-            reply(
-                header(Status::Ok, Reason::None, Nothing, 48),
-                None,
-                OwnedBody::Fate(Fate::Executed(Answer {
+            found(
+                48,
+                ReplyBody::Fate(Fate::Executed(Answer {
                     status: Status::Ok,
                     reason: Reason::None,
-                    effect: Applied,
+                    effect: Effect::Applied,
                     revision: Index(45),
                     detail: Detail::Number(-2),
                 })),
             ),
         ),
-        (
-            "fate_never",
-            "It was never executed and never will be.",
-            reply(header(Status::Ok, Reason::None, Nothing, 48), None, OwnedBody::Fate(Fate::Never)),
-        ),
-        (
-            "page",
-            "Two keys of a view, and where the next page starts.",
-            reply(header(Status::Ok, Reason::None, Nothing, 42), None, page),
-        ),
-        ("page_last", "An empty last page.", reply(header(Status::Ok, Reason::None, Nothing, 42), None, last_page)),
-        (
-            "node_status",
-            "A leader's status.",
-            reply(header(Status::Ok, Reason::None, Nothing, 50), None, OwnedBody::Status(Box::new(node_status()))),
-        ),
+        ("fate_never", "It was never executed and never will be.", found(48, ReplyBody::Fate(Fate::Never))),
+        ("page", "Two keys of a view, and where the next page starts.", found(42, page)),
+        ("page_last", "An empty last page.", found(42, last_page)),
+        ("node_status", "A leader's status.", found(50, ReplyBody::Status(Box::new(node_status())))),
         (
             "node_status_with_build",
             "The same from a node that names its program.",
-            reply(header(Status::Ok, Reason::None, Nothing, 50), None, OwnedBody::Status(Box::new(with_build()))),
+            found(50, ReplyBody::Status(Box::new(with_build()))),
         ),
         (
             "snapshot",
             "Node 2 has taken a snapshot that ends at (4, 50), of 8,192 bytes.",
-            reply(
-                header(Status::Ok, Reason::None, Nothing, 50),
-                None,
-                OwnedBody::Snapshot(TakenSnapshot {
+            found(
+                50,
+                ReplyBody::Snapshot(TakenSnapshot {
                     node: NodeId(2),
                     last: EntryId { term: Term(4), index: Index(50) },
                     bytes: 8192,
@@ -378,20 +321,9 @@ OwnedBody::Users(UserList { caller: UserId(2), users: vec![User { id: UserId(2),
         (
             "members",
             "Node 0 votes and has all, node 1 will vote and has entries up to 40, node 2 waits to be admitted.",
-            reply(header(Status::Ok, Reason::None, Nothing, 50), None, OwnedBody::Members(Box::new(known_members()))),
+            found(50, ReplyBody::Members(Box::new(known_members()))),
         ),
     ]
-}
-
-pub(super) fn gone(revision: u64) -> OwnedVersioned {
-    OwnedVersioned { value: Vec::new(), revision, create_revision: 0, version: 0 }
-}
-
-pub(super) fn results(found: &OwnedVersioned) -> Vec<u8> {
-    let mut encoded = Vec::new();
-    StepResult::Created.encode(&mut encoded);
-    StepResult::Found { versioned: found.borrow(), ends: Expiry::With(SessionId(9)) }.encode(&mut encoded);
-    encoded
 }
 
 pub(super) fn known_members() -> Members {
@@ -441,7 +373,7 @@ pub(super) fn with_build() -> NodeStatus {
     NodeStatus { build, ..node_status() }
 }
 
-pub(super) fn peer_messages() -> Vec<(&'static str, &'static str, Sample)> {
+pub(super) fn peer_messages() -> Vec<Described> {
     let message = |message| {
         Sample::Envelope(Envelope {
             cluster: ClusterId(0x1122_3344_5566_7788),
@@ -549,17 +481,17 @@ pub(super) fn peer_messages() -> Vec<(&'static str, &'static str, Sample)> {
     ]
 }
 
-pub(super) fn transfers() -> Vec<(&'static str, &'static str, Sample)> {
+pub(super) fn transfers() -> Vec<Described> {
     let last = EntryId { term: Term(4), index: Index(50) };
     let fetch = |offset, bytes_max| {
         let chain = Chain(0x0123_4567_89ab_cdef);
-        Sample::Transfer(OwnedTransfer::Fetch(Fetch { last, chain, offset, bytes_max }))
+        Sample::Transfer(Transfer::Fetch(Fetch { last, chain, offset, bytes_max }))
     };
-    let chunk = |offset, bytes: &[u8]| {
+    let chunk = |offset, bytes| {
         let hash = 0xfeed_face_cafe_beef;
-        Sample::Transfer(OwnedTransfer::Chunk { index: 50, offset, total: 8192, hash, bytes: bytes.to_vec() })
+        Sample::Transfer(Transfer::Chunk(Chunk { index: Index(50), offset, total: 8192, hash, bytes }))
     };
-    let gone = OwnedTransfer::Gone(GoneReason::NotHere, "the newest snapshot here ends at 60".to_owned());
+    let gone = Transfer::Gone(Gone { reason: GoneReason::NotHere, text: "the newest snapshot here ends at 60" });
     vec![
         ("fetch_nothing", "What file is the snapshot that ends at (4, 50), chain 0123456789abcdef?", fetch(0, 0)),
         ("chunk_empty", "One of 8,192 bytes, with hash feedfacecafebeef.", chunk(0, b"")),
@@ -571,8 +503,7 @@ pub(super) fn transfers() -> Vec<(&'static str, &'static str, Sample)> {
 
 /// A no-op and a put that follow the entry with term 3 and index 10.
 pub(super) fn entries() -> Vec<Entry> {
-    let mut put = Vec::new();
-    Command::Put { key: b"hello", value: b"raftkv" }.encode(&mut put);
+    let put = encoded_command(Command::Put { key: b"hello", value: b"raftkv" });
     let previous = EntryId { term: Term(3), index: Index(10) };
     chained(previous, Chain(0x0123_4567_89ab_cdef), vec![(1, Vec::new()), (0, put)])
 }
