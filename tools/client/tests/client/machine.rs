@@ -4,112 +4,23 @@
 use protocol::reply::{Effect, Reason, Status};
 use protocol::RequestId;
 use raftkv_client::machine::{
-    Action, ConnectionId, EndpointId, Failure, Input, Kind, Machine, OperationResult, Settings, Span, Time, Token,
+    Action, ConnectionId, EndpointId, Failure, Input, Kind, OperationResult, Settings, Span, Time, Token,
 };
 use raftkv_client::Cause;
 
-const MS: u64 = 1_000_000;
+use crate::rig::{answered, connect, failure, send, Rig, Sent, MS};
 
-/// A machine with three endpoints, and a clock that the test moves.
-struct Rig {
-    machine: Machine,
-    now: Time,
-}
-
-impl Rig {
-    fn new() -> Rig {
-        Rig::with(|settings| settings)
-    }
-
-    fn with(change: impl FnOnce(Settings) -> Settings) -> Rig {
-        let settings = Settings {
-            endpoints: vec!["a:1".to_owned(), "b:1".to_owned(), "c:1".to_owned()],
-            follow_redirects: true,
-            sessions: false,
-            connect_timeout: Span(500 * MS),
-            read_attempt_timeout: Span(1000 * MS),
-            unreachable_patience: None,
-            seed: 7,
-        };
-        Rig { machine: Machine::new(change(settings)), now: Time(MS) }
-    }
-
-    fn step(&mut self, input: Input<'_>) -> Vec<Action> {
-        self.machine.step(self.now, input);
-        std::iter::from_fn(|| self.machine.next_action()).collect()
-    }
-
-    fn submit(&mut self, token: u64, kind: Kind) -> Vec<Action> {
-        let deadline = Time(self.now.0 + 5000 * MS);
-        self.step(Input::Submit { token: Token(token), kind, deadline, only: None })
-    }
-
-    /// Advances the clock from deadline to deadline until the machine produces actions.
-    fn wait(&mut self) -> Vec<Action> {
-        for _ in 0..1000 {
-            self.now = self.machine.next_deadline().expect("something is due").max(self.now);
-            let actions = self.step(Input::Tick);
-            if !actions.is_empty() {
-                return actions;
-            }
-        }
-        panic!("nothing happens any more");
-    }
-
-    /// Submits an operation and drives the machine until the operation is sent.
-    fn sent(&mut self, kind: Kind) -> (ConnectionId, RequestId) {
-        let connection = connect(&self.submit(1, kind));
-        send(&self.step(Input::Connected(connection)))
-    }
-
-    fn reply(
-        &mut self,
-        sent: (ConnectionId, RequestId),
-        status: Status,
-        reason: Reason,
-        leader: Option<&str>,
-    ) -> Vec<Action> {
-        let effect = if status == Status::Unknown { Effect::Unknown } else { Effect::None };
-        self.step(Input::Reply { connection: sent.0, request: sent.1, status, reason, effect, leader, session: None })
-    }
-
-    fn close(&mut self, connection: ConnectionId, sent: RequestId) -> Vec<Action> {
-        self.step(Input::Closed { connection, sent, incompatible: false })
-    }
-}
-
-fn connect(actions: &[Action]) -> ConnectionId {
-    match actions {
-        [Action::Connect(connection)] => *connection,
-        other => panic!("not one connect: {other:?}"),
-    }
-}
-
-fn send(actions: &[Action]) -> (ConnectionId, RequestId) {
-    match actions {
-        [Action::Send { connection, request, .. }] => (*connection, *request),
-        other => panic!("not one send: {other:?}"),
-    }
-}
-
-fn failure(actions: &[Action]) -> Failure {
-    match actions {
-        [.., Action::Done { end: OperationResult::Failed(failure), .. }]
-        | [Action::Done { end: OperationResult::Failed(failure), .. }, ..] => *failure,
-        other => panic!("no failure: {other:?}"),
-    }
-}
-
-fn answered(actions: &[Action]) -> bool {
-    matches!(actions, [Action::Done { end: OperationResult::Answered { .. }, .. }])
+/// Refuses every connection until the operation fails.
+fn fail_unreachable(rig: &mut Rig, actions: Vec<Action>) -> Failure {
+    rig.run_to_failure(actions, |_| false, |_, sent| panic!("no connection is open: {sent:?}"))
 }
 
 #[test]
 fn a_write_goes_to_the_first_endpoint_and_completes_with_its_reply() {
     let mut rig = Rig::new();
     let sent = rig.sent(Kind::Write);
-    assert_eq!(sent.0.endpoint, EndpointId(0));
-    assert!(answered(&rig.reply(sent, Status::Created, Reason::None, None)));
+    assert_eq!(sent.connection.endpoint, EndpointId(0));
+    assert!(answered(&rig.reply(sent, Status::Created, Reason::None)));
     assert_eq!(rig.machine.pending(), 0);
 }
 
@@ -117,12 +28,12 @@ fn a_write_goes_to_the_first_endpoint_and_completes_with_its_reply() {
 fn a_redirect_is_followed_to_the_leader_also_to_a_new_address() {
     let mut rig = Rig::new();
     let sent = rig.sent(Kind::Write);
-    let connection = connect(&rig.reply(sent, Status::Redirect, Reason::NotLeader, Some("d:9")));
+    let connection = connect(&rig.redirect(sent, "d:9"));
     assert_eq!(rig.machine.address(connection.endpoint), "d:9");
     let sent = send(&rig.step(Input::Connected(connection)));
-    assert!(answered(&rig.reply(sent, Status::Ok, Reason::None, None)));
+    assert!(answered(&rig.reply(sent, Status::Ok, Reason::None)));
     // The next operation goes to the leader at once.
-    let (again, _) = send(&rig.submit(2, Kind::Write));
+    let again = send(&rig.submit(2, Kind::Write)).connection;
     assert_eq!(rig.machine.address(again.endpoint), "d:9");
 }
 
@@ -130,7 +41,7 @@ fn a_redirect_is_followed_to_the_leader_also_to_a_new_address() {
 fn a_redirect_is_the_result_when_redirects_are_off() {
     let mut rig = Rig::with(|settings| Settings { follow_redirects: false, ..settings });
     let sent = rig.sent(Kind::Write);
-    assert!(answered(&rig.reply(sent, Status::Redirect, Reason::NotLeader, Some("b:1"))));
+    assert!(answered(&rig.redirect(sent, "b:1")));
 }
 
 /// Through a port mapping or a tunnel, the leader's advertised address is unreachable.
@@ -138,36 +49,36 @@ fn a_redirect_is_the_result_when_redirects_are_off() {
 fn a_leader_whose_address_cannot_be_reached_is_found_among_the_endpoints() {
     let mut rig = Rig::new();
     let sent = rig.sent(Kind::Write);
-    let inside = connect(&rig.reply(sent, Status::Redirect, Reason::NotLeader, Some("inside:9")));
+    let inside = connect(&rig.redirect(sent, "inside:9"));
     assert_eq!(rig.machine.address(inside.endpoint), "inside:9");
     let second = connect(&rig.close(inside, RequestId(0)));
     assert_eq!(second.endpoint, EndpointId(1), "the one that named it has nothing new to say");
     let sent = send(&rig.step(Input::Connected(second)));
     // The second endpoint is a follower too. The client moves on to the third without waiting for the internal address again.
-    let third = connect(&rig.reply(sent, Status::Redirect, Reason::NotLeader, Some("inside:9")));
+    let third = connect(&rig.redirect(sent, "inside:9"));
     assert_eq!(third.endpoint, EndpointId(2));
     let sent = send(&rig.step(Input::Connected(third)));
-    let end = rig.reply(sent, Status::Created, Reason::None, None);
+    let end = rig.reply(sent, Status::Created, Reason::None);
     assert!(matches!(end[..], [Action::Done { end: OperationResult::Answered { attempts: 3, .. }, .. }]), "{end:?}");
     // The client remembers the leader's endpoint, even after late redirects from followers.
-    assert_eq!(send(&rig.submit(2, Kind::Write)).0, third);
+    assert_eq!(send(&rig.submit(2, Kind::Write)).connection, third);
 }
 
 #[test]
 fn other_endpoints_are_tried_while_the_leaders_address_drops_packets() {
     let mut rig = Rig::new();
     let (sent, start) = (rig.sent(Kind::Write), rig.now);
-    let inside = connect(&rig.reply(sent, Status::Redirect, Reason::NotLeader, Some("inside:9")));
+    let inside = connect(&rig.redirect(sent, "inside:9"));
     let second = connect(&rig.wait());
     assert_eq!((second.endpoint, rig.now), (EndpointId(1), Time(start.0 + 250 * MS)));
     let sent = send(&rig.step(Input::Connected(second)));
-    let third = connect(&rig.reply(sent, Status::Redirect, Reason::NotLeader, Some("inside:9")));
+    let third = connect(&rig.redirect(sent, "inside:9"));
     assert_eq!(third.endpoint, EndpointId(2));
     // The slow connection opens after all and is used from now on.
     let sent = send(&rig.step(Input::Connected(inside)));
     assert_eq!(rig.step(Input::Connected(third)), []);
-    assert_eq!(sent.0, inside);
-    assert!(answered(&rig.reply(sent, Status::Ok, Reason::None, None)));
+    assert_eq!(sent.connection, inside);
+    assert!(answered(&rig.reply(sent, Status::Ok, Reason::None)));
 }
 
 /// Every node may advertise localhost:7400, but from the client that address reaches only one of them.
@@ -175,17 +86,17 @@ fn other_endpoints_are_tried_while_the_leaders_address_drops_packets() {
 fn a_leader_whose_address_leads_to_another_node_is_found_among_the_endpoints() {
     let mut rig = Rig::new();
     let sent = rig.sent(Kind::Write);
-    let inside = connect(&rig.reply(sent, Status::Redirect, Reason::NotLeader, Some("inside:9")));
+    let inside = connect(&rig.redirect(sent, "inside:9"));
     let mut actions = rig.step(Input::Connected(inside));
     for _ in 0..10 {
         actions = match actions.as_slice() {
             [] => rig.wait(),
             [Action::Connect(connection)] => rig.step(Input::Connected(*connection)),
-            [Action::Send { connection, request, .. }] if connection.endpoint == EndpointId(2) => {
-                assert!(answered(&rig.reply((*connection, *request), Status::Ok, Reason::None, None)));
+            [Action::Send { connection, .. }] if connection.endpoint == EndpointId(2) => {
+                assert!(answered(&rig.reply(send(&actions), Status::Ok, Reason::None)));
                 return;
             }
-            other => rig.reply(send(other), Status::Redirect, Reason::NotLeader, Some("inside:9")),
+            other => rig.redirect(send(other), "inside:9"),
         };
     }
     panic!("the third endpoint was not asked: {actions:?}");
@@ -196,16 +107,16 @@ fn a_leader_whose_address_leads_to_another_node_is_found_among_the_endpoints() {
 fn a_leader_that_could_not_be_reached_is_tried_again() {
     let mut rig = Rig::with(|settings| Settings { endpoints: vec!["a:1".to_owned()], ..settings });
     let mut sent = rig.sent(Kind::Write);
-    let down = connect(&rig.reply(sent, Status::Redirect, Reason::NotLeader, Some("b:1")));
+    let down = connect(&rig.redirect(sent, "b:1"));
     sent = send(&rig.close(down, RequestId(0)));
     for _ in 0..10 {
-        let actions = rig.reply(sent, Status::Redirect, Reason::NotLeader, Some("b:1"));
+        let actions = rig.redirect(sent, "b:1");
         if let [Action::Connect(again)] = actions[..] {
             assert_eq!(again.endpoint, down.endpoint);
             assert_eq!(rig.step(Input::Connected(again)), []);
             sent = send(&rig.wait());
-            assert_eq!(rig.reply(sent, Status::Redirect, Reason::NotLeader, Some("b:1")), []);
-            assert_eq!(send(&rig.wait()).0, again);
+            assert_eq!(rig.redirect(sent, "b:1"), []);
+            assert_eq!(send(&rig.wait()).connection, again);
             return;
         }
         sent = send(&if actions.is_empty() { rig.wait() } else { actions });
@@ -216,20 +127,9 @@ fn a_leader_that_could_not_be_reached_is_tried_again() {
 #[test]
 fn a_leader_that_cannot_be_reached_is_named_in_the_end() {
     let mut rig = Rig::with(|settings| Settings { endpoints: vec!["a:1".to_owned()], ..settings });
-    let mut actions = rig.submit(1, Kind::Write);
-    let end = loop {
-        actions = match actions.as_slice() {
-            [Action::Connect(connection)] if connection.endpoint == EndpointId(0) => {
-                rig.step(Input::Connected(*connection))
-            }
-            [Action::Connect(connection)] => rig.close(*connection, RequestId(0)),
-            [] => rig.wait(),
-            [Action::Send { connection, request, .. }] => {
-                rig.reply((*connection, *request), Status::Redirect, Reason::NotLeader, Some("inside:9"))
-            }
-            done => break failure(done),
-        };
-    };
+    let actions = rig.submit(1, Kind::Write);
+    let is_follower = |connection: ConnectionId| connection.endpoint == EndpointId(0);
+    let end = rig.run_to_failure(actions, is_follower, |rig, actions| rig.redirect(send(actions), "inside:9"));
     assert_eq!((end.status, end.reason), (Status::NotExecuted, Reason::NotLeader));
     assert_eq!(end.leader.map(|leader| rig.machine.address(leader)), Some("inside:9"));
     assert!(end.attempts < 100, "{} attempts in five seconds", end.attempts);
@@ -238,22 +138,15 @@ fn a_leader_that_cannot_be_reached_is_named_in_the_end() {
 #[test]
 fn nodes_that_point_at_each_other_are_asked_ever_more_slowly_until_the_deadline() {
     let mut rig = Rig::new();
-    let (mut sent, mut redirects) = (rig.sent(Kind::Write), 0);
-    let end = loop {
-        let other = if rig.machine.address(sent.0.endpoint) == "a:1" { "b:1" } else { "a:1" };
-        let mut actions = rig.reply(sent, Status::Redirect, Reason::NotLeader, Some(other));
+    let mut redirects = 0;
+    let name_the_other = |rig: &mut Rig, actions: &[Action]| {
+        let sent = send(actions);
+        let other = if rig.machine.address(sent.connection.endpoint) == "a:1" { "b:1" } else { "a:1" };
         redirects += 1;
-        while let [] | [Action::Connect(_)] = actions.as_slice() {
-            actions = match actions.as_slice() {
-                [Action::Connect(connection)] => rig.step(Input::Connected(*connection)),
-                _ => rig.wait(),
-            };
-        }
-        match actions.as_slice() {
-            [Action::Send { connection, request, .. }] => sent = (*connection, *request),
-            done => break failure(done),
-        }
+        rig.redirect(sent, other)
     };
+    let actions = rig.submit(1, Kind::Write);
+    let end = rig.run_to_failure(actions, |_| true, name_the_other);
     assert_eq!((end.status, end.effect), (Status::NotExecuted, Effect::None));
     assert!(redirects < 200, "{redirects} redirects in five seconds");
 }
@@ -264,14 +157,13 @@ fn an_operation_that_is_refused_until_its_deadline_ends_with_the_last_answer() {
     for (kind, timeout) in (300..340).flat_map(|ms| [(Kind::Write, ms), (Kind::Read, ms)]) {
         let mut rig = Rig::with(|settings| Settings { endpoints: vec!["a:1".to_owned()], ..settings });
         let deadline = Time(rig.now.0 + timeout * MS);
-        let mut actions = rig.step(Input::Submit { token: Token(1), kind, deadline, only: None });
-        let opened = connect(&actions);
-        actions = rig.step(Input::Connected(opened));
+        let opened = connect(&rig.step(Input::Submit { token: Token(1), kind, deadline, only: None }));
+        let mut actions = rig.step(Input::Connected(opened));
         while !actions.iter().any(|action| matches!(action, Action::Done { .. })) {
             let sent = send(&actions);
             assert!(rig.now.0 + 50 * MS <= deadline.0 || rig.now.0 < 2 * MS, "an attempt has time for its answer");
             rig.now = Time(rig.now.0 + MS);
-            actions = rig.reply(sent, Status::NotExecuted, Reason::NoLeader, None);
+            actions = rig.reply(sent, Status::NotExecuted, Reason::NoLeader);
             if actions.is_empty() {
                 actions = rig.wait();
             }
@@ -287,7 +179,7 @@ fn a_possibly_executed_write_is_unknown_and_never_resent() {
     // The connection ends after the request was handed to the kernel.
     let mut rig = Rig::new();
     let sent = rig.sent(Kind::Write);
-    let end = failure(&rig.close(sent.0, sent.1));
+    let end = failure(&rig.close(sent.connection, sent.request));
     assert_eq!((end.status, end.effect, end.cause), (Status::Unknown, Effect::Unknown, Cause::ConnectionLost));
     assert_eq!(rig.machine.pending(), 0);
 
@@ -300,7 +192,7 @@ fn a_possibly_executed_write_is_unknown_and_never_resent() {
     // The node reports an unknown outcome.
     let mut rig = Rig::new();
     let sent = rig.sent(Kind::Write);
-    assert!(answered(&rig.reply(sent, Status::Unknown, Reason::LeaderChanged, None)));
+    assert!(answered(&rig.reply(sent, Status::Unknown, Reason::LeaderChanged)));
 }
 
 #[test]
@@ -308,28 +200,22 @@ fn a_write_that_was_not_executed_is_retried_elsewhere() {
     // The connection closed before the whole frame was passed to the kernel.
     let mut rig = Rig::new();
     let sent = rig.sent(Kind::Write);
-    let before = RequestId(sent.1 .0 - 1);
-    let connection = connect(&rig.close(sent.0, before));
-    assert_ne!(connection.endpoint, sent.0.endpoint);
+    let before = RequestId(sent.request.0 - 1);
+    let connection = connect(&rig.close(sent.connection, before));
+    assert_ne!(connection.endpoint, sent.connection.endpoint);
 
     // A node without a leader.
     let mut rig = Rig::new();
     let sent = rig.sent(Kind::Write);
-    assert_eq!(rig.reply(sent, Status::NotExecuted, Reason::NoLeader, None), []);
+    assert_eq!(rig.reply(sent, Status::NotExecuted, Reason::NoLeader), []);
     let connection = connect(&rig.wait());
     let sent = send(&rig.step(Input::Connected(connection)));
-    assert!(answered(&rig.reply(sent, Status::Created, Reason::None, None)));
+    assert!(answered(&rig.reply(sent, Status::Created, Reason::None)));
 
     // No node is reachable before the deadline, so the write was not applied.
     let mut rig = Rig::new();
-    let mut actions = rig.submit(1, Kind::Write);
-    let end = loop {
-        actions = match actions.as_slice() {
-            [Action::Connect(connection)] => rig.close(*connection, RequestId(0)),
-            [] => rig.wait(),
-            done => break failure(done),
-        };
-    };
+    let actions = rig.submit(1, Kind::Write);
+    let end = fail_unreachable(&mut rig, actions);
     assert_eq!((end.status, end.effect), (Status::NotExecuted, Effect::None));
     assert_eq!(end.attempts, 0);
 }
@@ -339,7 +225,7 @@ fn a_permanent_refusal_is_not_retried() {
     for reason in [Reason::NoSpace, Reason::Unsupported, Reason::Deadline] {
         let mut rig = Rig::new();
         let sent = rig.sent(Kind::Write);
-        assert!(answered(&rig.reply(sent, Status::NotExecuted, reason, None)), "{reason:?}");
+        assert!(answered(&rig.reply(sent, Status::NotExecuted, reason)), "{reason:?}");
     }
 }
 
@@ -348,11 +234,11 @@ fn reads_and_repeatable_writes_are_asked_again() {
     for kind in [Kind::Read, Kind::Repeatable] {
         let mut rig = Rig::new();
         let sent = rig.sent(kind);
-        let connection = connect(&rig.close(sent.0, sent.1));
+        let connection = connect(&rig.close(sent.connection, sent.request));
         let sent = send(&rig.step(Input::Connected(connection)));
-        assert_eq!(rig.reply(sent, Status::Unknown, Reason::LeaderChanged, None), []);
+        assert_eq!(rig.reply(sent, Status::Unknown, Reason::LeaderChanged), []);
         let sent = send(&rig.wait());
-        assert!(answered(&rig.reply(sent, Status::Ok, Reason::None, None)), "{kind:?}");
+        assert!(answered(&rig.reply(sent, Status::Ok, Reason::None)), "{kind:?}");
     }
 }
 
@@ -361,14 +247,8 @@ fn reads_and_repeatable_writes_are_asked_again() {
 fn a_repeated_write_that_is_refused_in_the_end_stays_unknown() {
     let mut rig = Rig::new();
     let sent = rig.sent(Kind::Repeatable);
-    let mut actions = rig.close(sent.0, sent.1);
-    let end = loop {
-        actions = match actions.as_slice() {
-            [Action::Connect(connection)] => rig.close(*connection, RequestId(0)),
-            [] => rig.wait(),
-            done => break failure(done),
-        };
-    };
+    let actions = rig.close(sent.connection, sent.request);
+    let end = fail_unreachable(&mut rig, actions);
     assert_eq!((end.status, end.effect), (Status::Unknown, Effect::Unknown));
 }
 
@@ -379,9 +259,9 @@ fn a_refused_attempt_does_not_make_an_uncertain_write_certain() {
     for (status, reason) in refusals {
         let mut rig = Rig::with(|settings| Settings { follow_redirects: status != Status::Redirect, ..settings });
         let sent = rig.sent(Kind::Repeatable);
-        let connection = connect(&rig.close(sent.0, sent.1));
+        let connection = connect(&rig.close(sent.connection, sent.request));
         let sent = send(&rig.step(Input::Connected(connection)));
-        let end = failure(&rig.reply(sent, status, reason, None));
+        let end = failure(&rig.reply(sent, status, reason));
         assert_eq!((end.status, end.effect, end.attempts), (Status::Unknown, Effect::Unknown, 2), "{status:?}");
     }
 }
@@ -391,11 +271,11 @@ fn an_unanswered_read_is_retried_on_another_node() {
     let mut rig = Rig::new();
     let sent = rig.sent(Kind::Read);
     let connection = connect(&rig.wait());
-    assert_ne!(connection.endpoint, sent.0.endpoint);
+    assert_ne!(connection.endpoint, sent.connection.endpoint);
     let again = send(&rig.step(Input::Connected(connection)));
     // The first node's late reply does not complete the operation.
-    assert_eq!(rig.reply(sent, Status::NotFound, Reason::None, None), []);
-    assert!(answered(&rig.reply(again, Status::Ok, Reason::None, None)));
+    assert_eq!(rig.reply(sent, Status::NotFound, Reason::None), []);
+    assert!(answered(&rig.reply(again, Status::Ok, Reason::None)));
 }
 
 #[test]
@@ -403,10 +283,14 @@ fn late_doubled_and_invented_replies_are_ignored() {
     let mut rig = Rig::new();
     let sent = rig.sent(Kind::Write);
     let other_connection = ConnectionId { endpoint: EndpointId(2), life: 9 };
-    assert_eq!(rig.reply((other_connection, sent.1), Status::Ok, Reason::None, None), [], "from another connection");
-    assert_eq!(rig.reply((sent.0, RequestId(99)), Status::Ok, Reason::None, None), [], "to another request");
-    assert!(answered(&rig.reply(sent, Status::Ok, Reason::None, None)));
-    assert_eq!(rig.reply(sent, Status::Ok, Reason::None, None), [], "a second time");
+    assert_eq!(
+        rig.reply(Sent { connection: other_connection, ..sent }, Status::Ok, Reason::None),
+        [],
+        "from another connection"
+    );
+    assert_eq!(rig.reply(Sent { request: RequestId(99), ..sent }, Status::Ok, Reason::None), [], "to another request");
+    assert!(answered(&rig.reply(sent, Status::Ok, Reason::None)));
+    assert_eq!(rig.reply(sent, Status::Ok, Reason::None), [], "a second time");
 }
 
 #[test]
@@ -424,14 +308,8 @@ fn an_operation_for_one_endpoint_alone_goes_nowhere_else() {
 fn the_unreachable_timeout_fails_an_operation_before_its_deadline() {
     let mut rig = Rig::with(|settings| Settings { unreachable_patience: Some(Span(200 * MS)), ..settings });
     let start = rig.now;
-    let mut actions = rig.submit(1, Kind::Write);
-    let end = loop {
-        actions = match actions.as_slice() {
-            [Action::Connect(connection)] => rig.close(*connection, RequestId(0)),
-            [] => rig.wait(),
-            done => break failure(done),
-        };
-    };
+    let actions = rig.submit(1, Kind::Write);
+    let end = fail_unreachable(&mut rig, actions);
     assert_eq!((end.status, end.cause), (Status::NotExecuted, Cause::Unreachable));
     assert!(rig.now.0 - start.0 < 1000 * MS);
 }
@@ -464,12 +342,12 @@ fn timeouts_fire_only_after_the_sockets_were_polled() {
 fn the_unreachable_timeout_restarts_after_an_idle_period() {
     let mut rig = Rig::with(|settings| Settings { unreachable_patience: Some(Span(200 * MS)), ..settings });
     let sent = rig.sent(Kind::Write);
-    assert!(answered(&rig.reply(sent, Status::Ok, Reason::None, None)));
-    rig.close(sent.0, sent.1);
+    assert!(answered(&rig.reply(sent, Status::Ok, Reason::None)));
+    rig.close(sent.connection, sent.request);
     rig.now = Time(rig.now.0 + 60_000 * MS);
     let connection = connect(&rig.submit(2, Kind::Write));
     let sent = send(&rig.step(Input::Connected(connection)));
-    assert!(answered(&rig.reply(sent, Status::Ok, Reason::None, None)));
+    assert!(answered(&rig.reply(sent, Status::Ok, Reason::None)));
 }
 
 #[test]
@@ -478,7 +356,7 @@ fn a_first_endpoint_that_hangs_costs_only_its_head_start() {
     let (began, first) = (rig.now, connect(&rig.submit(1, Kind::Write)));
     let second = connect(&rig.wait());
     assert_eq!((second.endpoint, rig.now.0 - began.0), (EndpointId(1), 250 * MS));
-    assert_eq!(send(&rig.step(Input::Connected(second))).0, second);
+    assert_eq!(send(&rig.step(Input::Connected(second))).connection, second);
     assert_eq!(rig.step(Input::Connected(first)), [], "only greetings race");
 }
 
@@ -487,5 +365,5 @@ fn a_slow_first_endpoint_is_used_if_it_answers_first() {
     let mut rig = Rig::new();
     let first = connect(&rig.submit(1, Kind::Read));
     connect(&rig.wait());
-    assert_eq!(send(&rig.step(Input::Connected(first))).0, first);
+    assert_eq!(send(&rig.step(Input::Connected(first))).connection, first);
 }

@@ -4,4 +4,5 @@ mod auto_traits;
 mod fetch;
 mod machine;
 mod pipeline;
+mod rig;
 mod sessions;

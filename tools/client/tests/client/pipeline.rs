@@ -70,26 +70,29 @@ fn reply(status: Status, reason: Reason, body: ReplyBody<'static>) -> Reply<'sta
     Reply { header, leader: None, body, trailer: &[] }
 }
 
+/// Replies as a leader that executes every request.
+fn execute(incoming: &Incoming<'_>) -> Reply<'static> {
+    let terms = SessionTerms { id: SessionId(40), ttl_ms: 300_000, window: 256 };
+    match incoming.request {
+        Request::Write(Command::OpenSession) => reply(Status::Created, Reason::None, ReplyBody::Session(terms)),
+        _ => reply(Status::Created, Reason::None, ReplyBody::Empty),
+    }
+}
+
+fn redirect(address: &'static str) -> Reply<'static> {
+    let redirect = reply(Status::Redirect, Reason::NotLeader, ReplyBody::Empty);
+    Reply { leader: Some(LeaderHint { node: NodeId(1), address }), ..redirect }
+}
+
 /// Starts a node that acts as the leader.
 fn leader() -> String {
-    node(|incoming| {
-        Some(match incoming.request {
-            Request::Write(Command::OpenSession) => {
-                let terms = SessionTerms { id: SessionId(40), ttl_ms: 300_000, window: 256 };
-                reply(Status::Created, Reason::None, ReplyBody::Session(terms))
-            }
-            _ => reply(Status::Created, Reason::None, ReplyBody::Empty),
-        })
-    })
+    node(|incoming| Some(execute(incoming)))
 }
 
 /// Starts a node that redirects to `leader`.
 fn follower(leader: &str) -> String {
     let address: &'static str = leader.to_owned().leak();
-    node(move |_| {
-        let redirect = reply(Status::Redirect, Reason::NotLeader, ReplyBody::Empty);
-        Some(Reply { leader: Some(LeaderHint { node: NodeId(1), address }), ..redirect })
-    })
+    node(move |_| Some(redirect(address)))
 }
 
 /// Returns an address with no listener. An open connection reserves the port, so that other tests cannot listen on it.
@@ -125,14 +128,9 @@ fn a_leader_that_is_named_by_an_address_of_another_network_is_found_among_the_en
 #[test]
 fn a_redirect_does_not_lead_to_another_cluster() {
     let foreign_node = node_of(ClusterId(2), |_| panic!("nothing is to arrive"));
-    let address: &'static str = foreign_node.leak();
-    let follower = node_of(ClusterId(1), move |_| {
-        let redirect = reply(Status::Redirect, Reason::NotLeader, ReplyBody::Empty);
-        Some(Reply { leader: Some(LeaderHint { node: NodeId(1), address }), ..redirect })
-    });
-    let error = client(vec![follower], 400).put(b"k", b"v").expect_err("the leader is not to be found");
+    let error = client(vec![follower(&foreign_node)], 400).put(b"k", b"v").expect_err("the leader is not to be found");
     assert_eq!((error.status, error.effect), (Status::NotExecuted, Effect::None), "{error}");
-    assert_eq!(error.leader.as_deref(), Some(address));
+    assert_eq!(error.leader, Some(foreign_node));
 }
 
 /// Addresses from a status reply were not given by the caller, so they must not lead the client to another cluster.
@@ -145,20 +143,15 @@ fn a_status_makes_no_endpoint_of_another_cluster_s_node() {
     let foreign_node = node_of(ClusterId(2), move |incoming| {
         Some(match incoming.request {
             Request::Status => status(2, 1, Vec::new()),
-            Request::Write(Command::OpenSession) => {
-                let terms = SessionTerms { id: SessionId(40), ttl_ms: 300_000, window: 256 };
-                reply(Status::Created, Reason::None, ReplyBody::Session(terms))
-            }
-            _ => reply(Status::Created, Reason::None, ReplyBody::Empty),
+            _ => execute(incoming),
         })
     });
     let address: &'static str = foreign_node.leak();
     let follower = node_of(ClusterId(1), move |incoming| {
         let other = MemberStatus { id: NodeId(1), client_address: address.to_owned(), ..MemberStatus::default() };
-        let redirect = reply(Status::Redirect, Reason::NotLeader, ReplyBody::Empty);
         Some(match incoming.request {
             Request::Status => status(1, 0, vec![other]),
-            _ => Reply { leader: Some(LeaderHint { node: NodeId(1), address }), ..redirect },
+            _ => redirect(address),
         })
     });
     let mut client = client(vec![follower], 400);

@@ -4,112 +4,56 @@
 use protocol::command::Command;
 use protocol::reply::{Effect, Reason, SessionTerms, Status};
 use protocol::{RequestId, Sequence, SessionId};
-use raftkv_client::machine::{
-    Action, ConnectionId, EndpointId, Failure, Input, Kind, Machine, Number, OperationResult, Own, Settings, Span,
-    Time, Token,
-};
+use raftkv_client::machine::{Action, Input, Kind, Number, OperationResult, Own, Settings};
 use raftkv_client::Cause;
 
-const MS: u64 = 1_000_000;
+use crate::rig::{answered, connect, failure, send, Rig, Sent, MS};
+
 const WINDOW: u32 = 4;
 
-/// A machine with two endpoints, a clock that the test moves, and a connection to the first.
-struct Rig {
-    machine: Machine,
-    now: Time,
-    connection: ConnectionId,
-}
-
-/// A request that was sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Sent {
-    connection: ConnectionId,
-    request: RequestId,
-    number: Option<Number>,
-}
-
 impl Rig {
-    /// Creates a rig that is connected and has sent nothing.
-    fn new() -> Rig {
-        let settings = Settings {
-            endpoints: vec!["a:1".to_owned(), "b:1".to_owned()],
-            follow_redirects: true,
-            sessions: true,
-            connect_timeout: Span(500 * MS),
-            read_attempt_timeout: Span(1000 * MS),
-            unreachable_patience: None,
-            seed: 7,
-        };
-        let connection = ConnectionId { endpoint: EndpointId(0), life: 1 };
-        let mut rig = Rig { machine: Machine::new(settings), now: Time(MS), connection };
-        let read = rig.submit(0, Kind::Read);
-        assert_eq!(read, [Action::Connect(connection)]);
-        let sent = one(&rig.step(Input::Connected(connection)));
+    /// Creates a rig with sessions and two endpoints, which is connected to the first and has written nothing.
+    fn connected() -> Rig {
+        let endpoints = vec!["a:1".to_owned(), "b:1".to_owned()];
+        let mut rig = Rig::with(|settings| Settings { endpoints, sessions: true, ..settings });
+        let sent = rig.sent(Kind::Read);
         assert!(answered(&rig.reply(sent, Status::Ok, Reason::None)));
         rig
     }
 
     /// Creates a rig with session 40 open and its first write sent.
     fn open() -> (Rig, Sent) {
-        let mut rig = Rig::new();
+        let mut rig = Rig::connected();
         let asked = own(&rig.submit(1, Kind::Write), Own::OpenSession);
         let sent = one(&rig.opened(asked, 40));
         assert_eq!(sent.number, number(40, 1));
         (rig, sent)
     }
 
-    fn step(&mut self, input: Input<'_>) -> Vec<Action> {
-        self.machine.step(self.now, input);
-        std::iter::from_fn(|| self.machine.next_action()).collect()
-    }
-
-    fn submit(&mut self, token: u64, kind: Kind) -> Vec<Action> {
-        let deadline = Time(self.now.0 + 5000 * MS);
-        self.step(Input::Submit { token: Token(token), kind, deadline, only: None })
-    }
-
-    /// Advances the clock from deadline to deadline until the machine produces actions.
-    fn wait(&mut self) -> Vec<Action> {
-        for _ in 0..1000 {
-            self.now = self.machine.next_deadline().expect("something is due").max(self.now);
-            let actions = self.step(Input::Tick);
-            if !actions.is_empty() {
-                return actions;
-            }
-        }
-        panic!("nothing happens any more");
-    }
-
     fn opened(&mut self, asked: Sent, id: u64) -> Vec<Action> {
         let terms = SessionTerms { id: SessionId(id), ttl_ms: 300_000, window: WINDOW };
-        self.input(asked, Status::Created, Reason::None, None, Some(terms))
+        self.reply_with(asked, Status::Created, Reason::None, None, Some(terms))
     }
 
-    fn reply(&mut self, sent: Sent, status: Status, reason: Reason) -> Vec<Action> {
-        self.input(sent, status, reason, None, None)
-    }
-
-    fn input(
-        &mut self,
-        sent: Sent,
-        status: Status,
-        reason: Reason,
-        leader: Option<&str>,
-        session: Option<SessionTerms>,
-    ) -> Vec<Action> {
-        let Sent { connection, request, .. } = sent;
-        self.step(Input::Reply { connection, request, status, reason, effect: Effect::None, leader, session })
-    }
-
-    /// Closes the connection, opens the next one, and returns the actions that follow immediately.
-    fn reconnect(&mut self, sent: RequestId) -> Vec<Action> {
-        let mut actions = self.step(Input::Closed { connection: self.connection, sent, incompatible: false });
-        while actions.is_empty() {
+    /// Closes the connection after `sent` has left, opens the next one, and returns the retry.
+    fn reconnect(&mut self, sent: Sent) -> Sent {
+        let mut actions = self.close(sent.connection, sent.request);
+        if actions.is_empty() {
             actions = self.wait();
         }
-        let [Action::Connect(connection)] = actions.as_slice() else { panic!("no connect: {actions:?}") };
-        self.connection = *connection;
-        self.step(Input::Connected(*connection))
+        send(&self.step(Input::Connected(connect(&actions))))
+    }
+
+    /// Advances the clock until the machine sends an internal request, ignoring retries of writes.
+    fn wait_for_own(&mut self) -> Vec<Action> {
+        loop {
+            let actions = self.wait();
+            match actions.as_slice() {
+                [Action::Connect(connection)] => drop(self.step(Input::Connected(*connection))),
+                [Action::SendOwn { .. }] => return actions,
+                _ => {}
+            }
+        }
     }
 }
 
@@ -118,11 +62,11 @@ fn number(session: u64, sequence: u64) -> Option<Number> {
 }
 
 fn sends(actions: &[Action]) -> Vec<Sent> {
-    let send = |action: &Action| match *action {
+    let sent = |action: &Action| match *action {
         Action::Send { connection, request, number, .. } => Some(Sent { connection, request, number }),
         _ => None,
     };
-    actions.iter().filter_map(send).collect()
+    actions.iter().filter_map(sent).collect()
 }
 
 fn one(actions: &[Action]) -> Sent {
@@ -141,21 +85,9 @@ fn own(actions: &[Action], expected: Own) -> Sent {
     }
 }
 
-fn answered(actions: &[Action]) -> bool {
-    actions.iter().any(|action| matches!(action, Action::Done { end: OperationResult::Answered { .. }, .. }))
-}
-
-fn failure(actions: &[Action]) -> Failure {
-    let failed = |action: &Action| match action {
-        Action::Done { end: OperationResult::Failed(failure), .. } => Some(*failure),
-        _ => None,
-    };
-    actions.iter().find_map(failed).unwrap_or_else(|| panic!("no failure: {actions:?}"))
-}
-
 #[test]
 fn the_first_write_opens_a_session_and_the_others_are_numbered_in_it() {
-    let mut rig = Rig::new();
+    let mut rig = Rig::connected();
     let asked = own(&rig.submit(1, Kind::Write), Own::OpenSession);
     assert_eq!(rig.submit(2, Kind::Write), [], "it waits for the same session");
     let both = sends(&rig.opened(asked, 40));
@@ -168,7 +100,7 @@ fn the_first_write_opens_a_session_and_the_others_are_numbered_in_it() {
 #[test]
 fn a_lost_reply_is_asked_for_again_under_the_same_number() {
     let (mut rig, sent) = Rig::open();
-    let again = one(&rig.reconnect(sent.request));
+    let again = rig.reconnect(sent);
     assert_eq!(again.number, sent.number);
     assert_ne!(again.connection.endpoint, sent.connection.endpoint);
     assert!(answered(&rig.reply(again, Status::Created, Reason::None)));
@@ -178,9 +110,8 @@ fn a_lost_reply_is_asked_for_again_under_the_same_number() {
 #[test]
 fn a_redirect_an_unknown_outcome_and_a_silent_node_keep_the_number() {
     let (mut rig, sent) = Rig::open();
-    let actions = rig.input(sent, Status::Redirect, Reason::NotLeader, Some("b:1"), None);
-    let [Action::Connect(connection)] = actions.as_slice() else { panic!("{actions:?}") };
-    let redirected = one(&rig.step(Input::Connected(*connection)));
+    let connection = connect(&rig.redirect(sent, "b:1"));
+    let redirected = one(&rig.step(Input::Connected(connection)));
     assert_eq!(redirected.number, sent.number);
     assert_eq!(rig.reply(redirected, Status::Unknown, Reason::LeaderChanged), [], "after a pause");
     let repeated = one(&rig.wait());
@@ -220,7 +151,7 @@ fn an_expired_session_restarts_only_a_write_that_was_never_executed() {
         assert!(answered(&rig.reply(anew, Status::Created, Reason::None)));
 
         let (mut rig, sent) = Rig::open();
-        let again = one(&rig.reconnect(sent.request));
+        let again = rig.reconnect(sent);
         let end = failure(&rig.reply(again, Status::NotExecuted, reason));
         assert_eq!((end.status, end.effect, end.cause), (Status::Unknown, Effect::Unknown, Cause::Answered));
         assert_eq!((end.reason, end.number), (reason, sent.number));
@@ -232,7 +163,7 @@ fn an_expired_session_restarts_only_a_write_that_was_never_executed() {
 #[test]
 fn an_unsent_attempt_does_not_make_a_write_uncertain() {
     let (mut rig, sent) = Rig::open();
-    let again = one(&rig.reconnect(RequestId(sent.request.0 - 1)));
+    let again = rig.reconnect(Sent { request: RequestId(sent.request.0 - 1), ..sent });
     assert_eq!(again.number, sent.number);
     own(&rig.reply(again, Status::NotExecuted, Reason::SessionExpired), Own::OpenSession);
 }
@@ -240,7 +171,7 @@ fn an_unsent_attempt_does_not_make_a_write_uncertain() {
 #[test]
 fn reason_never_settles_an_uncertain_write_and_other_refusals_do_not() {
     let (mut rig, sent) = Rig::open();
-    let again = one(&rig.reconnect(sent.request));
+    let again = rig.reconnect(sent);
     let end = failure(&rig.reply(again, Status::NotExecuted, Reason::Deadline));
     assert_eq!((end.status, end.effect), (Status::Unknown, Effect::Unknown));
 
@@ -251,7 +182,7 @@ fn reason_never_settles_an_uncertain_write_and_other_refusals_do_not() {
         (Status::Internal, Reason::None),
     ] {
         let (mut rig, sent) = Rig::open();
-        let again = one(&rig.reconnect(sent.request));
+        let again = rig.reconnect(sent);
         let end = failure(&rig.reply(again, status, reason));
         assert_eq!((end.status, end.effect, end.reason), (Status::Unknown, Effect::Unknown, reason));
         let (mut rig, sent) = Rig::open();
@@ -259,7 +190,7 @@ fn reason_never_settles_an_uncertain_write_and_other_refusals_do_not() {
     }
 
     let (mut rig, sent) = Rig::open();
-    let again = one(&rig.reconnect(sent.request));
+    let again = rig.reconnect(sent);
     assert!(answered(&rig.reply(again, Status::NotExecuted, Reason::Never)), "somebody asked, and it never was");
 }
 
@@ -270,42 +201,30 @@ fn a_full_window_waits_for_its_oldest_write() {
     assert_eq!(rig.submit(8, Kind::Write), []);
     let last = others[others.len() - 1];
     let actions = rig.reply(last, Status::Created, Reason::None);
-    assert!(answered(&actions) && sends(&actions).is_empty(), "the oldest has not ended");
+    assert!(answered(&actions), "the oldest has not ended");
     let actions = rig.reply(first, Status::Created, Reason::None);
     assert_eq!(one(&actions).number, number(40, u64::from(WINDOW) + 1));
 }
 
 #[test]
 fn writes_wait_for_a_session_and_report_why_none_opened() {
-    let mut rig = Rig::new();
-    let mut asked = own(&rig.submit(1, Kind::Write), Own::OpenSession);
-    let end = loop {
-        let mut actions = rig.reply(asked, Status::NotExecuted, Reason::NoLeader);
-        while let [] | [Action::Connect(_)] = actions.as_slice() {
-            actions = match actions.as_slice() {
-                [Action::Connect(connection)] => rig.step(Input::Connected(*connection)),
-                _ => rig.wait(),
-            };
-        }
-        match actions.as_slice() {
-            [Action::SendOwn { connection, request, .. }] => {
-                asked = Sent { connection: *connection, request: *request, number: None };
-            }
-            done => break failure(done),
-        }
+    let mut rig = Rig::connected();
+    let refuse = |rig: &mut Rig, actions: &[Action]| {
+        rig.reply(own(actions, Own::OpenSession), Status::NotExecuted, Reason::NoLeader)
     };
+    let actions = rig.submit(1, Kind::Write);
+    let end = rig.run_to_failure(actions, |_| true, refuse);
     assert_eq!((end.status, end.effect, end.reason), (Status::NotExecuted, Effect::None, Reason::NoLeader));
     assert_eq!(rig.machine.pending(), 0, "nothing is left behind");
 }
 
 #[test]
 fn writes_are_unnumbered_if_the_node_has_no_sessions() {
-    let mut rig = Rig::new();
+    let mut rig = Rig::connected();
     let asked = own(&rig.submit(1, Kind::Write), Own::OpenSession);
     let sent = one(&rig.reply(asked, Status::BadRequest, Reason::UnknownKind));
     assert_eq!(sent.number, None);
-    let end =
-        failure(&rig.step(Input::Closed { connection: sent.connection, sent: sent.request, incompatible: false }));
+    let end = failure(&rig.close(sent.connection, sent.request));
     assert_eq!((end.status, end.cause), (Status::Unknown, Cause::ConnectionLost), "today's rules");
 }
 
@@ -322,20 +241,6 @@ fn a_session_is_kept_alive_while_it_is_waited_for_and_not_used() {
     own(&rig.submit(3, Kind::Write), Own::OpenSession);
 }
 
-impl Rig {
-    /// Advances the clock until the machine sends an internal request, ignoring retries of writes.
-    fn wait_for_own(&mut self) -> Vec<Action> {
-        loop {
-            let actions = self.wait();
-            match actions.as_slice() {
-                [Action::Connect(connection)] => drop(self.step(Input::Connected(*connection))),
-                [Action::SendOwn { .. }] => return actions,
-                _ => {}
-            }
-        }
-    }
-}
-
 #[test]
 fn a_session_is_closed_once_no_write_is_pending() {
     let (mut rig, sent) = Rig::open();
@@ -349,13 +254,13 @@ fn a_session_is_closed_once_no_write_is_pending() {
 
 #[test]
 fn a_single_write_is_retried_with_its_number_and_closes_no_session() {
-    let mut rig = Rig::new();
+    let mut rig = Rig::connected();
     rig.machine.expect_single_write(77);
     let asked = own(&rig.submit(1, Kind::Write), Own::OpenSession);
     assert_eq!(rig.machine.own_request(Own::OpenSession).0, Command::OfferSession);
     let id = SessionId::single(protocol::Index(40)).0;
     let first = one(&rig.opened(asked, id));
-    let again = one(&rig.reconnect(first.request));
+    let again = rig.reconnect(first);
     assert_eq!([first.number, again.number], [number(id, 77); 2]);
     assert!(answered(&rig.reply(again, Status::Ok, Reason::None)));
     assert_eq!(rig.machine.close_session(), None);
@@ -365,7 +270,7 @@ fn a_single_write_is_retried_with_its_number_and_closes_no_session() {
 
 #[test]
 fn a_node_without_single_write_sessions_is_asked_for_an_ordinary_session() {
-    let mut rig = Rig::new();
+    let mut rig = Rig::connected();
     rig.machine.expect_single_write(77);
     let offer = own(&rig.submit(1, Kind::Write), Own::OpenSession);
     let asked = own(&rig.reply(offer, Status::BadRequest, Reason::UnknownKind), Own::OpenSession);
@@ -375,7 +280,7 @@ fn a_node_without_single_write_sessions_is_asked_for_an_ordinary_session() {
 
 #[test]
 fn a_denied_session_fails_its_writes_and_later_ones_ask_again() {
-    let mut rig = Rig::new();
+    let mut rig = Rig::connected();
     for token in 1..=2 {
         let asked = own(&rig.submit(token, Kind::Write), Own::OpenSession);
         let actions = rig.reply(asked, Status::BadRequest, Reason::Denied);
@@ -390,10 +295,10 @@ fn a_denied_session_fails_its_writes_and_later_ones_ask_again() {
 #[test]
 fn a_denial_settles_earlier_attempts_only_for_a_numbered_write() {
     let (mut rig, lost) = Rig::open();
-    let again = one(&rig.reconnect(lost.request));
+    let again = rig.reconnect(lost);
     assert!(answered(&rig.reply(again, Status::BadRequest, Reason::Denied)));
     let lost = one(&rig.submit(2, Kind::Repeatable));
-    let again = one(&rig.reconnect(lost.request));
+    let again = rig.reconnect(lost);
     let actions = rig.reply(again, Status::BadRequest, Reason::Denied);
     let [Action::Done { end: OperationResult::Failed(failure), .. }] = actions[..] else { panic!("{actions:?}") };
     assert_eq!(failure.effect, Effect::Unknown);
