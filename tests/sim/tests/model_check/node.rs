@@ -2,14 +2,13 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
 use engine::raft::{
     Append, AppendSequence, ChangeRefused, Input, Proposal, Raft, Ready, Recovered, Role, Settings, TermRun, Tuning,
 };
 use engine::time::{Span, Time};
 use protocol::format::HardState;
 use protocol::message::Envelope;
-use protocol::{Entry, EntryId, EntryKind, NodeId, Sequence, SessionId, UserId};
+use protocol::{Entry, EntryId, EntryKind, NodeId};
 
 use super::digest::{ELECTION_TIMEOUT, HEARTBEAT, LONG, NOTICE};
 use super::members::{configurations, Change, Topology};
@@ -140,16 +139,7 @@ impl Node {
             Step::Heartbeat => self.step(HEARTBEAT, Input::Tick, sent),
             Step::Notice => self.step(NOTICE, Input::Tick, sent),
             Step::Propose => {
-                let body = Bytes::from_static(b"command");
-                let (session, sequence) = (SessionId(0), Sequence(0));
-                let proposal = Proposal {
-                    kind: EntryKind::Command,
-                    user: UserId::ANONYMOUS,
-                    session,
-                    sequence,
-                    body,
-                    body_checksum: 0,
-                };
+                let proposal = Proposal::own(EntryKind::Command, b"command".to_vec());
                 self.raft.propose(self.clock, proposal).map_err(|error| format!("{error:?}"))?;
                 self.settle(sent)
             }

@@ -2,8 +2,8 @@
 
 use engine::raft::{Input, ProposeError};
 use engine::time::Span;
-use protocol::message::{Envelope, Message};
-use protocol::{Chain, EntryKind, Index, LogTime, NodeId, Term};
+use protocol::message::{AppendReply, Envelope, Message};
+use protocol::{Chain, Index, LogTime, NodeId, Term};
 
 use super::net::Net;
 use super::node::{heartbeat, id, reply, Image, ET, HB};
@@ -13,24 +13,31 @@ fn grants(mail: &[Envelope], term: u64) -> usize {
     mail.iter().filter(|envelope| envelope.message == granted && envelope.term == Term(term)).count()
 }
 
-/// Two candidates of one term never both get the vote, whether power is lost before, during or after the vote is written.
+/// A vote is sent only after it and its term are durable. Two candidates of one term therefore never both get the vote,
+/// whether power is lost before, during or after the vote is written (nodedb#161, tikv#1610).
 #[test]
-fn one_vote_per_term_across_power_cuts_c07() {
+fn one_vote_per_term_across_power_cuts_c07_t13() {
+    let request = Message::RequestVote { last: id(4, 2), transfer: false };
     for survives in [None, Some(0), Some(9)] {
         for completed in [false, true] {
             let mut net = Net::lone(3, Image::of_terms(&[1, 4]));
             net.node_mut(0).disk_held = true;
-            net.send(1, 0, 5, Message::RequestVote { last: id(4, 2), transfer: false });
+            net.send(1, 0, 5, request.clone());
+            net.send(1, 0, 5, request.clone());
+            net.run(ET.times(5));
+            assert_eq!(grants(&net.mail(1), 5), 0, "nothing leaves before the sync");
             if completed {
                 net.persist(0);
             }
             net.crash_with(0, 0, survives);
             net.start(0);
-            net.send(2, 0, 5, Message::RequestVote { last: id(4, 2), transfer: false });
+            net.send(2, 0, 5, request.clone());
             net.release_disk(0);
             let given = (grants(&net.mail(1), 5), grants(&net.mail(2), 5));
             let on_disk = completed || survives.is_some();
             assert_eq!(given, (usize::from(completed), usize::from(!on_disk)), "{survives:?} {completed}");
+            net.deliver(1, 0, 5, request.clone());
+            assert_eq!(grants(&net.mail(1), 5), usize::from(on_disk), "{survives:?} {completed}");
         }
     }
 }
@@ -103,12 +110,8 @@ fn the_first_completion_moves_nothing_c10() {
     assert_eq!(net.raft(0).last(), id(1, 5));
 }
 
-fn last_reply(mail: &[Envelope]) -> protocol::message::AppendReply {
-    let replies = mail.iter().rev().find_map(|envelope| match &envelope.message {
-        Message::AppendReply(reply) => Some(*reply),
-        _ => None,
-    });
-    replies.expect("a reply")
+fn last_reply(net: &mut Net, puppet: u32) -> AppendReply {
+    net.replies(puppet).pop().expect("a reply")
 }
 
 /// The counterexample of C-11. A follower's log matches the leader of term 3 up to index 5, and has a durable divergent tail that ends
@@ -117,9 +120,8 @@ fn last_reply(mail: &[Envelope]) -> protocol::message::AppendReply {
 fn a_divergent_tail_is_not_acknowledged_c11() {
     let leader = Image::of_terms(&[1, 1, 1, 1, 1, 3, 3, 3, 3, 3]);
     let mut net = Net::lone(3, Image::of_terms(&[1, 1, 1, 1, 1, 2, 2, 2, 2, 2]));
-    net.send(1, 0, 3, leader.append(6, 5, 1, 10));
-    net.settle();
-    assert_eq!(last_reply(&net.mail(1)).matched, Index(5));
+    net.deliver(1, 0, 3, leader.append(6, 5, 1, 10));
+    assert_eq!(last_reply(&mut net, 1).matched, Index(5));
     assert_eq!(net.commit(0), 5);
 }
 
@@ -128,21 +130,10 @@ fn a_divergent_tail_is_not_acknowledged_c11() {
 fn matched_starts_anew_in_each_term_c11() {
     let log = Image::of_terms(&[1, 1, 2, 2]);
     let mut net = Net::lone(3, log.clone());
-    net.send(1, 0, 2, log.append(5, 4, 1, 2));
-    net.settle();
-    assert_eq!(last_reply(&net.mail(1)).matched, Index(4));
-    net.send(2, 0, 3, heartbeat(1, 4));
-    net.settle();
-    assert_eq!((last_reply(&net.mail(2)).matched, net.commit(0)), (Index(0), 2));
-}
-
-fn appends(net: &mut Net, puppet: u32) -> Vec<protocol::message::AppendEntries> {
-    let mail = net.mail(puppet);
-    let appends = mail.into_iter().filter_map(|envelope| match envelope.message {
-        Message::AppendEntries(append) => Some(append),
-        _ => None,
-    });
-    appends.collect()
+    net.deliver(1, 0, 2, log.append(5, 4, 1, 2));
+    assert_eq!(last_reply(&mut net, 1).matched, Index(4));
+    net.deliver(2, 0, 3, heartbeat(1, 4));
+    assert_eq!((last_reply(&mut net, 2).matched, net.commit(0)), (Index(0), 2));
 }
 
 /// A peer that is being probed gets one AppendEntries with a consistency check per heartbeat interval. All other messages to it are
@@ -152,7 +143,7 @@ fn heartbeats_to_probing_peers_c12() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[1, 1, 1]), |_| {});
     net.send(1, 0, 2, reply(1, 4));
     net.run(HB.times(4));
-    let to_probed = appends(&mut net, 2);
+    let to_probed = net.appends(2);
     assert!(to_probed.iter().filter(|append| !append.heartbeat).count() <= 4, "one each heartbeat: {to_probed:?}");
     net.send(1, 0, 2, reply(2, 4));
     net.mail.clear();
@@ -160,10 +151,10 @@ fn heartbeats_to_probing_peers_c12() {
         net.read(0);
         net.propose(0, "does not go to a probed peer").expect("leads");
         let latest = net.raft(0).last().index.0;
-        let heartbeats = appends(&mut net, 2);
+        let heartbeats = net.appends(2);
         assert!(heartbeats.iter().all(|append| append.heartbeat && append.entries.is_empty()));
         assert!(heartbeats.iter().all(|append| append.commit == Index(0)), "nothing is known of it");
-        for append in appends(&mut net, 1) {
+        for append in net.appends(1) {
             net.send(1, 0, 2, reply(append.round.0, latest));
         }
     }
@@ -171,9 +162,8 @@ fn heartbeats_to_probing_peers_c12() {
     assert_eq!(net.commit(0), 7);
     // The receiver echoes the round without raising its matched index.
     let mut net = Net::lone(3, Image::of_terms(&[1, 1, 1]));
-    net.send(1, 0, 2, heartbeat(5, 3));
-    net.settle();
-    let marks = last_reply(&net.mail(1));
+    net.deliver(1, 0, 2, heartbeat(5, 3));
+    let marks = last_reply(&mut net, 1);
     assert_eq!((marks.round.0, marks.matched, net.commit(0)), (5, Index(0), 0));
 }
 
@@ -191,7 +181,7 @@ fn a_full_window_never_holds_heartbeats_c12() {
     for _ in 0..50 {
         net.run(HB);
         for puppet in [1, 2] {
-            let rounds = appends(&mut net, puppet);
+            let rounds = net.appends(puppet);
             assert!(!rounds.is_empty(), "a heartbeat is due");
             assert!(rounds.iter().all(|append| append.entries.is_empty()), "the window is full");
             net.send(puppet, 0, 1, reply(rounds.last().expect("one").round.0, 1));
@@ -209,10 +199,10 @@ fn a_round_is_echoed_at_once_c12() {
     net.node_mut(0).disk_held = true;
     net.mail.clear();
     net.send(1, 0, 1, log.append(2, 3, 2, 0));
-    let marks = last_reply(&net.mail(1));
+    let marks = last_reply(&mut net, 1);
     assert_eq!((marks.round.0, marks.matched), (2, Index(1)));
     net.release_disk(0);
-    let marks = last_reply(&net.mail(1));
+    let marks = last_reply(&mut net, 1);
     assert_eq!((marks.round.0, marks.matched), (2, Index(3)));
     net.send(1, 0, 1, log.append(4, 3, 2, 0));
     assert!(net.mail(1).is_empty(), "no mark rose");
@@ -221,8 +211,7 @@ fn a_round_is_echoed_at_once_c12() {
 /// Returns the times in milliseconds at which each follower begins a campaign after losing its connection to the leader. All other
 /// messages are dropped.
 fn attempts(n: u32, span: u64) -> Vec<Vec<u64>> {
-    let mut net = Net::cluster(n);
-    net.elect(0);
+    let mut net = Net::led(n);
     net.run(HB);
     for a in 1..n {
         net.silence(a);
@@ -257,9 +246,7 @@ fn rank_and_retries_c15() {
 /// A node that loses its connection to the leader may grant PreVotes and votes at once. A grant postpones the node's own campaign.
 #[test]
 fn a_lost_connection_clears_the_leader_c15() {
-    let mut net = Net::lone(3, Image::default());
-    net.send(1, 0, 1, heartbeat(1, 0));
-    net.settle();
+    let mut net = Net::lone_follower();
     net.send(2, 0, 2, Message::PreVote { last: id(0, 0) });
     assert_eq!(net.mail(2)[0].message, Message::PreVoteReply { granted: false });
     net.input(0, Input::Disconnected(NodeId(2)));
@@ -281,9 +268,7 @@ fn a_lost_connection_clears_the_leader_c15() {
 /// A node that loses its connection to the leader plans an early campaign. A message from the leader cancels that campaign.
 #[test]
 fn a_leader_that_is_back_ends_the_attempt_c15() {
-    let mut net = Net::lone(3, Image::default());
-    net.send(1, 0, 1, heartbeat(1, 0));
-    net.settle();
+    let mut net = Net::lone_follower();
     net.input(0, Input::Disconnected(NodeId(1)));
     net.input(0, Input::Connected(NodeId(1)));
     net.send(1, 0, 1, heartbeat(2, 0));
@@ -295,8 +280,7 @@ fn a_leader_that_is_back_ends_the_attempt_c15() {
 #[test]
 fn a_flapping_link_deposes_nobody_c15() {
     for down in [1, 10, 30, 200] {
-        let mut net = Net::cluster(3);
-        net.elect(0);
+        let mut net = Net::led(3);
         net.latency = Span::millis(1);
         net.disk_latency = Span::millis(1);
         let term = net.term(0);
@@ -336,21 +320,6 @@ fn c15_boot() {
     assert_eq!(net.raft(0).campaigns(), 1);
 }
 
-/// The first entry of each term is a no-op. Until it is committed, the new leader commits nothing else and serves no reads.
-#[test]
-fn nothing_before_an_entry_of_the_own_term_is_committed_c29() {
-    let mut net = Net::lone_leader(3, Image::of_terms(&[1, 1]), |_| {});
-    let own = net.node(0).handed.entries.last().expect("its no-op").clone();
-    assert_eq!((own.header.id, own.header.kind), (id(2, 3), EntryKind::Noop));
-    net.propose(0, "behind it").expect("leads");
-    let token = net.read(0);
-    net.send(1, 0, 2, reply(1, 2));
-    net.send(2, 0, 2, reply(1, 2));
-    assert_eq!((net.commit(0), net.answer(0, token)), (0, None));
-    net.send(1, 0, 2, reply(1, 3));
-    assert_eq!(net.commit(0), 3);
-}
-
 /// Log time stays within 10 % of elapsed time and never decreases, whatever the wall clocks of successive leaders show.
 #[test]
 fn log_time_across_leaders_and_wall_clocks_c25() {
@@ -363,15 +332,14 @@ fn log_time_across_leaders_and_wall_clocks_c25() {
         let leader = turn % 3;
         for node in net.ids() {
             let wall = LogTime(walls[node as usize] + net.now.0 / 1_000_000);
-            net.node_mut(node).raft.as_mut().expect("alive").set_wall_clock(wall);
+            net.raft_mut(node).set_wall_clock(wall);
         }
         if turn % 5 == 0 {
             net.elect(leader);
         }
         let leader = net.leader().expect("leads");
         net.run(HB);
-        net.propose(leader, "timed").expect("leads");
-        net.settle();
+        net.replicate(leader, "timed");
         let time = net.node(leader).handed.entries.last().expect("just appended").header.log_time.0;
         let now = net.clock(leader).0 / 1_000_000;
         if let Some((earlier, at)) = before.filter(|_| turn % 5 != 0) {
@@ -416,8 +384,7 @@ fn bytes_that_wait_for_the_own_disk_are_bounded_c26() {
         let last = net.last_index(0).0;
         net.settle();
         net.send(1, 0, 1, reply(1, last));
-        net.send(2, 0, 1, reply(1, last));
-        net.settle();
+        net.deliver(2, 0, 1, reply(1, last));
         assert_eq!(net.commit(0), last, "committed without the leader's disk");
         assert!(taken < 100, "bounded by nothing");
     }
@@ -431,8 +398,7 @@ fn bytes_that_wait_for_the_own_disk_are_bounded_c26() {
 fn log_time_advances_when_a_round_trip_takes_longer_than_a_heartbeat_c51() {
     let mut net = Net::cluster(3);
     net.latency = Span(HB.0 * 4 / 5);
-    net.run_until(ET.times(20), "a leader", |net| net.leader().is_some());
-    let leader = net.leader().expect("just seen");
+    let leader = net.await_leader(ET.times(20));
     let log_time = |net: &Net| net.raft(leader).log_time(net.clock(leader)).expect("it leads").0;
     net.run(ET.times(3));
     let before = log_time(&net);

@@ -19,7 +19,7 @@ fn crash_leaders(crashes: usize, announced: bool) -> Tally {
     let mut net = Net::with(&vec![Image::default(); 7], |settings| settings.seed = 7);
     net.latency = Span::millis(1);
     net.disk_latency = Span::millis(2);
-    net.run_until(ET.times(3), "first leader", |net| net.leader().is_some());
+    net.await_leader(ET.times(3));
     let mut tally = Tally { elections: Vec::new(), campaigns: Vec::new(), took: Vec::new() };
     for _ in 0..crashes {
         net.run(HB.times(2));

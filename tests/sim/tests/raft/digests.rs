@@ -12,8 +12,7 @@ const PAST_COMPARISON_TIMEOUT_SECS: u64 = 11;
 
 /// Gives a node a digest for `index`, derived from the number `state`.
 fn keep(net: &mut Net, id: u32, index: u64, state: u64) {
-    net.node_mut(id).raft.as_mut().expect("it runs").keep_digest(Index(index), Digest::new(state << 32));
-    net.turn(id);
+    net.call(id, |raft, _| raft.keep_digest(Index(index), Digest::new(state << 32)));
 }
 
 fn keep_all(net: &mut Net, index: u64, states: &[u64]) {
@@ -29,13 +28,12 @@ fn stopped(net: &Net) -> Vec<u32> {
 }
 
 fn warnings(net: &mut Net, id: u32) -> Vec<String> {
-    net.node_mut(id).raft.as_mut().expect("it runs").take_warnings().collect()
+    net.raft_mut(id).take_warnings().collect()
 }
 
 #[test]
 fn equal_nodes_learn_that_they_are_c43() {
-    let mut net = Net::cluster(5);
-    net.elect(0);
+    let mut net = Net::led(5);
     keep_all(&mut net, 64, &[7; 5]);
     net.run(HB.times(4));
     assert_eq!(equal(&net), [64; 5]);
@@ -47,8 +45,7 @@ fn equal_nodes_learn_that_they_are_c43() {
 #[test]
 fn a_node_that_differs_from_the_majority_stops_and_names_the_index_c43() {
     for wrong in 0..3 {
-        let mut net = Net::cluster(3);
-        net.elect(0);
+        let mut net = Net::led(3);
         keep_all(&mut net, 64, &[7; 3]);
         net.run(HB.times(4));
         let mut states = [8; 3];
@@ -71,8 +68,7 @@ fn a_node_that_differs_from_the_majority_stops_and_names_the_index_c43() {
 #[test]
 fn without_a_majority_nobody_is_stopped_c43() {
     // All three report different digests, so the result is known at once.
-    let mut net = Net::cluster(3);
-    net.elect(0);
+    let mut net = Net::led(3);
     keep_all(&mut net, 64, &[7, 8, 9]);
     net.run(HB.times(4));
     assert_eq!((stopped(&net), net.raft(0).undecided_comparisons()), (vec![], 1));
@@ -80,8 +76,7 @@ fn without_a_majority_nobody_is_stopped_c43() {
     assert!(said.len() == 1 && said[0].contains("differ at index 64") && said[0].contains("node 2 has"), "{said:?}");
 
     // Two differ and the third is silent. The warning comes with the next comparison, after the timeout.
-    let mut net = Net::cluster(3);
-    net.elect(0);
+    let mut net = Net::led(3);
     net.crash(2);
     keep(&mut net, 0, 64, 7);
     keep(&mut net, 1, 64, 8);
@@ -100,8 +95,7 @@ fn without_a_majority_nobody_is_stopped_c43() {
 
 #[test]
 fn a_lagging_node_is_compared_once_it_catches_up_c43() {
-    let mut net = Net::cluster(3);
-    net.elect(0);
+    let mut net = Net::led(3);
     for index in [64, 128, 192] {
         keep(&mut net, 0, index, index);
         keep(&mut net, 1, index, index);
@@ -115,8 +109,7 @@ fn a_lagging_node_is_compared_once_it_catches_up_c43() {
 /// A node is not compared at indexes that it skipped by installing another node's snapshot.
 #[test]
 fn only_the_own_state_is_compared_c43() {
-    let mut net = Net::cluster(3);
-    net.elect(0);
+    let mut net = Net::led(3);
     keep(&mut net, 0, 64, 7);
     keep(&mut net, 1, 64, 7);
     net.run(HB.times(4));
@@ -134,15 +127,13 @@ fn older_versions_are_left_alone_c43() {
         _ => false,
     };
     // The leader runs an old version, so it keeps no digests and requests none.
-    let mut net = Net::cluster(3);
-    net.elect(0);
+    let mut net = Net::led(3);
     keep(&mut net, 1, 64, 7);
     keep(&mut net, 2, 64, 8);
     net.run(HB.times(4));
     assert!(!net.sent.iter().any(|envelope| has_digest(&envelope.message)));
     // Two of three nodes run an old version and never answer, and one node is not a majority.
-    let mut net = Net::cluster(3);
-    net.elect(0);
+    let mut net = Net::led(3);
     for index in [64, 128] {
         keep(&mut net, 0, index, 7);
         net.run(engine::time::Span::secs(PAST_COMPARISON_TIMEOUT_SECS));
@@ -152,14 +143,13 @@ fn older_versions_are_left_alone_c43() {
 
 #[test]
 fn a_follower_reports_its_free_space_as_well_as_its_digest_c43() {
-    let mut net = Net::cluster(3);
-    net.elect(0);
+    let mut net = Net::led(3);
     keep(&mut net, 0, 64, 7);
     keep(&mut net, 1, 64, 8);
     net.crash(2);
     net.run(HB);
     // No majority agrees yet: node 1 has answered, and the leader keeps asking node 2.
-    net.node_mut(1).raft.as_mut().expect("it runs").set_capacity(Capacity::Removals);
+    net.raft_mut(1).set_capacity(Capacity::Removals);
     net.run(ET.times(2));
     assert_eq!(
         net.raft(0).capacity(),

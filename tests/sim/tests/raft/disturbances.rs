@@ -3,7 +3,7 @@
 use engine::raft::Role;
 use engine::time::Span;
 use protocol::message::Message;
-use protocol::{NodeId, Term};
+use protocol::NodeId;
 
 use super::net::Net;
 use super::node::{heartbeat, id, Image, ET, HB};
@@ -11,11 +11,9 @@ use super::node::{heartbeat, id, Image, ET, HB};
 /// A node that lacks entries loses the PreVote without raising any term. A node that has them wins.
 #[test]
 fn a_node_that_is_behind_cannot_win_a_pre_vote_t18() {
-    let mut net = Net::cluster(3);
-    net.elect(0);
+    let mut net = Net::led(3);
     net.silence(2);
-    net.propose(0, "missed by 2").expect("leads");
-    net.settle();
+    net.replicate(0, "missed by 2");
     net.crash(0);
     net.unsilence(2);
     let term = net.term(1);
@@ -30,8 +28,7 @@ fn a_node_that_is_behind_cannot_win_a_pre_vote_t18() {
 #[test]
 fn smaller_term_node_unblocks_t19() {
     for announced in [true, false] {
-        let mut high = Image::of_terms(&[1]);
-        high.hard_state.term = Term(5);
+        let high = Image::of_terms(&[1]).in_term(5);
         let mut net = Net::with(&[high.clone(), high, Image::of_terms(&[1])], |_| {});
         net.isolate(2);
         net.elect(0);
@@ -50,8 +47,7 @@ fn smaller_term_node_unblocks_t19() {
 #[test]
 fn split_votes_resolve_t20() {
     for seed in 0..50 {
-        let mut net = Net::with(&vec![Image::default(); 3], |settings| settings.seed = seed);
-        net.elect(0);
+        let mut net = Net::led_tuned(3, |settings| settings.seed = seed);
         net.latency = Span::millis(1);
         net.disk_latency = Span::millis(1);
         net.silence(0);
@@ -67,8 +63,7 @@ fn split_votes_resolve_t20() {
 /// A node is stuck in a higher term than the leader's. Its next reply makes the leader step down once, and the node can then rejoin.
 #[test]
 fn free_stuck_candidate_t21() {
-    let mut stuck = Image::default();
-    stuck.hard_state.term = Term(9);
+    let stuck = Image::default().in_term(9);
     let mut net = Net::stopped(&[Image::default(), Image::default(), stuck], |_| {});
     for node in net.ids() {
         net.start(node);
@@ -91,16 +86,9 @@ fn free_stuck_candidate_t21() {
 fn quorum_loss_leader_t26() {
     for announced in [true, false] {
         for seed in 0..20 {
-            let mut net = Net::with(&vec![Image::default(); 5], |settings| settings.seed = seed);
-            net.elect(0);
-            for a in [0, 2, 3, 4] {
-                for b in [0, 2, 3, 4] {
-                    if a < b && announced {
-                        net.cut(a, b);
-                    } else if a != b {
-                        net.lossy.insert((a, b));
-                    }
-                }
+            let mut net = Net::led_tuned(5, |settings| settings.seed = seed);
+            for (a, b) in [(0, 2), (0, 3), (0, 4), (2, 3), (2, 4), (3, 4)] {
+                net.fail_link(a, b, announced);
             }
             net.run_until(ET.times(5), "leader with a quorum", |net| net.raft(1).is_leader());
             net.propose(1, "goes on").expect("leads");
@@ -115,17 +103,11 @@ fn quorum_loss_leader_t26() {
 #[test]
 fn chain_of_three_t27() {
     for announced in [true, false] {
-        let mut net = Net::cluster(3);
-        net.elect(0);
-        if announced {
-            net.cut(0, 2);
-        } else {
-            net.lossy.extend([(0, 2), (2, 0)]);
-        }
+        let mut net = Net::led(3);
+        net.fail_link(0, 2, announced);
         let term = net.term(0);
         net.run(ET.times(20));
-        net.propose(0, "served").expect("leads");
-        net.settle();
+        net.replicate(0, "served");
         assert_eq!((net.term(0), net.term(1), net.term(2), net.leader()), (term, term, term, Some(0)));
         assert_eq!(net.commit(0), net.last_index(0).0);
     }
@@ -140,16 +122,11 @@ fn partial_partition_t25() {
             let mut net = Net::cluster(5);
             net.elect(old);
             for (a, b) in [(0, 3), (0, 4), (1, 3), (1, 4)] {
-                if announced {
-                    net.cut(a, b);
-                } else {
-                    net.lossy.extend([(a, b), (b, a)]);
-                }
+                net.fail_link(a, b, announced);
             }
             let term = net.term(old);
             net.run(ET.times(20));
-            net.propose(old, "served").expect("leads");
-            net.settle();
+            net.replicate(old, "served");
             assert_eq!((net.leader(), net.commit(old)), (Some(old), net.last_index(old).0), "{announced} {old}");
             assert!(net.ids().all(|node| net.term(node) == term), "{announced} {old}: no term rises");
             if old == 2 {
@@ -181,7 +158,7 @@ fn constrained_election_t28() {
     assert_eq!(net.leader(), None);
     assert!(net.ids().all(|node| net.term(node) <= 2), "no election could be won, so none was held");
     net.heal(1, 2);
-    net.run_until(ET.times(5), "leader", |net| net.leader().is_some());
+    net.await_leader(ET.times(5));
     net.run(ET);
     assert!(net.terms(0).starts_with(&[1, 2]));
 }
@@ -191,13 +168,10 @@ fn constrained_election_t28() {
 #[test]
 fn sticky_voters_t29() {
     let request = Message::RequestVote { last: id(9, 9), transfer: false };
-    let mut net = Net::lone(3, Image::default());
-    net.send(1, 0, 1, heartbeat(1, 0));
-    net.settle();
+    let mut net = Net::lone_follower();
     for (wait, granted) in [(0, false), (998, false), (2, true)] {
         net.now += Span::millis(wait);
-        net.send(2, 0, 7, request.clone());
-        net.settle();
+        net.deliver(2, 0, 7, request.clone());
         let mail = net.mail(2);
         assert_eq!(mail[0].message, Message::RequestVoteReply { granted }, "after {wait} ms more");
         assert_eq!(net.term(0), if granted { 7 } else { 1 });
@@ -206,8 +180,7 @@ fn sticky_voters_t29() {
     }
     let mut net = Net::lone(3, Image::default());
     net.send(1, 0, 1, heartbeat(1, 0));
-    net.send(2, 0, 7, Message::RequestVote { last: id(9, 9), transfer: true });
-    net.settle();
+    net.deliver(2, 0, 7, Message::RequestVote { last: id(9, 9), transfer: true });
     assert_eq!(net.term(0), 7);
     let mut net = Net::lone_leader(3, Image::default(), |_| {});
     net.send(2, 0, 7, request);
@@ -219,8 +192,7 @@ fn sticky_voters_t29() {
 fn restart_of_all_nodes_with_sticky_voters_t30() {
     for linked in [true, false] {
         for n in [3, 5, 7] {
-            let mut net = Net::cluster(n);
-            net.elect(0);
+            let mut net = Net::led(n);
             for node in net.ids() {
                 net.crash(node);
             }
@@ -231,7 +203,7 @@ fn restart_of_all_nodes_with_sticky_voters_t30() {
                     net.start(node);
                 }
             }
-            net.run_until(ET.times(3), "leader", |net| net.leader().is_some());
+            net.await_leader(ET.times(3));
         }
     }
 }
@@ -239,15 +211,13 @@ fn restart_of_all_nodes_with_sticky_voters_t30() {
 /// A leader without a quorum steps down within two election timeouts. A follower that returns from a partition deposes no leader.
 #[test]
 fn check_quorum_t29() {
-    let mut net = Net::cluster(3);
-    net.elect(0);
+    let mut net = Net::led(3);
     net.silence(1);
     net.silence(2);
     net.run_until(ET.times(2), "step down", |net| !net.raft(0).is_leader());
     net.unsilence(1);
     net.unsilence(2);
-    net.run_until(ET.times(3), "leader", |net| net.leader().is_some());
-    let leader = net.leader().expect("just waited for");
+    let leader = net.await_leader(ET.times(3));
     let (lost, term) = ((leader + 1) % 3, net.term(leader));
     net.silence(lost);
     net.run(ET.times(10));

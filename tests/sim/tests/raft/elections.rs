@@ -1,4 +1,4 @@
-//! T-01 to T-15: elections and terms.
+//! T-01 to T-15: elections and terms. T-13 is tested with C-7, in `contracts`.
 
 use engine::raft::{Raft, Role};
 use engine::time::{Span, Time};
@@ -25,11 +25,7 @@ fn single_node_bootstrap_t01() {
 /// Returns a net whose node 0 has requested votes in term 1 and has made its own vote durable.
 fn candidate(n: u32) -> Net {
     let mut net = Net::lone(n, Image::default());
-    net.time_out(0);
-    for puppet in 1..n {
-        net.send(puppet, 0, 1, Message::PreVoteReply { granted: true });
-    }
-    net.settle();
+    net.win_pre_vote();
     net
 }
 
@@ -105,12 +101,10 @@ fn up_to_date_rule_t04() {
     ];
     for (last, expected) in table {
         let mut net = Net::lone(3, Image::of_terms(&[1, 2, 2]));
-        net.send(1, 0, 4, Message::PreVote { last });
-        net.settle();
+        net.deliver(1, 0, 4, Message::PreVote { last });
         assert_eq!(net.mail(1)[0].message, Message::PreVoteReply { granted: expected }, "{last:?}");
         assert_eq!(net.term(0), 2, "a PreVote changes no term");
-        net.send(1, 0, 4, Message::RequestVote { last, transfer: false });
-        net.settle();
+        net.deliver(1, 0, 4, Message::RequestVote { last, transfer: false });
         assert_eq!(net.mail(1)[0].message, Message::RequestVoteReply { granted: expected }, "{last:?}");
         assert_eq!(net.term(0), 4, "a request raises the term, granted or not");
     }
@@ -146,9 +140,7 @@ fn vote_from_any_state_t05() {
 /// The grant also waits for the disk when the term is already durable and only the vote is new.
 #[test]
 fn a_grant_in_a_durable_term_waits_for_the_vote_t05() {
-    let mut image = Image::of_terms(&[1]);
-    image.hard_state.term = Term(9);
-    let mut net = Net::lone(3, image);
+    let mut net = Net::lone(3, Image::of_terms(&[1]).in_term(9));
     net.node_mut(0).disk_held = true;
     net.send(1, 0, 9, Message::RequestVote { last: id(1, 1), transfer: false });
     assert!(net.mail(1).is_empty());
@@ -176,8 +168,7 @@ fn stale_term_messages_t06() {
     for (message, answered) in table {
         let mut net = Net::lone(3, log.clone());
         let before = (net.raft(0).hard_state(), net.raft(0).last(), net.raft(0).next_deadline());
-        net.send(1, 0, 4, message.clone());
-        net.settle();
+        net.deliver(1, 0, 4, message.clone());
         let after = (net.raft(0).hard_state(), net.raft(0).last(), net.raft(0).next_deadline());
         assert_eq!((before, net.commit(0), net.raft(0).leader()), (after, 0, None), "{message:?}");
         let terms: Vec<Term> = net.mail(1).iter().map(|envelope| envelope.term).collect();
@@ -211,13 +202,10 @@ fn higher_term_response_demotes_t07() {
 fn candidate_meets_equal_term_leader_t08() {
     for flagged in [true, false] {
         let mut net = Net::lone(3, Image::of_terms(&[1, 1]));
-        net.time_out(0);
-        net.send(1, 0, 2, Message::PreVoteReply { granted: true });
-        net.settle();
+        net.win_pre_vote();
         assert!(matches!(net.raft(0).role(), Role::Candidate(_)));
         let log = Image::of_terms(&[1, 2]);
-        net.send(2, 0, 2, if flagged { heartbeat(1, 0) } else { log.append(2, 2, 1, 0) });
-        net.settle();
+        net.deliver(2, 0, 2, if flagged { heartbeat(1, 0) } else { log.append(2, 2, 1, 0) });
         assert_eq!((net.term(0), net.raft(0).leader()), (2, Some(NodeId(2))));
         net.send(2, 0, 2, log.append(2, 2, 2, 2));
         assert_eq!((net.terms(0), net.commit(0)), (vec![1, 2], 2));
@@ -257,8 +245,7 @@ fn a_silent_leader_is_waited_for_one_and_a_half_timeouts_at_most_t09() {
     let mut net = Net::lone(3, image.clone());
     let (mut buckets, runs) = ([0_u32; 5], 1_000);
     for round in 1..=runs {
-        net.send(1, 0, 2, image.append(4, 3, round, 3));
-        net.settle();
+        net.deliver(1, 0, 2, image.append(4, 3, round, 3));
         let wait = net.raft(0).next_deadline().since(net.clock(0));
         assert!(wait >= ET && wait < ET + ET.half(), "{wait:?}");
         buckets[usize::try_from((wait.0 - ET.0) * 10 / ET.0).expect("five")] += 1;
@@ -273,8 +260,7 @@ fn duelling_candidates_longer_log_wins_t10() {
     let mut net = Net::cluster(3);
     net.cut(0, 2);
     net.elect(0);
-    net.propose(0, "only at 0 and 1").expect("leads");
-    net.settle();
+    net.replicate(0, "only at 0 and 1");
     let term = net.term(0);
     for _ in 0..5 {
         net.campaign(2);
@@ -294,8 +280,7 @@ fn leader_cycle_t11() {
     for round in 0..3 {
         for node in 0..5 {
             net.elect(node);
-            net.propose(node, "more").expect("leads");
-            net.settle();
+            net.replicate(node, "more");
             assert_eq!(net.commit(node), (round * 5 + u64::from(node) + 1) * 2);
         }
     }
@@ -345,34 +330,6 @@ fn term_bump_persisted_before_campaign_t14() {
     net.crash(0);
     net.start(0);
     assert_eq!(net.term(0), 5, "as if it had never campaigned");
-}
-
-/// A vote is sent only after it and its term are durable, so a power cut at any earlier point cannot lead to two votes
-/// (nodedb#161, tikv#1610).
-#[test]
-fn a_vote_is_durable_before_it_leaves_t13() {
-    let request = Message::RequestVote { last: id(1, 1), transfer: false };
-    let granted = |mail: Vec<protocol::message::Envelope>| {
-        mail.iter().filter(|sent| matches!(sent.message, Message::RequestVoteReply { granted: true })).count()
-    };
-    for kept in [false, true] {
-        let mut net = Net::lone(3, Image::of_terms(&[1]));
-        net.node_mut(0).disk_held = true;
-        net.send(1, 0, 6, request.clone());
-        net.send(1, 0, 6, request.clone());
-        net.run(ET.times(5));
-        assert_eq!(granted(net.mail(1)), 0, "nothing leaves before the sync");
-        net.crash_with(0, 0, kept.then_some(0));
-        net.node_mut(0).disk_held = false;
-        net.start(0);
-        net.turn(0);
-        net.send(2, 0, 6, request.clone());
-        net.settle();
-        assert_eq!(granted(net.mail(2)), usize::from(!kept), "free if the first vote was lost, else taken");
-        net.send(1, 0, 6, request.clone());
-        net.settle();
-        assert_eq!(granted(net.mail(1)), usize::from(kept));
-    }
 }
 
 /// A candidate repeats its vote request after each heartbeat interval to the nodes that have not answered.

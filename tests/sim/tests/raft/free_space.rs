@@ -5,35 +5,29 @@ use protocol::message::Capacity;
 use super::net::Net;
 use super::node::{ET, HB};
 
-fn set_capacity(net: &mut Net, id: u32, capacity: Capacity) {
-    net.node_mut(id).raft.as_mut().expect("it runs").set_capacity(capacity);
-}
-
 #[test]
 fn a_leader_accepts_writes_that_a_majority_has_space_for_c41() {
-    let mut net = Net::cluster(5);
-    net.elect(0);
+    let mut net = Net::led(5);
     for (id, expected) in
         [(4, Capacity::Enough), (3, Capacity::Enough), (2, Capacity::NoGrowth), (1, Capacity::NoGrowth)]
     {
-        set_capacity(&mut net, id, Capacity::NoGrowth);
+        net.raft_mut(id).set_capacity(Capacity::NoGrowth);
         net.run(HB.times(3));
         assert_eq!(net.raft(0).capacity(), expected, "after node {id}");
     }
-    set_capacity(&mut net, 2, Capacity::Enough);
-    set_capacity(&mut net, 1, Capacity::Enough);
+    net.raft_mut(2).set_capacity(Capacity::Enough);
+    net.raft_mut(1).set_capacity(Capacity::Enough);
     net.run(HB.times(3));
     assert_eq!(net.raft(0).capacity(), Capacity::Enough);
-    set_capacity(&mut net, 0, Capacity::Removals);
+    net.raft_mut(0).set_capacity(Capacity::Removals);
     net.run(HB);
     assert_eq!(net.raft(0).capacity(), Capacity::Removals, "its own log has to take them, too");
 }
 
 #[test]
 fn a_full_follower_votes_and_catches_up_when_it_has_space_c41() {
-    let mut net = Net::cluster(3);
-    net.elect(0);
-    set_capacity(&mut net, 2, Capacity::None);
+    let mut net = Net::led(3);
+    net.raft_mut(2).set_capacity(Capacity::None);
     net.run(HB.times(3));
     let before = net.last_index(2);
     for _ in 0..5 {
@@ -47,10 +41,10 @@ fn a_full_follower_votes_and_catches_up_when_it_has_space_c41() {
     net.run(ET.times(4));
     assert_eq!(net.leader(), Some(1));
     // Node 2's log is needed too. A follower that is needed for a majority is sent all entries and stores them in its reserve.
-    set_capacity(&mut net, 1, Capacity::None);
+    net.raft_mut(1).set_capacity(Capacity::None);
     net.run(HB.times(3));
-    set_capacity(&mut net, 1, Capacity::Enough);
-    set_capacity(&mut net, 2, Capacity::Enough);
+    net.raft_mut(1).set_capacity(Capacity::Enough);
+    net.raft_mut(2).set_capacity(Capacity::Enough);
     net.restart(0);
     net.run(ET.times(2));
     net.assert_converged();
@@ -58,16 +52,15 @@ fn a_full_follower_votes_and_catches_up_when_it_has_space_c41() {
 
 #[test]
 fn a_full_leader_steps_down_for_nodes_with_space_c41() {
-    let mut net = Net::cluster(3);
-    net.elect(0);
-    set_capacity(&mut net, 0, Capacity::NoGrowth);
+    let mut net = Net::led(3);
+    net.raft_mut(0).set_capacity(Capacity::NoGrowth);
     net.run(HB.times(3));
     assert_eq!(net.raft(0).capacity(), Capacity::Enough, "its reserve lasts until then");
     net.run_until(ET.times(12), "another leader", |net| net.leader().is_some_and(|leader| leader != 0));
     // When all nodes are short of space, no other leader would be better.
     let leader = net.leader().expect("just seen");
     for id in 0..3 {
-        set_capacity(&mut net, id, Capacity::NoGrowth);
+        net.raft_mut(id).set_capacity(Capacity::NoGrowth);
     }
     let term = net.term(leader);
     net.run(ET.times(12));
@@ -78,17 +71,16 @@ fn a_full_leader_steps_down_for_nodes_with_space_c41() {
 
 #[test]
 fn a_leader_that_gets_space_shortly_after_the_others_stays_leader_c41() {
-    let mut net = Net::cluster(3);
-    net.elect(0);
+    let mut net = Net::led(3);
     for id in 0..3 {
-        set_capacity(&mut net, id, Capacity::NoGrowth);
+        net.raft_mut(id).set_capacity(Capacity::NoGrowth);
     }
     net.run(ET.times(12));
     let term = net.term(0);
-    set_capacity(&mut net, 1, Capacity::Enough);
-    set_capacity(&mut net, 2, Capacity::Enough);
+    net.raft_mut(1).set_capacity(Capacity::Enough);
+    net.raft_mut(2).set_capacity(Capacity::Enough);
     net.run(HB.times(3));
-    set_capacity(&mut net, 0, Capacity::Enough);
+    net.raft_mut(0).set_capacity(Capacity::Enough);
     net.run(ET.times(12));
     assert_eq!((net.leader(), net.term(0)), (Some(0), term));
 }

@@ -18,8 +18,7 @@ const ALMOST: Span = Span(SPAN.0 - 1);
 
 /// Signals to node 0 that reads have arrived, so that it requests a read lease.
 fn request_lease(net: &mut Net) {
-    net.node_mut(0).raft.as_mut().expect("alive").want_lease();
-    net.turn(0);
+    net.call(0, |raft, _| raft.want_lease());
     net.settle();
 }
 
@@ -29,8 +28,7 @@ fn has_lease(net: &Net) -> bool {
 
 /// Returns a cluster whose leader, node 0, has just obtained a read lease.
 fn leased(n: u32) -> Net {
-    let mut net = Net::cluster(n);
-    net.elect(0);
+    let mut net = Net::led(n);
     request_lease(&mut net); // The followers store the promise duration.
     net.run(RENEWAL);
     request_lease(&mut net);
@@ -41,8 +39,7 @@ fn leased(n: u32) -> Net {
 /// Sends node 0 a request not to vote, from node 1 as leader of term 1. Returns for how long the reply promises not to vote.
 fn ask(net: &mut Net, round: u64, lease_span_us: u64) -> Span {
     let Message::AppendEntries(append) = heartbeat(round, 0) else { unreachable!("it is one") };
-    net.send(1, 0, 1, Message::AppendEntries(AppendEntries { lease_span_us, ..append }));
-    net.settle();
+    net.deliver(1, 0, 1, Message::AppendEntries(AppendEntries { lease_span_us, ..append }));
     match net.mail(1).pop().map(|envelope| envelope.message) {
         Some(Message::AppendReply(reply)) if reply.round == Round(round) => Span::micros(reply.lease_span_us),
         other => panic!("the round is echoed, not {other:?}"),
@@ -61,8 +58,7 @@ fn promised() -> Net {
 /// Whether node 0 grants node 2 a PreVote or a vote for `term`.
 fn grants(net: &mut Net, term: u64) -> bool {
     net.send(2, 0, term, Message::PreVote { last: id(1, 1) });
-    net.send(2, 0, term, Message::RequestVote { last: id(1, 1), transfer: false });
-    net.settle();
+    net.deliver(2, 0, term, Message::RequestVote { last: id(1, 1), transfer: false });
     let grants = [Message::PreVoteReply { granted: true }, Message::RequestVoteReply { granted: true }];
     net.mail(2).iter().any(|envelope| grants.contains(&envelope.message))
 }
@@ -212,8 +208,7 @@ fn only_promises_of_the_voters_in_force_count_c14() {
     let changes: [(&[u32], &[u32], bool); 4] =
         [(&[0, 1], &[], true), (&[0, 2], &[], false), (&[0, 2], &[1], false), (&[0, 1, 2, 3], &[], false)];
     for (voters, learners, lasts) in changes {
-        let mut net = Net::cluster_and_others(3, 4);
-        net.elect(0);
+        let mut net = Net::led_with_others(3, 4);
         request_lease(&mut net);
         net.silence(2);
         net.silence(3);
@@ -227,8 +222,7 @@ fn only_promises_of_the_voters_in_force_count_c14() {
 
 #[test]
 fn the_only_voter_needs_no_clock_until_there_is_another_c14() {
-    let mut net = Net::cluster_and_others(1, 2);
-    net.elect(0);
+    let mut net = Net::led_with_others(1, 2);
     assert_eq!(net.raft(0).lease_until(), Some(Time::NEVER));
     change(&mut net, 0, &[0, 1], &[]).expect("it leads");
     assert_eq!(net.raft(0).lease_until(), None);

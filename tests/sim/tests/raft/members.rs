@@ -11,13 +11,10 @@ use super::node::{member, members, reply, Image, CLUSTER, ET, HB};
 
 /// Makes node `id` propose a configuration with exactly these voters and learners.
 pub fn change(net: &mut Net, id: u32, voters: &[u32], learners: &[u32]) -> Result<(), ChangeRefused> {
-    let now = net.clock(id);
     let learners = learners.iter().map(|id| Learner { member: member(*id), is_to_vote: true }).collect();
     let mut next = Membership::clone(&members(voters.iter().copied()));
     next.learners = learners;
-    let changed = net.node_mut(id).raft.as_mut().expect("alive").change(now, next);
-    net.turn(id);
-    changed.map(drop)
+    net.call(id, |raft, now| raft.change(now, next)).map(drop)
 }
 
 /// Returns the voters in a node's active configuration.
@@ -25,15 +22,9 @@ fn voters(net: &Net, id: u32) -> Vec<u32> {
     net.raft(id).configuration().voters.iter().map(|voter| voter.id.0).collect()
 }
 
-fn led(voters: u32, n: u32) -> Net {
-    let mut net = Net::cluster_and_others(voters, n);
-    net.elect(0);
-    net
-}
-
 #[test]
 fn a_configuration_counts_until_its_entry_is_cut_off_c28() {
-    let mut net = led(3, 3);
+    let mut net = Net::led(3);
     net.silence(0);
     change(&mut net, 0, &[0, 1], &[]).expect("it leads");
     assert_eq!(voters(&net, 0), [0, 1], "at once, committed or not");
@@ -50,41 +41,46 @@ fn a_configuration_counts_until_its_entry_is_cut_off_c28() {
 
 #[test]
 fn a_start_finds_the_members_in_its_log_c28() {
-    let mut net = led(3, 4);
+    let mut net = Net::led_with_others(3, 4);
     change(&mut net, 0, &[0, 1, 2], &[3]).expect("it leads");
     net.run(HB);
     change(&mut net, 0, &[0, 1, 2, 3], &[]).expect("the last one is committed");
     net.run(HB);
     for id in net.ids() {
         net.node_mut(id).crash(usize::MAX, None);
-        let now = net.now;
-        net.node_mut(id).start(now);
+        net.start(id);
         assert_eq!(voters(&net, id), [0, 1, 2, 3]);
     }
 }
 
 /// Raft's 2015 membership bug: with four voters, leader A appends a removal and fails. Leader B appends another removal before it has
 /// committed anything, and the two configurations have disjoint majorities.
+///
+/// The same holds if the new leader finds the uncommitted change in its own log.
 #[test]
 fn a_new_leader_changes_nothing_before_it_has_committed_in_its_term_c29() {
-    let mut net = Net::lone_leader(4, Image::of_terms(&[1, 1]), |_| {});
-    assert_eq!(
-        change(&mut net, 0, &[0, 1, 2], &[]),
-        Err(ChangeRefused::Busy),
-        "C-29: no entry of this term is committed"
-    );
-    let term = net.term(0);
-    for puppet in [1, 2] {
-        net.send(puppet, 0, term, reply(1, 3));
+    let mut with_change = Image::of_terms(&[1]);
+    with_change.append_members(1, &members(0..4));
+    let changes: [(&[u32], &[u32]); 4] =
+        [(&[0, 1, 2, 3, 4], &[]), (&[0, 1, 2], &[]), (&[0, 1, 2, 3], &[4]), (&[0, 1, 2, 3], &[])];
+    for (n, log) in [(4, Image::of_terms(&[1, 1])), (5, with_change)] {
+        let mut net = Net::lone_leader(n, log, |_| {});
+        assert_eq!(voters(&net, 0), [0, 1, 2, 3]);
+        for (voters, learners) in changes {
+            let refused = change(&mut net, 0, voters, learners);
+            assert_eq!(refused, Err(ChangeRefused::Busy), "C-29: no entry of this term is committed: {voters:?}");
+        }
+        for puppet in [1, 2] {
+            net.deliver(puppet, 0, 2, reply(1, 3));
+        }
+        assert_eq!(net.commit(0), 3);
+        change(&mut net, 0, &[0, 1, 2], &[]).expect("it has committed its no-op");
     }
-    net.settle();
-    assert_eq!(net.commit(0), 3);
-    change(&mut net, 0, &[0, 1, 2], &[]).expect("it has committed its no-op");
 }
 
 #[test]
 fn one_change_at_a_time_c29() {
-    let mut net = led(5, 5);
+    let mut net = Net::led(5);
     net.silence(1);
     net.silence(2);
     net.silence(3);
@@ -102,44 +98,10 @@ fn one_change_at_a_time_c29() {
     change(&mut net, 0, &[0, 1, 2], &[]).expect("the last one is committed");
 }
 
-#[test]
-fn a_read_that_waits_is_confirmed_by_the_smaller_quorum_t76() {
-    let mut net = led(4, 4);
-    net.silence(2);
-    net.silence(3);
-    let read = net.read(0);
-    net.run(HB);
-    assert_eq!(net.answer(0, read), None, "two of four");
-    change(&mut net, 0, &[0, 1, 2], &[]).expect("it leads");
-    net.run(HB.times(2));
-    assert!(net.answer(0, read).expect("two of three").result.is_ok());
-}
-
-/// If a new leader finds an uncommitted change in its log, any further change waits until that change is committed.
-#[test]
-fn a_new_leader_first_commits_the_change_that_it_finds_in_its_log_c29() {
-    let mut log = Image::of_terms(&[1]);
-    log.append_members(1, &members(0..4));
-    let mut net = Net::lone_leader(5, log, |_| {});
-    assert_eq!(voters(&net, 0), [0, 1, 2, 3]);
-    let others: [(&[u32], &[u32]); 4] =
-        [(&[0, 1, 2, 3, 4], &[]), (&[0, 1, 2], &[]), (&[0, 1, 2, 3], &[4]), (&[0, 1, 2, 3], &[])];
-    for (voters, learners) in others {
-        assert_eq!(change(&mut net, 0, voters, learners), Err(ChangeRefused::Busy), "{voters:?} {learners:?}");
-    }
-    let term = net.term(0);
-    for puppet in [1, 2] {
-        net.send(puppet, 0, term, reply(1, 3));
-    }
-    net.settle();
-    assert_eq!(net.commit(0), 3);
-    change(&mut net, 0, &[0, 1, 2], &[]).expect("all of it is committed");
-}
-
 /// In a two-member cluster, the surviving member steps down after an election timeout, so it cannot remove the other member.
 #[test]
 fn one_of_two_members_removes_nobody_alone_c29() {
-    let mut net = led(2, 2);
+    let mut net = Net::led(2);
     net.silence(1);
     net.run(ET.times(3));
     assert_eq!(net.leader(), None);
@@ -173,15 +135,14 @@ fn a_leader_is_followed_even_if_unknown_but_only_replies_of_members_count_c30() 
     net.input(0, Input::Message(Envelope { term: Term(6), ..granted }));
     net.settle();
     assert_eq!(net.term(0), 5, "C-30: one vote of three, its own");
-    net.send(1, 0, 6, Message::PreVoteReply { granted: true });
-    net.settle();
+    net.deliver(1, 0, 6, Message::PreVoteReply { granted: true });
     assert_eq!(net.term(0), 6);
     assert_eq!(granted.cluster, CLUSTER);
 }
 
 #[test]
 fn a_learner_gets_everything_and_decides_nothing_c32() {
-    let mut net = led(3, 4);
+    let mut net = Net::led_with_others(3, 4);
     for _ in 0..20 {
         net.propose(0, "before").expect("it leads");
     }
@@ -210,24 +171,10 @@ fn a_learner_gets_everything_and_decides_nothing_c32() {
     assert!(net.ids().all(|id| voters(&net, id) == [0, 1, 2, 3]));
 }
 
-/// With four voters, the entry that removes node 0 has reached only node 0, and the leader has failed. Node 0 has the longest log and
-/// refuses to vote for the others, but it does not start an election itself.
-#[test]
-fn a_node_that_its_own_log_removes_starts_no_election_c35() {
-    let mut net = Net::lone(4, Image::default());
-    let mut log = Image::of_terms(&[1]);
-    log.append_members(1, &members([1, 2, 3]));
-    net.send(1, 0, 1, log.append(1, 2, 1, 1));
-    net.settle();
-    assert_eq!(voters(&net, 0), [1, 2, 3]);
-    net.run(ET.times(10));
-    assert_eq!((net.raft(0).campaigns(), net.term(0)), (0, 1));
-}
-
 /// Node 3 has become a voter but has not received that entry. The leader fails, and the other nodes need node 3's vote.
 #[test]
 fn a_member_that_does_not_know_of_its_vote_gives_it_c30() {
-    let mut net = led(3, 4);
+    let mut net = Net::led_with_others(3, 4);
     change(&mut net, 0, &[0, 1, 2], &[3]).expect("it leads");
     net.run_until(ET.times(4), "it has caught up", |net| net.raft(0).has_caught_up(net.clock(0), NodeId(3)));
     net.silence(3);
@@ -244,31 +191,31 @@ fn a_member_that_does_not_know_of_its_vote_gives_it_c30() {
 }
 
 /// A campaign starts on an election timeout, a lost connection to the leader, or a leadership transfer. In all three cases the newest
-/// configuration in the log applies, even if it is neither committed nor applied.
+/// configuration in the log applies, even if it is neither committed nor applied. A node that its own log
+/// removes starts no election, even if it has the longest log.
 #[test]
-fn a_non_voter_never_campaigns_c30() {
-    for path in ["time", "connection", "transfer"] {
+fn a_non_voter_never_campaigns_c30_c35() {
+    for (n, path) in [(3, "time"), (4, "time"), (3, "connection"), (3, "transfer")] {
         let mut log = Image::of_terms(&[1]);
-        log.append_members(1, &members([1, 2]));
-        let mut net = Net::lone(3, Image::default());
+        log.append_members(1, &members(1..n));
+        let mut net = Net::lone(n, Image::default());
         net.input(0, Input::Connected(NodeId(1)));
         net.input(0, Input::Connected(NodeId(2)));
-        net.send(1, 0, 1, log.append(1, 2, 1, 1));
-        net.settle();
-        assert_eq!((voters(&net, 0), net.commit(0)), (vec![1, 2], 1));
+        net.deliver(1, 0, 1, log.append(1, 2, 1, 1));
+        assert_eq!((voters(&net, 0), net.commit(0)), ((1..n).collect(), 1));
         match path {
             "connection" => net.input(0, Input::Disconnected(NodeId(1))),
             "transfer" => net.send(1, 0, 1, Message::TimeoutNow),
             _ => {}
         }
-        net.run(ET.times(4));
+        net.run(ET.times(10));
         assert_eq!((net.raft(0).campaigns(), net.term(0)), (0, 1), "{path}");
     }
 }
 
 #[test]
 fn a_cluster_grows_from_one_to_seven_and_shrinks_to_three() {
-    let mut net = led(1, 7);
+    let mut net = Net::led_with_others(1, 7);
     for new in 1..7 {
         let now: Vec<u32> = (0..new).collect();
         change(&mut net, 0, &now, &[new]).expect("it leads");

@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use engine::raft::{FetchSnapshot, Input, Installed, Proposal, ProposeError, Raft, ReadState, Ready, Settings};
 use engine::time::{Span, Time};
-use protocol::message::{Envelope, Message};
-use protocol::{EntryId, EntryKind, Incarnation, Index, NodeId, Sequence, SessionId, Term, UserId};
+use protocol::message::{AppendEntries, AppendReply, Envelope, Message};
+use protocol::{EntryId, EntryKind, Incarnation, Index, NodeId, Term};
 
 use super::check::Checker;
-use super::node::{members, settings, Fetch, Image, Node, Snapshot, CLUSTER, ET};
+use super::node::{heartbeat, members, settings, Fetch, Image, Node, Snapshot, CLUSTER, ET};
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Net {
     pub now: Time,
     pub nodes: Vec<Node>,
@@ -68,27 +68,39 @@ impl Net {
 
     /// Creates, starts and links nodes with the given disks and adjusted settings.
     pub fn with(images: &[Image], tune: impl Fn(&mut Settings)) -> Self {
-        let mut net = Self::stopped(images, tune);
-        for id in 0..net.size() {
-            net.nodes[id as usize].start(net.now);
-        }
-        for id in 0..net.size() {
-            net.link_up(id);
-        }
+        Self::stopped(images, tune).started()
+    }
+
+    /// Like [`Net::cluster`], but node 0 leads.
+    pub fn led(n: u32) -> Self {
+        Self::led_tuned(n, |_| {})
+    }
+
+    pub fn led_tuned(n: u32, tune: impl Fn(&mut Settings)) -> Self {
+        let mut net = Self::with(&vec![Image::default(); n as usize], tune);
+        net.elect(0);
         net
     }
 
-    /// Like [`Net::cluster`], but only the first `voters` nodes are members.
-    pub fn cluster_and_others(voters: u32, n: u32) -> Self {
+    /// Like [`Net::led`], but only the first `voters` nodes are members.
+    pub fn led_with_others(voters: u32, n: u32) -> Self {
         let mut net = Self::stopped(&vec![Image::default(); n as usize], |_| {});
-        for id in 0..n {
-            net.node_mut(id).members = members(0..voters);
-            net.nodes[id as usize].start(net.now);
+        for node in &mut net.nodes {
+            node.members = members(0..voters);
         }
-        for id in 0..n {
-            net.link_up(id);
-        }
+        let mut net = net.started();
+        net.elect(0);
         net
+    }
+
+    fn started(mut self) -> Self {
+        for id in self.ids() {
+            self.start(id);
+        }
+        for id in self.ids() {
+            self.link_up(id);
+        }
+        self
     }
 
     /// Creates one real node (node 0) with the given disk. All other nodes are puppets, whose messages the test sends.
@@ -111,18 +123,15 @@ impl Net {
     /// Like [`Net::lone`], but node 0 leads the next term. Its no-op is durable and not yet acknowledged by any puppet.
     pub fn lone_leader(n: u32, image: Image, tune: impl Fn(&mut Settings)) -> Self {
         let mut net = Self::lone_tuned(n, image, tune);
-        net.time_out(0);
-        let term = net.term(0) + 1;
-        for puppet in 1..n {
-            net.send(puppet, 0, term, Message::PreVoteReply { granted: true });
-        }
-        net.settle();
-        for puppet in 1..n {
-            net.send(puppet, 0, term, Message::RequestVoteReply { granted: true });
-        }
-        net.settle();
-        assert!(net.raft(0).is_leader());
+        net.win_election();
         net.mail.clear();
+        net
+    }
+
+    /// Like [`Net::lone`] with three empty nodes, but node 0 follows node 1 in term 1.
+    pub fn lone_follower() -> Self {
+        let mut net = Self::lone(3, Image::default());
+        net.deliver(1, 0, 1, heartbeat(1, 0));
         net
     }
 
@@ -133,24 +142,7 @@ impl Net {
             tune(&mut settings);
             Node::new(settings, members(0..size), image.clone())
         });
-        let mut net = Self {
-            now: Time(1_000_000_000),
-            nodes: nodes.collect(),
-            flight: Vec::new(),
-            latency: Span::ZERO,
-            disk_latency: Span::ZERO,
-            transfer: Span::ZERO,
-            cut: BTreeSet::new(),
-            lossy: BTreeSet::new(),
-            held: BTreeSet::new(),
-            waiting: Vec::new(),
-            mail: BTreeMap::new(),
-            sent: Vec::new(),
-            installed: Vec::new(),
-            checker: Checker::default(),
-            tokens: 0,
-            ready: Ready::default(),
-        };
+        let mut net = Self { now: Time(1_000_000_000), nodes: nodes.collect(), ..Self::default() };
         for image in images {
             for entry in &image.entries {
                 net.checker.entry_handed(entry.header.id, entry.header.chain);
@@ -179,6 +171,10 @@ impl Net {
         self.node(id).raft.as_ref().expect("alive")
     }
 
+    pub fn raft_mut(&mut self, id: u32) -> &mut Raft {
+        self.node_mut(id).raft.as_mut().expect("alive")
+    }
+
     pub fn clock(&self, id: u32) -> Time {
         self.now + self.node(id).ahead
     }
@@ -204,20 +200,22 @@ impl Net {
 
     // --- inputs ---
 
+    /// Calls a node's core with the node's time, and processes the resulting output.
+    pub fn call<T>(&mut self, id: u32, call: impl FnOnce(&mut Raft, Time) -> T) -> T {
+        let now = self.clock(id);
+        let result = call(self.raft_mut(id), now);
+        self.turn(id);
+        result
+    }
+
     /// Gives a node one input and processes the resulting output.
     pub fn input(&mut self, id: u32, input: Input) {
-        let now = self.clock(id);
-        self.node_mut(id).raft.as_mut().expect("alive").step(now, input);
-        self.turn(id);
+        self.call(id, |raft, now| raft.step(now, input));
     }
 
     /// Gives a node several inputs before processing any output, as the raft thread does.
     pub fn inputs(&mut self, id: u32, inputs: Vec<Input>) {
-        let now = self.clock(id);
-        for input in inputs {
-            self.node_mut(id).raft.as_mut().expect("alive").step(now, input);
-        }
-        self.turn(id);
+        self.call(id, |raft, now| inputs.into_iter().for_each(|input| raft.step(now, input)));
     }
 
     /// Sends a message on behalf of a scripted node.
@@ -225,9 +223,39 @@ impl Net {
         self.input(to, message_input(from, to, term, message));
     }
 
+    /// Like [`Net::send`], and completes the work that the message causes.
+    pub fn deliver(&mut self, from: u32, to: u32, term: u64, message: Message) {
+        self.send(from, to, term, message);
+        self.settle();
+    }
+
     /// Takes the messages that a scripted node has received since the last call.
     pub fn mail(&mut self, puppet: u32) -> Vec<Envelope> {
         self.mail.remove(&puppet).unwrap_or_default()
+    }
+
+    /// Takes a scripted node's messages, and returns the AppendEntries among them.
+    pub fn appends(&mut self, puppet: u32) -> Vec<AppendEntries> {
+        let append = |envelope: Envelope| match envelope.message {
+            Message::AppendEntries(append) => Some(append),
+            _ => None,
+        };
+        self.mail(puppet).into_iter().filter_map(append).collect()
+    }
+
+    /// Takes a scripted node's messages, and returns the replies to appends among them.
+    pub fn replies(&mut self, puppet: u32) -> Vec<AppendReply> {
+        let reply = |envelope: Envelope| match envelope.message {
+            Message::AppendReply(reply) => Some(reply),
+            _ => None,
+        };
+        self.mail(puppet).into_iter().filter_map(reply).collect()
+    }
+
+    /// Proposes an entry at a leader, and completes the work that this causes.
+    pub fn replicate(&mut self, id: u32, body: &'static str) {
+        self.propose(id, body).expect("it leads");
+        self.settle();
     }
 
     pub fn propose(&mut self, id: u32, body: &'static str) -> Result<EntryId, ProposeError> {
@@ -235,18 +263,9 @@ impl Net {
     }
 
     pub fn propose_bytes(&mut self, id: u32, body: Bytes) -> Result<EntryId, ProposeError> {
-        let now = self.clock(id);
-        let proposal = Proposal {
-            kind: EntryKind::Command,
-            user: UserId::ANONYMOUS,
-            session: SessionId(0),
-            sequence: Sequence(0),
-            body,
-            body_checksum: 0,
-        };
-        let result = self.node_mut(id).raft.as_mut().expect("alive").propose(now, proposal);
-        self.turn(id);
-        result
+        // The core does not verify the checksum, so large bodies need none.
+        let proposal = Proposal { body, ..Proposal::own(EntryKind::Command, Vec::new()) };
+        self.call(id, |raft, now| raft.propose(now, proposal))
     }
 
     /// Requests a read index. Returns the token for [`Net::answer`].
@@ -269,7 +288,7 @@ impl Net {
         let mut ready = std::mem::take(&mut self.ready);
         loop {
             let now = self.clock(id);
-            self.node_mut(id).raft.as_mut().expect("alive").ready(now, &mut ready);
+            self.raft_mut(id).ready(now, &mut ready);
             let more = !ready.committed.is_empty();
             self.take(id, &mut ready);
             let (node, all) = (&self.nodes[id as usize], &self.nodes);
@@ -405,16 +424,14 @@ impl Net {
         }
         let snapshot = Snapshot::of(&node.applied);
         node.keep(snapshot.clone());
-        node.raft.as_mut().expect("alive").snapshot_taken(snapshot.end, snapshot.bytes());
-        self.turn(id);
+        self.call(id, |raft, _| raft.snapshot_taken(snapshot.end, snapshot.bytes()));
         true
     }
 
     /// Takes two snapshots of different states, so that the log is compacted up to the older one unless a follower still needs it.
     pub fn snapshot_twice(&mut self, id: u32) {
         for _ in 0..2 {
-            self.propose(id, "between two snapshots").expect("leads");
-            self.settle();
+            self.replicate(id, "between two snapshots");
             assert!(self.snapshot(id));
         }
         self.settle();
@@ -445,11 +462,8 @@ impl Net {
     }
 
     pub fn fail_fetch(&mut self, id: u32) {
-        let now = self.clock(id);
-        let node = self.node_mut(id);
-        node.fetch = None;
-        node.raft.as_mut().expect("alive").fetch_failed(now);
-        self.turn(id);
+        self.node_mut(id).fetch = None;
+        self.call(id, Raft::fetch_failed);
     }
 
     /// Gives a node a verified, durable snapshot file, whether or not the node requested it.
@@ -570,6 +584,12 @@ impl Net {
         self.now.since(start)
     }
 
+    /// Runs until a node leads, and returns it. Panics after `limit`.
+    pub fn await_leader(&mut self, limit: Span) -> u32 {
+        self.run_until(limit, "leader", |net| net.leader().is_some());
+        self.leader().expect("just waited for")
+    }
+
     // --- links, crashes and restarts ---
 
     /// Breaks a connection and drops its messages in flight. Both ends are notified.
@@ -583,6 +603,15 @@ impl Net {
             if self.node(node).alive() {
                 self.input(node, Input::Disconnected(NodeId(peer)));
             }
+        }
+    }
+
+    /// Cuts a link if the failure is `announced`. Otherwise the link silently drops all messages.
+    pub fn fail_link(&mut self, a: u32, b: u32, announced: bool) {
+        if announced {
+            self.cut(a, b);
+        } else {
+            self.lossy.extend([(a, b), (b, a)]);
         }
     }
 
@@ -666,6 +695,26 @@ impl Net {
         let wait = self.raft(id).next_deadline().since(self.clock(id));
         self.node_mut(id).ahead = self.node(id).ahead + wait;
         self.input(id, Input::Tick);
+    }
+
+    /// Times out node 0, and grants its PreVotes on behalf of the scripted nodes. Its own vote becomes durable.
+    pub fn win_pre_vote(&mut self) {
+        self.time_out(0);
+        self.answer_from_all(self.term(0) + 1, &Message::PreVoteReply { granted: true });
+    }
+
+    /// Like [`Net::win_pre_vote`], and grants the votes too.
+    pub fn win_election(&mut self) {
+        self.win_pre_vote();
+        self.answer_from_all(self.term(0), &Message::RequestVoteReply { granted: true });
+        assert!(self.raft(0).is_leader());
+    }
+
+    fn answer_from_all(&mut self, term: u64, message: &Message) {
+        for puppet in 1..self.size() {
+            self.send(puppet, 0, term, message.clone());
+        }
+        self.settle();
     }
 
     /// Advances the other followers' clocks by an election timeout, so that they are free to vote, and then times out node `id`. The node

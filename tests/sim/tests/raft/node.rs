@@ -44,7 +44,7 @@ pub struct Snapshot {
 
 impl Snapshot {
     pub fn of(applied: &[Entry]) -> Self {
-        Self { end: base_at(applied.last().expect("something was applied")), state: applied.into() }
+        Self { end: applied.last().expect("something was applied").header.position(), state: applied.into() }
     }
 
     pub fn bytes(&self) -> u64 {
@@ -56,15 +56,6 @@ impl Snapshot {
     }
 }
 
-/// Returns the base of a log that starts after `entry`.
-pub fn base_at(entry: &Entry) -> Position {
-    entry.header.position()
-}
-
-/// The error for a log that starts after the end of the newest snapshot (C-5). A real node exits with code 78.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Gap;
-
 impl Image {
     /// A log whose entries have these terms.
     pub fn of_terms(terms: &[u64]) -> Self {
@@ -75,6 +66,12 @@ impl Image {
         }
         image.hard_state.term = Term(terms.iter().copied().max().unwrap_or(0));
         image
+    }
+
+    /// Returns the same log with `term` in its hard state.
+    pub fn in_term(mut self, term: u64) -> Self {
+        self.hard_state.term = Term(term);
+        self
     }
 
     /// Appends a configuration entry in `term`.
@@ -142,17 +139,12 @@ impl Image {
     }
 
     /// Reconciles the log with the newest snapshot, as a starting node does (C-5).
-    pub fn lay(&mut self, snapshot: Option<Position>) -> Result<(), Gap> {
-        let Some(end) = snapshot else {
-            return if self.base.id.index == Index(0) { Ok(()) } else { Err(Gap) };
-        };
-        if self.base.id.index > end.id.index {
-            return Err(Gap);
-        }
+    pub fn lay(&mut self, snapshot: Option<Position>) {
+        let end = snapshot.unwrap_or(Position::origin(CLUSTER));
+        assert!(self.base.id.index <= end.id.index, "the log reaches back to the newest snapshot");
         if self.position(end.id.index) != Some((end.id, end.chain)) {
             (self.base, self.entries) = (end, Vec::new());
         }
-        Ok(())
     }
 
     /// Returns the state that a starting node recovers. The newest `tail` entries are in memory, and `members` is the configuration at
@@ -296,19 +288,15 @@ impl Node {
         }
     }
 
+    /// Starts the node from its disk.
     pub fn start(&mut self, now: Time) {
-        self.try_start(now).expect("the log reaches back to the newest snapshot");
-    }
-
-    /// Starts the node from its disk. Fails if there is a gap between the snapshot and the log (C-5).
-    pub fn try_start(&mut self, now: Time) -> Result<(), Gap> {
         assert!(self.raft.is_none() && !self.puppet, "starts once");
         if std::mem::take(&mut self.newest_rotten) {
             self.snapshots.pop();
         }
         let newest = self.snapshots.last();
         let end = newest.map(|newest| newest.end);
-        self.durable.lay(end)?;
+        self.durable.lay(end);
         self.lives += 1;
         self.handed = self.durable.clone();
         let mut settings = self.settings.clone();
@@ -322,7 +310,6 @@ impl Node {
         }
         self.restored = self.applied.len();
         self.raft = Some(raft);
-        Ok(())
     }
 
     /// Returns the configuration after the given entries are applied.
@@ -411,21 +398,22 @@ impl Image {
         let (previous, previous_chain) = self.before(Index(first));
         let entries = (first..=last).map(|index| self.at(Index(index)).expect("in the log").clone()).collect();
         Message::AppendEntries(AppendEntries {
-            round: Round(round),
-            lease_span_us: 0,
             heartbeat: false,
             previous,
             previous_chain,
-            commit: Index(commit),
-            digest_index: Index(0),
-            digest: 0,
             entries,
+            ..bare(round, commit)
         })
     }
 }
 
 pub fn heartbeat(round: u64, commit: u64) -> Message {
-    Message::AppendEntries(AppendEntries {
+    Message::AppendEntries(bare(round, commit))
+}
+
+/// Returns an AppendEntries without entries or a consistency check.
+fn bare(round: u64, commit: u64) -> AppendEntries {
+    AppendEntries {
         round: Round(round),
         lease_span_us: 0,
         heartbeat: true,
@@ -435,7 +423,7 @@ pub fn heartbeat(round: u64, commit: u64) -> Message {
         digest_index: Index(0),
         digest: 0,
         entries: Vec::new(),
-    })
+    }
 }
 
 pub fn reply(round: u64, matched: u64) -> Message {

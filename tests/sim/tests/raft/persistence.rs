@@ -10,38 +10,16 @@ use super::node::{id, reply, Image, ET, HB};
 
 /// Takes the replies sent to a scripted node, and returns the heartbeat round and matched index of each.
 fn marks(net: &mut Net, puppet: u32) -> Vec<(Round, Index)> {
-    let mail = net.mail(puppet);
-    let marks = mail.iter().filter_map(|envelope| match &envelope.message {
-        Message::AppendReply(reply) => Some((reply.round, reply.matched)),
-        _ => None,
-    });
-    marks.collect()
-}
-
-/// A follower with a blocked disk acknowledges no entries, but its replies to heartbeats keep the leader in office.
-#[test]
-fn ack_gated_on_sync_t45() {
-    let mut net = Net::cluster(3);
-    net.elect(0);
-    net.silence(1);
-    net.node_mut(2).disk_held = true;
-    net.propose(0, "held").expect("leads");
-    net.run(ET.times(2));
-    assert_eq!((net.leader(), net.commit(0), net.last_index(2)), (Some(0), 1, Index(2)));
-    net.release_disk(2);
-    net.settle();
-    assert_eq!(net.commit(0), 2);
+    net.replies(puppet).iter().map(|reply| (reply.round, reply.matched)).collect()
 }
 
 /// The leader's disk counts towards a quorum like any other. Two followers can commit an entry without it, but one follower cannot.
 #[test]
 fn leader_outside_its_own_quorum_t46() {
-    let mut net = Net::cluster(3);
-    net.elect(0);
+    let mut net = Net::led(3);
     net.node_mut(0).disk_held = true;
     net.lossy.insert((0, 2));
-    net.propose(0, "slow leader").expect("leads");
-    net.settle();
+    net.replicate(0, "slow leader");
     assert_eq!(net.commit(0), 1, "one follower, and the leader's own write is not complete");
     net.lossy.clear();
     net.run(HB);
@@ -119,8 +97,7 @@ fn leader_self_ack_after_term_change_t48() {
     net.propose(0, "two").expect("leads");
     net.propose(0, "three").expect("leads");
     // Another leader replaces the entries being written, and then disappears.
-    let other = Image { entries: net.node(0).handed.entries[..1].to_vec(), ..Image::default() };
-    let mut longer = other.clone();
+    let mut longer = Image { entries: net.node(0).handed.entries[..1].to_vec(), ..Image::default() };
     for _ in 0..2 {
         longer.entries.push(super::node::entry_after(longer.last(), longer.chain(), protocol::Term(2), b""));
     }
@@ -151,8 +128,7 @@ fn leader_self_ack_after_term_change_t48() {
 fn truncate_while_sync_in_progress_t49() {
     for appends in 0..5 {
         for entries in [None, Some(0), Some(1), Some(2)] {
-            let mut net = Net::with(&vec![Image::default(); 3], |settings| settings.tuning.append_bytes_max = 100);
-            net.elect(0);
+            let mut net = Net::led_tuned(3, |settings| settings.tuning.append_bytes_max = 100);
             net.run(HB);
             net.node_mut(2).disk_held = true;
             net.isolate(1);
@@ -217,8 +193,7 @@ fn crash_between_write_and_overwrite_t49() {
 /// An entry that is durable on other nodes is applied before the local write completes. After a crash it is replicated again.
 #[test]
 fn apply_before_local_durability_t50() {
-    let mut net = Net::cluster(3);
-    net.elect(0);
+    let mut net = Net::led(3);
     net.run(HB);
     net.node_mut(2).disk_held = true;
     net.propose(0, "applied early at 2").expect("leads");
@@ -237,8 +212,7 @@ fn apply_before_local_durability_t50() {
 /// over, and the hung node does not disrupt the new leader (C-13; in etcd#13527, heartbeats kept a stuck leader in office).
 #[test]
 fn a_leader_with_a_hung_disk_steps_down_t101() {
-    let mut net = Net::cluster(3);
-    net.elect(0);
+    let mut net = Net::led(3);
     net.node_mut(0).disk_held = true;
     net.propose(0, "hangs").expect("leads");
     net.run_until(ET.times(2), "step down", |net| !net.raft(0).is_leader());
@@ -251,25 +225,33 @@ fn a_leader_with_a_hung_disk_steps_down_t101() {
     net.assert_converged();
 }
 
-/// A follower whose disk hangs still answers every heartbeat, so the leader keeps its quorum.
+/// A follower whose disk hangs acknowledges no entries. It still answers every heartbeat, so the leader keeps its
+/// quorum.
 #[test]
-fn a_follower_with_a_hung_disk_echoes_rounds_c13() {
-    let mut net = Net::cluster(3);
-    net.elect(0);
-    net.run(HB);
-    net.node_mut(1).disk_held = true;
-    net.node_mut(2).disk_held = true;
-    net.propose(0, "nowhere durable but here").expect("leads");
-    net.run(ET.times(10));
-    assert_eq!((net.leader(), net.commit(0)), (Some(0), 1));
-    let token = net.read(0);
-    net.settle();
-    assert_eq!(net.answer(0, token).expect("rounds are enough").result, Ok(Index(1)));
+fn a_follower_with_a_hung_disk_echoes_rounds_c13_t45() {
+    for other_is_silent in [false, true] {
+        let mut net = Net::led(3);
+        net.node_mut(1).disk_held = true;
+        net.node_mut(2).disk_held = true;
+        if other_is_silent {
+            net.silence(1);
+        }
+        net.propose(0, "nowhere durable but here").expect("leads");
+        net.run(ET.times(10));
+        assert_eq!((net.leader(), net.commit(0), net.last_index(2)), (Some(0), 1, Index(2)));
+        let token = net.read(0);
+        net.settle();
+        assert_eq!(net.answer(0, token).expect("rounds are enough").result, Ok(Index(1)));
+        net.release_disk(2);
+        net.settle();
+        assert_eq!(net.commit(0), 2);
+    }
 }
 
 /// A single node is its own majority, but commits nothing before its own sync, even across restarts (etcd#14370).
+/// It serves reads on its own.
 #[test]
-fn alone_nothing_is_acknowledged_before_the_sync_t102() {
+fn alone_nothing_is_acknowledged_before_the_sync_c18_t102() {
     let mut net = Net::cluster(1);
     net.time_out(0);
     net.settle();
@@ -297,8 +279,7 @@ fn alone_nothing_is_acknowledged_before_the_sync_t102() {
 /// oldest pending write has been waiting for much longer than an election timeout.
 #[test]
 fn a_slow_disk_is_not_a_hung_disk_c13() {
-    let mut net = Net::cluster(3);
-    net.elect(0);
+    let mut net = Net::led(3);
     net.node_mut(0).disk_held = true;
     for step in 0..20 {
         for _ in 0..3 {
@@ -313,11 +294,9 @@ fn a_slow_disk_is_not_a_hung_disk_c13() {
 /// A follower with a hung disk does not campaign, and stops reporting a leader that has gone silent.
 #[test]
 fn a_hung_follower_forgets_a_leader_that_fell_silent_c13() {
-    let mut net = Net::cluster(3);
-    net.elect(0);
+    let mut net = Net::led(3);
     net.node_mut(2).disk_held = true;
-    net.propose(0, "hangs at 2").expect("leads");
-    net.settle();
+    net.replicate(0, "hangs at 2");
     net.silence(0);
     net.silence(1);
     let token = net.read(2);

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use protocol::message::Message;
-use protocol::{Index, NodeId};
+use protocol::{EntryKind, Index, NodeId};
 
+use super::members::change;
 use super::net::Net;
-use super::node::{heartbeat, members, reply, Image, ET, HB};
+use super::node::{heartbeat, id, reply, Image, ET, HB};
 
 fn ready_leader() -> Net {
     let mut net = Net::lone_leader(3, Image::default(), |_| {});
@@ -59,9 +60,7 @@ fn contexts(net: &mut Net, puppet: u32) -> Vec<u64> {
 /// Each ReadIndex request of a follower has a new context. Replies to older requests are ignored, even across terms and restarts.
 #[test]
 fn context_never_reused_t69() {
-    let mut net = Net::lone(3, Image::default());
-    net.send(1, 0, 1, heartbeat(1, 0));
-    net.settle();
+    let mut net = Net::lone_follower();
     let token = net.read(0);
     let first = contexts(&mut net, 1)[0];
     net.run(HB.times(2));
@@ -74,8 +73,7 @@ fn context_never_reused_t69() {
     net.settle();
     let token = net.read(0);
     let second_term = contexts(&mut net, 2)[0];
-    net.send(1, 0, 3, heartbeat(1, 0));
-    net.settle();
+    net.deliver(1, 0, 3, heartbeat(1, 0));
     assert!(net.answer(0, token).expect("answered").result.is_err());
     let token = net.read(0);
     let third_term = contexts(&mut net, 1)[0];
@@ -92,8 +90,7 @@ fn context_never_reused_t69() {
     for life in 0..20 {
         net.crash(0);
         net.start(0);
-        net.send(1, 0, 3, heartbeat(10 + life, 0));
-        net.settle();
+        net.deliver(1, 0, 3, heartbeat(10 + life, 0));
         for _ in 0..20 {
             net.read(0);
         }
@@ -129,9 +126,7 @@ fn leader_change_while_read_waits_t70() {
     for token in [waiting, asked] {
         assert!(net.answer(0, token).expect("answered").result.is_err());
     }
-    let mut net = Net::lone(3, Image::default());
-    net.send(1, 0, 1, heartbeat(1, 0));
-    net.settle();
+    let mut net = Net::lone_follower();
     let token = net.read(0);
     let context = contexts(&mut net, 1)[0];
     net.input(0, engine::raft::Input::Disconnected(NodeId(1)));
@@ -145,23 +140,20 @@ fn leader_change_while_read_waits_t70() {
 /// A leader that has lost its quorum answers no reads, and fails the pending reads when it steps down.
 #[test]
 fn a_cut_off_leader_answers_no_read_t70() {
-    let mut net = Net::cluster(3);
-    net.elect(0);
+    let mut net = Net::led(3);
     net.silence(0);
     let token = net.read(0);
     net.run(ET.times(3));
     assert!(net.answer(0, token).expect("answered").result.is_err());
     let leader = net.leader().expect("another");
-    net.propose(leader, "newer").expect("leads");
-    net.settle();
+    net.replicate(leader, "newer");
     assert_eq!(net.commit(leader), net.last_index(leader).0);
 }
 
 /// A read index may be ahead of the node's applied index. The node reaches it once the commits arrive.
 #[test]
 fn apply_lag_t71() {
-    let mut net = Net::cluster(3);
-    net.elect(0);
+    let mut net = Net::led(3);
     net.run(HB);
     net.lossy.insert((0, 2));
     for _ in 0..10 {
@@ -188,8 +180,11 @@ fn apply_lag_t71() {
 /// A leader grants no read index until it has committed an entry of its own term, because its commit index may be out of date
 /// (C-18, C-29; etcd#7331, tikv#9208).
 #[test]
-fn no_read_before_an_entry_of_the_own_term_is_committed_t67() {
+fn no_read_before_an_entry_of_the_own_term_is_committed_c29_t67() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[1, 1, 1]), |_| {});
+    let first = net.node(0).handed.entries.last().expect("its no-op").header;
+    assert_eq!((first.id, first.kind), (id(2, 4), EntryKind::Noop));
+    net.propose(0, "after the no-op").expect("leads");
     let (own, peers) = (net.read(0), 77);
     net.send(2, 0, 2, Message::ReadIndex { context: peers });
     net.run(HB.times(2));
@@ -212,8 +207,7 @@ fn no_read_before_an_entry_of_the_own_term_is_committed_t67() {
 /// A lost heartbeat delays a read by at most one heartbeat interval. A lost ReadIndex request or reply delays it by two intervals.
 #[test]
 fn a_lost_round_delays_a_read_by_a_heartbeat_c18() {
-    let mut net = Net::cluster(3);
-    net.elect(0);
+    let mut net = Net::led(3);
     net.run(HB);
     for (from, to, reader, limit) in [(0, 1, 0, 1), (1, 0, 0, 1), (2, 0, 2, 3), (0, 2, 2, 3)] {
         net.lossy.extend([(from, to), (0, 2), (2, 0)]);
@@ -233,11 +227,9 @@ fn a_lost_round_delays_a_read_by_a_heartbeat_c18() {
 /// A follower serves only entries that the leader has committed, and a later read at the leader sees all of them.
 #[test]
 fn a_followers_read_and_a_later_one_at_the_leader_c18() {
-    let mut net = Net::cluster(3);
-    net.elect(0);
+    let mut net = Net::led(3);
     for _ in 0..20 {
-        net.propose(0, "x").expect("leads");
-        net.settle();
+        net.replicate(0, "x");
         let follower = net.read(1);
         net.settle();
         let leader = net.read(0);
@@ -261,20 +253,10 @@ fn reads_that_wait_are_bounded_c18() {
     assert!(refused.count() > 0, "the no-op is not committed, and reads pile up");
 }
 
-/// A single-node cluster serves reads on its own.
-#[test]
-fn single_node_reads_c18() {
-    let mut net = Net::cluster(1);
-    net.run(ET);
-    let token = net.read(0);
-    net.settle();
-    assert_eq!(net.answer(0, token).expect("answered").result, Ok(Index(1)));
-}
-
 /// A read needs confirmation from three of four voters, and two have confirmed it. After another voter is removed, those two are a
 /// majority of three.
 #[test]
-fn a_read_is_confirmed_by_the_members_that_are_left_c28() {
+fn a_read_is_confirmed_by_the_members_that_are_left_c28_t76() {
     let mut net = Net::lone_leader(4, Image::default(), |_| {});
     for puppet in [1, 2] {
         net.send(puppet, 0, 1, reply(1, 1));
@@ -283,10 +265,7 @@ fn a_read_is_confirmed_by_the_members_that_are_left_c28() {
     let its_round = round(&net, 1);
     net.send(1, 0, 1, reply(its_round, 1));
     assert_eq!(net.answer(0, token), None, "two of four");
-    let now = net.clock(0);
-    let next = (*members(0..3)).clone();
-    net.node_mut(0).raft.as_mut().expect("alive").change(now, next).expect("it leads");
-    net.turn(0);
+    change(&mut net, 0, &[0, 1, 2], &[]).expect("it leads");
     net.run(HB);
     assert_eq!(net.answer(0, token).expect("two of three").result, Ok(Index(1)));
 }

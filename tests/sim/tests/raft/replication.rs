@@ -33,10 +33,7 @@ fn t31_figure_8() {
     let d: [&[u64]; 5] = [&[1, 2, 4], &[1, 2], &[1, 2], &[1], &[1, 3]];
     let e: [&[u64]; 5] = [&[1, 2, 4], &[1, 2, 4], &[1, 2, 4], &[1], &[1, 3]];
     for (logs, s5_leads) in [(d, true), (e, false)] {
-        let mut images = logs.map(Image::of_terms);
-        for image in &mut images {
-            image.hard_state.term = Term(4);
-        }
+        let images = logs.map(|log| Image::of_terms(log).in_term(4));
         let mut net = Net::with(&images, |_| {});
         net.crash(0);
         net.crash(1);
@@ -51,16 +48,6 @@ fn t31_figure_8() {
     }
 }
 
-/// The entries before the no-op are committed with it and applied in order.
-#[test]
-fn preceding_entries_commit_together_t32() {
-    let mut net = Net::with_logs(&[&[1, 1, 2, 2], &[1], &[1, 1]]);
-    net.elect(0);
-    assert_eq!(net.commit(0), 5);
-    let applied: Vec<u64> = net.node(0).applied.iter().map(|entry| entry.header.id.index.0).collect();
-    assert_eq!(applied, [1, 2, 3, 4, 5]);
-}
-
 fn rejections_of(net: &Net, node: u32) -> usize {
     let rejects = |envelope: &&Envelope| {
         envelope.from.0 == node && matches!(&envelope.message, Message::AppendReply(reply) if reply.reject.is_some())
@@ -68,9 +55,10 @@ fn rejections_of(net: &Net, node: u32) -> usize {
     net.sent.iter().filter(rejects).count()
 }
 
-/// The six followers of figure 7 become equal to the leader, each after at most one refusal.
+/// The six followers of figure 7 become equal to the leader, each after at most one refusal. The entries before the
+/// no-op are committed with it and applied in order.
 #[test]
-fn figure_7_repair_t33() {
+fn figure_7_repair_t32_t33() {
     let leader: &[u64] = &[1, 1, 1, 4, 4, 5, 5, 6, 6, 6];
     // (name, log, refusals)
     let followers: [(&str, &[u64], usize); 6] = [
@@ -81,14 +69,12 @@ fn figure_7_repair_t33() {
         ("e", &[1, 1, 1, 4, 4, 4, 4], 1),
         ("f", &[1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3], 1),
     ];
-    let mut images = vec![Image::of_terms(leader)];
-    images.extend(followers.iter().map(|(_, log, _)| Image::of_terms(log)));
-    for image in &mut images {
-        image.hard_state.term = Term(7);
-    }
+    let mut images = vec![Image::of_terms(leader).in_term(7)];
+    images.extend(followers.iter().map(|(_, log, _)| Image::of_terms(log).in_term(7)));
     let mut net = Net::with(&images, |_| {});
     net.elect(0);
-    net.settle();
+    assert_eq!(net.commit(0), 11);
+    assert!(net.node(0).applied.iter().map(|entry| entry.header.id.index.0).eq(1..=11));
     for ((name, _, expected), node) in followers.iter().zip(1..) {
         assert_eq!(net.terms(node), [leader, &[8]].concat(), "{name}");
         assert_eq!(rejections_of(&net, node), *expected, "{name}");
@@ -108,10 +94,7 @@ fn a_long_divergence_costs_round_trips_per_term_t33() {
     let table: [(&[u64], &[u64]); 4] =
         [(&[3, 5, 7, 9], &[2, 4, 6, 8]), (&[2, 9], &[5]), (&[2, 3, 9], &[5, 6]), (&[9], &[2, 3, 4, 5])];
     for (ours, theirs) in table {
-        let mut images = [ours, theirs, ours].map(|terms| Image::of_terms(&long(terms)));
-        for image in &mut images {
-            image.hard_state.term = Term(9);
-        }
+        let images = [ours, theirs, ours].map(|terms| Image::of_terms(&long(terms)).in_term(9));
         let mut net = Net::with(&images, |_| {});
         net.elect(0);
         net.run(HB.times(2));
@@ -126,8 +109,7 @@ fn a_long_divergence_costs_round_trips_per_term_t33() {
 fn reordered_and_duplicated_appends_t34() {
     for seed in 0..200 {
         let mut dice = SplitMix64::new(seed);
-        let mut net = Net::with(&vec![Image::default(); 3], |settings| settings.tuning.inflight_messages_max = 8);
-        net.elect(0);
+        let mut net = Net::led_tuned(3, |settings| settings.tuning.inflight_messages_max = 8);
         net.held.insert((0, 1));
         for _ in 0..8 {
             net.propose(0, "entry").expect("leads");
@@ -161,11 +143,9 @@ fn reordered_and_duplicated_appends_t34() {
 fn old_append_must_not_truncate_t35() {
     let log = Image::of_terms(&[1, 1, 2, 2, 2, 2, 2, 2, 2, 2]);
     let mut net = Net::lone(3, log.clone());
-    net.send(1, 0, 2, log.append(11, 10, 1, 0));
-    net.settle();
+    net.deliver(1, 0, 2, log.append(11, 10, 1, 0));
     for (first, last) in [(4, 5), (1, 3), (4, 3), (10, 10), (1, 10)] {
-        net.send(1, 0, 2, log.append(first, last, 1, 0));
-        net.settle();
+        net.deliver(1, 0, 2, log.append(first, last, 1, 0));
         assert_eq!(net.raft(0).last(), id(2, 10), "after entries {first}..={last}");
         assert_eq!(net.node(0).durable.entries.len(), 10);
     }
@@ -185,8 +165,7 @@ fn conflict_truncates_exactly_t36() {
     assert!(net.mail(1).is_empty(), "the term is not durable either");
     net.release_disk(0);
     net.settle();
-    let mail = net.mail(1);
-    let Message::AppendReply(last) = &mail.last().expect("acknowledged").message else { panic!("{mail:?}") };
+    let last = net.replies(1).pop().expect("acknowledged");
     assert_eq!((last.matched, net.raft(0).durable_index()), (Index(6), Index(6)));
     assert_eq!(net.node(0).durable.last(), id(3, 6));
 }
@@ -207,8 +186,7 @@ fn commit_is_at_most_what_matched_t37() {
     ];
     for (message, commit) in table {
         let mut net = Net::lone(3, Image::of_terms(&[1, 1, 2, 2, 2]));
-        net.send(1, 0, 3, message.clone());
-        net.settle();
+        net.deliver(1, 0, 3, message.clone());
         assert_eq!(net.commit(0), commit, "{message:?}");
     }
 }
@@ -235,8 +213,7 @@ fn commit_never_decreases_t38() {
 /// A follower that missed a commit notification learns of the commit within one heartbeat interval and half a round trip.
 #[test]
 fn lagging_commit_is_bounded_t39() {
-    let mut net = Net::cluster(3);
-    net.elect(0);
+    let mut net = Net::led(3);
     net.run(HB);
     net.latency = Span::millis(5);
     net.propose(0, "news").expect("leads");
@@ -291,14 +268,12 @@ fn appends_to(net: &Net, node: u32) -> Vec<usize> {
 /// When a whole window of four messages is lost, empty probes continue. Once the link recovers, the entries are resent at once.
 #[test]
 fn full_pipeline_pause_and_resume_t43() {
-    let mut net = Net::with(&vec![Image::default(); 3], |settings| settings.tuning.inflight_messages_max = 4);
-    net.elect(0);
+    let mut net = Net::led_tuned(3, |settings| settings.tuning.inflight_messages_max = 4);
     net.run(HB);
     net.sent.clear();
     net.lossy.insert((0, 2));
     for _ in 0..10 {
-        net.propose(0, "lost").expect("leads");
-        net.settle();
+        net.replicate(0, "lost");
     }
     net.run(HB.times(3));
     assert_eq!(appends_to(&net, 2).iter().sum::<usize>(), 4, "no more than the window");
@@ -315,8 +290,7 @@ fn full_pipeline_pause_and_resume_t43() {
 /// After a reconnect, the leader resumes streaming to an up-to-date follower without needing a new entry to probe it.
 #[test]
 fn recover_from_probing_when_idle_t44() {
-    let mut net = Net::cluster(3);
-    net.elect(0);
+    let mut net = Net::led(3);
     net.run(HB.times(2));
     net.cut(0, 2);
     net.heal(0, 2);
@@ -333,8 +307,7 @@ fn recover_from_probing_when_idle_t44() {
 /// Entries lost with a connection are resent as soon as there is a new connection, without waiting for a heartbeat.
 #[test]
 fn a_window_that_was_lost_with_its_connection_t43() {
-    let mut net = Net::cluster(3);
-    net.elect(0);
+    let mut net = Net::led(3);
     net.run(HB.times(2));
     net.held.insert((0, 2));
     for _ in 0..3 {
@@ -366,11 +339,10 @@ fn a_repeated_refusal_starts_no_second_probe_t33() {
 /// Entries that are not in memory are read from the log in pieces, together with the chain hash of the preceding entry.
 #[test]
 fn a_lagging_follower_gets_old_entries_from_the_log_c09() {
-    let mut net = Net::with(&vec![Image::default(); 3], |settings| {
+    let mut net = Net::led_tuned(3, |settings| {
         settings.tuning.tail_bytes_max = 200;
         settings.tuning.append_bytes_max = 1000;
     });
-    net.elect(0);
     net.crash(2);
     for _ in 0..100 {
         net.propose_bytes(0, Bytes::from(vec![7; 100])).expect("leads");
@@ -385,11 +357,10 @@ fn a_lagging_follower_gets_old_entries_from_the_log_c09() {
 fn entries_stay_in_memory_only_while_a_follower_lacks_them() {
     const SPARE: usize = 1_000;
     for loses_leader in [false, true] {
-        let mut net = Net::with(&vec![Image::default(); 3], |settings| {
+        let mut net = Net::led_tuned(3, |settings| {
             settings.tuning.tail_bytes_max = SPARE * engine::limits::RAFT_TAIL_SPARE_SHARE;
         });
         let held = |net: &Net, node| net.raft(node).memory_usage().tail_bytes;
-        net.elect(0);
         net.crash(2);
         for _ in 0..100 {
             net.propose_bytes(0, Bytes::from(vec![7; 100])).expect("leads");
@@ -448,8 +419,7 @@ fn log_of(entries: usize, body: &'static [u8]) -> Image {
     for _ in 0..entries {
         log.entries.push(entry_after(log.last(), log.chain(), Term(1), body));
     }
-    log.hard_state.term = Term(1);
-    log
+    log.in_term(1)
 }
 
 /// A rejection can move the follower's next index back while a log read is pending. The read is then repeated for the new position,
@@ -460,12 +430,10 @@ fn a_read_that_no_longer_fits_is_not_sent_c09() {
         settings.tuning.tail_bytes_max = 0;
         settings.tuning.append_bytes_max = 200;
     });
-    net.send(1, 0, 2, reply(1, 13));
-    net.settle();
+    net.deliver(1, 0, 2, reply(1, 13));
     assert_eq!(net.commit(0), 13, "everything is durable, applied and out of memory");
     // Node 2's log is empty. One read returns three entries, which are sent. The read of the next entries is pending.
-    net.send(2, 0, 2, rejection(1, 12, id(0, 0)));
-    net.settle();
+    net.deliver(2, 0, 2, rejection(1, 12, id(0, 0)));
     net.send(2, 0, 2, reply(1, 0));
     net.node_mut(0).log_reads_held = true;
     net.run(HB.times(5));
@@ -475,10 +443,8 @@ fn a_read_that_no_longer_fits_is_not_sent_c09() {
     net.mail.clear();
     net.node_mut(0).log_reads_held = false;
     net.run(HB.times(2));
-    let mail = net.mail(2);
     let mut sent = 0;
-    for envelope in &mail {
-        let Message::AppendEntries(append) = &envelope.message else { continue };
+    for append in net.appends(2) {
         let first = append.entries.first().map(|entry| entry.header.id.index);
         assert!(first.is_none_or(|first| first == append.previous.index.next()), "a hole behind {:?}", append.previous);
         sent += append.entries.len();
@@ -493,17 +459,12 @@ static HALF: [u8; 1_100_000] = [7; 1_100_000];
 #[test]
 fn a_chain_is_kept_while_the_next_entry_is_read_c09() {
     let mut net = Net::lone_leader(3, log_of(4, &HALF), |settings| settings.tuning.tail_bytes_max = 0);
-    net.send(1, 0, 2, reply(1, 5));
-    net.settle();
+    net.deliver(1, 0, 2, reply(1, 5));
     assert_eq!(net.commit(0), 5, "everything is durable, applied and out of memory");
     net.mail.clear();
     net.send(2, 0, 2, rejection(1, 4, id(1, 2)));
     net.run(HB.times(5));
-    let mail = net.mail(2);
-    let mut asked = mail.iter().filter_map(|envelope| match &envelope.message {
-        Message::AppendEntries(append) if !append.heartbeat => Some(append.previous.index),
-        _ => None,
-    });
+    let mut asked = net.appends(2).into_iter().filter(|append| !append.heartbeat).map(|append| append.previous.index);
     assert_eq!(asked.next(), Some(Index(2)), "a question about entry 2");
     assert!(asked.all(|previous| previous == Index(2)));
     net.send(2, 0, 2, reply(1, 2));
@@ -521,24 +482,15 @@ fn a_read_of_an_earlier_term_is_dropped_c09() {
     }
     net.node_mut(0).tail = 0;
     net.start(0);
-    let lead = |net: &mut Net, term: u64| {
-        net.time_out(0);
-        net.send(1, 0, term, Message::PreVoteReply { granted: true });
-        net.settle();
-        net.send(1, 0, term, Message::RequestVoteReply { granted: true });
-        net.settle();
-        assert!(net.raft(0).is_leader());
-    };
-    lead(&mut net, 2);
+    net.win_election();
     net.node_mut(0).log_reads_held = true;
     net.send(2, 0, 2, rejection(1, 5, id(1, 1)));
     let log_read = net.node_mut(0).log_reads.pop_front().expect("entries behind 1");
     let old = net.node(0).durable.read(&log_read);
     // Another leader replaces entry 3 and what follows; then node 0 leads again.
-    net.send(1, 0, 3, Image::of_terms(&[1, 1, 3]).append(3, 3, 1, 0));
-    net.settle();
+    net.deliver(1, 0, 3, Image::of_terms(&[1, 1, 3]).append(3, 3, 1, 0));
     assert_eq!(net.terms(0), [1, 1, 3]);
-    lead(&mut net, 4);
+    net.win_election();
     net.send(2, 0, 4, rejection(1, 3, id(1, 1)));
     assert_eq!(net.node(0).log_reads.len(), 1);
     net.mail.clear();
@@ -553,31 +505,23 @@ fn a_read_of_an_earlier_term_is_dropped_c09() {
 #[test]
 fn a_read_for_the_chain_survives_an_answer_c09() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[1; 20]), |settings| settings.tuning.tail_bytes_max = 0);
-    net.send(1, 0, 2, reply(1, 21));
-    net.settle();
+    net.deliver(1, 0, 2, reply(1, 21));
     net.node_mut(0).log_reads_held = true;
     net.send(2, 0, 2, rejection(1, 20, id(1, 10)));
     let log_read = net.node_mut(0).log_reads.pop_front().expect("asks for the chain at 10");
-    let now = net.clock(0);
     let read = net.node(0).durable.read(&log_read);
     let answer = Envelope { message: reply(1, 0), ..net.sent.last().expect("sent").clone() };
     let answer = Envelope { from: NodeId(2), to: NodeId(0), term: Term(2), ..answer };
-    let raft = net.node_mut(0).raft.as_mut().expect("alive");
-    raft.step(now, Input::LogRead(read));
-    raft.step(now, Input::Message(answer));
     net.mail.clear();
-    net.turn(0);
+    net.inputs(0, vec![Input::LogRead(read), Input::Message(answer)]);
     assert!(net.node(0).log_reads.is_empty(), "asks for nothing again: {:?}", net.node(0).log_reads);
     assert_eq!(net.mail(2).len(), 1, "the entries go out");
 }
 
 /// Returns the commit index and entry count of each append sent to node 1 since the last call.
 fn sent_commits(net: &mut Net) -> Vec<(u64, usize)> {
-    let appends = net.mail(1).into_iter().filter_map(|envelope| match envelope.message {
-        Message::AppendEntries(append) if !append.heartbeat => Some((append.commit.0, append.entries.len())),
-        _ => None,
-    });
-    appends.collect()
+    let appends = net.appends(1).into_iter().filter(|append| !append.heartbeat);
+    appends.map(|append| (append.commit.0, append.entries.len())).collect()
 }
 
 /// A new commit index piggybacks on the next entries. If there are none, it is sent alone, once, after a short delay.
@@ -610,8 +554,7 @@ fn a_delayed_commit_notice_to_one_follower_delays_no_other() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[1; 20]), |settings| {
         (settings.tuning.tail_bytes_max, settings.tuning.commit_notice) = (0, notice);
     });
-    net.send(1, 0, 2, reply(1, 21));
-    net.settle();
+    net.deliver(1, 0, 2, reply(1, 21));
     net.node_mut(0).log_reads_held = true;
     net.send(2, 0, 2, rejection(1, 20, id(1, 10)));
     net.send(2, 0, 2, reply(1, 10));

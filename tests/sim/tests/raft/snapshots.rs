@@ -1,17 +1,17 @@
 //! T-81 to T-89: snapshots, log compaction, and restarts from snapshots.
 
 use engine::limits;
-use engine::raft::{Input, Installed, LogRead, LogReadResult, ReadPurpose, Role};
+use engine::raft::{Input, Installed, LogRead, LogReadResult, ReadPurpose};
 use engine::time::Span;
 use protocol::message::{Envelope, Message};
 use protocol::{Index, NodeId, Term};
 
 use super::net::Net;
-use super::node::{entry_after, id, Image, Snapshot, ET, HB};
+use super::node::{heartbeat, id, members, rejection, reply, settings, Image, Snapshot, ET, HB};
+use super::transfers::transfer;
 
 fn three(tune: impl Fn(&mut engine::raft::Settings)) -> Net {
-    let mut net = Net::with(&vec![Image::default(); 3], tune);
-    net.elect(0);
+    let mut net = Net::led_tuned(3, tune);
     net.run(HB);
     net
 }
@@ -31,6 +31,14 @@ fn left_behind_for(timeout: Span) -> Net {
     net
 }
 
+/// Lets node 2 rejoin and begin a snapshot fetch that does not finish. Returns the snapshot's last index.
+fn begin_fetch(net: &mut Net) -> u64 {
+    net.node_mut(2).fetch_held = true;
+    net.rejoin(2);
+    net.run(HB.times(2));
+    net.node(2).fetches[0].1.offer.last.index.0
+}
+
 /// Returns the index of a node's log base.
 fn base(net: &Net, node: u32) -> u64 {
     net.node(node).handed.base.id.index.0
@@ -47,12 +55,7 @@ fn offers(mail: &[Envelope]) -> Vec<u64> {
 
 /// Takes the replies sent to a scripted node, and returns the matched index of each.
 fn marks(net: &mut Net, puppet: u32) -> Vec<u64> {
-    let mail = net.mail(puppet);
-    let marks = mail.iter().filter_map(|envelope| match &envelope.message {
-        Message::AppendReply(reply) => Some(reply.matched.0),
-        _ => None,
-    });
-    marks.collect()
+    net.replies(puppet).iter().map(|reply| reply.matched.0).collect()
 }
 
 /// Creates a follower with the log `own`, and gives the scripted node 1 a snapshot of the first `end` entries of `theirs`.
@@ -73,24 +76,6 @@ fn offer(net: &mut Net, term: u64, snapshot: &Snapshot) {
 }
 
 // --- T-82 ---
-
-/// An empty follower installs the snapshot, acknowledges it once the log restart is durable, and continues with later entries.
-#[test]
-fn snapshot_to_an_empty_follower_t82() {
-    let theirs = Image::of_terms(&[1, 1, 1, 2, 2, 2, 2]);
-    let (mut net, snapshot) = follower(Image::default(), &theirs, 5);
-    offer(&mut net, 2, &snapshot);
-    net.settle();
-    assert_eq!(net.installed, [Installed::Restarted]);
-    assert_eq!(marks(&mut net, 1), [5]);
-    let raft = net.raft(0);
-    assert_eq!((raft.commit_index(), raft.applied_index(), raft.last()), (Index(5), Index(5), id(2, 5)));
-    assert_eq!(net.node(0).applied, theirs.entries[..5]);
-    net.send(1, 0, 2, theirs.append(6, 7, 1, 7));
-    net.settle();
-    assert_eq!(marks(&mut net, 1).last(), Some(&7));
-    assert_eq!(net.node(0).applied, theirs.entries);
-}
 
 /// A snapshot is not acknowledged until the `Base` record that restarts the log is durable, even if earlier writes complete
 /// (C-10, C-11).
@@ -132,7 +117,7 @@ fn writes_of_the_old_log_do_not_count_for_the_new_one_t82() {
     assert_eq!(net.node(0).pending.len(), 3, "entry 9, entry 10, the newer term");
     let completed = net.complete(0);
     assert_eq!(net.deliver_snapshot_with(0, snapshot, completed), Installed::Restarted);
-    net.send(1, 0, 3, super::node::heartbeat(1, 0));
+    net.send(1, 0, 3, heartbeat(1, 0));
     for _ in 0..3 {
         assert_eq!(net.raft(0).durable_index(), Index(0), "nothing of the old log was known to be committed");
         net.persist(0);
@@ -140,20 +125,22 @@ fn writes_of_the_old_log_do_not_count_for_the_new_one_t82() {
     assert_eq!((net.raft(0).durable_index(), marks(&mut net, 1).last().copied()), (Index(5), Some(5)));
 }
 
+/// A follower installs the snapshot, acknowledges it once the log restart is durable, and continues with later entries.
 /// A log that is shorter than the snapshot is dropped, and so is a conflicting log of any length.
 #[test]
-fn snapshot_to_a_lagging_or_conflicting_follower_t82() {
+fn snapshot_to_an_empty_lagging_or_conflicting_follower_t82() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
-    for own in [&[1, 1][..], &[1, 1, 2], &[1, 1, 1, 1, 1], &[1, 1, 1, 1, 1, 1, 1, 1]] {
+    for own in [&[][..], &[1, 1], &[1, 1, 2], &[1, 1, 1, 1, 1], &[1, 1, 1, 1, 1, 1, 1, 1]] {
         let (mut net, snapshot) = follower(Image::of_terms(own), &theirs, 5);
         offer(&mut net, 3, &snapshot);
         net.settle();
         assert_eq!(net.installed, [Installed::Restarted], "{own:?}");
         assert_eq!((net.raft(0).last(), net.commit(0)), (id(2, 5), 5), "{own:?}");
-        assert_eq!(marks(&mut net, 1).last(), Some(&5), "{own:?}");
+        assert_eq!(marks(&mut net, 1), [5], "{own:?}");
+        assert_eq!(net.node(0).applied, theirs.entries[..5], "{own:?}");
         assert!(net.node(0).durable.entries.is_empty(), "nothing of the old log replays: {own:?}");
-        net.send(1, 0, 3, theirs.append(6, 6, 1, 6));
-        net.settle();
+        net.deliver(1, 0, 3, theirs.append(6, 6, 1, 6));
+        assert_eq!(marks(&mut net, 1).last(), Some(&6), "{own:?}");
         assert_eq!(net.node(0).applied, theirs.entries, "{own:?}");
     }
 }
@@ -178,15 +165,13 @@ fn a_tail_that_matches_stays_t82() {
     net.node_mut(0).fetch_held = true;
     offer(&mut net, 3, &snapshot);
     net.settle();
-    net.send(2, 0, 4, theirs.append(3, 6, 1, 0));
-    net.settle();
+    net.deliver(2, 0, 4, theirs.append(3, 6, 1, 0));
     net.node_mut(0).fetch_held = false;
     net.settle();
     assert_eq!(net.installed, [Installed::KeptTail]);
     let raft = net.raft(0);
     assert_eq!((raft.last(), raft.commit_index(), raft.applied_index()), (id(2, 6), Index(5), Index(5)));
-    net.send(2, 0, 4, theirs.append(7, 6, 2, 6));
-    net.settle();
+    net.deliver(2, 0, 4, theirs.append(7, 6, 2, 6));
     assert_eq!(net.node(0).applied, theirs.entries);
 }
 
@@ -197,8 +182,7 @@ fn an_older_snapshot_is_ignored_and_answered_with_the_commit_index_t82() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
     let (mut net, snapshot) = follower(theirs.clone(), &theirs, 4);
     net.checker.committed.extend(theirs.entries[4..].iter().map(|entry| (entry.header.id, Term(2))));
-    net.send(2, 0, 3, theirs.append(7, 6, 1, 6));
-    net.settle();
+    net.deliver(2, 0, 3, theirs.append(7, 6, 1, 6));
     assert_eq!(net.node(0).applied.len(), 6);
     offer(&mut net, 4, &snapshot);
     net.settle();
@@ -206,17 +190,6 @@ fn an_older_snapshot_is_ignored_and_answered_with_the_commit_index_t82() {
     assert_eq!(marks(&mut net, 1).last(), Some(&6));
     assert_eq!(net.deliver_snapshot(0, snapshot), Installed::Ignored, "also if the file itself comes");
     assert_eq!((net.node(0).applied.len(), net.raft(0).last()), (6, id(2, 6)));
-}
-
-/// A corrupt log is not mistaken for a match with the leader's log.
-#[test]
-fn chains_that_differ_stop_the_node_t82() {
-    let theirs = Image::of_terms(&[1, 1, 2]);
-    let (mut net, snapshot) = follower(theirs.clone(), &theirs, 3);
-    let mut other = snapshot.offer();
-    other.chain.0 += 1;
-    net.send(1, 0, 3, Message::InstallSnapshot(other));
-    assert!(net.node(0).stop.as_ref().is_some_and(|stop| stop.contains("chains differ")));
 }
 
 /// An AppendEntries that starts before the log's base concerns committed entries, so the reply acknowledges the commit index.
@@ -227,8 +200,7 @@ fn an_append_below_the_base_is_answered_with_the_commit_index_t82() {
     offer(&mut net, 3, &snapshot);
     net.settle();
     net.mail(1);
-    net.send(2, 0, 4, theirs.append(2, 6, 1, 6));
-    net.settle();
+    net.deliver(2, 0, 4, theirs.append(2, 6, 1, 6));
     assert_eq!(marks(&mut net, 2).last(), Some(&5));
     assert_eq!((net.raft(0).last(), net.node(0).stop.clone()), (id(2, 5), None));
 }
@@ -274,8 +246,7 @@ fn crash_between_the_steps_of_one_persist_batch_t81() {
             if step > 0 {
                 assert!(raft.last() >= id(2, 5), "{own:?}, step {step}: {:?}", raft.last());
             }
-            net.send(1, 0, 4, theirs.append(6, 7, 2, 7));
-            net.settle();
+            net.deliver(1, 0, 4, theirs.append(6, 7, 2, 7));
             let reached = if step == 0 { 0 } else { 7 };
             assert_eq!(net.node(0).applied.len(), reached, "{own:?}, step {step}");
         }
@@ -298,19 +269,17 @@ fn two_snapshots_at_once_t84() {
     offer(&mut net, 2, &older);
     net.settle();
     assert_eq!(net.node(0).fetches.len(), 1, "one at a time");
-    let mut both = net;
-    both.node_mut(0).fetch_held = false;
-    both.settle();
-    offer(&mut both, 2, &newer);
-    both.settle();
-    assert_eq!(both.node(0).fetches.len(), 2);
-    assert_eq!(both.installed, [Installed::Restarted, Installed::Restarted]);
-    assert_eq!(both.deliver_snapshot(0, newer.clone()), Installed::Ignored, "the same file again");
-    assert_eq!(both.deliver_snapshot(0, older.clone()), Installed::Ignored, "the older one again");
-    both.node_mut(0).raft.as_mut().expect("alive").snapshot_taken(older.end, older.bytes());
-    both.turn(0);
-    both.settle();
-    assert_eq!((both.commit(0), base(&both, 0), both.node(0).stop.clone()), (7, 7, None));
+    net.node_mut(0).fetch_held = false;
+    net.settle();
+    offer(&mut net, 2, &newer);
+    net.settle();
+    assert_eq!(net.node(0).fetches.len(), 2);
+    assert_eq!(net.installed, [Installed::Restarted, Installed::Restarted]);
+    assert_eq!(net.deliver_snapshot(0, newer.clone()), Installed::Ignored, "the same file again");
+    assert_eq!(net.deliver_snapshot(0, older.clone()), Installed::Ignored, "the older one again");
+    net.call(0, |raft, _| raft.snapshot_taken(older.end, older.bytes()));
+    net.settle();
+    assert_eq!((net.commit(0), base(&net, 0), net.node(0).stop.clone()), (7, 7, None));
 }
 
 /// Two snapshots arrive before the log has recorded the first. Only the second counts, and both `Base` records go into one write.
@@ -336,10 +305,8 @@ fn two_files_in_one_batch_t84() {
 #[test]
 fn messages_from_before_a_restart_change_nothing_t85() {
     let mut net = left_behind();
-    net.node_mut(2).fetch_held = true;
     net.sent.clear();
-    net.rejoin(2);
-    net.run(HB.times(2));
+    begin_fetch(&mut net);
     net.propose(0, "while node 2 fetches").expect("leads");
     net.run(HB);
     let old: Vec<Envelope> = net.sent.iter().filter(|sent| sent.from.0 == 2 || sent.to.0 == 2).cloned().collect();
@@ -367,16 +334,13 @@ fn messages_from_before_a_restart_change_nothing_t85() {
 /// snapshot followed by the later entries.
 #[test]
 fn slow_follower_and_compaction_race_t86() {
-    let mut net = Net::with(&vec![Image::default(); 3], |settings| {
+    let mut net = three(|settings| {
         settings.tuning.snapshot_timeout = HB;
         settings.tuning.tail_bytes_max = 1;
     });
-    net.elect(0);
-    net.run(HB);
     net.isolate(2);
     for _ in 0..5 {
-        net.propose(0, "out of memory at once").expect("leads");
-        net.settle();
+        net.replicate(0, "out of memory at once");
     }
     net.node_mut(0).log_reads_held = true;
     net.rejoin(2);
@@ -407,10 +371,7 @@ fn slow_follower_and_compaction_race_t86() {
 #[test]
 fn three_compactions_during_a_transfer_make_no_loop_t86() {
     let mut net = left_behind_for(HB.times(3));
-    net.node_mut(2).fetch_held = true;
-    net.rejoin(2);
-    net.run(HB.times(2));
-    let end = net.node(2).fetches[0].1.offer.last.index.0;
+    let end = begin_fetch(&mut net);
     for _ in 0..3 {
         net.serve(2);
         net.snapshot_twice(0);
@@ -429,12 +390,10 @@ fn three_compactions_during_a_transfer_make_no_loop_t86() {
 #[test]
 fn l10_a_transfer_that_stands_still_is_not_waited_for() {
     let mut net = left_behind();
-    net.node_mut(2).fetch_held = true;
-    net.rejoin(2);
-    net.run(HB.times(3));
+    let end = begin_fetch(&mut net);
+    net.run(HB);
     net.snapshot_twice(0);
     net.run(HB.times(3));
-    let end = net.node(2).fetches[0].1.offer.last.index.0;
     assert!(base(&net, 0) > end);
     net.node_mut(2).fetch_held = false;
     net.run(HB.times(4));
@@ -446,14 +405,10 @@ fn l10_a_transfer_that_stands_still_is_not_waited_for() {
 #[test]
 fn l10_the_log_does_not_grow_without_end_for_a_slow_follower() {
     let mut net = left_behind();
-    net.node_mut(2).fetch_held = true;
-    net.rejoin(2);
-    net.run(HB.times(2));
-    let end = net.node(2).fetches[0].1.offer.last.index.0;
+    let end = begin_fetch(&mut net);
     for taken in 1.. {
         net.serve(2);
-        net.propose(0, "one more").expect("leads");
-        net.settle();
+        net.replicate(0, "one more");
         net.snapshot(0);
         net.settle();
         if base(&net, 0) > end {
@@ -517,9 +472,7 @@ fn failed_transfers_are_retried_with_back_off_t87() {
 fn the_next_leader_offers_its_own_t87() {
     let mut net = left_behind();
     net.snapshot(1);
-    net.node_mut(2).fetch_held = true;
-    net.rejoin(2);
-    net.run(HB.times(2));
+    begin_fetch(&mut net);
     assert_eq!(net.node(2).fetches[0].1.from, NodeId(0));
     net.crash(0);
     net.end_fetch(2);
@@ -535,20 +488,18 @@ fn the_next_leader_offers_its_own_t87() {
 #[test]
 fn heartbeats_and_offers_to_a_peer_that_needs_a_snapshot_c12() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[1, 1, 1]), |settings| settings.tuning.snapshot_timeout = HB);
-    net.send(1, 0, 2, super::node::reply(1, 4));
-    net.settle();
+    net.deliver(1, 0, 2, reply(1, 4));
     net.snapshot(0);
     net.propose(0, "more").expect("leads");
-    net.send(1, 0, 2, super::node::reply(1, 5));
-    net.settle();
+    net.deliver(1, 0, 2, reply(1, 5));
     net.run(HB.times(2));
     net.snapshot(0);
     net.settle();
     assert_eq!(base(&net, 0), 4);
-    net.send(2, 0, 2, super::node::rejection(1, 3, id(0, 0)));
+    net.send(2, 0, 2, rejection(1, 3, id(0, 0)));
     net.mail.clear();
     for _ in 0..3 {
-        net.send(1, 0, 2, super::node::reply(1, 5));
+        net.send(1, 0, 2, reply(1, 5));
         net.run(HB);
         let mail = net.mail(2);
         assert_eq!(offers(&mail), [5], "once");
@@ -557,7 +508,7 @@ fn heartbeats_and_offers_to_a_peer_that_needs_a_snapshot_c12() {
             message => matches!(message, Message::InstallSnapshot(_)),
         }));
     }
-    net.send(2, 0, 2, super::node::reply(1, 5));
+    net.send(2, 0, 2, reply(1, 5));
     assert!(offers(&net.mail(2)).is_empty(), "it has it");
 }
 
@@ -570,10 +521,10 @@ fn the_core_does_not_run_with_a_gap_t88() {
     let image = Image::of_terms(&[1; 12]);
     let mut log = image.clone();
     log.entries.drain(..10);
-    log.base = super::node::base_at(&image.entries[9]);
-    let applied = Some(super::node::base_at(&image.entries[7]));
-    let recovered = log.recovered(applied, usize::MAX, &super::node::members(0..3));
-    engine::raft::Raft::new(engine::time::Time(0), super::node::settings(0, 1), recovered);
+    log.base = image.entries[9].header.position();
+    let applied = Some(image.entries[7].header.position());
+    let recovered = log.recovered(applied, usize::MAX, &members(0..3));
+    engine::raft::Raft::new(engine::time::Time(0), settings(0, 1), recovered);
 }
 
 /// With a snapshot at 90 and a log up to 100, a restart applies entries 91 to 100 exactly once and no earlier entry.
@@ -581,8 +532,7 @@ fn the_core_does_not_run_with_a_gap_t88() {
 fn restart_replays_exactly_once_t89() {
     let mut net = three(|_| {});
     while net.commit(0) < 100 {
-        net.propose(0, "applied once").expect("leads");
-        net.settle();
+        net.replicate(0, "applied once");
         if net.node(2).applied.len() < 90 || net.node(2).snapshots.is_empty() {
             net.run(HB);
         }
@@ -639,9 +589,7 @@ fn a_cluster_restarts_from_its_snapshots_c05() {
     for node in 0..3 {
         net.restart(node);
     }
-    net.run_until(ET.times(3), "leader", |net| net.leader().is_some());
-    let leader = net.leader().expect("leads");
-    assert!(matches!(net.raft(leader).role(), Role::Leader(_)));
+    let leader = net.await_leader(ET.times(3));
     net.propose(leader, "goes on").expect("leads");
     net.run(HB.times(3));
     net.assert_converged();
@@ -652,23 +600,19 @@ fn a_cluster_restarts_from_its_snapshots_c05() {
 #[test]
 fn a_read_that_an_installation_overtakes_is_dropped_c09() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
-    let mut own = Image::of_terms(&[1, 1]);
-    own.hard_state.term = Term(1);
-    let (mut net, snapshot) = follower(own, &theirs, 5);
+    let (mut net, snapshot) = follower(Image::of_terms(&[1, 1]), &theirs, 5);
     net.crash(0);
     net.node_mut(0).tail = 0;
     net.start(0);
     net.turn(0);
     net.node_mut(0).log_reads_held = true;
-    net.send(1, 0, 3, theirs.append(3, 2, 1, 2));
-    net.settle();
+    net.deliver(1, 0, 3, theirs.append(3, 2, 1, 2));
     assert_eq!(net.node(0).log_reads.len(), 1, "entries 1 and 2 are read for the state machine");
     net.deliver_snapshot(0, snapshot);
     net.settle();
     net.node_mut(0).log_reads_held = false;
     net.settle();
-    net.send(1, 0, 3, theirs.append(6, 6, 2, 6));
-    net.settle();
+    net.deliver(1, 0, 3, theirs.append(6, 6, 2, 6));
     assert_eq!((net.node(0).stop.clone(), net.node(0).applied.clone()), (None, theirs.entries));
 }
 
@@ -679,15 +623,12 @@ fn a_compacted_read_directly_after_the_base_is_repeated_c09() {
     let mut net = left_behind();
     let first = base(&net, 0) + 1;
     net.node_mut(0).log_reads_held = true;
-    let (term, now) = (net.raft(0).term(), net.clock(0));
+    let term = net.raft(0).term();
     let compacted = |purpose| {
         let result = LogReadResult::Compacted;
         Input::LogRead(LogRead { purpose, term, from: Index(first), result })
     };
-    let raft = net.node_mut(0).raft.as_mut().expect("alive");
-    raft.step(now, compacted(ReadPurpose::Apply));
-    raft.step(now, compacted(ReadPurpose::Peer(NodeId(1))));
-    net.turn(0);
+    net.inputs(0, vec![compacted(ReadPurpose::Apply), compacted(ReadPurpose::Peer(NodeId(1)))]);
     assert_eq!(net.node(0).stop, None);
     let behind =
         LogRead { purpose: ReadPurpose::Apply, term, from: Index(first + 1), result: LogReadResult::Compacted };
@@ -712,28 +653,29 @@ fn a_snapshot_is_fetched_when_its_term_is_durable_t81() {
 /// term, and grants no vote in it because the term already had a leader. The node sends nothing until the term is durable.
 #[test]
 fn a_log_of_a_later_term_raises_the_term_t81() {
-    let mut own = Image::of_terms(&[1, 2]);
-    own.hard_state.term = Term(1);
-    let mut net = Net::lone(3, own);
+    let mut net = Net::lone(3, Image::of_terms(&[1, 2]).in_term(1));
     assert_eq!(net.term(0), 2);
-    net.send(1, 0, 2, Message::RequestVote { last: id(2, 2), transfer: false });
-    net.settle();
+    net.deliver(1, 0, 2, Message::RequestVote { last: id(2, 2), transfer: false });
     let granted = net.mail(1).iter().any(|sent| matches!(sent.message, Message::RequestVoteReply { granted: true }));
     assert!(!granted, "who led that term is decided");
     assert_eq!(net.node(0).durable.hard_state.term, Term(2));
 }
 
 /// If the log holds the snapshot's last entry with a different chain hash, then the log or the snapshot is corrupt (C-8).
+/// The node notices this in the offer as well as in the file.
 #[test]
 fn a_snapshot_whose_chain_differs_stops_the_node_t82() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
-    let (mut net, snapshot) = follower(theirs.clone(), &theirs, 5);
-    let mut end = snapshot.end;
-    end.chain.0 += 1;
-    let raft = net.node_mut(0).raft.as_mut().expect("alive");
-    assert_eq!(raft.install(engine::time::Time(0), end, 1, super::node::members(0..3)), Installed::Ignored);
-    net.turn(0);
-    assert!(net.node(0).stop.as_ref().is_some_and(|stop| stop.contains("chains differ")));
+    for (end, is_offered) in [(5, false), (6, true)] {
+        let (mut net, mut snapshot) = follower(theirs.clone(), &theirs, end);
+        snapshot.end.chain.0 += 1;
+        if is_offered {
+            offer(&mut net, 3, &snapshot);
+        } else {
+            assert_eq!(net.deliver_snapshot(0, snapshot), Installed::Ignored);
+        }
+        assert!(net.node(0).stop.as_ref().is_some_and(|stop| stop.contains("chains differ")), "{is_offered}");
+    }
 }
 
 /// A leader does not offer a damaged snapshot, and resumes offers once it has taken a new one.
@@ -741,13 +683,13 @@ fn a_snapshot_whose_chain_differs_stops_the_node_t82() {
 fn a_damaged_snapshot_is_not_offered_c05() {
     let mut net = left_behind();
     let newest = net.node(0).snapshots.last().expect("taken").clone();
-    net.node_mut(0).raft.as_mut().expect("alive").snapshot_damaged(newest.end.id.index);
+    net.raft_mut(0).snapshot_damaged(newest.end.id.index);
     net.sent.clear();
     net.rejoin(2);
     net.run(HB.times(3));
     let offered = |net: &Net| offers(&net.sent);
     assert!(!offered(&net).contains(&newest.end.id.index.0), "{:?}", offered(&net));
-    net.node_mut(0).raft.as_mut().expect("alive").snapshot_taken(newest.end, newest.bytes());
+    net.raft_mut(0).snapshot_taken(newest.end, newest.bytes());
     net.run(HB.times(2));
     assert!(offered(&net).contains(&newest.end.id.index.0), "a new file of the same place");
 }
@@ -778,8 +720,6 @@ fn a_log_that_is_cut_off_answers_for_its_base() {
     assert_eq!(raft.term_at(Index(at)), Some(Term(1)));
     assert_eq!(raft.term_at(Index(at - 1)), None);
     let last = net.node(0).handed.last();
-    let next = entry_after(last, net.node(0).handed.chain(), Term(1), b"");
-    assert_eq!(next.header.id, id(1, last.index.0 + 1));
     net.propose(0, "behind the base").expect("leads");
     net.run(HB);
     assert_eq!(net.commit(0), last.index.0 + 1);
@@ -790,9 +730,7 @@ fn a_log_that_is_cut_off_answers_for_its_base() {
 fn a_transfer_target_gets_the_snapshot_first_c39() {
     let mut net = left_behind();
     net.rejoin(2);
-    let now = net.clock(0);
-    assert!(net.node_mut(0).raft.as_mut().expect("alive").transfer(now, NodeId(2)));
-    net.turn(0);
+    assert!(transfer(&mut net, 2));
     net.run_until(ET, "the chosen one leads", |net| net.leader() == Some(2));
     assert!(!net.installed.is_empty(), "it had to fetch the snapshot");
     net.run(ET);

@@ -7,26 +7,16 @@ use protocol::message::Message;
 use super::net::{message_input, Net};
 use super::node::{heartbeat, ET, HB};
 
-/// A cluster that node 0 leads.
-fn led(n: u32) -> Net {
-    let mut net = Net::cluster(n);
-    net.elect(0);
-    net
-}
-
 /// Asks node 0 to transfer leadership to node `to`. Returns whether the transfer started.
 pub fn transfer(net: &mut Net, to: u32) -> bool {
-    let now = net.clock(0);
-    let begun = net.node_mut(0).raft.as_mut().expect("alive").transfer(now, protocol::NodeId(to));
-    net.turn(0);
-    begun
+    net.call(0, |raft, now| raft.transfer(now, protocol::NodeId(to)))
 }
 
 /// The other nodes vote for the target even though they have a healthy leader.
 #[test]
 fn the_chosen_member_leads_long_before_an_election_timeout_c39() {
     for n in [2, 3, 5, 7] {
-        let mut net = led(n);
+        let mut net = Net::led(n);
         let term = net.term(0);
         net.propose(0, "before").expect("it leads");
         assert!(transfer(&mut net, n - 1));
@@ -42,7 +32,7 @@ fn the_chosen_member_leads_long_before_an_election_timeout_c39() {
 
 #[test]
 fn a_lagging_transfer_target_is_caught_up_first_c39() {
-    let mut net = led(3);
+    let mut net = Net::led(3);
     net.silence(2);
     for _ in 0..50 {
         net.propose(0, "missed").expect("it leads");
@@ -60,7 +50,7 @@ fn a_lagging_transfer_target_is_caught_up_first_c39() {
 
 #[test]
 fn a_failed_transfer_is_abandoned_and_writes_resume_c39() {
-    let mut net = led(3);
+    let mut net = Net::led(3);
     net.silence(2);
     net.propose(0, "missed").expect("it leads");
     assert!(transfer(&mut net, 2));
@@ -83,7 +73,7 @@ fn a_failed_transfer_is_abandoned_and_writes_resume_c39() {
 /// A node obeys TIMEOUT_NOW only from its current leader.
 #[test]
 fn only_the_current_leader_can_trigger_a_campaign_c39() {
-    let mut net = led(3);
+    let mut net = Net::led(3);
     let term = net.term(0);
     net.send(2, 1, term, Message::TimeoutNow);
     net.send(0, 1, term - 1, Message::TimeoutNow);
@@ -94,7 +84,7 @@ fn only_the_current_leader_can_trigger_a_campaign_c39() {
 /// The leader has abandoned the transfer and is still leading. A TIMEOUT_NOW that is processed late does not depose it.
 #[test]
 fn a_later_heartbeat_cancels_timeout_now_c39() {
-    let mut net = led(3);
+    let mut net = Net::led(3);
     let term = net.term(0);
     let told = message_input(0, 2, term, Message::TimeoutNow);
     let heartbeat = message_input(0, 2, term, heartbeat(0, 0));

@@ -1,14 +1,12 @@
 //! Fuzzes Raft with messages that no correct node would send: from unknown nodes, with arbitrary terms and indexes. The messages are
 //! well formed, because the codec rejects all others.
 
-use bytes::Bytes;
 use engine::raft::{AppendSequence, Input as RaftInput, Proposal, Raft, Ready, Recovered, Settings, Tuning};
 use engine::time::{Span, Time};
 use protocol::format::{ClusterIdentity, Member};
 use protocol::message::{AppendEntries, AppendReply, Envelope, Message, RejectHint, SnapshotOffer};
 use protocol::{
-    Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Round, Sequence,
-    SessionId, Term, UserId,
+    Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Round, Term,
 };
 
 use super::Input;
@@ -38,16 +36,7 @@ pub fn raft_step(data: &[u8]) {
             2 => node.step(Span::ZERO, RaftInput::Connected(NodeId(u32::from(input.below(5))))),
             3 => node.step(Span::ZERO, RaftInput::Disconnected(NodeId(u32::from(input.below(5))))),
             4 => {
-                let body = Bytes::copy_from_slice(input.take(4));
-                let (session, sequence) = (SessionId(0), Sequence(0));
-                let proposal = Proposal {
-                    kind: EntryKind::Command,
-                    user: UserId::ANONYMOUS,
-                    session,
-                    sequence,
-                    body,
-                    body_checksum: 0,
-                };
+                let proposal = Proposal::own(EntryKind::Command, input.take(4).to_vec());
                 let _ = node.raft.propose(node.now, proposal);
             }
             5 => node.step(Span::ZERO, RaftInput::Read { token: input.number() }),
@@ -184,12 +173,11 @@ fn entry(id: EntryId, before: Chain) -> Entry {
 }
 
 fn identity() -> ClusterIdentity {
-    let (client_address, peer_address) = (String::new(), String::new());
     let member = |id| Member {
         id: NodeId(id),
         incarnation: Incarnation(1),
-        client_address: client_address.clone(),
-        peer_address: peer_address.clone(),
+        client_address: String::new(),
+        peer_address: String::new(),
     };
     ClusterIdentity { cluster: CLUSTER, members: (0..3).map(member).collect() }
 }
