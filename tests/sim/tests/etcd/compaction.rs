@@ -6,7 +6,6 @@ use protocol::Index;
 use support::grpc::Message;
 
 use super::connection::{Connection, Received};
-use super::load::exchange;
 use super::script::Player;
 use super::servers::{Raftkv, Server};
 
@@ -27,7 +26,7 @@ impl SlowCall {
         if method.starts_with("KV") {
             connection.close(stream);
         }
-        exchange(server, socket, &mut connection);
+        connection.exchange(server, socket);
         SlowCall { socket, connection, stream }
     }
 
@@ -39,7 +38,7 @@ impl SlowCall {
             Received::Status(0, _) => Vec::new(),
             Received::Status(_, text) => panic!("{text}"),
         };
-        exchange(server, self.socket, &mut self.connection).into_iter().flat_map(messages).collect()
+        self.connection.exchange(server, self.socket).into_iter().flat_map(messages).collect()
     }
 }
 

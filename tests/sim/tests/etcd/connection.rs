@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use httlib_hpack::Decoder;
 use support::grpc::{self, Message, DATA, END_HEADERS, HEADERS, PING, RST_STREAM, SETTINGS, WINDOW_UPDATE};
 
+use super::servers::{Server, Socket};
+
 const FRAME_BYTES_MAX: usize = 16_384;
 const DEFAULT_WINDOW: i64 = 65_535;
 /// The flag that acknowledges SETTINGS and PING, and that ends a stream.
@@ -75,6 +77,13 @@ impl Connection {
         stream
     }
 
+    /// Opens a call, sends its only request, and ends the requests.
+    pub fn call(&mut self, path: &str, request: &Message) {
+        let stream = self.open(path, None);
+        self.send(stream, request);
+        self.close(stream);
+    }
+
     pub fn send(&mut self, stream: u32, Message(message): &Message) {
         let prefix = [&[0][..], &(message.len() as u32).to_be_bytes()].concat();
         self.stream(stream).unsent.extend(prefix.iter().chain(message));
@@ -91,6 +100,18 @@ impl Connection {
     pub fn reset(&mut self, stream: u32) {
         self.streams.remove(&stream);
         self.output.extend(grpc::cancel(stream));
+    }
+
+    /// Exchanges bytes until the server is silent.
+    pub fn exchange(&mut self, server: &mut impl Server, socket: Socket) -> Vec<(u32, Received)> {
+        let mut received = Vec::new();
+        loop {
+            let input = server.exchange(socket, &self.take_output());
+            if input.is_empty() {
+                return received;
+            }
+            self.take_input(&input, &mut received);
+        }
     }
 
     /// Takes the bytes that flow control allows to be sent now.

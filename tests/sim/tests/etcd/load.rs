@@ -13,18 +13,6 @@ use super::servers::{Raftkv, Server};
 
 const PUT: &str = "/etcdserverpb.KV/Put";
 
-/// Exchanges bytes until the server is silent.
-pub fn exchange(server: &mut Raftkv, socket: usize, connection: &mut Connection) -> Vec<(u32, Received)> {
-    let mut received = Vec::new();
-    loop {
-        let input = server.exchange(socket, &connection.take_output());
-        if input.is_empty() {
-            return received;
-        }
-        connection.take_input(&input, &mut received);
-    }
-}
-
 fn statuses(received: Vec<(u32, Received)>) -> Vec<(u8, String)> {
     let status = |(_, received)| match received {
         Received::Status(code, text) => Some((code, text)),
@@ -35,9 +23,7 @@ fn statuses(received: Vec<(u32, Received)>) -> Vec<(u8, String)> {
 
 fn put_large(connection: &mut Connection, count: usize) {
     for _ in 0..count {
-        let stream = connection.open(PUT, None);
-        connection.send(stream, &Message::default().with_bytes(1, "key").with_bytes(2, vec![0; 1_000_000]));
-        connection.close(stream);
+        connection.call(PUT, &Message::default().with_bytes(1, "key").with_bytes(2, vec![0; 1_000_000]));
     }
 }
 
@@ -46,7 +32,7 @@ fn large_requests_beyond_the_budget_wait_their_turn_c90() {
     let (mut server, mut connection) = (Raftkv::new(), Connection::new());
     let socket = server.connect();
     put_large(&mut connection, 48);
-    assert_eq!(statuses(exchange(&mut server, socket, &mut connection)), vec![(0, String::new()); 48]);
+    assert_eq!(statuses(connection.exchange(&mut server, socket)), vec![(0, String::new()); 48]);
 }
 
 /// The nodes of these tests have the smallest budget, that of a node with 128 MiB.
@@ -70,17 +56,15 @@ fn a_sorted_range_takes_only_a_share_of_the_memory_c94() {
 fn a_sender_that_stalls_on_its_reservation_makes_way_c90() {
     let mut server = Raftkv::new();
     let [(frozen, mut frozen_calls), (socket, mut calls)] = [(); 2].map(|()| (server.connect(), Connection::new()));
-    exchange(&mut server, frozen, &mut frozen_calls);
+    frozen_calls.exchange(&mut server, frozen);
     put_large(&mut frozen_calls, 6);
     let mut input = server.exchange(frozen, &frozen_calls.take_output());
 
     put_large(&mut calls, 1);
-    let small = calls.open(PUT, None);
-    calls.send(small, &Message::default().with_bytes(1, "small"));
-    calls.close(small);
-    assert_eq!(statuses(exchange(&mut server, socket, &mut calls)).len(), 1, "only the small request passes");
+    calls.call(PUT, &Message::default().with_bytes(1, "small"));
+    assert_eq!(statuses(calls.exchange(&mut server, socket)).len(), 1, "only the small request passes");
     server.wait(6);
-    assert_eq!(statuses(exchange(&mut server, socket, &mut calls)), [(0, String::new())]);
+    assert_eq!(statuses(calls.exchange(&mut server, socket)), [(0, String::new())]);
 
     let mut received = Vec::new();
     input.extend(server.exchange(frozen, &[]));
@@ -95,7 +79,7 @@ fn a_call_above_the_limit_of_streams_is_refused_with_that_limit_c90() {
     for _ in 0..16_385 {
         connection.open("/etcdserverpb.Watch/Watch", None);
     }
-    let refusals = statuses(exchange(&mut server, socket, &mut connection));
+    let refusals = statuses(connection.exchange(&mut server, socket));
     assert!(matches!(&refusals[..], [(8, text)] if text.contains("16384 open calls")), "{refusals:?}");
 }
 
@@ -173,24 +157,16 @@ fn put_beside_counts(previous: &[u8]) {
     let [counter, other] = [(); 2].map(|()| client.server.cluster.connect(0, Protocol::Etcd));
     let [mut counts, mut calls] = [(); 2].map(|()| Connection::new());
     let range = |from: &str| Message::default().with_bytes(1, from).with_bytes(2, "k0").with_number(9, 1);
-    let call = |connection: &mut Connection, path, request: Message| {
-        let stream = connection.open(path, None);
-        connection.send(stream, &request);
-        connection.close(stream);
-    };
-    call(
-        &mut calls,
-        "/etcdserverpb.Watch/Watch",
-        Message::default().with_bytes(1, Message::default().with_bytes(1, "w").with_number(6, 1)),
-    );
+    let create = Message::default().with_bytes(1, "w").with_number(6, 1);
+    calls.call("/etcdserverpb.Watch/Watch", &Message::default().with_bytes(1, create));
     let cluster = &mut client.server.cluster;
     cluster.send(other, &calls.take_output());
     cluster.pass(Span::millis(10));
     calls.take_input(&cluster.receive(other), &mut Vec::new());
 
-    (0..20).for_each(|_| call(&mut counts, "/etcdserverpb.KV/Range", range("k/")));
-    call(&mut calls, PUT, Message::default().with_bytes(1, "w"));
-    call(&mut calls, "/etcdserverpb.KV/Range", range("k/9"));
+    (0..20).for_each(|_| counts.call("/etcdserverpb.KV/Range", &range("k/")));
+    calls.call(PUT, &Message::default().with_bytes(1, "w"));
+    calls.call("/etcdserverpb.KV/Range", &range("k/9"));
     cluster.send(counter, &counts.take_output());
     cluster.send(other, &calls.take_output());
     (0..10).for_each(|_| _ = cluster.run(0));

@@ -102,14 +102,7 @@ impl<S: Server> Player<S> {
             ["GET" | "HEAD" | "POST" | "OPTIONS", ..] => replies.push(self.ask_gateway(request)),
             _ => request.split(" & ").for_each(|call| self.call(call)),
         }
-        let mut received = Vec::new();
-        loop {
-            let input = self.server.exchange(self.socket, &self.connection.take_output());
-            if input.is_empty() {
-                break;
-            }
-            self.connection.take_input(&input, &mut received);
-        }
+        let mut received = self.connection.exchange(&mut self.server, self.socket);
         // The order of replies is defined only within a call, and within one watch.
         received.sort_by_key(|(stream, received)| (*stream, self.watch_id(*stream, received)));
         replies.extend(received.into_iter().filter_map(|(stream, received)| self.describe(stream, received)));

@@ -65,13 +65,7 @@ fn a_denied_read_or_write_is_one_line_on_every_port_c141() {
 fn the_removal_of_a_range_is_one_line_on_every_port_c141() {
     for protocol in PORTS {
         let mut cluster = cluster();
-        let mut filler = Client::connect(&mut cluster, 0, REDIS, "root", 1);
-        for thousand in 0..3 {
-            filler.redis(
-                &mut cluster,
-                &format!("MSET{}", (0..1_000).map(|n| format!(" @db1/{thousand}.{n} v")).collect::<String>()),
-            );
-        }
+        Client::connect(&mut cluster, 0, REDIS, "root", 1).fill(&mut cluster, "@db1/", 3);
         let node = usize::from(protocol != Protocol::Native);
         let [mut app, mut root] = ["app", "root"].map(|user| Client::connect(&mut cluster, node, protocol, user, 7));
         remove_range(&mut cluster, &mut app);

@@ -66,6 +66,14 @@ impl Client {
         }
     }
 
+    /// Writes thousands of keys that begin with `prefix`, on the Redis port.
+    fn fill(&mut self, cluster: &mut MemoryCluster, prefix: &str, thousands: usize) {
+        for thousand in 0..thousands {
+            let pairs: String = (0..1_000).map(|n| format!(" {prefix}{thousand}.{n} v")).collect();
+            self.redis(cluster, &format!("MSET{pairs}"));
+        }
+    }
+
     fn native(&mut self, cluster: &mut MemoryCluster, request: Request<'_>) {
         self.sent += 1;
         let header =

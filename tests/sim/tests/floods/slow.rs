@@ -110,12 +110,7 @@ pub fn a_stalled_write_is_reported_before_it_ends_and_when_its_client_leaves_c14
 fn a_long_listing_is_blamed_on_its_scan_and_those_behind_it_on_the_queue_c140() {
     let mut cluster = cluster();
     let mut redis = Client::connect(&mut cluster, 0, REDIS, "root", 7);
-    for thousand in 0..70 {
-        redis.redis(
-            &mut cluster,
-            &format!("MSET{}", (0..1_000).map(|n| format!(" k{thousand}.{n} v")).collect::<String>()),
-        );
-    }
+    redis.fill(&mut cluster, "k", 70);
     cluster.pass(Span::millis(20));
     let mut etcd = Client::connect(&mut cluster, 0, Protocol::Etcd, "root", 7);
     etcd.get(&mut cluster, "warm");

@@ -80,9 +80,7 @@ fn both_accept_what_was_executed_in_order() {
     let mut seen = [0_usize; 3];
     for seed in 0..200 {
         let Generated { history, log } = generate::generate(seed, &Shape::broad());
-        if let Err(text) = by_index::check(&history, &log) {
-            panic!("seed {seed}: {text}\n{history:#?}\n{log:#?}");
-        }
+        assert_eq!(by_index::check(&history, &log), Ok(()), "seed {seed}: {history:#?}\n{log:#?}");
         assert_eq!(wgl::check(&history, STEPS_MAX), SearchResult::Linearizable, "seed {seed}: {history:#?}");
         let beginning = history.up_to(8);
         assert!(beginning.operations.len() < history.operations.len(), "five keys are named more often");
@@ -217,7 +215,7 @@ fn the_search_agrees_with_brute_force_on_expiring_keys() {
 }
 
 /// The search needs at most ten steps per operation on a history that was completed from the log. The simulator relies on this bound,
-/// because its clients have up to 32 concurrent operations on six keys.
+/// because its clients have up to 32 concurrent operations on six keys. A search that runs out of steps is undecided.
 #[test]
 fn a_settled_history_takes_few_steps_for_each_operation() {
     const OPERATIONS: usize = 2_000;
@@ -228,10 +226,4 @@ fn a_settled_history_takes_few_steps_for_each_operation() {
         assert_eq!(wgl::check(&settled, 10 * OPERATIONS), SearchResult::Linearizable, "seed {seed}");
         assert_eq!(wgl::check(&settled, 10), SearchResult::Undecided, "seed {seed}");
     }
-}
-
-#[test]
-fn a_search_that_takes_too_long_is_undecided() {
-    let Generated { history, .. } = generate::generate(1, &Shape::unique_values());
-    assert_eq!(wgl::check(&history, 10), SearchResult::Undecided);
 }
