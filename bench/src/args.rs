@@ -3,11 +3,10 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use generator::load::distribution::Spread;
+use generator::load::workload::{Kind, Mix, ValueBytes};
+use generator::load::{Concurrency, Load};
 use notation::{Millis, Notation as _, ParseError};
-
-use crate::load::distribution::Spread;
-use crate::load::workload::{Kind, Mix, ValueBytes};
-use crate::load::Load;
 
 /// Flags of a load. Without --rate the load is a closed loop: every connection keeps a fixed number of requests in
 /// flight.
@@ -119,31 +118,6 @@ impl MixArgs {
         };
         let load = self.load.load(&format!("YCSB {letter}"), mix);
         Load { spread: self.load.shape.spread.unwrap_or(spread), ..load }
-    }
-}
-
-/// The number of connections and of requests in flight on each, written `64x16`. A plain `64` means `64x1`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Concurrency {
-    pub(crate) connections: u32,
-    pub(crate) depth: u32,
-}
-
-impl Concurrency {
-    pub(crate) const fn new(connections: u32, depth: u32) -> Concurrency {
-        Concurrency { connections, depth }
-    }
-}
-
-impl FromStr for Concurrency {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let (connections, depth) = text.split_once('x').unwrap_or((text, "1"));
-        let number = |text: &str| text.parse().ok().filter(|number| (1..=16_384).contains(number));
-        let width =
-            number(connections).zip(number(depth)).map(|(connections, depth)| Concurrency { connections, depth });
-        width.ok_or_else(|| format!("`{text}` is not N or CxD (connections x requests in flight), such as 64x16"))
     }
 }
 

@@ -1,17 +1,16 @@
 //! `raftkv bench`: a load generator that measures performance as clients see it, and benchmarks of the machine itself.
 //!
-//! | folder | job |
+//! | module | job |
 //! |---|---|
-//! | `benchmarks` | one module for each subcommand, built from the folders below |
+//! | `benchmarks` | one module for each subcommand, built from the modules below |
 //! | `stores` | starts raftkv, etcd, Redis or the baseline as a local `Cluster` |
-//! | `load` | generates requests, drives them in a closed or open loop, and records the replies |
-//! | `dialect` | the client side of each protocol, without sockets |
-//! | `net` | the event loop of all loads, and the gRPC client |
-//! | `machine` | the machine's limits, and what processes use of it |
+//! | `own_keys` | claims a prefix on a running cluster, and removes its keys afterwards |
+//! | `machine` | describes the machine and summarises its limits |
+//! | `results` | turns the runs of a load into figures, text and JSON |
 //! | `report` | figures, their medians and ratios, and tables and pages |
 //!
-//! Stores are compared in [`rounds`]. Only `net`, `dialect`, `load` and the load of `benchmarks/kubernetes` run for
-//! every request.
+//! Stores are compared in [`rounds`]. This crate is not optimised, so that it builds quickly. Code that runs for every
+//! request, or whose speed affects a figure, belongs in [`generator`].
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -20,18 +19,13 @@
 
 mod args;
 mod benchmarks;
-mod dialect;
 pub mod flamegraph;
-mod interrupt;
-mod load;
 mod machine;
-mod net;
-mod progress;
-mod random;
+mod own_keys;
 mod report;
+mod results;
 mod rounds;
 mod stores;
-mod threads;
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -39,6 +33,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Subcommand;
+use generator::interrupt;
+use generator::load::workload::{Kind, Mix};
+use generator::load::Load;
 use protocol::reply::Effect;
 
 use args::{LoadArgs, MixArgs};
@@ -46,8 +43,6 @@ use benchmarks::expiring::{expiry, leases};
 use benchmarks::{
     calibrate, compare, edges, failover, kubernetes, limits, loads, restart, snapshot, storage, sweep, watch,
 };
-use load::workload::{Kind, Mix};
-use load::Load;
 use report::{html, Output};
 use stores::baseline;
 

@@ -160,7 +160,8 @@ const MODULES: &[(&str, &[&str])] = &[
     ("client", &["protocol"]),
     ("notation", &["protocol", "client", "diagnostics"]),
     ("cli", &["protocol", "health", "diagnostics", "client", "notation"]),
-    ("bench", &["protocol", "client", "notation", "front"]),
+    ("generator", &["protocol", "client", "front"]),
+    ("bench", &["protocol", "client", "notation", "front", "generator"]),
 ];
 
 /// Crates that count as a whole; everything else is a module of the engine or of the server.
@@ -172,6 +173,7 @@ const MEMBERS: &[(&str, &str)] = &[
     ("cli", "tools/cli/src"),
     ("health", "src/reports/health"),
     ("diagnostics", "src/reports/diagnostics"),
+    ("generator", "bench/generator/src"),
     ("bench", "bench/src"),
 ];
 
@@ -192,7 +194,8 @@ const UNSAFE: &[(&str, &str)] = &[
     ("src/engine/base/seccomp.rs", "a child process that tries a call"),
     ("tools/cli/src/", "child processes, terminals"),
     ("src/notation/environment.rs", "removing variables before there are threads"),
-    ("bench/src/", "storage measurements"),
+    ("bench/generator/src/", "storage measurements, signals, CPU times"),
+    ("bench/src/stores/program.rs", "child processes"),
 ];
 
 fn root() -> &'static Path {

@@ -8,14 +8,15 @@ use std::process::Command;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use generator::load::workload::{Kind, Mix};
+use generator::load::{Concurrency, Load, Target};
+use generator::machine::process::exited_children_cpu;
 use serde_json::{json, Value};
 
-use crate::args::{parse_duration, Concurrency, Shape};
-use crate::load::results::{DRIVER_CPU, PER_SECOND};
-use crate::load::workload::{Kind, Mix};
-use crate::load::{Load, Target};
-use crate::machine::{self, process::exited_children_cpu};
+use crate::args::{parse_duration, Shape};
+use crate::machine;
 use crate::report::{wrap, Figures, Output, Series, Table};
+use crate::results::{figures_of, Report, DRIVER_CPU, PER_SECOND};
 use crate::rounds::Rounds;
 use crate::stores::{program, scratch, Peer};
 
@@ -100,9 +101,9 @@ fn run_rounds(peer: Peer, load: &Load, args: &Args, timeout: Duration) -> io::Re
         let target = cluster.target()?;
         match (side, peer) {
             (0, _) => {
-                let run = &load.run(&target)?.runs[0];
+                let run = &Report::fill_and_measure(load, &target)?.runs[0];
                 generator_per_second = run.per_second();
-                Ok(run.figures())
+                Ok(figures_of(run))
             }
             (_, Peer::Redis) => by_redis_benchmark(&target, load, generator_per_second),
             _ => by_etcdctl(&target),

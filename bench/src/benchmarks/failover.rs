@@ -8,17 +8,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
+use generator::load::distribution::Distribution;
+use generator::load::pause::{longest_pause, POLL_INTERVAL};
+use generator::load::workload::{Fresh, Generator, Kind, Mix};
+use generator::load::{Concurrency, Load};
+use generator::threads;
 use rustix::process::Signal;
 use serde_json::{json, Value};
 
-use crate::args::{name_of, Concurrency};
-use crate::load::distribution::Distribution;
-use crate::load::workload::{Fresh, Generator, Kind, Mix};
-use crate::load::Load;
+use crate::args::name_of;
 use crate::report::{legend, Figures, Output, Series, Table};
 use crate::rounds::Rounds;
 use crate::stores::{scratch, Cluster, Peer};
-use crate::threads;
 
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
@@ -70,8 +71,6 @@ const LOAD_BEFORE_EVENT: Duration = Duration::from_secs(1);
 const LOAD: Duration = Duration::from_secs(4);
 /// How long the gaps between acknowledged writes are observed after a transfer is requested.
 const WATCHED: Duration = Duration::from_secs(1);
-/// The interval between checks of the count of acknowledged requests.
-const POLL_INTERVAL: Duration = Duration::from_micros(100);
 /// The timeout of the load's requests.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -101,7 +100,7 @@ pub(crate) fn run(args: &Args, timeout: Duration) -> io::Result<Output> {
 /// Prepares the cluster of a side for the first occurrence of `event`.
 fn prepare(event: Event, side: usize, args: &Args, timeout: Duration) -> io::Result<Cluster> {
     let peer = args.peers[side];
-    let mut cluster = peer.store()?.prepare(&args.dir.join(format!("{side}-{}", peer.name())), timeout)?;
+    let mut cluster = peer.store()?.prepare(&peer.directory(&args.dir, side), timeout)?;
     if event != Event::StartEmpty {
         cluster.start_all()?;
         cluster.catch_up()?;
@@ -159,29 +158,6 @@ fn fail(cluster: &Cluster, leader: usize, signal: Signal) -> io::Result<Duration
 fn transfer(cluster: &Cluster, leader: usize, answered: &AtomicU64) -> io::Result<Duration> {
     let observe = || Ok(longest_pause(answered, Instant::now() + WATCHED));
     threads::beside(1, |_, _| cluster.transfer(leader), observe).map(|(_, longest)| longest)
-}
-
-/// Samples `count` until `end` and returns the longest interval in which it did not change.
-fn longest_pause(count: &AtomicU64, end: Instant) -> Duration {
-    let sample = || {
-        std::thread::sleep(POLL_INTERVAL);
-        (count.load(Ordering::Relaxed), Instant::now())
-    };
-    // Include the first sample after the end, because a pause may extend past it.
-    let first = (count.load(Ordering::Relaxed), Instant::now());
-    longest_between(first, std::iter::successors(Some(sample()), |(_, now)| (*now < end).then(sample)))
-}
-
-/// Returns the longest interval in which the count did not change, given (count, time) samples.
-fn longest_between(first: (u64, Instant), samples: impl Iterator<Item = (u64, Instant)>) -> Duration {
-    let ((mut last, mut since), mut longest) = (first, Duration::ZERO);
-    for (next, now) in samples {
-        longest = longest.max(now - since);
-        if next != last {
-            (last, since) = (next, now);
-        }
-    }
-    longest
 }
 
 /// Runs `event` under load, with the current leader and the counter of successful requests. Returns that leader too.
@@ -287,28 +263,26 @@ mod tests {
     use super::*;
     use crate::report::series;
 
+    fn args(line: &[&str]) -> Args {
+        let matches = Args::augment_args(clap::Command::new("failover")).get_matches_from(line);
+        Args::from_arg_matches(&matches).expect("the flags are valid")
+    }
+
     #[test]
-    fn the_longest_pause_is_one_between_two_counts() {
-        let begin = Instant::now();
-        let at = |(count, ms)| (count, begin + Duration::from_millis(ms));
-        let samples = [(0, 4), (1, 5), (1, 40), (2, 65), (3, 70), (3, 90)].map(at);
-        assert_eq!(longest_between(at((0, 0)), samples.into_iter()), Duration::from_millis(60));
-        assert_eq!(
-            longest_between(at((0, 0)), samples[..1].iter().copied()),
-            Duration::from_millis(4),
-            "it still stands"
-        );
+    fn a_store_that_is_named_twice_gets_two_directories() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let args = Args { dir: dir.path().to_owned(), ..args(&["failover", "--peers", "raftkv,raftkv"]) };
+        for side in 0..2 {
+            prepare(Event::StartEmpty, side, &args, TIMEOUT).expect("it is prepared");
+        }
+        assert_eq!(std::fs::read_dir(dir.path()).expect("it is there").count(), 2);
     }
 
     #[test]
     fn times_are_compared_per_round() {
         let peers = vec![series("raftkv", MS, &[50.0, 100.0, 40.0]), series("etcd", MS, &[1000.0, 1000.0, 1200.0])];
         let all = [(Event::Kill, peers)];
-        let report = |line: &[&str]| {
-            let matches = Args::augment_args(clap::Command::new("failover")).get_matches_from(line);
-            let args = Args::from_arg_matches(&matches).expect("the flags are valid");
-            output(&all, &["ours".to_owned(), "theirs".to_owned()], &args).json
-        };
+        let report = |line: &[&str]| output(&all, &["ours".to_owned(), "theirs".to_owned()], &args(line)).json;
         let json = report(&["failover", "--goals"]);
         let event = &json["events"][0];
         assert_eq!((&event["event"], &event["peers"][1]["version"]), (&"kill".into(), &"theirs".into()), "{json}");

@@ -5,16 +5,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use generator::baseline::Sync;
+use generator::load::workload::{Kind, Mix};
+use generator::load::{Concurrency, Load};
+use generator::machine::{disk, wake, Limit};
 use serde_json::{json, Value};
 
-use crate::args::{name_of, Concurrency};
-use crate::load::results::{P50, P99, PER_SECOND, SERVER_CPU};
-use crate::load::workload::{Kind, Mix};
-use crate::load::{Load, Report};
-use crate::machine::limits::Limit;
-use crate::machine::{self, disk, wake};
+use crate::args::name_of;
+use crate::machine;
 use crate::report::{wrap, Figure, Output, Series, Table};
-use crate::stores::baseline::Sync;
+use crate::results::{Report, P50, P99, PER_SECOND, SERVER_CPU};
 use crate::stores::{Peer, Store};
 
 #[derive(clap::Args, Clone, Debug)]
@@ -55,7 +55,7 @@ fn measure_all(args: &Args, dir: &Path) -> io::Result<(Vec<Limit>, Vec<Report>)>
     let cluster = baseline.start(&dir.join("baseline"), Duration::from_secs(10))?;
     let puts = Load::of("skeleton", Mix::only(Kind::Create));
     let load = Load { duration, warm_up: duration / 4, repeats: args.repeats, ..puts };
-    let reports = args.loads.iter().map(|width| load.clone().with(*width).measure(&cluster.target()?));
+    let reports = args.loads.iter().map(|width| Report::measure(&load.clone().with(*width), &cluster.target()?));
     Ok((limits, reports.collect::<io::Result<_>>()?))
 }
 

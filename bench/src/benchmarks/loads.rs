@@ -7,16 +7,18 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use client::{Client, Settings};
+use generator::load::{Load, Target};
+use generator::machine::process::Monitored;
+use generator::net::{check_endpoints, Endpoints};
+use generator::{dialect, interrupt};
 use protocol::reply::{Effect, Role};
 
-use crate::load::own_keys::OwnKeys;
-use crate::load::{Load, Report, Target};
-use crate::machine::process::Monitored;
-use crate::net::{check_endpoints, Endpoints};
+use crate::own_keys::OwnKeys;
 use crate::report::html::{escaped, latency_charts, latency_line, Page};
 use crate::report::Output;
+use crate::results::Report;
 use crate::stores::ADMIN_PORT_ABOVE;
-use crate::{dialect, interrupt, Environment, NOT_STARTED};
+use crate::{Environment, NOT_STARTED};
 
 /// How long a cluster may be unreachable before the benchmark reports an error.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -47,7 +49,7 @@ pub(crate) fn on_running_cluster(
 }
 
 pub(crate) fn run(load: &Load, target: &Target) -> io::Result<Output> {
-    let report = load.run(target)?;
+    let report = Report::fill_and_measure(load, target)?;
     report.check_answered()?;
     Ok(Output::new(report.text(), report.json()).with_limits().with_page(page(&report)))
 }

@@ -4,9 +4,9 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use generator::load::Load;
 use serde_json::json;
 
-use crate::load::Load;
 use crate::report::{Figure, Output};
 use crate::stores::{Peer, Store};
 

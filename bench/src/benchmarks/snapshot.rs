@@ -6,12 +6,12 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use generator::load::Load;
 use serde_json::{json, Value};
 
 use crate::args::{parse_duration, parse_rate};
-use crate::load::results::P999;
-use crate::load::Load;
 use crate::report::{wrap, Output, Table};
+use crate::results::{figures_of, Report, P999};
 use crate::rounds::Rounds;
 use crate::stores::{Peer, Store};
 
@@ -50,13 +50,13 @@ pub fn run(args: &Args) -> io::Result<Output> {
     let duration = Duration::from_secs_f64(args.duration);
     let filled = Load { keys, value_bytes: args.value_bytes.into(), ..Load::updates() };
     let closed = Load { connections: 8, depth: 16, duration: duration / 2, ..filled };
-    let peak = closed.run(&cluster.target()?)?.per_second();
+    let peak = Report::fill_and_measure(&closed, &cluster.target()?)?.per_second();
     let open = Load { connections: 2, rate: Some(peak * percent / 100.0), duration, ..closed };
     let mut series =
         Rounds { title: SNAPSHOTS, sides: vec!["without", "with"], count: args.pairs }.series(&mut |side| {
             let measure = || open.measure_once(&cluster.target()?);
             let (snapshots, run) = if side == 0 { (0, measure()?) } else { cluster.during_snapshots(measure)? };
-            let mut figures = run.figures();
+            let mut figures = figures_of(&run);
             figures.add_total(SNAPSHOTS, SNAPSHOTS, snapshots.into());
             Ok(figures)
         })?;

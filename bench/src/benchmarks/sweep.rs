@@ -4,14 +4,14 @@
 use std::io;
 
 use clap::ValueEnum;
+use generator::load::workload::{Kind, Mix};
+use generator::load::{Concurrency, Load, Target};
 use serde_json::{json, Value};
 
-use crate::args::{Concurrency, ShapeArgs};
-use crate::load::results::{FAILED, MAX, P50, P99, P999, PER_SECOND, SERVER_CPU};
-use crate::load::workload::{Kind, Mix};
-use crate::load::{Load, Report, Target};
+use crate::args::ShapeArgs;
 use crate::report::html::{Line, Lines, Page, Scale};
 use crate::report::{wrap, Output, Series, Table};
+use crate::results::{Report, FAILED, MAX, P50, P99, P999, PER_SECOND, SERVER_CPU};
 
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
@@ -61,10 +61,10 @@ pub(crate) fn run(args: &Args, target: &Target) -> io::Result<Output> {
         Operation::Get => ("get", Mix::only(Kind::Read)),
     };
     let load = args.shape.load(name, mix).with(Concurrency::new(args.connections, args.depth));
-    let peak = load.run(target)?;
+    let peak = Report::fill_and_measure(&load, target)?;
     peak.check_answered()?;
     let rates = args.parts.iter().map(|part| peak.per_second() * part / 100.0);
-    let steps = climb(rates, |rate| Load { rate: Some(rate), ..load.clone() }.measure(target))?;
+    let steps = climb(rates, |rate| Report::measure(&Load { rate: Some(rate), ..load.clone() }, target))?;
     Ok(output(&peak, &steps))
 }
 
@@ -135,7 +135,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::load::Run;
+    use crate::results::tests::example_run;
 
     /// Sweeps the rates 100, 200 and 300 per second. `script` gives the (succeeded, failed) counts of each one-second
     /// run. Returns the number of successes at each rate.
@@ -143,7 +143,7 @@ mod tests {
         let mut script = script.iter();
         let steps = climb([100.0, 200.0, 300.0].into_iter(), |rate| {
             let (done, failed) = *script.next().expect("no more runs than the script has");
-            let mut run = Run::example(done, Duration::from_millis(1));
+            let mut run = example_run(done, Duration::from_millis(1));
             run.measured.fail("overload".to_owned(), failed);
             Ok(Report { load: Load { rate: Some(rate), ..Load::updates() }, runs: vec![run] })
         });

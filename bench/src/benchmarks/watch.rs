@@ -5,11 +5,10 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use generator::load::{Concurrency, Load};
 use serde_json::{json, Value};
 
-use crate::args::{parse_duration, parse_rate, Concurrency};
-use crate::load::watchers::Watchers;
-use crate::load::Load;
+use crate::args::{parse_duration, parse_rate};
 use crate::report::{legend, Figure, Figures, Output, Series, Table};
 use crate::rounds::Rounds;
 use crate::stores::{scratch, Cluster, Peer};
@@ -55,7 +54,7 @@ pub(crate) fn run(args: &Args, timeout: Duration) -> io::Result<Output> {
     let load = Load { duration, rate: args.rate, warm_up: Duration::ZERO, ..Load::updates().with(args.load) };
     let mut clusters = Vec::new();
     for (side, peer) in args.peers.iter().enumerate() {
-        let cluster = peer.store()?.start(&args.dir.join(format!("{side}-{}", peer.name())), timeout)?;
+        let cluster = peer.store()?.start(&peer.directory(&args.dir, side), timeout)?;
         load.fill(&cluster.target()?)?;
         clusters.push(cluster);
     }
@@ -87,7 +86,7 @@ pub(crate) fn run(args: &Args, timeout: Duration) -> io::Result<Output> {
 
 /// Measures one run: starts the watchers, writes keys, and waits up to `timeout` for the remaining changes.
 fn measure(cluster: &Cluster, count: u32, load: &Load, timeout: Duration) -> io::Result<Figures> {
-    Watchers::during(cluster, count, b"", |watchers| {
+    cluster.during_watches(count, b"", |watchers| {
         let target = cluster.target()?;
         let since = Instant::now();
         let run = load.measure_once(&target)?;

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Output, Stdio};
 
 use client::{Client, NodeReport, Settings};
+use generator::machine::process::Monitored;
+use generator::net::resolve;
 use protocol::reply::{Effect, Role};
 use protocol::NodeId;
 
-use crate::machine::process::Monitored;
-use crate::net::resolve;
 use crate::Environment;
 use stacks::Stacks;
 

@@ -1,4 +1,4 @@
-//! The machine's limits, and their one-line summary. Reports include it, because results depend heavily on them.
+//! The one-line summary of the machine's limits. Reports include it, because results depend heavily on them.
 
 use std::fmt;
 use std::io;
@@ -6,19 +6,8 @@ use std::path::Path;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use generator::machine::{disk, wake, Limit};
 use serde_json::{json, Value};
-
-use super::{disk, wake};
-use crate::report::Latencies;
-
-/// The result of measuring one limit.
-pub(crate) struct Limit {
-    pub(crate) name: String,
-    pub(crate) latencies: Latencies,
-    /// Additional results for the text report, and for the JSON report.
-    pub(crate) note: Option<String>,
-    pub(crate) numbers: Value,
-}
 
 /// The duration of each of the three measurements. Including the preparation of the file, they take about a second in
 /// total.

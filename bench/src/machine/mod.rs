@@ -1,19 +1,11 @@
-//! The machine: its description, the [`limits`] that its [`disk`] and its [`wake`]-ups set, and what a [`process`]
-//! uses of it.
+//! The description of the machine, and the summary of its [`limits`].
 
-pub(crate) mod disk;
 pub(crate) mod limits;
-pub(crate) mod process;
-pub(crate) mod stages;
-pub(crate) mod stolen;
-pub(crate) mod wake;
 
 use std::io;
 use std::path::Path;
 
-pub(crate) fn cores() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
-}
+use generator::machine::cores;
 
 /// Describes the kernel, the CPU, the core count and the file system of `dir`.
 pub(crate) fn description(dir: &Path) -> String {

@@ -5,7 +5,6 @@
 
 mod figures;
 pub(crate) mod html;
-mod latencies;
 mod table;
 
 use std::path::Path;
@@ -16,7 +15,6 @@ use crate::machine::{self, limits};
 #[cfg(test)]
 pub(crate) use figures::tests::series;
 pub(crate) use figures::{Figure, Figures, Series};
-pub(crate) use latencies::{percentile_name, Latencies, PERCENTILES};
 pub(crate) use table::Table;
 
 /// The report of a benchmark in all its forms.

@@ -10,16 +10,17 @@ use std::time::{Duration, Instant};
 
 use client::{Cause, Client, ScanOptions, Settings};
 use front::etcd::messages::MoveLeaderRequest;
+use generator::load::watchers::{Port, Watchers};
+use generator::load::{probe, Target};
+use generator::machine::process::Monitored;
+use generator::net::grpc::path;
+use generator::net::{resolve, Caller, Endpoints};
+use generator::{interrupt, threads};
 use protocol::reply::{Role, Status};
 use rustix::process::{kill_process, waitid, Pid, Signal, WaitId, WaitIdOptions};
 
 use super::ports::{ADMIN_PORT_ABOVE, ETCD_PORT_ABOVE};
 use super::{program, redis, Peer};
-use crate::load::{probe, Target};
-use crate::machine::process::Monitored;
-use crate::net::grpc::path;
-use crate::net::{Caller, Endpoints};
-use crate::{interrupt, threads};
 
 /// A local cluster. Dropping it kills the processes and keeps the files.
 pub(crate) struct Cluster {
@@ -173,7 +174,7 @@ impl Cluster {
         endpoints.addresses.swap(0, leader);
         let mut monitored = self.monitored();
         if matches!(self.peer, Peer::Raftkv | Peer::RaftkvGrpc) {
-            let mut admin = crate::net::resolve(&self.native.endpoints[leader])?;
+            let mut admin = resolve(&self.native.endpoints[leader])?;
             admin.set_port(admin.port() + ADMIN_PORT_ABOVE);
             monitored = monitored.with_stages_of(Some(admin));
         }
@@ -297,6 +298,18 @@ impl Cluster {
             Ok(taken)
         };
         threads::beside(1, take_snapshots, work).map(|(taken, done)| (taken[0], done))
+    }
+
+    /// Runs `work` while `count` watchers watch the key `from` and all later keys.
+    pub(crate) fn during_watches<T>(
+        &self,
+        count: u32,
+        from: &'static [u8],
+        work: impl FnOnce(&Watchers) -> io::Result<T>,
+    ) -> io::Result<T> {
+        self.catch_up()?; // otherwise a lagging follower would deliver earlier writes
+        let port = if self.peer == Peer::Raftkv { Port::Raftkv } else { Port::Etcd };
+        Watchers::during(&self.target()?.endpoints, port, count, from, work)
     }
 
     fn caller_within(&self, node: usize, timeout: Duration) -> io::Result<Caller> {

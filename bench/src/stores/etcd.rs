@@ -36,9 +36,10 @@ pub(super) fn nodes(store: &Store, dir: &Path, certificates: Option<&Certificate
 mod tests {
     use std::time::Duration;
 
+    use generator::load::workload::{put_key, Kind, Mix};
+    use generator::load::Load;
+
     use super::*;
-    use crate::load::workload::{put_key, Kind, Mix};
-    use crate::load::Load;
     use crate::stores::{program, Peer};
 
     /// Checks this crate's etcd client against etcd's own client.

@@ -19,9 +19,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use generator::dialect::{self, Protocol};
+use generator::net::Endpoints;
 
-use crate::dialect::{self, Protocol};
-use crate::net::Endpoints;
 pub(crate) use cluster::Cluster;
 pub(crate) use ports::ADMIN_PORT_ABOVE;
 use raftkv::Certificates;
@@ -82,6 +82,11 @@ impl Peer {
             Ok(peer @ (Peer::Raftkv | Peer::Etcd)) => Ok(peer),
             _ => Err(format!("this benchmark does not support `{text}`; use raftkv or etcd")),
         }
+    }
+
+    /// Returns the directory of a store that runs beside others. `side` is its position, since it may be named twice.
+    pub(crate) fn directory(self, parent: &Path, side: usize) -> PathBuf {
+        parent.join(format!("{side}-{}", self.name()))
     }
 
     pub(crate) fn protocol(self) -> &'static Protocol {

@@ -5,7 +5,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::{Mutex, PoisonError};
 
-use crate::random::Random;
+use generator::random::Random;
 
 /// The lowest port for servers. All their ports lie below the ephemeral range, which starts at 32768. Otherwise an
 /// outgoing connection could occupy the port of a server that is being restarted.

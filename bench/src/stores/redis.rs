@@ -12,7 +12,7 @@ use super::{program, Nodes, Store};
 pub(super) fn nodes(store: &Store, dir: &Path) -> io::Result<Nodes> {
     let addresses = free_addresses(1)?;
     // These are the numbers that redis.conf recommends.
-    let io_threads = match crate::machine::cores() {
+    let io_threads = match generator::machine::cores() {
         0..4 => "1",
         4..8 => "2",
         _ => "6",

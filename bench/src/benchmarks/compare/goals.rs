@@ -4,8 +4,8 @@
 use serde_json::json;
 
 use super::Comparison;
-use crate::load::results::{P50, PER_SECOND, SERVER_CPU};
 use crate::report::Output;
+use crate::results::{P50, PER_SECOND, SERVER_CPU};
 use crate::stores::Peer;
 
 /// The load, the other store, the figure and the bound, which is a minimum for throughput and otherwise a maximum.

@@ -13,12 +13,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::args::{parse_seconds, Concurrency, Shape, ShapeArgs};
-use crate::load::results::STOLEN;
-use crate::load::workload::Kind;
-use crate::load::{Load, Report, Run};
-use crate::machine::stolen::{self, DISTURBED_PERCENT};
+use generator::load::workload::Kind;
+use generator::load::{Concurrency, Load, Run};
+use generator::machine::stolen::{self, DISTURBED_PERCENT};
+
+use crate::args::{parse_seconds, Shape, ShapeArgs};
 use crate::report::{Output, Series};
+use crate::results::{Report, STOLEN};
 use crate::rounds::Rounds;
 use crate::stores::{scratch, Peer};
 
@@ -208,6 +209,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
+    use crate::results::tests::example_run;
 
     #[derive(Parser)]
     struct Line {
@@ -220,7 +222,7 @@ mod tests {
         let shape: Shape = shape.parse().expect("a load");
         let load = Load { repeats: 2, ..Load::of(shape.name, shape.mix).with(shape.width) };
         let side = |(peer, count): &(Peer, u64)| {
-            let runs = [*count, 2 * count].map(|count| Run::example(count, Duration::from_micros(500))).into();
+            let runs = [*count, 2 * count].map(|count| example_run(count, Duration::from_micros(500))).into();
             Side::new(*peer, &format!("{} 1.0", peer.name()), Report { load: load.clone(), runs })
         };
         Comparison { sides: peers.iter().map(side).collect(), left_out: Vec::new(), load }

@@ -3,8 +3,8 @@
 use serde_json::{json, Value};
 
 use super::{goals, Comparison, Side};
-use crate::load::results::{FAILED, FLUSHES, P50, P99, PER_SECOND, RESIDENT, SERVER_CPU};
 use crate::report::{wrap, Output, Series, Table};
+use crate::results::{FAILED, FLUSHES, P50, P99, PER_SECOND, RESIDENT, SERVER_CPU};
 
 pub(super) fn output(compared: &[Comparison], with_goals: bool) -> Output {
     let mut sides = compared.iter().flat_map(|comparison| &comparison.sides);

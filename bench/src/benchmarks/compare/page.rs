@@ -3,12 +3,13 @@
 
 use std::fmt::Write as _;
 
+use generator::load::Load;
+
 use super::{Comparison, Side};
-use crate::load::results::{DRIVER_CPU, FLUSHES, P50, P99, P999, PER_SECOND, RESIDENT, SERVER_CPU, STOLEN};
-use crate::load::Load;
 use crate::report::html::bars::{self, Bar, Group};
 use crate::report::html::{escaped, grouped, latency_charts, latency_line, Page};
 use crate::report::{Figure, Table};
+use crate::results::{DRIVER_CPU, FLUSHES, P50, P99, P999, PER_SECOND, RESIDENT, SERVER_CPU, STOLEN};
 use crate::stores::Peer;
 
 /// The bar charts: a figure, its title, and a note on which direction is better.

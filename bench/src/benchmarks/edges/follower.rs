@@ -5,13 +5,13 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use generator::load::workload::{Kind, Mix};
+use generator::machine::process::{peak_resident, resident};
+use generator::threads;
 use rustix::process::Signal;
 
 use super::found::Found;
 use super::Bench;
-use crate::load::workload::{Kind, Mix};
-use crate::machine::process::{peak_resident, resident};
-use crate::threads;
 
 /// How long the throttled node is suspended in every period of 100 ms.
 const SUSPENDED: Duration = Duration::from_millis(90);

@@ -2,9 +2,8 @@
 
 use serde_json::{json, Value};
 
-use crate::load::results::{FAILED, MAX, P50, P99, P999, PER_SECOND, RESIDENT, SERVER_CPU};
-use crate::load::Report;
 use crate::report::{wrap, Figures, Output, Series, Table};
+use crate::results::{Report, FAILED, MAX, P50, P99, P999, PER_SECOND, RESIDENT, SERVER_CPU};
 
 #[derive(Default)]
 pub(super) struct Found {
@@ -42,12 +41,14 @@ pub(super) fn output(all: &[Found]) -> Output {
 mod tests {
     use std::time::Duration;
 
+    use generator::load::Load;
+
     use super::*;
-    use crate::load::{Load, Run};
+    use crate::results::tests::example_run;
 
     #[test]
     fn every_measurement_appears_in_text_and_json() {
-        let mut run = Run::example(100, Duration::from_micros(50));
+        let mut run = example_run(100, Duration::from_micros(50));
         run.measured.fail("overload".to_owned(), 1);
         let mut found = Found { edge: "hot-keys".to_owned(), ..Found::default() };
         found.loads.push(Report { load: Load::updates(), runs: vec![run] });

@@ -3,11 +3,13 @@
 use std::io;
 use std::time::Instant;
 
+use generator::load::workload::{Kind, Mix};
+use generator::load::Load;
+use generator::machine::process::resident;
+
 use super::found::Found;
 use super::Bench;
-use crate::load::workload::{Kind, Mix};
-use crate::load::{Load, Report};
-use crate::machine::process::resident;
+use crate::results::Report;
 
 /// The key and value sizes for which memory use is reported.
 const KEY_BYTES: u32 = 16;

@@ -2,11 +2,12 @@
 
 use std::io;
 
+use generator::load::distribution::Spread;
+use generator::load::workload::{Kind, Mix};
+use generator::load::Load;
+
 use super::found::Found;
 use super::{Bench, Edge};
-use crate::load::distribution::Spread;
-use crate::load::workload::{Kind, Mix};
-use crate::load::Load;
 
 /// File descriptors reserved for uses other than client connections: the log, peer connections and a margin.
 const OTHER_FILES: u64 = 200;

@@ -11,12 +11,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use generator::load::workload::Mix;
+use generator::load::{Concurrency, Load, Target};
+use generator::machine::process::{peak_resident, raise_file_limit};
 
-use crate::args::{name_of, parse_duration, parse_seconds, Concurrency};
-use crate::load::workload::Mix;
-use crate::load::{Load, Report, Target};
-use crate::machine::process::{peak_resident, raise_file_limit};
+use crate::args::{name_of, parse_duration, parse_seconds};
 use crate::report::Output;
+use crate::results::Report;
 use crate::stores::{scratch, Cluster, Peer};
 use found::Found;
 
@@ -133,7 +134,7 @@ impl Bench<'_> {
     /// Measures a load whose keys exist already. Fails if a node has exited, because the results might not show that.
     fn measure(&self, load: &Load) -> io::Result<Report> {
         eprintln!("{}", load.shape());
-        let report = load.measure(&self.target)?;
+        let report = Report::measure(load, &self.target)?;
         self.cluster.check_alive()?;
         Ok(report)
     }

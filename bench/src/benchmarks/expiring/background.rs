@@ -5,12 +5,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use generator::dialect::{Protocol, ETCD_KEEP_ALIVE, RAFTKV_KEEP_ALIVE};
+use generator::load::workload::Generator;
+use generator::load::{Load, Run, Target};
+use generator::threads;
+
 use super::PUT_KEYS;
-use crate::dialect::{Protocol, ETCD_KEEP_ALIVE, RAFTKV_KEEP_ALIVE};
-use crate::load::workload::Generator;
-use crate::load::{Load, Run, Target};
 use crate::stores::{Cluster, Peer};
-use crate::threads;
 
 /// A load that cycles through a list of keys or leases.
 pub(super) struct Background<'a> {

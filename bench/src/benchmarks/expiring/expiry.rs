@@ -4,10 +4,12 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use generator::expiring::EXPIRING;
+use generator::load::watchers::Watchers;
+
 use super::background::Background;
-use super::setup::{write_expiring, EXPIRING};
+use super::setup::write_expiring;
 use super::{Phase, SharedArgs, PUT_KEYS};
-use crate::load::watchers::Watchers;
 use crate::report::{Figures, Output};
 use crate::stores::Peer;
 
@@ -65,7 +67,7 @@ fn round(args: &Args, peer: Peer, ttl: Duration, timeout: Duration) -> io::Resul
         _ if is_late() => return Ok(None),
         written => written?,
     };
-    Watchers::during(&cluster, 1, EXPIRING, |watcher| {
+    cluster.during_watches(1, EXPIRING, |watcher| {
         if is_late() {
             return Ok(None);
         }

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use super::background::Background;
 use super::{setup, Phase, SharedArgs};
 use crate::args::parse_duration;
-use crate::load::results::SERVER_CPU;
 use crate::report::{Figures, Output};
+use crate::results::{figures_of, SERVER_CPU};
 use crate::stores::Peer;
 
 #[derive(clap::Args, Clone, Debug)]
@@ -65,7 +65,7 @@ fn round(args: &Args, peer: Peer, timeout: Duration) -> io::Result<Vec<Phase>> {
         figures.add("per_second", "keep-alives answered/s", 0, kept.per_second());
         figures.add("p99_ms", "keep-alive p99, ms", 1, kept.measured.latencies().ms(99.0));
         figures.add("failed", "keep-alives failed", 0, failed as f64);
-        figures.add(SERVER_CPU, "server CPU, us/keep-alive", 1, kept.figures().value(SERVER_CPU));
+        figures.add(SERVER_CPU, "server CPU, us/keep-alive", 1, figures_of(&kept).value(SERVER_CPU));
         figures.add("entries_per_second", "log entries/s", 0, entries / kept.elapsed.as_secs_f64());
         phases.push(Phase::new(name, heading, figures, &meanwhile));
     }

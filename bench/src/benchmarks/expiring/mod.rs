@@ -10,10 +10,10 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use generator::load::{Load, Run};
 use serde_json::{json, Value};
 
 use crate::args::parse_duration;
-use crate::load::{Load, Run};
 use crate::report::{legend, Figure, Figures, Output, Series, Table};
 use crate::rounds::Rounds;
 use crate::stores::{scratch, Cluster, Peer};

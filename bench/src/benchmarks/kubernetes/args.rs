@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::value_parser;
+use generator::kubernetes::plan::{events_of, pods_of, rate_of, Pace, Plan, COMPACTION_INTERVAL};
 use serde_json::{json, Value};
 
 use super::cases::Case;
-use super::plan::{events_of, pods_of, rate_of, Pace, Plan, COMPACTION_INTERVAL};
 use super::report::SIDES_MAX;
 use super::stores::{Found, Named};
 use crate::args::{name_of, parse_duration, parse_rate, parse_seconds};

@@ -1,7 +1,7 @@
 //! The answer to "will it carry my cluster?".
 
-use super::load::Tally;
-use super::plan::{rate_of, Pace, Plan};
+use generator::kubernetes::load::Tally;
+use generator::kubernetes::plan::{rate_of, Pace, Plan};
 
 /// The answers, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -121,10 +121,18 @@ pub(super) fn achieved(plan: &Plan, tally: &Tally) -> f64 {
 
 #[cfg(test)]
 mod tests {
+    use clap::{Args as _, FromArgMatches as _};
+
     use super::*;
-    use crate::benchmarks::kubernetes::plan::tests::plan;
+    use crate::benchmarks::kubernetes::Args;
 
     const MS: u64 = 1_000_000;
+
+    fn plan(nodes: u32) -> Plan {
+        let line = ["kubernetes", "--nodes", &nodes.to_string()];
+        let matches = Args::augment_args(clap::Command::new("kubernetes")).get_matches_from(line);
+        Args::from_arg_matches(&matches).expect("the flags are valid").plan()
+    }
 
     /// Judges a flawless minute of 5,000 nodes after `change`.
     fn judged(plan: &Plan, busy: f64, change: impl FnOnce(&mut Tally)) -> (Carries, bool, String) {

@@ -1,15 +1,11 @@
 //! `raftkv bench kubernetes`: the storage load of a Kubernetes cluster, against etcd endpoints or on local clusters.
 //!
-//! [`plan`] has the numbers of the load. [`dataset`] fills the store and empties it again, and one of the [`cases`]
-//! measures in between. Local [`stores`] take turns, each run on new directories.
+//! A [`Dataset`] fills the store and empties it again, and one of the [`cases`] measures in between. Local [`stores`]
+//! take turns, each run on new directories.
 
 mod args;
 mod cases;
 mod conclusion;
-mod dataset;
-mod load;
-mod objects;
-mod plan;
 mod report;
 mod stores;
 
@@ -17,18 +13,19 @@ use std::io::{self, ErrorKind};
 use std::process::ExitCode;
 use std::time::Instant;
 
+use generator::interrupt;
+use generator::kubernetes::dataset::Dataset;
+use generator::kubernetes::plan::Plan;
+use generator::machine::process::{available_memory, raise_file_limit, Monitored};
+use generator::net::Endpoints;
 use protocol::reply::Effect;
 
 pub(crate) use args::{Args, EXAMPLES};
 
-use crate::machine::process::{available_memory, raise_file_limit, Monitored};
-use crate::net::Endpoints;
 use crate::rounds::Rounds;
 use crate::stores::{scratch, Cluster};
-use crate::{interrupt, Environment, FAILED, NOT_STARTED};
+use crate::{Environment, FAILED, NOT_STARTED};
 use cases::Case;
-use dataset::Dataset;
-use plan::Plan;
 use report::{Outcome, Side};
 
 /// A server's memory, as a multiple of the values, that a local run is assumed to need with history and snapshots.

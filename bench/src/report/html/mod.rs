@@ -7,8 +7,11 @@ mod scale;
 use std::io;
 use std::path::Path;
 
-use super::{Figure, Latencies};
-use crate::machine::{self, stages::Stages};
+use generator::latencies::Latencies;
+use generator::machine::stages::Stages;
+
+use super::Figure;
+use crate::machine;
 use bars::{Bar, Group};
 pub(crate) use lines::{Line, Lines};
 pub(crate) use scale::{grouped, Scale};

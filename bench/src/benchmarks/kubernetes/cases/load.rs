@@ -3,15 +3,16 @@
 use std::io;
 use std::time::Instant;
 
+use generator::kubernetes::dataset::Dataset;
+use generator::kubernetes::load::{self, Tally};
+use generator::kubernetes::plan::{Pace, Plan};
+use generator::machine::process::{Monitored, Usage};
+use generator::machine::stolen::DISTURBED_PERCENT;
+use generator::net::{Caller, Endpoints};
+
 use super::add_cpu;
 use crate::benchmarks::kubernetes::conclusion::{achieved, judge};
-use crate::benchmarks::kubernetes::dataset::Dataset;
-use crate::benchmarks::kubernetes::load::{self, Tally};
-use crate::benchmarks::kubernetes::plan::{Pace, Plan};
 use crate::benchmarks::kubernetes::report::Outcome;
-use crate::machine::process::{Monitored, Usage};
-use crate::machine::stolen::DISTURBED_PERCENT;
-use crate::net::{Caller, Endpoints};
 use crate::report::Figures;
 
 /// From this share of all cores on, the machine counts as full.
@@ -79,7 +80,7 @@ fn add_servers(figures: &mut Figures, used: &Usage, leader: Option<usize>, us_pe
 
 fn notes(tally: &Tally, used: &Usage) -> Vec<String> {
     let mut notes = Vec::from_iter(tally.not_compacted.map(|why| format!("The store was not compacted: {why}.")));
-    let cores = crate::machine::cores();
+    let cores = generator::machine::cores();
     let cpu: f64 = used.cpu.iter().chain([&used.own_cpu]).map(|cpu| cpu.as_secs_f64()).sum();
     if !used.cpu.is_empty() && cpu >= FULL * cores as f64 * used.elapsed.as_secs_f64() {
         notes.push(format!("The servers and the generator filled all {cores} cores; separate machines do more."));

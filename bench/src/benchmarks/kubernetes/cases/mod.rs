@@ -6,7 +6,8 @@ mod watches;
 
 use std::collections::BTreeMap;
 
-use crate::machine::process::Usage;
+use generator::machine::process::Usage;
+
 use crate::report::Figures;
 pub(super) use load::load;
 pub(super) use restart::restart;

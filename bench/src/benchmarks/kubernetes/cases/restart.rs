@@ -2,7 +2,8 @@
 
 use std::io;
 
-use crate::benchmarks::kubernetes::dataset::Dataset;
+use generator::kubernetes::dataset::Dataset;
+
 use crate::report::Figures;
 use crate::stores::Cluster;
 
