@@ -6,6 +6,7 @@ use protocol::roster::Membership;
 use protocol::{Entry, EntryHeader, EntryKind, Index};
 
 use super::effects::{Completion, Effects, Mark, Stop, WriteResult};
+use super::messages::PeerMessage;
 use super::pending::{Committed, Release};
 use super::{Phase, Replica};
 use crate::exit;
@@ -30,7 +31,7 @@ impl Replica {
         let mark = raft.diverged_index().map(|_| Mark::Diverged);
         assert!(effects.append.is_none() || ready.append.is_none(), "one append at a time");
         effects.append = effects.append.take().or(ready.append.take());
-        effects.messages.append(&mut ready.messages);
+        effects.messages.extend(ready.messages.drain(..).map(PeerMessage::Envelope));
         effects.read_log.append(&mut ready.read_log);
         if let Some(wanted) = ready.fetch_snapshot.take() {
             self.fetch_snapshot(now, wanted, effects);

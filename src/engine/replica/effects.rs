@@ -1,18 +1,17 @@
 //! The replica's interface: its inputs, its outputs, and what the caller must do with each output.
 
 use std::sync::Arc;
+use std::vec::Drain;
 
 use bytes::Bytes;
 use protocol::format::{ClusterIdentity, Hello, Life, Member, Start};
 use protocol::forward::{ForwardResult, Write};
-use protocol::member_calls::{CallError, MemberCall, MemberMessage};
+use protocol::member_calls::{CallError, MemberCall};
 use protocol::members::MemberAction;
-use protocol::memory::MemoryReport;
 use protocol::message::{Capacity, Envelope};
 use protocol::reply::{OpenLease, Reason};
 use protocol::request::ViewId;
 use protocol::roster::{Description, Membership};
-use protocol::starts::StartReport;
 use protocol::{
     Chain, ClusterId, EntryId, Incarnation, Index, NodeId, Position, RequestId, Sequence, SessionId, UserId,
 };
@@ -21,6 +20,7 @@ use crate::kv::{Changes, Contents, Fate, NamedLeaseQuery, NamedLeases, Outcome, 
 use crate::limits::memory::Budgets;
 use crate::raft::{self, Tuning};
 use crate::replica::enrolment::Enrolment;
+use crate::replica::messages::{Control, PeerMessage};
 use crate::replica::recent_changes::RecentChanges;
 use crate::time::{Span, Time};
 
@@ -257,20 +257,10 @@ pub enum Input {
     Tick,
     /// A peer's message, from an admitted connection.
     Peer(Envelope),
-    /// A peer reports that a leader has accepted a node's process start. Delivered only from admitted connections (C-38).
-    StartReported {
+    /// A peer's control message, from an admitted connection.
+    Control {
         from: NodeId,
-        report: StartReport,
-    },
-    /// A peer reports what it can hold in memory. Delivered only from admitted connections (C-98).
-    MemoryReported {
-        from: NodeId,
-        report: MemoryReport,
-    },
-    /// A member call or its reply, from an admitted connection.
-    Member {
-        from: NodeId,
-        message: MemberMessage,
+        message: Control,
     },
     /// A peer connection is up: the peer's HELLO was admitted and ours was sent. A second connection replaces the first.
     Connected(Hello),
@@ -369,19 +359,14 @@ pub struct FetchSnapshot {
     pub memory_max: u64,
 }
 
-/// The work that results from the inputs so far. The vectors are reused from batch to batch.
+/// The work that results from the inputs so far. The caller takes it with [`Effects::deliver`]. The vectors are reused
+/// from batch to batch.
 #[derive(Default)]
 pub struct Effects {
     /// The next append for the wal. Its `waiting` envelopes come back with the completion and are sent only then.
     pub append: Option<raft::Append>,
-    /// Messages that may be sent at once.
-    pub messages: Vec<Envelope>,
-    /// Reports that a leader has accepted a node's process start (C-38), each with its recipient. They may be sent at once.
-    pub start_reports: Vec<(NodeId, StartReport)>,
-    /// Reports of this node's memory, each with its recipient. They may be sent at once.
-    pub memory_reports: Vec<(NodeId, MemoryReport)>,
-    /// Member calls and their replies, each with its recipient. They must be sent before `disconnect` is handled.
-    pub member_messages: Vec<(NodeId, MemberMessage)>,
+    /// Messages that may be sent at once, in this order.
+    pub messages: Vec<PeerMessage>,
     /// Replies, each with its io loop. The state that they refer to is already published.
     pub completions: Vec<(u16, Completion)>,
     /// Log reads for the bulk worker.
@@ -410,6 +395,27 @@ pub struct Effects {
     pub stop: Option<Stop>,
     /// More work is possible without further input. Call again after handling these effects.
     pub more: bool,
+}
+
+/// One part of [`Effects`], whose fields say what to do with it. Match it without a wildcard, so that a new effect does
+/// not compile until every caller handles it.
+pub enum Effect<'a> {
+    /// Comes with the node's changed record, which must be stored before a restart.
+    Stop(Stop, Option<&'a Enrolment>),
+    Notice(String),
+    Warning(String),
+    Append(raft::Append),
+    Messages(Drain<'a, PeerMessage>),
+    Completions(Drain<'a, (u16, Completion)>),
+    ReadLog(raft::ReadLog),
+    TakeSnapshot(TakeSnapshot),
+    Retired(Retired),
+    Discarded(Box<Restored>),
+    FetchSnapshot(FetchSnapshot),
+    Seen(Vec<Seen>),
+    Enrolment(Enrolment),
+    Members(Vec<Member>),
+    Disconnect(NodeId),
 }
 
 /// The reason why the process must exit.
@@ -599,26 +605,60 @@ pub enum WriteResult {
 }
 
 impl Effects {
-    /// Clears the effects and keeps the vectors' allocations.
-    pub fn clear(&mut self) {
-        self.append = None;
-        self.messages.clear();
-        self.start_reports.clear();
-        self.memory_reports.clear();
-        self.member_messages.clear();
-        self.completions.clear();
-        self.read_log.clear();
-        self.take_snapshot = None;
-        self.fetch_snapshot = None;
-        self.retired = None;
-        self.discarded = None;
-        self.members = None;
-        self.enrolment = None;
-        self.disconnect.clear();
-        self.warnings.clear();
-        self.notices.clear();
-        self.stop = None;
-        self.more = false;
+    /// Passes all effects to `handle`, and keeps the vectors' allocations. Returns [`Effects::more`].
+    ///
+    /// The server and all test clusters use this function, so they share its order. A stop comes first, because a
+    /// process that exits must do nothing else. The append precedes the messages, so that its sync runs while they are
+    /// sent. The messages precede the disconnects, so that a removed member still gets its reply.
+    pub fn deliver(&mut self, mut handle: impl FnMut(Effect<'_>)) -> bool {
+        let Effects {
+            stop,
+            notices,
+            warnings,
+            append,
+            messages,
+            completions,
+            read_log,
+            take_snapshot,
+            retired,
+            discarded,
+            fetch_snapshot,
+            seen,
+            enrolment,
+            members,
+            disconnect,
+            more,
+        } = self;
+        take(stop, |stop| Effect::Stop(stop, enrolment.as_ref()), &mut handle);
+        notices.drain(..).map(Effect::Notice).for_each(&mut handle);
+        warnings.drain(..).map(Effect::Warning).for_each(&mut handle);
+        take(append, Effect::Append, &mut handle);
+        handle(Effect::Messages(messages.drain(..)));
+        handle(Effect::Completions(completions.drain(..)));
+        read_log.drain(..).map(Effect::ReadLog).for_each(&mut handle);
+        take(take_snapshot, Effect::TakeSnapshot, &mut handle);
+        take(retired, Effect::Retired, &mut handle);
+        take(discarded, Effect::Discarded, &mut handle);
+        take(fetch_snapshot, Effect::FetchSnapshot, &mut handle);
+        take(seen, Effect::Seen, &mut handle);
+        take(enrolment, Effect::Enrolment, &mut handle);
+        take(members, Effect::Members, &mut handle);
+        disconnect.drain(..).map(Effect::Disconnect).for_each(&mut handle);
+        std::mem::take(more)
+    }
+
+    /// Queues a control message before the batch's envelopes. A peer thus knows of this node's start and memory before
+    /// it acts on this node's entries or acknowledgements.
+    pub(super) fn send_control(&mut self, to: NodeId, message: Control) {
+        let first_envelope = self.messages.partition_point(|queued| matches!(queued, PeerMessage::Control { .. }));
+        self.messages.insert(first_envelope, PeerMessage::Control { to, message });
+    }
+}
+
+/// Passes the value of an optional field to `handle`, if there is one.
+fn take<'a, T>(field: &mut Option<T>, effect: impl FnOnce(T) -> Effect<'a>, handle: &mut impl FnMut(Effect<'_>)) {
+    if let Some(value) = field.take() {
+        handle(effect(value));
     }
 }
 

@@ -592,7 +592,7 @@ impl Formation {
     }
 
     /// Sends the cluster identity to every connected member that is not known to have it and whose resend time has come.
-    pub(super) fn give(&mut self, now: Time, messages: &mut Vec<Envelope>) {
+    pub(super) fn give(&mut self, now: Time, messages: &mut Vec<impl From<Envelope>>) {
         let durable = matches!(self.stage, FormationStage::Initialised(_));
         if !durable {
             return;
@@ -601,7 +601,7 @@ impl Formation {
         let ids: Vec<NodeId> = self.links.iter().filter(|(_, link)| due(link)).map(|(id, _)| *id).collect();
         for id in ids {
             self.links.get_mut(&id).expect("it was just found").identity_due = now + Span::millis(IDENTITY_RESEND_MS);
-            messages.push(self.identity_message(id));
+            messages.push(self.identity_message(id).into());
         }
     }
 

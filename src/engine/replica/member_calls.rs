@@ -12,7 +12,7 @@ use protocol::{EntryId, NodeId};
 
 use super::effects::{Called, Change, Completion, MemberChange, NotChanged, ReplyTo};
 use super::roster::{self, Step};
-use super::Replica;
+use super::{Control, Replica};
 use crate::limits;
 use crate::raft::Raft;
 use crate::time::{Span, Time};
@@ -140,7 +140,7 @@ impl Replica {
         self.send_calls(now);
         let has_acted = self.serve_calls(now);
         self.finish_calls(now);
-        has_acted || !self.outbox.member_messages.is_empty() || !self.outbox.completions.is_empty()
+        has_acted || !self.outbox.messages.is_empty() || !self.outbox.completions.is_empty()
     }
 
     /// Begins a call that publishes this node's name and URLs, if the committed ones differ.
@@ -269,7 +269,7 @@ impl Replica {
         if to == self.settings.id {
             self.member_message(now, to, message);
         } else {
-            self.outbox.member_messages.push((to, message));
+            self.outbox.send_control(to, Control::Member(message));
         }
     }
 }

@@ -8,6 +8,7 @@ use protocol::{EntryId, Incarnation, NodeId};
 
 use super::effects::{Change, Completion, Effects, MemberChange, NotChanged, ReplyTo};
 use super::formation::Waiting;
+use super::messages::PeerMessage;
 use super::{roster, Phase, Replica};
 use crate::limits;
 use crate::raft::{ChangeRefused, Raft};
@@ -85,7 +86,12 @@ impl Replica {
     /// Moves the answers to changes and calls into `effects`, so that they leave before a removed node is disconnected.
     pub(super) fn take_answers(&mut self, effects: &mut Effects) {
         effects.completions.append(&mut self.outbox.completions);
-        effects.member_messages.append(&mut self.outbox.member_messages);
+        for message in self.outbox.messages.drain(..) {
+            match message {
+                PeerMessage::Control { to, message } => effects.send_control(to, message),
+                PeerMessage::Envelope(_) => effects.messages.push(message),
+            }
+        }
     }
 
     /// Transfers leadership if this node's addresses have changed, because only another leader can verify and record them (C-37). The number

@@ -33,6 +33,7 @@ mod lease_renewals;
 mod member_calls;
 mod members;
 mod memory;
+mod messages;
 mod pending;
 #[cfg(debug_assertions)]
 mod planted_bugs;
@@ -70,13 +71,14 @@ pub use apply::replay;
 pub use clock::as_of;
 pub use digests::PublishedDigests;
 pub use effects::{
-    Called, Change, Completion, ConnectionId, Effects, FetchSnapshot, Input, Mark, MemberChange, NotChanged, NotLed,
-    NotTaken, Recovered, ReplyTo, Request, Seen, Settings, SnapshotFile, Stop, TakeSnapshot, WriteResult,
+    Called, Change, Completion, ConnectionId, Effect, Effects, FetchSnapshot, Input, Mark, MemberChange, NotChanged,
+    NotLed, NotTaken, Recovered, ReplyTo, Request, Seen, Settings, SnapshotFile, Stop, TakeSnapshot, WriteResult,
 };
 pub use enrolment::{Enrolment, Intent};
 pub use formation::Waiting as WaitingNode;
 pub use members::changed;
 pub use memory::{Ledger, MemoryCounts, ProcessMemory};
+pub use messages::{Control, PeerMessage};
 pub use published::{Published, Standing, StateSize};
 pub use read_lease::{ReadLease, ReadsBy};
 pub use recent_changes::RecentChanges;
@@ -317,9 +319,11 @@ impl Replica {
         match input {
             Input::Tick => self.tick(now),
             Input::Peer(envelope) => self.peer(now, envelope),
-            Input::StartReported { from, report } => self.start_reported(from, report),
-            Input::MemoryReported { from, report } => self.memory_reported(from, report),
-            Input::Member { from, message } => self.member_message(now, from, message),
+            Input::Control { from, message } => match message {
+                Control::Start(report) => self.start_reported(from, report),
+                Control::Memory(report) => self.memory_reported(from, report),
+                Control::Member(message) => self.member_message(now, from, message),
+            },
             Input::Connected(hello) => self.connected(now, &hello),
             Input::Disconnected(node) => self.disconnected(now, node),
             Input::Refused { hello, text } => self.refused(now, &hello, text),
@@ -361,7 +365,7 @@ impl Replica {
     ///
     /// `now` must be read after all messages so far were received (C-14).
     pub fn effects(&mut self, now: Time, effects: &mut Effects) {
-        effects.clear();
+        effects.deliver(|_| ());
         self.last_turn = now;
         self.propose_renewals(now);
         self.send_relayed(now);

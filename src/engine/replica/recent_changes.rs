@@ -121,7 +121,7 @@ impl Replica {
                 && formation.supports_level(node, WATCHED_LEVEL)
                 && self.watching.notified.insert(node)
             {
-                effects.messages.push(formation.envelope(node, Message::Watched));
+                effects.messages.push(formation.envelope(node, Message::Watched).into());
             }
         }
     }

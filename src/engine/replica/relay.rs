@@ -116,7 +116,7 @@ impl Replica {
                     write.body = as_of(&write.body, self.clock.wall(now).0);
                 }
                 let envelope = self.formation.envelope(leader, Message::Forward { number, write });
-                self.outbox.messages.push(Envelope { term, ..envelope });
+                self.outbox.messages.push(Envelope { term, ..envelope }.into());
             } else {
                 self.relay.record_result(now, leader, number, ForwardResult::NotExecuted(Reason::Version));
             }
@@ -140,7 +140,7 @@ impl Replica {
             _ => Reason::UnknownKind,
         };
         let reply = Message::ForwardReply { number, verdict: ForwardResult::NotExecuted(reason) };
-        self.outbox.messages.push(self.formation.envelope(from, reply));
+        self.outbox.messages.push(self.formation.envelope(from, reply).into());
     }
 
     /// Converts the completions for [`RELAY`] into results for the forwarding nodes, and answers this node's own forwarded writes.
@@ -157,7 +157,8 @@ impl Replica {
                         self.relay.record_result(now, node, number, result)
                     }
                     (Some(verdict), _) if self.formation.supports_level(node, FORWARD_LEVEL) => {
-                        effects.messages.push(self.formation.envelope(node, Message::ForwardReply { number, verdict }));
+                        let reply = Message::ForwardReply { number, verdict };
+                        effects.messages.push(self.formation.envelope(node, reply).into());
                     }
                     (Some(_), _) => {}
                 }

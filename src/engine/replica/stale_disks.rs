@@ -70,7 +70,7 @@ impl Replica {
     pub(super) fn check_starts(&mut self, effects: &mut Effects) {
         let Phase::Member(raft) = &self.phase else { return };
         if raft.leader().is_some() {
-            self.formation.report_start(raft.is_leader(), &mut effects.start_reports);
+            self.formation.report_start(raft.is_leader(), effects);
         }
         // A rolled-back peer receives the refusal when it reconnects.
         effects
@@ -103,8 +103,9 @@ impl Replica {
 
     /// Reports a refused peer to the leader if the peer's start history lacks a process start that this node has recorded.
     pub(super) fn report_refused(&mut self, hello: &Hello) {
-        let leader = self.raft().and_then(Raft::leader);
-        self.outbox.start_reports.extend(leader.and_then(|leader| self.formation.report_missing_start(hello, leader)));
+        if let Some(leader) = self.raft().and_then(Raft::leader) {
+            self.formation.report_missing_start(hello, leader, &mut self.outbox);
+        }
     }
 
     /// Handles a peer's refusal of this node. If this node's data directory is stale, replaced or removed, the node must not vote, and exits.

@@ -149,56 +149,57 @@ impl Rig {
     /// Processes effects until no replica has any left.
     fn settle(&mut self) {
         let mut effects = Effects::default();
-        let mut busy = true;
-        while busy {
-            busy = false;
+        let mut is_busy = true;
+        while std::mem::take(&mut is_busy) {
             for node in 0..self.replicas.len() {
                 self.replicas[node].effects(self.now, &mut effects);
-                assert_eq!(
-                    effects.stop, None,
-                    "no node stops, also not for lack of memory (C-21, C-94, C-95, C-96, C-97)"
-                );
-                self.takes.extend(effects.take_snapshot.take().map(|take| (node, take)));
-                self.fetches.extend(effects.fetch_snapshot.take().map(|fetch| (node, fetch)));
-                self.retired.extend(effects.retired.take());
-                self.discarded += usize::from(effects.discarded.take().is_some());
-                self.warnings.append(&mut effects.warnings);
-                self.notices.append(&mut effects.notices);
                 let peak = self.peaks.entry(node).or_default();
                 *peak = self.replicas[node].store.memory().pages().max(*peak);
-                self.done.extend(effects.completions.drain(..).map(|(_, completion)| completion));
-                busy |= effects.more || effects.append.is_some() || !effects.messages.is_empty();
-                let mut messages = std::mem::take(&mut effects.messages);
-                if self.disk_held.contains(&node) {
-                    self.unwritten.extend(effects.append.take().map(|append| (node, append)));
-                }
-                if let Some(append) = effects.append.take() {
-                    let persisted = Input::Persisted { sequence: append.sequence, queue_us: 0, sync_us: 0 };
-                    self.replicas[node].step(self.now, persisted);
-                    messages.extend(append.waiting);
-                    self.handed.extend(append.entries);
-                }
-                for (to, report) in effects.start_reports.drain(..) {
-                    let (from, to) = (NodeId(node as u32), to.0 as usize);
-                    if !self.cut.contains(&node) && !self.cut.contains(&to) {
-                        self.replicas[to].step(self.now, Input::StartReported { from, report });
-                        busy = true;
-                    }
-                }
-                for (to, report) in effects.memory_reports.drain(..) {
-                    let (from, to) = (NodeId(node as u32), to.0 as usize);
-                    if !self.cut.contains(&node) && !self.cut.contains(&to) {
-                        self.replicas[to].step(self.now, Input::MemoryReported { from, report });
-                        busy = true;
-                    }
-                }
-                for envelope in messages {
-                    let to = envelope.to.0 as usize;
-                    if !self.cut.contains(&node) && !self.cut.contains(&to) {
-                        self.replicas[to].step(self.now, Input::Peer(envelope));
-                    }
-                }
+                is_busy |= effects.append.is_some() || !effects.messages.is_empty();
+                is_busy |= effects.deliver(|effect| self.handle(node, effect));
+                self.sync(node);
             }
+        }
+    }
+
+    fn handle(&mut self, node: usize, effect: Effect<'_>) {
+        match effect {
+            Effect::Stop(stop, _) => {
+                panic!("no node stops, also not for lack of memory (C-21, C-94, C-95, C-96, C-97): {stop:?}")
+            }
+            Effect::Notice(text) => self.notices.push(text),
+            Effect::Warning(text) => self.warnings.push(text),
+            Effect::Append(append) => self.unwritten.push((node, append)),
+            Effect::Messages(messages) => messages.for_each(|message| self.transmit(node, message)),
+            Effect::Completions(completions) => self.done.extend(completions.map(|(_, completion)| completion)),
+            Effect::TakeSnapshot(take) => self.takes.push((node, take)),
+            Effect::Retired(state) => self.retired.push(state),
+            Effect::Discarded(_) => self.discarded += 1,
+            Effect::FetchSnapshot(fetch) => self.fetches.push((node, fetch)),
+            // The rig has no files, and each test opens and closes the connections itself.
+            Effect::ReadLog(_) | Effect::Seen(_) | Effect::Enrolment(_) => {}
+            Effect::Members(_) | Effect::Disconnect(_) => {}
+        }
+    }
+
+    /// Makes the node's appends durable, unless its disk is stalled.
+    fn sync(&mut self, node: usize) {
+        if self.disk_held.contains(&node) {
+            return;
+        }
+        for (_, append) in Vec::from_iter(self.unwritten.extract_if(.., |(owner, _)| *owner == node)) {
+            let persisted = Input::Persisted { sequence: append.sequence, queue_us: 0, sync_us: 0 };
+            self.replicas[node].step(self.now, persisted);
+            self.handed.extend(append.entries);
+            append.waiting.into_iter().for_each(|envelope| self.transmit(node, envelope.into()));
+        }
+    }
+
+    fn transmit(&mut self, from: usize, message: PeerMessage) {
+        let (to, input) = message.into_input(NodeId(from as u32));
+        let to = to.0 as usize;
+        if !self.cut.contains(&from) && !self.cut.contains(&to) {
+            self.replicas[to].step(self.now, input);
         }
     }
 
@@ -231,6 +232,13 @@ impl Rig {
     }
 }
 
+fn envelopes(effects: &Effects) -> impl Iterator<Item = &Envelope> {
+    effects.messages.iter().filter_map(|message| match message {
+        PeerMessage::Envelope(envelope) => Some(envelope),
+        PeerMessage::Control { .. } => None,
+    })
+}
+
 fn reply_to(request: u64) -> ReplyTo {
     ReplyTo { request: RequestId(request), ..ReplyTo::default() }
 }
@@ -252,7 +260,7 @@ fn a_follower_hands_new_entries_to_its_log_before_it_applies_the_committed_ones(
     let first = rig.replicas[0].store().applied();
     rig.write(0, 2, TIMEOUT);
     rig.replicas[0].effects(rig.now, &mut effects);
-    let append = effects.messages.drain(..).find(|envelope| envelope.to == NodeId(1)).expect("it is sent the second");
+    let append = envelopes(&effects).find(|envelope| envelope.to == NodeId(1)).expect("it is sent the second").clone();
 
     let follower = &mut rig.replicas[1];
     follower.step(rig.now, Input::Peer(append));
@@ -261,6 +269,25 @@ fn a_follower_hands_new_entries_to_its_log_before_it_applies_the_committed_ones(
     assert!(follower.store().applied() < first && effects.more);
     follower.effects(rig.now, &mut effects);
     assert_eq!(follower.store().applied(), first, "without waiting for the disk");
+}
+
+#[test]
+fn a_new_connection_carries_the_memory_report_before_any_envelope_c98() {
+    let mut rig = Rig::led(3);
+    let hello = rig.replicas[0].hello();
+    rig.replicas[1].step(rig.now, Input::Connected(hello));
+    // The refusal of a forwarded write is queued at once, whereas the report is derived later.
+    let forward = Message::Forward { number: 7, write: Default::default() };
+    let forward = rig.replicas[0].formation.envelope(NodeId(1), forward);
+    rig.replicas[1].step(rig.now, Input::Peer(forward));
+    let mut effects = Effects::default();
+    rig.replicas[1].effects(rig.now, &mut effects);
+    let [PeerMessage::Control { to, message: Control::Memory(_) }, PeerMessage::Envelope(_), ..] =
+        &effects.messages[..]
+    else {
+        panic!("{:?}", effects.messages)
+    };
+    assert_eq!(*to, NodeId(0));
 }
 
 #[test]

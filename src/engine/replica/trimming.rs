@@ -203,7 +203,7 @@ impl Replica {
                 crate::mark!("replica: follower asked for a compaction");
                 let write = Write { user: UserId::LOCAL, body: body.into(), ..Write::default() };
                 let envelope = self.formation.envelope(leader, Message::Forward { number: UNANSWERED, write });
-                effects.messages.push(Envelope { term, ..envelope });
+                effects.messages.push(Envelope { term, ..envelope }.into());
             }
             return;
         }

@@ -16,16 +16,13 @@ use engine::node::arena::Arena;
 use engine::node::dial::Attempt;
 use engine::node::links::{Call, LinkAction, Links, Stage, Target};
 use engine::node::receipt::{OpenReceipt, Trace};
-use engine::replica::{Completion, Input, Replica, ReplyTo};
+use engine::replica::{Completion, Control, Input, Replica, ReplyTo};
 use engine::time::{Span, Time};
 use log::{debug, info, warn};
 use mio::event::Event;
 use mio::Poll;
 use protocol::format::{Member, Refusal};
-use protocol::member_calls::MemberMessage;
-use protocol::memory::MemoryReport;
 use protocol::message::Envelope;
-use protocol::starts::StartReport;
 use protocol::{DecodeError, FrameError, NodeId};
 
 use super::handshakes::{self, Dialler};
@@ -191,11 +188,11 @@ impl Peers {
         }
     }
 
-    /// Queues the frame of a report that is not a [`Message`](protocol::message::Message), if the receiver is connected.
-    pub(super) fn report(&mut self, to: NodeId, encode: impl FnOnce(&mut Vec<u8>)) {
+    /// Queues a control message, if its receiver is connected.
+    pub(super) fn send_control(&mut self, to: NodeId, message: &Control) {
         let Some(key) = self.links.of(to) else { return };
         let mut frame = Vec::new();
-        encode(&mut frame);
+        message.encode(&mut frame);
         self.connections[key].socket.send_frames(frame);
         note(&mut self.unsent, key);
     }
@@ -568,19 +565,9 @@ fn take_messages(
         |error: &DecodeError| PeerError::Malformed(format!("node {peer} sent a malformed message: {error}"));
     while let Some(frame) = socket.next_frame(limits::PEER_FRAME_BYTES_MAX).map_err(malformed)? {
         recorder.count(Counter::PeerFrames);
-        if frame.number() == StartReport::NUMBER {
-            let report = StartReport::decode(&frame).map_err(|error| unreadable(&error))?;
-            replica.step(now, Input::StartReported { from: peer, report });
-            continue;
-        }
-        if frame.number() == MemoryReport::NUMBER {
-            let report = MemoryReport::decode(&frame).map_err(|error| unreadable(&error))?;
-            replica.step(now, Input::MemoryReported { from: peer, report });
-            continue;
-        }
-        if frame.number() == MemberMessage::NUMBER {
-            let message = MemberMessage::decode(&frame).map_err(|error| unreadable(&error))?;
-            replica.step(now, Input::Member { from: peer, message });
+        if let Some(message) = Control::decode(&frame) {
+            let message = message.map_err(|error| unreadable(&error))?;
+            replica.step(now, Input::Control { from: peer, message });
             continue;
         }
         if spare.capacity() == 0 {

@@ -13,11 +13,14 @@ use engine::limits;
 use engine::mailbox::{Batch, Receiver, Sender};
 use engine::metrics::{Counter, Measure, Recorder};
 use engine::node::receipt::{Explained, OpenReceipt, Trace, What};
-use engine::raft::Raft;
-use engine::replica::{Completion, Effects, Enrolment, FetchSnapshot, Input, Mark, Published, Replica, Request, Stop};
+use engine::raft::{Append, Raft};
+use engine::replica::{
+    Completion, Effect, Effects, Enrolment, FetchSnapshot, Input, Mark, PeerMessage, Published, Replica, Request, Stop,
+};
 use engine::time::Time;
 use log::{error, info};
 use mio::{Events, Poll};
+use protocol::format::Member;
 use protocol::message::Message;
 use protocol::reply::Role;
 use protocol::roster::Membership;
@@ -366,57 +369,68 @@ impl RaftLoop {
     fn dispatch(&mut self, now: Time, effects: &mut Effects, seen: &mut Seen) -> bool {
         for _ in 0..limits::EFFECT_ROUNDS_MAX {
             self.replica.effects(now, effects);
-            match effects.stop.take() {
-                Some(stop @ Stop { mark: Some(Mark::Removed), .. }) => self.retire(stop),
-                Some(stop) => self.stop(stop, effects.enrolment.as_ref()),
-                None => {}
+            let has_more = effects.deliver(|effect| self.handle(now, effect, seen));
+            if !has_more {
+                return false;
             }
-            effects.notices.drain(..).for_each(|notice| info!("{notice}"));
-            effects.warnings.drain(..).for_each(|warning| self.peers.complain(now, warning));
-            seen.observe_append(effects);
-            self.append(effects);
-            effects.start_reports.drain(..).for_each(|(to, report)| self.peers.report(to, |out| report.encode(out)));
-            effects.memory_reports.drain(..).for_each(|(to, report)| self.peers.report(to, |out| report.encode(out)));
-            effects.member_messages.drain(..).for_each(|(to, call)| self.peers.report(to, |out| call.encode(out)));
-            for envelope in effects.messages.drain(..) {
+        }
+        true
+    }
+
+    fn handle(&mut self, now: Time, effect: Effect<'_>, seen: &mut Seen) {
+        match effect {
+            Effect::Stop(stop @ Stop { mark: Some(Mark::Removed), .. }, _) => self.retire(stop),
+            Effect::Stop(stop, record) => self.stop(stop, record),
+            Effect::Notice(text) => info!("{text}"),
+            Effect::Warning(text) => self.peers.complain(now, text),
+            Effect::Append(append) => {
+                seen.observe_append(&append);
+                self.append(append);
+            }
+            Effect::Messages(messages) => messages.for_each(|message| self.send(message)),
+            Effect::Completions(completions) => {
+                for (io_loop, completion) in completions {
+                    if !self.peers.trace.keep(io_loop, &completion, now, system::now) {
+                        self.links.io[usize::from(io_loop)].completions.batch().completions.push(completion);
+                    }
+                }
+            }
+            Effect::ReadLog(wanted) => self.links.jobs.batch().push(Job::ReadLog(wanted)),
+            Effect::TakeSnapshot(wanted) => self.links.jobs.batch().push(Job::Take(Box::new(wanted))),
+            Effect::Retired(state) => self.installed(state),
+            Effect::Discarded(state) => self.links.jobs.batch().push(Job::Drop(state)),
+            Effect::FetchSnapshot(wanted) => self.fetch(wanted),
+            Effect::Seen(starts) => self.links.jobs.batch().push(Job::Remember(starts)),
+            Effect::Enrolment(record) => self.links.jobs.batch().push(Job::Enrol(record)),
+            Effect::Members(members) => self.set_members(now, &members, seen),
+            Effect::Disconnect(node) => self.peers.disconnect(now, node, &mut self.replica),
+        }
+    }
+
+    fn send(&mut self, message: PeerMessage) {
+        match message {
+            PeerMessage::Envelope(envelope) => {
                 self.peers.send(&envelope);
                 if let Message::AppendEntries(append) = envelope.message {
                     self.replica.give_back(append.entries);
                 }
             }
-            for (io_loop, completion) in effects.completions.drain(..) {
-                if !self.peers.trace.keep(io_loop, &completion, now, system::now) {
-                    self.links.io[usize::from(io_loop)].completions.batch().completions.push(completion);
-                }
-            }
-            self.links.jobs.batch().extend(effects.read_log.drain(..).map(Job::ReadLog));
-            self.dispatch_snapshots(effects);
-            if let Some(seen) = effects.seen.take() {
-                self.links.jobs.batch().push(Job::Remember(seen));
-            }
-            self.links.jobs.batch().extend(effects.enrolment.take().map(Job::Enrol));
-            if let Some(members) = effects.members.take() {
-                if self.replica.is_committed_voter() {
-                    let cluster = self.replica.hello().cluster;
-                    let is_replaced = self.set_aside.take_if(|theirs| *theirs == cluster).is_some();
-                    self.links.jobs.batch().extend(is_replaced.then_some(Job::Forget));
-                }
-                self.peers.set_members(now, &members);
-                let configuration = self.replica.raft().map(|raft| raft.configuration().clone());
-                if let Some((before, after)) =
-                    std::mem::replace(&mut seen.configuration, configuration.clone()).zip(configuration)
-                {
-                    self.process.events.add_member_changes(&before, &after);
-                }
-            }
-            for node in effects.disconnect.drain(..) {
-                self.peers.disconnect(now, node, &mut self.replica);
-            }
-            if !effects.more {
-                return false;
-            }
+            PeerMessage::Control { to, message } => self.peers.send_control(to, &message),
         }
-        true
+    }
+
+    fn set_members(&mut self, now: Time, members: &[Member], seen: &mut Seen) {
+        if self.replica.is_committed_voter() {
+            let cluster = self.replica.hello().cluster;
+            let is_replaced = self.set_aside.take_if(|theirs| *theirs == cluster).is_some();
+            self.links.jobs.batch().extend(is_replaced.then_some(Job::Forget));
+        }
+        self.peers.set_members(now, members);
+        let after = self.replica.raft().map(|raft| raft.configuration().clone());
+        let before = std::mem::replace(&mut seen.configuration, after.clone());
+        if let Some((before, after)) = before.zip(after) {
+            self.process.events.add_member_changes(&before, &after);
+        }
     }
 
     /// Marks the data directory as removed, and has the server stop as on a signal, so that its last replies are sent (C-35).
@@ -456,8 +470,7 @@ impl RaftLoop {
     }
 
     /// Sends the append to the wal thread before other effects are dispatched, so that its sync runs in parallel with them.
-    fn append(&mut self, effects: &mut Effects) {
-        let Some(append) = effects.append.take() else { return };
+    fn append(&mut self, append: Append) {
         self.peers.trace.handed(&append, system::now);
         self.links.appends.batch().push(Queued { append, at: system::now() });
         self.links.appends.flush();
@@ -546,8 +559,8 @@ impl Seen {
     }
 
     /// Starts timing a leader's append, unless another is being timed.
-    fn observe_append(&mut self, effects: &Effects) {
-        let last = effects.append.as_ref().and_then(|append| append.entries.last());
+    fn observe_append(&mut self, append: &Append) {
+        let last = append.entries.last();
         if let (None, Some(last), Role::Leader) = (self.watched, last, self.published.role()) {
             self.watched = Some((last.header.id.index, system::now()));
         }

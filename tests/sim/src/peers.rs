@@ -1,12 +1,10 @@
 //! A node's side of its peer connections: the production logic of [`engine::node::links`], run over virtual connections.
 
 use engine::node::links::{Answered, Call, LinkAction, Stage};
-use engine::replica::Input;
+use engine::replica::{Control, Input};
 use engine::time::{Span, Time};
 use protocol::format::{Hello, HelloReply};
-use protocol::memory::MemoryReport;
 use protocol::message::Envelope;
-use protocol::starts::StartReport;
 use protocol::{split, Group, NodeId};
 
 use crate::connections::FRAME_BYTES_MAX;
@@ -131,15 +129,10 @@ impl World {
         }
         let process = self.process(id);
         let stage = process.links.stage(connection);
-        if frame.number() == StartReport::NUMBER {
-            let report = StartReport::decode(&frame).expect("nodes understand each other");
+        if let Some(message) = Control::decode(&frame) {
+            let message = message.expect("nodes understand each other");
             if let Some(Stage::Up(from)) = stage {
-                process.replica.step(now, Input::StartReported { from, report });
-            }
-        } else if frame.number() == MemoryReport::NUMBER {
-            let report = MemoryReport::decode(&frame).expect("nodes understand each other");
-            if let Some(Stage::Up(from)) = stage {
-                process.replica.step(now, Input::MemoryReported { from, report });
+                process.replica.step(now, Input::Control { from, message });
             }
         } else if matches!(stage, Some(Stage::Up(_))) || self.network.are_late_bytes_taken(id) {
             let envelope =

@@ -6,7 +6,7 @@ use client::machine::ConnectionId as ClientConnection;
 use engine::exit;
 use engine::node::log_reads;
 use engine::raft;
-use engine::replica::{Change, Input, Mark, MemberChange, Stop};
+use engine::replica::{Change, Input, Mark, MemberChange, PeerMessage, Stop};
 use engine::time::{Span, Time};
 use engine::wal::WalError;
 use protocol::format::Member;
@@ -504,14 +504,11 @@ impl World {
             }
             self.observe(id);
             self.check_recorded_starts(id, effects.seen.as_deref());
-            for (to, report) in effects.start_reports.drain(..) {
-                self.transmit(id, to, |out| report.encode(out));
-            }
-            for (to, report) in effects.memory_reports.drain(..) {
-                self.transmit(id, to, |out| report.encode(out));
-            }
-            for envelope in effects.messages.drain(..) {
-                self.send(envelope);
+            for message in effects.messages.drain(..) {
+                match message {
+                    PeerMessage::Envelope(envelope) => self.send(envelope),
+                    PeerMessage::Control { to, message } => self.transmit(id, to, |out| message.encode(out)),
+                }
             }
             let process = self.nodes[id as usize].process.as_mut().expect("it runs");
             let mut outgoing = Vec::new();

@@ -10,7 +10,9 @@ use engine::metrics::Metrics;
 use engine::node::download::BackupPart;
 use engine::pool::Pool;
 use engine::raft::{self, Tuning};
-use engine::replica::{self, ConnectionId, Effects, Input, Recovered, Replica, ReplyTo, Request, SnapshotFile};
+use engine::replica::{
+    self, ConnectionId, Effect, Effects, Input, PeerMessage, Recovered, Replica, ReplyTo, Request, SnapshotFile,
+};
 use engine::service::{Caller, RequestLogs};
 use engine::time::{Span, Time};
 use front::{etcd, Accepted, Connections, Protocol, RateLimits, Settings};
@@ -148,18 +150,11 @@ impl MemoryCluster {
 
     /// Runs one iteration of a node's threads. Returns whether another one may have work.
     pub fn run(&mut self, from: usize) -> bool {
-        let mut effects = Effects::default();
-        let is_busy = self.nodes[from].run(self.now, &mut effects);
-        let sender = NodeId(from as u32);
-        let reports = effects.start_reports.into_iter();
-        let reports = reports.map(|(to, report)| (to, Input::StartReported { from: sender, report }));
-        let of_memory = effects.memory_reports.into_iter();
-        let reports = reports.chain(of_memory.map(|(to, report)| (to, Input::MemoryReported { from: sender, report })));
-        let messages = effects.messages.into_iter().map(|envelope| (envelope.to, Input::Peer(envelope)));
-        let calls = effects.member_messages.into_iter();
-        let calls = calls.map(|(to, message)| (to, Input::Member { from: sender, message }));
+        let mut messages = Vec::new();
+        let is_busy = self.nodes[from].run(self.now, &mut messages);
         let mut has_sent = false;
-        for (to, input) in reports.chain(messages).chain(calls) {
+        for message in messages {
+            let (to, input) = message.into_input(NodeId(from as u32));
             let to = to.0 as usize;
             if !self.nodes[from].is_cut_off && !self.nodes[to].is_cut_off {
                 self.nodes[to].replica.step(self.now, input);
@@ -190,8 +185,8 @@ impl Node {
         Node { replica, front, host, is_cut_off: false, is_disk_stalled: false, appends: Vec::new() }
     }
 
-    /// Leaves the messages for other nodes in `effects`. Returns whether another iteration may have work.
-    fn run(&mut self, now: Time, effects: &mut Effects) -> bool {
+    /// Leaves the messages for other nodes in `sent`. Returns whether another iteration may have work.
+    fn run(&mut self, now: Time, sent: &mut Vec<PeerMessage>) -> bool {
         let Node { replica, front, host, .. } = self;
         let mut requests = Vec::new();
         host.now = now;
@@ -200,23 +195,37 @@ impl Node {
         front.batch_sent();
         requests.into_iter().for_each(|request| replica.step(now, Input::Request(request)));
 
-        replica.effects(now, effects);
-        assert_eq!(effects.stop, None);
-        self.appends.extend(effects.append.take());
-        let durable = if self.is_disk_stalled { Vec::new() } else { std::mem::take(&mut self.appends) };
-        let has_stored = !durable.is_empty() || effects.take_snapshot.is_some();
-        for append in durable {
-            replica.step(now, Input::Persisted { sequence: append.sequence, queue_us: 0, sync_us: 0 });
-            effects.messages.extend(append.waiting);
+        let mut effects = Effects::default();
+        replica.effects(now, &mut effects);
+        let mut inputs = Vec::new();
+        let has_more = effects.deliver(|effect| match effect {
+            Effect::Stop(stop, _) => panic!("no node stops: {stop:?}"),
+            Effect::Append(append) => self.appends.push(append),
+            Effect::Messages(messages) => sent.extend(messages),
+            Effect::Completions(completions) => {
+                let for_clients = completions.filter(|(io_loop, _)| *io_loop != NO_IO_LOOP);
+                for_clients.for_each(|(_, completion)| front.complete(completion));
+            }
+            Effect::TakeSnapshot(take) => {
+                let file = SnapshotFile { position: take.contents.position, bytes: SNAPSHOT.len() as u64 };
+                inputs.push(Input::SnapshotTaken(Ok(file)));
+            }
+            Effect::ReadLog(_) | Effect::FetchSnapshot(_) | Effect::Retired(_) | Effect::Discarded(_) => {
+                panic!("a node has fallen behind the log in memory, and this cluster has no files")
+            }
+            // No node restarts or writes a log, and all stay connected.
+            Effect::Notice(_) | Effect::Warning(_) | Effect::Seen(_) | Effect::Enrolment(_) => {}
+            Effect::Members(_) | Effect::Disconnect(_) => {}
+        });
+        if !self.is_disk_stalled {
+            for append in self.appends.drain(..) {
+                inputs.push(Input::Persisted { sequence: append.sequence, queue_us: 0, sync_us: 0 });
+                sent.extend(append.waiting.into_iter().map(PeerMessage::Envelope));
+            }
         }
-        if let Some(take) = effects.take_snapshot.take() {
-            let file = SnapshotFile { position: take.contents.position, bytes: SNAPSHOT.len() as u64 };
-            replica.step(now, Input::SnapshotTaken(Ok(file)));
-        }
+        let has_stored = !inputs.is_empty();
+        inputs.into_iter().for_each(|input| replica.step(now, input));
 
-        for (_, completion) in effects.completions.drain(..).filter(|(io_loop, _)| *io_loop != NO_IO_LOOP) {
-            front.complete(completion);
-        }
         for read in std::mem::take(&mut host.backup_reads) {
             let part = BackupPart { bytes: SNAPSHOT.to_vec(), ..BackupPart::default() };
             front.finish_backup_read(read, Ok(part), host);
@@ -225,7 +234,7 @@ impl Node {
             front.finish_hashing(connection, tag, Some(hash), host);
         }
         front.write(now, host);
-        has_stored || effects.more || front.is_busy()
+        has_stored || has_more || front.is_busy()
     }
 }
 

@@ -6,7 +6,7 @@ use protocol::NodeId;
 
 use super::Formation;
 use crate::replica::start_records::lacks;
-use crate::replica::Seen;
+use crate::replica::{Control, Effects, Seen};
 
 impl Formation {
     /// Whether the run recorded for the peer's disk id differs from the peer's current run.
@@ -25,7 +25,7 @@ impl Formation {
     }
 
     /// Once a leader has accepted this node's process start, reports it once on each connection. A leader also records its peers' starts.
-    pub(in crate::replica) fn report_start(&mut self, leads: bool, reports: &mut Vec<(NodeId, StartReport)>) {
+    pub(in crate::replica) fn report_start(&mut self, leads: bool, effects: &mut Effects) {
         let mut uninformed = Vec::new(); // allocates only after a new connection
         for (node, link) in self.links.iter_mut().filter(|(_, link)| link.cluster.0 != 0) {
             if sabotage!(UnacceptedStartRecorded, leads, true) && !std::mem::replace(&mut link.is_start_accepted, true)
@@ -38,17 +38,15 @@ impl Formation {
         }
         if let Some(start) = self.start_records.own.now() {
             let own = Seen { node: self.id, incarnation: self.incarnation, start };
-            reports.extend(uninformed.into_iter().filter_map(|to| self.report(to, own)));
+            uninformed.into_iter().for_each(|to| self.report(to, own, effects));
         }
     }
 
-    /// Builds the report to the leader that a peer's start history lacks a process start that this node has recorded.
-    pub(in crate::replica) fn report_missing_start(
-        &self,
-        hello: &Hello,
-        leader: NodeId,
-    ) -> Option<(NodeId, StartReport)> {
-        self.report(leader, self.start_records.missing_start(hello)?)
+    /// Reports to the leader if a peer's start history lacks a process start that this node has recorded.
+    pub(in crate::replica) fn report_missing_start(&self, hello: &Hello, leader: NodeId, effects: &mut Effects) {
+        if let Some(missing) = self.start_records.missing_start(hello) {
+            self.report(leader, missing, effects);
+        }
     }
 
     /// Handles a peer's report that a leader has accepted the peer's current process.
@@ -70,8 +68,10 @@ impl Formation {
         is_stale
     }
 
-    fn report(&self, to: NodeId, Seen { node, incarnation, start }: Seen) -> Option<(NodeId, StartReport)> {
-        self.supports_level(to, START_REPORT_LEVEL)
-            .then_some((to, StartReport { cluster: self.cluster(), node, incarnation, start }))
+    fn report(&self, to: NodeId, Seen { node, incarnation, start }: Seen, effects: &mut Effects) {
+        if self.supports_level(to, START_REPORT_LEVEL) {
+            let report = StartReport { cluster: self.cluster(), node, incarnation, start };
+            effects.send_control(to, Control::Start(report));
+        }
     }
 }

@@ -101,7 +101,7 @@ fn an_initialised_peer_blocks_formation_c17() {
     zero.connected(NOW, &one.hello());
     assert_eq!(zero.create(None), None, "node 1 is formatted");
     connect(&mut one, &mut two);
-    let mut gifts = Vec::new();
+    let mut gifts: Vec<Envelope> = Vec::new();
     one.give(NOW, &mut gifts);
     let Message::Format(identity) = &gifts[0].message else { panic!("{gifts:?}") };
     two.offered(&gifts[0], identity).expect("it names disk 12");
@@ -209,7 +209,7 @@ fn the_identity_is_resent_until_the_member_has_it() {
     let mut zero = node(0, 10, 3, Some(&identity));
     zero.connected(NOW, &node(1, 11, 3, None).hello());
     let given = |zero: &mut Formation, now| {
-        let mut messages = Vec::new();
+        let mut messages: Vec<Envelope> = Vec::new();
         zero.give(now, &mut messages);
         messages.len()
     };

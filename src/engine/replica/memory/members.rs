@@ -10,6 +10,7 @@ use super::{Effects, Replica};
 use crate::kv::StoreMemory;
 use crate::limits::memory::{beside_busy_buffers, beside_reserve};
 use crate::replica::formation::Formation;
+use crate::replica::Control;
 use crate::time::{Span, Time};
 
 /// After its start, a node waits this long for the members' reports before it assumes that a silent member has little
@@ -137,7 +138,7 @@ impl Replica {
         }
         while let Some(node) = reports.uninformed.pop_first() {
             if self.formation.supports_level(node, MEMORY_REPORT_LEVEL) {
-                effects.memory_reports.push((node, reports.sent));
+                effects.send_control(node, Control::Memory(reports.sent));
             }
         }
     }

@@ -438,7 +438,7 @@ fn a_larger_leader_assumes_that_a_small_member_will_be_busy_c98() {
     rig.cut.insert(2);
     let report =
         MemoryReport { memory: 128 * MIB, state: 80 * MIB, store: 108 * MIB, keys: 92 * MIB, is_disk_short: false };
-    rig.replicas[0].step(rig.now, Input::MemoryReported { from: NodeId(2), report });
+    rig.replicas[0].step(rig.now, Input::Control { from: NodeId(2), message: Control::Memory(report) });
     rig.run_for(10);
     assert_eq!(rig.replicas[0].memory.binding.keys / MIB, 68, "C-98");
 }
@@ -542,7 +542,7 @@ fn the_passing_shortage_of_a_member_ends_with_its_connection_c98() {
     rig.run_for(100);
     rig.cut.insert(2);
     let report = MemoryReport { store: MIB, keys: MIB, ..rig.replicas[2].memory.own };
-    rig.replicas[0].step(rig.now, Input::MemoryReported { from: NodeId(2), report });
+    rig.replicas[0].step(rig.now, Input::Control { from: NodeId(2), message: Control::Memory(report) });
     rig.run_for(10);
     let keys = rig.fill(100_000);
     assert!(keys < 12, "{keys} keys");
@@ -557,7 +557,7 @@ fn with_a_small_member_behind() -> Rig {
     rig.replicas.iter_mut().for_each(|replica| replica.set_digest_interval(4));
     rig.cut.insert(2);
     let report = MemoryReport { memory: 72 * MIB, ..rig.replicas[1].memory.own };
-    rig.replicas[0].step(rig.now, Input::MemoryReported { from: NodeId(2), report });
+    rig.replicas[0].step(rig.now, Input::Control { from: NodeId(2), message: Control::Memory(report) });
     rig
 }
 

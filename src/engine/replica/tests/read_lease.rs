@@ -151,7 +151,7 @@ fn the_lease_is_withdrawn_before_timeout_now_leaves_c39() {
     assert!(rig.gets_lease());
     rig.replicas[0].hand_over(rig.now);
     rig.replicas[0].effects(rig.now, &mut effects);
-    assert!(effects.messages.iter().any(|envelope| envelope.message == Message::TimeoutNow));
+    assert!(envelopes(&effects).any(|envelope| envelope.message == Message::TimeoutNow));
     assert!(!rig.has_lease(0));
     rig.cut.insert(1);
     assert!((0..20).all(|_| !rig.gets_lease()) && rig.leads(0), "the transfer has failed");

@@ -76,7 +76,7 @@ fn a_leader_accepts_only_programs_and_only_for_its_term_c69() {
         rig.replicas[0].step(rig.now, Input::Peer(Envelope { term, ..envelope }));
         rig.replicas[0].effects(rig.now, &mut effects);
         assert_eq!(
-            effects.messages[0].message,
+            envelopes(&effects).next().expect("a reply").message,
             Message::ForwardReply { number: 7, verdict: ForwardResult::NotExecuted(reason) }
         );
         assert!(effects.append.is_none());

@@ -130,9 +130,7 @@ fn a_snapshot_waits_for_the_own_log_c05() {
     let mut rig = held_after(2);
     assert_eq!(takes(&rig), 0, "it is due, and its end is not durable here");
     rig.disk_held.clear();
-    for (node, append) in std::mem::take(&mut rig.unwritten) {
-        rig.replicas[node].step(rig.now, Input::Persisted { sequence: append.sequence, queue_us: 0, sync_us: 0 });
-    }
+    rig.sync(0);
     rig.settle();
     assert_eq!(takes(&rig), 1, "at once when it is");
     assert_eq!(takes(&held_after(3)), 1, "a disk that is always behind is not waited for");

@@ -68,7 +68,7 @@ fn a_leader_that_was_elected_without_a_process_decides_on_a_followers_evidence_c
         let (node, incarnation, start) = (original.node, original.incarnation, original.life.now().expect("a start"));
         let report = StartReport { cluster: original.cluster, node, incarnation, start };
         rig.replicas[witness].step(rig.now, Input::Connected(original));
-        rig.replicas[witness].step(rig.now, Input::StartReported { from: node, report });
+        rig.replicas[witness].step(rig.now, Input::Control { from: node, message: Control::Start(report) });
         rig.replicas[witness].step(rig.now, Input::Disconnected(node));
         rig.cut.insert(suspect);
         rig.replicas[0].step(rig.now, Input::Connected(copy.clone()));
@@ -109,7 +109,7 @@ fn a_follower_is_rolled_back_only_if_it_rejects_a_later_probe_c78() {
             "C-78: only a later probe shows a rollback"
         );
         rig.now += rig.replicas[0].settings.tuning.heartbeat;
-        round = match &effects_of_leader(&mut rig).messages[0].message {
+        round = match &envelopes(&effects_of_leader(&mut rig)).next().expect("a heartbeat").message {
             Message::AppendEntries(heartbeat) => heartbeat.round,
             other => panic!("{other:?}"),
         };

@@ -4,9 +4,10 @@ use std::io;
 use std::net::SocketAddr;
 
 use diagnostics::EventKind;
+use engine::kv::Retired;
 use engine::metrics::Counter;
 use engine::node::snapshot_fetcher::Wanted;
-use engine::replica::{Effects, FetchSnapshot, Input};
+use engine::replica::{FetchSnapshot, Input};
 use engine::time::Time;
 use log::info;
 use protocol::NodeId;
@@ -16,25 +17,14 @@ use crate::runtime::bulk_worker::{Fetch, Job};
 use crate::runtime::names::{LookUp, Purpose};
 
 impl RaftLoop {
-    /// Turns the replica's snapshot effects into jobs for the bulk worker.
-    pub(super) fn dispatch_snapshots(&mut self, effects: &mut Effects) {
-        if let Some(wanted) = effects.take_snapshot.take() {
-            self.links.jobs.batch().push(Job::Take(Box::new(wanted)));
-        }
-        if let Some(retired) = effects.retired.take() {
-            self.recorder.count(Counter::SnapshotsInstalled);
-            let applied = self.replica.published().applied();
-            info!("installed a snapshot from another node; the state is now at index {applied}");
-            let text = format!("node {} installed a snapshot at index {applied}", self.process.config.id);
-            self.process.events.add(EventKind::Snapshot, text);
-            self.links.jobs.batch().push(Job::Free(retired));
-        }
-        if let Some(discarded) = effects.discarded.take() {
-            self.links.jobs.batch().push(Job::Drop(discarded));
-        }
-        if let Some(wanted) = effects.fetch_snapshot.take() {
-            self.fetch(wanted);
-        }
+    /// Reports that a fetched snapshot was installed, and has the bulk worker free the state that it has replaced.
+    pub(super) fn installed(&mut self, retired: Retired) {
+        self.recorder.count(Counter::SnapshotsInstalled);
+        let applied = self.replica.published().applied();
+        info!("installed a snapshot from another node; the state is now at index {applied}");
+        let text = format!("node {} installed a snapshot at index {applied}", self.process.config.id);
+        self.process.events.add(EventKind::Snapshot, text);
+        self.links.jobs.batch().push(Job::Free(retired));
     }
 
     /// Hands the connections of members that want a snapshot to the bulk worker.
@@ -55,7 +45,7 @@ impl RaftLoop {
         }
     }
 
-    fn fetch(&mut self, wanted: FetchSnapshot) {
+    pub(super) fn fetch(&mut self, wanted: FetchSnapshot) {
         match wanted.address.parse() {
             Ok(address) => self.fetch_from(&wanted, address),
             Err(_) => {

@@ -12,7 +12,7 @@ use engine::node::start_history::Starts;
 use engine::node::startup::{self, Storage, StorageError};
 use engine::node::{enrolment, log_reads};
 use engine::raft::{Append, Tuning};
-use engine::replica::{Effects, Enrolment, FetchSnapshot, Input, Mark, Replica, Settings, Stop};
+use engine::replica::{Effects, Enrolment, FetchSnapshot, Input, Mark, PeerMessage, Replica, Settings, Stop};
 use engine::snapshot::{self, Taker};
 use engine::time::{Span, Time};
 use engine::wal::Options;
@@ -183,14 +183,11 @@ impl World {
     /// Does what the server's threads do with the effects. Returns whether the replica may have more.
     fn dispatch(&mut self, host: usize, effects: &mut Effects) -> bool {
         let (now, disk) = (self.now(), self.hosts[host].files());
-        for (to, report) in effects.start_reports.drain(..) {
-            self.send_to(host, to, |out| report.encode(out));
-        }
-        for (to, message) in effects.member_messages.drain(..) {
-            self.send_to(host, to, |out| message.encode(out));
-        }
-        for envelope in effects.messages.drain(..) {
-            self.send_to(host, envelope.to, |out| envelope.encode(out));
+        for message in effects.messages.drain(..) {
+            match message {
+                PeerMessage::Envelope(envelope) => self.send_to(host, envelope.to, |out| envelope.encode(out)),
+                PeerMessage::Control { to, message } => self.send_to(host, to, |out| message.encode(out)),
+            }
         }
         let mut inputs = Vec::from_iter(effects.fetch_snapshot.take().map(|wanted| self.fetch(host, &wanted)));
         let process = self.process(host);

@@ -3,12 +3,10 @@
 use std::collections::BTreeMap;
 
 use engine::node::links::{Answered, Call, LinkAction, Stage};
-use engine::replica::Input;
+use engine::replica::{Control, Input};
 use engine::time::{Span, Time};
 use protocol::format::{Hello, HelloReply};
-use protocol::member_calls::MemberMessage;
 use protocol::message::Envelope;
-use protocol::starts::StartReport;
 use protocol::{split, Frame, Group, NodeId};
 
 use super::{host_at, Event, World, HOSTS};
@@ -150,10 +148,9 @@ impl World {
         }
         let process = self.process(host);
         let Some(Stage::Up(from)) = process.links.stage(connection) else { return };
-        let input = match frame.number() {
-            StartReport::NUMBER => StartReport::decode(frame).map(|report| Input::StartReported { from, report }),
-            MemberMessage::NUMBER => MemberMessage::decode(frame).map(|message| Input::Member { from, message }),
-            _ => Envelope::decode(frame, bytes::Bytes::copy_from_slice).map(Input::Peer),
+        let input = match Control::decode(frame) {
+            Some(message) => message.map(|message| Input::Control { from, message }),
+            None => Envelope::decode(frame, bytes::Bytes::copy_from_slice).map(Input::Peer),
         };
         process.replica.step(now, input.expect("nodes understand each other"));
     }

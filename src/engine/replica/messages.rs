@@ -1,0 +1,66 @@
+//! The messages that replicas send to each other over an admitted connection.
+
+use protocol::member_calls::MemberMessage;
+use protocol::memory::MemoryReport;
+use protocol::message::Envelope;
+use protocol::starts::StartReport;
+use protocol::{DecodeError, Frame, NodeId, Out};
+
+use super::Input;
+
+/// One frame for a peer. The replica has already checked that the peer's version can read it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PeerMessage {
+    /// The caller may drop an envelope if the connection's queue is full.
+    Envelope(Envelope),
+    /// A control message is not repeated on its connection, so the caller drops it only if `to` is not connected.
+    Control { to: NodeId, message: Control },
+}
+
+/// A message without an envelope. It belongs to no term, and only its connection identifies the sender.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Control {
+    /// A leader has accepted a node's process start (C-38).
+    Start(StartReport),
+    /// What the sender can hold in memory (C-98).
+    Memory(MemoryReport),
+    /// A member call or its reply (C-132).
+    Member(MemberMessage),
+}
+
+impl PeerMessage {
+    /// Returns the receiver and its input, for clusters that pass messages in memory.
+    pub fn into_input(self, from: NodeId) -> (NodeId, Input) {
+        match self {
+            PeerMessage::Envelope(envelope) => (envelope.to, Input::Peer(envelope)),
+            PeerMessage::Control { to, message } => (to, Input::Control { from, message }),
+        }
+    }
+}
+
+impl From<Envelope> for PeerMessage {
+    fn from(envelope: Envelope) -> Self {
+        PeerMessage::Envelope(envelope)
+    }
+}
+
+impl Control {
+    pub fn encode(&self, out: &mut impl Out) {
+        match self {
+            Control::Start(report) => report.encode(out),
+            Control::Memory(report) => report.encode(out),
+            Control::Member(message) => message.encode(out),
+        }
+    }
+
+    /// Returns `None` if the frame is of another kind.
+    #[inline]
+    pub fn decode(frame: &Frame<'_>) -> Option<Result<Control, DecodeError>> {
+        match frame.number() {
+            StartReport::NUMBER => Some(StartReport::decode(frame).map(Control::Start)),
+            MemoryReport::NUMBER => Some(MemoryReport::decode(frame).map(Control::Memory)),
+            MemberMessage::NUMBER => Some(MemberMessage::decode(frame).map(Control::Member)),
+            _ => None,
+        }
+    }
+}
