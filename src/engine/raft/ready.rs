@@ -283,7 +283,7 @@ pub enum Installed {
 }
 
 /// Why old entries are read from the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ReadPurpose {
     /// The entries will be sent to this peer.
     Peer(NodeId),
@@ -292,7 +292,7 @@ pub enum ReadPurpose {
 }
 
 /// A request to read old, durable entries from the log (C-9).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ReadLog {
     /// The purpose of the read, which is returned with the result.
     pub purpose: ReadPurpose,

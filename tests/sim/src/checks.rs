@@ -34,7 +34,7 @@ impl World {
         }
         // A leader uses its newest configuration, which may be uncommitted. Its majorities overlap those of the committed configuration.
         let committed = self.oracle.configuration().expect("something is committed");
-        let raft = self.nodes[seen_by as usize].process.as_ref().and_then(|process| process.replica.raft());
+        let raft = self.nodes[seen_by as usize].raft();
         let in_force = raft.map(|raft| (**raft.configuration()).clone());
         let is_held = |members: &Membership| {
             let held = members.voters.iter().filter(|voter| holders.contains(&voter.id.0)).count();
@@ -94,7 +94,7 @@ impl World {
 
     /// Checks that a node's state equals the result of applying the committed log, with each session sequence number executed once (I-13).
     pub fn check_state(&self, id: u32) {
-        let process = self.nodes[id as usize].process.as_ref().expect("it runs");
+        let process = self.nodes[id as usize].running();
         let mut reader = process.replica.store().reader();
         let pinned = reader.pin();
         let applied = pinned.applied().0;

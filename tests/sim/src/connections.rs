@@ -70,9 +70,9 @@ impl Connections {
         random: impl Fn(u16) -> Random,
         mut locals: Vec<Box<dyn LocalClient>>,
     ) -> Self {
-        let last = readers.len() as u16 - 1;
+        let count = readers.len() as u16;
         let thread = |(number, reader)| {
-            let locals = if number == last { std::mem::take(&mut locals) } else { Vec::new() };
+            let locals = if number + 1 == count { std::mem::take(&mut locals) } else { Vec::new() };
             IoThread::new(number, reader, published.clone(), credits, random(number), locals)
         };
         Self { threads: (0..).zip(readers).map(thread).collect(), accepted: 0 }

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use engine::disk::{Disk, VirtualDisk};
+use engine::disk::VirtualDisk;
 use engine::limits::WAITING_KEPT_MS;
 use engine::node::startup::Storage;
 use engine::time::{Span, Time};
@@ -17,7 +17,7 @@ use protocol::format::{Life, Member};
 use protocol::roster::Membership;
 use protocol::{ClusterId, Incarnation, NodeId};
 
-use crate::node::{open, DATA};
+use crate::node::{open, Node, DATA};
 use crate::oracle::{violated, Memory};
 use crate::phases::Phase;
 use crate::world::{Event, World};
@@ -128,8 +128,7 @@ impl World {
         match node.damage.out {
             None => true,
             Some(Out::Wiped) => {
-                let incarnation = node.process.as_ref().map(|process| process.writer.wal().meta().incarnation);
-                self.oracle.formed.is_none() || incarnation.is_some_and(|own| self.oracle.is_member(id, own))
+                self.oracle.formed.is_none() || node.incarnation().is_some_and(|own| self.oracle.is_member(id, own))
             }
             Some(Out::Off | Out::Forgetful) => false,
         }
@@ -198,7 +197,7 @@ impl World {
 
     /// Whether every running node has `members` as its configuration.
     fn is_settled(&self, members: &Membership) -> bool {
-        let mut rafts = self.nodes.iter().filter_map(|node| node.process.as_ref()?.replica.raft());
+        let mut rafts = self.nodes.iter().filter_map(Node::raft);
         rafts.all(|raft| **raft.configuration() == *members)
     }
 
@@ -228,7 +227,7 @@ impl World {
         self.oracle.replaced(id);
         // If no configured peer knows the cluster, start in join mode. Otherwise these nodes would form a second cluster (C-17, C-40).
         let founders = &self.nodes[..self.profile.founders as usize];
-        let knows = |node: &crate::node::Node| node.id != id && node.damage.out != Some(Out::Wiped);
+        let knows = |node: &Node| node.id != id && node.damage.out != Some(Out::Wiped);
         let must_join = id >= self.profile.founders || !founders.iter().any(knows);
         let node = &mut self.nodes[id as usize];
         node.former = None;
@@ -328,7 +327,7 @@ impl World {
     /// Whether `life`, a backup's list of this node's restarts, lacks a restart known to each other node. If so, they all refuse the backup
     /// as stale, and the node cannot vote twice (C-38).
     fn is_outrun(&self, id: u32, life: &Life) -> bool {
-        let knows = |node: &crate::node::Node| {
+        let knows = |node: &Node| {
             let seen = node.process.as_ref().map_or(&[][..], |process| process.starts.seen());
             seen.iter().any(|seen| seen.node == NodeId(id) && !life.includes(seen.start))
         };
@@ -370,12 +369,12 @@ impl World {
 
     /// Returns the cluster id and disk id of a node's disk, if any file still records them.
     pub fn former(&self, id: u32) -> Option<(ClusterId, Incarnation)> {
-        wal::directory_identity(&Disk::virtual_(self.nodes[id as usize].disk.clone()), Path::new(DATA))
+        wal::directory_identity(&self.nodes[id as usize].files(), Path::new(DATA))
     }
 
     /// Whether a node's disk may be wiped. At least one disk must keep a record of the cluster.
     fn may_replace(&self, id: u32) -> bool {
-        let wiped = |node: &&crate::node::Node| node.id != id && node.damage.out == Some(Out::Wiped);
+        let wiped = |node: &&Node| node.id != id && node.damage.out == Some(Out::Wiped);
         self.nodes.iter().filter(wiped).count() + 1 < self.nodes.len()
     }
 
@@ -395,9 +394,7 @@ impl World {
 
     /// Whether a majority that excludes this node holds all of this node's entries.
     fn others_hold(&self, id: u32) -> bool {
-        let holds = |node: &&crate::node::Node| {
-            node.id != id && !node.damage.is_harmed() && self.oracle.holds_all_of(node.id, id)
-        };
+        let holds = |node: &&Node| node.id != id && !node.damage.is_harmed() && self.oracle.holds_all_of(node.id, id);
         self.nodes.iter().filter(holds).count() > self.nodes.len() / 2
     }
 }

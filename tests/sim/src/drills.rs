@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use engine::replica::{Effects, Input};
+use engine::replica::{Effect, Effects, Input};
 use engine::time::{Span, Time};
 
 use crate::network::ConnectionNumber;
@@ -87,20 +87,21 @@ impl World {
         let (machine, now) = (self.drill_machine(), self.queue.now());
         let Some((copy, ends)) = self.drills.running.as_mut().filter(|(copy, _)| copy.life == life) else { return };
         let (id, local, is_over) = (copy.id, copy.local(now), now >= *ends);
-        for arrived in std::mem::take(&mut self.process(machine).inbox) {
-            self.take_arrived(machine, local, arrived);
-        }
-        self.run_links(machine, local);
-        let (process, mut effects) = (self.process(machine), Effects::default());
+        self.read_peers(machine, local);
+        let process = self.process(machine);
+        let mut effects = Effects::default();
         process.replica.step(local, Input::Tick);
         process.replica.effects(local, &mut effects);
-        if let Some(members) = effects.members {
-            process.links.set_members(local, &members);
-        }
-        if effects.stop.is_some() {
+        let is_refused = effects.stop.is_some();
+        effects.deliver(|effect| {
+            if let Effect::Members(members) = effect {
+                process.links.set_members(local, &members);
+            }
+        });
+        if is_refused {
             engine::mark!("simulation: a copy is refused");
         }
-        match is_over || effects.stop.is_some() {
+        match is_over || is_refused {
             true => self.end_drill_of(id),
             false => self.queue.after(TURN_EVERY, Event::DrillTurn { life }),
         }

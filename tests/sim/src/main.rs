@@ -15,7 +15,7 @@ use raftkv_sim::hunt;
 use raftkv_sim::profile::Profile;
 use raftkv_sim::runs::{self, run, run_all, run_scheduled, Plan};
 use raftkv_sim::scenario::{self, Scenario};
-use raftkv_sim::{deployment, shrink, VERBOSE};
+use raftkv_sim::{shrink, VERBOSE};
 
 /// Simulates whole clusters in virtual time, injects faults and checks every answer.
 #[derive(Debug, Parser)]
@@ -49,7 +49,7 @@ struct Args {
     #[arg(long, conflicts_with_all = ["beyond", "increments"])]
     bad_clocks: bool,
     /// Simulate a deployer that manages nodes under etcd's flags, instead of clients.
-    #[arg(long, conflicts_with_all = ["minutes", "increments", "short", "beyond", "bad_clocks", "shrink", "scenario"])]
+    #[arg(long, conflicts_with_all = ["increments", "short", "beyond", "bad_clocks", "scenario"])]
     deployments: bool,
     /// Bugs to plant. Without --hunt, only the first is enabled. A failure is expected.
     #[cfg(debug_assertions)]
@@ -80,6 +80,7 @@ fn main() -> ExitCode {
     VERBOSE.store(args.verbose, Ordering::Relaxed);
     let profile = match (args.short, args.beyond) {
         _ if args.increments.is_some() => Profile::counting,
+        _ if args.deployments => Profile::deployment,
         _ if args.bad_clocks => Profile::bad_clocks,
         (true, false) => Profile::short,
         (true, true) => Profile::short_beyond,
@@ -95,9 +96,6 @@ fn main() -> ExitCode {
             runs::ARMED.get_or_init(|| bug.name().to_owned());
         }
         None => {}
-    }
-    if args.deployments {
-        return deploy(first, args.seeds.unwrap_or(1), args.jobs.max(1));
     }
     if let Some(path) = &args.scenario {
         return replay(path);
@@ -119,35 +117,6 @@ fn main() -> ExitCode {
     // Repeat the failures last, because long output may be truncated to its tail.
     totals.failures.iter().for_each(|line| println!("{line}"));
     if totals.failures.is_empty() && gaps.is_empty() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    }
-}
-
-/// A run of this many deployments must take every rare path.
-const MANY_DEPLOYMENTS: u64 = 100;
-
-fn deploy(first: u64, seeds: u64, jobs: u64) -> ExitCode {
-    println!("seeds from {first}");
-    let run_share = |job| {
-        let seeds = (job..seeds).step_by(jobs as usize).map(|offset| first.wrapping_add(offset));
-        Vec::from_iter(seeds.map(|seed| deployment::run(seed).inspect_err(|line| println!("{line}"))))
-    };
-    let results: Vec<_> = std::thread::scope(|scope| {
-        let threads = Vec::from_iter((0..jobs).map(|job| scope.spawn(move || run_share(job))));
-        threads.into_iter().flat_map(|thread| thread.join().expect("a seed's panic is caught")).collect()
-    });
-    let failures = results.iter().filter(|result| result.is_err()).count();
-    println!("{seeds} deployments, {failures} failed");
-    let mut has_gap = false;
-    for mark in deployment::MARKS.iter().filter(|_| engine::marks::ARE_COUNTED) {
-        let count: u64 = results.iter().flatten().filter_map(|marks| marks.get(mark)).sum();
-        let is_gap = count == 0 && seeds >= MANY_DEPLOYMENTS;
-        println!("{count:>8} {mark}{}", if is_gap { ": SIM GAP" } else { "" });
-        has_gap |= is_gap;
-    }
-    if failures == 0 && !has_gap {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE

@@ -23,6 +23,8 @@ pub struct Memory {
     random: Random,
     /// The limit of the store, during a shortage.
     limit: Option<u64>,
+    /// The last measurement has imposed the limit.
+    is_short: bool,
     next_change: Time,
     next_cycle: Time,
 }
@@ -51,9 +53,14 @@ impl Memory {
         Memory {
             random: Random::of(profile.seed, &format!("memory {node} {life}")),
             limit: None,
+            is_short: false,
             next_change: never_unless(profile.scarce_memory),
             next_cycle: never_unless(profile.defragments),
         }
+    }
+
+    pub fn is_short(&self) -> bool {
+        self.is_short
     }
 
     /// Passes the replica a measurement, and sometimes makes it defragment. Called before each batch.
@@ -72,6 +79,7 @@ impl Memory {
             self.limit = self.random.chance(200).then_some(limit);
         }
         let buffers = self.limit.filter(|_| has_faults).map_or(0, |limit| MEMORY_BYTES - MARGIN_BYTES - limit);
+        self.is_short = buffers > 0;
         let states = replica.store().mapped();
         let outside_states = (buffers + used.pages()).cast_signed() - states.cast_signed();
         replica.set_process_memory(ProcessMemory { outside_states, states });

@@ -46,6 +46,7 @@ enum Fault {
     Drill,
     Freeze,
     Change,
+    Mislead,
 }
 
 impl Nemesis {
@@ -76,6 +77,9 @@ impl Nemesis {
             (profile.changes, Fault::Change),
             (profile.changes, Fault::Change),
             (profile.changes && profile.wipes, Fault::Wipe),
+            (profile.deploys, Fault::Mislead),
+            (profile.deploys, Fault::Mislead),
+            (profile.deploys, Fault::Mislead),
         ];
         let faults = classes.into_iter().filter(|(on, _)| *on).map(|(_, fault)| fault).collect();
         Self {
@@ -135,9 +139,7 @@ impl Nemesis {
     fn commit(&mut self, fault: Fault, node: u32, world: &mut World) {
         let at = world.queue.now().since(START);
         for deed in self.deeds(fault, node, world) {
-            if crate::verbose() {
-                println!("             fault: {deed:?}");
-            }
+            world.log(|| format!("fault: {deed:?}"));
             deed.commit(world);
             record(ScheduledFault { at, deed });
         }
@@ -172,8 +174,7 @@ impl Nemesis {
                 // The node's peers notice, but its clients do not and keep sending requests during the election (C-15, C-18).
                 let mut deeds = vec![FaultAction::CloseAll { node }];
                 if self.random.chance(500) {
-                    let others = (0..nodes).filter(|id| *id != node);
-                    deeds.push(FaultAction::Block(others.flat_map(|id| [(id, node), (node, id)]).collect()));
+                    deeds.push(FaultAction::Block(links_of(node, nodes)));
                 }
                 return deeds;
             }
@@ -195,6 +196,7 @@ impl Nemesis {
             }
             Fault::FullDisk => FaultAction::FillDisk { node },
             Fault::HandOver => FaultAction::HandOver { node },
+            Fault::Mislead => FaultAction::Mislead { node },
             Fault::Change => {
                 let node = self.random.below(u64::from(nodes)) as u32;
                 FaultAction::Change { node, action: self.random.pick(&[0, 0, 1, 2, 3]) }
@@ -277,11 +279,10 @@ impl Nemesis {
 
     /// Picks the node for a fault. Half of the time this is the leader, because faults there reveal the most bugs.
     fn victim(&mut self, world: &World) -> u32 {
-        let leads = |node: &&crate::node::Node| {
-            node.process.as_ref().and_then(|process| process.replica.raft()).is_some_and(|raft| raft.is_leader())
-        };
-        let leader = world.nodes.iter().find(leads).map(|node| node.id);
-        let any = self.random.below(u64::from(self.profile.nodes)) as u32;
+        let leader = world.nodes.iter().find(|node| node.leads()).map(|node| node.id);
+        // Most hosts of a deployment are empty most of the time.
+        let in_use = Vec::from_iter((0..self.profile.nodes).filter(|id| world.is_installed(*id)));
+        let any = if in_use.is_empty() { 0 } else { self.random.pick(&in_use) };
         leader.filter(|_| self.random.chance(500)).unwrap_or(any)
     }
 
@@ -321,4 +322,10 @@ impl Nemesis {
         }
         blocked
     }
+}
+
+/// The directed links between one of `nodes` and all others.
+pub fn links_of(node: u32, nodes: u32) -> BTreeSet<(u32, u32)> {
+    let others = (0..nodes).filter(|other| *other != node);
+    others.flat_map(|other| [(other, node), (node, other)]).collect()
 }

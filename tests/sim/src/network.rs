@@ -1,6 +1,6 @@
-//! Connections between nodes. Like TCP, a connection delivers in order and without loss: a partition holds bytes back until it heals or
-//! the connection times out. A profile can also enable loss, duplication, reordering, and bytes from an old connection that arrive
-//! after a new connection is up.
+//! All connections between hosts, those of snapshot transfers included. Like TCP, a connection delivers in order and
+//! without loss: a partition holds bytes back until it heals or the connection times out. A profile can also enable
+//! loss, duplication, reordering, and bytes from an old connection that arrive after a new connection is up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,17 +9,45 @@ use engine::time::{Span, Time};
 use crate::profile::Profile;
 use crate::queue::Queue;
 use crate::random::Random;
-use crate::world::Event;
+use crate::world::{Event, ProcessEvent};
 
 pub type NodeNumber = u32;
 /// A connection id. Ids are never reused.
 pub type ConnectionNumber = u64;
+/// A process: its host, and its generation there.
+pub type End = (NodeNumber, u32);
 
 /// How long bytes may stay unacknowledged before the kernel closes the connection.
 const USER_TIMEOUT: Span = Span::secs(2);
 
 /// Maximum extra delay of the few messages that are chosen to arrive very late.
 const STRAGGLER: Span = Span::secs(2);
+
+/// What one end of a connection receives.
+#[derive(Debug, Hash)]
+pub enum Packet {
+    Opened,
+    /// No process listens at the address that was dialled.
+    Refused,
+    Frames(Vec<u8>),
+    Closed,
+}
+
+/// The threads at the two ends of a connection.
+#[derive(Clone, Copy, Debug, Hash)]
+pub enum Thread {
+    Raft,
+    Bulk,
+}
+
+/// The faults that a frame may suffer, apart from delays and the loss of its connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Delivery {
+    /// None, because the frame's protocol relies on TCP.
+    Reliable,
+    /// Loss, duplication and reordering, as far as the profile has them.
+    Unreliable,
+}
 
 pub struct Network {
     profile: Profile,
@@ -28,24 +56,31 @@ pub struct Network {
     connections: BTreeMap<ConnectionNumber, Connection>,
     /// The blocked links, as (from, to).
     blocked: BTreeSet<(NodeNumber, NodeNumber)>,
+    /// For each link, the last time at which a partition or a straggler held it up.
+    held_up: BTreeMap<(NodeNumber, NodeNumber), Time>,
     /// Healed nodes. Messages between two of them suffer no more faults.
     pub healed: BTreeSet<NodeNumber>,
 }
 
 struct Connection {
-    /// The dialling and the accepting node, each with its process generation.
-    ends: [(NodeNumber, u32); 2],
+    /// The dialling and the accepting process.
+    ends: [End; 2],
+    thread: Thread,
     /// The latest arrival time at each end.
     last_arrival: [Time; 2],
     /// The frames for each end that a partition is holding back.
-    held: [Vec<Vec<u8>>; 2],
+    held: [Vec<(Vec<u8>, Delivery)>; 2],
 }
 
 impl Connection {
-    /// Returns the index of `node` in `ends`.
-    fn end(&self, node: NodeNumber) -> usize {
-        usize::from(self.ends[1].0 == node)
+    /// Returns the index in `ends` of the end that `node` sends to.
+    fn far_end(&self, node: NodeNumber) -> usize {
+        usize::from(self.ends[0].0 == node)
     }
+}
+
+fn arrival((node, life): End, thread: Thread, connection: ConnectionNumber, packet: Packet) -> Event {
+    Event::Process { node, life, event: ProcessEvent::Packet(thread, connection, packet) }
 }
 
 impl Network {
@@ -56,40 +91,45 @@ impl Network {
             opened: 0,
             connections: BTreeMap::new(),
             blocked: BTreeSet::new(),
+            held_up: BTreeMap::new(),
             healed: BTreeSet::new(),
         }
     }
 
-    /// Opens a connection from the first node of `ends` to the second. If either direction is blocked, the attempt gets no response.
-    pub fn dial(&mut self, queue: &mut Queue<Event>, ends: [(NodeNumber, u32); 2], is_there: bool) -> ConnectionNumber {
+    /// Opens a connection from the first of `ends` to the second, which refuses it unless it `is_there`. If either
+    /// direction is blocked, the attempt gets no response.
+    pub fn dial(
+        &mut self,
+        queue: &mut Queue<Event>,
+        ends: [End; 2],
+        thread: Thread,
+        is_there: bool,
+    ) -> ConnectionNumber {
         self.opened += 1;
-        let (connection, [from, to]) = (self.opened, ends);
+        let connection = self.opened;
+        let [from, to] = ends;
         if self.is_blocked(from.0, to.0) || self.is_blocked(to.0, from.0) {
             return connection;
         }
         if !is_there {
             let delay = self.delay();
-            queue.after(delay, Event::refused(from, connection));
+            queue.after(delay, arrival(from, thread, connection, Packet::Refused));
             return connection;
         }
         let there = queue.now() + self.delay();
         let back = there + self.delay();
-        let opened = Connection { ends, last_arrival: [back, there], held: Default::default() };
-        self.connections.insert(connection, opened);
-        queue.at(there, Event::Opened { at: to.0, life: to.1, connection });
-        queue.at(back, Event::Opened { at: from.0, life: from.1, connection });
+        // No frame may overtake the news that its connection is open.
+        let last_arrival = [back + Span(1), there + Span(1)];
+        self.connections.insert(connection, Connection { ends, thread, last_arrival, held: Default::default() });
+        queue.at(there, arrival(to, thread, connection, Packet::Opened));
+        queue.at(back, arrival(from, thread, connection, Packet::Opened));
         connection
     }
 
     /// Returns the node at the other end, if the connection is open.
     pub fn peer(&self, at: NodeNumber, connection: ConnectionNumber) -> Option<NodeNumber> {
         let open = self.connections.get(&connection)?;
-        Some(open.ends[1 - open.end(at)].0)
-    }
-
-    /// Whether the given process of a node is at one end of the connection.
-    pub fn is_open_to(&self, connection: ConnectionNumber, node: NodeNumber, life: u32) -> bool {
-        self.connections.get(&connection).is_some_and(|open| open.ends.contains(&(node, life)))
+        Some(open.ends[open.far_end(at)].0)
     }
 
     /// Whether the node also processes bytes from closed connections.
@@ -97,43 +137,43 @@ impl Network {
         self.profile.reorder && !self.healed.contains(&at)
     }
 
-    /// Sends a handshake frame. Handshake frames establish the connection, so they are never lost or duplicated.
-    pub fn send_first(
+    /// Sends frames, if the connection is open.
+    pub fn send(
         &mut self,
         queue: &mut Queue<Event>,
         from: NodeNumber,
         connection: ConnectionNumber,
-        frame: Vec<u8>,
+        frames: Vec<u8>,
+        delivery: Delivery,
     ) {
-        if self.connections.contains_key(&connection) {
-            self.transmit(queue, from, connection, frame);
-        }
-    }
-
-    pub fn send(&mut self, queue: &mut Queue<Event>, from: NodeNumber, connection: ConnectionNumber, frame: Vec<u8>) {
         let Some(to) = self.peer(from, connection) else { return };
         if self.is_blocked(from, to) {
-            return self.hold(queue, from, connection, frame);
+            let open = self.connections.get_mut(&connection).expect("it has a peer");
+            let held = &mut open.held[open.far_end(from)];
+            if held.is_empty() {
+                queue.after(USER_TIMEOUT, Event::UserTimeout { from, connection });
+            }
+            return held.push((frames, delivery));
         }
-        let (loss, duplicates) =
-            if self.are_healed(from, to) { (0, 0) } else { (self.profile.loss, self.profile.duplicates) };
-        if self.random.chance(loss) {
+        let is_unreliable = delivery == Delivery::Unreliable && !self.are_healed(from, to);
+        if is_unreliable && self.random.chance(self.profile.loss) {
             return;
         }
-        if self.random.chance(duplicates) {
-            self.transmit(queue, from, connection, frame.clone());
+        let may_overtake = is_unreliable && self.profile.reorder;
+        if is_unreliable && self.random.chance(self.profile.duplicates) {
+            self.transmit(queue, from, connection, frames.clone(), may_overtake);
         }
-        self.transmit(queue, from, connection, frame);
+        self.transmit(queue, from, connection, frames, may_overtake);
     }
 
     /// Closes a connection. Each end notices after a network delay, or only after the TCP timeout if `silent`.
     pub fn close(&mut self, queue: &mut Queue<Event>, connection: ConnectionNumber, silent: bool) {
         let Some(closed) = self.connections.remove(&connection) else { return };
-        for (end, (at, life)) in closed.ends.into_iter().enumerate() {
+        for (end, last_arrival) in closed.ends.into_iter().zip(closed.last_arrival) {
             let timeout = if silent { USER_TIMEOUT.0 } else { 0 };
             let delay = Span(timeout + self.random.around(self.profile.delay.0));
-            let time = (queue.now() + delay).max(closed.last_arrival[end] + Span(1));
-            queue.at(time, Event::Lost { at, life, connection });
+            let time = (queue.now() + delay).max(last_arrival);
+            queue.at(time, arrival(end, closed.thread, connection, Packet::Closed));
         }
     }
 
@@ -155,18 +195,20 @@ impl Network {
 
     /// Blocks exactly the given directed links and heals all others.
     pub fn partition(&mut self, queue: &mut Queue<Event>, blocked: BTreeSet<(NodeNumber, NodeNumber)>) {
-        self.blocked = blocked;
-        let connections: Vec<ConnectionNumber> = self.connections.keys().copied().collect();
-        for connection in connections {
-            for to in 0..2 {
-                let open = self.connections.get_mut(&connection).expect("none is closed here");
-                let (from, blocks) = (open.ends[1 - to].0, (open.ends[1 - to].0, open.ends[to].0));
-                if self.blocked.contains(&blocks) {
-                    continue;
+        for link in std::mem::replace(&mut self.blocked, blocked) {
+            self.note_held_up(link, queue.now());
+        }
+        let mut released = Vec::new();
+        for (connection, open) in &mut self.connections {
+            for end in 0..2 {
+                let from = open.ends[1 - end].0;
+                if !self.blocked.contains(&(from, open.ends[end].0)) {
+                    released.extend(open.held[end].drain(..).map(|held| (from, *connection, held)));
                 }
-                let held = std::mem::take(&mut open.held[to]);
-                held.into_iter().for_each(|frame| self.transmit(queue, from, connection, frame));
             }
+        }
+        for (from, connection, (frames, delivery)) in released {
+            self.send(queue, from, connection, frames, delivery);
         }
     }
 
@@ -181,7 +223,13 @@ impl Network {
         &self.blocked
     }
 
-    fn are_healed(&self, a: NodeNumber, b: NodeNumber) -> bool {
+    /// Whether nothing has held up the frames between two nodes since this time.
+    pub fn is_clear_since(&self, a: NodeNumber, b: NodeNumber, since: Time) -> bool {
+        let is_clear = |link| !self.blocked.contains(link) && self.held_up.get(link).is_none_or(|last| *last < since);
+        [(a, b), (b, a)].iter().all(is_clear)
+    }
+
+    pub fn are_healed(&self, a: NodeNumber, b: NodeNumber) -> bool {
         self.healed.contains(&a) && self.healed.contains(&b)
     }
 
@@ -189,34 +237,37 @@ impl Network {
         self.blocked.contains(&(from, to))
     }
 
+    fn note_held_up(&mut self, link: (NodeNumber, NodeNumber), until: Time) {
+        let last = self.held_up.entry(link).or_insert(until);
+        *last = until.max(*last);
+    }
+
     fn delay(&mut self) -> Span {
         Span(20_000 + self.random.around(self.profile.delay.0))
     }
 
-    fn hold(&mut self, queue: &mut Queue<Event>, from: NodeNumber, connection: ConnectionNumber, frame: Vec<u8>) {
-        let open = self.connections.get_mut(&connection).expect("the caller has seen it");
-        let held = &mut open.held[1 - open.end(from)];
-        if held.is_empty() {
-            queue.after(USER_TIMEOUT, Event::UserTimeout { from, connection });
-        }
-        held.push(frame);
-    }
-
-    fn transmit(&mut self, queue: &mut Queue<Event>, from: NodeNumber, connection: ConnectionNumber, frame: Vec<u8>) {
-        let mut delay = self.delay();
+    /// Decides when frames arrive.
+    fn transmit(
+        &mut self,
+        queue: &mut Queue<Event>,
+        from: NodeNumber,
+        connection: ConnectionNumber,
+        frames: Vec<u8>,
+        may_overtake: bool,
+    ) {
+        let mut time = queue.now() + self.delay();
         let to = self.peer(from, connection).expect("the caller has seen it");
         if !self.are_healed(from, to) && self.random.chance(self.profile.stragglers) {
-            delay = Span(delay.0 + self.random.below(STRAGGLER.0));
+            time += Span(self.random.below(STRAGGLER.0));
+            self.note_held_up((from, to), time);
         }
-        let in_order = !self.profile.reorder || self.are_healed(from, to);
         let open = self.connections.get_mut(&connection).expect("the caller has seen it");
-        let end = 1 - open.end(from);
-        let (mut time, life) = (queue.now() + delay, open.ends[end].1);
+        let end = open.far_end(from);
         let last = &mut open.last_arrival[end];
-        if in_order {
+        if !may_overtake {
             time = time.max(*last);
         }
         *last = time.max(*last) + Span(1);
-        queue.at(time, Event::Frame { to, to_life: life, connection, frame });
+        queue.at(time, arrival(open.ends[end], open.thread, connection, Packet::Frames(frames)));
     }
 }

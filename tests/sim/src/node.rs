@@ -4,22 +4,25 @@ use std::collections::VecDeque;
 use std::path::Path;
 
 use engine::disk::{Disk, VirtualDisk};
+use engine::exit::StartError;
 use engine::node::links::Links;
 use engine::node::log_writer::LogWriter;
 use engine::node::start_history::Starts;
 use engine::node::startup::{self, Storage, StorageError};
-use engine::raft::{self, Tuning};
-use engine::replica::{Effects, Input, ReadsBy, Replica, Settings};
-use engine::snapshot::{SnapshotError, Taker};
+use engine::raft::{self, Raft, Tuning};
+use engine::replica::{Input, ReadsBy, Replica, Settings};
+use engine::snapshot::Taker;
 use engine::time::{Span, Time};
 use engine::wal::{LogReader, Options, Preparer, WalError};
 use protocol::format::{Life, Member};
 use protocol::message::Capacity;
 use protocol::{ClusterId, Incarnation, LogTime, NodeId, Position};
+use raftkv::enrol::Flags;
 
 use crate::clock::Clock;
 use crate::connections::{Connections, LocalClient};
 use crate::damage::Damage;
+use crate::deployment::DiskHistory;
 use crate::etcd::EtcdClient;
 use crate::memory::{self, Memory};
 use crate::network::ConnectionNumber;
@@ -30,14 +33,17 @@ use crate::redis::RedisClient;
 use crate::transfers::Bulk;
 
 pub const DATA: &str = "/data";
-pub const ELECTION_TIMEOUT_MIN: Span = Span::millis(500);
 /// How often (per mille) a node starts with a wrong address in its settings, in runs with membership changes.
 const WRONG_SETTINGS: u64 = 100;
 /// The digest interval is small so that even short runs compare the nodes' states.
 const DIGEST_INTERVAL: u64 = 16;
 
 pub struct Node {
+    /// The host's number. Outside of deployments, it is also the node's id.
     pub id: u32,
+    /// In a deployment, the supervisor starts the program with these flags. Without them, it leaves the host alone.
+    pub flags: Option<Flags>,
+    pub history: DiskHistory,
     /// The node waits to be admitted to a cluster instead of forming one.
     pub joins: bool,
     /// The cluster id and disk id of the damaged data that the node has set aside.
@@ -83,7 +89,8 @@ pub struct Process {
     pub starts: Starts,
     pub inbox: Vec<Arrived>,
     pub links: Links<ConnectionNumber>,
-    pub effects: Effects,
+    /// The true time at which the process started.
+    pub started: Time,
     /// The time of the raft thread's next run. Run events for any other time are stale.
     pub next_run: Time,
     /// The times for which a run event is already queued.
@@ -98,6 +105,8 @@ impl Node {
     pub fn new(profile: &Profile, id: u32) -> Self {
         Self {
             id,
+            flags: None,
+            history: DiskHistory::default(),
             joins: id >= profile.founders,
             former: None,
             own_address: None,
@@ -120,33 +129,51 @@ impl Node {
     }
 
     /// Starts a process from the contents of the disk.
-    pub fn boot(&mut self, now: Time, profile: &Profile) -> Result<(), StorageError> {
+    pub fn boot(&mut self, now: Time, profile: &Profile) -> Result<(), StartError> {
         assert!(self.process.is_none(), "one process at a time");
         self.life += 1;
-        let storage = open(self.disk.clone(), self.wal_options(profile))?;
+        let place = self.enrol()?;
+        let options = self.wal_options(profile);
+        let storage = match &place {
+            Some(place) => self.open_enrolled(place, options)?,
+            None => open(self.disk.clone(), options).map_err(unopened)?,
+        };
         let Storage { wal, snapshots, mut store, recovered, incarnation, mut starts, beginning, .. } = storage;
         let seconds = (self.wall_clock / 1000) as u64;
         if !std::mem::take(&mut self.resumes) {
-            starts.begin(self.random.next(), seconds).map_err(|failed| StorageError::Wal(failed.into()))?;
+            starts.begin(self.random.next(), seconds)?;
         }
-        assert_eq!(beginning, None, "nobody was restored");
         // A snapshot may be ahead of the synced log. In that case the log restarts after the snapshot.
         let ends = recovered.snapshot.map(|file| file.position.id);
         let (log_base, last) = (recovered.log.base, recovered.log.last.id);
         self.damage.is_covered_once |= ends == Some(last) && last == log_base.id;
-        let now = self.local(now);
         store.set_view_bytes_max(profile.view_bytes);
         if profile.history {
             // The size of a slice must not affect any result, so it differs between nodes.
             store.set_slice_keys(1 + u64::from(self.id) % 3);
         }
-        let settings = self.settings(profile, incarnation, &starts, recovered.identity.is_some());
-        // One to three io threads, varying between nodes and restarts.
-        let readers = (0..=(self.id + self.life - 1) % 3).map(|_| store.reader()).collect();
-        let taker = Taker { node: NodeId(self.id), incarnation };
+        let mut settings = self.settings(profile, incarnation, &starts, recovered.identity.is_some());
+        let seed = self.random.next();
+        let links = match &place {
+            Some(place) => {
+                settings = self.enrolled_settings(settings, place, beginning);
+                Links::new(place.id, place.members.clone(), &place.dials, seed)
+            }
+            None => {
+                assert_eq!(beginning, None, "nobody was restored");
+                Links::new(settings.id, Vec::new(), &self.addresses_to_join(profile), seed)
+            }
+        };
+        // The number of io threads varies between nodes and restarts. The deployer needs none.
+        let io_threads = if profile.deploys { 0 } else { 1 + (self.id + self.life - 1) % 3 };
+        let readers = (0..io_threads).map(|_| store.reader()).collect();
+        let taker = Taker { node: settings.id, incarnation };
         let bulk = Bulk::new(snapshots, store.reader(), taker);
         let log_reader = wal.reader();
-        let mut replica = Replica::new(now, settings, recovered, store);
+        let mut replica = Replica::new(self.local(now), settings, recovered, store);
+        if profile.deploys {
+            replica.serve_etcd();
+        }
         replica.set_digest_interval(DIGEST_INTERVAL);
         replica.set_history_bytes_max(profile.history_bytes());
         if profile.read_leases {
@@ -175,8 +202,8 @@ impl Node {
             bulk,
             starts,
             inbox: vec![Arrived::Input(Input::Capacity(self.capacity))],
-            links: Links::new(NodeId(self.id), Vec::new(), &self.addresses_to_join(profile), self.random.next()),
-            effects: Effects::default(),
+            links,
+            started: now,
             next_run: Time::NEVER,
             queued_runs: Vec::new(),
             appends: VecDeque::new(),
@@ -202,9 +229,26 @@ impl Node {
         format!("node {}: connected with {links:?}, {}", self.id, raft.unwrap_or_else(|| "no cluster".to_owned()))
     }
 
-    /// Whether the node is running and belongs to a cluster.
+    /// Returns the process of a node that is known to be running.
+    pub fn running(&self) -> &Process {
+        self.process.as_ref().expect("it runs")
+    }
+
+    /// Returns the node's Raft instance, if the node is running and belongs to a cluster.
+    pub fn raft(&self) -> Option<&Raft> {
+        self.process.as_ref()?.replica.raft()
+    }
+
     pub fn has_cluster(&self) -> bool {
-        self.process.as_ref().is_some_and(|process| process.replica.raft().is_some())
+        self.raft().is_some()
+    }
+
+    pub fn leads(&self) -> bool {
+        self.raft().is_some_and(Raft::is_leader)
+    }
+
+    pub fn files(&self) -> Disk {
+        Disk::virtual_(self.disk.clone())
     }
 
     /// Returns the disk id, if the node is running.
@@ -322,8 +366,8 @@ impl Node {
             boot: self.random.next(),
             seed: self.random.next(),
             tuning: Tuning {
-                election_timeout_min: ELECTION_TIMEOUT_MIN,
-                heartbeat: Span::millis(100),
+                election_timeout_min: profile.election_timeout(),
+                heartbeat: profile.heartbeat(),
                 append_bytes_max: profile.append_bytes,
                 inflight_bytes_max: profile.append_bytes * 4,
                 inflight_messages_max: profile.inflight_messages,
@@ -344,9 +388,8 @@ pub fn open(disk: VirtualDisk, options: Options) -> Result<Storage, StorageError
     startup::open(&disk, &disk, Path::new(DATA), options, Default::default(), engine::snapshot::in_turn)
 }
 
-/// Whether the error is an I/O failure or a full disk, in which case the stored data may be intact.
-pub fn is_io(error: &StorageError) -> bool {
-    matches!(error, StorageError::Wal(WalError::Disk(_)) | StorageError::Snapshot(SnapshotError::Disk(_)))
+pub fn unopened(error: StorageError) -> StartError {
+    StartError { exit_code: error.exit_code(), text: error.to_string() }
 }
 
 impl Process {

@@ -1,45 +1,26 @@
 //! A node's side of its peer connections: the production logic of [`engine::node::links`], run over virtual connections.
 
 use engine::node::links::{Answered, Call, LinkAction, Stage};
-use engine::replica::{Control, Input};
+use engine::replica::{Control, Input, PeerMessage};
 use engine::time::{Span, Time};
 use protocol::format::{Hello, HelloReply};
 use protocol::message::Envelope;
-use protocol::{split, Group, NodeId};
+use protocol::{split, Frame, Group, NodeId};
 
 use crate::connections::FRAME_BYTES_MAX;
-use crate::network::ConnectionNumber;
+use crate::network::{ConnectionNumber, Delivery, Packet, Thread};
 use crate::node::{listens_at, Node, Process};
-use crate::world::{Event, World};
+use crate::world::World;
 
 /// An item in a raft thread's inbox. Items are processed in order of arrival.
 pub enum Arrived {
     Input(Input),
-    Opened(ConnectionNumber),
-    Frame(ConnectionNumber, Vec<u8>),
-    Lost(ConnectionNumber),
+    Packet(ConnectionNumber, Packet),
 }
 
 impl World {
-    /// Returns the node with this number in the network. The number after the last node is the process that runs on a copied disk.
-    fn machine(&mut self, id: u32) -> Option<&mut Node> {
-        self.nodes.get_mut(id as usize).or(self.drills.copy_mut())
-    }
-
-    /// Returns the process of a node that is known to be running.
-    pub fn process(&mut self, id: u32) -> &mut Process {
-        self.machine(id).and_then(|node| node.process.as_mut()).expect("it runs")
-    }
-
-    fn runs(&mut self, id: u32, life: u32) -> bool {
-        self.machine(id).is_some_and(|node| node.life == life && node.process.is_some())
-    }
-
-    /// Delivers an item to a node's inbox, if process generation `life` is still running.
-    pub fn arrive(&mut self, id: u32, life: u32, arrived: Arrived) {
-        if !self.runs(id, life) {
-            return;
-        }
+    /// Delivers an item to the inbox of a running node.
+    pub fn arrive(&mut self, id: u32, arrived: Arrived) {
         self.process(id).inbox.push(arrived);
         if id != self.drill_machine() {
             let delay = Span(self.random.below(20_000));
@@ -47,100 +28,136 @@ impl World {
         }
     }
 
-    /// Processes one inbox item on the node's raft thread. `now` is the node's local time.
-    pub fn take_arrived(&mut self, id: u32, now: Time, arrived: Arrived) {
-        if matches!(arrived, Arrived::Opened(connection) if self.drills.has_ended(connection)) {
-            return;
+    /// Processes the inbox, closes the connections whose handshake has timed out, and dials those that are due. `now` is
+    /// the node's local time.
+    pub fn read_peers(&mut self, id: u32, now: Time) {
+        for arrived in std::mem::take(&mut self.process(id).inbox) {
+            match arrived {
+                Arrived::Input(input) => self.process(id).replica.step(now, input),
+                Arrived::Packet(connection, packet) => self.take_packet(id, now, connection, packet),
+            }
         }
-        let process = self.process(id);
-        match arrived {
-            Arrived::Input(input) => process.replica.step(now, input),
-            Arrived::Opened(connection) => match process.links.connected(connection, &process.replica) {
-                Some(hello) => self.greet(id, connection, |out| hello.encode(out)),
-                None => process.links.accepted(now, connection),
-            },
-            Arrived::Lost(connection) => drop(process.links.closed(now, connection, &mut process.replica)),
-            Arrived::Frame(connection, bytes) => self.frame(id, now, connection, &bytes),
-        }
-    }
-
-    /// Dials the connections that are due, and closes those whose handshake has timed out.
-    pub fn run_links(&mut self, id: u32, now: Time) {
-        let late = self.process(id).links.late(now);
-        for connection in late {
+        for connection in self.process(id).links.late(now) {
             let process = self.process(id);
             let answered = process.links.time_out(now, connection, &mut process.replica);
             self.answer(id, now, connection, answered);
         }
         while let Some(Call { target, attempt }) = self.process(id).links.call(now) {
-            let to = (0..self.profile.nodes).find(|to| listens_at(*to, &attempt.address));
-            // If no node listens at the address, the attempt fails. This happens when some node is misconfigured (C-37).
-            let ends = [id, to.unwrap_or(id)].map(|id| (id, self.machine(id).expect("it is there").life));
-            // A node without a cluster would admit a copy, because it does not know the member's address.
-            let is_copy = id == self.drill_machine();
-            let answers = |node: &Node| if is_copy { node.has_cluster() } else { node.process.is_some() };
-            let is_there = to.is_some_and(|to| answers(&self.nodes[to as usize]));
-            let connection = self.network.dial(&mut self.queue, ends, is_there);
-            if is_copy && is_there {
-                self.drills.dialled(connection, ends[1]);
+            let connection = self.dial(id, &attempt.address, Thread::Raft);
+            self.process(id).links.dialled(now, connection, target);
+        }
+    }
+
+    /// Opens a connection to the host at a peer address. The attempt is refused if no other process listens there, as
+    /// when a node is misconfigured (C-37), or dials its own predecessor.
+    pub fn dial(&mut self, id: u32, address: &str, thread: Thread) -> ConnectionNumber {
+        let to = (0..self.profile.nodes).find(|to| *to != id && listens_at(*to, address));
+        let ends = [id, to.unwrap_or(id)].map(|id| (id, self.machine(id).expect("it is there").life));
+        // A node without a cluster would admit a copy, because it does not know the member's address.
+        let is_copy = id == self.drill_machine();
+        let answers = |node: &Node| if is_copy { node.has_cluster() } else { node.process.is_some() };
+        let is_there = to.is_some_and(|to| answers(&self.nodes[to as usize]));
+        let connection = self.network.dial(&mut self.queue, ends, thread, is_there);
+        if is_copy && is_there {
+            self.drills.dialled(connection, ends[1]);
+        }
+        connection
+    }
+
+    /// Sends a message if its receiver is connected.
+    pub fn send(&mut self, from: u32, message: PeerMessage) {
+        let mut frame = Vec::new();
+        let (to, delivery) = match message {
+            PeerMessage::Envelope(envelope) => {
+                self.observe_sent(from, &envelope);
+                envelope.encode(&mut frame);
+                (envelope.to, Delivery::Unreliable)
             }
-            let process = self.process(id);
-            process.links.dialled(now, connection, target);
+            PeerMessage::Control { to, message } => {
+                message.encode(&mut frame);
+                // A deployer relies on TCP: a call must not be executed twice, and a rollback is found only by nodes
+                // that have received the report of a later start.
+                (to, if self.profile.deploys { Delivery::Reliable } else { Delivery::Unreliable })
+            }
+        };
+        if let Some(connection) = self.process(from).links.of(to) {
+            self.network.send(&mut self.queue, from, connection, frame, delivery);
         }
     }
 
-    /// Sends a frame if the receiver is connected.
-    pub fn transmit(&mut self, from: u32, to: NodeId, encode: impl FnOnce(&mut Vec<u8>)) {
-        let process = self.nodes[from as usize].process.as_ref();
-        let Some(connection) = process.and_then(|process| process.links.of(to)) else { return };
+    /// Sends a frame of the handshake.
+    pub fn greet(&mut self, from: u32, connection: ConnectionNumber, encode: impl FnOnce(&mut Vec<u8>)) {
         let mut frame = Vec::new();
         encode(&mut frame);
-        self.network.send(&mut self.queue, from, connection, frame);
+        self.network.send(&mut self.queue, from, connection, frame, Delivery::Reliable);
     }
 
-    fn greet(&mut self, from: u32, connection: ConnectionNumber, encode: impl FnOnce(&mut Vec<u8>)) {
-        let mut frame = Vec::new();
-        encode(&mut frame);
-        self.network.send_first(&mut self.queue, from, connection, frame);
-    }
-
-    fn frame(&mut self, id: u32, now: Time, connection: ConnectionNumber, bytes: &[u8]) {
-        let (frame, _) = split(bytes, FRAME_BYTES_MAX).expect("undamaged").expect("whole");
-        let process = self.process(id);
-        let (links, replica) = (&mut process.links, &mut process.replica);
-        let stage = links.stage(connection);
-        if frame.kind().is_ok_and(|kind| kind.group() == Group::Hello) {
-            let answered = match (stage, HelloReply::decode(&frame)) {
-                (Some(Stage::HelloSent(_)), Ok(answer)) => links.answer(now, connection, answer, replica),
-                (Some(Stage::Accepted), _) => {
-                    links.hello(now, connection, Hello::decode(&frame).expect("nodes understand each other"), replica)
+    fn take_packet(&mut self, id: u32, now: Time, connection: ConnectionNumber, packet: Packet) {
+        let is_of_ended_drill = self.drills.has_ended(connection);
+        let Process { links, replica, .. } = self.process(id);
+        match packet {
+            Packet::Opened if is_of_ended_drill => {}
+            Packet::Opened => match links.connected(connection, replica) {
+                Some(hello) => self.greet(id, connection, |out| hello.encode(out)),
+                None => links.accepted(now, connection),
+            },
+            Packet::Refused => {
+                if let Some(Stage::Connecting(target)) = links.stage(connection) {
+                    links.connection_refused(now, target);
                 }
-                (Some(_), Ok(HelloReply::Refused(refusal))) => {
-                    (None, links.turned_away(now, connection, &refusal, replica))
+                links.closed(now, connection, replica);
+            }
+            Packet::Closed => drop(links.closed(now, connection, replica)),
+            Packet::Frames(bytes) => {
+                let frame = whole(&bytes);
+                if frame.kind().is_ok_and(|kind| kind.group() == Group::Hello) {
+                    self.take_greeting(id, now, connection, &frame);
+                } else {
+                    self.take_message(id, now, connection, &frame);
                 }
-                // This node has already closed the connection.
-                _ => return,
-            };
-            return self.answer(id, now, connection, answered);
+            }
         }
-        if stage == Some(Stage::Doubted) {
+    }
+
+    fn take_greeting(&mut self, id: u32, now: Time, connection: ConnectionNumber, frame: &Frame<'_>) {
+        let Process { links, replica, .. } = self.process(id);
+        let answered = match (links.stage(connection), HelloReply::decode(frame)) {
+            (Some(Stage::HelloSent(_)), Ok(answer)) => links.answer(now, connection, answer, replica),
+            (Some(Stage::Accepted), _) => {
+                let hello = Hello::decode(frame).expect("nodes understand each other");
+                self.note_claim(id, &hello);
+                let Process { links, replica, .. } = self.process(id);
+                links.hello(now, connection, hello, replica)
+            }
+            (Some(_), Ok(HelloReply::Refused(refusal))) => {
+                (None, links.turned_away(now, connection, &refusal, replica))
+            }
+            // This node has already closed the connection.
+            _ => return,
+        };
+        self.answer(id, now, connection, answered);
+    }
+
+    fn take_message(&mut self, id: u32, now: Time, connection: ConnectionNumber, frame: &Frame<'_>) {
+        let Process { links, replica, .. } = self.process(id);
+        if links.stage(connection) == Some(Stage::Doubted) {
             let action = links.trusted(now, connection, replica);
             self.carry_out(id, now, connection, action);
         }
+        let takes_late_bytes = self.network.are_late_bytes_taken(id);
         let process = self.process(id);
         let stage = process.links.stage(connection);
-        if let Some(message) = Control::decode(&frame) {
+        if let Some(message) = Control::decode(frame) {
             let message = message.expect("nodes understand each other");
-            if let Some(Stage::Up(from)) = stage {
-                process.replica.step(now, Input::Control { from, message });
+            let Some(Stage::Up(from)) = stage else { return };
+            if matches!(message, Control::Member(_)) && process.memory.is_short() {
+                engine::mark!("deployment: a member call met scarce memory");
             }
-        } else if matches!(stage, Some(Stage::Up(_))) || self.network.are_late_bytes_taken(id) {
-            let envelope =
-                Envelope::decode(&frame, bytes::Bytes::copy_from_slice).expect("nodes understand each other");
-            self.note_received(id, &envelope);
-            self.check_rollback(id, &envelope);
-            let process = self.process(id);
-            process.replica.step(now, Input::Peer(envelope));
+            process.replica.step(now, Input::Control { from, message });
+        } else if matches!(stage, Some(Stage::Up(_))) || takes_late_bytes {
+            let envelope = Envelope::decode(frame, bytes::Bytes::copy_from_slice).expect("nodes understand each other");
+            self.observe_received(id, &envelope);
+            self.process(id).replica.step(now, Input::Peer(envelope));
         }
     }
 
@@ -159,9 +176,9 @@ impl World {
     }
 
     fn carry_out(&mut self, id: u32, now: Time, connection: ConnectionNumber, action: LinkAction<ConnectionNumber>) {
-        if let (LinkAction::Up { node, .. }, false) = (&action, id == self.drill_machine()) {
+        if matches!(action, LinkAction::Up { .. }) && id != self.drill_machine() {
             self.check_not_a_copy(id, connection);
-            self.check_disk(id, connection, node.0);
+            self.check_disk(id, connection);
         }
         match action {
             LinkAction::Wait => {}
@@ -187,20 +204,9 @@ impl World {
             self.answer(id, now, connection, answered);
         }
     }
-
-    /// Notifies a node that a connection was established, or closes the connection if the process has stopped.
-    pub fn opened(&mut self, at: u32, life: u32, connection: ConnectionNumber) {
-        if self.runs(at, life) {
-            self.arrive(at, life, Arrived::Opened(connection));
-        } else {
-            self.network.close(&mut self.queue, connection, false);
-        }
-    }
 }
 
-impl Event {
-    /// Returns the event for a refused connection.
-    pub fn refused(at: (u32, u32), connection: ConnectionNumber) -> Self {
-        Event::Lost { at: at.0, life: at.1, connection }
-    }
+/// Returns the first frame of bytes that a node has sent.
+pub fn whole(bytes: &[u8]) -> Frame<'_> {
+    split(bytes, FRAME_BYTES_MAX).expect("undamaged").expect("whole").0
 }

@@ -1,16 +1,17 @@
 //! The three phases of a run: faults are injected, then a quorum is healed while the other nodes stay broken, then all nodes are healed.
+//! A deployment alternates between the first and the last phase, once in each of its steps.
 
 use std::collections::BTreeSet;
 
+use engine::marks;
 use engine::time::{Span, Time};
-use engine::{marks, raft};
 use protocol::NodeId;
 
 use crate::clients::ClientMode;
-use crate::node::ELECTION_TIMEOUT_MIN;
+use crate::node::Node;
 use crate::oracle::violated;
 use crate::runs::{Features, COMPLETED_MIN};
-use crate::world::{Event, World};
+use crate::world::{Event, ProcessEvent, World};
 
 /// Maximum extension of the fault phase for a run that has not reached its coverage targets.
 const MORE_FAULTS_MAX: Span = Span::secs(240);
@@ -113,7 +114,7 @@ impl World {
         self.queue.after(PHASE_POLL_INTERVAL, Event::Check);
     }
 
-    fn heal_all(&mut self) {
+    pub fn heal_all(&mut self) {
         self.phase = Phase::Equal { since: self.queue.now(), executed_before: self.executed() };
         let ids: Vec<u32> = (0..self.profile.nodes).collect();
         self.heal(&ids, BTreeSet::new());
@@ -124,11 +125,11 @@ impl World {
         self.network.partition(&mut self.queue, blocked);
         for id in ids {
             let node = &mut self.nodes[*id as usize];
-            (node.paused_until, node.disk_hangs_until) = (Time(0), Time(0));
+            node.paused_until = node.paused_until.min(self.queue.now());
+            node.disk_hangs_until = Time(0);
             node.empty_disk();
-            let life = node.life;
             self.report_free_space(*id);
-            self.queue.after(Span::millis(1), Event::Synced { node: *id, life });
+            self.schedule(*id, self.queue.now() + Span::millis(1), ProcessEvent::Synced);
             self.queue.after(Span::millis(1), Event::Boot { node: *id });
             self.wake(*id, self.queue.now());
         }
@@ -136,6 +137,9 @@ impl World {
 
     /// Advances to the next phase if possible. Returns true when the run is over.
     pub fn check(&mut self) -> bool {
+        if self.profile.deploys {
+            return self.deploy();
+        }
         match self.phase {
             Phase::Safety => unreachable!("the first check comes when a quorum is healed"),
             Phase::Liveness(quorum) => {
@@ -164,13 +168,11 @@ impl World {
         let applied: Vec<Option<u64>> =
             members.map(|node| node.process.as_ref().map(|process| process.replica.store().applied().0)).collect();
         let late = self.queue.now().since(quorum.since);
-        let led_from_outside = self.nodes.iter().any(|node| {
-            let raft = node.process.as_ref().and_then(|process| process.replica.raft());
-            quorum.members >> node.id & 1 == 0 && raft.is_some_and(raft::Raft::is_leader)
-        });
+        let limit = self.profile.election_timeout().times(ELECTION_TIMEOUTS);
+        let led_from_outside = self.nodes.iter().any(|node| quorum.members >> node.id & 1 == 0 && node.leads());
         // A leader outside the healed quorum keeps its role while some majority still receives its messages, even if it is too broken to
         // commit a write. Such a leader is healed with all other nodes in the next phase.
-        if led_from_outside && late > ELECTION_TIMEOUT_MIN.times(ELECTION_TIMEOUTS) {
+        if led_from_outside && late > limit {
             return true;
         }
         // The quorum's time limit for an election starts when no node outside the quorum leads any more.
@@ -183,14 +185,14 @@ impl World {
         let is_one_by_one = self.profile.inflight_messages == 1 && self.profile.append_bytes <= ONE_ENTRY_BYTES;
         let catches_up = if is_one_by_one { CONVERGE_WITHIN } else { Span::ZERO };
         let Some(target) = quorum.target else {
-            if late > ELECTION_TIMEOUT_MIN.times(ELECTION_TIMEOUTS) + catches_up {
+            if late > limit + catches_up {
                 violated("I-24: a healed quorum answers writes", u32::MAX, format!("{quorum:?} applied {applied:?}"));
             }
             return false;
         };
         let all = applied.iter().all(|applied| applied.is_some_and(|applied| applied >= target));
         // A member that has missed the whole log catches up at one window per round trip.
-        if !all && late > ELECTION_TIMEOUT_MIN.times(ELECTION_TIMEOUTS) + CONVERGE_WITHIN {
+        if !all && late > limit + CONVERGE_WITHIN {
             violated("I-24: a healed quorum catches up", u32::MAX, format!("{quorum:?} applied {applied:?}"));
         }
         all
@@ -200,7 +202,7 @@ impl World {
         if self.profile.beyond {
             return self.queue.now() > since + LAST_WRITES;
         }
-        let log_end = |node: &crate::node::Node| {
+        let log_end = |node: &Node| {
             let process = node.process.as_ref()?;
             let raft = process.replica.raft()?;
             // C-26: every request eventually returns its credit (its slot among the requests in flight).
@@ -209,9 +211,7 @@ impl World {
             (settled && last == applied && applied == raft.commit_index()).then_some(last)
         };
         let ends: Vec<_> = self.nodes.iter().filter(|node| self.can_run(node.id)).map(log_end).collect();
-        let led = self.nodes.iter().any(|node| {
-            node.process.as_ref().and_then(|process| process.replica.raft()).is_some_and(raft::Raft::is_leader)
-        });
+        let led = self.nodes.iter().any(Node::leads);
         let same = ends.iter().all(|end| end.is_some() && *end == ends[0]);
         let idle = self.clients.iter().all(|client| client.is_idle(&self.oracle)) && self.works();
         let unsettled = self.unsettled_disk();

@@ -105,6 +105,8 @@ pub struct Profile {
     pub etcd: bool,
     /// Most operations are increments. All writes use sessions, and clients query the outcome of every indeterminate write.
     pub increments: bool,
+    /// A deployer takes the place of the clients, and runs the nodes under etcd's flags.
+    pub deploys: bool,
 }
 
 /// Extra time for a run in which a client sleeps.
@@ -229,6 +231,39 @@ impl Profile {
         }
     }
 
+    /// A profile in which a deployer works on six hosts. The deployer itself loses, damages and rolls back disks, because
+    /// only it knows how many its cluster can spare.
+    pub fn deployment(seed: u64) -> Self {
+        Self {
+            deploys: true,
+            nodes: 6,
+            founders: 0,
+            clients: 0,
+            redis: false,
+            etcd: false,
+            changes: false,
+            rot: false,
+            misdirected: false,
+            wipes: false,
+            old_disks: false,
+            reverts: false,
+            drills: false,
+            // A step has faults for a few seconds only.
+            fault_every: Span::millis(Random::of(seed, "deployment").pick(&[300, 700])),
+            scarce_memory: Random::of(seed, "scarce memory").chance(400),
+            ..Self::draw(seed)
+        }
+    }
+
+    /// The nodes' shortest election timeout. A deployment mostly waits, which costs less with slow timers.
+    pub fn election_timeout(&self) -> Span {
+        Span::millis(if self.deploys { 800 } else { 500 })
+    }
+
+    pub fn heartbeat(&self) -> Span {
+        Span::millis(if self.deploys { 250 } else { 100 })
+    }
+
     /// The nodes' size limit for the history.
     pub fn history_bytes(&self) -> u64 {
         Random::of(self.seed, "history bytes").pick(&[2_000, 10_000, 40_000])
@@ -330,6 +365,7 @@ impl Profile {
             redis: false,
             etcd: false,
             increments: false,
+            deploys: false,
             founders: 0,
             changes: r.chance(300),
         }

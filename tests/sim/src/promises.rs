@@ -12,7 +12,6 @@ use protocol::message::{Envelope, Message};
 use protocol::{Incarnation, LogTime, NodeId};
 
 use crate::network::ConnectionNumber;
-use crate::node::ELECTION_TIMEOUT_MIN;
 use crate::oracle::violated;
 use crate::world::World;
 
@@ -28,7 +27,7 @@ const EVENTS_MAX: u64 = 200_000;
 /// The observations that the checks in this module need.
 #[derive(Default)]
 pub struct Watch {
-    /// For each (node, peer), the time at which the node last received an `AppendReply` from the peer.
+    /// For each host and id of a peer, the time at which the node last received an `AppendReply` from the peer.
     heard: BTreeMap<(u32, u32), Time>,
     /// For each disk, the local time until which its node has promised not to vote.
     promised: BTreeMap<(NodeId, Incarnation), Time>,
@@ -45,10 +44,10 @@ pub struct Watch {
 }
 
 impl World {
-    /// Checks that the state that a message reports (I-7) and the entries that it acknowledges (I-23) are durable when it is sent.
-    pub fn check_promise(&self, envelope: &Envelope) {
-        let (id, term) = (envelope.from.0, envelope.term);
-        let Some(process) = &self.nodes[id as usize].process else { return };
+    /// Checks that the state that a message reports is durable when it is sent (I-7).
+    pub fn check_promise(&self, id: u32, envelope: &Envelope) {
+        let term = envelope.term;
+        let process = self.nodes[id as usize].running();
         let stored = process.writer.wal().meta();
         let holds = match &envelope.message {
             Message::PreVote { .. } | Message::PreVoteReply { .. } => true,
@@ -61,9 +60,6 @@ impl World {
         };
         if !holds {
             violated("I-7: what a message promises is durable", id, format!("{stored:?} when {envelope:?} leaves"));
-        }
-        if let Message::AppendReply(reply) = &envelope.message {
-            self.oracle.acknowledged(id, envelope.to.0, term.0, reply.matched.0);
         }
     }
 
@@ -79,7 +75,7 @@ impl World {
     }
 
     fn has_voted(&self, id: u32, term: u64, candidate: NodeId) -> bool {
-        let process = self.nodes[id as usize].process.as_ref().expect("the caller has seen it");
+        let process = self.nodes[id as usize].running();
         let state = process.writer.wal().meta().hard_state;
         state.term.0 > term || (state.term.0, state.vote) == (term, Some(candidate))
     }
@@ -92,13 +88,11 @@ impl World {
     }
 
     /// Checks that node `id` has not accepted a peer with a stale disk: the peer must remember its latest restart known to `id` (C-38).
-    pub fn check_disk(&self, id: u32, connection: ConnectionNumber, peer: u32) {
-        let (node, other) = (&self.nodes[id as usize], &self.nodes[peer as usize]);
-        let (Some(process), Some(theirs)) = (&node.process, &other.process) else { return };
-        if !self.network.is_open_to(connection, peer, other.life) {
-            return;
-        }
-        let is_its = |seen: &&Seen| (seen.node.0, Some(seen.incarnation)) == (peer, other.incarnation());
+    pub fn check_disk(&self, id: u32, connection: ConnectionNumber) {
+        let Some(peer) = self.network.peer(id, connection) else { return };
+        let process = self.nodes[id as usize].running();
+        let theirs = self.nodes[peer as usize].running();
+        let is_its = |seen: &&Seen| seen.incarnation == theirs.writer.wal().meta().incarnation;
         let known = process.starts.seen().iter().find(is_its);
         if let Some(seen) = known.filter(|seen| !theirs.starts.own().includes(seen.start)) {
             violated("C-38: an old disk is refused", id, format!("node {peer} has run since: {seen:?}"));
@@ -118,20 +112,21 @@ impl World {
     /// Checks after a step that the node does not lead without a quorum or on a hung disk.
     pub fn check_leadership(&mut self, id: u32) {
         let now = self.queue.now();
-        let process = self.nodes[id as usize].process.as_ref().expect("it runs");
+        let process = self.nodes[id as usize].running();
         let Some(raft) = process.replica.raft().filter(|raft| raft.is_leader()) else {
             self.watch.leads.remove(&id);
             return;
         };
         let term = raft.term().0;
-        let leads = self.watch.leads.entry(id).or_insert((term, now));
-        if leads.0 != term {
-            *leads = (term, now);
-        }
-        let since = leads.1;
-        let timeout = ELECTION_TIMEOUT_MIN.times(2);
+        let own = process.writer.wal().meta().node;
+        let known = self.watch.leads.get(&id).filter(|(led, _)| *led == term);
+        let Some(&(_, since)) = known else {
+            self.watch.leads.insert(id, (term, now));
+            return self.note_election(id);
+        };
+        let timeout = self.profile.election_timeout().times(2);
         let voters = &raft.configuration().voters;
-        let peers = voters.iter().map(|voter| voter.id.0).filter(|peer| *peer != id);
+        let peers = voters.iter().map(|voter| voter.id.0).filter(|peer| *peer != own.0);
         let heard = peers.map(|peer| self.watch.heard.get(&(id, peer)).copied().unwrap_or(since).max(since));
         let near = heard.filter(|heard| now.since(*heard) <= timeout).count() + 1;
         if near <= voters.len() / 2 {
@@ -147,8 +142,9 @@ impl World {
 
     /// Checks that each node keeps its promise not to vote during a read lease (C-14). Checking reads is not enough, because a read is stale
     /// only if a majority break their promises.
-    pub fn check_lease_promise(&mut self, envelope: &Envelope) {
-        let (node, disk) = (&self.nodes[envelope.from.0 as usize], (envelope.from, envelope.incarnation));
+    pub fn check_lease_promise(&mut self, id: u32, envelope: &Envelope) {
+        let node = &self.nodes[id as usize];
+        let disk = (envelope.from, envelope.incarnation);
         let Some(process) = node.process.as_ref().filter(|_| self.profile.read_leases) else { return };
         let (now, stored_us) = (node.local(self.queue.now()), process.writer.wal().meta().hard_state.lease_span_us);
         let holds = match &envelope.message {
@@ -194,7 +190,7 @@ impl World {
 
     /// Checks that in-memory queues exceed their bounds by at most one maximum-size entry or message (I-21).
     pub fn check_bounds(&self, id: u32) {
-        let process = self.nodes[id as usize].process.as_ref().expect("it runs");
+        let process = self.nodes[id as usize].running();
         let Some(raft) = process.replica.raft() else { return };
         let (held, profile) = (raft.memory_usage(), &self.profile);
         let append = profile.append_bytes.max(ENTRY_BYTES_MAX);
@@ -217,7 +213,7 @@ impl World {
     /// Records the true time at which a leader created its newest entries. A paused leader hands them to its log only later.
     pub fn note_creation(&mut self, id: u32) {
         let (now, commit) = (self.elapsed(), self.oracle.commit_index());
-        let raft = self.nodes[id as usize].process.as_ref().and_then(|process| process.replica.raft());
+        let raft = self.nodes[id as usize].raft();
         let Some((raft, first)) = raft.and_then(|raft| Some((raft, raft.leads_from()?))) else { return };
         for index in (first.0.max(commit + 1)..=raft.last().index.0).rev() {
             let key = (index, raft.term().0);

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use engine::marks;
 use engine::time::Span;
 
+use crate::deployment;
 use crate::profile::Profile;
 use crate::schedule::{take_recorded, ScheduledFault};
 use crate::trace::Trace;
@@ -31,6 +32,9 @@ const COUNTED: &str = "2,000 operations in at least 120 s of faults";
 const ALL_FEATURES: &str = "all five of these";
 /// A run with at least this many seeds counts as long. A long run must hit all [`MARKS`], and all [`Features`] must be common in it.
 const LONG_RUN: u64 = 1_000;
+
+/// A run with at least this many deployments must hit all [`deployment::MARKS`].
+const MANY_DEPLOYMENTS: u64 = 100;
 
 /// Rare code paths (`mark!`) in the product and the simulator that a long run must hit.
 const MARKS: &[&str] = &[
@@ -153,6 +157,7 @@ impl Features {
 pub struct Totals {
     pub seeds: u64,
     pub failures: Vec<String>,
+    are_deployments: bool,
     twice: u64,
     sums: BTreeMap<&'static str, u64>,
     seeds_with: BTreeMap<&'static str, u64>,
@@ -210,7 +215,7 @@ pub fn run_scheduled(
 }
 
 /// Describes the panic of a seed on one line.
-pub(crate) fn violation(panic: &(dyn Any + Send)) -> String {
+fn violation(panic: &(dyn Any + Send)) -> String {
     let words = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
     let words = words.unwrap_or("a panic without words").replace('\n', " ");
     if words.starts_with("invariant=") {
@@ -238,7 +243,7 @@ pub struct Plan {
 pub fn run_all(plan: Plan) -> Totals {
     let began = Instant::now();
     let share = plan.seeds.map_or(1 << 32, |seeds| seeds.div_ceil(plan.jobs));
-    let mut totals = Totals::default();
+    let mut totals = Totals { are_deployments: (plan.profile)(plan.first).deploys, ..Totals::default() };
     std::thread::scope(|scope| {
         let threads: Vec<_> = (0..plan.jobs)
             .map(|job| {
@@ -269,6 +274,7 @@ pub static SCENARIO: OnceLock<String> = OnceLock::new();
 /// Returns the command line that reproduces a run.
 fn replay(profile: &Profile) -> String {
     let options = [
+        (profile.deploys, " --deployments"),
         (profile.beyond, " --beyond"),
         (profile.has_bad_clocks(), " --bad-clocks"),
         (profile.is_short, " --short"),
@@ -346,13 +352,23 @@ impl Totals {
         }
     }
 
+    /// The marks that a long run must hit, and this run has not.
+    fn unhit(&self) -> impl Iterator<Item = &&'static str> {
+        let wanted = if self.are_deployments { deployment::MARKS } else { MARKS };
+        wanted.iter().filter(|name| !self.marks.contains_key(*name))
+    }
+
     /// Lists the coverage requirements that a long run has missed. Empty for a run with fewer seeds.
     pub fn gaps(&self) -> Vec<String> {
-        if self.seeds < LONG_RUN {
+        let seeds_min = if self.are_deployments { MANY_DEPLOYMENTS } else { LONG_RUN };
+        if self.seeds < seeds_min {
             return Vec::new();
         }
-        let silent = MARKS.iter().filter(|name| marks::ARE_COUNTED && !self.marks.contains_key(*name));
+        let silent = self.unhit().filter(|_| marks::ARE_COUNTED);
         let silent = silent.map(|name| format!("mark \"{name}\" was never hit"));
+        if self.are_deployments {
+            return silent.collect();
+        }
         let rare = self.seeds_with.iter().filter(|(_, seeds)| **seeds * 1_000 < self.seeds * COVERAGE_PERMILLE_MIN);
         silent.chain(rare.map(|(name, seeds)| format!("only {seeds} of {} seeds have {name}", self.seeds))).collect()
     }
@@ -370,7 +386,7 @@ impl fmt::Display for Totals {
         for (name, number) in &self.sums {
             line(name, *number)?;
         }
-        let unhit = MARKS.iter().filter(|name| !self.marks.contains_key(*name)).map(|name| (name, &0));
+        let unhit = self.unhit().map(|name| (name, &0));
         for (name, hits) in self.marks.iter().chain(unhit) {
             line(&format!("mark {name}"), *hits)?;
         }
@@ -391,7 +407,7 @@ thread_local! {
 
 /// Catches a seed's panic without printing it. The failure line already has all the information, and would be hard to find among the
 /// backtraces of many seeds. Other panics in the process are printed as usual.
-pub(crate) fn catch_quietly<T>(seed: impl FnOnce() -> T) -> std::thread::Result<T> {
+fn catch_quietly<T>(seed: impl FnOnce() -> T) -> std::thread::Result<T> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let usual = take_hook();

@@ -66,6 +66,10 @@ pub enum FaultAction {
     HandOver {
         node: u32,
     },
+    /// Restarts a member of a deployment with flags that do not fit its state.
+    Mislead {
+        node: u32,
+    },
     /// An operator action: 0 admits the node, 1 removes it and 2 moves it. 3 brings back the lost disk of any node.
     Change {
         node: u32,
@@ -138,7 +142,7 @@ impl FaultAction {
                 world.network.partition(&mut world.queue, blocked.clone());
             }
             FaultAction::Pause { node, span } => world.nodes[node as usize].paused_until = now + span,
-            FaultAction::ResetClients { node } => world.reset_clients_of(node),
+            FaultAction::ResetClients { node } => world.reset_clients_of(node, Span::ZERO),
             FaultAction::FailSync { node, nth } => {
                 let node = &mut world.nodes[node as usize];
                 // In a shrunk schedule, the node may be down at this point.
@@ -154,6 +158,7 @@ impl FaultAction {
             }
             FaultAction::ClockJump { node, ms } => world.nodes[node as usize].wall_clock += ms,
             FaultAction::HandOver { node } => world.hand_over(node),
+            FaultAction::Mislead { node } => world.restart_misled(node),
             FaultAction::Change { node, action } => world.change_members(node, action),
             FaultAction::Rot { node, ref file, offset, seed } => world.rot(node, file, offset, seed),
             FaultAction::Misdirect { node, seed } => world.misdirect(node, seed),
@@ -192,6 +197,7 @@ impl fmt::Display for ScheduledFault {
             FaultAction::FillDisk { node } => write!(f, "fill-disk {node}"),
             FaultAction::ClockJump { node, ms } => write!(f, "clock-jump {node} ms {ms}"),
             FaultAction::HandOver { node } => write!(f, "hand-over {node}"),
+            FaultAction::Mislead { node } => write!(f, "mislead {node}"),
             FaultAction::Change { node, action } => write!(f, "change {node} by {action}"),
             FaultAction::Rot { node, file, offset, seed } => write!(f, "rot {node} {file} at {offset} seed {seed}"),
             FaultAction::Misdirect { node, seed } => write!(f, "misdirect {node} seed {seed}"),
@@ -233,6 +239,7 @@ impl ScheduledFault {
             ["hang-disk", id, "for", length] => FaultAction::HangDisk { node: node(id)?, span: span(length)? },
             ["fill-disk", id] => FaultAction::FillDisk { node: node(id)? },
             ["hand-over", id] => FaultAction::HandOver { node: node(id)? },
+            ["mislead", id] => FaultAction::Mislead { node: node(id)? },
             ["change", id, "by", action] => FaultAction::Change { node: node(id)?, action: action.parse().ok()? },
             ["rot", id, file, "at", offset, "seed", seed] => FaultAction::Rot {
                 node: node(id)?,

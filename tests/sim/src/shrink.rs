@@ -191,6 +191,7 @@ fn names_below(schedule: &[ScheduledFault], nodes: u64) -> bool {
         | FaultAction::Drill { node, .. }
         | FaultAction::ClockJump { node, .. }
         | FaultAction::HandOver { node }
+        | FaultAction::Mislead { node }
         | FaultAction::Change { node, .. } => below(*node),
     })
 }

@@ -10,6 +10,7 @@ use protocol::message::{Envelope, Message};
 use protocol::reply::Reason;
 
 use crate::network::ConnectionNumber;
+use crate::node::Node;
 use crate::oracle::violated;
 use crate::world::World;
 
@@ -19,8 +20,8 @@ const REJECTIONS_MAX: u32 = 100;
 
 #[derive(Default)]
 pub struct StaleDisks {
-    /// The restarts that a leader has accepted, as (node, that node's restart number).
-    accepted: BTreeSet<(u32, u64)>,
+    /// The random numbers of the restarts that a leader has accepted.
+    accepted: BTreeSet<u64>,
     /// For each follower and term, the number of rejections of entries that the follower had acknowledged before it was rolled back.
     rejections: BTreeMap<(u32, u64), u32>,
 }
@@ -29,11 +30,11 @@ impl World {
     /// Checks that a follower records a peer's restart only after a leader has accepted it (C-38). `recorded` holds the node's records, if
     /// they have changed.
     pub fn check_recorded_starts(&mut self, id: u32, recorded: Option<&[Seen]>) {
-        let process = self.nodes[id as usize].process.as_ref().expect("it runs");
+        let process = self.nodes[id as usize].running();
         let (Some(raft), accepted) = (process.replica.raft(), &mut self.stale_disks.accepted) else { return };
-        accepted.extend(raft.leader().and(process.starts.own().now()).map(|start| (id, start.number)));
+        accepted.extend(raft.leader().and(process.starts.own().now()).map(|start| start.number));
         for seen in recorded.unwrap_or_default() {
-            let is_new = accepted.insert((seen.node.0, seen.start.number));
+            let is_new = accepted.insert(seen.start.number);
             if is_new && !raft.is_leader() {
                 violated("C-38: only a start that a leader has accepted is recorded", id, format!("{seen:?}"));
             }
@@ -44,11 +45,10 @@ impl World {
     /// leader may send it (C-38).
     pub fn check_refusal(&self, id: u32, connection: ConnectionNumber, reply: &HelloReply) {
         let HelloReply::Refused(refusal) = reply else { return };
-        let Some(peer) = self.network.peer(id, connection).and_then(|peer| self.nodes.get(peer as usize)) else {
-            return;
-        };
-        let raft = self.nodes.get(id as usize).and_then(|node| node.process.as_ref()?.replica.raft());
-        let is_ended = refusal.reason == Reason::Outrun && self.network.is_open_to(connection, peer.id, peer.life);
+        let has_member_at_other_end =
+            self.network.peer(id, connection).is_some_and(|peer| peer != self.drill_machine());
+        let raft = self.nodes.get(id as usize).and_then(Node::raft);
+        let is_ended = refusal.reason == Reason::Outrun && has_member_at_other_end;
         if is_ended && raft.is_some_and(|raft| !raft.is_leader()) {
             violated("C-38: only a leader declares a disk stale", id, &refusal.text);
         }
@@ -57,7 +57,7 @@ impl World {
     /// Checks that a leader stops replicating to a follower that has lost entries which it acknowledged in this term (C-78).
     pub fn check_rollback(&mut self, id: u32, Envelope { from, term, message, .. }: &Envelope) {
         let Message::AppendReply(reply) = message else { return };
-        let raft = self.nodes[id as usize].process.as_ref().and_then(|process| process.replica.raft());
+        let raft = self.nodes[id as usize].raft();
         let acknowledged = raft.filter(|raft| raft.term() == *term).map(|raft| Raft::acknowledged_by(raft, *from));
         let is_lost = reply.reject.is_some_and(|reject| Some(reject.rejected) <= acknowledged);
         // The network also delivers old rejections from a follower whose log is complete.

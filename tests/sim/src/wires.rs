@@ -121,6 +121,14 @@ impl World {
         self.client(client, |client, now, oracle, wires| client.closed(now, connection, oracle, wires));
     }
 
+    /// Closes all client connections to a node. The clients notice that after `silence` and a network delay.
+    pub fn reset_clients_of(&mut self, id: u32, silence: Span) {
+        for wire in self.wires.iter().filter(|wire| wire.node == id) {
+            let delay = silence + Span(self.random.around(self.profile.delay.0));
+            self.queue.after(delay, Event::ClientClosed { client: wire.client, connection: wire.connection });
+        }
+    }
+
     pub fn drop_wire(&mut self, client: u32, connection: ClientConnection) {
         let Some(at) = self.wires.iter().position(|wire| wire.client == client && wire.connection == connection) else {
             return;
@@ -138,7 +146,7 @@ impl World {
 }
 
 /// Returns an arrival time no earlier than `time` that keeps the frames of one connection in order.
-pub fn in_order(last: &mut Time, time: Time) -> Time {
+fn in_order(last: &mut Time, time: Time) -> Time {
     *last = time.max(*last + Span(1));
     *last
 }

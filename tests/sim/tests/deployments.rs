@@ -1,13 +1,27 @@
 //! Runs the simulated deployer on fixed seeds, with and without planted bugs.
 
-use raftkv_sim::deployment;
+use raftkv_sim::profile::Profile;
+use raftkv_sim::runs;
 use support::amount;
 
 #[test]
 fn a_deployer_gets_the_cluster_that_it_wants() {
     for seed in 0..amount(12, 100) {
-        deployment::run(seed).unwrap_or_else(|line| panic!("{line}"));
+        runs::run(Profile::deployment(seed)).unwrap_or_else(|line| panic!("{line}"));
     }
+}
+
+/// In one run, a member call reaches a node that is short of memory, and the shortage is one that delays writes.
+#[test]
+#[cfg(debug_assertions)]
+fn member_calls_meet_scarce_memory() {
+    let has_both = |seed| {
+        let profile = Profile { scarce_memory: true, ..Profile::deployment(seed) };
+        let marks = runs::run(profile).unwrap_or_else(|line| panic!("{line}")).marks;
+        let wanted = ["deployment: a member call met scarce memory", "replica: write waits for memory"];
+        wanted.iter().all(|mark| marks.contains_key(mark))
+    };
+    assert!((0..20).any(has_both));
 }
 
 #[test]
@@ -27,7 +41,7 @@ fn sabotage_of_deployments_is_found() {
         (Bug::ForcedAgain, "C-137", 0),
         (Bug::ForcedClusterYields, "C-137: the deployer's own cluster", 0),
     ] {
-        let run = |seed| raftkv_sim::hunt::with(bug, || deployment::run(seed)).err();
+        let run = |seed| raftkv_sim::hunt::with(bug, || runs::run(Profile::deployment(seed))).err();
         let line = (first_seed..first_seed + 400).filter_map(run).find(|line| line.contains(invariant));
         println!("{}", line.unwrap_or_else(|| panic!("no seed finds {bug:?}")));
     }

@@ -1,6 +1,6 @@
-//! The deployer, its client, and the faults that strike while it works.
+//! The deployer, its client, and the disks that it loses, damages and rolls back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use engine::disk::VirtualDisk;
 use engine::replica::{awaits_promotion, Called, Completion, Input, ReplyTo, Request, WriteResult};
@@ -12,24 +12,32 @@ use protocol::{Entry, NodeId, RequestId, UserId};
 use raftkv::data_directory::ASIDE;
 use raftkv::enrol::Flags;
 
-use super::host::{dir, Host};
-use super::{peer_address, peer_url, Event, World, HOSTS};
+use super::startup::dir;
+use super::{host_at, peer_address, peer_url, DiskHistory};
+use crate::nemesis::links_of;
+use crate::node::Node;
 use crate::oracle::violated;
+use crate::phases::Phase;
+use crate::world::{Event, World};
 
 const STEPS: u32 = 12;
 /// How long a step may take after its last fault.
 const SETTLING: Span = Span::secs(90);
+/// How often the deployer looks at the cluster and acts.
+const POLL_INTERVAL: Span = Span::millis(200);
 
 #[derive(Default)]
-pub(super) struct Deployer {
+pub struct Deployer {
     steps: u32,
     step: Option<Step>,
     faults_until: Time,
+    /// When the partition ends that hides a host with a new disk.
+    cut_until: Option<Time>,
     /// The hosts that are to be members, each with whether it is a learner.
-    wanted: BTreeMap<usize, bool>,
+    wanted: BTreeMap<u32, bool>,
     /// The call that is repeated until it has an answer, and its request while that is open.
     call: Option<MemberCall>,
-    asked: Option<(RequestId, usize, u32)>,
+    asked: Option<(RequestId, u32, u32)>,
     /// The ids whose removal is known to be committed.
     removed: Vec<NodeId>,
     requests: u64,
@@ -43,61 +51,77 @@ enum Step {
     /// Only waits until the cluster is as wanted.
     Settle,
     /// The host is started as soon as it is added, unless it was started before.
-    Add(usize),
+    Add(u32),
     /// A member is added, and removed again before it has started.
     Abandon,
-    Remove(usize),
+    Remove(u32),
     /// The disk is put back after a restart has been accepted.
-    RollBack(usize, VirtualDisk),
+    RollBack(u32, VirtualDisk),
     /// A stray is cleared away, and a stopped member is started again.
     Stray {
-        stray: usize,
-        member: usize,
+        stray: u32,
+        member: u32,
         flags: Option<Flags>,
     },
     /// The host is the only member of a new cluster. The old members run until the step ends.
     Force {
-        host: usize,
+        host: u32,
         is_formed: bool,
     },
 }
 
 impl World {
-    /// Advances the current step, or begins the next one. Returns whether all steps are done.
-    pub(super) fn deploy(&mut self) -> bool {
+    /// Lets the deployer act, and switches the faults on or off. Returns whether all steps are done.
+    pub fn deploy(&mut self) -> bool {
+        let now = self.queue.now();
+        if self.deployer.cut_until.take_if(|until| *until <= now).is_some() {
+            self.network.partition(&mut self.queue, BTreeSet::new());
+        }
+        if self.phase == Phase::Safety && !self.are_faults_on() {
+            self.heal_all();
+        }
+        self.advance_step();
+        if self.are_faults_on() {
+            self.phase = Phase::Safety;
+            self.network.healed.clear();
+        }
+        self.queue.after(POLL_INTERVAL, Event::Check);
+        self.deployer.step.is_none() && self.deployer.steps == STEPS
+    }
+
+    /// Advances the current step, or begins the next one.
+    fn advance_step(&mut self) {
         self.write();
         self.repeat_call();
-        let Some(step) = &self.deployer.step else {
-            self.begin_step();
-            return false;
-        };
+        let Some(step) = &self.deployer.step else { return self.begin_step() };
         if self.are_faults_on() {
-            return false;
+            return;
         }
         if let Step::Stray { stray, member, flags } = step {
             let (stray, member, flags) = (*stray, *member, flags.clone());
-            self.wipe(stray);
+            self.clear_host(stray);
             self.install(member, flags.expect("a member has flags"));
             self.deployer.step = Some(Step::Settle);
         }
         self.rejoin_second_clusters();
         match self.unsettled() {
-            Some(why) if self.now() < self.deployer.faults_until + SETTLING => self.trace(|| format!("waiting: {why}")),
+            Some(why) if self.queue.now() < self.deployer.faults_until + SETTLING => {
+                self.log(|| format!("waiting: {why}"))
+            }
             Some(why) => violated("the cluster becomes what the deployer wants", u32::MAX, why),
             None => self.end_step(),
         }
-        self.deployer.step.is_none() && self.deployer.steps == STEPS
     }
 
-    pub(super) fn are_faults_on(&self) -> bool {
-        self.now() < self.deployer.faults_until
+    fn are_faults_on(&self) -> bool {
+        self.queue.now() < self.deployer.faults_until
     }
 
-    pub(super) fn is_being_removed(&self, host: usize) -> bool {
+    pub(super) fn is_being_removed(&self, host: u32) -> bool {
         matches!(self.deployer.step, Some(Step::Remove(removed)) if removed == host)
     }
 
-    pub(super) fn is_being_forced(&self, host: usize) -> bool {
+    pub(super) fn is_being_forced(&self, host: u32) -> bool {
         matches!(self.deployer.step, Some(Step::Force { host: forced, is_formed: false }) if forced == host)
     }
 
@@ -111,36 +135,20 @@ impl World {
         deployer.removed.clear();
     }
 
-    pub(super) fn strike(&mut self) {
-        let running = self.hosts_where(|host| host.process.is_some());
-        if !self.are_faults_on() || running.is_empty() {
-            return;
-        }
-        let (now, host) = (self.now(), self.random.pick(&running));
-        match self.random.below(6) {
-            0 => self.stop(host, false, 3_000),
-            1 => self.stop(host, true, 3_000),
-            2 => {
-                let span = Span::millis(self.random.between(500, 9_000));
-                self.cut_off(host, span);
-            }
-            3 => {
-                self.process(host).replica.hand_over(now);
-                self.wake(host, now);
-            }
-            // Founders whose flags differ would never form a cluster.
-            _ if self.observed.cluster.is_none() || !self.deployer.wanted.contains_key(&host) => {}
-            _ => {
-                self.mislead(host);
-                self.stop(host, false, 500);
-            }
+    /// Restarts a running member with misleading flags. Founders are spared, because they would never form a cluster if
+    /// their flags differed.
+    pub fn restart_misled(&mut self, host: u32) {
+        let is_member = self.observed.cluster.is_some() && self.deployer.wanted.contains_key(&host);
+        if is_member && self.nodes[host as usize].process.is_some() {
+            self.mislead(host);
+            self.restart(host);
         }
     }
 
-    pub(super) fn complete(&mut self, host: usize, completion: Completion) {
+    pub fn answer_deployer(&mut self, host: u32, completion: Completion) {
         match completion {
             Completion::Write { reply_to, result: WriteResult::Done(..), .. }
-                if self.hosts[host].cluster() == self.observed.cluster =>
+                if self.nodes[host as usize].cluster() == self.observed.cluster =>
             {
                 self.deployer.acknowledged.push(reply_to.request);
                 self.deployer.has_written_since_faults = !self.are_faults_on();
@@ -157,7 +165,7 @@ impl World {
 
     fn begin_step(&mut self) {
         let seconds = self.random.pick(&[0, 3, 8, 15]);
-        self.deployer.faults_until = self.now() + Span::secs(seconds);
+        self.deployer.faults_until = self.queue.now() + Span::secs(seconds);
         self.deployer.kept = self.deployer.acknowledged.len();
         self.deployer.has_written_since_faults = false;
         let step = loop {
@@ -173,17 +181,18 @@ impl World {
     fn try_step(&mut self) -> Option<Step> {
         let Some(membership) = self.membership() else { return Some(self.found()) };
         let members = Vec::from_iter(self.deployer.wanted.keys().copied());
-        let free = Vec::from_iter((0..HOSTS).filter(|host| !members.contains(host)));
+        let free = Vec::from_iter((0..self.profile.nodes).filter(|host| !members.contains(host)));
         let (member, other) = (self.random.pick(&members), self.random.pick(&free));
         let id = id_of(&membership, member);
         let is_learner = self.deployer.wanted[&member];
         // A node sets its files aside only once until it votes.
-        let has_aside = self.hosts[member].files().list(&dir().join(ASIDE)).is_ok_and(|names| !names.is_empty());
+        let has_aside =
+            self.nodes[member as usize].files().list(&dir().join(ASIDE)).is_ok_and(|names| !names.is_empty());
         let can_lose_data = (is_learner || membership.voters.len() >= 3) && !has_aside;
         let choice = self.random.below(15);
-        self.trace(|| format!("considering step {choice} with member h{member} and h{other}"));
+        self.log(|| format!("considering step {choice} with member h{member} and h{other}"));
         Some(match choice {
-            0..=4 if members.len() < HOSTS - 1 => self.add(other, &membership),
+            0..=4 if free.len() > 1 => self.add(other, &membership),
             5 if is_learner => {
                 self.observed.promoted.insert((self.observed.cluster?, id));
                 self.deployer.wanted.insert(member, false);
@@ -198,8 +207,8 @@ impl World {
             7 | 8 if can_lose_data => self.lose_disk(member),
             9 if can_lose_data => self.damage(member),
             10 if can_lose_data => {
-                let copy = self.hosts[member].disk.duplicate();
-                self.stop(member, false, 500);
+                let copy = self.nodes[member as usize].disk.duplicate();
+                self.restart(member);
                 Step::RollBack(member, copy)
             }
             11 if membership.voters.len() >= 3 => self.start_stray(other, &membership)?,
@@ -219,13 +228,15 @@ impl World {
 
     fn end_step(&mut self) {
         match self.deployer.step.take() {
-            Some(Step::Remove(host)) => self.wipe(host),
-            Some(Step::Force { host, .. }) => (0..HOSTS).filter(|old| *old != host).for_each(|old| self.wipe(old)),
+            Some(Step::Remove(host)) => self.clear_host(host),
+            Some(Step::Force { host, .. }) => {
+                (0..self.profile.nodes).filter(|old| *old != host).for_each(|old| self.clear_host(old))
+            }
             Some(Step::RollBack(host, copy)) => {
-                self.stop(host, false, 500);
-                self.hosts[host].disk = copy;
-                self.observed.disks[host].is_rolled_back = true;
-                self.deployer.faults_until = self.now() + Span::secs(self.random.pick(&[1, 5]));
+                self.restart(host);
+                self.nodes[host as usize].disk = copy;
+                self.nodes[host as usize].history.rolled_back = self.former(host).map(|(_, incarnation)| incarnation);
+                self.deployer.faults_until = self.queue.now() + Span::secs(self.random.pick(&[1, 5]));
                 self.deployer.step = Some(Step::Settle);
             }
             _ => {}
@@ -234,7 +245,7 @@ impl World {
 
     fn found(&mut self) -> Step {
         for _ in 0..self.random.pick(&[1, 2, 4, 4]) {
-            self.deployer.wanted.insert(self.random.below(HOSTS as u64) as usize, false);
+            self.deployer.wanted.insert(self.random.below(self.profile.nodes.into()) as u32, false);
         }
         for host in self.deployer.wanted.clone().into_keys() {
             self.install(host, self.flags(host));
@@ -242,7 +253,7 @@ impl World {
         Step::Settle
     }
 
-    fn add(&mut self, host: usize, membership: &Membership) -> Step {
+    fn add(&mut self, host: u32, membership: &Membership) -> Step {
         let is_learner = membership.learners.is_empty() && self.random.chance(400);
         self.deployer.wanted.insert(host, is_learner);
         self.deployer.call = Some(MemberCall::Add { peer_urls: vec![peer_url(host)], is_learner });
@@ -252,92 +263,103 @@ impl World {
         Step::Add(host)
     }
 
-    fn lose_disk(&mut self, host: usize) -> Step {
-        let flags = self.hosts[host].flags.clone().expect("a member has flags");
-        self.wipe(host);
+    fn lose_disk(&mut self, host: u32) -> Step {
+        let flags = self.nodes[host as usize].flags.clone().expect("a member has flags");
+        self.clear_host(host);
         self.install(host, flags);
         self.mislead(host);
         if self.random.chance(400) {
-            self.cut_off(host, Span::secs(7));
-            self.deployer.faults_until = self.now() + Span::secs(20);
+            self.network.partition(&mut self.queue, links_of(host, self.profile.nodes));
+            self.deployer.cut_until = Some(self.queue.now() + Span::secs(7));
+            self.deployer.faults_until = self.queue.now() + Span::secs(20);
         }
         Step::Settle
     }
 
-    fn damage(&mut self, host: usize) -> Step {
+    fn damage(&mut self, host: u32) -> Step {
         engine::mark!("deployment: a damaged node rejoined");
-        self.stop(host, false, 500);
-        ["meta-a", "meta-b"].iter().for_each(|name| self.hosts[host].disk.flip_bits(&dir().join(name), 30, 1));
+        self.restart(host);
+        ["meta-a", "meta-b"].iter().for_each(|name| self.nodes[host as usize].disk.flip_bits(&dir().join(name), 30, 1));
         self.mislead(host);
         Step::Settle
     }
 
     /// Starts a host that was never added as a founder beside the members, and stops the member whose id is its rank.
-    fn start_stray(&mut self, stray: usize, membership: &Membership) -> Option<Step> {
+    fn start_stray(&mut self, stray: u32, membership: &Membership) -> Option<Step> {
         let mut flags = self.flags(stray);
         flags.initial_cluster.push(flags.own.clone());
         let rank = flags.initial_cluster.iter().filter(|address| **address < flags.own).count();
-        let member = super::host_at(&membership.member(NodeId(rank as u32))?.peer_address);
+        let member = host_at(&membership.member(NodeId(rank as u32))?.peer_address);
         engine::mark!("deployment: a stray had a member's rank");
         self.install(stray, flags);
-        self.stop(member, false, 1);
-        self.deployer.faults_until = self.now() + Span::secs(15);
-        Some(Step::Stray { stray, member, flags: self.hosts[member].flags.take() })
+        self.restart(member);
+        self.deployer.faults_until = self.queue.now() + Span::secs(15);
+        Some(Step::Stray { stray, member, flags: self.nodes[member as usize].flags.take() })
     }
 
     /// The flag stays, as it does in a manifest that nobody edits again.
-    fn force(&mut self, host: usize) -> Option<Step> {
-        self.hosts[host].flags.as_mut().filter(|flags| !flags.forces_new_cluster)?.forces_new_cluster = true;
+    fn force(&mut self, host: u32) -> Option<Step> {
+        self.nodes[host as usize].flags.as_mut().filter(|flags| !flags.forces_new_cluster)?.forces_new_cluster = true;
         self.deployer.wanted = BTreeMap::from([(host, false)]);
-        self.deployer.faults_until = self.deployer.faults_until.max(self.now() + Span::secs(4));
-        self.stop(host, false, 500);
+        self.deployer.faults_until = self.deployer.faults_until.max(self.queue.now() + Span::secs(4));
+        self.restart(host);
         Some(Step::Force { host, is_formed: false })
     }
 
     /// The flags of a founder among the wanted members.
-    fn flags(&self, host: usize) -> Flags {
+    fn flags(&self, host: u32) -> Flags {
         let initial_cluster = self.deployer.wanted.keys().copied().map(peer_address).collect();
         Flags { own: peer_address(host), initial_cluster, is_existing: false, forces_new_cluster: false }
     }
 
     /// Gives a host flags that a deployer might pass to a member, whatever that member's state is.
-    fn mislead(&mut self, host: usize) {
+    fn mislead(&mut self, host: u32) {
         let mut flags = self.flags(host);
-        flags.forces_new_cluster = self.hosts[host].flags.as_ref().is_some_and(|flags| flags.forces_new_cluster);
+        flags.forces_new_cluster =
+            self.nodes[host as usize].flags.as_ref().is_some_and(|flags| flags.forces_new_cluster);
         match self.random.below(4) {
             0 => flags.is_existing = true,
             1 => {}
             _ => flags.initial_cluster = vec![peer_address(host)],
         }
-        self.hosts[host].flags = Some(flags);
+        self.nodes[host as usize].flags = Some(flags);
     }
 
-    fn install(&mut self, host: usize, flags: Flags) {
-        self.hosts[host].flags = Some(flags);
-        self.after(1, 1_000, Event::Boot(host));
+    fn install(&mut self, host: u32, flags: Flags) {
+        self.nodes[host as usize].flags = Some(flags);
+        let delay = Span::millis(self.random.between(1, 1_000));
+        self.queue.after(delay, Event::Boot { node: host });
     }
 
-    fn wipe(&mut self, host: usize) {
-        self.stop(host, false, 1);
-        self.hosts[host] = Host { life: self.hosts[host].life, ..Host::default() };
-        self.observed.disks[host] = Default::default();
+    fn restart(&mut self, host: u32) {
+        let back_after = Span::millis(self.random.between(1, 500));
+        self.crash(host, false, back_after);
+    }
+
+    /// Stops the host's program for good, and gives the host an empty disk.
+    fn clear_host(&mut self, host: u32) {
+        self.restart(host);
+        let node = &mut self.nodes[host as usize];
+        node.flags = None;
+        node.disk = VirtualDisk::new();
+        node.history = DiskHistory::default();
+        node.empty_disk();
     }
 
     /// Does what the message of a node that has formed a second cluster tells the operator to do.
     fn rejoin_second_clusters(&mut self) {
-        for host in (0..HOSTS).filter(|host| self.observed.disks[*host].is_claimed).collect::<Vec<_>>() {
+        for host in self.hosts_where(|node| node.history.is_claimed) {
             engine::mark!("deployment: a second cluster stopped serving");
-            let flags = self.hosts[host].flags.clone().expect("a member has flags");
-            self.wipe(host);
+            let flags = self.nodes[host as usize].flags.clone().expect("a member has flags");
+            self.clear_host(host);
             self.install(host, flags);
         }
     }
 
     /// Sends a new write to every host that leads a cluster.
     fn write(&mut self) {
-        let leads =
-            |host: &Host| host.process.as_ref().and_then(|it| it.replica.raft()).is_some_and(|raft| raft.is_leader());
-        for host in self.hosts_where(leads) {
+        let now = self.queue.now();
+        for host in self.hosts_where(|node| node.leads() && node.paused_until <= now) {
             let before = self.process(host).replica.raft().map(|raft| raft.last());
             self.request(host, |reply_to, deadline| {
                 let mut body = Vec::new();
@@ -354,27 +376,30 @@ impl World {
 
     /// Makes the pending call at any member, unless it is open at a process that still runs.
     fn repeat_call(&mut self) {
-        let members = self.hosts_where(|host| host.cluster().is_some() && host.cluster() == self.observed.cluster);
+        let is_in_cluster = |node: &Node| node.has_cluster() && node.cluster() == self.observed.cluster;
+        let members = self.hosts_where(|node| is_in_cluster(node) && node.paused_until <= self.queue.now());
         let is_open = self.deployer.asked.is_some_and(|(_, host, life)| self.runs(host, life));
         let Some(call) = self.deployer.call.clone().filter(|_| !is_open && !members.is_empty()) else { return };
         let host = self.random.pick(&members);
-        self.trace(|| format!("calling h{host}: {call:?}"));
+        self.log(|| format!("calling h{host}: {call:?}"));
         let request =
             self.request(host, |reply_to, deadline| Request::Call { reply_to, call: Box::new(call), deadline });
-        self.deployer.asked = Some((request, host, self.hosts[host].life));
+        self.deployer.asked = Some((request, host, self.nodes[host as usize].life));
     }
 
-    fn request(&mut self, host: usize, request: impl FnOnce(ReplyTo, Time) -> Request) -> RequestId {
+    /// Passes a request to a process that is not paused.
+    fn request(&mut self, host: u32, request: impl FnOnce(ReplyTo, Time) -> Request) -> RequestId {
         self.deployer.requests += 1;
-        let (now, id) = (self.now(), RequestId(self.deployer.requests));
+        let id = RequestId(self.deployer.requests);
+        let now = self.nodes[host as usize].local(self.queue.now());
         let request = request(ReplyTo { request: id, ..ReplyTo::default() }, now + Span::secs(3));
         self.process(host).replica.step(now, Input::Request(request));
-        self.wake(host, now);
+        self.wake(host, self.queue.now());
         id
     }
 
-    fn take_answer(&mut self, host: usize, result: Result<Called, CallError>) {
-        self.trace(|| format!("h{host} answers {:?}", result.as_ref().map(|called| called.node)));
+    fn take_answer(&mut self, host: u32, result: Result<Called, CallError>) {
+        self.log(|| format!("h{host} answers {:?}", result.as_ref().map(|called| called.node)));
         let call = self.deployer.call.take().expect("it was asked");
         match (&call, result) {
             (MemberCall::Add { peer_urls, .. }, result @ (Ok(_) | Err(CallError::UrlsTaken))) => {
@@ -385,7 +410,7 @@ impl World {
                 self.after_addition(call.clone(), peer_urls);
             }
             (MemberCall::Remove(id), Ok(_)) if self.deployer.removed.contains(id) => {
-                violated("C-130: a retried removal hits no successor", host as u32, id)
+                violated("C-130: a retried removal hits no successor", host, id)
             }
             (MemberCall::Remove(id), result @ (Ok(_) | Err(CallError::NotFound))) => {
                 if result.is_ok() && self.is_being_removed(host) {
@@ -401,15 +426,13 @@ impl World {
             (_, Err(CallError::NoLeader | CallError::Busy | CallError::Unhealthy | CallError::NotInSync)) => {
                 self.deployer.call = Some(call);
             }
-            (_, result) => {
-                violated("C-132: a call gets an answer that fits it", host as u32, format!("{call:?}: {result:?}"))
-            }
+            (_, result) => violated("C-132: a call gets an answer that fits it", host, format!("{call:?}: {result:?}")),
         }
     }
 
     fn after_addition(&mut self, call: MemberCall, peer_urls: &[String]) {
         match self.deployer.step {
-            Some(Step::Add(host)) if self.hosts[host].flags.is_none() => {
+            Some(Step::Add(host)) if self.nodes[host as usize].flags.is_none() => {
                 self.install(host, Flags { is_existing: true, ..self.flags(host) });
             }
             Some(Step::Abandon) => {
@@ -423,8 +446,7 @@ impl World {
 
     /// The committed members, as a leader of the deployer's cluster knows them.
     fn membership(&self) -> Option<Membership> {
-        let hosts = self.hosts.iter().filter(|host| host.cluster() == self.observed.cluster);
-        let mut rafts = hosts.filter_map(|host| host.process.as_ref()?.replica.raft());
+        let mut rafts = self.nodes.iter().filter(|node| node.cluster() == self.observed.cluster).filter_map(Node::raft);
         let leader = rafts.find(|raft| raft.is_leader() && raft.is_configuration_committed())?;
         Some(Membership::clone(leader.configuration()))
     }
@@ -433,17 +455,16 @@ impl World {
     fn unsettled(&self) -> Option<String> {
         let Deployer { step, call, wanted, acknowledged, kept, .. } = &self.deployer;
         let Some(membership) = self.membership() else { return Some("there is no leader".to_owned()) };
-        let has_stayed = |host: &usize| self.is_being_removed(*host) && !self.hosts[*host].has_left;
+        let has_stayed = |host: &u32| self.is_being_removed(*host) && !self.nodes[*host as usize].history.has_left;
         let reason = match step {
             _ if call.is_some() => Some(format!("{call:?} has no answer")),
             Some(Step::Force { is_formed: false, .. }) => Some("no cluster was forced".to_owned()),
             _ if !self.deployer.has_written_since_faults => Some("no write is acknowledged".to_owned()),
             _ if membership.places() != wanted.len() => Some(format!("the members are {membership:?}")),
-            _ if self.network.cut_until.iter().any(|until| *until > self.now()) => Some("a host is cut off".to_owned()),
-            _ => (0..HOSTS).find(has_stayed).map(|host| format!("h{host} was removed, and still runs")),
+            _ => (0..self.profile.nodes).find(has_stayed).map(|host| format!("h{host} was removed, and still runs")),
         };
-        let of_member = |(host, is_learner): (&usize, &bool)| {
-            let Some(process) = &self.hosts[*host].process else { return Some(format!("h{host} is down")) };
+        let of_member = |(host, is_learner): (&u32, &bool)| {
+            let Some(process) = &self.nodes[*host as usize].process else { return Some(format!("h{host} is down")) };
             let (published, own) = (process.replica.published(), process.replica.hello());
             let name = membership.listing(own.node).map(|listing| &listing.description.name);
             let has_its_role =
@@ -452,14 +473,14 @@ impl World {
                 membership.names(own.node, own.incarnation) && has_its_role && name == Some(&format!("h{host}"));
             let has_all_writes =
                 acknowledged[..*kept].iter().all(|key| process.replica.store().get(&key.0.to_be_bytes()).is_some());
-            let findings = published.findings(self.now());
+            let findings = published.findings(self.nodes[*host as usize].local(self.queue.now()));
             let why = match published.ready() {
                 Err(finding) => finding.text,
                 Ok(()) if !is_listed || *published.listed() != membership => format!("the members are {membership:?}"),
-                Ok(()) if self.observed.disks[*host].is_rolled_back => "it was rolled back".to_owned(),
+                Ok(()) if self.nodes[*host as usize].history.rolled_back.is_some() => "it was rolled back".to_owned(),
                 Ok(()) if !has_all_writes => "it lacks an acknowledged write".to_owned(),
                 // The start of this process is then known to all members, and its record is stored.
-                Ok(()) if self.now().since(process.started) < Span::secs(1) => "it has just started".to_owned(),
+                Ok(()) if self.queue.now().since(process.started) < Span::secs(1) => "it has just started".to_owned(),
                 Ok(()) if published.members().iter().any(|member| !member.connected) => format!("{findings:?}"),
                 Ok(()) => return None,
             };
@@ -468,11 +489,11 @@ impl World {
         reason.or_else(|| wanted.iter().find_map(of_member))
     }
 
-    fn hosts_where(&self, is_wanted: impl Fn(&Host) -> bool) -> Vec<usize> {
-        (0..HOSTS).filter(|host| is_wanted(&self.hosts[*host])).collect()
+    fn hosts_where(&self, is_wanted: impl Fn(&Node) -> bool) -> Vec<u32> {
+        self.nodes.iter().filter(|node| is_wanted(node)).map(|node| node.id).collect()
     }
 }
 
-fn id_of(membership: &Membership, host: usize) -> NodeId {
+fn id_of(membership: &Membership, host: u32) -> NodeId {
     membership.members().find(|member| member.peer_address == peer_address(host)).expect("it is a member").id
 }
