@@ -6,7 +6,7 @@ use engine::time::Span;
 
 use crate::profile::{Profile, KEEP_ALIVE_WAIT};
 use crate::random::Random;
-use crate::schedule::{record, FaultAction, ScheduledFault};
+use crate::schedule::{record, FaultAction, MemberOperation, ScheduledFault};
 use crate::world::{World, START};
 
 /// Disk damage starts after this percentage of the fault phase.
@@ -102,7 +102,7 @@ impl Nemesis {
         if let Some(schedule) = &mut self.schedule {
             while schedule.front().is_some_and(|fault| fault.at <= now) {
                 let due = schedule.pop_front().expect("looked at");
-                due.deed.commit(world);
+                due.inject(world);
                 record(due);
             }
             return schedule.front().map_or(self.profile.turmoil, |next| Span(next.at.0 - now.0));
@@ -110,7 +110,7 @@ impl Nemesis {
         if !self.faults.is_empty() {
             let fault = self.random.pick(&self.faults.clone());
             let node = self.victim(world);
-            self.commit(fault, node, world);
+            self.inject(fault, node, world);
         }
         Span(1_000_000 + self.random.around(self.profile.fault_every.0))
     }
@@ -132,85 +132,79 @@ impl Nemesis {
         let faults: Vec<Fault> = self.faults.iter().copied().filter(ends_a_term).collect();
         if !faults.is_empty() {
             let fault = self.random.pick(&faults);
-            self.commit(fault, node, world);
+            self.inject(fault, node, world);
         }
     }
 
-    fn commit(&mut self, fault: Fault, node: u32, world: &mut World) {
-        let at = world.queue.now().since(START);
-        for deed in self.deeds(fault, node, world) {
-            world.log(|| format!("fault: {deed:?}"));
-            deed.commit(world);
-            record(ScheduledFault { at, deed });
+    fn inject(&mut self, fault: Fault, node: u32, world: &mut World) {
+        let at = world.elapsed();
+        for (node, action) in self.actions(fault, node, world) {
+            let fault = ScheduledFault { at, node, action };
+            world.log(|| format!("fault: {fault}"));
+            fault.inject(world);
+            record(fault);
         }
     }
 
-    fn deeds(&mut self, fault: Fault, node: u32, world: &World) -> Vec<FaultAction> {
+    /// Draws the actions of a fault, each with its node. Most faults are one action at the victim `node`.
+    fn actions(&mut self, fault: Fault, node: u32, world: &World) -> Vec<(u32, FaultAction)> {
         let back_after = Span::millis(self.random.pick(&[1, 100, 700, 3_000]));
         let nodes = self.profile.nodes;
-        let deed = match fault {
-            Fault::Kill => FaultAction::Crash { node, power: false, back_after },
-            Fault::PowerCut if self.random.chance(500) => FaultAction::Crash { node, power: true, back_after },
-            Fault::PowerCut => FaultAction::PowerGoesInSync { node, back_after },
+        let action = match fault {
+            Fault::Kill => FaultAction::Kill { back_after },
+            Fault::PowerCut if self.random.chance(500) => FaultAction::PowerCut { back_after },
+            Fault::PowerCut => FaultAction::PowerCutInSync { back_after },
             Fault::AllAtOnce => {
                 let power = self.profile.power_cuts;
-                let mut crash = |node| {
-                    let back_after = Span::millis(self.random.below(500));
-                    FaultAction::Crash { node, power, back_after }
-                };
-                return (0..nodes).map(&mut crash).collect();
+                return (0..nodes).map(|node| (node, crash(power, Span::millis(self.random.below(500))))).collect();
             }
             Fault::Partition => {
                 let blocked = self.blocked(node);
-                let mut deeds = Vec::new();
+                let mut actions = Vec::new();
                 // Either both ends notice the partition at once, or neither does until a timeout.
                 if self.random.chance(500) {
-                    deeds.extend(blocked.iter().map(|(from, to)| FaultAction::Close { from: *from, to: *to }));
+                    actions.extend(blocked.iter().map(|(from, to)| (*from, FaultAction::Close { peer: *to })));
                 }
-                deeds.push(FaultAction::Block(blocked));
-                return deeds;
+                actions.push((node, FaultAction::Block(blocked)));
+                return actions;
             }
-            Fault::CutOff => {
-                // The node's peers notice, but its clients do not and keep sending requests during the election (C-15, C-18).
-                let mut deeds = vec![FaultAction::CloseAll { node }];
-                if self.random.chance(500) {
-                    deeds.push(FaultAction::Block(links_of(node, nodes)));
-                }
-                return deeds;
+            // The node's peers notice, but its clients do not and keep sending requests during the election (C-15, C-18).
+            Fault::CutOff if self.random.chance(500) => {
+                return vec![(node, FaultAction::CloseAll), (node, FaultAction::Block(links_of(node, nodes)))];
             }
+            Fault::CutOff => FaultAction::CloseAll,
             Fault::Heal => FaultAction::Block(BTreeSet::new()),
             Fault::Chase => {
                 self.chased = self.random.pick(&[1, 3, 10]);
                 return Vec::new();
             }
-            Fault::Pause => FaultAction::Pause { node, span: Span::millis(self.random.pick(&[5, 200, 1_000, 4_000])) },
+            Fault::Pause => FaultAction::Pause(Span::millis(self.random.pick(&[5, 200, 1_000, 4_000]))),
             Fault::Reset => match self.random.below(u64::from(nodes)) as u32 {
-                peer if peer == node => FaultAction::ResetClients { node },
-                peer => FaultAction::Close { from: node, to: peer },
+                peer if peer == node => FaultAction::ResetClients,
+                peer => FaultAction::Close { peer },
             },
             Fault::FailedSync if world.nodes[node as usize].process.is_none() => return Vec::new(),
-            Fault::FailedSync => FaultAction::FailSync { node, nth: self.random.between(1, 4) },
+            Fault::FailedSync => FaultAction::FailSync { nth: self.random.between(1, 4) },
             // Syncs block without reporting an error, for longer than an election or until the node is killed (C-13).
-            Fault::HungDisk => {
-                FaultAction::HangDisk { node, span: Span::millis(self.random.pick(&[300, 2_000, 30_000])) }
-            }
-            Fault::FullDisk => FaultAction::FillDisk { node },
-            Fault::HandOver => FaultAction::HandOver { node },
-            Fault::Mislead => FaultAction::Mislead { node },
+            Fault::HungDisk => FaultAction::HangDisk(Span::millis(self.random.pick(&[300, 2_000, 30_000]))),
+            Fault::FullDisk => FaultAction::FillDisk,
+            Fault::HandOver => FaultAction::HandOver,
+            Fault::Mislead => FaultAction::Mislead,
             Fault::Change => {
+                use MemberOperation::{Admit, Move, Remove};
                 let node = self.random.below(u64::from(nodes)) as u32;
-                FaultAction::Change { node, action: self.random.pick(&[0, 0, 1, 2, 3]) }
+                let operation = self.random.pick(&[Some(Admit), Some(Admit), Some(Remove), Some(Move), None]);
+                return vec![(node, operation.map_or(FaultAction::FindLostDisk, FaultAction::Change))];
             }
             // Bring back a lost disk before losing another.
-            Fault::Wipe if world.has_lost_and_kept() => FaultAction::Change { node, action: 3 },
+            Fault::Wipe if world.has_lost_and_kept() => FaultAction::FindLostDisk,
             Fault::Drill => {
-                let drill =
-                    FaultAction::Drill { node, has_own_address: self.random.chance(500), seed: self.random.next() };
+                let drill = FaultAction::Drill { has_own_address: self.random.chance(500), seed: self.random.next() };
                 // The copy may connect to a node before the original does.
                 let other = (node + 1 + self.random.below(u64::from(nodes) - 1) as u32) % nodes;
                 return match self.random.chance(500) {
-                    true => vec![drill, FaultAction::Crash { node: other, power: false, back_after }],
-                    false => vec![drill, FaultAction::Close { from: node, to: other }],
+                    true => vec![(node, drill), (other, FaultAction::Kill { back_after })],
+                    false => vec![(node, drill), (node, FaultAction::Close { peer: other })],
                 };
             }
             // Space the freezes out so that one lease renewal meets at most one frozen leader.
@@ -218,51 +212,52 @@ impl Nemesis {
                 return Vec::new();
             }
             Fault::Freeze if world.oracle.commit_index() == 0 => return Vec::new(),
-            Fault::Freeze => FaultAction::Pause { node, span: KEEP_ALIVE_WAIT.times(2) },
+            Fault::Freeze => FaultAction::Pause(KEEP_ALIVE_WAIT.times(2)),
             Fault::Rot | Fault::Misdirect | Fault::Wipe | Fault::OldDisk | Fault::Revert => {
                 return self.harm(fault, world, back_after).unwrap_or_default();
             }
             Fault::ClockJump => {
                 let hours = self.random.between(0, 48) as i64 - 24;
-                FaultAction::ClockJump { node, ms: hours * 3_600_000 }
+                FaultAction::ClockJump { ms: hours * 3_600_000 }
             }
         };
-        vec![deed]
+        vec![(node, action)]
     }
 
     /// Draws a disk fault. Returns `None` if no disk may be damaged or if it is too early in the run. Early damage would reduce coverage:
     /// with one disk lost, a three-node cluster needs both other nodes for every commit, so no log suffix is ever overwritten.
-    fn harm(&mut self, fault: Fault, world: &World, back_after: Span) -> Option<Vec<FaultAction>> {
+    fn harm(&mut self, fault: Fault, world: &World, back_after: Span) -> Option<Vec<(u32, FaultAction)>> {
         let early = world.elapsed() < Span(self.profile.turmoil.0 / 100 * DAMAGE_AFTER_PERCENT);
         // Runs with membership changes replace lost disks, so they need no delay.
         if early && !self.profile.early_harm && !self.profile.beyond && !self.profile.changes {
             // Taking a backup does no damage, and an older backup loses more data when it is restored.
             let node = self.random.below(u64::from(self.profile.nodes)) as u32;
             return matches!(fault, Fault::OldDisk)
-                .then(|| vec![FaultAction::BackUp { node, seed: self.random.next() }]);
+                .then(|| vec![(node, FaultAction::BackUp { seed: self.random.next() })]);
         }
         let may: Vec<u32> = (0..self.profile.nodes).filter(|id| world.may_harm(*id)).collect();
         let node = *may.get(self.random.below(may.len() as u64) as usize)?;
         let seed = self.random.next();
-        Some(match fault {
+        let action = match fault {
             Fault::Rot => {
-                let mut deeds = vec![self.rot(node, world)?];
+                let mut actions = vec![(node, self.rot(node, world)?)];
                 // Sometimes crash the node, so that its next start finds the rot.
                 if self.random.chance(300) {
-                    deeds.push(FaultAction::Crash { node, power: self.random.chance(500), back_after });
+                    actions.push((node, crash(self.random.chance(500), back_after)));
                 }
-                deeds
+                return Some(actions);
             }
-            Fault::Misdirect => vec![FaultAction::Misdirect { node, seed }],
-            Fault::Wipe => vec![FaultAction::Wipe { node, back_after }],
-            Fault::Revert => {
-                vec![FaultAction::Revert { node, after: Span::millis(self.random.between(20, 400)), seed }]
-            }
+            Fault::Misdirect => FaultAction::Misdirect { seed },
+            Fault::Wipe => FaultAction::Wipe { back_after },
+            Fault::Revert => FaultAction::Revert { after: Span::millis(self.random.between(20, 400)), seed },
             _ => match may.into_iter().find(|id| world.may_restore(*id)) {
-                Some(node) if self.random.chance(700) => vec![FaultAction::Restore { node, back_after }],
-                _ => vec![FaultAction::BackUp { node, seed }],
+                Some(node) if self.random.chance(700) => {
+                    return Some(vec![(node, FaultAction::Restore { back_after })])
+                }
+                _ => FaultAction::BackUp { seed },
             },
-        })
+        };
+        Some(vec![(node, action)])
     }
 
     /// Draws a file to corrupt. The kind of file is drawn first, because meta files are few but critical.
@@ -274,7 +269,7 @@ impl Nemesis {
         let (file, bytes) = *alike.get(self.random.below(alike.len() as u64) as usize)?;
         // Only the beginning of a meta file holds data.
         let offset = self.random.below(if kind == "meta-" { bytes.min(300) } else { bytes });
-        Some(FaultAction::Rot { node, file: file.to_owned(), offset, seed: self.random.next() })
+        Some(FaultAction::Rot { file: file.to_owned(), offset, seed: self.random.next() })
     }
 
     /// Picks the node for a fault. Half of the time this is the leader, because faults there reveal the most bugs.
@@ -321,6 +316,13 @@ impl Nemesis {
             }
         }
         blocked
+    }
+}
+
+fn crash(power: bool, back_after: Span) -> FaultAction {
+    match power {
+        true => FaultAction::PowerCut { back_after },
+        false => FaultAction::Kill { back_after },
     }
 }
 

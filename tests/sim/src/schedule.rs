@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt;
+use std::str::FromStr;
 
 use engine::time::Span;
 
@@ -13,105 +14,87 @@ use crate::world::{Event, World};
 pub struct ScheduledFault {
     /// Time since the start of the run.
     pub at: Span,
-    pub deed: FaultAction,
+    pub node: u32,
+    pub action: FaultAction,
 }
 
-/// A concrete fault, including all of its randomly drawn parameters.
+/// What happens to a node, with all randomly drawn parameters. A stopped node starts again after `back_after`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FaultAction {
-    Crash {
-        node: u32,
-        power: bool,
+    Kill {
         back_after: Span,
     },
-    PowerGoesInSync {
-        node: u32,
+    PowerCut {
         back_after: Span,
     },
-    /// Closes the connections between two nodes.
+    /// Cuts the power just before the next sync completes.
+    PowerCutInSync {
+        back_after: Span,
+    },
+    /// Closes the connections to one other node.
     Close {
-        from: u32,
-        to: u32,
+        peer: u32,
     },
-    /// Closes all peer connections of a node.
-    CloseAll {
-        node: u32,
-    },
-    /// Blocks exactly these directed links from now on.
+    /// Closes the connections to all other nodes.
+    CloseAll,
+    /// Blocks exactly these directed links from now on, whichever nodes they connect.
     Block(BTreeSet<(u32, u32)>),
-    Pause {
-        node: u32,
-        span: Span,
-    },
-    ResetClients {
-        node: u32,
-    },
-    /// Makes the node's `nth` sync from now fail.
+    Pause(Span),
+    ResetClients,
+    /// Makes the `nth` sync from now fail.
     FailSync {
-        node: u32,
         nth: u64,
     },
-    HangDisk {
-        node: u32,
-        span: Span,
-    },
-    FillDisk {
-        node: u32,
-    },
+    HangDisk(Span),
+    FillDisk,
     ClockJump {
-        node: u32,
         ms: i64,
     },
     /// Makes the node transfer leadership, if it is the leader.
-    HandOver {
-        node: u32,
-    },
+    HandOver,
     /// Restarts a member of a deployment with flags that do not fit its state.
-    Mislead {
-        node: u32,
-    },
-    /// An operator action: 0 admits the node, 1 removes it and 2 moves it. 3 brings back the lost disk of any node.
-    Change {
-        node: u32,
-        action: u64,
-    },
+    Mislead,
+    Change(MemberOperation),
+    /// Brings back a disk that any node has lost.
+    FindLostDisk,
     /// Corrupts bits of a file around `offset`.
     Rot {
-        node: u32,
         file: String,
         offset: u64,
         seed: u64,
     },
     /// Writes one page of the next sync to the wrong place.
     Misdirect {
-        node: u32,
         seed: u64,
     },
     Wipe {
-        node: u32,
         back_after: Span,
     },
     BackUp {
-        node: u32,
         seed: u64,
     },
     /// Restarts the node from its backup.
     Restore {
-        node: u32,
         back_after: Span,
     },
     /// Takes a VM snapshot that includes memory now, and reverts to it once `after` has passed.
     Revert {
-        node: u32,
         after: Span,
         seed: u64,
     },
     /// Starts a second process on a copy of the node's disk.
     Drill {
-        node: u32,
         has_own_address: bool,
         seed: u64,
     },
+}
+
+/// An operator's change of the members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemberOperation {
+    Admit,
+    Remove,
+    Move,
 }
 
 thread_local! {
@@ -128,138 +111,136 @@ pub fn take_recorded() -> Vec<ScheduledFault> {
     RECORDED.take()
 }
 
-impl FaultAction {
-    pub fn commit(&self, world: &mut World) {
+impl ScheduledFault {
+    pub fn inject(&self, world: &mut World) {
         let now = world.queue.now();
-        match *self {
-            FaultAction::Crash { node, power, back_after } => world.crash(node, power, back_after),
-            FaultAction::PowerGoesInSync { node, back_after } => {
-                world.nodes[node as usize].power_goes_in_sync = Some(back_after);
+        let id = self.node;
+        let node = &mut world.nodes[id as usize];
+        match self.action {
+            FaultAction::Kill { back_after } => world.crash(id, false, back_after),
+            FaultAction::PowerCut { back_after } => world.crash(id, true, back_after),
+            FaultAction::PowerCutInSync { back_after } => node.power_goes_in_sync = Some(back_after),
+            FaultAction::Close { peer } => world.network.close_between(&mut world.queue, id, peer),
+            FaultAction::CloseAll => world.network.close_all_of(&mut world.queue, id, false),
+            FaultAction::Block(ref blocked) => world.network.partition(&mut world.queue, blocked.clone()),
+            FaultAction::Pause(span) => node.paused_until = now + span,
+            FaultAction::ResetClients => world.reset_clients_of(id, Span::ZERO),
+            FaultAction::FailSync { .. } if node.process.is_none() => {}
+            FaultAction::FailSync { nth } => {
+                node.disk.fail_sync(nth);
+                node.disk_fails = true;
             }
-            FaultAction::Close { from, to } => world.network.close_between(&mut world.queue, from, to),
-            FaultAction::CloseAll { node } => world.network.close_all_of(&mut world.queue, node, false),
-            FaultAction::Block(ref blocked) => {
-                world.network.partition(&mut world.queue, blocked.clone());
+            FaultAction::HangDisk(span) => node.disk_hangs_until = now + span,
+            FaultAction::FillDisk => {
+                node.fill_disk();
+                world.report_free_space(id);
             }
-            FaultAction::Pause { node, span } => world.nodes[node as usize].paused_until = now + span,
-            FaultAction::ResetClients { node } => world.reset_clients_of(node, Span::ZERO),
-            FaultAction::FailSync { node, nth } => {
-                let node = &mut world.nodes[node as usize];
-                // In a shrunk schedule, the node may be down at this point.
-                if node.process.is_some() {
-                    node.disk.fail_sync(nth);
-                    node.disk_fails = true;
-                }
+            FaultAction::ClockJump { ms } => node.wall_clock += ms,
+            FaultAction::HandOver => world.hand_over(id),
+            FaultAction::Mislead => world.restart_misled(id),
+            FaultAction::Change(operation) => world.change_members(id, operation),
+            FaultAction::FindLostDisk => world.find_lost_disk(),
+            FaultAction::Rot { ref file, offset, seed } => world.rot(id, file, offset, seed),
+            FaultAction::Misdirect { seed } => world.misdirect(id, seed),
+            FaultAction::Wipe { back_after } => world.wipe(id, back_after),
+            FaultAction::BackUp { seed } => world.back_up(id, seed),
+            FaultAction::Restore { back_after } => world.restore(id, back_after),
+            FaultAction::Revert { after, seed } => {
+                world.back_up(id, seed);
+                world.queue.after(after, Event::Revert { node: id });
             }
-            FaultAction::HangDisk { node, span } => world.nodes[node as usize].disk_hangs_until = now + span,
-            FaultAction::FillDisk { node } => {
-                world.nodes[node as usize].fill_disk();
-                world.report_free_space(node);
-            }
-            FaultAction::ClockJump { node, ms } => world.nodes[node as usize].wall_clock += ms,
-            FaultAction::HandOver { node } => world.hand_over(node),
-            FaultAction::Mislead { node } => world.restart_misled(node),
-            FaultAction::Change { node, action } => world.change_members(node, action),
-            FaultAction::Rot { node, ref file, offset, seed } => world.rot(node, file, offset, seed),
-            FaultAction::Misdirect { node, seed } => world.misdirect(node, seed),
-            FaultAction::Wipe { node, back_after } => world.wipe(node, back_after),
-            FaultAction::BackUp { node, seed } => world.back_up(node, seed),
-            FaultAction::Restore { node, back_after } => world.restore(node, back_after),
-            FaultAction::Revert { node, after, seed } => {
-                world.back_up(node, seed);
-                world.queue.after(after, Event::Revert { node });
-            }
-            FaultAction::Drill { node, has_own_address, seed } => world.begin_drill(node, has_own_address, seed),
+            FaultAction::Drill { has_own_address, seed } => world.begin_drill(id, has_own_address, seed),
         }
+    }
+
+    /// The highest number of a node that the fault names.
+    pub fn highest_node(&self) -> u32 {
+        match &self.action {
+            FaultAction::Close { peer } => self.node.max(*peer),
+            FaultAction::Block(links) => links.iter().flat_map(|(from, to)| [*from, *to]).fold(self.node, u32::max),
+            _ => self.node,
+        }
+    }
+
+    /// Parses a line in the `Display` format. Returns `None` if the line is invalid.
+    pub fn parse(line: &str) -> Option<Self> {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let [at, "node", node, ref words @ ..] = words[..] else { return None };
+        let span = |word| value(word).map(Span);
+        let link = |word: &&str| word.split_once('>').and_then(|(from, to)| value(from).zip(value(to)));
+        let action = match *words {
+            ["kill", "back", back] => FaultAction::Kill { back_after: span(back)? },
+            ["power-cut", "back", back] => FaultAction::PowerCut { back_after: span(back)? },
+            ["power-cut-in-sync", "back", back] => FaultAction::PowerCutInSync { back_after: span(back)? },
+            ["close", peer] => FaultAction::Close { peer: value(peer)? },
+            ["close-all"] => FaultAction::CloseAll,
+            ["block", ref links @ ..] => FaultAction::Block(links.iter().map(link).collect::<Option<_>>()?),
+            ["pause", "for", length] => FaultAction::Pause(span(length)?),
+            ["reset-clients"] => FaultAction::ResetClients,
+            ["fail-sync", "nth", nth] => FaultAction::FailSync { nth: value(nth)? },
+            ["hang-disk", "for", length] => FaultAction::HangDisk(span(length)?),
+            ["fill-disk"] => FaultAction::FillDisk,
+            ["clock-jump", "ms", ms] => FaultAction::ClockJump { ms: value(ms)? },
+            ["hand-over"] => FaultAction::HandOver,
+            ["mislead"] => FaultAction::Mislead,
+            ["admit"] => FaultAction::Change(MemberOperation::Admit),
+            ["remove"] => FaultAction::Change(MemberOperation::Remove),
+            ["move"] => FaultAction::Change(MemberOperation::Move),
+            ["find-lost-disk"] => FaultAction::FindLostDisk,
+            ["rot", file, "at", offset, "seed", seed] => {
+                FaultAction::Rot { file: file.to_owned(), offset: value(offset)?, seed: value(seed)? }
+            }
+            ["misdirect", "seed", seed] => FaultAction::Misdirect { seed: value(seed)? },
+            ["wipe", "back", back] => FaultAction::Wipe { back_after: span(back)? },
+            ["back-up", "seed", seed] => FaultAction::BackUp { seed: value(seed)? },
+            ["restore", "back", back] => FaultAction::Restore { back_after: span(back)? },
+            ["revert", "after", after, "seed", seed] => FaultAction::Revert { after: span(after)?, seed: value(seed)? },
+            ["drill", "moved", moved, "seed", seed] => {
+                FaultAction::Drill { has_own_address: value(moved)?, seed: value(seed)? }
+            }
+            _ => return None,
+        };
+        Some(Self { at: span(at)?, node: value(node)?, action })
     }
 }
 
-/// Formats the fault as one line: nanoseconds since the start, then the action.
+fn value<T: FromStr>(word: &str) -> Option<T> {
+    word.parse().ok()
+}
+
+/// Formats the fault as one line: nanoseconds since the start, the node, and the action.
 impl fmt::Display for ScheduledFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ", self.at.0)?;
-        match &self.deed {
-            FaultAction::Crash { node, power: false, back_after } => write!(f, "kill {node} back {}", back_after.0),
-            FaultAction::Crash { node, power: true, back_after } => write!(f, "power-cut {node} back {}", back_after.0),
-            FaultAction::PowerGoesInSync { node, back_after } => {
-                write!(f, "power-cut-in-sync {node} back {}", back_after.0)
-            }
-            FaultAction::Close { from, to } => write!(f, "close {from} {to}"),
-            FaultAction::CloseAll { node } => write!(f, "close-all {node}"),
+        write!(f, "{} node {} ", self.at.0, self.node)?;
+        match &self.action {
+            FaultAction::Kill { back_after } => write!(f, "kill back {}", back_after.0),
+            FaultAction::PowerCut { back_after } => write!(f, "power-cut back {}", back_after.0),
+            FaultAction::PowerCutInSync { back_after } => write!(f, "power-cut-in-sync back {}", back_after.0),
+            FaultAction::Close { peer } => write!(f, "close {peer}"),
+            FaultAction::CloseAll => f.write_str("close-all"),
             FaultAction::Block(blocked) => {
                 f.write_str("block")?;
                 blocked.iter().try_for_each(|(from, to)| write!(f, " {from}>{to}"))
             }
-            FaultAction::Pause { node, span } => write!(f, "pause {node} for {}", span.0),
-            FaultAction::ResetClients { node } => write!(f, "reset-clients {node}"),
-            FaultAction::FailSync { node, nth } => write!(f, "fail-sync {node} nth {nth}"),
-            FaultAction::HangDisk { node, span } => write!(f, "hang-disk {node} for {}", span.0),
-            FaultAction::FillDisk { node } => write!(f, "fill-disk {node}"),
-            FaultAction::ClockJump { node, ms } => write!(f, "clock-jump {node} ms {ms}"),
-            FaultAction::HandOver { node } => write!(f, "hand-over {node}"),
-            FaultAction::Mislead { node } => write!(f, "mislead {node}"),
-            FaultAction::Change { node, action } => write!(f, "change {node} by {action}"),
-            FaultAction::Rot { node, file, offset, seed } => write!(f, "rot {node} {file} at {offset} seed {seed}"),
-            FaultAction::Misdirect { node, seed } => write!(f, "misdirect {node} seed {seed}"),
-            FaultAction::Wipe { node, back_after } => write!(f, "wipe {node} back {}", back_after.0),
-            FaultAction::BackUp { node, seed } => write!(f, "back-up {node} seed {seed}"),
-            FaultAction::Restore { node, back_after } => write!(f, "restore {node} back {}", back_after.0),
-            FaultAction::Revert { node, after, seed } => write!(f, "revert {node} after {} seed {seed}", after.0),
-            FaultAction::Drill { node, has_own_address, seed } => {
-                write!(f, "drill {node} moved {has_own_address} seed {seed}")
-            }
+            FaultAction::Pause(span) => write!(f, "pause for {}", span.0),
+            FaultAction::ResetClients => f.write_str("reset-clients"),
+            FaultAction::FailSync { nth } => write!(f, "fail-sync nth {nth}"),
+            FaultAction::HangDisk(span) => write!(f, "hang-disk for {}", span.0),
+            FaultAction::FillDisk => f.write_str("fill-disk"),
+            FaultAction::ClockJump { ms } => write!(f, "clock-jump ms {ms}"),
+            FaultAction::HandOver => f.write_str("hand-over"),
+            FaultAction::Mislead => f.write_str("mislead"),
+            FaultAction::Change(MemberOperation::Admit) => f.write_str("admit"),
+            FaultAction::Change(MemberOperation::Remove) => f.write_str("remove"),
+            FaultAction::Change(MemberOperation::Move) => f.write_str("move"),
+            FaultAction::FindLostDisk => f.write_str("find-lost-disk"),
+            FaultAction::Rot { file, offset, seed } => write!(f, "rot {file} at {offset} seed {seed}"),
+            FaultAction::Misdirect { seed } => write!(f, "misdirect seed {seed}"),
+            FaultAction::Wipe { back_after } => write!(f, "wipe back {}", back_after.0),
+            FaultAction::BackUp { seed } => write!(f, "back-up seed {seed}"),
+            FaultAction::Restore { back_after } => write!(f, "restore back {}", back_after.0),
+            FaultAction::Revert { after, seed } => write!(f, "revert after {} seed {seed}", after.0),
+            FaultAction::Drill { has_own_address, seed } => write!(f, "drill moved {has_own_address} seed {seed}"),
         }
-    }
-}
-
-impl ScheduledFault {
-    /// Parses a line in the `Display` format. Returns `None` if the line is invalid.
-    pub fn parse(line: &str) -> Option<Self> {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let (at, words) = words.split_first()?;
-        let node = |word: &str| word.parse::<u32>().ok();
-        let span = |word: &str| word.parse().ok().map(Span);
-        let deed = match *words {
-            ["kill", id, "back", back] => FaultAction::Crash { node: node(id)?, power: false, back_after: span(back)? },
-            ["power-cut", id, "back", back] => {
-                FaultAction::Crash { node: node(id)?, power: true, back_after: span(back)? }
-            }
-            ["power-cut-in-sync", id, "back", back] => {
-                FaultAction::PowerGoesInSync { node: node(id)?, back_after: span(back)? }
-            }
-            ["close", from, to] => FaultAction::Close { from: node(from)?, to: node(to)? },
-            ["close-all", id] => FaultAction::CloseAll { node: node(id)? },
-            ["block", ref pairs @ ..] => {
-                let pair = |word: &&str| word.split_once('>').and_then(|(from, to)| Some((node(from)?, node(to)?)));
-                FaultAction::Block(pairs.iter().map(pair).collect::<Option<_>>()?)
-            }
-            ["pause", id, "for", length] => FaultAction::Pause { node: node(id)?, span: span(length)? },
-            ["reset-clients", id] => FaultAction::ResetClients { node: node(id)? },
-            ["fail-sync", id, "nth", nth] => FaultAction::FailSync { node: node(id)?, nth: nth.parse().ok()? },
-            ["hang-disk", id, "for", length] => FaultAction::HangDisk { node: node(id)?, span: span(length)? },
-            ["fill-disk", id] => FaultAction::FillDisk { node: node(id)? },
-            ["hand-over", id] => FaultAction::HandOver { node: node(id)? },
-            ["mislead", id] => FaultAction::Mislead { node: node(id)? },
-            ["change", id, "by", action] => FaultAction::Change { node: node(id)?, action: action.parse().ok()? },
-            ["rot", id, file, "at", offset, "seed", seed] => FaultAction::Rot {
-                node: node(id)?,
-                file: file.to_owned(),
-                offset: offset.parse().ok()?,
-                seed: seed.parse().ok()?,
-            },
-            ["misdirect", id, "seed", seed] => FaultAction::Misdirect { node: node(id)?, seed: seed.parse().ok()? },
-            ["wipe", id, "back", back] => FaultAction::Wipe { node: node(id)?, back_after: span(back)? },
-            ["back-up", id, "seed", seed] => FaultAction::BackUp { node: node(id)?, seed: seed.parse().ok()? },
-            ["restore", id, "back", back] => FaultAction::Restore { node: node(id)?, back_after: span(back)? },
-            ["revert", id, "after", after, "seed", seed] => {
-                FaultAction::Revert { node: node(id)?, after: span(after)?, seed: seed.parse().ok()? }
-            }
-            ["drill", id, "moved", moved, "seed", seed] => {
-                FaultAction::Drill { node: node(id)?, has_own_address: moved.parse().ok()?, seed: seed.parse().ok()? }
-            }
-            ["clock-jump", id, "ms", ms] => FaultAction::ClockJump { node: node(id)?, ms: ms.parse().ok()? },
-            _ => return None,
-        };
-        Some(Self { at: span(at)?, deed })
     }
 }

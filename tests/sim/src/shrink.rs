@@ -154,8 +154,8 @@ impl Shrinking {
             let is = numbers(&scenario.profile).iter().find(|(own, _)| own == name).map(|(_, is)| *is);
             let mut profile = scenario.profile.clone();
             // The cluster must keep every node that the schedule names.
-            let fits =
-                *name != "nodes" || is.is_some_and(|is| is > *number) && names_below(&scenario.schedule, *number);
+            let is_kept = |fault: &ScheduledFault| u64::from(fault.highest_node()) < *number;
+            let fits = *name != "nodes" || is.is_some_and(|is| is > *number) && scenario.schedule.iter().all(is_kept);
             if fits
                 && is != Some(*number)
                 && set(&mut profile, name, *number)
@@ -165,33 +165,4 @@ impl Shrinking {
             }
         }
     }
-}
-
-/// Whether all node ids in a schedule are less than `nodes`.
-fn names_below(schedule: &[ScheduledFault], nodes: u64) -> bool {
-    use crate::schedule::FaultAction;
-    let below = |id: u32| u64::from(id) < nodes;
-    schedule.iter().all(|fault| match &fault.deed {
-        FaultAction::Close { from, to } => below(*from) && below(*to),
-        FaultAction::Block(blocked) => blocked.iter().all(|(from, to)| below(*from) && below(*to)),
-        FaultAction::Crash { node, .. }
-        | FaultAction::PowerGoesInSync { node, .. }
-        | FaultAction::CloseAll { node }
-        | FaultAction::Pause { node, .. }
-        | FaultAction::ResetClients { node }
-        | FaultAction::FailSync { node, .. }
-        | FaultAction::HangDisk { node, .. }
-        | FaultAction::FillDisk { node }
-        | FaultAction::Rot { node, .. }
-        | FaultAction::Misdirect { node, .. }
-        | FaultAction::Wipe { node, .. }
-        | FaultAction::BackUp { node, .. }
-        | FaultAction::Restore { node, .. }
-        | FaultAction::Revert { node, .. }
-        | FaultAction::Drill { node, .. }
-        | FaultAction::ClockJump { node, .. }
-        | FaultAction::HandOver { node }
-        | FaultAction::Mislead { node }
-        | FaultAction::Change { node, .. } => below(*node),
-    })
 }

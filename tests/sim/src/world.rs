@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::hash::Hash;
 
-use client::machine::ConnectionId as ClientConnection;
 use engine::raft;
 use engine::replica::{Change, Effects, Input, MemberChange};
 use engine::time::{Span, Time};
@@ -25,10 +24,10 @@ use crate::promises::Watch;
 use crate::queue::Queue;
 use crate::random::Random;
 use crate::runs::Summary;
-use crate::schedule::ScheduledFault;
+use crate::schedule::{MemberOperation, ScheduledFault};
 use crate::stale_disks::StaleDisks;
 use crate::trace::Trace;
-use crate::wires::ClientWire;
+use crate::wires::{ClientEvent, ClientWire};
 
 /// An event in the simulation's queue.
 #[derive(Debug, Hash)]
@@ -60,28 +59,7 @@ pub enum Event {
         node: u32,
     },
     HealQuorum,
-    ClientRun {
-        client: u32,
-    },
-    ClientConnect {
-        client: u32,
-        connection: ClientConnection,
-        node: u32,
-    },
-    ClientFrame {
-        client: u32,
-        connection: ClientConnection,
-        frame: Vec<u8>,
-    },
-    ClientReply {
-        client: u32,
-        connection: ClientConnection,
-        frame: Vec<u8>,
-    },
-    ClientClosed {
-        client: u32,
-        connection: ClientConnection,
-    },
+    Client(u32, ClientEvent),
     Check,
 }
 
@@ -148,7 +126,7 @@ impl World {
             queue.after(Span::millis(random.below(300)), Event::Boot { node });
         }
         for client in 0..profile.clients {
-            queue.after(Span::millis(random.below(500)), Event::ClientRun { client });
+            queue.after(Span::millis(random.below(500)), Event::Client(client, ClientEvent::Run));
         }
         // The first fault comes while the cluster is still forming.
         queue.last_after(Span::millis(random.below(600)), Event::Fault);
@@ -201,7 +179,6 @@ impl World {
     }
 
     fn handle(&mut self, event: Event) {
-        let Some(event) = self.defer_if_asleep(event) else { return };
         match event {
             Event::Boot { node } => self.boot(node),
             Event::Process { node, life, event } if self.runs(node, life) => self.handle_in_process(node, event),
@@ -213,19 +190,7 @@ impl World {
             Event::StrikeElected { node } => self.strike_elected(node),
             Event::HealQuorum if self.has_enough_coverage() => self.heal_quorum(),
             Event::HealQuorum => self.queue.after(COVERAGE_POLL_INTERVAL, event),
-            Event::ClientRun { client: number } => {
-                let client = &mut self.clients[number as usize];
-                if client.next_run.0 <= self.queue.now().0 || client.next_run.0 == u64::MAX {
-                    client.next_run = client::machine::Time(u64::MAX);
-                    self.client(number, |_, _, _, _| {});
-                }
-            }
-            Event::ClientConnect { client, connection, node } => self.client_connect(client, connection, node),
-            Event::ClientFrame { client, connection, frame } => self.client_frame(client, connection, frame),
-            Event::ClientReply { client, connection, frame } => {
-                self.client(client, |client, now, oracle, wires| client.reply(now, connection, &frame, oracle, wires));
-            }
-            Event::ClientClosed { client, connection } => self.client_closed(client, connection),
+            Event::Client(client, event) => self.handle_for_client(client, event),
             Event::Check => unreachable!("handled by the caller"),
         }
     }
@@ -284,11 +249,8 @@ impl World {
         }
     }
 
-    /// Submits an operator's membership change to the leader. See [`crate::schedule::FaultAction::Change`] for the values of `action`.
-    pub fn change_members(&mut self, id: u32, action: u64) {
-        if action == 3 {
-            return self.find_lost_disk();
-        }
+    /// Submits an operator's membership change to the leader.
+    pub fn change_members(&mut self, id: u32, operation: MemberOperation) {
         let now = self.queue.now();
         // Removing a node just after another has lost its disk would lose the majority.
         let others_are_whole = (0..self.profile.nodes).all(|other| other == id || !self.has_lost_disk(other));
@@ -297,18 +259,18 @@ impl World {
         let process = leader.process.as_mut().expect("it leads");
         let known = process.replica.raft().expect("it leads").configuration().clone();
         let member = known.member(NodeId(id));
-        let change = match (action, member) {
-            (0, _) => {
+        let change = match (operation, member) {
+            (MemberOperation::Admit, _) => {
                 let waiting = process.replica.published().membership(local).waiting;
                 let waiting = waiting.into_iter().find(|node| node.member.id == NodeId(id));
                 // The operator supplies the node's correct address.
                 let found = waiting.map(|node| Member { incarnation: node.member.incarnation, ..node::member(id) });
                 found.map(|member| MemberChange::Admit { member, is_to_vote: true })
             }
-            (1, Some(member)) if known.voters.len() >= 3 && others_are_whole => {
+            (MemberOperation::Remove, Some(member)) if known.voters.len() >= 3 && others_are_whole => {
                 Some(MemberChange::Remove { node: member.id, incarnation: member.incarnation })
             }
-            (2, Some(member)) => {
+            (MemberOperation::Move, Some(member)) => {
                 let to = if member.peer_address == moved(id).peer_address { node::member(id) } else { moved(id) };
                 Some(MemberChange::Move { member: Member { incarnation: member.incarnation, ..to } })
             }
