@@ -37,7 +37,9 @@ pub fn budgets(profile: &Profile) -> Budgets {
         budgets.recent_changes = 1_000;
     }
     if profile.scarce_memory {
-        budgets = Budgets { memory: MEMORY_BYTES, store: MEMORY_BYTES, margin: MARGIN_BYTES, ..budgets };
+        // The history's share follows from the limit of the state. Without a limit, it would leave nothing for keys.
+        let state = MEMORY_BYTES / 2;
+        budgets = Budgets { memory: MEMORY_BYTES, store: MEMORY_BYTES, state, margin: MARGIN_BYTES, ..budgets };
     }
     budgets
 }
