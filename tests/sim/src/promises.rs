@@ -87,6 +87,11 @@ impl World {
         }
     }
 
+    /// Whether node `id` has received an `AppendReply` from `peer` since this time.
+    pub fn has_heard(&self, id: u32, peer: NodeId, since: Time) -> bool {
+        self.watch.heard.get(&(id, peer.0)).is_some_and(|heard| *heard >= since)
+    }
+
     /// Checks that node `id` has not accepted a peer with a stale disk: the peer must remember its latest restart known to `id` (C-38).
     pub fn check_disk(&self, id: u32, connection: ConnectionNumber) {
         let Some(peer) = self.network.peer(id, connection) else { return };
@@ -126,9 +131,9 @@ impl World {
         };
         let timeout = self.profile.election_timeout().times(2);
         let voters = &raft.configuration().voters;
-        let peers = voters.iter().map(|voter| voter.id.0).filter(|peer| *peer != own.0);
-        let heard = peers.map(|peer| self.watch.heard.get(&(id, peer)).copied().unwrap_or(since).max(since));
-        let near = heard.filter(|heard| now.since(*heard) <= timeout).count() + 1;
+        let recently = Time(now.0 - timeout.0);
+        let is_near = |voter: NodeId| voter != own && (since >= recently || self.has_heard(id, voter, recently));
+        let near = voters.iter().filter(|voter| is_near(voter.id)).count() + 1;
         if near <= voters.len() / 2 {
             violated("I-20: nobody leads without a quorum", id, format!("term {term}, {near} nodes heard"));
         }

@@ -122,7 +122,7 @@ impl ScheduledFault {
             FaultAction::PowerCutInSync { back_after } => node.power_goes_in_sync = Some(back_after),
             FaultAction::Close { peer } => world.network.close_between(&mut world.queue, id, peer),
             FaultAction::CloseAll => world.network.close_all_of(&mut world.queue, id, false),
-            FaultAction::Block(ref blocked) => world.network.partition(&mut world.queue, blocked.clone()),
+            FaultAction::Block(ref blocked) => world.network.partition(&mut world.queue, blocked | &world.deployer.cut),
             FaultAction::Pause(span) => node.paused_until = now + span,
             FaultAction::ResetClients => world.reset_clients_of(id, Span::ZERO),
             FaultAction::FailSync { .. } if node.process.is_none() => {}

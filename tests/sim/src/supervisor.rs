@@ -37,13 +37,17 @@ impl World {
             Some(_) => (150, 30),
         };
         let loses_power = !is_healed && self.profile.power_cuts && node.random.chance(permille);
-        if loses_power {
-            node.disk.crash_at(node.disk.operations() + 1 + node.random.below(operations));
+        let cut_at = loses_power.then(|| node.disk.operations() + 1 + node.random.below(operations));
+        if let Some(operation) = cut_at {
+            node.disk.crash_at(operation);
         }
-        match node.boot(now, &self.profile) {
+        let started = node.boot(now, &self.profile);
+        // Setting damaged files aside reports an unreadable disk as one that names no cluster.
+        let is_cut_under_flags = node.flags.is_some() && cut_at.is_some_and(|at| node.disk.operations() + 1 >= at);
+        match started {
             Ok(()) if loses_power => return self.crash(id, true, Span::millis(10)),
             Ok(()) => {}
-            Err(error) if loses_power && error.exit_code == exit::IO => {
+            Err(error) if is_cut_under_flags || loses_power && error.exit_code == exit::IO => {
                 engine::mark!("simulation: power lost during a start");
                 self.crash(id, true, Span::millis(10));
                 return self.note_interrupted_start(id);

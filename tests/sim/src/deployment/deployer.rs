@@ -31,8 +31,11 @@ pub struct Deployer {
     steps: u32,
     step: Option<Step>,
     faults_until: Time,
-    /// When the partition ends that hides a host with a new disk.
+    /// The links that hide a host with a new disk from its cluster, whatever other partitions come and go.
+    pub cut: BTreeSet<(u32, u32)>,
     cut_until: Option<Time>,
+    /// The times at which that host is restarted with misleading flags.
+    restarts: BTreeMap<Time, u32>,
     /// The hosts that are to be members, each with whether it is a learner.
     wanted: BTreeMap<u32, bool>,
     /// The call that is repeated until it has an answer, and its request while that is open.
@@ -75,7 +78,12 @@ impl World {
     pub fn deploy(&mut self) -> bool {
         let now = self.queue.now();
         if self.deployer.cut_until.take_if(|until| *until <= now).is_some() {
+            self.deployer.cut.clear();
             self.network.partition(&mut self.queue, BTreeSet::new());
+        }
+        if let Some(due) = self.deployer.restarts.first_entry().filter(|first| *first.key() <= now) {
+            let host = due.remove();
+            self.restart_misled(host);
         }
         if self.phase == Phase::Safety && !self.are_faults_on() {
             self.heal_all();
@@ -264,16 +272,24 @@ impl World {
     }
 
     fn lose_disk(&mut self, host: u32) -> Step {
-        let flags = self.nodes[host as usize].flags.clone().expect("a member has flags");
-        self.clear_host(host);
-        self.install(host, flags);
+        self.replace_directory(host);
         self.mislead(host);
         if self.random.chance(400) {
-            self.network.partition(&mut self.queue, links_of(host, self.profile.nodes));
-            self.deployer.cut_until = Some(self.queue.now() + Span::secs(7));
-            self.deployer.faults_until = self.queue.now() + Span::secs(20);
+            self.hide(host);
         }
         Step::Settle
+    }
+
+    /// Cuts a host with an empty disk off for long enough to form a cluster of its own. It is restarted once before it can
+    /// do so, and once after the members have reached it again.
+    fn hide(&mut self, host: u32) {
+        let now = self.queue.now();
+        self.nodes[host as usize].flags.as_mut().expect("it is installed").is_existing |= self.random.chance(300);
+        self.deployer.cut = links_of(host, self.profile.nodes);
+        self.network.partition(&mut self.queue, self.deployer.cut.clone());
+        self.deployer.cut_until = Some(now + Span::secs(8));
+        self.deployer.restarts = BTreeMap::from([(now + Span::secs(1), host), (now + Span::secs(10), host)]);
+        self.deployer.faults_until = now + Span::secs(15);
     }
 
     fn damage(&mut self, host: u32) -> Step {
@@ -350,10 +366,15 @@ impl World {
     fn rejoin_second_clusters(&mut self) {
         for host in self.hosts_where(|node| node.history.is_claimed) {
             engine::mark!("deployment: a second cluster stopped serving");
-            let flags = self.nodes[host as usize].flags.clone().expect("a member has flags");
-            self.clear_host(host);
-            self.install(host, flags);
+            self.replace_directory(host);
         }
+    }
+
+    /// Starts a member with its present flags on an empty disk.
+    pub(super) fn replace_directory(&mut self, host: u32) {
+        let flags = self.nodes[host as usize].flags.clone().expect("a member has flags");
+        self.clear_host(host);
+        self.install(host, flags);
     }
 
     /// Sends a new write to every host that leads a cluster.

@@ -112,6 +112,11 @@ impl World {
                 self.nodes[host as usize].history.has_left = true;
                 Ok(())
             }
+            // The operator does what the message says.
+            Some(Mark::Stale | Mark::ShortLog) if node.history.is_refused_without_majority => {
+                engine::mark!("deployment: a stale directory needed an operator");
+                return self.replace_directory(host);
+            }
             _ => violated("C-136: a node repairs itself, and does not give up", host, &stop.text),
         };
         // After a failure, the next process learns the same from its peers.
