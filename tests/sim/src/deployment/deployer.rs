@@ -274,22 +274,22 @@ impl World {
     fn lose_disk(&mut self, host: u32) -> Step {
         self.replace_directory(host);
         self.mislead(host);
-        if self.random.chance(400) {
+        if self.random.chance(600) {
             self.hide(host);
         }
         Step::Settle
     }
 
     /// Cuts a host with an empty disk off for long enough to form a cluster of its own. It is restarted once before it can
-    /// do so, and once after the members have reached it again.
+    /// do so, and several times after the members have reached it again.
     fn hide(&mut self, host: u32) {
         let now = self.queue.now();
         self.nodes[host as usize].flags.as_mut().expect("it is installed").is_existing |= self.random.chance(300);
         self.deployer.cut = links_of(host, self.profile.nodes);
         self.network.partition(&mut self.queue, self.deployer.cut.clone());
         self.deployer.cut_until = Some(now + Span::secs(8));
-        self.deployer.restarts = BTreeMap::from([(now + Span::secs(1), host), (now + Span::secs(10), host)]);
-        self.deployer.faults_until = now + Span::secs(15);
+        self.deployer.restarts = [1, 10, 11, 12].map(|seconds| (now + Span::secs(seconds), host)).into();
+        self.deployer.faults_until = now + Span::secs(13);
     }
 
     fn damage(&mut self, host: u32) -> Step {
@@ -315,6 +315,12 @@ impl World {
 
     /// The flag stays, as it does in a manifest that nobody edits again.
     fn force(&mut self, host: u32) -> Option<Step> {
+        // A forced cluster has only what its one member had stored, and a follower may lag behind the last writes.
+        let node = &self.nodes[host as usize];
+        let is_durable = node.raft()?.durable_index() >= node.running().replica.store().applied();
+        if !is_durable || !node.has_applied(&self.deployer.acknowledged) {
+            return None;
+        }
         self.nodes[host as usize].flags.as_mut().filter(|flags| !flags.forces_new_cluster)?.forces_new_cluster = true;
         self.deployer.wanted = BTreeMap::from([(host, false)]);
         self.deployer.faults_until = self.deployer.faults_until.max(self.queue.now() + Span::secs(4));
@@ -492,8 +498,7 @@ impl World {
                 if *is_learner { awaits_promotion(&membership, own.node) } else { membership.is_voter(own.node) };
             let is_listed =
                 membership.names(own.node, own.incarnation) && has_its_role && name == Some(&format!("h{host}"));
-            let has_all_writes =
-                acknowledged[..*kept].iter().all(|key| process.replica.store().get(&key.0.to_be_bytes()).is_some());
+            let has_all_writes = self.nodes[*host as usize].has_applied(&acknowledged[..*kept]);
             let findings = published.findings(self.nodes[*host as usize].local(self.queue.now()));
             let why = match published.ready() {
                 Err(finding) => finding.text,
@@ -512,6 +517,13 @@ impl World {
 
     fn hosts_where(&self, is_wanted: impl Fn(&Node) -> bool) -> Vec<u32> {
         self.nodes.iter().filter(|node| is_wanted(node)).map(|node| node.id).collect()
+    }
+}
+
+impl Node {
+    fn has_applied(&self, writes: &[RequestId]) -> bool {
+        let store = self.running().replica.store();
+        writes.iter().all(|key| store.get(&key.0.to_be_bytes()).is_some())
     }
 }
 
