@@ -168,7 +168,7 @@ impl Nemesis {
                 actions.push((node, FaultAction::Block(blocked)));
                 return actions;
             }
-            // The node's peers notice, but its clients do not and keep sending requests during the election (C-15, C-18).
+            // The peers notice, but the clients do not and keep sending requests during the election (C-15, C-18).
             Fault::CutOff if self.random.chance(500) => {
                 return vec![(node, FaultAction::CloseAll), (node, FaultAction::Block(links_of(node, nodes)))];
             }

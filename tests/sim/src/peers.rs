@@ -28,8 +28,8 @@ impl World {
         }
     }
 
-    /// Processes the inbox, closes the connections whose handshake has timed out, and dials those that are due. `now` is
-    /// the node's local time.
+    /// Processes the inbox, closes the connections whose handshake has timed out, and dials those that are due. `now`
+    /// is the node's local time.
     pub fn read_peers(&mut self, id: u32, now: Time) {
         for arrived in std::mem::take(&mut self.process(id).inbox) {
             match arrived {

@@ -231,8 +231,8 @@ impl Profile {
         }
     }
 
-    /// A profile in which a deployer works on six hosts. The deployer itself loses, damages and rolls back disks, because
-    /// only it knows how many its cluster can spare.
+    /// A profile in which a deployer works on six hosts. The deployer itself loses, damages and rolls back disks,
+    /// because only it knows how many its cluster can spare.
     pub fn deployment(seed: u64) -> Self {
         Self {
             deploys: true,

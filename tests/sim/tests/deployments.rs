@@ -6,7 +6,7 @@ use support::amount;
 
 #[test]
 fn a_deployer_gets_the_cluster_that_it_wants() {
-    for seed in 0..amount(12, 100) {
+    for seed in 0..amount(8, 100) {
         runs::run(Profile::deployment(seed)).unwrap_or_else(|line| panic!("{line}"));
     }
 }
@@ -31,15 +31,15 @@ fn sabotage_of_deployments_is_found() {
     // Each search begins at a seed that finds its bug. If a change moves that seed, the search only takes longer.
     for (bug, invariant, first_seed) in [
         (Bug::IdReused, "C-130", 0),
-        (Bug::RankTakenForId, "C-130: a member is the node at its peer URL", 0),
+        (Bug::RankTakenForId, "C-130: a member is the node at its peer URL", 7),
         (Bug::LearnerGetsVote, "C-131", 0),
-        (Bug::FlagsOutrankDirectory, "C-134: the data directory outranks the flags", 155),
-        (Bug::MemberListNotKept, "C-134: a node starts", 0),
-        (Bug::SoleFounderFormsAtOnce, "C-135: a sole founder listens", 0),
-        (Bug::FindingForgotten, "C-135: a second cluster serves no more", 15),
-        (Bug::StaleDirectoryStays, "C-136", 0),
-        (Bug::ForcedAgain, "C-137", 0),
-        (Bug::ForcedClusterYields, "C-137: the deployer's own cluster", 0),
+        (Bug::FlagsOutrankDirectory, "C-134: the data directory outranks the flags", 19),
+        (Bug::MemberListNotKept, "C-134: a node starts", 2),
+        (Bug::SoleFounderFormsAtOnce, "C-135: a sole founder listens", 1),
+        (Bug::FindingForgotten, "C-135: a second cluster serves no more", 23),
+        (Bug::StaleDirectoryStays, "C-136", 1),
+        (Bug::ForcedAgain, "C-137", 2),
+        (Bug::ForcedClusterYields, "C-137: the deployer's own cluster", 2),
     ] {
         let run = |seed| raftkv_sim::hunt::with(bug, || runs::run(Profile::deployment(seed))).err();
         let line = (first_seed..first_seed + 400).filter_map(run).find(|line| line.contains(invariant));

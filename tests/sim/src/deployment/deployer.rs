@@ -280,8 +280,8 @@ impl World {
         Step::Settle
     }
 
-    /// Cuts a host with an empty disk off for long enough to form a cluster of its own. It is restarted once before it can
-    /// do so, and several times after the members have reached it again.
+    /// Cuts a host with an empty disk off for long enough to form a cluster of its own. It is restarted once before it
+    /// can do so, and several times after the members have reached it again.
     fn hide(&mut self, host: u32) {
         let now = self.queue.now();
         self.nodes[host as usize].flags.as_mut().expect("it is installed").is_existing |= self.random.chance(300);
