@@ -1,178 +1,51 @@
 //! The digest depends only on the state, not on the history that produced it.
 
 use proptest::prelude::*;
-use protocol::command::{Command, Operation};
-use protocol::format::ClusterIdentity;
-use protocol::transaction::{Step, TransactionBuilder, Ttl};
-use protocol::{EntryId, Position, Sequence, Term};
+use protocol::command::Command;
+use protocol::Sequence;
 
+use super::fixtures::commands::Commands;
+use super::fixtures::{append, reloaded, update};
 use super::sessions::Origin;
 use super::*;
 
-/// One entry of a log.
-#[derive(Clone, Debug)]
-enum Entry {
-    Update(u8, Vec<u8>),
-    Remove(u8),
-    Increment(u8),
-    Open,
-    Close(usize),
-    KeepAlive(usize),
-    /// A write in a session. The fields are the session, the sequence number relative to the session's last one, and the key.
-    Once(usize, i64, u8),
-    Ask(usize, i64),
-    /// Log time passes, in seconds.
-    Wait(u64),
-    /// Opens a lease with this TTL in seconds.
-    Lease(u64),
-    /// A transaction in a session, on keys 0 to 8. Each key's number selects its TTL.
-    WriteWithTtl(usize, i64, Vec<(u8, u8)>),
-    RemoveEnded,
-}
-
-fn entry() -> impl Strategy<Value = Entry> {
-    let session = 0..4usize;
-    let distance = prop_oneof![6 => Just(1i64), 2 => -3..3i64, 1 => -300..600i64];
-    prop_oneof![
-        4 => (0..9u8, proptest::collection::vec(any::<u8>(), 0..40)).prop_map(|(key, value)| Entry::Update(key, value)),
-        2 => (0..9u8).prop_map(Entry::Remove),
-        1 => (0..9u8).prop_map(Entry::Increment),
-        1 => Just(Entry::Open),
-        1 => session.clone().prop_map(Entry::Close),
-        1 => session.clone().prop_map(Entry::KeepAlive),
-        9 => (session.clone(), distance.clone(), 0..9u8).prop_map(|(at, distance, key)| Entry::Once(at, distance, key)),
-        1 => (session, distance).prop_map(|(at, distance)| Entry::Ask(at, distance)),
-        1 => (0..200u64).prop_map(Entry::Wait),
-        2 => (2..100u64).prop_map(Entry::Lease),
-        5 => (0..4usize, Just(1i64), proptest::collection::vec((0..9u8, any::<u8>()), 1..4))
-            .prop_map(|(at, distance, keys)| Entry::WriteWithTtl(at, distance, keys)),
-        2 => Just(Entry::RemoveEnded),
-    ]
-}
-
-/// Turns each [`Entry`] into a command.
-#[derive(Default)]
+/// A random log whose commands are sent in sessions, with repeated and skipped sequence numbers.
 struct Log {
-    index: u64,
-    seconds: u64,
-    /// The session ids, each with its last sequence number.
-    sessions: Vec<(u64, i64)>,
+    commands: Commands,
+    /// Sessions and leases that were opened, each with its highest sequence number.
+    sessions: [(SessionId, u64); 4],
 }
 
 impl Log {
-    /// Applies the next entry to each store.
-    fn apply(&mut self, entry: &Entry, stores: &mut [&mut Store]) {
-        self.index += 1;
-        let session_at = |at: usize| self.sessions.get(at).map_or((77, 0), |session| *session);
-        let (mut session, mut sequence) = (0, 0);
-        let key: [u8; 1];
-        let mut builder = TransactionBuilder::default();
-        let command = match entry {
-            Entry::Lease(seconds) => {
-                self.sessions.insert(0, (self.index, 0));
-                Command::OpenLease { ttl_ms: seconds * 1_000 }
-            }
-            Entry::RemoveEnded => Command::RemoveEnded,
-            Entry::WriteWithTtl(at, distance, keys) => {
-                let (id, last) = session_at(*at);
-                (session, sequence) = (id, last + distance);
-                if let Some((_, last)) = self.sessions.get_mut(*at) {
-                    *last = sequence;
-                }
-                for (key, lasts) in keys {
-                    let key = std::slice::from_ref(key);
-                    let lasts = match lasts % 4 {
-                        0 => Ttl::AsBefore,
-                        1 => Ttl::Forever,
-                        2 => Ttl::For(u64::from(*lasts) * 500),
-                        _ => Ttl::With(SessionId(id)),
-                    };
-                    let step = Step::change(Operation::Update { key, value: b"lasting" }).with_ttl(lasts);
-                    assert!(builder.then(step) && builder.then(Step::get(key)));
-                }
-                Command::Transaction(builder.transaction())
-            }
-            Entry::Update(at, value) => {
-                key = [*at];
-                Command::Update { key: &key, value }
-            }
-            Entry::Remove(at) => {
-                key = [*at];
-                Command::Remove { key: &key }
-            }
-            Entry::Increment(at) => {
-                key = [*at];
-                Command::Increment { key: &key, by: 3 }
-            }
-            Entry::Open => {
-                self.sessions.insert(0, (self.index, 0));
-                Command::OpenSession
-            }
-            Entry::Close(at) => {
-                session = session_at(*at).0;
-                Command::CloseSession
-            }
-            Entry::KeepAlive(at) => {
-                session = session_at(*at).0;
-                Command::KeepAlive
-            }
-            Entry::Once(at, distance, number) => {
-                let (id, last) = session_at(*at);
-                (session, sequence) = (id, (last + distance).max(0));
-                key = [*number];
-                if let Some((_, last)) = self.sessions.get_mut(*at) {
-                    *last = sequence.max(*last);
-                }
-                match number % 3 {
-                    0 => Command::Put { key: &key, value: b"1" },
-                    1 => Command::CompareAndSet { key: &key, expected: Index(3), value: b"x" },
-                    _ => Command::Increment { key: &key, by: -1 },
-                }
-            }
-            Entry::Ask(at, distance) => {
-                let (id, last) = session_at(*at);
-                let sequence = Sequence((last + distance).max(0).cast_unsigned());
-                Command::QueryOutcome { session: SessionId(id), sequence }
-            }
-            Entry::Wait(seconds) => {
-                self.seconds += seconds;
-                Command::KeepAlive
-            }
-        };
-        let sequence = Sequence(sequence.cast_unsigned());
-        let origin = Origin {
-            session: SessionId(session),
-            sequence,
-            log_time: LogTime(self.seconds * 1_000),
-            ..Origin::default()
-        };
-        for store in stores {
-            store.execute(Index(self.index), origin, &command);
-            store.publish(Index(self.index));
+    /// Appends the next entry to each store.
+    fn append(&mut self, stores: &mut [Store]) {
+        let commands = &mut self.commands;
+        if commands.one_in(30) {
+            commands.now.0 += commands.random.below(200_000);
         }
-    }
-}
-
-/// Simulates a snapshot of the store: encodes and decodes the sessions, and copies the keys in order.
-fn copied(store: &Store) -> Restored {
-    let mut reader = store.reader();
-    let pinned = reader.pin();
-    let mut builder = Builder::new();
-    pinned.range(b"", None).with_expiry().for_each(|(item, ends)| {
-        builder.push_with_expiry(&item, ends).expect("a list is in order");
-    });
-    let decoded = |session: &Arc<Session>| {
-        let mut bytes = Vec::new();
-        session.encode(&mut bytes);
-        Session::decode(&bytes).expect("it was encoded")
-    };
-    Restored {
-        users: Default::default(),
-        position: Position { id: EntryId { term: Term(1), index: store.applied() }, ..Position::default() },
-        identity: ClusterIdentity { cluster: protocol::ClusterId(1), members: Vec::new() },
-        configuration: None,
-        sessions: store.capture_sessions().iter().map(decoded).collect(),
-        built: builder.finish(store.applied()),
+        let encoded = commands.next(&stores[0]);
+        let (session, highest) = &mut self.sessions[commands.random.below(4) as usize];
+        let far = commands.random.below(900).cast_signed() - 300;
+        let distance = commands.pick(&[1, 1, 1, 1, 1, 1, 2, 0, -2, far]);
+        let sequence = Sequence(highest.saturating_add_signed(distance));
+        *highest = sequence.0.max(*highest);
+        let outside = Origin { log_time: commands.now, ..Origin::default() };
+        let inside = Origin { session: *session, sequence, ..outside };
+        let (origin, command) = match commands.random.below(30) {
+            0..3 => (outside, Command::OpenSession),
+            3 => (inside, Command::CloseSession),
+            4 => (inside, Command::KeepAlive),
+            5 => (outside, Command::QueryOutcome { session: *session, sequence }),
+            6..16 => (outside, Command::decode(&encoded).unwrap()),
+            _ => (inside, Command::decode(&encoded).unwrap()),
+        };
+        for store in stores.iter_mut() {
+            append(store, origin, &command);
+        }
+        if matches!(command, Command::OpenSession | Command::OpenLease { .. }) {
+            *session = SessionId(stores[0].applied().0);
+            *highest = 0;
+        }
     }
 }
 
@@ -184,19 +57,19 @@ proptest! {
     })]
 
     #[test]
-    fn a_snapshot_has_the_digest_of_the_log_c43(
-        before in proptest::collection::vec(entry(), 1..300),
-        after in proptest::collection::vec(entry(), 0..100),
-    ) {
-        let (mut log, mut first) = (Log::default(), Store::new());
-        before.iter().for_each(|entry| log.apply(entry, &mut [&mut first]));
-        let mut started = Store::restore(copied(&first));
+    fn a_snapshot_has_the_digest_of_the_log_c43(seed: u64, before in 1..300, after in 0..100) {
+        let mut log = Log { commands: Commands::new(seed), sessions: [(SessionId(77), 0); 4] };
+        let mut first = [Store::new()];
+        (0..before).for_each(|_| log.append(&mut first));
+        let [mut first] = first;
+        let started = Store::restore(reloaded(&mut first));
         let mut replaced = Store::new();
-        drop(replaced.replace(copied(&first)));
-        prop_assert_eq!((started.digest(), replaced.digest()), (first.digest(), first.digest()));
-        for entry in &after {
-            log.apply(entry, &mut [&mut first, &mut started, &mut replaced]);
-            prop_assert_eq!((started.digest(), replaced.digest()), (first.digest(), first.digest()), "{:?}", entry);
+        drop(replaced.replace(reloaded(&mut first)));
+        let mut stores = [first, started, replaced];
+        for _ in 0..=after {
+            let digests = stores.each_ref().map(Store::digest);
+            prop_assert_eq!(digests, [digests[0]; 3], "at revision {}", stores[0].applied());
+            log.append(&mut stores);
         }
     }
 
@@ -221,7 +94,6 @@ proptest! {
 #[test]
 fn any_difference_in_state_changes_the_digest_c43() {
     type Writes<'a> = &'a [(u64, Command<'a>)];
-    let update = |key, value| Command::Update { key, value };
     let (a, b) = (b"a".as_slice(), b"b".as_slice());
     let states: [Writes<'_>; 9] = [
         &[],

@@ -20,6 +20,8 @@ mod expiries;
 #[cfg(all(test, not(loom)))]
 mod expiry_tests;
 mod fifo;
+#[cfg(all(test, not(loom)))]
+pub(crate) mod fixtures;
 mod history;
 #[cfg(all(test, not(loom)))]
 mod history_tests;

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use protocol::format::ClusterIdentity;
-use protocol::{ClusterId, EntryId, Position, Term};
 
+use super::fixtures::{self, execute, update};
 use super::*;
 use protocol::command::Command;
 
@@ -20,25 +19,7 @@ fn restored(applied: u64, items: &[Item<'_>]) -> Restored {
     for item in items {
         builder.push(item).expect("ascending");
     }
-    let id = EntryId { term: Term(1), index: Index(applied) };
-    Restored {
-        users: Default::default(),
-        position: Position { id, ..Position::default() },
-        identity: ClusterIdentity { cluster: ClusterId(1), members: Vec::new() },
-        configuration: None,
-        sessions: Vec::new(),
-        built: builder.finish(Index(applied)),
-    }
-}
-
-fn write(store: &mut Store, command: Command<'_>) {
-    let revision = store.applied().next();
-    store.apply(revision, &command);
-    store.publish(revision);
-}
-
-fn update<'a>(key: &'a [u8], value: &'a [u8]) -> Command<'a> {
-    Command::Update { key, value }
+    fixtures::restored(builder.finish(Index(applied)))
 }
 
 /// Frees a replaced list that has no readers. Returns the number of calls needed.
@@ -107,9 +88,7 @@ proptest! {
                 (true, old) => (if old { Outcome::Updated } else { Outcome::Created }, update(&key, b"new")),
                 (false, old) => (if old { Outcome::Removed } else { Outcome::NotFound }, Command::Remove { key: &key }),
             };
-            let revision = store.applied().next();
-            prop_assert_eq!(store.apply(revision, &command), expected);
-            store.publish(revision);
+            prop_assert_eq!(execute(&mut store, &command), expected);
             if keeps { model.insert(key, b"new".to_vec()) } else { model.remove(&key) };
             let pinned = reader.pin();
             let seen: Vec<(Vec<u8>, Vec<u8>)> =
@@ -117,7 +96,7 @@ proptest! {
             prop_assert_eq!(seen, model.clone().into_iter().collect::<Vec<_>>());
         }
         for key in model.keys() {
-            write(&mut store, Command::Remove { key });
+            execute(&mut store, &Command::Remove { key });
         }
         while store.backlog() > 0 {
             store.publish(store.applied());
@@ -131,14 +110,14 @@ fn a_list_that_is_replaced_stays_whole_for_its_pins_and_no_longer() {
     let mut store = Store::new();
     for round in 0..3u8 {
         for key in 0..10u8 {
-            write(&mut store, update(&[key], &[round; 30]));
+            execute(&mut store, &update(&[key], &[round; 30]));
         }
     }
     let (mut early, mut late) = (store.reader(), store.reader());
     let pinned = early.pin();
     let applied = pinned.applied();
-    write(&mut store, update(&[0], b"supersedes what the pin sees"));
-    write(&mut store, Command::Remove { key: &[1] });
+    execute(&mut store, &update(&[0], b"supersedes what the pin sees"));
+    execute(&mut store, &Command::Remove { key: &[1] });
     let retired = store.replace(restored(100, &[item(b"a", b"new", 90), item(b"b", b"new", 100)]));
     assert_eq!((store.applied(), store.keys()), (Index(100), 2));
     assert_eq!(store.get(b"a").map(|found| found.revision), Some(Index(90)));
@@ -161,7 +140,7 @@ fn a_list_that_is_replaced_stays_whole_for_its_pins_and_no_longer() {
     assert_eq!(free(retired), 1, "the pins that there are look at the new list");
     assert_eq!(pinned.range(b"", None).count(), 2);
     drop(pinned);
-    write(&mut store, update(b"c", b"goes on"));
+    execute(&mut store, &update(b"c", b"goes on"));
     assert_eq!(early.pin().range(b"", None).count(), 3);
 }
 
@@ -170,7 +149,7 @@ fn a_replaced_list_is_freed_in_bounded_steps() {
     let steps = crate::limits::REPLACED_LIST_STEPS;
     let mut store = Store::new();
     for number in 0..3 * steps as u64 {
-        write(&mut store, update(&number.to_be_bytes(), b"value"));
+        execute(&mut store, &update(&number.to_be_bytes(), b"value"));
     }
     let mut retired = store.replace(restored(1 << 40, &[]));
     let bytes = retired.bytes();
@@ -184,11 +163,11 @@ fn a_replaced_list_is_freed_in_bounded_steps() {
 #[test]
 fn replacing_a_list_closes_its_views() {
     let mut store = Store::new();
-    write(&mut store, update(b"a", b"old"));
+    execute(&mut store, &update(b"a", b"old"));
     let client = store.open_view(1).expect("the first");
     let snapshot = store.open_snapshot_view(1).expect("the first");
     assert!(store.view_is_open(client) && store.view_is_open(snapshot));
-    write(&mut store, update(b"a", b"newer"));
+    execute(&mut store, &update(b"a", b"newer"));
     assert!(store.views().held_bytes > 0);
     let (mut early, mut late, mut middle) = (store.reader(), store.reader(), store.reader());
     let pinned = early.pin();
@@ -202,7 +181,7 @@ fn replacing_a_list_closes_its_views() {
     let opened = store.open_view(1).expect("all places are free");
     assert!(![client, snapshot].contains(&opened) && opened.revision == Index(50));
     assert!(pinned.at_view(opened).is_none(), "the pin is of the old list");
-    write(&mut store, update(b"a", b"after"));
+    execute(&mut store, &update(b"a", b"after"));
     let at_new = middle.pin();
     assert_eq!(at_new.at_view(opened).expect("open").get(b"a").map(|found| found.value), Some(&b"restored"[..]));
     drop(at_new);
@@ -215,13 +194,13 @@ fn a_snapshot_s_view_has_places_of_its_own_and_no_limit() {
     let mut store = Store::new();
     store.set_view_bytes_max(1_000);
     for key in 0..20u8 {
-        write(&mut store, update(&[key], &[1; 100]));
+        execute(&mut store, &update(&[key], &[1; 100]));
     }
     while store.open_view(1).is_ok() {}
     let view = store.open_snapshot_view(1).expect("clients take no places of snapshots");
     assert_eq!(store.snapshot_held_bytes(), 0);
     for key in 0..20u8 {
-        write(&mut store, update(&[key], &[2; 100]));
+        execute(&mut store, &update(&[key], &[2; 100]));
     }
     assert!(store.snapshot_held_bytes() > 2_000, "its owner delays writes instead");
     let mut reader = store.reader();
@@ -234,7 +213,7 @@ fn a_snapshot_s_view_has_places_of_its_own_and_no_limit() {
 #[should_panic(expected = "a list of 3 replaces one of 3")]
 fn a_snapshot_that_is_not_newer_is_impossible() {
     let mut store = Store::new();
-    (0..3).for_each(|_| write(&mut store, update(b"a", b"1")));
+    (0..3).for_each(|_| _ = execute(&mut store, &update(b"a", b"1")));
     store.replace(restored(3, &[]));
 }
 
@@ -243,7 +222,7 @@ fn a_snapshot_that_is_not_newer_is_impossible() {
 fn store_readers_and_replaced_lists_may_go_in_any_order() {
     for order in 0..6 {
         let mut store = Store::new();
-        (0..20u8).for_each(|key| write(&mut store, update(&[key], &[key; 50])));
+        (0..20u8).for_each(|key| _ = execute(&mut store, &update(&[key], &[key; 50])));
         let mut reader = store.reader();
         let pinned = reader.pin();
         let first = store.replace(restored(30, &[item(b"a", b"1", 3)]));

@@ -4,8 +4,6 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
-use protocol::Position;
-
 use super::*;
 use protocol::command::Command;
 use protocol::history::HistoryAction;
@@ -60,15 +58,7 @@ fn restored(revision: u64) -> Restored {
         let versioned = Versioned { value: &value, revision, create_revision: revision, version: 1 };
         builder.push(&Item { key: &key, versioned }).expect("ascending");
     }
-    let id = protocol::EntryId { term: protocol::Term(1), index: Index(revision) };
-    Restored {
-        users: Default::default(),
-        position: Position { id, ..Position::default() },
-        identity: protocol::format::ClusterIdentity { cluster: protocol::ClusterId(1), members: Vec::new() },
-        configuration: None,
-        sessions: Vec::new(),
-        built: builder.finish(Index(revision)),
-    }
+    fixtures::restored(builder.finish(Index(revision)))
 }
 
 /// Frees replaced lists as they arrive, like the bulk worker.
@@ -212,9 +202,7 @@ fn readers_beside_the_writer() {
         store.defragment(100, false);
     }
     for key in (0..KEYS).flat_map(names) {
-        let revision = store.applied().next();
-        store.apply(revision, &Command::Remove { key: &key });
-        store.publish(revision);
+        fixtures::execute(&mut store, &Command::Remove { key: &key });
     }
     while store.backlog() > 0 || store.views().held_bytes > 0 {
         let before = (store.backlog(), store.views(), store.bytes());
@@ -256,8 +244,7 @@ fn read_history(mut reader: Reader, pins: &AtomicU64, stop: &AtomicBool) {
 #[test]
 fn readers_of_the_history_beside_moves_and_compactions_c96() {
     let mut store = Store::new();
-    store.execute(Index(1), Default::default(), &Command::History(HistoryAction::On));
-    store.publish(Index(1));
+    fixtures::execute(&mut store, &Command::History(HistoryAction::On));
     let (stop, pins) = (AtomicBool::new(false), AtomicU64::new(0));
     thread::scope(|scope| {
         let _stop_readers = Stop(&stop);

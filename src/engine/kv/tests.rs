@@ -1,135 +1,9 @@
 //! Tests of the store as a whole.
 
-use protocol::command::{BatchBuilder, Command, Operation};
+use protocol::command::Command;
 
+use super::fixtures::{execute, update};
 use super::*;
-
-#[test]
-fn outcomes_and_numbers() {
-    let mut store = Store::new();
-    let put = |value| Command::Put { key: b"k", value };
-    let update = |value| Command::Update { key: b"k", value };
-    let remove = Command::Remove { key: b"k" };
-    /// A command, its outcome, and the key's resulting value, create revision and version.
-    type Step<'a> = (Command<'a>, Outcome, Option<(&'a [u8], u64, u64)>);
-    let steps: [Step<'_>; 9] = [
-        (remove, Outcome::NotFound, None),
-        (put(b"a"), Outcome::Created, Some((b"a", 2, 1))),
-        (put(b"b"), Outcome::Exists, Some((b"a", 2, 1))),
-        (update(b"c"), Outcome::Updated, Some((b"c", 2, 2))),
-        (update(b""), Outcome::Updated, Some((b"", 2, 3))),
-        (remove, Outcome::Removed, None),
-        (remove, Outcome::NotFound, None),
-        (update(b"d"), Outcome::Created, Some((b"d", 8, 1))),
-        (remove, Outcome::Removed, None),
-    ];
-    let mut reader = store.reader();
-    let mut written = 0;
-    for (revision, (command, outcome, expected)) in (1..).zip(steps) {
-        assert_eq!(store.apply(Index(revision), &command), outcome, "{command:?}");
-        if !matches!(outcome, Outcome::Exists | Outcome::NotFound) {
-            written = revision;
-        }
-        let expected = expected.map(|(value, create_revision, version)| Versioned {
-            value,
-            revision: Index(written),
-            create_revision: Index(create_revision),
-            version,
-        });
-        assert_eq!(store.get(b"k"), expected);
-        store.publish(Index(revision));
-        let pinned = reader.pin();
-        assert_eq!((pinned.applied(), pinned.get(b"k")), (Index(revision), expected));
-        assert_eq!(store.keys(), u64::from(expected.is_some()));
-    }
-}
-
-#[test]
-fn compare_and_set_asks_for_the_keys_revision() {
-    let mut store = Store::new();
-    let cas = |expected, value| Command::CompareAndSet { key: b"k", expected: Index(expected), value };
-    let steps: [(Command<'_>, Outcome); 7] = [
-        (cas(7, b"a"), Outcome::Mismatch(Index(0))),
-        (cas(0, b"b"), Outcome::Created),
-        (cas(0, b"c"), Outcome::Mismatch(Index(2))),
-        (cas(2, b"d"), Outcome::Updated),
-        (cas(2, b"e"), Outcome::Mismatch(Index(4))),
-        (Command::Remove { key: b"k" }, Outcome::Removed),
-        (cas(4, b"f"), Outcome::Mismatch(Index(0))),
-    ];
-    for (command, outcome) in steps {
-        assert_eq!(write(&mut store, command), outcome, "{command:?}");
-    }
-}
-
-#[test]
-fn increments_add_to_text_and_never_wrap() {
-    let mut store = Store::new();
-    let add = |by| Command::Increment { key: b"k", by };
-    let sum = |sum, created| Outcome::Number { sum, created };
-    assert_eq!(write(&mut store, add(-5)), sum(-5, true));
-    assert_eq!(store.get(b"k").map(|found| (found.value, found.version)), Some((&b"-5"[..], 1)));
-    assert_eq!(write(&mut store, add(i64::MAX)), sum(i64::MAX - 5, false));
-    assert_eq!(write(&mut store, add(6)), Outcome::Overflow);
-    assert_eq!(write(&mut store, add(5)), sum(i64::MAX, false));
-    assert_eq!(write(&mut store, update(b"k", b"five")), Outcome::Updated);
-    assert_eq!(write(&mut store, add(1)), Outcome::NotANumber);
-    assert_eq!(store.get(b"k").map(|found| (found.value, found.version)), Some((&b"five"[..], 4)));
-}
-
-fn batch(operations: &[Operation<'_>]) -> BatchBuilder {
-    let mut builder = BatchBuilder::default();
-    assert!(operations.iter().all(|operation| builder.push(*operation)));
-    builder
-}
-
-#[test]
-fn a_batch_is_applied_whole_or_not_at_all_and_its_operations_see_each_other() {
-    let mut store = Store::new();
-    let mut reader = store.reader();
-    let (put_a, add_b) = (Operation::Put { key: b"a", value: b"1" }, Operation::Increment { key: b"b", by: 2 });
-    let none = Operation::CompareAndSet { key: b"a", expected: Index(0), value: b"2" };
-    let remove_a = Operation::Remove { key: b"a" };
-    let refused = |position, why| Outcome::BatchRefused { position, why };
-    let first = Index(4);
-    let steps: [(&[Operation<'_>], Outcome); 6] = [
-        (&[put_a, add_b, put_a], refused(2, Refusal::Exists)),
-        (&[remove_a], refused(0, Refusal::NotFound)),
-        (&[put_a, none], refused(1, Refusal::Mismatch(Index(3)))), // the put before it made this very revision
-        (&[put_a, remove_a, none, Operation::Increment { key: b"a", by: 3 }, add_b, add_b], Outcome::BatchApplied),
-        (&[add_b, Operation::Increment { key: b"a", by: i64::MAX }], refused(1, Refusal::Overflow)),
-        (
-            &[Operation::Update { key: b"a", value: b"x" }, Operation::Increment { key: b"a", by: 1 }],
-            refused(1, Refusal::NotANumber),
-        ),
-    ];
-    for (operations, outcome) in steps {
-        let before = reader.pin();
-        let keys: Vec<_> = before.range(b"", None).map(|item| item.key.to_vec()).collect();
-        let operations = batch(operations);
-        let revision = store.applied().next();
-        assert_eq!(store.apply(revision, &Command::Batch(operations.batch().unwrap())), outcome);
-        assert_eq!(before.range(b"", None).map(|item| item.key.to_vec()).collect::<Vec<_>>(), keys, "not published");
-        drop(before);
-        store.publish(revision);
-    }
-    let found = |value, version| Versioned { value, revision: first, create_revision: first, version };
-    assert_eq!(store.get(b"a"), Some(found(&b"5"[..], 2)), "created anew after its removal");
-    assert_eq!(store.get(b"b"), Some(found(&b"4"[..], 2)));
-    assert_eq!(store.keys(), 2);
-}
-
-fn update<'a>(key: &'a [u8], value: &'a [u8]) -> Command<'a> {
-    Command::Update { key, value }
-}
-
-/// Applies and publishes one entry with one command.
-fn write(store: &mut Store, command: Command<'_>) -> Outcome {
-    let revision = store.applied().next();
-    let outcome = store.apply(revision, &command);
-    store.publish(revision);
-    outcome
-}
 
 /// Publishes empty entries until there is nothing left to reclaim.
 fn settle(store: &mut Store) {
@@ -151,7 +25,7 @@ fn unpublished_entries_are_not_seen() {
     let mut store = Store::new();
     let mut reader = store.reader();
     let mut outcomes = Vec::new();
-    write(&mut store, update(b"a", b"1"));
+    execute(&mut store, &update(b"a", b"1"));
     store.apply_all(Index(2), &[update(b"a", b"2"), update(b"b", b"2"), update(b"a", b"3")], &mut outcomes);
     assert_eq!(outcomes, [Outcome::Updated, Outcome::Created, Outcome::Updated]);
     {
@@ -171,7 +45,7 @@ fn unpublished_entries_are_not_seen() {
 #[should_panic(expected = "is published already")]
 fn a_published_revision_is_not_written_again() {
     let mut store = Store::new();
-    write(&mut store, update(b"a", b"1"));
+    execute(&mut store, &update(b"a", b"1"));
     store.apply(Index(1), &update(b"a", b"2"));
 }
 
@@ -187,12 +61,12 @@ fn applied_never_goes_back() {
 #[test]
 fn a_pin_holds_old_versions_back_and_no_longer() {
     let mut store = Store::new();
-    write(&mut store, update(b"a", &[0; 100]));
+    execute(&mut store, &update(b"a", &[0; 100]));
     let bytes = store.bytes();
     let mut reader = store.reader();
     let pinned = reader.pin();
     for number in 0..MANY {
-        write(&mut store, update(b"a", &[number as u8; 100]));
+        execute(&mut store, &update(b"a", &[number as u8; 100]));
     }
     assert_eq!(pinned.get(b"a").map(|found| found.value), Some(&[0; 100][..]));
     assert_eq!(store.backlog(), MANY, "the pin's revision and all above it are kept");
@@ -213,11 +87,11 @@ fn removed_keys_leave_nothing_behind() {
     let mut store = Store::new();
     let empty = store.bytes();
     for number in 0..MANY {
-        write(&mut store, update(&key(number), b"value"));
+        execute(&mut store, &update(&key(number), b"value"));
     }
     let full = store.bytes();
     for number in 0..MANY {
-        assert_eq!(write(&mut store, Command::Remove { key: &key(number) }), Outcome::Removed);
+        assert_eq!(execute(&mut store, &Command::Remove { key: &key(number) }), Outcome::Removed);
     }
     assert!(store.bytes() < empty + full / 4, "reclaiming keeps pace with the writes");
     settle(&mut store);
@@ -230,15 +104,15 @@ fn removed_keys_leave_nothing_behind() {
 fn a_view_holds_exactly_what_it_needs() {
     let mut store = Store::new();
     for number in 0..10 {
-        write(&mut store, update(&key(number), &[7; 48]));
+        execute(&mut store, &update(&key(number), &[7; 48]));
     }
     let before = store.bytes();
     let view = store.open_view(1).expect("the first");
     for round in 0..MANY {
-        write(&mut store, update(&key(round % 5), &[8; 48]));
-        write(&mut store, update(b"new", &[9; 48]));
+        execute(&mut store, &update(&key(round % 5), &[8; 48]));
+        execute(&mut store, &update(b"new", &[9; 48]));
     }
-    write(&mut store, Command::Remove { key: &key(0) });
+    execute(&mut store, &Command::Remove { key: &key(0) });
     settle(&mut store);
     let version = (size_of_version() + 48) as u64;
     assert_eq!(store.views(), ViewCounts { open: 1, held_bytes: 5 * version, abandoned: 0 });
@@ -261,8 +135,8 @@ fn a_view_holds_exactly_what_it_needs() {
     assert!(reader.pin().at_view(view).is_none());
     settle(&mut store);
     assert_eq!(store.views(), ViewCounts::default());
-    write(&mut store, Command::Remove { key: b"new" });
-    write(&mut store, update(&key(0), &[7; 48]));
+    execute(&mut store, &Command::Remove { key: b"new" });
+    execute(&mut store, &update(&key(0), &[7; 48]));
     settle(&mut store);
     assert!(store.bytes().abs_diff(before) < 200, "only the height of one tower may differ");
 }
@@ -276,16 +150,16 @@ fn size_of_version() -> usize {
 fn node_bytes(store: &mut Store, key: &[u8]) -> u64 {
     let value = store.get(key).expect("it exists").value.to_vec();
     let before = store.bytes();
-    write(store, Command::Remove { key });
+    execute(store, &Command::Remove { key });
     settle(store);
     let bytes = before - store.bytes() - (size_of_version() + value.len()) as u64;
     // Rewrite the key until its tower has its previous height.
     loop {
-        write(store, update(key, &value));
+        execute(store, &update(key, &value));
         if store.bytes() == before {
             return bytes;
         }
-        write(store, Command::Remove { key });
+        execute(store, &Command::Remove { key });
         settle(store);
     }
 }
@@ -294,12 +168,12 @@ fn node_bytes(store: &mut Store, key: &[u8]) -> u64 {
 #[test]
 fn views_inherit_from_each_other() {
     let mut store = Store::new();
-    write(&mut store, update(b"a", b"old"));
+    execute(&mut store, &update(b"a", b"old"));
     let views = [store.open_view(1).expect("one"), store.open_view(1).expect("two")];
     assert_ne!(views[0], views[1]);
-    write(&mut store, update(b"b", b"1"));
+    execute(&mut store, &update(b"b", b"1"));
     let third = store.open_view(1).expect("three");
-    write(&mut store, update(b"a", b"new"));
+    execute(&mut store, &update(b"a", b"new"));
     settle(&mut store);
     let held = store.views().held_bytes;
     assert!(held > 0);
@@ -328,13 +202,13 @@ fn a_view_that_holds_too_much_is_abandoned() {
     let mut store = Store::new();
     store.set_view_bytes_max(1_000);
     for number in 0..20 {
-        write(&mut store, update(&key(number), &[1; 100]));
+        execute(&mut store, &update(&key(number), &[1; 100]));
     }
     settle(&mut store);
     let before = store.bytes();
     let view = store.open_view(1).expect("the first");
     for number in 0..20 {
-        write(&mut store, update(&key(number), &[2; 100]));
+        execute(&mut store, &update(&key(number), &[2; 100]));
         settle(&mut store);
         assert!(store.views().held_bytes <= 1_200);
     }
@@ -372,13 +246,13 @@ fn store_and_readers_may_go_in_any_order() {
     for order in 0..3 {
         let mut store = Store::new();
         for number in 0..20 {
-            write(&mut store, update(&key(number % 10), b"value"));
+            execute(&mut store, &update(&key(number % 10), b"value"));
         }
         let (mut first, mut second) = (store.reader(), store.reader());
         store.open_view(1).expect("the first");
         let pinned = first.pin();
-        write(&mut store, update(&key(1), b"other"));
-        write(&mut store, Command::Remove { key: &key(2) });
+        execute(&mut store, &update(&key(1), b"other"));
+        execute(&mut store, &Command::Remove { key: &key(2) });
         store.apply(store.applied().next(), &update(b"unpublished", b""));
         match order {
             0 => drop(store),
@@ -408,7 +282,7 @@ fn reader_slots_are_given_back() {
     let mut store = Store::new();
     for round in 1..=3 {
         let readers: Vec<Reader> = (0..crate::limits::READERS_MAX).map(|_| store.reader()).collect();
-        write(&mut store, update(b"a", b"1"));
+        execute(&mut store, &update(b"a", b"1"));
         assert!(readers.into_iter().all(|mut reader| reader.pin().applied() == Index(round)));
     }
 }
@@ -417,10 +291,8 @@ fn reader_slots_are_given_back() {
 fn prefetching_any_number_of_keys_has_no_visible_effect() {
     let mut store = Store::new();
     for number in 0..2_000 {
-        let update = Command::Update { key: &key(2 * number), value: b"v" };
-        store.apply(Index(number + 1), &update);
+        execute(&mut store, &update(&key(2 * number), b"v"));
     }
-    store.publish(Index(2_000));
     let mut reader = store.reader();
     let pinned = reader.pin();
     for count in [0, 1, 2, 15, 16, 17, 33, 64] {
@@ -443,19 +315,14 @@ fn lookups_after_warming_see_the_pinned_state_in_any_order_and_despite_later_wri
     let orders: [fn(usize) -> usize; 4] = [|step| step, |step| 199 - step, |step| step / 2, |step| step * 3 % 200];
     for order in orders {
         let mut store = Store::new();
-        let write = |store: &mut Store, command: Command<'_>| {
-            let index = store.applied().next();
-            store.apply(index, &command);
-            store.publish(index);
-        };
-        keys.iter().step_by(2).for_each(|key| write(&mut store, Command::Update { key, value: key }));
+        keys.iter().step_by(2).for_each(|key| _ = execute(&mut store, &Command::Update { key, value: key }));
         let mut reader = store.reader();
         let pinned = reader.pin();
         // Some keys are created before the searches, and all change after them.
-        keys.iter().step_by(3).for_each(|key| write(&mut store, Command::Update { key, value: b"later" }));
+        keys.iter().step_by(3).for_each(|key| _ = execute(&mut store, &Command::Update { key, value: b"later" }));
         pinned.warm(keys.iter().map(|key| &key[..]));
-        keys.iter().for_each(|key| write(&mut store, Command::Remove { key }));
-        keys.iter().step_by(5).for_each(|key| write(&mut store, Command::Update { key, value: b"again" }));
+        keys.iter().for_each(|key| _ = execute(&mut store, &Command::Remove { key }));
+        keys.iter().step_by(5).for_each(|key| _ = execute(&mut store, &Command::Update { key, value: b"again" }));
         for number in (0..200).map(order) {
             let key = &keys[number][..];
             assert_eq!(pinned.get(key).map(|found| found.value), (number % 2 == 0).then_some(key), "{number}");
@@ -469,7 +336,7 @@ fn bytes_per_key() {
     let mut store = Store::new();
     let keys = 100_000;
     for number in 0..keys {
-        write(&mut store, Command::Put { key: &key(number), value: &[1; 64] });
+        execute(&mut store, &Command::Put { key: &key(number), value: &[1; 64] });
     }
     let overhead = store.bytes() as f64 / keys as f64 - 80.0;
     println!("{overhead:.1} bytes besides key and value");
@@ -482,16 +349,12 @@ fn bytes_per_key() {
 fn a_range_visits_a_bounded_number_of_keys_visible_or_not_c21() {
     let mut store = Store::new();
     let mut reader = store.reader();
-    let write = |store: &mut Store, revision: u64, key: u64| {
-        store.apply(Index(revision), &Command::Update { key: &key.to_be_bytes(), value: b"v" });
-        store.publish(Index(revision));
-    };
-    for key in 0..5 {
-        write(&mut store, key + 1, key * 100);
+    for key in 0..5u64 {
+        execute(&mut store, &update(&(key * 100).to_be_bytes(), b"v"));
     }
     let view = store.open_view(1).expect("the first");
-    for key in 0..60 {
-        write(&mut store, 6 + key, 200 + key % 50 + 1);
+    for key in 0..60u64 {
+        execute(&mut store, &update(&(201 + key % 50).to_be_bytes(), b"v"));
     }
     let pinned = reader.pin();
     let at = pinned.at_view(view).expect("it is open");

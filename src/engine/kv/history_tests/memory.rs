@@ -1,6 +1,7 @@
 //! Tests of the store's ledger, of moves, and of history that is held or shed (C-94 to C-99).
 
 use super::*;
+use crate::kv::fixtures::append;
 use crate::pool::SPAN_BYTES;
 
 fn compact_all(store: &mut Store) {
@@ -21,10 +22,7 @@ fn the_history_in_the_ledger_is_what_a_compaction_frees_c94() {
     (0..100_u32).for_each(|key| _ = execute(&mut store, &Command::Remove { key: &key.to_be_bytes() }));
     let (before, bytes) = (store.memory(), store.bytes());
     assert_eq!((before.pages(), before.held), (bytes - Store::new().bytes(), 0));
-    assert_eq!(
-        Store::restore(Taking::begin(&mut store).unwrap().finish(&mut store)).memory().history / 1_000,
-        before.history / 1_000
-    );
+    assert_eq!(Store::restore(reloaded(&mut store)).memory().history / 1_000, before.history / 1_000);
     compact_all(&mut store);
     assert_eq!(store.memory().history, 0);
     reclaim_all(&mut store);
@@ -90,7 +88,7 @@ fn a_list_that_is_replaced_during_a_cycle_is_freed_whole_c96() {
     fill(&mut newer, 200, Ttl::AsBefore);
     store.begin_defragmenting(u64::MAX, u64::MAX);
     [1_000, 100].into_iter().for_each(|steps| store.defragment(steps, true));
-    let retired = store.replace(Taking::begin(&mut newer).unwrap().finish(&mut newer));
+    let retired = store.replace(reloaded(&mut newer));
     assert!(retired.try_free().is_ok() && !store.is_defragmenting());
 }
 
@@ -142,8 +140,7 @@ fn a_node_that_has_shed_history_gives_the_same_results_and_recovers_c99() {
     let both = |stores: &mut [Store; 2], command: &Command<'_>| {
         let origin = Origin { log_time: LogTime(1_000 * stores[0].applied().0), ..Origin::default() };
         let [first, second] = stores.each_mut().map(|store| {
-            let reply = store.execute(store.applied().next(), origin, command);
-            store.publish(store.applied().next());
+            let reply = append(store, origin, command);
             (reply, store.take_results(), store.history_status().revision)
         });
         assert_eq!(first, second, "C-99: {command:?}");
@@ -155,7 +152,12 @@ fn a_node_that_has_shed_history_gives_the_same_results_and_recovers_c99() {
     assert_eq!(stores[1].history_size().changes, 1);
 
     let read = |to| {
-        of_step(Step::new(Action::ReadRange(RangeRead { from: b"k", to, revision: Index(9), ..RangeRead::default() })))
+        of_steps(&[Step::new(Action::ReadRange(RangeRead {
+            from: b"k",
+            to,
+            revision: Index(9),
+            ..RangeRead::default()
+        }))])
     };
     assert!(stores[1].needs_shed_history(&Command::Transaction(read(b"l").transaction())));
     assert!(!stores[1].needs_shed_history(&Command::Transaction(read(b"k").transaction())));

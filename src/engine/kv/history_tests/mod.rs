@@ -1,101 +1,19 @@
 //! Tests of history, ranges in transactions and named leases (C-80 to C-87).
 
 mod memory;
-mod model;
-mod random;
 mod resume;
 mod stored_once;
 
 use protocol::command::{Command, Operation};
 use protocol::configuration::RECORDED_LEVEL;
-use protocol::format::ClusterIdentity;
 use protocol::history::{HistoryAction, EVERYTHING, HISTORY_LEVEL};
-use protocol::transaction::{Action, RangeRead, Results, Step, StepResult, Transaction, TransactionBuilder, Ttl};
-use protocol::{ClusterId, EntryId, Position, Sequence};
+use protocol::transaction::{Action, RangeRead, Results, Step, StepResult, TransactionBuilder, Ttl};
+use protocol::Sequence;
 
+use super::fixtures::{execute, of_steps, reloaded, transact, Taking, HELD, REMOVE_ALL};
 use super::sessions::Origin;
-use super::snapshot::{Decoder, Encoder, Header, Piece};
 use super::*;
 use crate::limits;
-
-/// A snapshot that is being written to memory.
-struct Taking {
-    view: ViewId,
-    header: Header,
-    sessions: Vec<Arc<Session>>,
-    encoder: Encoder,
-    file: Vec<u8>,
-}
-
-impl Taking {
-    fn begin(store: &mut Store) -> Option<Taking> {
-        let (view, mut file) = (store.open_snapshot_view(1).ok()?, Vec::new());
-        let header = Header {
-            node: Default::default(),
-            incarnation: Default::default(),
-            boot: 1,
-            position: Position { id: EntryId { index: view.revision, ..EntryId::default() }, ..Position::default() },
-            identity: ClusterIdentity { cluster: ClusterId(1), members: Vec::new() },
-            configuration: None,
-            features: store.features(),
-            users: Default::default(),
-        };
-        Some(Taking {
-            view,
-            encoder: Encoder::begin(&header, &mut file),
-            header,
-            sessions: store.capture_sessions(),
-            file,
-        })
-    }
-
-    /// Writes up to `count` changes. Returns false if there were none left.
-    fn step(&mut self, store: &Store, count: usize) -> bool {
-        let (Some(bounds), mut reader) = (self.header.features.history, store.reader()) else { return false };
-        let pinned = reader.pin();
-        pinned.at_view(self.view).unwrap().take_changes(bounds.first(), |changes| {
-            self.encoder.changes(&mut changes.stored(self.header.features.level).take(count), &mut self.file) > 0
-        })
-    }
-
-    /// Writes the rest of the file, and loads it.
-    fn finish(mut self, store: &mut Store) -> Restored {
-        while self.step(store, usize::MAX) {}
-        let mut reader = store.reader();
-        let pinned = reader.pin();
-        let mut items = pinned.at_view(self.view).unwrap().range(b"", None).with_expiry();
-        while self.encoder.items(&mut items, &mut self.file) > 0 {}
-        let mut sessions = self.sessions.iter().map(|session| &**session);
-        while self.encoder.sessions(&mut sessions, &mut self.file) > 0 {}
-        self.encoder.finish(&mut self.file);
-        store.close_view(self.view);
-
-        let (mut decoder, mut builder, mut sessions, mut rest) =
-            (Decoder::new(), Builder::new(), Vec::new(), &self.file[..]);
-        while decoder.wants() > 0 {
-            match decoder.take(rest.split_off(..decoder.wants()).unwrap()).unwrap() {
-                Piece::Header(header) => builder = Builder::with_features(header.features),
-                Piece::Changes(changes) => changes.for_each(|change| builder.push_change(&change)),
-                Piece::Items(items) => items.for_each(|(item, ends)| builder.push_with_expiry(&item, ends).unwrap()),
-                Piece::Sessions(more) => sessions.extend(more),
-                Piece::Part | Piece::Stamps(_) | Piece::End(_) => {}
-            }
-        }
-        let (Header { position, identity, users, .. }, built) = (self.header, builder.finish(self.view.revision));
-        assert!(built.is_consistent(), "C-80, C-83, C-84: the values that were read do not lead to the keys");
-        Restored { position, identity, configuration: None, sessions, users, built }
-    }
-}
-
-/// Executes and publishes a command at the next revision.
-fn execute(store: &mut Store, command: &Command<'_>) -> Outcome {
-    let revision = store.applied().next();
-    let Reply::Executed(executed) = store.execute(revision, Origin::default(), command) else {
-        panic!("no query was sent")
-    };
-    store.publish(revision);
-    executed.outcome
-}
 
 fn with_history() -> Store {
     let mut store = Store::new();
@@ -103,19 +21,10 @@ fn with_history() -> Store {
     store
 }
 
-fn of_step(step: Step<'_>) -> TransactionBuilder {
-    let mut builder = TransactionBuilder::default();
-    assert!(builder.then(step));
-    builder
-}
-
 fn fill(store: &mut Store, keys: u32, ttl: Ttl) {
     for key in (0..keys).map(u32::to_be_bytes) {
         let step = Step::change(Operation::Update { key: &key, value: &[7; 100] }).with_ttl(ttl);
-        assert_eq!(
-            execute(store, &Command::Transaction(of_step(step).transaction())),
-            Outcome::TransactionResult { held: true }
-        );
+        assert_eq!(transact(store, &[step]), HELD);
     }
 }
 
@@ -141,10 +50,7 @@ fn largest_slice(store: &mut Store, origin: Origin, command: &Command<'_>) -> u6
 fn a_compaction_returns_all_memory_in_bounded_steps_c83() {
     let (mut store, empty) = (with_history(), Store::new().bytes());
     (0..3).for_each(|_| fill(&mut store, 3_000, Ttl::AsBefore));
-    execute(
-        &mut store,
-        &Command::Transaction(of_step(Step::new(Action::RemoveRange { from: b"", to: b"" })).transaction()),
-    );
+    transact(&mut store, &[REMOVE_ALL]);
     let full = store.bytes();
     assert!(store.keys() == 0 && full > 9_000 * 150 && store.history_size().bytes >= full - empty - 3_000 * 48);
     execute(&mut store, &Command::History(HistoryAction::Compact(EVERYTHING)));
@@ -185,7 +91,7 @@ fn the_digest_covers_the_history_c80() {
 fn a_restored_cluster_begins_its_history_at_its_first_revision_c80() {
     let mut store = with_history();
     fill(&mut store, 3, Ttl::AsBefore);
-    let mut restored = Taking::begin(&mut store).unwrap().finish(&mut store);
+    let mut restored = reloaded(&mut store);
     restored.position.id.index = Index(1_000);
     let store = Store::restore(restored);
     let (status, mut reader) = (store.history_status(), store.reader());
@@ -222,7 +128,7 @@ fn changed_keys_that_differ_only_late_or_in_trailing_zeros_are_restored_in_order
         }
         execute(&mut store, &Command::Remove { key: &vec![0; length / 3 + 1] });
     }
-    let restored = Store::restore(Taking::begin(&mut store).unwrap().finish(&mut store));
+    let restored = Store::restore(reloaded(&mut store));
     assert_eq!(restored.digest(), store.digest());
 }
 
@@ -251,12 +157,8 @@ fn the_counts_of_a_listing_cost_no_more_than_two_passes_c84() {
     let (mut from, mut allowance) = (Vec::new(), u64::MAX);
     for page in 0..u64::from(keys) / 100 {
         execute(&mut store, &Command::Remove { key: &(keys - 1 - page as u32).to_be_bytes() });
-        let mut builder = of_step(Step::new(Action::ReadRange(RangeRead {
-            from: &from,
-            revision,
-            limit: 100,
-            ..RangeRead::default()
-        })));
+        let range = RangeRead { from: &from, revision, limit: 100, ..RangeRead::default() };
+        let mut builder = of_steps(&[Step::new(Action::ReadRange(range))]);
         let pinned = reader.pin();
         let (_, results) = read(
             &builder.transaction(),
@@ -279,7 +181,7 @@ fn a_range_is_removed_in_slices_and_only_once_c85() {
     let (mut store, keys) = (Store::new(), 3 * limits::SLICE_KEYS as u32);
     execute(&mut store, &Command::OpenSession);
     fill(&mut store, keys, Ttl::AsBefore);
-    let mut builder = of_step(Step::new(Action::RemoveRange { from: b"", to: b"" }));
+    let mut builder = of_steps(&[REMOVE_ALL]);
     let (command, origin) = (
         Command::Transaction(builder.transaction()),
         Origin { session: SessionId(1), sequence: Sequence(1), ..Origin::default() },
@@ -298,7 +200,7 @@ fn a_range_is_removed_in_slices_and_only_once_c85() {
 #[test]
 fn a_snapshot_replaces_a_partly_applied_entry_c85() {
     let (mut store, mut ahead) = (with_history(), with_history());
-    let mut builder = of_step(Step::new(Action::RemoveRange { from: b"", to: b"" }));
+    let mut builder = of_steps(&[REMOVE_ALL]);
     let command = Command::Transaction(builder.transaction());
     [&mut store, &mut ahead].into_iter().for_each(|store| fill(store, 10, Ttl::AsBefore));
     execute(&mut ahead, &command);
@@ -307,7 +209,7 @@ fn a_snapshot_replaces_a_partly_applied_entry_c85() {
         assert_eq!(store.execute_slice(Index(12), Origin::default(), &command), None);
         store.publish(Index(11));
     }
-    drop(store.replace(Taking::begin(&mut ahead).unwrap().finish(&mut ahead)));
+    drop(store.replace(reloaded(&mut ahead)));
     [&mut store, &mut ahead].into_iter().for_each(|store| fill(store, 2, Ttl::AsBefore));
     assert_eq!((store.digest(), store.is_unfinished()), (ahead.digest(), false));
 }
@@ -317,7 +219,7 @@ fn a_named_lease_lasts_for_years_and_takes_any_number_of_keys_with_it_c87() {
     let (mut store, ttl_ms) = (Store::new(), 3 * 365 * 86_400_000);
     assert_eq!(execute(&mut store, &Command::OpenNamedLease { name: 7, ttl_ms }), Outcome::LeaseOpened { ttl_ms });
     fill(&mut store, 2 * limits::SLICE_KEYS as u32 + 1, Ttl::Named(7));
-    let mut store = Store::restore(Taking::begin(&mut store).unwrap().finish(&mut store));
+    let mut store = Store::restore(reloaded(&mut store));
     assert_eq!(execute(&mut store, &Command::OpenNamedLease { name: 7, ttl_ms }), Outcome::Exists);
     let at = |ms| Origin { log_time: LogTime(ms), ..Origin::default() };
     assert_eq!(largest_slice(&mut store, at(ttl_ms), &Command::RemoveEnded), 0, "it does not end early");
@@ -340,5 +242,5 @@ fn named_leases_take_no_places_from_sessions_c87() {
     );
     store.reach_level(store.applied().next(), RECORDED_LEVEL);
     assert_ne!(open(&mut store, u64::MAX), Outcome::SessionsFull, "the next level has a higher limit");
-    assert_eq!(Store::restore(Taking::begin(&mut store).unwrap().finish(&mut store)).digest(), store.digest());
+    assert_eq!(Store::restore(reloaded(&mut store)).digest(), store.digest());
 }

@@ -2,6 +2,7 @@ use proptest::prelude::*;
 use protocol::command::Command;
 
 use super::*;
+use crate::kv::fixtures::{append, round_trip};
 use crate::kv::{Refusal, Reply, Store};
 
 const TTL: u64 = limits::SESSION_TTL_MS;
@@ -21,9 +22,7 @@ impl Log {
     fn entry(&mut self, session: SessionId, sequence: u64, command: Command<'_>) -> Reply {
         self.index = self.index.next();
         let origin = Origin { session, sequence: Sequence(sequence), log_time: self.now, ..Origin::default() };
-        let reply = self.store.execute(self.index, origin, &command);
-        self.store.publish(self.index);
-        reply
+        append(&mut self.store, origin, &command)
     }
 
     fn open(&mut self) -> SessionId {
@@ -101,9 +100,7 @@ fn sequence_gaps_and_the_maximum_sequence_are_allowed() {
     assert_eq!(log.increment(session, u64::MAX), Reply::Executed(sum(5, 6)));
     assert_eq!(log.increment(session, 5_001), log.now(Outcome::Forgotten));
     let captured = log.store.capture_sessions();
-    let mut bytes = Vec::new();
-    captured[0].encode(&mut bytes);
-    assert_eq!(Session::decode(&bytes).as_ref(), Ok(&*captured[0]));
+    assert_eq!(round_trip(&captured[0]), *captured[0]);
 }
 
 #[test]

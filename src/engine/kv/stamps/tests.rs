@@ -7,6 +7,7 @@ use protocol::transaction::{Step, TransactionBuilder, Ttl};
 use protocol::users::{Rights, UserAction, UserChange};
 use protocol::{Index, LogTime, Sequence, UserId};
 
+use crate::kv::fixtures::append;
 use crate::kv::sessions::Origin;
 use crate::kv::{Refusal, Store, Timeline};
 use crate::limits::PAGE_VISITED_KEYS_MAX;
@@ -43,10 +44,8 @@ impl Log {
     }
 
     fn append(&mut self, origin: Origin, command: &Command<'_>) -> Index {
-        let revision = self.store.applied().next();
-        self.store.execute(revision, Origin { log_time: self.log_time, ..origin }, command);
-        self.store.publish(revision);
-        revision
+        append(&mut self.store, Origin { log_time: self.log_time, ..origin }, command);
+        self.store.applied()
     }
 
     fn execute(&mut self, user: UserId, command: &Command<'_>) -> Index {

@@ -11,8 +11,9 @@ use protocol::users::{Rights, UserChange};
 use protocol::{Index, Sequence, SessionId, UserId};
 
 use super::{covers, UsersRefusal};
+use crate::kv::fixtures::{execute_as, round_trip};
 use crate::kv::sessions::Origin;
-use crate::kv::{Outcome, Reply, Session, Store};
+use crate::kv::{Outcome, Store};
 use crate::limits;
 
 const ROOT: UserId = UserId(2);
@@ -37,15 +38,8 @@ impl Log {
     }
 
     fn numbered(&mut self, user: UserId, session: SessionId, sequence: u64, command: &Command<'_>) -> Outcome {
-        let revision = self.0.applied().next();
-        let reply = self.0.execute(
-            revision,
-            Origin { user, session, sequence: Sequence(sequence), ..Origin::default() },
-            command,
-        );
-        self.0.publish(revision);
-        let Reply::Executed(executed) = reply else { panic!("{reply:?}") };
-        executed.outcome
+        let origin = Origin { user, session, sequence: Sequence(sequence), ..Origin::default() };
+        execute_as(&mut self.0, origin, command)
     }
 
     fn ask(&mut self, user: UserId, command: &Command<'_>) -> Outcome {
@@ -85,9 +79,7 @@ fn a_copy_gets_its_first_result_whatever_the_permissions_are_by_then_c59() {
         log.change(ROOT, "ann", Grant(Rights::WRITE, b"a/"));
         assert_eq!([write(&mut log, 2), write(&mut log, 3)], [Outcome::Denied, Outcome::Updated]);
         for session in log.0.capture_sessions() {
-            let mut record = Vec::new();
-            session.encode(&mut record);
-            assert_eq!(Session::decode(&record).as_ref(), Ok(&*session));
+            assert_eq!(round_trip(&session), *session);
         }
     }
 }
@@ -252,8 +244,6 @@ fn ranges_nested_steps_and_history_need_their_permissions_c61() {
 
 #[test]
 fn closing_a_named_lease_needs_permission_for_its_keys_c87() {
-    use protocol::transaction::Ttl;
-
     let mut log = Log::restricted();
     log.ask(ROOT, &Command::OpenNamedLease { name: 7, ttl_ms: 60_000 });
     let close = Command::CloseLease { lease: protocol::SessionId(log.0.applied().0) };

@@ -30,12 +30,7 @@ impl Log {
     fn reload(&mut self) {
         let (captured, digest) = (self.store.capture_sessions(), self.store.digest());
         assert!(captured.is_sorted_by(|a, b| a.number() < b.number()));
-        let decoded = captured.iter().map(|session| {
-            let mut bytes = Vec::new();
-            session.encode(&mut bytes);
-            Session::decode(&bytes).expect("it was encoded")
-        });
-        self.store.sessions.replace(decoded.collect());
+        self.store.sessions.replace(captured.iter().map(round_trip).collect());
         assert_eq!(self.store.digest(), digest);
     }
 }
