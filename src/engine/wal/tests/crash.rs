@@ -98,15 +98,12 @@ impl Scenario {
 
 /// Recovers and checks the log. Then shows that the recovered state is durable: a second power cut changes nothing, and a new entry can be
 /// appended and recovered.
-fn check_start(scenario: &Scenario, disk: &VirtualDisk, seed: u64) {
-    let mut rig = Rig::on(disk.clone());
-    rig.options = scenario.rig.options.clone();
-    rig.starts = seed + 100;
+fn check_start(scenario: &Scenario, mut rig: Rig, seed: u64) {
     let recovered = rig.open().unwrap_or_else(|error| panic!("{error}"));
     rig.entries = read_all(&rig.wal().reader(), usize::MAX);
     check_recovered(&recovered, &rig.entries.clone());
     scenario.check(&recovered, &rig.entries);
-    disk.power_cut(seed + 1);
+    rig.disk.power_cut(seed + 1);
     let again = rig.reopen();
     assert_eq!(
         (again.meta.hard_state, again.meta.incarnation),
@@ -114,7 +111,7 @@ fn check_start(scenario: &Scenario, disk: &VirtualDisk, seed: u64) {
     );
     if recovered.meta.identity.is_some() {
         rig.append(9, b"after the crash");
-        disk.power_cut(seed + 2);
+        rig.disk.power_cut(seed + 2);
         rig.reopen();
     }
 }
@@ -129,12 +126,12 @@ fn a_crash_at_each_operation_loses_nothing_acknowledged() {
         let (scenario, whole) = Scenario::run(Some(operation));
         assert!(!whole);
         for seed in 0..6 {
-            let disk = scenario.rig.disk.duplicate();
-            disk.power_cut(operation * 1000 + seed);
-            check_start(&scenario, &disk, seed);
+            let rig = scenario.rig.copy();
+            rig.disk.power_cut(operation * 1000 + seed);
+            check_start(&scenario, rig, seed);
         }
-        let killed = scenario.rig.disk.duplicate(); // kill -9: the page cache stays
-        check_start(&scenario, &killed, operation);
+        let killed = scenario.rig.copy(); // kill -9: the page cache stays
+        check_start(&scenario, killed, operation);
     }
 }
 
@@ -142,22 +139,20 @@ fn a_crash_at_each_operation_loses_nothing_acknowledged() {
 fn a_crash_during_recovery_loses_nothing_either() {
     let (scenario, _) = Scenario::run(None);
     let operations = scenario.rig.disk.operations();
-    let mut random = Random(1);
+    let mut random = SplitMix64::new(1);
     let mut recoveries_crashed = 0;
     for operation in (1..=operations).step_by(3) {
         let (scenario, _) = Scenario::run(Some(operation));
         for seed in 0..3 {
-            let disk = scenario.rig.disk.duplicate();
-            disk.power_cut(operation * 1000 + seed);
-            for attempt in 0..4 {
-                disk.crash_at(disk.operations() + 1 + random.below(30));
-                let mut rig = Rig::on(disk.clone());
-                (rig.options, rig.starts) = (scenario.rig.options.clone(), attempt + 50);
+            let mut rig = scenario.rig.copy();
+            rig.disk.power_cut(operation * 1000 + seed);
+            for _ in 0..4 {
+                rig.disk.crash_at(rig.disk.operations() + 1 + random.below(30));
                 recoveries_crashed += u64::from(rig.open().is_err());
-                drop(rig);
-                disk.power_cut(random.below(1 << 40));
+                rig.wal = None;
+                rig.disk.power_cut(random.below(1 << 40));
             }
-            check_start(&scenario, &disk, seed);
+            check_start(&scenario, rig, seed);
         }
     }
     assert!(recoveries_crashed > 100, "{recoveries_crashed} recoveries crashed");
@@ -186,8 +181,6 @@ fn a_failed_sync_poisons_the_log_and_recovery_reads_the_disk() {
         assert_eq!(in_cache, failing != 2, "the page cache has what the disk lost");
         rig.entries.truncate(1);
         let recovered = rig.reopen();
-        let duplicate = rig.disk.duplicate();
-        duplicate.power_cut(failing);
         rig.disk.power_cut(failing);
         assert_eq!(rig.reopen().meta, recovered.meta, "what the start believed was on the disk");
     }
@@ -216,8 +209,7 @@ fn a_full_disk_loses_no_acknowledged_entry_t99() {
     rig.disk.set_free_space(Some(SEGMENT - 1));
     assert!(rig.wal().preparer().prepare().is_err_and(|error| error.is_no_space()), "the next segment does not fit");
     rig.append(1, b"the current one is preallocated");
-    let entry = rig.next(2, 1, &[7; 18_000]);
-    rig.wal().push(None, None, &[entry]).unwrap();
+    rig.push(2, 1, &[7; 18_000]);
     let error = rig.wal().commit().unwrap_err();
     assert!(error.is_no_space(), "{error}");
     assert_eq!(error.exit_code(), 74);
@@ -278,8 +270,8 @@ fn a_first_segment_that_is_made_again_is_the_only_one_c41() {
         rig.disk.set_free_space(None);
         rig.append(1, b"in a snapshot");
         rig.append(1, b"behind it");
-        let header = rig.entries[0].header;
-        rig.wal().compact(header.position()).unwrap();
+        let snapshot = rig.position(1);
+        rig.wal().compact(snapshot).unwrap();
         assert!(!rig.remove_oldest(), "write {nth}");
         let recovered = rig.open().unwrap();
         assert_eq!(recovered.last, rig.entries[1].header.position());
@@ -326,17 +318,5 @@ fn a_file_system_that_turns_read_only_t104() {
     rig.entries.truncate(1);
     rig.reopen();
     rig.append(1, b"after");
-    rig.reopen();
-}
-
-#[test]
-fn a_failed_write_poisons_the_log() {
-    let mut rig = Rig::new();
-    rig.append(1, b"before");
-    rig.push(1, 1, b"lost");
-    rig.disk.fail_write(1);
-    assert_eq!(rig.wal().commit().unwrap_err().exit_code(), 74);
-    assert!(matches!(rig.wal().commit(), Err(WalError::Poisoned)));
-    rig.entries.truncate(1);
     rig.reopen();
 }

@@ -7,9 +7,7 @@ use super::*;
 /// same size. The stale entries 11 and 12 must not reappear after it.
 #[test]
 fn leftovers_in_the_same_place_do_not_replay_c4() {
-    let mut rig = Rig::new();
-    rig.options.segment_bytes = 16 * 4096;
-    rig.reopen();
+    let mut rig = Rig::with_segments_of(16 * 4096);
     for _ in 0..9 {
         rig.append(2, &[9; 16]);
     }
@@ -19,7 +17,7 @@ fn leftovers_in_the_same_place_do_not_replay_c4() {
     for index in 9..12 {
         rig.push(index, 2, &[2; 4096 - 72]);
     }
-    rig.wal().commit().unwrap();
+    rig.commit();
     let after = rig.disk.contents(&path).unwrap();
     let mut mixed = after.clone();
     let entry_11 = (start.offset + BATCH_BYTES + 4096) as usize;
@@ -75,9 +73,7 @@ fn a_stale_recycled_segment_gives_nothing_t100() {
 /// C-2: forged records inside a client's value are never accepted, not even by the scan for Batches.
 #[test]
 fn a_forged_record_in_a_value_c2() {
-    let mut rig = Rig::new();
-    rig.options.segment_bytes = 16 * 4096;
-    rig.reopen();
+    let mut rig = Rig::with_segments_of(16 * 4096);
     rig.append(1, b"x");
     let at = rig.end();
     // The forger knows everything except the salt: the offset, the Batch number and the chain value.
@@ -95,15 +91,12 @@ fn a_forged_record_in_a_value_c2() {
     rig.append(1, &value);
     rig.reopen();
     // The same holds when the entry's own header is lost, so that the scan runs through the value.
-    let mut rig_torn = Rig::on(rig.disk.duplicate());
-    rig_torn.options = rig.options.clone();
+    let mut rig_torn = rig.copy();
     let path = Rig::segment_path(at.segment);
     rig_torn.disk.overwrite(&path, at.offset, &[0; 8]);
-    rig_torn.starts = 70;
     // The next segment proves that this record was synced, so this is damage. Without that segment it is a torn tail.
     assert_eq!(rig_torn.open().unwrap_err().exit_code(), 78);
-    let disk = Disk::virtual_(rig_torn.disk.clone());
-    disk.unlink(&Rig::segment_path(at.segment + 1)).unwrap();
+    rig_torn.files().unlink(&Rig::segment_path(at.segment + 1)).unwrap();
     rig_torn.entries = rig.entries[..1].to_vec();
     rig_torn.reopen();
 }
@@ -116,14 +109,19 @@ fn an_idle_log_writes_one_empty_batch_c3() {
     rig.append(1, &[1; 64]);
     let end = rig.end();
     let rot_last_entry = |disk: &VirtualDisk| disk.flip_bits(&Rig::segment_path(end.segment), end.offset - 8, 1);
-    let unconfirmed = rig.disk.duplicate();
-    rot_last_entry(&unconfirmed);
-    assert_eq!(Rig::on(unconfirmed).open().unwrap().last.id.index, Index(0), "taken for a torn write: C-3 says so");
+    let mut unconfirmed = rig.copy();
+    rot_last_entry(&unconfirmed.disk);
+    assert_eq!(unconfirmed.open().unwrap().last.id.index, Index(0), "taken for a torn write: C-3 says so");
     assert!(rig.wal().wants_idle() && rig.wal().idle().unwrap());
     assert_eq!(rig.end().offset, end.offset + BATCH_BYTES);
     assert!(!rig.wal().wants_idle() && !rig.wal().idle().unwrap(), "once");
     rot_last_entry(&rig.disk);
     assert_eq!(rig.open().unwrap_err().exit_code(), 78);
+}
+
+/// Reads all entries after `position`.
+fn read_after(rig: &mut Rig, position: Position) -> ReadResult {
+    rig.wal().reader().read(position.id.index.next(), usize::MAX, position.id, Some(position.chain)).unwrap()
 }
 
 /// Builds the log of C-5's counterexample: entries 1 to 600 in term 2, then 400 to 500 overwritten in term 3.
@@ -132,16 +130,13 @@ fn rig_of_c5() -> (Rig, Position) {
     for index in 0..600 {
         rig.push(index, 2, &[2; 100]);
         if index % 7 == 0 {
-            rig.wal().commit().unwrap();
+            rig.commit();
         }
     }
-    rig.wal().commit().unwrap();
-    for index in 399..500 {
-        rig.push(index, 3, &[3; 100]);
-    }
-    rig.wal().commit().unwrap();
-    let last = rig.entries.last().unwrap().header;
-    (rig, last.position())
+    rig.commit();
+    rig.write_group(399..500, 3);
+    let last = rig.position(500);
+    (rig, last)
 }
 
 /// C-5: stale entries after the snapshot must not reappear, even though the snapshot covers the entries that overwrote them.
@@ -159,7 +154,7 @@ fn overwritten_entries_stay_gone_when_a_snapshot_covers_the_overwrite_c5() {
             break;
         }
         rig.wal = None;
-        Disk::virtual_(rig.disk.clone()).unlink(&oldest.path).unwrap();
+        rig.files().unlink(&oldest.path).unwrap();
         drop(oldest);
         assert!(rig.disk.operations() > removed_before);
         let recovered = rig.open().unwrap();
@@ -168,10 +163,7 @@ fn overwritten_entries_stay_gone_when_a_snapshot_covers_the_overwrite_c5() {
         let kept: Vec<Entry> = rig.entries[recovered.base.id.index.0 as usize..].to_vec();
         check_recovered(&recovered, &kept);
         if !kept.is_empty() {
-            let base = recovered.base;
-            let first = base.id.index.next();
-            let read = rig.wal().reader().read(first, usize::MAX, base.id, Some(base.chain)).unwrap();
-            assert_eq!(read, ReadResult::Entries(kept));
+            assert_eq!(read_after(&mut rig, recovered.base), ReadResult::Entries(kept));
         }
     }
     rig.append(3, b"goes on");
@@ -210,22 +202,16 @@ fn segments_are_deleted_when_a_snapshot_covers_them_c5() {
 #[test]
 fn a_log_that_conflicts_or_ends_earlier_is_dropped_and_one_that_begins_later_is_refused_c5() {
     let (rig, snapshot) = rig_of_c5();
-    let other = |change: fn(&mut Position)| {
-        let mut twin = Rig::on(rig.disk.duplicate());
-        twin.options = rig.options.clone();
-        let mut at = snapshot;
-        change(&mut at);
-        twin.options.snapshot = Some(at);
-        twin.starts = 900;
-        (twin, at)
-    };
     for change in [
         (|at| at.id.term = Term(4)) as fn(&mut Position),
         |at| at.chain.0 += 1,
         |at| at.id.index = Index(700),
         |at| at.id = EntryId { term: Term(2), index: Index(450) },
     ] {
-        let (mut twin, at) = other(change);
+        let mut at = snapshot;
+        change(&mut at);
+        let mut twin = rig.copy();
+        twin.options.snapshot = Some(at);
         let recovered = twin.open().unwrap();
         assert_eq!((recovered.last, recovered.base, recovered.tail.len()), (at, at, 0));
         // The Base on disk keeps the dropped log dropped.
@@ -234,14 +220,11 @@ fn a_log_that_conflicts_or_ends_earlier_is_dropped_and_one_that_begins_later_is_
         let read = twin.wal().reader().read(at.id.index, 100, EntryId::default(), None).unwrap();
         assert_eq!(read, ReadResult::Compacted);
         // New entries can follow the Base.
-        let before =
-            Entry { header: EntryHeader { id: at.id, chain: at.chain, ..rig.entries[0].header }, body: Bytes::new() };
-        let next = entry(Some(&before), 5, b"x");
+        let next = Entry::after(&at, Term(5), EntryKind::Command, b"x".to_vec());
         twin.wal().push(None, None, std::slice::from_ref(&next)).unwrap();
-        twin.wal().commit().unwrap();
+        twin.commit();
         assert_eq!(twin.open().unwrap().tail, std::slice::from_ref(&next));
-        let read = twin.wal().reader().read(next.header.id.index, 100, at.id, Some(at.chain)).unwrap();
-        assert_eq!(read, ReadResult::Entries(vec![next]));
+        assert_eq!(read_after(&mut twin, at), ReadResult::Entries(vec![next]));
         // The log now begins after `at`, so an older snapshot leaves a gap.
         twin.options.snapshot = Some(Position { id: EntryId { term: Term(2), index: Index(399) }, ..snapshot });
         assert_eq!(twin.open().unwrap_err().exit_code(), 78);
@@ -254,19 +237,15 @@ fn a_log_that_conflicts_or_ends_earlier_is_dropped_and_one_that_begins_later_is_
 #[test]
 fn empty_segments_are_deleted_with_earlier_ones_c5() {
     let mut rig = Rig::new();
-    for index in 0..120 {
-        rig.push(index, 1, &[1; 100]);
-    }
-    rig.wal().commit().unwrap();
+    rig.write_group(0..120, 1);
     for _ in 0..3 {
         rig.reopen();
     }
     let after_empty_starts = rig.end().segment;
     for index in 120..240 {
-        rig.push(index, 1, &[1; 100]);
-        rig.wal().commit().unwrap();
+        rig.write_group(index..index + 1, 1);
     }
-    let snapshot = base_at(&rig, 200);
+    let snapshot = rig.position(200);
     rig.wal().compact(snapshot).unwrap();
     rig.options.snapshot = Some(snapshot);
     // Recovery must find the same log after each step. After some steps the oldest segment is empty.
@@ -275,11 +254,9 @@ fn empty_segments_are_deleted_with_earlier_ones_c5() {
         let removes = rig.remove_oldest();
         rig.disk.power_cut(1);
         let recovered = rig.open().unwrap();
-        assert_eq!(recovered.last, header_of(&rig, 240).position());
+        assert_eq!(recovered.last, rig.position(240));
         let kept: Vec<Entry> = rig.entries[recovered.base.id.index.0 as usize..].to_vec();
-        let base = recovered.base;
-        let read = rig.wal().reader().read(base.id.index.next(), usize::MAX, base.id, Some(base.chain)).unwrap();
-        assert_eq!(read, ReadResult::Entries(kept));
+        assert_eq!(read_after(&mut rig, recovered.base), ReadResult::Entries(kept));
         rig.wal().compact(snapshot).unwrap();
         if !removes {
             break;
@@ -295,23 +272,13 @@ fn empty_segments_are_deleted_with_earlier_ones_c5() {
     );
 }
 
-fn header_of(rig: &Rig, index: usize) -> EntryHeader {
-    rig.entries[index - 1].header
-}
-
-/// The base of a log that is compacted up to entry `index`.
-fn base_at(rig: &Rig, index: usize) -> Position {
-    let EntryHeader { id, chain, log_time, .. } = header_of(rig, index);
-    Position { id, chain, log_time }
-}
-
 /// A long-running node sees many terms. Terms that were compacted away must not stay in memory.
 #[test]
 fn compacted_terms_take_no_memory() {
     let mut rig = Rig::new();
     for term in 1..=300 {
         rig.append(term, &[1; 50]);
-        let base = base_at(&rig, (term as usize).saturating_sub(9).max(1));
+        let base = rig.position((term as usize).saturating_sub(9).max(1));
         rig.wal().compact(base).unwrap();
         rig.options.snapshot = Some(base);
         rig.remove_oldest();
@@ -320,11 +287,11 @@ fn compacted_terms_take_no_memory() {
     }
     // Entries after the base can still be overwritten, right down to the base.
     rig.push(292, 301, &[1; 50]);
-    rig.wal().commit().unwrap();
+    rig.commit();
     assert_eq!(rig.wal().writer.as_ref().unwrap().runs(), 2);
     let recovered = rig.open().unwrap();
-    assert_eq!(recovered.last, header_of(&rig, 293).position());
-    let base = base_at(&rig, 293);
+    assert_eq!(recovered.last, rig.position(293));
+    let base = rig.position(293);
     rig.wal().compact(base).unwrap();
     assert_eq!(rig.wal().writer.as_ref().unwrap().runs(), 0, "nothing is behind the base");
     rig.append(302, &[1; 50]);
@@ -335,17 +302,14 @@ fn compacted_terms_take_no_memory() {
 fn a_log_gap_at_restart_is_refused_t88() {
     let mut rig = Rig::new();
     for index in 0..200 {
-        rig.push(index, 1, &[1; 100]);
-        rig.wal().commit().unwrap();
+        rig.write_group(index..index + 1, 1);
     }
-    let (snapshot, later) = (base_at(&rig, 20), base_at(&rig, 120));
+    let (snapshot, later) = (rig.position(20), rig.position(120));
     rig.wal().compact(later).unwrap();
     while rig.remove_oldest() {}
     for refused in [Some(snapshot), None] {
         rig.options.snapshot = refused;
-        let error = rig.open().unwrap_err();
-        assert_eq!(error.exit_code(), 78, "{error}");
-        assert!(error.to_string().contains("the log begins after index"), "{error}");
+        rig.assert_refused("the log begins after index");
     }
     rig.options.snapshot = Some(later);
     let recovered = rig.open().unwrap();
@@ -356,7 +320,7 @@ fn a_log_gap_at_restart_is_refused_t88() {
 #[test]
 fn the_log_reaches_back_to_the_older_of_two_snapshots_c5() {
     let (mut rig, newer) = rig_of_c5();
-    let older = base_at(&rig, 430);
+    let older = rig.position(430);
     rig.wal().compact(older).unwrap();
     while rig.remove_oldest() {}
     for snapshot in [newer, older] {
@@ -364,8 +328,7 @@ fn the_log_reaches_back_to_the_older_of_two_snapshots_c5() {
         let recovered = rig.open().unwrap();
         assert_eq!(recovered.last, newer);
         assert!(recovered.base.id.index <= older.id.index, "what is between them can be applied: {:?}", recovered.base);
-        let read = rig.wal().reader().read(Index(431), usize::MAX, older.id, Some(older.chain)).unwrap();
-        assert_eq!(read, ReadResult::Entries(rig.entries[430..].to_vec()));
+        assert_eq!(read_after(&mut rig, older), ReadResult::Entries(rig.entries[430..].to_vec()));
     }
 }
 
@@ -374,17 +337,13 @@ fn the_log_reaches_back_to_the_older_of_two_snapshots_c5() {
 #[test]
 fn recovery_keeps_the_entries_that_the_older_snapshot_needs_c5() {
     let mut rig = Rig::new();
-    for index in 0..250 {
-        rig.push(index, 2, &[2; 100]);
-    }
-    rig.wal().commit().unwrap();
+    rig.write_group(0..250, 2);
     // The segment that will be the oldest starts by overwriting entries, so the position before it is unknown.
     rig.reopen();
     for index in 200..500 {
-        rig.push(index, 3, &[3; 100]);
-        rig.wal().commit().unwrap();
+        rig.write_group(index..index + 1, 3);
     }
-    let (older, newer) = (base_at(&rig, 210), base_at(&rig, 450));
+    let (older, newer) = (rig.position(210), rig.position(450));
     rig.wal().compact(older).unwrap();
     while rig.remove_oldest() {}
     for start in 0..3 {
@@ -407,12 +366,10 @@ fn a_base_in_a_group_restarts_the_log_c5() {
     let mut base = snapshot;
     base.id.index = Index(5000);
     rig.wal().push_base(base).unwrap();
-    let before =
-        Entry { header: EntryHeader { id: base.id, chain: base.chain, ..rig.entries[0].header }, body: Bytes::new() };
-    let first = entry(Some(&before), 3, b"first");
+    let first = Entry::after(&base, Term(3), EntryKind::Command, b"first".to_vec());
     let second = entry(Some(&first), 3, b"second");
     rig.wal().push(None, None, &[first.clone(), second.clone()]).unwrap();
-    rig.wal().commit().unwrap();
+    rig.commit();
     rig.options.snapshot = Some(base);
     let recovered = rig.open().unwrap();
     assert_eq!(
@@ -426,7 +383,7 @@ fn a_base_in_a_group_restarts_the_log_c5() {
 fn a_hole_in_the_sequence_is_refused_and_names_do_not_matter_c2() {
     let (mut rig, _) = rig_of_c5();
     rig.wal = None;
-    let disk = Disk::virtual_(rig.disk.clone());
+    let disk = rig.files();
     let (two, three, aside) = (Rig::segment_path(2), Rig::segment_path(3), Rig::segment_path(9_000));
     for (from, to) in [(&two, &aside), (&three, &two), (&aside, &three)] {
         disk.rename(from, to).unwrap();
@@ -434,9 +391,7 @@ fn a_hole_in_the_sequence_is_refused_and_names_do_not_matter_c2() {
     rig.reopen();
     rig.wal = None;
     disk.unlink(&two).unwrap();
-    let error = rig.open().unwrap_err();
-    assert_eq!(error.exit_code(), 78);
-    assert!(error.to_string().contains("the log has a hole"), "{error}");
+    rig.assert_refused("the log has a hole");
 }
 
 /// The disk has lost the write that gave a recycled file its new header.
@@ -449,9 +404,7 @@ fn a_newest_file_with_the_header_of_an_old_segment_is_damage_c2() {
     let newest = paths.filter(|path| path.file_name().is_some_and(is_segment)).max().unwrap();
     let old = rig.disk.contents(&Rig::segment_path(2)).unwrap();
     rig.disk.overwrite(&newest, 0, &old[..crate::wal::record::RECORDS_AT as usize]);
-    let error = rig.open().unwrap_err();
-    assert_eq!(error.exit_code(), 78);
-    assert!(error.to_string().contains("the header of the older segment 2"), "{error}");
+    rig.assert_refused("the header of the older segment 2");
 }
 
 #[test]
@@ -459,16 +412,14 @@ fn missing_log_files_are_refused() {
     let mut rig = Rig::new();
     rig.append(1, b"x");
     rig.wal = None;
-    let disk = Disk::virtual_(rig.disk.clone());
-    let copy = rig.disk.duplicate();
-    disk.unlink(&Rig::segment_path(1)).unwrap();
-    let error = rig.open().unwrap_err();
-    assert_eq!((error.exit_code(), error.to_string().contains("log files are missing")), (78, true), "{error}");
+    let copy = rig.copy();
+    rig.files().unlink(&Rig::segment_path(1)).unwrap();
+    rig.assert_refused("log files are missing");
     // Only the oldest segment is missing.
-    let mut rig = Rig::on(copy);
+    let mut rig = copy;
     rig.open().unwrap();
     rig.wal = None;
-    Disk::virtual_(rig.disk.clone()).unlink(&Rig::segment_path(1)).unwrap();
+    rig.files().unlink(&Rig::segment_path(1)).unwrap();
     assert_eq!(rig.open().unwrap_err().exit_code(), 78);
 }
 
@@ -479,7 +430,7 @@ fn a_shortened_segment_is_refused() {
     rig.wal = None;
     let path = Rig::segment_path(1);
     let bytes = rig.disk.contents(&path).unwrap();
-    let disk = Disk::virtual_(rig.disk.clone());
+    let disk = rig.files();
     disk.unlink(&path).unwrap();
     let file = disk.create(&path).unwrap();
     file.write_at(0, &bytes[..bytes.len() - 4096]).unwrap();
@@ -502,13 +453,11 @@ fn another_nodes_segment_is_refused_by_name_t103() {
         ("belongs to incarnation 9", |header| header.owner.incarnation = Incarnation(9)),
     ];
     for (message, change) in changes {
-        let mut twin = Rig::on(rig.disk.duplicate());
+        let mut twin = rig.copy();
         let mut header = header;
         change(&mut header);
         twin.disk.overwrite(&path, 0, &header.encode());
-        let error = twin.open().unwrap_err();
-        assert_eq!(error.exit_code(), 78);
-        assert!(error.to_string().contains(message), "{error}");
+        twin.assert_refused(message);
     }
 }
 
@@ -529,54 +478,40 @@ fn a_broken_chain_is_refused_c8() {
     write_entry(&mut bytes, header.salt, at.offset + BATCH_BYTES, &unchained);
     rig.wal = None;
     rig.disk.overwrite(&Rig::segment_path(1), at.offset, &bytes);
-    let error = rig.open().unwrap_err();
-    assert_eq!((error.exit_code(), error.to_string().contains("chain")), (78, true), "{error}");
+    rig.assert_refused("chain");
 }
 
 /// C-9: while entries are being overwritten, each read on another thread sees a consistent state of the log.
 #[test]
 fn concurrent_readers_see_a_consistent_log_c9() {
     let mut rig = Rig::new();
-    for index in 0..20 {
-        rig.push(index, 1, &[1; 50]);
-    }
-    rig.wal().commit().unwrap();
-    let fixed = rig.entries[..10].to_vec();
+    rig.write_group(0..20, 1);
+    let fixed = rig.entries[9].clone();
     let reader = rig.wal().reader();
-    let stop = Arc::new(std::sync::atomic::AtomicBool::new(false));
-    let threads: Vec<_> = (0..2)
-        .map(|_| {
-            let (reader, fixed, stop) = (reader.clone(), fixed.clone(), stop.clone());
-            std::thread::spawn(move || {
-                let (before, mut reads) = (fixed[8].header, 0);
-                while !stop.load(std::sync::atomic::Ordering::Relaxed) {
-                    match reader.read(Index(10), usize::MAX, before.id, Some(before.chain)).unwrap() {
-                        ReadResult::Entries(entries) => {
-                            assert_eq!(entries[0], fixed[9]);
-                            for pair in entries.windows(2) {
-                                pair[1].verify_chain(pair[0].header.chain).unwrap();
-                                assert_eq!(pair[1].header.id.index, pair[0].header.id.index.next());
-                            }
-                            reads += 1;
-                        }
-                        other => panic!("{other:?}"),
-                    }
-                }
-                reads
-            })
-        })
-        .collect();
-    let mut random = Random(9);
-    for term in 2..2000 {
-        let after = 10 + random.below(rig.entries.len() as u64 - 9);
-        for i in 0..random.below(6) {
-            rig.push(after + i, term, &vec![term as u8; random.below(900) as usize]);
+    let before = rig.position(9);
+    let is_consistent = move |read: &ReadResult| {
+        let ReadResult::Entries(entries) = read else { return false };
+        for pair in entries.windows(2) {
+            pair[1].verify_chain(pair[0].header.chain).unwrap();
+            assert_eq!(pair[1].header.id.index, pair[0].header.id.index.next());
         }
-        rig.wal().commit().unwrap();
-    }
-    stop.store(true, std::sync::atomic::Ordering::Relaxed);
-    let reads: u64 = threads.into_iter().map(|thread| thread.join().unwrap()).sum();
-    assert!(reads > 0);
+        entries[0] == fixed
+    };
+    with_concurrent_reader(
+        move |at: &Position| reader.read(at.id.index.next(), usize::MAX, at.id, Some(at.chain)).unwrap(),
+        is_consistent,
+        |aim| {
+            aim(before);
+            let mut random = SplitMix64::new(9);
+            for term in 2..2000 {
+                let after = 10 + random.below(rig.entries.len() as u64 - 9);
+                for i in 0..random.below(6) {
+                    rig.push(after + i, term, &vec![term as u8; random.below(900) as usize]);
+                }
+                rig.commit();
+            }
+        },
+    );
     rig.reopen();
 }
 
@@ -593,9 +528,8 @@ fn the_entry_after_the_base_is_readable_during_compaction_c9() {
                 for _ in 0..3 {
                     rig.push(rig.entries.len() as u64, 1, &[1; 6000]);
                 }
-                rig.wal().commit().unwrap();
-                let header = header_of(&rig, rig.entries.len() - 1);
-                let base = header.position();
+                rig.commit();
+                let base = rig.position(rig.entries.len() - 1);
                 aim(base);
                 rig.wal().compact(base).unwrap();
                 while rig.remove_oldest() {}
@@ -617,18 +551,17 @@ fn a_read_during_a_log_restart_never_mismatches_c9() {
         },
         |read| !matches!(read, ReadResult::Mismatch),
         |aim| {
-            let mut last = rig.entries[0].clone();
+            let mut base = rig.position(1);
             for _ in 0..20_000 {
-                let next = entry(Some(&last), 1, b"covered");
+                let next = Entry::after(&base, Term(1), EntryKind::Command, b"covered".to_vec());
                 let at = next.header;
                 rig.wal().push(None, None, &[next]).unwrap();
-                rig.wal().commit().unwrap();
+                rig.commit();
                 aim(at.position());
                 let id = EntryId { index: at.id.index.next(), ..at.id };
-                let base = Position { id, chain: Chain(at.chain.0 + 1), log_time: at.log_time };
+                base = Position { id, chain: Chain(at.chain.0 + 1), log_time: at.log_time };
                 rig.wal().push_base(base).unwrap();
-                rig.wal().commit().unwrap();
-                last = Entry { header: EntryHeader { id, chain: base.chain, ..at }, body: Bytes::new() };
+                rig.commit();
             }
         },
     );

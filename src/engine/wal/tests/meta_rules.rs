@@ -10,7 +10,7 @@ fn rig_that_voted() -> Rig {
     let mut rig = Rig::new();
     for state in [voted(4, Some(0)), voted(5, None), voted(5, Some(1))] {
         rig.wal().push(Some(state), None, &[]).unwrap();
-        let synced = rig.wal().commit().unwrap();
+        let synced = rig.commit();
         assert_eq!((synced.syncs, synced.last), (2, None), "both files, nothing else");
     }
     rig.wal = None;
@@ -29,9 +29,8 @@ fn either_file_may_rot_at_any_byte() {
     let rig = rig_that_voted();
     for (rotten, other) in [(A, B), (B, A)] {
         for at in 0..used_bytes(&rig, rotten) {
-            let disk = rig.disk.duplicate();
-            disk.flip_bits(&Rig::file(rotten), at, 0x04);
-            let mut twin = Rig::on(disk);
+            let mut twin = rig.copy();
+            twin.disk.flip_bits(&Rig::file(rotten), at, 0x04);
             let recovered = twin.open().unwrap();
             assert_eq!(recovered.meta.hard_state, voted(5, Some(1)));
             assert_eq!(recovered.meta.identity, Some(identity()));
@@ -51,12 +50,10 @@ fn either_file_may_rot_at_any_byte() {
 fn both_files_bad_is_refused_and_never_term_0() {
     let rig = rig_that_voted();
     for at in (0..used_bytes(&rig, A)).step_by(7) {
-        let mut twin = Rig::on(rig.disk.duplicate());
+        let mut twin = rig.copy();
         twin.disk.flip_bits(&Rig::file(A), at, 1);
         twin.disk.flip_bits(&Rig::file(B), at, 1);
-        let error = twin.open().unwrap_err();
-        assert_eq!(error.exit_code(), 78);
-        assert!(error.to_string().contains("neither meta-a nor meta-b"), "{error}");
+        twin.assert_refused("neither meta-a nor meta-b");
     }
 }
 
@@ -66,14 +63,14 @@ fn both_files_bad_is_refused_and_never_term_0() {
 fn a_torn_write_of_either_file_says_the_old_or_the_new_state() {
     let rig = rig_that_voted();
     let old = [A, B].map(|name| rig.disk.contents(&Rig::file(name)).unwrap());
-    let mut later = Rig::on(rig.disk.duplicate());
+    let mut later = rig.copy();
     later.open().unwrap();
     later.wal().push(Some(voted(6, Some(2))), None, &[]).unwrap();
-    later.wal().commit().unwrap();
+    later.commit();
     let new = later.disk.contents(&Rig::file(A)).unwrap();
     for at in 0..used_bytes(&rig, A) as usize {
         for (torn, rest) in [(A, &old[1]), (B, &new)] {
-            let mut twin = Rig::on(rig.disk.duplicate());
+            let mut twin = rig.copy();
             let other = if torn == A { B } else { A };
             twin.disk.overwrite(&Rig::file(torn), 0, &new[..at]);
             twin.disk.overwrite(&Rig::file(other), 0, rest);
@@ -88,18 +85,14 @@ fn a_torn_write_of_either_file_says_the_old_or_the_new_state() {
 fn a_missing_file_is_made_again_and_two_missing_files_are_refused() {
     for missing in [A, B] {
         let mut rig = rig_that_voted();
-        let disk = Disk::virtual_(rig.disk.clone());
-        disk.unlink(&Rig::file(missing)).unwrap();
+        rig.files().unlink(&Rig::file(missing)).unwrap();
         assert_eq!(rig.open().unwrap().meta.hard_state, voted(5, Some(1)));
         assert_eq!(rig.disk.contents(&Rig::file(A)), rig.disk.contents(&Rig::file(B)));
     }
     let mut rig = rig_that_voted();
-    let disk = Disk::virtual_(rig.disk.clone());
-    disk.unlink(&Rig::file(A)).unwrap();
-    disk.unlink(&Rig::file(B)).unwrap();
-    let error = rig.open().unwrap_err();
-    assert_eq!(error.exit_code(), 78);
-    assert!(error.to_string().contains("no meta files"), "{error}");
+    rig.files().unlink(&Rig::file(A)).unwrap();
+    rig.files().unlink(&Rig::file(B)).unwrap();
+    rig.assert_refused("no meta files");
 }
 
 #[test]
@@ -133,7 +126,7 @@ fn a_lower_term_a_changed_vote_and_another_cluster_identity_are_refused() {
     let mut rig = rig_that_voted();
     rig.open().unwrap();
     rig.wal().push(Some(voted(5, Some(1))), Some(&identity()), &[]).unwrap();
-    assert_eq!(rig.wal().commit().unwrap(), Synced::default(), "nothing changed");
+    assert_eq!(rig.commit(), Synced::default(), "nothing changed");
     let other = ClusterIdentity { cluster: ClusterId(78), ..identity() };
     assert_eq!(rig.wal().push(None, Some(&other), &[]).unwrap_err().exit_code(), 70);
 }
@@ -144,7 +137,7 @@ fn a_group_with_a_vote_and_entries_is_three_syncs() {
     let entry = rig.next(0, 3, b"x");
     rig.wal().push(Some(voted(3, Some(2))), None, &[]).unwrap();
     rig.wal().push(None, None, &[entry]).unwrap();
-    assert_eq!(rig.wal().commit().unwrap().syncs, 3);
+    assert_eq!(rig.commit().syncs, 3);
     rig.append(3, b"y");
     let recovered = rig.reopen();
     assert_eq!(recovered.meta.hard_state, voted(3, Some(2)));
@@ -165,16 +158,14 @@ fn an_interrupted_formation_is_started_over() {
     let mut rig = Rig::on(VirtualDisk::new());
     rig.open().unwrap();
     let uninitialised = rig.disk.duplicate();
-    rig.wal().push(None, Some(&identity()), &[]).unwrap();
-    rig.wal().commit().unwrap();
+    rig.form();
     let meta = uninitialised.contents(&Rig::file(A)).unwrap();
     for name in [A, B] {
         rig.disk.overwrite(&Rig::file(name), 0, &meta);
     }
     assert_eq!(rig.open().unwrap().meta.identity, None);
     assert_eq!(rig.disk.contents(&Rig::segment_path(1)), None);
-    rig.wal().push(None, Some(&identity()), &[]).unwrap();
-    rig.wal().commit().unwrap();
+    rig.form();
     rig.append(1, b"x");
     rig.reopen();
     // A log with entries on an uninitialised node is refused, however.
@@ -203,13 +194,13 @@ fn recovery_finds_the_configurations_that_were_not_overwritten_c28() {
     let mut rig = Rig::new();
     rig.append(1, b"one");
     let first = change(&mut rig, 1, 1, 2);
-    rig.wal().commit().unwrap();
+    rig.commit();
     rig.append(1, b"three");
     change(&mut rig, 3, 1, 2);
-    rig.wal().commit().unwrap();
+    rig.commit();
     assert_eq!(rig.reopen().configurations.len(), 2);
     rig.push(3, 2, b"in its place");
-    rig.wal().commit().unwrap();
+    rig.commit();
     assert_eq!(rig.reopen().configurations, [(Index(2), first)]);
 }
 
@@ -222,14 +213,13 @@ fn the_meta_version_is_raised_before_a_membership_change_is_durable_c36() {
     let mut first = identity();
     first.members[NODE.0 as usize].incarnation = own;
     rig.wal().push(None, Some(&first), &[]).unwrap();
-    rig.wal().commit().unwrap();
+    rig.commit();
     let versions = |rig: &Rig| ["meta-a", "meta-b"].map(|name| rig.disk.contents(&Rig::file(name)).unwrap()[8]);
     rig.append(1, b"one");
     assert_eq!(versions(&rig), [1, 1]);
     // Cut the power at each operation of the commit.
     for operations in 0..12 {
-        let (disk, entries) = (rig.disk.duplicate(), rig.entries.clone());
-        let mut other = Rig { disk, entries, starts: rig.starts, ..Rig::on(VirtualDisk::new()) };
+        let mut other = rig.copy();
         other.open().unwrap();
         change(&mut other, 1, 1, 2);
         other.disk.crash_at(other.disk.operations() + operations);
@@ -245,10 +235,8 @@ fn the_meta_version_is_raised_before_a_membership_change_is_durable_c36() {
 fn what_a_later_version_wrote_is_no_damage_c34() {
     let mut rig = Rig::new();
     change(&mut rig, 0, 1, protocol::FEATURE_LEVEL + 1);
-    rig.wal().commit().unwrap();
-    let refused = rig.open().unwrap_err();
-    assert_eq!(refused.exit_code(), 78);
-    assert!(refused.to_string().contains("a later version of raftkv"), "{refused}");
+    rig.commit();
+    rig.assert_refused("a later version of raftkv");
 }
 
 #[test]
@@ -256,7 +244,7 @@ fn versions_that_keep_no_promises_refuse_a_directory_with_a_lease_span_c14() {
     let mut rig = Rig::new();
     let hard_state = protocol::format::HardState { lease_span_us: 1, ..rig.wal().meta().hard_state };
     rig.wal().push(Some(hard_state), None, &[]).unwrap();
-    rig.wal().commit().unwrap();
+    rig.commit();
     rig.disk.power_cut(1);
     let meta = rig.open().unwrap().meta;
     assert_eq!(

@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use protocol::format::{ClusterIdentity, HardState, Member};
-use protocol::{Chain, ClusterId, Entry, EntryHeader, EntryId, EntryKind, Incarnation, Index, NodeId, Term};
+use protocol::{Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, NodeId, Term};
 
 use super::*;
 use crate::disk::VirtualDisk;
+use crate::random::SplitMix64;
 
 mod crash;
 mod log_rules;
@@ -41,14 +42,46 @@ impl Rig {
         let mut rig = Rig::on(VirtualDisk::new());
         let recovered = rig.open().unwrap();
         assert_eq!((recovered.last, recovered.meta.identity), (Position::default(), None));
-        rig.wal().push(None, Some(&identity()), &[]).unwrap();
-        rig.wal().commit().unwrap();
+        rig.form();
+        rig
+    }
+
+    /// A node of a formed cluster whose further segments have this size.
+    fn with_segments_of(bytes: u64) -> Rig {
+        let mut rig = Rig::new();
+        rig.options.segment_bytes = bytes;
+        rig.reopen();
         rig
     }
 
     fn on(disk: VirtualDisk) -> Rig {
         let options = Options { segment_bytes: SEGMENT, tail_bytes: 1 << 20, ..Options::new(NODE, 0) };
         Rig { disk, options, wal: None, entries: Vec::new(), starts: 0 }
+    }
+
+    /// A node that is not started yet, on a copy of the disk with its page cache. It will draw other salts.
+    fn copy(&self) -> Rig {
+        Rig {
+            disk: self.disk.duplicate(),
+            options: self.options.clone(),
+            wal: None,
+            entries: self.entries.clone(),
+            starts: self.starts + 50,
+        }
+    }
+
+    /// The disk as a process sees it.
+    fn files(&self) -> Disk {
+        Disk::virtual_(self.disk.clone())
+    }
+
+    fn form(&mut self) {
+        self.wal().push(None, Some(&identity()), &[]).unwrap();
+        self.commit();
+    }
+
+    fn commit(&mut self) -> Synced {
+        self.wal().commit().unwrap()
     }
 
     fn wal(&mut self) -> &mut Wal {
@@ -60,7 +93,7 @@ impl Rig {
         self.wal = None;
         self.starts += 1;
         let options = Options { random: self.starts * 1_000_003, ..self.options.clone() };
-        let (wal, recovered) = Wal::open(&Disk::virtual_(self.disk.clone()), Path::new(DIR), options)?;
+        let (wal, recovered) = Wal::open(&self.files(), Path::new(DIR), options)?;
         self.wal = Some(wal);
         Ok(recovered)
     }
@@ -70,6 +103,19 @@ impl Rig {
         let recovered = self.open().unwrap();
         self.check(&recovered);
         recovered
+    }
+
+    /// Restarts, and checks that the data directory is refused with a message that contains `why`.
+    #[track_caller]
+    fn assert_refused(&mut self, why: &str) {
+        let error = self.open().unwrap_err();
+        assert_eq!(error.exit_code(), 78, "{error}");
+        assert!(error.to_string().contains(why), "{error}");
+    }
+
+    /// The position of the expected entry with this index.
+    fn position(&self, index: usize) -> Position {
+        self.entries[index - 1].header.position()
     }
 
     /// Creates the entry after index `after` and records it as expected, replacing any later entries. Does not push it.
@@ -101,7 +147,13 @@ impl Rig {
     /// Pushes one entry at the end and commits.
     fn append(&mut self, term: u64, body: &[u8]) {
         self.push(self.entries.len() as u64, term, body);
-        self.wal().commit().unwrap();
+        self.commit();
+    }
+
+    /// Writes entries of 100 bytes after each of these indexes, as one group.
+    fn write_group(&mut self, after: std::ops::Range<u64>, term: u64) {
+        after.for_each(|index| self.push(index, term, &[term as u8; 100]));
+        self.commit();
     }
 
     /// Takes the oldest segment out of the log if compaction covers it. Returns false if there was nothing to do.
@@ -177,16 +229,4 @@ fn entry(previous: Option<&Entry>, term: u64, body: &[u8]) -> Entry {
 
 fn voted(term: u64, vote: Option<u32>) -> HardState {
     HardState { term: Term(term), vote: vote.map(NodeId), lease_span_us: 0 }
-}
-
-/// A seeded random generator for tests that are not property tests.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: u64) -> u64 {
-        let mut salts = crate::random::SplitMix64::new(self.0);
-        let drawn = salts.draw();
-        self.0 = drawn;
-        drawn % bound
-    }
 }

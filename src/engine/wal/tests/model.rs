@@ -54,7 +54,7 @@ fn run(steps: &[Step]) {
                 }
             }
             Step::Commit => {
-                let synced = rig.wal().commit().unwrap();
+                let synced = rig.commit();
                 if durable != rig.entries {
                     assert_eq!(synced.last, rig.entries.last().map(|entry| entry.header.id));
                 }
@@ -131,19 +131,16 @@ fn a_bounded_tail_ends_at_the_last_entry() {
 #[test]
 fn a_group_is_one_write_and_one_sync() {
     let mut rig = Rig::new();
-    let disk = Disk::virtual_(rig.disk.clone());
-    rig.wal = None;
-    let (wal, _) = Wal::open(&disk, Path::new(DIR), rig.options.clone()).unwrap();
-    rig.wal = Some(wal);
+    let disk = rig.wal().disk.clone();
     let before = disk.counters();
     for i in 0..50 {
         rig.push(i, 1, b"value");
     }
-    let synced = rig.wal().commit().unwrap();
+    let synced = rig.commit();
     let after = disk.counters();
     assert_eq!((after.writes - before.writes, after.syncs - before.syncs), (1, 1));
     assert_eq!((synced.syncs, synced.bytes), (1, after.bytes_written - before.bytes_written));
-    assert_eq!(rig.wal().commit().unwrap(), Synced::default(), "nothing was pushed");
+    assert_eq!(rig.commit(), Synced::default(), "nothing was pushed");
     assert_eq!(disk.counters(), after);
     let stats = rig.wal().write_stats();
     assert_eq!((stats.appended_bytes, stats.syncs), (synced.bytes, 1));
@@ -161,7 +158,7 @@ fn a_segment_prepared_by_another_thread_costs_the_log_one_sync_more() {
     let entries: Vec<Entry> = (0..20).map(|i| rig.next(i, 1, &[9; 1000])).collect();
     rig.wal().push(None, None, &entries).unwrap();
     let before = disk.counters();
-    let synced = rig.wal().commit().unwrap();
+    let synced = rig.commit();
     assert_eq!(synced.syncs, 2, "the group goes over the end of the segment");
     assert_eq!(disk.counters().syncs - before.syncs, 2, "nothing had to be prepared");
     assert!(preparer.needed());
@@ -171,9 +168,7 @@ fn a_segment_prepared_by_another_thread_costs_the_log_one_sync_more() {
 /// The next segment is zero-filled 1.5 times as fast as the log grows: fast enough to be ready in time, and slow enough not to delay syncs.
 #[test]
 fn the_next_segment_is_filled_at_the_pace_of_the_log() {
-    let mut rig = Rig::new();
-    rig.options.segment_bytes = 4 << 20;
-    rig.reopen();
+    let mut rig = Rig::with_segments_of(4 << 20);
     let preparer = rig.wal().preparer();
     let unfinished = Path::new(DIR).join("log-next.tmp");
     preparer.prepare().unwrap(); // the first segment was created synchronously, so it is small
@@ -203,9 +198,7 @@ fn the_next_segment_is_filled_at_the_pace_of_the_log() {
 
 #[test]
 fn each_full_segment_is_uncached_by_the_next_step() {
-    let mut rig = Rig::new();
-    rig.options.segment_bytes = 64 << 10;
-    rig.reopen();
+    let mut rig = Rig::with_segments_of(64 << 10);
     let uncached = |rig: &mut Rig| rig.wal().disk.counters().uncached;
     let preparer = rig.wal().preparer();
     preparer.prepare().unwrap();
@@ -227,9 +220,7 @@ fn each_full_segment_is_uncached_by_the_next_step() {
 /// If the next segment is needed before it is fully zero-filled, the writer uses only the filled part, extended to at least 1 MiB.
 #[test]
 fn a_log_that_overtakes_its_next_segment_finishes_it() {
-    let mut rig = Rig::new();
-    rig.options.segment_bytes = 4 << 20;
-    rig.reopen();
+    let mut rig = Rig::with_segments_of(4 << 20);
     rig.wal().preparer().step().unwrap();
     let begun = rig.wal().disk.counters().bytes_written;
     for _ in 0..12 {

@@ -4,23 +4,15 @@ use super::*;
 
 const MIB: u64 = 1 << 20;
 
-/// A rig whose first segment has 1 MiB, and whose later segments have 4 MiB.
-fn large() -> Rig {
-    let mut rig = Rig::new();
-    rig.options.segment_bytes = 4 * MIB;
-    rig.reopen();
-    rig
-}
-
 fn segment(rig: &Rig, sequence: u64) -> disk::File {
-    Disk::virtual_(rig.disk.clone()).open(&Path::new(DIR).join(segment::file_name(sequence))).unwrap()
+    rig.files().open(&Rig::segment_path(sequence)).unwrap()
 }
 
 /// Counterexample: the disk fills up in the middle of a step, and the writer then uses the partly filled segment.
 #[test]
 fn a_segment_that_a_full_disk_has_cut_short_opens_again_c41() {
     for group_bytes in [100, 100_000] {
-        let mut rig = large();
+        let mut rig = Rig::with_segments_of(4 * MIB);
         (0..9).for_each(|_| rig.append(1, &vec![7; group_bytes]));
         rig.disk.set_free_space(Some(2 * MIB + 4096));
         assert!(rig.wal().preparer().prepare().is_err_and(|error| error.is_no_space()));
@@ -51,7 +43,7 @@ fn only_zeroes_may_follow_the_end_of_a_segment_c2() {
 
 #[test]
 fn zeroes_are_written_only_ahead_of_small_groups() {
-    let mut rig = large();
+    let mut rig = Rig::with_segments_of(4 * MIB);
     for (group_bytes, groups, is_filled) in [(100_000, 20, false), (1_000, 40, true)] {
         (0..groups).for_each(|_| rig.append(1, &vec![7; group_bytes]));
         let before = rig.wal().disk.counters();

@@ -60,9 +60,7 @@ fn a_second_server_is_refused_at_once() {
 #[test]
 fn a_torn_tail_and_damage_on_real_files() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut wal, _) = Wal::open(&Disk::real(), dir.path(), options(1)).unwrap();
-    wal.push(None, Some(&identity()), &[]).unwrap();
-    wal.commit().unwrap();
+    let mut wal = formed(dir.path(), options(1));
     let mut entries: Vec<Entry> = Vec::new();
     for _ in 0..3 {
         entries.push(entry(entries.last(), 1, &[1; 1000]));

@@ -45,49 +45,40 @@ impl Rig {
     }
 }
 
-/// Crashes at every disk operation of two cycles that recycle files. Returns the first violation.
-fn crash_everywhere() -> Result<(), String> {
+/// Recovers a log, which must hold all acknowledged entries and only entries that were pushed.
+fn check_restart(rig: &mut Rig, acknowledged: usize, context: &str) {
+    let recovered = rig.open().unwrap_or_else(|error| panic!("{context}: {error}"));
+    let base = recovered.base.id.index.0 as usize;
+    let last = recovered.last.id.index.0 as usize;
+    assert!(last >= acknowledged, "{context}: {last} entries were found, and {acknowledged} were acknowledged");
+    assert!(rig.entries.get(base..last) == Some(&recovered.tail), "{context}: entries {base} to {last} differ");
+    rig.entries.truncate(last);
+}
+
+/// Crashes at every disk operation of two cycles that recycle files. The log is recovered, written to, and recovered
+/// again after a second power cut.
+#[test]
+fn a_crash_at_each_operation_of_recycling_loses_nothing_c2() {
     let begin = Rig::after_cycles(3).disk.operations();
     let end = Rig::after_cycles(5).disk.operations();
     for operation in begin + 1..=end {
-        let mut rig = Rig::after_cycles(3);
-        let mut acknowledged = rig.entries.len();
-        rig.disk.crash_at(operation);
-        assert!((0..2).try_for_each(|_| rig.cycle(&mut acknowledged)).is_err());
-        rig.wal = None;
+        let mut crashed = Rig::after_cycles(3);
+        let mut acknowledged = crashed.entries.len();
+        crashed.disk.crash_at(operation);
+        assert!((0..2).try_for_each(|_| crashed.cycle(&mut acknowledged)).is_err());
+        crashed.wal = None;
         for seed in 0..4 {
-            let disk = rig.disk.duplicate();
+            let context = format!("operation {operation}, seed {seed}");
+            let mut rig = crashed.copy();
             // Seed 0 is a kill -9, which keeps the page cache.
-            let _unsynced_pages = (seed > 0).then(|| disk.power_cut(operation * 10 + seed));
-            check_restart(&rig, disk, acknowledged)
-                .map_err(|why| format!("operation {operation}, seed {seed}: {why}"))?;
-        }
-    }
-    Ok(())
-}
-
-/// Recovers the log of `crashed` from `disk`, writes on, and recovers again after a second power cut.
-fn check_restart(crashed: &Rig, disk: VirtualDisk, mut acknowledged: usize) -> Result<(), String> {
-    let mut rig =
-        Rig { options: crashed.options.clone(), entries: crashed.entries.clone(), starts: 50, ..Rig::on(disk) };
-    for goes_on in [true, false] {
-        let recovered = rig.open().map_err(|error| error.to_string())?;
-        let (base, last) = (recovered.base.id.index.0 as usize, recovered.last.id.index.0 as usize);
-        if last < acknowledged || rig.entries.get(base..last) != Some(&recovered.tail) {
-            return Err(format!("entries {base} to {last} were found, and {acknowledged} were acknowledged"));
-        }
-        if goes_on {
-            rig.entries.truncate(last);
-            rig.write(&mut acknowledged).map_err(|error| error.to_string())?;
+            let _unsynced_pages = (seed > 0).then(|| rig.disk.power_cut(operation * 10 + seed));
+            check_restart(&mut rig, acknowledged, &context);
+            rig.write(&mut 0).expect(&context);
             rig.disk.power_cut(7);
+            let written = rig.entries.len();
+            check_restart(&mut rig, written, &context);
         }
     }
-    Ok(())
-}
-
-#[test]
-fn a_crash_at_each_operation_of_recycling_loses_nothing_c2() {
-    assert_eq!(crash_everywhere(), Ok(()));
 }
 
 #[test]
@@ -155,7 +146,7 @@ fn old_records_after_the_end_are_no_torn_tail_but_a_damaged_last_write_is_c3() {
     let end = rig.end();
     assert_eq!(start.segment, end.segment);
     for damaged in [None, Some(start.offset), Some(start.offset + 90), Some(end.offset - 20)] {
-        let mut copy = Rig { options: rig.options.clone(), starts: 50, ..Rig::on(rig.disk.duplicate()) };
+        let mut copy = rig.copy();
         damaged.into_iter().for_each(|offset| copy.disk.flip_bits(&Rig::segment_path(end.segment), offset, 1));
         assert_eq!(copy.open().unwrap().is_torn, damaged.is_some(), "{damaged:?}");
     }
@@ -173,8 +164,7 @@ fn real_files_are_reused_unless_they_have_a_second_name_c2() {
     let open =
         |rig: &Rig, random| Wal::open(&Disk::real(), dir.path(), Options { random, ..rig.options.clone() }).unwrap();
     rig.wal = Some(open(&rig, 1).0);
-    rig.wal().push(None, Some(&identity()), &[]).unwrap();
-    rig.wal().commit().unwrap();
+    rig.form();
     (0..2).for_each(|_| rig.cycle(&mut 0).unwrap());
     let backup = dir.path().join("backup");
     std::fs::hard_link(segment(1), &backup).unwrap();

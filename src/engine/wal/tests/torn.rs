@@ -19,9 +19,7 @@ struct Torn {
 
 impl Torn {
     fn new(body_sizes: [usize; 3]) -> Torn {
-        let mut rig = Rig::new();
-        rig.options.segment_bytes = 4 * SEGMENT;
-        rig.reopen();
+        let mut rig = Rig::with_segments_of(4 * SEGMENT);
         for size in [0, 40, 300, 8] {
             rig.append(1, &vec![0xA5; size]);
         }
@@ -31,19 +29,23 @@ impl Torn {
         for (i, size) in body_sizes.iter().enumerate() {
             rig.push(4 + i as u64, 2, &vec![0xB0 + i as u8; *size]);
         }
-        rig.wal().commit().unwrap();
+        rig.commit();
         let (end, after) = (rig.end(), rig.disk.contents(&path).unwrap());
         assert_eq!(start.segment, end.segment);
         rig.wal = None;
         Torn { rig, path, before, after, start: start.offset, end: end.offset }
     }
 
-    /// Recovers a copy of the disk whose last segment holds `bytes`. Returns how many of the three entries survive.
+    /// Recovers a copy of the disk whose last segment holds `bytes`.
+    fn recover(&self, bytes: &[u8]) -> Recovered {
+        let mut rig = self.rig.copy();
+        rig.disk.overwrite(&self.path, 0, bytes);
+        rig.open().unwrap()
+    }
+
+    /// Returns how many of the three entries survive if the last segment holds `bytes`.
     fn start_with(&self, bytes: &[u8]) -> usize {
-        let disk = self.rig.disk.duplicate();
-        disk.overwrite(&self.path, 0, bytes);
-        let options = Options { random: 5, ..self.rig.options.clone() };
-        let (_, recovered) = Wal::open(&Disk::virtual_(disk), Path::new(DIR), options).unwrap();
+        let recovered = self.recover(bytes);
         let left = recovered.tail.len().checked_sub(4).expect("what was synced stays");
         check_recovered(&recovered, &self.rig.entries[..4 + left]);
         left
@@ -121,10 +123,9 @@ fn damage_below_the_watermark_is_refused_t95() {
             if (60..64).contains(&at) {
                 continue; // reserved in the segment header
             }
-            let disk = rig.disk.duplicate();
-            disk.flip_bits(&path, at, 0x10);
-            let options = Options { random: 5, ..rig.options.clone() };
-            let error = Wal::open(&Disk::virtual_(disk), Path::new(DIR), options).expect_err("damage is refused");
+            let mut copy = rig.copy();
+            copy.disk.flip_bits(&path, at, 0x10);
+            let error = copy.open().expect_err("damage is refused");
             assert_eq!(error.exit_code(), 78, "{error}");
             refused += 1;
         }
@@ -177,11 +178,9 @@ fn a_damaged_segment_is_dropped_once_a_snapshot_covers_it_c34() {
         rig.options.snapshot = Some(rig.entries[covered - 1].header.position());
         for sequence in 1..end {
             for at in [9, record::RECORDS_AT + 3, record::RECORDS_AT + 1000, SEGMENT - 400] {
-                let disk = rig.disk.duplicate();
+                let mut other = rig.copy();
                 let path = Rig::segment_path(sequence);
-                disk.flip_bits(&path, at, 0x10);
-                let mut other = Rig::on(disk.clone());
-                other.options = rig.options.clone();
+                other.disk.flip_bits(&path, at, 0x10);
                 let next = begins[sequence as usize];
                 if next > covered as u64 + 1 {
                     assert!(
@@ -195,7 +194,7 @@ fn a_damaged_segment_is_dropped_once_a_snapshot_covers_it_c34() {
                 assert_eq!(recovered.last, rig.entries[219].header.position());
                 assert!(recovered.base.id.index.0 < next.max(covered as u64 + 1), "{:?}", recovered.base);
                 check_recovered(&recovered, &rig.entries[recovered.base.id.index.0 as usize..]);
-                assert!(disk.contents(&path).is_none(), "it is removed");
+                assert!(other.disk.contents(&path).is_none(), "it is removed");
                 other.open().unwrap();
                 dropped += 1;
             }
@@ -208,10 +207,8 @@ fn a_damaged_segment_is_dropped_once_a_snapshot_covers_it_c34() {
 #[test]
 fn a_write_that_has_lost_its_first_page_is_a_torn_tail_c3() {
     let torn = Torn::new([8, 8, 5_000]);
-    let (disk, mut bytes) = (torn.rig.disk.duplicate(), torn.after.clone());
+    let mut bytes = torn.after.clone();
     bytes[torn.start as usize..torn.start.next_multiple_of(PAGE_BYTES) as usize].fill(0);
-    disk.overwrite(&torn.path, 0, &bytes);
-    let options = Options { random: 5, ..torn.rig.options.clone() };
-    let (_, recovered) = Wal::open(&Disk::virtual_(disk), Path::new(DIR), options).unwrap();
+    let recovered = torn.recover(&bytes);
     assert_eq!((recovered.tail.len(), recovered.is_torn), (4, true));
 }
