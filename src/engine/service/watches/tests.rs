@@ -41,21 +41,19 @@ impl Rig {
 
     fn watch(&mut self, request: u64, from: &[u8], to: &[u8], start: Start) {
         let watch = Watch { from, to, start, ..Watch::default() };
-        self.watches.begin(
-            id(request),
-            Identity::NONE,
-            WatchedRange::new(&watch, false),
-            start,
-            [Index(self.revision), Index(u64::MAX)],
-        );
+        self.begin(request, WatchedRange::new(&watch, false), start);
+    }
+
+    fn begin(&mut self, request: u64, range: WatchedRange, start: Start) {
+        self.watches.begin(id(request), Identity::NONE, range, start, [Index(self.revision), Index(u64::MAX)]);
         let mut due = Vec::new();
         self.watches.take_recent(self.recent.clone(), &mut due);
         assert!(due.contains(&id(request)));
     }
 
     /// Writes each key in its own entry (`-key` removes it) and notifies the watches. Returns the watches that are due.
-    fn write(&mut self, keys: &[&str]) -> Vec<WatchId> {
-        for key in keys {
+    fn write(&mut self, keys: &[impl AsRef<str>]) -> Vec<WatchId> {
+        for key in keys.iter().map(AsRef::as_ref) {
             self.revision += 1;
             let command = match key.strip_prefix('-') {
                 Some(key) => Command::Remove { key: key.as_bytes() },
@@ -210,8 +208,7 @@ fn a_postponed_watch_of_revisions_reports_how_long_it_was_quiet_c88() {
     let mut rig = Rig::new();
     let range = WatchedRange::new(&Watch { from: b"w", ..Watch::default() }, false);
     let range = WatchedRange { revisions_only: true, ..range };
-    rig.watches.begin(id(1), Identity::NONE, range, Start::Now, [Index(0), Index(u64::MAX)]);
-    rig.watches.take_recent(rig.recent.clone(), &mut Vec::new());
+    rig.begin(1, range, Start::Now);
     rig.send(1);
     rig.write(&["a", "b"]);
     assert_eq!(rig.write(&["w"]), [id(1)]);
@@ -229,7 +226,7 @@ fn a_postponed_watch_of_revisions_reports_how_long_it_was_quiet_c88() {
 fn changes_during_a_range_read_are_sent_between_pages_c46() {
     let mut rig = Rig::new();
     let keys: Vec<String> = (0..40_000).map(|number| format!("{number:08}")).collect();
-    rig.write(&keys.iter().map(|key| &key[..]).collect::<Vec<_>>());
+    rig.write(&keys);
     rig.watch(1, b"", b"", Start::State);
     let (mut known, mut frames) = (std::collections::BTreeSet::new(), 0);
     loop {
@@ -248,7 +245,7 @@ fn changes_during_a_range_read_are_sent_between_pages_c46() {
         }
         // Remove a key at the start, add a key at the end, and recreate a key that was already sent.
         let number = frames % 1_000;
-        rig.write(&[&format!("-{number:08}"), &format!("9{number:07}"), &format!("{:08}x", number)]);
+        rig.write(&[format!("-{number:08}"), format!("9{number:07}"), format!("{number:08}x")]);
     }
     assert!(frames > 3, "{frames}");
     let state: std::collections::BTreeSet<Vec<u8>> =
@@ -262,7 +259,7 @@ fn changes_during_a_range_read_are_sent_between_pages_c46() {
 fn a_range_is_sent_anew_if_its_changes_are_forgotten_meanwhile_c46() {
     let mut rig = Rig::new();
     let keys: Vec<String> = (0..40_000).map(|number| format!("{number:08}")).collect();
-    rig.write(&keys.iter().map(|key| &key[..]).collect::<Vec<_>>());
+    rig.write(&keys);
     rig.watch(1, b"", b"", Start::State);
     assert_eq!(rig.send(1).0, Next::Continue);
     rig.write(&["-00000000"]);
@@ -322,7 +319,7 @@ fn a_large_block_comes_in_several_frames_without_gap_or_repeat_c45() {
     rig.watch(1, b"", b"", Start::Now);
     rig.delivered(1);
     let keys: Vec<String> = (0..5_000).map(|number| format!("{number:08}")).collect();
-    rig.write(&keys.iter().map(|key| &key[..]).collect::<Vec<_>>());
+    rig.write(&keys);
     let (frames, mut delivered) = (rig.delivered(1), Vec::new());
     assert!(frames.len() > 3, "{} frames", frames.len());
     for (part, revision, keys) in frames {
@@ -375,14 +372,7 @@ fn previous_values_come_from_the_history_however_old_they_are_c88() {
     let mut rig = Rig::new();
     rig.write(&["a"]);
     rig.execute(&Command::History(HistoryAction::On));
-    rig.watches.begin(
-        id(1),
-        Identity::NONE,
-        WatchedRange::new(&Watch::default(), true),
-        Start::Now,
-        [Index(2), Index(u64::MAX)],
-    );
-    rig.watches.take_recent(rig.recent.clone(), &mut Vec::new());
+    rig.begin(1, WatchedRange::new(&Watch::default(), true), Start::Now);
     assert_eq!(rig.delivered(1), changes(2, &[]));
     rig.write(&["a", "b", "-a"]);
     assert_eq!(rig.delivered(1), changes(5, &["was 1", "a", "b", "was 3", "-a"]));
@@ -396,7 +386,7 @@ fn removal_of_range(history: HistoryAction, count: usize, key_bytes: usize) -> V
     let mut rig = Rig::new();
     rig.execute(&Command::History(history));
     let keys: Vec<String> = (0..count).map(|key| format!("{key:0key_bytes$}")).collect();
-    keys.chunks(500).for_each(|keys| drop(rig.write(&keys.iter().map(String::as_str).collect::<Vec<_>>())));
+    keys.chunks(500).for_each(|keys| drop(rig.write(keys)));
     rig.watch(1, b"", b"", Start::Now);
     rig.delivered(1);
     let mut builder = TransactionBuilder::default();
@@ -429,7 +419,7 @@ fn a_removal_that_is_too_large_to_hold_ends_only_the_watches_of_its_keys_c97() {
     rig.execute(&Command::History(HistoryAction::On));
     let keys: Vec<String> = (0..100).map(|number| format!("m{number:02}")).collect();
     rig.write(&["a", "z"]);
-    rig.write(&keys.iter().map(String::as_str).collect::<Vec<_>>());
+    rig.write(&keys);
     let ranges: [[&[u8]; 2]; 4] = [[b"a", b"m00"], [b"m99\0", b""], [b"a", b"m00\0"], [b"m99", b"n"]];
     for (request, [from, to]) in (1..).zip(ranges) {
         let range = WatchedRange::new(&Watch { from, to, ..Watch::default() }, true);

@@ -25,14 +25,6 @@ impl Scenario {
         Self { rig, old, next, acknowledged: None, pruned: false }
     }
 
-    /// Calls `run` on a disk that fails `crash_at` operations from now. Returns true if `run` succeeded.
-    fn run(&mut self, crash_at: Option<u64>, run: impl FnOnce(&mut Self) -> Result<(), SnapshotError>) -> bool {
-        if let Some(operation) = crash_at {
-            self.rig.disk.crash_at(self.rig.disk.operations() + operation);
-        }
-        run(self).is_ok()
-    }
-
     /// Checks that a node restarted on `disk` finds a complete snapshot. If the new snapshot was acknowledged, the node must find the new one.
     fn check_start(&self, disk: &VirtualDisk) -> Snapshots {
         let mut snapshots = Rig::on(disk.clone()).open().expect("the directory opens");
@@ -50,16 +42,37 @@ impl Scenario {
         assert!(!names.iter().any(|name| name.ends_with("taking") || name.ends_with("damaged")), "{names:?}");
         snapshots
     }
+}
 
-    /// The disk states that a crash could leave now: several outcomes of a power cut, and the outcome of a killed process (the page cache survives).
-    fn disks(&self, salt: u64) -> impl Iterator<Item = VirtualDisk> + '_ {
-        let cut = move |seed| {
-            let disk = self.rig.disk.duplicate();
-            disk.power_cut(salt * 1_000 + seed);
-            disk
-        };
-        (0..crate::amount(2, 8)).map(cut).chain([self.rig.disk.duplicate()])
+/// Crashes `run` at each of its disk operations, of which it must have more than `operations_min`. Each crash leaves
+/// several disks: some after a power cut, and one after a kill, which keeps the page cache. A node is started on each
+/// of them, and passed to `go_on`.
+fn crash_at_each_operation(
+    operations_min: u64,
+    run: impl Fn(&mut Scenario) -> Result<(), SnapshotError>,
+    mut go_on: impl FnMut(&Scenario, VirtualDisk, Snapshots),
+) {
+    let mut scenario = Scenario::new();
+    let before = scenario.rig.disk.operations();
+    run(&mut scenario).expect("the disk works");
+    let operations = scenario.rig.disk.operations() - before;
+    assert!(operations > operations_min, "{operations} operations");
+    let mut found = [0; 2];
+    for operation in 1..=operations {
+        let mut scenario = Scenario::new();
+        scenario.rig.disk.crash_at(before + operation);
+        assert!(run(&mut scenario).is_err());
+        for seed in 0..=crate::amount(2, 8) {
+            let disk = scenario.rig.disk.duplicate();
+            if seed > 0 {
+                disk.power_cut(operation * 1_000 + seed - 1);
+            }
+            let snapshots = scenario.check_start(&disk);
+            found[usize::from(snapshots.newest() != Some(scenario.old.0))] += 1;
+            go_on(&scenario, disk, snapshots);
+        }
     }
+    assert!(found.iter().all(|&found| found > crate::amount(0, 3)), "old and new are both seen: {found:?}");
 }
 
 #[test]
@@ -70,26 +83,13 @@ fn a_crash_at_each_operation_of_taking_leaves_the_old_or_the_new() {
         scenario.pruned = true;
         snapshots.prune(1).map(|_| ())
     };
-    let mut scenario = Scenario::new();
-    let before = scenario.rig.disk.operations();
-    assert!(scenario.run(None, take));
-    let operations = scenario.rig.disk.operations() - before;
-    assert!(operations > 12, "{operations} operations");
-    let mut found = [0; 2];
-    for operation in 1..=operations {
-        let mut scenario = Scenario::new();
-        assert!(!scenario.run(Some(operation), take));
-        for disk in scenario.disks(operation) {
-            let mut snapshots = scenario.check_start(&disk);
-            found[usize::from(snapshots.newest() != Some(scenario.old.0))] += 1;
-            // The node can take further snapshots.
-            let mut rig = Rig::on(disk);
-            rig.fill(1_000, 10);
-            let next = rig.take(&mut snapshots).expect("the disk works");
-            assert_eq!(snapshots.newest(), Some(next));
-        }
-    }
-    assert!(found.iter().all(|&found| found > crate::amount(0, 3)), "old and new are both seen: {found:?}");
+    crash_at_each_operation(12, take, |_, disk, mut snapshots| {
+        // The node can take further snapshots.
+        let mut rig = Rig::on(disk);
+        rig.fill(1_000, 10);
+        let next = rig.take(&mut snapshots).expect("the disk works");
+        assert_eq!(snapshots.newest(), Some(next));
+    });
 }
 
 /// After a crash at any point, the transfer resumes after the bytes that reached the disk.
@@ -106,31 +106,18 @@ fn a_crash_at_each_operation_of_receiving_leaves_the_old_or_the_new() {
         scenario.acknowledged = Some(transfer::receive(&source, &mut snapshots, 100_000)?.0);
         Ok(())
     };
-    let mut scenario = Scenario::new();
-    let before = scenario.rig.disk.operations();
-    assert!(scenario.run(None, receive));
-    let operations = scenario.rig.disk.operations() - before;
-    assert!(operations > 20, "{operations} operations");
-    let (mut found, mut resumed) = ([0; 2], 0);
-    for operation in 1..=operations {
-        let mut scenario = Scenario::new();
-        assert!(!scenario.run(Some(operation), receive));
-        for disk in scenario.disks(operation) {
-            let mut snapshots = scenario.check_start(&disk);
-            let is_new = snapshots.newest() != Some(scenario.old.0);
-            found[usize::from(is_new)] += 1;
-            if !is_new {
-                let (summary, from) = transfer::receive(&source, &mut snapshots, 77_777).expect("the disk works");
-                assert_eq!(summary, source.summary());
-                resumed += usize::from(from > 0);
-            }
-            disk.power_cut(operation);
-            let mut snapshots = Rig::on(disk).open().expect("good");
-            let (loaded, restored) = snapshots.load_newest(Some(CLUSTER)).expect("good").expect("one");
-            assert_eq!(loaded, source.summary());
-            assert_eq!(state_of(restored), scenario.next);
+    let mut resumed = 0;
+    crash_at_each_operation(20, receive, |scenario, disk, mut snapshots| {
+        if snapshots.newest() == Some(scenario.old.0) {
+            let (summary, from) = transfer::receive(&source, &mut snapshots, 77_777).expect("the disk works");
+            assert_eq!(summary, source.summary());
+            resumed += usize::from(from > 0);
         }
-    }
-    assert!(found.iter().all(|&found| found > crate::amount(0, 3)), "old and new are both seen: {found:?}");
+        disk.power_cut(disk.operations());
+        let mut snapshots = Rig::on(disk).open().expect("good");
+        let (loaded, restored) = snapshots.load_newest(Some(CLUSTER)).expect("good").expect("one");
+        assert_eq!(loaded, source.summary());
+        assert_eq!(state_of(restored), scenario.next);
+    });
     assert!(resumed > crate::amount(10, 30), "{resumed} transfers went on");
 }

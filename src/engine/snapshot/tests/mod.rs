@@ -3,7 +3,6 @@
 mod crash;
 mod damage;
 mod past;
-mod speed;
 mod transfer;
 
 use std::collections::BTreeMap;
@@ -11,19 +10,20 @@ use std::path::Path;
 
 use protocol::command::Command;
 use protocol::format::{ClusterIdentity, Member};
-use protocol::request::ViewId;
 use protocol::{Chain, ClusterId, EntryId, Incarnation, LogTime, NodeId, Position, Sequence, SessionId, Term};
 
 use super::*;
 use crate::disk::{Failed, VirtualDisk};
+use crate::kv::fixtures::append;
 use crate::kv::sessions::Origin;
-use crate::kv::{Contents, Reader, Store};
+use crate::kv::{Contents, Item, Reader, Store};
 
 const CLUSTER: ClusterId = ClusterId(0xC1);
 const TAKER: Taker = Taker { node: NodeId(1), incarnation: Incarnation(0x11) };
 
-/// Each key with its value, revision, create revision and version.
-type State = BTreeMap<Vec<u8>, (Vec<u8>, u64, u64, u64)>;
+/// A key's value, revision, create revision and version.
+type Value = (Vec<u8>, u64, u64, u64);
+type State = BTreeMap<Vec<u8>, Value>;
 
 /// A store, and a virtual disk for its snapshots.
 struct Rig {
@@ -75,8 +75,7 @@ impl Rig {
         let revision = self.store.applied().next();
         let session = if revision.0 > 3 { SessionId(1 + revision.0 % 3) } else { SessionId(0) };
         let origin = Origin { session, sequence: Sequence(revision.0), log_time: LogTime(5), ..Origin::default() };
-        self.store.execute(revision, origin, &command);
-        self.store.publish(revision);
+        append(&mut self.store, origin, &command);
     }
 
     /// Writes `keys` keys with values of `value_bytes` bytes, each at a new revision.
@@ -88,12 +87,7 @@ impl Rig {
     }
 
     fn state(&mut self) -> State {
-        let pinned = self.reader.pin();
-        let state = pinned.range(b"", None).map(|item| {
-            let found = item.versioned;
-            (item.key.to_vec(), (found.value.to_vec(), found.revision.0, found.create_revision.0, found.version))
-        });
-        state.collect()
+        self.reader.pin().range(b"", None).map(owned).collect()
     }
 
     fn contents(&self) -> Contents {
@@ -130,21 +124,19 @@ impl Rig {
     }
 }
 
+/// An item as an entry of a [`State`].
+fn owned(Item { key, versioned }: Item<'_>) -> (Vec<u8>, Value) {
+    (key.to_vec(), (versioned.value.to_vec(), versioned.revision.0, versioned.create_revision.0, versioned.version))
+}
+
 /// The state that a loaded snapshot holds.
 fn state_of(restored: Restored) -> State {
-    let mut rig = Rig::on(VirtualDisk::new());
-    rig.store = Store::restore(restored);
-    rig.reader = rig.store.reader();
-    rig.state()
+    Store::restore(restored).reader().pin().range(b"", None).map(owned).collect()
 }
 
 fn names(disk: &VirtualDisk) -> Vec<String> {
     let names = Disk::virtual_(disk.clone()).list(dir()).expect("the disk works");
     names.into_iter().map(|name| name.into_os_string().into_string().expect("ours")).collect()
-}
-
-fn close(rig: &mut Rig, view: ViewId) {
-    rig.store.close_view(view);
 }
 
 #[test]
@@ -228,6 +220,20 @@ fn a_foreign_state_keeps_more_leases_than_level_6_allows() {
     );
 }
 
+#[test]
+fn a_snapshot_is_taken_verified_and_loaded_on_a_real_disk() {
+    let home = tempfile::tempdir().expect("a place for files");
+    let open = || Snapshots::open(&Disk::real(), home.path()).expect("the directory opens");
+    let mut rig = Rig::new();
+    rig.fill(20_000, 256);
+    let taken = rig.take(&mut open()).expect("the disk works");
+    let report = verify(&open().path_of(taken.position.id.index)).expect("good");
+    assert_eq!(report.json()["keys"], 20_000);
+    let (loaded, restored) = open().load_newest(Some(CLUSTER)).expect("good").expect("one");
+    assert_eq!((loaded, taken.keys), (taken, 20_000));
+    assert!(state_of(restored) == rig.state());
+}
+
 /// An empty store has a valid snapshot too.
 #[test]
 fn an_empty_state_is_taken_and_loaded() {
@@ -265,7 +271,7 @@ fn a_snapshot_taken_during_writes_holds_the_state_at_its_revision_c22() {
                 Progress::Abandoned => panic!("little is held back"),
             }
         };
-        close(&mut rig, taking.view());
+        rig.store.close_view(taking.view());
         assert!(steps > 10, "{steps} steps");
         assert_eq!((summary.position, summary.keys), (contents.position, state.len() as u64));
         assert_ne!(rig.state(), state);
@@ -290,7 +296,7 @@ fn a_view_that_is_gone_abandons_the_snapshot() {
     let mut taking = rig.begin(&snapshots).expect("the disk works");
     assert_eq!(taking.step(&mut snapshots, &mut rig.reader).expect("the disk works"), Progress::More);
     assert_eq!(names(&rig.disk).len(), 1);
-    close(&mut rig, taking.view());
+    rig.store.close_view(taking.view());
     assert_eq!(taking.step(&mut snapshots, &mut rig.reader).expect("no error"), Progress::Abandoned);
     assert_eq!(names(&rig.disk), Vec::<String>::new(), "nothing is left");
     assert_eq!(taking.step(&mut snapshots, &mut rig.reader).expect("no error"), Progress::Abandoned);
@@ -299,7 +305,7 @@ fn a_view_that_is_gone_abandons_the_snapshot() {
     let view = taking.view();
     drop(taking);
     assert_eq!(names(&rig.disk).len(), 1);
-    close(&mut rig, view);
+    rig.store.close_view(view);
     rig.take(&mut snapshots).expect("it is replaced");
     rig.fill(1, 1);
     rig.begin(&snapshots).expect("the disk works").abandon();
@@ -343,7 +349,7 @@ fn a_read_only_file_system_takes_no_snapshot_t104() {
     let view = rig.store.open_snapshot_view(7).expect("there is a place");
     let error = IncrementalWriter::begin(&snapshots, TAKER, rig.contents(), view).expect_err("no file can be made");
     assert!(matches!(error, SnapshotError::Disk(Failed { operation: "create", .. })), "{error}");
-    close(&mut rig, view);
+    rig.store.close_view(view);
     rig.disk.set_read_only(false);
     let mut taking = rig.begin(&snapshots).expect("the disk works");
     rig.disk.set_read_only(true);

@@ -8,9 +8,6 @@ use protocol::UserId;
 
 use super::*;
 
-/// The items of a [`State`], in the order in which they were read.
-type Listing = Vec<(Vec<u8>, (Vec<u8>, u64, u64, u64))>;
-
 /// The wall clock minus log time, in milliseconds.
 const OFFSET_MS: u64 = 123_456;
 
@@ -19,8 +16,7 @@ fn execute(store: &mut Store, user: UserId, command: Command<'_>) -> Index {
     let revision = store.applied().next();
     let log_time = position(revision).log_time;
     let sequence = Sequence(if command == Command::RemoveEnded { log_time.0 + OFFSET_MS } else { 0 });
-    store.execute(revision, Origin { user, sequence, log_time, ..Origin::default() }, &command);
-    store.publish(revision);
+    append(store, Origin { user, sequence, log_time, ..Origin::default() }, &command);
     revision
 }
 
@@ -56,14 +52,10 @@ fn backup(rig: &mut Rig) -> Backup {
     Backup::open(&Disk::virtual_(rig.disk.clone()), &snapshots.path_of(summary.position.id.index)).expect("intact")
 }
 
-fn keys_at(backup: &Backup, revision: Index, range: (&[u8], &[u8])) -> Listing {
+fn keys_at(backup: &Backup, revision: Index, range: (&[u8], &[u8])) -> Vec<(Vec<u8>, Value)> {
     let mut keys = Vec::new();
     let read = backup.keys_at(revision, range, &mut |items| {
-        for (item, _) in items {
-            let found = item.versioned;
-            let numbers = (found.value.to_vec(), found.revision.0, found.create_revision.0, found.version);
-            keys.push((item.key.to_vec(), numbers));
-        }
+        keys.extend(items.iter().map(|(item, _)| owned(*item)));
         Ok(true)
     });
     read.expect("intact");

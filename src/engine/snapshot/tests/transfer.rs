@@ -23,6 +23,10 @@ pub(super) fn receive(
     Ok((receiving.finish(snapshots)?.0, from))
 }
 
+fn begin(snapshots: &Snapshots, offer: Offer) -> SnapshotReceiver {
+    SnapshotReceiver::begin_or_resume(snapshots, CLUSTER, offer).expect("the disk works")
+}
+
 fn resume(receiving: &mut SnapshotReceiver) -> Result<u64, SnapshotError> {
     loop {
         if let Progress::Done(offset) = receiving.step()? {
@@ -53,8 +57,7 @@ fn a_snapshot_is_received_in_chunks_of_any_size() {
         let mut snapshots = to.open().expect("an empty directory");
         // Tiny chunks are too slow for the whole file, so use them only for its beginning.
         if piece < 100 {
-            let mut receiving =
-                SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, offer(&serving.summary())).expect("new");
+            let mut receiving = begin(&snapshots, offer(&serving.summary()));
             while receiving.wants() < 2_000 {
                 let bytes = serving.read_at(receiving.wants(), piece).expect("the disk works");
                 receiving.push(receiving.wants(), &bytes).expect("it is good");
@@ -99,7 +102,7 @@ fn the_state_is_loaded_as_it_arrives_unless_it_does_not_fit() {
 fn an_interrupted_transfer_resumes() {
     let (_, serving, to, mut snapshots) = pair();
     let half = serving.summary().bytes / 2;
-    let mut receiving = SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, offer(&serving.summary())).expect("new");
+    let mut receiving = begin(&snapshots, offer(&serving.summary()));
     while receiving.wants() < half {
         receiving.push(receiving.wants(), &serving.read_at(receiving.wants(), 50_000).unwrap()).expect("it is good");
     }
@@ -115,7 +118,7 @@ fn an_interrupted_transfer_resumes() {
 #[test]
 fn a_garbled_part_is_received_again_from_there() {
     let (_, serving, to, mut snapshots) = pair();
-    let mut receiving = SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, offer(&serving.summary())).expect("new");
+    let mut receiving = begin(&snapshots, offer(&serving.summary()));
     let some = serving.summary().bytes as usize - 1_000;
     receiving.push(0, &serving.read_at(0, some).unwrap()).expect("it is good");
     drop(receiving);
@@ -123,8 +126,7 @@ fn a_garbled_part_is_received_again_from_there() {
     let mut last = u64::MAX;
     for offset in [some as u64 - 1, some as u64 / 2, 1_000, 90, 3] {
         to.disk.flip_bits(&part, offset, 4);
-        let mut receiving =
-            SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, offer(&serving.summary())).expect("good");
+        let mut receiving = begin(&snapshots, offer(&serving.summary()));
         let from = resume(&mut receiving).expect("damage in a part is no error");
         assert!(from <= offset && from <= last, "from {from}, damaged at {offset}");
         last = from;
@@ -140,8 +142,7 @@ fn damage_in_transit_is_detected_and_the_file_removed() {
     for offset in (0..whole.len()).step_by(997).chain(whole.len() - 64..whole.len()) {
         let mut garbled = whole.clone();
         garbled[offset] ^= 1 << (offset % 8);
-        let mut receiving =
-            SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, offer(&serving.summary())).expect("new");
+        let mut receiving = begin(&snapshots, offer(&serving.summary()));
         let error = receiving.push(0, &garbled).expect_err("it is noticed");
         assert!(matches!(error, SnapshotError::Damaged { .. }), "{error}");
         assert_eq!(names(&to.disk), Vec::<String>::new());
@@ -165,7 +166,7 @@ fn a_snapshot_that_differs_from_the_offer_is_refused() {
         (Offer { hash: Some(1), ..good }, "hash"),
     ];
     for (offer, what) in cases {
-        let mut receiving = SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, offer).expect("new");
+        let mut receiving = begin(&snapshots, offer);
         let error = receiving.push(0, &whole).expect_err("it is something else");
         assert!(error.to_string().contains(what), "{error}");
         assert_eq!(names(&to.disk), Vec::<String>::new());
@@ -174,17 +175,17 @@ fn a_snapshot_that_differs_from_the_offer_is_refused() {
     let error = receiving.push(0, &whole).expect_err("another cluster's");
     assert!(matches!(error, SnapshotError::Foreign { cluster: CLUSTER, expected: ClusterId(2), .. }), "{error}");
     for offset in [1, good.bytes, u64::MAX] {
-        let mut receiving = SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, good).expect("new");
+        let mut receiving = begin(&snapshots, good);
         assert!(receiving.push(offset, &whole[..100]).is_err(), "not the bytes that are wanted");
     }
-    let mut receiving = SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, good).expect("new");
+    let mut receiving = begin(&snapshots, good);
     receiving.push(0, &whole[..1_000]).expect("good so far");
     assert!(receiving.finish(&mut snapshots).is_err(), "not all is there");
     // The partial file of one offer is never used to resume another offer.
-    let mut receiving = SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, good).expect("new");
+    let mut receiving = begin(&snapshots, good);
     receiving.push(0, &whole[..1_000]).expect("good so far");
     let unknown = Offer { hash: None, ..good };
-    let mut other = SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, unknown).expect("new");
+    let mut other = begin(&snapshots, unknown);
     assert_eq!(resume(&mut other).expect("nothing to check"), 0);
     assert_eq!(names(&to.disk).len(), 1);
     other.push(0, &whole).expect("a hash that is not known is not compared");
@@ -195,7 +196,7 @@ fn a_snapshot_that_differs_from_the_offer_is_refused() {
 #[test]
 fn superseded_partial_files_are_removed() {
     let (mut from, serving, to, snapshots) = pair();
-    let mut receiving = SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, offer(&serving.summary())).expect("new");
+    let mut receiving = begin(&snapshots, offer(&serving.summary()));
     receiving.push(0, &serving.read_at(0, 1_000).unwrap()).expect("good so far");
     drop(receiving);
     let mut opened = to.open().expect("a start");
