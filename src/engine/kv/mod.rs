@@ -20,7 +20,8 @@ mod expiries;
 #[cfg(all(test, not(loom)))]
 mod expiry_tests;
 mod fifo;
-#[cfg(all(test, not(loom)))]
+#[cfg(test)]
+#[cfg_attr(loom, allow(dead_code, reason = "most tests that use them are left out"))]
 pub(crate) mod fixtures;
 mod history;
 #[cfg(all(test, not(loom)))]
