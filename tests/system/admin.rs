@@ -11,29 +11,15 @@ use std::time::{Duration, Instant};
 
 use support::wait_for;
 
-use crate::harness::{Cluster, Setup};
+use crate::harness::raw::connect;
+use crate::harness::{assert_refused, raw, said, wait_until, Cluster, Killed, Setup};
 
 const LONG: Duration = Duration::from_secs(30);
 const MONITORING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/monitoring");
 
-fn connect(cluster: &Cluster, node: usize) -> TcpStream {
-    let stream = TcpStream::connect(cluster.ports.admin(node)).expect("the admin port is open");
-    stream.set_read_timeout(Some(LONG)).expect("a socket takes a timeout");
-    stream.set_nodelay(true).expect("a socket takes the option");
-    stream
-}
-
 /// Sends the request and reads until the server closes the connection.
 fn exchange(cluster: &Cluster, node: usize, request: &[u8]) -> String {
-    let mut stream = connect(cluster, node);
-    // The server may have answered and closed before it has read everything.
-    let _ = stream.write_all(request);
-    let mut answer = Vec::new();
-    match stream.read_to_end(&mut answer) {
-        Ok(_) => {}
-        Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => {}
-        Err(error) => panic!("the connection stays open: {error}"),
-    }
+    let answer = raw::exchange(connect(&cluster.ports.admin(node)), request);
     String::from_utf8(answer).expect("answers are text")
 }
 
@@ -43,6 +29,10 @@ fn get(cluster: &Cluster, node: usize, path: &str) -> (String, String) {
     let answer = exchange(cluster, node, request.as_bytes());
     let (head, body) = answer.split_once("\r\n\r\n").expect("a head and a body");
     (head.lines().next().expect("a first line").to_owned(), body.to_owned())
+}
+
+fn metrics(cluster: &Cluster, node: usize) -> String {
+    get(cluster, node, "/metrics").1
 }
 
 fn status_of(cluster: &Cluster, request: &[u8]) -> String {
@@ -58,22 +48,21 @@ fn sample(page: &str, name: &str) -> Option<f64> {
 
 #[test]
 fn a_leader_uses_its_read_lease_but_not_after_a_pause_c14() {
-    let mut cluster = Cluster::prepare("read-lease", 3, Setup::default());
-    cluster.set_flags(&["--reads", "lease"]);
+    let mut cluster = Cluster::prepare("read-lease", 3, Setup::with_flags(&["--reads", "lease"]));
     cluster.start_all();
     assert!(cluster.cli(&["put", "k", "old"]).status.success());
     let (leader, mut reader) = wait_for(LONG, "a read by lease", || {
         let leader = cluster.leader()?;
         let mut reader = cluster.client_at(leader, LONG);
         (0..100).for_each(|_| drop(reader.get(b"k").expect("an answer")));
-        let leased = sample(&get(&cluster, leader, "/metrics").1, "raftkv_reads_by_lease_total");
+        let leased = sample(&metrics(&cluster, leader), "raftkv_reads_by_lease_total");
         (leased > Some(0.0)).then_some((leader, reader))
     });
     reader.get(b"k").expect("an answer");
     cluster.signal(leader, libc::SIGSTOP);
     let others = [1, 2].map(|step| cluster.ports.client((leader + step) % 3));
     let is_written = |at: &String| cluster.cli_at(at, &["update", "k", "new", "--no-redirect"]).status.success();
-    wait_for(LONG, "another leader takes a write", || others.iter().any(is_written).then_some(()));
+    wait_until(LONG, "another leader takes a write", || others.iter().any(is_written));
     cluster.signal(leader, libc::SIGCONT);
     assert_eq!(reader.get(b"k").expect("an answer").expect("the key").value, b"new");
 }
@@ -82,12 +71,13 @@ fn a_leader_uses_its_read_lease_but_not_after_a_pause_c14() {
 fn the_pages_report_a_healthy_cluster() {
     let cluster = Cluster::start("admin", 3);
     let leader = cluster.wait_for_leader();
+    let mut client = cluster.client(LONG);
     for number in 0..50 {
-        assert!(cluster.cli(&["update", "k", &number.to_string()]).status.success());
+        client.update(b"k", &[number]).expect("it is written");
     }
     for node in 0..3 {
         assert_eq!(get(&cluster, node, "/livez"), ("HTTP/1.1 200 OK".to_owned(), "ok\n".to_owned()));
-        wait_for(LONG, "ready", || (get(&cluster, node, "/readyz").1 == "ok\n").then_some(()));
+        wait_until(LONG, "ready", || get(&cluster, node, "/readyz").1 == "ok\n");
     }
     let stages = [
         "decode_seconds",
@@ -104,7 +94,7 @@ fn the_pages_report_a_healthy_cluster() {
     ];
     let peers: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     wait_for(LONG, "every stage of a write was measured on the leader, and for each follower", || {
-        let page = get(&cluster, leader, "/metrics").1;
+        let page = metrics(&cluster, leader);
         let is_measured = |name: String| sample(&page, &name) > Some(0.0);
         let is_done = |stage: &&str| match stage.starts_with("peer_") || **stage == *"replicate_seconds" {
             true => peers.iter().all(|peer| is_measured(format!("raftkv_{stage}_count{{peer=\"{peer}\"}}"))),
@@ -112,7 +102,7 @@ fn the_pages_report_a_healthy_cluster() {
         };
         stages.iter().all(is_done).then_some(())
     });
-    let page = get(&cluster, leader, "/metrics").1;
+    let page = metrics(&cluster, leader);
     assert_eq!(sample(&page, "raftkv_is_leader"), Some(1.0));
     let build = page.lines().find(|line| line.starts_with("raftkv_build_info{")).expect("it names its build");
     for label in ["{version=\"", ",commit=\"", ",protocol=\"1\"", ",log=\"1\"", ",meta=\"2\"", ",snapshot=\"6\""] {
@@ -126,19 +116,14 @@ fn the_pages_report_a_healthy_cluster() {
     let connected = format!("raftkv_peer_connected{{peer=\"{follower}\"}}");
     let lag = format!("raftkv_peer_lag_entries{{peer=\"{follower}\"}}");
     assert_eq!(sample(&page, &connected), Some(1.0));
-    wait_for(LONG, "the follower has it all", || {
-        (sample(&get(&cluster, leader, "/metrics").1, &lag) == Some(0.0)).then_some(())
-    });
-    assert_eq!(sample(&get(&cluster, follower, "/metrics").1, &lag), None, "only a leader knows");
-}
+    wait_until(LONG, "the follower has it all", || sample(&metrics(&cluster, leader), &lag) == Some(0.0));
+    assert_eq!(sample(&metrics(&cluster, follower), &lag), None, "only a leader knows");
 
-#[test]
-fn status_is_what_the_command_line_shows_for_one_node() {
-    let cluster = Cluster::start("admin-status", 3);
+    // `/status` is what the command line shows for one node.
     cluster.wait_caught_up();
     let (_, body) = get(&cluster, 1, "/status");
     let page: serde_json::Value = serde_json::from_str(&body).expect("one object");
-    let shown = cluster.status().into_iter().find(|node| node["id"] == 1).expect("node 1 answers");
+    let shown = cluster.status_of(1).expect("node 1 answers");
     let keys = |object: &serde_json::Value| -> BTreeSet<String> {
         object.as_object().expect("an object").keys().cloned().collect()
     };
@@ -155,11 +140,10 @@ fn status_is_what_the_command_line_shows_for_one_node() {
 #[test]
 fn readyz_follows_the_leader() {
     let mut cluster = Cluster::start("admin-ready", 3);
-    wait_for(LONG, "ready", || (get(&cluster, 0, "/readyz").1 == "ok\n").then_some(()));
+    wait_until(LONG, "ready", || get(&cluster, 0, "/readyz").1 == "ok\n");
     let wait_for_tolerance = |cluster: &Cluster, failures: f64| {
-        let shown =
-            || ["raftkv_voters", "raftkv_failures_tolerated"].map(|name| sample(&get(cluster, 0, "/metrics").1, name));
-        wait_for(LONG, "the tolerated failures", || (shown() == [Some(3.0), Some(failures)]).then_some(()));
+        let shown = || ["raftkv_voters", "raftkv_failures_tolerated"].map(|name| sample(&metrics(cluster, 0), name));
+        wait_until(LONG, "the tolerated failures", || shown() == [Some(3.0), Some(failures)]);
     };
     wait_for_tolerance(&cluster, 1.0);
     cluster.kill(1);
@@ -172,14 +156,14 @@ fn readyz_follows_the_leader() {
     });
     assert_eq!((first.as_str(), why.as_str()), ("HTTP/1.1 503 Service Unavailable", "no leader is known\n"));
     assert_eq!(get(&cluster, 0, "/livez").1, "ok\n");
-    let page = get(&cluster, 0, "/metrics").1;
+    let page = metrics(&cluster, 0);
     assert_eq!(sample(&page, "raftkv_ready"), Some(0.0));
     assert!(
         sample(&page, "raftkv_leader_changes_total") <= sample(&page, "raftkv_term"),
         "losing a leader is not a change"
     );
     cluster.start_all();
-    wait_for(LONG, "ready again", || (get(&cluster, 0, "/readyz").1 == "ok\n").then_some(()));
+    wait_until(LONG, "ready again", || get(&cluster, 0, "/readyz").1 == "ok\n");
 }
 
 /// The store's first memory regions are used before they can be prefaulted. As the store grows, most later regions are prefaulted in time.
@@ -188,7 +172,7 @@ fn a_growing_state_gets_prefaulted_memory() {
     let cluster = Cluster::start("admin-memory", 1);
     let leader = cluster.wait_for_leader();
     let spans = |when: &str| {
-        let page = get(&cluster, leader, "/metrics").1;
+        let page = metrics(&cluster, leader);
         sample(&page, &format!("raftkv_spans_{when}_total")).expect("it is exported")
     };
     assert_eq!((spans("ready"), spans("late")), (0.0, 0.0), "a small state asks for nothing");
@@ -205,7 +189,7 @@ fn a_growing_state_gets_prefaulted_memory() {
 fn every_metric_is_documented() {
     let cluster = Cluster::start("admin-docs", 3);
     let leader = cluster.wait_for_leader();
-    let page = get(&cluster, leader, "/metrics").1;
+    let page = metrics(&cluster, leader);
     let exported: BTreeSet<&str> =
         page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()).collect();
     let text =
@@ -233,7 +217,7 @@ fn each_alert_has_a_test_and_all_series_of_alerts_and_plots_exist() {
     let named: BTreeSet<&str> =
         words.filter(|word| word.starts_with("raftkv_") || word.starts_with("process_")).collect();
     let page = wait_for(LONG, "the followers' lag", || {
-        Some(get(&cluster, leader, "/metrics").1).filter(|page| page.contains("lag_entries{"))
+        Some(metrics(&cluster, leader)).filter(|page| page.contains("lag_entries{"))
     });
     let exported: BTreeSet<&str> = page.lines().filter_map(|line| line.split([' ', '{']).next()).collect();
     assert!(named.len() > 20 && named.is_subset(&exported), "{:?}", named.difference(&exported));
@@ -249,18 +233,13 @@ fn promtool_finds_nothing_wrong() {
     let cluster = Cluster::start("admin-promtool", 3);
     let leader = cluster.wait_for_leader();
     assert!(cluster.cli(&["update", "k", "v"]).status.success());
-    let page = get(&cluster, leader, "/metrics").1;
-    let mut child = Command::new("promtool")
-        .args(["check", "metrics"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("promtool starts");
+    let page = metrics(&cluster, leader);
+    let mut check = Command::new("promtool");
+    check.args(["check", "metrics"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = check.spawn().expect("promtool starts");
     child.stdin.take().expect("piped").write_all(page.as_bytes()).expect("promtool reads");
-    let output = child.wait_with_output().expect("promtool ends");
-    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert!(output.status.success() && said.trim().is_empty(), "{said}");
+    let (code, said) = said(child.wait_with_output().expect("promtool ends"));
+    assert!(code == 0 && said.trim().is_empty(), "{said}");
 }
 
 #[test]
@@ -308,7 +287,7 @@ fn requests_cut_anywhere_and_sent_together_are_answered_in_order() {
     assert_eq!(lines.len(), 21);
     assert!(lines[..20].iter().all(|line| *line == "HTTP/1.1 200 OK"), "{lines:?}");
     assert_eq!(lines[20], "HTTP/1.1 404 Not Found");
-    let mut stream = connect(&cluster, 0);
+    let mut stream = connect(&cluster.ports.admin(0));
     for byte in format!("{one}{last}").bytes() {
         stream.write_all(&[byte]).expect("the server reads");
     }
@@ -321,9 +300,9 @@ fn requests_cut_anywhere_and_sent_together_are_answered_in_order() {
 #[test]
 fn slow_and_excess_connections_do_not_block_others() {
     let cluster = Cluster::start_with("admin-slow", 1, Setup::default().with_short_timeouts());
-    let mut slow = connect(&cluster, 0);
+    let mut slow = connect(&cluster.ports.admin(0));
     slow.write_all(b"GET /metrics HTTP/1.1\r\nHost: h\r\n").expect("the server reads");
-    let mut many: Vec<TcpStream> = (0..300).map(|_| connect(&cluster, 0)).collect();
+    let mut many: Vec<TcpStream> = (0..300).map(|_| connect(&cluster.ports.admin(0))).collect();
     for connection in &mut many {
         let _ = connection.write_all(b"GET /"); // most are closed by now
     }
@@ -333,7 +312,7 @@ fn slow_and_excess_connections_do_not_block_others() {
         let read = connection.read(&mut [0; 16]).map_err(|error| error.kind());
         assert!(matches!(read, Ok(0) | Err(std::io::ErrorKind::ConnectionReset)), "closed without an answer: {read:?}");
     }
-    let page = get(&cluster, 0, "/metrics").1;
+    let page = metrics(&cluster, 0);
     assert!(sample(&page, "raftkv_admin_connections_closed_total") >= Some(300.0), "{page}");
 }
 
@@ -341,11 +320,11 @@ fn slow_and_excess_connections_do_not_block_others() {
 #[test]
 fn a_client_that_never_reads_is_disconnected() {
     let cluster = Cluster::start_with("admin-never-reads", 1, Setup::default().with_short_timeouts());
-    let mut greedy = connect(&cluster, 0);
+    let mut greedy = connect(&cluster.ports.admin(0));
     greedy.set_nonblocking(true).expect("a socket takes the mode");
     let request = b"GET /metrics HTTP/1.1\r\nHost: h\r\n\r\n";
     let closed = || {
-        let page = get(&cluster, 0, "/metrics").1;
+        let page = metrics(&cluster, 0);
         (sample(&page, "raftkv_admin_connections_closed_total") > Some(0.0)).then_some(())
     };
     let deadline = Instant::now() + LONG;
@@ -362,9 +341,7 @@ fn a_busy_admin_port_is_fatal_only_if_set_explicitly() {
     cluster.kill(0);
     let mut command = cluster.command(0);
     let refused = command.args(["--listen-admin", &cluster.ports.admin(0)]).output().expect("the server runs");
-    assert_eq!(refused.status.code(), Some(73));
-    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(said.contains("cannot listen for admin requests on"), "{said}");
+    assert_refused(&refused, 73, "cannot listen for admin requests on");
 }
 
 /// SIGHUP applies the reloadable settings and lists those that need a restart. An invalid file changes nothing.
@@ -379,10 +356,9 @@ fn hangup_reloads_what_can_be_reloaded() {
     cluster.wait_for_leader();
     let put = |value: &str| cluster.cli(&["update", "k", value]).status.code();
     assert_eq!((put("short"), put("longer than ten")), (Some(0), Some(8)));
-    let log = cluster.log_path(0);
     let hang_up = |words: &str| {
         cluster.signal(0, libc::SIGHUP);
-        wait_for(LONG, words, || std::fs::read_to_string(&log).ok()?.contains(words).then_some(()));
+        cluster.wait_for_log(0, LONG, words);
     };
     write("value-bytes-max = 100\nheartbeat = \"50ms\"\n");
     hang_up("SIGHUP: reloaded: value-bytes-max; needs a restart: heartbeat");
@@ -399,11 +375,9 @@ fn hangup_reloads_what_can_be_reloaded() {
 #[test]
 fn status_watch_prints_blocks_into_a_pipe() {
     let cluster = Cluster::start("watch", 1);
-    let mut child = watching(&cluster).stdout(Stdio::piped()).spawn().expect("it starts");
-    let lines = std::io::BufReader::new(child.stdout.take().expect("piped")).lines();
+    let mut watch = Killed(watching(&cluster).stdout(Stdio::piped()).spawn().expect("it starts"));
+    let lines = std::io::BufReader::new(watch.0.stdout.take().expect("piped")).lines();
     let seen: Vec<String> = lines.map(|line| line.expect("text")).take(7).collect();
-    child.kill().expect("it runs until it is ended");
-    child.wait().expect("it ends");
     assert_eq!((seen[0].as_str(), seen[3].as_str(), seen[4].as_str()), ("all is well", "", "all is well"), "{seen:?}");
     assert!(seen[1].starts_with("id  role") && seen[5].starts_with("id  role"), "{seen:?}");
 }
@@ -412,7 +386,6 @@ fn status_watch_prints_blocks_into_a_pipe() {
 #[test]
 fn status_watch_redraws_on_a_screen_of_its_own() {
     let cluster = Cluster::start("watch-terminal", 1);
-    cluster.wait_for_leader();
     for signal in [libc::SIGINT, libc::SIGTERM] {
         let (mut screen, terminal) = terminal();
         let mut child = watching(&cluster).env("TERM", "xterm").stdout(terminal).spawn().expect("it starts");
@@ -431,12 +404,9 @@ fn status_watch_redraws_on_a_screen_of_its_own() {
 #[test]
 fn a_terminal_without_control_sequences_gets_plain_text() {
     let cluster = Cluster::start("watch-dumb", 1);
-    cluster.wait_for_leader();
     let (mut screen, terminal) = terminal();
-    let mut child = watching(&cluster).env("TERM", "dumb").stdout(terminal).spawn().expect("it starts");
+    let _watch = Killed(watching(&cluster).env("TERM", "dumb").stdout(terminal).spawn().expect("it starts"));
     let seen = read_until(&mut screen, |seen| seen.matches("all is well").count() >= 2);
-    child.kill().expect("it runs until it is ended");
-    child.wait().expect("it ends");
     assert!(seen.starts_with("all is well") && !seen.contains('\x1b'), "{seen:?}");
 }
 
@@ -450,14 +420,10 @@ fn progress_is_drawn_only_where_it_can_be_redrawn() {
     for line in [&["import", keys][..], &["export"], &["snapshot", "save", "-"], &["bench", "update", "--duration=1"]] {
         for (term, is_drawn) in [("xterm", true), ("dumb", false)] {
             let (mut screen, terminal) = terminal();
-            let status = Command::new(crate::harness::raftkv())
-                .args(["--endpoints", &cluster.ports.client(0)])
-                .args(line)
-                .env("TERM", term)
-                .stdin(Stdio::null())
-                .stdout(Stdio::null())
-                .stderr(terminal)
-                .status();
+            let mut command = cluster.client_command(line);
+            let status = command.env("TERM", term).stdin(Stdio::null()).stdout(Stdio::null()).stderr(terminal).status();
+            // The command holds the terminal open.
+            drop(command);
             let mut seen = Vec::new();
             // Reading a terminal fails once its last writer has closed it.
             let _ = screen.read_to_end(&mut seen);
@@ -479,9 +445,8 @@ fn read_until(screen: &mut std::fs::File, is_enough: impl Fn(&str) -> bool) -> S
 }
 
 fn watching(cluster: &Cluster) -> Command {
-    let mut command = Command::new(crate::harness::raftkv());
-    command.args(["--endpoints", &cluster.ports.client(0), "status", "--watch=50ms"]).env_remove("NO_COLOR");
-    command.stdin(Stdio::null()).stderr(Stdio::null());
+    let mut command = cluster.client_command(&["status", "--watch=50ms"]);
+    command.env_remove("NO_COLOR").stdin(Stdio::null()).stderr(Stdio::null());
     command
 }
 

@@ -9,7 +9,6 @@ use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
-use std::time::Duration;
 
 use client::{Client, ScanOptions, Settings};
 use protocol::request::ReadMode;
@@ -17,9 +16,8 @@ use serde_json::Value;
 use support::wait_for;
 
 use crate::harness::load::Load;
-use crate::harness::{raftkv, Cluster, Setup};
+use crate::harness::{assert_refused, flip, raftkv, succeeded, text, wait_until, Cluster, Setup, LONG};
 
-const LONG: Duration = Duration::from_secs(60);
 const KEYS: u64 = 400;
 
 /// Maps each key to its value, revision, create revision and version.
@@ -40,8 +38,8 @@ impl Writers {
     fn start(cluster: &Cluster) -> Writers {
         let (stop, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let thread = |number: u64| {
-            let (endpoints, stop, done) = (cluster.endpoints(), stop.clone(), done.clone());
-            std::thread::spawn(move || write(&endpoints, number, &stop, &done))
+            let (client, stop, done) = (cluster.client(LONG), stop.clone(), done.clone());
+            std::thread::spawn(move || write(client, number, &stop, &done))
         };
         let threads = (0..4).map(thread).collect();
         Writers { stop, done, threads }
@@ -49,7 +47,7 @@ impl Writers {
 
     fn wait_for_more(&self, writes: u64) {
         let until = self.done.load(Ordering::Relaxed) + writes;
-        wait_for(LONG, "writes go on", || (self.done.load(Ordering::Relaxed) >= until).then_some(()));
+        wait_until(LONG, "writes go on", || self.done.load(Ordering::Relaxed) >= until);
     }
 
     /// Stops the clients, and returns all writes in revision order.
@@ -62,9 +60,7 @@ impl Writers {
     }
 }
 
-fn write(endpoints: &str, number: u64, stop: &AtomicBool, done: &AtomicU64) -> Vec<Write> {
-    let endpoints = endpoints.split(',').map(str::to_owned).collect();
-    let mut client = Client::new(Settings { timeout: LONG, ..Settings::new(endpoints) }).expect("a client");
+fn write(mut client: Client, number: u64, stop: &AtomicBool, done: &AtomicU64) -> Vec<Write> {
     let (mut written, mut round) = (Vec::new(), 0);
     while !stop.load(Ordering::Relaxed) {
         round += 1;
@@ -114,19 +110,14 @@ fn state_of(cluster: &Cluster, node: usize) -> State {
     items.collect()
 }
 
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
-}
-
 fn json(output: &Output) -> Value {
-    assert!(output.status.success(), "{}", text(&output.stderr));
-    serde_json::from_slice(&output.stdout).expect("JSON")
+    serde_json::from_str(&succeeded(output)).expect("JSON")
 }
 
 /// Saves a backup. Returns the file and the backup's revision.
 fn save(cluster: &Cluster, name: &str) -> (PathBuf, u64) {
     let file = cluster.dir.join(name);
-    let saved = json(&cluster.cli(&["snapshot", "save", &file.display().to_string(), "-o", "json"]));
+    let saved = cluster.json(&["snapshot", "save", &file.display().to_string()]);
     (file, saved["index"].as_u64().expect("an index"))
 }
 
@@ -140,16 +131,19 @@ fn offline(arguments: &[&str]) -> Command {
 }
 
 /// Restores the backup into the data directory of one node of `cluster`.
-fn restore(cluster: &Cluster, node: usize, file: &Path) -> Output {
+pub fn restore_with(cluster: &Cluster, node: usize, file: &Path, options: &[&str]) -> Output {
     let mut command = offline(&["snapshot", "restore", "--id", &node.to_string(), "--peers", &cluster.peers()]);
-    command.arg("--data").arg(cluster.data(node)).arg(file).output().expect("it runs")
+    command.arg("--data").arg(cluster.data(node)).arg(file).args(options).output().expect("it runs")
+}
+
+pub fn restore(cluster: &Cluster, node: usize, file: &Path) -> Output {
+    restore_with(cluster, node, file, &[])
 }
 
 fn restored(name: &str, size: usize, file: &Path) -> Cluster {
     let mut cluster = Cluster::prepare(name, size, Setup::default());
     for node in 0..size {
-        let made = restore(&cluster, node, file);
-        assert!(made.status.success(), "{}", text(&made.stderr));
+        succeeded(&restore(&cluster, node, file));
     }
     cluster.start_all();
     cluster.wait_for_leader();
@@ -182,29 +176,25 @@ fn a_backup_under_load_becomes_a_cluster_with_the_state_of_its_revision_c42() {
 
     let mut new = restored("backup-restored", 3, &file);
     check_states(&new, &expected);
-    let put = json(&new.cli(&["put", "after", "the restore", "-o", "json"]));
+    let put = new.json(&["put", "after", "the restore"]);
     let after = put["revision"].as_u64().expect("a revision");
     assert!(after > revision + 1_000_000_000_000, "revision {after} may have been another write's in the old cluster");
-    (0..3).for_each(|node| new.kill(node));
+    new.kill_all();
     new.start_all();
     new.wait_for_leader();
     let mut expected = expected;
     expected.insert(b"after".to_vec(), (b"the restore".to_vec(), after, after, 1));
     check_states(&new, &expected);
 
-    let again = restore(&new, 0, &file);
-    assert_eq!(again.status.code(), Some(4), "{}", text(&again.stderr));
-    assert!(text(&again.stderr).contains("in use by a running server"), "{}", text(&again.stderr));
+    assert_refused(&restore(&new, 0, &file), 4, "in use by a running server");
     new.kill(0);
-    let again = restore(&new, 0, &file);
-    assert_eq!(again.status.code(), Some(4), "{}", text(&again.stderr));
-    assert!(text(&again.stderr).contains("already contains a node's data"), "{}", text(&again.stderr));
+    assert_refused(&restore(&new, 0, &file), 4, "already contains a node's data");
 
     // A wiped and restored directory gets a new disk id: it has forgotten its votes, so it must not vote (C-17).
     std::fs::remove_dir_all(new.data(0)).expect("a directory");
     assert!(restore(&new, 0, &file).status.success());
     new.start_node(0);
-    wait_for_words(&new, 1, "refused node 0: its data directory (disk id");
+    new.wait_for_log(1, LONG, "refused node 0: its data directory (disk id");
     // A restored cluster can itself be backed up and restored.
     let (second, _) = save(&new, "second.snap");
     let alone = restored("backup-second", 1, &second);
@@ -214,13 +204,13 @@ fn a_backup_under_load_becomes_a_cluster_with_the_state_of_its_revision_c42() {
 #[test]
 fn the_history_of_a_restored_cluster_begins_at_its_first_revision_c80() {
     let old = Cluster::start("backup-history", 1);
-    json(&old.cli(&["history", "on", "-o", "json"]));
-    let written = json(&old.cli(&["put", "k", "old", "-o", "json"]))["revision"].to_string();
-    json(&old.cli(&["update", "k", "new", "-o", "json"]));
+    old.json(&["history", "on"]);
+    let written = old.json(&["put", "k", "old"])["revision"].to_string();
+    old.json(&["update", "k", "new"]);
     let (file, revision) = save(&old, "backup.snap");
 
     let new = restored("backup-history-new", 1, &file);
-    let history = json(&new.cli(&["history", "status", "-o", "json"]));
+    let history = new.json(&["history", "status"]);
     let first = history["compaction_revision"].as_u64().expect("a revision");
     assert!(
         history["on"] == true && history["store_revision"] == first && first > revision + 1_000_000_000_000,
@@ -247,20 +237,14 @@ fn a_second_restore_of_one_backup_is_another_cluster_with_later_revisions_c42() 
         for _ in 0..2 {
             cluster.start_all();
             cluster.wait_caught_up();
-            let revision = json(&cluster.cli(&["update", "b", "2", "-o", "json"]))["revision"].as_u64();
+            let revision = cluster.json(&["update", "b", "2"])["revision"].as_u64();
             seen.push((cluster.status()[0]["cluster"].to_string(), revision.expect("a revision")));
             assert_eq!(text(&cluster.cli(&["get", "a"]).stdout).trim(), "1");
-            (0..3).for_each(|node| cluster.kill(node));
+            cluster.kill_all();
         }
     }
     assert!(seen[0].0 == seen[1].0 && seen[1].0 != seen[2].0 && seen[2].0 == seen[3].0, "{seen:?}");
     assert!(seen.is_sorted_by(|earlier, later| earlier.1 < later.1), "{seen:?}");
-}
-
-/// Waits until a node has logged this text.
-fn wait_for_words(cluster: &Cluster, node: usize, words: &str) {
-    let log = cluster.dir.join(format!("node-{node}.err"));
-    wait_for(LONG, words, || std::fs::read_to_string(&log).expect("a log").contains(words).then_some(()));
 }
 
 #[test]
@@ -276,11 +260,10 @@ fn nodes_of_other_backups_or_of_none_are_refused_by_name_c42() {
         assert!(restore(&new, node, file).status.success());
     }
     new.start_all();
-    wait_for_words(&new, 0, "refused node 1: it was restored from another snapshot than node 0");
-    wait_for_words(&new, 0, "refused node 2: it is a new node, and node 0 was restored from a backup");
-    wait_for_words(&new, 2, "node 0 refuses this node: it is a new node, and node 0 was restored");
-    let status = new.status();
-    let notes = status.iter().find(|node| node["id"] == 0).expect("it answers")["notes"].to_string();
+    new.wait_for_log(0, LONG, "refused node 1: it was restored from another snapshot than node 0");
+    new.wait_for_log(0, LONG, "refused node 2: it is a new node, and node 0 was restored from a backup");
+    new.wait_for_log(2, LONG, "node 0 refuses this node: it is a new node, and node 0 was restored");
+    let notes = new.status_of(0).expect("it answers")["notes"].to_string();
     assert!(notes.contains("node 1: it was restored from another snapshot"), "{notes}");
     for node in [1, 2] {
         new.kill(node);
@@ -330,14 +313,10 @@ fn a_restored_snapshot_corrupted_before_the_first_start_is_refused_c42() {
     assert!(restore(&new, 0, &file).status.success());
     let names = std::fs::read_dir(new.data(0)).expect("a directory").map(|item| item.expect("a file").path());
     let snapshot = names.into_iter().find(|path| path.to_string_lossy().contains("snapshot-")).expect("a snapshot");
-    let mut bytes = std::fs::read(&snapshot).expect("a snapshot");
-    let middle = bytes.len() / 2;
-    bytes[middle] ^= 1;
-    std::fs::write(&snapshot, bytes).expect("it can be written");
+    flip(&snapshot);
     for _ in 0..2 {
         let refused = new.command(0).output().expect("the server runs");
-        assert_eq!(refused.status.code(), Some(78), "{}", text(&refused.stderr));
-        assert!(text(&refused.stderr).contains("restore it again"), "{}", text(&refused.stderr));
+        assert_refused(&refused, 78, "restore it again");
     }
 }
 
@@ -345,10 +324,7 @@ fn a_restored_snapshot_corrupted_before_the_first_start_is_refused_c42() {
 /// later state. `snapshot save` must use the snapshot that was completed between two attempts.
 #[test]
 fn a_snapshot_slower_than_the_request_timeout_is_saved_under_load() {
-    let flags = ["--snapshot-bytes-per-second", "64KiB"].map(str::to_owned).to_vec();
-    let mut old = Cluster::prepare("backup-slow", 1, Setup { flags, ..Setup::default() });
-    old.start_all();
-    old.wait_for_leader();
+    let old = Cluster::start_with("backup-slow", 1, Setup::with_flags(&["--snapshot-bytes-per-second", "64KiB"]));
     let writers = Writers::start(&old);
     writers.wait_for_more(2 * KEYS);
     let file = old.dir.join("backup.snap");
@@ -363,7 +339,7 @@ fn a_snapshot_slower_than_the_request_timeout_is_saved_under_load() {
 fn dated_backups_are_pruned_and_a_save_goes_on_at_another_node() {
     let mut cluster = Cluster::start("backup-dated", 3);
     let load = Load::start(&cluster, "k", 64, 5_000);
-    wait_for(LONG, "the keys are written", || load.is_finished().then_some(()));
+    wait_until(LONG, "the keys are written", || load.is_finished());
     let dir = cluster.dir.join("backups");
     let own = cluster.status()[0]["cluster"].as_str().expect("an id").to_owned();
     let older = [(2000, "0123456789abcdef"), (2001, &own), (2002, &own)]
@@ -375,8 +351,7 @@ fn dated_backups_are_pruned_and_a_save_goes_on_at_another_node() {
     let followers = [1, 2].map(|step| (leader + step) % 3);
     cluster.set_flags(&["--snapshot-bytes-per-second", "64KiB"]);
     for node in followers {
-        cluster.kill(node);
-        cluster.start_node(node);
+        cluster.restart(node);
         cluster.wait_caught_up();
     }
     let mut save = offline(&["snapshot", "save", "--keep", "2", "--endpoints", &cluster.endpoints(), "--to"]);
@@ -450,27 +425,16 @@ impl Cutter {
 #[test]
 fn a_save_resumes_after_broken_connections_despite_newer_snapshots() {
     let old = Cluster::start("backup-cut", 1);
-    let lines: String =
-        (0..800).map(|key| format!("{{\"key\":\"{key}\",\"value\":\"{}\"}}\n", "v".repeat(4000))).collect();
-    let input = old.dir.join("input");
-    std::fs::write(&input, lines).expect("a file");
-    assert!(old.cli(&["import", &input.display().to_string()]).status.success());
+    old.import((0..800).map(|key| (key.to_string(), "v".repeat(4000))));
     let node = old.ports.client(0);
     let take = {
         let node = node.clone();
         move |cut: u64| {
             // Three newer snapshots cause the file that is being fetched to be unlinked.
             for number in 0..if cut == 0 { 3 } else { 0 } {
-                let run = |arguments: &[&str]| {
-                    assert!(offline(&["--endpoints", &node])
-                        .args(arguments)
-                        .output()
-                        .expect("it runs")
-                        .status
-                        .success());
-                };
-                run(&["update", "newer", &number.to_string()]);
-                run(&["snapshot", "take"]);
+                for arguments in [&["update", "newer", &number.to_string()][..], &["snapshot", "take"]] {
+                    succeeded(&offline(&["--endpoints", &node]).args(arguments).output().expect("it runs"));
+                }
             }
         }
     };

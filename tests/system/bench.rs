@@ -9,9 +9,8 @@ use std::time::Duration;
 
 use rustix::process::{kill_process, Pid, Signal};
 use serde_json::Value;
-use support::wait_for;
 
-use crate::harness::{interruptible, raftkv, Cluster, Setup};
+use crate::harness::{interruptible, raftkv, wait_until, Cluster, Killed, Setup};
 
 /// A timeout long enough that a stalled machine causes no election, which would make the requests in flight fail.
 const ELECTION_TIMEOUT: &str = "4s";
@@ -25,22 +24,13 @@ fn with_long_election_timeout() -> Command {
 
 /// Runs a load and returns its report.
 fn report(cluster: &Cluster, arguments: &str) -> Value {
-    let line = format!("bench {arguments} --warm-up 0.1 --keys 500 -o json");
-    let output = cluster.cli(&line.split(' ').collect::<Vec<_>>());
-    assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
-    serde_json::from_slice(&output.stdout).expect("one object")
-}
-
-fn applied(cluster: &Cluster) -> u64 {
-    cluster.status().iter().filter_map(|node| node["applied_index"].as_u64()).max().unwrap_or(0)
+    let line = format!("bench {arguments} --warm-up 0.1 --keys 500");
+    cluster.json(&line.split(' ').collect::<Vec<_>>())
 }
 
 #[test]
 fn every_load_is_answered_and_measured() {
-    let mut cluster = Cluster::prepare("bench", 3, Setup::default());
-    cluster.set_flags(&["--election-timeout", ELECTION_TIMEOUT]);
-    cluster.start_all();
-    cluster.wait_for_leader();
+    let cluster = Cluster::start_with("bench", 3, Setup::with_flags(&["--election-timeout", ELECTION_TIMEOUT]));
     let loads = [
         "put -c 4 -d 4",
         "update --spread zipfian --value-bytes 1..4000",
@@ -75,11 +65,9 @@ fn an_open_loop_sends_what_was_due_and_repeats_are_all_reported() {
 
 #[test]
 fn loads_leave_other_keys_alone_and_remove_their_own_also_on_ctrl_c() {
-    let mut cluster = Cluster::prepare("bench-keys", 1, Setup::default());
     // The removal must need no new feature level, and must fit the cluster's limits.
-    cluster.set_flags(&["--cluster-level", "hold", "--key-bytes-max", "64", "--value-bytes-max", "256"]);
-    cluster.start_all();
-    cluster.wait_for_leader();
+    let flags = ["--cluster-level", "hold", "--key-bytes-max", "64", "--value-bytes-max", "256"];
+    let cluster = Cluster::start_with("bench-keys", 1, Setup::with_flags(&flags));
     for key in ["0000000000000001", "~b", "~b--/00000000001"] {
         assert!(cluster.cli(&["put", key, "order 1"]).status.success());
     }
@@ -94,7 +82,7 @@ fn loads_leave_other_keys_alone_and_remove_their_own_also_on_ctrl_c() {
     let load = ["--endpoints", &cluster.endpoints(), "bench", "put", "-d", "8", "--duration", "600"];
     let child = interruptible().args(load).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let child = child.expect("it starts");
-    wait_for(Duration::from_secs(60), "new keys", || (cluster.status()[0]["keys"].as_u64() > Some(50)).then_some(()));
+    wait_until(Duration::from_secs(60), "new keys", || cluster.status()[0]["keys"].as_u64() > Some(50));
     kill_process(Pid::from_child(&child), Signal::INT).expect("it runs still");
     let ended = child.wait_with_output().expect("it ends");
     assert!(ended.status.signal() == Some(libc::SIGINT) && ended.stderr.is_empty(), "{ended:?}");
@@ -110,19 +98,15 @@ fn loads_leave_other_keys_alone_and_remove_their_own_also_on_ctrl_c() {
 #[test]
 fn a_load_continues_at_the_next_leader() {
     let mut cluster = Cluster::start("bench-leader", 3);
-    let load =
-        ["--endpoints", &cluster.endpoints(), "bench", "update", "-c", "4", "--keys", "100", "--duration", "600"];
-    let mut child =
-        Command::new(raftkv()).args(load).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts");
+    let mut load = cluster.client_command(&["bench", "update", "-c", "4", "--keys", "100", "--duration", "600"]);
+    let _load = Killed(load.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts"));
     let long = Duration::from_secs(30);
-    let before = applied(&cluster);
-    wait_for(long, "updates are applied", || (applied(&cluster) > before + 200).then_some(()));
+    let before = cluster.applied();
+    wait_until(long, "updates are applied", || cluster.applied() > before + 200);
     let leader = cluster.wait_for_leader();
     cluster.kill(leader);
-    let at_kill = applied(&cluster);
-    wait_for(long, "updates go on elsewhere", || (applied(&cluster) > at_kill + 500).then_some(()));
-    child.kill().expect("it runs still");
-    child.wait().expect("it has ended");
+    let at_kill = cluster.applied();
+    wait_until(long, "updates go on elsewhere", || cluster.applied() > at_kill + 500);
 }
 
 #[test]

@@ -8,36 +8,31 @@ use std::time::Duration;
 use support::{amount, wait_for};
 
 use crate::harness::again::in_own_network;
-use crate::harness::load::Load;
-use crate::harness::{raftkv, text, Cluster, Setup};
+use crate::harness::load::{parse_export, Load};
+use crate::harness::{assert_refused, text, wait_until, Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(30);
 
-#[test]
-fn the_leader_is_killed_again_and_again_under_load() {
-    let kills = amount(5, 20);
-    let mut cluster = Cluster::start("leader-kills", 3);
+/// In each round, kills the nodes at these distances from the leader, and waits for writes before it restarts them.
+fn kill_under_load(name: &str, size: usize, rounds: usize, distances: &[usize]) {
+    let mut cluster = Cluster::start(name, size);
     let load = Load::start(&cluster, "k", 16, u64::MAX);
-    let mut gaps = Vec::new();
-    for _ in 0..kills {
+    for _ in 0..rounds {
         load.wait_for_more(100, LONG);
         let leader = cluster.wait_for_leader();
-        cluster.kill(leader);
-        gaps.push(load.wait_for_more(1 + 16, LONG));
-        cluster.start_node(leader);
+        distances.iter().for_each(|distance| cluster.kill((leader + distance) % size));
+        load.wait_for_more(50, LONG);
+        cluster.start_all();
         cluster.wait_caught_up();
     }
     let ledger = load.finish();
-    gaps.sort();
-    println!(
-        "{kills} kills of the leader: first writes after median {:?}, worst {:?}; {} acknowledged, {} unknown",
-        gaps[kills / 2],
-        gaps[kills - 1],
-        ledger.acknowledged.len(),
-        ledger.unknown.len()
-    );
-    assert!(ledger.acknowledged.len() >= kills * 100);
+    assert!(ledger.acknowledged.len() >= rounds * 100);
     ledger.check(&cluster);
+}
+
+#[test]
+fn the_leader_is_killed_again_and_again_under_load() {
+    kill_under_load("leader-kills", 3, amount(5, 20), &[0]);
 }
 
 #[test]
@@ -46,9 +41,7 @@ fn all_nodes_are_killed_at_once_again_and_again() {
     let load = Load::start(&cluster, "k", 16, u64::MAX);
     for _ in 0..amount(3, 10) {
         load.wait_for_more(100, LONG);
-        for node in 0..3 {
-            cluster.kill(node);
-        }
+        cluster.kill_all();
         cluster.start_all();
     }
     load.wait_for_more(100, LONG);
@@ -63,16 +56,11 @@ fn a_follower_that_missed_thousands_of_writes_catches_up() {
     let away = (leader + 1) % 3;
     cluster.kill(away);
     let load = Load::start(&cluster, "k", 256, writes);
-    wait_for(Duration::from_secs(120), "the writes", || load.is_finished().then_some(()));
+    wait_until(Duration::from_secs(120), "the writes", || load.is_finished());
     cluster.start_node(away);
     let ledger = load.finish();
-    assert_eq!(
-        ledger.acknowledged.len() as u64,
-        writes,
-        "refused {}, unknown {}",
-        ledger.refused.len(),
-        ledger.unknown.len()
-    );
+    ledger.assert_none_failed();
+    assert_eq!(ledger.acknowledged.len() as u64, writes);
     ledger.check(&cluster);
 }
 
@@ -97,9 +85,7 @@ fn two_of_three_down_acknowledges_nothing_and_recovers() {
     for node in followers {
         cluster.start_node(node);
     }
-    wait_for(LONG, "the cluster serves again", || {
-        cluster.cli(&["update", "after", "1"]).status.success().then_some(())
-    });
+    cluster.retry(LONG, &["update", "after", "1"]);
     cluster.wait_caught_up();
     assert_eq!(text(&cluster.cli(&["get", "before"]).stdout), "1");
     if code == Some(5) {
@@ -136,16 +122,13 @@ fn seven_nodes_form_serve_lose_three_refuse_at_four_and_return() {
 
     let follower = (leader + 1) % 7;
     let redirect = cluster.cli_at(&cluster.ports.client(follower), &["put", "x", "y", "--no-redirect"]);
-    assert_eq!(redirect.status.code(), Some(5));
-    assert!(text(&redirect.stderr).contains(&cluster.ports.client(leader)), "{}", text(&redirect.stderr));
+    assert_refused(&redirect, 5, &cluster.ports.client(leader));
 
     let down: Vec<usize> = (0..4).map(|step| (leader + step) % 7).collect();
     for node in &down[..3] {
         cluster.kill(*node);
     }
-    wait_for(LONG, "four of seven serve", || {
-        cluster.cli(&["update", "three-down", "1"]).status.success().then_some(())
-    });
+    cluster.retry(LONG, &["update", "three-down", "1"]);
     cluster.kill(down[3]);
     let refused = cluster.cli(&["update", "four-down", "1", "--timeout", "2s"]);
     let code = refused.status.code();
@@ -160,37 +143,13 @@ fn seven_nodes_form_serve_lose_three_refuse_at_four_and_return() {
         assert_eq!(alone.status.code(), Some(code), "node {node}: {}", text(&alone.stderr));
     }
     cluster.start_all();
-    wait_for(LONG, "seven serve again", || cluster.cli(&["update", "back", "1"]).status.success().then_some(()));
-    cluster.wait_caught_up();
-    let first = cluster.local_export(0);
-    assert!((1..7).all(|node| cluster.local_export(node) == first));
+    cluster.retry(LONG, &["update", "back", "1"]);
+    cluster.assert_same_state();
 }
 
 #[test]
 fn five_nodes_survive_two_kills_under_load() {
-    let mut cluster = Cluster::start("five", 5);
-    let load = Load::start(&cluster, "k", 16, u64::MAX);
-    for _ in 0..3 {
-        load.wait_for_more(50, LONG);
-        let leader = cluster.wait_for_leader();
-        let other = (leader + 2) % 5;
-        cluster.kill(leader);
-        cluster.kill(other);
-        load.wait_for_more(50, LONG);
-        cluster.start_all();
-        cluster.wait_caught_up();
-    }
-    load.finish().check(&cluster);
-}
-
-#[test]
-fn one_node_alone_serves_and_keeps_its_writes() {
-    let mut cluster = Cluster::start("alone", 1);
-    assert!(cluster.cli(&["put", "a", "1"]).status.success());
-    cluster.kill(0);
-    cluster.start_node(0);
-    cluster.wait_for_leader();
-    assert_eq!(text(&cluster.cli(&["get", "a"]).stdout), "1");
+    kill_under_load("five", 5, 3, &[0, 2]);
 }
 
 #[test]
@@ -198,25 +157,20 @@ fn a_second_server_on_the_same_directory_and_a_taken_port_are_refused() {
     let mut cluster = Cluster::start("refusals", 1);
     let again = cluster.command(0).output().expect("the second server runs");
     assert_eq!(again.status.code(), Some(73), "{}", text(&again.stderr));
-    cluster.signal(0, libc::SIGTERM);
-    assert_eq!(cluster.wait_exit(0, LONG), Some(0), "SIGTERM stops a server cleanly");
+    cluster.stop(0, LONG);
     let _held = std::net::TcpListener::bind(cluster.ports.client(0)).expect("the port is free now");
     let taken = cluster.command(0).output().expect("the server runs");
-    assert_eq!(taken.status.code(), Some(73), "{}", text(&taken.stderr));
-    assert!(text(&taken.stderr).contains(&cluster.ports.client(0)), "it names the port: {}", text(&taken.stderr));
+    assert_refused(&taken, 73, &cluster.ports.client(0));
 }
 
 #[test]
 fn another_nodes_data_directory_is_refused_by_name() {
     let mut cluster = Cluster::start("wrong-data", 3);
-    for node in 0..3 {
-        cluster.kill(node);
-    }
+    cluster.kill_all();
     std::fs::remove_dir_all(cluster.data(0)).expect("node 0 is stopped");
     std::fs::rename(cluster.data(1), cluster.data(0)).expect("node 1 is stopped");
     let refused = cluster.command(0).output().expect("the server runs");
-    assert_eq!(refused.status.code(), Some(78), "{}", text(&refused.stderr));
-    assert!(text(&refused.stderr).contains("node 1"), "it names whose data that is: {}", text(&refused.stderr));
+    assert_refused(&refused, 78, "node 1");
 }
 
 /// C-17: one node's data directory is replaced. The other nodes refuse that node, report its disk id, and keep serving.
@@ -227,7 +181,7 @@ fn a_replaced_disk_is_refused_until_a_membership_change() {
     cluster.kill(0);
     std::fs::remove_dir_all(cluster.data(0)).expect("node 0 is stopped");
     cluster.start_node(0);
-    wait_for(LONG, "two of three serve", || cluster.cli(&["update", "b", "2"]).status.success().then_some(()));
+    cluster.retry(LONG, &["update", "b", "2"]);
     wait_for(LONG, "status names the stranger", || {
         let said = text(&cluster.cli(&["status", "--timeout", "1s"]).stdout);
         said.contains("refused node 0: its data directory (disk id").then_some(())
@@ -323,7 +277,7 @@ fn an_idle_connection_that_a_firewall_forgets_is_replaced_before_it_is_needed() 
     let renewed =
         wait_for(2 * LONG, "another connection", || connection_to(pid, &address).filter(|port| *port != from));
     cluster.kill(leader);
-    wait_for(LONG, "a write", || cluster.cli(&["update", "k", "v"]).status.success().then_some(()));
+    cluster.retry(LONG, &["update", "k", "v"]);
     assert_eq!(connection_to(pid, &address), Some(renewed), "the election has used the connection that was there");
 }
 
@@ -352,23 +306,19 @@ fn truncating_a_mapped_log_exits_the_process_with_74() {
     }
     cluster.start_node(away);
     assert_eq!(cluster.wait_exit(leader, LONG), Some(74));
-    wait_for(LONG, "the others serve", || cluster.cli(&["update", "after", "1"]).status.success().then_some(()));
+    cluster.retry(LONG, &["update", "after", "1"]);
 }
 
 /// Records from a slow pipe are imported immediately, without waiting for a full batch or the end of input.
 #[test]
 fn an_import_does_not_wait_for_more_input() {
     let cluster = Cluster::start("slow-import", 1);
-    let mut import = Command::new(raftkv())
-        .args(["--endpoints", &cluster.endpoints(), "import", "-"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("the client runs");
+    let mut command = cluster.client_command(&["import", "-"]);
+    let mut import = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the client runs");
     let mut input = import.stdin.take().expect("a pipe");
     for key in ["first", "second"] {
         writeln!(input, "{{\"key\":\"{key}\",\"value\":\"v\"}}").expect("the import reads");
-        wait_for(LONG, "the record is there", || cluster.cli(&["get", key]).status.success().then_some(()));
+        cluster.retry(LONG, &["get", key]);
     }
     drop(input);
     let output = import.wait_with_output().expect("the import ends");
@@ -390,20 +340,15 @@ fn an_import_through_two_kills_of_the_leader_is_complete_on_each_node() {
     let count = amount(6_000, 30_000);
     let mut records: Vec<(String, String)> = (0..count).map(record).collect();
     let line = |(key, value): &(String, String)| serde_json::json!({ "key": key, "value": value }).to_string() + "\n";
-    let mut import = Command::new(raftkv())
-        .args(["--endpoints", &cluster.endpoints(), "import", "-"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .spawn()
-        .expect("the import starts");
+    let mut command = cluster.client_command(&["import", "-"]);
+    let mut import = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("the import starts");
     let mut input = import.stdin.take().expect("a pipe");
     // A third of the input is much more than the pipe holds, so the import is still running when the leader is killed.
     for (part, third) in records.chunks(records.len() / 3).enumerate() {
         let leader = cluster.wait_for_leader();
         input.write_all(third.iter().map(line).collect::<String>().as_bytes()).expect("the import reads");
         if part < 2 {
-            cluster.kill(leader);
-            cluster.start_node(leader);
+            cluster.restart(leader);
         }
     }
     drop(input);
@@ -412,14 +357,11 @@ fn an_import_through_two_kills_of_the_leader_is_complete_on_each_node() {
     assert!(ended.success(), "{ended}");
     cluster.wait_caught_up();
     records.sort();
-    let expected: Vec<(String, String)> = records;
     for node in 0..3 {
-        let exported = String::from_utf8(cluster.local_export(node)).expect("JSON is UTF-8");
-        let parsed: Vec<(String, String)> =
-            crate::harness::load::parse_export(exported.as_bytes()).into_iter().collect();
-        assert!(parsed == expected, "node {node}: {} of {} keys", parsed.len(), expected.len());
-        let keys: Vec<&str> = exported.lines().collect();
-        assert_eq!(keys.len(), expected.len(), "each key once");
+        let exported = cluster.local_export(node);
+        let parsed = Vec::from_iter(parse_export(&exported));
+        assert!(parsed == records, "node {node}: {} of {} keys", parsed.len(), records.len());
+        assert_eq!(text(&exported).lines().count(), records.len(), "each key once");
     }
 }
 
@@ -432,14 +374,11 @@ fn a_local_cluster_speaks_json() {
         let mut words = vec!["dev"];
         words.extend(verb);
         let (dir, port) = (dir.display().to_string(), cluster.ports.base.to_string());
-        words.extend(["--dir", &dir, "-o", "json"]);
+        words.extend(["--dir", &dir]);
         if verb[0] == "start" {
             words.extend(["--base-port", &port]);
         }
-        let output = cluster.cli(&words);
-        assert!(output.status.success(), "{verb:?}: {}", text(&output.stderr));
-        let object: serde_json::Value = serde_json::from_slice(&output.stdout).expect("one object");
-        object
+        cluster.json(&words)
     };
     let started = dev(&["start"]);
     assert_eq!((started["ok"].as_bool(), started["started"].as_u64()), (Some(true), Some(3)));
@@ -462,8 +401,7 @@ fn a_leader_that_is_stopped_lets_another_node_lead_first() {
         cluster.wait_caught_up();
         let leader = cluster.wait_for_leader();
         let before = cluster.log(leader).len();
-        cluster.signal(leader, libc::SIGTERM);
-        assert_eq!(cluster.wait_exit(leader, LONG), Some(0));
+        cluster.stop(leader, LONG);
         let last = cluster.log(leader).split_off(before);
         let others: Vec<_> = (0..3).filter(|node| *node != leader).map(|node| format!("node {node} leads")).collect();
         assert!(others.iter().any(|said| last.contains(said)), "stop {stop}: {last}");
@@ -483,8 +421,7 @@ fn an_operator_chooses_the_leader_under_load() {
         assert_eq!(text(&output.stdout), format!("node {next} leads\n"), "{}", text(&output.stderr));
     }
     let output = cluster.cli(&["member", "lead", "7"]);
-    assert_eq!(output.status.code(), Some(5));
-    assert!(text(&output.stderr).contains("the cluster has no such other member"), "{}", text(&output.stderr));
+    assert_refused(&output, 5, "the cluster has no such other member");
     let list = text(&cluster.cli(&["member", "list"]).stdout);
     assert!(list.lines().count() == 5 && list.ends_with("1 further failure is tolerated\n"), "{list}");
     assert_eq!(list.matches(" leader ").count(), 1, "{list}");

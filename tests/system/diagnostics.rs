@@ -2,17 +2,15 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::process::{Command, Stdio};
 
 use client::{Client, Settings};
 use serde_json::{json, Value};
 use support::wait_for;
 
 use crate::harness::load::Load;
-use crate::harness::{raftkv, Cluster, Setup};
-
-const LONG: Duration = Duration::from_secs(60);
+use crate::harness::raw::{connect, exchange};
+use crate::harness::{raftkv, text, wait_until, Cluster, Killed, Setup, LONG};
 
 /// Runs a command with `-o json`, and returns its exit code and its output, which is null after an error.
 pub(crate) fn run(cluster: &Cluster, arguments: &[&str]) -> (i32, Value) {
@@ -31,10 +29,8 @@ pub(crate) fn list(value: &Value) -> &[Value] {
 
 /// Fetches a path from the admin port, and returns the status code and the whole response.
 pub(crate) fn get(cluster: &Cluster, node: usize, path: &str, headers: &str) -> (u16, String) {
-    let (mut stream, mut response) =
-        (TcpStream::connect(cluster.ports.admin(node)).expect("it is open"), String::new());
-    write!(stream, "GET {path} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n").expect("it reads");
-    stream.read_to_string(&mut response).expect("a response");
+    let request = format!("GET {path} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n");
+    let response = text(&exchange(connect(&cluster.ports.admin(node)), request.as_bytes()));
     (response[9..12].parse().expect("a status code"), response)
 }
 
@@ -43,33 +39,18 @@ pub(crate) fn report(cluster: &Cluster, node: usize, query: &str) -> Value {
     serde_json::from_str(response.split_once("\r\n\r\n").expect("a body").1).unwrap_or_default()
 }
 
-/// A client process that is killed when the test ends.
-struct Running(Child);
-
-impl Running {
-    fn start(program: &str, arguments: &[&str]) -> Running {
-        let mut command = Command::new(program);
-        command
-            .args(arguments)
-            .env("ETCDCTL_API", "3")
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        Running(command.spawn().expect("it runs"))
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
+fn spawn(program: &str, arguments: &[&str]) -> Killed {
+    let mut command = Command::new(program);
+    command.args(arguments).env("ETCDCTL_API", "3");
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+    Killed(command.spawn().expect("it runs"))
 }
 
 #[test]
 fn usage_counts_keys_by_prefix_and_shows_them_as_text_c93() {
     let cluster = Cluster::start("usage", 1);
     let load = Load::start(&cluster, "/registry/pods", 64, 3_000);
-    wait_for(LONG, "the keys are written", || load.is_finished().then_some(()));
+    wait_until(LONG, "the keys are written", || load.is_finished());
     let written = load.acknowledged();
     cluster.ok(&["put", "/registry/secrets/large", &"v".repeat(100_000)]);
     cluster.ok(&["put", "text:\u{1b}[2J:key", "v"]);
@@ -89,15 +70,9 @@ fn usage_counts_keys_by_prefix_and_shows_them_as_text_c93() {
 #[test]
 fn keys_are_listed_by_folder_and_without_values_c93() {
     let cluster = Cluster::start("folders", 1);
-    let file = cluster.dir.join("keys.jsonl");
     let keys = (0..1_100).map(|n| format!("/a/large/{n}")).chain((0..99).map(|n| format!("/a/m{n}")));
     let keys = keys.chain(["/a/z/1", "/a/z/2/3", "/a0", "b"].map(str::to_owned));
-    std::fs::write(
-        &file,
-        keys.map(|key| format!("{}\n", json!({ "key": key, "value": "canary" }))).collect::<String>(),
-    )
-    .expect("a file");
-    cluster.ok(&["import", &file.display().to_string()]);
+    cluster.import(keys.map(|key| (key, "canary".to_owned())));
     let root = report(&cluster, 0, "keys");
     assert_eq!([&root["folders"][0]["prefix"], &root["keys"][0]["key"], &root["keys"][1]["key"]], ["/a/", "/a0", "b"]);
     let first = report(&cluster, 0, "keys?prefix=/a/");
@@ -113,9 +88,8 @@ fn keys_are_listed_by_folder_and_without_values_c93() {
 fn clients_top_and_locks_cover_all_nodes_and_protocols_c93() {
     let mut cluster = Cluster::prepare("clients", 3, Setup::default());
     for node in 0..3 {
-        let (mut command, redis) = (cluster.command(node), format!("127.0.0.1:{}", cluster.ports.redis(node)));
-        command.args(["--listen-etcd", &cluster.ports.etcd(node), "--listen-redis", &redis]);
-        cluster.start_as(node, command);
+        let redis = format!("127.0.0.1:{}", cluster.ports.redis(node));
+        cluster.start_node_with(node, &["--listen-etcd", &cluster.ports.etcd(node), "--listen-redis", &redis]);
     }
     let follower = (cluster.wait_for_leader() + 1) % 3;
     let mut redis = TcpStream::connect(("127.0.0.1", cluster.ports.redis(follower))).expect("it is open");
@@ -141,8 +115,8 @@ fn clients_top_and_locks_cover_all_nodes_and_protocols_c93() {
     assert!(!metrics.contains("raftkv_client_requests_total{protocol=\"redis\",kind=\"write\"} 0\n"), "{metrics}");
 
     // `cat` ends when its input is closed, which happens when the test ends.
-    let lock = || Running::start(raftkv(), &["--endpoints", &cluster.endpoints(), "lock", "list", "--", "cat"]);
-    let _watch = Running::start(raftkv(), &["--endpoints", &cluster.ports.client(follower), "watch", "other"]);
+    let lock = || spawn(raftkv(), &["--endpoints", &cluster.endpoints(), "lock", "list", "--", "cat"]);
+    let _watch = spawn(raftkv(), &["--endpoints", &cluster.ports.client(follower), "watch", "other"]);
     let _contenders = [lock(), lock()];
     let locks = until(&cluster, &["lock", "list"], |locks| locks["locks"][0]["waiters"][0]["host"] == "127.0.0.1");
     let [holder, waiter] = [&locks["locks"][0]["holder"], &locks["locks"][0]["waiters"][0]];
@@ -154,7 +128,7 @@ fn clients_top_and_locks_cover_all_nodes_and_protocols_c93() {
         [&json!("default"), &json!("127.0.0.1"), &holder["key"]]
     );
     if support::is_installed_for("the lock of etcdctl", "etcdctl") {
-        let _etcd = Running::start("etcdctl", &["--endpoints", &cluster.ports.etcd(follower), "lock", "of-etcd"]);
+        let _etcd = spawn("etcdctl", &["--endpoints", &cluster.ports.etcd(follower), "lock", "of-etcd"]);
         until(&cluster, &["lock", "list"], |locks| {
             locks["locks"][1]["name"] == "of-etcd" && locks["locks"][1]["holder"]["host"] == "127.0.0.1"
         });

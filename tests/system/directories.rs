@@ -3,14 +3,9 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
-
-use support::wait_for;
 
 use crate::harness::load::Load;
-use crate::harness::{raftkv, Cluster, Setup};
-
-const LONG: Duration = Duration::from_secs(60);
+use crate::harness::{raftkv, wait_until, Cluster, Setup, LONG};
 
 /// Copies a node's directory as a snapshot of its volume would.
 fn copy_data(cluster: &mut Cluster, node: usize, to: &Path) {
@@ -93,8 +88,7 @@ fn a_node_exits_when_its_directory_or_log_is_removed_c76() {
 
 #[test]
 fn a_volume_that_returns_after_its_replacement_becomes_a_new_disk_c33() {
-    let flags = ["--replace-lost-disk", "2s"].map(str::to_owned).to_vec();
-    let mut cluster = Cluster::start_with("returned", 3, Setup { flags, ..Setup::default() });
+    let mut cluster = Cluster::start_with("returned", 3, Setup::with_flags(&["--replace-lost-disk", "2s"]));
     let load = Load::paced(&cluster, "k", 4);
     load.wait_for_more(50, LONG);
     cluster.wait_caught_up();
@@ -103,7 +97,7 @@ fn a_volume_that_returns_after_its_replacement_becomes_a_new_disk_c33() {
     let all_logs = |cluster: &Cluster| (0..3).map(|node| cluster.log(node)).collect::<String>();
     let wait_for_vote = |cluster: &Cluster, votes: usize| {
         let has_vote = || all_logs(cluster).matches("has caught up, and gets its vote").count() >= votes;
-        wait_for(LONG, "the new disk votes", || has_vote().then_some(()));
+        wait_until(LONG, "the new disk votes", has_vote);
         cluster.wait_caught_up();
     };
     cluster.kill(node);

@@ -2,33 +2,20 @@
 //! is restored. The cluster keeps serving throughout.
 #![cfg(debug_assertions)]
 
-use std::fmt::Write as _;
-use std::fs;
-use std::time::Duration;
+use crate::harness::{raftkv, succeeded, text, Cluster, Setup, LONG};
 
-use crate::harness::{raftkv, succeeded, text, Cluster, Setup};
-
-const LONG: Duration = Duration::from_secs(60);
 /// The planted bug. It is enabled on all nodes, but affects only node 1.
 const BUG: (&str, &str) = ("RAFTKV_SABOTAGE", "write-counted-twice");
 
 /// Writes one key for each number in the range.
 fn import(cluster: &Cluster, numbers: std::ops::Range<u32>) {
-    let mut records = String::new();
-    for number in numbers {
-        let _ = writeln!(records, r#"{{"key":"{number}","value":"{number}"}}"#);
-    }
-    let file = cluster.dir.join("records");
-    fs::write(&file, records).expect("a file");
-    cluster.ok(&["import", file.to_str().expect("text")]);
+    cluster.import(numbers.map(|number| (number.to_string(), number.to_string())));
 }
 
 #[test]
 fn sabotage_a_node_that_differs_stops_and_comes_back_with_a_good_state() {
     let setup = Setup { env: vec![(BUG.0.to_owned(), BUG.1.to_owned())], ..Setup::default() };
-    let mut cluster = Cluster::prepare("diverged", 3, setup);
-    cluster.start_all();
-    cluster.wait_for_leader();
+    let mut cluster = Cluster::start_with("diverged", 3, setup);
     import(&cluster, 0..300);
     let compared = cluster.cli(&["verify"]);
     let said = text(&compared.stdout);

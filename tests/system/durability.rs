@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use support::wait_for;
 
-use crate::harness::{Cluster, Setup};
+use crate::harness::{wait_until, Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(30);
 
@@ -169,15 +169,12 @@ fn have_strace() -> bool {
 
 /// Writes `count` keys sequentially to a traced three-node cluster, and checks the traces.
 fn trace_writes(name: &str, count: usize, setup: Setup) -> TraceReport {
-    let mut cluster = Cluster::prepare(name, 3, setup);
-    cluster.start_all();
+    let mut cluster = Cluster::start_with(name, 3, setup);
     let leader = cluster.wait_for_leader();
     let mut tracers: Vec<Child> = (0..3).map(|node| attach(&cluster, node)).collect();
     for node in 0..3 {
         let said = cluster.dir.join(format!("strace-{node}.err"));
-        wait_for(LONG, "strace attaches", || {
-            fs::read_to_string(&said).unwrap_or_default().contains("attached").then_some(())
-        });
+        wait_until(LONG, "strace attaches", || fs::read_to_string(&said).unwrap_or_default().contains("attached"));
     }
     let keys: Vec<String> = (0..count).map(|number| format!("ordered-{number:06}")).collect();
     let mut client = cluster.client_at(leader, LONG);
@@ -211,7 +208,7 @@ fn no_reply_leaves_before_two_syncs_that_cover_it_without_direct_io() {
     if !have_strace() {
         return;
     }
-    let setup = Setup { flags: vec!["--direct-io=false".to_owned()], ..Setup::default() };
+    let setup = Setup::with_flags(&["--direct-io=false"]);
     let report = trace_writes("strace-order-cached", 100, setup);
     assert!(report.replies == 100 && report.early.is_empty(), "{report:?}");
 }

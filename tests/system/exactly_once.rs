@@ -1,28 +1,25 @@
 //! Real processes: a write of a session is executed once, however often and wherever it is sent.
 
 use std::collections::BTreeMap;
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 use std::net::TcpStream;
 use std::time::Duration;
 
 use client::{Client, Number, Settings};
+use engine::random::SplitMix64;
 use protocol::command::Command;
 use protocol::format::{Hello, HelloReply};
-use protocol::frame;
 use protocol::reply::{Fate, Reason, Reply, ReplyBody, Status};
 use protocol::request::{Request, RequestHeader};
 use protocol::{RequestId, Sequence, SessionId};
 use support::wait_for;
 
-use crate::harness::Cluster;
-
-const LONG: Duration = Duration::from_secs(60);
-const FRAME_BYTES_MAX: usize = 1 << 20;
+use crate::harness::raw::{encoded_hello, parsed, read_frame};
+use crate::harness::{wait_until, Cluster, LONG};
 
 /// A raw client with no retry logic. It sends exactly the requests that the test gives it.
 struct Wire {
     stream: TcpStream,
-    buffer: Vec<u8>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,16 +43,12 @@ enum OwnedBody {
 impl Wire {
     /// Connects and completes the HELLO exchange. Returns `None` on failure.
     fn open(address: &str) -> Option<Wire> {
-        let stream = TcpStream::connect(address).ok()?;
+        let mut stream = TcpStream::connect(address).ok()?;
         stream.set_nodelay(true).ok()?;
         stream.set_read_timeout(Some(Duration::from_millis(500))).ok()?;
-        let mut wire = Wire { stream, buffer: Vec::new() };
-        let mut hello = Vec::new();
-        Hello::client().encode(&mut hello);
-        wire.stream.write_all(&hello).ok()?;
-        let answer = wire.next_frame()?;
-        let (frame, _) = frame::split(&answer, FRAME_BYTES_MAX).ok()??;
-        matches!(HelloReply::decode(&frame), Ok(HelloReply::Accepted(_))).then_some(wire)
+        stream.write_all(&encoded_hello(Hello::client())).ok()?;
+        let answer = read_frame(&mut stream)?;
+        matches!(HelloReply::decode(&parsed(&answer)), Ok(HelloReply::Accepted(_))).then_some(Wire { stream })
     }
 
     fn send(&mut self, request: u64, number: Number, command: Command<'_>) -> Option<()> {
@@ -67,10 +60,11 @@ impl Wire {
         self.stream.write_all(&frame).ok()
     }
 
-    /// Reads the next reply. Returns `None` if the connection is closed or nothing arrives for half a second.
+    /// Reads the next reply. Returns `None` if the connection is closed or nothing arrives for half a second. The
+    /// connection must not be used after that.
     fn next_reply(&mut self) -> Option<OwnedReply> {
-        let bytes = self.next_frame()?;
-        let (frame, _) = frame::split(&bytes, FRAME_BYTES_MAX).expect("a good frame").expect("a whole one");
+        let bytes = read_frame(&mut self.stream)?;
+        let frame = parsed(&bytes);
         let reply = Reply::decode(&frame).expect("a reply");
         let body = match reply.body {
             ReplyBody::Number(sum) => OwnedBody::Number(sum),
@@ -82,19 +76,6 @@ impl Wire {
         let leader = reply.leader.map(|leader| leader.address.to_owned());
         let (request, revision) = (header.request.0, header.revision.0);
         Some(OwnedReply { request, status: header.status, reason: header.reason, revision, body, leader })
-    }
-
-    fn next_frame(&mut self) -> Option<Vec<u8>> {
-        loop {
-            if let Some((_, length)) = frame::split(&self.buffer, FRAME_BYTES_MAX).expect("good frames") {
-                return Some(self.buffer.drain(..length).collect());
-            }
-            let mut part = [0; 16 * 1024];
-            match self.stream.read(&mut part) {
-                Ok(0) | Err(_) => return None,
-                Ok(count) => self.buffer.extend_from_slice(&part[..count]),
-            }
-        }
     }
 }
 
@@ -139,7 +120,7 @@ struct Incrementer {
     /// Connections by node, opened on demand.
     wires: BTreeMap<usize, Wire>,
     leader: usize,
-    random: u64,
+    random: SplitMix64,
     requests: u64,
     copies: u64,
     /// The first answer for each sequence number.
@@ -152,8 +133,9 @@ impl Incrementer {
     fn new(cluster: &Cluster, key: &'static [u8], seed: u64) -> Incrementer {
         let addresses = addresses(cluster);
         let session = open_session(&addresses);
+        let random = SplitMix64::new(seed);
         let (wires, answers) = (BTreeMap::new(), BTreeMap::new());
-        Incrementer { addresses, session, key, wires, leader: 0, random: seed, requests: 0, copies: 0, answers }
+        Incrementer { addresses, session, key, wires, leader: 0, random, requests: 0, copies: 0, answers }
     }
 
     /// Sends `count` increments, and retries each until it is answered.
@@ -232,10 +214,7 @@ impl Incrementer {
     }
 
     fn draw(&mut self, below: u64) -> u64 {
-        self.random ^= self.random << 13;
-        self.random ^= self.random >> 7;
-        self.random ^= self.random << 17;
-        self.random % below
+        self.random.draw() % below
     }
 }
 
@@ -251,24 +230,21 @@ fn increments_through_copies_and_kills_make_the_exact_sum_t92() {
     let mut cluster = Cluster::start("increments", 3);
     let clients: Vec<_> = (1..=CLIENTS)
         .map(|seed| {
-            let mut client = Incrementer::new(&cluster, b"sum", seed * 0x9e37_79b9);
+            let mut client = Incrementer::new(&cluster, b"sum", seed);
             std::thread::spawn(move || {
                 client.run(each);
                 client
             })
         })
         .collect();
-    let applied = |cluster: &Cluster| cluster.status().iter().filter_map(|node| node["applied_index"].as_u64()).max();
     let mut kills = 0;
     while clients.iter().any(|client| !client.is_finished()) && kills < 8 {
-        let before = applied(&cluster).unwrap_or(0);
+        let before = cluster.applied();
         wait_for(LONG, "progress, or the end", || {
             let finished = clients.iter().all(|client| client.is_finished());
-            (finished || applied(&cluster) >= Some(before + each / 3)).then_some(())
+            (finished || cluster.applied() >= before + each / 3).then_some(())
         });
-        let leader = cluster.wait_for_leader();
-        cluster.kill(leader);
-        cluster.start_node(leader);
+        cluster.restart(cluster.wait_for_leader());
         kills += 1;
     }
     let clients: Vec<Incrementer> = clients.into_iter().map(|client| client.join().expect("it ends")).collect();
@@ -285,9 +261,7 @@ fn increments_through_copies_and_kills_make_the_exact_sum_t92() {
         clients.iter().fold((0, 0), |(requests, copies), client| (requests + client.requests, copies + client.copies));
     println!("{} increments: {requests} requests, {copies} drawn copies, {kills} kills", CLIENTS * each);
     assert!(copies * 100 >= 15 * CLIENTS * each, "{copies} copies");
-    cluster.wait_caught_up();
-    let first = cluster.local_export(0);
-    assert!((1..3).all(|node| cluster.local_export(node) == first), "all nodes hold the same");
+    cluster.assert_same_state();
 }
 
 /// A reply is lost, the leader is killed, and every node is restarted. A duplicate of the request still gets the original answer.
@@ -308,9 +282,7 @@ fn a_copy_after_a_leader_change_and_a_restart_of_all_gets_the_first_answer_t93()
     assert_eq!((again.status, again.revision, again.body), (first.status, first.revision, first.body));
 
     cluster.start_node(leader);
-    for node in 0..3 {
-        cluster.kill(node);
-    }
+    cluster.kill_all();
     cluster.start_all();
     cluster.wait_for_leader();
     assert!(cluster.cli(&["remove", "k"]).status.success());
@@ -382,16 +354,12 @@ fn outcome_reports_a_requests_result_and_never_is_final_c24() {
 #[test]
 fn a_write_of_the_command_line_is_one_entry_c53() {
     let cluster = Cluster::start("one-entry", 1);
-    let revision = |words: &[&str]| {
-        let output = cluster.cli(&[&["-o", "json"], words].concat());
-        let object: serde_json::Value = serde_json::from_slice(&output.stdout).expect("one object");
-        object["revision"].as_u64().expect("a revision")
-    };
+    let revision = |words: &[&str]| cluster.json(words)["revision"].as_u64().expect("a revision");
     let writes: [&[&str]; 4] =
         [&["put", "k", "1"], &["update", "k", "2", "--ttl", "1h"], &["increment", "k"], &["remove", "k"]];
     // The first write raises the feature level, and a one-second sync causes an election. Both add entries.
-    wait_for(LONG, "four writes have four revisions in a row", || {
-        writes.map(revision).windows(2).all(|pair| pair[1] == pair[0] + 1).then_some(())
+    wait_until(LONG, "four writes have four revisions in a row", || {
+        writes.map(revision).windows(2).all(|pair| pair[1] == pair[0] + 1)
     });
 }
 
@@ -409,7 +377,7 @@ fn a_single_write_is_executed_once_across_a_snapshot_and_a_restart_c53() {
     for node in ["0", "1", "2"] {
         assert!(cluster.cli(&["snapshot", "take", "--node", node]).status.success());
     }
-    (0..3).for_each(|node| cluster.kill(node));
+    cluster.kill_all();
     cluster.start_all();
     assert_eq!(ask(&addresses, number, add), first);
     assert_eq!(sum_of(&cluster, "k"), "7");
@@ -463,14 +431,11 @@ fn the_librarys_increments_through_kills_are_exact_and_none_is_unknown_c24() {
         })
         .collect();
     for _ in 0..4 {
-        let before = cluster.status().iter().filter_map(|node| node["applied_index"].as_u64()).max().unwrap_or(0);
-        wait_for(LONG, "some increments, or the end", || {
-            let applied = cluster.status().iter().filter_map(|node| node["applied_index"].as_u64()).max();
-            (applied >= Some(before + 200) || threads.iter().all(|thread| thread.is_finished())).then_some(())
+        let before = cluster.applied();
+        wait_until(LONG, "some increments, or the end", || {
+            cluster.applied() >= before + 200 || threads.iter().all(|thread| thread.is_finished())
         });
-        let leader = cluster.wait_for_leader();
-        cluster.kill(leader);
-        cluster.start_node(leader);
+        cluster.restart(cluster.wait_for_leader());
     }
     threads.into_iter().for_each(|thread| thread.join().expect("every increment is answered"));
     assert_eq!(sum_of(&cluster, "library"), "2000");

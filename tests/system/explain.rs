@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use support::wait_for;
 
-use crate::harness::Cluster;
+use crate::harness::{assert_refused, wait_until, Cluster};
 
 const LONG: Duration = Duration::from_secs(30);
 
@@ -13,10 +12,7 @@ const WRITE_STAGES: [&str; 7] = ["apply", "decode", "held", "propose", "queue", 
 const READ_STAGES: [&str; 4] = ["decode", "permission", "queue", "reply"];
 
 fn explain(cluster: &Cluster, arguments: &[&str]) -> Value {
-    let output = cluster.cli(&[&["-o", "json", "explain"], arguments].concat());
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{arguments:?}: {stderr}");
-    serde_json::from_slice(&output.stdout).expect("one object")
+    cluster.json(&[&["explain"], arguments].concat())
 }
 
 /// Returns the stages' names and their total in microseconds. Asserts that the total does not exceed the round trip.
@@ -63,18 +59,14 @@ fn a_write_reports_its_stages_and_every_member() {
         assert!(receipt["stages_us"]["quorum"].as_u64() >= Some(durable[1]), "{explained}");
     }
     // On a busy machine a sync may take longer than the reply waits for it.
-    wait_for(LONG, "the times of all three", || {
-        (durable(&explain(&cluster, &["update", "new", "w"])).len() == 3).then_some(())
-    });
+    wait_until(LONG, "the times of all three", || durable(&explain(&cluster, &["update", "new", "w"])).len() == 3);
     let refused = cluster.cli(&["explain", "put", "new", "v"]);
     assert_eq!(refused.status.code(), Some(4), "as put itself");
 
     let leader = explain(&cluster, &["update", "new", "x"])["receipt"]["node"].as_u64().expect("a node");
     let other = cluster.ports.client((leader as usize + 1) % 3);
     let redirected = cluster.cli_at(&other, &["explain", "update", "new", "y", "--no-redirect"]);
-    let words = String::from_utf8_lossy(&redirected.stderr);
-    assert_eq!(redirected.status.code(), Some(5), "{words}");
-    assert!(words.contains("error[NOT_LEADER]"), "as update itself: {words}");
+    assert_refused(&redirected, 5, "error[NOT_LEADER]");
 }
 
 #[test]

@@ -1,16 +1,12 @@
 //! Finding and stopping a client that floods, between real processes. `tests/sim/tests/floods` has the details.
 
-use std::time::Duration;
-
 use serde_json::{json, Value};
 use support::resp::Resp;
 use support::wait_for;
 
 use crate::diagnostics::{get, list, report, run, until};
 use crate::harness::load::Load;
-use crate::harness::{Cluster, Setup};
-
-const LONG: Duration = Duration::from_secs(60);
+use crate::harness::{assert_refused, wait_until, Cluster, Setup, LONG};
 
 /// Starts three nodes with Redis ports and one file of settings.
 fn start(name: &str, settings: &str) -> Cluster {
@@ -65,11 +61,8 @@ fn a_flood_is_found_and_limited_by_command_and_by_reload_c142() {
     let limits = || list(&run(&cluster, &["clients", "limit"]).1["nodes"]["2"]["limits"]).len();
     let is_limited = |top: &Value| top["costliest"][0]["is_limited"] == true;
     let mistyped = cluster.cli(&["clients", "limit", "user=defualt", "requests=20"]);
-    let said = String::from_utf8_lossy(&mistyped.stderr);
-    assert!(
-        mistyped.status.code() == Some(2) && said.contains("there is no user `defualt`") && limits() == 1,
-        "{said}"
-    );
+    assert_refused(&mistyped, 2, "there is no user `defualt`");
+    assert_eq!(limits(), 1);
     let load = Load::start(&cluster, "flood", 16, u64::MAX);
     until(&cluster, &["top"], |top| top["costliest"][0]["writes_per_second"].as_f64() > Some(0.0) && !is_limited(top));
     let table = cluster.ok(&["clients", "limit", "user=default", "requests=20"]);
@@ -110,10 +103,10 @@ fn a_write_without_a_majority_is_logged_and_listed_and_the_hung_nodes_are_events
             .iter()
             .any(|event| event["text"].as_str().is_some_and(|own| own.starts_with(&text)))
     };
-    wait_for(LONG, "the event", || has_event(format!("node {} hangs", followers[0])).then_some(()));
+    wait_until(LONG, "the event", || has_event(format!("node {} hangs", followers[0])));
     assert!(overview()["nodes"][followers[0]]["down_since_ms"].is_u64() && overview()["cluster_name"] == "staging");
     followers.into_iter().for_each(|node| cluster.signal(node, libc::SIGCONT));
-    wait_for(LONG, "its end", || has_event(format!("node {} is back after", followers[0])).then_some(()));
+    wait_until(LONG, "its end", || has_event(format!("node {} is back after", followers[0])));
     until(&cluster, &["top", "--slow"], |slow| {
         list(&slow["requests"]).iter().any(|request| request["key"] == "stalled")
     });

@@ -4,19 +4,15 @@
 //! The tests need root, `mount` and `mkfs`. Without them, they report what was skipped.
 
 use std::fs;
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use std::time::Duration;
 
 use protocol::reply::{Effect, Reason};
 use support::wait_for;
 
 use crate::harness::load::Load;
-use crate::harness::{Cluster, Setup};
-
-const LONG: Duration = Duration::from_secs(60);
+use crate::harness::raw::http_get;
+use crate::harness::{assert_refused, wait_until, Cluster, Setup, LONG};
 
 /// A type of file system to test on.
 #[derive(Clone, Copy, Debug)]
@@ -79,8 +75,7 @@ impl Drop for Mounts {
 /// Starts three nodes on file systems of this kind and waits for a leader. Returns `None` if the file systems cannot be mounted.
 fn start(kind: Kind) -> Option<(Cluster, Mounts)> {
     let name = format!("full-{}", kind.name);
-    let flags = ["--segment-bytes", "2MiB"].map(str::to_owned).to_vec();
-    let mut cluster = Cluster::prepare(&name, 3, Setup { flags, ..Setup::default() });
+    let mut cluster = Cluster::prepare(&name, 3, Setup::with_flags(&["--segment-bytes", "2MiB"]));
     let mounts = Mounts((0..3).map(|node| cluster.data(node)).collect());
     let mounted = unshare_mounts().and_then(|()| mounts.0.iter().try_for_each(|at| kind.mount(at)));
     if let Err(why) = mounted {
@@ -114,9 +109,7 @@ fn free(cluster: &Cluster, node: usize) {
 
 /// Returns the notes in a node's status.
 fn notes(cluster: &Cluster, node: usize) -> String {
-    let status = cluster.status();
-    let own = status.iter().find(|status| status["id"].as_u64() == Some(node as u64));
-    own.map_or_else(String::new, |status| status["notes"].to_string())
+    cluster.status_of(node).map_or_else(String::new, |status| status["notes"].to_string())
 }
 
 fn is_refused(output: &Output) -> bool {
@@ -148,7 +141,7 @@ fn filled_and_freed(kind: Kind) {
     // One full disk causes no refusals. If it is the leader's, another node takes over.
     let leader = cluster.wait_for_leader();
     fill(&cluster, leader);
-    wait_for(LONG, "the node says so", || notes(&cluster, leader).contains("the disk is nearly full").then_some(()));
+    wait_until(LONG, "the node says so", || notes(&cluster, leader).contains("the disk is nearly full"));
     wait_for(LONG, "another leader", || cluster.leader().filter(|now| *now != leader));
     load.wait_for_more(500, LONG);
     all_run(&mut cluster);
@@ -170,7 +163,7 @@ fn filled_and_freed(kind: Kind) {
     // There is space again.
     (0..3).for_each(|node| free(&cluster, node));
     load.wait_for_more(500, LONG);
-    wait_for(LONG, "all is well", || (0..3).all(|node| notes(&cluster, node) == "[]").then_some(()));
+    wait_until(LONG, "all is well", || (0..3).all(|node| notes(&cluster, node) == "[]"));
     all_run(&mut cluster);
     let ledger = load.finish();
     ledger.check(&cluster);
@@ -197,10 +190,6 @@ fn disks_fill_and_are_freed_on_btrfs_c41() {
     filled_and_freed(BTRFS);
 }
 
-fn said(output: &Output) -> String {
-    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
-}
-
 /// Writes `count` values of 100,000 bytes, stopping at the first refusal.
 fn write_large(cluster: &Cluster, count: usize) -> Result<(), client::Error> {
     let mut client = cluster.client_at(0, LONG);
@@ -210,8 +199,7 @@ fn write_large(cluster: &Cluster, count: usize) -> Result<(), client::Error> {
 /// The cause appears in the reply, in `status` and in a metric, until a snapshot succeeds.
 #[test]
 fn a_snapshot_without_free_space_reports_the_cause_everywhere() {
-    let flags = ["--segment-bytes", "2MiB"].map(str::to_owned).to_vec();
-    let mut cluster = Cluster::prepare("snapshot-without-room", 1, Setup { flags, ..Setup::default() });
+    let mut cluster = Cluster::prepare("snapshot-without-room", 1, Setup::with_flags(&["--segment-bytes", "2MiB"]));
     let mounts = Mounts(vec![cluster.data(0)]);
     let small = Kind { name: "tmpfs", mib: 30, is_direct: false };
     if let Err(why) = unshare_mounts().and_then(|()| small.mount(&mounts.0[0])) {
@@ -221,25 +209,17 @@ fn a_snapshot_without_free_space_reports_the_cause_everywhere() {
     cluster.wait_for_leader();
     write_large(&cluster, 150).expect("half of the disk is free");
     let refused = cluster.cli(&["snapshot", "take"]);
-    assert_eq!(refused.status.code(), Some(8), "{}", said(&refused));
-    assert!(said(&refused).contains("no snapshot could be taken: ") && said(&refused).contains("no space left"));
+    assert_refused(&refused, 8, "no snapshot could be taken: ");
+    assert_refused(&refused, 8, "no space left");
     assert!(notes(&cluster, 0).contains("no snapshot could be taken: "), "{}", notes(&cluster, 0));
     let failing = "raftkv_background_failing{task=\"take_snapshot\"}";
-    let metrics = http_get(&cluster.ports.admin(0), "/metrics");
+    let metrics = http_get(&cluster.ports.admin(0), "/metrics", "");
     assert!(metrics.contains(&format!("{failing} 1\n")), "{metrics}");
 
     run(Command::new("mount").args(["-o", "remount,size=200m"]).arg(&mounts.0[0])).expect("a larger disk");
-    wait_for(LONG, "a snapshot", || cluster.cli(&["snapshot", "take"]).status.success().then_some(()));
-    wait_for(LONG, "all is well", || (notes(&cluster, 0) == "[]").then_some(()));
-    assert!(http_get(&cluster.ports.admin(0), "/metrics").contains(&format!("{failing} 0\n")));
-}
-
-fn http_get(address: &str, path: &str) -> String {
-    let mut stream = TcpStream::connect(address).expect("the admin port is open");
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: raftkv\r\nConnection: close\r\n\r\n").expect("sent");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("text");
-    answer
+    cluster.retry(LONG, &["snapshot", "take"]);
+    wait_until(LONG, "all is well", || notes(&cluster, 0) == "[]");
+    assert!(http_get(&cluster.ports.admin(0), "/metrics", "").contains(&format!("{failing} 0\n")));
 }
 
 /// At the memory limit, writes that enlarge the state are refused, removals free capacity, and SIGHUP applies a new limit.
@@ -247,17 +227,14 @@ fn http_get(address: &str, path: &str) -> String {
 fn a_state_that_has_reached_its_bound_grows_no_more_c41() {
     let file = std::env::temp_dir().join(format!("raftkv-state-{}.toml", std::process::id()));
     fs::write(&file, "state-bytes-max = \"2MiB\"\n").expect("a file");
-    let flags = vec!["--config".to_owned(), file.display().to_string()];
-    let mut cluster = Cluster::prepare("state-full", 1, Setup { flags, ..Setup::default() });
-    cluster.start_all();
-    cluster.wait_for_leader();
+    let cluster = Cluster::start_with("state-full", 1, Setup::with_flags(&["--config", &file.display().to_string()]));
     let refused = write_large(&cluster, 100).expect_err("ten megabytes do not fit");
     assert_eq!((refused.reason, refused.effect), (Reason::NoSpace, Effect::None));
     assert!(notes(&cluster, 0).contains("the state has reached state-bytes-max"), "{}", notes(&cluster, 0));
     assert!(is_refused(&cluster.cli(&["put", "new", "value"])));
     assert!(cluster.cli(&["update", "k0", "shorter"]).status.success(), "it makes the state smaller");
     (0..5).for_each(|number| assert!(cluster.cli(&["remove", &format!("k{number}")]).status.success()));
-    wait_for(LONG, "room", || cluster.cli(&["put", "new", "value"]).status.success().then_some(()));
+    cluster.retry(LONG, &["put", "new", "value"]);
 
     write_large(&cluster, 100).expect_err("as before");
     fs::write(&file, "state-bytes-max = \"1GiB\"\n").expect("a file");

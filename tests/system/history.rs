@@ -1,26 +1,16 @@
 //! History with real processes: the commands for users, restarts and transfers, the size limit, and the removal of a large range.
 
-use std::time::Duration;
-
 use client::{
-    Action, Client, Event, HistoryAction, Index, RangeRead, ReadMode, Reason, ScanOptions, Settings, Start, Step,
-    StepResult, TransactionBuilder, Watch, WatchOptions,
+    Action, Event, HistoryAction, Index, RangeRead, ReadMode, Reason, ScanOptions, Start, Step, StepResult,
+    TransactionBuilder, Watch, WatchOptions,
 };
 use serde_json::Value;
 use support::wait_for;
 
 use crate::harness::load::Load;
-use crate::harness::{Cluster, Setup};
+use crate::harness::{wait_until, Cluster, Setup, LONG};
 use crate::snapshots;
 
-const LONG: Duration = Duration::from_secs(60);
-
-fn with_flags(flags: &[&str]) -> Setup {
-    Setup { flags: flags.iter().map(|flag| (*flag).to_owned()).collect(), ..Setup::default() }
-}
-
-/// Runs a command that must succeed, and returns its standard output.
-#[track_caller]
 /// Reads a key at a past revision from one node's own state.
 fn local_value_at(cluster: &Cluster, node: usize, key: &str, revision: Index) -> Result<Option<Vec<u8>>, Reason> {
     let (from, to) = (key.into(), format!("{key}\0").into_bytes());
@@ -32,11 +22,7 @@ fn local_value_at(cluster: &Cluster, node: usize, key: &str, revision: Index) ->
 
 /// Imports `keys` keys with this prefix and size of value.
 fn import(cluster: &Cluster, prefix: &str, keys: usize, value_bytes: usize) {
-    let value = "v".repeat(value_bytes);
-    let line = |number| format!("{{\"key\":\"{prefix}{number:08}\",\"value\":\"{value}\"}}\n");
-    let file = cluster.dir.join("records");
-    std::fs::write(&file, (0..keys).map(line).collect::<String>()).expect("a file");
-    cluster.succeed(&format!("import {}", file.display()));
+    cluster.import((0..keys).map(|number| (format!("{prefix}{number:08}"), "v".repeat(value_bytes))));
 }
 
 #[test]
@@ -97,7 +83,7 @@ fn history_survives_restarts_and_a_snapshot_transfer_c80() {
 
 #[test]
 fn a_watch_for_previous_values_is_refused_while_history_is_off() {
-    let cluster = Cluster::start_with("history-off-watch", 1, with_flags(&[]));
+    let cluster = Cluster::start("history-off-watch", 1);
     cluster.client(LONG).put(b"k", b"v").expect("written");
     let mut options = WatchOptions::default();
     options.with_previous = true;
@@ -107,7 +93,7 @@ fn a_watch_for_previous_values_is_refused_while_history_is_off() {
 
 #[test]
 fn the_leader_keeps_history_within_its_limit_and_status_warns_c82() {
-    let cluster = Cluster::start_with("history-limit", 1, with_flags(&["--history-bytes-max=256KiB"]));
+    let cluster = Cluster::start_with("history-limit", 1, Setup::with_flags(&["--history-bytes-max=256KiB"]));
     let mut client = cluster.client(LONG);
     let start = client.change_history(HistoryAction::On).expect("it is turned on");
     assert!(!cluster.succeed("status -o json").contains("history_short"));
@@ -117,7 +103,7 @@ fn the_leader_keeps_history_within_its_limit_and_status_warns_c82() {
     });
     assert!(history.compacted > start, "{history:?}");
     assert_eq!(client.get_at(b"k", start).map_err(|error| error.reason), Err(Reason::Compacted));
-    wait_for(LONG, "status warns", || cluster.succeed("status -o json").contains("history_short").then_some(()));
+    wait_until(LONG, "status warns", || cluster.succeed("status -o json").contains("history_short"));
 }
 
 #[test]
@@ -156,8 +142,7 @@ fn a_transaction_without_writes_takes_no_entry_c86() {
     let mut client = cluster.client(LONG);
     let last = client.put(b"last", b"").expect("written").revision;
     for node in 0..3 {
-        let settings = Settings { timeout: LONG, ..Settings::new(vec![cluster.ports.client(node)]) };
-        let decision = Client::new(settings).expect("a client").read_transaction(builder.transaction());
+        let decision = cluster.client_at(node, LONG).read_transaction(builder.transaction());
         let decision = decision.expect("it is answered");
         let result = decision.results().expect("results").next();
         assert!(matches!(result, Some(StepResult::Range { count: 10_000, .. })), "{result:?}");
@@ -167,7 +152,7 @@ fn a_transaction_without_writes_takes_no_entry_c86() {
 
 #[test]
 fn a_held_feature_level_refuses_history_c80() {
-    let cluster = Cluster::start_with("history-hold", 1, with_flags(&["--cluster-level=hold"]));
+    let cluster = Cluster::start_with("history-hold", 1, Setup::with_flags(&["--cluster-level=hold"]));
     let mut client = cluster.client(LONG);
     let refused = client.change_history(HistoryAction::On).expect_err("the level is held");
     assert!(refused.to_string().contains("cluster-level"), "{refused}");

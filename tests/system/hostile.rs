@@ -15,8 +15,10 @@ use protocol::{Index, RequestId};
 use support::wait_for;
 
 use crate::harness::load::Load;
-use crate::harness::raw::{encoded, fix_checksum, greeted, read_frame, welcomed, FRAME_BYTES_MAX};
-use crate::harness::{Cluster, Setup};
+use crate::harness::raw::{
+    connect, encoded, encoded_hello, exchange, fix_checksum, greeted, http_get, parsed, read_frame, welcomed,
+};
+use crate::harness::{wait_until, Cluster, Killed, Setup};
 
 const LONG: Duration = Duration::from_secs(30);
 
@@ -53,16 +55,7 @@ fn hostile_bytes() -> Vec<(&'static str, Vec<u8>)> {
 
 /// Sends `bytes` and reads until the server closes; fails if it does not.
 fn send_and_expect_close(address: &str, what: &str, bytes: &[u8]) {
-    let mut stream = TcpStream::connect(address).expect("the port is open");
-    stream.set_read_timeout(Some(LONG)).expect("a socket takes a timeout");
-    // The server may close before it has read everything; then this write or the read below fails.
-    let _ = stream.write_all(bytes);
-    let mut said = Vec::new();
-    match stream.read_to_end(&mut said) {
-        Ok(_) => {}
-        Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => {}
-        Err(error) => panic!("{what} at {address}: the connection stays open ({error})"),
-    }
+    let said = exchange(connect(address), bytes);
     assert!(said.len() < 4096, "{what} at {address}: an answer of {} bytes", said.len());
 }
 
@@ -85,10 +78,8 @@ fn hostile_bytes_close_their_own_connection_and_nothing_else() {
 #[test]
 fn wrong_protocols_at_a_port_are_logged_once_and_counted() {
     let cluster = Cluster::start("strangers", 1);
-    let mut hello = Vec::new();
-    Hello { purpose: protocol::format::Purpose::Peer, ..Hello::client() }.encode(&mut hello);
-    let mut client = Vec::new();
-    Hello::client().encode(&mut client);
+    let hello = encoded_hello(Hello { purpose: protocol::format::Purpose::Peer, ..Hello::client() });
+    let client = encoded_hello(Hello::client());
     let http = b"GET /metrics HTTP/1.1\r\nHost: raftkv\r\n\r\n".to_vec();
     let tls = b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03".to_vec();
     let redis = b"*1\r\n$4\r\nPING\r\n".to_vec();
@@ -107,7 +98,7 @@ fn wrong_protocols_at_a_port_are_logged_once_and_counted() {
         ] {
             (0..times).for_each(|_| send_and_expect_close(address, cause, bytes));
             let sample = format!("raftkv_{port}_connections_turned_away_total{{cause=\"{cause}\"}} {times}\n");
-            let page = admin_page(&cluster);
+            let page = http_get(&cluster.ports.admin(0), "/metrics", "");
             assert!(page.contains(&sample), "{sample}{page}");
             // The server log is written asynchronously.
             let at = format!("at the port for {port}s: ");
@@ -115,18 +106,10 @@ fn wrong_protocols_at_a_port_are_logged_once_and_counted() {
                 let log = cluster.log(0);
                 log.lines().filter(|line| line.contains(&at) && line.contains(words)).count()
             };
-            wait_for(LONG, words, || (lines() > 0).then_some(()));
+            wait_until(LONG, words, || lines() > 0);
             assert_eq!(lines(), 1, "{port} {cause}");
         }
     }
-}
-
-fn admin_page(cluster: &Cluster) -> String {
-    let mut stream = TcpStream::connect(cluster.ports.admin(0)).expect("the admin port is open");
-    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").expect("it reads");
-    let mut page = String::new();
-    stream.read_to_string(&mut page).expect("a page of text");
-    page
 }
 
 #[test]
@@ -191,7 +174,7 @@ fn lowered_limits_leave_what_is_stored_usable() {
         assert!(cluster.cli(&["put", key, value]).status.success());
     }
     let restart = |cluster: &mut Cluster| {
-        (0..3).for_each(|node| cluster.kill(node));
+        cluster.kill_all();
         cluster.start_all();
         cluster.wait_for_leader();
     };
@@ -223,8 +206,7 @@ fn lowered_limits_leave_what_is_stored_usable() {
 
 /// Returns a reply's request id, status and body, omitting what differs between runs.
 fn summary(bytes: &[u8]) -> (u64, Status, String) {
-    let (frame, _) = frame::split(bytes, FRAME_BYTES_MAX).expect("a sound frame").expect("a whole frame");
-    let reply = Reply::decode(&frame).expect("a reply");
+    let reply = Reply::decode(&parsed(bytes)).expect("a reply");
     let body = match reply.body {
         ReplyBody::Value(versioned) => format!("value {:?} version {}", versioned.value, versioned.version),
         ReplyBody::Page(page) => format!("page of {}", page.count),
@@ -315,12 +297,8 @@ fn misplaced_session_fields_are_refused() {
         assert_eq!(reply.1, Status::BadRequest, "{reply:?}");
     }
     // A session that was never opened: the request is well formed, and the state machine refuses it.
-    let header = RequestHeader {
-        request: RequestId(9),
-        session: protocol::SessionId(u64::MAX),
-        sequence: protocol::Sequence(u64::MAX),
-        ..RequestHeader::default()
-    };
+    let (session, sequence) = (protocol::SessionId(u64::MAX), protocol::Sequence(u64::MAX));
+    let header = RequestHeader { request: RequestId(9), session, sequence, ..RequestHeader::default() };
     let mut frame = Vec::new();
     add.encode(&header, &mut frame);
     stream.write_all(&frame).expect("the server reads on");
@@ -348,14 +326,11 @@ fn an_unknown_kind_gets_an_error_and_the_connection_stays() {
 #[test]
 fn an_unsupported_protocol_version_is_refused() {
     let cluster = Cluster::start("version", 1);
-    let mut stream = TcpStream::connect(cluster.ports.client(0)).expect("the port is open");
-    stream.set_read_timeout(Some(LONG)).expect("a socket takes a timeout");
-    let mut hello = Vec::new();
-    Hello { version_min: 900, version_max: 999, ..Hello::client() }.encode(&mut hello);
+    let mut stream = connect(&cluster.ports.client(0));
+    let hello = encoded_hello(Hello { version_min: 900, version_max: 999, ..Hello::client() });
     stream.write_all(&hello).expect("the server reads");
     let answer = read_frame(&mut stream).expect("an answer");
-    let (frame, _) = frame::split(&answer, FRAME_BYTES_MAX).expect("a sound frame").expect("a whole frame");
-    match HelloReply::decode(&frame) {
+    match HelloReply::decode(&parsed(&answer)) {
         Ok(HelloReply::Refused(refusal)) => assert!(refusal.version_max < 900, "{refusal:?}"),
         other => panic!("{other:?}"),
     }
@@ -366,9 +341,7 @@ fn an_unsupported_protocol_version_is_refused() {
 #[test]
 fn a_client_that_never_reads_costs_bounded_memory() {
     let cluster = Cluster::start("never-reads", 1);
-    let file = cluster.dir.join("value");
-    std::fs::write(&file, vec![b'v'; 1 << 20]).expect("a file for the value");
-    assert!(cluster.cli(&["put", "large", &format!("@{}", file.display())]).status.success());
+    cluster.client(LONG).put(b"large", &vec![b'v'; 1 << 20]).expect("it is written");
     let before = resident_kib(&cluster, 0);
     let mut greedy: Vec<TcpStream> = (0..4).map(|_| greeted(&cluster.ports.client(0))).collect();
     for stream in &mut greedy {
@@ -387,13 +360,8 @@ fn a_client_that_never_reads_costs_bounded_memory() {
 /// An io thread's total memory for clients that never read is bounded. Other clients wait only briefly.
 #[test]
 fn many_clients_that_never_read_cost_bounded_memory_and_are_disconnected() {
-    let flags = ["--io-threads", "1"].map(str::to_owned).to_vec();
-    let mut cluster = Cluster::prepare("many-never-read", 1, Setup { flags, ..Setup::default() });
-    cluster.start_all();
-    cluster.wait_for_leader();
-    let file = cluster.dir.join("value");
-    std::fs::write(&file, vec![b'v'; 1 << 20]).expect("a file for the value");
-    assert!(cluster.cli(&["put", "large", &format!("@{}", file.display())]).status.success());
+    let cluster = Cluster::start_with("many-never-read", 1, Setup::with_flags(&["--io-threads", "1"]));
+    cluster.client(LONG).put(b"large", &vec![b'v'; 1 << 20]).expect("it is written");
     let before = resident_kib(&cluster, 0);
     let mut greedy: Vec<TcpStream> = (0..450).map(|_| greeted(&cluster.ports.client(0))).collect();
     let requests: Vec<u8> = (0..8).flat_map(|n| encoded(n, &Request::Get { key: b"large" })).collect();
@@ -440,9 +408,7 @@ fn a_client_that_reads_late_gets_all_deferred_replies() {
 /// C-26: a client sends more requests than may be in flight (the credit limit). All are answered, and none is refused.
 #[test]
 fn requests_beyond_the_credits_wait_and_are_answered_c26() {
-    let setup = Setup { flags: vec!["--credits".to_owned(), "16".to_owned()], ..Setup::default() };
-    let mut cluster = Cluster::prepare("credits", 3, setup);
-    cluster.start_all();
+    let cluster = Cluster::start_with("credits", 3, Setup::with_flags(&["--credits", "16"]));
     let leader = cluster.wait_for_leader();
     let mut stream = greeted(&cluster.ports.client(leader));
     let keys: Vec<String> = (0..2000).map(|number| format!("k{number}")).collect();
@@ -522,8 +488,8 @@ fn explained_requests_with_the_same_id_are_all_answered() {
 /// With more connections than the open-file limit allows, the log can still create segments, and connected clients are still served.
 #[test]
 fn idle_connections_do_not_take_the_logs_files() {
-    let flags = ["--segment-bytes", "80KiB", "--value-bytes-max", "4KiB"].map(str::to_owned).to_vec();
-    let cluster = Cluster::prepare("many-connections", 1, Setup { flags, ..Setup::default() });
+    let setup = Setup::with_flags(&["--segment-bytes", "80KiB", "--value-bytes-max", "4KiB"]);
+    let cluster = Cluster::prepare("many-connections", 1, setup);
     let mut command = cluster.command(0);
     // SAFETY: setrlimit is async-signal-safe, takes a valid rlimit, and nothing is allocated between fork and exec.
     unsafe {
@@ -559,7 +525,7 @@ fn idle_connections_do_not_take_the_logs_files() {
 #[test]
 fn a_client_that_could_not_be_accepted_is_accepted_later() {
     let cluster = Cluster::start("no-files", 1);
-    wait_for(LONG, "nobody is connected", || (open_clients(&cluster) == 0).then_some(()));
+    wait_until(LONG, "nobody is connected", || open_clients(&cluster) == 0);
     let pid = libc::pid_t::try_from(cluster.pid(0)).expect("pids fit");
     let files = std::fs::read_dir(format!("/proc/{pid}/fd")).expect("the node runs");
     let open: Vec<u64> = files
@@ -568,11 +534,7 @@ fn a_client_that_could_not_be_accepted_is_accepted_later() {
     let free = (0..).find(|number| !open.contains(number)).expect("there is a free number");
     let before = set_files_max(pid, free);
     let stream = TcpStream::connect(cluster.ports.client(0)).expect("it waits to be accepted");
-    let log = cluster.log_path(0);
-    wait_for(LONG, "the node has tried", || {
-        let text = std::fs::read_to_string(&log).expect("the node logs");
-        text.contains("cannot accept a client").then_some(())
-    });
+    cluster.wait_for_log(0, LONG, "cannot accept a client");
     set_files_max(pid, before);
     welcomed(stream);
 }
@@ -603,53 +565,36 @@ fn set_files_max(pid: libc::pid_t, files: u64) -> u64 {
     old.rlim_cur
 }
 
-/// A child process that is killed on drop.
-struct Killed(std::process::Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+/// Waits until a node has no buffer left for a new client.
+fn wait_until_exhausted(cluster: &Cluster, node: usize) {
+    let get = || cluster.cli_at(&cluster.ports.client(node), &["--timeout", "1s", "get", "k"]);
+    wait_until(LONG, "the pool is used up", || get().status.code() == Some(5));
 }
 
 /// Partial frames occupy the whole buffer pool, and each needs a larger buffer to continue. A connection must time out even while it waits
 /// for a buffer, or no client would ever be served again.
 #[test]
 fn connections_that_starve_each_other_of_buffers_are_closed() {
-    let flags = ["--pool-bytes", "8MiB"].map(str::to_owned).to_vec();
-    let mut cluster = Cluster::prepare("starved", 1, Setup { flags, ..Setup::default() }.with_short_timeouts());
-    cluster.start_all();
-    cluster.wait_for_leader();
+    let cluster = Cluster::start_with("starved", 1, Setup::with_flags(&["--pool-bytes", "8MiB"]).with_short_timeouts());
     let length = 1_000_000_u32.to_le_bytes();
     let mut begun: Vec<TcpStream> = (0..512).map(|_| greeted(&cluster.ports.client(0))).collect();
     begun.iter_mut().for_each(|stream| stream.write_all(&length[..3]).expect("it is read"));
     // Once a new client finds no buffer, each of these connections holds a small buffer.
-    wait_for(LONG, "the pool is used up", || {
-        (cluster.cli(&["--timeout", "1s", "get", "k"]).status.code() == Some(5)).then_some(())
-    });
+    wait_until_exhausted(&cluster, 0);
     begun.iter_mut().for_each(|stream| stream.write_all(&[length[3], 0]).expect("it is read"));
-    wait_for(3 * LONG, "others are served again", || {
-        cluster.cli(&["--timeout", "1s", "update", "k", "v"]).status.success().then_some(())
-    });
+    cluster.retry(3 * LONG, &["--timeout", "1s", "update", "k", "v"]);
 }
 
 /// A connection waits for a buffer, and then its HELLO turns out to be malformed. It must be closed although no further event arrives.
 #[test]
 fn an_unreadable_hello_that_waited_for_a_buffer_closes_its_connection() {
-    let flags = ["--pool-bytes", "8MiB", "--io-threads", "1"].map(str::to_owned).to_vec();
-    let mut cluster = Cluster::prepare("unreadable-hello", 1, Setup { flags, ..Setup::default() });
-    cluster.start_all();
-    cluster.wait_for_leader();
+    let cluster =
+        Cluster::start_with("unreadable-hello", 1, Setup::with_flags(&["--pool-bytes", "8MiB", "--io-threads", "1"]));
     let mut begun: Vec<TcpStream> = (0..512).map(|_| greeted(&cluster.ports.client(0))).collect();
     begun.iter_mut().for_each(|stream| stream.write_all(&[0, 0, 1]).expect("it is read"));
-    wait_for(LONG, "the pool is used up", || {
-        (cluster.cli(&["--timeout", "1s", "get", "k"]).status.code() == Some(5)).then_some(())
-    });
-    let mut stream = TcpStream::connect(cluster.ports.client(0)).expect("the port is open");
-    stream.set_read_timeout(Some(LONG)).expect("a socket takes a timeout");
-    let mut hello = Vec::new();
-    Hello::client().encode(&mut hello);
+    wait_until_exhausted(&cluster, 0);
+    let mut stream = connect(&cluster.ports.client(0));
+    let mut hello = encoded_hello(Hello::client());
     hello[HELLO_PURPOSE_AT] = 0x7f;
     fix_checksum(&mut hello);
     stream.write_all(&hello).expect("there is room in the socket");
@@ -663,19 +608,14 @@ fn an_unreadable_hello_that_waited_for_a_buffer_closes_its_connection() {
 /// pools, so writes are still committed.
 #[test]
 fn replication_continues_while_the_client_pools_are_exhausted_c27() {
-    let flags = ["--pool-bytes", "8MiB"].map(str::to_owned).to_vec();
-    let mut cluster = Cluster::prepare("drained-pools", 3, Setup { flags, ..Setup::default() });
-    cluster.start_all();
+    let cluster = Cluster::start_with("drained-pools", 3, Setup::with_flags(&["--pool-bytes", "8MiB"]));
     let leader = cluster.wait_for_leader();
     let followers: Vec<usize> = (0..3).filter(|&node| node != leader).collect();
     let drains = followers.iter().flat_map(|&follower| std::iter::repeat_n(cluster.ports.client(follower), 512));
     let mut begun: Vec<TcpStream> = drains.map(|address| greeted(&address)).collect();
     begun.iter_mut().for_each(|stream| stream.write_all(&1_000_000_u32.to_le_bytes()[..3]).expect("it is read"));
     for &follower in &followers {
-        wait_for(LONG, "the pool is used up", || {
-            let got = cluster.cli_at(&cluster.ports.client(follower), &["--timeout", "1s", "get", "k"]);
-            (got.status.code() == Some(5)).then_some(())
-        });
+        wait_until_exhausted(&cluster, follower);
     }
     let value = "v".repeat(60_000);
     for number in 0..20 {
@@ -691,9 +631,8 @@ fn replication_continues_while_the_client_pools_are_exhausted_c27() {
 /// All reads of one iteration share a single leadership check, but each keeps its own deadline (C-26).
 #[test]
 fn a_short_deadline_beside_a_long_one_is_kept_c26() {
-    let mut cluster = Cluster::prepare("read-deadlines", 3, Setup::default());
-    cluster.set_flags(&["--reads", "round"]); // a read lease would outlast the followers, and answer both reads
-    cluster.start_all();
+    // A read lease would outlast the followers, and answer both reads.
+    let mut cluster = Cluster::start_with("read-deadlines", 3, Setup::with_flags(&["--reads", "round"]));
     cluster.wait_caught_up();
     let leader = cluster.wait_for_leader();
     for node in (0..3).filter(|node| *node != leader) {

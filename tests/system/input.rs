@@ -5,23 +5,18 @@ use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use support::wait_for;
 
-use crate::harness::{succeeded, text, Cluster};
+use crate::harness::{assert_refused, succeeded, text, Cluster};
 
 /// Runs the client with `input` on its standard input.
 fn piped(cluster: &Cluster, arguments: &[&str], input: &[u8]) -> Output {
-    let mut child = Command::new(crate::harness::raftkv())
-        .args(["--endpoints", &cluster.endpoints()])
-        .args(arguments)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("the client runs");
+    let mut command = cluster.client_command(arguments);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().expect("the client runs");
     // The client may exit before it has read everything.
     let _ = child.stdin.take().expect("a pipe").write_all(input);
     child.wait_with_output().expect("it ends")
@@ -54,10 +49,7 @@ fn every_command_accepts_the_output_of_the_others() {
     assert_eq!(cluster.ok(&["increment", "-7", "-3"]), "-3\n");
     // A file name in a legacy encoding is a valid key.
     let older = OsStr::from_bytes(b"caf\xe9");
-    let mut client = Command::new(crate::harness::raftkv());
-    succeeded(
-        &client.args(["--endpoints", &cluster.endpoints(), "put"]).args([older, older]).output().expect("it runs"),
-    );
+    succeeded(&cluster.client_command(&["put"]).args([older, older]).output().expect("it runs"));
     assert_eq!(cluster.cli(&["get", "hex:636166e9"]).stdout, older.as_bytes());
     cluster.ok(&["remove", "hex:636166e9"]);
     assert_eq!(cluster.ok(&["get", "app.toml"]), config);
@@ -106,8 +98,7 @@ fn a_key_from_a_pipe_or_a_file_loses_its_line_end_and_older_keys_stay_reachable(
     assert_eq!(succeeded(&piped(&cluster, &["get", "-"], b"mykey\n")), "old");
     assert!(succeeded(&piped(&cluster, &["remove", "-"], b"mykey\n")).starts_with(r"removed $'mykey\n' "));
     let gone = piped(&cluster, &["remove", "-"], b"mykey\n");
-    assert_eq!(gone.status.code(), Some(3));
-    assert!(text(&gone.stderr).contains("there is no key `mykey`"), "{}", text(&gone.stderr));
+    assert_refused(&gone, 3, "there is no key `mykey`");
 }
 
 #[test]
@@ -116,15 +107,9 @@ fn a_file_is_validated_before_its_first_record_is_written() {
     let lines = b"{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\",\"value\":\"2\"}\n{\"key\":\"c\",\"value\":3}\n";
     let path = file(&cluster, "keys.jsonl", lines);
     let opened = File::open(&path).expect("the file");
-    let redirected = Command::new(crate::harness::raftkv())
-        .args(["--endpoints", &cluster.endpoints(), "import"])
-        .stdin(opened)
-        .output()
-        .expect("the client runs");
+    let redirected = cluster.client_command(&["import"]).stdin(opened).output().expect("the client runs");
     for refused in [cluster.cli(&["import", &path]), redirected, cluster.cli(&["batch", &path])] {
-        let words = text(&refused.stderr);
-        assert_eq!(refused.status.code(), Some(2), "{words}");
-        assert!(words.contains("effect: not applied"), "{words}");
+        assert_refused(&refused, 2, "effect: not applied");
         assert_eq!(cluster.ok(&["export"]), "");
     }
     // A pipe cannot be validated first, so the error reports how many records were written.
@@ -145,11 +130,8 @@ fn an_export_fails_on_a_full_disk_but_not_on_a_closed_pipe() {
     let value = "x".repeat(100_000);
     let lines: String = (0..40).map(|key| format!("{{\"key\":\"{key:02}\",\"value\":\"{value}\"}}\n")).collect();
     succeeded(&piped(&cluster, &["import"], lines.as_bytes()));
-    let export = |out: Stdio| {
-        let mut command = Command::new(crate::harness::raftkv());
-        command.args(["--endpoints", &cluster.endpoints(), "export"]).stdout(out).stderr(Stdio::piped());
-        command.spawn().expect("the client runs")
-    };
+    let export =
+        |out: Stdio| cluster.client_command(&["export"]).stdout(out).stderr(Stdio::piped()).spawn().expect("it runs");
     let mut cut = export(Stdio::piped());
     cut.stdout.take().expect("a pipe").read_exact(&mut [0; 1000]).expect("the first record");
     let cut = cut.wait_with_output().expect("it ends");
@@ -179,12 +161,9 @@ fn the_survivor_of_a_lost_quorum_warns_that_its_export_may_lack_writes() {
     assert_eq!((survivor.status.code(), text(&survivor.stdout)), (Some(9), before));
     assert!(text(&survivor.stderr).contains("exported 1 key as of"), "{}", text(&survivor.stderr));
     // After a restart the node does not even know which of its entries were committed.
-    cluster.kill(0);
-    cluster.start_node(0);
+    cluster.restart(0);
     let restarted = without_leader(&cluster);
-    let words = text(&restarted.stderr);
-    assert_eq!(restarted.status.code(), Some(9), "{words}");
-    assert!(words.contains("entries of its own log took effect"), "{words}");
+    assert_refused(&restarted, 9, "entries of its own log took effect");
 }
 
 #[test]
@@ -198,8 +177,7 @@ fn the_survivor_of_a_lost_quorum_warns_that_its_backup_may_lack_writes() {
     let backup = cluster.dir.join("backup.snap");
     let save = ["snapshot", "save", "--local", backup.to_str().expect("it is UTF-8")];
     let saved = cluster.cli(&save);
-    let words = text(&saved.stderr);
-    assert!(saved.status.code() == Some(9) && words.contains("later writes may be missing"), "{words}");
+    assert_refused(&saved, 9, "later writes may be missing");
     cluster.ok(&["snapshot", "verify", save[3]]);
     // After a restart without a snapshot the node has nothing to save, and reports that instead of waiting.
     cluster.kill(0);
@@ -210,8 +188,7 @@ fn the_survivor_of_a_lost_quorum_warns_that_its_backup_may_lack_writes() {
     cluster.start_node(0);
     wait_until_leaderless(&cluster);
     let nothing = cluster.cli(&save);
-    let words = text(&nothing.stderr);
-    assert!(nothing.status.code() == Some(5) && words.contains("has not applied any entries"), "{words}");
+    assert_refused(&nothing, 5, "has not applied any entries");
 }
 
 fn wait_until_leaderless(cluster: &Cluster) {

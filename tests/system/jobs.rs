@@ -3,14 +3,12 @@
 use std::fs;
 use std::io::Write as _;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use support::wait_for;
 
-use crate::harness::{raftkv, Cluster};
+use crate::harness::{raftkv, wait_until, Cluster, LONG};
 use crate::locks::{command, read, run_ok, signal, start, wait_exit};
 
-const LONG: Duration = Duration::from_secs(60);
 /// A script that starts a program and waits for it.
 const WITH_WORKER: &str = "sh -c 'echo $$ > worker; exec sleep 600'; true";
 
@@ -43,7 +41,7 @@ fn the_process_group_ends_when_raftkv_is_killed_c79() {
     let worker = wait_for_file(&cluster, "worker");
     signal(&holder, libc::SIGKILL);
     assert_eq!(wait_exit(&mut holder), None);
-    wait_for(LONG, "the script's program ends", || (!runs(&worker)).then_some(()));
+    wait_until(LONG, "the script's program ends", || !runs(&worker));
 }
 
 #[test]
@@ -53,7 +51,7 @@ fn the_lock_is_held_until_the_last_process_of_the_group_has_ended_c79() {
     let arguments = ["lock", "job", "--", "sh", "-c", script];
     let mut holder = command(&cluster, &arguments).stdin(Stdio::piped()).spawn().expect("the client runs");
     let shell = wait_for_file(&cluster, "shell");
-    wait_for(LONG, "the script ends", || (!runs(&shell)).then_some(()));
+    wait_until(LONG, "the script ends", || !runs(&shell));
     assert_eq!(cluster.cli(&["lock", "job", "--wait", "0s", "--", "true"]).status.code(), Some(4));
     drop(holder.stdin.take());
     assert_eq!(wait_exit(&mut holder), Some(7));
@@ -75,7 +73,7 @@ fn signals_are_passed_on_as_they_came_and_ignored_ones_stay_ignored_c79() {
     signal(&holder, libc::SIGUSR1);
     assert_eq!(wait_for_file(&cluster, "got"), "USR1");
     signal(&holder, libc::SIGTERM);
-    wait_for(LONG, "it gets SIGTERM, and may go on", || (read(&cluster, "got") == "USR1\nTERM").then_some(()));
+    wait_until(LONG, "it gets SIGTERM, and may go on", || read(&cluster, "got") == "USR1\nTERM");
     signal(&holder, libc::SIGQUIT);
     // The script's background programs ignore SIGQUIT.
     let has_ended = |holder: &mut Child| holder.try_wait().expect("a child can be asked");
@@ -147,9 +145,7 @@ fn changes_during_a_run_of_a_watch_trigger_one_more_run_c79() {
 #[test]
 fn a_frozen_leader_costs_no_lease_c44() {
     let cluster = Cluster::start("frozen", 3);
-    let endpoints = (0..3).map(|node| cluster.ports.client(node)).collect();
-    let mut client =
-        client::Client::new(client::Settings { timeout: LONG, ..client::Settings::new(endpoints) }).expect("a client");
+    let mut client = cluster.client(LONG);
     let lease = client.open_lease(10 * LONG).expect("a lease").id;
     cluster.signal(cluster.wait_for_leader(), libc::SIGSTOP);
     client.keep_lease(lease).expect("another node is asked");

@@ -9,9 +9,7 @@ use std::time::Duration;
 use engine::random::SplitMix64;
 use support::wait_for;
 
-use crate::harness::{raftkv, Cluster};
-
-const LONG: Duration = Duration::from_secs(60);
+use crate::harness::{raftkv, text, wait_until, Cluster, LONG};
 
 /// Builds the command `raftkv ARGUMENTS`, to run in its own process group in the cluster's directory.
 pub fn command(cluster: &Cluster, arguments: &[&str]) -> Command {
@@ -55,7 +53,7 @@ fn keys_expire_with_their_ttl_or_their_lease_c50() {
     let session = run_ok(&cluster, &["session", "open", "--ttl", "1h"]);
     run_ok(&cluster, &["put", "own/1", "a", "--owner", &session]);
     run_ok(&cluster, &["put", "own/2", "b", "--owner", &session]);
-    wait_for(LONG, "its time has passed", || (!has(&cluster, "short")).then_some(()));
+    wait_until(LONG, "its time has passed", || !has(&cluster, "short"));
     // The next leader continues with the remaining TTL.
     let leader = cluster.wait_for_leader();
     cluster.kill(leader);
@@ -97,7 +95,7 @@ fn a_holder_that_was_stopped_is_refused_by_its_token_c52() {
     let slow = INCREMENT.replace("WORK", "trap '' TERM; touch holds; read -r _");
     let arguments = ["lock", "counter", "--ttl", "2s", "--", "sh", "-c", &slow];
     let mut first = command(&cluster, &arguments).stdin(Stdio::piped()).spawn().expect("the client runs");
-    wait_for(LONG, "the first has the lock", || cluster.dir.join("holds").exists().then_some(()));
+    wait_until(LONG, "the first has the lock", || cluster.dir.join("holds").exists());
     signal(&first, libc::SIGSTOP);
     let quick = INCREMENT.replace("WORK", "");
     let mut second = start(&cluster, &["lock", "counter", "--ttl", "2s", "--", "sh", "-c", &quick]);
@@ -171,7 +169,7 @@ fn a_lock_has_one_holder_at_a_time_c52() {
     let mut cluster = Cluster::start("locks", 3);
     prepare(&cluster.dir);
     let mut dead = start(&cluster, &["lock", "counter", "--ttl", "2s", "--", "sh", "-c", "touch dead; sleep 600"]);
-    wait_for(LONG, "the first has the lock", || cluster.dir.join("dead").exists().then_some(()));
+    wait_until(LONG, "the first has the lock", || cluster.dir.join("dead").exists());
     let script = INCREMENT.replace("WORK", "mkdir inside || echo two >> wrong; rmdir inside");
     let mut waiting: Vec<Child> =
         (0..8).map(|_| start(&cluster, &["lock", "counter", "--ttl", "10s", "--", "sh", "-c", &script])).collect();
@@ -194,12 +192,12 @@ fn a_lock_has_one_holder_at_a_time_c52() {
 fn the_command_does_not_run_without_the_lock() {
     let cluster = Cluster::start("waiters", 1);
     let mut holder = start(&cluster, &["lock", "counter", "--", "sh", "-c", "touch holds; exec sleep 600"]);
-    wait_for(LONG, "it has the lock", || cluster.dir.join("holds").exists().then_some(()));
+    wait_until(LONG, "it has the lock", || cluster.dir.join("holds").exists());
     let late = cluster.cli(&["lock", "counter", "--wait", "0s", "--", "touch", "ran"]);
     assert_eq!(late.status.code(), Some(4), "{}", String::from_utf8_lossy(&late.stderr));
     let mut waiter = start(&cluster, &["lock", "counter", "--", "touch", "ran"]);
     let mut standby = start(&cluster, &["elect", "counter", "me", "--", "touch", "ran"]);
-    wait_for(LONG, "both wait", || (run_ok(&cluster, &["scan", "counter/", "--count"]) == "3").then_some(()));
+    wait_until(LONG, "both wait", || run_ok(&cluster, &["scan", "counter/", "--count"]) == "3");
     signal(&waiter, libc::SIGTERM);
     signal(&standby, libc::SIGTERM);
     assert_eq!((wait_exit(&mut waiter), wait_exit(&mut standby)), (Some(5), Some(0)));
@@ -211,7 +209,6 @@ fn the_command_does_not_run_without_the_lock() {
 #[test]
 fn closing_a_missing_lease_fails_also_after_a_redirect() {
     let cluster = Cluster::start("close", 3);
-    cluster.wait_for_leader();
     for endpoint in cluster.endpoints().split(',') {
         assert_eq!(cluster.cli_at(endpoint, &["lease", "close", "999"]).status.code(), Some(3), "at {endpoint}");
     }
@@ -258,7 +255,8 @@ fn an_elected_process_leads_until_it_exits_c52() {
     let nobody = cluster.cli(&["elect", "web"]);
     assert_eq!(nobody.status.code(), Some(3));
     let mut first = start(&cluster, &["elect", "web", "first", "--ttl", "2s"]);
-    let leads = |who: &str| wait_for(LONG, who, || (elected_value(&cluster) == who).then_some(()));
+    let elected = || text(&cluster.cli(&["elect", "web"]).stdout);
+    let leads = |who: &str| wait_until(LONG, who, || elected().trim() == who);
     leads("first");
     let mut second = start(&cluster, &["elect", "web", "second", "--ttl", "2s"]);
     signal(&first, libc::SIGTERM);
@@ -267,10 +265,6 @@ fn an_elected_process_leads_until_it_exits_c52() {
     signal(&second, libc::SIGKILL);
     let _ = wait_exit(&mut second);
     leads("");
-}
-
-fn elected_value(cluster: &Cluster) -> String {
-    String::from_utf8_lossy(&cluster.cli(&["elect", "web"]).stdout).trim().to_owned()
 }
 
 #[test]

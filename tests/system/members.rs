@@ -3,27 +3,21 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use engine::random::SplitMix64;
 use serde_json::Value;
 use support::wait_for;
 
 use crate::harness::load::{parse_export, Ledger, Load};
-use crate::harness::{raftkv, succeeded, Cluster, Setup};
-
-const LONG: Duration = Duration::from_secs(60);
+use crate::harness::{raftkv, succeeded, wait_until, Cluster, Setup, LONG};
 
 /// Runs `raftkv member ...`, which must succeed.
 fn member(cluster: &Cluster, arguments: &[&str]) -> String {
-    let said = cluster.cli(&[&["member"], arguments].concat());
-    let (out, errors) = (String::from_utf8_lossy(&said.stdout), String::from_utf8_lossy(&said.stderr));
-    assert!(said.status.success(), "{arguments:?}: {out}{errors}");
-    out.into_owned()
+    cluster.ok(&[&["member"], arguments].concat())
 }
 
 fn list(cluster: &Cluster) -> Value {
-    serde_json::from_str(&member(cluster, &["list", "-o", "json"])).expect("one object")
+    cluster.json(&["member", "list"])
 }
 
 /// Starts a node that is not a member, and waits until the cluster lists it as waiting.
@@ -51,21 +45,13 @@ fn a_node_with_the_settings_of_the_founders_joins_and_is_admitted_c32() {
     for node in 0..4 {
         let mut command = Command::new(raftkv());
         command.args(["serve", "--id", &node.to_string(), "--admit-new-nodes", "--peers", &cluster.peers()]);
-        command.args([
-            "--advertise-client",
-            &client,
-            "--advertise-peer",
-            &peer,
-            "--listen-client",
-            &client,
-            "--listen-peer",
-            &peer,
-        ]);
+        command.args(["--advertise-client", &client, "--advertise-peer", &peer]);
+        command.args(["--listen-client", &client, "--listen-peer", &peer]);
         command.arg("--data").arg(cluster.data(node));
         cluster.start_as(node, command);
     }
     cluster.wait_for_leader();
-    wait_for(LONG, "it becomes a voter", || has_vote(&cluster, 3).then_some(()));
+    wait_until(LONG, "it becomes a voter", || has_vote(&cluster, 3));
     member(&cluster, &["remove", "3"]);
     assert_eq!(cluster.wait_exit(3, LONG), Some(78), "a removed node is not admitted again");
 }
@@ -116,7 +102,7 @@ fn a_cluster_grows_loses_a_disk_and_shrinks_while_it_is_written_to() {
         load.wait_for_more(500, LONG);
     }
     let ledger = load.finish();
-    assert!(ledger.refused.is_empty() && ledger.unknown.is_empty(), "{:?} {:?}", ledger.refused, ledger.unknown);
+    ledger.assert_none_failed();
 
     // The three remaining nodes have all writes.
     let rest: Vec<usize> = (0..5).filter(|node| cluster.is_running(*node)).collect();
@@ -127,7 +113,7 @@ fn a_cluster_grows_loses_a_disk_and_shrinks_while_it_is_written_to() {
     let state = crate::harness::load::parse_export(&expected);
     assert!(ledger.acknowledged.iter().all(|(key, value)| state.get(key) == Some(value)), "a write is lost");
     for node in rest {
-        wait_for(LONG, "it has caught up", || (cluster.local_export(node) == expected).then_some(()));
+        wait_until(LONG, "it has caught up", || cluster.local_export(node) == expected);
     }
 }
 
@@ -145,16 +131,15 @@ fn a_damaged_disk_heals_by_itself_c34() {
     std::fs::write(&log, &bytes).expect("it can be written");
     cluster.start_node(node);
     let aside = cluster.data(node).join("damaged");
-    wait_for(LONG, "its data is set aside", || aside.join("log-0000000000000001").exists().then_some(()));
-    wait_for(LONG, "it votes again, and nothing of its old data is left", || (!aside.exists()).then_some(()));
+    wait_until(LONG, "its data is set aside", || aside.join("log-0000000000000001").exists());
+    wait_until(LONG, "it votes again, and nothing of its old data is left", || !aside.exists());
     assert!(has_vote(&cluster, node));
     load.wait_for_more(500, LONG);
     // After another restart the node uses the new copy.
-    cluster.kill(node);
-    cluster.start_node(node);
+    cluster.restart(node);
     load.wait_for_more(500, LONG);
     let ledger = load.finish();
-    assert!(ledger.refused.is_empty() && ledger.unknown.is_empty(), "{:?} {:?}", ledger.refused, ledger.unknown);
+    ledger.assert_none_failed();
     ledger.check(&cluster);
 }
 
@@ -168,7 +153,7 @@ fn damage_anywhere_heals_c34() {
     let mut ledger = Ledger::default();
     for round in 0..count {
         let load = Load::start(&cluster, &format!("k{round}"), 4, 300);
-        wait_for(LONG, "writes are under way", || (load.acknowledged() >= 50).then_some(()));
+        wait_until(LONG, "writes are under way", || load.acknowledged() >= 50);
         let node = (cluster.wait_for_leader() + 1) % 3;
         cluster.kill(node);
         let what = damage(&cluster.data(node), matches!(round % 7, 1 | 4), &mut random);
@@ -259,7 +244,7 @@ fn one_node_grows_to_seven_one_by_one_and_three_leave() {
         load.wait_for_more(50, LONG);
     }
     let ledger = load.finish();
-    assert!(ledger.refused.is_empty() && ledger.unknown.is_empty(), "{:?} {:?}", ledger.refused, ledger.unknown);
+    ledger.assert_none_failed();
     assert!(holds(&cluster, &ledger.acknowledged));
 }
 
@@ -291,13 +276,12 @@ fn all_nodes_move_while_the_cluster_is_written_to() {
     let load = Load::paced(&cluster, "k", 4);
     for node in 0..3 {
         load.wait_for_more(200, LONG);
-        cluster.signal(node, libc::SIGTERM);
-        assert_eq!(cluster.wait_exit(node, LONG), Some(0));
+        cluster.stop(node, LONG);
         start_moved(&mut cluster, node, node + 1);
         wait_until_moved(&cluster, node);
     }
     let ledger = load.finish();
-    assert!(ledger.refused.is_empty() && ledger.unknown.is_empty(), "{:?} {:?}", ledger.refused, ledger.unknown);
+    ledger.assert_none_failed();
     assert!(holds(&cluster, &ledger.acknowledged));
 }
 
@@ -307,9 +291,9 @@ fn all_nodes_move_at_once_c37() {
     let mut cluster = Cluster::start_founders("all-moved", 3, 6);
     for node in 0..3 {
         let is_formed = || cluster.cli_at(&cluster.ports.client(node), &["scan"]).status.success();
-        wait_for(LONG, "it belongs to the cluster", || is_formed().then_some(()));
+        wait_until(LONG, "it belongs to the cluster", is_formed);
     }
-    (0..3).for_each(|node| cluster.kill(node));
+    cluster.kill_all();
     (0..3).for_each(|node| start_moved(&mut cluster, node, 3));
     (0..3).for_each(|node| wait_until_moved(&cluster, node));
     for slot in 3..6 {
@@ -319,8 +303,6 @@ fn all_nodes_move_at_once_c37() {
 
 /// Whether the cluster has all the acknowledged writes.
 fn holds(cluster: &Cluster, acknowledged: &BTreeMap<String, String>) -> bool {
-    let export = cluster.cli(&["export"]);
-    assert!(export.status.success(), "{}", String::from_utf8_lossy(&export.stderr));
-    let state = parse_export(&export.stdout);
+    let state = parse_export(cluster.ok(&["export"]).as_bytes());
     acknowledged.iter().all(|(key, value)| state.get(key) == Some(value))
 }

@@ -6,10 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use support::wait_for;
-
 use crate::harness::again::in_own_network;
-use crate::harness::{raftkv, text, Killed};
+use crate::harness::{raftkv, text, wait_until, Killed};
 
 const LONG: Duration = Duration::from_secs(30);
 /// Gives this machine the address 10.99.0.1, alone on its network, and mounts two files from the working directory over those in `/etc`.
@@ -41,10 +39,10 @@ fn a_node_starts_once_its_own_name_resolves() {
     command.args(["serve", "--id", "0", "--data", "d", "--peers", "0=kv-0:7400/kv-0:7401"]).current_dir(&folder);
     let _node = Killed(command.stderr(File::create(&log).expect("a file")).spawn().expect("the server starts"));
     let said = || fs::read_to_string(&log).expect("the log");
-    wait_for(LONG, "the reason", || said().contains("kv-0 has no address yet").then_some(()));
+    wait_until(LONG, "the reason", || said().contains("kv-0 has no address yet"));
     learn(&folder, "127.0.0.1 kv-0\n");
     let not_found = || run(&folder, "--endpoints kv-0:7400 get x").status.code() == Some(3);
-    wait_for(LONG, "an answer", || not_found().then_some(()));
+    wait_until(LONG, "an answer", not_found);
     assert_eq!(said().matches("waiting until the name resolves").count(), 1, "{}", said());
 }
 

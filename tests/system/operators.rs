@@ -3,13 +3,8 @@
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
-use support::wait_for;
-
-use crate::harness::{raftkv, said, Cluster, Setup};
-
-const LONG: Duration = Duration::from_secs(60);
+use crate::harness::{raftkv, said, wait_until, Cluster, Setup, LONG};
 
 /// Runs a line of `sh` in which `$0` is the program. Returns the exit code and all output.
 fn shell(dir: &Path, line: &str) -> (i32, String) {
@@ -73,20 +68,16 @@ fn commands_name_the_failed_condition_the_blank_in_a_password_and_the_nodes_of_a
 
 #[test]
 fn a_backup_that_is_ended_by_a_signal_leaves_no_file() {
-    let mut cluster = Cluster::prepare("operators-signal", 1, Setup::default());
-    cluster.set_flags(&["--snapshot-bytes-per-second", "1MiB"]);
-    cluster.start_all();
-    cluster.wait_for_leader();
+    let cluster =
+        Cluster::start_with("operators-signal", 1, Setup::with_flags(&["--snapshot-bytes-per-second", "1MiB"]));
     let fill = format!(
         "for k in 1 2 3 4; do head -c 1000000 /dev/urandom | $0 --endpoints {} put $k -; done",
         cluster.endpoints()
     );
     expect(&cluster.dir, &fill, 0, "");
     let (file, partial) = (cluster.dir.join("b"), cluster.dir.join("b.partial"));
-    let mut save = Command::new(raftkv());
-    let mut save =
-        save.args(["--endpoints", &cluster.endpoints(), "snapshot", "save"]).arg(&file).spawn().expect("it runs");
-    wait_for(LONG, "the transfer begins", || partial.metadata().is_ok_and(|it| it.len() > 0).then_some(()));
+    let mut save = cluster.client_command(&["snapshot", "save"]).arg(&file).spawn().expect("it runs");
+    wait_until(LONG, "the transfer begins", || partial.metadata().is_ok_and(|it| it.len() > 0));
     cluster.signal(0, libc::SIGSTOP);
     shell(&cluster.dir, &format!("kill {}", save.id()));
     assert!(!save.wait().expect("it ends").success());

@@ -5,9 +5,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use support::wait_for;
-
-use crate::harness::{raftkv, Cluster, Setup};
+use crate::harness::{raftkv, wait_until, Cluster, Setup};
 
 fn run_in(dir: &Path, line: &str) -> Output {
     Command::new(raftkv()).env_clear().current_dir(dir).args(line.split(' ')).output().expect("it runs")
@@ -71,7 +69,7 @@ fn the_log_is_rotated_behind_its_link() {
     cluster.set_flags(&["--log-sinks", &format!("file={},rotate=1MiB", link.display())]);
     cluster.start_all();
     let is_rotated = || fs::read_dir(&volume).expect("a directory").count() > 1;
-    wait_for(std::time::Duration::from_secs(60), "the log is rotated", || is_rotated().then_some(()));
+    wait_until(std::time::Duration::from_secs(60), "the log is rotated", is_rotated);
     assert!(link.is_symlink());
 }
 

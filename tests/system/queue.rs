@@ -7,9 +7,7 @@ use std::time::Duration;
 use client::{Command, Lease, Queue, Request, Settings};
 use support::wait_for;
 
-use crate::harness::{raw, Cluster};
-
-const LONG: Duration = Duration::from_secs(60);
+use crate::harness::{raw, Cluster, LONG};
 
 fn worker(cluster: &Cluster) -> (Queue, Lease) {
     let endpoints = (0..cluster.size).map(|node| cluster.ports.client(node)).collect();
@@ -85,8 +83,7 @@ fn a_claim_that_arrives_late_holds_no_job() -> Result<(), client::Error> {
             let (mut from, mut to) = (server.try_clone().expect("a socket"), client.try_clone().expect("a socket"));
             std::thread::spawn(move || std::io::copy(&mut from, &mut to));
             while let Some(bytes) = raw::read_frame(&mut client) {
-                let (frame, _) = protocol::split(&bytes, bytes.len()).expect("a frame").expect("a whole one");
-                match Request::decode(&frame).map(|incoming| incoming.request) {
+                match Request::decode(&raw::parsed(&bytes)).map(|incoming| incoming.request) {
                     Ok(Request::Write(Command::Transaction(_))) => drop(hold.send(bytes.clone())),
                     _ => drop(server.write_all(&bytes)),
                 }

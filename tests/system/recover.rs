@@ -1,18 +1,9 @@
 //! Recovering a cluster that has permanently lost its majority.
 
-use std::time::Duration;
-
 use serde_json::Value;
-use support::wait_for;
 
 use crate::harness::load::{parse_export, Load};
-use crate::harness::Cluster;
-
-const LONG: Duration = Duration::from_secs(60);
-
-fn said(cluster: &Cluster, arguments: &[&str]) -> Value {
-    serde_json::from_str(&cluster.ok(&[arguments, &["-o", "json"]].concat())).expect("one object")
-}
+use crate::harness::{Cluster, LONG};
 
 /// Two of three nodes are lost with their data. The survivor has every acknowledged write, and so does the new three-node cluster.
 #[test]
@@ -23,31 +14,29 @@ fn a_lost_majority_costs_nothing_that_the_last_node_had() {
         load.wait_for_more(2_000, LONG);
         load.finish()
     };
-    assert!(ledger.refused.is_empty() && ledger.unknown.is_empty());
+    ledger.assert_none_failed();
     cluster.wait_caught_up();
     let last = cluster.wait_for_leader();
-    for node in 0..3 {
-        cluster.kill(node);
-    }
+    cluster.kill_all();
     let dirs: Vec<String> = (0..3).map(|node| cluster.data(node).display().to_string()).collect();
     let all: Vec<&str> = ["recover", "plan"].into_iter().chain(dirs.iter().map(String::as_str)).collect();
-    assert_eq!(said(&cluster, &all)["is_majority"], true, "nothing is lost yet");
+    assert_eq!(cluster.json(&all)["is_majority"], true, "nothing is lost yet");
     for lost in (0..3).filter(|node| *node != last) {
         std::fs::remove_dir_all(cluster.data(lost)).expect("it is there");
     }
 
-    let plan = said(&cluster, &["recover", "plan", &dirs[last]]);
+    let plan = cluster.json(&["recover", "plan", &dirs[last]]);
     assert_eq!((&plan["is_majority"], &plan["use"]), (&Value::from(false), &Value::from(dirs[last].as_str())));
     let file = cluster.dir.join("last.snap").display().to_string();
-    let saved = said(&cluster, &["recover", "save", &dirs[last], &file]);
+    let saved = cluster.json(&["recover", "save", &dirs[last], &file]);
     assert_eq!(saved["revision"], plan["last_index"]);
     std::fs::rename(cluster.data(last), cluster.dir.join("old")).expect("the old data stays");
     for (node, dir) in dirs.iter().enumerate() {
         let (id, peers) = (node.to_string(), cluster.peers());
-        said(&cluster, &["snapshot", "restore", &file, "--data", dir, "--id", &id, "--peers", &peers]);
+        cluster.json(&["snapshot", "restore", &file, "--data", dir, "--id", &id, "--peers", &peers]);
     }
     cluster.start_all();
-    wait_for(LONG, "the new cluster serves", || cluster.cli(&["put", "new", "1"]).status.success().then_some(()));
+    cluster.retry(LONG, &["put", "new", "1"]);
     cluster.wait_caught_up();
     for node in 0..3 {
         let state = parse_export(&cluster.local_export(node));

@@ -1,13 +1,10 @@
 //! Ordinary restarts never cause an intact data directory to be refused (C-38, C-77).
 
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use support::{amount, wait_for, Ports};
 
-use crate::harness::{raftkv, Cluster, Setup};
-
-const LONG: Duration = Duration::from_secs(60);
+use crate::harness::{raftkv, wait_until, Cluster, Setup, LONG};
 
 /// Repeatedly restarts nodes under load: one node, one node twice in a row, all nodes, and all nodes at new addresses. `programs` has
 /// each node's binary.
@@ -22,31 +19,22 @@ pub fn restart_again_and_again(name: &str, programs: [&str; 3], restarts: usize)
     (0..3).for_each(|node| start(&mut cluster, node));
     for round in 0..restarts {
         let key = format!("round-{round}");
-        wait_for(LONG, "a write", || cluster.cli(&["update", &key, "1"]).status.success().then_some(()));
-        let (before, mut load) = (commit(&cluster), Command::new(raftkv()));
-        load.args([
-            "--endpoints",
-            &cluster.endpoints(),
-            "bench",
-            "update",
-            "--rate=1000",
-            "--duration=60",
-            "--keys=100",
-        ]);
+        cluster.retry(LONG, &["update", &key, "1"]);
+        let before = commit(&cluster);
+        let mut load = cluster.client_command(&["bench", "update", "--rate=1000", "--duration=60", "--keys=100"]);
         let mut load = load.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it runs");
-        wait_for(LONG, "the load", || (commit(&cluster) > before.map(|index| index + 20)).then_some(()));
+        wait_until(LONG, "the load", || commit(&cluster) > before.map(|index| index + 20));
 
         let (one, kind) = (round % 3, round % 5);
         let nodes = if kind < 3 { one..one + 1 } else { 0..3 };
         if kind == 1 {
-            cluster.signal(one, libc::SIGTERM);
-            assert_eq!(cluster.wait_exit(one, LONG), Some(0));
+            cluster.stop(one, LONG);
         }
         nodes.clone().for_each(|node| cluster.kill(node));
         load.kill().and_then(|()| load.wait()).expect("it ends");
         if kind == 2 {
             start(&mut cluster, one);
-            wait_for(LONG, "it listens", || crate::harness::listens(&cluster.ports.peer(one)).then_some(()));
+            wait_until(LONG, "it listens", || crate::harness::listens(&cluster.ports.peer(one)));
             cluster.kill(one);
         } else if kind == 4 {
             std::mem::swap(&mut cluster.ports, &mut other_ports);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use support::{wait_for, Ports};
 
-use crate::harness::{succeeded, Killed};
+use crate::harness::{succeeded, wait_until, Killed};
 
 const ALL: [&str; 4] = ["RAFTKV_HEARTBEAT", "RAFTKV_INSECURE", "RAFTKV_LOG", "RAFTKV_CREDITS"];
 
@@ -154,7 +154,7 @@ fn dumps_core(flags: &[&str]) -> bool {
         cluster.command(0).args(flags).current_dir(&cluster.dir).stderr(Stdio::null()).spawn().expect("it runs");
     let (pid, maximum) = (Pid::from_child(&node), getrlimit(Resource::Core).maximum);
     prlimit(Some(pid), Resource::Core, Rlimit { current: maximum, maximum }).expect("a child of this process");
-    wait_for(Duration::from_secs(60), "it listens", || crate::harness::listens(&cluster.ports.client(0)).then_some(()));
+    wait_until(Duration::from_secs(60), "it listens", || crate::harness::listens(&cluster.ports.client(0)));
     kill_process(pid, Signal::ABORT).expect("a child of this process");
     node.wait().expect("it ends").core_dumped()
 }
@@ -170,7 +170,6 @@ fn core_dumps_can_be_forbidden() {
 #[test]
 fn direct_io_can_be_turned_off_and_on_and_the_node_says_which_it_uses() {
     let mut cluster = crate::harness::Cluster::prepare("direct-io", 1, crate::harness::Setup::default());
-    let log = cluster.log_path(0);
     let is_fit = [libc::EXT4_SUPER_MAGIC, libc::XFS_SUPER_MAGIC]
         .contains(&rustix::fs::statfs(&cluster.dir).expect("it exists").f_type);
     for (start, is_wanted) in [true, false, true].into_iter().enumerate() {
@@ -180,7 +179,7 @@ fn direct_io_can_be_turned_off_and_on_and_the_node_says_which_it_uses() {
         assert!(cluster.cli(&["put", &format!("key-{start}"), "value"]).status.success());
         assert_eq!(cluster.cli(&["get", "key-0"]).stdout, b"value");
         let said = wait_for(Duration::from_secs(60), "it says how it writes", || {
-            let log = std::fs::read_to_string(&log).ok()?;
+            let log = cluster.log(0);
             log.lines().filter(|line| line.contains("the log is written")).nth(start).map(str::to_owned)
         });
         let is_direct = cluster.has_direct_file(0);

@@ -1,39 +1,33 @@
 //! Snapshots with real processes: a follower whose entries were compacted, interrupted transfers, corrupted files, bounded disk usage,
 //! and connections from unknown nodes. A client writes throughout, and no acknowledged write is lost.
 
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use protocol::format::{ClusterIdentity, Hello, HelloReply, Purpose};
-use protocol::frame;
 use protocol::snapshot::{Fetch, GoneReason, Transfer};
 use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, NodeId, Term};
 use support::wait_for;
 
 use crate::harness::load::{Ledger, Load};
-use crate::harness::{raftkv, text, Cluster, Killed, Setup};
+use crate::harness::raw::{connect, encoded_hello, exchange, parsed, read_frame};
+use crate::harness::{assert_refused, flip, raftkv, succeeded, text, wait_until, Cluster, Killed, Setup, LONG};
 
-const LONG: Duration = Duration::from_secs(60);
 /// Flags that prevent automatic snapshots.
 pub const BY_HAND: [&str; 2] = ["--snapshot-log-bytes", "1GiB"];
 
 /// Starts a cluster with these flags and small segments, so that the log is compacted soon.
 pub fn cluster(name: &str, size: usize, flags: &[&str]) -> Cluster {
     let small = ["--segment-bytes", "80KiB", "--value-bytes-max", "4KiB"];
-    let flags = small.iter().chain(flags).map(|flag| (*flag).to_owned()).collect();
-    let mut cluster = Cluster::prepare(name, size, Setup { flags, ..Setup::default() });
-    cluster.start_all();
-    cluster.wait_for_leader();
-    cluster
+    Cluster::start_with(name, size, Setup::with_flags(&[&small, flags].concat()))
 }
 
 fn take(cluster: &Cluster, node: usize) -> u64 {
     let taken = cluster.cli_at(&cluster.ports.client(node), &["snapshot", "take", "-o", "json", "--timeout", "60s"]);
-    assert!(taken.status.success(), "{}", text(&taken.stderr));
-    let said: serde_json::Value = serde_json::from_slice(&taken.stdout).expect("JSON");
+    let said: serde_json::Value = serde_json::from_str(&succeeded(&taken)).expect("JSON");
     assert_eq!(said["node"].as_u64(), Some(node as u64), "the asked node took it: {said}");
     said["index"].as_u64().expect("an index")
 }
@@ -56,19 +50,12 @@ fn is_cut_off(cluster: &Cluster, node: usize) -> bool {
 }
 
 pub fn counter(cluster: &Cluster, node: usize, name: &str) -> u64 {
-    let status = cluster.status();
-    let status = status.iter().find(|status| status["id"].as_u64() == Some(node as u64));
-    status.and_then(|status| status["counters"][name].as_u64()).unwrap_or(0)
+    cluster.status_of(node).and_then(|status| status["counters"][name].as_u64()).unwrap_or(0)
 }
 
 /// Writes `keys` keys with values of 4,000 bytes.
 fn fill(cluster: &Cluster, keys: u32) {
-    let value = "v".repeat(4000);
-    let lines: String =
-        (0..keys).map(|number| format!("{{\"key\":\"fill/{number}\",\"value\":\"{value}\"}}\n")).collect();
-    let file = cluster.dir.join("fill.ndjson");
-    std::fs::write(&file, lines).expect("a file for the input");
-    cluster.ok(&["import", &file.display().to_string(), "--timeout", "60s"]);
+    cluster.import((0..keys).map(|number| (format!("fill/{number}"), "v".repeat(4000))));
 }
 
 /// Takes snapshots on these nodes until they stop retaining entries for the node that is down, so that their logs start after its
@@ -89,9 +76,8 @@ pub fn cut_off(cluster: &Cluster, nodes: &[usize]) {
 
 /// Starts a load that updates a few keys, so that the log grows but the state does not. It runs until it is dropped.
 fn updates(cluster: &Cluster) -> Killed {
-    let load = ["--endpoints", &cluster.endpoints(), "bench", "update", "-d", "16", "--keys", "200", "--value-bytes"];
-    let mut command = Command::new(raftkv());
-    command.args(load).args(["500", "--duration", "600"]).stdout(Stdio::null()).stderr(Stdio::null());
+    let mut command = cluster.client_command(&["bench", "update", "-d", "16", "--keys", "200", "--value-bytes", "500"]);
+    command.args(["--duration", "600"]).stdout(Stdio::null()).stderr(Stdio::null());
     Killed(command.spawn().expect("the load starts"))
 }
 
@@ -108,6 +94,21 @@ fn received(cluster: &Cluster, node: usize) -> Option<u64> {
     Some(std::fs::metadata(dir.join(part)).ok()?.len())
 }
 
+fn wait_until_installed(cluster: &Cluster, node: usize) {
+    wait_until(LONG, "a snapshot is installed", || counter(cluster, node, "snapshots_installed") > 0);
+}
+
+/// Starts three nodes that send snapshots slowly, kills a follower, and starts a writer. Also returns the ids of the
+/// leader, the killed follower and the other follower.
+fn with_a_follower_down(name: &str) -> (Cluster, Load, [usize; 3]) {
+    let mut cluster = cluster(name, 3, &[&BY_HAND[..], &["--snapshot-bytes-per-second", "1MiB"]].concat());
+    let leader = cluster.wait_for_leader();
+    let (away, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.kill(away);
+    let load = Load::paced(&cluster, "k", 4);
+    (cluster, load, [leader, away, other])
+}
+
 #[test]
 fn a_follower_whose_entries_are_gone_comes_back_through_a_snapshot() {
     let mut cluster = cluster("snapshot-install", 3, &["--snapshot-log-bytes", "128KiB"]);
@@ -119,21 +120,17 @@ fn a_follower_whose_entries_are_gone_comes_back_through_a_snapshot() {
     let others = [leader, (leader + 2) % 3];
     let updates = updates(&cluster);
     for node in others {
-        wait_for(LONG, "the log is cut off", || is_cut_off(&cluster, node).then_some(()));
+        wait_until(LONG, "the log is cut off", || is_cut_off(&cluster, node));
     }
     cluster.start_node(away);
-    wait_for(LONG, "a snapshot is installed", || (counter(&cluster, away, "snapshots_installed") > 0).then_some(()));
+    wait_until_installed(&cluster, away);
     load.wait_for_more(100, LONG);
     drop(updates);
     check(&load.finish(), &cluster);
-    for node in 0..3 {
-        cluster.kill(node);
-    }
+    cluster.kill_all();
     cluster.start_all();
     cluster.wait_for_leader();
-    cluster.wait_caught_up();
-    let first = cluster.local_export(0);
-    assert!((1..3).all(|node| cluster.local_export(node) == first), "a restart changes nothing");
+    cluster.assert_same_state();
 }
 
 /// The last writes are a tenth of the state, so a busy node would take no snapshot yet.
@@ -150,18 +147,14 @@ fn an_idle_node_takes_a_snapshot_without_any_further_request() {
 /// The receiver is killed during a transfer, and does not fetch again what it already has.
 #[test]
 fn a_killed_receiver_resumes_the_transfer() {
-    let mut cluster = cluster("snapshot-resume", 3, &[&BY_HAND[..], &["--snapshot-bytes-per-second", "1MiB"]].concat());
-    let leader = cluster.wait_for_leader();
-    let away = (leader + 1) % 3;
-    cluster.kill(away);
-    let load = Load::paced(&cluster, "k", 4);
-    cut_off(&cluster, &[leader, (leader + 2) % 3]);
+    let (mut cluster, load, [leader, away, other]) = with_a_follower_down("snapshot-resume");
+    cut_off(&cluster, &[leader, other]);
     cluster.start_node(away);
     let had = wait_for(LONG, "half of the file is there", || received(&cluster, away).filter(|bytes| *bytes > 1 << 20));
     cluster.kill(away);
     let had = received(&cluster, away).map_or(0, |bytes| bytes.max(had));
     cluster.start_node(away);
-    wait_for(LONG, "a snapshot is installed", || (counter(&cluster, away, "snapshots_installed") > 0).then_some(()));
+    wait_until_installed(&cluster, away);
     let kept = counter(&cluster, away, "snapshot_bytes_kept");
     assert!(kept > 512 * 1024 && kept <= had, "of {had} bytes {kept} were kept");
     load.wait_for_more(10, LONG);
@@ -171,19 +164,13 @@ fn a_killed_receiver_resumes_the_transfer() {
 /// The sender is killed during a transfer, and is the only possible leader after its restart. The transfer resumes where it stopped.
 #[test]
 fn a_sender_that_is_killed_serves_the_rest_when_it_is_back() {
-    let flags = [&BY_HAND[..], &["--snapshot-bytes-per-second", "1MiB"]].concat();
-    let mut cluster = cluster("snapshot-sender", 3, &flags);
-    let leader = cluster.wait_for_leader();
-    let (away, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    cluster.kill(away);
-    let load = Load::paced(&cluster, "k", 4);
+    let (mut cluster, load, [leader, away, other]) = with_a_follower_down("snapshot-sender");
     cut_off(&cluster, &[leader]);
     cluster.kill(other);
     cluster.start_node(away);
     let had = wait_for(LONG, "half of the file is there", || received(&cluster, away).filter(|bytes| *bytes > 1 << 20));
-    cluster.kill(leader);
-    cluster.start_node(leader);
-    wait_for(LONG, "a snapshot is installed", || (counter(&cluster, away, "snapshots_installed") > 0).then_some(()));
+    cluster.restart(leader);
+    wait_until_installed(&cluster, away);
     let kept = counter(&cluster, away, "snapshot_bytes_kept");
     assert!(kept >= had / 2, "of {had} bytes {kept} were kept");
     cluster.start_node(other);
@@ -194,17 +181,12 @@ fn a_sender_that_is_killed_serves_the_rest_when_it_is_back() {
 /// The leader that offered the snapshot stays down, and the next leader offers its own snapshot.
 #[test]
 fn a_change_of_the_leader_during_a_transfer_is_survived() {
-    let flags = [&BY_HAND[..], &["--snapshot-bytes-per-second", "1MiB"]].concat();
-    let mut cluster = cluster("snapshot-leader", 3, &flags);
-    let leader = cluster.wait_for_leader();
-    let (away, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    cluster.kill(away);
-    let load = Load::paced(&cluster, "k", 4);
+    let (mut cluster, load, [leader, away, other]) = with_a_follower_down("snapshot-leader");
     cut_off(&cluster, &[leader, other]);
     cluster.start_node(away);
     wait_for(LONG, "a part of the file is there", || received(&cluster, away).filter(|bytes| *bytes > 1 << 19));
     cluster.kill(leader);
-    wait_for(LONG, "a snapshot is installed", || (counter(&cluster, away, "snapshots_installed") > 0).then_some(()));
+    wait_until_installed(&cluster, away);
     load.wait_for_more(10, LONG);
     cluster.start_node(leader);
     check(&load.finish(), &cluster);
@@ -232,14 +214,6 @@ fn a_snapshot_taken_by_hand_on_any_node_can_be_verified() {
     check(&load.finish(), &cluster);
 }
 
-/// Flips one bit in the middle of a file.
-fn flip(path: &Path) {
-    let mut bytes = std::fs::read(path).expect("a snapshot");
-    let middle = bytes.len() / 2;
-    bytes[middle] ^= 0x10;
-    std::fs::write(path, bytes).expect("it can be written");
-}
-
 #[test]
 fn one_corrupt_snapshot_is_tolerated_and_two_are_refused() {
     let mut cluster = cluster("snapshot-rot", 1, &BY_HAND);
@@ -251,7 +225,7 @@ fn one_corrupt_snapshot_is_tolerated_and_two_are_refused() {
     fill(&cluster, 500);
     let newer = take(&cluster, 0);
     assert!(older < newer);
-    wait_for(LONG, "the log is cut off", || is_cut_off(&cluster, 0).then_some(()));
+    wait_until(LONG, "the log is cut off", || is_cut_off(&cluster, 0));
     load.wait_for_more(100, LONG);
     let ledger = load.finish();
     let before = cluster.local_export(0);
@@ -267,8 +241,7 @@ fn one_corrupt_snapshot_is_tolerated_and_two_are_refused() {
     cluster.kill(0);
     flip(&file_of(&cluster, 0, older));
     let refused = cluster.command(0).output().expect("the server runs");
-    assert_eq!(refused.status.code(), Some(78), "{}", text(&refused.stderr));
-    assert!(text(&refused.stderr).contains("damaged"), "it says why: {}", text(&refused.stderr));
+    assert_refused(&refused, 78, "damaged");
 }
 
 fn bytes_in(dir: &Path) -> u64 {
@@ -307,36 +280,8 @@ fn identity_of(cluster: &Cluster) -> ClusterIdentity {
     ClusterIdentity::decode(&meta[72..72 + len]).expect("a Format")
 }
 
-fn connect(address: &str) -> TcpStream {
-    let stream = TcpStream::connect(address).expect("the port is open");
-    stream.set_read_timeout(Some(LONG)).expect("a socket takes a timeout");
-    stream
-}
-
 fn hello(cluster: ClusterId, node: u32, incarnation: Incarnation) -> Vec<u8> {
-    let hello = Hello { purpose: Purpose::Snapshot, cluster, node: NodeId(node), incarnation, ..Hello::client() };
-    let mut out = Vec::new();
-    hello.encode(&mut out);
-    out
-}
-
-/// Reads one frame. Returns `None` if the connection closes first.
-fn read_frame(stream: &mut TcpStream) -> Option<Vec<u8>> {
-    let mut bytes = vec![0; 4];
-    stream.read_exact(&mut bytes).ok()?;
-    let length = u32::from_le_bytes(bytes[..4].try_into().expect("four bytes")) as usize;
-    assert!(length < 1 << 20, "a frame of {length} bytes");
-    bytes.resize(4 + length, 0);
-    stream.read_exact(&mut bytes[4..]).ok()?;
-    Some(bytes)
-}
-
-fn ends(stream: &mut TcpStream) -> bool {
-    let mut rest = Vec::new();
-    match stream.read_to_end(&mut rest) {
-        Ok(_) => true,
-        Err(error) => error.kind() == std::io::ErrorKind::ConnectionReset,
-    }
+    encoded_hello(Hello { purpose: Purpose::Snapshot, cluster, node: NodeId(node), incarnation, ..Hello::client() })
 }
 
 #[test]
@@ -358,26 +303,22 @@ fn bad_snapshot_connections_do_not_affect_the_cluster() {
     for hello in foreign {
         let mut stream = connect(&port);
         stream.write_all(&hello).expect("it is read");
-        let frame = read_frame(&mut stream).expect("an answer");
-        let (frame, _) = frame::split(&frame, 1 << 20).expect("a frame").expect("whole");
-        assert!(matches!(HelloReply::decode(&frame), Ok(HelloReply::Refused(_))), "a stranger is refused");
-        assert!(ends(&mut stream));
+        let answer = read_frame(&mut stream).expect("an answer");
+        assert!(matches!(HelloReply::decode(&parsed(&answer)), Ok(HelloReply::Refused(_))), "a stranger is refused");
+        exchange(stream, &[]);
     }
 
     let admitted = || {
         let mut stream = connect(&port);
         stream.write_all(&hello(format.cluster, 1, incarnation)).expect("it is read");
-        let frame = read_frame(&mut stream).expect("an answer");
-        let (frame, _) = frame::split(&frame, 1 << 20).expect("a frame").expect("whole");
-        assert!(matches!(HelloReply::decode(&frame), Ok(HelloReply::Accepted(_))), "a member is let in");
+        let answer = read_frame(&mut stream).expect("an answer");
+        assert!(matches!(HelloReply::decode(&parsed(&answer)), Ok(HelloReply::Accepted(_))), "a member is let in");
         stream
     };
     let garbage =
         [vec![0; 4096], vec![0xff; 4096], u32::MAX.to_le_bytes().to_vec(), b"GET / HTTP/1.1\r\n\r\n".to_vec()];
     for bytes in garbage {
-        let mut stream = admitted();
-        let _ = stream.write_all(&bytes); // it may be closed before all of it is read
-        assert!(ends(&mut stream), "garbage ends its connection");
+        exchange(admitted(), &bytes);
     }
 
     let ask = |fetch: Fetch| {
@@ -385,9 +326,8 @@ fn bad_snapshot_connections_do_not_affect_the_cluster() {
         let mut out = Vec::new();
         Transfer::Fetch(fetch).encode(&mut out);
         stream.write_all(&out).expect("it is read");
-        let frame = read_frame(&mut stream).expect("an answer");
-        let (frame, _) = frame::split(&frame, 1 << 20).expect("a frame").expect("whole");
-        match Transfer::decode(&frame).expect("a part of a transfer") {
+        let answer = read_frame(&mut stream).expect("an answer");
+        match Transfer::decode(&parsed(&answer)).expect("a part of a transfer") {
             Transfer::Gone(gone) => gone.reason,
             other => panic!("{other:?} for {fetch:?}"),
         }

@@ -19,7 +19,7 @@ use std::process::{Command, Stdio};
 use rustix::thread::{sched_getaffinity, sched_setaffinity, CpuSet};
 use support::wait_for;
 
-use crate::harness::{Cluster, Setup};
+use crate::harness::{wait_until, Cluster, Setup};
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system/transcripts")
@@ -203,10 +203,8 @@ fn errors_of_usage_and_of_a_cluster_that_is_not_there() {
 
 #[test]
 fn errors_of_a_cluster() {
-    let flags = ["--key-bytes-max", "8", "--value-bytes-max", "16"].map(str::to_owned).to_vec();
-    let mut cluster = Cluster::prepare("transcripts", 1, Setup { flags, ..Setup::default() });
-    cluster.start_all();
-    cluster.wait_for_leader();
+    let cluster =
+        Cluster::start_with("transcripts", 1, Setup::with_flags(&["--key-bytes-max", "8", "--value-bytes-max", "16"]));
     transcript("errors.txt", Some(&cluster), &[0]);
 }
 
@@ -231,8 +229,8 @@ fn errors_of_a_node_that_does_not_lead() {
     transcript("follower.txt", Some(&cluster), &order);
     cluster.kill(leader);
     cluster.kill(others[1]);
-    wait_for(std::time::Duration::from_secs(20), "no leader is known", || {
-        cluster.status().iter().all(|node| node["leader"].is_null()).then_some(())
+    wait_until(std::time::Duration::from_secs(20), "no leader is known", || {
+        cluster.status().iter().all(|node| node["leader"].is_null())
     });
     transcript("no-majority.txt", Some(&cluster), &order);
 }

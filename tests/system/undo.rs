@@ -6,7 +6,6 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use client::{
     Client, Expiry, HistoryAction, Index, Operation, Rights, ScanOptions, Settings, Step, TransactionBuilder, Ttl,
@@ -14,9 +13,8 @@ use client::{
 use serde_json::{json, Value};
 use support::wait_for;
 
-use crate::harness::{raftkv, text, Cluster, Setup};
-
-const LONG: Duration = Duration::from_secs(60);
+use crate::backup::restore_with;
+use crate::harness::{raftkv, succeeded, text, wait_until, Cluster, Setup, LONG};
 
 /// A cluster of one node with history.
 struct Scene {
@@ -46,12 +44,9 @@ impl Scene {
     /// Starts a new cluster from a file, and also returns what the restore has printed.
     fn restored(name: &str, file: &std::path::Path, options: &[&str]) -> (Scene, String) {
         let mut cluster = Cluster::prepare(name, 1, Setup::default());
-        let mut restore = Command::new(raftkv());
-        restore.args(["snapshot", "restore", "--id", "0", "--peers", &cluster.peers(), "--data"]);
-        let output = restore.arg(cluster.data(0)).arg(file).args(options).output().expect("it runs");
-        assert!(output.status.success(), "{output:?}");
+        let printed = succeeded(&restore_with(&cluster, 0, file, options));
         cluster.start_all();
-        (Scene::of(cluster), text(&output.stdout))
+        (Scene::of(cluster), printed)
     }
 
     fn command(&self, line: &str) -> Command {
@@ -233,7 +228,7 @@ fn no_key_returns_without_its_lease_or_ttl_and_no_lock_changes_hands_c154() {
     ] {
         good = scene.write_all(&[key.to_owned()], "old", ttl);
     }
-    wait_for(LONG, "it expires", || scene.client.get(b"app/short").expect("read").is_none().then_some(()));
+    wait_until(LONG, "it expires", || scene.client.get(b"app/short").expect("read").is_none());
     scene.remove_app();
     scene.client.close_lease(ends).expect("closed");
     scene.write_all(&["app/lock".to_owned()], "new", Ttl::With(other));

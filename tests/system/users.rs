@@ -13,8 +13,8 @@ use protocol::watch::Watch;
 use protocol::{ClusterId, Group, Incarnation, Index, Kind, NodeId, RequestId, SessionId};
 use support::wait_for;
 
-use crate::harness::raw::{encoded, greeted, read_frame, FRAME_BYTES_MAX};
-use crate::harness::{raftkv, Cluster, Setup};
+use crate::harness::raw::{encoded, greeted, http_get, parsed, read_frame};
+use crate::harness::{succeeded, wait_until, Cluster, Killed, Setup};
 
 const LONG: Duration = Duration::from_secs(30);
 const PASSWORD: &str = "canary-password";
@@ -53,7 +53,7 @@ fn restrict(cluster: Cluster) -> (Cluster, Client) {
 /// Returns the status and reason of the next frame. Events count as 200.
 fn answer(stream: &mut TcpStream) -> Option<(Status, Reason)> {
     let bytes = read_frame(stream)?;
-    let (frame, _) = protocol::split(&bytes, FRAME_BYTES_MAX).expect("a sound frame")?;
+    let frame = parsed(&bytes);
     if frame.kind() == Ok(Kind::Events) {
         return Some((Status::Ok, Reason::None));
     }
@@ -102,12 +102,8 @@ fn sample(kind: Kind) -> (Request<'static>, &'static str) {
 }
 
 fn page(cluster: &Cluster, path: &str, basic: Option<&str>) -> String {
-    let mut stream = TcpStream::connect(cluster.ports.admin(0)).expect("the port is open");
     let field = basic.map(|basic| format!("Authorization: Basic {basic}\r\n")).unwrap_or_default();
-    stream.write_all(format!("GET {path} HTTP/1.0\r\n{field}\r\n").as_bytes()).expect("the server reads");
-    let mut text = String::new();
-    stream.read_to_string(&mut text).expect("an answer");
-    text
+    http_get(&cluster.ports.admin(0), path, &field)
 }
 
 #[test]
@@ -180,9 +176,9 @@ fn a_node_that_restarts_without_a_majority_uses_the_users_in_its_log_c59() {
     wait_for(LONG, "the log is durable", || {
         admin.status_of(&address).ok().filter(|status| status.durable_index >= written)
     });
-    (0..3).for_each(|node| cluster.kill(node));
+    cluster.kill_all();
     cluster.start_node(0);
-    wait_for(LONG, "the node listens", || crate::harness::listens(&address).then_some(()));
+    wait_until(LONG, "the node listens", || crate::harness::listens(&address));
     let may = |user| is_permitted(&address, user, &Request::LogLevel(LogLevel::Show));
     assert_eq!([None, Some("write"), Some("admin")].map(may), [false, false, true]);
     cluster.start_all();
@@ -194,15 +190,13 @@ fn users_are_in_backups_and_the_local_socket_restores_access_c60() {
     let (old, _) = restricted("users-saved", 1);
     let socket = |cluster: &Cluster| format!("unix:{}", cluster.data(0).join("raftkv.sock").display());
     let backup = old.dir.join("backup").display().to_string();
-    let saved = old.cli_at(&socket(&old), &["snapshot", "save", &backup]);
-    assert!(saved.status.success(), "{saved:?}");
+    succeeded(&old.cli_at(&socket(&old), &["snapshot", "save", &backup]));
     let mut new = Cluster::prepare("users-restored", 1, Setup::default());
     let data = new.data(0).display().to_string();
-    let restored = new.cli(&["snapshot", "restore", &backup, "--id", "0", "--data", &data, "--peers", &new.peers()]);
-    assert!(restored.status.success(), "{restored:?}");
+    succeeded(&new.cli(&["snapshot", "restore", &backup, "--id", "0", "--data", &data, "--peers", &new.peers()]));
     new.set_flags(&["--cluster-level", "hold"]);
     new.start_all();
-    wait_for(LONG, "the node listens", || crate::harness::listens(&new.endpoints()).then_some(()));
+    wait_until(LONG, "the node listens", || crate::harness::listens(&new.endpoints()));
     client(&new.endpoints(), login("write")).update(b"k/1", b"v").expect("password and permission are restored");
     let read = || {
         client(&new.endpoints(), Access::default())
@@ -238,8 +232,7 @@ fn pages_need_a_user_actions_are_audited_and_no_secret_shows_c63_c64() {
     admin.log_level(&address, LogLevel::Change("error")).expect("changed");
     let revision = admin.grant("read", Rights::WRITE, b"p/\n").expect("granted").revision;
     admin.take_snapshot(None).expect("taken");
-    cluster.signal(0, libc::SIGTERM);
-    assert_eq!(cluster.wait_exit(0, LONG), Some(0));
+    cluster.stop(0, LONG);
     let log = cluster.log(0);
     for (user, rest) in [
         ("default", r#""user add admin" result=done"#),
@@ -265,8 +258,8 @@ fn pages_need_a_user_actions_are_audited_and_no_secret_shows_c63_c64() {
 #[test]
 fn a_health_check_in_the_nodes_environment_needs_no_login() {
     let (cluster, _admin) = restricted("users-health", 1);
-    let mut check = std::process::Command::new(raftkv());
-    check.args(["--endpoints", &cluster.endpoints(), "status", "--local"]).env_remove("RAFTKV_DATA");
+    let mut check = cluster.client_command(&["status", "--local"]);
+    check.env_remove("RAFTKV_DATA");
     assert!(!check.output().expect("it runs").status.success());
     assert!(check.env("RAFTKV_DATA", cluster.data(0)).output().expect("it runs").status.success());
 }
@@ -276,20 +269,16 @@ fn a_long_running_command_reads_a_renewed_password_when_it_reconnects() {
     let (mut cluster, mut admin) = restricted("users-renewed", 1);
     let (password, output) = (cluster.dir.join("password"), cluster.dir.join("told"));
     std::fs::write(&password, PASSWORD).expect("a file");
-    let mut watch = std::process::Command::new(raftkv());
-    watch
-        .args(["--endpoints", &cluster.endpoints(), "--timeout", "60s", "--user", "read", "--password-file"])
-        .arg(&password);
+    let mut watch = cluster.client_command(&["--timeout", "60s", "--user", "read", "--password-file"]);
+    watch.arg(&password);
     watch.args(["watch", "k/canary-key", "--current"]).stdout(std::fs::File::create(&output).expect("a file"));
-    let mut watch = watch.spawn().expect("it runs");
+    let _watch = Killed(watch.spawn().expect("it runs"));
     let has_printed = |value| std::fs::read_to_string(&output).is_ok_and(|text| text.contains(value)).then_some(());
     wait_for(LONG, "the first value", || has_printed("canary-value"));
 
     std::fs::write(&password, "another-password").expect("a file");
     admin.set_password("read", Some(b"another-password")).expect("the user is there");
-    cluster.kill(0);
-    cluster.start_node(0);
+    cluster.restart(0);
     wait_for(LONG, "a write", || admin.update(b"k/canary-key", b"later-value").ok());
     wait_for(LONG, "the later value", || has_printed("later-value"));
-    watch.kill().and_then(|()| watch.wait()).expect("it ends");
 }

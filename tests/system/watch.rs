@@ -7,12 +7,9 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use client::{Client, Event, Settings, Start, Watch, WatchOptions};
-use support::wait_for;
 
 use crate::harness::load::{parse_export, Load};
-use crate::harness::Cluster;
-
-const LONG: Duration = Duration::from_secs(60);
+use crate::harness::{wait_until, Cluster, Killed, LONG};
 
 /// The state that one watcher has built from its events.
 #[derive(Debug, Default)]
@@ -99,7 +96,7 @@ fn each_watcher_receives_every_change_once_despite_kills_c45() {
         cluster.start_node(node);
         cluster.wait_caught_up();
     }
-    wait_for(10 * LONG, "the load", || (load.acknowledged() >= events).then_some(()));
+    wait_until(10 * LONG, "the load", || load.acknowledged() >= events);
     let ledger = load.finish();
     // A final write, after all others.
     let mut client = Client::new(Settings::new(endpoints(&cluster, 0))).expect("a client");
@@ -128,19 +125,17 @@ fn text(bytes: &[u8]) -> String {
 fn a_watch_command_is_rerun_until_it_succeeds() {
     let cluster = Cluster::start("follow", 1);
     let script = "cat >> heard; echo . >> runs; [ -e healthy ]";
-    let mut command = std::process::Command::new(crate::harness::raftkv());
-    command.args(["--endpoints", &cluster.endpoints(), "watch", "app/", "--", "sh", "-c", script]);
-    let mut follower = command.current_dir(&cluster.dir).spawn().expect("the client runs");
+    let mut command = cluster.client_command(&["watch", "app/", "--", "sh", "-c", script]);
+    let _follower = Killed(command.current_dir(&cluster.dir).spawn().expect("the client runs"));
     let read = |name: &str| std::fs::read_to_string(cluster.dir.join(name)).unwrap_or_default();
-    wait_for(LONG, "it runs for a range without keys", || (!read("runs").is_empty()).then_some(()));
+    wait_until(LONG, "it runs for a range without keys", || !read("runs").is_empty());
     let mut client = Client::new(Settings::new(endpoints(&cluster, 0))).expect("a client");
     client.update(b"app/a", b"1").expect("it is written");
-    wait_for(LONG, "it hears of the key", || read("heard").contains("app/a").then_some(()));
+    wait_until(LONG, "it hears of the key", || read("heard").contains("app/a"));
     std::fs::write(cluster.dir.join("healthy"), "").expect("a file");
     let runs = read("runs").len();
-    wait_for(LONG, "it runs again, though nothing has changed", || (read("runs").len() > runs).then_some(()));
+    wait_until(LONG, "it runs again, though nothing has changed", || read("runs").len() > runs);
     assert!(read("heard").lines().filter(|line| line.contains("reset")).count() >= 2, "{}", read("heard"));
-    follower.kill().and_then(|()| follower.wait()).expect("it ends");
 }
 
 /// A client that does not read is sent nothing, and the node keeps recent changes only for a while.

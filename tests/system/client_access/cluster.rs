@@ -6,8 +6,8 @@ use client::{Client, Denial, Election, Event, Lease, Queue, Settings, Start, Wat
 use support::Ports;
 
 use super::{Shell, SECRET};
+use crate::harness::LONG;
 
-const LONG: Duration = Duration::from_secs(60);
 const ROOT: &str = "--user root --password-file secret";
 const APP: &str = "--tls-cert app1.crt";
 

@@ -2,7 +2,6 @@
 
 use std::os::unix::net::UnixListener;
 use std::sync::mpsc;
-use std::time::Duration;
 
 use client::{
     Access, Cause, Client, Denial, Effect, Error, FetchError, Reason, ReplyBody, Request, Settings, SnapshotFetch,
@@ -12,8 +11,7 @@ use support::Ports;
 
 use super::scripted::{encrypted, plain, serve, Script};
 use super::{Shell, SECRET};
-
-const LONG: Duration = Duration::from_secs(60);
+use crate::harness::LONG;
 
 /// A client whose deadline outlasts the test.
 fn client(endpoints: &[&str], access: &Access) -> Client {

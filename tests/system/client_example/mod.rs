@@ -10,7 +10,6 @@ use crate::harness::Cluster;
 #[test]
 fn three_seats_are_reserved_once_each() {
     let cluster = Cluster::start("client-example", 1);
-    cluster.wait_for_leader();
     let mut client = Client::new(Settings::new(vec![cluster.ports.client(0)])).expect("a client");
     let mut left = || reserve::reserve(&mut client).expect("the cluster serves");
     assert_eq!([left(), left(), left(), left()], [Some(2), Some(1), Some(0), None]);
@@ -20,7 +19,6 @@ fn three_seats_are_reserved_once_each() {
 #[test]
 fn an_error_is_understood_with_the_client_crate_alone() {
     let cluster = Cluster::start("client-error", 1);
-    cluster.wait_for_leader();
     let mut client = Client::new(Settings::new(vec![cluster.ports.client(0)])).expect("a client");
     let client::Error { status, reason, effect, cause, .. } = client.put(b"", b"value").expect_err("an empty key");
     assert_eq!((status, reason), (client::Status::BadRequest, client::Reason::EmptyKey));

@@ -12,7 +12,7 @@ use support::wait_for;
 
 use super::deployed::{plain, request, secure, Deployed};
 use super::{b64, pairs, Gateway, LONG};
-use crate::harness::{raftkv, said};
+use crate::harness::{raftkv, said, wait_until};
 use crate::tls::pki::{self, Identity};
 
 const PEER_TLS: &str = "--peer-cert-file=peer.cert --peer-key-file=peer.key --peer-trusted-ca-file=peer.ca";
@@ -309,10 +309,10 @@ fn the_metrics_have_etcds_series_with_their_meaning_c124() {
         ("etcd_network_peer_round_trip_time_seconds_count{To=".to_owned(), 1.0..=1e6),
         ("etcd_disk_wal_fsync_duration_seconds_count".to_owned(), 3.0..=1e3),
     ] {
-        wait_for(LONG, &series, || range.contains(&value(&deployed, leader, &series)).then_some(()));
+        wait_until(LONG, &series, || range.contains(&value(&deployed, leader, &series)));
     }
     let failures = |deployed: &Deployed| value(deployed, leader, "etcd_network_peer_sent_failures_total{To=");
     let before = failures(&deployed);
     deployed.cluster.kill((leader + 1) % 3);
-    wait_for(LONG, "messages to a dead member fail", || (failures(&deployed) > before + 1.0).then_some(()));
+    wait_until(LONG, "messages to a dead member fail", || failures(&deployed) > before + 1.0);
 }

@@ -13,7 +13,7 @@ use serde_json::{json, Value};
 use support::wait_for;
 
 use super::{b64, int, pairs, revision, start, Gateway, LONG};
-use crate::harness::{interruptible, raftkv, Cluster, Setup};
+use crate::harness::{interruptible, raftkv, wait_until, Cluster, Setup};
 
 /// A small store, and a rate at which the lease of the first events is revoked after a few writes.
 const SMALL: &str = "--nodes 20 --pods 30 --events 990 --rate 244 --duration 1 --warm-up 0";
@@ -248,7 +248,7 @@ fn at_scale_the_watches_resume_without_a_gap_when_the_leader_is_killed() {
     let line = format!("--nodes 2000 --pods 600 --duration 20 --endpoints {endpoints} -o json");
     let child = command(&line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
     let before = current_revision(&cluster, 0);
-    wait_for(LONG, "the load runs", || (current_revision(&cluster, 0) > before + 500).then_some(()));
+    wait_until(LONG, "the load runs", || current_revision(&cluster, 0) > before + 500);
     let leader = cluster.wait_for_leader();
     cluster.kill(leader);
     let report = report_in(&child.wait_with_output().expect("it ends"));

@@ -6,10 +6,9 @@ use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
 use rustls::{ClientConnection, StreamOwned};
-use support::wait_for;
 
 use super::LONG;
-use crate::harness::{raftkv, Cluster, Setup};
+use crate::harness::{raftkv, wait_until, Cluster, Setup};
 use crate::tls::pki::{self, Identity};
 
 /// Members whose client URLs are at the cluster's etcd ports, and whose metrics URLs are at its admin ports.
@@ -85,7 +84,7 @@ impl Deployed {
 
     pub(super) fn wait_until_ready(&self, node: usize) {
         let is_ready = || self.page(node, "/readyz").is_ok_and(|page| page.starts_with("HTTP/1.1 200"));
-        wait_for(LONG, "the member is ready", || is_ready().then_some(()));
+        wait_until(LONG, "the member is ready", is_ready);
     }
 
     /// Returns the whole response of the metrics port.
@@ -98,7 +97,7 @@ impl Deployed {
     }
 
     pub(super) fn wait_for_line(&self, node: usize, words: &str) {
-        wait_for(LONG, words, || self.log(node).contains(words).then_some(()));
+        wait_until(LONG, words, || self.log(node).contains(words));
     }
 }
 

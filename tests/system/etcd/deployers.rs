@@ -11,7 +11,7 @@ use support::wait_for;
 
 use super::deployed::{request, secure, Deployed};
 use super::{b64, pairs, Gateway, LONG};
-use crate::harness::raftkv;
+use crate::harness::{raftkv, wait_until};
 use crate::tls::pki::{self, Identity};
 
 /// Both deployers use one certificate with both usages for clients and peers.
@@ -108,7 +108,7 @@ impl Managed {
         assert_eq!(self.deployed.cluster.wait_exit(1, LONG), Some(0));
         assert!(self.deployed.log(1).contains("the member has been permanently removed from the cluster"));
         let names = || self.members().iter().map(|member| member["name"].clone()).collect::<Vec<_>>();
-        wait_for(LONG, "the list has the new members", || (names() == ["m0", "m2", "m3"]).then_some(()));
+        wait_until(LONG, "the list has the new members", || names() == ["m0", "m2", "m3"]);
     }
 }
 
@@ -156,6 +156,5 @@ fn debians_unit_starts_a_cluster_with_the_drop_in_of_the_manual() {
     }
     deployed.wait_until_ready(2);
     Gateway::connect(&deployed.cluster, 2).put("k", "v");
-    deployed.cluster.signal(2, libc::SIGTERM);
-    assert_eq!(deployed.cluster.wait_exit(2, LONG), Some(0));
+    deployed.cluster.stop(2, LONG);
 }

@@ -3,9 +3,9 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 
-use super::migration::restore;
 use super::{start, start_all, Gateway};
-use crate::harness::{Cluster, Setup};
+use crate::backup::restore;
+use crate::harness::{succeeded, Cluster, Setup};
 
 fn etcdctl(cluster: &Cluster, node: usize, line: &str) -> Command {
     let mut command = Command::new("etcdctl");
@@ -43,8 +43,7 @@ fn etcdctl_writes_watches_locks_and_saves_a_snapshot_that_can_be_restored() {
     Gateway::connect(&cluster, 0).put("large", &large);
     said(&cluster, 1, "snapshot save backup.db");
     let mut restored = Cluster::prepare("etcdctl-restored", 1, Setup::default());
-    let output = restore(&restored, 0, &cluster.dir.join("backup.db"));
-    assert!(output.status.success(), "{output:?}");
+    succeeded(&restore(&restored, 0, &cluster.dir.join("backup.db")));
     start_all(&mut restored);
     assert!(said(&restored, 0, "get k m") == format!("k 2 large {large}"));
     let has_level = || Gateway::connect(&restored, 0).raw("GET /metrics", "", "").1.contains("raftkv_feature_level 7");

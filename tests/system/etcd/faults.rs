@@ -3,10 +3,9 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use serde_json::json;
-use support::wait_for;
 
 use super::{b64, int, start, start_node, wait_until_ready, Gateway, LONG};
-use crate::harness::Setup;
+use crate::harness::{wait_until, Setup};
 
 #[test]
 fn no_write_at_a_surviving_node_fails_or_is_repeated_when_the_leader_is_killed_c89() {
@@ -32,7 +31,7 @@ fn no_write_at_a_surviving_node_fails_or_is_repeated_when_the_leader_is_killed_c
             }
             let wait_for_more = || {
                 let until = writes.load(Ordering::Relaxed) + 100;
-                wait_for(LONG, "writes go on", || (writes.load(Ordering::Relaxed) >= until).then_some(()));
+                wait_until(LONG, "writes go on", || writes.load(Ordering::Relaxed) >= until);
             };
             wait_for_more();
             cluster.kill(leader);

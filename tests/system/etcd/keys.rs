@@ -106,11 +106,7 @@ fn the_largest_request_is_replicated_and_readable_at_the_native_port() {
 
 #[test]
 fn the_gateway_explains_bad_requests_and_refuses_web_pages() {
-    let cluster = start(
-        "etcd-gateway",
-        1,
-        Setup { flags: vec!["--etcd-allowed-hosts=proxy.example".into()], ..Setup::default() },
-    );
+    let cluster = start("etcd-gateway", 1, Setup::with_flags(&["--etcd-allowed-hosts=proxy.example"]));
     let mut etcd = Gateway::connect(&cluster, 0);
     for (line, headers, body, status, said) in [
         ("GET /version", "Host: localhost:1\r\n", "{}", 200, r#""etcdserver":"3.6.0""#),

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use serde_json::json;
-use support::wait_for;
 
 use super::{b64, int, pairs, start, text, Gateway, LONG};
-use crate::harness::Setup;
+use crate::harness::{wait_until, Setup};
 
 #[test]
 fn leases_locks_and_elections_work_at_a_follower() {
@@ -29,7 +28,7 @@ fn leases_locks_and_elections_work_at_a_follower() {
 
     let contenders = |etcd: &mut Gateway, wanted: &str| {
         let keys = json!({ "key": b64("lock/"), "range_end": b64("lock0") });
-        wait_for(LONG, wanted, || (pairs(&etcd.call("kv/range", keys.clone())["kvs"]) == wanted).then_some(()));
+        wait_until(LONG, wanted, || pairs(&etcd.call("kv/range", keys.clone())["kvs"]) == wanted);
     };
     let lock = |lease: i64| json!({ "name": b64("lock"), "lease": lease });
     assert_eq!(text(&etcd.call("lock/lock", lock(10))["key"]), "lock/a");

@@ -1,8 +1,7 @@
 //! Restoring a snapshot of etcd. `tests/etcd_clients/make-snapshot` has made the file with etcd 3.4.23.
 
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Command;
 
 use flate2::read::GzDecoder;
 use raftkv::restore::etcd::{read_buckets, Hash};
@@ -10,7 +9,8 @@ use serde_json::{json, Value};
 
 use super::clients::Grpc;
 use super::{b64, int, start_all, Gateway};
-use crate::harness::{raftkv, Cluster, Setup};
+use crate::backup::{restore, restore_with};
+use crate::harness::{assert_refused, raftkv, succeeded, Cluster, Setup};
 
 const SNAPSHOT: &[u8] = include_bytes!("etcd-3.4.db");
 /// A member's own file has the same pages, but no hash.
@@ -19,16 +19,6 @@ const MEMBER_FILE: &[u8] = SNAPSHOT.split_at(SNAPSHOT.len() - 32).0;
 const BUMPED: &[u8] = include_bytes!("etcd-3.6-bumped.db.gz");
 /// The reply of etcd to a Range over all keys, just before the snapshot.
 const KEYS: &str = include_str!("etcd-3.4.json");
-
-pub(super) fn restore(cluster: &Cluster, node: usize, file: &Path) -> Output {
-    restore_with(cluster, node, file, &[])
-}
-
-fn restore_with(cluster: &Cluster, node: usize, file: &Path, options: &[&str]) -> Output {
-    let mut command = Command::new(raftkv());
-    command.args(["snapshot", "restore", "--id", &node.to_string(), "--peers", &cluster.peers(), "--data"]);
-    command.arg(cluster.data(node)).arg(file).args(options).output().expect("it runs")
-}
 
 #[test]
 fn a_snapshot_of_etcd_keeps_its_revisions_leases_and_users_c113() {
@@ -72,8 +62,7 @@ fn a_bumped_etcd_is_moved_without_a_jump_and_its_last_revision_is_compacted_c42(
     let mut cluster = Cluster::prepare("etcd-bumped", 1, Setup::default());
     let file = cluster.dir.join("etcd.db");
     std::io::copy(&mut GzDecoder::new(BUMPED), &mut std::fs::File::create(&file).expect("a file")).expect("gzip");
-    let restored = restore_with(&cluster, 0, &file, &["--bump-revision", "0"]);
-    assert!(restored.status.success(), "{restored:?}");
+    succeeded(&restore_with(&cluster, 0, &file, &["--bump-revision", "0"]));
     start_all(&mut cluster);
     let mut etcd = Gateway::connect(&cluster, 0);
     let all = etcd.call("kv/range", json!({ "key": "AA==", "range_end": "AA==" }));
@@ -136,10 +125,7 @@ fn a_piped_snapshot_of_etcd_is_refused_with_its_cause() {
         let input = std::fs::File::open(&file).expect("a file");
         let refused =
             Command::new(raftkv()).arg("snapshot").args(verb).arg("-").stdin(input).output().expect("it runs");
-        assert!(
-            refused.status.code() == Some(2) && String::from_utf8_lossy(&refused.stderr).contains("from a pipe"),
-            "{refused:?}"
-        );
+        assert_refused(&refused, 2, "from a pipe");
     }
 }
 
@@ -158,10 +144,7 @@ fn a_damaged_snapshot_of_etcd_is_refused() {
     ] {
         std::fs::write(&file, bytes).expect("a file");
         let refused = restore(&cluster, 0, &file);
-        assert!(
-            refused.status.code() == Some(9) && String::from_utf8_lossy(&refused.stderr).contains(why),
-            "{refused:?}"
-        );
+        assert_refused(&refused, 9, why);
         assert!(!cluster.data(0).exists());
     }
 }

@@ -17,16 +17,12 @@ mod survivor;
 mod upgrade;
 mod users;
 
-use std::time::Duration;
-
 use base64::prelude::{Engine as _, BASE64_STANDARD};
 use serde_json::Value;
 use support::wait_for;
 
-use crate::harness::{Cluster, Setup};
+use crate::harness::{Cluster, Setup, LONG};
 use clients::Gateway;
-
-const LONG: Duration = Duration::from_secs(60);
 
 /// Starts a cluster whose nodes all have the etcd port, and waits until they serve it.
 fn start(name: &str, size: usize, setup: Setup) -> Cluster {
@@ -41,9 +37,7 @@ fn start_all(cluster: &mut Cluster) {
 }
 
 fn start_node(cluster: &mut Cluster, node: usize) {
-    let mut command = cluster.command(node);
-    command.args(["--listen-etcd", &cluster.ports.etcd(node)]);
-    cluster.start_as(node, command);
+    cluster.start_node_with(node, &["--listen-etcd", &cluster.ports.etcd(node)]);
 }
 
 fn wait_until_ready(cluster: &Cluster, node: usize) {

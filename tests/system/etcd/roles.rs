@@ -9,10 +9,11 @@ use crate::harness::{Cluster, Setup};
 
 fn start_with_redis(cluster: &mut Cluster) {
     for node in 0..cluster.size {
-        let mut command = cluster.command(node);
         let redis = format!("127.0.0.1:{}", cluster.ports.redis(node));
-        command.args(["--listen-etcd", &cluster.ports.etcd(node), "--listen-redis", &redis, "--bcrypt-cost", "4"]);
-        cluster.start_as(node, command);
+        cluster.start_node_with(
+            node,
+            &["--listen-etcd", &cluster.ports.etcd(node), "--listen-redis", &redis, "--bcrypt-cost", "4"],
+        );
     }
     (0..cluster.size).for_each(|node| wait_until_ready(cluster, node));
 }
@@ -56,7 +57,7 @@ fn what_a_follower_is_told_holds_at_all_ports_and_after_a_restart_c112() {
     // One node has the roles in its snapshot, and the others only in their logs.
     let mut root = native(&cluster, Access::default().with_login("root", b"canary-root"));
     root.take_snapshot(None).expect("the role root is admin");
-    (0..3).for_each(|node| cluster.kill(node));
+    cluster.kill_all();
     start_with_redis(&mut cluster);
     for node in 0..3 {
         let mut redis = Resp::connect(cluster.ports.redis(node));
@@ -92,7 +93,7 @@ fn a_held_feature_level_refuses_roles_and_names_the_remedy_c36() {
 
 #[test]
 fn many_new_passwords_at_once_are_all_stored_c112() {
-    let cluster = start("etcd-roles-burst", 1, Setup { flags: vec!["--bcrypt-cost=4".to_owned()], ..Setup::default() });
+    let cluster = start("etcd-roles-burst", 1, Setup::with_flags(&["--bcrypt-cost=4"]));
     let mut clients: Vec<Gateway> = (0..40).map(|_| Gateway::connect(&cluster, 0)).collect();
     for (number, client) in clients.iter_mut().enumerate() {
         client.send("auth/user/add", &json!({ "name": format!("u{number}"), "password": format!("p{number}") }));

@@ -30,7 +30,7 @@ fn a_watch_header_never_runs_ahead_of_its_events_c91() {
 
 #[test]
 fn a_quiet_watch_is_told_of_progress_c91() {
-    let setup = Setup { flags: vec!["--etcd-progress-interval=1s".to_owned()], ..Setup::default() };
+    let setup = Setup::with_flags(&["--etcd-progress-interval=1s"]);
     let cluster = start("etcd-progress", 1, setup);
     let mut watch = Gateway::connect(&cluster, 0)
         .stream("watch", &[create(json!({ "key": b64("quiet"), "progress_notify": true }))]);

@@ -4,9 +4,9 @@ use base64::prelude::{Engine as _, BASE64_STANDARD};
 use serde_json::{json, Value};
 use support::wait_for;
 
-use super::migration::restore;
 use super::{b64, int, pairs, start, start_all, start_node, Gateway, LONG};
-use crate::harness::{Cluster, Setup};
+use crate::backup::restore;
+use crate::harness::{wait_until, Cluster, Setup};
 
 /// Returns the file, or the message of the error.
 fn save(cluster: &Cluster, node: usize) -> Result<Vec<u8>, String> {
@@ -65,7 +65,7 @@ fn a_survivor_sends_its_snapshot_and_its_whole_log_c42() {
 
 #[test]
 fn a_node_that_is_still_forming_its_cluster_gives_an_error_that_clients_retry() {
-    let setup = Setup { flags: vec!["--election-timeout=10s".to_owned()], ..Setup::default() };
+    let setup = Setup::with_flags(&["--election-timeout=10s"]);
     let mut cluster = Cluster::prepare("etcd-snapshot-forming", 3, setup);
     start_node(&mut cluster, 0);
     let why = save(&cluster, 0).expect_err("the other members are missing");
@@ -78,7 +78,7 @@ fn a_restarted_survivor_without_a_snapshot_sends_the_writes_that_it_has_not_appl
     let mut cluster = start("etcd-survivor-restarted", 3, Setup::default());
     Gateway::connect(&cluster, 0).put("k", "acknowledged");
     cluster.wait_caught_up();
-    (0..3).for_each(|node| cluster.kill(node));
+    cluster.kill_all();
     std::fs::remove_dir_all(cluster.data(1)).expect("a directory");
     (0..2).for_each(|node| start_node(&mut cluster, node));
 
@@ -92,7 +92,7 @@ fn a_restarted_survivor_without_a_snapshot_sends_the_writes_that_it_has_not_appl
     // The only snapshot of the new cluster is the one that the restore wrote, whose position is provisional.
     Gateway::connect(&cluster, 0).put("l", "too");
     cluster.wait_caught_up();
-    (0..3).for_each(|node| cluster.kill(node));
+    cluster.kill_all();
     start_node(&mut cluster, 0);
     let file = save(&cluster, 0).expect("a file");
     assert_eq!(pairs(&all_keys(&restored("etcd-survivor-restarted-again", &file), 1)), "k=acknowledged l=too");
@@ -108,10 +108,10 @@ fn a_survivor_checks_the_users_in_its_log_c42() {
     cluster.succeed("user grant root admin ");
     cluster.succeed("user revoke default write ");
     cluster.wait_caught_up();
-    (0..3).for_each(|node| cluster.kill(node));
+    cluster.kill_all();
     start_node(&mut cluster, 0);
     assert_eq!(save(&cluster, 0), Err("etcdserver: user name is empty".to_owned()));
     let log = || cluster.log(0);
     let is_denial = |line: &str| line.contains("snapshot save without a majority") && line.contains("denied");
-    wait_for(LONG, "the audit line", || log().lines().any(is_denial).then_some(()));
+    wait_until(LONG, "the audit line", || log().lines().any(is_denial));
 }

@@ -50,7 +50,7 @@ fn a_token_is_valid_at_every_node_until_the_password_changes_c92() {
     for node in 0..3 {
         admin(&cluster, &format!("snapshot take --node {node}"), true);
     }
-    (0..3).for_each(|node| cluster.kill(node));
+    cluster.kill_all();
     start_all(&mut cluster);
 
     let connect = |cluster: &Cluster, node| {

@@ -12,7 +12,7 @@ use protocol::reply::NodeStatus;
 use serde_json::Value;
 use support::{wait_for, Ports};
 
-use super::text;
+use super::{text, wait_until};
 
 /// The path of the binary under test: `TEST_PROGRAM` if set, otherwise this build's binary.
 pub fn raftkv() -> &'static str {
@@ -37,6 +37,10 @@ pub struct Setup {
 }
 
 impl Setup {
+    pub fn with_flags(flags: &[&str]) -> Setup {
+        Setup { flags: flags.iter().map(|flag| (*flag).to_owned()).collect(), ..Setup::default() }
+    }
+
     /// Makes the nodes close stalled connections after a third of the usual time.
     pub fn with_short_timeouts(mut self) -> Setup {
         self.env.push(("TEST_TIMEOUT_DIVISOR".to_owned(), "3".to_owned()));
@@ -108,7 +112,7 @@ impl Cluster {
 
     /// Sets the flags that every node gets whenever it is started after this call.
     pub fn set_flags(&mut self, flags: &[&str]) {
-        self.setup.flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
+        self.setup.flags = Setup::with_flags(flags).flags;
     }
 
     /// Applies [`Setup::with_short_timeouts`] to every node that is started after this call.
@@ -136,6 +140,10 @@ impl Cluster {
 
     pub fn log(&self, node: usize) -> String {
         fs::read_to_string(self.log_path(node)).expect("the node has been started")
+    }
+
+    pub fn wait_for_log(&self, node: usize, limit: Duration, words: &str) {
+        wait_until(limit, words, || self.log(node).contains(words));
     }
 
     pub fn peers(&self) -> String {
@@ -171,8 +179,20 @@ impl Cluster {
     }
 
     pub fn start_node(&mut self, node: usize) {
-        let command = self.command(node);
+        self.start_node_with(node, &[]);
+    }
+
+    /// Starts a node with further flags.
+    pub fn start_node_with(&mut self, node: usize, flags: &[&str]) {
+        let mut command = self.command(node);
+        command.args(flags);
         self.start_as(node, command);
+    }
+
+    /// Kills a node and starts it again.
+    pub fn restart(&mut self, node: usize) {
+        self.kill(node);
+        self.start_node(node);
     }
 
     /// Starts a node with a custom command. The command's process must be the server itself.
@@ -214,6 +234,17 @@ impl Cluster {
         }
     }
 
+    pub fn kill_all(&mut self) {
+        (0..self.children.len()).for_each(|node| self.kill(node));
+    }
+
+    /// Sends SIGTERM, and asserts that the node exits cleanly within `limit`.
+    #[track_caller]
+    pub fn stop(&mut self, node: usize, limit: Duration) {
+        self.signal(node, libc::SIGTERM);
+        assert_eq!(self.wait_exit(node, limit), Some(0), "SIGTERM stops node {node} cleanly");
+    }
+
     pub fn signal(&self, node: usize, signal: i32) {
         let pid = i32::try_from(self.pid(node)).expect("pids fit");
         // SAFETY: kill takes a pid of a child that we still hold, so it cannot have been reused, and touches no memory.
@@ -250,6 +281,32 @@ impl Cluster {
         self.ok(&Vec::from_iter(line.split(' ').chain(["--timeout=60s"])))
     }
 
+    /// Like [`Cluster::ok`], with `-o json`.
+    #[track_caller]
+    pub fn json(&self, arguments: &[&str]) -> Value {
+        serde_json::from_str(&self.ok(&[&["-o", "json"], arguments].concat())).expect("one object")
+    }
+
+    /// Writes these keys and values with `import`.
+    pub fn import(&self, records: impl Iterator<Item = (String, String)>) {
+        let line = |(key, value): (String, String)| format!("{}\n", serde_json::json!({ "key": key, "value": value }));
+        let file = self.dir.join("records.ndjson");
+        fs::write(&file, records.map(line).collect::<String>()).expect("a file for the records");
+        self.ok(&["import", &file.display().to_string(), "--timeout=60s"]);
+    }
+
+    /// Builds a client command for all nodes, without starting it.
+    pub fn client_command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(raftkv());
+        command.args(["--endpoints", &self.endpoints()]).args(&self.client_flags).args(arguments);
+        command
+    }
+
+    /// Repeats a command until it succeeds.
+    pub fn retry(&self, limit: Duration, arguments: &[&str]) {
+        wait_until(limit, &arguments.join(" "), || self.cli(arguments).status.success());
+    }
+
     pub fn cli_at(&self, endpoints: &str, arguments: &[&str]) -> Output {
         Command::new(raftkv())
             .args(["--endpoints", endpoints])
@@ -269,6 +326,17 @@ impl Cluster {
             .ok()
             .and_then(|status| status["nodes"].as_array().cloned())
             .unwrap_or_default()
+    }
+
+    /// Returns one node's object of [`Cluster::status`].
+    pub fn status_of(&self, node: usize) -> Option<Value> {
+        self.status().into_iter().find(|status| status["id"] == node)
+    }
+
+    /// The highest applied index among the nodes that answer.
+    pub fn applied(&self) -> u64 {
+        let reports = self.client(Duration::from_secs(1)).status_all();
+        reports.into_iter().filter_map(|report| Some(report.status.ok()?.applied_index.0)).max().unwrap_or(0)
     }
 
     /// Returns a client of the library for all nodes.
@@ -345,13 +413,21 @@ impl Cluster {
         assert!(output.status.success(), "export of node {node}: {}", String::from_utf8_lossy(&output.stderr));
         output.stdout
     }
+
+    /// Waits until all nodes have caught up, and asserts that their exports are equal.
+    #[track_caller]
+    pub fn assert_same_state(&self) {
+        self.wait_caught_up();
+        let first = self.local_export(0);
+        for node in 1..self.size {
+            assert!(self.local_export(node) == first, "nodes 0 and {node} differ");
+        }
+    }
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for node in 0..self.children.len() {
-            self.kill(node);
-        }
+        self.kill_all();
         if std::thread::panicking() {
             let _ = writeln!(std::io::stderr(), "the cluster's directory is kept: {}", self.dir.display());
         } else {

@@ -159,6 +159,11 @@ pub fn parse_export(text: &[u8]) -> BTreeMap<String, String> {
 }
 
 impl Ledger {
+    #[track_caller]
+    pub fn assert_none_failed(&self) {
+        assert!(self.refused.is_empty() && self.unknown.is_empty(), "{:?} {:?}", self.refused, self.unknown);
+    }
+
     /// Asserts that all nodes have the same state, with every acknowledged write and no refused write.
     pub fn check(&self, cluster: &Cluster) {
         cluster.wait_caught_up();

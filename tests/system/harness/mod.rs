@@ -6,5 +6,24 @@ pub mod load;
 mod process;
 pub mod raw;
 
+use std::path::Path;
+use std::time::Duration;
+
 pub use cluster::{interruptible, listens, raftkv, Cluster, Setup};
-pub use process::{said, succeeded, text, Killed};
+pub use process::{assert_refused, said, succeeded, text, Killed};
+
+/// The deadline of a wait that is expected to end, with a margin for a busy machine.
+pub const LONG: Duration = Duration::from_secs(60);
+
+/// Like [`support::wait_for`], for a condition.
+pub fn wait_until(limit: Duration, what: &str, mut holds: impl FnMut() -> bool) {
+    support::wait_for(limit, what, || holds().then_some(()));
+}
+
+/// Flips one bit in the middle of a file.
+pub fn flip(path: &Path) {
+    let mut bytes = std::fs::read(path).expect("the file exists");
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 0x10;
+    std::fs::write(path, bytes).expect("it can be written");
+}

@@ -26,3 +26,11 @@ pub fn succeeded(output: &Output) -> String {
 pub fn said(output: Output) -> (i32, String) {
     (output.status.code().expect("it has exited"), text(&[output.stdout, output.stderr].concat()))
 }
+
+/// Asserts that a process has exited with `code`, and that its standard error contains `words`.
+#[track_caller]
+pub fn assert_refused(output: &Output, code: i32, words: &str) {
+    let error = text(&output.stderr);
+    assert_eq!(output.status.code(), Some(code), "{error}");
+    assert!(error.contains(words), "`{words}` is missing: {error}");
+}

@@ -1,4 +1,4 @@
-//! Helpers that speak the protocol directly, frame by frame.
+//! Helpers that use sockets directly: the protocol frame by frame, and plain HTTP.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -11,6 +11,43 @@ use protocol::RequestId;
 
 const LONG: Duration = Duration::from_secs(30);
 
+pub fn connect(address: &str) -> TcpStream {
+    let stream = TcpStream::connect(address).expect("the port is open");
+    stream.set_read_timeout(Some(LONG)).expect("a socket takes a timeout");
+    stream.set_nodelay(true).expect("a socket takes the option");
+    stream
+}
+
+/// Sends `bytes`, asserts that the server closes the connection, and returns what it has sent until then.
+#[track_caller]
+pub fn exchange(mut stream: TcpStream, bytes: &[u8]) -> Vec<u8> {
+    // The server may close before it has read everything; then this write or the read below fails.
+    let _ = stream.write_all(bytes);
+    let mut answer = Vec::new();
+    if let Err(error) = stream.read_to_end(&mut answer) {
+        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset, "{stream:?} stays open: {error}");
+    }
+    answer
+}
+
+/// Sends an HTTP GET, and returns the whole response. Each of the `headers` ends with a line break.
+pub fn http_get(address: &str, path: &str, headers: &str) -> String {
+    let mut stream = connect(address);
+    stream.write_all(format!("GET {path} HTTP/1.0\r\n{headers}\r\n").as_bytes()).expect("the server reads");
+    std::io::read_to_string(stream).expect("a response")
+}
+
+pub fn encoded_hello(hello: Hello) -> Vec<u8> {
+    let mut out = Vec::new();
+    hello.encode(&mut out);
+    out
+}
+
+/// Parses the result of [`read_frame`].
+pub fn parsed(bytes: &[u8]) -> frame::Frame<'_> {
+    frame::split(bytes, FRAME_BYTES_MAX).expect("a sound frame").expect("a whole frame").0
+}
+
 /// Connects and completes the HELLO exchange.
 pub fn greeted(address: &str) -> TcpStream {
     welcomed(TcpStream::connect(address).expect("the port is open"))
@@ -20,12 +57,9 @@ pub fn greeted(address: &str) -> TcpStream {
 pub fn welcomed(mut stream: TcpStream) -> TcpStream {
     stream.set_read_timeout(Some(LONG)).expect("a socket takes a timeout");
     stream.set_nodelay(true).expect("a socket takes the option");
-    let mut hello = Vec::new();
-    Hello::client().encode(&mut hello);
-    stream.write_all(&hello).expect("the server takes a HELLO");
+    stream.write_all(&encoded_hello(Hello::client())).expect("the server takes a HELLO");
     let welcome = read_frame(&mut stream).expect("an answer to HELLO");
-    let (frame, _) = frame::split(&welcome, FRAME_BYTES_MAX).expect("a sound frame").expect("a whole frame");
-    assert!(matches!(HelloReply::decode(&frame), Ok(HelloReply::Accepted(_))));
+    assert!(matches!(HelloReply::decode(&parsed(&welcome)), Ok(HelloReply::Accepted(_))));
     stream
 }
 

@@ -3,15 +3,12 @@
 
 use std::io::Write as _;
 use std::process::Stdio;
-use std::time::Duration;
 
-use client::{Client, Settings};
 use support::wait_for;
 
-use crate::harness::{again, Cluster, Setup};
+use crate::harness::{again, wait_until, Cluster, Setup, LONG};
 
 const LINES: u64 = 1_000_000;
-const LONG: Duration = Duration::from_secs(60);
 
 #[test]
 fn a_burst_fails_no_put() {
@@ -35,16 +32,15 @@ fn a_burst_fails_no_put() {
     let before = accounted();
 
     writeln!(begin).expect("the node listens");
-    let mut client =
-        Client::new(Settings { timeout: LONG, ..Settings::new(vec![cluster.endpoints()]) }).expect("a client");
+    let mut client = cluster.client(LONG);
     for number in 0..1_000 {
         client.put(format!("key {number}").as_bytes(), b"value").expect("every put succeeds");
     }
-    wait_for(LONG, "all lines are accounted for", || (accounted() - before >= LINES).then_some(()));
+    wait_until(LONG, "all lines are accounted for", || accounted() - before >= LINES);
     let reports_drops = || {
         let mut files = std::fs::read_dir(&logs).expect("listed").map(|entry| entry.expect("listed").path());
         files.any(|path| std::fs::read_to_string(path).is_ok_and(|text| text.contains("lines dropped:")))
     };
     let has_dropped = counter("log_lines_dropped") > 0;
-    wait_for(LONG, "the log itself reports dropped lines", || (reports_drops() == has_dropped).then_some(()));
+    wait_until(LONG, "the log itself reports dropped lines", || reports_drops() == has_dropped);
 }

@@ -11,6 +11,7 @@ use raftkv::logging::{self, Options, Sink};
 use support::wait_for;
 
 use crate::harness::again::{again, role};
+use crate::harness::Killed;
 
 /// The number of lines that a process logs right before it dies. The queue can hold them all.
 ///
@@ -160,16 +161,6 @@ fn log_for_ever() {
     logging::start(Options { sinks: vec![Sink::file(path.into())], ..Options::default() }).expect("it starts");
     for n in 0_u64.. {
         info!("a line that is as long as the others, number {n:019}");
-    }
-}
-
-/// A child that is killed on drop, even if the test fails, because it would otherwise log for ever.
-struct Killed(std::process::Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        self.0.kill().expect("it runs");
-        self.0.wait().expect("it ends");
     }
 }
 

@@ -4,27 +4,23 @@ mod burst;
 mod crashes;
 
 use std::fs;
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use support::wait_for;
 
-use crate::harness::{Cluster, Setup};
+use crate::harness::raw::{connect, exchange};
+use crate::harness::{text, wait_until, Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(30);
 
 /// Starts a one-node cluster with the given logging flags, and waits for a leader.
 fn one(name: &str, flags: impl FnOnce(&Path) -> Vec<String>) -> Cluster {
-    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-logs-{}", std::process::id()));
+    let directory = logs(name);
     let _ = fs::remove_dir_all(&directory);
     fs::create_dir_all(&directory).expect("a directory for the log");
-    let mut cluster = Cluster::prepare(name, 1, Setup { flags: flags(&directory), ..Setup::default() });
-    cluster.start_all();
-    cluster.wait_for_leader();
-    cluster
+    Cluster::start_with(name, 1, Setup { flags: flags(&directory), ..Setup::default() })
 }
 
 fn logs(name: &str) -> PathBuf {
@@ -36,15 +32,11 @@ fn read(path: &Path) -> String {
 }
 
 fn wait_for_text(path: &Path, text: &str) {
-    wait_for(LONG, text, || read(path).contains(text).then_some(()));
+    wait_until(LONG, text, || read(path).contains(text));
 }
 
 fn counter(cluster: &Cluster, name: &str) -> u64 {
     cluster.status()[0]["counters"][name].as_u64().expect("a counter")
-}
-
-fn put_works(cluster: &Cluster, key: &str) {
-    cluster.ok(&["put", key, "value"]);
 }
 
 #[test]
@@ -57,7 +49,7 @@ fn sighup_reopens_the_log_files() {
     cluster.signal(0, libc::SIGHUP);
     wait_for_text(&log, "reopened the log files");
     assert!(read(&moved).contains("listens for clients") && !read(&moved).contains("reopened the log files"));
-    put_works(&cluster, "after");
+    cluster.ok(&["put", "after", "value"]);
     fs::remove_dir_all(logs(name)).expect("removed");
 }
 
@@ -80,7 +72,7 @@ fn a_rotated_file_is_removed_only_after_its_compressed_copy_is_durable() {
     traced.args(["-D", "-ff", "-y", "-e", "trace=fsync,fdatasync,rename,renameat,renameat2,unlink,unlinkat", "-o"]);
     traced.arg(cluster.dir.join("trace")).arg(server.get_program()).args(server.get_args()).stdin(Stdio::null());
     cluster.start_as(0, traced);
-    wait_for(LONG, "the file is compressed", || (!old.exists()).then_some(()));
+    wait_until(LONG, "the file is compressed", || !old.exists());
     let named = |text: &str| text.contains(&*directory.to_string_lossy());
     let calls = wait_for(LONG, "a trace that tells of it", || {
         let files = fs::read_dir(&cluster.dir).expect("listed").map(|file| file.expect("a file").path());
@@ -105,13 +97,13 @@ fn a_rotated_file_is_removed_only_after_its_compressed_copy_is_durable() {
 #[test]
 fn a_full_disk_under_the_log_does_not_stop_the_server() {
     let cluster = one("log-full", |_| vec!["--log-sinks".into(), "file=/dev/full,level=debug".into()]);
-    put_works(&cluster, "key");
-    wait_for(LONG, "lost lines are counted", || (counter(&cluster, "log_lines_lost") > 0).then_some(()));
+    cluster.ok(&["put", "key", "value"]);
+    wait_until(LONG, "lost lines are counted", || counter(&cluster, "log_lines_lost") > 0);
     assert!(counter(&cluster, "log_failures") > 0);
     let stderr = read(&cluster.log_path(0));
     assert!(stderr.contains("log: cannot write /dev/full: No space left on device"), "{stderr}");
     assert!(stderr.lines().count() < 10, "it is said once, not with every line: {stderr}");
-    put_works(&cluster, "another");
+    cluster.ok(&["put", "another", "value"]);
 }
 
 #[test]
@@ -121,10 +113,10 @@ fn a_vanished_directory_under_the_log_does_not_stop_the_server() {
     fs::remove_dir_all(logs(name)).expect("removed");
     let stderr = cluster.log_path(0);
     wait_for_text(&stderr, "log: cannot open");
-    put_works(&cluster, "key");
-    wait_for(LONG, "it is counted", || (counter(&cluster, "log_failures") > 0).then_some(()));
+    cluster.ok(&["put", "key", "value"]);
+    wait_until(LONG, "it is counted", || counter(&cluster, "log_failures") > 0);
     fs::create_dir(logs(name)).expect("made again");
-    wait_for(LONG, "the file is begun anew", || logs(name).join("log").exists().then_some(()));
+    wait_until(LONG, "the file is begun anew", || logs(name).join("log").exists());
     cluster.signal(0, libc::SIGHUP);
     wait_for_text(&logs(name).join("log"), "reopened the log files");
     fs::remove_dir_all(logs(name)).expect("removed");
@@ -171,15 +163,7 @@ fn levels_change_at_run_time_on_one_node() {
 
 /// Sends bytes that are not a frame, and waits until the node closes the connection.
 fn send_garbage(address: &str) {
-    let mut stream = TcpStream::connect(address).expect("it listens");
-    stream.set_read_timeout(Some(LONG)).expect("a socket takes a timeout");
-    // The node may close the connection before it has read everything.
-    let _ = stream.write_all(&b"canary-value-91bd ".repeat(20));
-    match stream.read_to_end(&mut Vec::new()) {
-        Ok(_) => {}
-        Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => {}
-        Err(error) => panic!("the connection stays open: {error}"),
-    }
+    exchange(connect(address), &b"canary-value-91bd ".repeat(20));
 }
 
 /// SIGHUP applies the file's `log` setting, or the default if there is none. This overrides changes made at run time.
@@ -192,10 +176,7 @@ fn a_hangup_reloads_what_is_logged() {
     cluster.start_all();
     cluster.wait_for_leader();
     let stderr = cluster.log_path(0);
-    let level = || {
-        let shown = cluster.cli(&["log", "level"]);
-        String::from_utf8_lossy(&shown.stdout).into_owned()
-    };
+    let level = || text(&cluster.cli(&["log", "level"]).stdout);
     assert_eq!(level(), "node 0: warn\n");
     assert!(!read(&stderr).contains(" INFO "), "not wanted: {}", read(&stderr));
     assert!(cluster.cli(&["log", "level", "kv=trace"]).status.success());
@@ -211,7 +192,7 @@ fn a_hangup_reloads_what_is_logged() {
     assert_eq!(level(), "node 0: info,server=debug\n");
     fs::write(&file, "").expect("a file");
     cluster.signal(0, libc::SIGHUP);
-    wait_for(LONG, "the default counts", || (level() == "node 0: info\n").then_some(()));
+    wait_until(LONG, "the default counts", || level() == "node 0: info\n");
 }
 
 #[test]
@@ -238,12 +219,8 @@ fn a_server_starts_a_new_line_after_a_partial_line() {
 /// Even at trace level, and with every request counted as slow, lines mention no keys or values.
 #[test]
 fn without_log_keys_no_key_or_value_is_logged() {
-    let flags = ["--log", "trace", "--value-bytes-max", "4KiB", "--log-keys=false", "--slow-request=0ms"]
-        .map(String::from)
-        .to_vec();
-    let setup = Setup { flags, ..Setup::default() };
-    let mut cluster = Cluster::prepare("log-secrets", 3, setup);
-    cluster.start_all();
+    let flags = ["--log", "trace", "--value-bytes-max", "4KiB", "--log-keys=false", "--slow-request=0ms"];
+    let mut cluster = Cluster::start_with("log-secrets", 3, Setup::with_flags(&flags));
     let leader = cluster.wait_for_leader();
     let (key, value) = ("canary-key-7f3a", "canary-value-91bd");
     every_verb(&cluster, key, value);

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use client::{Action, Client, Error, Operation, Reason, ScanOptions, Settings, Step, TransactionBuilder, Ttl};
+use client::{Action, Client, Error, Operation, Reason, ScanOptions, Step, TransactionBuilder, Ttl};
 
 use crate::harness::Cluster;
 
@@ -21,8 +21,7 @@ pub struct Group {
 }
 
 pub fn client(cluster: &Cluster) -> Client {
-    let endpoints = (0..cluster.size).map(|node| cluster.ports.client(node)).collect();
-    Client::new(Settings { timeout: TIMEOUT, ..Settings::new(endpoints) }).expect("a client")
+    cluster.client(TIMEOUT)
 }
 
 /// Returns the sum of these parts of a node's memory ledger.

@@ -14,7 +14,7 @@ use client::{HistoryAction, Ttl};
 use support::wait_for;
 
 use self::keys::{client, ledger, Group};
-use crate::harness::{raftkv, succeeded, Cluster, Killed, Setup};
+use crate::harness::{raftkv, succeeded, wait_until, Cluster, Killed, Setup};
 
 const LONG: Duration = Duration::from_secs(600);
 /// Added to the memory limit, because `ulimit -d` also counts the untouched parts of the threads' stacks.
@@ -145,9 +145,7 @@ fn history_does_not_fill_a_follower_that_has_less_memory_than_the_leader_c82() {
     client.change_history(HistoryAction::On).expect("history can be turned on");
     let group = Group { name: 0, numbers: 0..200 };
     (0..16).for_each(|_| assert!(group.write(&cluster, 20_000, Ttl::Forever)));
-    wait_for(LONG, "the history fits the follower", || {
-        (client.history().expect("history is on").bytes < 44 << 20).then_some(())
-    });
+    wait_until(LONG, "the history fits the follower", || client.history().expect("history is on").bytes < 44 << 20);
     cluster.wait_caught_up();
     assert!(cluster.is_running(small) && cluster.cli(&["verify"]).status.success());
 }

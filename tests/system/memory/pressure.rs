@@ -8,12 +8,11 @@ use std::time::{Duration, Instant};
 
 use client::{Client, Event, HistoryAction, Index, NodeId, ScanOptions, Start, Ttl, Watch, WatchOptions};
 use engine::random::SplitMix64;
-use support::wait_for;
 
 use super::buffers::Buffers;
 use super::keys::{client, ledger, Group, TIMEOUT};
 use super::{start_watchers, start_with_flags_within, third_release};
-use crate::harness::{raftkv, Cluster, Setup};
+use crate::harness::{raftkv, wait_until, Cluster, Setup};
 
 /// This node is never paused or restarted, so its watcher keeps up.
 const STEADY: usize = 0;
@@ -271,7 +270,7 @@ impl<'a> Run<'a> {
             self.client.close_lease(lease).expect("a lease can always be closed");
         }
         for group in self.groups.drain(kept..) {
-            wait_for(TIMEOUT, "the keys of the lease expire", || (group.count(&mut self.client) == 0).then_some(()));
+            wait_until(TIMEOUT, "the keys of the lease expire", || group.count(&mut self.client) == 0);
         }
     }
 

@@ -10,6 +10,7 @@ use support::resp::Resp;
 use support::wait_for;
 
 use super::servers::{lead, start, start_node, TIMEOUT};
+use crate::harness::wait_until;
 
 /// The number of operations after which the clients switch to new keys, to keep the linearizability search short.
 const PER_KEY: u64 = 60;
@@ -48,7 +49,7 @@ fn histories_are_linearizable_across_kills_and_transfers_c69() {
 impl Run {
     fn progress(&self) {
         let goal = self.answered.load(Relaxed) + 500;
-        wait_for(TIMEOUT, "clients get on", || (self.answered.load(Relaxed) >= goal).then_some(()));
+        wait_until(TIMEOUT, "clients get on", || self.answered.load(Relaxed) >= goal);
     }
 
     fn client(&self, number: u32, port: u16) {

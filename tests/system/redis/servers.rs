@@ -9,25 +9,23 @@ use support::resp::assert_replies;
 use support::resp::Resp;
 use support::wait_for;
 
-use crate::harness::{Cluster, Setup};
+use crate::harness::{wait_until, Cluster, Setup};
 
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// Flags with timeouts long enough that a busy machine causes neither failed commands nor elections.
 pub const CALM: &[&str] = &["--redis-leader-wait", "30s", "--election-timeout", "3s", "--io-threads", "2"];
 
 pub fn start(name: &str, size: usize, flags: &[&str]) -> Cluster {
-    let mut cluster = Cluster::prepare(name, size, Setup::default());
-    cluster.set_flags(flags);
+    let mut cluster = Cluster::prepare(name, size, Setup::with_flags(flags));
     (0..size).for_each(|node| start_node(&mut cluster, node));
     cluster.wait_caught_up();
     cluster
 }
 
 pub fn start_node(cluster: &mut Cluster, node: usize) {
-    let (mut command, port) = (cluster.command(node), cluster.ports.redis(node));
-    command
-        .args([format!("--listen-redis=127.0.0.1:{port}"), format!("--listen-redis-cluster=127.0.0.1:{}", port + 1)]);
-    cluster.start_as(node, command);
+    let port = cluster.ports.redis(node);
+    let [plain, sharded] = [port, port + 1].map(|port| format!("127.0.0.1:{port}"));
+    cluster.start_node_with(node, &["--listen-redis", &plain, "--listen-redis-cluster", &sharded]);
     wait_for(TIMEOUT, "the Redis port", || Resp::try_connect(port).ok());
 }
 
@@ -75,7 +73,7 @@ fn each_node_returns_the_unix_time_that_was_set_and_no_key_after_it_c72() {
     for _ in 0..20 {
         leader.check("SET short v PX 5", "+OK");
         let overdue = now_ms() + 8;
-        wait_for(TIMEOUT, "the deadline", || (now_ms() >= overdue).then_some(()));
+        wait_until(TIMEOUT, "the deadline", || now_ms() >= overdue);
         leader.check("EXISTS short", ":0");
     }
 }
@@ -123,7 +121,7 @@ fn forwarded_results_with_large_values_reach_a_follower_c69() {
 /// Returns a formed three-node cluster in which only node 0 runs, with a short `redis-leader-wait`.
 fn leaderless(name: &str) -> Cluster {
     let mut cluster = start(name, 3, CALM);
-    (0..3).for_each(|node| cluster.kill(node));
+    cluster.kill_all();
     cluster.set_flags(&["--redis-leader-wait", "100ms"]);
     start_node(&mut cluster, 0);
     cluster
@@ -164,7 +162,7 @@ fn a_pipeline_that_has_given_up_is_served_once_there_is_a_leader_c68() {
     };
     assert_replies(&ask(b"DEL n\r\nD"), "-ERR unavailable...");
     start_node(&mut cluster, 1);
-    wait_for(TIMEOUT, "a write", || (ask(b"EL n\r\nD") == ":0").then_some(()));
+    wait_until(TIMEOUT, "a write", || ask(b"EL n\r\nD") == ":0");
 }
 
 #[test]
@@ -190,8 +188,7 @@ fn a_forwarded_write_has_its_users_permissions_c69() {
     let cluster = start("redis-users", 3, CALM);
     let port = cluster.ports.redis((cluster.wait_for_leader() + 1) % 3);
     Resp::connect(port).check("HELLO 2 AUTH default any; SET secret s", "[server...; +OK");
-    let settings = client::Settings::new((0..3).map(|node| cluster.ports.client(node)).collect());
-    let mut admin = client::Client::new(client::Settings { timeout: TIMEOUT, ..settings }).expect("a client");
+    let mut admin = cluster.client(TIMEOUT);
     admin.add_user("app", Some(b"app-password")).expect("added");
     admin.add_user("root", Some(b"root-password")).expect("added");
     let both = Rights::READ.with(Rights::WRITE);

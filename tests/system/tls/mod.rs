@@ -11,17 +11,16 @@ mod tools;
 
 use std::io::{self, BufRead as _, Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
 
 use protocol::format::{Hello, HelloReply};
 use protocol::reply::Reason;
 use rustls::{ClientConnection, StreamOwned};
 use support::wait_for;
 
-use crate::harness::{Cluster, Setup};
+use crate::harness::{wait_until, Cluster, Setup, LONG};
 use pki::Identity;
 
-const LONG: Duration = Duration::from_secs(60);
+use crate::harness::raw::{encoded_hello, parsed};
 
 /// Prepares a cluster whose nodes and client have certificates from the CA `ca`, without starting it.
 fn prepare(name: &str, size: usize, ca: &Identity, flags: &[&str]) -> Cluster {
@@ -56,22 +55,19 @@ fn cli(cluster: &Cluster, arguments: &[&str]) -> String {
 }
 
 fn status(cluster: &Cluster, node: usize) -> serde_json::Value {
-    let answers = |status: &serde_json::Value| status["id"] == node && status["counters"].is_object();
-    wait_for(LONG, "the node's status", || cluster.status().into_iter().find(answers))
+    wait_for(LONG, "the node's status", || cluster.status_of(node).filter(|status| status["counters"].is_object()))
 }
 
 fn counter(cluster: &Cluster, node: usize, name: &str) -> u64 {
     status(cluster, node)["counters"][name].as_u64().expect("a counter")
 }
 
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    wait_for(LONG, what, || holds().then_some(()));
+fn until(what: &str, holds: impl FnMut() -> bool) {
+    wait_until(LONG, what, holds);
 }
 
 fn hello() -> Vec<u8> {
-    let mut frame = Vec::new();
-    Hello::client().encode(&mut frame);
-    frame
+    encoded_hello(Hello::client())
 }
 
 fn plain(address: &str) -> TcpStream {
@@ -100,8 +96,7 @@ fn greet(mut stream: impl Read + Write) -> io::Result<Vec<u8>> {
 }
 
 fn refusal(answer: &[u8]) -> Option<Reason> {
-    let (frame, _) = protocol::split(answer, answer.len()).expect("a frame").expect("all of it");
-    match HelloReply::decode(&frame).expect("an answer to HELLO") {
+    match HelloReply::decode(&parsed(answer)).expect("an answer to HELLO") {
         HelloReply::Accepted(_) => None,
         HelloReply::Refused(refusal) => Some(refusal.reason),
     }

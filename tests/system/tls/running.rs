@@ -14,8 +14,7 @@ use crate::harness::load::{Ledger, Load};
 use crate::harness::Cluster;
 
 fn restart(cluster: &mut Cluster, node: usize) {
-    cluster.signal(node, libc::SIGTERM);
-    assert_eq!(cluster.wait_exit(node, LONG), Some(0));
+    cluster.stop(node, LONG);
     cluster.start_node(node);
     until("it is connected with both others", || counter(cluster, node, "peer_connections") >= 2);
 }
@@ -23,7 +22,7 @@ fn restart(cluster: &mut Cluster, node: usize) {
 fn assert_no_request_failed(load: Load) -> Ledger {
     load.wait_for_more(10, LONG);
     let ledger = load.finish();
-    assert!(ledger.refused.is_empty() && ledger.unknown.is_empty(), "{:?} {:?}", ledger.refused, ledger.unknown);
+    ledger.assert_none_failed();
     ledger
 }
 
@@ -176,9 +175,8 @@ fn record(mode: &str) -> [String; 2] {
     let clients = [0, 1, 2].map(|node| Proxy::start(ports.client(node), ports.client(node + 3)));
     let peers = [0, 1, 2].map(|node| Proxy::start(ports.peer(node), ports.peer(node + 3)));
     let start_behind = |cluster: &mut Cluster, node: usize| {
-        let (mut command, ports) = (cluster.command(node), &cluster.ports);
-        command.args(["--listen-client", &ports.client(node + 3), "--listen-peer", &ports.peer(node + 3)]);
-        cluster.start_as(node, command);
+        let (client, peer) = (cluster.ports.client(node + 3), cluster.ports.peer(node + 3));
+        cluster.start_node_with(node, &["--listen-client", &client, "--listen-peer", &peer]);
     };
     (0..3).for_each(|node| start_behind(&mut cluster, node));
     cluster.wait_caught_up();
