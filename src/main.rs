@@ -408,10 +408,11 @@ fn run_snapshot(verb: &SnapshotVerb, globals: &cli::Globals) -> ExitCode {
 
 /// Creates a checker that validates a snapshot file while it is downloaded.
 fn check_snapshot() -> cli::SnapshotCheck {
-    let mut arriving = snapshot::StreamVerifier::default();
-    Box::new(move |bytes| match arriving.push(bytes) {
-        Ok(()) => Ok(arriving.is_whole()),
-        Err(damaged) => Err(damaged.to_string()),
+    let mut verifier = snapshot::DownloadVerifier::default();
+    Box::new(move |bytes| {
+        let hash = verifier.push(bytes).map_err(|damaged| damaged.to_string())?;
+        let newer_format = verifier.newer_format().map(|format| format.to_string());
+        Ok(hash.map(|hash| cli::WholeSnapshot { hash, newer_format }))
     })
 }
 

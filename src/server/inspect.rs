@@ -46,11 +46,7 @@ pub fn run(file: &Path, reads_all: bool, args: ReadArgs, as_json: bool) -> u8 {
         Ok(report) => return print(&format!("{}{}{report}", dates(&report, file), history(&report))),
         Err(error) => error,
     };
-    let code = match error {
-        SnapshotError::Damaged { .. } => ("DAMAGED", 9),
-        _ => ("LOCAL", 1),
-    };
-    refuse(code, &error.to_string(), error.hint(), as_json)
+    refuse(error.code(), &error.to_string(), error.hint(), as_json)
 }
 
 /// The figures of a file that `etcdutl snapshot status` shows.

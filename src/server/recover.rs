@@ -78,8 +78,9 @@ impl RecoverError {
             RecoverError::Exists(_) => ("EXISTS", 4),
             RecoverError::Log(WalError::Refused { .. }) => ("DAMAGED", 9),
             RecoverError::Log(error) if error.is_loss() => ("DAMAGED", 9),
-            RecoverError::Snapshot(SnapshotError::Damaged { .. } | SnapshotError::Foreign { .. })
-            | RecoverError::Impossible(_) => ("DAMAGED", 9),
+            RecoverError::Log(WalError::Newer { .. }) => engine::exit::NEWER_FORMAT,
+            RecoverError::Snapshot(error) => error.code(),
+            RecoverError::Impossible(_) => ("DAMAGED", 9),
             _ if self.is_full() => ("NO_SPACE", 8),
             _ => ("LOCAL", 1),
         }
@@ -96,6 +97,7 @@ impl RecoverError {
             RecoverError::Until { possible: (first, last) } => format!("--until takes {first} to {last}"),
             RecoverError::Undated(undated) => undated.hint.clone(),
             RecoverError::Exists(_) | RecoverError::Name(_) => "name another file".to_owned(),
+            _ if self.code() == engine::exit::NEWER_FORMAT => engine::exit::NEWER_FORMAT_HINT.to_owned(),
             _ if self.is_full() => "free some space, or name a file on another disk".to_owned(),
             RecoverError::Disk(_) | RecoverError::Log(WalError::Disk(_)) => {
                 "see the system's message; root can read every node's directory".to_owned()

@@ -30,6 +30,7 @@ mod logging;
 mod members;
 mod memory;
 mod names;
+mod newer_formats;
 mod operators;
 mod paths;
 mod protocol;

@@ -15,6 +15,11 @@ pub const TRY_AGAIN: i32 = 75;
 /// The configuration or the data was refused.
 pub const REFUSED: i32 = 78;
 
+/// The error code and the exit code of a command that is given the files of a newer raftkv. The exit code differs from
+/// that of damage, so that no script discards a good backup.
+pub const NEWER_FORMAT: (&str, u8) = ("NEWER_FORMAT", 1);
+pub const NEWER_FORMAT_HINT: &str = "keep the data, and use the version of raftkv that wrote it, or a later one";
+
 #[derive(Clone, Debug)]
 pub struct StartError {
     pub exit_code: i32,

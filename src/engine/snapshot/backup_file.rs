@@ -17,14 +17,15 @@
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
-use protocol::{ClusterId, Entry, EntryHeader, Position};
+use protocol::roster::Membership;
+use protocol::{ClusterId, Entry, EntryHeader, EntryKind, Position, FEATURE_LEVEL};
 use ring::digest::{Context as Hasher, SHA256, SHA256_OUTPUT_LEN};
 
 use super::error::READ;
 use super::restore::position_in;
 use super::SnapshotError;
 use crate::disk::{Disk, File};
-use crate::kv::snapshot::{Damaged, Decoder, Footer, Header, Piece, Reason};
+use crate::kv::snapshot::{Damaged, Decoder, Footer, Header, NewerFormat, Piece, Reason};
 use crate::kv::Stamps;
 use crate::limits;
 
@@ -286,7 +287,17 @@ impl<'a, E: From<SnapshotError>> Input<'a, E> {
         }
         let Some(body) = self.take(header.body_len as usize)? else { return Ok(Err(Reason::Truncated)) };
         let entry = Entry { header, body: body.to_vec().into() };
-        Ok(entry.verify_body().map(|()| entry).map_err(|_| Reason::Checksum))
+        if entry.verify_body().is_err() {
+            return Ok(Err(Reason::Checksum));
+        }
+        // A change of the level precedes all entries that need it.
+        let is_configuration = header.kind == EntryKind::Configuration;
+        Ok(match is_configuration.then(|| Membership::decode(&entry.body)) {
+            Some(Ok(members)) if members.level > FEATURE_LEVEL => {
+                Err(Reason::Newer(NewerFormat::FeatureLevel(members.level)))
+            }
+            _ => Ok(entry),
+        })
     }
 
     /// Returns the next `bytes` bytes without taking them, or fewer at the end of the input.

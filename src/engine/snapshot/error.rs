@@ -8,7 +8,7 @@ use protocol::{ClusterId, Index};
 
 use crate::disk::Failed;
 use crate::exit;
-use crate::kv::snapshot::{Damaged, Reason};
+use crate::kv::snapshot::{Damaged, NewerFormat, Reason};
 
 /// An error in taking, receiving or loading a snapshot. None of these errors affects the state machine or the log.
 #[derive(Debug)]
@@ -17,6 +17,8 @@ pub enum SnapshotError {
     Disk(Failed),
     /// The file is not a valid snapshot.
     Damaged { path: PathBuf, damaged: Damaged },
+    /// The file is from a newer raftkv. It may be intact, so it is never set aside.
+    Newer { path: PathBuf, format: NewerFormat },
     /// The snapshot belongs to another cluster.
     Foreign { path: PathBuf, cluster: ClusterId, expected: ClusterId },
     /// The received snapshot does not match the offer.
@@ -35,18 +37,32 @@ impl SnapshotError {
     pub fn exit_code(&self) -> i32 {
         match self {
             SnapshotError::Disk(_) => exit::IO,
-            SnapshotError::Damaged { .. } | SnapshotError::Foreign { .. } | SnapshotError::TooLarge { .. } => {
-                exit::REFUSED
-            }
+            SnapshotError::Damaged { .. }
+            | SnapshotError::Newer { .. }
+            | SnapshotError::Foreign { .. }
+            | SnapshotError::TooLarge { .. } => exit::REFUSED,
             SnapshotError::NotAsOffered { .. } | SnapshotError::Missing => exit::IMPOSSIBLE,
+        }
+    }
+
+    /// The machine-readable error code and the exit code of a command that fails with this error.
+    pub fn code(&self) -> (&'static str, u8) {
+        match self {
+            SnapshotError::Damaged { .. } | SnapshotError::Foreign { .. } => ("DAMAGED", 9),
+            SnapshotError::Newer { .. } => exit::NEWER_FORMAT,
+            _ if self.is_no_space() => ("NO_SPACE", 8),
+            _ => ("LOCAL", 1),
         }
     }
 
     /// Advice for a user who passed the file on the command line.
     pub fn hint(&self) -> &'static str {
-        let SnapshotError::Damaged { damaged, .. } = self else { return "see the system's message above" };
+        let damaged = match self {
+            SnapshotError::Damaged { damaged, .. } => damaged,
+            SnapshotError::Newer { .. } => return exit::NEWER_FORMAT_HINT,
+            _ => return "see the system's message above",
+        };
         match damaged.reason {
-            Reason::Version(_) => "a newer raftkv wrote this file: use that version, or a later one",
             Reason::Compressed("gzip") => {
                 "decompress it first: `gunzip FILE`, or `gunzip -c FILE | raftkv snapshot restore -`"
             }
@@ -66,11 +82,10 @@ impl SnapshotError {
         matches!(self, SnapshotError::Disk(failed) if failed.is_full())
     }
 
-    /// Whether the file is damaged or unreadable, in which case another snapshot may be usable. Returns false for a file in a newer format
-    /// version.
+    /// Whether the file is damaged or unreadable, in which case another snapshot may be usable.
     pub(super) fn is_corruption(&self) -> bool {
         match self {
-            SnapshotError::Damaged { damaged, .. } => !matches!(damaged.reason, Reason::Version(_)),
+            SnapshotError::Damaged { .. } => true,
             SnapshotError::Disk(failed) => failed.operation == READ && !failed.is_full(),
             _ => false,
         }
@@ -81,8 +96,13 @@ impl SnapshotError {
         move |source| SnapshotError::Disk(Failed::to(operation, path)(source))
     }
 
+    /// Classifies an error of the decoder.
     pub(super) fn damaged(path: &Path, damaged: Damaged) -> SnapshotError {
-        SnapshotError::Damaged { path: path.to_owned(), damaged }
+        let path = path.to_owned();
+        match damaged.reason {
+            Reason::Newer(format) => SnapshotError::Newer { path, format },
+            _ => SnapshotError::Damaged { path, damaged },
+        }
     }
 }
 
@@ -95,6 +115,9 @@ impl fmt::Display for SnapshotError {
             SnapshotError::Disk(failed) => failed.fmt(f),
             SnapshotError::Damaged { path, damaged } => {
                 write!(f, "{} is not a good snapshot: {damaged}", path.display())
+            }
+            SnapshotError::Newer { path, format } => {
+                write!(f, "{} was written by a newer raftkv: {format}", path.display())
             }
             SnapshotError::Foreign { path, cluster, expected } => write!(
                 f,

@@ -54,7 +54,7 @@ pub use receiver::{Offer, SnapshotReceiver};
 pub(crate) use restore::position_in;
 pub use restore::{is_restore_point, Backup, Jump, RestorePoint};
 pub use sender::{Checked, Rechecks, SnapshotSender};
-pub use verifier::StreamVerifier;
+pub use verifier::{DownloadVerifier, StreamVerifier};
 pub use writer::{IncrementalWriter, Taker};
 
 /// The result of one step of a snapshot operation.

@@ -110,7 +110,7 @@ impl Backup {
                 }
                 Part::LogStart(position) => store = Some(Store::restore(Restored { position, ..finish(&mut state)? })),
                 Part::Entry(entry) => apply(store.as_mut().expect("the log has started"), &[entry])
-                    .map_err(|_| damaged(Reason::Field("log entry, or one of a newer version")))?,
+                    .map_err(|_| damaged(Reason::Field("log entry")))?,
             }
             Ok(())
         })?;

@@ -1,6 +1,6 @@
 //! Incremental verification of a snapshot that arrives as a stream of bytes.
 
-use crate::kv::snapshot::{Damaged, Decoder, Footer, Header, Piece};
+use crate::kv::snapshot::{Damaged, Decoder, Footer, Framing, Header, NewerFormat, Piece, Reason};
 
 /// Verifies a snapshot file incrementally, starting at its first byte.
 #[derive(Debug, Default)]
@@ -10,6 +10,33 @@ pub struct StreamVerifier {
     pending: Vec<u8>,
     header: Option<Header>,
     footer: Option<Footer>,
+}
+
+/// Verifies a backup while it is downloaded. The node may run a newer version, so the framing decides whether the file
+/// is whole, and its records are checked as well if this version knows their format.
+#[derive(Debug, Default)]
+pub struct DownloadVerifier {
+    framing: Framing,
+    records: StreamVerifier,
+    newer: Option<NewerFormat>,
+}
+
+impl DownloadVerifier {
+    /// Checks the next bytes of the file. Returns the file's hash once it is whole.
+    pub fn push(&mut self, bytes: &[u8]) -> Result<Option<u64>, Damaged> {
+        if self.newer.is_none() {
+            match self.records.push(bytes) {
+                Err(Damaged { reason: Reason::Newer(format), .. }) => self.newer = Some(format),
+                checked => checked?,
+            }
+        }
+        self.framing.push(bytes)
+    }
+
+    /// The reason why the records were not checked, if there is one.
+    pub fn newer_format(&self) -> Option<NewerFormat> {
+        self.newer
+    }
 }
 
 impl StreamVerifier {

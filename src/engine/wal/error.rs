@@ -21,7 +21,9 @@ pub enum WalError {
     Disk(Failed),
     /// An earlier call failed, so the log refuses all further calls (C-6).
     Poisoned,
-    /// The files belong to another node, cluster or version, or some are missing.
+    /// This file or directory is from a newer raftkv.
+    Newer { path: PathBuf },
+    /// The files belong to another node or cluster, or some are missing.
     Refused {
         /// A description for the operator.
         reason: String,
@@ -54,7 +56,7 @@ impl WalError {
         match self {
             WalError::Locked { .. } => exit::BUSY,
             WalError::Disk(_) | WalError::Poisoned => exit::IO,
-            WalError::Refused { .. } => exit::REFUSED,
+            WalError::Newer { .. } | WalError::Refused { .. } => exit::REFUSED,
             WalError::Lost { .. } | WalError::Uncovered { .. } | WalError::Damaged { .. } => exit::REFUSED,
             WalError::Impossible { .. } => exit::IMPOSSIBLE,
         }
@@ -102,6 +104,9 @@ impl fmt::Display for WalError {
             }
             WalError::Disk(failed) => failed.fmt(f),
             WalError::Poisoned => write!(f, "the log accepts no more writes after an earlier error"),
+            WalError::Newer { path } => {
+                write!(f, "{} was written by a later version of raftkv: start that version", path.display())
+            }
             WalError::Refused { reason } | WalError::Lost { reason } => write!(f, "{reason}"),
             WalError::Uncovered { begin, snapshot: None } => {
                 write!(f, "the log begins after index {begin} and there is no snapshot")

@@ -167,10 +167,7 @@ fn find(disk: &Disk, dir: &Path, name: &str) -> Result<MetaCopy, WalError> {
 
 fn newer(dir: &Path, found: &[MetaCopy; 2]) -> Result<(u64, Meta), WalError> {
     if found.iter().any(|found| matches!(found, MetaCopy::Bad(LATER))) {
-        return Err(WalError::refused(format!(
-            "{} was written by a later version of raftkv: start that version",
-            dir.display()
-        )));
+        return Err(WalError::Newer { path: dir.to_owned() });
     }
     let valid = found.iter().filter_map(|found| match found {
         MetaCopy::Valid { sequence, meta } => Some((*sequence, meta)),

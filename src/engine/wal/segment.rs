@@ -221,7 +221,7 @@ impl Segment {
         // startup.
         let bytes = unsafe { map.slice(0..map.size()) };
         let header = SegmentHeader::decode(bytes).map_err(|error| match error.0 {
-            record::OTHER_VERSION => WalError::refused(format!("{}: {}: start that version", path.display(), error.0)),
+            record::OTHER_VERSION => WalError::Newer { path: path.clone() },
             reason => damaged(reason),
         })?;
         // Older versions leave trailing zeroes in a segment that they created on a full disk.

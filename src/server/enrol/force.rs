@@ -73,7 +73,7 @@ fn save(directory: &DataDirectory, boot: u64) -> Result<Option<(PathBuf, NodeId,
     let names = directory.list()?;
     let is_snapshot = |name: &&PathBuf| name.extension().is_none() && begins_with(name, &[SNAPSHOT_FILES]);
     let Some(file) = names.iter().rfind(is_snapshot).map(|name| dir.join(name)) else { return Ok(None) };
-    let backup = Backup::open(disk, &file).map_err(|error| not_forced(&error, error.hint(), "DAMAGED"))?;
+    let backup = Backup::open(disk, &file).map_err(|error| not_forced(&error, error.hint(), error.code().0))?;
     Ok(Some((file, id, backup.summary().cluster)))
 }
 

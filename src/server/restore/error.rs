@@ -54,9 +54,8 @@ impl RestoreError {
     /// Returns the machine-readable error code and the exit code.
     pub fn code(&self) -> (&'static str, u8) {
         match self {
-            RestoreError::Snapshot(SnapshotError::Damaged { .. })
-            | RestoreError::EtcdDamaged(_)
-            | RestoreError::EtcdWithoutHash(_) => ("DAMAGED", 9),
+            RestoreError::Snapshot(error) => error.code(),
+            RestoreError::EtcdDamaged(_) | RestoreError::EtcdWithoutHash(_) => ("DAMAGED", 9),
             RestoreError::EtcdUnsupported(_) => ("TOO_LARGE", 2),
             RestoreError::EtcdStream | RestoreError::Stream | RestoreError::NotEtcd => ("USAGE", 2),
             RestoreError::Point(undated) => (undated.name, undated.exit),

@@ -69,7 +69,7 @@ pub use args::{ClientCommand, Globals, Output};
 pub use dashes::as_text;
 pub use options::{abridge, fit};
 use report::Report;
-pub use snapshot::{SaveArgs, SnapshotCheck, TakeArgs};
+pub use snapshot::{SaveArgs, SnapshotCheck, TakeArgs, WholeSnapshot};
 pub use synonyms::suggest;
 pub use undo::{BackupError, BackupKeys, OpenBackup};
 use verbs::Verb;

@@ -15,7 +15,7 @@ use crate::report::Report;
 use crate::{exit, output};
 
 pub(crate) use save::save;
-pub use save::{SaveArgs, SnapshotCheck};
+pub use save::{SaveArgs, SnapshotCheck, WholeSnapshot};
 
 #[derive(clap::Args, Clone, Debug)]
 pub struct TakeArgs {

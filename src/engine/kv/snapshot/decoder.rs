@@ -18,7 +18,7 @@ use protocol::{Chain, EntryId, Incarnation, Index, LogTime, NodeId, Position, Se
 
 use super::records::{read_bounds, Items, KeyChanges, BOUNDS_BYTES};
 use super::stamps::StampDecoder;
-use super::{block_checksum, fold, header_checksum, Damaged, Footer, Header, Kind, Reason};
+use super::{block_checksum, fold, header_checksum, Damaged, Footer, Header, Kind, NewerFormat, Reason};
 use super::{
     BLOCK_BODY_BYTES_MAX, END_MAGIC, FIRST_VERSION, FOOTER_BODY_BYTES, FOOTER_BYTES, HEADER_FIXED_BYTES, HEAD_BYTES,
     MAGIC, VERSION, VERSION_WITH_CONFIGURATION, VERSION_WITH_EXPIRY, VERSION_WITH_HISTORY, VERSION_WITH_USERS,
@@ -186,8 +186,11 @@ impl Decoder {
         }
         // Check the version only after the checksum. A corrupt version field is damage, not a later version, so the previous snapshot can be used.
         let version = LittleEndian::read_u32(&fixed[8..]);
-        if !(FIRST_VERSION..=VERSION).contains(&version) {
-            return Err(Reason::Version(version));
+        if version > VERSION {
+            return Err(Reason::Newer(NewerFormat::Version(version)));
+        }
+        if version < FIRST_VERSION {
+            return Err(Reason::Field("format version"));
         }
         let identity_bytes = LittleEndian::read_u32(&fixed[80..]) as usize;
         let configuration_bytes = LittleEndian::read_u32(&fixed[84..]) as usize;
@@ -234,8 +237,11 @@ impl Decoder {
             tokens = Tokens::decode(&mut body).ok_or(Reason::Field("tokens"))?;
         }
         if self.features.level >= RECORDED_LEVEL {
-            let level = body.try_get_u32_le().ok().filter(|level| (RECORDED_LEVEL..=FEATURE_LEVEL).contains(level));
-            self.features.level = level.ok_or(Reason::Field("feature level"))?;
+            self.features.level = match body.try_get_u32_le() {
+                Ok(level @ RECORDED_LEVEL..=FEATURE_LEVEL) => level,
+                Ok(level) if level > FEATURE_LEVEL => return Err(Reason::Newer(NewerFormat::FeatureLevel(level))),
+                _ => return Err(Reason::Field("feature level")),
+            };
             roles = Role::take_list(&mut body).map_err(|_| Reason::Field("roles"))?;
         }
         let table = UserTable::decode(body).ok().filter(|table| count == 1 && table.revision <= self.position.id.index);

@@ -21,8 +21,11 @@
 //!
 //! A file has the lowest version that can hold its state; `docs/internals/formats.md` lists what each version adds.
 //!
-//! In every version, the first 20 bytes and the checksum keep their layout, and the header has at least 89 and at most 88 +
-//! [`limits::SNAPSHOT_IDENTITY_BYTES_MAX`] bytes. A later version can therefore be distinguished from damage.
+//! Older programs must be able to tell a newer format from damage, and to check its transfer (`framing.rs`). So every
+//! version keeps the first 20 bytes, the heads of the blocks, the place of the hash in the footer, and the way in which
+//! checksums and the hash are computed. The header has at least 89 and at most 88 +
+//! [`limits::SNAPSHOT_IDENTITY_BYTES_MAX`] bytes. A new feature level needs no new version, unless it changes the bytes
+//! that precede the level in the block of users.
 //!
 //! Every block begins with a head. The block's checksum is seeded with the header's checksum and the block's number, so that reordered
 //! blocks and blocks from another file are rejected.
@@ -84,6 +87,7 @@
 
 mod decoder;
 mod encoder;
+mod framing;
 mod records;
 mod stamps;
 #[cfg(all(test, not(loom)))]
@@ -101,6 +105,7 @@ use crate::limits;
 
 pub use decoder::{Decoder, Piece};
 pub use encoder::Encoder;
+pub use framing::Framing;
 pub use records::{Items, KeyChanges};
 
 /// Size of the fixed part of the header, which precedes the cluster identity.
@@ -190,8 +195,8 @@ pub enum Reason {
     NotASnapshot,
     /// The file appears to be compressed with the named program.
     Compressed(&'static str),
-    /// The file has an unknown format version.
-    Version(u32),
+    /// The file is from a newer raftkv, and need not be damaged.
+    Newer(NewerFormat),
     /// The header or a block does not match its checksum.
     Checksum,
     /// The named length or count is invalid.
@@ -208,6 +213,13 @@ pub enum Reason {
     Truncated,
     /// There are bytes after the footer.
     Trailing,
+}
+
+/// The number in a file that is above those that this raftkv knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NewerFormat {
+    Version(u32),
+    FeatureLevel(u32),
 }
 
 impl Header {
@@ -258,9 +270,7 @@ impl fmt::Display for Damaged {
         match self.reason {
             Reason::NotASnapshot => write!(f, "it does not begin like a snapshot"),
             Reason::Compressed(program) => write!(f, "it is compressed with {program}"),
-            Reason::Version(version) => {
-                write!(f, "it has format version {version}, but this raftkv reads only versions up to {VERSION}")
-            }
+            Reason::Newer(format) => format.fmt(f),
             Reason::Checksum => write!(f, "the data at offset {} does not match its checksum", self.offset),
             Reason::Length(what) => write!(f, "at offset {}: invalid {what}", self.offset),
             Reason::Field(what) => write!(f, "at offset {}: invalid {what}", self.offset),
@@ -276,6 +286,16 @@ impl fmt::Display for Damaged {
 }
 
 impl std::error::Error for Damaged {}
+
+impl fmt::Display for NewerFormat {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (what, found, known) = match *self {
+            NewerFormat::Version(version) => ("format version", version, VERSION),
+            NewerFormat::FeatureLevel(level) => ("feature level", level, protocol::FEATURE_LEVEL),
+        };
+        write!(f, "it has {what} {found}, but this raftkv reads only up to {known}")
+    }
+}
 
 /// Computes the checksum of block `number`, seeded with the header's checksum.
 fn block_checksum(header: u32, number: u64, head: &[u8], body: &[u8]) -> u32 {

@@ -181,19 +181,68 @@ fn every_flipped_bit_is_refused() {
         match bit / 8 {
             0..8 => assert_eq!(error.reason, Reason::NotASnapshot),
             // C-5: a corrupt version field counts as damage, which costs only this one snapshot.
-            _ => assert!(!matches!(error.reason, Reason::NotASnapshot | Reason::Version(_)), "{error}"),
+            _ => assert!(!matches!(error.reason, Reason::NotASnapshot | Reason::Newer(_)), "{error}"),
         }
     }
 }
 
+/// Returns a file of the next version, in which all blocks but the footer have an unknown kind, and its hash.
+fn of_the_next_version() -> (Vec<u8>, u64) {
+    let length_at = |bytes: &[u8], at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four")) as usize;
+    let mut file = small();
+    let header_bytes = length_at(&file, 12);
+    let (header, mut blocks) = file.split_at_mut(header_bytes);
+    header[8] = VERSION as u8 + 1;
+    let seed = header_checksum(header);
+    header[16..20].copy_from_slice(&seed.to_le_bytes());
+    let mut hash = fold(0, header);
+    for number in 0.. {
+        let block = blocks.split_off_mut(..HEAD_BYTES + length_at(blocks, 4)).expect("a whole block");
+        let (head, body) = block.split_at_mut(HEAD_BYTES);
+        match blocks.is_empty() {
+            true => body[32..40].copy_from_slice(&hash.to_le_bytes()),
+            false => head[3] = b'?',
+        }
+        let checksum = block_checksum(seed, number, &head[..12], body);
+        head[12..].copy_from_slice(&checksum.to_le_bytes());
+        if blocks.is_empty() {
+            break;
+        }
+        hash = fold(fold(hash, head), body);
+    }
+    (file, hash)
+}
+
 #[test]
-fn a_later_version_is_reported_with_its_number() {
-    let mut bytes = small();
-    bytes[8] = super::VERSION as u8 + 1;
-    let length = u32::from_le_bytes(bytes[12..16].try_into().expect("four")) as usize;
-    let checksum = super::header_checksum(&bytes[..length]);
-    bytes[16..20].copy_from_slice(&checksum.to_le_bytes());
-    assert_eq!(decode(&bytes).expect_err("another version").reason, Reason::Version(super::VERSION + 1));
+fn a_later_version_or_level_is_reported_with_its_number() {
+    let newer = |bytes: &[u8]| decode(bytes).expect_err("it cannot be read").reason;
+    assert_eq!(newer(&of_the_next_version().0), Reason::Newer(NewerFormat::Version(VERSION + 1)));
+    let level = protocol::FEATURE_LEVEL + 1;
+    let mut bytes = Vec::new();
+    Encoder::begin(&Header { features: Features { level, ..Features::default() }, ..header() }, &mut bytes)
+        .finish(&mut bytes);
+    assert_eq!(newer(&bytes), Reason::Newer(NewerFormat::FeatureLevel(level)));
+}
+
+#[test]
+fn the_framing_of_a_later_version_shows_whether_the_file_is_whole() {
+    let (file, hash) = of_the_next_version();
+    let check = |bytes: &[u8], piece: usize| {
+        let mut framing = Framing::default();
+        bytes.chunks(piece).try_fold(None, |_, piece| framing.push(piece))
+    };
+    for piece in [1, 7, file.len()] {
+        assert_eq!(check(&file, piece), Ok(Some(hash)));
+    }
+    for length in 0..file.len() {
+        assert_eq!(check(&file[..length], 50), Ok(None), "cut at {length}");
+    }
+    for bit in 0..file.len() * 8 {
+        let mut flipped = file.clone();
+        flipped[bit / 8] ^= 1 << (bit % 8);
+        assert!(!matches!(check(&flipped, 50), Ok(Some(_))), "bit {bit}");
+    }
+    assert_eq!(check(&[&file[..], &[0]].concat(), 50).expect_err("longer").reason, Reason::Trailing);
 }
 
 /// A membership change raises the format version, so that older releases refuse the file instead of assuming the initial members (C-36).

@@ -140,6 +140,21 @@ fn a_backup_with_a_log_is_refused_wherever_it_is_cut_or_changed() {
     }
 }
 
+#[test]
+fn a_backup_whose_log_raises_the_level_too_far_is_newer() {
+    let (rig, [_, second], _) = two();
+    let whole = rig.disk.contents(&path(&second)).expect("it is there");
+    let mut members = protocol::roster::Membership::default();
+    members.level = protocol::FEATURE_LEVEL + 1;
+    let mut body = Vec::new();
+    members.encode(&mut body);
+    let entry = protocol::Entry::after(&second.position, Term(9), protocol::EntryKind::Configuration, body);
+    let log = [&entry.header.encode()[..], &entry.body].concat();
+    let backup = with_trailer(&[&prelude(second.cluster, log.len() as u64)[..], &whole, &log].concat());
+    let error = verify_stream(&backup[..], Path::new("backup")).expect_err("it cannot be read");
+    assert!(matches!(error, SnapshotError::Newer { .. }), "{error}");
+}
+
 /// C-5: two good snapshots are kept, and the log reaches back to the older one. A snapshot that was found damaged does not count as good.
 #[test]
 fn a_suspect_snapshot_does_not_displace_the_previous_good_one_c05() {

@@ -40,8 +40,16 @@ pub struct SaveArgs {
     pub local: bool,
 }
 
-/// Validates a snapshot file incrementally: accepts the next bytes and returns whether the file is complete.
-pub type SnapshotCheck = Box<dyn FnMut(&[u8]) -> Result<bool, String>>;
+/// Validates a snapshot file incrementally: accepts the next bytes, and describes the file once it is complete.
+pub type SnapshotCheck = Box<dyn FnMut(&[u8]) -> Result<Option<WholeSnapshot>, String>>;
+
+/// A file that has passed a [`SnapshotCheck`].
+pub struct WholeSnapshot {
+    /// The hash of the bytes that have arrived.
+    pub hash: u64,
+    /// A description of the file's format if it is too new for its records to be checked.
+    pub newer_format: Option<String>,
+}
 
 /// The time without a reply after which a connection is considered broken.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -61,6 +69,12 @@ struct Download<'a> {
     check: fn() -> SnapshotCheck,
     progress: Progress,
     resume_timeout: Duration,
+}
+
+/// A backup that has arrived.
+struct Saved {
+    file: SnapshotFile,
+    newer_format: Option<String>,
 }
 
 enum Failure {
@@ -103,7 +117,7 @@ pub(crate) fn save(
         let copied = download.run(before.as_ref().map(|status| status.applied_index));
         download.progress.clear();
         match (copied, sources.peek()) {
-            (Ok(file), _) => break target.finish().map(|()| (address, file)),
+            (Ok(saved), _) => break target.finish().map(|()| (address, saved)),
             (Err(Failure::OfNode(report)), Some(next))
                 if report.exit != exit::DENIED && matches!(target.restart(), Ok(true)) =>
             {
@@ -112,9 +126,9 @@ pub(crate) fn save(
             (Err(Failure::OfNode(report) | Failure::OfTarget(report)), _) => break Err(report),
         }
     };
-    let (address, file) = saved.inspect_err(|_| target.give_up())?;
-    if let Some(why) = before.and_then(|status| export::why_incomplete(&status, file.index.0)) {
-        return Err(uncertain(&path, address, &file, &why));
+    let (address, saved) = saved.inspect_err(|_| target.give_up())?;
+    if let Some(why) = before.and_then(|status| export::why_incomplete(&status, saved.file.index.0)) {
+        return Err(uncertain(&path, address, &saved.file, &why));
     }
     let removed = arguments
         .keep
@@ -125,7 +139,7 @@ pub(crate) fn save(
             let what = format!("the backup {} was saved, but older ones could not be removed: {error}", path.display());
             Report::new("NOT_PRUNED", exit::PROBLEMS, what, "check the permissions of the directory and its files")
         })?;
-    print_result(globals, &path, address, &file, &removed.unwrap_or_default())
+    print_result(globals, &path, address, &saved, &removed.unwrap_or_default())
 }
 
 /// Returns the nodes to save from, in the order in which to try them. Followers come first, because they have the least load.
@@ -217,7 +231,7 @@ fn newest_since(
 }
 
 enum Pulled {
-    Complete,
+    Complete(Saved),
     /// The node no longer has the file.
     Gone,
 }
@@ -225,7 +239,7 @@ enum Pulled {
 impl Download<'_> {
     /// Downloads a snapshot at `revision` or later, making the node take one if needed. Without a revision, the snapshot has every write
     /// that was acknowledged before this call.
-    fn run(&mut self, revision: Option<Index>) -> Result<SnapshotFile, Failure> {
+    fn run(&mut self, revision: Option<Index>) -> Result<Saved, Failure> {
         let revision =
             revision.map_or_else(|| read_index(self.client, self.address), Ok).map_err(|report| match report.exit {
                 exit::DENIED => Report { what: format!("{}; a backup needs admin on all keys", report.what), ..report },
@@ -234,7 +248,7 @@ impl Download<'_> {
         for _ in 0..ATTEMPTS_MAX {
             let (fetch, file) = newest_since(self.client, self.address, revision, &mut self.progress)?;
             match self.pull(fetch, &file)? {
-                Pulled::Complete => return Ok(file),
+                Pulled::Complete(saved) => return Ok(saved),
                 Pulled::Gone if self.target.restart().map_err(Failure::OfTarget)? => {}
                 Pulled::Gone => {
                     return Err(
@@ -259,13 +273,17 @@ impl Download<'_> {
             match read {
                 Ok(bytes) if bytes.is_empty() => return Err(damaged(address, "the file is truncated").into()),
                 Ok(bytes) => {
-                    let is_whole = check(&bytes).map_err(|why| damaged(address, &why))?;
+                    let whole = check(&bytes).map_err(|why| damaged(address, &why))?;
+                    // This precedes the last write, so that a pipe never gets a wrong file in full.
+                    if whole.as_ref().is_some_and(|whole| whole.hash != file.hash) {
+                        return Err(damaged(address, "its hash is not the one that the node announced").into());
+                    }
                     self.target.write(&bytes).map_err(Failure::OfTarget)?;
                     offset += bytes.len() as u64;
                     moved = Instant::now();
                     self.progress.update(|took| bar(offset, file.bytes, took));
-                    if is_whole {
-                        return Ok(Pulled::Complete);
+                    if let Some(WholeSnapshot { newer_format, .. }) = whole {
+                        return Ok(Pulled::Complete(Saved { file: *file, newer_format }));
                     }
                 }
                 Err(FetchError::Gone { reason: GoneReason::NotHere, .. }) => return Ok(Pulled::Gone),
@@ -295,11 +313,18 @@ fn print_result(
     globals: &Globals,
     path: &Path,
     address: &str,
-    file: &SnapshotFile,
+    saved: &Saved,
     removed: &[PathBuf],
 ) -> Result<ExitCode, Report> {
-    let (index, bytes, removed) =
-        (file.index, file.bytes, Vec::from_iter(removed.iter().map(|path| path.to_string_lossy())));
+    let SnapshotFile { index, bytes, hash } = saved.file;
+    if let Some(format) = &saved.newer_format {
+        let note = format!(
+            "the backup has arrived intact, but its contents were not checked: {format}; upgrade raftkv on this \
+             machine to verify or restore it"
+        );
+        output::note(globals, &note);
+    }
+    let removed = Vec::from_iter(removed.iter().map(|path| path.to_string_lossy()));
     let pruned: String = removed.iter().map(|path| format!("\nremoved {path}")).collect();
     let said = match globals.output {
         Output::Text => format!(
@@ -307,8 +332,9 @@ fn print_result(
             path.display()
         ),
         Output::Json => json!({
-            "ok": true, "index": index.0, "bytes": bytes, "hash": format!("{:016x}", file.hash),
+            "ok": true, "index": index.0, "bytes": bytes, "hash": format!("{hash:016x}"),
             "endpoint": address, "file": path.to_string_lossy(), "removed": removed,
+            "contents_checked": saved.newer_format.is_none(),
         })
         .to_string(),
     };
