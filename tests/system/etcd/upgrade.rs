@@ -1,5 +1,5 @@
-//! A rolling upgrade from 0.3.0, and back, while etcd clients write and watch. `.ci/upgrade` builds that release and
-//! runs this.
+//! Rolling upgrades from the releases that have an etcd port, and back, while etcd clients write and watch.
+//! `.ci/upgrade` builds those releases and runs this.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use serde_json::{json, Value};
 use support::wait_for;
 
+use super::deployed::Deployed;
 use super::{b64, int, pairs, revision, wait_until_ready, Gateway, LONG};
 use crate::harness::load::Load;
 use crate::harness::{raftkv, Cluster, Setup};
@@ -27,8 +28,60 @@ struct Known {
 #[ignore = "needs the program of the third release in RAFTKV_THIRD_RELEASE: .ci/upgrade builds it"]
 fn history_leases_and_watches_survive_an_upgrade_and_a_downgrade_under_load() {
     let old = std::env::var("RAFTKV_THIRD_RELEASE").expect("RAFTKV_THIRD_RELEASE names a program");
-    let mut cluster = Cluster::prepare("upgrade-third", 3, Setup::default());
-    (0..3).for_each(|node| start(&mut cluster, node, &old, "auto"));
+    let mut cluster = upgrade_and_downgrade("upgrade-third", &old, 6);
+    cluster.kill(0);
+    start(&mut cluster, 0, &old, "auto");
+    assert_eq!(cluster.wait_exit(0, LONG), Some(78), "0.3.0 must refuse the data of level 7");
+}
+
+#[test]
+#[ignore = "needs the program of the fourth release in RAFTKV_FOURTH_RELEASE: .ci/upgrade builds it"]
+fn the_fourth_release_is_upgraded_under_load_and_still_makes_backups() {
+    let old = fourth_release();
+    let cluster = upgrade_and_downgrade("upgrade-fourth", &old, 7);
+    let backup = cluster.dir.join("later-backup");
+    for verb in ["save", "verify"] {
+        succeed(&old, &cluster, &["snapshot", verb, backup.to_str().expect("text")]);
+    }
+}
+
+/// Each version must understand the member list and the markers that the other has left in the data directory.
+#[test]
+#[ignore = "needs the program of the fourth release in RAFTKV_FOURTH_RELEASE: .ci/upgrade builds it"]
+fn members_under_etcds_flags_change_their_version_one_at_a_time() {
+    let old = fourth_release();
+    let mut deployed = Deployed::prepare("upgrade-deployed", 3);
+    let install = |deployed: &Deployed, program: &str| {
+        std::fs::remove_file(deployed.path("etcd")).expect("a link");
+        std::os::unix::fs::symlink(program, deployed.path("etcd")).expect("a link");
+    };
+    install(&deployed, &old);
+    deployed.start_plain("");
+    let mut writes = 0;
+    for program in [raftkv(), &old, raftkv()] {
+        install(&deployed, program);
+        for node in 0..3 {
+            deployed.cluster.signal(node, libc::SIGTERM);
+            assert_eq!(deployed.cluster.wait_exit(node, LONG), Some(0));
+            Gateway::connect(&deployed.cluster, (node + 1) % 3).put(COUNTED, "v");
+            writes += 1;
+            deployed.start(node, &deployed.flags(node, ["http"; 2]));
+            deployed.wait_until_ready(node);
+            let counted = Gateway::connect(&deployed.cluster, node).call("kv/range", json!({ "key": b64(COUNTED) }));
+            assert_eq!(int(&counted["kvs"][0]["version"]), writes);
+        }
+    }
+}
+
+fn fourth_release() -> String {
+    std::env::var("RAFTKV_FOURTH_RELEASE").expect("RAFTKV_FOURTH_RELEASE names a program")
+}
+
+/// Takes a cluster of the program `old`, whose highest feature level is `old_level`, to this version, back, and to this
+/// version again.
+fn upgrade_and_downgrade(name: &str, old: &str, old_level: u32) -> Cluster {
+    let mut cluster = Cluster::prepare(name, 3, Setup::default());
+    (0..3).for_each(|node| start(&mut cluster, node, old, "auto"));
     (0..3).for_each(|node| wait_until_ready(&cluster, node));
     let mut etcd = Gateway::connect(&cluster, 0);
     let mut known = Known { past: etcd.put("past", "first"), writes: 0 };
@@ -36,10 +89,11 @@ fn history_leases_and_watches_survive_an_upgrade_and_a_downgrade_under_load() {
     etcd.call("lease/grant", json!({ "ID": LEASE, "TTL": 3600 }));
     etcd.call("kv/put", json!({ "key": b64("leased"), "value": b64("v"), "lease": LEASE }));
     let backup = cluster.dir.join("backup");
-    succeed(&old, &cluster, &["snapshot", "save", backup.to_str().expect("text")]);
+    succeed(old, &cluster, &["snapshot", "save", backup.to_str().expect("text")]);
 
     let load = Load::paced(&cluster, "native", 16);
-    for (program, level, reached) in [(raftkv(), "hold", 6), (&old, "auto", 6), (raftkv(), "auto", 7)] {
+    let steps = [(raftkv(), "hold", old_level), (old, "auto", old_level), (raftkv(), "auto", protocol::FEATURE_LEVEL)];
+    for (program, level, reached) in steps {
         for node in 0..3 {
             // Each version must load the other's snapshot, and replay the other's entries after it.
             succeed(program, &cluster, &["snapshot", "take", "--node", &node.to_string()]);
@@ -59,9 +113,7 @@ fn history_leases_and_watches_survive_an_upgrade_and_a_downgrade_under_load() {
     assert_eq!(pairs(&etcd.call("kv/range", json!({ "key": b64("leased") }))["kvs"]), "");
 
     cluster.wait_caught_up();
-    cluster.kill(0);
-    start(&mut cluster, 0, &old, "auto");
-    assert_eq!(cluster.wait_exit(0, LONG), Some(78), "0.3.0 must refuse the data of level 7");
+    cluster
 }
 
 fn start(cluster: &mut Cluster, node: usize, program: &str, level: &str) {
