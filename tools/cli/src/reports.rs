@@ -1,10 +1,8 @@
 //! Asks a node for the reports behind `usage`, `top`, `clients`, `doctor` and the lists of locks and leases.
 
 use client::{Client, Error, Reason};
-use diagnostics::{Missing, Query};
+use diagnostics::{FromJson, Missing, Query, ToJson};
 use protocol::reply::Role;
-use serde::de::DeserializeOwned;
-use serde::Serialize;
 use serde_json::Value;
 
 use crate::args::Globals;
@@ -29,10 +27,10 @@ impl<'c> Source<'c> {
         Ok(Source { client, address: best.expect("some node has answered").1.clone() })
     }
 
-    pub(crate) fn ask<T: DeserializeOwned>(&mut self, query: &Query) -> Result<T, Report> {
+    pub(crate) fn ask<T: FromJson>(&mut self, query: &Query) -> Result<T, Report> {
         let json = self.client.diagnostics(&self.address, &query.to_string()).map_err(|error| self.refused(&error))?;
         let unreadable = |error| format!("the report of the node at {} cannot be read: {error}", self.address);
-        serde_json::from_str(&json).map_err(|error| {
+        T::from_json(&json).map_err(|error| {
             Report::new("UNSUPPORTED", exit::OTHER, unreadable(error), "use the same version as the node")
         })
     }
@@ -47,8 +45,8 @@ impl<'c> Source<'c> {
 }
 
 /// Converts a report to the output of `-o json`.
-pub(crate) fn as_json(report: &impl Serialize) -> Value {
-    let mut object = serde_json::to_value(report).expect("reports have only strings and numbers as keys");
+pub(crate) fn as_json(report: &impl ToJson) -> Value {
+    let mut object: Value = report.to_json().parse().expect("it was just written as JSON");
     object["ok"] = true.into();
     object
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use diagnostics::{
-    judge_outages, Clients, Fitness, Machine, Missing, NodeOverview, Ordered, Overview, PeerDistance, Problem, Query,
-    SlowRequests, Top,
+    judge_outages, Clients, Fitness, FromJson, Machine, Missing, NodeDetails, NodeOverview, Ordered, Overview,
+    PeerDistance, Problem, Query, SlowRequests, ToJson, Top,
 };
 use engine::kv::Reader;
 use engine::metrics::Measure;
@@ -14,11 +14,10 @@ use health::{Finding, Kind, Voters};
 use protocol::members::{Members, Vote};
 use protocol::reply::{Reason, Role};
 use protocol::users::DEFAULT_NAME;
-use serde::de::DeserializeOwned;
 
 use super::access::Asker;
 use super::peers::{NoAnswer, PeerThreads};
-use super::{leases, orders, timeline, to_json, Reported};
+use super::{leases, orders, timeline, Reported};
 use crate::runtime::process::Process;
 use crate::system;
 
@@ -43,24 +42,24 @@ impl Survey {
         let giver = caller.address;
         let mut asker = Asker::new(&self.process, caller)?;
         Ok(match query {
-            Query::Overview { seconds } => to_json(&self.overview(*seconds)),
-            Query::Clients { each } => asker.check_admin().map(|()| to_json(&self.clients(*each)))?,
+            Query::Overview { seconds } => self.overview(*seconds).to_json(),
+            Query::Clients { each } => asker.check_admin().map(|()| self.clients(*each).to_json())?,
             Query::Slow => {
                 asker.check_admin()?;
                 let (nodes, missing) = self.gather(&Query::NodeSlow);
-                to_json(&SlowRequests::of(self.process.config.id.0, nodes, missing))
+                SlowRequests::of(self.process.config.id.0, nodes, missing).to_json()
             }
             Query::Order(order) => {
                 asker.check_admin()?;
                 orders::check(order, &asker.users)?;
                 let (nodes, missing) = self.gather(&Query::NodeOrder { order: order.clone(), giver });
-                to_json(&Ordered { nodes: nodes.into_iter().collect(), missing })
+                Ordered { nodes: nodes.into_iter().collect(), missing }.to_json()
             }
             Query::Top => asker
                 .check_admin()
                 .map(|()| self.gather(&Query::NodeActivity))
-                .map(|(nodes, missing)| to_json(&Top::of(nodes, missing)))?,
-            Query::Fitness => asker.check_admin().map(|()| to_json(&self.fitness()))?,
+                .map(|(nodes, missing)| Top::of(nodes, missing).to_json())?,
+            Query::Fitness => asker.check_admin().map(|()| self.fitness().to_json())?,
             Query::Leases { after } => {
                 let mut page = leases::page(&self.process, &mut self.reader, &mut asker, *after)?;
                 let holders = if page.leases.is_empty() { Holders::new() } else { self.holders() };
@@ -70,7 +69,7 @@ impl Survey {
                 {
                     lease.host = trace(&holders, lease.id, &mut lease.user);
                 }
-                to_json(&page)
+                page.to_json()
             }
             Query::Locks => {
                 let mut locks = leases::locks(&self.process, &mut self.reader, &mut asker)?;
@@ -79,20 +78,20 @@ impl Survey {
                     locks.locks.iter_mut().flat_map(|lock| std::iter::once(&mut lock.holder).chain(&mut lock.waiters));
                 contenders
                     .for_each(|one| one.host = one.user.as_mut().and_then(|user| trace(&holders, one.lease, user)));
-                to_json(&locks)
+                locks.to_json()
             }
             _ => return Err(Refusal::invalid(Reason::Unsupported, "only nodes ask for this report")),
         })
     }
 
     /// Returns the reports of the members that answer, and the names of the others.
-    fn gather<T: DeserializeOwned>(&mut self, query: &Query) -> (Vec<(u32, T)>, Vec<Missing>) {
+    fn gather<T: FromJson>(&mut self, query: &Query) -> (Vec<(u32, T)>, Vec<Missing>) {
         let (mut reports, mut missing) = (Vec::new(), Vec::new());
         for (node, answer) in self.peers.ask_all(&self.process, query) {
             let json = answer.map(|answer| answer.json).map_err(|(NoAnswer::Silent(why) | NoAnswer::Refused(why))| why);
-            match json.and_then(|json| {
-                serde_json::from_str(&json).map_err(|error| format!("its report cannot be read: {error}"))
-            }) {
+            match json
+                .and_then(|json| T::from_json(&json).map_err(|error| format!("its report cannot be read: {error}")))
+            {
                 Ok(report) => reports.push((node.0, report)),
                 Err(why) => missing.push(Missing { node: node.0, why }),
             }
@@ -118,7 +117,7 @@ impl Survey {
         let (mut members, now_ms) = (self.process.members(system::now()), system::wall_clock_ms());
         let (mut nodes, mut details) = (Vec::new(), Vec::new());
         for (id, answer) in self.peers.ask_all(&self.process, &Query::NodeDetails { seconds }) {
-            details.push(answer.as_ref().ok().and_then(|answer| serde_json::from_str(&answer.json).ok()));
+            details.push(answer.as_ref().ok().and_then(|answer| NodeDetails::from_json(&answer.json).ok()));
             let denied = if let Err(NoAnswer::Refused(why)) = &answer { Some(why.clone()) } else { None };
             let address = self.process.published.client_address(id).unwrap_or_default();
             nodes.push(health::Node {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use diagnostics::{Folder, KeyDetails, KeyEntry, KeyPage, Query, Text, Usage, UsageCounter, Version};
+use diagnostics::{Folder, KeyDetails, KeyEntry, KeyPage, Query, Text, ToJson, Usage, UsageCounter, Version};
 use engine::kv::{Found, Pinned, Reader, Timeline};
 use engine::limits::diagnostics::{
     COUNTS_MAX, COUNT_IDLE_MS, COUNT_PAUSE_US, COUNT_STEP_MS, DEPTH_MAX, KEYS_PER_PIN, PAGE_BYTES,
@@ -17,7 +17,7 @@ use protocol::watch::Happened;
 use protocol::{Index, LogTime, UserId};
 
 use super::access::Asker;
-use super::{revisions, to_json, Reported};
+use super::{revisions, Reported};
 use crate::runtime::process::Process;
 use crate::system;
 
@@ -67,7 +67,7 @@ impl Keys {
                 let counter = UsageCounter::new(prefix, *depth as usize);
                 let count =
                     Count { cursor: self.last_cursor, user: asker.user, counter, next: prefix.clone(), continued: now };
-                self.count(count, &mut asker).map(|usage| to_json(&usage))
+                self.count(count, &mut asker).map(|usage| usage.to_json())
             }
             Query::MoreUsage { cursor } => {
                 let position = self.counts.iter().position(|count| (count.cursor, count.user) == (*cursor, asker.user));
@@ -78,15 +78,15 @@ impl Keys {
                     )
                 };
                 let count = self.counts.remove(position.ok_or_else(gone)?);
-                self.count(count, &mut asker).map(|usage| to_json(&usage))
+                self.count(count, &mut asker).map(|usage| usage.to_json())
             }
-            Query::Keys { prefix, from } => self.page(prefix, from.max(prefix), &mut asker).map(|page| to_json(&page)),
+            Query::Keys { prefix, from } => self.page(prefix, from.max(prefix), &mut asker).map(|page| page.to_json()),
             Query::Key { key, revision } => {
-                self.details(key, Index(*revision), &mut asker).map(|details| to_json(&details))
+                self.details(key, Index(*revision), &mut asker).map(|details| details.to_json())
             }
             Query::Revisions { prefix, revision, only_removals } => {
                 revisions::list(&mut self.reader, &mut asker, prefix, Index(*revision), *only_removals)
-                    .map(|list| to_json(&list))
+                    .map(|list| list.to_json())
             }
             _ => unreachable!("the survey thread gets the other queries"),
         }

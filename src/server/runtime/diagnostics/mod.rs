@@ -125,10 +125,6 @@ fn run_survey(process: &Process, mut survey: cluster::Survey, jobs: &Receiver<Jo
     }
 }
 
-fn to_json(report: &impl serde::Serialize) -> String {
-    serde_json::to_string(report).expect("reports have only strings and numbers as keys")
-}
-
 /// The refusal when an errand was not run in time.
 fn thread_is_busy() -> Refusal {
     Refusal::not_now(Reason::Overload, "the node is too busy to report this: try again in a moment")

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::PoisonError;
 
-use diagnostics::{Activity, BusyClient, ClientGroup, ClientId, Clients, HotKey, NodeDetails, Query};
+use diagnostics::{Activity, BusyClient, ClientGroup, ClientId, Clients, HotKey, NodeDetails, Query, ToJson};
 use engine::limits::diagnostics::{CLIENT_GROUPS_MAX, HOLDERS_MAX, SAMPLING_PERIOD_MS};
 use engine::service::Refusal;
 use engine::time::Span;
 use front::{ClientInfo, Protocol, RequestKind};
 use protocol::reply::Reason;
 
-use super::{orders, thread_is_busy, to_json, Reported};
+use super::{orders, thread_is_busy, Reported};
 use crate::runtime::io_loop::IoLoop;
 use crate::runtime::process::Process;
 use crate::system;
@@ -22,13 +22,13 @@ const ADDRESSES_MAX: usize = 4;
 /// Answers a query of this node's own survey thread, or of another member's. That thread has checked the client's permissions.
 pub(super) fn report(process: &Process, query: &Query) -> Reported {
     Ok(match query {
-        Query::NodeDetails { seconds } => to_json(&details(process, *seconds)),
-        Query::NodeClients { each } => to_json(&clients(process, *each)?),
-        Query::NodeSlow => to_json(&orders::slow_requests(process)),
-        Query::NodeOrder { order, giver } => to_json(&orders::carry_out(process, order, *giver)?),
-        Query::NodeActivity => to_json(&activity(process)?),
-        Query::NodeHolders => to_json(&holders(process)?),
-        Query::NodeClock => to_json(&system::wall_clock_ms()),
+        Query::NodeDetails { seconds } => details(process, *seconds).to_json(),
+        Query::NodeClients { each } => clients(process, *each)?.to_json(),
+        Query::NodeSlow => orders::slow_requests(process).to_json(),
+        Query::NodeOrder { order, giver } => orders::carry_out(process, order, *giver)?.to_json(),
+        Query::NodeActivity => activity(process)?.to_json(),
+        Query::NodeHolders => holders(process)?.to_json(),
+        Query::NodeClock => system::wall_clock_ms().to_json(),
         _ => return Err(Refusal::invalid(Reason::Unsupported, "nodes do not ask each other for this report")),
     })
 }
