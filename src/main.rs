@@ -335,7 +335,9 @@ fn own_cluster(named: Option<&Path>, globals: &cli::Globals) -> Result<Option<Ve
 /// retried with such arguments escaped.
 fn parse(words: &[OsString]) -> Result<(Line, ArgMatches), clap::Error> {
     let parse = |words: &[OsString]| {
-        let matches = cli::abridge(cli::fit(Line::command())).try_get_matches_from(words)?;
+        // Fitting the help of all commands takes most of the start, and matters only if help or an error is printed.
+        let with_fitted_help = |_| cli::abridge(cli::fit(Line::command())).try_get_matches_from(words);
+        let matches = Line::command().try_get_matches_from(words).or_else(with_fitted_help)?;
         Ok((Line::from_arg_matches(&matches)?, matches))
     };
     let takes_text = |line: &Line| matches!(&line.command, Command::Client(command) if command.takes_text());
