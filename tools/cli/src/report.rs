@@ -259,6 +259,8 @@ fn hint(error: &Error) -> String {
         (_, Reason::ValueTooLarge) => {
             "a value has at most 1 MiB, or the server's value-bytes-max if lower: split it"
         }
+        (_, Reason::ResultsTooLarge) => "use fewer or smaller values in one transaction",
+        (Status::TooLarge, _) => "split the request into smaller ones",
         (_, Reason::EmptyKey) => "a key must have at least one byte",
         (_, Reason::HistoryOff) => "`raftkv history on` keeps the changes from then on",
         (_, Reason::Compacted | Reason::FutureRevision) => "`raftkv history status` shows which revisions can be read",
@@ -292,6 +294,14 @@ mod tests {
             message: String::new(),
             attempts: 1,
             more: More::Nothing,
+        }
+    }
+
+    #[test]
+    fn a_request_that_is_too_large_is_never_blamed_on_the_clusters_health() {
+        for reason in [Reason::ResultsTooLarge, Reason::ValueTooLarge, Reason::None] {
+            let hint = hint(&error(Status::TooLarge, reason, Effect::None, Cause::Answered));
+            assert!(!hint.contains("raftkv status"), "{reason:?}: {hint}");
         }
     }
 
