@@ -5,7 +5,6 @@ mod etcd;
 mod floods;
 mod fuzz;
 mod linearizability;
-mod model_check;
 mod raft;
 mod redis;
 mod seeds;

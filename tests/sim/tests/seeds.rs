@@ -94,7 +94,7 @@ fn a_recorded_schedule_makes_the_same_run() {
 /// violate the invariant that `bugs.txt` names.
 #[test]
 fn scenarios_and_their_sabotage() {
-    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
+    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
     let mut count = 0;
     for item in std::fs::read_dir(folder).expect("there are scenarios") {
         let path = item.expect("the folder can be listed").path();
@@ -151,8 +151,8 @@ mod sabotage {
     #[test]
     fn every_planted_bug_is_armed_by_some_test() {
         let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let simulations = sources(&package.join("tests"));
-        let system_tests = sources(&package.join("../system"));
+        let simulations = sources(package) + &sources(&package.join("../model_check"));
+        let system_tests = sources(&package.join("../../system"));
         let targets = hunt::targets();
         for bug in Bug::ALL {
             let is_armed = targets.iter().any(|target| target.bug == *bug)

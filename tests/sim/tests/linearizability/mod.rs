@@ -35,7 +35,7 @@ fn claimed_log(history: &History) -> Log {
 
 #[test]
 fn histories_with_known_results() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/linearizability/histories");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("linearizability/histories");
     let mut counts = [0, 0];
     for item in std::fs::read_dir(folder).expect("the histories are committed") {
         let path = item.expect("the folder can be listed").path();

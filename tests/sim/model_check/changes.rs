@@ -147,7 +147,7 @@ mod sabotage {
     use engine::sabotage::Bug;
 
     use super::*;
-    use crate::model_check::sabotage::counterexample;
+    use crate::sabotage::counterexample;
 
     #[test]
     fn sabotage_two_changes_at_once_are_found() {
