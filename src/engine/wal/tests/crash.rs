@@ -320,3 +320,15 @@ fn a_file_system_that_turns_read_only_t104() {
     rig.append(1, b"after");
     rig.reopen();
 }
+
+#[test]
+fn a_failed_write_poisons_the_log() {
+    let mut rig = Rig::new();
+    rig.append(1, b"before");
+    rig.push(1, 1, b"lost");
+    rig.disk.fail_write(1);
+    assert_eq!(rig.wal().commit().unwrap_err().exit_code(), 74);
+    assert!(matches!(rig.wal().commit(), Err(WalError::Poisoned)));
+    rig.entries.truncate(1);
+    rig.reopen();
+}

@@ -497,7 +497,7 @@ fn concurrent_readers_see_a_consistent_log_c9() {
         }
         entries[0] == fixed
     };
-    with_concurrent_reader(
+    with_concurrent_readers(
         move |at: &Position| reader.read(at.id.index.next(), usize::MAX, at.id, Some(at.chain)).unwrap(),
         is_consistent,
         |aim| {
@@ -520,7 +520,7 @@ fn concurrent_readers_see_a_consistent_log_c9() {
 fn the_entry_after_the_base_is_readable_during_compaction_c9() {
     let mut rig = Rig::new();
     let reader = rig.wal().reader();
-    with_concurrent_reader(
+    with_concurrent_readers(
         move |at: &Position| reader.read(at.id.index.next(), 100, at.id, Some(at.chain)).unwrap(),
         |read| matches!(read, ReadResult::Entries(_)),
         |aim| {
@@ -545,7 +545,7 @@ fn a_read_during_a_log_restart_never_mismatches_c9() {
     let mut rig = Rig::new();
     rig.append(1, b"first");
     let reader = rig.wal().reader();
-    with_concurrent_reader(
+    with_concurrent_readers(
         move |at: &Position| {
             reader.read(at.id.index, 100, EntryId { index: at.id.index.previous(), ..at.id }, None).unwrap()
         },
@@ -567,18 +567,18 @@ fn a_read_during_a_log_restart_never_mismatches_c9() {
     );
 }
 
-/// Runs `write` while another thread keeps reading at the position that `write` last passed to its callback. Each result must satisfy
-/// `is_good`, unless that position changed during the read.
-fn with_concurrent_reader<R, G, W>(read: R, is_good: G, write: W)
+/// Runs `write` while two other threads keep reading at the position that `write` last passed to its callback. Each
+/// result must satisfy `is_good`, unless that position changed during the read.
+fn with_concurrent_readers<R, G, W>(read: R, is_good: G, write: W)
 where
-    R: Fn(&Position) -> ReadResult + Send + 'static,
-    G: Fn(&ReadResult) -> bool + Send + 'static,
+    R: Fn(&Position) -> ReadResult + Send + Sync + 'static,
+    G: Fn(&ReadResult) -> bool + Send + Sync + 'static,
     W: FnOnce(&dyn Fn(Position)),
 {
     let aim = Arc::new(std::sync::Mutex::new(None));
     let stop = Arc::new(std::sync::atomic::AtomicBool::new(false));
     let (theirs, stopped) = (aim.clone(), stop.clone());
-    let thread = std::thread::spawn(move || {
+    let keep_reading = Arc::new(move || {
         let mut reads = 0u64;
         while !stopped.load(std::sync::atomic::Ordering::Relaxed) {
             let Some(at): Option<Position> = *theirs.lock().unwrap() else { continue };
@@ -588,9 +588,10 @@ where
         }
         reads
     });
+    let threads = [keep_reading.clone(), keep_reading].map(|keep_reading| std::thread::spawn(move || keep_reading()));
     write(&|at| *aim.lock().unwrap() = Some(at));
     stop.store(true, std::sync::atomic::Ordering::Relaxed);
-    assert!(thread.join().unwrap() > 0);
+    assert!(threads.into_iter().map(|thread| thread.join().unwrap()).sum::<u64>() > 0);
 }
 
 /// A record decodes only at the offset and with the salt that it was written with.
