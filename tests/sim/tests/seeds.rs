@@ -50,12 +50,12 @@ fn clocks_beyond_the_margin_make_a_read_stale_c14() {
 #[test]
 #[cfg(debug_assertions)]
 fn a_node_without_memory_for_two_states_restarts_and_catches_up_c05() {
-    let restarts = |seed| {
-        let summary = runs::run(Profile { scarce_memory: true, ..Profile::short(seed) }).expect("nothing is wrong");
+    let restarts = |seed: &u64| {
+        let summary = runs::run(Profile { scarce_memory: true, ..Profile::short(*seed) }).expect("nothing is wrong");
         summary.marks.contains_key("simulation: restarted to load a snapshot")
     };
     // The search begins at a seed that is known to have such a restart.
-    assert!((28..200).any(restarts));
+    println!("seed {} has one", (28..200).find(restarts).expect("a seed has such a restart"));
 }
 
 /// Each counter equals the sum of its increments, although requests are duplicated, misrouted, abandoned and queried.
