@@ -17,8 +17,7 @@
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
-use protocol::roster::Membership;
-use protocol::{ClusterId, Entry, EntryHeader, EntryKind, Position, FEATURE_LEVEL};
+use protocol::{ClusterId, Entry, EntryHeader, EntryKind, Position};
 use ring::digest::{Context as Hasher, SHA256, SHA256_OUTPUT_LEN};
 
 use super::error::READ;
@@ -292,11 +291,9 @@ impl<'a, E: From<SnapshotError>> Input<'a, E> {
         }
         // A change of the level precedes all entries that need it.
         let is_configuration = header.kind == EntryKind::Configuration;
-        Ok(match is_configuration.then(|| Membership::decode(&entry.body)) {
-            Some(Ok(members)) if members.level > FEATURE_LEVEL => {
-                Err(Reason::Newer(NewerFormat::FeatureLevel(members.level)))
-            }
-            _ => Ok(entry),
+        Ok(match NewerFormat::of_configuration(&entry.body).filter(|_| is_configuration) {
+            Some(format) => Err(Reason::Newer(format)),
+            None => Ok(entry),
         })
     }
 

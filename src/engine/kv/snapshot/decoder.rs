@@ -439,6 +439,9 @@ fn read_header(fixed: &[u8], identity: &[u8], configuration: &[u8]) -> Result<He
     if identity.cluster.0 != LittleEndian::read_u64(&fixed[40..]) {
         return Err(Reason::Field("cluster"));
     }
+    if let Some(format) = NewerFormat::of_configuration(configuration) {
+        return Err(Reason::Newer(format));
+    }
     let configuration = match configuration {
         [] => None,
         bytes => {

@@ -222,6 +222,14 @@ pub enum NewerFormat {
     FeatureLevel(u32),
 }
 
+impl NewerFormat {
+    /// Examines an encoded configuration. It begins with its level in every version, so the rest may be unknown.
+    pub fn of_configuration(bytes: &[u8]) -> Option<NewerFormat> {
+        let level = u32::from_le_bytes(*bytes.first_chunk()?);
+        (level > protocol::FEATURE_LEVEL).then_some(NewerFormat::FeatureLevel(level))
+    }
+}
+
 impl Header {
     pub fn cluster(&self) -> ClusterId {
         self.identity.cluster

@@ -218,10 +218,15 @@ fn a_later_version_or_level_is_reported_with_its_number() {
     let newer = |bytes: &[u8]| decode(bytes).expect_err("it cannot be read").reason;
     assert_eq!(newer(&of_the_next_version().0), Reason::Newer(NewerFormat::Version(VERSION + 1)));
     let level = protocol::FEATURE_LEVEL + 1;
-    let mut bytes = Vec::new();
-    Encoder::begin(&Header { features: Features { level, ..Features::default() }, ..header() }, &mut bytes)
-        .finish(&mut bytes);
-    assert_eq!(newer(&bytes), Reason::Newer(NewerFormat::FeatureLevel(level)));
+    let of_state = Header { features: Features { level, ..Features::default() }, ..header() };
+    // This version cannot make sense of a configuration without voters.
+    let mut members = Membership::default();
+    members.level = level;
+    for header in [of_state, Header { configuration: Some(Arc::new(members)), ..header() }] {
+        let mut bytes = Vec::new();
+        Encoder::begin(&header, &mut bytes).finish(&mut bytes);
+        assert_eq!(newer(&bytes), Reason::Newer(NewerFormat::FeatureLevel(level)));
+    }
 }
 
 #[test]

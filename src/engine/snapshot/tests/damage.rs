@@ -148,6 +148,7 @@ fn a_backup_whose_log_raises_the_level_too_far_is_newer() {
     members.level = protocol::FEATURE_LEVEL + 1;
     let mut body = Vec::new();
     members.encode(&mut body);
+    body.extend_from_slice(b"a field of that level");
     let entry = protocol::Entry::after(&second.position, Term(9), protocol::EntryKind::Configuration, body);
     let log = [&entry.header.encode()[..], &entry.body].concat();
     let backup = with_trailer(&[&prelude(second.cluster, log.len() as u64)[..], &whole, &log].concat());
