@@ -8,7 +8,9 @@ use super::record::prefix;
 pub(super) const OWN: &str = "raftkv";
 
 /// The starts of module paths that differ from the names of their loggers. The first match counts.
-const LOGGERS: [(&str, &str); 4] = [
+const LOGGERS: [(&str, &str); 6] = [
+    ("raftkv::data_directory::damaged", "raftkv::restore::damaged"),
+    ("raftkv::data_directory", "raftkv::restore::diverged"),
     ("raftkv::runtime", "raftkv::server"),
     ("raftkv_engine::base", OWN),
     ("raftkv_engine", OWN),
