@@ -228,11 +228,14 @@ impl Cluster {
         })
     }
 
-    /// Waits until `node` has applied `index`, and returns the time elapsed from `since`.
+    /// Waits until a node of raftkv has applied `index`, and returns the time elapsed from `since`.
     pub(crate) fn until_applied(&self, node: usize, index: u64, since: Instant) -> io::Result<Duration> {
-        self.wait_for(STATE_TIMEOUT, &mut || match self.ask_position(node)?.applied >= index {
-            true => Ok(since.elapsed()),
-            false => Err(io::Error::other(format!("node {node} has not caught up"))),
+        // The node is being measured, so all polls share one connection.
+        let mut client = self.client()?;
+        self.wait_for(STATE_TIMEOUT, &mut || {
+            let status = client.status_of(&self.native.endpoints[node]).map_err(io::Error::other)?;
+            let failure = || io::Error::other(format!("node {node} has not caught up"));
+            (status.applied_index.0 >= index).then(|| since.elapsed()).ok_or_else(failure)
         })
     }
 
