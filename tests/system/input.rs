@@ -59,8 +59,8 @@ fn every_command_accepts_the_output_of_the_others() {
     let keys = cluster.ok(&["scan", "--keys-only"]);
     assert_eq!(keys.lines().count(), 10);
     for key in keys.lines() {
-        cluster.ok(&["get", key]);
-        cluster.ok(&["explain", "get", key]);
+        assert!(cluster.cli(&["get", key]).status.success(), "{key}");
+        assert!(cluster.cli(&["explain", "get", key]).status.success(), "{key}");
         assert_eq!(cluster.ok(&["scan", key, "--limit", "1", "--keys-only"]), format!("{key}\n"));
         assert_eq!(cluster.ok(&["scan", "--from", key, "--limit", "1", "--keys-only"]), format!("{key}\n"));
     }
