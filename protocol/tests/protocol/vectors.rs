@@ -1,5 +1,5 @@
 //! Checks the committed test vectors: the encoder must reproduce each vector exactly, and the decoder must accept it. After a deliberate
-//! format change, `RAFTKV_WRITE_VECTORS=1 cargo test -p raftkv-protocol --test protocol vectors::` regenerates them.
+//! format change, `RAFTKV_WRITE_VECTORS=1 cargo test --workspace --test protocol vectors::` regenerates them.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "the vectors are files")]
 
 mod samples;
@@ -46,7 +46,7 @@ struct Vector {
 type Described = (&'static str, &'static str, Sample<'static>);
 
 fn path(file: &str) -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("vectors").join(file)
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../vectors").join(file)
 }
 
 pub fn hex(bytes: &[u8]) -> String {
