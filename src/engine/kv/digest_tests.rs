@@ -4,8 +4,8 @@ use proptest::prelude::*;
 use protocol::command::Command;
 use protocol::Sequence;
 
-use super::fixtures::commands::Commands;
-use super::fixtures::{append, reloaded, update};
+use super::for_tests::commands::Commands;
+use super::for_tests::{append, reloaded, update};
 use super::sessions::Origin;
 use super::*;
 

@@ -5,7 +5,7 @@ use protocol::command::{Command, Operation};
 use protocol::transaction::{Action, Results, Step, StepResult, Ttl};
 use protocol::Sequence;
 
-use super::fixtures::{execute_as, of_steps, round_trip, HELD};
+use super::for_tests::{execute_as, of_steps, round_trip, HELD};
 use super::sessions::Origin;
 use super::*;
 

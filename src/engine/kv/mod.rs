@@ -22,7 +22,7 @@ mod expiry_tests;
 mod fifo;
 #[cfg(test)]
 #[cfg_attr(loom, allow(dead_code, reason = "most tests that use them are left out"))]
-pub(crate) mod fixtures;
+pub(crate) mod for_tests;
 mod history;
 #[cfg(all(test, not(loom)))]
 mod history_tests;

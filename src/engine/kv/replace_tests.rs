@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use super::fixtures::{self, execute, update};
+use super::for_tests::{self, execute, update};
 use super::*;
 use protocol::command::Command;
 
@@ -19,7 +19,7 @@ fn restored(applied: u64, items: &[Item<'_>]) -> Restored {
     for item in items {
         builder.push(item).expect("ascending");
     }
-    fixtures::restored(builder.finish(Index(applied)))
+    for_tests::restored(builder.finish(Index(applied)))
 }
 
 /// Frees a replaced list that has no readers. Returns the number of calls needed.

@@ -58,7 +58,7 @@ fn restored(revision: u64) -> Restored {
         let versioned = Versioned { value: &value, revision, create_revision: revision, version: 1 };
         builder.push(&Item { key: &key, versioned }).expect("ascending");
     }
-    fixtures::restored(builder.finish(Index(revision)))
+    for_tests::restored(builder.finish(Index(revision)))
 }
 
 /// Frees replaced lists as they arrive, like the bulk worker.
@@ -202,7 +202,7 @@ fn readers_beside_the_writer() {
         store.defragment(100, false);
     }
     for key in (0..KEYS).flat_map(names) {
-        fixtures::execute(&mut store, &Command::Remove { key: &key });
+        for_tests::execute(&mut store, &Command::Remove { key: &key });
     }
     while store.backlog() > 0 || store.views().held_bytes > 0 {
         let before = (store.backlog(), store.views(), store.bytes());
@@ -244,7 +244,7 @@ fn read_history(mut reader: Reader, pins: &AtomicU64, stop: &AtomicBool) {
 #[test]
 fn readers_of_the_history_beside_moves_and_compactions_c96() {
     let mut store = Store::new();
-    fixtures::execute(&mut store, &Command::History(HistoryAction::On));
+    for_tests::execute(&mut store, &Command::History(HistoryAction::On));
     let (stop, pins) = (AtomicBool::new(false), AtomicU64::new(0));
     thread::scope(|scope| {
         let _stop_readers = Stop(&stop);

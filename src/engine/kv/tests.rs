@@ -2,7 +2,7 @@
 
 use protocol::command::Command;
 
-use super::fixtures::{execute, update};
+use super::for_tests::{execute, update};
 use super::*;
 
 /// Publishes empty entries until there is nothing left to reclaim.

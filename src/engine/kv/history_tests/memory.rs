@@ -1,7 +1,7 @@
 //! Tests of the store's ledger, of moves, and of history that is held or shed (C-94 to C-99).
 
 use super::*;
-use crate::kv::fixtures::append;
+use crate::kv::for_tests::append;
 use crate::pool::SPAN_BYTES;
 
 fn compact_all(store: &mut Store) {

@@ -10,7 +10,7 @@ use protocol::history::{HistoryAction, EVERYTHING, HISTORY_LEVEL};
 use protocol::transaction::{Action, RangeRead, Results, Step, StepResult, TransactionBuilder, Ttl};
 use protocol::Sequence;
 
-use super::fixtures::{execute, of_steps, reloaded, transact, Taking, HELD, REMOVE_ALL};
+use super::for_tests::{execute, of_steps, reloaded, transact, Taking, HELD, REMOVE_ALL};
 use super::sessions::Origin;
 use super::*;
 use crate::limits;

@@ -10,8 +10,8 @@ use protocol::history::{HistoryAction, EVERYTHING};
 use protocol::transaction::{Action, Step};
 use protocol::watch::Happened;
 
-use super::fixtures::commands::{Commands, KEYS};
-use super::fixtures::{append, execute, transact, Taking, REMOVE_ALL};
+use super::for_tests::commands::{Commands, KEYS};
+use super::for_tests::{append, execute, transact, Taking, REMOVE_ALL};
 use super::sessions::Origin;
 use super::*;
 

@@ -2,7 +2,7 @@ use proptest::prelude::*;
 use protocol::command::Command;
 
 use super::*;
-use crate::kv::fixtures::{append, round_trip};
+use crate::kv::for_tests::{append, round_trip};
 use crate::kv::{Refusal, Reply, Store};
 
 const TTL: u64 = limits::SESSION_TTL_MS;

@@ -7,7 +7,7 @@ use protocol::transaction::{Step, TransactionBuilder, Ttl};
 use protocol::users::{Rights, UserAction, UserChange};
 use protocol::{Index, LogTime, Sequence, UserId};
 
-use crate::kv::fixtures::append;
+use crate::kv::for_tests::append;
 use crate::kv::sessions::Origin;
 use crate::kv::{Refusal, Store, Timeline};
 use crate::limits::PAGE_VISITED_KEYS_MAX;

@@ -11,7 +11,7 @@ use protocol::users::{Rights, UserChange};
 use protocol::{Index, Sequence, SessionId, UserId};
 
 use super::{covers, UsersRefusal};
-use crate::kv::fixtures::{execute_as, round_trip};
+use crate::kv::for_tests::{execute_as, round_trip};
 use crate::kv::sessions::Origin;
 use crate::kv::{Outcome, Store};
 use crate::limits;

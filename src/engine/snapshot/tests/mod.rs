@@ -14,7 +14,7 @@ use protocol::{Chain, ClusterId, EntryId, Incarnation, LogTime, NodeId, Position
 
 use super::*;
 use crate::disk::{Failed, VirtualDisk};
-use crate::kv::fixtures::append;
+use crate::kv::for_tests::append;
 use crate::kv::sessions::Origin;
 use crate::kv::{Contents, Item, Reader, Store};
 
