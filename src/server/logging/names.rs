@@ -57,6 +57,7 @@ mod tests {
             (module_of::<NameBuffer>(), "raftkv::logging::names"),
             (module_of::<front::redis::Shared>(), "raftkv::redis"),
             (module_of::<crate::runtime::Hooks>(), "raftkv::server"),
+            (module_of::<crate::data_directory::FormerIdentity>(), "raftkv::restore::damaged"),
             ("mio::poll", "mio::poll"),
         ] {
             assert_eq!(NameBuffer::new().name_of(path), name);
