@@ -80,11 +80,6 @@ impl State {
         let (_, name) = MARKERS.iter().find(|(state, _)| *state == self).expect("only `Unmarked` has no marker");
         name
     }
-
-    /// Whether the next start will move files, including any that are added meanwhile.
-    pub(crate) fn is_moving(self) -> bool {
-        matches!(self, State::Forcing | State::Forced | State::Damaged)
-    }
 }
 
 impl DataDirectory {

@@ -190,7 +190,8 @@ fn create(
 fn begin(directory: &DataDirectory) -> Result<DirLock, RestoreError> {
     let lock = directory.lock()?;
     let state = directory.state()?;
-    if state.is_moving() {
+    // A restore removes these two markers. With any other, the next start would refuse the new files, or move them away.
+    if !matches!(state, State::Unmarked | State::Restoring | State::Rejoins) {
         return Err(RestoreError::HasData(directory.join(state.marker())));
     }
     let is_interrupted = state == State::Restoring;

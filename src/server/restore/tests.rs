@@ -229,14 +229,14 @@ fn what_cannot_be_restored_leaves_nothing() {
     assert!(matches!(run(&disk, Source::File(file), &node(0)), Err(RestoreError::InUse(_))));
 }
 
-/// The next start would move the restored files out, over the only copy of the node's former data.
+/// The next start would refuse the restored files, or move them out, over the only copy of the node's former data.
 #[test]
-fn a_directory_whose_files_are_being_moved_is_refused_c34() {
-    for state in [State::Damaged, State::Forcing, State::Forced] {
+fn a_directory_with_a_marker_that_would_outlast_the_restore_is_refused_c34() {
+    for state in [State::Damaged, State::Forcing, State::Forced, State::Removed, State::Stale] {
         let disk = VirtualDisk::new();
         let (_, file) = backup(&disk, 1);
         directory(&disk).create_marker(state).expect("the disk works");
-        let error = run(&disk, Source::File(file), &node(0)).expect_err("the move has not ended");
+        let error = run(&disk, Source::File(file), &node(0)).expect_err("the marker is still there");
         assert_eq!((error.code(), names(&disk)), (("HAS_DATA", 4), vec![state.marker().to_owned()]));
     }
 }
