@@ -55,7 +55,7 @@ fn a_node_without_memory_for_two_states_restarts_and_catches_up_c05() {
         summary.marks.contains_key("simulation: restarted to load a snapshot")
     };
     // The search begins at a seed that is known to have such a restart.
-    println!("seed {} has one", (28..200).find(restarts).expect("a seed has such a restart"));
+    println!("seed {} has one", (110..300).find(restarts).expect("a seed has such a restart"));
 }
 
 /// Each counter equals the sum of its increments, although requests are duplicated, misrouted, abandoned and queried.
@@ -164,9 +164,10 @@ mod sabotage {
 
     #[test]
     fn sabotage_of_redis_clients_is_found() {
-        let seeds = || (0..500).map(Profile::short).filter(|profile| profile.redis);
-        assert_found(Bug::ForwardedTwice, "C-69", seeds());
-        assert_found(Bug::UnknownIsLoading, "C-23", seeds());
+        // Each search begins at a seed that finds its bug. If a change moves that seed, the search only takes longer.
+        let seeds = |first| (first..500).map(Profile::short).filter(|profile| profile.redis);
+        assert_found(Bug::ForwardedTwice, "C-69", seeds(33));
+        assert_found(Bug::UnknownIsLoading, "C-23", seeds(7));
     }
 
     #[test]
