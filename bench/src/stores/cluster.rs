@@ -36,7 +36,7 @@ pub(crate) struct Cluster {
     children: Vec<Option<Child>>,
 }
 
-/// What a node reports about its log.
+/// The progress of a log, as its node reports it.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Position {
     leads: bool,

@@ -23,7 +23,7 @@ const USER_TIMEOUT: Span = Span::secs(2);
 /// Maximum extra delay of the few messages that are chosen to arrive very late.
 const STRAGGLER: Span = Span::secs(2);
 
-/// What one end of a connection receives.
+/// An event at one end of a connection.
 #[derive(Debug, Hash)]
 pub enum Packet {
     Opened,

@@ -18,7 +18,7 @@ pub struct ScheduledFault {
     pub action: FaultAction,
 }
 
-/// What happens to a node, with all randomly drawn parameters. A stopped node starts again after `back_after`.
+/// A fault of one node, with all randomly drawn parameters. A stopped node starts again after `back_after`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FaultAction {
     Kill {

@@ -19,7 +19,7 @@ pub use redis::REDIS;
 use crate::load::workload::Kind;
 use crate::net::ProtocolError;
 
-/// What a protocol supports, and how a connection begins to speak it.
+/// The features of a protocol, and the way in which a connection begins to speak it.
 #[derive(Debug)]
 pub struct Protocol {
     pub(crate) kinds: &'static [Kind],

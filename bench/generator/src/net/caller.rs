@@ -19,7 +19,7 @@ pub struct Caller {
     timeout: Duration,
 }
 
-/// What a member reports about itself.
+/// The status that a member reports.
 pub struct MemberStatus {
     pub id: u64,
     pub leads: bool,

@@ -1,4 +1,4 @@
-//! What the server does with its data directory under etcd's flags: at a start, while it runs, and at an exit.
+//! The server's work on its data directory under etcd's flags: at a start, while it runs, and at an exit.
 
 use std::path::Path;
 
