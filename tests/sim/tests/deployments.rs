@@ -40,6 +40,7 @@ fn sabotage_of_deployments_is_found() {
         (Bug::StaleDirectoryStays, "C-136", 1),
         (Bug::ForcedAgain, "C-137", 2),
         (Bug::ForcedClusterYields, "C-137: the deployer's own cluster", 2),
+        (Bug::IncarnationIgnored, "the cluster becomes what the deployer wants", 0),
     ] {
         let run = |seed| raftkv_sim::hunt::with(bug, || runs::run(Profile::deployment(seed))).err();
         let line = (first_seed..first_seed + 400).filter_map(run).find(|line| line.contains(invariant));
