@@ -220,8 +220,9 @@ fn a_later_version_or_level_is_reported_with_its_number() {
     let level = protocol::FEATURE_LEVEL + 1;
     let of_state = Header { features: Features { level, ..Features::default() }, ..header() };
     // This version cannot make sense of a configuration without voters.
-    let mut members = Membership::default();
+    let mut members = Membership::of(&header().identity);
     members.level = level;
+    members.voters.clear();
     for header in [of_state, Header { configuration: Some(Arc::new(members)), ..header() }] {
         let mut bytes = Vec::new();
         Encoder::begin(&header, &mut bytes).finish(&mut bytes);

@@ -144,11 +144,8 @@ fn a_backup_with_a_log_is_refused_wherever_it_is_cut_or_changed() {
 fn a_backup_whose_log_raises_the_level_too_far_is_newer() {
     let (rig, [_, second], _) = two();
     let whole = rig.disk.contents(&path(&second)).expect("it is there");
-    let mut members = protocol::roster::Membership::default();
-    members.level = protocol::FEATURE_LEVEL + 1;
-    let mut body = Vec::new();
-    members.encode(&mut body);
-    body.extend_from_slice(b"a field of that level");
+    let level = protocol::FEATURE_LEVEL + 1;
+    let body = [&level.to_le_bytes()[..], b"the fields of that level"].concat();
     let entry = protocol::Entry::after(&second.position, Term(9), protocol::EntryKind::Configuration, body);
     let log = [&entry.header.encode()[..], &entry.body].concat();
     let backup = with_trailer(&[&prelude(second.cluster, log.len() as u64)[..], &whole, &log].concat());
