@@ -23,7 +23,7 @@ use notation::Point;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::NodeId;
 
-use crate::data_directory::{begins_with, is_node_file, DataDirectory, State, LOG_FILES};
+use crate::data_directory::{begins_with, is_node_file, DataDirectory, State, LOG_FILES, SNAPSHOT_FILES};
 
 pub use error::RestoreError;
 pub use restored::{Origin, RestoredNode};
@@ -195,8 +195,7 @@ fn begin(directory: &DataDirectory) -> Result<DirLock, RestoreError> {
         return Err(RestoreError::HasData(directory.join(state.marker())));
     }
     let is_interrupted = state == State::Restoring;
-    // Only a server writes a log. The other files may be those of the interrupted restore.
-    let is_data = |name: &&PathBuf| if is_interrupted { begins_with(name, &[LOG_FILES]) } else { is_node_file(name) };
+    let is_data = |name: &&PathBuf| is_node_file(name) && !(is_interrupted && may_be_restored(name));
     if let Some(data) = directory.list()?.iter().find(is_data) {
         return Err(RestoreError::HasData(directory.join(data)));
     }
@@ -207,6 +206,15 @@ fn begin(directory: &DataDirectory) -> Result<DirLock, RestoreError> {
     }
     directory.sync()?;
     Ok(lock)
+}
+
+/// Whether a restore can have written this file of a node. Only a server writes a log, and a snapshot with another name
+/// than its index may be an operator's backup.
+fn may_be_restored(name: &Path) -> bool {
+    match name.to_string_lossy().strip_prefix(SNAPSHOT_FILES) {
+        Some(index) => index.len() == 16 && u64::from_str_radix(index, 16).is_ok(),
+        None => !begins_with(name, &[LOG_FILES]),
+    }
 }
 
 /// Copies a stream to a file in the directory, stopping at the first invalid byte.

@@ -152,10 +152,7 @@ impl Identity {
         let mut command = format!("raftkv serve --id {id} --data {}", quoted(&data.display().to_string()));
         match config {
             Some(file) => command.push_str(&format!(" --config {}", quoted(&file.display().to_string()))),
-            None if members.len() > 1 => {
-                command.push_str(&format!(" --peers {}", quoted(&Peers(members.clone()).show())));
-            }
-            None => {}
+            None => command.push_str(&format!(" --peers {}", quoted(&Peers(members.clone()).show()))),
         }
         let others: Vec<String> =
             members.iter().map(|member| member.id).filter(|other| other != id).map(|other| other.to_string()).collect();
@@ -184,6 +181,14 @@ impl Identity {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_command_that_starts_a_sole_restored_node_has_its_addresses() {
+        let peers = "0=127.0.0.1:8000/127.0.0.1:8001";
+        let Peers(members) = Peers::read(peers).expect("a member");
+        let identity = Identity { id: NodeId(0), data: "d".into(), node_dir: "d".into(), members };
+        assert!(identity.next_step(None).contains(peers), "{}", identity.next_step(None));
+    }
 
     #[test]
     fn the_ordinal_ends_the_first_label_of_the_host_name() {

@@ -241,6 +241,17 @@ fn a_directory_with_a_marker_that_would_outlast_the_restore_is_refused_c34() {
     }
 }
 
+#[test]
+fn a_repeated_restore_leaves_an_operators_backup_in_the_directory_alone() {
+    let disk = VirtualDisk::new();
+    let (_, file) = backup(&disk, 1);
+    directory(&disk).create_marker(State::Restoring).expect("the disk works");
+    Disk::virtual_(disk.clone()).create(&directory(&disk).join("snapshot-backup.snap")).expect("a file");
+    let error = run(&disk, Source::File(file), &node(0)).expect_err("the file would be removed");
+    assert_eq!(error.code(), ("HAS_DATA", 4));
+    assert_eq!(names(&disk), ["RESTORING", "snapshot-backup.snap"]);
+}
+
 /// Creates a diverged node of `cluster` with a log and a snapshot up to `index`.
 fn diverged(disk: &VirtualDisk, cluster: ClusterId, index: u64) {
     let disk = Disk::virtual_(disk.clone());
