@@ -85,4 +85,5 @@ pub const VERSION_MAX: u16 = 1;
 ///    attaching a key to one needs permission to write its other keys. There are [`roles`] and bcrypt passwords, and
 ///    adjacent permissions add up. Members have names and URLs ([`roster`]). Revisions in the history have a
 ///    [time and an author](timeline).
-pub const FEATURE_LEVEL: u32 = 7;
+/// 8. The features of version 0.5.0. A cluster reaches this level only when it first uses one of them.
+pub const FEATURE_LEVEL: u32 = 8;

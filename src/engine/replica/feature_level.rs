@@ -4,13 +4,17 @@ use protocol::command::KEEP_LEASES_LEVEL;
 use protocol::format::Member;
 use protocol::reply::Reason;
 use protocol::roster::Membership;
+use protocol::timeline::STAMPS_LEVEL;
 use protocol::users::USERS_LEVEL;
-use protocol::FEATURE_LEVEL;
 
 use super::effects::NotChanged;
 use super::{Phase, Replica};
 use crate::raft::{ChangeRefused, Raft};
 use crate::time::Time;
+
+/// The level that a cluster with history or the etcd port reaches by itself. A higher level waits for its first use, so
+/// that an upgrade alone does not prevent a downgrade.
+const AUTOMATIC_LEVEL: u32 = STAMPS_LEVEL;
 
 /// The result of an attempt to raise the feature level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +31,7 @@ impl Replica {
         self.is_level_held = is_held;
     }
 
-    /// Makes this node raise the feature level without a request that needs it.
+    /// Makes this node raise the feature level to the automatic one without a request that needs it.
     pub fn want_newest_level(&mut self) {
         self.is_newest_level_wanted = true;
     }
@@ -36,11 +40,11 @@ impl Replica {
     pub(super) fn raise_level_if_due(&mut self, now: Time) -> bool {
         let Some(raft) = self.raft().filter(|raft| raft.is_leader()) else { return false };
         let current = raft.configuration();
-        // A history needs the newest level for its times and authors.
+        // A history needs the automatic level for its times and authors.
         let is_wanted = || self.is_newest_level_wanted || self.store.history_bounds().is_some();
-        let may_reach_newest = || is_wanted() && !self.is_level_held && self.all_support(FEATURE_LEVEL);
-        let level = if current.level < FEATURE_LEVEL && may_reach_newest() {
-            FEATURE_LEVEL
+        let may_be_reached = || is_wanted() && !self.is_level_held && self.all_support(AUTOMATIC_LEVEL);
+        let level = if current.level < AUTOMATIC_LEVEL && may_be_reached() {
+            AUTOMATIC_LEVEL
         } else {
             // A restored cluster begins at level 0, whatever its state needs.
             self.store.level()

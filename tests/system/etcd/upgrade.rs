@@ -92,7 +92,8 @@ fn upgrade_and_downgrade(name: &str, old: &str, old_level: u32) -> Cluster {
     succeed(old, &cluster, &["snapshot", "save", backup.to_str().expect("text")]);
 
     let load = Load::paced(&cluster, "native", 16);
-    let steps = [(raftkv(), "hold", old_level), (old, "auto", old_level), (raftkv(), "auto", protocol::FEATURE_LEVEL)];
+    let steps =
+        [(raftkv(), "hold", old_level), (old, "auto", old_level), (raftkv(), "auto", protocol::timeline::STAMPS_LEVEL)];
     for (program, level, reached) in steps {
         for node in 0..3 {
             // Each version must load the other's snapshot, and replay the other's entries after it.

@@ -475,7 +475,7 @@ fn the_newest_level_waits_for_every_member_and_for_the_end_of_a_hold_c36() {
     assert_eq!(level_after_a_while(&mut rig), 0, "the level is held");
     rig.replicas[0].set_level_held(false);
     rig.settle();
-    assert_eq!(level_after_a_while(&mut rig), protocol::FEATURE_LEVEL);
+    assert_eq!(level_after_a_while(&mut rig), 7, "a higher level waits for its first use");
 }
 
 /// A node that lost its data directory returns with wrong settings, and is unreachable at the addresses that it advertises.
