@@ -15,6 +15,7 @@ const MODULES: &[(&str, &[&str])] = &[
     ("exit", &[]),
     ("sabotage", &[]),
     ("background", &[]),
+    ("account", &[]),
     ("bucket", &["time"]),
     ("audit", &["protocol", "limits", "time", "bucket"]),
     ("slow", &["limits", "time", "bucket", "audit", "replica"]),
@@ -33,7 +34,7 @@ const MODULES: &[(&str, &[&str])] = &[
     ("wal", &["protocol", "disk", "limits", "random", "exit"]),
     ("net", &["protocol", "pool", "mailbox", "limits", "time", "exit", "logging", "client", "front", "replica"]),
     ("space", &["protocol", "disk", "limits"]),
-    ("replica", &["health", "raft", "kv", "pool", "protocol", "time", "limits", "exit"]),
+    ("replica", &["account", "health", "raft", "kv", "pool", "protocol", "time", "limits", "exit"]),
     ("snapshot", &["kv", "disk", "protocol", "limits", "exit"]),
     ("data_directory", &["protocol", "disk", "wal", "node"]),
     (
@@ -70,10 +71,11 @@ const MODULES: &[(&str, &[&str])] = &[
             "snapshot",
         ],
     ),
-    ("service", &["bucket", "audit", "slow", "protocol", "limits", "time", "kv", "replica", "node"]),
+    ("service", &["account", "bucket", "audit", "slow", "protocol", "limits", "time", "kv", "replica", "node"]),
     (
         "front",
         &[
+            "account",
             "protocol",
             "health",
             "limits",
@@ -94,6 +96,7 @@ const MODULES: &[(&str, &[&str])] = &[
     (
         "runtime",
         &[
+            "account",
             "protocol",
             "limits",
             "time",
@@ -132,6 +135,7 @@ const MODULES: &[(&str, &[&str])] = &[
     (
         "config",
         &[
+            "account",
             "protocol",
             "limits",
             "time",

@@ -3,6 +3,7 @@
 #[macro_use]
 pub mod sabotage;
 
+pub mod account;
 pub mod bucket;
 pub mod disk;
 pub mod exit;

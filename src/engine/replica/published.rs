@@ -22,6 +22,7 @@ use super::memory::PublishedMemory;
 use super::published_history::PublishedHistory;
 use super::read_lease::ReadLease;
 use super::waits::Waits;
+use crate::account::Account;
 use crate::kv::sessions::SessionCounts;
 use crate::kv::Deadlines;
 use crate::limits;
@@ -53,6 +54,8 @@ pub struct Published {
     pub waits: Waits,
     pub(super) history: PublishedHistory,
     pub memory: PublishedMemory,
+    /// The memory for clients. The io threads charge it, and the replica sets its size.
+    pub clients: Arc<Account>,
     names: Mutex<Arc<Names>>,
 }
 
@@ -201,6 +204,7 @@ impl Published {
             waits: Waits::default(),
             history: PublishedHistory::default(),
             memory: PublishedMemory::default(),
+            clients: Arc::default(),
             names: Mutex::default(),
         }
     }

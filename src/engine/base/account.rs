@@ -1,0 +1,222 @@
+//! The account to which all memory that clients cause is charged before it is allocated (C-180).
+//!
+//! The account is divided into [`Share`]s. A charge to the first two is granted or refused at once. A charge to the
+//! next two can wait. A holder takes shares only in this order, and holds nothing of a share while it waits for it, so
+//! no wait is circular.
+//!
+//! The top of each share is a reserve for holders that have little, so that a renewal or a small read does not wait
+//! behind bulk transfers. Below the reserve, no later charge may delay the one that has waited longest.
+//!
+//! Each io thread charges a [`Ledger`] of its own, which touches the account once per iteration and for large sums.
+
+mod ledger;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use ledger::{Holder, Holdings, Ledger, Reservation, Shortage};
+
+/// The smallest account in which the longest value can be written and read through each port.
+pub const BYTES_MIN: u64 = 24 << 20;
+/// The memory of an io thread that is not charged, because it does not grow with the clients: the reply and the command
+/// that are being built, staged events, and the short reads that its credits allow.
+pub const THREAD_BYTES: u64 = 6 << 20;
+
+/// A holder with at most this many bytes of a share never waits for it. [`CONNECTION_BYTES`] includes them.
+pub const PREPAID_BYTES: usize = 2 * 1024;
+/// A holder with at most this many bytes of a share may use its reserve.
+pub const LIGHT_BYTES: usize = 64 * 1024;
+/// An idle connection: its socket in the kernel, its state here, and its prepaid input, call and reply.
+pub const CONNECTION_BYTES: usize = 6 * 1024 + 3 * PREPAID_BYTES;
+/// The keys and the state of a TLS session, without the client's certificates.
+pub const TLS_BYTES: usize = 8 * 1024;
+/// A watch in the service, without the bounds of its range.
+pub const WATCH_BYTES: usize = 768;
+
+/// The watch that [`Capacity`] assumes: one of etcd's API, on a key of 60 bytes.
+const TYPICAL_WATCH_BYTES: usize = 1_536;
+/// The limit of an account that nobody has limited. It is small enough for sums and percentages.
+const UNLIMITED_BYTES: usize = usize::MAX >> 10;
+
+/// A part of the account.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Share {
+    /// What may stay for any time: connections, watches, streams, waiting locks and cursors.
+    Connections,
+    /// Open calls and transactions, reads in flight, and input that is read ahead.
+    Calls,
+    /// Requests that are being received. Each is charged as a whole.
+    Requests,
+    /// Replies until the client has received them, with their sorts and conversions.
+    Replies,
+    /// Input that the protocols let a client send without asking, such as a socket's receive queue. It can neither wait
+    /// nor be refused, so it has no size of its own, and takes what the other shares leave.
+    Unasked,
+}
+
+const SHARES: usize = Share::ALL.len();
+
+/// The memory for the clients of all io threads.
+#[derive(Debug)]
+pub struct Account {
+    limit: AtomicUsize,
+    /// The part of the limit that the state has borrowed.
+    lent: AtomicUsize,
+    used: [AtomicUsize; SHARES],
+    last_ticket: AtomicU64,
+    /// `waiters` is not empty. The lock is taken only then.
+    has_waiters: AtomicBool,
+    /// The oldest waiter for each share, by the ledger that has denied it.
+    waiters: Mutex<BTreeMap<u64, [Waiter; SHARES]>>,
+}
+
+/// A charge that was denied, and that its holder will try again. Earlier ones are less.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Waiter {
+    ticket: u64,
+    bytes: usize,
+}
+
+/// What always fits into an account.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Capacity {
+    /// These connections with TLS and these watches fit at the same time. More of one fit with fewer of the other.
+    pub connections: u64,
+    pub watches: u64,
+    /// The most memory for one request, and for one reply that cannot be streamed.
+    pub request_bytes: u64,
+    pub reply_bytes: u64,
+}
+
+impl Share {
+    pub const ALL: [Share; 5] = [Share::Connections, Share::Calls, Share::Requests, Share::Replies, Share::Unasked];
+
+    /// The share's percentage of the account, and the number of parts of which one is its reserve.
+    const fn terms(self) -> (usize, usize) {
+        match self {
+            Share::Connections => (45, 32),
+            Share::Calls => (12, 4),
+            Share::Requests => (13, 8),
+            // The reserve holds the longest value, so that a sorted listing can always send its next key.
+            Share::Replies => (30, 4),
+            Share::Unasked => (0, 1),
+        }
+    }
+
+    fn size(self, limit: usize) -> usize {
+        limit / 100 * self.terms().0
+    }
+
+    fn reserve(self, limit: usize) -> usize {
+        self.size(limit) / self.terms().1
+    }
+
+    /// The part of the share that is not its reserve.
+    fn ceiling(self, limit: usize) -> usize {
+        self.size(limit) - self.reserve(limit)
+    }
+
+    /// The largest charge. It is below the ceiling, because a share is never quite empty.
+    fn largest(self, limit: usize) -> usize {
+        self.ceiling(limit) - self.reserve(limit) / 4
+    }
+}
+
+impl Default for Account {
+    /// An account without a limit.
+    fn default() -> Account {
+        Account {
+            limit: AtomicUsize::new(UNLIMITED_BYTES),
+            lent: AtomicUsize::new(0),
+            used: Default::default(),
+            last_ticket: AtomicU64::new(0),
+            has_waiters: AtomicBool::new(false),
+            waiters: Mutex::default(),
+        }
+    }
+}
+
+// The counters publish no other data, so all accesses are relaxed.
+impl Account {
+    /// Sets the size of the account. The io threads see it in their next iteration.
+    pub fn set_limit(&self, bytes: u64) {
+        self.limit.store(bytes.min(UNLIMITED_BYTES as u64) as usize, Ordering::Relaxed);
+    }
+
+    pub fn limit(&self) -> u64 {
+        self.limit.load(Ordering::Relaxed) as u64
+    }
+
+    /// The bytes that are charged to all shares.
+    pub fn used(&self) -> u64 {
+        Share::ALL.into_iter().map(|share| self.used_of(share) as u64).sum()
+    }
+
+    pub fn used_of(&self, share: Share) -> usize {
+        self.used[share as usize].load(Ordering::Relaxed)
+    }
+
+    /// The bytes that can be charged to a share without its reserve.
+    pub fn free(&self, share: Share) -> usize {
+        share.ceiling(self.available()).saturating_sub(self.used_of(share))
+    }
+
+    /// Sets the total that the state borrows, and returns as much of it as is granted. The shares shrink alike, each
+    /// still covers its charges, and together they keep half of [`BYTES_MIN`]. An earlier loan is never cut.
+    pub fn lend(&self, bytes: u64) -> u64 {
+        let covering = |share: Share| (self.used_of(share) * 100).checked_div(share.terms().0).unwrap_or(0) as u64;
+        let kept = Share::ALL.into_iter().map(covering).fold(self.used().max(BYTES_MIN / 2), u64::max);
+        let before = self.lent.load(Ordering::Relaxed) as u64;
+        let lent = bytes.min(self.limit().saturating_sub(kept).max(before));
+        self.lent.store(lent as usize, Ordering::Relaxed);
+        lent
+    }
+
+    /// Changes a charge from `counted` to `held` bytes, for a holder that belongs to no io thread.
+    pub fn count(&self, share: Share, counted: &mut usize, held: usize) {
+        self.used[share as usize].fetch_add(held.wrapping_sub(std::mem::replace(counted, held)), Ordering::Relaxed);
+    }
+
+    /// The limit without the loan.
+    #[inline]
+    fn available(&self) -> usize {
+        self.limit.load(Ordering::Relaxed).saturating_sub(self.lent.load(Ordering::Relaxed))
+    }
+
+    fn next_ticket(&self) -> u64 {
+        self.last_ticket.fetch_add(1, Ordering::Relaxed)
+    }
+
+    fn waiters(&self) -> MutexGuard<'_, BTreeMap<u64, [Waiter; SHARES]>> {
+        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Waiter {
+    const NONE: Waiter = Waiter { ticket: u64::MAX, bytes: 0 };
+}
+
+impl Default for Waiter {
+    fn default() -> Waiter {
+        Waiter::NONE
+    }
+}
+
+impl Capacity {
+    /// Computes the capacity of an account of this size.
+    pub fn of(bytes: u64) -> Capacity {
+        let limit = bytes.min(UNLIMITED_BYTES as u64) as usize;
+        // There are ten and a quarter watches for each connection.
+        let group_bytes = 4 * (CONNECTION_BYTES + TLS_BYTES) + 41 * TYPICAL_WATCH_BYTES;
+        let groups = (Share::Connections.ceiling(limit) / group_bytes) as u64;
+        Capacity {
+            connections: 4 * groups,
+            watches: 41 * groups,
+            request_bytes: Share::Requests.largest(limit) as u64,
+            reply_bytes: Share::Replies.largest(limit) as u64,
+        }
+    }
+}

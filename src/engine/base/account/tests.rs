@@ -1,0 +1,141 @@
+use std::sync::Arc;
+
+use super::*;
+use crate::limits::STORED_VALUE_BYTES_MAX;
+use crate::random::SplitMix64;
+
+const MIB: usize = 1 << 20;
+
+/// A connection with one charge, on an io thread of its own.
+struct Client {
+    ledger: Ledger,
+    holdings: Holdings,
+    counted: usize,
+}
+
+impl Client {
+    fn holder(&mut self) -> Holder<'_> {
+        Holder { ledger: &mut self.ledger, holdings: &mut self.holdings }
+    }
+
+    /// Runs an iteration that asks for a reply of `bytes` more.
+    fn ask(&mut self, bytes: usize) -> bool {
+        self.ledger.end_turn();
+        let held = self.counted;
+        let is_admitted = self.holder().admits(Share::Replies, held, bytes);
+        self.hold(if is_admitted { held + bytes } else { held });
+        is_admitted
+    }
+
+    fn hold(&mut self, bytes: usize) {
+        let mut holder = Holder { ledger: &mut self.ledger, holdings: &mut self.holdings };
+        holder.count(Share::Replies, &mut self.counted, bytes);
+        self.ledger.end_turn();
+    }
+}
+
+/// Returns an account whose replies have 9 MiB below a reserve of 3 MiB.
+fn clients<const N: usize>() -> (Arc<Account>, [Client; N]) {
+    let account = Arc::new(Account::default());
+    account.set_limit(40 * MIB as u64 + 100);
+    let client = |_| Client { ledger: Ledger::new(account.clone()), holdings: Holdings::default(), counted: 0 };
+    let clients = std::array::from_fn(client);
+    (account, clients)
+}
+
+#[test]
+fn no_later_charge_delays_the_oldest_waiter_c180() {
+    let (account, [mut holder, mut first, mut later]) = clients();
+    assert!(holder.ask(5 * MIB));
+    assert!(!first.ask(6 * MIB));
+    assert!(!later.ask(2 * MIB), "it would fit, but the first waiter needs those bytes");
+    holder.hold(0);
+    assert!(!later.ask(4 * MIB));
+    assert!(later.ask(3 * MIB), "both fit");
+    assert!(first.ask(6 * MIB));
+    assert_eq!(account.used(), 9 * MIB as u64);
+}
+
+#[test]
+fn a_waiter_that_stops_asking_blocks_nobody_c180() {
+    let (_, [mut holder, mut gone, mut later]) = clients();
+    assert!(holder.ask(5 * MIB) && !gone.ask(6 * MIB) && !later.ask(MIB));
+    gone.ledger.end_turn();
+    assert!(later.ask(MIB));
+}
+
+#[test]
+fn a_light_holder_uses_the_reserve_and_prepaid_bytes_never_wait_c180() {
+    let (_, [mut holder, mut waiter, mut light, mut prepaid]) = clients();
+    holder.hold(9 * MIB);
+    assert!(!waiter.ask(MIB));
+    assert!(light.ask(LIGHT_BYTES) && !light.ask(1));
+    holder.hold(12 * MIB);
+    assert!(prepaid.ask(PREPAID_BYTES) && !prepaid.ask(1));
+}
+
+#[test]
+fn a_collector_holds_nothing_while_it_waits_c180() {
+    let (account, [mut other, mut collector]) = clients();
+    let mut reservation = Reservation::default();
+    other.hold(6 * MIB);
+    let mut claim = |bytes| {
+        collector.ledger.end_turn();
+        collector.holder().claim(&mut reservation, bytes)
+    };
+    assert_eq!([2 * MIB, 2 * MIB, MIB].map(&mut claim), [Ok(()), Err(Shortage::Lost), Err(Shortage::Waits)]);
+    assert_eq!(account.used(), 6 * MIB as u64);
+    other.hold(0);
+    assert_eq!(claim(MIB), Ok(()));
+    assert_eq!(account.used(), 8 * MIB as u64, "it has twice what it lacked");
+    assert!(matches!(claim(8 * MIB), Err(Shortage::TooLarge(_))));
+}
+
+#[test]
+fn every_wait_ends_and_the_share_is_never_exceeded_c180() {
+    let (account, mut clients) = clients::<12>();
+    let largest = clients[0].ledger.largest(Share::Replies) as u64;
+    let mut random = SplitMix64::new(7);
+    // Each client's wanted bytes, and the round since which it has wanted them.
+    let mut wishes = [(0, 0); 12];
+    for round in 0..5_000 {
+        for (client, (bytes, since)) in clients.iter_mut().zip(&mut wishes) {
+            if client.counted > 0 {
+                client.hold(if random.below(3) == 0 { 0 } else { client.counted });
+                continue;
+            }
+            if *bytes == 0 {
+                *bytes = 1 + (random.below(largest) >> random.below(10)) as usize;
+                *since = round;
+            }
+            assert!(round - *since < 200, "a charge of {bytes} bytes starves");
+            if client.ask(*bytes) {
+                *bytes = 0;
+            }
+            assert!(account.used() <= 12 * MIB as u64);
+        }
+    }
+}
+
+#[test]
+fn a_loan_leaves_each_share_its_charges() {
+    let (account, [mut client]) = clients();
+    assert_eq!(account.lend(u64::MAX), account.limit() - BYTES_MIN / 2);
+    assert!(!client.ask(6 * MIB));
+    assert_eq!(account.lend(0), 0);
+    assert!(client.ask(6 * MIB));
+    assert_eq!(account.lend(u64::MAX), account.limit() - 20 * MIB as u64);
+    client.ledger.end_turn();
+    assert_eq!(client.ledger.overdraft(), 0);
+}
+
+#[test]
+fn the_promised_figures_fit() {
+    assert_eq!(Share::ALL.map(|share| share.terms().0).iter().sum::<usize>(), 100);
+    let of_a_gib = Capacity::of(128 << 20);
+    assert!(of_a_gib.connections >= 1_600 && of_a_gib.watches >= 16_384, "{of_a_gib:?}");
+    let smallest = Capacity::of(BYTES_MIN);
+    let value = STORED_VALUE_BYTES_MAX as u64;
+    assert!(smallest.request_bytes > value / 3 * 4 && smallest.reply_bytes > 3 * value, "{smallest:?}");
+    assert!(Share::Replies.reserve(BYTES_MIN as usize) > STORED_VALUE_BYTES_MAX + 2 * LIGHT_BYTES);
+}
