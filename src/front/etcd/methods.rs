@@ -115,9 +115,27 @@ pub static OPTIONS: Method = Method {
     reply: messages::Empty::schema,
 };
 
-/// The gRPC paths of all methods, and the paths of the pages.
-pub fn paths() -> impl Iterator<Item = &'static str> {
-    METHODS.iter().map(|method| method.grpc)
+/// What a client needs to call a method.
+#[derive(Clone, Copy)]
+pub struct Route {
+    /// The path in gRPC, or that of a page.
+    pub grpc: &'static str,
+    /// The path in the gateway, after `/v3/`. It is empty if the gateway does not have the method.
+    pub gateway: &'static str,
+    pub request: &'static Schema,
+    pub is_page: bool,
+    pub takes_stream: bool,
+}
+
+/// Lists all methods and pages, for the tests that must call each.
+pub fn routes() -> impl Iterator<Item = Route> {
+    METHODS.iter().map(|method| Route {
+        grpc: method.grpc,
+        gateway: method.gateway,
+        request: (method.request)(),
+        is_page: matches!(method.shape, Shape::Page(..)),
+        takes_stream: method.takes_stream(),
+    })
 }
 
 impl Method {

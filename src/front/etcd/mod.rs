@@ -51,7 +51,7 @@ use call::pool::Pool;
 use call::{Call, Line};
 pub use cluster::member_id;
 pub use maintenance::API_VERSION;
-pub use methods::paths;
+pub use methods::{routes, Route};
 use status::{Code, Status};
 
 #[derive(Clone, Debug)]

@@ -41,11 +41,15 @@ pub fn cancel(stream: u32) -> Vec<u8> {
     frame(RST_STREAM, 0, stream, &8_u32.to_be_bytes())
 }
 
+/// The header block that calls the method with this path.
+pub fn headers(path: &str) -> Vec<u8> {
+    [&[0x83, 0x86, 0x04, path.len() as u8], path.as_bytes(), b"\x0f\x10\x10application/grpc"].concat()
+}
+
 /// Opens a stream, sends one request, and ends the client's half of the stream.
 pub fn call(stream: u32, path: &str, request: &Message) -> Vec<u8> {
-    let block = [&[0x83, 0x86, 0x04, path.len() as u8], path.as_bytes(), b"\x0f\x10\x10application/grpc"].concat();
     let data = [&[0][..], &(request.0.len() as u32).to_be_bytes(), &request.0].concat();
-    [frame(HEADERS, END_HEADERS, stream, &block), frame(DATA, 1, stream, &data)].concat()
+    [frame(HEADERS, END_HEADERS, stream, &headers(path)), frame(DATA, 1, stream, &data)].concat()
 }
 
 /// Removes the first message from the data of a stream, if that message is complete.

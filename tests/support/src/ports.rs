@@ -1,15 +1,16 @@
 //! Ports on loopback that no other test uses.
 
 use std::fs::{File, OpenOptions};
+use std::sync::Arc;
 
 use rustix::fs::{flock, FlockOperation};
 
 /// Ten ports for each of up to nine nodes, below the ephemeral port range. A file lock keeps two tests from sharing a range,
 /// even across processes.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Ports {
     pub base: u16,
-    _lock: File,
+    _lock: Arc<File>,
 }
 
 /// Checks whether a port can be bound, without calling `listen`. Another test's child process may briefly inherit the socket, and an
@@ -28,7 +29,7 @@ impl Ports {
             let taken = flock(&file, FlockOperation::NonBlockingLockExclusive).is_ok();
             let base = 20_000 + slot * 100;
             if taken && (0..9).all(|node| (0..6).all(|kind| is_free(base + node * 10 + kind))) {
-                return Ports { base, _lock: file };
+                return Ports { base, _lock: Arc::new(file) };
             }
         }
         panic!("no free range of ports");

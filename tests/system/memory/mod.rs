@@ -1,6 +1,7 @@
 //! A node with default settings stays within its memory limit. The kernel enforces the limit, so exceeding it terminates the process.
 
 mod buffers;
+mod generated;
 mod keys;
 mod pressure;
 
@@ -169,12 +170,6 @@ fn logins_do_not_take_a_node_over_its_memory_c94() {
     }
 }
 
-fn anonymous_bytes(cluster: &Cluster, node: usize) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{}/status", cluster.pid(node))).expect("the node runs");
-    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.trim().strip_suffix(" kB"));
-    kib.and_then(|kib| kib.parse::<u64>().ok()).expect("Linux reports it") << 10
-}
-
 #[test]
 #[ignore = "it writes gigabytes: `.ci/long memory` runs it"]
 fn the_space_of_scattered_removals_is_returned_within_a_minute_c96() {
@@ -192,7 +187,7 @@ fn the_space_of_scattered_removals_is_returned_within_a_minute_c96() {
     }
     let sizes = wait_for(Duration::from_secs(60), "the memory shrinks", || {
         let (data, buffers) = (ledger(&cluster, 0, &["keys", "history"]), ledger(&cluster, 0, &["buffers"]));
-        let anonymous = anonymous_bytes(&cluster, 0);
+        let anonymous = generated::anonymous_bytes(cluster.pid(0)).expect("the node runs");
         (anonymous <= data * 13 / 10 + buffers.min(BUFFERS_MAX)).then_some([data, buffers, anonymous])
     });
     let _ = writeln!(std::io::stderr(), "MiB of data, of buffers, and in all: {:?}", sizes.map(|bytes| bytes >> 20));

@@ -23,7 +23,7 @@ use pki::Identity;
 use crate::harness::raw::{encoded_hello, parsed};
 
 /// Prepares a cluster whose nodes and client have certificates from the CA `ca`, without starting it.
-fn prepare(name: &str, size: usize, ca: &Identity, flags: &[&str]) -> Cluster {
+pub fn prepare(name: &str, size: usize, ca: &Identity, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::prepare(name, size, Setup::default());
     (0..size).for_each(|node| ca.node().install(&cluster.dir, node, &ca.pem));
     ca.client().install(&cluster.dir, "client", &ca.pem);

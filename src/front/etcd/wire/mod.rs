@@ -3,7 +3,7 @@
 //! This module knows fields only by number. [`table`] gives them their names and types, and the rest of the port uses
 //! only those.
 
-pub(super) mod json;
+pub mod json;
 pub mod table;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

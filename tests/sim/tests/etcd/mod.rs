@@ -100,7 +100,7 @@ fn every_method_of_the_port_is_called() {
         let name = path.rsplit('.').next().expect("a path");
         [" ", "\n"].iter().any(|end| scripts.contains(&format!(" {name}{end}")))
     };
-    let missing: Vec<_> = front::etcd::paths().filter(|path| !is_called(path)).collect();
+    let missing: Vec<_> = front::etcd::routes().map(|route| route.grpc).filter(|path| !is_called(path)).collect();
     assert_eq!(missing, [""; 0]);
 }
 

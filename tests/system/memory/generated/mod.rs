@@ -1,0 +1,322 @@
+//! A generated load of all commands of all ports, against three nodes in memory cgroups (C-94).
+//!
+//! A seed chooses the memory, how full the store is, and whether clients use TLS. Several threads then send random
+//! [bursts](burst), while one follower is killed again and again. No node may exit or exceed its accounts, the
+//! [steady clients](steady) are served throughout, and the whole limit is usable once everything has been removed.
+
+mod audit;
+mod burst;
+mod cgroup;
+mod draw;
+mod etcd;
+mod fill;
+mod native;
+mod redis;
+mod script;
+mod steady;
+mod tests;
+
+use std::collections::VecDeque;
+use std::io::Write as _;
+use std::net::TcpStream;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use client::{Client, HistoryAction, NodeId, Reason};
+use engine::random::SplitMix64;
+use protocol::format::Hello;
+use protocol::request::Request;
+use protocol::SessionId;
+use rustls::ClientConfig;
+use support::Ports;
+
+pub use self::audit::anonymous_bytes;
+use self::audit::{Audit, Metrics};
+use self::burst::{Burst, Plan};
+use self::cgroup::Cgroup;
+use self::draw::{pick, Known, CLASS_VALUE_BYTES};
+use self::script::Command;
+use self::steady::Steady;
+use crate::harness::raw::{encoded_hello, read_frame};
+use crate::harness::{wait_until, Cluster};
+use crate::tls::pki::{client_config, Identity};
+
+const MEMORY_MIB: [u64; 3] = [128, 256, 1024];
+/// The keys that are written first and written again later, in percent of their limit.
+const FILLED_PERCENT: [u64; 3] = [110, 50, 0];
+/// The follower that is killed. Node 0 leads, and steady clients use nodes 0 and 1.
+const VICTIM: usize = 2;
+const THREADS: u64 = 3;
+/// The most connections that one thread keeps open.
+const FLOOD: usize = 6_000;
+/// A request that takes longer than this counts as waiting for ever.
+const TIMEOUT: Duration = Duration::from_secs(45);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
+/// The number of bursts that a failure reports.
+const BURSTS_KEPT: usize = 12;
+
+/// The three nodes, and their audits.
+struct Nodes {
+    cluster: Cluster,
+    /// The groups are dropped after the cluster, because only an empty group can be removed.
+    groups: Vec<Cgroup>,
+    memory: u64,
+    io_threads: u64,
+    audits: [Audit; 3],
+    is_victim_down: bool,
+}
+
+/// What the threads of the load share.
+struct Load {
+    ports: Ports,
+    commands: Vec<Command>,
+    known: Known,
+    revision: AtomicU64,
+    tls: Option<Arc<ClientConfig>>,
+    bursts: AtomicU64,
+    last_bursts: Mutex<VecDeque<String>>,
+    is_over: AtomicBool,
+}
+
+/// Ends the load, also if the test fails, and then says what the load did last.
+struct Stop<'a>(&'a Load);
+
+#[test]
+#[ignore = "each seed takes minutes, and needs the right to create cgroups: `.ci/long memory` runs it"]
+fn no_load_takes_a_node_over_its_memory_c94() {
+    let setting = |name, default| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
+    let time = Duration::from_secs(setting("SECONDS_PER_SEED", 120));
+    (support::seed()..).take(setting("SEEDS", 20) as usize).for_each(|seed| run(seed, time));
+}
+
+fn run(seed: u64, time: Duration) {
+    // Any 18 seeds in a row have every combination.
+    let mib = MEMORY_MIB[seed as usize % 3];
+    let percent = FILLED_PERCENT[seed as usize / 3 % 3];
+    let has_tls = seed % 2 == 1;
+    report(format!("seed {seed}: {mib} MiB, {percent} % full, {} TLS", if has_tls { "with" } else { "without" }));
+    let ca = Identity::ca();
+    let mut random = SplitMix64::new(seed);
+    let Some(mut nodes) = Nodes::start(mib << 20, 1 + random.below(mib / 128).min(3), &ca) else { return };
+    let mut client = nodes.cluster.client(TIMEOUT);
+    let keys_limit = nodes.metric("keys_limit_bytes");
+    let mut steady = Steady::connect(&nodes.cluster.ports);
+    let revision = steady.step();
+    let keys = fill::keys_for(keys_limit / 100 * percent);
+    let load = Load {
+        ports: nodes.cluster.ports.clone(),
+        commands: Command::all(&nodes.cluster),
+        known: Known { keys, revision, peer_url: format!("http://{}", nodes.cluster.ports.peer(1)) },
+        revision: AtomicU64::new(revision),
+        tls: has_tls.then(|| client_config(&ca, Some(&ca.client()))),
+        bursts: AtomicU64::new(0),
+        last_bursts: Mutex::default(),
+        is_over: AtomicBool::new(false),
+    };
+    std::thread::scope(|scope| {
+        let load = &load;
+        let _stop = Stop(load);
+        let mut threads = vec![scope.spawn(|| load.serve(&mut steady))];
+        load.fill(&mut client);
+        threads.push(scope.spawn(|| load.keep_filled(&mut client)));
+        for _ in 0..THREADS {
+            let random = SplitMix64::new(random.draw());
+            threads.push(scope.spawn(move || load.send_bursts(random)));
+        }
+        let end = Instant::now() + time;
+        let mut next_trouble = Instant::now();
+        while Instant::now() < end {
+            std::thread::park_timeout(SAMPLE_INTERVAL);
+            nodes.audit();
+            assert!(!threads.iter().any(|thread| thread.is_finished()), "a client of seed {seed} has failed");
+            if Instant::now() >= next_trouble {
+                nodes.kill_or_start_victim();
+                next_trouble = Instant::now() + Duration::from_secs(pick(&mut random, &[1, 10, 25]));
+            }
+        }
+    });
+    nodes.check_recovery(keys_limit);
+    let peaks = nodes.audits.each_ref().map(|audit| audit.peak >> 20);
+    let excess = nodes.audits.each_ref().map(|audit| audit.largest_excess >> 20);
+    let bursts = load.bursts.into_inner();
+    let delay = steady.longest_delay;
+    report(format!("  {bursts} bursts; peak {peaks:?} MiB, excess {excess:?} MiB; longest wait {delay:.1?}"));
+}
+
+fn report(line: String) {
+    // The test harness would swallow the output of `eprintln!`.
+    let _ = writeln!(std::io::stderr(), "{line}");
+}
+
+/// The flags that open all ports of a node.
+fn port_flags(ports: &Ports, node: usize) -> [String; 4] {
+    [
+        format!("--listen-redis=127.0.0.1:{}", ports.redis(node)),
+        format!("--listen-etcd={}", ports.etcd(node)),
+        format!("--listen-admin={}", ports.admin(node)),
+        "--bcrypt-cost=4".to_owned(),
+    ]
+}
+
+/// Opens a session for a burst of native writes. Returns 0 if the node refuses.
+fn open_session(address: &str) -> SessionId {
+    let open = || {
+        let mut stream = TcpStream::connect(address).ok()?;
+        stream.set_read_timeout(Some(Duration::from_secs(5))).ok()?;
+        stream.write_all(&encoded_hello(Hello::client())).ok()?;
+        read_frame(&mut stream)?;
+        steady::ask(&mut stream, &Request::Write(protocol::command::Command::OpenSession))
+    };
+    open().map_or(SessionId(0), |(_, session)| session)
+}
+
+impl Nodes {
+    fn start(memory: u64, io_threads: u64, ca: &Identity) -> Option<Nodes> {
+        // The election timeout allows for a machine that the load keeps busy. Any election fails the steady clients.
+        let cluster = crate::tls::prepare("generated", 3, ca, &["--tls=accept", "--election-timeout=5s"]);
+        let create = |node| Cgroup::create(&format!("{}-{node}", cluster.ports.base), memory);
+        let groups = (0..3).map(create).collect::<Result<_, _>>();
+        let groups = groups.map_err(|error| support::skip("memory cgroups", &error.to_string())).ok()?;
+        let mut nodes =
+            Nodes { cluster, groups, memory, io_threads, audits: Default::default(), is_victim_down: false };
+        nodes.cluster.client_flags.clear();
+        (0..3).for_each(|node| nodes.start_node(node));
+        nodes.cluster.wait_caught_up();
+        let mut client = nodes.cluster.client(TIMEOUT);
+        client.lead(Some(NodeId(0))).expect("node 0 can lead");
+        client.change_history(HistoryAction::On).expect("history can be turned on");
+        nodes.cluster.wait_caught_up();
+        Some(nodes)
+    }
+
+    fn start_node(&mut self, node: usize) {
+        let mut command = self.cluster.command(node);
+        command.args(port_flags(&self.cluster.ports, node)).arg(format!("--io-threads={}", self.io_threads));
+        self.cluster.start_as(node, self.groups[node].command(&command));
+    }
+
+    fn metric(&self, series: &str) -> u64 {
+        Metrics::read(&self.cluster.ports.admin(0)).and_then(|metrics| metrics.get(series)).expect("a metric")
+    }
+
+    fn kill_or_start_victim(&mut self) {
+        match self.is_victim_down {
+            true => self.start_node(VICTIM),
+            false => self.cluster.kill(VICTIM),
+        }
+        self.is_victim_down = !self.is_victim_down;
+    }
+
+    fn audit(&mut self) {
+        for node in (0..3).filter(|node| *node != VICTIM || !self.is_victim_down) {
+            assert!(self.cluster.is_running(node), "node {node} has ended");
+            let admin = self.cluster.ports.admin(node);
+            if let Err(excess) = self.audits[node].sample(self.cluster.pid(node), &admin, self.memory) {
+                panic!("node {node} exceeds its accounts: {excess}");
+            }
+        }
+    }
+
+    /// Checks that the victim catches up, and that the store takes as many keys as a new one after it was emptied.
+    fn check_recovery(&mut self, keys_limit: u64) {
+        const CLASS: usize = 2;
+        if self.is_victim_down {
+            self.kill_or_start_victim();
+        }
+        let mut client = self.cluster.client(TIMEOUT);
+        let revision = client.history().expect("history is on").revision;
+        wait_until(4 * TIMEOUT, "the victim catches up", || {
+            self.audit();
+            client.status_of(&self.cluster.ports.client(VICTIM)).is_ok_and(|status| status.applied_index >= revision)
+        });
+        fill::remove_everything(&mut client);
+        // The sessions of the load stay for minutes, and a key takes more than its value.
+        let expected = keys_limit / 100 * 85 / CLASS_VALUE_BYTES[CLASS] as u64;
+        let (written, failure) = fill::write(&mut client, CLASS, expected, || true);
+        assert!(failure.is_none(), "only {written} of {expected} keys fit after all was removed: {failure:?}");
+        self.audit();
+    }
+}
+
+impl Load {
+    fn goes_on(&self) -> bool {
+        !self.is_over.load(Ordering::Relaxed)
+    }
+
+    fn serve(&self, steady: &mut Steady) {
+        while self.goes_on() {
+            self.revision.store(steady.step(), Ordering::Relaxed);
+            std::thread::park_timeout(Duration::from_millis(50));
+        }
+    }
+
+    /// Writes the keys that are missing, as far as they fit.
+    fn fill(&self, client: &mut Client) {
+        fill::open_standing_leases(client);
+        for (class, keys) in self.known.keys.into_iter().enumerate().rev() {
+            if let (_, Some(error)) = fill::write(client, class, keys, || self.goes_on()) {
+                assert!(matches!(error.reason, Reason::NoSpace | Reason::Overload), "a write has failed: {error}");
+            }
+        }
+    }
+
+    /// Fills the store again whenever the load has removed a good part of it.
+    fn keep_filled(&self, client: &mut Client) {
+        let bytes = || Metrics::read(&self.ports.admin(0))?.get("state_bytes");
+        let filled = bytes().expect("the leader has this metric");
+        while self.goes_on() {
+            std::thread::park_timeout(Duration::from_secs(2));
+            match bytes() {
+                Some(bytes) if bytes < filled / 10 * 9 => self.fill(client),
+                _ => fill::open_standing_leases(client),
+            }
+        }
+    }
+
+    fn send_bursts(&self, mut random: SplitMix64) {
+        let all: Vec<_> = self.commands.iter().collect();
+        let large: Vec<_> = self.commands.iter().filter(|command| command.can_be_large()).collect();
+        let mut open: Vec<Burst> = Vec::new();
+        while self.goes_on() {
+            let commands = pick(&mut random, &[&all, &large]);
+            let command = pick(&mut random, commands);
+            // A follower redirects native writes.
+            let node = pick(&mut random, &[0, 0, 0, 1, VICTIM]);
+            let tls = self.tls.as_ref().filter(|_| random.below(2) == 0);
+            let free = FLOOD - open.iter().map(Burst::connections).sum::<usize>();
+            let mut plan = Plan::draw(&mut random, FLOOD);
+            plan.connections = plan.connections.min(free).max(1);
+            let known = Known { revision: self.revision.load(Ordering::Relaxed), ..self.known.clone() };
+            let mut arguments = plan.arguments(&known);
+            let session = match command {
+                Command::Native(name) if native::needs_session(name, &mut arguments) => {
+                    open_session(&self.ports.client(0))
+                }
+                _ => SessionId(0),
+            };
+            self.remember(format!("{} to node {node}, TLS {}: {plan:?}", command.name(), tls.is_some()));
+            let address = command.address(&self.ports, node).parse().expect("an address");
+            let burst = Burst::run(command, &plan, &mut arguments, session, address, tls);
+            open.extend((burst.connections() <= free).then_some(burst));
+            open.retain(|burst| Instant::now() < burst.closes);
+            open.iter_mut().for_each(Burst::trickle);
+        }
+    }
+
+    fn remember(&self, burst: String) {
+        self.bursts.fetch_add(1, Ordering::Relaxed);
+        let mut last = self.last_bursts.lock().expect("nothing panics under the lock");
+        last.truncate(BURSTS_KEPT - 1);
+        last.push_front(burst);
+    }
+}
+
+impl Drop for Stop<'_> {
+    fn drop(&mut self) {
+        self.0.is_over.store(true, Ordering::Relaxed);
+        if let (true, Ok(last)) = (std::thread::panicking(), self.0.last_bursts.lock()) {
+            report(last.iter().fold("the last bursts, newest first:".to_owned(), |all, burst| all + "\n  " + burst));
+        }
+    }
+}
