@@ -54,20 +54,29 @@ fn pages(file: &File) -> io::Result<usize> {
 /// Returns which pages of the file are in the page cache. Fails if `mincore` is unavailable: none of systemd's system call sets includes it.
 fn resident_pages(file: &File) -> io::Result<Vec<bool>> {
     static SURVIVES: OnceLock<bool> = OnceLock::new();
-    let mut pages = vec![0u8; pages(file)?];
-    if pages.is_empty() {
+    let count = pages(file)?;
+    if count == 0 {
         return Ok(Vec::new());
     }
     if !SURVIVES.get_or_init(|| seccomp::survives(ask_for_no_pages)) {
         return Err(io::Error::from_raw_os_error(libc::EPERM));
     }
     let map = memmap2::MmapOptions::new().map_raw_read_only(file)?;
-    let len = map.len().min(pages.len() * PAGE_BYTES as usize);
+    let len = map.len();
+    // `mincore` counts in the system's pages, which have 16 or 64 KiB on some ARM machines.
+    let system_page_bytes = rustix::param::page_size();
+    let mut pages = vec![0u8; len.div_ceil(system_page_bytes)];
     // SAFETY: the range is one whole mapping and `pages` has a byte for each of its pages.
     if unsafe { libc::mincore(map.as_mut_ptr().cast(), len, pages.as_mut_ptr()) } != 0 {
         return Err(io::Error::last_os_error());
     }
-    Ok(pages.into_iter().map(|page| page & 1 != 0).collect())
+    Ok(in_own_pages(&pages, system_page_bytes, count))
+}
+
+/// Converts the result of `mincore` to `count` pages of [`PAGE_BYTES`]. A page that it lacks counts as resident.
+fn in_own_pages(system_pages: &[u8], system_page_bytes: usize, count: usize) -> Vec<bool> {
+    let of_page = |page| system_pages.get(page * PAGE_BYTES as usize / system_page_bytes);
+    (0..count).map(|page| of_page(page).is_none_or(|flags| flags & 1 != 0)).collect()
 }
 
 fn ask_for_no_pages() {
@@ -217,6 +226,12 @@ mod tests {
         let after = cached(resident_pages(&file).unwrap());
         assert!(after < before || before == 0 || is_memory(dir.path()), "{before} pages before, {after} after");
         assert_eq!(std::fs::read(&path).unwrap(), vec![7u8; 64 * 4096]);
+    }
+
+    #[test]
+    fn a_resident_page_of_16_kib_covers_four_pages() {
+        assert_eq!(in_own_pages(&[0, 1], 16 << 10, 7), [false, false, false, false, true, true, true]);
+        assert_eq!(in_own_pages(&[0, 1], 4 << 10, 2), [false, true]);
     }
 
     #[test]
