@@ -9,7 +9,7 @@
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a layout is the directories of a machine")]
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
 use engine::disk::{Disk, Failed};
@@ -18,7 +18,7 @@ use notation::quoted;
 use rustix::fs::{flock, FlockOperation};
 
 use crate::data_directory::is_sign_of_node;
-use crate::restore::etcd::{self, RestoreArgs};
+use crate::restore::etcd::{self, placeholder, RestoreArgs};
 use crate::restore::{self, NewNode, RestoreError, RestoredNode, Source};
 
 const MEMBER: &str = "member";
@@ -26,11 +26,6 @@ const MEMBER: &str = "member";
 const UNFINISHED: &str = "member.tmp";
 const NODE: &str = "raftkv";
 const DATABASE: &str = "snap/db";
-/// The contents of [`DATABASE`]. The first line identifies the file.
-const NOT_A_DATABASE: [&str; 2] = [
-    "This member runs raftkv, whose data is in ../raftkv.\n",
-    "etcd cannot use it; `raftkv snapshot convert --to etcd` makes a file that etcd restores.\n",
-];
 
 /// Where a data directory has a node's files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,7 +119,7 @@ fn prepare(disk: &Disk, member: &Path) -> Result<(), Failed> {
     disk.create_dir(member)?;
     [NODE, "wal", "snap"].into_iter().try_for_each(|name| disk.create_dir(&member.join(name)))?;
     let path = member.join(DATABASE);
-    let write = |mut file: File| file.write_all(NOT_A_DATABASE.concat().as_bytes()).and_then(|()| file.sync_all());
+    let write = |mut file: File| file.write_all(placeholder::TEXT.concat().as_bytes()).and_then(|()| file.sync_all());
     File::create(&path).and_then(write).map_err(Failed::to("write", &path))?;
     disk.sync_dir(&member.join("snap")).map_err(Failed::to("sync", &path))
 }
@@ -141,9 +136,7 @@ fn remove_remains(member: &Path) {
 }
 
 fn is_placeholder(member: &Path) -> bool {
-    let mut start = [0; NOT_A_DATABASE[0].len()];
-    let read = File::open(member.join(DATABASE)).and_then(|mut file| file.read_exact(&mut start));
-    read.is_ok() && start == NOT_A_DATABASE[0].as_bytes()
+    placeholder::is_at(&Disk::real(), &member.join(DATABASE))
 }
 
 /// Returns the names in a directory. A missing directory has none.

@@ -29,6 +29,8 @@ pub enum RestoreError {
     EtcdDamaged(String),
     /// The file is in etcd's format, but does not end with a hash.
     EtcdWithoutHash(PathBuf),
+    /// The file is the text that a member has as `member/snap/db`.
+    Placeholder(PathBuf),
     /// `--bump-revision` was given for a backup of raftkv.
     NotEtcd,
     /// The node has diverged, and the backup has entries that may be uncommitted.
@@ -57,7 +59,9 @@ impl RestoreError {
             RestoreError::Snapshot(error) => error.code(),
             RestoreError::EtcdDamaged(_) | RestoreError::EtcdWithoutHash(_) => ("DAMAGED", 9),
             RestoreError::EtcdUnsupported(_) => ("TOO_LARGE", 2),
-            RestoreError::EtcdStream | RestoreError::Stream | RestoreError::NotEtcd => ("USAGE", 2),
+            RestoreError::EtcdStream | RestoreError::Stream | RestoreError::NotEtcd | RestoreError::Placeholder(_) => {
+                ("USAGE", 2)
+            }
             RestoreError::Point(undated) => (undated.name, undated.exit),
             RestoreError::Uncertain => ("UNCERTAIN", 4),
             RestoreError::HasData(_) => ("HAS_DATA", 4),
@@ -89,6 +93,11 @@ impl RestoreError {
             RestoreError::EtcdDamaged(_) => "take a new snapshot with `etcdctl snapshot save`".to_owned(),
             RestoreError::EtcdWithoutHash(_) => {
                 "take a snapshot with `etcdctl snapshot save`; if this file is all that is left, add --skip-hash-check"
+                    .to_owned()
+            }
+            RestoreError::Placeholder(_) => {
+                "save the stopped member with `raftkv recover save DATA-DIR FILE` and use that file, or start it with \
+                 --force-new-cluster. For backups, use `etcdctl snapshot save`"
                     .to_owned()
             }
             RestoreError::NotEtcd => "leave it out: the revisions jump far enough by themselves".to_owned(),
@@ -154,6 +163,9 @@ impl fmt::Display for RestoreError {
                  acknowledged writes",
                 file.display()
             ),
+            RestoreError::Placeholder(file) => {
+                write!(f, "{} has no data: a member that runs raftkv keeps its data in member/raftkv", file.display())
+            }
             RestoreError::NotEtcd => {
                 f.write_str("--bump-revision is for snapshots of etcd, but this is a backup of raftkv")
             }

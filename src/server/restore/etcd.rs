@@ -3,6 +3,7 @@
 mod bolt;
 mod buckets;
 pub mod convert;
+pub(crate) mod placeholder;
 mod users;
 
 use std::fmt;
@@ -77,7 +78,7 @@ pub fn read(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<ForeignSt
 
 /// Like [`read`], but returns a summary, and the revisions at which the file can be read.
 pub fn summarise(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<(EtcdSummary, [Index; 2])>, RestoreError> {
-    let Some(file) = open(disk, path) else { return Ok(None) };
+    let Some(file) = open(disk, path) else { return placeholder::refuse(disk, path).map(|()| None) };
     let (state, first) = read_file(&file, path, args, Index(u64::MAX))?;
     Ok(Some((EtcdSummary::of(&state, args), [first, state.revision])))
 }
@@ -90,7 +91,7 @@ pub(super) fn read_at(
     args: ReadArgs,
     at: Option<&Point>,
 ) -> Result<Option<(ForeignState, Index)>, RestoreError> {
-    let Some(file) = open(disk, path) else { return Ok(None) };
+    let Some(file) = open(disk, path) else { return placeholder::refuse(disk, path).map(|()| None) };
     let until = match at {
         None => None,
         Some(Point::Revision(revision)) => Some(*revision),
