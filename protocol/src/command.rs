@@ -7,7 +7,7 @@ use crate::ids::{Index, Sequence, SessionId};
 use crate::program::{Program, PROGRAM_LEVEL};
 use crate::roles::{AuthChange, ROLES_LEVEL};
 use crate::transaction::Transaction;
-use crate::users::{UserChange, USERS_LEVEL};
+use crate::users::{UserAction, UserChange, TOKEN_TTL_LEVEL, USERS_LEVEL};
 
 /// The maximum number of operations in a batch. The limit bounds the time to apply one entry, during which later entries wait.
 pub const BATCH_OPERATIONS_MAX: usize = 128;
@@ -203,7 +203,7 @@ impl Leases<'_> {
 pub fn level_of(encoded: &[u8]) -> u32 {
     match encoded.first() {
         Some(kind) if *kind <= crate::codec::LAST_OF_LEVEL_0 => 0,
-        // The level of this rare command depends on its kind of password hash.
+        // The level of this rare command depends on its action, and on its kind of password hash.
         Some(&crate::codec::CHANGE_USERS) => Command::decode(encoded).map_or(USERS_LEVEL, |command| command.level()),
         Some(kind) if *kind > crate::codec::LAST_OF_LEVEL_6 => ROLES_LEVEL,
         Some(kind) if *kind > crate::codec::LAST_OF_LEVEL_4 => HISTORY_LEVEL,
@@ -222,6 +222,7 @@ impl<'a> Command<'a> {
             Self::Transaction(_) | Self::OpenLease { .. } | Self::RemoveEnded => 3,
             Self::KeepLeases(_) | Self::CloseLease { .. } => KEEP_LEASES_LEVEL,
             Self::OfferSession => SINGLE_WRITE_LEVEL,
+            Self::ChangeUsers(UserChange { action: UserAction::AddTokenWithTtl(..), .. }) => TOKEN_TTL_LEVEL,
             Self::ChangeUsers(change) if !change.sets_bcrypt_password() => USERS_LEVEL,
             Self::ChangeUsers(_) | Self::ChangeAuth(_) => ROLES_LEVEL,
             Self::Program(_) | Self::DatedProgram(_) => PROGRAM_LEVEL,

@@ -86,4 +86,5 @@ pub const VERSION_MAX: u16 = 1;
 ///    adjacent permissions add up. Members have names and URLs ([`roster`]). Revisions in the history have a
 ///    [time and an author](timeline).
 /// 8. The features of version 0.5.0. A cluster reaches this level only when it first uses one of them.
+///    - A login token has [a lifetime](users::UserAction::AddTokenWithTtl).
 pub const FEATURE_LEVEL: u32 = 8;

@@ -7,6 +7,8 @@ use crate::password::{PasswordHash, PASSWORD_HASH_BYTES};
 
 /// The feature level that users need.
 pub const USERS_LEVEL: u32 = 4;
+/// The feature level that [`UserAction::AddTokenWithTtl`] needs.
+pub const TOKEN_TTL_LEVEL: u32 = 8;
 /// The name of the built-in user.
 pub const DEFAULT_NAME: &str = "default";
 /// The maximum length of a user name in bytes.
@@ -94,6 +96,8 @@ pub enum UserAction<'a> {
     Revoke(Rights, &'a [u8]),
     /// Stores the hash of a login token that a node has issued to the user. Only servers write this action.
     AddToken(&'a [u8; 32]),
+    /// Like `AddToken`, with the token's lifetime in milliseconds. It does not count as a change of the users.
+    AddTokenWithTtl(&'a [u8; 32], u64),
 }
 
 /// Returns whether `name` is a valid user name: 1 to [`NAME_BYTES_MAX`] ASCII letters, digits and `. _ - @ : / +`, which allows for
@@ -162,7 +166,7 @@ impl fmt::Display for UserChange<'_> {
         match self.action {
             UserAction::Add(_) => write!(f, "user add {name}"),
             UserAction::Remove => write!(f, "user remove {name}"),
-            UserAction::AddToken(_) => write!(f, "token for {name}"),
+            UserAction::AddToken(_) | UserAction::AddTokenWithTtl(..) => write!(f, "token for {name}"),
             UserAction::SetPassword(Some(_)) => write!(f, "user password {name}"),
             UserAction::SetPassword(None) => write!(f, "user password {name} (none)"),
             UserAction::Grant(rights, prefix) => write!(f, "user grant {name} {rights} '{}'", prefix.escape_ascii()),

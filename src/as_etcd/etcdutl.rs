@@ -73,7 +73,7 @@ struct Restore {
     /// The number of revisions to skip after a snapshot of etcd [default: 1000000000]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..=JUMP_MAX))]
     bump_revision: Option<u64>,
-    /// Refused unless it is empty
+    /// Without effect inside the data directory, and refused elsewhere
     #[arg(long)]
     wal_dir: Option<String>,
     /// Without effect: a restore always compacts the history

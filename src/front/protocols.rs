@@ -27,6 +27,8 @@ pub enum Protocol {
     Redis(redis::Mode),
     /// etcd's API. A client that begins with a HELLO gets the native protocol instead (C-121).
     Etcd,
+    /// The gateway and the pages of the etcd port, without gRPC and the native protocol.
+    EtcdHttp,
     /// The pages of the etcd port, without its calls.
     EtcdPages,
 }
@@ -124,7 +126,7 @@ impl Protocol {
         match self {
             Protocol::Native => 0,
             Protocol::Redis(_) => 1,
-            Protocol::Etcd | Protocol::EtcdPages => 2,
+            Protocol::Etcd | Protocol::EtcdHttp | Protocol::EtcdPages => 2,
         }
     }
 
@@ -138,7 +140,7 @@ impl Protocol {
     pub fn too_many_connections(self) -> Option<&'static [u8]> {
         match self {
             // Released clients treat a refused HELLO as a version mismatch, and would not retry.
-            Protocol::Native | Protocol::Etcd | Protocol::EtcdPages => None,
+            Protocol::Native | Protocol::Etcd | Protocol::EtcdHttp | Protocol::EtcdPages => None,
             Protocol::Redis(_) => {
                 Some(b"-ERR max number of clients reached for this address (clients-per-address)\r\n")
             }
@@ -169,7 +171,8 @@ impl FrontEnds {
         match protocol {
             Protocol::Native => (State::Native(native::Client::default()), After::Nothing),
             Protocol::Etcd => (State::EtcdOrNative, After::Nothing),
-            Protocol::EtcdPages => (State::Etcd(Box::new(etcd::Client::for_pages())), After::Nothing),
+            Protocol::EtcdHttp => (State::etcd(etcd::Listener::Http, connection), After::Nothing),
+            Protocol::EtcdPages => (State::etcd(etcd::Listener::Metrics, connection), After::Nothing),
             Protocol::Redis(mode) => {
                 let state = State::Redis(Box::new(self.redis.open(now, mode, connection.caller.address)));
                 if !is_barred {
@@ -248,7 +251,7 @@ impl FrontEnds {
     fn take_first_bytes(&mut self, state: &mut State, turn: &mut Turn<'_>) -> Step {
         *state = match Protocol::is_native(turn.input.untaken()) {
             Some(true) => State::Native(native::Client::default()),
-            Some(false) => State::Etcd(Box::new(etcd::Client::new())),
+            Some(false) => State::etcd(etcd::Listener::Clients, turn.connection),
             None => return Step::Needs(turn.input.untaken().len() + 1),
         };
         turn.connection.protocol = state.protocol().name();
@@ -291,6 +294,10 @@ impl FrontEnds {
 }
 
 impl State {
+    fn etcd(listener: etcd::Listener, connection: &Connection) -> State {
+        State::Etcd(Box::new(etcd::Client::new(listener, connection)))
+    }
+
     pub(crate) fn protocol(&self) -> Protocol {
         match self {
             State::Native(_) => Protocol::Native,

@@ -63,6 +63,11 @@ pub fn store_intent(disk: &Disk, dir: &Path, flags: &Flags) -> Result<(), StartE
     Ok(enrolment::write(disk, dir, &record)?)
 }
 
+/// Reads the record in `dir` before the node starts. It is empty if it cannot be read, which the start then reports.
+pub fn peek(dir: &Path) -> Enrolment {
+    enrolment::read(&Disk::real(), dir).ok().flatten().unwrap_or_default()
+}
+
 /// Finishes or makes a forced recovery, and brings the record up to date. `random` supplies system entropy.
 pub fn prepare(
     disk: &Disk,

@@ -16,6 +16,7 @@ const SET_PASSWORD: u8 = 3;
 const GRANT: u8 = 4;
 const REVOKE: u8 = 5;
 const ADD_TOKEN: u8 = 6;
+const ADD_TOKEN_WITH_TTL: u8 = 7;
 
 /// The size of a user with an empty name and no grants. `GRANT_BYTES_MIN` is the size of a grant with an empty prefix.
 const USER_BYTES_MIN: usize = 13;
@@ -23,7 +24,8 @@ const GRANT_BYTES_MIN: usize = 5;
 
 impl<'a> UserChange<'a> {
     pub(super) fn encoded_len(&self) -> usize {
-        4 + bytes_len(self.name) + bytes_len(self.parts().2)
+        let of_ttl = if let UserAction::AddTokenWithTtl(..) = self.action { 8 } else { 0 };
+        4 + bytes_len(self.name) + bytes_len(self.parts().2) + of_ttl
     }
 
     pub(super) fn encode(&self, out: &mut impl BufMut) {
@@ -31,6 +33,9 @@ impl<'a> UserChange<'a> {
         out.put_slice(&[action, rights.0, 0, 0]);
         put_bytes(out, self.name.as_bytes());
         put_bytes(out, argument);
+        if let UserAction::AddTokenWithTtl(_, ttl_ms) = self.action {
+            out.put_u64_le(ttl_ms);
+        }
     }
 
     #[cold]
@@ -48,11 +53,8 @@ impl<'a> UserChange<'a> {
             SET_PASSWORD => UserAction::SetPassword(hash(fields)?),
             GRANT => UserAction::Grant(rights, prefix(fields)?),
             REVOKE => UserAction::Revoke(rights, prefix(fields)?),
-            ADD_TOKEN => {
-                let hash = fields.bytes("hash of a token")?;
-                let wrong = DecodeError::Value { field: "length of a token's hash", value: hash.len() as u64 };
-                UserAction::AddToken(hash.try_into().map_err(|_| wrong)?)
-            }
+            ADD_TOKEN => UserAction::AddToken(token_hash(fields)?),
+            ADD_TOKEN_WITH_TTL => UserAction::AddTokenWithTtl(token_hash(fields)?, fields.u64("lifetime of a token")?),
             other => return Err(DecodeError::Value { field: "user action", value: other.into() }),
         };
         Ok(Self { name, action })
@@ -66,6 +68,7 @@ impl<'a> UserChange<'a> {
             UserAction::Grant(rights, prefix) => (GRANT, rights, prefix),
             UserAction::Revoke(rights, prefix) => (REVOKE, rights, prefix),
             UserAction::AddToken(hash) => (ADD_TOKEN, Rights::NONE, hash),
+            UserAction::AddTokenWithTtl(hash, _) => (ADD_TOKEN_WITH_TTL, Rights::NONE, hash),
         }
     }
 }
@@ -147,6 +150,11 @@ pub(super) fn name<'a>(fields: &mut Fields<'a>) -> Result<&'a str, DecodeError> 
     let name = fields.text("user name")?;
     let wrong = DecodeError::Value { field: "length or characters of a user name", value: name.len() as u64 };
     is_name(name).then_some(name).ok_or(wrong)
+}
+
+fn token_hash<'a>(fields: &mut Fields<'a>) -> Result<&'a [u8; 32], DecodeError> {
+    let hash = fields.bytes("hash of a token")?;
+    hash.try_into().map_err(|_| DecodeError::Value { field: "length of a token's hash", value: hash.len() as u64 })
 }
 
 fn rights(fields: &mut Fields<'_>) -> Result<Rights, DecodeError> {

@@ -12,6 +12,14 @@ use crate::common::encoded_command;
 const FROM_ETCD: &str = "$2a$10$DnREgbyN/qvucxrLHzM9NeMyuNuB13YL8J88rXkzLEJSVPpGH.7m2";
 
 #[test]
+fn a_token_with_a_lifetime_has_its_layout_and_needs_level_8() {
+    let command = Command::ChangeUsers(UserChange { name: "u", action: UserAction::AddTokenWithTtl(&[9; 32], 258) });
+    let encoded = encoded_command(command);
+    assert!(encoded.ends_with(&[&b"\x07\0\0\0\x01\0\0\0u\x20\0\0\0"[..], &[9; 32], b"\x02\x01\0\0\0\0\0\0"].concat()));
+    assert_eq!((Command::decode(&encoded), level_of(&encoded)), (Ok(command), 8));
+}
+
+#[test]
 fn each_change_has_its_layout_and_needs_level_7() {
     let (role, user, key, end) = ("r", "u", &b"a"[..], &b"\0"[..]);
     let changes: [(AuthChange<'_>, &[u8]); 8] = [

@@ -48,21 +48,25 @@ impl Store {
     /// belongs to no user, and a foreign key on it would keep its holder from closing it (C-87).
     fn may_use_named_leases(&self, Origin { session, user, .. }: Origin, command: &Command<'_>) -> bool {
         match *command {
-            Command::CloseLease { lease } => self.may_write_keys_of(user, lease),
-            Command::CloseSession => self.may_write_keys_of(user, session),
+            Command::CloseLease { lease } => self.has_right_on_keys(user, Rights::WRITE, lease),
+            Command::CloseSession => self.has_right_on_keys(user, Rights::WRITE, session),
             Command::Transaction(_) if self.level >= RECORDED_LEVEL => {
                 let named = command.accesses().filter_map(|access| self.expiries.named_expiry(access.ttl)?.lease());
-                named.collect::<BTreeSet<_>>().into_iter().all(|lease| self.may_write_keys_of(user, lease))
+                named
+                    .collect::<BTreeSet<_>>()
+                    .into_iter()
+                    .all(|lease| self.has_right_on_keys(user, Rights::WRITE, lease))
             }
             _ => true,
         }
     }
 
-    /// A lease can have any number of keys, so this looks at only one key in each of the user's permissions.
-    fn may_write_keys_of(&self, user: UserId, lease: SessionId) -> bool {
+    /// Whether the user has `right` on all keys of a named lease. This holds for any other lease. A lease can have any
+    /// number of keys, so this looks at only one key in each of the user's permissions.
+    pub fn has_right_on_keys(&self, user: UserId, right: Rights, lease: SessionId) -> bool {
         let mut from: &[u8] = &[];
         while let Some(key) = self.expiries.keys_of_named(lease, from).next() {
-            match self.users.permitted_until(user, Rights::WRITE, key) {
+            match self.users.permitted_until(user, right, key) {
                 None => return false,
                 Some([]) => return true,
                 Some(end) => from = end,

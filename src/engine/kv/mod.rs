@@ -181,7 +181,8 @@ impl Store {
             keys: self.expiries.owned_by(id).unwrap_or(0) as u64,
         };
         let user = if self.users.is_admin(user) { UserId::LOCAL } else { user };
-        self.sessions.leases_after(user, after).take(crate::limits::LEASES_PER_PAGE).map(lease)
+        let is_visible = move |(id, ..): &(SessionId, u64, LogTime)| self.may_see_lease(user, *id);
+        self.sessions.leases_after(user, after).filter(is_visible).take(crate::limits::LEASES_PER_PAGE).map(lease)
     }
 
     /// The user who opened a lease, its name or 0, and its keys in ascending order.

@@ -32,6 +32,7 @@ pub struct Users {
     /// The roles, sorted by name.
     roles: Vec<Role>,
     tokens: Tokens,
+    auth_revision: Index,
     /// The users' part of the state's digest. The value is 0 for the initial table, so that the digest matches that of earlier versions.
     digest: u64,
     /// The permissions in `table` and `roles`, in the form in which they are checked.
@@ -54,17 +55,24 @@ impl Default for Users {
 impl Users {
     /// Joins a user table and its roles. Returns `None` if they exceed a size limit, or do not belong together.
     pub fn of(table: UserTable, roles: Vec<Role>) -> Option<Self> {
-        Self::with_tokens(table, roles, Tokens::default())
+        let auth_revision = table.revision;
+        Self::with_tokens(table, roles, Tokens::default(), auth_revision)
     }
 
-    pub(super) fn with_tokens(table: UserTable, roles: Vec<Role>, tokens: Tokens) -> Option<Self> {
+    pub(super) fn with_tokens(
+        table: UserTable,
+        roles: Vec<Role>,
+        tokens: Tokens,
+        auth_revision: Index,
+    ) -> Option<Self> {
         let has_account = |user: &UserId| table.accounts.binary_search_by_key(user, |account| account.user.id).is_ok();
         let is_sound = |role: &Role| role.users.iter().all(has_account) && (!role.is_implicit || role.is_root());
-        roles.iter().all(is_sound).then(|| Self::of_draft(Draft { table, roles, tokens }, None))?
+        roles.iter().all(is_sound).then(|| Self::of_draft(Draft { table, roles, tokens, auth_revision }, None))?
     }
 
     /// Returns `None` if the draft exceeds a size limit. `permissions` are the draft's, if they are known.
-    fn of_draft(Draft { table, roles, tokens }: Draft, permissions: Option<Arc<Permissions>>) -> Option<Self> {
+    fn of_draft(draft: Draft, permissions: Option<Arc<Permissions>>) -> Option<Self> {
+        let Draft { table, roles, tokens, auth_revision } = draft;
         let mut encoded = Vec::new();
         table.encode(&mut encoded);
         // Without roles, the size and the digest are those of earlier versions.
@@ -83,9 +91,11 @@ impl Users {
             tokens.encode(&mut encoded);
         }
         let of_roles = if roles.is_empty() { 0 } else { digest::of_bytes(&encoded_roles) };
-        let digest = digest::hash([digest::of_bytes(&encoded), of_roles, 0, 0]);
+        // The two revisions differ only from level 8, so the digests of earlier levels stay the same.
+        let of_logins = table.revision.0 - auth_revision.0;
+        let digest = digest::hash([digest::of_bytes(&encoded), of_roles, of_logins, 0]);
         let permissions = permissions.unwrap_or_else(|| Arc::new(Permissions::of(&table.accounts, &roles)));
-        Some(Self { table, roles, tokens, digest, public: permissions.public(), permissions })
+        Some(Self { table, roles, tokens, auth_revision, digest, public: permissions.public(), permissions })
     }
 
     /// The table, for a snapshot.
@@ -106,9 +116,14 @@ impl Users {
         &self.tokens
     }
 
-    /// The revision of the last entry that changed a user or a role.
+    /// The revision of the last entry that changed a user, a role or the tokens.
     pub fn revision(&self) -> Index {
         self.table.revision
+    }
+
+    /// The revision of the last entry that changed a user or a role. Below level 8, a login counts as such a change.
+    pub fn auth_revision(&self) -> Index {
+        self.auth_revision
     }
 
     pub fn digest(&self) -> u64 {

@@ -98,7 +98,12 @@ impl Replica {
     pub(super) fn may_renew_leases(&self, user: UserId, mut leases: Leases<'_>) -> bool {
         let (users, sessions) = (self.store.users(), self.store.sessions());
         let may_write = users.may_somewhere(user, Rights::WRITE) || !self.has_applied_its_term();
-        users.are_initial() || may_write && leases.all(|lease| sessions.is_open_to(user, lease, Sequence(0)))
+        let may_renew = |lease| {
+            // A new leader may not have applied the entry that gives the user its permissions.
+            let has_keys = !self.has_applied_its_term() || self.store.has_right_on_keys(user, Rights::WRITE, lease);
+            has_keys && sessions.is_open_to(user, lease, Sequence(0))
+        };
+        users.are_initial() || may_write && leases.all(may_renew)
     }
 
     /// Whether this node is the leader and has applied everything that earlier leaders committed.

@@ -1,11 +1,11 @@
 //! Raises the cluster's feature level before the log holds an entry that older versions cannot read (C-36, C-49).
 
-use protocol::command::KEEP_LEASES_LEVEL;
+use protocol::command::{Command, KEEP_LEASES_LEVEL};
 use protocol::format::Member;
 use protocol::reply::Reason;
 use protocol::roster::Membership;
 use protocol::timeline::STAMPS_LEVEL;
-use protocol::users::USERS_LEVEL;
+use protocol::users::{UserAction, UserChange, TOKEN_TTL_LEVEL, USERS_LEVEL};
 
 use super::effects::NotChanged;
 use super::{Phase, Replica};
@@ -61,6 +61,19 @@ impl Replica {
                 || self.formation.is_disk_connected(member) && self.formation.supports_level(member.id, level)
         };
         self.raft().is_some_and(|raft| raft.configuration().members().all(supports))
+    }
+
+    /// Whether the write is a login that would raise the level while a member may be older. A login can fall back on an
+    /// older entry, so it is no reason to lock that member out (C-92).
+    #[cold]
+    pub(super) fn is_premature_login(&self, body: &[u8]) -> bool {
+        let would_raise =
+            self.raft().is_some_and(|raft| raft.is_leader() && raft.configuration().level < TOKEN_TTL_LEVEL);
+        let is_login = matches!(
+            Command::decode(body),
+            Ok(Command::ChangeUsers(UserChange { action: UserAction::AddTokenWithTtl(..), .. }))
+        );
+        would_raise && is_login && !self.all_support(TOKEN_TTL_LEVEL)
     }
 
     /// Leader only: ensures that the log records `level` before it holds an entry that needs that level (C-36, C-49). An error is the

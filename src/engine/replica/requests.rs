@@ -4,7 +4,7 @@ use protocol::command::{self, Command};
 use protocol::history::HISTORY_LEVEL;
 use protocol::reply::Reason;
 use protocol::request::ViewId;
-use protocol::users::USERS_LEVEL;
+use protocol::users::{TOKEN_TTL_LEVEL, USERS_LEVEL};
 use protocol::{EntryKind, Index, NodeId, UserId};
 
 use super::effects::{Completion, Effects, ReplyTo, Request, WriteResult};
@@ -239,6 +239,10 @@ impl Replica {
                     self.not_executed(write.reply_to, reason, None);
                     return None;
                 }
+            }
+            if level == TOKEN_TTL_LEVEL && self.is_premature_login(&write.proposal.body) {
+                self.not_executed(write.reply_to, Reason::Version, None);
+                return None;
             }
             match self.raise_level(now, level) {
                 Ok(Raised::Recorded) => {}

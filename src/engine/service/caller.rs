@@ -17,6 +17,8 @@ pub struct Caller {
     /// The names in the client's verified certificate. The first name that matches a user is used.
     names: Vec<String>,
     is_local: bool,
+    /// The connection uses TLS.
+    pub is_encrypted: bool,
     /// The login of the current request, which overrides the certificate.
     login: Identity,
     /// The cached user, with the digest of the user table in which it was resolved.
@@ -95,6 +97,11 @@ impl Caller {
     #[inline]
     pub fn login(&self) -> Identity {
         self.login
+    }
+
+    /// Whether the client's certificate has a name that could identify a user.
+    pub fn has_certificate_name(&self) -> bool {
+        self.names.iter().any(|name| !name.is_empty())
     }
 
     /// Whether the client has presented any credentials.

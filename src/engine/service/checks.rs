@@ -163,7 +163,7 @@ fn check_command(command: &Command<'_>, write: &Write<'_>) -> Result<(), Refusal
             | Program(_)
             | DatedProgram(_)
             | History(HistoryAction::Trim(_))
-            | ChangeUsers(UserChange { action: UserAction::AddToken(_), .. }),
+            | ChangeUsers(UserChange { action: UserAction::AddToken(_) | UserAction::AddTokenWithTtl(..), .. }),
             ..,
         ) => return Err(Refusal::invalid(Reason::UnknownKind, "clients do not send this command")),
         (OpenLease { ttl_ms }, ..) if !limits::LEASE_MS.contains(ttl_ms) => {

@@ -3,8 +3,11 @@
 //! A token is a user's id and 32 random bytes. The cluster stores only a hash, which also covers the cluster's id and the user's password hash. A
 //! restore or a new password therefore invalidates the token.
 //!
-//! A node returns its last token for a user again while more than half of the token's lifetime remains. A token applies
-//! to one call, and its expiry ends no stream.
+//! The entry that stores a token has its lifetime. Below feature level 8 every entry gives an hour, so a token with a
+//! configured lifetime also ends with its own expiry, which the hash covers.
+//!
+//! A node returns its last token for a user again while that token is young. A token applies to one call, and its expiry
+//! ends no stream.
 
 pub mod admin;
 pub mod roles;
@@ -21,6 +24,7 @@ use engine::service::{Identity, Route};
 use engine::time::Time;
 use protocol::command::Command;
 use protocol::password::PasswordHash;
+use protocol::reply::Reason;
 use protocol::users::{Account, UserAction, UserChange};
 use protocol::{LogTime, UserId};
 use ring::digest::{Context as Hasher, SHA256};
@@ -66,6 +70,8 @@ pub struct Login {
     token: String,
     hash: [u8; 32],
     is_verified: bool,
+    /// The cluster has refused the entry of level 8, so the token is stored by the older one.
+    uses_older_entry: bool,
 }
 
 impl Recognised {
@@ -112,12 +118,24 @@ pub fn authenticate(context: &mut Context<'_>, request: &[u8], work: &mut Work, 
 
 pub fn status(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     work.confirm(context)?;
+    if context.shared.settings.is_under_etcd_flags {
+        admin::check_admin(context, None)?;
+    }
     let users = context.pinned.users();
     AuthStatusResponse::write(&mut reply.bytes)
         .header(&context.header())
         .enabled(users.is_restricted())
-        .auth_revision(users.revision().0);
+        .auth_revision(users.auth_revision().0);
     Ok(())
+}
+
+/// Refuses a gateway call with a certificate that names a user, as etcd does. etcd's gateway cannot pass that name on,
+/// so a certificate alone never identifies a user there (C-125).
+#[cold]
+pub fn check_gateway_caller(context: &Context<'_>) -> Result<(), Status> {
+    let would_identify = context.connection.caller.has_certificate_name() && context.pinned.users().is_restricted();
+    let is_refused = would_identify && context.shared.settings.is_under_etcd_flags;
+    (!is_refused).then_some(()).ok_or(Status::COMMON_NAME_AT_GATEWAY)
 }
 
 impl Password {
@@ -137,7 +155,7 @@ impl Issued {
 impl Login {
     /// Returns a stored token for a user whose password has been verified.
     fn issue(
-        &self,
+        &mut self,
         context: &mut Context<'_>,
         operation: &mut Operation,
         user: UserId,
@@ -146,10 +164,16 @@ impl Login {
         let shared = context.shared;
         if let Operation::None = operation {
             let mut issued = shared.issued.tokens();
-            if let Some(token) = self.reuse(context, user, issued.get(&user))? {
+            let earlier = issued.get(&user).filter(|earlier| earlier.hash != self.hash);
+            if let Some(token) = self.reuse(context, user, earlier)? {
                 return Ok(token);
             }
-            context.encode(&Command::ChangeUsers(UserChange { name, action: UserAction::AddToken(&self.hash) }));
+            let ttl_ms = shared.settings.access.token_ttl_ms.unwrap_or(TOKEN_MS);
+            let action = match self.uses_older_entry {
+                true => UserAction::AddToken(&self.hash),
+                false => UserAction::AddTokenWithTtl(&self.hash, ttl_ms),
+            };
+            context.encode(&Command::ChangeUsers(UserChange { name, action }));
             context.submit(0, Route::ForwardAndApply, Some(UserId::LOCAL))?;
             *operation = Operation::Started;
             issued.retain(|user, _| context.pinned.users().account(*user).is_some());
@@ -160,6 +184,13 @@ impl Login {
         }
         let failure = match operation.result(|| Ok(())) {
             Ok(Operation::Written(WriteResult::Done(Outcome::Updated, _))) => return Ok(self.token.clone()),
+            // An older leader does not know the entry.
+            Ok(Operation::Written(WriteResult::NotExecuted {
+                reason: Reason::Version | Reason::UnknownKind, ..
+            })) if !self.uses_older_entry => {
+                self.uses_older_entry = true;
+                return self.issue(context, operation, user, name);
+            }
             Err(Halt::Wait) => return Err(Halt::Wait),
             Ok(other) => other.failure(),
             Err(refusal) => refusal,
@@ -182,8 +213,14 @@ impl Login {
         let is_for_this_password =
             |earlier: &&IssuedToken| hash(context, account, earlier.token.as_bytes()) == earlier.hash;
         let Some(earlier) = earlier.filter(is_for_this_password) else { return Ok(None) };
+        // Clients count on most of a lifetime that their operator has chosen.
+        let left_ms_min =
+            context.shared.settings.access.token_ttl_ms.map_or(TOKEN_MS / 2, |ttl_ms| ttl_ms - ttl_ms / 8);
         match check(context, earlier.token.as_bytes()) {
-            Some((_, expiry)) => Ok((expiry.0 > log_time(context).0 + TOKEN_MS / 2).then(|| earlier.token.clone())),
+            Some((_, expiry)) => {
+                let is_young = expiry.0.saturating_sub(log_time(context).0) > left_ms_min;
+                Ok(is_young.then(|| earlier.token.clone()))
+            }
             None if context.service.now() < earlier.pending_until => Err(Halt::Paused),
             None => Ok(None),
         }
@@ -193,28 +230,35 @@ impl Login {
         let users = context.pinned.users();
         let Some(account) = users.named(name).filter(|account| account.password.is_some()) else {
             // The password of an unknown user is verified too, so that the time of the answer reveals nothing.
-            let unknown = Login { user: None, token: String::new(), hash: [0; 32], is_verified: false };
+            let unknown =
+                Login { user: None, token: String::new(), hash: [0; 32], is_verified: false, uses_older_entry: false };
             return users.is_restricted().then_some(unknown).ok_or(Status::AUTH_NOT_ENABLED);
         };
         let random = ring::rand::generate::<[u8; 32]>(&SystemRandom::new());
         let random = random.map_err(|_| Status::NO_RANDOMNESS)?;
-        let token = format!("{}.{}", account.user.id.0, BASE64_URL_SAFE_NO_PAD.encode(random.expose()));
+        let mut token = format!("{}.{}", account.user.id.0, BASE64_URL_SAFE_NO_PAD.encode(random.expose()));
+        if let Some(ttl_ms) = context.shared.settings.access.token_ttl_ms {
+            token += &format!(".{}", log_time(context).0.saturating_add(ttl_ms));
+        }
         Ok(Login {
             user: Some(account.user.id),
             hash: hash(context, account, token.as_bytes()),
             token,
             is_verified: false,
+            uses_older_entry: false,
         })
     }
 }
 
 /// Returns the login and the expiry of a token that the pinned state knows.
 fn check(context: &Context<'_>, token: &[u8]) -> Option<(Identity, LogTime)> {
-    let user = UserId(decimal(token.split(|byte| *byte == b'.').next()?)?.try_into().ok()?);
+    let mut parts = token.split(|byte| *byte == b'.');
+    let user = UserId(decimal(parts.next()?)?.try_into().ok()?);
+    let own_expiry = parts.nth(1).and_then(decimal).unwrap_or(u64::MAX);
     let users = context.pinned.users();
     let account = users.account(user)?;
     let expiry = users.tokens().expiry_of(user, &hash(context, account, token))?;
-    Some((Identity::new(user, &account.user.name), expiry))
+    Some((Identity::new(user, &account.user.name), expiry.min(LogTime(own_expiry))))
 }
 
 fn hash(context: &Context<'_>, account: &Account, token: &[u8]) -> [u8; 32] {

@@ -199,7 +199,13 @@ impl Method {
     /// service times each renewal of a stream.
     pub fn is_timed(&self) -> bool {
         matches!(self.kind, RequestKind::Read | RequestKind::Write | RequestKind::Lease)
-            && !matches!(self.gateway, "lock/lock" | "election/campaign" | "lease/keepalive")
+            && !self.waits_for_holder()
+            && self.gateway != "lease/keepalive"
+    }
+
+    /// Whether a call waits for as long as another client holds a lock or leads an election.
+    pub fn waits_for_holder(&self) -> bool {
+        matches!(self.gateway, "lock/lock" | "election/campaign")
     }
 
     /// Whether no rate limit applies: to probes, to renewals of leases, and to the login that decides which limit
@@ -238,7 +244,7 @@ impl Method {
     }
 
     /// Whether the method is a page or belongs to gRPC's health service.
-    fn is_probe(&self) -> bool {
+    pub fn is_probe(&self) -> bool {
         self.gateway.is_empty() && self.kind == RequestKind::Other
     }
 }

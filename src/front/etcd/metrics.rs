@@ -78,7 +78,8 @@ impl CallMetrics {
         };
         let mut started = head("grpc_server_started_total", "counter", "Calls that were started.");
         let mut handled = head("grpc_server_handled_total", "counter", "Calls that have ended, by their result.");
-        let mut seconds = head("grpc_server_handling_seconds", "histogram", "The duration of unary calls.");
+        let mut seconds =
+            head("grpc_server_handling_seconds", "histogram", "The duration of unary calls, except Lock and Campaign.");
         for (number, method) in METHODS.iter().enumerate() {
             let Some(labels) = labels(method) else { continue };
             let calls = sum(&|cells| &cells.methods[number].started);
@@ -92,7 +93,8 @@ impl CallMetrics {
                 let _ =
                     writeln!(handled, "grpc_server_handled_total{{grpc_code=\"{}\",{labels}}} {count}", CODES[code]);
             }
-            if calls > 0 && !method.is_stream() {
+            // etcd's critical alert fires on the duration of any method in this histogram.
+            if calls > 0 && !method.is_stream() && !method.waits_for_holder() {
                 let buckets = std::array::from_fn(|at| succeeded[at] + sum(&|cells| &cells.methods[number].failed[at]));
                 histogram(&mut seconds, &labels, buckets, Span(sum(&|cells| &cells.methods[number].nanos)));
             }

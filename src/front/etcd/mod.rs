@@ -10,6 +10,7 @@
 //!
 //! The service's responses only mark a call as ready. All handlers run in [`FrontEnd::take`], where one pin of the store serves a connection's calls.
 
+mod access;
 mod auth;
 mod call;
 mod cluster;
@@ -43,6 +44,9 @@ use crate::rates::Gate;
 use crate::requests::{Counts, ErrorKind};
 use crate::Protocol;
 use crate::BARRED;
+pub use access::Access;
+use access::Entrance;
+pub(crate) use access::Listener;
 use call::admission::Sweep;
 use call::budget::Budget;
 use call::context::{Context, Halt, Scratch};
@@ -60,7 +64,7 @@ pub struct Settings {
     /// The offset from a member's client port to its etcd port, which must be the same on all members.
     pub port_offset: i32,
     pub has_tls: bool,
-    pub has_gateway: bool,
+    pub access: Access,
     /// The most comparisons, and the most operations in each branch, of one transaction.
     pub operations_max: usize,
     /// The largest request that writes.
@@ -87,7 +91,7 @@ impl Default for Settings {
             node: NodeId::default(),
             port_offset: 0,
             has_tls: false,
-            has_gateway: true,
+            access: Access::default(),
             operations_max: limits::OPERATIONS_MAX,
             request_bytes_max: limits::WRITE_BYTES_MAX,
             is_loopback_only: false,
@@ -178,7 +182,7 @@ impl FrontEnd {
     pub(crate) fn take(&mut self, client: &mut Client, turn: &mut Turn<'_>) -> Step {
         let (untaken, unsent) = (turn.input.untaken().len(), turn.output.unsent().len());
         let step = self.serve(client, turn);
-        if !client.calls.has_only_pages {
+        if client.calls.entrance.listener != Listener::Metrics {
             self.pool.counts.transferred(untaken - turn.input.untaken().len(), turn.output.unsent().len() - unsent);
         }
         step
@@ -395,20 +399,10 @@ fn run_call(
 }
 
 impl Client {
-    /// Creates a client that gets only the pages.
-    pub(crate) fn for_pages() -> Client {
-        let mut client = Client::new();
-        client.calls.has_only_pages = true;
-        client
-    }
-
-    pub(crate) fn new() -> Client {
-        Client {
-            transport: Transport::Unknown,
-            calls: Calls::default(),
-            recognised: Default::default(),
-            last_login: Identity::NONE,
-        }
+    pub(crate) fn new(listener: Listener, connection: &Connection) -> Client {
+        let mut calls = Calls::default();
+        calls.entrance = Entrance { listener, is_encrypted: connection.caller.is_encrypted };
+        Client { transport: Transport::Unknown, calls, recognised: Default::default(), last_login: Identity::NONE }
     }
 
     #[inline]

@@ -60,6 +60,9 @@ pub fn probe(context: &mut Context<'_>, target: &[u8], work: &mut Work, reply: &
         work.confirm(context)?;
         context.history()?;
     }
+    for check in listed_checks(target) {
+        reply.bytes.raw(format!("[+]{check} ok\n").as_bytes());
+    }
     reply.bytes.raw(if question.is_json { health::HEALTHY.as_bytes() } else { b"ok\n" });
     Ok(())
 }
@@ -89,7 +92,26 @@ pub fn options(_: &mut Context<'_>, _: &[u8], _: &mut Work, _: &mut Reply) -> Re
 }
 
 fn question(target: &[u8]) -> Option<Question> {
-    let target = str::from_utf8(target).ok()?;
-    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let (path, query) = split(target);
     Question::of(path, query)
+}
+
+/// Returns etcd's names for the checks of a probe, if the request has the parameter `verbose`.
+fn listed_checks(target: &[u8]) -> Vec<&str> {
+    let (path, query) = split(target);
+    let mut checks = match path {
+        _ if !query.split('&').any(|parameter| parameter.split('=').next() == Some("verbose")) => Vec::new(),
+        "/health" => Vec::new(),
+        "/livez" => vec!["serializable_read"],
+        "/readyz" => vec!["data_corruption", "serializable_read", "linearizable_read", "non_learner"],
+        single => single.rsplit('/').take(1).collect(),
+    };
+    checks.retain(|check| !query.split('&').any(|parameter| parameter.strip_prefix("exclude=") == Some(check)));
+    checks
+}
+
+/// Splits a request's target into its path and its query.
+fn split(target: &[u8]) -> (&str, &str) {
+    let target = str::from_utf8(target).unwrap_or_default();
+    target.split_once('?').unwrap_or((target, ""))
 }

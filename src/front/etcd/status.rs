@@ -108,6 +108,7 @@ statuses! {
     INVALID_HASH = InvalidArgument, "raftkv: hashedPassword must be a bcrypt hash with a cost from 4 to 14, in base64; nothing was changed";
     LAST_ADMINISTRATOR = FailedPrecondition, "raftkv: no administrator would be left who can log in, so nothing was changed; first grant the role root to a user with a password";
     TOO_MANY_USERS = FailedPrecondition, "raftkv: the limit of users, roles or permissions is reached, so nothing was changed; remove some first";
+    COMMON_NAME_AT_GATEWAY = InvalidArgument, "raftkv: as in etcd, the gateway refuses a client certificate with a CommonName while authentication is on; the request was not executed: use gRPC, or a certificate without one and a token";
     NO_RANDOMNESS = Unavailable, "raftkv: the system gave no random numbers: try again";
     TOO_MANY_MEMBERS = FailedPrecondition, "raftkv: a cluster may have 9 members, so none was added: remove one first";
     URLS_TOO_LONG = InvalidArgument, "raftkv: a member's name and URLs may have 1 KiB together; the members were not changed";

@@ -66,8 +66,9 @@ pub fn run(
         ConfigCommand::Template => Ok(template().trim_end().to_owned()),
         ConfigCommand::Check { memory, mut args } => {
             args.note_variables(matches, empty);
-            let mut config = check(&MergedSettings::read(*args)?)?;
-            preflight::check_ports(&config)?;
+            let typed = MergedSettings::read(*args)?;
+            let mut config = check(&typed)?;
+            preflight::check_ports(&config, &typed)?;
             config.warnings.extend(preflight::unreadable_key(&config));
             Ok(if as_json {
                 summary_as_json(&config).to_string()
@@ -85,7 +86,7 @@ pub fn run(
         ConfigCommand::Etcd { flags } => {
             let typed = MergedSettings::read(ServeArgs::of_etcd(EtcdArgs::new(flags), empty)?)?;
             let config = check(&typed)?;
-            preflight::check_ports(&config)?;
+            preflight::check_ports(&config, &typed)?;
             let effective = effective(&typed, &config);
             let warnings = config.warnings.iter().map(|warning| format!("# warning: {warning}\n"));
             Ok(match as_json {

@@ -74,7 +74,10 @@ impl std::error::Error for ConfigError {}
 
 /// Reads the configuration file, if any, and validates all settings. The node's own host names may still be unresolved.
 pub fn load(args: ServeArgs) -> Result<Config, ConfigError> {
-    check(&MergedSettings::read(args)?)
+    let typed = MergedSettings::read(args)?;
+    let config = check(&typed)?;
+    preflight::check_ports(&config, &typed)?;
+    Ok(config)
 }
 
 /// Retries [`load`] until this machine's host names resolve. Resolution may fail at boot or in the first seconds of a pod.
@@ -180,7 +183,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         listen_etcd,
         etcd_allowed_hosts: settings.etcd_allowed_hosts.clone().map_or_else(Vec::new, |names| names.0),
         listen_metrics: listen::metrics(typed, &mut warnings)?,
-        has_etcd_gateway: typed.etcd.as_ref().is_none_or(|etcd| etcd.has_gateway),
+        etcd_access: typed.etcd.as_ref().map(|etcd| etcd.access).unwrap_or_default(),
         etcd_operations_max: bounded(typed, "etcd-operations-max", operations, operations.into())? as usize,
         etcd_request_bytes_max: bounded(typed, "etcd-request-bytes-max", request, request.0)?.0 as usize,
         etcd_progress_interval: Span::millis(bounded(typed, "etcd-progress-interval", progress, progress.0)?.0),

@@ -1,6 +1,6 @@
 //! Determines the addresses that a node listens on and advertises, for clients, peers and the admin port.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use client::Address;
 use engine::limits;
@@ -82,7 +82,12 @@ fn resolve(
     let mut endpoints: Vec<Endpoint> = Vec::new();
     for entry in entries {
         let (address, is_plain) = tls::scheme(typed, kind, key, entry)?;
-        let (addresses, exposed) = find(typed, key, address, others, warnings)?;
+        let (mut addresses, exposed) = find(typed, key, address, others, warnings)?;
+        if typed.is_etcds(key) {
+            // In Go, `0.0.0.0` stands for all addresses of both families.
+            let wildcards = addresses.iter_mut().flatten().filter(|address| address.ip().is_unspecified());
+            wildcards.for_each(|address| address.set_ip(Ipv6Addr::UNSPECIFIED.into()));
+        }
         let is_exposed = addresses.as_ref().is_ok_and(|addresses| are_exposed(addresses));
         match tls::why_unguarded(&typed.settings, kind, is_plain).filter(|_| is_exposed) {
             Some(_) if typed.settings.insecure == Some(true) => {}
@@ -104,7 +109,7 @@ fn resolve(
             address.port() != 0 && same_kind.any(|earlier| earlier.addresses.iter().flatten().any(|own| own == address))
         };
         let addresses = addresses.map(|all| all.into_iter().filter(|address| !is_listed(address)).collect::<Vec<_>>());
-        endpoints.push(Endpoint { name: entry.to_owned(), addresses, is_plain });
+        endpoints.push(Endpoint { name: entry.to_owned(), addresses, is_plain, port: kind });
     }
     Ok(ListenAt(endpoints))
 }
@@ -254,7 +259,11 @@ pub(super) fn redis(typed: &MergedSettings, warnings: &mut Vec<String>) -> Resul
 /// Returns the address of the etcd port, which is off by default.
 pub(super) fn etcd(typed: &MergedSettings, warnings: &mut Vec<String>) -> Result<Option<ListenAt>, ConfigError> {
     let Some(Listen::At(text)) = &typed.settings.listen_etcd else { return Ok(None) };
-    resolve(typed, Port::Etcd, "listen-etcd", text, &[], warnings).map(Some)
+    let mut at = resolve(typed, Port::Etcd, "listen-etcd", text, &[], warnings)?;
+    if let Some(text) = typed.etcd.as_ref().and_then(|etcd| etcd.http_urls.as_ref()) {
+        at.0.extend(resolve(typed, Port::EtcdHttp, super::etcd::HTTP_URLS, text, &[], warnings)?.0);
+    }
+    Ok(Some(at))
 }
 
 /// Returns the address of the metrics port, which is off by default.

@@ -6,7 +6,7 @@ use notation::intended_path;
 use protocol::NodeId;
 
 use super::source::{MergedSettings, Origin};
-use super::ConfigError;
+use super::{etcd, ConfigError};
 
 /// Expands the path in setting `key`: replaces `{id}` and `~`, and strips a trailing newline. If `is_in_use` finds that the path is already in
 /// use with just `{id}` replaced, that path is kept and a warning is added. Expansion therefore never moves a node away from its existing data.
@@ -20,7 +20,10 @@ pub(super) fn path(
 ) -> Result<PathBuf, ConfigError> {
     let Some(text) = typed_path.to_str() else { return Ok(typed_path.to_owned()) };
     let literal = text.replace("{id}", &id.to_string());
-    let is_variable = typed.origin(key) == Origin::Variable;
+    let is_variable = match typed.origin(key) {
+        Origin::Etcd(source) => etcd::is_variable(&source),
+        origin => origin == Origin::Variable,
+    };
     let home = std::env::var_os("HOME");
     let intended = intended_path(&literal, home.as_deref(), is_variable);
     if intended.as_ref().is_ok_and(|intended| intended.beside.is_none()) {

@@ -1,30 +1,41 @@
-//! Extra checks for `config check`, which find errors that would otherwise appear when the server starts.
+//! Checks that find errors which would otherwise appear only when the server opens its ports and files.
 
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use super::ConfigError;
+use super::source::MergedSettings;
+use super::{etcd, refuse, ConfigError};
+use raftkv::net::port::Port;
 use raftkv::runtime::Config;
 
-/// Rejects two listeners on the same port.
-pub(super) fn check_ports(config: &Config) -> Result<(), ConfigError> {
-    let mut taken: Vec<(&str, SocketAddr)> = Vec::new();
-    for (key, at) in config.listeners() {
-        for address in at.iter().flat_map(|at| at.addresses()) {
-            if let Some((other, _)) = taken.iter().find(|(other, known)| *other != key && overlap(*known, address)) {
-                let port = address.port();
-                return Err(ConfigError::Refused(format!("{other} and {key} both use port {port}: give each its own")));
+/// Rejects two listeners on the same port. The system would report that as if another process had the port.
+pub(super) fn check_ports(config: &Config, typed: &MergedSettings) -> Result<(), ConfigError> {
+    // The node starts without a default admin port that is taken.
+    let is_optional =
+        |key| key == "listen-admin" && config.listen_admin.as_ref().is_some_and(|admin| !admin.is_asked_for);
+    let mut taken: Vec<(String, SocketAddr)> = Vec::new();
+    for (key, at) in config.listeners().into_iter().filter(|(key, _)| !is_optional(*key)) {
+        for endpoint in at.iter().flat_map(|at| &at.0) {
+            let key = if endpoint.port == Port::EtcdHttp { etcd::HTTP_URLS } else { key };
+            let setting = if typed.is_etcds(key) { typed.name(key) } else { key.to_owned() };
+            let name = format!("{setting} {}", endpoint.name);
+            for address in endpoint.addresses.iter().flatten() {
+                if let Some((other, _)) = taken.iter().find(|(_, known)| overlap(*known, *address)) {
+                    return refuse(format!("{other} and {name} both use port {}: give each its own", address.port()));
+                }
+                taken.push((name.clone(), *address));
             }
-            taken.push((key, address));
         }
     }
     Ok(())
 }
 
 fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
-    let has_wildcard = one.is_ipv4() == other.is_ipv4() && (one.ip().is_unspecified() || other.ip().is_unspecified());
-    one.port() == other.port() && one.port() != 0 && (one.ip() == other.ip() || has_wildcard)
+    let covers = |wide: SocketAddr, narrow: SocketAddr| {
+        wide.ip() == Ipv6Addr::UNSPECIFIED || wide.ip().is_unspecified() && narrow.is_ipv4()
+    };
+    one.port() == other.port() && one.port() != 0 && (one == other || covers(one, other) || covers(other, one))
 }
 
 /// Warns if the owner of the data directory cannot read the TLS key. Root can read any file, so `config check` run as root would

@@ -15,6 +15,7 @@ use super::{absent, paths, refuse, ConfigError, Settings};
 use raftkv::net::port::Port;
 use raftkv::net::tls::{
     is_loopback, Contents, Credentials, FileError, Files, KeyPair, Material, Mode, NodeRule, Policy, UserNames,
+    DIALLING_FLAGS,
 };
 use raftkv::runtime::{CertifiedHosts, TlsConfig, Url};
 
@@ -58,7 +59,7 @@ pub(super) fn scheme<'a>(
         Port::Peers => settings.tls_cert.is_some(),
         _ => settings.tls_server_cert.is_some(),
     };
-    match entry.split_once("://").filter(|_| matches!(port, Port::Etcd | Port::Metrics)) {
+    match entry.split_once("://").filter(|_| matches!(port, Port::Etcd | Port::EtcdHttp | Port::Metrics)) {
         Some(("http", address)) => Ok((address, true)),
         Some(("https", address)) if mode(settings) == Mode::Require => Ok((address, false)),
         Some(("https", _)) => refuse(format!("{} {entry} needs a certificate and `tls = require`", typed.name(key))),
@@ -94,6 +95,9 @@ pub(super) fn load(
         |FileError { key, path, why }| ConfigError::Refused(format!("{} {}: {why}", typed.name(key), path.display()));
     let material = Contents::read(&files).and_then(|contents| contents.check(&policy.nodes)).map_err(refused)?;
     warnings.extend(material.validity.warning(UnixTime::now().as_secs() as i64));
+    for FileError { key, path, why, .. } in &material.warnings {
+        warnings.push(format!("{} {}: {why}", typed.name(key), path.display()));
+    }
     let hosts = hosts(typed, members.iter().find(|member| member.id == id));
     check_hosts(typed, &hosts, &material, warnings)?;
     for (key, path) in files.keys() {
@@ -166,13 +170,20 @@ fn files(typed: &MergedSettings, id: NodeId, warnings: &mut Vec<String>) -> Resu
     let mut path = |key, given: &Option<PathBuf>| {
         given.as_ref().map(|given| paths::path(typed, key, given, id, Path::exists, warnings)).transpose()
     };
-    let mut needed = |key, given, what| path(key, given)?.ok_or_else(|| absent(typed, key, what));
+    let mut needed = |key, given: &Option<PathBuf>, what| path(key, given)?.ok_or_else(|| absent(typed, key, what));
     let mut node = None;
     if typed.etcd.is_none() || settings.tls_cert.is_some() {
         let cert = needed("tls-cert", &settings.tls_cert, "this node's certificate, which TLS needs")?;
         let key = needed("tls-key", &settings.tls_key, "the private key of this node's certificate")?;
         let ca = needed("tls-ca", &settings.tls_ca, "the CA that issues the nodes' certificates")?;
         node = Some((KeyPair { cert, key }, ca));
+    }
+    let mut dialling = None;
+    if let Some(KeyPair { cert, key }) = typed.etcd.as_ref().and_then(|etcd| etcd.dialling.clone()) {
+        let [cert, key] = [Some(cert), Some(key)];
+        let what = "part of the certificate for dialling";
+        let cert = needed(DIALLING_FLAGS[0], &cert, what)?;
+        dialling = Some(KeyPair { cert, key: needed(DIALLING_FLAGS[1], &key, what)? });
     }
     let mut server = None;
     if settings.tls_server_cert.is_some() || settings.tls_server_key.is_some() {
@@ -186,7 +197,7 @@ fn files(typed: &MergedSettings, id: NodeId, warnings: &mut Vec<String>) -> Resu
     for (key, given) in [("tls-crl", &settings.tls_crl), ("client-crl-file", &client_crl)] {
         crls.extend(path(key, given)?.map(|path| (key, path)));
     }
-    Ok(Files { node, server, client_ca, crls })
+    Ok(Files { node, dialling, server, client_ca, crls })
 }
 
 /// Returns the host that clients verify in this node's certificate when they are redirected to it as the leader.

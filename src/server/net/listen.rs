@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use engine::exit::{self, StartError};
 use engine::limits;
@@ -26,6 +26,8 @@ pub struct Endpoint {
     pub addresses: Result<Vec<SocketAddr>, String>,
     /// Whether the endpoint never uses TLS. Otherwise the setting `tls` applies (C-121).
     pub is_plain: bool,
+    /// The port that the endpoint serves. The endpoints of the etcd port may differ in this.
+    pub port: Port,
 }
 
 impl ListenAt {
@@ -66,16 +68,17 @@ pub fn joined(addresses: &[SocketAddr]) -> String {
 }
 
 /// Listens on every endpoint of `at`.
-pub fn listen(kind: Port, at: &ListenAt) -> Result<Listeners, StartError> {
+pub fn listen(at: &ListenAt) -> Result<Listeners, StartError> {
     let mut listeners = Listeners::default();
     for endpoint in &at.0 {
-        listeners.extend(listen_at(kind, endpoint)?);
+        listeners.extend(listen_at(endpoint)?);
     }
     Ok(listeners)
 }
 
 /// Listens on every address of `at` that belongs to this machine. Fails if there is none.
-fn listen_at(kind: Port, at: &Endpoint) -> Result<Listeners, StartError> {
+fn listen_at(at: &Endpoint) -> Result<Listeners, StartError> {
+    let kind = at.port;
     let audience = kind.audience();
     let refused = |exit_code, text| Err(StartError { exit_code, text });
     let addresses = match &at.addresses {
@@ -122,9 +125,14 @@ fn listen_at(kind: Port, at: &Endpoint) -> Result<Listeners, StartError> {
     }
 }
 
-/// Binds a listening socket. `[::]` accepts both IPv4 and IPv6, regardless of the system default.
+/// Binds a listening socket. `[::]` accepts both IPv4 and IPv6, regardless of the system default, and IPv4 alone on a
+/// machine without IPv6.
 fn bind(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking().cloexec(), Some(Protocol::TCP))?;
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking().cloexec(), Some(Protocol::TCP));
+    if socket.is_err() && address.ip() == Ipv6Addr::UNSPECIFIED {
+        return bind((Ipv4Addr::UNSPECIFIED, address.port()).into());
+    }
+    let socket = socket?;
     // Allow rebinding as soon as the previous process has exited.
     socket.set_reuse_address(true)?;
     if address.is_ipv6() {
@@ -146,13 +154,18 @@ mod tests {
 
     fn at(addresses: &[&str]) -> ListenAt {
         let addresses = addresses.iter().map(|address| address.parse().expect("an address")).collect();
-        ListenAt(vec![Endpoint { name: "localhost:0".to_owned(), addresses: Ok(addresses), is_plain: true }])
+        ListenAt(vec![Endpoint {
+            name: "localhost:0".to_owned(),
+            addresses: Ok(addresses),
+            is_plain: true,
+            port: Port::Clients,
+        }])
     }
 
     #[test]
     fn every_address_of_a_name_is_listened_on_with_one_port() {
         // No other test holds ports of 127.0.0.3.
-        let mut listeners = listen(Port::Clients, &at(&["127.0.0.1:0", "127.0.0.3:0"])).expect("loopback addresses");
+        let mut listeners = listen(&at(&["127.0.0.1:0", "127.0.0.3:0"])).expect("loopback addresses");
         let addresses = listeners.addresses(Port::Clients).expect("bound");
         assert_eq!(addresses.len(), 2);
         assert_eq!(addresses[0].port(), addresses[1].port());
@@ -169,9 +182,9 @@ mod tests {
     #[test]
     fn an_address_that_the_machine_lacks_is_left_out_if_there_is_another() {
         // No machine has an address in 192.0.2.0/24.
-        let listeners = listen(Port::Clients, &at(&["192.0.2.1:0", "127.0.0.1:0"])).expect("one is here");
+        let listeners = listen(&at(&["192.0.2.1:0", "127.0.0.1:0"])).expect("one is here");
         assert_eq!(listeners.addresses(Port::Clients).expect("bound").len(), 1);
-        let error = listen(Port::Clients, &at(&["192.0.2.1:0"])).expect_err("none is here");
+        let error = listen(&at(&["192.0.2.1:0"])).expect_err("none is here");
         assert_eq!(error.exit_code, exit::TRY_AGAIN, "{}", error.text);
     }
 
@@ -179,14 +192,14 @@ mod tests {
     fn a_port_in_use_on_any_address_is_an_error() {
         let taken = std::net::TcpListener::bind("127.0.0.2:0").expect("a port");
         let port = taken.local_addr().expect("bound").port();
-        let error = listen(Port::Clients, &at(&[&format!("127.0.0.1:{port}"), &format!("127.0.0.2:{port}")]));
+        let error = listen(&at(&[&format!("127.0.0.1:{port}"), &format!("127.0.0.2:{port}")]));
         assert_eq!(error.expect_err("taken").exit_code, exit::BUSY);
     }
 
     #[test]
     fn the_unspecified_ipv6_address_takes_ipv4_connections() {
         // On a machine without IPv6, only the error can be tested.
-        match listen(Port::Clients, &at(&["[::]:0"])) {
+        match listen(&at(&["[::]:0"])) {
             Ok(listeners) => {
                 let port = listeners.addresses(Port::Clients).expect("bound")[0].port();
                 TcpStream::connect(("127.0.0.1", port)).expect("both kinds are taken");

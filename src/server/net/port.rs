@@ -18,6 +18,8 @@ pub enum Port {
     RedisCluster,
     /// The port for etcd clients, which also answers the native protocol.
     Etcd,
+    /// An address of the etcd port that serves only HTTP.
+    EtcdHttp,
     /// The port that serves only the metrics and health pages of the etcd port.
     Metrics,
 }
@@ -65,6 +67,7 @@ impl Port {
         Port::Redis,
         Port::RedisCluster,
         Port::Etcd,
+        Port::EtcdHttp,
         Port::Metrics,
     ];
 
@@ -77,6 +80,7 @@ impl Port {
             Port::Redis => ("Redis clients", RESP),
             Port::RedisCluster => ("Redis Cluster clients", RESP),
             Port::Etcd => ("etcd clients", PortProtocol::HttpOrFrames),
+            Port::EtcdHttp => ("etcd's HTTP clients", HTTP),
             Port::Metrics => ("metrics", HTTP),
         }
     }
@@ -97,6 +101,7 @@ impl Port {
             Port::Redis => Some(Protocol::Redis(Mode::Plain)),
             Port::RedisCluster => Some(Protocol::Redis(Mode::Cluster)),
             Port::Etcd => Some(Protocol::Etcd),
+            Port::EtcdHttp => Some(Protocol::EtcdHttp),
             Port::Metrics => Some(Protocol::EtcdPages),
             Port::Peers | Port::Admin | Port::Probes => None,
         }

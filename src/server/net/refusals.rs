@@ -99,7 +99,8 @@ impl Cause {
             }
             (Cause::OtherProtocol, Port::Etcd) => "it sent neither gRPC, HTTP nor raftkv's protocol; check what else uses this port",
             (Cause::OtherProtocol, Port::Metrics) => "it did not send HTTP; this port has only metrics and health pages",
-            (Cause::Tls, Port::Etcd | Port::Metrics) => "it used TLS, but this address has none; use http://, or give the address a certificate",
+            (Cause::OtherProtocol, Port::EtcdHttp) => "it did not send HTTP; other clients need one of --listen-client-urls",
+            (Cause::Tls, Port::Etcd | Port::EtcdHttp | Port::Metrics) => "it used TLS, but this address has none; use http://, or give the address a certificate",
             (Cause::Tls, _) => "it used TLS, but this node has `tls = off`; give this node a certificate, or turn TLS off at the other end",
             (Cause::Plain, Port::Peers) => "it did not use TLS; all nodes need `tls = prefer` before one has `require`",
             (Cause::Plain, _) => "it did not use TLS, but this node has `tls = require`; turn TLS on in that client",

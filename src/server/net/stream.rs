@@ -56,7 +56,9 @@ pub enum Remote {
 
 impl Stream {
     /// Wraps a TCP connection to `remote`.
-    pub fn plain(socket: TcpStream, port: Port, remote: SocketAddr) -> Stream {
+    pub fn plain(socket: TcpStream, port: Port, mut remote: SocketAddr) -> Stream {
+        // A socket for both families reports an IPv4 client as `::ffff:a.b.c.d`.
+        remote.set_ip(remote.ip().to_canonical());
         Stream { transport: Transport::Plain(socket), port, remote: Remote::At(remote), host_guard: None }
     }
 

@@ -6,8 +6,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use client::Address;
 use engine::limits;
-use log::info;
+use log::{info, warn};
 use protocol::{ClusterId, NodeId};
 
 use super::process::Process;
@@ -16,7 +17,7 @@ use crate::logging::lock;
 use crate::logging::throttle::LogThrottle;
 use crate::net::blocking::Blocking;
 use crate::net::stream::Stream;
-use crate::net::tls::{Contents, Credentials, FileError, Files};
+use crate::net::tls::{self, Contents, Credentials, FileError, Files};
 use crate::system;
 
 /// The credentials in use, shared by all threads that perform TLS handshakes.
@@ -26,6 +27,8 @@ pub(super) struct Certificates {
     hosts: CertifiedHosts,
     /// Held only briefly, to copy or replace the state.
     state: Mutex<State>,
+    /// Limits the warnings about members, which may dial often.
+    throttle: Mutex<LogThrottle>,
 }
 
 /// The current credentials and the status of their renewal.
@@ -55,7 +58,12 @@ pub(super) fn spawn(process: Arc<Process>) -> io::Result<()> {
 impl Certificates {
     pub(super) fn new(config: &TlsConfig) -> Certificates {
         let state = State { credentials: config.credentials.clone(), reloads: 0, failure: None, awaited: None };
-        Certificates { files: Mutex::new(config.files.clone()), hosts: config.hosts.clone(), state: Mutex::new(state) }
+        Certificates {
+            files: Mutex::new(config.files.clone()),
+            hosts: config.hosts.clone(),
+            state: Mutex::new(state),
+            throttle: Mutex::default(),
+        }
     }
 
     pub(super) fn state(&self) -> State {
@@ -74,6 +82,27 @@ impl Certificates {
             return Ok(stream);
         }
         credentials.dial(stream)
+    }
+
+    /// Refuses a caller at the peer port whose certificate is only a server's, unless it covers the host of a recorded
+    /// member. Version 0.4.0 has admitted such members, so an upgrade would otherwise lose its majority (C-122).
+    pub(super) fn check_caller(&self, stream: &Stream, process: &Process) -> io::Result<()> {
+        let credentials = self.credentials();
+        let Err(error) = credentials.check_caller(stream) else { return Ok(()) };
+        let error = io::Error::other(error);
+        let has_cluster = process.published.cluster() != ClusterId(0);
+        let is_covered =
+            |address: &str| Address::parse(address).is_ok_and(|at| credentials.admits_host(stream, at.host));
+        let members = process.published.members();
+        let mut recorded = members.iter().filter(|member| has_cluster && member.id != process.config.id);
+        let Some(member) = recorded.find(|member| is_covered(&member.peer_address)) else { return Err(error) };
+        let warning = format!(
+            "node {} is admitted only because it is a member already: {}. Replace its certificate",
+            member.id,
+            tls::explain(&error)
+        );
+        lock(&self.throttle).warn(system::now(), warning);
+        Ok(())
     }
 
     /// Returns warnings for the operator, which appear in the status and the server log.
@@ -103,6 +132,7 @@ impl Certificates {
         lock(&self.state).failure = renewed.as_ref().err().cloned();
         if let Ok(Some(credentials)) = renewed {
             info!("reloaded the TLS files; the certificate is valid until {}", credentials.material.validity.end());
+            credentials.material.warnings.iter().for_each(|warning| warn!("{warning}"));
             let mut state = lock(&self.state);
             (state.credentials, state.awaited) = (Arc::new(credentials), None);
             state.reloads += 1;

@@ -233,6 +233,11 @@ impl HandshakeLoop {
             Stage::Accepting | Stage::Dialling(_) => match stream.establish() {
                 Ok(false) => {}
                 Ok(true) => {
+                    if *stage == Stage::Accepting && stream.port() == Port::Peers {
+                        if let Err(error) = self.certificates.check_caller(stream, &self.process) {
+                            return self.fail(key, error);
+                        }
+                    }
                     self.recorder.count(Counter::TlsHandshakes);
                     self.hand_over(key);
                 }

@@ -135,7 +135,7 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
         supervisor.while_loading(cpu_time, || start::open(&mut config))?;
     let Storage { wal, snapshots, store, recovered, incarnation, mut starts, is_torn, .. } = storage;
     let for_clients = listen_clients(&config)?;
-    let for_peers = listen(Port::Peers, &config.listen_peer)?;
+    let for_peers = listen(&config.listen_peer)?;
     let for_admin = listen_http(&config)?;
     // Record this run after binding. A node that cannot listen is restarted repeatedly, and those attempts should not be recorded.
     starts.begin(system::random().map_err(cannot_start)?, system::wall_clock_ms() / 1000).map_err(|failed| {
@@ -229,14 +229,14 @@ fn start_logging(config: &Config) -> Result<(), StartError> {
 
 /// Binds the sockets that the io threads serve. The Unix socket in the data directory is optional, because not every file system supports sockets.
 fn listen_clients(config: &Config) -> Result<Listeners, StartError> {
-    let mut listeners = listen(Port::Clients, &config.listen_client)?;
+    let mut listeners = listen(&config.listen_client)?;
     for (port, at) in [Port::Redis, Port::RedisCluster]
         .into_iter()
         .zip(&config.redis.listen)
         .chain([(Port::Etcd, &config.listen_etcd), (Port::Metrics, &config.listen_metrics)])
     {
         let Some(at) = at else { continue };
-        listeners.extend(listen(port, at)?);
+        listeners.extend(listen(at)?);
         info!("the port for {} is {at}", port.audience());
     }
     match LocalListener::bind(&config.data) {
@@ -251,7 +251,7 @@ fn listen_clients(config: &Config) -> Result<Listeners, StartError> {
 
 /// Binds the sockets that the admin thread serves, if any.
 fn listen_http(config: &Config) -> Result<Option<Listeners>, StartError> {
-    let probes = config.listen_probes.as_ref().map(|at| listen(Port::Probes, at)).transpose()?;
+    let probes = config.listen_probes.as_ref().map(|at| listen(at)).transpose()?;
     let mut listeners = listen_admin(config)?;
     if let Some(probes) = probes {
         listeners.get_or_insert_default().extend(probes);
@@ -262,7 +262,7 @@ fn listen_http(config: &Config) -> Result<Option<Listeners>, StartError> {
 /// Binds the admin port. Failure is fatal only if the address was set explicitly.
 fn listen_admin(config: &Config) -> Result<Option<Listeners>, StartError> {
     let Some(AdminListen { at, is_asked_for }) = &config.listen_admin else { return Ok(None) };
-    match listen(Port::Admin, at) {
+    match listen(at) {
         Ok(listeners) => Ok(Some(listeners)),
         Err(error) if *is_asked_for => Err(error),
         Err(error) => {

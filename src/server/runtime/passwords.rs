@@ -62,11 +62,13 @@ struct Queue {
 
 /// The credentials that a connection has before any login.
 pub(super) fn caller_of(stream: &Stream) -> Caller {
-    match (stream.remote(), stream.origin()) {
+    let mut caller = match (stream.remote(), stream.origin()) {
         (Remote::Local, _) => Caller::local(),
         (Remote::At(address), Origin::Certified(names)) => Caller::remote(Some(address), names.to_vec()),
         (Remote::At(address), _) => Caller::remote(Some(address), Vec::new()),
-    }
+    };
+    caller.is_encrypted = stream.tls().is_some();
+    caller
 }
 
 /// Starts the passwords thread, which is never joined.

@@ -129,7 +129,8 @@ impl Process {
     pub(super) fn needs_restricted_default(&self, stream: &Stream) -> bool {
         let is_remote = matches!(stream.remote(), Remote::At(address) if !address.ip().to_canonical().is_loopback());
         // Under etcd's flags, `https` without a CA for clients is open to everyone, as it is in etcd.
-        let is_open = stream.port() == Port::Metrics || stream.port() == Port::Etcd && self.config.etcd.is_some();
+        let is_of_etcd = matches!(stream.port(), Port::Etcd | Port::EtcdHttp);
+        let is_open = stream.port() == Port::Metrics || is_of_etcd && self.config.etcd.is_some();
         is_remote && stream.origin() == Origin::Tls && !self.config.is_insecure && !is_open
     }
 

@@ -63,7 +63,7 @@ pub struct Config {
     pub listen_etcd: Option<ListenAt>,
     /// The listen address for the metrics and health pages of the etcd port; `None` disables it.
     pub listen_metrics: Option<ListenAt>,
-    pub has_etcd_gateway: bool,
+    pub etcd_access: etcd::Access,
     pub etcd_operations_max: usize,
     pub etcd_request_bytes_max: usize,
     pub etcd_progress_interval: Span,
@@ -249,7 +249,7 @@ impl Config {
             node: self.id,
             port_offset: self.port_offset(self.listen_etcd.as_ref()),
             has_tls: self.tls_mode() >= Mode::Prefer && self.listen_etcd.as_ref().is_some_and(ListenAt::has_tls),
-            has_gateway: self.has_etcd_gateway,
+            access: self.etcd_access,
             operations_max: self.etcd_operations_max,
             request_bytes_max: self.etcd_request_bytes_max,
             is_loopback_only: addresses.all(|address| address.ip().to_canonical().is_loopback()),

@@ -79,6 +79,16 @@ fn founders_serve_etcds_api_and_the_native_protocol_on_one_port_c121() {
     for path in ["/health", "/livez", "/metrics"] {
         assert!(deployed.page(0, path).expect("a page").starts_with("HTTP/1.1 200"), "{path}");
     }
+    let verbose = deployed.page(0, "/readyz?verbose&exclude=non_learner").expect("a page");
+    assert!(verbose.ends_with("[+]serializable_read ok\n[+]linearizable_read ok\nok\n"), "{verbose}");
+    gateway.call("lock/lock", json!({ "name": b64("lock") }));
+    let metrics = deployed.page(0, "/metrics").expect("a page");
+    for series in ["server_id{server_id=\"1\"} 1", "server_version{server_version=\"3.6.0\"} 1", "mvcc_keys_total 202"]
+    {
+        assert!(metrics.contains(series), "{series}");
+    }
+    let is_timed = |method| metrics.contains(&format!("grpc_server_handling_seconds_count{{grpc_method=\"{method}\""));
+    assert!(is_timed("Txn") && !is_timed("Lock"));
     assert!(!reads(plain(&cluster.ports.admin(0)).expect("the port is open")));
     assert!(!cluster.cli_at(&cluster.ports.admin(0), &["get", "k", "--timeout=200ms"]).status.success());
 }
@@ -100,7 +110,7 @@ fn clients_and_peers_have_their_own_certificates_and_each_listener_its_scheme_c1
     let restricted = format!(
         "--trusted-ca-file=server.ca --client-cert-allowed-hostname=app.example --client-crl-file=crl.der \
          --cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,TLS_RSA_WITH_AES_128_CBC_SHA \
-         --listen-client-http-urls=http://{open} --peer-cert-allowed-cn=other,peer"
+         --listen-client-urls=https://{port},http://{open} --peer-cert-allowed-cn=other,peer"
     );
     for (node, more) in [&restricted, "--tls-min-version=TLS1.3 --enable-grpc-gateway=false"].into_iter().enumerate() {
         deployed.start(node, &format!("{} {PEER_TLS} {CLIENT_TLS} {more}", deployed.flags(node, ["https"; 2])));
@@ -171,6 +181,10 @@ fn every_command_finds_a_members_files_and_etcd_refuses_them_c123() {
     match said(real.output().expect("it runs")) {
         (127, _) => support::skip("etcd", "etcd is not installed"),
         (code, text) => assert!(code != 124 && text.contains("member/snap/db"), "{code}: {text}"),
+    }
+    for verb in ["status", "restore --skip-hash-check"] {
+        let (code, text) = said(deployed.run("etcdutl", &format!("snapshot {verb} node-0/member/snap/db")));
+        assert!(code == 2 && text.contains("raftkv recover save"), "{text}");
     }
     assert_eq!(command(&deployed, "recover save node-0 last.snap").0, 0);
     assert!(command(&deployed, "snapshot restore last.snap --data node-0 --id 0").1.contains("member/raftkv"));
@@ -315,4 +329,56 @@ fn the_metrics_have_etcds_series_with_their_meaning_c124() {
     let before = failures(&deployed);
     deployed.cluster.kill((leader + 1) % 3);
     wait_until(LONG, "messages to a dead member fail", || failures(&deployed) > before + 1.0);
+}
+
+#[test]
+fn a_token_has_its_lifetime_at_any_level_and_a_login_keeps_the_auth_revision_from_level_8_c92() {
+    let mut deployed = Deployed::prepare("as-etcd-tokens", 1);
+    deployed.start_plain("--bcrypt-cost=4");
+    let mut root = Gateway::connect(&deployed.cluster, 0);
+    for name in ["root", "app", "other"] {
+        root.call("auth/user/add", json!({ "name": name, "password": "p" }));
+        root.call("auth/user/grant", json!({ "user": name, "role": "root" }));
+    }
+    root.call("auth/enable", json!({}));
+    let is_at_level = |deployed: &Deployed, level| {
+        deployed.page(0, "/metrics").expect("a page").contains(&format!("raftkv_feature_level {level}"))
+    };
+
+    deployed.cluster.kill(0);
+    deployed.start_plain("--auth-token-ttl=1 RAFTKV_CLUSTER_LEVEL=hold");
+    let mut root = Gateway::connect(&deployed.cluster, 0);
+    root.log_in("root", "p");
+    let refusal = wait_for(LONG, "the token expires", || root.try_call("kv/range", json!({ "key": b64("k") })).err());
+    assert!(refusal == "etcdserver: invalid auth token" && is_at_level(&deployed, 7), "{refusal}");
+
+    deployed.cluster.kill(0);
+    deployed.start_plain("");
+    let revision_as = |name| {
+        let mut gateway = Gateway::connect(&deployed.cluster, 0);
+        gateway.log_in(name, "p");
+        gateway.call("auth/status", json!({}))["authRevision"].as_str().expect("a revision").to_owned()
+    };
+    assert_eq!(revision_as("app"), revision_as("other"));
+    assert!(is_at_level(&deployed, 8));
+}
+
+#[test]
+fn founders_that_are_listed_by_name_and_advertise_an_address_form_and_restore() {
+    let mut deployed = Deployed::prepare("as-etcd-resolved", 2);
+    let by_name = format!("--initial-cluster={}", deployed.initial_cluster("http").replace("127.0.0.1", "localhost"));
+    fs::write(deployed.path("etcd.db"), include_bytes!("etcd-3.4.db")).expect("a file");
+    for is_restored in [false, true] {
+        for node in (0..2).filter(|_| is_restored) {
+            fs::remove_dir_all(deployed.cluster.data(node)).expect("removed");
+            let line = format!("snapshot restore etcd.db {} {by_name}", deployed.identity(node, "http"));
+            assert_eq!(said(deployed.run("etcdutl", &line)).0, 0);
+        }
+        for state in ["new", "existing"] {
+            deployed.start_plain(&format!("{by_name} --initial-cluster-state={state}"));
+            let members = Gateway::connect(&deployed.cluster, 0).call("cluster/member/list", json!({}));
+            assert_eq!(members["members"][0]["peerURLs"][0].as_str().map(|url| url.contains("localhost")), Some(true));
+            deployed.cluster.kill_all();
+        }
+    }
 }

@@ -1,7 +1,9 @@
 //! The etcd port with real processes. `.ci/etcd` runs real clients against it, and compares it with etcd.
 
+mod access;
 mod as_etcd;
 mod bench;
+mod certificates;
 mod clients;
 mod commands;
 mod deployed;

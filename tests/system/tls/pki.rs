@@ -85,6 +85,25 @@ impl Identity {
         }
     }
 
+    /// Issues a certificate without extensions by `openssl x509 -req` with these arguments. Before OpenSSL 3.2, it has
+    /// version 1.
+    pub fn version_1(&self, arguments: &str) -> Identity {
+        let dir = tempfile::tempdir().expect("a directory");
+        self.install(dir.path(), "issuer", "");
+        openssl(
+            dir.path(),
+            &format!("req -config /dev/null -new {P256} -noenc -subj /CN=app -keyout key -out request"),
+        );
+        let pem = openssl(dir.path(), &format!("x509 -req -in request -CA issuer.cert -CAkey issuer.key {arguments}"));
+        self.above(pem, fs::read_to_string(dir.path().join("key")).expect("a key"))
+    }
+
+    /// Returns a CA that has this one's key, and other parameters.
+    pub fn renamed(&self, params: CertificateParams) -> Identity {
+        let pem = params.self_signed(&KeyPair::from_pem(&self.key).expect("a key")).expect("signed").pem();
+        Identity { pem, ..self.clone() }
+    }
+
     /// Returns a revocation list for these serial numbers.
     pub fn revoke(&self, serials: &[u64]) -> String {
         let long_ago = date_time_ymd(2020, 1, 1);
@@ -187,9 +206,17 @@ pub fn server_config(own: &Identity) -> Arc<ServerConfig> {
 }
 
 pub fn client_config(ca: &Identity, own: Option<&Identity>) -> Arc<ClientConfig> {
+    client_config_for(rustls::DEFAULT_VERSIONS, ca, own)
+}
+
+pub fn client_config_for(
+    versions: &[&'static rustls::SupportedProtocolVersion],
+    ca: &Identity,
+    own: Option<&Identity>,
+) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(ca.chain());
-    let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+    let config = ClientConfig::builder_with_provider(provider()).with_protocol_versions(versions);
     let config = config.expect("TLS 1.3").with_root_certificates(roots);
     Arc::new(match own {
         Some(own) => config.with_client_cert_resolver(own.resolver()),

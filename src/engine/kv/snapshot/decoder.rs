@@ -11,7 +11,7 @@ use protocol::history::HISTORY_LEVEL;
 use protocol::roles::Role;
 use protocol::roster::Membership;
 use protocol::transaction::Expiry;
-use protocol::users::UserTable;
+use protocol::users::{UserTable, TOKEN_TTL_LEVEL};
 use protocol::watch::Happened;
 use protocol::FEATURE_LEVEL;
 use protocol::{Chain, EntryId, Incarnation, Index, LogTime, NodeId, Position, Sequence, SessionId, Term};
@@ -244,13 +244,18 @@ impl Decoder {
             };
             roles = Role::take_list(&mut body).map_err(|_| Reason::Field("roles"))?;
         }
+        let mut auth_revision = None;
+        if self.features.level >= TOKEN_TTL_LEVEL {
+            auth_revision = Some(Index(body.try_get_u64_le().map_err(|_| Reason::Field("auth revision"))?));
+        }
         let table = UserTable::decode(body).ok().filter(|table| count == 1 && table.revision <= self.position.id.index);
         let users = table.and_then(|table| match table.revision {
+            revision if auth_revision > Some(revision) => None,
             Index(0) if !roles.is_empty() => None,
             Index(0) => {
                 Some(Users::default()).filter(|initial| *initial.table() == table && *initial.tokens() == tokens)
             }
-            _ => Users::with_tokens(table, roles, tokens),
+            revision => Users::with_tokens(table, roles, tokens, auth_revision.unwrap_or(revision)),
         });
         let users = Arc::new(users.ok_or(Reason::Field("users"))?);
         Ok(Piece::Header(Header {

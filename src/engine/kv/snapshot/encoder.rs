@@ -81,6 +81,9 @@ impl Encoder {
                     out.put_u32_le(header.features.level);
                     Role::encode_list(header.users.roles(), out);
                 }
+                if header.features.level >= protocol::users::TOKEN_TTL_LEVEL {
+                    out.put_u64_le(header.users.auth_revision().0);
+                }
                 table.encode(out);
             });
         }

@@ -58,7 +58,7 @@
 //! | 16 | 8 | revision at which history was turned on |
 //!
 //! The login tokens follow the bounds. From version 6, the feature level of the state (4 bytes) and the roles
-//! ([`protocol::roles::Role::encode_list`]) follow the tokens.
+//! ([`protocol::roles::Role::encode_list`]) follow the tokens. From feature level 8, the auth revision (8) comes next.
 //!
 //! | offset | size | change, in the order in which the changes were made |
 //! |---|---|---|

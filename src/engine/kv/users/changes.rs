@@ -10,12 +10,14 @@ use protocol::{Entry, EntryHeader, Index, LogTime, SessionId, UserId};
 
 use super::{Tokens, Users};
 use crate::kv::Outcome;
+use crate::limits;
 
 /// A copy of the tables that a change modifies, before the limits are checked.
 pub(super) struct Draft {
     pub(super) table: UserTable,
     pub(super) roles: Vec<Role>,
     pub(super) tokens: Tokens,
+    pub(super) auth_revision: Index,
 }
 
 /// The reason why a user change is refused, other than a duplicate or unknown name. The discriminants are stored in snapshots.
@@ -78,14 +80,18 @@ impl Users {
         command: &Command<'_>,
     ) -> Result<(Users, Outcome), Outcome> {
         let table = UserTable { revision, ..self.table.clone() };
-        let mut draft = Draft { table, roles: self.roles.clone(), tokens: self.tokens.clone() };
+        let mut draft =
+            Draft { table, roles: self.roles.clone(), tokens: self.tokens.clone(), auth_revision: revision };
         let outcome = match command {
             Command::ChangeUsers(change) => draft.change_user(self, log_time, change)?,
             Command::ChangeAuth(change) => draft.change_auth(self, change)?,
             _ => unreachable!("no other command changes users"),
         };
         let keeps_permissions = match command {
-            Command::ChangeUsers(UserChange { action: UserAction::AddToken(_), .. }) => true,
+            Command::ChangeUsers(UserChange {
+                action: UserAction::AddToken(_) | UserAction::AddTokenWithTtl(..),
+                ..
+            }) => true,
             Command::ChangeAuth(AuthChange::RevokePermission { .. }) => sabotage!(RoleKeepsPermission, false, true),
             _ => false,
         };
@@ -161,7 +167,13 @@ impl Draft {
             (UserAction::Revoke(rights, prefix), Some(place)) => {
                 revoke(&mut accounts[place].user.grants, rights, prefix)?
             }
-            (UserAction::AddToken(hash), Some(place)) => self.tokens.add(accounts[place].user.id, *hash, log_time),
+            (UserAction::AddToken(hash), Some(place)) => {
+                self.tokens.add(accounts[place].user.id, *hash, log_time, limits::TOKEN_MS)
+            }
+            (UserAction::AddTokenWithTtl(hash, ttl_ms), Some(place)) => {
+                self.tokens.add(accounts[place].user.id, *hash, log_time, ttl_ms);
+                self.auth_revision = before.auth_revision;
+            }
             _ => return Err(Outcome::NotFound),
         }
         Ok(Outcome::Updated)

@@ -11,9 +11,9 @@ use protocol::users::{Rights, UserChange};
 use protocol::{Index, Sequence, SessionId, UserId};
 
 use super::{covers, UsersRefusal};
-use crate::kv::for_tests::{execute_as, round_trip};
+use crate::kv::for_tests::{execute_as, reloaded, round_trip};
 use crate::kv::sessions::Origin;
-use crate::kv::{Outcome, Store};
+use crate::kv::{NamedLeaseQuery, Outcome, Store};
 use crate::limits;
 
 const ROOT: UserId = UserId(2);
@@ -267,6 +267,33 @@ fn from_level_7_attaching_to_a_named_lease_needs_permission_for_its_keys_c87() {
         assert_eq!([b"b/1", b"b/2"].map(|key| attach(BOB, key, Ttl::Named(7))), [DONE; 2]);
         assert_eq!([Ttl::Named(7), Ttl::With(lease)].map(|ttl| attach(ANN, b"a/1", ttl)), [foreign; 2]);
     }
+}
+
+#[test]
+fn a_named_lease_is_listed_only_for_users_who_may_read_its_keys_c87() {
+    let mut log = Log::restricted();
+    log.open(BOB, &Command::OpenNamedLease { name: 7, ttl_ms: 60_000 });
+    let listings = |log: &Log, user| {
+        let names = log.0.named_leases(&NamedLeaseQuery::Names(user), Default::default()).names;
+        (names, log.0.leases(user, SessionId(0), Default::default()).count())
+    };
+    assert_eq!(listings(&log, ANN), (Some(vec![7]), 1));
+    log.transact(BOB, |builder| builder.then(Step::change(update(b"b/1")).with_ttl(Ttl::Named(7))));
+    assert_eq!([ANN, BOB, ROOT].map(|user| listings(&log, user)), [(None, 0), (Some(vec![7]), 1), (Some(vec![7]), 1)]);
+}
+
+#[test]
+fn a_token_of_level_8_has_its_lifetime_and_keeps_the_auth_revision_c92() {
+    let mut log = Log::restricted();
+    log.0.reach_level(Index(1), 8);
+    let before = log.0.users().auth_revision();
+    assert_eq!(log.change(UserId::LOCAL, "ann", UserAction::AddTokenWithTtl(&[1; 32], 500)), Outcome::Updated);
+    let loaded = Store::restore(reloaded(&mut log.0));
+    assert_eq!(loaded.users(), log.0.users());
+    assert_eq!(loaded.users().tokens().expiry_of(ANN, &[1; 32]).map(|time| time.0), Some(500));
+    assert_eq!(loaded.users().auth_revision(), before);
+    log.change(UserId::LOCAL, "ann", UserAction::AddToken(&[2; 32]));
+    assert_eq!(log.0.users().auth_revision(), log.0.applied(), "the older entry keeps its result");
 }
 
 #[test]

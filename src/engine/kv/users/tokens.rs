@@ -29,13 +29,13 @@ impl Tokens {
     }
 
     /// Adds a token and drops the expired ones. At a limit, the user's oldest token is dropped, or else the oldest of all.
-    pub(super) fn add(&mut self, user: UserId, hash: [u8; 32], log_time: LogTime) {
+    pub(super) fn add(&mut self, user: UserId, hash: [u8; 32], log_time: LogTime, ttl_ms: u64) {
         self.0.retain(|token| token.expiry > log_time);
         let own = self.0.iter().filter(|token| token.user == user).count();
         if own >= limits::TOKENS_PER_USER_MAX || self.0.len() >= limits::TOKENS_MAX {
             self.0.remove(self.0.iter().position(|token| token.user == user).unwrap_or(0));
         }
-        self.0.push(Token { user, expiry: LogTime(log_time.0.saturating_add(limits::TOKEN_MS)), hash });
+        self.0.push(Token { user, expiry: LogTime(log_time.0.saturating_add(ttl_ms)), hash });
     }
 
     /// Appends the number of tokens (4), and for each its user (4), expiry (8) and hash (32).
@@ -66,8 +66,8 @@ mod tests {
     #[test]
     fn a_user_who_logs_in_often_displaces_only_its_own_tokens_c92() {
         let (mut tokens, [ann, bob]) = (Tokens::default(), [UserId(2), UserId(3)]);
-        tokens.add(ann, [0; 32], LogTime(0));
-        (0..=limits::TOKENS_PER_USER_MAX as u8).for_each(|number| tokens.add(bob, [number; 32], LogTime(1)));
+        tokens.add(ann, [0; 32], LogTime(0), 100);
+        (0..=limits::TOKENS_PER_USER_MAX as u8).for_each(|number| tokens.add(bob, [number; 32], LogTime(1), 100));
         let known =
             [(ann, 0), (bob, 0), (bob, 1), (ann, 1)].map(|(user, byte)| tokens.expiry_of(user, &[byte; 32]).is_some());
         assert_eq!(known, [true, false, true, false]);
@@ -77,7 +77,7 @@ mod tests {
         assert_eq!(Tokens::decode(&mut &bytes[..]).as_ref(), Some(&tokens));
         assert_eq!(Tokens::decode(&mut &bytes[..bytes.len() - 1]), None);
 
-        tokens.add(ann, [9; 32], LogTime(limits::TOKEN_MS + 1));
+        tokens.add(ann, [9; 32], LogTime(101), 100);
         assert_eq!(tokens.0.len(), 1, "the others have expired");
     }
 }

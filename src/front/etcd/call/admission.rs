@@ -10,7 +10,7 @@ use super::budget::Budget;
 use super::context::{Context, Halt, Operation};
 use super::work::Task;
 use super::{Call, Line};
-use crate::etcd::auth::Recognised;
+use crate::etcd::auth::{check_gateway_caller, Recognised};
 use crate::etcd::cluster::check_not_learner;
 use crate::etcd::limits::{REFUSAL_DELAY_MS, RESERVED_SILENCE_MS, STALL_MS, TIMEOUT_MS};
 use crate::etcd::methods::{Method, Shape};
@@ -52,6 +52,9 @@ impl Call {
             context.shared.has_caught_up.load(Ordering::Acquire) && matches!(self.work.operation, Operation::None);
         if !may_begin && self.method.is_some_and(Method::needs_state) {
             self.wait_for_start(context)?;
+        }
+        if !self.headers.is_grpc && self.method.is_some_and(|method| !method.is_probe()) {
+            check_gateway_caller(context)?;
         }
         let has_token = !self.headers.token.is_empty() && !self.method.is_some_and(Method::ignores_token);
         let login = if has_token { self.log_in(context, recognised)? } else { Identity::NONE };

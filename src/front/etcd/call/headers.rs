@@ -2,10 +2,11 @@
 
 use engine::time::Span;
 
+use crate::etcd::access::Entrance;
 use crate::etcd::methods::{Method, Shape, OPTIONS};
 use crate::etcd::status::{Code, Status};
 use crate::etcd::Settings;
-use crate::http::{decimal, host_of, NamedHost};
+use crate::http::decimal;
 
 const TEXT_BYTES_MAX: usize = 256;
 
@@ -31,14 +32,9 @@ pub struct Headers {
 impl Headers {
     #[inline]
     pub fn take(&mut self, name: &[u8], value: &[u8]) {
-        let value = if name == b"authorization" { value.strip_prefix(b"Bearer ").unwrap_or(value) } else { value };
-        let copy = |to: &mut Vec<u8>| {
-            to.clear();
-            to.extend_from_slice(&value[..value.len().min(TEXT_BYTES_MAX)]);
-        };
         match name {
-            b":path" => copy(&mut self.path),
-            b":authority" | b"host" => copy(&mut self.host),
+            b":path" => copy(value, &mut self.path),
+            b":authority" | b"host" => copy(value, &mut self.host),
             b":method" => {
                 self.is_post = value == b"POST";
                 self.is_get = value == b"GET";
@@ -48,7 +44,11 @@ impl Headers {
             b"content-type" => self.is_grpc = value.starts_with(b"application/grpc"),
             b"content-length" => self.content_length = decimal(value),
             b"grpc-timeout" => self.timeout = timeout(value),
-            b"token" | b"authorization" => copy(&mut self.token),
+            // etcd's gateway passes a header `Grpc-Metadata-NAME` on as the metadata NAME.
+            b"token" | b"grpc-metadata-token" => copy(value, &mut self.token),
+            b"authorization" | b"grpc-metadata-authorization" => {
+                copy(value.strip_prefix(b"Bearer ").unwrap_or(value), &mut self.token)
+            }
             b"hasleader" | b"grpc-metadata-hasleader" => self.needs_leader = value == b"true",
             b"origin" => self.has_origin = true,
             _ => {}
@@ -63,41 +63,33 @@ impl Headers {
         *self = Headers { path, host, token, ..Headers::default() };
     }
 
-    /// Returns the method to call, unless the request could come from a web page of another site.
+    /// Returns the method to call, unless the listener does not serve it, or the request could come from a web page.
     #[inline]
-    pub fn method(&self, settings: &Settings, has_only_pages: bool) -> Result<&'static Method, Status> {
+    pub fn method(&self, settings: &Settings, entrance: Entrance) -> Result<&'static Method, Status> {
         if self.has_origin {
             return Err(Status::new(
                 Code::PermissionDenied,
                 "raftkv: requests from web pages, which have an Origin header, are refused",
             ));
         }
-        if !self.is_grpc && !has_only_pages && !self.is_host_allowed(settings) {
-            let why = "raftkv: this port listens on loopback, so the Host must be localhost or an IP address; \
-                       to allow a name, such as that of a proxy, add it to the setting etcd-allowed-hosts";
-            return Err(Status::new(Code::PermissionDenied, why));
+        if !self.is_grpc {
+            entrance.check_host(&self.host, settings)?;
         }
         if self.is_options {
             return Ok(&OPTIONS);
         }
         let method = Method::find(&self.path, self.is_grpc)?;
+        entrance.check_method(method, self.is_grpc, &settings.access)?;
         let is_page = matches!(method.shape, Shape::Page(..));
-        if !is_page && (has_only_pages || !self.is_grpc && !settings.has_gateway) {
-            return Err(Status::new(
-                Code::NotFound,
-                "raftkv: this address has only metrics and health pages over HTTP",
-            ));
-        }
         let is_allowed = self.is_post || (self.is_get || self.is_head) && is_page;
         is_allowed.then_some(method).ok_or(Status::new(Code::Unimplemented, "raftkv: this path requires POST"))
     }
+}
 
-    fn is_host_allowed(&self, settings: &Settings) -> bool {
-        // With TLS, the certificate would not match the name of another site.
-        let is_guarded = settings.is_loopback_only && !settings.has_tls && NamedHost::of(&self.host) == NamedHost::Name;
-        let allows = |name: &String| name == "*" || name.as_bytes().eq_ignore_ascii_case(host_of(&self.host));
-        !is_guarded || settings.allowed_hosts.iter().any(allows)
-    }
+#[inline]
+fn copy(value: &[u8], to: &mut Vec<u8>) {
+    to.clear();
+    to.extend_from_slice(&value[..value.len().min(TEXT_BYTES_MAX)]);
 }
 
 /// Parses the value of `grpc-timeout`. A timeout of more than a year counts as none.

@@ -11,6 +11,7 @@ use super::context::split_tag;
 use super::headers::Headers;
 use super::pool::{exhausted, Pool};
 use super::Call;
+use crate::etcd::access::Entrance;
 use crate::etcd::methods::Method;
 use crate::etcd::status::Status;
 use crate::etcd::Settings;
@@ -27,8 +28,7 @@ pub struct Calls {
     pub reset: Vec<Box<Call>>,
     /// No call has a timeout or a timer before this time, so idle streams cost nothing.
     pub next_sweep: Time,
-    /// The connection is to the metrics port.
-    pub has_only_pages: bool,
+    pub entrance: Entrance,
     /// The headers of the next call.
     headers: Headers,
 }
@@ -89,7 +89,7 @@ impl Intake<'_> {
             return Err(exhausted(&format!("a connection may have {STREAMS_MAX} open calls: open another one")));
         }
         self.pool.check_calls()?;
-        headers.method(self.settings, self.calls.has_only_pages)
+        headers.method(self.settings, self.calls.entrance)
     }
 
     #[inline]

@@ -104,7 +104,8 @@ pub fn time_to_live(context: &mut Context<'_>, request: &[u8], work: &mut Work, 
 }
 
 pub fn list(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    let names = context.leases(&mut work.operation, 0, &NamedLeaseQuery::Names)?.names;
+    let query = NamedLeaseQuery::Names(context.user());
+    let names = context.leases(&mut work.operation, 0, &query)?.names.ok_or(Status::PERMISSION_DENIED)?;
     let mut response = LeaseLeasesResponse::write(&mut reply.bytes).header(&context.header());
     for name in names {
         response = response.leases(&Listed(name));

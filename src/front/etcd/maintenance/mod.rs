@@ -51,6 +51,11 @@ pub fn status(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Rep
 /// Lists the alarm of a node that refuses writes. It clears by itself, so a request to disarm it has no effect.
 pub fn alarm(context: &mut Context<'_>, request: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let action = AlarmRequest::decode(request)?.action;
+    if action != Some(AlarmAction::Get) {
+        context.service.authorise(context.connection, None)?;
+    } else if context.shared.settings.is_under_etcd_flags {
+        context.service.check_logged_in(context.connection)?;
+    }
     if action == Some(AlarmAction::Activate) {
         let why = "raftkv: an alarm cannot be raised by hand; it shows while writes are refused";
         return Err(Status::new(Code::Unimplemented, why).into());

@@ -34,6 +34,7 @@ pub(super) struct Given {
     values: BTreeMap<String, Value>,
     /// The names of everything that has no effect. Their values are dropped at once, because they may be passwords.
     pub(super) ignored: Vec<String>,
+    pub(super) warnings: Vec<String>,
     pub(super) has_file: bool,
 }
 
@@ -109,6 +110,12 @@ impl Given {
             given.ignored.extend(replaced.map(|(_, value)| value.source));
             return given.read_file(&file).map(|()| given);
         }
+        // An empty flag is otherwise the same as none, but with this one etcd issues no tokens.
+        if flags.get("auth-token").is_some_and(|value| value.text.is_empty()) {
+            return refuse(
+                "an empty --auth-token cannot be honoured: remove it, and give the users no passwords".to_owned(),
+            );
+        }
         for (name, value) in variables {
             let is_honoured = Rule::of(&name).is_some_and(|rule| rule.takes().is_some());
             match flags.get(&name) {
@@ -146,17 +153,17 @@ impl Given {
     }
 
     fn read_file(&mut self, file: &Value) -> Result<(), ConfigError> {
-        let is_variable = file.source.starts_with(PREFIX);
-        let path = file.parse(|text| existing_or_intended(Path::new(text), is_variable))?;
+        let path = file.parse(|text| existing_or_intended(Path::new(text), is_variable(&file.source)))?;
         for (name, value) in yaml::read(&path).map_err(ConfigError::Refused)? {
-            // The sample files of old versions list keys that are gone, without values.
-            if Rule::of(&name).is_none() && !value.text.is_empty() {
-                return refuse(unknown(&value.source, &name));
+            match self.values.get(&name) {
+                // The sample files of old versions list keys that are gone, without values.
+                _ if value.text.is_empty() => {}
+                _ if Rule::of(&name).is_none() => self.warnings.push(unknown_key(&name, &value)),
+                Some(other) if other.text != value.text => {
+                    return refuse(format!("{} repeats {}: remove one of them", value.source, other.source));
+                }
+                _ => self.add(&name, value)?,
             }
-            if let Some(other) = self.values.get(&name).filter(|_| !value.text.is_empty()) {
-                return refuse(format!("{} repeats {}: remove one of them", value.source, other.source));
-            }
-            self.add(&name, value)?;
         }
         Ok(())
     }
@@ -164,14 +171,13 @@ impl Given {
     fn add(&mut self, name: &str, value: Value) -> Result<(), ConfigError> {
         match Rule::of(name) {
             _ if value.text.is_empty() => {}
-            Some(Rule::Honoured(..)) => drop(self.values.insert(name.to_owned(), value)),
+            Some(Rule::Honoured(..)) => {
+                self.warnings.extend(value.comment().map(|comment| format!("{} {comment}", value.source)));
+                self.values.insert(name.to_owned(), value);
+            }
             Some(Rule::Ignored(_)) | None => self.ignored.push(value.source),
-            Some(Rule::Refused(takes, accepted, remedy)) => {
-                let is_on = match takes {
-                    Takes::Switch => value.parse(go::boolean)?,
-                    Takes::Value => !accepted.iter().any(|accepted| accepted.eq_ignore_ascii_case(&value.text)),
-                };
-                if is_on {
+            Some(Rule::Refused(accepted, remedy)) => {
+                if !accepted.iter().any(|accepted| accepted.eq_ignore_ascii_case(&value.text)) {
                     return refuse(format!("{} cannot be honoured: {remedy}", value.source));
                 }
             }
@@ -182,8 +188,27 @@ impl Given {
 
 impl Value {
     pub(super) fn parse<T>(&self, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, ConfigError> {
-        parse(&self.text).map_err(|why| ConfigError::Refused(format!("{}: {why}", self.source)))
+        parse(&self.text).map_err(|why| {
+            let comment = self.comment().filter(|comment| !why.contains(comment));
+            ConfigError::Refused(format!(
+                "{}: {why}{}",
+                self.source,
+                comment.map(|text| format!("; it {text}")).unwrap_or_default()
+            ))
+        })
     }
+
+    /// Describes a comment that an environment file has left in a variable.
+    fn comment(&self) -> Option<&'static str> {
+        let has_comment = self.text.rsplit_once(" #").is_some_and(|(_, comment)| !comment.contains('/'));
+        (has_comment && is_variable(&self.source))
+            .then_some("seems to end with a comment; in an environment file, a comment must be on its own line")
+    }
+}
+
+/// Returns true if the source of a value is one of etcd's variables.
+pub(crate) fn is_variable(source: &str) -> bool {
+    source.starts_with(PREFIX)
 }
 
 /// Splits `-name`, `--name` or `--name=value`. Go treats one dash and two alike.
@@ -206,4 +231,14 @@ fn unknown(source: &str, name: &str) -> String {
         Some(meant) => format!("{source} is not among the flags of etcd 3.4 to 3.6; did you mean `{meant}`?"),
         None => format!("{source} is not among the flags of etcd 3.4 to 3.6; `etcd --help` lists them"),
     }
+}
+
+/// Returns the warning about a key of the file that stands for the unknown flag `name`. etcd ignores such keys too.
+fn unknown_key(name: &str, value: &Value) -> String {
+    let key = value.source.split(' ').next().unwrap_or_default();
+    // A section adds a prefix to its keys, which the suggestion must not have.
+    let prefix = name.strip_suffix(key).unwrap_or_default();
+    let meant = nearest(&name.replace('_', "-")).and_then(|flag| flag.strip_prefix(prefix));
+    let suggestion = meant.map(|meant| format!("; did you mean `{meant}`?")).unwrap_or_default();
+    format!("{} is ignored, because etcd 3.4 to 3.6 has no such key{suggestion}", value.source)
 }

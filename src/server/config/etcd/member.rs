@@ -1,6 +1,6 @@
 //! The flags that name this member and its cluster.
 
-use std::path::PathBuf;
+use std::path::{Component, Path, PathBuf};
 
 use client::Address;
 use engine::limits::{DESCRIPTION_BYTES_MAX, MEMBERS_MAX};
@@ -10,9 +10,10 @@ use protocol::roster;
 
 use super::given::{EtcdArgs, Given};
 use super::go;
+use crate::machine::look_up;
 use crate::value::Id;
 use crate::{refuse, ConfigError, Identity, Settings};
-use raftkv::enrol::Flags;
+use raftkv::enrol::{self, Flags};
 use raftkv::layout::{self, Layout};
 use raftkv::runtime::{EtcdMember, InitialMember, Url};
 
@@ -39,7 +40,7 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
         other => Err(format!("`{}` is neither `new` nor `existing`", other.escape_debug())),
     })?;
     let learners_max = given.parsed("max-learners", go::unsigned)?.unwrap_or(1);
-    let member = EtcdMember {
+    let mut member = EtcdMember {
         data_dir: given.get("data-dir").map_or_else(|| format!("{name}.etcd").into(), |dir| PathBuf::from(&dir.text)),
         client_urls: advertised(given, "advertise-client-urls", CLIENT_URL)?,
         peer_urls,
@@ -48,10 +49,48 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
         forces_new_cluster: given.is_on("force-new-cluster")?,
         learners_max: usize::try_from(learners_max).unwrap_or(usize::MAX),
     };
+    if let Some(listed) = listed_urls(&member, name)? {
+        member.peer_urls = listed;
+    }
+    if let Some(wal) = given.get("wal-dir").filter(|wal| !is_inside(Path::new(&wal.text), &member.data_dir)) {
+        let remedy = "the log is kept in the data directory; put that on the fast disk";
+        return refuse(format!("{} cannot be honoured: {remedy}", wal.source));
+    }
     if member.description(name).encoded_len() > DESCRIPTION_BYTES_MAX {
         return refuse(format!("--name and the advertised URLs may have {DESCRIPTION_BYTES_MAX} bytes together"));
     }
     Ok(member)
+}
+
+/// Returns the member's URLs in `--initial-cluster`, if these are its own under another host name. As in etcd, the two
+/// are compared after resolving them. The cluster then knows the member by the listed ones.
+fn listed_urls(member: &EtcdMember, name: &str) -> Result<Option<Vec<Url>>, ConfigError> {
+    let flags = member.formation();
+    let Some(entry) = member.initial_cluster.iter().find(|entry| entry.name == name) else { return Ok(None) };
+    let listed = &Url::first(&entry.peer_urls).address;
+    let port = |address| Address::parse(address).map(|address| address.port).ok();
+    if flags.initial_cluster.contains(&flags.own) || port(listed) != port(&flags.own) {
+        return Ok(None);
+    }
+    let record = layout::node_dir(&member.data_dir, Layout::Member).map(|dir| enrol::peek(&dir)).unwrap_or_default();
+    let is_recorded = |address: &String| record.members.iter().any(|(_, recorded)| recorded == address);
+    let is_founding = !member.is_existing && record.place.is_none();
+    if !is_founding && !is_recorded(listed) {
+        return Ok(None);
+    }
+    let is_same = match look_up(listed).and_then(|all| Ok((all, look_up(&flags.own)?))) {
+        Ok((all, own)) => all.iter().any(|address| own.contains(address)),
+        // The name of a pod may resolve only some seconds after its start.
+        Err(why) if is_founding => return Err(ConfigError::NotYet(format!("--initial-cluster: {why}"))),
+        Err(_) => false,
+    };
+    Ok(is_same.then(|| entry.peer_urls.clone()))
+}
+
+/// Returns true if the names alone show that `path` is `dir` or inside it.
+fn is_inside(path: &Path, dir: &Path) -> bool {
+    let [Ok(path), Ok(dir)] = [path, dir].map(std::path::absolute) else { return false };
+    path.strip_prefix(dir).is_ok_and(|rest| rest.components().all(|part| part != Component::ParentDir))
 }
 
 /// Returns URLs that others dial, and that the cluster lists.

@@ -6,6 +6,7 @@
 //! YAML file    --+    (table)   EtcdOnly, for which raftkv has no setting
 //! ```
 
+mod access;
 mod given;
 mod go;
 mod logging;
@@ -19,17 +20,18 @@ mod yaml;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use client::Address;
+use front::etcd::Access;
 use jiff::SignedDuration;
 use notation::{Millis, Size};
 
 use super::source::{MergedSettings, Origin};
-use super::value::{Bounds, Listen, Names, OptionalTimeout};
-use super::{refuse, ConfigError, Settings};
+use super::value::{Bounds, Listen, OptionalTimeout};
+use super::{ConfigError, Settings};
+pub(super) use given::is_variable;
 pub use given::EtcdArgs;
 use given::Given;
 pub use member::founder;
-use raftkv::net::tls::Restrictions;
+use raftkv::net::tls::{KeyPair, Restrictions};
 use raftkv::runtime::{EtcdMember, Url};
 pub use table::help;
 
@@ -56,6 +58,9 @@ const OWNED: [&str; 19] = [
     "tls-cluster-name",
 ];
 
+/// The flag whose listeners serve only HTTP. raftkv has no setting for them.
+pub(super) const HTTP_URLS: &str = "listen-client-http-urls";
+
 /// kubeadm's startup probe allows a member about 250 s, which must cover this wait and the transfer of the data.
 const REPLACE_LOST_DISK: Millis = Millis(60_000);
 
@@ -65,7 +70,11 @@ pub(super) struct EtcdOnly {
     pub(super) member: EtcdMember,
     pub(super) restrictions: Restrictions,
     pub(super) client_crl: Option<PathBuf>,
-    pub(super) has_gateway: bool,
+    /// The certificate with which the node dials others, if that is a separate one.
+    pub(super) dialling: Option<KeyPair>,
+    /// The listeners of [`HTTP_URLS`], in the notation of `listen-etcd`.
+    pub(super) http_urls: Option<String>,
+    pub(super) access: Access,
 }
 
 struct Translation<'a> {
@@ -115,16 +124,26 @@ fn translate(given: &Given) -> Result<Translation<'_>, ConfigError> {
         replace_lost_disk: Some(OptionalTimeout::For(REPLACE_LOST_DISK)),
         ..Settings::default()
     };
-    let has_gateway = given.parsed("enable-grpc-gateway", go::boolean)? != Some(false);
-    let own = EtcdOnly { member: member.clone(), restrictions: Restrictions::default(), client_crl: None, has_gateway };
+    let own = EtcdOnly {
+        member: member.clone(),
+        restrictions: Restrictions::default(),
+        client_crl: None,
+        dialling: None,
+        http_urls: None,
+        access: Access::default(),
+    };
+    let warnings = given.warnings.clone();
     let ignored = given.ignored.clone();
-    let mut translation = Translation { given, settings, own, sources: BTreeMap::new(), warnings: Vec::new(), ignored };
+    let mut translation = Translation { given, settings, own, sources: BTreeMap::new(), warnings, ignored };
     member::place(&member, &mut translation.settings);
-    for (key, flag) in [("name", "name"), ("data", "data-dir"), ("id", "initial-cluster"), ("peers", "initial-cluster")]
-    {
+    // The default directory is named after the member.
+    let of_data = if given.get("data-dir").is_none() && given.get("name").is_some() { "name" } else { "data-dir" };
+    for (key, flag) in [("name", "name"), ("data", of_data), ("id", "initial-cluster"), ("peers", "initial-cluster")] {
         translation.sources.insert(key, given.source(flag));
     }
+    translation.ignored.extend(given.get("wal-dir").map(|dir| dir.source.clone()));
     translation.listeners()?;
+    translation.access()?;
     translation.peer_tls(&member)?;
     translation.tls_restrictions()?;
     translation.limits()?;
@@ -136,37 +155,23 @@ fn translate(given: &Given) -> Result<Translation<'_>, ConfigError> {
 impl Translation<'_> {
     fn listeners(&mut self) -> Result<(), ConfigError> {
         let given = self.given;
-        let mut for_clients = member::urls(given, "listen-client-urls", member::CLIENT_URL)?;
-        for_clients.extend(member::urls(given, "listen-client-http-urls", "")?);
+        let for_clients = member::urls(given, "listen-client-urls", member::CLIENT_URL)?;
+        let for_http = member::urls(given, HTTP_URLS, "")?;
         let for_metrics = member::urls(given, "listen-metrics-urls", "")?;
         let for_peers = member::urls(given, "listen-peer-urls", member::PEER_URL)?;
         let with_schemes = |urls: &[Url]| {
             let spell = |url: &Url| format!("{}://{}", if url.is_https { "https" } else { "http" }, url.address);
-            (!urls.is_empty()).then(|| Listen::At(urls.iter().map(spell).collect::<Vec<_>>().join(",")))
+            (!urls.is_empty()).then(|| urls.iter().map(spell).collect::<Vec<_>>().join(","))
         };
-        self.settings.listen_etcd = with_schemes(&for_clients);
-        self.settings.listen_metrics = with_schemes(&for_metrics);
+        self.settings.listen_etcd = with_schemes(&for_clients).map(Listen::At);
+        self.own.http_urls = with_schemes(&for_http);
+        self.settings.listen_metrics = with_schemes(&for_metrics).map(Listen::At);
         self.settings.listen_peer = Some(for_peers.iter().map(|url| &url.address[..]).collect::<Vec<_>>().join(","));
         self.sources.insert("listen-etcd", given.source("listen-client-urls"));
         self.sources.insert("listen-peer", given.source("listen-peer-urls"));
         self.note("listen-metrics", "listen-metrics-urls");
-        self.allowed_hosts(&for_clients)?;
-        self.client_tls(for_clients.iter().chain(&for_metrics).any(|url| url.is_https))
-    }
-
-    /// Translates `--host-whitelist`, which in etcd guards the plain ones of `urls`.
-    fn allowed_hosts(&mut self, urls: &[Url]) -> Result<(), ConfigError> {
-        let Some(hosts) = self.given.get("host-whitelist") else { return Ok(()) };
-        let names = go::words(&hosts.text);
-        let is_guarded = |url: &Url| !url.is_https && Address::parse(&url.address).is_ok_and(is_on_loopback);
-        let is_moot = names.iter().any(|name| name == "*") || urls.iter().all(|url| url.is_https);
-        if !is_moot && !urls.iter().all(is_guarded) {
-            let remedy = "raftkv checks the Host only if all client URLs are plain and on loopback; use TLS instead";
-            return refuse(format!("{} cannot be honoured: {remedy}", hosts.source));
-        }
-        self.settings.etcd_allowed_hosts = Some(Names(names));
-        self.note("etcd-allowed-hosts", "host-whitelist");
-        Ok(())
+        self.note(HTTP_URLS, HTTP_URLS);
+        self.client_tls(for_clients.iter().chain(&for_http).chain(&for_metrics).any(|url| url.is_https))
     }
 
     fn limits(&mut self) -> Result<(), ConfigError> {
@@ -234,8 +239,4 @@ impl Translation<'_> {
             self.sources.insert(key, value.source.clone());
         }
     }
-}
-
-fn is_on_loopback(address: Address<'_>) -> bool {
-    address.ip().map_or(address.host == "localhost", |ip| ip.is_loopback())
 }

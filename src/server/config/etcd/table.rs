@@ -19,8 +19,8 @@ pub(super) enum Rule {
     Honoured(Takes, &'static str),
     /// The text names the subject.
     Ignored(&'static str),
-    /// The flag is refused with this remedy, unless it is false, empty or has one of the listed values.
-    Refused(Takes, &'static [&'static str], &'static str),
+    /// The flag is refused with this remedy, unless it is empty or has one of the listed values.
+    Refused(&'static [&'static str], &'static str),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,14 +44,16 @@ pub(super) const TABLE: &[Row] = &[
         Honoured(Value, "as in etcd; all peer URLs must have the same scheme"),
     ),
     row("force-new-cluster", Honoured(Switch, "a recovery in place, as a cluster of one")),
-    row("listen-client-urls listen-client-http-urls", Honoured(Value, "`listen-etcd`; each serves gRPC and HTTP")),
+    row("listen-client-urls", Honoured(Value, "`listen-etcd`")),
+    row(
+        "listen-client-http-urls",
+        Honoured(Value, "as in etcd: these serve only HTTP, and the client URLs then serve none"),
+    ),
     row("listen-peer-urls", Honoured(Value, "`listen-peer`")),
     row("listen-metrics-urls", Honoured(Value, "`listen-metrics`")),
     row("enable-grpc-gateway", Honoured(Switch, "as in etcd")),
-    row(
-        "host-whitelist",
-        Honoured(Value, "`etcd-allowed-hosts`; refused if a plain URL is beyond loopback or beside `https`"),
-    ),
+    row("host-whitelist", Honoured(Value, "as in etcd")),
+    row("auth-token auth-token-ttl", Honoured(Value, "the lifetime of raftkv's tokens, which is otherwise an hour")),
     row("heartbeat-interval election-timeout", Honoured(Value, "`heartbeat`, `election-timeout`")),
     row(
         "quota-backend-bytes",
@@ -75,6 +77,12 @@ pub(super) const TABLE: &[Row] = &[
     row("cert-file key-file trusted-ca-file", Honoured(Value, "`tls-server-cert`, `tls-server-key`, `tls-client-ca`")),
     row("peer-cert-file peer-key-file peer-trusted-ca-file", Honoured(Value, "`tls-cert`, `tls-key`, `tls-ca`")),
     row(
+        "peer-client-cert-file peer-client-key-file",
+        Honoured(Value, "used towards the members that have these flags too"),
+    ),
+    row("auto-tls peer-auto-tls", Honoured(Switch, "without effect beside certificate files, as in etcd")),
+    row("wal-dir", Honoured(Value, "without effect inside the data directory")),
+    row(
         "client-cert-auth peer-client-cert-auth",
         Honoured(Switch, "`tls-user-names = common-name` for clients; a CA file alone makes certificates mandatory"),
     ),
@@ -94,14 +102,11 @@ pub(super) const TABLE: &[Row] = &[
     row("log-rotation-config-json", Honoured(Value, "`maxsize`, `maxbackups` and `compress` are used")),
     row(
         "discovery discovery-srv discovery-endpoints discovery-token",
-        Refused(Value, &[], "raftkv has no discovery; list the members in --initial-cluster"),
+        Refused(&[], "raftkv has no discovery; list the members in --initial-cluster"),
     ),
-    row("wal-dir", Refused(Value, &[], "the log is kept in the data directory; put that on the fast disk")),
-    row("auto-tls peer-auto-tls", Refused(Switch, &[], "create certificates, for example with `raftkv certificate`")),
-    row("tls-max-version", Refused(Value, &["TLS1.3"], "nodes always use TLS 1.3 with each other")),
-    row("enable-v2", Refused(Switch, &[], "raftkv has only the v3 API")),
-    row("experimental-enable-v2v3", Refused(Value, &[], "raftkv has only the v3 API")),
-    row("proxy", Refused(Value, &["off"], "raftkv has no proxy; connect clients to the members")),
+    row("tls-max-version", Refused(&["TLS1.3"], "nodes always use TLS 1.3 with each other")),
+    row("experimental-enable-v2v3", Refused(&[], "raftkv has only the v3 API")),
+    row("proxy", Refused(&["off"], "raftkv has no proxy; connect clients to the members")),
     row(
         "snapshot-count snapshot-catchup-entries max-snapshots max-wals backend-* unsafe-no-fsync memory-mlock \
          bootstrap-defrag-threshold-megabytes compaction-* corrupt-check-time compact-hash-check-time",
@@ -116,19 +121,32 @@ pub(super) const TABLE: &[Row] = &[
         "grpc-keepalive-* max-concurrent-streams raft-read-timeout raft-write-timeout socket-reuse-*",
         Ignored("connections"),
     ),
+    row("enable-v2", Ignored("the v2 API, which raftkv lacks")),
     row("cors", Ignored("web pages, which are always refused")),
     row(
-        "client-cert-file client-key-file peer-client-cert-file peer-client-key-file self-signed-cert-validity \
-         peer-skip-client-san-verification",
-        Ignored("certificates; a node dials with `--peer-cert-file`"),
+        "client-cert-file client-key-file self-signed-cert-validity peer-skip-client-san-verification",
+        Ignored("certificates"),
     ),
-    row("auth-token auth-token-ttl", Ignored("tokens, which stay raftkv's")),
     row(
         "logger log-output log-package-levels disable-log-sampling warning-* metrics enable-pprof \
          enable-distributed-tracing distributed-tracing-*",
         Ignored("diagnostics"),
     ),
     row("feature-gates experimental-*", Ignored("features")),
+];
+
+/// The values that are refused although their flags are honoured, with the remedies.
+const REFUSED_VALUES: &[(&str, &str)] = &[
+    ("a `unix` URL", "use `http` or `https`"),
+    ("`http` and `https` at one address", "give each its own port"),
+    ("`wal-dir` outside the data directory", "put the data directory on the fast disk"),
+    (
+        "`auto-tls`, `peer-auto-tls` without certificate files",
+        "create certificates, for example with `raftkv certificate`",
+    ),
+    ("`client-cert-auth` or peer TLS without a CA file", "name the CA; the system's CAs are never trusted"),
+    ("`cipher-suites` with only CBC, RC4 or RSA key exchange", "add a suite with ECDHE and AES-GCM or ChaCha20"),
+    ("`auth-token` that is empty, or `jwt` without `priv-key`", "raftkv accepts only the tokens that it has issued"),
 ];
 
 impl Row {
@@ -147,7 +165,8 @@ impl Rule {
     /// Returns `None` for an ignored flag, whose value is never looked at.
     pub(super) fn takes(self) -> Option<Takes> {
         match self {
-            Honoured(takes, _) | Refused(takes, ..) => Some(takes),
+            Honoured(takes, _) => Some(takes),
+            Refused(..) => Some(Value),
             Ignored(_) => None,
         }
     }
@@ -161,20 +180,22 @@ pub(super) fn nearest(typed: &str) -> Option<&'static str> {
 }
 
 /// The titles of the manual's tables and of the sections of the help.
-pub(super) const TITLES: [&str; 3] = ["Honoured", "Refused when switched on", "Ignored"];
+pub(super) const TITLES: [&str; 3] = ["Honoured", "Refused", "Ignored"];
 
 /// Returns the flags and the explanation of each row that has this title, in Markdown.
 pub(super) fn rows(title: &str) -> impl Iterator<Item = (String, &'static str)> + '_ {
-    TABLE.iter().filter_map(move |row| {
+    let values = REFUSED_VALUES.iter().filter(move |_| title == TITLES[1]);
+    let flags = TABLE.iter().filter_map(move |row| {
         let (section, accepted, text) = match row.rule {
             Honoured(_, text) => (0, None, text),
-            Refused(_, accepted, text) => (1, accepted.first(), text),
+            Refused(accepted, text) => (1, accepted.first(), text),
             Ignored(text) => (2, None, text),
         };
         let names: Vec<String> = row.names().map(|name| format!("`{name}`")).collect();
         let unless = accepted.map(|value| format!(", unless `{value}`")).unwrap_or_default();
         (TITLES[section] == title).then(|| (names.join(", ") + &unless, text))
-    })
+    });
+    flags.chain(values.map(|(value, remedy)| ((*value).to_owned(), *remedy)))
 }
 
 /// Returns the table for `etcd --help`.

@@ -89,10 +89,10 @@ fn flags_variables_and_files_give_the_same_settings_c120() {
 #[test]
 fn what_is_ignored_is_named_once_and_without_its_value_c120() {
     let config =
-        loaded("ETCD_ROOT_PASSWORD=secret --feature-gates=A=true --experimental-new 7 --auth-token jwt,secret");
+        loaded("ETCD_ROOT_PASSWORD=secret --feature-gates=A=true --experimental-new 7 --discovery-password secret");
     assert_eq!(
         config.warnings,
-        ["raftkv ignores --auth-token, --experimental-new, --feature-gates, ETCD_ROOT_PASSWORD"]
+        ["raftkv ignores --discovery-password, --experimental-new, --feature-gates, ETCD_ROOT_PASSWORD"]
     );
     assert_eq!(loaded("--initial-cluster a=http://localhost:1,b=http://localhost:2380").warnings, [""; 0]);
     let config = in_file("name: a", "--name b ETCD_DATA_DIR=d").expect("valid");
@@ -128,8 +128,11 @@ fn what_cannot_be_honoured_is_refused_by_name_with_a_remedy_c120() {
         ("--name=a ETCD_NAME=b", "--name and ETCD_NAME differ"),
         ("ETCD_DISCOVERY_SRV=example.org", "ETCD_DISCOVERY_SRV cannot be honoured: raftkv has no discovery"),
         ("--wal-dir /w", "--wal-dir cannot be honoured"),
-        ("--peer-auto-tls", "--peer-auto-tls cannot be honoured"),
-        ("--enable-v2=1", "--enable-v2 cannot be honoured"),
+        ("--data-dir /d --wal-dir /d/../w", "--wal-dir cannot be honoured"),
+        (&format!("{https} --auto-tls"), "--auto-tls cannot be honoured"),
+        ("--auth-token=jwt,pub-key=secret", "cannot verify the JWTs of another issuer"),
+        ("--auth-token=secret", "--auth-token: it must begin with `simple` or `jwt`"),
+        ("--auth-token=", "an empty --auth-token cannot be honoured"),
         ("--experimental-enable-v2v3=/v2", "only the v3 API"),
         ("--proxy=readonly", "--proxy cannot be honoured"),
         ("--tls-max-version=TLS1.2", "--tls-max-version cannot be honoured"),
@@ -139,7 +142,11 @@ fn what_cannot_be_honoured_is_refused_by_name_with_a_remedy_c120() {
         ("--listen-peer-urls https://localhost:1", "give all peer URLs one scheme"),
         ("--listen-client-urls http://localhost:1", "needs --advertise-client-urls"),
         ("--initial-cluster a=http://a:1,b=http://a:1", "http://a:1 is listed twice"),
-        ("--listen-client-http-urls http://0.0.0.0:1 --host-whitelist a", "--host-whitelist cannot be honoured"),
+        (
+            "--listen-client-http-urls http://0.0.0.0:2379",
+            "--listen-client-http-urls http://0.0.0.0:2379 both use port",
+        ),
+        ("--listen-metrics-urls http://localhost:2380", "--listen-peer-urls localhost:2380 and --listen-metrics-urls"),
         ("--advertise-client-urls http://:1", "--advertise-client-urls: `http://:1` has no valid host"),
         (&format!("--name {}", "n".repeat(1024)), "may have 1024 bytes together"),
         ("--initial-cluster-state old", "neither `new` nor `existing`"),
@@ -164,13 +171,16 @@ fn what_cannot_be_honoured_is_refused_by_name_with_a_remedy_c120() {
 fn a_file_that_cannot_be_read_is_refused_with_its_line() {
     let laughs: String = (1..30).map(|level| format!("k{level}: &a{level} [*a{0}, *a{0}]\n", level - 1)).collect();
     for (text, why) in [
-        ("name: a\ndata_dir: d", "data_dir (f:2) is not among the flags of etcd 3.4 to 3.6; did you mean `data-dir`?"),
         ("name: a\nname: b", "name (f:2) repeats name (f:1)"),
         ("name: a\n---\nname: b", "f:3: the file has a second document"),
         ("name: a\n  b: c", "f:2: this is not YAML"),
         ("ETCD_NAME=a", "this is a file of variables"),
         ("name: {a: b}", "f:1: `name` is not a section"),
-        ("peer-transport-security:\n  auto-tls: true", "auto-tls (f:2) cannot be honoured"),
+        (
+            "initial-advertise-peer-urls: https://localhost:1\nlisten-peer-urls: https://localhost:1\n\
+             peer-transport-security:\n  auto-tls: true",
+            "auto-tls (f:4) cannot be honoured",
+        ),
         ("discovery-config:\n  endpoints: [a]", "endpoints (f:2) cannot be honoured"),
         ("name: &a [*a]", "f:1:"),
         (&"[".repeat(100), "nested deeper"),
@@ -181,6 +191,38 @@ fn a_file_that_cannot_be_read_is_refused_with_its_line() {
         assert!(said.contains(why), "{why}: {said}");
     }
     assert_eq!(in_file("# nothing\n", "").expect("valid").name, "default");
+}
+
+#[test]
+fn settings_that_ask_for_nothing_give_only_warnings_c120() {
+    let file = "data-dir: /d\nwal-dir: /d/wal\nenable-v2: true\ndata_dir: e\nextra: {a: b}\nname: a\nname: a\n\
+                peer-transport-security:\n  auto-tls: true\n  peer-client-cert-auth: true\n";
+    let warnings = in_file(file, "").expect("valid").warnings;
+    let ends = ["did you mean `data-dir`?", "has no such key", "did you mean `client-cert-auth`?", ":9)"];
+    assert!(warnings.len() == 4 && warnings.iter().zip(ends).all(|(text, end)| text.ends_with(end)), "{warnings:?}");
+    assert!(["enable-v2", "wal-dir", "auto-tls"].iter().all(|key| warnings[3].contains(key)), "{warnings:?}");
+}
+
+#[test]
+fn a_comment_after_a_variable_names_no_directory() {
+    for variable in ["ETCD_DATA_DIR", "ETCD_NAME", "ETCD_MAX_TXN_OPS"] {
+        let mut args = ServeArgs::new(None, Settings::default(), Settings::keys(), Vec::new());
+        args.etcd = Some(EtcdArgs { words: Vec::new(), variables: vec![(variable.into(), "5 # fast".into())] });
+        let said = load(args).expect_err(variable).to_string();
+        assert!(said.starts_with(variable) && said.contains("seems to end with a comment"), "{said}");
+    }
+}
+
+#[test]
+fn tokens_get_the_lifetime_of_their_type_c125() {
+    for (line, ttl_ms) in [
+        ("--auth-token simple --auth-token-ttl 0", None),
+        ("--auth-token-ttl 60", Some(60_000)),
+        ("--auth-token jwt,priv-key=k --auth-token-ttl 60", Some(300_000)),
+        ("--auth-token jwt,priv-key=k,ttl=2h", Some(7_200_000)),
+    ] {
+        assert_eq!(loaded(line).etcd_access.token_ttl_ms, ttl_ms, "{line}");
+    }
 }
 
 #[test]
@@ -216,6 +258,7 @@ fn raftkvs_variables_hold_unless_they_would_make_another_node() {
 fn an_http_url_opens_only_its_own_listener_c121() {
     let open = "--listen-client-urls http://0.0.0.0:2379 --advertise-client-urls http://localhost:2379";
     assert!(loaded(open).warnings[0].contains("0.0.0.0:2379 is open to other machines"));
+    assert_eq!(loaded(open).listen_etcd.expect("on").to_string(), "[::]:2379", "as in Go");
     let admin = Settings { listen_admin: Some(Listen::At("0.0.0.0:7402".to_owned())), ..Settings::default() };
     assert!(load_with(open, admin).is_err_and(|why| why.to_string().starts_with("RAFTKV_LISTEN_ADMIN")));
     let unused = loaded("--trusted-ca-file ca --client-cert-auth").warnings;
@@ -232,10 +275,13 @@ fn log_flags_become_sinks() {
 
 #[test]
 fn no_flag_that_restricts_access_is_ignored_c120() {
-    for side in ["client", "peer"] {
-        for flag in ["cert-allowed-cn", "cert-allowed-hostname", "crl-file"].map(|flag| format!("{side}-{flag}")) {
-            assert!(Rule::of(&flag).is_some_and(|rule| rule.takes().is_some()), "{flag}");
-        }
+    let flags =
+        "auth-token auth-token-ttl bcrypt-cost cipher-suites client-cert-allowed-cn client-cert-allowed-hostname \
+                 client-cert-auth client-crl-file enable-grpc-gateway host-whitelist listen-client-http-urls \
+                 peer-cert-allowed-cn peer-cert-allowed-hostname peer-client-cert-auth peer-client-cert-file \
+                 peer-crl-file peer-trusted-ca-file tls-min-version trusted-ca-file";
+    for flag in flags.split(' ') {
+        assert!(matches!(Rule::of(flag), Some(Rule::Honoured(..))), "{flag}");
     }
     let mut names: Vec<&str> = TABLE.iter().flat_map(|row| row.names()).collect();
     names.sort_unstable();

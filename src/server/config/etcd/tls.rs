@@ -9,7 +9,7 @@ use super::given::Given;
 use super::{go, member, Translation};
 use crate::tls::{ClientCerts, TlsUserNames, TlsVersion};
 use crate::{refuse, ConfigError};
-use raftkv::net::tls::{AllowedNames, Restrictions, UserNames};
+use raftkv::net::tls::{AllowedNames, KeyPair, Restrictions, UserNames, DIALLING_FLAGS};
 use raftkv::runtime::{EtcdMember, Url};
 
 /// The TLS 1.2 suites that raftkv has, by Go's names without `TLS_ECDHE_`.
@@ -32,9 +32,11 @@ const OF_CLIENTS: [&str; 6] = [
     "client-cert-allowed-cn",
     "client-cert-allowed-hostname",
 ];
-const OF_PEERS: [&str; 6] = [
+const OF_PEERS: [&str; 8] = [
     "peer-cert-file",
     "peer-key-file",
+    "peer-client-cert-file",
+    "peer-client-key-file",
     "peer-trusted-ca-file",
     "peer-crl-file",
     "peer-cert-allowed-cn",
@@ -49,6 +51,7 @@ impl Translation<'_> {
         let names = if requires_certs { UserNames::CommonName } else { UserNames::None };
         self.settings.tls_user_names = Some(TlsUserNames(names));
         self.note("tls-user-names", "client-cert-auth");
+        self.auto_tls("auto-tls", "cert-file", is_used)?;
         if !is_used {
             self.unused(&OF_CLIENTS, requires_certs.then_some("client-cert-auth"), "client");
             return Ok(());
@@ -87,6 +90,7 @@ impl Translation<'_> {
             }
         }
         let requires_certs = given.is_on("peer-client-cert-auth")?;
+        self.auto_tls("peer-auto-tls", "peer-cert-file", own.is_https)?;
         if !own.is_https {
             self.unused(&OF_PEERS, requires_certs.then_some("peer-client-cert-auth"), "peer");
             return Ok(());
@@ -95,6 +99,26 @@ impl Translation<'_> {
         self.settings.tls_key = Some(self.required("tls-key", "peer-key-file", "peer")?);
         self.settings.tls_ca = Some(self.required("tls-ca", "peer-trusted-ca-file", "peer")?);
         self.settings.tls_crl = self.path("tls-crl", "peer-crl-file");
+        self.own.dialling = match DIALLING_FLAGS.map(|flag| self.path(flag, flag)) {
+            [Some(cert), Some(key)] => Some(KeyPair { cert, key }),
+            [None, None] => None,
+            _ => return refuse(format!("--{} and --{} need each other", DIALLING_FLAGS[0], DIALLING_FLAGS[1])),
+        };
+        Ok(())
+    }
+
+    /// Refuses `switch` where etcd would create a certificate: for a URL with `https`, unless `file` names one.
+    fn auto_tls(&mut self, switch: &str, file: &str, has_https: bool) -> Result<(), ConfigError> {
+        if !self.given.is_on(switch)? {
+            return Ok(());
+        }
+        let source = self.given.source(switch);
+        if has_https && self.given.get(file).is_none() {
+            return refuse(format!(
+                "{source} cannot be honoured: create certificates, for example with `raftkv certificate`"
+            ));
+        }
+        self.ignored.push(source);
         Ok(())
     }
 

@@ -8,6 +8,7 @@ use notation::{decode, look_alike, plain, read_at_most};
 use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, StrInput};
 
 use super::given::Value;
+use super::table::Rule;
 
 const FILE_MIB_MAX: u64 = 1;
 /// etcd's file has sections with lists. One more level is left for a section that is merged into another.
@@ -148,19 +149,22 @@ impl<'a> Reader<'a> {
         let inherited = merged.filter(|entry| entry.key == "<<" || !own.contains_key(entry.key.as_str()));
         for Entry { key, line, value } in entries.iter().filter(|entry| entry.key != "<<").chain(inherited) {
             let key = self.expand(key, *line)?;
-            match &**value {
+            let flag = flag_of(section, &key);
+            let text = match &**value {
                 Node::Map(inner) if section.is_empty() && SECTIONS.contains(&key.as_str()) => {
                     self.flatten(inner, &key, path, flags)?;
+                    continue;
                 }
-                Node::Map(inner) if inner.is_empty() => {}
-                Node::Map(_) => {
+                Node::Map(inner) if inner.is_empty() => continue,
+                Node::Map(_) if Rule::of(&flag).and_then(Rule::takes).is_some() => {
                     return Err((*line, format!("`{}` is not a section of etcd's file", key.escape_debug())))
                 }
-                Node::Text(text) => {
-                    let source = format!("{} ({}:{line})", key.escape_debug(), path.display());
-                    flags.push((flag_of(section, &key), Value { text: self.expand(text, *line)?, source }));
-                }
-            }
+                // The key is ignored, so its value only has to be present.
+                Node::Map(_) => "{...}",
+                Node::Text(text) => text,
+            };
+            let source = format!("{} ({}:{line})", key.escape_debug(), path.display());
+            flags.push((flag, Value { text: self.expand(text, *line)?, source }));
         }
         Ok(())
     }

@@ -9,6 +9,7 @@ use std::{fmt, io};
 
 use engine::limits::tls::CA_CERTIFICATES_MAX;
 use rustls::client::{ResolvesClientCert, Resumption};
+use rustls::crypto::ring::kx_group;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
@@ -16,9 +17,10 @@ use rustls::server::{ClientHello, NoClientAuth, NoServerSessionStorage, Resolves
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig, SignatureScheme, SupportedProtocolVersion};
 
+use super::chain::{verify_issued, TrustedCa, Usage};
 use super::material::{read_crls, read_revocations, Identity, Material};
 use super::revocations::Revocations;
-use super::verifier::{hint, verify_issued, ClientVerifier, NodeVerifier, Trust, TrustedCa, PROVIDER};
+use super::verifier::{dialling_hint, hint, ClientVerifier, NodeVerifier, Trust, PROVIDER};
 use super::{certificate, Files, Mode, NodeRule, Policy, Session};
 use crate::net::port::Port;
 use crate::net::stream::{Remote, Stream};
@@ -35,6 +37,7 @@ pub struct Credentials {
     /// Revocation lists that apply already, although the other changed TLS files cannot be loaded yet; see [`Credentials::with_newer_lists`].
     newer_lists: Vec<Arc<Revocations>>,
     identities: Arc<Identities>,
+    nodes: Arc<NodeVerifier>,
     /// The client CAs that have name constraints.
     constrained: Arc<[CertificateDer<'static>]>,
     for_clients: Arc<ServerConfig>,
@@ -88,14 +91,16 @@ impl Credentials {
     /// Returns true if a node's chain verifies against the CAs in the current files, without the CAs kept from earlier files.
     pub fn is_current(&self, chain: &[CertificateDer<'_>]) -> bool {
         let ca_certs = &self.material.trust.ca_certs;
-        chain.split_first().is_some_and(|(own, rest)| verify_issued(ca_certs, own, rest, UnixTime::now()).is_ok())
+        chain
+            .split_first()
+            .is_some_and(|(own, rest)| verify_issued(ca_certs, Usage::Server, own, rest, UnixTime::now()).is_ok())
     }
 
     /// Upgrades an accepted stream to TLS, using the configuration of its port.
     pub fn accept(&self, stream: Stream) -> io::Result<Stream> {
         let config = match stream.port() {
             Port::Peers => &self.for_peers.as_ref().ok_or(io::ErrorKind::Unsupported)?.0,
-            Port::Etcd | Port::Metrics => &self.for_etcd,
+            Port::Etcd | Port::EtcdHttp | Port::Metrics => &self.for_etcd,
             Port::Admin | Port::Probes => &self.for_admin,
             _ => &self.for_clients,
         };
@@ -126,7 +131,17 @@ impl Credentials {
             return true;
         };
         let counts = *allows_loopback || !certificate::is_loopback(host);
-        counts && session.chain().first().is_some_and(|own| certificate::covers(own, host))
+        // Only a certificate for dialling passes the handshake without naming a host.
+        let admits = |own: &CertificateDer<'_>| !certificate::has_host(own, true) || certificate::covers(own, host);
+        counts && session.chain().first().is_some_and(admits)
+    }
+
+    /// Checks the caller of an accepted peer connection. The handshake also lets a caller pass that has only a server
+    /// certificate, for which this fails under etcd's flags (C-122).
+    pub fn check_caller(&self, stream: &Stream) -> Result<(), rustls::Error> {
+        let chain =
+            stream.tls().filter(|_| self.policy.nodes.is_etcds()).and_then(|session| session.chain().split_first());
+        chain.map_or(Ok(()), |(own, intermediates)| self.nodes.verify_caller(own, intermediates, UnixTime::now()))
     }
 
     fn trusting(&self, trust: Trust, newer_lists: Vec<Arc<Revocations>>) -> Credentials {
@@ -144,7 +159,9 @@ impl Credentials {
         let revocations = [&trust.revocations[..], &newer_lists].concat();
         let trust_in = |ca_certs: &[TrustedCa]| Trust { ca_certs: ca_certs.to_vec(), revocations: revocations.clone() };
         let allowed = policy.restrictions.peers.clone();
-        let nodes = Arc::new(NodeVerifier::new(trust_in(&trust.ca_certs), policy.nodes.clone(), allowed));
+        let nodes = NodeVerifier::new(trust_in(&trust.ca_certs), policy.nodes.clone(), allowed);
+        let has_dialling_certificate = material.identity.as_ref().is_some_and(|own| own.dialling.is_some());
+        let nodes = Arc::new(if has_dialling_certificate { nodes.with_dialling_certificates() } else { nodes });
         let ca_certs = material.client_ca_certs.as_ref().unwrap_or(&trust.ca_certs);
         let for_others = |is_mandatory, allows_tls12| {
             let clients: Arc<dyn ClientCertVerifier> = match policy.asks_for_client_certs {
@@ -175,6 +192,7 @@ impl Credentials {
             trust,
             newer_lists,
             identities,
+            nodes,
         }
     }
 }
@@ -193,6 +211,10 @@ fn server(
     own: Arc<dyn ResolvesServerCert>,
 ) -> ServerConfig {
     let mut provider = CryptoProvider::clone(&PROVIDER);
+    if policy.nodes.is_etcds() {
+        // Go offers this group too, and its clients in FIPS mode may offer no other.
+        provider.kx_groups.push(kx_group::SECP384R1);
+    }
     if let Some(allowed) = &policy.restrictions.tls12_suites {
         provider.cipher_suites.retain(|suite| suite.tls13().is_some() || allowed.contains(&suite.suite()));
     }
@@ -231,23 +253,25 @@ impl Identities {
         Identities(kept)
     }
 
-    fn choose(&self, hints: &[impl AsRef<[u8]>]) -> Arc<CertifiedKey> {
+    fn choose(&self, hints: &[impl AsRef<[u8]>]) -> &Identity {
         let is_trusted = |identity: &&Identity| {
             identity.issuers.iter().map(hint).any(|own| hints.iter().any(|theirs| theirs.as_ref() == own.as_ref()))
         };
-        self.0.iter().find(is_trusted).unwrap_or(&self.0[0]).key.clone()
+        self.0.iter().find(is_trusted).unwrap_or(&self.0[0])
     }
 }
 
 impl ResolvesServerCert for Identities {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.choose(hello.certificate_authorities().unwrap_or_default()))
+        Some(self.choose(hello.certificate_authorities().unwrap_or_default()).key.clone())
     }
 }
 
 impl ResolvesClientCert for Identities {
     fn resolve(&self, hints: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        Some(self.choose(hints))
+        let Identity { key, dialling, .. } = self.choose(hints);
+        let is_accepted = hints.contains(&dialling_hint().as_ref());
+        Some(dialling.as_ref().filter(|_| is_accepted).unwrap_or(key).clone())
     }
 
     fn has_certs(&self) -> bool {

@@ -41,7 +41,7 @@ pub fn describe_certificate_error(error: &CertificateError) -> String {
             "does not cover the host of a peer URL; a client certificate is no node's".to_owned()
         }
         InvalidPurpose | InvalidPurposeContext { .. } => {
-            "has the wrong extended key usage: nodes need serverAuth, clients clientAuth".to_owned()
+            "has the wrong extended key usage: nodes need serverAuth; clients, and nodes that dial under etcd's flags, need clientAuth".to_owned()
         }
         UnsupportedSignatureAlgorithmContext { .. } | UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
             "is signed with an unsupported algorithm; use SHA-256 or SHA-384 with ECDSA or RSA, or Ed25519".to_owned()

@@ -8,18 +8,20 @@ use std::sync::Arc;
 use engine::limits::tls::{CA_CERTIFICATES_MAX, CHAIN_BYTES_MAX};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
-use rustls::{CertificateError, Error};
+use rustls::{CertificateError, Error, InconsistentKeys};
 
 use super::certificate::{self, Validity};
+use super::chain::{is_version_1, verify_issued, TrustedCa, Usage};
 use super::pem::{FileError, PemFile};
 use super::revocations::Revocations;
-use super::verifier::{verify_issued, NodeVerifier, Trust, TrustedCa, PROVIDER};
-use super::{errors, AllowedNames, Files, KeyPair, NodeRule};
+use super::verifier::{NodeVerifier, Trust, PROVIDER};
+use super::{errors, AllowedNames, Files, KeyPair, NodeRule, DIALLING_FLAGS};
 
 /// The contents of all TLS files. Comparing contents detects every kind of change: in place, by rename, or through a symlink.
 #[derive(PartialEq, Eq)]
 pub struct Contents {
     node: Option<(Pair, PemFile)>,
+    dialling: Option<Pair>,
     server: Option<Pair>,
     client_ca: Option<PemFile>,
     crls: Vec<PemFile>,
@@ -37,6 +39,8 @@ pub struct Material {
     pub contents: Contents,
     /// The validity of the certificate that expires first: one of this node's, an intermediate's, or the CA's.
     pub validity: Validity,
+    /// The problems of files that can be used all the same.
+    pub warnings: Vec<FileError>,
     /// `None` if nodes use no TLS.
     pub(super) identity: Option<Identity>,
     /// The certificate that clients get.
@@ -50,6 +54,8 @@ pub struct Material {
 pub struct Identity {
     /// The certificate chain and its signing key.
     pub key: Arc<CertifiedKey>,
+    /// The chain and key with which the node dials, if those are separate.
+    pub dialling: Option<Arc<CertifiedKey>>,
     /// The CAs under which the chain verifies. A peer that trusts any of them accepts the chain.
     pub issuers: Vec<TrustedCa>,
 }
@@ -63,6 +69,7 @@ impl Contents {
             |(own, ca): &(KeyPair, PathBuf)| Ok((pair(["tls-cert", "tls-key"], own)?, PemFile::read("tls-ca", ca)?));
         Ok(Contents {
             node: files.node.as_ref().map(node).transpose()?,
+            dialling: files.dialling.as_ref().map(|own| pair(DIALLING_FLAGS, own)).transpose()?,
             server: files.server.as_ref().map(|own| pair(["tls-server-cert", "tls-server-key"], own)).transpose()?,
             client_ca: files.client_ca.as_ref().map(|path| PemFile::read("tls-client-ca", path)).transpose()?,
             crls: read_crls(files)?,
@@ -71,18 +78,51 @@ impl Contents {
 
     /// Checks that the files currently identify a node of this cluster.
     pub fn check(self, rule: &NodeRule) -> Result<Material, FileError> {
-        let node_cas = self.node.as_ref().map(|(_, ca)| read_ca_certs(ca)).transpose()?;
+        let node_cas = self.node.as_ref().map(|(_, ca)| read_ca_certs(ca, rule)).transpose()?;
         let (ca_certs, of_cas) = node_cas.unwrap_or_default();
         let trust = Trust { ca_certs, revocations: read_revocations(&self.crls)? };
-        let client_ca_certs = self.client_ca.as_ref().map(read_ca_certs).transpose()?.map(|(all, _)| all);
+        let client_ca_certs =
+            self.client_ca.as_ref().map(|ca| read_ca_certs(ca, rule)).transpose()?.map(|(all, _)| all);
         let node = self.node.as_ref().map(|(own, _)| own.identity(&trust, of_cas, rule)).transpose()?;
-        let (identity, of_node) = node.unzip();
+        let (mut identity, of_node) = node.unzip();
+        let mut warnings = Vec::new();
+        if let Some(identity) = &mut identity {
+            warnings.extend(self.add_dialling(identity, &trust, rule)?);
+        }
         // The CA of a certificate for clients is known only to them, so that chain cannot be verified.
-        let server = self.server.as_ref().map(Pair::certified_key).transpose()?.map(Arc::new);
+        let server = self.server.as_ref().map(|own| own.certified_key(rule)).transpose()?.map(Arc::new);
         let server = server.or(identity.as_ref().map(|own| own.key.clone())).expect("the files have a certificate");
-        let of_all = of_node.into_iter().chain(Validity::of(&server.cert[0]));
+        let dialling = identity.as_ref().and_then(|own| own.dialling.as_ref());
+        let of_all = of_node
+            .into_iter()
+            .chain(dialling.into_iter().chain([&server]).filter_map(|own| Validity::of(&own.cert[0])));
         let validity = of_all.min_by_key(|validity| validity.not_after).expect("the certificate was parsed");
-        Ok(Material { contents: self, validity, identity, server, trust, client_ca_certs })
+        let cas = trust.ca_certs.iter().chain(client_ca_certs.iter().flatten()).map(|ca| &ca.certificate);
+        let chains = identity.iter().map(|own| &own.key).chain([&server]);
+        warnings.extend(lists_without_ca(&self.crls, cas.chain(chains.flat_map(|own| &own.cert[1..])))?);
+        Ok(Material { contents: self, validity, warnings, identity, server, trust, client_ca_certs })
+    }
+
+    /// Gives `identity` its certificate for dialling, if it has one. Returns a warning if other nodes would not accept
+    /// the certificate with which this node dials (C-122).
+    fn add_dialling(
+        &self,
+        identity: &mut Identity,
+        trust: &Trust,
+        rule: &NodeRule,
+    ) -> Result<Option<FileError>, FileError> {
+        let mut verifier = NodeVerifier::new(trust.clone(), rule.clone(), AllowedNames::default());
+        if let Some(pair) = &self.dialling {
+            identity.dialling = Some(Arc::new(pair.certified_key(rule)?));
+            verifier = verifier.with_dialling_certificates();
+        }
+        let chain = &identity.dialling.as_ref().unwrap_or(&identity.key).cert;
+        let error = verifier.verify_caller(&chain[0], &chain[1..], UnixTime::now()).err();
+        let pair = self.dialling.as_ref().or(self.node.as_ref().map(|(own, _)| own));
+        Ok(error.zip(pair).map(|(error, pair)| {
+            let why = explain_invalid_node_cert(&error, &chain[0], rule);
+            pair.cert.error(format!("{why}. Members may refuse this node when it dials them"))
+        }))
     }
 }
 
@@ -95,22 +135,22 @@ impl Pair {
         rule: &NodeRule,
     ) -> Result<(Identity, Validity), FileError> {
         let now = UnixTime::now();
-        let key = self.certified_key()?;
+        let key = self.certified_key(rule)?;
         let (own, intermediates) = key.cert.split_first().expect("a file without a certificate is refused");
         let verified =
             NodeVerifier::new(trust.clone(), rule.clone(), AllowedNames::default()).verify(own, intermediates, now);
         verified.map_err(|error| self.cert.error(explain_invalid_node_cert(&error, own, rule)))?;
         let (issuers, validities): (Vec<_>, Vec<_>) = std::iter::zip(trust.ca_certs.clone(), of_cas)
-            .filter(|(ca, _)| verify_issued(slice::from_ref(ca), own, intermediates, now).is_ok())
+            .filter(|(ca, _)| verify_issued(slice::from_ref(ca), Usage::Server, own, intermediates, now).is_ok())
             .unzip();
         let of_issuer = validities.into_iter().max_by_key(|validity| validity.not_after);
         let path = needed(&issuers, own, intermediates, now);
         let of_all = path.iter().chain([own]).filter_map(|der| Validity::of(der)).chain(of_issuer);
         let validity = of_all.min_by_key(|validity| validity.not_after).expect("the verifier has parsed the chain");
-        Ok((Identity { key: Arc::new(key), issuers }, validity))
+        Ok((Identity { key: Arc::new(key), dialling: None, issuers }, validity))
     }
 
-    fn certified_key(&self) -> Result<CertifiedKey, FileError> {
+    fn certified_key(&self, rule: &NodeRule) -> Result<CertifiedKey, FileError> {
         let chain = self.cert.sections::<CertificateDer<'static>>("certificate")?;
         if chain.iter().map(|der| der.len()).sum::<usize>() > CHAIN_BYTES_MAX {
             let why = format!(
@@ -122,7 +162,7 @@ impl Pair {
             return Err(self.cert.error("the certificate is malformed"));
         }
         let key = self.key.sections::<PrivateKeyDer<'static>>("private key")?.remove(0);
-        CertifiedKey::from_der(chain, key, &PROVIDER).map_err(|error| match error {
+        join(chain, key, rule).map_err(|error| match error {
             Error::InconsistentKeys(_) => {
                 self.key.error("it is not the key of the first certificate in the certificate file")
             }
@@ -146,6 +186,43 @@ impl Material {
     }
 }
 
+/// Joins a chain and its key. Under etcd's flags, the first certificate may be of version 1, which rustls cannot parse.
+fn join(
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+    rule: &NodeRule,
+) -> Result<CertifiedKey, Error> {
+    let version_1 = certificate::parse(&chain[0]).filter(|own| rule.is_etcds() && is_version_1(own));
+    let Some(public_key) = version_1.map(|own| own.public_key().raw.to_vec()) else {
+        return CertifiedKey::from_der(chain, key, &PROVIDER);
+    };
+    let key = PROVIDER.key_provider.load_private_key(key)?;
+    if key.public_key().is_some_and(|own| *own != *public_key) {
+        return Err(InconsistentKeys::KeyMismatch.into());
+    }
+    Ok(CertifiedKey::new(chain, key))
+}
+
+/// Returns a warning for each revocation list that applies to none of `cas`.
+fn lists_without_ca<'a>(
+    files: &[PemFile],
+    cas: impl Iterator<Item = &'a CertificateDer<'static>>,
+) -> Result<Vec<FileError>, FileError> {
+    let cas: Vec<_> = cas.filter_map(|der| certificate::parse(der)).collect();
+    let mut warnings = Vec::new();
+    for file in files {
+        for (number, list) in (1..).zip(read_revocations(slice::from_ref(file))?) {
+            if !cas.iter().any(|ca| list.fits(ca)) {
+                warnings.push(file.error(format!(
+                    "revocation list {number} is from none of the trusted CAs, so it revokes nothing, unless it is from \
+                     an intermediate CA that callers present"
+                )));
+            }
+        }
+    }
+    Ok(warnings)
+}
+
 /// Returns the intermediates that verification needs, and drops the rest, such as an expired cross-certificate. If two intermediates
 /// are interchangeable, keeps the intermediate that expires later.
 fn needed<'a>(
@@ -158,7 +235,7 @@ fn needed<'a>(
     path.sort_by_key(|der| Reverse(Validity::of(der).map(|validity| validity.not_after)));
     for position in (0..path.len()).rev() {
         let spare = path.remove(position);
-        if verify_issued(issuers, own, &path, now).is_err() {
+        if verify_issued(issuers, Usage::Server, own, &path, now).is_err() {
             path.insert(position, spare);
         }
     }
@@ -179,7 +256,7 @@ fn explain_invalid_node_cert(error: &Error, own: &[u8], rule: &NodeRule) -> Stri
     }
 }
 
-fn read_ca_certs(file: &PemFile) -> Result<(Vec<TrustedCa>, Vec<Validity>), FileError> {
+fn read_ca_certs(file: &PemFile, rule: &NodeRule) -> Result<(Vec<TrustedCa>, Vec<Validity>), FileError> {
     let certificates = file.sections::<CertificateDer<'static>>("certificate")?;
     if certificates.len() > CA_CERTIFICATES_MAX {
         return Err(file.error(format!(
@@ -190,7 +267,7 @@ fn read_ca_certs(file: &PemFile) -> Result<(Vec<TrustedCa>, Vec<Validity>), File
     for (number, der) in (1..).zip(certificates) {
         let malformed = || file.error(format!("certificate {number} is malformed"));
         validities.push(Validity::of(&der).ok_or_else(malformed)?);
-        ca_certs.push(TrustedCa::new(der).ok_or_else(malformed)?);
+        ca_certs.push(TrustedCa::new(der, rule).ok_or_else(malformed)?);
     }
     Ok((ca_certs, validities))
 }

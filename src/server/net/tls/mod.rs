@@ -7,12 +7,14 @@
 //! ```
 
 mod certificate;
+mod chain;
 mod credentials;
 mod errors;
 mod material;
 mod pem;
 mod revocations;
 mod session;
+mod signature;
 mod verifier;
 
 use std::path::PathBuf;
@@ -28,6 +30,9 @@ pub use pem::FileError;
 pub use session::Session;
 
 use super::port::PortProtocol;
+
+/// The flags that name the certificate and the key of [`Files::dialling`].
+pub const DIALLING_FLAGS: [&str; 2] = ["peer-client-cert-file", "peer-client-key-file"];
 
 /// The steps from a plaintext cluster to an encrypted one. Nodes in adjacent modes can communicate (C-54).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,6 +97,8 @@ pub struct AllowedNames {
 pub struct Files {
     /// The certificate for other nodes, and the CAs that issue such certificates. `None` means that nodes use no TLS.
     pub node: Option<(KeyPair, PathBuf)>,
+    /// The certificate with which this node dials others, if that is a separate one.
+    pub dialling: Option<KeyPair>,
     /// The certificate for clients. `None` means the same as for nodes.
     pub server: Option<KeyPair>,
     /// The CAs that issue client certificates. `None` means the same as for nodes.
@@ -129,12 +136,14 @@ impl Files {
             self.node.iter().flat_map(|(own, ca)| [("tls-cert", &own.cert), ("tls-key", &own.key), ("tls-ca", ca)]);
         let server = self.server.iter().flat_map(|own| [("tls-server-cert", &own.cert), ("tls-server-key", &own.key)]);
         let client_ca = self.client_ca.iter().map(|path| ("tls-client-ca", path));
-        node.chain(server).chain(client_ca).chain(self.crls.iter().map(|(key, path)| (*key, path))).collect()
+        let dialling = self.dialling.iter().flat_map(|own| DIALLING_FLAGS.into_iter().zip([&own.cert, &own.key]));
+        let crls = self.crls.iter().map(|(key, path)| (*key, path));
+        node.chain(dialling).chain(server).chain(client_ca).chain(crls).collect()
     }
 
     /// Returns the paths of the private keys, with the settings that name them.
     pub fn keys(&self) -> impl Iterator<Item = (&'static str, &PathBuf)> {
-        self.all().into_iter().filter(|(key, _)| key.ends_with("-key"))
+        self.all().into_iter().filter(|(key, _)| key.contains("-key"))
     }
 }
 

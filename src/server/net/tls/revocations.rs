@@ -1,6 +1,9 @@
 //! Certificate revocation lists.
 //!
-//! Signatures and dates of the lists are not checked: the operator supplies the file, as with `tls-ca`, and a list can never add trust.
+//! A list applies to the certificates that name the same issuer, and to those that its signing key has signed. Some tools encode or order the
+//! issuer's name differently than the certificates do. A list need not be signed correctly or be up to date: the operator supplies the file,
+//! as with `tls-ca`, and a list can never add trust.
+//!
 //! This module checks a certificate against every list. webpki is not used, because it consults just the first list with the issuer's name,
 //! and two CAs may share a name during a rotation.
 
@@ -8,8 +11,11 @@ use std::collections::BTreeSet;
 
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _, ParsedExtension, X509Certificate, X509Extension};
 
+use super::signature::is_signed_by;
+
 #[derive(Debug, PartialEq, Eq)]
 pub struct Revocations {
+    der: Vec<u8>,
     issuer: Vec<u8>,
     issuer_key: Option<Vec<u8>>,
     serials: BTreeSet<Vec<u8>>,
@@ -20,6 +26,7 @@ impl Revocations {
     pub fn parse(der: &[u8]) -> Option<Revocations> {
         let (_, list) = CertificateRevocationList::from_der(der).ok()?;
         Some(Revocations {
+            der: der.to_vec(),
             issuer: list.issuer().as_raw().to_vec(),
             issuer_key: issuer_key(list.extensions()).map(<[u8]>::to_vec),
             serials: list.iter_revoked_certificates().map(|revoked| revoked.serial().to_bytes_be()).collect(),
@@ -33,12 +40,26 @@ impl Revocations {
             && (self.issuer_key.is_some() || self.serials.is_superset(&old.serials))
     }
 
-    /// Returns true if the list revokes the certificate.
-    pub fn contains(&self, certificate: &X509Certificate<'_>) -> bool {
-        let keys = self.issuer_key.as_deref().zip(issuer_key(certificate.extensions()));
-        self.issuer == certificate.issuer().as_raw()
-            && keys.is_none_or(|(of_list, of_certificate)| of_list == of_certificate)
-            && self.serials.contains(&certificate.serial.to_bytes_be())
+    /// Returns true if the list revokes the certificate. `cas` must include the certificate's issuer.
+    pub fn contains(&self, certificate: &X509Certificate<'_>, cas: &[X509Certificate<'_>]) -> bool {
+        let has_signed_both = |ca| is_signed_by(&self.der, ca) && is_signed_by(certificate.as_raw(), ca);
+        self.serials.contains(&certificate.serial.to_bytes_be())
+            && (self.names(certificate.issuer().as_raw(), issuer_key(certificate.extensions()))
+                || cas.iter().any(has_signed_both))
+    }
+
+    /// Returns true if the list applies to the certificates that `ca` issues.
+    pub fn fits(&self, ca: &X509Certificate<'_>) -> bool {
+        let key = ca.iter_extensions().find_map(|extension| match extension.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(key) => Some(key.0),
+            _ => None,
+        });
+        self.names(ca.subject().as_raw(), key) || is_signed_by(&self.der, ca)
+    }
+
+    /// Returns true if the list's issuer has this name, and this key identifier if both are known.
+    fn names(&self, name: &[u8], key: Option<&[u8]>) -> bool {
+        self.issuer == name && self.issuer_key.as_deref().zip(key).is_none_or(|(own, other)| own == other)
     }
 }
 

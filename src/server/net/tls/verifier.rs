@@ -4,17 +4,15 @@ use std::sync::{Arc, LazyLock};
 
 use ring::digest::{digest, SHA256};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::ring::{cipher_suite, kx_group};
 use rustls::crypto::{self, CryptoProvider};
-use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-use super::certificate;
+use super::chain::{is_version_1, verify_issued, TrustedCa, Usage};
 use super::revocations::Revocations;
-use super::{AllowedNames, NodeRule};
+use super::{certificate, signature, AllowedNames, NodeRule};
 
 /// The cryptographic algorithms of all ports (C-56). Nodes prefer AES-128-GCM, which is the cheapest.
 pub static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
@@ -25,13 +23,6 @@ pub static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     Arc::new(provider)
 });
 
-/// A trusted root or intermediate CA. Two CAs are equal if they have the same name and key, even if their dates differ.
-#[derive(Clone, Debug)]
-pub struct TrustedCa {
-    anchor: TrustAnchor<'static>,
-    certificate: CertificateDer<'static>,
-}
-
 /// A set of trusted CAs and revocation lists.
 #[derive(Clone, Debug, Default)]
 pub struct Trust {
@@ -41,20 +32,22 @@ pub struct Trust {
     pub revocations: Vec<Arc<Revocations>>,
 }
 
-/// Verifies that a certificate belongs to a node of this cluster. The same rule applies to incoming and outgoing connections.
+/// Verifies that a certificate belongs to a node of this cluster.
 #[derive(Debug)]
 pub struct NodeVerifier {
     trust: Trust,
     rule: NodeRule,
     allowed: AllowedNames,
+    /// This node dials with a certificate of its own, and so expects that of other nodes too.
+    has_dialling_certificate: bool,
     hints: Vec<DistinguishedName>,
 }
 
 #[derive(Debug)]
 pub struct ClientVerifier {
     trust: Trust,
-    /// The chain verifier, or `None` if all CAs are revoked.
-    chains: Option<Arc<dyn ClientCertVerifier>>,
+    /// The subjects of the CAs.
+    hints: Vec<DistinguishedName>,
     is_mandatory: bool,
     allowed: AllowedNames,
 }
@@ -62,52 +55,22 @@ pub struct ClientVerifier {
 /// Returns the distinguished name by which a node announces in a handshake that it trusts `ca`. The name contains a hash of the CA's subject
 /// and key. The subject alone would be ambiguous, because a replacement CA often has the same subject.
 pub fn hint(ca: &TrustedCa) -> DistinguishedName {
-    /// The DER encoding of SET { SEQUENCE { commonName, UTF8String of 32 bytes } }, without the 32 bytes.
-    const HEAD: [u8; 11] = [0x31, 41, 0x30, 39, 0x06, 3, 0x55, 4, 3, 0x0c, 32];
     let hash = digest(&SHA256, &[&*ca.anchor.subject, &*ca.anchor.subject_public_key_info].concat());
     let hex: String = hash.as_ref()[..16].iter().map(|byte| format!("{byte:02x}")).collect();
-    DistinguishedName::in_sequence(&[&HEAD, hex.as_bytes()].concat())
+    named(&hex)
 }
 
-/// Checks that a certificate is valid for servers, and that one of `ca_certs` has issued it.
-pub fn verify_issued(
-    ca_certs: &[TrustedCa],
-    own: &CertificateDer<'_>,
-    intermediates: &[CertificateDer<'_>],
-    now: UnixTime,
-) -> Result<(), Error> {
-    let (roots, algorithms) = (roots(ca_certs), PROVIDER.signature_verification_algorithms.all);
-    verify_server_cert_signed_by_trust_anchor(
-        &ParsedCertificate::try_from(own)?,
-        &roots,
-        intermediates,
-        now,
-        algorithms,
-    )
+/// Returns the name by which a node announces that it accepts certificates that are only for dialling. Version 0.4.0
+/// refuses them.
+pub fn dialling_hint() -> DistinguishedName {
+    named("accepts certificates for clients")
 }
 
-fn roots(ca_certs: &[TrustedCa]) -> RootCertStore {
-    ca_certs.iter().map(|ca| ca.anchor.clone()).collect()
-}
-
-impl TrustedCa {
-    /// Parses a CA certificate. Returns `None` if it is malformed.
-    pub fn new(certificate: CertificateDer<'static>) -> Option<TrustedCa> {
-        let mut store = RootCertStore::empty();
-        store.add(certificate.clone()).ok()?;
-        Some(TrustedCa { anchor: store.roots.pop()?, certificate })
-    }
-
-    /// Returns the certificate if it has name constraints.
-    pub fn constrained(&self) -> Option<CertificateDer<'static>> {
-        self.anchor.name_constraints.is_some().then(|| self.certificate.clone())
-    }
-}
-
-impl PartialEq for TrustedCa {
-    fn eq(&self, other: &TrustedCa) -> bool {
-        self.anchor == other.anchor
-    }
+fn named(common_name: &str) -> DistinguishedName {
+    /// The DER encoding of SET { SEQUENCE { commonName, UTF8String of 32 bytes } }, without the 32 bytes.
+    const HEAD: [u8; 11] = [0x31, 41, 0x30, 39, 0x06, 3, 0x55, 4, 3, 0x0c, 32];
+    assert_eq!(common_name.len(), 32);
+    DistinguishedName::in_sequence(&[&HEAD, common_name.as_bytes()].concat())
 }
 
 impl Trust {
@@ -118,9 +81,11 @@ impl Trust {
     }
 
     fn refuse_revoked(&self, own: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) -> Result<(), Error> {
+        let cas = self.ca_certs.iter().map(|ca| &ca.certificate[..]).chain(intermediates.iter().map(|der| &der[..]));
+        let cas: Vec<_> = cas.filter(|_| !self.revocations.is_empty()).filter_map(certificate::parse).collect();
         for der in intermediates.iter().chain([own]) {
             let certificate = certificate::parse(der).ok_or(CertificateError::BadEncoding)?;
-            if self.revocations.iter().any(|list| list.contains(&certificate)) {
+            if self.revocations.iter().any(|list| list.contains(&certificate, &cas)) {
                 return Err(CertificateError::Revoked.into());
             }
         }
@@ -129,6 +94,11 @@ impl Trust {
 }
 
 impl NodeRule {
+    /// Whether the node was started with etcd's flags.
+    pub(super) fn is_etcds(&self) -> bool {
+        matches!(self, NodeRule::Host { .. })
+    }
+
     /// Checks what the handshake can check. The host that a node claims is known only from its HELLO.
     fn check(&self, own: &CertificateDer<'_>) -> Result<(), Error> {
         let error = match self {
@@ -155,18 +125,51 @@ impl AllowedNames {
 impl NodeVerifier {
     pub fn new(trust: Trust, rule: NodeRule, allowed: AllowedNames) -> NodeVerifier {
         let trust = trust.without_revoked();
-        NodeVerifier { hints: trust.ca_certs.iter().map(hint).collect(), trust, rule, allowed }
+        NodeVerifier {
+            hints: trust.ca_certs.iter().map(hint).collect(),
+            trust,
+            rule,
+            allowed,
+            has_dialling_certificate: false,
+        }
     }
 
-    /// Checks a node's chain.
+    /// Makes the verifier accept callers whose certificates are only for dialling, and announce that.
+    pub fn with_dialling_certificates(mut self) -> NodeVerifier {
+        self.hints.push(dialling_hint());
+        NodeVerifier { has_dialling_certificate: true, ..self }
+    }
+
+    /// Checks the chain that a node presents as a server.
     pub fn verify(
         &self,
         own: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
-        verify_issued(&self.trust.ca_certs, own, intermediates, now)?;
+        verify_issued(&self.trust.ca_certs, Usage::Server, own, intermediates, now)?;
         self.rule.check(own)?;
+        self.allowed.check(own)?;
+        self.trust.refuse_revoked(own, intermediates)
+    }
+
+    /// Checks the chain with which a node dials. Under etcd's flags, it must allow `clientAuth` (C-122).
+    pub fn verify_caller(
+        &self,
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        if self.rule.is_etcds() {
+            verify_issued(&self.trust.ca_certs, Usage::Client, own, intermediates, now)?;
+        }
+        if !self.has_dialling_certificate {
+            return self.verify(own, intermediates, now);
+        }
+        // As in etcd, a certificate that is only for dialling need not name a host.
+        if certificate::has_host(own, true) {
+            self.rule.check(own)?;
+        }
         self.allowed.check(own)?;
         self.trust.refuse_revoked(own, intermediates)
     }
@@ -176,13 +179,42 @@ impl ClientVerifier {
     /// Creates a verifier. A missing certificate is rejected only if `is_mandatory`; an invalid certificate is always rejected.
     pub fn new(trust: Trust, is_mandatory: bool, allowed: AllowedNames) -> ClientVerifier {
         let trust = trust.without_revoked();
-        let roots = Arc::new(roots(&trust.ca_certs));
-        let chains = WebPkiClientVerifier::builder_with_provider(roots, PROVIDER.clone()).build();
-        ClientVerifier { trust, chains: chains.ok(), is_mandatory, allowed }
+        let hints = trust.ca_certs.iter().map(|ca| DistinguishedName::in_sequence(&ca.anchor.subject)).collect();
+        ClientVerifier { trust, hints, is_mandatory, allowed }
     }
 }
 
-/// Implements the signature checks shared by all verifiers, which prove that the other side holds its certificate's key.
+/// Checks the signature of a TLS 1.2 handshake, which proves that the other side holds its certificate's key.
+fn verify_tls12_signature(
+    message: &[u8],
+    own: &CertificateDer<'_>,
+    signed: &DigitallySignedStruct,
+) -> Result<HandshakeSignatureValid, Error> {
+    let algorithms = &PROVIDER.signature_verification_algorithms;
+    let Some(own) = certificate::parse(own).filter(is_version_1) else {
+        return crypto::verify_tls12_signature(message, own, signed, algorithms);
+    };
+    let of_scheme = algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+    let is_valid = signature::verify(of_scheme.flat_map(|(_, all)| *all).copied(), &own, message, signed.signature());
+    is_valid.then(HandshakeSignatureValid::assertion).ok_or(CertificateError::BadSignature.into())
+}
+
+/// Like [`verify_tls12_signature`], for TLS 1.3.
+fn verify_tls13_signature(
+    message: &[u8],
+    own: &CertificateDer<'_>,
+    signed: &DigitallySignedStruct,
+) -> Result<HandshakeSignatureValid, Error> {
+    let algorithms = &PROVIDER.signature_verification_algorithms;
+    match certificate::parse(own).filter(is_version_1) {
+        Some(own) => {
+            crypto::verify_tls13_signature_with_raw_key(message, &own.public_key().raw.into(), signed, algorithms)
+        }
+        None => crypto::verify_tls13_signature(message, own, signed, algorithms),
+    }
+}
+
+/// Implements the signature checks that all verifiers share.
 macro_rules! signature_checks {
     () => {
         signature_checks!(verify_tls12_signature);
@@ -199,7 +231,7 @@ macro_rules! signature_checks {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            crypto::$method(message, certificate, signature, &PROVIDER.signature_verification_algorithms)
+            $method(message, certificate, signature)
         }
     };
 }
@@ -230,7 +262,9 @@ impl ClientCertVerifier for NodeVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.verify(own, intermediates, now).map(|()| ClientCertVerified::assertion())
+        // A server certificate alone passes the handshake, because it is enough for a recorded member.
+        let as_server = |error| self.verify(own, intermediates, now).map_err(|_| error);
+        self.verify_caller(own, intermediates, now).or_else(as_server).map(|()| ClientCertVerified::assertion())
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
@@ -247,10 +281,12 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified =
-            self.chains.as_ref().ok_or(CertificateError::Revoked)?.verify_client_cert(own, intermediates, now)?;
+        if self.trust.ca_certs.is_empty() {
+            return Err(CertificateError::Revoked.into());
+        }
+        verify_issued(&self.trust.ca_certs, Usage::Client, own, intermediates, now)?;
         self.allowed.check(own)?;
-        self.trust.refuse_revoked(own, intermediates).map(|()| verified)
+        self.trust.refuse_revoked(own, intermediates).map(|()| ClientCertVerified::assertion())
     }
 
     fn client_auth_mandatory(&self) -> bool {
@@ -258,7 +294,7 @@ impl ClientCertVerifier for ClientVerifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.chains.as_ref().map_or(&[], |chains| chains.root_hint_subjects())
+        &self.hints
     }
 
     signature_checks!();

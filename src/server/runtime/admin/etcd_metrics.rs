@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use engine::metrics::{Counter, Measure};
-use front::etcd::member_id;
+use front::etcd::{member_id, API_VERSION};
 use front::ErrorKind;
 use protocol::reply::Role;
 use protocol::NodeId;
@@ -19,6 +19,13 @@ pub(in crate::runtime) fn text(process: &Process) -> String {
     }
     let metrics = &process.metrics;
     let label = |name: &str, peer: u32| format!("{name}=\"{:x}\"", member_id(NodeId(peer)));
+    for (name, help, label) in [
+        ("etcd_server_id", "The member id in hexadecimal, as a label.", label("server_id", process.config.id.0)),
+        ("etcd_server_version", "The version of the API, as a label.", format!("server_version=\"{API_VERSION}\"")),
+    ] {
+        head(&mut text, name, "gauge", help);
+        let _ = writeln!(text, "{name}{{{label}}} 1");
+    }
     for (name, direction, counter) in [
         ("etcd_network_peer_sent_bytes_total", "To", Counter::PeerBytesSent),
         ("etcd_network_peer_received_bytes_total", "From", Counter::PeerBytesReceived),
@@ -47,7 +54,7 @@ pub(in crate::runtime) fn text(process: &Process) -> String {
 }
 
 /// Returns the name, type, help text and value of each series without labels.
-fn of_node(process: &Process) -> [(&'static str, &'static str, &'static str, u64); 11] {
+fn of_node(process: &Process) -> [(&'static str, &'static str, &'static str, u64); 12] {
     let published = &process.published;
     let is_unknown = |([_, kind], count): ([&str; 2], u64)| (kind == ErrorKind::UnknownOutcome.name()).then_some(count);
     let failed = process.gauges.errors().into_iter().filter_map(is_unknown).sum();
@@ -66,6 +73,7 @@ fn of_node(process: &Process) -> [(&'static str, &'static str, &'static str, u64
         ("etcd_server_quota_backend_bytes", "gauge", "The limit of the state.", process.live.state_bytes_max()),
         ("etcd_mvcc_db_total_size_in_bytes", "gauge", "The size of the state in memory.", bytes),
         ("etcd_mvcc_db_total_size_in_use_in_bytes", "gauge", "The same; nothing needs defragmenting.", bytes),
+        ("etcd_debugging_mvcc_keys_total", "gauge", "Keys that exist.", published.keys()),
     ]
 }
 

@@ -23,7 +23,7 @@ fn remove_range(cluster: &mut MemoryCluster, client: &mut Client) {
             client.native(cluster, Request::Write(Command::Transaction(builder.transaction())));
         }
         Protocol::Redis(_) => ["SELECT 1", "FLUSHDB"].into_iter().for_each(|command| client.redis(cluster, command)),
-        Protocol::Etcd | Protocol::EtcdPages => {
+        Protocol::Etcd | Protocol::EtcdHttp | Protocol::EtcdPages => {
             client.etcd(cluster, "KV/DeleteRange", Message::default().with_bytes(1, "@db1/").with_bytes(2, "@db10"))
         }
     }

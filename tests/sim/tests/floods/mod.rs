@@ -37,7 +37,7 @@ impl Client {
         match protocol {
             Protocol::Native => Hello::client().encode(&mut greeting),
             Protocol::Redis(_) => {}
-            Protocol::Etcd | Protocol::EtcdPages => greeting = grpc::greeting(1 << 30),
+            Protocol::Etcd | Protocol::EtcdHttp | Protocol::EtcdPages => greeting = grpc::greeting(1 << 30),
         }
         cluster.send(socket, &greeting);
         cluster.settle();
@@ -50,7 +50,7 @@ impl Client {
         match self.protocol {
             Protocol::Native => self.native(cluster, Request::Write(Command::Update { key, value })),
             Protocol::Redis(_) => cluster.send(self.socket, &resp::encode(&[b"SET", key, value])),
-            Protocol::Etcd | Protocol::EtcdPages => {
+            Protocol::Etcd | Protocol::EtcdHttp | Protocol::EtcdPages => {
                 self.etcd(cluster, "KV/Put", Message::default().with_bytes(1, key).with_bytes(2, value))
             }
         }
@@ -60,7 +60,7 @@ impl Client {
         match self.protocol {
             Protocol::Native => self.native(cluster, Request::Get { key: key.as_bytes() }),
             Protocol::Redis(_) => self.redis(cluster, &format!("GET {key}")),
-            Protocol::Etcd | Protocol::EtcdPages => {
+            Protocol::Etcd | Protocol::EtcdHttp | Protocol::EtcdPages => {
                 self.etcd(cluster, "KV/Range", Message::default().with_bytes(1, key))
             }
         }
@@ -108,7 +108,7 @@ impl Client {
                 std::iter::from_fn(next).count()
             }
             Protocol::Redis(_) => rig::replies(rest).len(),
-            Protocol::Etcd | Protocol::EtcdPages => {
+            Protocol::Etcd | Protocol::EtcdHttp | Protocol::EtcdPages => {
                 let frames = std::iter::from_fn(|| Frame::read(&mut rest));
                 frames.filter(|frame| frame.kind == grpc::HEADERS && frame.is_last).count()
             }

@@ -44,7 +44,7 @@ impl Auth {
         let added = users.roles().iter().filter(|role| !role.is_implicit);
         let mut auth = Auth {
             is_enabled: users.is_restricted(),
-            revision: users.revision().0.max(1),
+            revision: users.auth_revision().0.max(1),
             users: BTreeMap::new(),
             roles: added.map(|role| (role.name.clone(), role.permissions.clone())).collect(),
             warnings: Vec::new(),

@@ -1,0 +1,66 @@
+//! Translates the flags that restrict HTTP and login tokens (C-125).
+
+use front::etcd::Access;
+
+use super::{go, Translation};
+use crate::value::Names;
+use crate::ConfigError;
+
+/// The lifetime of a JWT without the option `ttl`.
+const JWT_TTL_MS: u64 = 300_000;
+
+/// The tokens that `--auth-token` asks for.
+enum Tokens {
+    Simple,
+    Jwt { ttl_ms: u64 },
+}
+
+impl Translation<'_> {
+    /// Sets the restrictions. The listeners must be translated first.
+    pub(super) fn access(&mut self) -> Result<(), ConfigError> {
+        let given = self.given;
+        let hosts = given.get("host-whitelist").map(|hosts| go::words(&hosts.text)).filter(|hosts| !hosts.is_empty());
+        self.own.access = Access {
+            is_gateway_off: given.parsed("enable-grpc-gateway", go::boolean)? == Some(false),
+            is_http_separate: self.own.http_urls.is_some(),
+            allows_only_listed_hosts: hosts.is_some(),
+            token_ttl_ms: self.token_ttl_ms()?,
+        };
+        self.settings.etcd_allowed_hosts = hosts.map(Names);
+        self.note("etcd-allowed-hosts", "host-whitelist");
+        Ok(())
+    }
+
+    fn token_ttl_ms(&mut self) -> Result<Option<u64>, ConfigError> {
+        let given = self.given;
+        let Some(Tokens::Jwt { ttl_ms }) = given.parsed("auth-token", tokens)? else {
+            // As in etcd, 0 stands for the default.
+            let seconds = given.parsed("auth-token-ttl", go::unsigned)?.filter(|seconds| *seconds != 0);
+            return Ok(seconds.map(|seconds| seconds.saturating_mul(1_000)));
+        };
+        let source = given.source("auth-token");
+        self.warnings.push(format!("{source}: raftkv issues tokens of its own, with the lifetime of these JWTs"));
+        self.ignored.extend(given.get("auth-token-ttl").map(|ttl| ttl.source.clone()));
+        Ok(Some(ttl_ms))
+    }
+}
+
+/// Parses `TYPE,OPTION=VALUE,...`. An error quotes nothing but the lifetime, because the rest may be a secret.
+fn tokens(text: &str) -> Result<Tokens, String> {
+    let words = go::phrases(text);
+    let option = |name| {
+        words.iter().find_map(|word| word.split_once('=').filter(|(own, _)| *own == name)).map(|(_, value)| value)
+    };
+    match words.first().map(String::as_str) {
+        Some("simple") => Ok(Tokens::Simple),
+        // With only a public key, etcd refuses all logins, and accepts the tokens of another issuer.
+        Some("jwt") if option("priv-key").is_none() => {
+            Err("raftkv cannot verify the JWTs of another issuer; add `priv-key`, so that users log in".to_owned())
+        }
+        Some("jwt") => {
+            let ttl = option("ttl").map(|ttl| go::duration(ttl, None)).transpose()?;
+            Ok(Tokens::Jwt { ttl_ms: ttl.map_or(JWT_TTL_MS, |ttl| ttl.0) })
+        }
+        _ => Err("it must begin with `simple` or `jwt`".to_owned()),
+    }
+}

@@ -1,0 +1,126 @@
+//! Decides whether a trusted CA has issued a certificate.
+//!
+//! webpki verifies chains. Under etcd's flags, the result is brought into line with Go's verifier (C-126):
+//!
+//! - A certificate that is itself in the trusted file is accepted, even if it is a CA's.
+//! - A certificate of X.509 version 1 is accepted if a trusted CA has signed it directly.
+//! - A trusted certificate issues client certificates only while it is valid, and if it is a CA's.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::{CertificateError, Error, RootCertStore};
+use x509_parser::prelude::{X509Certificate, X509Version};
+
+use super::verifier::PROVIDER;
+use super::{certificate, signature, NodeRule};
+
+/// A trusted root or intermediate CA. Two CAs are equal if they have the same name and key, even if their dates differ.
+#[derive(Clone, Debug)]
+pub struct TrustedCa {
+    pub(super) anchor: TrustAnchor<'static>,
+    pub(super) certificate: CertificateDer<'static>,
+    /// One of etcd's flags names the CA's file.
+    follows_go: bool,
+}
+
+/// The side of a connection that presents a certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Usage {
+    Client,
+    Server,
+}
+
+impl TrustedCa {
+    /// Parses a CA certificate. Returns `None` if it is malformed.
+    pub fn new(certificate: CertificateDer<'static>, rule: &NodeRule) -> Option<TrustedCa> {
+        let mut store = RootCertStore::empty();
+        store.add(certificate.clone()).ok()?;
+        Some(TrustedCa { anchor: store.roots.pop()?, certificate, follows_go: rule.is_etcds() })
+    }
+
+    /// Returns the certificate if it has name constraints.
+    pub fn constrained(&self) -> Option<CertificateDer<'static>> {
+        self.anchor.name_constraints.is_some().then(|| self.certificate.clone())
+    }
+
+    /// Whether the CA counts as an issuer. That of a server certificate always does, so that a CA's expiry does not cut
+    /// the members of a running cluster off from each other.
+    fn may_issue(&self, usage: Usage, now: UnixTime) -> bool {
+        let is_fit = |ca: X509Certificate<'_>| {
+            let signs_certificates =
+                ca.key_usage().is_ok_and(|uses| uses.is_none_or(|uses| uses.value.key_cert_sign()));
+            (ca.is_ca() || is_version_1(&ca)) && signs_certificates && check_alone(&ca, usage, now).is_ok()
+        };
+        !self.follows_go || usage == Usage::Server || certificate::parse(&self.certificate).is_some_and(is_fit)
+    }
+
+    fn has_signed(&self, own: &X509Certificate<'_>) -> bool {
+        certificate::parse(&self.certificate).is_some_and(|ca| {
+            ca.subject().as_raw() == own.issuer().as_raw() && signature::is_signed_by(own.as_raw(), &ca)
+        })
+    }
+}
+
+impl PartialEq for TrustedCa {
+    fn eq(&self, other: &TrustedCa) -> bool {
+        self.anchor == other.anchor
+    }
+}
+
+/// Checks that a certificate is valid for `usage` at `now`, and that one of `ca_certs` has issued it.
+pub fn verify_issued(
+    ca_certs: &[TrustedCa],
+    usage: Usage,
+    own: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
+    now: UnixTime,
+) -> Result<(), Error> {
+    let mut issuers = ca_certs.iter().filter(|ca| ca.may_issue(usage, now));
+    if ca_certs.iter().any(|ca| ca.follows_go) {
+        let parsed = certificate::parse(own).ok_or(CertificateError::BadEncoding)?;
+        let is_trusted_itself = ca_certs.iter().any(|ca| ca.certificate == *own);
+        if is_trusted_itself || is_version_1(&parsed) {
+            let is_trusted = is_trusted_itself || issuers.any(|ca| ca.has_signed(&parsed));
+            let checked =
+                if is_trusted { check_alone(&parsed, usage, now) } else { Err(CertificateError::UnknownIssuer) };
+            return Ok(checked?);
+        }
+    }
+    let roots: RootCertStore = issuers.map(|ca| ca.anchor.clone()).collect();
+    if usage == Usage::Server {
+        let algorithms = PROVIDER.signature_verification_algorithms.all;
+        let own = ParsedCertificate::try_from(own)?;
+        return verify_server_cert_signed_by_trust_anchor(&own, &roots, intermediates, now, algorithms);
+    }
+    // The builder fails only if there is no root.
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), PROVIDER.clone()).build();
+    verifier.map_err(|_| CertificateError::UnknownIssuer)?.verify_client_cert(own, intermediates, now).map(drop)
+}
+
+/// Returns true for a certificate of X.509 version 1, which webpki cannot parse.
+pub fn is_version_1(certificate: &X509Certificate<'_>) -> bool {
+    certificate.version() == X509Version::V1 && certificate.extensions().is_empty()
+}
+
+/// Checks the dates and the extended key usage of one certificate.
+fn check_alone(own: &X509Certificate<'_>, usage: Usage, now: UnixTime) -> Result<(), CertificateError> {
+    let time = |seconds: i64| UnixTime::since_unix_epoch(Duration::from_secs(seconds.max(0).cast_unsigned()));
+    let not_before = time(own.validity().not_before.timestamp());
+    let not_after = time(own.validity().not_after.timestamp());
+    if now < not_before {
+        return Err(CertificateError::NotValidYetContext { time: now, not_before });
+    }
+    if now > not_after {
+        return Err(CertificateError::ExpiredContext { time: now, not_after });
+    }
+    let is_allowed = match own.extended_key_usage().map_err(|_| CertificateError::BadEncoding)? {
+        None => true,
+        Some(uses) if usage == Usage::Client => uses.value.any || uses.value.client_auth,
+        Some(uses) => uses.value.any || uses.value.server_auth,
+    };
+    is_allowed.then_some(()).ok_or(CertificateError::InvalidPurpose)
+}

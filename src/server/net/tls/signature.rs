@@ -1,0 +1,43 @@
+//! Verifies signatures by the keys of certificates, for the cases that the chain verifier does not offer.
+
+use rustls::pki_types::SignatureVerificationAlgorithm;
+use x509_parser::asn1_rs::Any;
+use x509_parser::prelude::{FromDer as _, X509Certificate};
+
+use super::verifier::PROVIDER;
+
+/// Returns true if the key of `signer` has signed `der`, which is a certificate or a revocation list.
+pub fn is_signed_by(der: &[u8], signer: &X509Certificate<'_>) -> bool {
+    let Some((signed, algorithm, signature)) = parts(der) else { return false };
+    let all = PROVIDER.signature_verification_algorithms.all.iter().copied();
+    verify(all.filter(|one| *one.signature_alg_id() == *algorithm), signer, signed, signature)
+}
+
+/// Returns true if the key of `signer` has made `signature` for `message`, with one of `algorithms`.
+pub fn verify(
+    algorithms: impl Iterator<Item = &'static dyn SignatureVerificationAlgorithm>,
+    signer: &X509Certificate<'_>,
+    message: &[u8],
+    signature: &[u8],
+) -> bool {
+    let key = signer.public_key();
+    let kind_of_key = element(key.raw).and_then(|(fields, _)| element(fields)).map(|(kind, _)| kind);
+    let mut fitting = algorithms.filter(|one| Some(&*one.public_key_alg_id()) == kind_of_key);
+    fitting.any(|one| one.verify_signature(&key.subject_public_key.data, message, signature).is_ok())
+}
+
+/// Splits a signed object into the bytes that are signed, the identifier of the algorithm, and the signature.
+fn parts(der: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
+    let (fields, _) = element(der)?;
+    let (_, rest) = element(fields)?;
+    let signed = &fields[..fields.len() - rest.len()];
+    let (algorithm, rest) = element(rest)?;
+    // A bit string begins with its number of unused bits.
+    let signature = element(rest)?.0.strip_prefix(&[0])?;
+    Some((signed, algorithm, signature))
+}
+
+/// Returns the contents of the first DER element, and the bytes after it.
+fn element(der: &[u8]) -> Option<(&[u8], &[u8])> {
+    Any::from_der(der).ok().map(|(rest, element)| (element.data, rest))
+}

@@ -1,0 +1,71 @@
+//! Clusters under etcd's flags whose members have the certificates that deployers commonly make (C-122, C-126).
+
+use std::process::Command;
+
+use rcgen::ExtendedKeyUsagePurpose::{self, ClientAuth, ServerAuth};
+
+use super::deployed::Deployed;
+use crate::tls::pki::{self, Identity};
+
+const PEER_TLS: &str = "--peer-cert-file=peer.cert --peer-key-file=peer.key --peer-trusted-ca-file=peer.ca";
+const DIALLING: &str = "--peer-client-cert-file=dialling.cert --peer-client-key-file=dialling.key";
+
+fn issue(ca: &Identity, hosts: &[&str], usages: &[ExtendedKeyUsagePurpose]) -> Identity {
+    ca.issue(pki::params("peer", hosts), |params| params.extended_key_usages = usages.to_vec())
+}
+
+/// Starts two members with these further flags.
+fn start(deployed: &mut Deployed, more: [&str; 2]) {
+    for (node, more) in more.into_iter().enumerate() {
+        deployed.start(node, &format!("{} {PEER_TLS} {more}", deployed.flags(node, ["http", "https"])));
+    }
+}
+
+#[test]
+fn members_can_share_one_self_signed_certificate_and_take_gos_key_exchanges_c126() {
+    let mut deployed = Deployed::prepare("self-signed", 2);
+    let arguments = format!("{} {} -subj /CN=etcd -addext subjectAltName=IP:127.0.0.1", pki::P256, pki::IS_CA);
+    let own = Identity::by_openssl(None, &arguments);
+    own.install(&deployed.cluster.dir, "peer", &own.pem);
+    start(&mut deployed, [""; 2]);
+    (0..2).for_each(|node| deployed.wait_until_ready(node));
+    let line =
+        format!("s_client -connect {} -groups P-384 -cert peer.cert -key peer.key", deployed.cluster.ports.peer(0));
+    let output = Command::new("openssl").args(line.split(' ')).current_dir(&deployed.cluster.dir).output();
+    assert!(output.expect("it runs").status.success());
+}
+
+#[test]
+fn a_server_certificate_is_enough_only_for_a_recorded_member_c122() {
+    let (mut deployed, ca) = (Deployed::prepare("server-only", 2), Identity::ca());
+    let dir = deployed.cluster.dir.clone();
+    issue(&ca, &["127.0.0.1"], &[ServerAuth]).install(&dir, "peer", &ca.pem);
+    issue(&ca, &[], &[ClientAuth]).install(&dir, "dialling", "");
+    let is_logged = |deployed: &Deployed, words| (0..2).any(|node| deployed.log(node).contains(words));
+    let wait_for_line =
+        |deployed: &Deployed, words| crate::harness::wait_until(super::LONG, words, || is_logged(deployed, words));
+
+    start(&mut deployed, [""; 2]);
+    deployed.wait_for_line(0, "Members may refuse this node when it dials them");
+    wait_for_line(&deployed, "(its certificate has the wrong extended key usage");
+    deployed.cluster.kill_all();
+
+    start(&mut deployed, [DIALLING; 2]);
+    (0..2).for_each(|node| deployed.wait_until_ready(node));
+    assert!(!is_logged(&deployed, "only because it is a member already"));
+    deployed.cluster.kill_all();
+
+    // Like a node of version 0.4.0, the second member would refuse the certificate for dialling.
+    start(&mut deployed, [DIALLING, ""]);
+    (0..2).for_each(|node| deployed.wait_until_ready(node));
+    wait_for_line(&deployed, "only because it is a member already");
+}
+
+#[test]
+fn a_revocation_list_of_no_trusted_ca_is_reported_c126() {
+    let ca = Identity::ca();
+    let warnings = |issuer: &Identity| ca.node().material(&ca, Some(&issuer.revoke(&[7]))).warnings;
+    assert_eq!(warnings(&ca), []);
+    assert_eq!(warnings(&ca.renamed(pki::ca_params("another name"))), []);
+    assert!(warnings(&Identity::ca())[0].why.contains("from none of the trusted CAs"));
+}
