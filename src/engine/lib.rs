@@ -8,6 +8,7 @@ mod base;
 
 pub mod audit;
 pub mod kv;
+pub mod memory;
 pub mod node;
 pub mod raft;
 pub mod replica;

@@ -34,7 +34,8 @@ const MODULES: &[(&str, &[&str])] = &[
     ("wal", &["protocol", "disk", "limits", "random", "exit"]),
     ("net", &["protocol", "pool", "mailbox", "limits", "time", "exit", "logging", "client", "front", "replica"]),
     ("space", &["protocol", "disk", "limits"]),
-    ("replica", &["account", "health", "raft", "kv", "pool", "protocol", "time", "limits", "exit"]),
+    ("memory", &["protocol", "limits", "time"]),
+    ("replica", &["account", "health", "memory", "raft", "kv", "pool", "protocol", "time", "limits", "exit"]),
     ("snapshot", &["kv", "disk", "protocol", "limits", "exit"]),
     ("data_directory", &["protocol", "disk", "wal", "node"]),
     (
@@ -182,7 +183,8 @@ const MEMBERS: &[(&str, &str)] = &[
 ];
 
 /// Modules that must not use a thread, clock, socket or file. `IMPURE` lists the paths that they may not name.
-const PURE: &[&str] = &["protocol", "health", "raft", "replica", "kv", "limits", "random", "node", "service", "front"];
+const PURE: &[&str] =
+    &["protocol", "health", "raft", "memory", "replica", "kv", "limits", "random", "node", "service", "front"];
 const IMPURE: &[&str] =
     &["std::fs", "std::net", "std::time::Instant", "std::time::SystemTime", "std::thread", "std::env", "mio::"];
 

@@ -120,11 +120,8 @@ fn mask_times(text: String) -> String {
     String::from_utf8(bytes).expect("only digits have changed")
 }
 
-/// Replaces the machine's memory, and the default of `state-bytes-max` that depends on it, with "...", and drops the padding after it.
+/// Replaces the default of `state-bytes-max`, which depends on the machine's memory, with "...", and drops the padding after it.
 fn mask_memory_default(mut line: String) -> String {
-    if let Some((before, _)) = line.split_once(" MiB of ").filter(|_| line.contains("are left for buffers")) {
-        return format!("{before} MiB of ... MiB are left for buffers and snapshots; --memory lists them\n");
-    }
     let before_number = [
         "the state is limited to ",
         "\"state_bytes_max\":",

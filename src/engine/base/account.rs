@@ -164,13 +164,17 @@ impl Account {
         share.ceiling(self.available()).saturating_sub(self.used_of(share))
     }
 
-    /// Sets the total that the state borrows, and returns as much of it as is granted. The shares shrink alike, each
-    /// still covers its charges, and together they keep half of [`BYTES_MIN`]. An earlier loan is never cut.
-    pub fn lend(&self, bytes: u64) -> u64 {
+    /// The most that the state can borrow in total. The shares shrink alike, each still covers its charges, and
+    /// together they keep half of [`BYTES_MIN`]. An earlier loan is never cut.
+    pub fn lendable(&self) -> u64 {
         let covering = |share: Share| (self.used_of(share) * 100).checked_div(share.terms().0).unwrap_or(0) as u64;
         let kept = Share::ALL.into_iter().map(covering).fold(self.used().max(BYTES_MIN / 2), u64::max);
-        let before = self.lent.load(Ordering::Relaxed) as u64;
-        let lent = bytes.min(self.limit().saturating_sub(kept).max(before));
+        self.limit().saturating_sub(kept).max(self.lent.load(Ordering::Relaxed) as u64)
+    }
+
+    /// Sets the total that the state borrows, and returns as much of it as is granted.
+    pub fn lend(&self, bytes: u64) -> u64 {
+        let lent = bytes.min(self.lendable());
         self.lent.store(lent as usize, Ordering::Relaxed);
         lent
     }

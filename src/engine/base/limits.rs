@@ -1,9 +1,10 @@
-//! All limits, each with its unit and its reason. [`memory`] derives the worst-case memory use from them.
+//! All limits, each with its unit and its reason. [`memory`] splits a node's memory among their holders.
 
 pub mod diagnostics;
 pub mod floods;
 pub mod forwarding;
 pub mod memory;
+pub mod thresholds;
 pub mod tls;
 
 /// Longest key, in bytes. The key is copied into every skip list node, so larger data belongs in the value.

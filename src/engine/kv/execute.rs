@@ -11,6 +11,7 @@ use protocol::history::HISTORY_LEVEL;
 use protocol::transaction::{Transaction, Ttl};
 use protocol::{Index, LogTime, SessionId};
 
+use super::cost::Grant;
 use super::operations::Applying;
 use super::sessions::{Lease, Origin};
 use super::transaction::{self, Progress};
@@ -75,17 +76,13 @@ impl Store {
                 return reply;
             }
             self.allowance = self.slice_keys;
+            self.grant = Grant::default();
         }
     }
 
     /// Whether an entry is partly applied. The keys, sessions and digest then belong to no revision.
     pub fn is_unfinished(&self) -> bool {
         self.unfinished.is_some()
-    }
-
-    /// Whether the partly applied entry is removing the keys of leases.
-    pub fn is_closing_leases(&self) -> bool {
-        self.expiries.is_closing()
     }
 
     /// Sets the number of keys per slice, so that tests can pause entries that change few keys.
@@ -143,10 +140,10 @@ impl Store {
                 self.trim_stamps();
                 return Some(Reply::Executed(executed));
             }
-            Command::Transaction(transaction)
-                if transaction.is_extended() && self.sessions.is_new(origin, revision) =>
-            {
-                self.level = self.level.max(HISTORY_LEVEL);
+            Command::Transaction(transaction) if self.sessions.is_new(origin, revision) => {
+                if transaction.is_extended() {
+                    self.level = self.level.max(HISTORY_LEVEL);
+                }
                 return self.continue_transaction(revision, origin, transaction, Progress::default());
             }
             _ => return Some(Reply::Executed(self.execute_once(revision, origin, |keys, _| keys.execute(command)))),
@@ -163,7 +160,8 @@ impl Store {
         mut progress: Progress,
     ) -> Option<Reply> {
         let mut applying = Applying::new(&mut self.list, &mut self.expiries, revision, origin.log_time);
-        let (result, keys) = (applying.transaction(transaction, &mut progress, &mut self.allowance), applying.keys);
+        let result = applying.transaction(transaction, &mut progress, &mut self.allowance, &mut self.grant);
+        let keys = applying.keys;
         self.count(keys);
         let Ok(result) = result else { return self.pause(Unfinished::Transaction(progress)) };
         Some(Reply::Executed(self.execute_once(revision, origin, |_, _| result)))

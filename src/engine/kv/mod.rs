@@ -11,6 +11,7 @@
 
 mod access;
 mod changes;
+mod cost;
 mod cursor;
 mod digest;
 #[cfg(all(test, not(loom)))]
@@ -70,6 +71,7 @@ use sessions::Sessions;
 use view::Purpose;
 
 pub use changes::{Changes, Gap, RecordedChange};
+pub use cost::Cost;
 pub use cursor::{Cursor, Revised};
 pub use history::{Bounds, HistoryLimit, HistorySize, KeyChange, OmittedValue};
 pub use memory::{Hold, ReaderLimits, RemovalCount, StoreMemory, REMOVAL_BYTES};
@@ -106,6 +108,8 @@ pub struct Store {
     /// The number of keys that ranges and closed leases may visit between two publications, and how many of those are left.
     slice_keys: u64,
     allowance: u64,
+    /// The memory that the steps of the current entry may take.
+    grant: cost::Grant,
     /// See [`Features::level`].
     level: u32,
 }
@@ -377,6 +381,7 @@ impl Store {
             unfinished: None,
             slice_keys,
             allowance: slice_keys,
+            grant: cost::Grant::default(),
             level,
         };
         store.list.users().put(&store.users);

@@ -5,6 +5,7 @@ use protocol::transaction::{Expiry, Ttl};
 use protocol::{Index, LogTime};
 
 use super::changes::Cause;
+use super::cost::Grant;
 use super::expiries::Expiries;
 use super::outcome::{Outcome, Refusal};
 use super::skiplist::Writer;
@@ -91,7 +92,7 @@ impl<'s> Applying<'s> {
     pub(super) fn execute(&mut self, command: &Command<'_>) -> (Outcome, Option<Results>) {
         match command {
             Command::Transaction(transaction) => self
-                .transaction(transaction, &mut Progress::default(), &mut { u64::MAX })
+                .transaction(transaction, &mut Progress::default(), &mut { u64::MAX }, &mut Grant::default())
                 .expect("there is no limit to pause at"),
             Command::Batch(batch) => (self.batch(batch), None),
             Command::Program(program) => self.program(program),

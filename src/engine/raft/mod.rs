@@ -648,6 +648,12 @@ impl Raft {
         }
     }
 
+    /// Changes the bounds of the entries in memory, and of the uncommitted ones among them.
+    pub fn limit_log(&mut self, tail_bytes_max: usize, uncommitted_bytes_max: usize) {
+        self.settings.tuning.tail_bytes_max = tail_bytes_max;
+        self.settings.tuning.uncommitted_bytes_max = uncommitted_bytes_max;
+    }
+
     /// Evicts entries from memory. Entries that a follower still lacks are kept up to a size limit. Only a few other entries are kept (D-45).
     fn trim_tail(&mut self) {
         let bytes_max = self.settings.tuning.tail_bytes_max;

@@ -21,7 +21,8 @@ impl Replica {
     pub(super) fn take_ready(&mut self, now: Time, effects: &mut Effects) {
         let Phase::Member(raft) = &mut self.phase else { return };
         let mut ready = std::mem::take(&mut self.ready);
-        if self.memory.is_apply_delayed {
+        let free = self.memory.for_entries();
+        if free.is_none() {
             raft.ready_without_committed(now, &mut ready);
         } else {
             effects.more |= raft.ready_append_first(now, &mut ready);
@@ -43,7 +44,7 @@ impl Replica {
             self.reads.answered(now, state.token, state.result.ok());
         }
         effects.more |= !ready.committed.is_empty();
-        let unapplied = self.apply_all(&ready.committed, effects);
+        let unapplied = self.apply_all(&ready.committed, free.unwrap_or(0), effects);
         if let Phase::Member(raft) = &mut self.phase {
             raft.postpone(unapplied);
         }
@@ -52,10 +53,12 @@ impl Replica {
     }
 
     /// Applies committed entries and publishes them together (C-19). The replies go into `effects`, so no client receives one before
-    /// publication. Returns the entries that remain once [`limits::APPLIED_BYTES_MAX`] is reached, or once an entry pauses (C-85).
-    fn apply_all<'e>(&mut self, entries: &'e [Entry], effects: &mut Effects) -> &'e [Entry] {
+    /// publication. Returns the entries that remain once [`limits::APPLIED_BYTES_MAX`] is reached, once an entry pauses (C-85), or once
+    /// the next step does not fit into the `free` bytes (C-95).
+    fn apply_all<'e>(&mut self, entries: &'e [Entry], free: u64, effects: &mut Effects) -> &'e [Entry] {
         let at_a_time = limits::APPLIED_BYTES_MAX.min(2 * self.settings.budgets.batch as u64);
-        let (bytes_max, mut result_bytes, mut count) = (self.store.bytes() + at_a_time, 0, 0);
+        let bytes_before = self.store.bytes();
+        let (mut allocated, mut result_bytes, mut count) = (0, 0, 0);
         // No snapshot or trim can begin while an entry is partly applied, so they get their turn after each such entry.
         let (mut applied, was_unfinished) = (self.store.applied(), self.store.is_unfinished());
         'batch: for some in entries.chunks(limits::WARM_KEYS) {
@@ -68,10 +71,16 @@ impl Replica {
                 }
                 let id = entry.header.id;
                 assert_eq!(id.index, applied.next(), "entries are applied in order, each once");
+                let granted = command.as_ref().map(|command| self.store.grant(command, free.saturating_sub(allocated)));
+                self.memory.blocked = granted.and_then(Result::err).map(|bytes| (id.index, bytes));
+                if self.memory.blocked.is_some() {
+                    break 'batch;
+                }
                 let Some(bytes) = self.apply(entry, command.as_ref(), effects) else { break 'batch };
                 result_bytes += bytes as u64;
                 (applied, count) = (id.index, count + 1);
-                if was_unfinished || self.store.bytes() + result_bytes >= bytes_max {
+                allocated = self.store.bytes().saturating_sub(bytes_before);
+                if was_unfinished || allocated + result_bytes >= at_a_time {
                     break 'batch;
                 }
             }

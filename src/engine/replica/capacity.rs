@@ -75,8 +75,8 @@ impl Fullness {
         }
     }
 
-    /// The same for a node's memory. Large buffers stop growth, but not the updates of keys that leave a quarter of the
-    /// memory free.
+    /// The same for a node's memory. Keys that leave a quarter of it free can be updated, also if an earlier version
+    /// has admitted more of them.
     fn within(self, bytes: u64, limits: &MemoryReport) -> Fullness {
         let most = if bytes < limits.memory / 4 * 3 { Fullness::Beyond } else { Fullness::Exhausted };
         self.at(bytes, limits.keys).min(most)
@@ -133,6 +133,11 @@ impl Replica {
     /// Sets the size limit of the state. Beyond it, writes that enlarge the state are refused.
     pub fn set_state_bytes_max(&mut self, bytes: u64) {
         self.capacity.state_bytes_max = bytes;
+    }
+
+    /// Whether the keys have reached a `state-bytes-max` that was set by hand. Its default only follows the memory.
+    pub(super) fn is_setting_reached(&self) -> bool {
+        self.capacity.is_state_full() && self.capacity.state_bytes_max != self.settings.budgets.state
     }
 
     /// Recomputes the capacity and passes it to Raft. Called once per batch of inputs.

@@ -659,24 +659,24 @@ impl Replica {
                 sessions: self.store.sessions().counts(),
                 state: self.snapshots.size(&self.store),
                 capacity: self.capacity.for_writes(raft.capacity()),
-                is_state_full: self.capacity.is_state_full(),
-                is_memory_full: self.capacity.is_memory_full(),
+                is_state_full: self.is_setting_reached(),
+                is_memory_full: self.capacity.is_state_full() || self.capacity.is_memory_full(),
                 writes_refused: self.capacity.refused(),
                 paused: self.waiting.is_blocked()
                     || self.relay.is_full()
-                    || self.memory.admission.delayed.bytes() >= self.settings.budgets.uncommitted,
+                    || self.memory.writes.delayed.bytes() >= self.settings.budgets.uncommitted,
             };
             self.published.set_numbers(now, &numbers);
             let last = raft.is_leader().then(|| raft.last().index);
-            self.published.waits.set(now, Wait::of(&numbers, last, !self.memory.admission.delayed.is_empty()));
+            self.published.waits.set(now, Wait::of(&numbers, last, !self.memory.writes.delayed.is_empty()));
             self.published.history.set(&self.store, self.trimming.bytes_max);
             self.published.set_log_time(now, raft.log_time(now), self.snapshots.log_time());
             self.published.set_clock_offset(self.clock.applied);
             self.publish_digest(raft);
-            self.publish_memory();
         } else {
             self.published.set_paused(self.relay.is_full());
         }
+        self.publish_memory();
         if self.names_changed {
             let cluster = if matches!(self.phase, Phase::Member(_)) { self.formation.cluster() } else { ClusterId(0) };
             let own = (self.settings.id, self.settings.incarnation);

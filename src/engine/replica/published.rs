@@ -400,7 +400,7 @@ impl Published {
         if self.role() == Role::Leader {
             findings.extend(self.history.finding(self.log_time(now)));
         }
-        findings.extend(self.memory.finding());
+        findings.extend(self.memory.findings());
         // A small lag resolves itself and is not reported. Clients detect lag by comparing the nodes.
         if self.needs_snapshot() || self.awaits_vote() {
             findings.extend(self.ready().err().filter(|finding| finding.kind == Kind::CatchingUp));

@@ -141,6 +141,14 @@ impl Replica {
         }
     }
 
+    /// Applies the bounds of a new split of the memory.
+    pub(super) fn limit_recent_changes(&mut self) {
+        if let Some(recent) = &mut self.watching.recent {
+            recent.bytes_max = self.settings.budgets.recent_changes;
+            self.store.limit_recording(self.settings.budgets.recorded_revision());
+        }
+    }
+
     /// Adds the changes of newly published entries to the buffer, and sends them to the io loops with watches.
     pub(super) fn note_changes(&mut self, effects: &mut Effects) {
         let Some(recent) = &mut self.watching.recent else {

@@ -1,7 +1,6 @@
 //! Handles requests from the io loops, including their deadlines and replies.
 
 use protocol::command::{self, Command};
-use protocol::history::HISTORY_LEVEL;
 use protocol::reply::Reason;
 use protocol::request::ViewId;
 use protocol::users::{TOKEN_TTL_LEVEL, USERS_LEVEL};
@@ -9,7 +8,7 @@ use protocol::{EntryKind, Index, NodeId, UserId};
 
 use super::effects::{Completion, Effects, ReplyTo, Request, WriteResult};
 use super::feature_level::Raised;
-use super::memory::RemovalFit;
+use super::memory::WriteFit;
 use super::pending::Release;
 use super::reads::Reader;
 use super::relay::{Relayed, RELAY};
@@ -224,22 +223,23 @@ impl Replica {
         }
         // A restored cluster can have users before it has the feature level for users.
         let of_user = if write.proposal.user == UserId::ANONYMOUS { 0 } else { USERS_LEVEL };
-        let level = command::level_of(&write.proposal.body).max(of_user);
+        let of_command = command::level_of(&write.proposal.body);
+        let level = of_command.max(of_user);
+        if level > 0 && Command::asks_for_offer(&write.proposal.body) {
+            return self.offer_session(now, write);
+        }
+        let charge = match self.write_fit(&write, of_command) {
+            WriteFit::Fits(bytes) => bytes,
+            WriteFit::Waits => {
+                self.delay(write);
+                return None;
+            }
+            WriteFit::Refused(reason) => {
+                self.not_executed(write.reply_to, reason, None);
+                return None;
+            }
+        };
         if level > 0 {
-            if Command::asks_for_offer(&write.proposal.body) {
-                return self.offer_session(now, write);
-            }
-            match if level >= HISTORY_LEVEL { self.removal_fit(&write.proposal.body) } else { RemovalFit::Fits } {
-                RemovalFit::Fits => {}
-                RemovalFit::Waits => {
-                    self.delay(write);
-                    return None;
-                }
-                RemovalFit::Refused(reason) => {
-                    self.not_executed(write.reply_to, reason, None);
-                    return None;
-                }
-            }
             if level == TOKEN_TTL_LEVEL && self.is_premature_login(&write.proposal.body) {
                 self.not_executed(write.reply_to, Reason::Version, None);
                 return None;
@@ -262,7 +262,7 @@ impl Replica {
         };
         match raft.propose(now, write.proposal.clone()) {
             Ok(id) => {
-                self.memory.admission.charge(write.proposal.body.len());
+                self.memory.writes.admission.charge(charge);
                 self.waiting.group_commit.add(id.index);
                 self.pending.push(id, write.reply_to, write.deadline);
             }

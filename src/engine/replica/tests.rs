@@ -22,6 +22,7 @@ mod memory;
 mod read_lease;
 mod relay;
 mod roster;
+mod sizing;
 mod snapshots;
 mod stale_disks;
 mod transfer;

@@ -16,6 +16,7 @@ use super::feature_level::Raised;
 use super::{Effects, Phase, Replica};
 use crate::kv::HistoryLimit;
 use crate::limits;
+use crate::memory::{allowed_history, free_for_history};
 use crate::raft::Proposal;
 use crate::time::{Span, Time};
 
@@ -143,10 +144,11 @@ impl Replica {
 
     /// The compaction that keeps the history within memory, or 0.
     fn compaction_for_memory(&self, is_leader: bool) -> Index {
-        let (memory, limits) = (&self.memory, &self.memory.binding);
-        let allowed = memory.allowed_history(limits);
+        let limits = &self.memory.binding;
+        let allowed = allowed_history(limits, &self.settings.budgets, &self.memory.readings);
+        let free = free_for_history(limits, &self.settings.budgets, &self.memory.readings);
         // A follower lets the leader go first.
-        let tolerated = if is_leader { allowed } else { (allowed + allowed / 16).min(memory.free_for_history(limits)) };
+        let tolerated = if is_leader { allowed } else { (allowed + allowed / 16).min(free) };
         match self.store.history_size().memory > tolerated {
             true => self.store.compaction_to_keep(HistoryLimit::Memory(with_slack(allowed))),
             false => Index(0),

@@ -164,7 +164,7 @@ impl Snapshots {
         Ok(None)
     }
 
-    /// Makes [`Snapshots::load_newest`] keep within the store's budget.
+    /// Makes [`Snapshots::load_newest`] keep within the largest store that the node can hold.
     pub fn within(self, budgets: Budgets) -> Snapshots {
         Snapshots { budgets, ..self }
     }
@@ -177,7 +177,7 @@ impl Snapshots {
     /// Loads a snapshot with its whole history, or else with as little as possible (C-99).
     fn load(&self, index: Index) -> Result<Restored, SnapshotError> {
         let begin = || SnapshotLoader::begin(self, index);
-        if let Some(restored) = begin()?.run_within(self.budgets.store, None, self.run_both)? {
+        if let Some(restored) = begin()?.run_within(self.budgets.store_max(), None, self.run_both)? {
             return Ok(restored);
         }
         let survey = begin()?.survey()?;
@@ -186,7 +186,8 @@ impl Snapshots {
             memory: self.budgets.memory,
             missing: self.budgets.missing_for(survey.bytes()),
         };
-        let restored = begin()?.run_within(self.budgets.store, Some(survey), self.run_both)?.ok_or_else(too_large)?;
+        let restored =
+            begin()?.run_within(self.budgets.store_max(), Some(survey), self.run_both)?.ok_or_else(too_large)?;
         crate::mark!("snapshot: loaded without its history");
         log::warn!("the history in the snapshot at index {index} does not fit into memory: this node asks the leader to compact it");
         Ok(restored)

@@ -204,7 +204,9 @@ fn not_executed(out: &mut Vec<u8>, request: RequestId, reason: Reason, leader: O
             "this needs a higher feature level: upgrade all members, and set `cluster-level = auto` where it is `hold`"
         }
         Reason::NoSpace => "not enough disk space or memory for more data; keys can still be removed",
-        Reason::RemovalTooLarge => "not enough memory to remove so many keys at once; remove the range in parts",
+        Reason::RemovalTooLarge => {
+            "not enough memory to change so many keys at once; remove the range in parts, or split the transaction"
+        }
         _ => "the request was not executed",
     };
     Plain { reason, leader: hint, text, ..Plain::of(status) }.encode(out, request);

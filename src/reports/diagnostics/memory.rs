@@ -86,7 +86,14 @@ fn bounds_of(root: &Path, line: &str) -> Vec<u64> {
         let text = fs::read_to_string(root.join(mount).join(directory).join(file)).ok()?;
         text.trim().parse().ok() // "max" means unlimited
     };
-    group.ancestors().flat_map(|directory| files.iter().filter_map(move |file| read(directory, file))).collect()
+    // Version 1 also states the limit of the ancestors that a container cannot see.
+    let inherited = |directory: &Path| {
+        let text = fs::read_to_string(root.join(mount).join(directory).join("memory.stat")).ok()?;
+        text.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit ")?.trim().parse().ok())
+    };
+    let own = group.ancestors().flat_map(|directory| files.iter().filter_map(move |file| read(directory, file)));
+    let is_version_1 = !controllers.is_empty();
+    own.chain(group.ancestors().filter(|_| is_version_1).filter_map(inherited)).collect()
 }
 
 #[cfg(test)]
@@ -131,6 +138,8 @@ mod tests {
             ("sys/fs/cgroup/memory/memory.limit_in_bytes", "1048576\n"), // as seen inside a container
         ];
         assert_eq!(system(&version_1), Some(1 << 20));
+        let of_hidden_parent = ("sys/fs/cgroup/memory/memory.stat", "cache 5\nhierarchical_memory_limit 524288\n");
+        assert_eq!(system(&[&version_1[..], &[of_hidden_parent]].concat()), Some(1 << 19));
         let limits = |soft| format!("Max file size  1  1  bytes\nMax data size   {soft}   unlimited   bytes\n");
         assert_eq!(system(&[MACHINE, ("proc/self/limits", &limits("33554432"))]), Some(8 << 20));
         assert_eq!(system(&[MACHINE, ("proc/self/limits", &limits("unlimited"))]), Some(16 << 20));

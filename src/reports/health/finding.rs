@@ -116,7 +116,9 @@ impl Kind {
             Kind::HistoryShort => "raise history-bytes-max, or give all nodes more memory if the keys nearly fill it",
             Kind::LessMemory => "give all nodes the same memory",
             Kind::OpenToEveryone => "unless the whole network is trusted, set up users or require TLS",
-            Kind::StateFull => "remove keys, or give all nodes more memory",
+            Kind::StateFull => {
+                "remove keys, or raise the limit: state-bytes-max if it is set, else the memory of all nodes"
+            }
             _ => return None,
         })
     }

@@ -3,7 +3,8 @@
 use std::ffi::OsString;
 
 use clap::{ArgMatches, Subcommand};
-use engine::limits::{self, memory::Holder, memory::Shape};
+use engine::account::Capacity;
+use engine::limits::memory::Holder;
 use notation::{Millis, Notation as _, Peers, Size};
 use serde_json::{json, Map, Value};
 
@@ -117,14 +118,15 @@ fn summary(config: &Config) -> String {
     let mib = |bytes: u64| bytes >> 20;
     let state = format!("\nthe state is limited to {} MiB (state-bytes-max)", mib(config.state_bytes_max));
     let memory = match config.memory {
-        Some(memory) if memory > config.state_bytes_max => {
+        Some(memory) => {
+            let [fixed, clients, state] = config.budgets.accounts().map(|(_, bytes)| mib(bytes));
+            let Capacity { connections, watches, .. } = Capacity::of(config.budgets.clients);
             format!(
-                "\n{} MiB of {} MiB are left for buffers and snapshots; --memory lists them",
-                mib(memory - config.state_bytes_max),
+                "\n{} MiB of memory: {state} MiB for the state and its history, {clients} MiB for clients (client-bytes), {fixed} MiB \
+                 fixed; --memory lists them\n{connections} connections and {watches} watches always fit",
                 mib(memory)
             )
         }
-        Some(_) => "\nnothing is left for buffers and snapshots".to_owned(),
         None => "\nthe system does not report how much memory is available to this process".to_owned(),
     };
     let probes = config.listen_probes.as_ref().map(|at| format!("\n  probes   {at}"));
@@ -148,6 +150,8 @@ fn worst_cases(config: &Config) -> String {
 fn summary_as_json(config: &Config) -> Value {
     let holders = memory(config);
     let by_holder = holders.iter().map(|Holder { what, bytes }| json!({ "what": what, "bytes": bytes }));
+    let accounts = config.budgets.accounts().map(|(name, bytes)| (name.to_owned(), json!(bytes)));
+    let capacity = config.memory.map(|_| Capacity::of(config.budgets.clients));
     json!({
         "ok": true,
         "id": config.id.0,
@@ -155,22 +159,20 @@ fn summary_as_json(config: &Config) -> Value {
         "tls": TlsMode(config.tls_mode()).show(),
         "tls_expiry": config.tls.as_ref().map(|tls| tls.credentials.material.validity.not_after),
         "state_bytes_max": config.state_bytes_max,
+        "memory_accounts": config.memory.map(|_| Value::Object(accounts.into_iter().collect())),
+        "connections_assured": capacity.map(|capacity| capacity.connections),
+        "watches_assured": capacity.map(|capacity| capacity.watches),
         "memory_bytes_max": holders.iter().map(|holder| holder.bytes).sum::<u64>(),
         "memory_bytes_max_by_holder": by_holder.collect::<Vec<_>>(),
     })
 }
 
-/// Returns the worst-case memory use of a node with these settings, excluding its state.
+/// Returns the memory of a node with these settings, excluding its state, largest first.
 fn memory(config: &Config) -> Vec<Holder> {
-    let shape = Shape {
-        io_threads: config.io_threads,
-        members: config.members.len(),
-        credits: config.credits,
-        pool_bytes: config.pool_bytes as u64,
-        has_tls: config.tls.is_some(),
-        front_end: config.redis.memory(config.listen_etcd.is_some()),
-    };
-    limits::memory::holders(&shape, &config.budgets)
+    let clients = Holder { what: "all that clients cause (client-bytes)", bytes: config.budgets.clients };
+    let mut holders: Vec<Holder> = config.budgets.holders().into_iter().chain([clients]).collect();
+    holders.sort_by_key(|holder| std::cmp::Reverse(holder.bytes));
+    holders
 }
 
 fn effective(typed: &MergedSettings, config: &Config) -> Vec<Effective> {
@@ -193,6 +195,7 @@ fn effective(typed: &MergedSettings, config: &Config) -> Vec<Effective> {
             "advertise-client" => Some(own.client_address.clone()),
             "advertise-peer" => Some(own.peer_address.clone()),
             "io-threads" => Some(config.io_threads.to_string()),
+            "client-bytes" if config.memory.is_some() => Some(Size(config.budgets.clients).show()),
             "pool-bytes" => Some(Size(config.pool_bytes as u64).show()),
             "state-bytes-max" => Some(Size(config.state_bytes_max).show()),
             "history-bytes-max" => Some(Size(config.history_bytes_max).show()),

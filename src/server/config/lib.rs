@@ -144,15 +144,14 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let bcrypt_cost = settings.bcrypt_cost.unwrap_or(front::etcd::limits::BCRYPT_COST);
     let operations = settings.etcd_operations_max.unwrap_or(front::etcd::limits::OPERATIONS_MAX as u32);
     let request = settings.etcd_request_bytes_max.unwrap_or(Size(front::etcd::limits::WRITE_BYTES_MAX as u64));
-    let shape = limits::memory::Shape {
-        io_threads,
-        members: members.len(),
-        credits,
-        pool_bytes: size(typed, "pool-bytes", settings.pool_bytes, limits::POOL_BYTES)?,
-        has_tls: tls.is_some(),
-        front_end: redis.memory(listen_etcd.is_some()),
-    };
-    let budgets = memory.map_or(Budgets::UNLIMITED, |memory| Budgets::within(memory, &shape));
+    let pool_bytes = size(typed, "pool-bytes", settings.pool_bytes, limits::POOL_BYTES)?;
+    let client_bytes = size(typed, "client-bytes", settings.client_bytes, limits::memory::CLIENT_BYTES)?;
+    let shape = limits::memory::Shape { io_threads, client_bytes: settings.client_bytes.map(|_| client_bytes) };
+    let budgets = memory.map_or(Budgets { shape, ..Budgets::UNLIMITED }, |memory| Budgets::within(memory, shape));
+    if memory.is_some() && shape.client_bytes.is_some_and(|bytes| bytes > budgets.clients) {
+        let (name, mib) = (typed.name("client-bytes"), budgets.clients >> 20);
+        warnings.push(format!("{name} is more than half of the memory; clients get {mib} MiB"));
+    }
     let state_bytes_max = Some(quota(typed, budgets.state, &mut warnings));
     let state_bytes_max = size(typed, "state-bytes-max", state_bytes_max, limits::STATE_BYTES)?;
     let history_bytes_max =
@@ -161,9 +160,9 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     // An explicit size is a hard limit, unless an age is set too.
     let default_age = Millis(if settings.history_bytes_max.is_some() { 0 } else { limits::HISTORY_MIN_AGE_MS });
     let history_min_age = settings.history_min_age.unwrap_or(default_age);
-    if let Some(memory) = memory.filter(|memory| *memory <= state_bytes_max) {
+    if let Some(memory) = memory.filter(|_| budgets.keys_max() < state_bytes_max && budgets.state < state_bytes_max) {
         warnings.push(format!(
-            "{} is more than the {} MiB of memory available to this process: the store will be full at about {} MiB",
+            "{} is more than the {} MiB of memory available to this process can hold: the store will be full at about {} MiB",
             typed.name("state-bytes-max"),
             memory >> 20,
             budgets.state >> 20
@@ -203,8 +202,9 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         may_dump_core: settings.core_dumps.unwrap_or(true),
         memory,
         budgets,
-        pool_bytes: settings.pool_bytes.map_or(budgets.pool, |_| shape.pool_bytes) as usize,
+        pool_bytes: settings.pool_bytes.map_or(budgets.pool, |_| pool_bytes) as usize,
         state_bytes_max,
+        is_state_limit_default: settings.state_bytes_max.is_none(),
         history_bytes_max,
         history_min_age: Span::millis(bounded(typed, "history-min-age", history_min_age, history_min_age.0)?.0),
         snapshot_log_bytes: size(typed, "snapshot-log-bytes", settings.snapshot_log_bytes, limits::SNAPSHOT_LOG_BYTES)?,

@@ -248,6 +248,10 @@ settings! {
     /// Allow core dumps; with `false`, a crash leaves none and only root can attach a debugger or profiler [default: true]
     #[arg(long, env = "RAFTKV_CORE_DUMPS", value_parser = reader::<bool>("core-dumps"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     core_dumps: bool,
+    /// Memory for all that clients cause: connections, watches, requests and replies [default: a tenth of the memory; up to an eighth with
+    /// under 320 MiB]
+    #[arg(long, env = "RAFTKV_CLIENT_BYTES", value_parser = reader::<Size>("client-bytes"), value_name = "SIZE")]
+    client_bytes: Size,
     /// Memory for client read buffers, shared by all I/O threads [default: 64MiB; less with under 2 GiB of memory]
     #[arg(long, env = "RAFTKV_POOL_BYTES", value_parser = reader::<Size>("pool-bytes"), value_name = "SIZE")]
     pool_bytes: Size,

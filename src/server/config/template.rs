@@ -18,6 +18,7 @@ pub(super) struct Description {
 const EXAMPLES: &[(&str, &str)] = &[
     ("id", "0"),
     ("io-threads", "4"),
+    ("client-bytes", "512MiB"),
     ("pool-bytes", "64MiB"),
     ("name", "paris-1"),
     ("cluster-name", "production"),

@@ -73,6 +73,7 @@ impl Bounds {
             "segment-bytes" => bytes(limits::SEGMENT_BYTES),
             "key-bytes-max" => bytes(limits::KEY_BYTES),
             "value-bytes-max" => bytes(limits::VALUE_BYTES),
+            "client-bytes" => bytes(limits::memory::CLIENT_BYTES),
             "pool-bytes" => bytes(limits::POOL_BYTES),
             "state-bytes-max" => bytes(limits::STATE_BYTES),
             "history-bytes-max" => bytes(limits::HISTORY_BYTES),

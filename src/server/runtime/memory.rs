@@ -1,99 +1,179 @@
-//! The memory thread. It measures the process for the replica's ledger (C-94), and pre-faults spans for the store. This
-//! module also ends a process whose allocation fails (C-99).
+//! The memory thread. It reads the process's limit again, measures the process for the reports, and pre-faults spans
+//! for the store (C-94). This module also charges passwords' hashes, and ends a process whose allocation fails (C-99).
 
 use std::io::{self, Write as _};
-use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Mutex, OnceLock};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use diagnostics::MemoryMeter;
-use engine::limits::memory::Budgets;
-use engine::replica::ProcessMemory;
+use engine::limits::memory::{Budgets, SMALL_MEMORY_BYTES};
+use engine::limits::thresholds::slack;
+use engine::mailbox::Parking;
+use engine::replica::{ProcessMemory, Published, Replica};
+use engine::time::{Span, Time};
 use engine::{exit, pool};
 
+use super::process::Process;
 use crate::{logging, system};
 
-/// The time between two measurements while more than half of the memory is in use, and while less is.
-const BUSY_INTERVAL: Duration = Duration::from_millis(50);
-const IDLE_INTERVAL: Duration = Duration::from_millis(500);
+/// The time between two measurements, and between two readings of the limit.
+const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
+const LIMIT_INTERVAL: Duration = Duration::from_secs(2);
 /// The shortest time between two attempts to return the allocator's free memory to the system. Each can stall other
-/// threads briefly.
+/// threads briefly. An excess that outlasts one is reported, at most once in `WARNING_INTERVAL`.
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);
-/// A node with no more memory than this cannot spare what the C library's allocator would keep.
-const SMALL_MEMORY_BYTES: u64 = 256 << 20;
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 /// How long [`borrow`] waits for the store to make way, and how often it looks meanwhile.
-const LOAN_TIMEOUT: Duration = Duration::from_secs(2);
-const LOAN_POLL: Duration = Duration::from_millis(10);
-/// Borrowed memory stays free for this long, so that the next loan does not wait again.
-const LOAN_KEPT: Duration = Duration::from_secs(10);
+const HASH_TIMEOUT: Duration = Duration::from_secs(2);
+const HASH_POLL: Duration = Duration::from_millis(5);
+/// Memory that the store has freed for a hash stays free for this long, so that the next hash does not wait again.
+const HASH_KEPT: Span = Span::secs(10);
 
-/// The last measurement of [`ProcessMemory::outside_states`].
+/// The last reading of the limit, and the fields of [`ProcessMemory`] that other threads set.
+static LIMIT: AtomicU64 = AtomicU64::new(0);
 static OUTSIDE_STATES: AtomicI64 = AtomicI64::new(0);
-static METER: OnceLock<Mutex<Meter>> = OnceLock::new();
+static HASH_WANTED: AtomicU64 = AtomicU64::new(0);
+static HASH_WANTED_UNTIL: AtomicU64 = AtomicU64::new(0);
+static HASH_RUNNING: AtomicU64 = AtomicU64::new(0);
+/// What the replica publishes, and the means to wake its thread. It is set once the state is loaded.
+static REPLICA: OnceLock<(Arc<Published>, Arc<Parking>)> = OnceLock::new();
 
-/// Measures the process. It is locked during a loan, whose memory would otherwise be counted twice.
-struct Meter {
-    budgets: Budgets,
-    process: Option<MemoryMeter>,
-    trimmed: Instant,
-    /// The bytes that count as used although they are free, and until when.
-    lent: (u64, Instant),
+/// The state of the memory thread.
+struct Watcher {
+    meter: Option<MemoryMeter>,
+    /// The last reading of the limit, and its time.
+    reading: (Option<u64>, Instant),
+    /// The last trim of the allocator, if the process has exceeded its accounts ever since.
+    trimmed: Option<Instant>,
+    next_trim: Instant,
+    next_warning: Instant,
 }
 
 /// Starts the thread, which is never joined. Call this before loading a snapshot, which allocates much memory.
 pub(super) fn spawn(budgets: Budgets) -> io::Result<()> {
     pool::on_out_of_memory(exit_out_of_memory);
-    let process = MemoryMeter::open();
+    LIMIT.store(budgets.memory, Ordering::Relaxed);
+    let meter = MemoryMeter::open();
     // The allocator returns a thread's free pages, but keeps them mapped. Each thread's peak would then count for ever.
-    if budgets.memory <= SMALL_MEMORY_BYTES || process.as_ref().is_some_and(MemoryMeter::counts_mappings) {
+    if budgets.memory <= SMALL_MEMORY_BYTES || meter.as_ref().is_some_and(MemoryMeter::counts_mappings) {
         system::keep_allocator_small();
     }
     let now = Instant::now();
-    let meter = METER.get_or_init(|| Mutex::new(Meter { budgets, process, trimmed: now, lent: (0, now) }));
+    let mut watcher = Watcher { meter, reading: (None, now), trimmed: None, next_trim: now, next_warning: now };
     let run = move || loop {
-        let is_busy = meter.try_lock().map_or(true, |mut meter| meter.measure() > budgets.memory / 2);
-        prefault_for(if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL });
+        watcher.measure();
+        if let Some((published, raft)) = REPLICA.get() {
+            watcher.read_limit(published, raft);
+            watcher.check_excess(published);
+        }
+        match LIMIT.load(Ordering::Relaxed) > SMALL_MEMORY_BYTES {
+            true => prefault_for(MEASURE_INTERVAL),
+            false => std::thread::sleep(MEASURE_INTERVAL),
+        }
     };
     std::thread::Builder::new().name("memory".to_owned()).spawn(run).map(drop)
 }
 
-/// Runs `work`, which takes `bytes` for a moment, once that much memory is free. Returns `None` if the store does not
-/// make way in time.
+/// Opens the accounts. `raft` wakes the replica's thread.
+pub(super) fn attach(process: &Process, raft: Arc<Parking>) {
+    if process.config.memory.is_some() {
+        process.published.clients.set_limit(process.config.budgets.clients);
+    }
+    REPLICA.get_or_init(|| (process.published.clone(), raft));
+}
+
+/// Tells the replica what the other threads know of the memory, and splits a changed limit anew. Called for each batch.
+pub(super) fn inform(now: Time, replica: &mut Replica, process: &Process) {
+    let limit = LIMIT.load(Ordering::Relaxed);
+    if limit != replica.budgets().memory {
+        split_anew(limit, replica, process);
+    }
+    let is_hash_wanted = now.0 < HASH_WANTED_UNTIL.load(Ordering::Relaxed);
+    replica.set_process_memory(ProcessMemory {
+        outside_states: OUTSIDE_STATES.load(Ordering::Relaxed),
+        states: pool::mapped_for_states() as u64,
+        hash_wanted: if is_hash_wanted { HASH_WANTED.load(Ordering::Relaxed) } else { 0 },
+        hash_running: HASH_RUNNING.load(Ordering::Relaxed),
+    });
+}
+
+#[cold]
+fn split_anew(limit: u64, replica: &mut Replica, process: &Process) {
+    let before = *replica.budgets();
+    let budgets = Budgets::within(limit, before.shape);
+    let [from, to, keys] = [before.memory, limit, budgets.state].map(|bytes| bytes >> 20);
+    let level = if limit < before.memory { log::Level::Warn } else { log::Level::Info };
+    log::log!(level, "the memory limit has changed from {from} MiB to {to} MiB, which hold {keys} MiB of keys");
+    process.published.clients.set_limit(budgets.clients);
+    process.live.follow_memory(budgets.state);
+    replica.set_state_bytes_max(process.live.state_bytes_max());
+    replica.set_budgets(budgets);
+}
+
+/// Runs `work`, which takes `bytes` for a moment, as a charge to the account *State*. Returns `None` if the store does
+/// not make way in time. Only one thread may call this.
 pub(super) fn borrow<T>(bytes: u64, work: impl FnOnce() -> T) -> Option<T> {
-    let Some(meter) = METER.get().filter(|_| bytes > 0) else { return Some(work()) };
-    let mut meter = logging::lock(meter);
+    let Some((published, raft)) = REPLICA.get().filter(|_| bytes > 0) else { return Some(work()) };
     let start = Instant::now();
-    // Entries wait before they have taken a quarter of the margin, so the rest of it is free anyway.
-    meter.lent = (bytes.saturating_sub(meter.budgets.margin / 4 * 3), start + LOAN_KEPT);
-    while meter.measure() + bytes > meter.budgets.memory {
-        if start.elapsed() >= LOAN_TIMEOUT {
+    while published.memory.spare() < bytes {
+        if start.elapsed() >= HASH_TIMEOUT {
             return None;
         }
-        std::thread::sleep(LOAN_POLL);
+        HASH_WANTED.store(bytes, Ordering::Relaxed);
+        HASH_WANTED_UNTIL.store((system::now() + HASH_KEPT).0, Ordering::Relaxed);
+        raft.notify();
+        std::thread::sleep(HASH_POLL);
     }
-    Some(work())
+    HASH_RUNNING.store(bytes, Ordering::Relaxed);
+    let result = work();
+    HASH_RUNNING.store(0, Ordering::Relaxed);
+    Some(result)
 }
 
-/// The memory of the process. Only the part that changes slowly comes from the last measurement.
-pub(super) fn measured() -> ProcessMemory {
-    ProcessMemory { outside_states: OUTSIDE_STATES.load(Ordering::Relaxed), states: pool::mapped_for_states() as u64 }
-}
-
-impl Meter {
-    /// Publishes a measurement. Returns the bytes that the process uses, or 0 if that is unknown.
-    fn measure(&mut self) -> u64 {
-        let before = pool::mapped_for_states();
-        let Some(used) = self.process.as_ref().and_then(MemoryMeter::used) else { return 0 };
+impl Watcher {
+    fn measure(&self) {
+        let in_states = || pool::mapped_for_states() as u64 + HASH_RUNNING.load(Ordering::Relaxed);
+        let before = in_states();
+        let Some(used) = self.meter.as_ref().and_then(MemoryMeter::used) else { return };
         // Spans that are mapped or unmapped during the measurement must not count as buffers.
-        let outside = used.cast_signed() - before.max(pool::mapped_for_states()) as i64;
-        let lent = if Instant::now() < self.lent.1 { self.lent.0 } else { 0 };
-        OUTSIDE_STATES.store(outside + lent.cast_signed(), Ordering::Relaxed);
-        let exceeds_share = outside > (self.budgets.memory - self.budgets.store).cast_signed();
-        if exceeds_share && self.trimmed.elapsed() >= TRIM_INTERVAL {
-            system::trim_allocator();
-            self.trimmed = Instant::now();
+        OUTSIDE_STATES.store(used.cast_signed() - before.max(in_states()).cast_signed(), Ordering::Relaxed);
+    }
+
+    fn read_limit(&mut self, published: &Published, raft: &Parking) {
+        if self.reading.1.elapsed() >= LIMIT_INTERVAL {
+            let limit = diagnostics::memory_limit();
+            let (previous, _) = std::mem::replace(&mut self.reading, (limit, Instant::now()));
+            // A file that cannot be read for a moment looks like a higher limit, so that needs a second reading.
+            if let Some(limit) = limit.filter(|bytes| *bytes < LIMIT.load(Ordering::Relaxed) || limit == previous) {
+                LIMIT.store(limit, Ordering::Relaxed);
+            }
         }
-        used
+        if published.memory.limit() != LIMIT.load(Ordering::Relaxed) {
+            raft.notify();
+        }
+    }
+
+    /// Returns the allocator's free memory if the process exceeds its accounts, and warns if that does not help.
+    fn check_excess(&mut self, published: &Published) {
+        let now = Instant::now();
+        let excess = published.memory.excess(published.clients.used());
+        let is_beyond_slack = excess > slack(published.memory.limit());
+        self.trimmed.take_if(|_| !is_beyond_slack);
+        if excess == 0 || now < self.next_trim {
+            return;
+        }
+        if self.trimmed.is_some() && now >= self.next_warning {
+            self.next_warning = now + WARNING_INTERVAL;
+            log::warn!(
+                "the process uses {} MiB more memory than its accounts cover, and may be killed when its store is full: give it \
+                 more memory, or lower state-bytes-max",
+                excess >> 20
+            );
+        }
+        system::trim_allocator();
+        self.trimmed = Some(now);
+        self.next_trim = now + TRIM_INTERVAL;
     }
 }
 

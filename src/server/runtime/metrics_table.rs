@@ -298,9 +298,20 @@ pub(super) const TABLE: &[Row] = &[
     gauge(
         "memory_limit_bytes",
         "The memory that the process may use; 0 = the system reports no limit.",
-        |process, _| Value::Number(process.config.memory.unwrap_or(0)),
+        |process, _| Value::Number(process.memory_limit().unwrap_or(0)),
     )
     .in_status("memory_limit_bytes"),
+    gauge("memory_account_bytes", "The accounts into which the memory is split.", |process, _| {
+        let accounts = process.published.memory.accounts(process.published.clients.used());
+        Value::By("account", accounts.map(|(name, bytes, _)| (name.to_owned(), bytes)).into())
+    }),
+    gauge("memory_account_used_bytes", "The memory that each account uses.", |process, _| {
+        let accounts = process.published.memory.accounts(process.published.clients.used());
+        Value::By("account", accounts.map(|(name, _, used)| (name.to_owned(), used)).into())
+    }),
+    gauge("memory_excess_bytes", "The measured memory of the process that no account covers.", |process, _| {
+        Value::Number(process.published.memory.excess(process.published.clients.used()))
+    }),
     gauge(
         "keys_limit_bytes",
         "The size of the keys at which the store is full: state-bytes-max, or less if memory is full sooner.",

@@ -174,6 +174,7 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
 
     let spawn = || -> io::Result<_> {
         let (raft, bulk) = (Place::in_poll()?, Place::in_poll()?);
+        memory::attach(&process, raft.parking.clone());
         let (log, lookups) = (Place::in_park(), Place::in_park());
         let (appends, appends_in) = raft.link_to(&log);
         let (persisted, persisted_in) = log.link_to(&raft);

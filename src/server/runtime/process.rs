@@ -69,6 +69,13 @@ pub(super) struct Process {
 }
 
 impl Process {
+    /// The present memory limit in bytes, if the system reports one.
+    pub(super) fn memory_limit(&self) -> Option<u64> {
+        self.config
+            .memory
+            .map(|at_start| Some(self.published.memory.limit()).filter(|now| *now > 0).unwrap_or(at_start))
+    }
+
     /// Creates the shared state. `files` is the process's limit on open files.
     pub(super) fn new(
         config: Config,

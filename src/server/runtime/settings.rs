@@ -105,6 +105,8 @@ pub struct Config {
     pub pool_bytes: usize,
     /// The maximum size of the state, in bytes.
     pub state_bytes_max: u64,
+    /// That size is the default, which follows the memory limit.
+    pub is_state_limit_default: bool,
     /// The maximum size of the history, in bytes.
     pub history_bytes_max: u64,
     /// Younger changes may exceed that size while memory is free.
@@ -322,6 +324,7 @@ impl Config {
             ("credits", self.credits != new.credits),
             ("clients-per-address", self.clients_per_address != new.clients_per_address),
             ("core-dumps", self.may_dump_core != new.may_dump_core),
+            ("client-bytes", self.budgets.shape.client_bytes != new.budgets.shape.client_bytes),
             ("pool-bytes", self.pool_bytes != new.pool_bytes),
             ("state-bytes-max", self.state_bytes_max != new.state_bytes_max),
             ("history-bytes-max", self.history_bytes_max != new.history_bytes_max),
@@ -378,6 +381,7 @@ pub(super) struct Live {
     key_bytes_max: AtomicUsize,
     value_bytes_max: AtomicUsize,
     state_bytes_max: AtomicU64,
+    is_state_limit_default: AtomicBool,
     history_bytes_max: AtomicU64,
     history_min_age: AtomicU64,
     is_level_held: AtomicBool,
@@ -399,6 +403,7 @@ impl Live {
             key_bytes_max: AtomicUsize::new(key),
             value_bytes_max: AtomicUsize::new(value),
             state_bytes_max: AtomicU64::new(config.state_bytes_max),
+            is_state_limit_default: AtomicBool::new(config.is_state_limit_default),
             history_bytes_max: AtomicU64::new(config.history_bytes_max),
             history_min_age: AtomicU64::new(config.history_min_age.0),
             is_level_held: AtomicBool::new(config.is_level_held),
@@ -429,6 +434,13 @@ impl Live {
     /// The maximum size of the state, in bytes.
     pub(super) fn state_bytes_max(&self) -> u64 {
         self.state_bytes_max.load(Ordering::Relaxed)
+    }
+
+    /// Takes the default of `state-bytes-max` for a new memory limit.
+    pub(super) fn follow_memory(&self, default: u64) {
+        if self.is_state_limit_default.load(Ordering::Relaxed) {
+            self.state_bytes_max.store(default, Ordering::Relaxed);
+        }
     }
 
     pub(super) fn history_bytes_max(&self) -> u64 {
@@ -487,6 +499,7 @@ impl Live {
         self.key_bytes_max.store(new.key_bytes_max, Ordering::Relaxed);
         self.value_bytes_max.store(new.value_bytes_max, Ordering::Relaxed);
         self.state_bytes_max.store(new.state_bytes_max, Ordering::Relaxed);
+        self.is_state_limit_default.store(new.is_state_limit_default, Ordering::Relaxed);
         self.history_bytes_max.store(new.history_bytes_max, Ordering::Relaxed);
         self.history_min_age.store(new.history_min_age.0, Ordering::Relaxed);
         self.is_level_held.store(new.is_level_held, Ordering::Relaxed);

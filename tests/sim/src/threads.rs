@@ -47,7 +47,7 @@ impl World {
         self.read_peers(id, local);
         let has_faults = self.phase == Phase::Safety;
         let process = self.nodes[id as usize].process.as_mut().expect("it runs");
-        process.memory.run(local, has_faults, &mut process.replica);
+        process.memory.run(id, local, has_faults, &mut process.replica);
         process.replica.step(local, Input::Tick);
         process.connections.run_local_clients(local, id, has_faults, &mut self.oracle);
         let mut outgoing = Vec::new();

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use client::{Client, Event, HistoryAction, Index, NodeId, ScanOptions, Start, Ttl, Watch, WatchOptions};
+use engine::limits::memory::{Budgets, Shape};
 use engine::random::SplitMix64;
 
 use super::buffers::Buffers;
@@ -109,7 +110,7 @@ impl Plan {
     /// The default of `state-bytes-max` on the smallest node.
     fn state_bytes(&self) -> u64 {
         let mib = self.mib.into_iter().min().expect("there are three");
-        (mib - (mib / 4).max(48)) << 20
+        Budgets::within(mib << 20, Shape { io_threads: 1, client_bytes: None }).state
     }
 }
 

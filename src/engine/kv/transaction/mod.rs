@@ -1,7 +1,8 @@
 //! Transactions (C-48, C-85, C-86). All conditions are checked against the state before the entry. A dry run then computes the results of the
 //! chosen steps, and only if none is refused are the steps applied.
 //!
-//! Work on a range stops when the turn's allowance of keys is used up. The transaction is then called again with the same [`Progress`].
+//! Work on a range stops when the turn's allowance of keys is used up, and a step stops before it exceeds the turn's memory. The
+//! transaction is then called again with the same [`Progress`].
 
 mod dry_run;
 mod ranges;
@@ -14,6 +15,7 @@ use protocol::transaction::{Action, Step, StepResult, Steps, Transaction, Ttl, N
 use protocol::Index;
 
 use super::changes::Cause;
+use super::cost::{step_bytes, Grant};
 use super::operations::Applying;
 use super::outcome::{Outcome, Refusal};
 use super::{Found, History, Range};
@@ -33,7 +35,7 @@ static RESULTS_OF_AN_UPDATE: LazyLock<[Results; 2]> = LazyLock::new(|| {
     })
 });
 
-/// The turn's allowance of keys is used up.
+/// The turn's allowance of keys or of memory is used up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Paused;
 
@@ -91,6 +93,7 @@ impl Applying<'_> {
         transaction: &Transaction<'_>,
         progress: &mut Progress,
         allowance: &mut u64,
+        grant: &mut Grant,
     ) -> Result<(Outcome, Option<Results>), Paused> {
         let (held, results) = match progress.plan.take() {
             Some(plan) => plan,
@@ -108,7 +111,8 @@ impl Applying<'_> {
                 }
             }
         };
-        if self.apply_steps(chosen_steps(transaction, &held).map(|(_, step)| step), progress, allowance).is_err() {
+        let steps = chosen_steps(transaction, &held).map(|(_, step)| step);
+        if self.apply_steps(steps, progress, allowance, grant).is_err() {
             progress.plan = Some((held, results));
             return Err(Paused);
         }
@@ -150,7 +154,7 @@ impl Applying<'_> {
             Err(Halt::Refused(position, why)) => return Outcome::BatchRefused { position: position as u8, why },
             Err(Halt::Paused) => unreachable!("a batch has no ranges"),
         }
-        self.apply_steps(steps, &mut progress, &mut 0).expect("a batch has no ranges");
+        self.apply_steps(steps, &mut progress, &mut 0, &mut Grant::default()).expect("a batch has no ranges");
         Outcome::BatchApplied
     }
 
@@ -179,8 +183,10 @@ impl Applying<'_> {
         steps: impl Iterator<Item = Step<'a>>,
         progress: &mut Progress,
         allowance: &mut u64,
+        grant: &mut Grant,
     ) -> Result<(), Paused> {
         for step in steps.skip(progress.applied) {
+            grant.take(step_bytes(&step, |key| self.list.found(key).map_or(0, |found| found.versioned.value.len())))?;
             // The refusal of an optional step is already among the results.
             let _: Result<Outcome, Refusal> = match step.action {
                 Action::Change(operation) => self.change(&operation, step.lasts),

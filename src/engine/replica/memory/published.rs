@@ -3,7 +3,9 @@
 use health::{Finding, Kind};
 use protocol::NodeId;
 
+use crate::kv::StoreMemory;
 use crate::replica::published::Words;
+use crate::replica::Replica;
 
 /// The uses of a node's memory, in bytes. Without `reserve`, the parts add up to the anonymous memory of the process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -39,8 +41,13 @@ pub struct MemoryCounts {
 pub struct PublishedMemory {
     ledger: Words<6>,
     counts: Words<3>,
-    /// The memory of this node, the limit of its keys, and the id and the memory of a larger member or 0.
-    limits: Words<4>,
+    /// The memory of this node, the limit of its keys, the id and the memory of a larger member or 0, and the memory
+    /// that this node once had if it is full in less, or 0.
+    limits: Words<5>,
+    /// The sizes of the accounts, in the order of [`Budgets::accounts`](crate::limits::memory::Budgets::accounts).
+    accounts: Words<3>,
+    /// The measured memory outside *State*, the charges to *State*, and what a password's hash may take of it.
+    uses: Words<3>,
 }
 
 impl Ledger {
@@ -75,29 +82,72 @@ impl PublishedMemory {
         self.limits.get()[1]
     }
 
-    pub(super) fn set(
-        &self,
-        ledger: Ledger,
-        counts: MemoryCounts,
-        [memory, keys_max]: [u64; 2],
-        larger: Option<(NodeId, u64)>,
-    ) {
-        let (node, most) = larger.unwrap_or((NodeId(0), 0));
-        self.ledger.set(ledger.parts().map(|(_, bytes)| bytes));
-        self.counts.set([counts.delayed_writes, counts.defragmentations, counts.sheds]);
-        self.limits.set([memory, keys_max, node.0.into(), most]);
+    /// The memory that the process may use.
+    pub fn limit(&self) -> u64 {
+        self.limits.at(0)
     }
 
-    /// Returns a warning if another member has more memory.
-    pub(in crate::replica) fn finding(&self) -> Option<Finding> {
-        let [memory, _, node, most] = self.limits.get();
-        (most > 0).then(|| {
+    /// The name, the size and the use of each account. `for_clients` is the use of *Clients*. The use of *Fixed* is
+    /// what a measurement of the process leaves beside the other two.
+    pub fn accounts(&self, for_clients: u64) -> [(&'static str, u64, u64); 3] {
+        let [fixed, clients, state] = self.accounts.get();
+        let [measured, for_state, _] = self.uses.get();
+        [
+            ("fixed", fixed, measured.saturating_sub(for_clients)),
+            ("clients", clients, for_clients),
+            ("state", state, for_state),
+        ]
+    }
+
+    /// The measured memory that no account covers. It decides nothing.
+    pub fn excess(&self, for_clients: u64) -> u64 {
+        self.uses.at(0).saturating_sub(self.accounts.at(0) + for_clients)
+    }
+
+    /// The memory that a password's hash may take now.
+    pub fn spare(&self) -> u64 {
+        self.uses.at(2)
+    }
+
+    /// Reports a lowered limit that has made the store full, and another member that has more memory.
+    pub(in crate::replica) fn findings(&self) -> impl Iterator<Item = Finding> {
+        let [memory, _, node, most, lowered_from] = self.limits.get();
+        let [memory_mib, most_mib, from_mib] = [memory, most, lowered_from].map(|bytes| bytes >> 20);
+        let lowered = (lowered_from > 0).then(|| {
+            let text = format!("this node's memory limit has been lowered from {from_mib} MiB to {memory_mib} MiB");
+            Finding::new(Kind::StateFull, text)
+        });
+        let smaller = (most > 0).then(|| {
             let text = format!(
-                "this node has {} MiB of memory, and node {node} has {} MiB; the cluster keeps within the smaller",
-                memory >> 20,
-                most >> 20
+                "this node has {memory_mib} MiB of memory, and node {node} has {most_mib} MiB; the cluster keeps within the smaller"
             );
             Finding::new(Kind::LessMemory, text)
-        })
+        });
+        lowered.into_iter().chain(smaller)
+    }
+}
+
+impl Replica {
+    pub(in crate::replica) fn publish_memory(&self) {
+        let memory = &self.memory;
+        let budgets = &self.settings.budgets;
+        let StoreMemory { keys, overhead, history, held, reserve, unused } = memory.used;
+        let other_states = memory.readings.other_states;
+        let in_states = memory.readings.pages + other_states;
+        let process = memory.process.states.saturating_add_signed(memory.process.outside_states);
+        let measured = process.saturating_sub(in_states);
+        let ledger = Ledger { keys, history, held: held + other_states, reserve, unused, buffers: measured + overhead };
+        let keys_max = memory.binding.keys.saturating_sub(overhead + reserve).min(self.capacity.state_bytes_max());
+        let larger = memory.reports.larger_member(self.formation.members(), budgets.memory);
+        let (node, most) = larger.unwrap_or((NodeId(0), 0));
+        let is_full = memory.readings.fixed >= memory.own.keys || keys >= budgets.state.max(memory.own.state);
+        let lowered_from = if is_full && memory.highest_limit > budgets.memory { memory.highest_limit } else { 0 };
+
+        let published = &self.published.memory;
+        published.ledger.set(ledger.parts().map(|(_, bytes)| bytes));
+        published.counts.set([memory.counts.delayed_writes, memory.counts.defragmentations, memory.counts.sheds]);
+        published.limits.set([budgets.memory, keys_max, node.0.into(), most, lowered_from]);
+        published.accounts.set(budgets.accounts().map(|(_, bytes)| bytes));
+        published.uses.set([measured, in_states, memory.plan.spare]);
     }
 }

@@ -5,6 +5,7 @@ use protocol::forward::Write;
 use protocol::history::{HistoryAction, EVERYTHING};
 use protocol::memory::MemoryReport;
 use protocol::message::Capacity;
+use protocol::program::{Instruction, Op, ProgramBuilder, When};
 use protocol::transaction::{Action, Step, TransactionBuilder, Ttl};
 
 use super::*;
@@ -289,8 +290,8 @@ fn scattered_removals_cause_no_refusal_and_their_space_is_returned_c96() {
 
 #[test]
 #[cfg_attr(feature = "global-memory", ignore = "needs many spans")]
-fn a_cycle_delays_no_write_while_memory_is_free_beyond_the_stores_limit_c96() {
-    let mut rig = cluster_after(&[48 * MIB], |rig| rig.replicas[0].settings.budgets.memory = 128 * MIB);
+fn a_cycle_in_the_background_delays_no_write_c96() {
+    let mut rig = cluster(&[48 * MIB]);
     rig.execute(&Command::History(HistoryAction::Off));
     let name = |number: u32| if number.is_multiple_of(2) { number } else { 10_000 + number };
     (0..2_300).for_each(|number| assert!(is_done(rig.put(name(number), 15_000))));
@@ -391,29 +392,6 @@ fn a_change_is_held_until_the_io_threads_have_had_time_to_pass_it_on_c97() {
 }
 
 #[test]
-fn a_member_does_not_lower_its_limit_while_it_ends_a_lease_c98() {
-    let mut rig = cluster(&[16 * MIB]);
-    assert!(is_done(rig.execute(&Command::OpenNamedLease { name: 7, ttl_ms: 3_600_000 })));
-    let lease = SessionId(rig.replicas[0].store.applied().0);
-    let keys = [key(1), key(2), key(3)];
-    let steps = keys.iter().map(|key| Step::change(Operation::Update { key, value: b"" }).with_ttl(Ttl::Named(7)));
-    assert!(is_done(rig.execute(&Command::Transaction(transaction(steps).transaction()))));
-
-    let replica = &mut rig.replicas[0];
-    let (before, revision, close) =
-        (replica.memory.own.keys, replica.store.applied().next(), Command::CloseLease { lease });
-    replica.store.set_slice_keys(1);
-    assert_eq!(replica.store.execute_slice(revision, Default::default(), &close), None);
-    replica.set_process_memory(ProcessMemory { outside_states: 8 * MIB as i64, states: replica.store.mapped() });
-    (0..3).for_each(|seconds| replica.manage_memory(rig.now + Span::secs(seconds), &mut Effects::default()));
-    assert!(replica.memory.own.keys >= before, "C-98");
-    replica.store.execute(revision, Default::default(), &close);
-    replica.store.publish(revision);
-    (3..6).for_each(|seconds| replica.manage_memory(rig.now + Span::secs(seconds), &mut Effects::default()));
-    assert!(replica.memory.own.keys < before, "buffers that stay do count");
-}
-
-#[test]
 fn a_leader_whose_memory_is_full_keeps_leading_c98() {
     let mut rig = cluster(&[MIB, 64 * MIB, 64 * MIB]);
     rig.replicas[0].set_state_bytes_max(u64::MAX);
@@ -424,23 +402,12 @@ fn a_leader_whose_memory_is_full_keeps_leading_c98() {
 }
 
 #[test]
-fn a_larger_leader_leaves_a_small_member_its_reserve_c98() {
+fn a_larger_leader_keeps_the_keys_within_a_small_member_c98() {
     let mut rig = cluster(&[64 * MIB, 64 * MIB, 4 * MIB]);
     rig.fill(10_000);
     let keys = rig.replicas[0].store.memory().keys;
-    assert!((2 * MIB..3 * MIB + 20_000).contains(&keys), "C-98: {keys}");
-}
-
-#[test]
-fn a_larger_leader_assumes_that_a_small_member_will_be_busy_c98() {
-    let mut rig = cluster(&[512 * MIB; 3]);
-    rig.run_for(100);
-    rig.cut.insert(2);
-    let report =
-        MemoryReport { memory: 128 * MIB, state: 80 * MIB, store: 108 * MIB, keys: 92 * MIB, is_disk_short: false };
-    rig.replicas[0].step(rig.now, Input::Control { from: NodeId(2), message: Control::Memory(report) });
-    rig.run_for(10);
-    assert_eq!(rig.replicas[0].memory.binding.keys / MIB, 68, "C-98");
+    let keys_max = rig.replicas[2].budgets().keys_max();
+    assert!((3 * MIB..keys_max + 20_000).contains(&keys), "C-98: {keys}");
 }
 
 /// Otherwise a follower that passes through a full state while it catches up would make its leader refuse writes.
@@ -477,18 +444,27 @@ fn a_follower_leaves_a_size_limit_that_all_share_to_the_leader_c41() {
 
 #[test]
 #[cfg_attr(feature = "global-memory", ignore = "needs the sizes that the pool reports")]
-fn large_buffers_of_a_member_stop_growth_but_neither_updates_nor_watches_c98() {
-    let mut rig = cluster(&[64 * MIB, 64 * MIB, 16 * MIB]);
+fn a_lowered_limit_stops_growth_but_neither_updates_nor_watches_c94() {
+    let mut rig = cluster(&[64 * MIB; 3]);
     (0..100).for_each(|number| assert!(is_done(rig.put(number, 100_000))));
-    let states = rig.replicas[2].store.mapped();
-    rig.replicas[2].set_process_memory(ProcessMemory { outside_states: 4 * MIB as i64, states });
-    rig.run_for(600);
-    let (limits, used) = (rig.replicas[2].memory.own, rig.replicas[2].store.memory());
-    assert!(limits.store < used.fixed(), "{limits:?} for {used:?}");
+    let before = *rig.replicas[2].budgets();
+    rig.replicas[2].set_budgets(Budgets {
+        memory: 20 * MIB,
+        fixed: 10 * MIB,
+        store: 8 * MIB,
+        margin: 2 * MIB,
+        ..before
+    });
+    rig.run_for(10);
+    let reason = "this node's memory limit has been lowered from 72 MiB to 20 MiB";
+    assert!(rig.replicas[2].published.notes(rig.now).contains(&reason.to_owned()));
     assert_eq!(rig.put(100, 100_000), NO_SPACE, "C-98: the leader outgrows a member");
     let WriteResult::Done(_, revision) = rig.put(0, 100_000) else { panic!("an update of the same size is refused") };
     rig.run_for(100);
-    assert!(rig.compacted(2) < revision);
+    assert!(rig.compacted(2) < revision && rig.replicas[2].store.applied() >= revision);
+    rig.replicas[2].set_budgets(before);
+    rig.run_for(10);
+    assert!(is_done(rig.put(100, 100_000)));
 }
 
 /// A cluster whose size limit for history is 64 KiB, with 1 MB of young history.
@@ -534,21 +510,6 @@ fn the_leader_keeps_within_a_small_member_that_is_down_c98() {
         .contains(&"the keys fill the memory of the smallest member".to_owned()));
     let warning = "this node has 0 MiB of memory, and node 1 has 9 MiB; the cluster keeps within the smaller";
     assert!(rig.replicas[2].published.notes(rig.now).contains(&warning.to_owned()));
-}
-
-#[test]
-fn the_passing_shortage_of_a_member_ends_with_its_connection_c98() {
-    let mut rig = cluster(&[256 * MIB; 3]);
-    rig.run_for(100);
-    rig.cut.insert(2);
-    let report = MemoryReport { store: MIB, keys: MIB, ..rig.replicas[2].memory.own };
-    rig.replicas[0].step(rig.now, Input::Control { from: NodeId(2), message: Control::Memory(report) });
-    rig.run_for(10);
-    let keys = rig.fill(100_000);
-    assert!(keys < 12, "{keys} keys");
-    rig.replicas[0].step(rig.now, Input::Disconnected(NodeId(2)));
-    rig.run_for(10);
-    assert!(is_done(rig.put(keys, 100_000)), "C-98");
 }
 
 /// A cluster whose node 2 has 1 MiB and is cut off, and whose leader believes that it has more.
@@ -600,7 +561,7 @@ fn a_node_that_has_shed_history_sleeps_until_it_can_retry_a_snapshot_c99() {
 }
 
 #[test]
-#[should_panic(expected = "in its 1 MiB of memory: start it with at least 48 MiB more")]
+#[should_panic(expected = "in its 1 MiB of memory: start it with at least 32 MiB more")]
 fn a_node_whose_keys_do_not_fit_names_what_it_needs_c99() {
     let mut rig = with_a_small_member_behind();
     (0..200).for_each(|number| assert!(is_done(rig.put(number, 10_000))));
@@ -643,21 +604,81 @@ fn a_leader_that_is_cut_off_reports_no_lack_of_space_c41() {
 
 #[test]
 #[cfg_attr(feature = "global-memory", ignore = "needs the sizes that the pool reports")]
-fn buffers_and_another_state_take_memory_from_the_history_and_cause_no_refusal_c94() {
+fn another_state_delays_writes_and_measurements_decide_nothing_c94() {
     let mut rig = cluster(&[32 * MIB]);
     (0..200).for_each(|_| assert!(is_done(rig.put(0, 100_000))));
-    let (mapped, before) = (rig.replicas[0].store.mapped(), rig.compacted(0));
-    rig.replicas[0].set_process_memory(ProcessMemory { outside_states: 3 * MIB as i64, states: mapped + 12 * MIB });
-    rig.send(1, &Command::Remove { key: b"first" });
+    let mapped = rig.replicas[0].store.mapped();
+    let before = (rig.compacted(0), rig.replicas[0].published.memory.keys_max());
+    let process = ProcessMemory { outside_states: 30 * MIB as i64, states: mapped, ..ProcessMemory::default() };
+    rig.replicas[0].set_process_memory(ProcessMemory { states: mapped + 12 * MIB, ..process });
     rig.run_for(10);
     let ledger = rig.replicas[0].published.memory.ledger();
-    assert_eq!(ledger.parts().iter().map(|(_, bytes)| bytes).sum::<u64>(), mapped + 15 * MIB, "{ledger:?}");
+    assert_eq!(ledger.parts().iter().map(|(_, bytes)| bytes).sum::<u64>(), mapped + 42 * MIB, "{ledger:?}");
     rig.send(2, &Command::Update { key: b"second", value: b"" });
     rig.run_for(100);
-    assert!(ledger.held == 12 * MIB && rig.replicas[0].store.get(b"second").is_none() && rig.compacted(0) == before);
-    rig.replicas[0].set_process_memory(ProcessMemory { outside_states: 8 * MIB as i64, states: mapped });
-    rig.pass(MILLISECOND);
-    assert!(rig.compacted(0) > before);
+    assert!(ledger.held >= 12 * MIB && rig.replicas[0].store.get(b"second").is_none());
+    rig.replicas[0].set_process_memory(process);
     rig.run_for(100);
-    assert!(rig.replicas[0].store.get(b"second").is_some());
+    let published = &rig.replicas[0].published.memory;
+    assert!(rig.replicas[0].store.get(b"second").is_some() && published.excess(0) >= 30 * MIB);
+    assert_eq!((rig.compacted(0), published.keys_max()), before, "C-94");
+}
+
+fn keep_all(keys: &[[u8; 4]]) -> TransactionBuilder {
+    transaction(keys.iter().map(|key| Step::new(Action::Keep { key }).with_ttl(Ttl::For(3_600_000))))
+}
+
+/// Each command has a few bytes, and copies 100 kB.
+#[test]
+fn a_burst_of_appends_stays_within_every_members_memory_c95() {
+    let mut rig = cluster(&[4 * MIB; 3]);
+    (0..20).for_each(|number| assert!(is_done(rig.put(number, 100_000))));
+    let mut builder = ProgramBuilder::default();
+    builder.push(Instruction { key: &key(0), op: Op::Append(b"line", u64::MAX), when: When::Always, reports: true });
+    let append = Command::Program(builder.program().expect("a program"));
+    assert!(is_done(rig.execute(&append)));
+    // This member gets all entries at once, as in a replay.
+    rig.cut.insert(2);
+    (0..100).for_each(|connection| rig.send(connection, &append));
+    rig.run_for(500);
+    rig.cut.clear();
+    rig.run_for(1_000);
+    assert_eq!(rig.results().into_iter().filter(|(_, result)| is_done(*result)).count(), 100);
+    assert_eq!(rig.replicas[2].store.get(&key(0)).map(|found| found.value.len()), Some(100_404));
+    assert!(rig.peaks.values().all(|peak| *peak <= 4 * MIB + MIB / 6), "C-95: {:?}", rig.peaks);
+    assert_eq!(rig.replicas[0].published.memory.counts().sheds, 0, "the leader trims in time");
+}
+
+#[test]
+fn a_transaction_that_copies_too_much_is_refused_also_if_the_values_are_still_in_flight_c95() {
+    let mut rig = cluster(&[8 * MIB; 3]);
+    let keys: Vec<_> = (0..50).map(key).collect();
+    (0..50).for_each(|number| assert!(is_done(rig.put(number, 0))));
+    assert!(is_done(rig.execute(&Command::Transaction(keep_all(&keys).transaction()))));
+    (0..50).for_each(|number| rig.send(1, &Command::Update { key: &key(number), value: &[7; 100_000] }));
+    rig.send(2, &Command::Transaction(keep_all(&keys).transaction()));
+    rig.run_for(500);
+    let too_large = WriteResult::NotExecuted { reason: Reason::RemovalTooLarge, leader: None };
+    assert_eq!(rig.results().pop(), Some((2, too_large)), "C-95");
+    for part in keys.chunks(10) {
+        assert!(is_done(rig.execute(&Command::Transaction(keep_all(part).transaction()))));
+    }
+    assert!(rig.peaks.values().all(|peak| *peak <= 8 * MIB + MIB / 3), "{:?}", rig.peaks);
+}
+
+/// The leader of an earlier version logs such an entry.
+#[test]
+fn a_committed_entry_that_exceeds_the_account_borrows_and_gives_back_c95() {
+    let mut rig = with_a_small_member_behind();
+    let budgets = &mut rig.replicas[2].settings.budgets;
+    budgets.clients = 2 * MIB;
+    let keys: Vec<_> = (0..70).map(key).collect();
+    (0..70).for_each(|number| assert!(is_done(rig.put(number, 10_000))));
+    assert!(is_done(rig.execute(&Command::Transaction(keep_all(&keys).transaction()))));
+    assert!(is_done(rig.put(0, 10_000)));
+    rig.cut.clear();
+    rig.run_for(2_000);
+    let [leader, small] = [0, 2].map(|node| (rig.replicas[node].store.applied(), rig.replicas[node].store.digest()));
+    assert!(leader == small && rig.peaks[&2] > MIB + MIB / 8, "{}", rig.peaks[&2]);
+    assert!(rig.replicas[2].store.memory().pages() <= MIB);
 }

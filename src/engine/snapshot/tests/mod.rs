@@ -175,12 +175,12 @@ fn a_snapshot_that_is_too_large_loads_without_its_history_or_names_what_it_needs
     (0..5).for_each(|round| rig.fill(100, 10_000 + round));
     let mut snapshots = rig.open().expect("an empty directory");
     rig.take(&mut snapshots).expect("the disk works");
-    let within = |store| Budgets { memory: 16 << 20, store, ..Budgets::UNLIMITED };
+    let within = |store| Budgets { memory: 16 << 20, store, margin: 0, ..Budgets::UNLIMITED };
     let load = |store| rig.open().expect("it opens").within(within(store)).load_newest(Some(CLUSTER));
     let [whole, mut shed] =
         [9 << 20, 4 << 20].map(|store| Store::restore(load(store).expect("it fits").expect("one").1));
     let error = load(900 << 10).err().expect("the keys do not fit");
-    assert!(error.to_string().contains("in its 16 MiB of memory: start it with at least 48 MiB more"), "{error}");
+    assert!(error.to_string().contains("in its 16 MiB of memory: start it with at least 16 MiB more"), "{error}");
     assert_eq!((error.exit_code(), names(&rig.disk).len()), (crate::exit::REFUSED, 1));
 
     assert!(!whole.has_shed_history() && shed.has_shed_history() && shed.history_size().changes == 1);

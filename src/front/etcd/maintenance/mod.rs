@@ -29,7 +29,7 @@ pub fn status(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Rep
     let mut response = StatusResponse::write(&mut reply.bytes)
         .header(&header)
         .version(API_VERSION)
-        .db_size(published.state().bytes)
+        .db_size(published.memory.ledger().keys)
         .leader(published.leader().map_or(0, member_id))
         .raft_index(published.commit().0)
         .raft_term(published.term().0)
@@ -41,7 +41,7 @@ pub fn status(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Rep
         response = response.errors(&format!("memberID:{} alarm:NOSPACE", member_id(header.node)));
     }
     response
-        .db_size_in_use(published.state().bytes)
+        .db_size_in_use(published.memory.ledger().keys)
         .is_learner(is_learner)
         .storage_version(API_VERSION)
         .db_size_quota(context.host.state_bytes_max());

@@ -60,7 +60,7 @@ fn of_node(process: &Process) -> [(&'static str, &'static str, &'static str, u64
     let failed = process.gauges.errors().into_iter().filter_map(is_unknown).sum();
     let pending = published.durable().0.saturating_sub(published.applied().0);
     let changes = process.metrics.total(Counter::LeaderChanges);
-    let (role, bytes) = (published.role(), published.state().bytes);
+    let (role, bytes) = (published.role(), published.memory.ledger().keys);
     [
         ("etcd_server_has_leader", "gauge", "1 = this node knows a leader.", published.leader().is_some().into()),
         ("etcd_server_is_leader", "gauge", "1 = this node is the leader.", (role == Role::Leader).into()),
@@ -70,8 +70,13 @@ fn of_node(process: &Process) -> [(&'static str, &'static str, &'static str, u64
         ("etcd_server_proposals_applied_total", "gauge", "The last index that is applied.", published.applied().0),
         ("etcd_server_proposals_pending", "gauge", "Entries that are synced, but not applied.", pending),
         ("etcd_server_proposals_failed_total", "counter", "Writes that ended with an unknown outcome.", failed),
-        ("etcd_server_quota_backend_bytes", "gauge", "The limit of the state.", process.live.state_bytes_max()),
-        ("etcd_mvcc_db_total_size_in_bytes", "gauge", "The size of the state in memory.", bytes),
+        (
+            "etcd_server_quota_backend_bytes",
+            "gauge",
+            "The size at which the store is full.",
+            published.memory.keys_max(),
+        ),
+        ("etcd_mvcc_db_total_size_in_bytes", "gauge", "The size of the keys, without their history.", bytes),
         ("etcd_mvcc_db_total_size_in_use_in_bytes", "gauge", "The same; nothing needs defragmenting.", bytes),
         ("etcd_debugging_mvcc_keys_total", "gauge", "Keys that exist.", published.keys()),
     ]

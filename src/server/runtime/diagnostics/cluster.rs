@@ -178,7 +178,7 @@ impl Survey {
             machine: Machine {
                 sync_us: timeline::percentiles(&process.metrics.distribution(Measure::SyncUs)),
                 open_files_max: process.files_max as u64,
-                memory_bytes: config.memory,
+                memory_bytes: process.memory_limit(),
                 ..Machine::of_directory(&config.data)
             },
             election_timeout_ms: config.election_timeout_min.as_millis(),

@@ -41,7 +41,7 @@ fn details(process: &Process, seconds: u64) -> NodeDetails {
         is_installing_snapshot: process.published.needs_snapshot(),
         state_bytes_max: process.live.state_bytes_max(),
         keys_bytes_max: Some(process.published.memory.keys_max()),
-        memory_bytes: process.config.memory,
+        memory_bytes: process.memory_limit(),
         history_bytes_max: history.is_on.then(|| process.live.history_bytes_max()),
         history_seconds: history.seconds,
         samples: process.diagnostics.timeline.since(since_ms),

@@ -184,7 +184,7 @@ impl Host for IoHost {
     }
 
     fn state_bytes_max(&self) -> u64 {
-        self.process.live.state_bytes_max()
+        self.process.published.memory.keys_max()
     }
 
     fn members(&self) -> Members {

@@ -1,0 +1,129 @@
+//! Decides when the store is defragmented (C-96): in the background once over an eighth of it has been unused for a
+//! while, and at once when memory is short.
+//!
+//! A span is freed only when all its blocks have been moved, so a cycle must not run out of memory halfway. It gets the
+//! part of the margin that entries never take, or half of the free memory if that is more.
+
+use super::Readings;
+use crate::limits::memory::Budgets;
+use crate::limits::thresholds::*;
+use crate::time::{Span, Time};
+
+/// The work of defragmenting in one batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Moves {
+    None,
+    /// Begin a cycle that may free `unused` bytes, and map `free` bytes meanwhile.
+    Begin {
+        unused: u64,
+        free: u64,
+    },
+    /// Continue the cycle for this many steps.
+    Continue(usize),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Defragmentation {
+    cycle: Option<Cycle>,
+    /// The time of the next step, or of the start of a cycle in the background.
+    due: Option<Time>,
+    /// The cycles in a row that have freed nothing.
+    futile: u32,
+    /// The unused space that no cycle can free, such as the gaps in the change log. Nothing waits for it.
+    settled: u64,
+    /// Views have kept a cycle from freeing memory. The next cycle begins when they hold nothing.
+    awaits_views: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Cycle {
+    /// The unused space at the beginning.
+    unused: u64,
+    /// What the moves may map beyond their part of the margin.
+    set_aside: u64,
+    has_met_views: bool,
+}
+
+impl Defragmentation {
+    /// Returns this batch's work. `free` is the memory below the store's limit.
+    pub(super) fn plan(
+        &mut self,
+        now: Time,
+        budgets: &Budgets,
+        readings: &Readings,
+        free: u64,
+        is_short: bool,
+    ) -> Moves {
+        let Readings { pages, unused, .. } = *readings;
+        let has_views = readings.for_snapshot + readings.for_views > 0;
+        if readings.is_defragmenting {
+            let cycle = self.cycle.get_or_insert(Cycle { unused, set_aside: 0, has_met_views: false });
+            cycle.has_met_views |= has_views;
+            if self.due.is_some_and(|due| now < due) {
+                return Moves::None;
+            }
+            let (steps, pause) = if is_short { URGENT_PACE } else { BACKGROUND_PACE };
+            self.due = Some(now + Span::millis(pause));
+            return Moves::Continue(steps);
+        }
+        if let Some(cycle) = self.cycle.take() {
+            self.note_end(now, cycle, unused);
+        }
+        self.settled = self.settled.min(unused);
+        self.awaits_views &= is_short && has_views;
+
+        let reducible = unused - self.settled;
+        // What is about to be freed may empty whole spans by itself.
+        let is_urgent = is_short && reducible > tolerated_unused(budgets.store) && !readings.can_free;
+        if self.awaits_views || !is_urgent && reducible <= ignored_unused(pages - unused) {
+            self.due = None;
+            return Moves::None;
+        }
+        if !is_urgent && now < *self.due.get_or_insert(now + Span::millis(DEFRAGMENT_IDLE_MS)) {
+            return Moves::None;
+        }
+        let of_margin = budgets.margin - entry_margin(budgets.margin);
+        let set_aside = (free / 2).min(pages - unused).saturating_sub(of_margin);
+        self.cycle = Some(Cycle { unused, set_aside, has_met_views: has_views });
+        self.due = Some(now);
+        Moves::Begin { unused: reducible, free: of_margin + set_aside }
+    }
+
+    fn note_end(&mut self, now: Time, cycle: Cycle, unused: u64) {
+        if unused < cycle.unused {
+            self.futile = 0;
+            self.due = Some(now);
+            return;
+        }
+        self.due = None;
+        self.awaits_views = cycle.has_met_views;
+        self.futile += u32::from(!cycle.has_met_views);
+        if self.futile == FUTILE_CYCLES_MAX {
+            self.give_up(unused);
+        }
+    }
+
+    /// Accepts the present unused space, unless views are the reason for it.
+    pub(super) fn give_up(&mut self, unused: u64) {
+        let has_met_views = self.cycle.is_some_and(|cycle| cycle.has_met_views);
+        let settled = if has_met_views { self.settled } else { unused };
+        *self = Defragmentation { settled, awaits_views: has_met_views, ..Defragmentation::default() };
+    }
+
+    /// The memory that entries must leave to the running cycle. What it has moved so far has left unused space.
+    pub(super) fn set_aside(&self, readings: &Readings) -> u64 {
+        self.cycle.map_or(0, |cycle| cycle.set_aside.saturating_sub(readings.unused.saturating_sub(cycle.unused)))
+    }
+
+    pub(super) fn is_relief(&self) -> bool {
+        self.cycle.is_some() || self.awaits_views
+    }
+
+    pub(super) fn awaits_views(&self) -> bool {
+        self.awaits_views
+    }
+
+    pub(super) fn due(&self) -> Time {
+        self.due.unwrap_or(Time::NEVER)
+    }
+}

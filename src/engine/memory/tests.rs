@@ -1,0 +1,164 @@
+//! One row for each counterexample of C-94 to C-99. Sizes are in MiB.
+
+use protocol::memory::MemoryReport;
+use protocol::Index;
+
+use super::*;
+use crate::limits::memory::Budgets;
+use crate::limits::thresholds::{FUTILE_CYCLES_MAX, LOAN_TIMEOUT_MS};
+use crate::time::{Span, Time};
+
+const MIB: u64 = 1 << 20;
+/// Entries wait at 82. *Clients* can lend 12, and *Fixed* 13.
+const BUDGETS: Budgets = Budgets {
+    memory: 128 * MIB,
+    fixed: 26 * MIB,
+    clients: 16 * MIB,
+    store: 80 * MIB,
+    margin: 6 * MIB,
+    state: 68 * MIB,
+    ..Budgets::UNLIMITED
+};
+
+/// A store beside idle clients. `other` is what neither the keys nor the history take.
+fn store(keys: u64, history: u64, other: u64) -> Readings {
+    let pages = (keys + history + other) * MIB;
+    Readings { pages, fixed: keys * MIB, history: history * MIB, lendable: 12 * MIB, ..Readings::default() }
+}
+
+/// The same, with a step of 1 MiB that has not fitted.
+fn blocked(keys: u64, history: u64, other: u64) -> Readings {
+    Readings { step: MIB, ..store(keys, history, other) }
+}
+
+fn is_shed(plan: &Plan) -> bool {
+    matches!(plan.entries, Entries::Shed(_))
+}
+
+#[test]
+fn each_counterexample_gets_its_remedy_c95() {
+    type Expected = fn(&Plan) -> bool;
+    let table: [(&str, Readings, Expected); 17] = [
+        ("a burst of appends gets only what is free", store(60, 10, 0), |plan| {
+            plan.entries == Entries::Apply(12 * MIB)
+        }),
+        ("a step waits for what is being freed", Readings { can_free: true, ..blocked(60, 10, 12) }, |plan| {
+            plan.entries == Entries::Wait && plan.delays_writes && plan.next < Time::NEVER
+        }),
+        ("a snapshot is hurried", Readings { for_snapshot: 12 * MIB, ..blocked(60, 10, 12) }, |plan| {
+            plan.entries == Entries::Wait && plan.is_snapshot_urgent
+        }),
+        ("views end before history does", Readings { for_views: 1, ..blocked(40, 10, 32) }, |plan| {
+            plan.entries == Entries::Wait && plan.view_bytes == 0
+        }),
+        ("the trim is the next entry", blocked(60, 22, 0), |plan| is_shed(plan) && plan.loan == 0),
+        ("the leader's writes wait for a trim", store(60, 21, 0), |plan| {
+            plan.delays_writes && plan.entries == Entries::Apply(MIB)
+        }),
+        ("nothing waits without relief", store(70, 2, 9), |plan| plan.is_short && !plan.delays_writes),
+        ("only live blocks count", Readings { unused: 62 * MIB, ..blocked(10, 10, 62) }, |plan| {
+            plan.entries == Entries::Wait && matches!(plan.moves, Moves::Begin { .. })
+        }),
+        ("a large entry borrows", Readings { cannot_shed: true, ..blocked(60, 30, 0) }, |plan| {
+            plan.entries == Entries::Apply(2 * MIB) && plan.loan == 10 * MIB
+        }),
+        ("clients use what it needs", Readings { lendable: 0, ..blocked(60, 2, 38) }, |plan| {
+            plan.entries == Entries::Wait
+        }),
+        ("the keys do not fit", blocked(105, 2, 0), |plan| plan.entries == Entries::Exit),
+        ("an earlier version has admitted more keys", store(90, 2, 0), |plan| {
+            matches!(plan.entries, Entries::Apply(bytes) if bytes >= 2 * MIB) && !plan.is_short && plan.loan == 12 * MIB
+        }),
+        ("another state is no reason to shed", Readings { other_states: 30 * MIB, ..blocked(40, 20, 0) }, |plan| {
+            plan.entries == Entries::Wait && plan.usable > 75 * MIB
+        }),
+        ("the history makes way for a hash", Readings { hash_wanted: 19 * MIB, ..store(40, 30, 0) }, |plan| {
+            plan.spare < 19 * MIB && plan.delays_writes
+        }),
+        ("a full store borrows for a hash", Readings { hash_wanted: 19 * MIB, ..store(70, 2, 0) }, |plan| {
+            plan.spare >= 19 * MIB && plan.loan > 0
+        }),
+        ("a step waits for a running hash", Readings { hash_running: 19 * MIB, ..blocked(40, 23, 0) }, |plan| {
+            plan.entries == Entries::Wait
+        }),
+        ("a watcher is three events behind", store(75, 2, 0), |plan| plan.held_bytes >= MIB),
+    ];
+    for (counterexample, readings, expected) in table {
+        let plan = Planner::default().plan(Time(0), &BUDGETS, &readings);
+        assert!(expected(&plan), "{counterexample}: {plan:?}");
+    }
+}
+
+#[test]
+fn a_wait_for_the_memory_of_clients_ends_c99() {
+    let mut planner = Planner::default();
+    let readings = Readings { lendable: 0, ..blocked(60, 2, 38) };
+    let entries = [0, LOAN_TIMEOUT_MS - 1, LOAN_TIMEOUT_MS]
+        .map(|millis| planner.plan(Time(0) + Span::millis(millis), &BUDGETS, &readings).entries);
+    assert_eq!(entries, [Entries::Wait, Entries::Wait, Entries::Exit]);
+}
+
+#[test]
+fn a_wait_for_cycles_that_free_nothing_ends_c96() {
+    let mut planner = Planner::default();
+    let readings = Readings { unused: 30 * MIB, ..blocked(32, 20, 30) };
+    let plans = std::iter::repeat_with(|| planner.plan(Time(0), &BUDGETS, &readings));
+    assert_eq!(plans.take(100).position(|plan| is_shed(&plan)), Some(FUTILE_CYCLES_MAX as usize));
+}
+
+/// A snapshot holds one version in every sparse span.
+#[test]
+fn a_cycle_that_views_have_hindered_is_repeated_without_them_c96() {
+    let mut planner = Planner::default();
+    let readings = Readings { unused: 30 * MIB, ..blocked(32, 20, 30) };
+    for _ in 0..100 {
+        let plan = planner.plan(Time(0), &BUDGETS, &Readings { for_snapshot: 1, ..readings });
+        assert!(plan.entries == Entries::Wait && plan.is_snapshot_urgent, "{plan:?}");
+    }
+    assert!(matches!(planner.plan(Time(0), &BUDGETS, &readings).moves, Moves::Begin { .. }));
+}
+
+#[test]
+fn a_write_is_judged_with_the_entries_in_flight_at_their_worst_c95() {
+    // The need, what entries in flight can add to it, their charges, and the decision. Of 20 free, the history has 15.
+    let table = [
+        ("a small write", 1, None, 0, Fit::Fits),
+        ("a burst of appends", 1, Some(0), 5, Fit::AwaitsEntries),
+        ("a range that fits without history", 10, None, 0, Fit::AwaitsTrim),
+        ("4,000 values of 1 MB are kept", 4_000, None, 0, Fit::Refused),
+        ("a removal in flight may make space", 4_000, Some(0), 1, Fit::AwaitsEntries),
+        ("a write in flight may enlarge the values", 1, Some(4_000), 1, Fit::AwaitsEntries),
+    ];
+    for (counterexample, bytes, unseen, charged, expected) in table {
+        let mut admission = Admission::default();
+        admission.set_memory(20, 15, 2);
+        admission.charge(charged);
+        assert_eq!(admission.fit(Need { bytes, unseen }, || false), expected, "{counterexample}");
+        admission.settle(Index(1), Index(1), false);
+        assert_eq!(admission.in_flight(), None);
+    }
+}
+
+#[test]
+fn only_measured_reports_are_corrected_c98() {
+    let report = |memory: u64, state: u64, keys: u64| MemoryReport {
+        memory: memory * MIB,
+        state: state * MIB,
+        store: keys * MIB,
+        keys: keys * MIB,
+        is_disk_short: false,
+    };
+    let own = report(512, 360, 370);
+    // The report, whether it is measured, whether its member is connected, and the limit of the cluster's keys.
+    let table = [
+        ("a small member is down", report(128, 67, 70), false, false, 70),
+        ("an idle small member will be busy", report(128, 80, 92), true, true, 68),
+        ("a member has large buffers", report(512, 384, 30), true, true, 30),
+        ("its buffers end with its process", report(512, 384, 30), true, false, 370),
+        ("a member cannot hold the keys", report(16, 8, 8), false, true, 370),
+    ];
+    for (counterexample, report, is_measured, is_connected, expected) in table {
+        let members = std::iter::once(Reported { report, is_measured, is_connected });
+        assert_eq!(smallest(own, members, 20 * MIB, 20 * MIB).keys / MIB, expected, "{counterexample}");
+    }
+}
