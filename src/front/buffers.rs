@@ -21,12 +21,27 @@ pub struct Input {
 pub struct Output {
     bytes: Vec<u8>,
     sent: usize,
+    /// The bytes that the transport has accepted since the connection was opened.
+    accepted: u64,
+    /// The bytes that the transport held when it was last measured, and those that it has accepted since.
+    in_transport: usize,
 }
 
 impl Input {
     #[inline]
     pub fn untaken(&self) -> &[u8] {
         &self.buffer.as_ref().map_or(&*self.parked, |buffer| buffer)[self.taken..]
+    }
+
+    /// The capacity of the buffer, or 0 without one.
+    #[inline]
+    pub fn capacity(&self) -> usize {
+        self.buffer.as_ref().map_or(0, Buffer::capacity)
+    }
+
+    #[inline]
+    pub fn parked_bytes(&self) -> usize {
+        self.parked.len()
     }
 
     /// Consumes the first `bytes` of [`Input::untaken`].
@@ -85,19 +100,44 @@ impl Output {
         &self.bytes[self.sent..]
     }
 
-    /// The bytes of memory that count against the thread's output budget. The whole allocation counts until everything is sent.
+    /// The bytes that the client may not have received yet.
+    #[inline]
+    pub fn pending(&self) -> usize {
+        self.bytes.len() - self.sent + self.in_transport
+    }
+
+    /// The bytes that the client is known to have received.
+    pub fn delivered(&self) -> u64 {
+        self.accepted.saturating_sub(self.in_transport as u64)
+    }
+
+    /// The memory of the output, here and in the transport.
     #[inline]
     pub fn held(&self) -> usize {
-        if self.sent == self.bytes.len() {
-            0
-        } else {
-            self.bytes.capacity()
+        self.bytes.capacity() + self.in_transport
+    }
+
+    /// Reports that the transport has accepted `bytes` more.
+    #[inline]
+    pub fn note_accepted(&mut self, bytes: usize) {
+        self.accepted += bytes as u64;
+        self.in_transport += bytes;
+    }
+
+    pub fn set_in_transport(&mut self, bytes: usize) {
+        self.in_transport = bytes;
+    }
+
+    /// Frees the buffer if everything is sent.
+    pub fn release(&mut self) {
+        if self.bytes.is_empty() {
+            self.bytes = Vec::new();
         }
     }
 
     /// Sends as much as the socket accepts. Returns whether that was everything.
     pub fn flush(&mut self, mut write: impl FnMut(&[u8]) -> io::Result<usize>) -> io::Result<bool> {
-        let Output { bytes, sent } = self;
+        let Output { bytes, sent, .. } = self;
         while *sent < bytes.len() {
             match write(&bytes[*sent..]) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),

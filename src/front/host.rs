@@ -26,6 +26,9 @@ pub trait Host {
     /// Writes as [`io::Write::write`] does. After `WouldBlock`, the host reports when the socket is writable again.
     fn send(&mut self, id: ConnectionId, bytes: &[u8]) -> io::Result<usize>;
 
+    /// Measures the memory that the transport holds for a connection's data. This may cost a system call.
+    fn queued(&self, id: ConnectionId) -> Queued;
+
     /// Takes back a connection that the loop has finished with.
     fn close(&mut self, id: ConnectionId, how: Closed<'_>);
 
@@ -100,11 +103,20 @@ pub enum Received {
     End,
 }
 
+/// The bytes of memory in which a transport holds input that is not read, and output that the client has not received.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Queued {
+    pub input: usize,
+    pub output: usize,
+}
+
 /// The reason for which the loop gives a connection back to its host.
 #[derive(Debug)]
 pub enum Closed<'a> {
     /// The connection is finished, broken or timed out.
     Done,
+    /// Like `Done`, but the transport must drop its output, which is no longer charged.
+    Aborted,
     /// The client sent these bytes, which are not the protocol of its port.
     OtherProtocol(&'a [u8]),
     /// A raftkv node connected to the client port, and was refused.

@@ -19,6 +19,7 @@ pub mod http;
 #[path = "../../tests/support/src/memory.rs"]
 mod memory;
 pub mod native;
+mod pace;
 mod protocols;
 mod rates;
 pub mod redis;
@@ -27,7 +28,7 @@ pub mod resp;
 mod sampler;
 
 pub use connections::{Accepted, ClientInfo, Connections, Settings};
-pub use host::{BackupRead, Closed, Host, NewPassword, Received};
+pub use host::{BackupRead, Closed, Host, NewPassword, Queued, Received};
 pub use protocols::{Protocol, BARRED};
 pub use rates::RateLimits;
 pub use requests::{ErrorKind, RequestCounts, RequestKind};

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use engine::account::Share;
 use engine::kv::Reader;
 use engine::metrics::Recorder;
-use engine::replica::{ConnectionId, Published};
+use engine::replica::Published;
 use engine::service::{Connection, Response, Service, Tag};
 use engine::slow::Ending;
 use engine::time::Time;
@@ -19,6 +20,10 @@ use crate::{etcd, native, redis, Host, Settings};
 /// The message for a client that is refused by [`Accepted::needs_restricted_default`](crate::Accepted::needs_restricted_default).
 pub const BARRED: &str =
     "`default` is unrestricted, so other machines need a client certificate: restrict it first, on the node's machine";
+
+/// The message for a client whose connection does not fit.
+pub(crate) const NO_MEMORY: &str =
+    "this node has no memory for another connection: use another node, or raise client-bytes";
 
 /// The protocol of a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +49,10 @@ pub(crate) struct Turn<'a> {
     pub(crate) connection: &'a mut Connection,
     pub(crate) input: &'a mut Input,
     pub(crate) output: &'a mut Output,
-    pub(crate) pressure: Pressure,
+    /// The length of unsent output at which the account lets the connection produce no more (C-180).
+    pub(crate) affordable_bytes: usize,
+    /// The same length, but at most the limit of one connection.
+    pub(crate) unsent_max: usize,
     /// The number of further requests that may be decoded from this connection in this iteration.
     pub(crate) requests_left: u32,
     /// The transport may hold bytes that are not in `input` yet.
@@ -53,13 +61,13 @@ pub(crate) struct Turn<'a> {
     pub(crate) is_barred: bool,
 }
 
-/// How much of an io thread's output budget is used by output that clients have not read yet (C-26).
+/// The terms on which a new connection is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pressure {
-    Low,
-    /// At least half of the budget.
-    High,
+pub(crate) enum Admission {
     Full,
+    /// Only the reserve has memory. The connection may stay for a probe or a renewal, if its protocol can refuse all else.
+    Brief,
+    Refused,
 }
 
 /// The reason for which a front end has stopped taking input.
@@ -73,7 +81,7 @@ pub(crate) enum Step {
     Retries(usize),
     /// The connection waits for a response. Handling that response returns [`After::Read`], which resumes the connection.
     Waits,
-    /// The connection waits until another request may be in flight, or until the request batch or its output buffer has capacity.
+    /// The connection waits until another request may be in flight, until the request batch or its output buffer has capacity, or for memory.
     Paused,
     /// The connection's next request waits for a rate limit. The loop resumes it when its time has come.
     Limited,
@@ -148,6 +156,14 @@ impl Protocol {
     }
 }
 
+impl Turn<'_> {
+    /// Whether the connection may produce more output. It may not while it has postponed answers.
+    #[inline]
+    pub(crate) fn may_reply(&self) -> bool {
+        self.output.unsent().len() < self.unsent_max && !self.connection.has_postponed()
+    }
+}
+
 impl FrontEnds {
     pub(crate) fn new(settings: &Settings, published: Arc<Published>) -> FrontEnds {
         let [native, redis, etcd] = [Protocol::Native, Protocol::Redis(redis::Mode::Plain), Protocol::Etcd]
@@ -165,20 +181,32 @@ impl FrontEnds {
         now: Time,
         protocol: Protocol,
         connection: &Connection,
+        admission: Admission,
         is_barred: bool,
         out: &mut Vec<u8>,
     ) -> (State, After) {
+        // A client that cannot be told why is closed at once. Released native clients treat a refused HELLO as a version
+        // mismatch, and would not try another node.
+        let closed = || (State::EtcdOrNative, After::Close);
+        let serve = |listener| match admission {
+            Admission::Refused => closed(),
+            _ => (State::etcd(listener, connection, admission), After::Nothing),
+        };
         match protocol {
+            Protocol::Native if admission != Admission::Full => closed(),
             Protocol::Native => (State::Native(native::Client::default()), After::Nothing),
-            Protocol::Etcd => (State::EtcdOrNative, After::Nothing),
-            Protocol::EtcdHttp => (State::etcd(etcd::Listener::Http, connection), After::Nothing),
-            Protocol::EtcdPages => (State::etcd(etcd::Listener::Metrics, connection), After::Nothing),
+            Protocol::Etcd if admission == Admission::Full => (State::EtcdOrNative, After::Nothing),
+            Protocol::Etcd => serve(etcd::Listener::Clients),
+            Protocol::EtcdHttp => serve(etcd::Listener::Http),
+            Protocol::EtcdPages => serve(etcd::Listener::Metrics),
             Protocol::Redis(mode) => {
                 let state = State::Redis(Box::new(self.redis.open(now, mode, connection.caller.address)));
-                if !is_barred {
-                    return (state, After::Nothing);
-                }
-                out.extend(format!("-DENIED {BARRED}\r\n").bytes());
+                let refusal = match admission {
+                    _ if is_barred => format!("-DENIED {BARRED}\r\n"),
+                    Admission::Full => return (state, After::Nothing),
+                    _ => format!("-ERR max number of clients reached; {NO_MEMORY}\r\n"),
+                };
+                out.extend(refusal.bytes());
                 (state, After::Close)
             }
         }
@@ -207,22 +235,15 @@ impl FrontEnds {
     }
 
     /// Applies the front end's own timeouts.
-    pub(crate) fn sweep(&self, state: &mut State, service: &Service) -> After {
+    pub(crate) fn sweep(&self, state: &mut State, service: &mut Service, connection: &mut Connection) -> After {
         match state {
+            State::Redis(client) => {
+                client.settle(service, connection);
+                After::Nothing
+            }
             State::Etcd(client) => self.etcd.sweep(client, service),
             _ => After::Nothing,
         }
-    }
-
-    /// Takes the next request that has waited for memory and now has it. Pass it to [`State::resume`].
-    #[inline]
-    pub(crate) fn next_admitted(&mut self) -> Option<(ConnectionId, StreamId)> {
-        self.etcd.next_admitted()
-    }
-
-    /// Whether a request waits for memory. No event reports that another thread has freed some.
-    pub(crate) fn waits_for_memory(&self) -> bool {
-        self.etcd.waits_for_memory()
     }
 
     /// Submits the requests that belong to no connection.
@@ -251,7 +272,7 @@ impl FrontEnds {
     fn take_first_bytes(&mut self, state: &mut State, turn: &mut Turn<'_>) -> Step {
         *state = match Protocol::is_native(turn.input.untaken()) {
             Some(true) => State::Native(native::Client::default()),
-            Some(false) => State::etcd(etcd::Listener::Clients, turn.connection),
+            Some(false) => State::etcd(etcd::Listener::Clients, turn.connection, Admission::Full),
             None => return Step::Needs(turn.input.untaken().len() + 1),
         };
         turn.connection.protocol = state.protocol().name();
@@ -294,8 +315,8 @@ impl FrontEnds {
 }
 
 impl State {
-    fn etcd(listener: etcd::Listener, connection: &Connection) -> State {
-        State::Etcd(Box::new(etcd::Client::new(listener, connection)))
+    fn etcd(listener: etcd::Listener, connection: &Connection, admission: Admission) -> State {
+        State::Etcd(Box::new(etcd::Client::new(listener, connection, admission)))
     }
 
     pub(crate) fn protocol(&self) -> Protocol {
@@ -346,7 +367,36 @@ impl State {
         }
     }
 
-    /// Lets a request continue that has waited for memory or for a rate limit.
+    /// Whether the connection's replies are encoded from the service's answers, and charged when those are due.
+    #[inline]
+    pub(crate) fn encodes_answers(&self) -> bool {
+        matches!(self, State::Native(_))
+    }
+
+    /// Whether the front end holds the beginning of something that the client has yet to complete.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        match self {
+            State::Native(_) | State::EtcdOrNative => false,
+            State::Redis(client) => client.is_incomplete(),
+            State::Etcd(client) => client.is_incomplete(),
+        }
+    }
+
+    /// Reports each call whose client is slow, with a function that returns the call's charge to a share (C-181).
+    pub(crate) fn slow_calls(&mut self, now: Time, report: impl FnMut(StreamId, &dyn Fn(Share) -> usize)) {
+        if let State::Etcd(client) = self {
+            client.slow_calls(now, report);
+        }
+    }
+
+    /// Fails one of the [`State::slow_calls`] in the connection's next turn.
+    pub(crate) fn evict(&mut self, stream: StreamId) {
+        if let State::Etcd(client) = self {
+            client.evict(stream);
+        }
+    }
+
+    /// Lets a request continue that has waited for a rate limit.
     pub(crate) fn resume(&mut self, stream: StreamId) {
         if let State::Etcd(client) = self {
             client.resume(stream);

@@ -6,7 +6,6 @@ use core::net::IpAddr;
 use std::collections::BTreeMap;
 
 use engine::limits::diagnostics::{SAMPLED_KEY_BYTES_MAX, SAMPLES_MAX, SAMPLING_MS};
-use engine::limits::CLIENT_CONNECTIONS_MIN;
 use engine::random::SplitMix64;
 use engine::service::{Connection, Service};
 use engine::time::{Span, Time};
@@ -14,6 +13,9 @@ use protocol::UserId;
 
 use crate::requests::RequestKind;
 use crate::Protocol;
+
+/// The number of clients whose traffic an io thread counts in one period.
+const CLIENTS_MAX: usize = 16 * 1024;
 
 /// The requests that were sampled in a period.
 #[derive(Clone, Debug)]
@@ -112,7 +114,7 @@ impl Sampler {
             sum.bytes += traffic.bytes;
             sum.visited += traffic.visited;
             sum.was_delayed |= traffic.was_delayed;
-        } else if self.is_on() && self.traffic.len() < CLIENT_CONNECTIONS_MIN {
+        } else if self.is_on() && self.traffic.len() < CLIENTS_MAX {
             self.traffic.insert(client, traffic);
         }
     }

@@ -4,6 +4,7 @@
 use std::ffi::OsStr;
 use std::io;
 use std::mem::MaybeUninit;
+use std::os::fd::{AsRawFd as _, BorrowedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -17,6 +18,22 @@ use rustix::time::{clock_gettime, ClockId};
 pub fn now() -> Time {
     let at = clock_gettime(ClockId::Boottime);
     Time(at.tv_sec as u64 * 1_000_000_000 + at.tv_nsec as u64)
+}
+
+/// Returns the bytes of kernel memory that hold a socket's unread input and its unacknowledged output (`SO_MEMINFO`).
+pub fn socket_memory(socket: BorrowedFd<'_>) -> io::Result<[usize; 2]> {
+    let mut numbers = [0_u32; 9];
+    let mut length = size_of_val(&numbers) as libc::socklen_t;
+    let (level, name) = (libc::SOL_SOCKET, libc::SO_MEMINFO);
+    // SAFETY: the descriptor is open, and the kernel writes at most `length` bytes, which is the size of `numbers`.
+    let result = unsafe { libc::getsockopt(socket.as_raw_fd(), level, name, numbers.as_mut_ptr().cast(), &mut length) };
+    if result != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    let number = |place: libc::c_int| numbers[place as usize] as usize;
+    // TCP counts its queue in the first figure, and a Unix socket in the second.
+    let output = number(libc::SK_MEMINFO_WMEM_QUEUED).max(number(libc::SK_MEMINFO_WMEM_ALLOC));
+    Ok([number(libc::SK_MEMINFO_RMEM_ALLOC), output])
 }
 
 /// Re-executes the program with the same name, command line and pid. Returns only on failure.

@@ -19,11 +19,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use ledger::{Holder, Holdings, Ledger, Reservation, Shortage};
 
-/// The smallest account in which the longest value can be written and read through each port.
-pub const BYTES_MIN: u64 = 24 << 20;
-/// The memory of an io thread that is not charged, because it does not grow with the clients: the reply and the command
-/// that are being built, staged events, and the short reads that its credits allow.
-pub const THREAD_BYTES: u64 = 6 << 20;
+/// The smallest account in which the longest value can be written and read, other than as JSON.
+pub const BYTES_MIN: u64 = 8 << 20;
+/// The memory of an io thread that is not charged, because it does not grow with the clients: the reply or the command
+/// that is being built.
+pub const THREAD_BYTES: u64 = 2 << 20;
 
 /// A holder with at most this many bytes of a share never waits for it. [`CONNECTION_BYTES`] includes them.
 pub const PREPAID_BYTES: usize = 2 * 1024;
@@ -52,8 +52,8 @@ pub enum Share {
     Requests,
     /// Replies until the client has received them, with their sorts and conversions.
     Replies,
-    /// Input that the protocols let a client send without asking, such as a socket's receive queue. It can neither wait
-    /// nor be refused, so it has no size of its own, and takes what the other shares leave.
+    /// Input that the protocols let a client send without asking: a socket's receive queue, and the first window of an
+    /// HTTP/2 stream. It cannot wait, so it takes what the other shares leave, and is the first to be given up.
     Unasked,
 }
 
@@ -94,24 +94,29 @@ pub struct Capacity {
 impl Share {
     pub const ALL: [Share; 5] = [Share::Connections, Share::Calls, Share::Requests, Share::Replies, Share::Unasked];
 
-    /// The share's percentage of the account, and the number of parts of which one is its reserve.
-    const fn terms(self) -> (usize, usize) {
+    /// The share's part of an account. The sizes of the first four add up to `limit`.
+    fn size(self, limit: usize) -> usize {
+        // A small account gives more than the percentage to the shares that must hold the longest value.
+        let part =
+            |percent: usize, floor: usize, eighths: usize| (limit / 100 * percent).max(floor.min(limit / 8 * eighths));
         match self {
-            Share::Connections => (45, 32),
-            Share::Calls => (12, 4),
-            Share::Requests => (13, 8),
-            // The reserve holds the longest value, so that a sorted listing can always send its next key.
-            Share::Replies => (30, 4),
-            Share::Unasked => (0, 1),
+            Share::Connections => {
+                limit - Share::Calls.size(limit) - Share::Requests.size(limit) - Share::Replies.size(limit)
+            }
+            Share::Calls => part(5, 2 << 20, 1),
+            Share::Requests => part(6, 4 << 20, 2),
+            Share::Replies => part(33, 6 << 20, 3),
+            Share::Unasked => limit / 4,
         }
     }
 
-    fn size(self, limit: usize) -> usize {
-        limit / 100 * self.terms().0
-    }
-
     fn reserve(self, limit: usize) -> usize {
-        self.size(limit) / self.terms().1
+        match self {
+            Share::Connections => self.size(limit) / 32,
+            Share::Requests => self.size(limit) / 16,
+            Share::Calls | Share::Replies => self.size(limit) / 4,
+            Share::Unasked => 0,
+        }
     }
 
     /// The part of the share that is not its reserve.
@@ -164,12 +169,16 @@ impl Account {
         share.ceiling(self.available()).saturating_sub(self.used_of(share))
     }
 
-    /// The most that the state can borrow in total. The shares shrink alike, each still covers its charges, and
-    /// together they keep half of [`BYTES_MIN`]. An earlier loan is never cut.
+    /// The most that [`Account::lend`] would grant. Each share still covers its charges, and the clients keep a quarter
+    /// of the account. An earlier loan is never cut.
     pub fn lendable(&self) -> u64 {
-        let covering = |share: Share| (self.used_of(share) * 100).checked_div(share.terms().0).unwrap_or(0) as u64;
-        let kept = Share::ALL.into_iter().map(covering).fold(self.used().max(BYTES_MIN / 2), u64::max);
-        self.limit().saturating_sub(kept).max(self.lent.load(Ordering::Relaxed) as u64)
+        let limit = self.limit.load(Ordering::Relaxed);
+        let covers = |kept: usize| Share::ALL.into_iter().all(|share| share.size(kept) >= self.used_of(share));
+        let mut kept = (limit / 4).max(self.used() as usize);
+        while kept < limit && !covers(kept) {
+            kept += limit.div_ceil(32);
+        }
+        limit.saturating_sub(kept).max(self.lent.load(Ordering::Relaxed)) as u64
     }
 
     /// Sets the total that the state borrows, and returns as much of it as is granted.

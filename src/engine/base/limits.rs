@@ -630,12 +630,24 @@ pub const CLIENT_KEEPALIVE_INTERVAL_S: u64 = 10;
 pub const CLIENT_KEEPALIVE_PROBES: u32 = 3;
 /// Bytes of unsent replies at which a connection's further requests wait. The limit may be exceeded by one reply of the largest size.
 pub const CLIENT_OUT_BYTES_MAX: usize = 1024 * 1024;
-/// Memory for unsent replies at which all requests of an io thread wait, in bytes. The limit may be exceeded by one reply of the largest
-/// size. Clients that keep reading use only a small fraction of it.
+/// The bytes per second that a client must send or receive while the node waits for it and memory is short (C-181).
+pub const CLIENT_RATE_MIN: u64 = 256 * 1024;
+/// A client is slow once it is this many milliseconds behind [`CLIENT_RATE_MIN`].
+pub const CLIENT_SLOW_AFTER_MS: u64 = 1_000;
+/// Interval between searches for slow clients while memory is short, in milliseconds.
+pub const INSPECTION_MS: u64 = 100;
+/// The same interval after a search has ended a client, and while the clients' account is overdrawn.
+pub const URGENT_INSPECTION_MS: u64 = 10;
+/// Interval between measurements of the sockets in use while memory is scarce, in milliseconds.
+pub const TRANSPORT_MEASURED_MS: u64 = 2;
+/// Each buffer of a client's socket has at most one of this many parts of the clients' account.
+pub const SOCKET_BUFFER_PARTS: u64 = 512;
+/// The least bound of such a buffer, which is two segments of a loopback device, and the size from which the kernel bounds it.
+pub const SOCKET_BUFFER_BYTES: std::ops::Range<u64> = 128 * 1024..1024 * 1024;
+/// How long a connection that does not fit may stay for a probe or a renewal, in milliseconds.
+pub const BRIEF_CONNECTION_MS: u64 = 1_000;
+/// Memory for unsent replies per io thread, in bytes.
 pub const IO_UNSENT_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// The timeout that replaces [`CLIENT_SILENCE_MS`] while [`IO_UNSENT_BYTES_MAX`] is reached, in milliseconds. In that state, a client that
-/// does not read its replies blocks all other clients, so it is disconnected sooner.
-pub const CLIENT_SILENCE_UNDER_PRESSURE_MS: u64 = 2_000;
 /// Capacity that an idle connection keeps for replies, in bytes.
 pub const CLIENT_OUT_BYTES_KEPT: usize = 16 * 1024;
 /// Reads are postponed while a connection has too much unsent output. At most this many of them are answered before other connections are

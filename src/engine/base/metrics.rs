@@ -76,6 +76,8 @@ measured! {
         ClientConnections = "client_connections",
         /// Client connections closed because of invalid input or unread replies.
         ClientConnectionsRefused = "client_connections_refused",
+        /// Connections and calls that were ended because they held memory that other clients needed.
+        ClientsEvicted = "clients_evicted",
         /// Client connections accepted over TCP without TLS.
         ClientConnectionsPlain = "client_connections_plain",
         /// TLS handshakes completed, at all ports and with dialled peers.

@@ -155,6 +155,7 @@ impl Service {
                 if has_output && !has_capacity || read.is_scan() && !self.may_scan(connection) {
                     crate::mark!("service: read postponed");
                     read.timer.enter(if has_capacity { Phase::Scan } else { Phase::Send }, self.now);
+                    read.kind.detach_keys();
                     connection.postponed.push_back(Answer(Due::Read(read, index)));
                 } else {
                     self.look_up(read, connection, pinned, respond);
@@ -190,7 +191,8 @@ impl Service {
                 }
                 self.look_up(read, connection, pinned, respond);
             }
-            Due::Refused(read, reason, leader) => {
+            Due::Refused(mut read, reason, leader) => {
+                self.release_read(&mut read);
                 self.return_credit(connection);
                 if self.is_slow(read.timer.arrived()) {
                     SlowRead::of(&read).report(self, connection, (Ending::Failed, 0));
@@ -220,12 +222,14 @@ impl Service {
     pub fn discard(&mut self, answer: Answer) {
         match answer.0 {
             Due::Finished(..) | Due::Watch(_) | Due::Progress(_) | Due::Unwatched(..) => {}
-            Due::Read(read, _) | Due::Refused(read, ..) => {
+            Due::Read(mut read, _) | Due::Refused(mut read, ..) => {
                 self.credits += 1;
+                self.release_read(&mut read);
                 self.close_own_view(&read);
             }
-            Due::View(_, view) => {
+            Due::View(mut read, view) => {
                 self.credits += 1;
+                self.release_read(&mut read);
                 self.push_uncredited(Request::CloseView { view });
             }
         }
@@ -337,8 +341,14 @@ impl Service {
             }
             ReadKind::Watch(watch) => {
                 let (id, (range, start)) = (WatchId::new(read.connection, tag), &**watch);
-                self.begin_watch(id, read.login, range.clone(), *start, revision);
-                self.deliver(id, connection, pinned, respond);
+                // Other watches may have begun while this one waited for its permit.
+                match self.check_watch(id, range) {
+                    Ok(()) => {
+                        self.begin_watch(id, read.login, range.clone(), *start, revision);
+                        self.deliver(id, connection, pinned, respond);
+                    }
+                    Err(refusal) => respond(tag, Response::Refused(refusal)),
+                }
             }
             ReadKind::Leases(after) if self.reads.lease_pages < limits::LEASE_PAGES_MAX => {
                 self.reads.lease_pages += 1;
@@ -367,6 +377,7 @@ impl Service {
             }
         }
         self.close_own_view(&read);
+        self.release_read(&mut read);
         self.return_credit(connection);
     }
 

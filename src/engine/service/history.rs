@@ -31,8 +31,8 @@ pub enum PastQuery<'a> {
 #[derive(Debug)]
 pub(super) struct PastRead {
     query: PastQuery<'static>,
-    from: Bytes,
-    to: Bytes,
+    pub(super) from: Bytes,
+    pub(super) to: Bytes,
 }
 
 /// Runs a read of `revision` on the history, and explains a refusal.

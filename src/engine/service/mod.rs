@@ -18,6 +18,7 @@ mod access;
 mod admin;
 mod answers;
 mod caller;
+mod charges;
 mod checks;
 mod history;
 mod logs;
@@ -37,6 +38,7 @@ use std::sync::Arc;
 
 use protocol::{RequestId, SessionId};
 
+use crate::account::{Holdings, Ledger};
 use crate::audit::Audited;
 use crate::bucket::Bucket;
 use crate::kv::RangeCounts;
@@ -51,6 +53,7 @@ use crate::time::{Span, Time};
 pub use access::{Login, PendingLogin, Verification};
 pub use answers::Answer;
 pub use caller::{Caller, Identity, Keys};
+pub use charges::SHORT_READ_BYTES;
 pub use checks::SizeLimits;
 pub use history::PastQuery;
 pub use logs::{Described, RequestLogs};
@@ -87,6 +90,8 @@ pub struct Connection {
     pub received: Time,
     /// The number of keys that the connection's requests have visited. The owner resets it as it likes.
     pub visited: u64,
+    /// The memory that the front end has charged for the connection.
+    pub holdings: Holdings,
     /// The writes without a response, oldest first.
     writes: VecDeque<logs::Submitted>,
     /// The most writes that there were since [`Connection::settle`].
@@ -103,6 +108,8 @@ pub struct Connection {
 
 /// The requests in flight of one io thread.
 pub struct Service {
+    /// The charges of this thread's clients.
+    pub ledger: Ledger,
     io_loop: u16,
     published: Arc<Published>,
     sizes: SizeLimits,
@@ -121,6 +128,7 @@ pub struct Service {
     scans: scans::Scans,
     counts: RangeCounts,
     watches: watches::Watches,
+    watches_charged: usize,
     progress: watches::Progress,
     last_token: u64,
     /// The encoded receipt of an answer that is due.
@@ -150,6 +158,7 @@ impl Service {
     /// Creates the service of io thread `io_loop`.
     pub fn new(io_loop: u16, published: Arc<Published>, credits: u32, budgets: &Budgets) -> Service {
         Service {
+            ledger: Ledger::new(published.clients.clone()),
             io_loop,
             published,
             sizes: SizeLimits::LARGEST,
@@ -163,7 +172,8 @@ impl Service {
             overdue: overdue::Overdue::default(),
             scans: scans::Scans::default(),
             counts: RangeCounts::default(),
-            watches: watches::Watches::new(budgets.watches),
+            watches: watches::Watches::default(),
+            watches_charged: 0,
             progress: watches::Progress::default(),
             last_token: 0,
             receipt: None,
@@ -251,12 +261,13 @@ impl Service {
         (self.batch.bytes, self.batch.uncredited) = (0, 0);
     }
 
-    /// Releases the credits and watches of a closed connection. Later answers for it go to [`Service::discard`].
+    /// Releases the credits, watches and charges of a closed connection. Later answers for it go to [`Service::discard`].
     pub fn close(&mut self, connection: &mut Connection) {
         connection.postponed.drain(..).for_each(|answer| self.discard(answer));
         for id in self.watches.of(connection.id) {
             self.end_watch(id);
         }
+        self.ledger.release(&mut connection.holdings);
     }
 
     /// The number of the connection's open watches.
@@ -331,6 +342,7 @@ impl Connection {
             protocol: "",
             received: Time::NEVER,
             visited: 0,
+            holdings: Holdings::default(),
             writes: VecDeque::new(),
             writes_peak: 0,
             slow_reports: Bucket::of_events(SLOW_BURST_PER_CONNECTION, Span::millis(SLOW_INTERVAL_PER_CONNECTION_MS)),

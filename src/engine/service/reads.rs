@@ -15,7 +15,7 @@ use super::answers::Due;
 use super::history::{PastQuery, PastRead};
 use super::ranges::PendingScan;
 use super::transactions::PendingTransaction;
-use super::watches::WatchedRange;
+use super::watches::{WatchId, WatchedRange};
 use super::{checks, Answer, Call, Connection, Identity, Keys, Login, Refusal, Service, Tag};
 use crate::kv::{NamedLeaseQuery, Users};
 use crate::node::receipt::{self, What};
@@ -76,6 +76,8 @@ pub(super) struct Read {
     pub(super) timer: Timer,
     /// The read waits for the removal of a key whose time to live has passed (C-50).
     pub(super) removes_overdue: bool,
+    /// The bytes that are charged for the read. The charge outlives its connection, as the read does.
+    pub(super) charged: usize,
 }
 
 /// The large variants are boxed, to keep a `Get` small.
@@ -129,13 +131,14 @@ impl Service {
         query: Query<'_>,
         mode: ReadMode,
     ) -> Result<Option<Answer>, Refusal> {
-        let kind = self.prepare(connection, query)?;
+        let kind = self.prepare(connection, call.tag, query)?;
         // The later pages of a view are covered by the permit of its first page.
         let needs_permit = mode != ReadMode::Local && !matches!(&kind, ReadKind::Scan(scan) if scan.view.is_some());
         if !needs_permit {
             self.check_unconfirmed(connection, &kind, mode)?;
         }
-        let read = Read { removes_overdue: mode != ReadMode::Local, ..self.begin_read(connection, call, kind) };
+        let mut read = Read { removes_overdue: mode != ReadMode::Local, ..self.begin_read(connection, call, kind) };
+        self.charge_read(&mut read);
         if !needs_permit {
             return Ok(Some(Answer(Due::Read(read, Index(0)))));
         }
@@ -209,6 +212,7 @@ impl Service {
             operation: call.operation.unwrap_or_default(),
             timer: self.timer_of(connection, call),
             removes_overdue: false,
+            charged: 0,
         }
     }
 
@@ -227,7 +231,7 @@ impl Service {
 
     /// Checks a query, and copies its keys out of the read buffer.
     #[inline(always)]
-    fn prepare(&mut self, connection: &mut Connection, query: Query<'_>) -> Result<ReadKind, Refusal> {
+    fn prepare(&mut self, connection: &mut Connection, tag: Tag, query: Query<'_>) -> Result<ReadKind, Refusal> {
         Ok(match query {
             Query::Get(key) => checks::check_key(key).map(|()| ReadKind::Get(self.keys.keep(key)))?,
             Query::Expiry(key) => checks::check_key(key).map(|()| ReadKind::Expiry(self.keys.keep(key)))?,
@@ -256,14 +260,14 @@ impl Service {
                     return Err(Refusal::Expired(Reason::WrongCluster, text.into()));
                 }
                 let range = WatchedRange::new(&watch, with_previous);
-                self.watches.check_capacity(connection.id, &range)?;
+                self.check_watch(WatchId::new(connection.id, tag), &range)?;
                 ReadKind::Watch(Box::new((range, watch.start)))
             }
             Query::Leases(after) => self.check_logged_in(connection).map(|()| ReadKind::Leases(after))?,
             Query::Revisions { from, to } => {
                 checks::check_range(from, to)?;
                 let range = WatchedRange::of_revisions(from, to);
-                self.watches.check_capacity(connection.id, &range)?;
+                self.check_watch(WatchId::new(connection.id, tag), &range)?;
                 ReadKind::Watch(Box::new((range, Start::Now)))
             }
             Query::NamedLeases(query) => {

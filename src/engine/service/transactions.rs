@@ -35,6 +35,10 @@ impl PendingTransaction {
         PendingTransaction { encoded, view: None, walks: Walks::default() }
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.encoded.len()
+    }
+
     pub(super) fn command(&self) -> Command<'_> {
         decode(&self.encoded)
     }

@@ -19,12 +19,16 @@ use protocol::{Index, RequestId, UserId};
 
 use super::ranges::{upper_bound, walk};
 use super::{Caller, Identity, Keys, Refusal, Respond, Tag};
+use crate::account::{LIGHT_BYTES, WATCH_BYTES};
 use crate::kv::{Changes, Cursor, Gap, Pinned, Users};
 use crate::limits;
 use crate::replica::{ConnectionId, RecentChanges};
 use batch::{EventBatch, SharedBatch, Sources};
 use by_range::ByRange;
 pub(super) use delivery::Progress;
+
+/// The number of changes that are visited to learn the size of a watch's next batch.
+const MEASURED_CHANGES_MAX: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WatchId {
@@ -35,7 +39,6 @@ pub(super) struct WatchId {
 /// All watches of one io loop.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
-    watches_max: usize,
     watches: BTreeMap<WatchId, Watch>,
     /// The watches that get events, and not only revisions.
     of_events: BTreeSet<WatchId>,
@@ -150,7 +153,7 @@ impl WatchedRange {
         Keys::Range(&self.from, &self.to).may_be_read_by(users, user)
     }
 
-    fn key_bytes(&self) -> usize {
+    pub(super) fn key_bytes(&self) -> usize {
         self.from.len() + self.to.len()
     }
 
@@ -164,18 +167,20 @@ impl WatchedRange {
 }
 
 impl Watches {
-    pub(super) fn new(watches_max: usize) -> Watches {
-        Watches { watches_max, ..Watches::default() }
+    /// The memory of all watches. The index has a second copy of the bounds.
+    pub(super) fn bytes(&self) -> usize {
+        self.watches.len() * WATCH_BYTES + 2 * self.key_bytes
     }
 
-    /// Refuses a watch of this range if it would exceed a limit.
-    pub(super) fn check_capacity(&self, connection: ConnectionId, range: &WatchedRange) -> Result<(), Refusal> {
+    /// Refuses a watch of this range if it would exceed a limit, or if `free_bytes` are too few for it.
+    pub(super) fn check_capacity(&self, id: WatchId, range: &WatchedRange, free_bytes: usize) -> Result<(), Refusal> {
+        let connection = id.connection;
         let [first, last] = [0, u64::MAX].map(|request| WatchId::new(connection, RequestId(request)));
         let of_connection = || self.of_events.range(first..=last).count();
-        let text = if self.watches.len() >= self.watches_max
-            || self.key_bytes + range.key_bytes() > self.watches_max * limits::WATCHED_KEY_BYTES
-        {
-            "too many watches for this node's memory: use another node, or give this one more memory"
+        // A watch that replaces another is not new, so a waiting lock does not lose its place to a flood of watches.
+        let lacks_memory = WATCH_BYTES + 2 * range.key_bytes() > free_bytes && !self.watches.contains_key(&id);
+        let text = if lacks_memory {
+            "too many watches for this node's memory: use another node, or give this one more memory (client-bytes)"
         } else if !range.revisions_only && of_connection() >= limits::WATCHES_PER_CONNECTION_MAX {
             "too many watches on this connection: open another connection"
         } else if !self.index.has_capacity(range) {
@@ -198,6 +203,38 @@ impl Watches {
             Stage::Behind => recent.up_to().0.saturating_sub(watch.delivered.revision.0) > limits::FAR_BEHIND_REVISIONS,
             Stage::Reading(_) => true,
         }
+    }
+
+    /// An upper bound of the changes in the watch's next batch, in bytes, if they are few and quickly found.
+    pub(super) fn next_batch_bytes(&self, id: WatchId) -> Option<usize> {
+        let (Some(watch), Some(recent)) = (self.watches.get(&id), &self.recent) else { return Some(0) };
+        let hit = match watch.stage {
+            Stage::Live { hit: None } => return Some(0),
+            Stage::Live { hit } => hit,
+            Stage::Behind => None,
+            Stage::Reading(_) => return None,
+        };
+        let after = watch.delivered.revision;
+        if watch.range.with_previous || !recent.goes_back_to(after) || !recent.has_values_after(after) {
+            return None;
+        }
+        let mut changes = recent.blocks_after(after).flat_map(|block| {
+            let places =
+                hit.map_or(
+                    0..block.len(),
+                    |hit| {
+                        if hit.block == block.up_to() {
+                            hit.first..hit.last + 1
+                        } else {
+                            0..0
+                        }
+                    },
+                );
+            places.map(|place| block.at(place))
+        });
+        let wanted = changes.by_ref().take(MEASURED_CHANGES_MAX).filter(|change| watch.range.has(change.key));
+        let bytes = wanted.map(|change| change.encoded.len()).sum();
+        (bytes <= LIGHT_BYTES && changes.next().is_none()).then_some(bytes)
     }
 
     /// The revision up to which the watch has received all changes.

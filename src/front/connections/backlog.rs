@@ -8,17 +8,18 @@ use std::sync::Arc;
 
 use engine::kv::Changes;
 use engine::limits;
+use engine::metrics::Counter;
 use engine::replica::ConnectionId;
 use engine::service::{Answer, Service};
 
 use super::{Client, Connections};
-use crate::protocols::{After, Pressure};
+use crate::protocols::After;
 use crate::Host;
 
 /// The watches and connections that have output to produce. The changes themselves stay in the store's history until they are sent (C-47).
 #[derive(Default)]
 pub(super) struct Backlog {
-    /// Watches with changes to deliver. Between iterations, there are no more than the service may have.
+    /// Watches with changes to deliver. Between iterations, there are at most twice as many as are open.
     watches: VecDeque<Answer>,
     /// Connections that have postponed answers and whose earlier output has all been sent. Each connection is listed at most once.
     postponed: VecDeque<ConnectionId>,
@@ -62,7 +63,7 @@ impl Connections {
         let budget = limits::WATCH_BYTES_PER_TURN + limits::WATCH_COPIES_PER_TURN * changed_bytes;
         let mut sent = 0;
         // The queue can exceed its bound only because it still lists watches that have ended.
-        while sent < budget || self.backlog.watches.len() > self.service.watches_max() {
+        while sent < budget || self.backlog.watches.len() > 2 * self.service.open_watches() {
             let Some(id) = self.backlog.watches.front().map(Answer::connection) else { break };
             self.stage_events(id, host);
             sent += self.send_staged(id, host);
@@ -70,8 +71,12 @@ impl Connections {
         let (mut sent, mut waiting) = (0, self.backlog.postponed.len());
         while sent < budget && waiting > 0 {
             let Some(id) = self.backlog.postponed.pop_front() else { break };
-            self.stage_postponed(id, host);
-            sent += self.send_staged(id, host);
+            if self.stage_postponed(id, host) {
+                sent += self.send_staged(id, host);
+            } else {
+                self.recorder.count(Counter::CreditsPaused);
+                self.pause(id);
+            }
             waiting -= 1;
         }
     }
@@ -85,7 +90,8 @@ impl Connections {
                 self.service.discard(answer);
                 continue;
             };
-            let has_capacity = client.has_capacity(staged.len(), self.unsent.pressure());
+            let lengths = [staged.len(), self.settings.unsent_bytes_max];
+            let has_capacity = client.has_capacity(&answer, lengths, &mut self.service, &pinned);
             let mut after = After::Nothing;
             self.service.answer(answer, &mut client.connection, has_capacity, &pinned, &mut |tag, response| {
                 after = self.front_ends.respond(&mut client.state, tag, response, true, host, staged);
@@ -94,16 +100,22 @@ impl Connections {
         }
     }
 
-    /// Encodes a connection's oldest postponed answers into `staged`. Does nothing if the connection has unsent output again, or if the thread's
-    /// output budget is used up.
-    fn stage_postponed(&mut self, id: ConnectionId, host: &dyn Host) {
-        let Some(client) = self.clients.get_mut(id) else { return };
+    /// Encodes a connection's oldest postponed answers into `staged`. Does nothing if the connection has unsent output again.
+    /// Returns false if the first answer has to wait for memory.
+    fn stage_postponed(&mut self, id: ConnectionId, host: &dyn Host) -> bool {
+        let Some(client) = self.clients.get_mut(id) else { return true };
         client.is_backlogged = false;
-        if !client.output.unsent().is_empty() || self.unsent.pressure() == Pressure::Full {
-            return;
+        if !client.output.unsent().is_empty() {
+            return true;
         }
         let (staged, pinned) = (&mut self.backlog.staged, self.reader.pin());
         for _ in 0..limits::CLIENT_POSTPONED_PER_TURN {
+            let pending = client.output.pending() + staged.len();
+            if client.state.encodes_answers()
+                && !self.service.admits_postponed(&mut client.connection, pending, &pinned)
+            {
+                return !staged.is_empty();
+            }
             let Some(answer) = self.service.next_postponed(&mut client.connection) else { break };
             let mut after = After::Nothing;
             self.service.answer(answer, &mut client.connection, true, &pinned, &mut |tag, response| {
@@ -115,6 +127,7 @@ impl Connections {
                 break;
             }
         }
+        true
     }
 
     /// Sends the staged bytes, and moves any unsent rest to the connection's buffer. Returns the number of bytes to charge to the budget.
@@ -125,6 +138,7 @@ impl Connections {
             // The flush below meets a full or broken socket again, and deals with it.
             sent = host.send(id, staged).unwrap_or(0);
             client.count_sent(self.service.now(), sent);
+            self.unmeasured.note_sent(client, sent);
         }
         client.output.out().extend_from_slice(&staged[sent..]);
         let cost = staged.len().max(limits::WATCH_WRITE_BYTES_MIN);

@@ -1,12 +1,14 @@
 //! The loop's state for each connection.
 
-use engine::limits;
+use engine::kv::Pinned;
 use engine::replica::ConnectionId;
-use engine::service::Connection;
+use engine::service::{Answer, Connection, Service};
 use engine::time::Time;
 
+use super::charges::Charges;
 use crate::buffers::{Input, Output};
-use crate::protocols::{After, Pressure, State};
+use crate::pace::Pace;
+use crate::protocols::{After, State};
 use crate::rates::Meter;
 
 pub(super) struct Client {
@@ -26,8 +28,12 @@ pub(super) struct Client {
     pub(super) input_deadline: Time,
     /// The time by which the client must have read some of its unsent output.
     pub(super) output_deadline: Time,
-    /// The bytes that [`Unsent`](super::Unsent) has counted for this connection.
-    pub(super) counted: usize,
+    /// The time at which the connection is closed, if it was admitted only briefly or lingers for its last reply.
+    pub(super) stays_until: Time,
+    pub(super) charges: Charges,
+    pub(super) pace: Pace,
+    /// The bytes that were read from the connection.
+    pub(super) received: u64,
 
     /// The last read emptied the socket, and no event has come since.
     pub(super) is_drained: bool,
@@ -39,9 +45,13 @@ pub(super) struct Client {
     pub(super) is_closing: bool,
     /// The other side is a raftkv node that connected to the client port instead of the peer port.
     pub(super) is_peer: bool,
-    /// The connection is paused for lack of a buffer. Its input deadline keeps running, because connections that each hold a small
+    /// The connection is paused because the pool has no buffer. Its input deadline keeps running, because connections that each hold a small
     /// buffer and wait for a large one would otherwise wait forever.
     pub(super) is_starved: bool,
+    /// The node would take more input if the client sent it.
+    pub(super) awaits_input: bool,
+    /// Output was sent since the last inspection.
+    pub(super) has_sent: bool,
 
     // Each flag says that the connection is in one of the loop's queues.
     pub(super) is_readable: bool,
@@ -71,13 +81,18 @@ impl Client {
             needs_restricted_default,
             input_deadline: Time::NEVER,
             output_deadline: Time::NEVER,
-            counted: 0,
+            stays_until: Time::NEVER,
+            charges: Charges::default(),
+            pace: Pace::default(),
+            received: 0,
             is_drained: false,
             has_partial_input: false,
             is_ending: false,
             is_closing: false,
             is_peer: false,
             is_starved: false,
+            awaits_input: false,
+            has_sent: false,
             is_readable: false,
             is_paused: false,
             is_unsent: false,
@@ -109,10 +124,21 @@ impl Client {
         !self.input.untaken().is_empty() || self.has_partial_input
     }
 
-    /// Whether more output may be produced for the connection. `staged` counts bytes that were produced but are not in its buffer yet.
+    /// Whether `answer` may be encoded now, if the connection may have `unsent_max` bytes of unsent output. `staged` counts bytes that were
+    /// produced but are not in its buffer yet.
     #[inline]
-    pub(super) fn has_capacity(&self, staged: usize, pressure: Pressure) -> bool {
-        pressure.allows(&self.connection, self.output.unsent().len() + staged)
+    pub(super) fn has_capacity(
+        &mut self,
+        answer: &Answer,
+        [staged, unsent_max]: [usize; 2],
+        service: &mut Service,
+        pinned: &Pinned<'_>,
+    ) -> bool {
+        if self.connection.has_postponed() || self.output.unsent().len() + staged >= unsent_max {
+            return false;
+        }
+        let pending = self.output.pending() + staged;
+        !self.state.encodes_answers() || service.admits_reply(answer, &mut self.connection, pending, pinned)
     }
 
     pub(super) fn has_unfinished(&self) -> bool {
@@ -123,18 +149,10 @@ impl Client {
         self.is_closing && !self.has_unfinished()
     }
 
-    /// Whether the connection has postponed answers although all its output is sent. Such answers wait for other clients to read their
-    /// output, so no event on this connection's socket will resume them.
+    /// Whether the connection has postponed answers although all its output is sent. Such answers wait for memory or for the scan
+    /// budget, so no event on this connection's socket will resume them.
     pub(super) fn waits_for_others(&self) -> bool {
         self.connection.has_postponed() && self.output.unsent().is_empty()
-    }
-}
-
-impl Pressure {
-    /// Whether a connection with `unsent` bytes still to send may produce more output. Always false while it has postponed answers.
-    #[inline]
-    pub(crate) fn allows(self, connection: &Connection, unsent: usize) -> bool {
-        self != Pressure::Full && !connection.has_postponed() && unsent < limits::CLIENT_OUT_BYTES_MAX
     }
 }
 
@@ -162,6 +180,13 @@ impl Clients {
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Client> {
         self.slots.iter_mut().flatten()
+    }
+
+    /// Frees the slots once no connection is left.
+    pub(super) fn release_memory(&mut self) {
+        if self.is_empty() {
+            self.slots = Vec::new();
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {

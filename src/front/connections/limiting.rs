@@ -1,6 +1,6 @@
 //! The loop's part in rate limits: it resumes the requests that have waited, and counts bytes (C-142, C-143).
 
-use engine::limits::floods::{LIMITED_AFTER_END_MS, LIMITED_READ_BYTES};
+use engine::limits::floods::LIMITED_AFTER_END_MS;
 use engine::pool::Buffers;
 use engine::time::{Span, Time};
 
@@ -20,24 +20,17 @@ impl Connections {
 }
 
 impl Client {
-    /// The most bytes to read for a request of `needed` bytes. A limited connection reads little beyond that request,
-    /// because the rest stays in memory while it waits.
-    #[inline]
-    pub(super) fn read_bytes_max(&self, needed: usize) -> usize {
-        if !self.meter.is_limited() {
-            return usize::MAX;
-        }
-        needed.saturating_sub(self.input.untaken().len()).max(LIMITED_READ_BYTES)
-    }
-
     #[inline]
     pub(super) fn count_received(&mut self, now: Time, bytes: usize) {
         self.connection.received = now;
+        self.received += bytes as u64;
         self.meter.bytes += bytes as u64;
     }
 
     #[inline]
     pub(super) fn count_sent(&mut self, now: Time, bytes: usize) {
+        self.output.note_accepted(bytes);
+        self.has_sent = true;
         self.meter.bytes += bytes as u64;
         self.meter.charge_bytes(now, self.state.chargeable(bytes));
     }

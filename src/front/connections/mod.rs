@@ -8,10 +8,12 @@
 //! ```
 //!
 //! The only form of backpressure is to stop reading (C-26). A connection is paused in a FIFO queue if it lacks a credit (the right to have one
-//! more request in flight), an input buffer, or capacity for its responses. Its socket then fills up, and TCP slows the client down.
+//! more request in flight), or memory for its request or its responses (C-180). Its socket then fills up, and TCP slows the client down.
 
 mod backlog;
+mod charges;
 mod client;
+mod eviction;
 mod holds;
 mod limiting;
 mod listing;
@@ -24,6 +26,7 @@ mod writing;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use engine::account::PREPAID_BYTES;
 use engine::kv::Reader;
 use engine::limits;
 use engine::limits::memory::Budgets;
@@ -36,15 +39,20 @@ use engine::slow::Ending;
 use engine::time::{Span, Time};
 use protocol::NodeId;
 
-use crate::protocols::FrontEnds;
+use crate::protocols::{Admission, FrontEnds};
 use crate::rates::{Limiter, RateLimits};
 use crate::sampler::Sampler;
 use crate::{etcd, redis, Closed, Host, Protocol, RequestCounts};
 use backlog::Backlog;
+use charges::Unmeasured;
 use client::{Client, Clients};
+use eviction::Inspections;
 use holds::Hold;
 pub use listing::ClientInfo;
 use writing::Unsent;
+
+/// The output that a socket may still hold when it is closed. The kernel goes on sending it, but it is no longer charged.
+const ORPHANED_BYTES_MAX: usize = 4 * PREPAID_BYTES;
 
 /// The settings of one io thread's connections.
 #[derive(Clone, Debug)]
@@ -55,6 +63,8 @@ pub struct Settings {
     /// The number of requests that may be in flight.
     pub credits: u32,
     pub budgets: Budgets,
+    /// [`limits::CLIENT_OUT_BYTES_MAX`], except in tests.
+    pub unsent_bytes_max: usize,
     /// The time that a client has to complete its handshake, or a request that it has started to send.
     pub input_timeout: Span,
     /// The time that a client has to log in, if it must.
@@ -100,6 +110,8 @@ pub struct Connections {
     /// Something that paused connections wait for has become available.
     may_resume: bool,
     unsent: Unsent,
+    unmeasured: Unmeasured,
+    inspections: Inspections,
     backlog: Backlog,
     /// A scratch list of the answers being encoded. The list is empty between calls, and is kept to reuse its allocation.
     due: Vec<Answer>,
@@ -121,7 +133,9 @@ impl Connections {
             limiter: Limiter::new(settings.rates.clone()),
             opened: 0,
             front_ends: FrontEnds::new(&settings, published),
-            unsent: Unsent::new(settings.budgets.unsent),
+            unsent: Unsent::default(),
+            unmeasured: Unmeasured::default(),
+            inspections: Inspections::default(),
             sampler: Sampler::new(settings.seed),
             settings,
             reader,
@@ -146,15 +160,29 @@ impl Connections {
         &mut self.service
     }
 
-    pub fn open(&mut self, now: Time, Accepted { id, protocol, caller, needs_restricted_default }: Accepted) {
+    /// Like [`Connections::admit`], for a transport that has no state of its own.
+    pub fn open(&mut self, now: Time, accepted: Accepted) {
+        self.admit(now, accepted, 0);
+    }
+
+    /// Takes a new connection whose transport holds `transport_bytes`. Returns false if it does not fit into the clients'
+    /// account. The loop then refuses it in its protocol's way, and closes it.
+    pub fn admit(&mut self, now: Time, accepted: Accepted, transport_bytes: usize) -> bool {
+        self.service.ledger.exchange();
+        let admission = self.admission(&accepted, transport_bytes);
+        let Accepted { id, protocol, caller, needs_restricted_default } = accepted;
         let (mut connection, mut greeting) = (Connection::new(id, caller), Vec::new());
         self.opened += 1;
         connection.number = self.opened * u64::from(limits::IO_THREADS_MAX) + u64::from(self.settings.io_loop);
         connection.protocol = protocol.name();
         let is_barred = needs_restricted_default && !self.service.known_users().users.is_restricted();
-        let (state, after) = self.front_ends.open(now, protocol, &connection, is_barred, &mut greeting);
+        let (state, after) = self.front_ends.open(now, protocol, &connection, admission, is_barred, &mut greeting);
         let mut client = Client::new(now, connection, state, needs_restricted_default);
         *client.output.out() = greeting;
+        client.count_connection(&mut self.service, transport_bytes);
+        if admission != Admission::Full {
+            client.stays_until = now + Span::millis(limits::BRIEF_CONNECTION_MS);
+        }
         if client.state.is_greeting() {
             client.input_deadline = now + self.settings.input_timeout;
         }
@@ -162,6 +190,7 @@ impl Connections {
         client.note_readable(&mut self.readable);
         self.clients.insert(client);
         self.hold_history();
+        admission == Admission::Full
     }
 
     /// Reports that a socket may have input. `is_ending` means that the event reported end of stream or an error, so no further event will follow.
@@ -191,9 +220,10 @@ impl Connections {
     /// Runs the first half of an iteration. Afterwards the batch of requests for the replica is complete.
     pub fn read(&mut self, now: Time, host: &mut dyn Host) {
         self.service.set_time(now);
+        self.service.ledger.exchange();
+        self.measure_if_scarce(host);
         self.encode_answers(host);
         self.announce_leader();
-        self.resume_admitted();
         self.resume_limited();
         self.resume_paused(host);
         self.measured(Measure::DecodeUs, !self.readable.is_empty(), host, Self::read_clients);
@@ -239,6 +269,7 @@ impl Connections {
         self.send_backlog(host);
         self.sweep(host);
         self.release_history();
+        self.service.ledger.end_turn();
     }
 
     /// Whether the next iteration has work to do even if nothing arrives.
@@ -258,11 +289,12 @@ impl Connections {
 
     /// The longest time that the host may sleep if the loop is not busy, or `None` if there is no limit.
     pub fn sleep_max(&self, clock: impl FnOnce() -> Time) -> Option<Span> {
-        // Paused connections are polled, because no event reports that a buffer was freed or that fewer bytes are uncommitted.
-        let must_poll = !self.paused.is_empty() || self.front_ends.waits_for_memory();
+        // Paused connections are polled, because no event reports that memory was freed or that fewer bytes are uncommitted.
+        let must_poll = !self.paused.is_empty() || self.service.ledger.has_waiter();
         let interval = Span::millis(if must_poll { limits::PAUSED_POLL_MS } else { limits::SWEEP_MS });
-        match self.service.next_deadline().min(self.limiter.next_deadline()) {
-            Time::NEVER => (!self.clients.is_empty()).then_some(interval),
+        let inspection = if self.clients.is_empty() { Time::NEVER } else { self.next_inspection() };
+        match self.service.next_deadline().min(self.limiter.next_deadline()).min(inspection) {
+            Time::NEVER => (must_poll || !self.clients.is_empty()).then_some(interval),
             deadline => Some(deadline.since(clock()).min(interval)),
         }
     }
@@ -276,6 +308,7 @@ impl Connections {
         self.service.release_memory();
         self.front_ends.release_memory();
         self.backlog.release_memory();
+        self.clients.release_memory();
     }
 
     /// Tells the clients that the server is stopping, and ends their endless streams.
@@ -323,9 +356,22 @@ impl Connections {
     }
 
     fn close(&mut self, id: ConnectionId, host: &mut dyn Host) {
-        if let Some(client) = self.remove(id) {
-            host.close(id, if client.is_peer { Closed::Peer } else { Closed::Done });
-        }
+        let is_aborted = self.would_orphan(id, host);
+        let Some(client) = self.remove(id) else { return };
+        let how = match client.is_peer {
+            true => Closed::Peer,
+            false if is_aborted => Closed::Aborted,
+            false => Closed::Done,
+        };
+        host.close(id, how);
+    }
+
+    /// Whether the transport holds more output than may outlive the connection.
+    fn would_orphan(&mut self, id: ConnectionId, host: &dyn Host) -> bool {
+        let holds_output = |client: &&mut Client| client.output.pending() > ORPHANED_BYTES_MAX;
+        let Some(client) = self.clients.get_mut(id).filter(holds_output) else { return false };
+        client.measure(&mut self.service, host);
+        client.output.pending() > ORPHANED_BYTES_MAX
     }
 
     /// Closes a connection, after telling the client why if its protocol can.
@@ -338,8 +384,16 @@ impl Connections {
     }
 
     fn close_if_finished(&mut self, id: ConnectionId, host: &mut dyn Host) {
-        if self.clients.get_mut(id).is_some_and(|client| client.is_finished()) {
-            self.close(id, host);
+        if !self.clients.get_mut(id).is_some_and(|client| client.is_finished()) {
+            return;
+        }
+        if !self.would_orphan(id, host) {
+            return self.close(id, host);
+        }
+        self.inspections.is_lingering = true;
+        let deadline = self.service.now() + Span::millis(limits::CLIENT_SILENCE_MS);
+        if let Some(client) = self.clients.get_mut(id) {
+            client.stays_until = client.stays_until.min(deadline);
         }
     }
 
@@ -352,7 +406,6 @@ impl Connections {
         }
         self.service.close(&mut client.connection);
         self.front_ends.close(&client.state);
-        self.unsent.forget(&client);
         Some(client)
     }
 }

@@ -43,15 +43,6 @@ impl Connections {
         }
     }
 
-    /// Resumes the requests that have got the memory that they waited for.
-    pub(super) fn resume_admitted(&mut self) {
-        while let Some((id, stream)) = self.front_ends.next_admitted() {
-            let Some(client) = self.clients.get_mut(id) else { continue };
-            client.state.resume(stream);
-            client.note_readable(&mut self.readable);
-        }
-    }
-
     pub(super) fn pause(&mut self, id: ConnectionId) {
         if self.clients.get_mut(id).is_some_and(|client| !std::mem::replace(&mut client.is_paused, true)) {
             self.paused.push_back(id);
@@ -69,18 +60,29 @@ impl Connections {
     /// Alternates between decoding requests and reading the socket, until the connection has used its share of this iteration. If the connection
     /// has to pause, returns the metrics counter to increment.
     fn read_client(&mut self, id: ConnectionId, host: &mut dyn Host) -> Option<Counter> {
+        let counter = self.read_and_decode(id, host);
+        self.settle_input(id);
+        counter
+    }
+
+    fn read_and_decode(&mut self, id: ConnectionId, host: &mut dyn Host) -> Option<Counter> {
         let mut requests_left = limits::CLIENT_FRAMES_PER_TURN;
         for reads in 0.. {
             let step = self.take_input(id, &mut requests_left, host)?;
             let step = self.plan_next_turn(id, step)?;
             let client = self.clients.get_mut(id)?;
+            client.awaits_input = matches!(step, Step::Needs(_));
             match step {
                 Step::Needs(_) if client.is_drained && !client.is_ending => self.note_drained(id),
                 Step::Needs(bytes) if reads < limits::CLIENT_READS_PER_TURN => {
                     client.state.will_receive();
-                    let bytes_max = client.read_bytes_max(bytes);
+                    let Some(bytes_max) = client.admit_input(&mut self.service, &mut self.buffers, bytes) else {
+                        (client.awaits_input, client.input_deadline) = (false, Time::NEVER);
+                        self.pause(id);
+                        return Some(Counter::BuffersPaused);
+                    };
                     let Some(buffer) = client.input.reserve(&mut self.buffers, bytes) else {
-                        client.is_starved = true;
+                        (client.is_starved, client.awaits_input) = (true, false);
                         self.start_input_timeout(id);
                         self.pause(id);
                         return Some(Counter::BuffersPaused);
@@ -165,6 +167,7 @@ impl Connections {
             return Some(Step::Close);
         }
         let (untaken, unsent) = (client.input.untaken().len(), client.output.unsent().len());
+        let affordable_bytes = client.unsent_max(&self.service.ledger);
         let mut turn = Turn {
             is_barred: client.needs_restricted_default && !self.service.known_users().users.is_restricted(),
             has_unread: !client.is_drained || client.has_partial_input,
@@ -177,17 +180,23 @@ impl Connections {
             connection: &mut client.connection,
             input: &mut client.input,
             output: &mut client.output,
-            pressure: self.unsent.pressure(),
+            affordable_bytes,
+            unsent_max: affordable_bytes.min(self.settings.unsent_bytes_max),
             requests_left: *requests_left,
         };
         let step = self.front_ends.take(&mut client.state, &mut turn);
         *requests_left = turn.requests_left;
+        let has_taken = client.input.untaken().len() < untaken;
+        if has_taken {
+            client.end_request(&mut self.buffers);
+        }
         // The input deadline does not apply while the connection is waiting for this node.
-        if client.input.untaken().len() < untaken || matches!(step, Step::Waits | Step::Again) {
+        if has_taken || matches!(step, Step::Waits | Step::Again) {
             client.input_deadline = Time::NEVER;
         }
         client.limited_since.take_if(|_| step != Step::Limited);
-        if client.output.unsent().len() > unsent {
+        if client.output.unsent().len() > unsent || client.waits_for_others() {
+            client.count_output(&mut self.service);
             self.unsent.note(client);
         }
         Some(step)

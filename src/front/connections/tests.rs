@@ -1,5 +1,6 @@
 //! Tests of the connection loop, with native clients on in-memory sockets. Each test plays the part of the replica.
 
+use engine::account::Share;
 use engine::kv::sessions::Origin;
 use engine::kv::Store;
 use engine::metrics::Metrics;
@@ -15,7 +16,6 @@ use protocol::{split, Index, RequestId, SessionId, UserId};
 
 use super::*;
 use crate::memory::{unlimited, MemoryHost};
-use crate::protocols::Pressure;
 
 const PUT: Wire<'_> = Wire::Write(Command::Put { key: b"key", value: b"" });
 
@@ -273,20 +273,38 @@ fn a_partial_frame_times_out_and_an_idle_connection_does_not() {
 }
 
 #[test]
-fn unsent_output_counts_against_the_budget_until_it_is_sent_or_dropped_c26() {
-    let mut settings = unlimited(8);
-    settings.budgets.unsent = 150_000;
-    let mut rig = Rig::with(settings, 1 << 24);
+fn output_is_charged_until_it_is_received_or_dropped_c180() {
+    let mut rig = Rig::new();
     let ids = [rig.watcher(1), rig.watcher(1)];
+    let account = rig.front.service().published().clients.clone();
+    let replies = || (account.used_of(Share::Replies) + 50_000) / 100_000;
     ids.iter().for_each(|id| rig.host.socket(*id).output_max = 0);
     rig.change(1, 100_000);
-    assert_eq!(rig.front.unsent.pressure(), Pressure::Full);
+    assert_eq!(replies(), 2);
     rig.read_changes(ids[0], 1, 1);
-    assert_eq!(rig.front.unsent.pressure(), Pressure::High);
+    assert_eq!(replies(), 2, "the socket may still hold the events");
+    rig.host.now = Time(0) + Span::secs(1);
+    rig.turn();
+    assert_eq!(replies(), 1);
     rig.host.socket(ids[1]).is_shut_down = true;
     rig.front.readable(ids[1], true);
     rig.turn();
-    assert_eq!(rig.front.unsent.pressure(), Pressure::Low);
+    assert_eq!(replies(), 0);
+}
+
+#[test]
+fn a_finished_connection_stays_until_its_socket_has_delivered_c180() {
+    let mut rig = Rig::new();
+    let id = rig.watcher(1);
+    rig.host.socket(id).queued.output = 100_000;
+    rig.change(1, 100_000);
+    rig.send(id, &[0xff; 64]);
+    rig.turn();
+    assert!(!rig.host.socket(id).is_closed, "the kernel would keep the output, and nobody would count it");
+    rig.host.socket(id).queued.output = 0;
+    rig.host.now = Time(0) + Span::millis(limits::INSPECTION_MS);
+    rig.turn();
+    assert!(rig.host.socket(id).is_closed);
 }
 
 #[test]

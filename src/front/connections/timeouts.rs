@@ -6,28 +6,26 @@ use engine::slow::Ending;
 use engine::time::Span;
 
 use super::Connections;
-use crate::protocols::Pressure;
+use crate::protocols::NO_MEMORY;
 use crate::{Host, BARRED};
 
 const NO_LOGIN: &str = "this cluster needs a login, and the connection has had none";
 
 impl Connections {
-    /// Checks all connections, at most once a second.
+    /// Checks all connections once a second, and their memory more often while it is short.
     pub(super) fn sweep(&mut self, host: &mut dyn Host) {
         let now = self.service.now();
+        if now >= self.next_sweep.min(self.next_inspection()) {
+            self.inspect(host);
+        }
         if now < self.next_sweep {
             return;
         }
         self.next_sweep = now + Span::millis(limits::SWEEP_MS);
-        // While the output budget is used up, a client that does not read blocks other clients, so its timeout is shorter.
-        let output_cutoff = match self.unsent.pressure() {
-            Pressure::Full => now + Span::millis(limits::CLIENT_SILENCE_MS - limits::CLIENT_SILENCE_UNDER_PRESSURE_MS),
-            _ => now,
-        };
         let is_restricted = self.service.known_users().users.is_restricted();
         let (mut late, mut unauthenticated) = (Vec::new(), Vec::new());
         for client in self.clients.iter_mut() {
-            let after = self.front_ends.sweep(&mut client.state, &self.service);
+            let after = self.front_ends.sweep(&mut client.state, &mut self.service, &mut client.connection);
             client.apply(after, &mut self.readable);
             client.state.report_unfinished(&mut self.service, &mut client.connection, Ending::Pending);
             client.connection.settle();
@@ -35,8 +33,10 @@ impl Connections {
             let is_barred = client.needs_restricted_default && !is_restricted && !client.state.is_greeting();
             if is_barred {
                 late.push((client.id(), BARRED));
-            } else if client.input_deadline <= now && !waits_for_us || client.output_deadline <= output_cutoff {
+            } else if client.input_deadline <= now && !waits_for_us || client.output_deadline <= now {
                 late.push((client.id(), "the client is too slow to send its request or to read its replies"));
+            } else if client.stays_until <= now {
+                late.push((client.id(), NO_MEMORY));
             } else if client.has_given_up(now) {
                 late.push((client.id(), "the client has hung up while it waited for its rate limit"));
             } else if self.service.must_log_in(&mut client.connection) {

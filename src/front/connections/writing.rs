@@ -1,5 +1,6 @@
 //! Encodes responses and sends them, with one write per connection and iteration.
 
+use engine::account::Share;
 use engine::limits;
 use engine::metrics::Counter;
 use engine::node::download::BackupPart;
@@ -10,15 +11,13 @@ use log::debug;
 use protocol::password::PasswordHash;
 
 use super::{Client, Connections};
-use crate::protocols::{After, Pressure};
+use crate::protocols::After;
 use crate::{BackupRead, Host};
 
-/// The connections that have output, and the memory that all of their output holds.
+/// The connections that may have something to send, each at most once.
+#[derive(Default)]
 pub(super) struct Unsent {
-    /// Connections that may have something to send, each at most once.
     ids: Vec<ConnectionId>,
-    bytes: usize,
-    bytes_max: usize,
 }
 
 impl Connections {
@@ -53,6 +52,7 @@ impl Connections {
         let Some(client) = self.clients.get_mut(id) else { return };
         let after = self.front_ends.respond(&mut client.state, tag, response, true, host, client.output.out());
         client.apply(after, &mut self.readable);
+        client.count_output(&mut self.service);
         self.unsent.note(client);
     }
 
@@ -67,7 +67,7 @@ impl Connections {
 
     /// Encodes the answers that are due, all from the same consistent view of the store.
     pub(super) fn encode_answers(&mut self, host: &dyn Host) {
-        let Connections { service, front_ends, clients, unsent, readable, due, .. } = self;
+        let Connections { service, front_ends, clients, unsent, readable, due, settings, .. } = self;
         service.take_due(due);
         if due.is_empty() {
             return;
@@ -83,13 +83,15 @@ impl Connections {
                 service.discard(answer);
                 continue;
             };
-            let (before, has_capacity) = (client.output.unsent().len(), client.has_capacity(0, unsent.pressure()));
+            let before = client.output.unsent().len();
+            let has_capacity = client.has_capacity(&answer, [0, settings.unsent_bytes_max], service, &pinned);
             let (has_input, mut after) = (!client.is_drained || client.holds_input(), After::Nothing);
             service.answer(answer, &mut client.connection, has_capacity, &pinned, &mut |tag, response| {
                 after = front_ends.respond(&mut client.state, tag, response, has_input, host, client.output.out());
             });
             client.apply(after, readable);
             if client.output.unsent().len() > before || client.waits_for_others() || client.is_finished() {
+                client.count_output(service);
                 unsent.note(client);
             }
         }
@@ -97,7 +99,6 @@ impl Connections {
     }
 
     pub(super) fn flush_clients(&mut self, host: &mut dyn Host) {
-        let was_full = self.unsent.pressure() == Pressure::Full;
         let count = self.unsent.ids.len();
         for position in 0..count {
             let id = self.unsent.ids[position];
@@ -106,7 +107,6 @@ impl Connections {
             self.flush_client(id, host);
         }
         self.unsent.ids.drain(..count);
-        self.may_resume |= was_full && self.unsent.pressure() != Pressure::Full;
     }
 
     /// Sends what the socket accepts. If that is not everything, the connection continues when its socket is writable.
@@ -114,8 +114,13 @@ impl Connections {
         let Some(client) = self.clients.get_mut(id) else { return };
         let before = client.output.unsent().len();
         let flushed = client.output.flush(|bytes| host.send(id, bytes));
-        client.count_sent(self.service.now(), before - client.output.unsent().len());
-        self.unsent.count(client);
+        let sent = before - client.output.unsent().len();
+        client.count_sent(self.service.now(), sent);
+        self.unmeasured.note_sent(client, sent);
+        if !self.service.ledger.is_ample(Share::Replies, 0) {
+            client.output.release();
+        }
+        client.count_output(&mut self.service);
         match flushed {
             Ok(true) => client.output_deadline = Time::NEVER,
             Ok(false) => {
@@ -132,9 +137,6 @@ impl Connections {
         if !client.connection.has_postponed() {
             self.may_resume |= client.is_paused;
             self.close_if_finished(id, host);
-        } else if self.unsent.pressure() == Pressure::Full {
-            self.recorder.count(Counter::CreditsPaused);
-            self.pause(id);
         } else {
             // However fast this client reads, the others are served before it gets more.
             self.backlog.note_postponed(client);
@@ -143,40 +145,15 @@ impl Connections {
 }
 
 impl Unsent {
-    pub(super) fn new(bytes_max: usize) -> Unsent {
-        Unsent { ids: Vec::new(), bytes: 0, bytes_max }
-    }
-
     pub(super) fn is_empty(&self) -> bool {
         self.ids.is_empty()
-    }
-
-    #[inline]
-    pub(super) fn pressure(&self) -> Pressure {
-        match self.bytes {
-            bytes if bytes >= self.bytes_max => Pressure::Full,
-            bytes if bytes >= self.bytes_max / 2 => Pressure::High,
-            _ => Pressure::Low,
-        }
     }
 
     /// Queues a connection for the next flush.
     #[inline]
     pub(super) fn note(&mut self, client: &mut Client) {
-        self.count(client);
         if !std::mem::replace(&mut client.is_unsent, true) {
             self.ids.push(client.id());
         }
-    }
-
-    /// Stops counting a closed connection.
-    pub(super) fn forget(&mut self, client: &Client) {
-        self.bytes -= client.counted;
-    }
-
-    #[inline]
-    fn count(&mut self, client: &mut Client) {
-        let held = client.output.held();
-        self.bytes = self.bytes + held - std::mem::replace(&mut client.counted, held);
     }
 }

@@ -38,6 +38,8 @@ pub struct Waiter {
     search: Option<(Box<Listing>, Index)>,
     /// The call waits for a change of the range that it watches.
     is_waiting: bool,
+    /// The call has had to wait, so it may stay for any time.
+    pub has_waited: bool,
 }
 
 pub fn lock(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
@@ -180,6 +182,11 @@ impl Waiter {
         waiter
     }
 
+    /// The memory of the name, which the bounds of the range and the contender's key each have.
+    pub fn held(&self) -> usize {
+        size_of::<Waiter>() + 3 * self.prefix.from.len()
+    }
+
     /// Takes a response for the watch. Returns whether the call must look again.
     pub fn respond(&mut self, response: &Response<'_>) -> bool {
         self.is_waiting &= matches!(response, Response::Events(events) if events.changed.is_none());
@@ -250,7 +257,7 @@ impl Waiter {
     fn wait_for(&mut self, context: &mut Context<'_>, span: &Span) -> Result<(), Halt> {
         // A new watch replaces the earlier one with the same tag.
         context.subscribe(Self::WATCH, &span.from, &span.to)?;
-        self.is_waiting = true;
+        (self.is_waiting, self.has_waited) = (true, true);
         Ok(())
     }
 }

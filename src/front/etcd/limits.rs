@@ -19,21 +19,12 @@ pub const TIMEOUT_MS: u64 = 7_000;
 pub const SNAPSHOT_WAIT_MS: u64 = 3_600_000;
 /// A call is reset if its request stays incomplete or its client takes none of its reply for this long.
 pub const STALL_MS: u64 = 30_000;
-/// A large request is reset if none of it arrives for this long, while another one waits for its memory.
-pub const RESERVED_SILENCE_MS: u64 = 5_000;
 /// How long the refusal of a gateway request over HTTP/2 waits for the end of that request.
 pub const REFUSAL_DELAY_MS: u64 = 1_000;
 /// A reply up to this size is built at once. A larger one is written from the store in pieces of this size, as flow control allows.
 pub const PIECE_BYTES: usize = 128 * 1024;
 /// The number of keys or changes that a call visits before other calls get their turn.
 pub const VISITS_PER_STEP: u64 = 8 * 1024;
-/// The most memory for the keys of one sorted listing, and for a reply that is converted to JSON.
-pub const COLLECTED_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// The least that unfinished calls may hold, and that large requests may reserve, however little memory the node has.
-pub const HELD_BYTES_MIN: usize = 4 * JSON_BYTES_MAX;
-pub const RESERVED_BYTES_MIN: usize = 2 * JSON_BYTES_MAX;
-/// A node admits one open call for this many bytes of its budget.
-pub const BUDGET_BYTES_PER_CALL: usize = 128;
 /// The number of renewals that one keep-alive stream has in flight.
 pub const RENEWALS_PER_STREAM_MAX: usize = 1024;
 /// The default interval between the progress notifications of a quiet watch.
@@ -44,4 +35,4 @@ pub const BCRYPT_COST: u32 = 10;
 pub const DEFAULT_LEASE_SECONDS: i64 = 60;
 
 pub const MEMORY: FrontEndMemory =
-    FrontEndMemory { what: "etcd calls and forwarded writes", reply_bytes: COLLECTED_BYTES_MAX, shared_bytes: 0 };
+    FrontEndMemory { what: "etcd calls and forwarded writes", reply_bytes: 64 << 20, shared_bytes: 0 };

@@ -30,16 +30,17 @@ pub mod wire;
 use std::sync::atomic::AtomicBool;
 use std::sync::Arc;
 
-use engine::limits::{CLIENT_OUT_BYTES_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX};
+use engine::account::{Reservation, Share, PREPAID_BYTES};
+use engine::limits::UNAUTHENTICATED_REQUEST_BYTES_MAX;
 use engine::random::SplitMix64;
-use engine::replica::{ConnectionId, Published};
+use engine::replica::Published;
 use engine::service::{Connection, Identity, Response, Service, Tag};
 use engine::slow::Ending;
 use engine::time::{Span, Time};
 use protocol::{Index, NodeId};
 
 use crate::http::{Stop, StreamId, Transport};
-use crate::protocols::{After, Pressure, Step, Turn};
+use crate::protocols::{Admission, After, Step, Turn};
 use crate::rates::Gate;
 use crate::requests::{Counts, ErrorKind};
 use crate::Protocol;
@@ -48,7 +49,7 @@ pub use access::Access;
 use access::Entrance;
 pub(crate) use access::Listener;
 use call::admission::Sweep;
-use call::budget::Budget;
+use call::charges::is_crowded;
 use call::context::{Context, Halt, Scratch};
 use call::open::{wake, Calls, Intake};
 use call::pool::Pool;
@@ -72,8 +73,6 @@ pub struct Settings {
     pub is_loopback_only: bool,
     /// The names that a gateway request may have as its Host although the port is on loopback. `*` allows all.
     pub allowed_hosts: Vec<String>,
-    /// The memory for the unfinished calls of all io threads.
-    pub budget_bytes: usize,
     /// The node was started with etcd's flags. It then has no id without a cluster, and serves little as a learner.
     pub is_under_etcd_flags: bool,
     /// The interval between the progress notifications of a quiet watch.
@@ -96,7 +95,6 @@ impl Default for Settings {
             request_bytes_max: limits::WRITE_BYTES_MAX,
             is_loopback_only: false,
             allowed_hosts: Vec::new(),
-            budget_bytes: limits::COLLECTED_BYTES_MAX,
             is_under_etcd_flags: false,
             progress_interval: Span::millis(limits::PROGRESS_INTERVAL_MS),
             election_timeout: Span::secs(1),
@@ -110,7 +108,6 @@ impl Default for Settings {
 #[derive(Debug)]
 pub struct Shared {
     settings: Settings,
-    budget: Arc<Budget>,
     issued: auth::Issued,
     metrics: metrics::CallMetrics,
     /// The node has caught up with its cluster since it was started.
@@ -131,23 +128,18 @@ pub(crate) struct Client {
     recognised: auth::Recognised,
     /// The last valid login. Between calls the connection has it, so that it is not closed for lack of a login.
     last_login: Identity,
+    /// The bytes that are charged for the transport.
+    charged: usize,
 }
 
 impl Shared {
     pub fn new(settings: Settings) -> Shared {
-        let budget = Arc::new(Budget::new(settings.budget_bytes));
         Shared {
             settings,
-            budget,
             issued: auth::Issued::default(),
             metrics: Default::default(),
             has_caught_up: AtomicBool::new(false),
         }
-    }
-
-    /// The memory for the keys of one sorted listing or of one lease: about a sixteenth of the node's memory (C-94).
-    fn collected_bytes_max(&self) -> usize {
-        self.settings.budget_bytes.saturating_mul(4).clamp(limits::HELD_BYTES_MIN, limits::COLLECTED_BYTES_MAX)
     }
 
     fn gives_up_on_leader_at(&self, published: &Published) -> Option<Time> {
@@ -164,24 +156,19 @@ impl Default for Shared {
 impl FrontEnd {
     pub(crate) fn new(shared: Arc<Shared>, seed: u64, counts: Counts) -> FrontEnd {
         let scratch = Scratch { transaction: Default::default(), command: Vec::new(), random: SplitMix64::new(seed) };
-        FrontEnd {
-            pool: Pool::new(Arc::clone(&shared.budget), shared.metrics.add_thread()),
-            shared,
-            scratch,
-            counts,
-            is_stopping: false,
-        }
+        FrontEnd { pool: Pool::new(shared.metrics.add_thread()), shared, scratch, counts, is_stopping: false }
     }
 
     pub(crate) fn close(&mut self, client: &Client) {
         client.calls.open.values().chain(&client.calls.reset).for_each(|call| self.pool.forget(call));
-        self.pool.report();
     }
 
     /// Takes the buffered input and runs the calls that can continue.
     pub(crate) fn take(&mut self, client: &mut Client, turn: &mut Turn<'_>) -> Step {
         let (untaken, unsent) = (turn.input.untaken().len(), turn.output.unsent().len());
         let step = self.serve(client, turn);
+        let held = (client.transport.held() + client.calls.open.held()).saturating_sub(PREPAID_BYTES);
+        turn.service.holder(turn.connection).count(Share::Unasked, &mut client.charged, held);
         if client.calls.entrance.listener != Listener::Metrics {
             self.pool.counts.transferred(untaken - turn.input.untaken().len(), turn.output.unsent().len() - unsent);
         }
@@ -195,6 +182,8 @@ impl FrontEnd {
             let had_calls = !client.calls.ready.is_empty() || !client.calls.reset.is_empty();
             let halt = if had_calls { self.run_calls(client, turn) } else { None };
             return match (taken, halt) {
+                // A native client gets no protocol error, because only memory is lacking.
+                (Step::OtherProtocol, _) if client.calls.is_brief => Step::Close,
                 (step @ (Step::Close | Step::OtherProtocol), _) => step,
                 (Step::Needs(bytes), Some(Halt::Paused)) => Step::Retries(bytes),
                 (_, Some(Halt::Paused)) => Step::Paused,
@@ -225,7 +214,7 @@ impl FrontEnd {
         if now < calls.next_sweep && !has_given_up_on_leader {
             return After::Nothing;
         }
-        calls.sweep(Sweep { now, has_given_up_on_leader, budget: &self.shared.budget });
+        calls.sweep(Sweep { now, has_given_up_on_leader });
         if calls.ready.is_empty() {
             return After::Nothing;
         }
@@ -233,18 +222,8 @@ impl FrontEnd {
     }
 
     #[inline]
-    pub(crate) fn next_admitted(&mut self) -> Option<(ConnectionId, StreamId)> {
-        self.pool.next_admitted()
-    }
-
-    pub(crate) fn waits_for_memory(&self) -> bool {
-        self.pool.has_waiting()
-    }
-
-    #[inline]
     pub(crate) fn end_turn(&mut self, service: &mut Service) {
         self.pool.submit_withdrawals(service);
-        self.pool.report();
     }
 
     pub(crate) fn is_busy(&self, service: &Service) -> bool {
@@ -265,12 +244,15 @@ impl FrontEnd {
             if turn.service.must_log_in(turn.connection) { UNAUTHENTICATED_REQUEST_BYTES_MAX } else { usize::MAX };
         let Client { transport, calls, .. } = client;
         let (pool, settings) = (&mut self.pool, &self.shared.settings);
+        let unsent_max = if turn.connection.has_postponed() { 0 } else { turn.unsent_max };
+        let (has_in_flight, requests_max) = (turn.connection.in_flight() > 0, turn.requests_left);
         let mut intake = Intake {
             calls,
             pool,
             settings,
             now: turn.service.now(),
             received: turn.connection.received,
+            holder: turn.service.holder(turn.connection),
             is_http2: false,
             refusal,
             anonymous_bytes_max,
@@ -281,8 +263,13 @@ impl FrontEnd {
             if has_input && turn.requests_left == 0 {
                 break Step::Again;
             }
-            if has_input && !turn.pressure.allows(turn.connection, turn.output.unsent().len()) {
+            if has_input && turn.output.unsent().len() >= unsent_max {
                 break Step::Paused;
+            }
+            // The calls that are taken run first. Only if none is in flight, further ones are taken and perhaps refused,
+            // because the others may wait for frames behind them.
+            if has_input && is_crowded(&intake.holder) && (has_in_flight || turn.requests_left < requests_max) {
+                break if has_in_flight { Step::Paused } else { Step::Again };
             }
             intake.is_http2 = transport.is_http2();
             match transport.take(turn.input.untaken(), &mut intake, turn.output.out()) {
@@ -313,6 +300,8 @@ impl FrontEnd {
             revision: None,
             stream: 0,
             timeout: Span(0),
+            reservation: Reservation::default(),
+            piece_bytes: 0,
         };
         for mut call in client.calls.reset.drain(..) {
             call.report_unfinished(context.service, context.connection, Ending::Abandoned);
@@ -320,14 +309,11 @@ impl FrontEnd {
         }
         // A contender that has given up may try again at once. Its new key must be written after the old one is removed.
         pool.submit_withdrawals(context.service);
-        let free_bytes = if turn.pressure == Pressure::Full {
-            0
-        } else {
-            CLIENT_OUT_BYTES_MAX.saturating_sub(turn.output.unsent().len())
-        };
+        context.fit_pieces();
+        let free_bytes = turn.unsent_max.saturating_sub(turn.output.unsent().len());
         let compacted = context.history.map_or(Index(0), |history| history.bounds().compacted);
         let (out, mut halted) = (turn.output.out(), None);
-        let mut line = Line { out_max: out.len() + free_bytes, out, transport: &mut client.transport, pool };
+        let mut line = Line { out_max: out.len() + free_bytes, out, transport: &mut client.transport };
         for _ in 0..client.calls.ready.len() {
             let Some(stream) = client.calls.ready.pop_front() else { break };
             let Some(call) = client.calls.open.get_mut(stream) else { continue };
@@ -336,6 +322,7 @@ impl FrontEnd {
             let logins = (&mut client.recognised, &mut client.last_login);
             if let Err(halt) = run_call(call, &mut context, &mut line, logins, &mut turn.gate, &self.counts) {
                 call.note_halt(&halt, &line, &context);
+                context.fit_pieces();
                 if !matches!(halt, Halt::Wait)
                     && wake(call, &mut client.calls.ready)
                     && !matches!(halted, Some(Halt::Yield))
@@ -350,7 +337,7 @@ impl FrontEnd {
             if turn.sampler.is_due() {
                 turn.sampler.add(context.service, context.connection, Protocol::Etcd, call.kind(), call.first_key());
             }
-            line.pool.end(client.calls.open.remove(stream).expect("it has just run"), &mut context);
+            pool.end(client.calls.open.remove(stream).expect("it has just run"), &mut context);
         }
         context.connection.caller.set_login(client.last_login);
         if let Some(Halt::Yield) = halted {
@@ -372,6 +359,7 @@ fn run_call(
     gate: &mut Gate<'_>,
     counts: &Counts,
 ) -> Result<(), Halt> {
+    context.reservation = call.reservation;
     let result = call.admit(context, recognised).and_then(|login| {
         context.connection.caller.set_login(login);
         let result = if gate.is_on() { call.run_limited(gate, context, line) } else { call.run(context, line) };
@@ -380,6 +368,7 @@ fn run_call(
         *last_login = if login == Identity::NONE { *last_login } else { login };
         result
     });
+    call.reservation = std::mem::take(&mut context.reservation);
     result.or_else(|halt| {
         let status = match halt {
             Halt::Failed(status)
@@ -388,21 +377,30 @@ fn run_call(
                 Status::USER_EMPTY
             }
             Halt::Failed(status) => status,
-            _ if !line.pool.may_keep(call) => Status::REPLY_NOT_HELD,
-            halt => return Err(halt),
+            halt => match call.check_kept(&mut context.holder()) {
+                Ok(()) => return Err(halt),
+                Err(status) => status,
+            },
         };
         let kind = status.kind(call.kind());
         counts.errors(call.kind(), kind, 1);
         call.ending = if kind == ErrorKind::UnknownOutcome { Ending::Unknown } else { Ending::Failed };
-        call.fail(&status, context, line).inspect_err(|_| line.pool.count(call))
+        call.fail(&status, context, line).inspect_err(|_| call.count(&mut context.holder()))
     })
 }
 
 impl Client {
-    pub(crate) fn new(listener: Listener, connection: &Connection) -> Client {
+    pub(crate) fn new(listener: Listener, connection: &Connection, admission: Admission) -> Client {
         let mut calls = Calls::default();
         calls.entrance = Entrance { listener, is_encrypted: connection.caller.is_encrypted };
-        Client { transport: Transport::Unknown, calls, recognised: Default::default(), last_login: Identity::NONE }
+        calls.is_brief = admission != Admission::Full;
+        Client {
+            transport: Transport::Unknown,
+            calls,
+            recognised: Default::default(),
+            last_login: Identity::NONE,
+            charged: 0,
+        }
     }
 
     #[inline]
@@ -429,7 +427,26 @@ impl Client {
         self.calls.open.values_mut().filter_map(|call| call.history_needed_after(floor)).min()
     }
 
-    /// Lets a call continue that has waited for memory or for a rate limit.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.transport.is_inside_headers()
+    }
+
+    pub(crate) fn slow_calls(&mut self, now: Time, mut report: impl FnMut(StreamId, &dyn Fn(Share) -> usize)) {
+        for call in self.calls.open.values_mut() {
+            if call.is_slow(now) {
+                report(call.stream, &|share| call.charged(share));
+            }
+        }
+    }
+
+    pub(crate) fn evict(&mut self, stream: StreamId) {
+        let Some(call) = self.calls.open.get_mut(stream) else { return };
+        let status = if call.has_output() { Status::REPLY_STALLED } else { Status::REQUEST_STALLED };
+        call.failure.get_or_insert(status);
+        wake(call, &mut self.calls.ready);
+    }
+
+    /// Lets a call continue that has waited for a rate limit.
     pub(crate) fn resume(&mut self, stream: StreamId) {
         if let Some(call) = self.calls.open.get_mut(stream) {
             wake(call, &mut self.calls.ready);

@@ -96,7 +96,7 @@ statuses! {
 
     UNKNOWN_COMPARISON = InvalidArgument, "raftkv: a comparison has an unknown result or target; the request was not executed";
     NO_MESSAGE = Internal, "raftkv: the request ended without a complete message, and was not executed";
-    REQUEST_STALLED = Unavailable, "raftkv: the request took 30 s to arrive, or paused for 5 s while others waited; it was not executed";
+    REQUEST_STALLED = Unavailable, "raftkv: the request took 30 s to arrive, or was too slow while others waited for memory; it was not executed";
     COMPRESSED = Unimplemented, "raftkv: compressed requests are not supported: turn compression off in the client";
     KEY_TOO_LONG = InvalidArgument, "raftkv: a key is longer than 4 KiB or key-bytes-max; the request was not executed";
     TOO_DEEP = InvalidArgument, "raftkv: a transaction may have 15 levels and 4,096 operations; the request was not executed";
@@ -113,11 +113,13 @@ statuses! {
     TOO_MANY_MEMBERS = FailedPrecondition, "raftkv: a cluster may have 9 members, so none was added: remove one first";
     URLS_TOO_LONG = InvalidArgument, "raftkv: a member's name and URLs may have 1 KiB together; the members were not changed";
     MEMBERS_NEED_LEVEL = FailedPrecondition, "raftkv: the members were not changed; that needs all members upgraded, and cluster-level = auto";
-    SORT_TOO_LARGE = ResourceExhausted, "raftkv: too many keys to sort: give a limit, or a smaller range";
-    TOO_MANY_LEASE_KEYS = ResourceExhausted, "raftkv: the lease has too many keys to list: ask without its keys";
+    SORT_TOO_LARGE = ResourceExhausted, "raftkv: too many keys to sort, but any write was executed: give a limit or a smaller range, or raise client-bytes";
+    TOO_MANY_LEASE_KEYS = ResourceExhausted, "raftkv: the lease has too many keys to list: ask without its keys, or raise client-bytes";
     REPLY_ABOVE_2_GIB = ResourceExhausted, "raftkv: the reply is larger than gRPC allows, but any write was executed: give a limit";
     REPLY_COMPACTED = Unavailable, "raftkv: the revision was compacted before the reply was read, but any write was executed";
-    REPLY_NOT_HELD = ResourceExhausted, "raftkv: the node holds too many unread replies, but any write was executed: make fewer large calls at once";
+    REPLY_NOT_HELD = ResourceExhausted, "raftkv: the node holds too many unread replies, but any write was executed: make fewer large calls at once, or raise client-bytes";
+    REPLY_STALLED = Unavailable, "raftkv: the reply was read too slowly while others waited for memory, but any write was executed";
+    REQUEST_ABOVE_MEMORY = ResourceExhausted, "raftkv: the request needs more memory than this node has for one, and was not executed: send less, or raise client-bytes";
 }
 
 impl Status {
@@ -127,8 +129,8 @@ impl Status {
 
     pub fn reply_too_large(bytes: usize, bytes_max: usize) -> Status {
         let why = format!(
-            "raftkv: the reply of {bytes} bytes is too large for JSON, for which this node has {bytes_max} now, \
-             but any write was executed: give a limit, or use gRPC"
+            "raftkv: the reply of {bytes} bytes is too large for JSON, for which this node has {bytes_max}, \
+             but any write was executed: give a limit, use gRPC, or raise client-bytes"
         );
         Status::new(Code::ResourceExhausted, why)
     }
@@ -136,7 +138,9 @@ impl Status {
     /// Classifies the failure of a request.
     pub fn kind(&self, request: RequestKind) -> ErrorKind {
         match self.code {
-            _ if [Status::TIMED_OUT, Status::REPLY_COMPACTED].contains(self) && request == RequestKind::Write => {
+            _ if [Status::TIMED_OUT, Status::REPLY_COMPACTED, Status::REPLY_STALLED].contains(self)
+                && request == RequestKind::Write =>
+            {
                 ErrorKind::UnknownOutcome
             }
             Code::DeadlineExceeded if request == RequestKind::Write => ErrorKind::UnknownOutcome,

@@ -55,6 +55,12 @@ impl Decoder {
         Decoder { entries: VecDeque::new(), bytes: Vec::new(), size: 0, size_max: TABLE_BYTES_MAX, literal: Vec::new() }
     }
 
+    /// The memory of the table and of the buffer for literals.
+    #[inline]
+    pub(super) fn held(&self) -> usize {
+        self.entries.capacity() * size_of::<[usize; 3]>() + self.bytes.capacity() + self.literal.capacity()
+    }
+
     /// Passes each header of a block to `take`. Returns `None` if the block is invalid, after which the decoder is unusable.
     #[inline]
     pub fn decode(&mut self, mut block: &[u8], mut take: impl FnMut(&[u8], &[u8])) -> Option<()> {

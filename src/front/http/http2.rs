@@ -135,6 +135,16 @@ impl Connection {
     }
 
     #[inline]
+    pub(super) fn held(&self) -> usize {
+        let block = self.continued.as_ref().map_or(0, |continued| continued.block.capacity());
+        self.decoder.held() + self.streams.held() + block
+    }
+
+    pub(super) fn is_inside_headers(&self) -> bool {
+        self.continued.is_some()
+    }
+
+    #[inline]
     pub(super) fn take(
         &mut self,
         input: &[u8],

@@ -106,6 +106,20 @@ impl Transport {
         matches!(self, Transport::Http2(_))
     }
 
+    /// The memory that the client has made the transport keep, apart from its open streams.
+    #[inline]
+    pub(crate) fn held(&self) -> usize {
+        match self {
+            Transport::Http2(connection) => connection.held(),
+            _ => 0,
+        }
+    }
+
+    /// Whether a header block has arrived only in part.
+    pub(crate) fn is_inside_headers(&self) -> bool {
+        matches!(self, Transport::Http2(connection) if connection.is_inside_headers())
+    }
+
     /// Whether the client has yet to complete its handshake.
     pub(crate) fn is_greeting(&self) -> bool {
         match self {

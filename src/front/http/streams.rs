@@ -18,6 +18,12 @@ impl<T> Streams<T> {
         self.0.len()
     }
 
+    /// The memory that is kept for further streams.
+    #[inline]
+    pub(crate) fn held(&self) -> usize {
+        (self.0.capacity() - self.0.len()) * size_of::<(StreamId, T)>()
+    }
+
     /// Adds a stream, whose id must be above all others.
     #[inline]
     pub(crate) fn push(&mut self, id: StreamId, state: T) {
@@ -41,9 +47,9 @@ impl<T> Streams<T> {
             0 => self.0.pop_front(),
             position => self.0.remove(position),
         };
-        // An idle connection does not keep the memory of a burst.
-        if self.0.is_empty() && self.0.capacity() > 64 {
-            self.0 = VecDeque::new();
+        // A connection does not keep the memory of a burst.
+        if self.0.capacity() > 64 && self.0.len() <= self.0.capacity() / 16 {
+            self.0.shrink_to_fit();
         }
         removed.map(|(_, state)| state)
     }

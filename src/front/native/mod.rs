@@ -9,7 +9,7 @@ use std::sync::Arc;
 use engine::limits;
 use engine::metrics::Counter;
 use engine::replica::Published;
-use engine::service::{Connection, Refusal, Response, Service, Tag};
+use engine::service::{Connection, Refusal, Response, Service, Tag, SHORT_READ_BYTES};
 use protocol::command::{Command, LEASES_KEPT_MAX};
 use protocol::frame::{self, FrameError};
 use protocol::repeated::RepeatedEvents;
@@ -132,9 +132,9 @@ impl FrontEnd {
             return Err(Step::Again);
         }
         let kind = bytes.get(KIND_AT).map(|kind| Kind::from_wire(*kind).ok());
-        if !turn.pressure.allows(turn.connection, turn.output.unsent().len())
-            || !may_take(turn.service, turn.connection, kind.flatten(), bytes)
-        {
+        // A renewal does not wait behind the connection's postponed reads, because its leases would expire.
+        let may_renew = || turn.output.unsent().len() < turn.unsent_max && begins_with_renewal(bytes);
+        if !(turn.may_reply() || may_renew()) || !may_take(turn.service, turn.connection, kind.flatten(), bytes) {
             return Err(Step::Paused);
         }
         match (client.stage, kind) {
@@ -157,9 +157,13 @@ impl FrontEnd {
         let bytes = turn.input.untaken();
         match frame::split(bytes, bytes_max) {
             Ok(Some((frame, length))) => {
+                let is_long_read = length > SHORT_READ_BYTES && kind != Some(Some(Kind::Write));
+                if is_long_read && !turn.service.admits_read(turn.connection, length) {
+                    return Err(Step::Paused);
+                }
                 let Turn { service, reader, sampler, host, connection, output, requests_left, .. } = turn;
-                let mut call =
-                    requests::Context { client, service, reader, sampler, host: *host, connection, out: output.out() };
+                let (host, pending, out) = (&mut **host, output.pending(), output.out());
+                let mut call = requests::Context { client, service, reader, sampler, host, connection, pending, out };
                 let taken = self.take_request(&frame, &mut call);
                 *requests_left -= 1;
                 turn.input.take(length);

@@ -22,6 +22,8 @@ pub(super) struct Context<'a> {
     pub(super) sampler: &'a mut Sampler,
     pub(super) host: &'a mut dyn Host,
     pub(super) connection: &'a mut Connection,
+    /// The bytes of earlier replies that the client may not have received yet.
+    pub(super) pending: usize,
     pub(super) out: &'a mut Vec<u8>,
 }
 
@@ -47,9 +49,11 @@ impl FrontEnd {
                 Ok(None) => return Ok(()),
                 // Answer local reads at once, so that the output limit stops a deep pipeline of them before it uses many credits.
                 Ok(Some(answer)) => {
-                    let Context { service, connection, reader, host, out, .. } = context;
+                    let Context { service, connection, reader, host, pending, out, .. } = context;
+                    let pinned = reader.pin();
+                    let has_capacity = service.admits_reply(&answer, connection, *pending, &pinned);
                     let respond = &mut |tag, response: Response<'_>| self.encode(tag, response, *host, out);
-                    service.answer(answer, connection, true, &reader.pin(), respond);
+                    service.answer(answer, connection, has_capacity, &pinned, respond);
                     return Ok(());
                 }
                 Err(refusal) => (Some(incoming.header.request), kind_of(&incoming.request), refusal),

@@ -15,6 +15,7 @@ use super::timing::FLUSHDB;
 use super::{Awaited, Client, Context, Permit, Scratch, Shared, Step, Taken};
 use crate::resp::{Arguments, Bounds, Malformed, Parser, Skipper, Writer};
 use crate::RequestKind;
+use engine::account::{Share, LIGHT_BYTES, PREPAID_BYTES};
 use engine::kv;
 use engine::limits;
 use engine::service::{self, is_overdue, Keys, Route, Tag, Write};
@@ -277,12 +278,37 @@ impl Call<'_, '_> {
         )))
     }
 
-    /// Refuses the command if this thread's connections have used up their memory budget for transactions, watches and scans.
-    pub(super) fn check_held(&self) -> Done {
-        if self.scratch.held < self.shared.settings.budgets.front_end {
+    /// Refuses the command if the open transaction cannot grow by `bytes`. It may not wait, because it holds memory itself.
+    pub(super) fn check_held(&self, bytes: usize) -> Done {
+        let held = self.client.held();
+        let uncharged = held.saturating_sub(self.client.charged + PREPAID_BYTES);
+        if uncharged + bytes <= self.turn.service.ledger.allowance(Share::Calls, held) {
             return Ok(());
         }
-        Err(Halt::refused("OOM too many transactions are open on this node; not executed, try again"))
+        Err(Halt::refused("OOM too many transactions are open on this node (client-bytes); not executed, try again"))
+    }
+
+    /// Suspends the command until there is memory for a reply of `bytes`.
+    pub(super) fn admit_reply(&mut self, bytes: usize) -> Done {
+        let Context { service, connection, out, affordable_len, start_len, pending, .. } = self.turn;
+        if out.len() + bytes <= *affordable_len {
+            return Ok(());
+        }
+        let largest = service.ledger.largest(Share::Replies);
+        if bytes > largest {
+            return Err(errors::above_memory(largest));
+        }
+        // The earlier replies of this turn are charged only when it ends.
+        if out.len() > *start_len {
+            return Err(Halt::Step(Step::Again));
+        }
+        // A connection that has much to deliver waits for its own client, and takes no place in the queue.
+        let may_ask = *pending <= LIGHT_BYTES;
+        if may_ask && service.holder(connection).admits(Share::Replies, *pending, bytes) {
+            *affordable_len = out.len() + bytes;
+            return Ok(());
+        }
+        Err(Halt::Step(Step::Paused))
     }
 
     fn dispatch(&mut self, command: &'static table::Command, arguments: Arguments<'_>) -> Done {
@@ -356,8 +382,8 @@ impl Call<'_, '_> {
     fn read(&mut self, shape: &Shape) -> Done {
         self.permitted()?;
         self.check_reads()?;
-        let Context { service, connection, pinned, out, .. } = self.turn;
-        let (program, log_time) = (&self.scratch.program, service.published().log_time(service.now()));
+        let Context { service, connection, pinned, .. } = self.turn;
+        let program = &self.scratch.program;
         if program.count() > 1 {
             if !service.may_scan(connection) {
                 return Err(Halt::Step(Step::Again));
@@ -365,20 +391,42 @@ impl Call<'_, '_> {
             service.scanned(connection, program.count() as u64);
             pinned.warm(program.instructions().map(|one| one.key));
         }
+        self.write_found(shape)
+    }
+
+    #[inline]
+    fn write_found(&mut self, shape: &Shape) -> Done {
+        let Context { service, pinned, out, affordable_len, .. } = self.turn;
+        let (program, log_time) = (&self.scratch.program, service.published().log_time(service.now()));
         let (mut bytes, mut has_overdue, before) = (0, false, out.len());
+        let bytes_max = affordable_len.saturating_sub(before).min(redis::REPLY_BYTES_MAX);
         let mut results = program.instructions().map_while(|Instruction { key, op, .. }| {
             let (Op::Get(wanted), found) = (op, pinned.found(key)) else { return None };
             has_overdue |= is_overdue(found, || log_time);
             bytes += found.filter(|_| wanted == Property::Value).map_or(0, |found| found.versioned.value.len());
-            (bytes <= redis::REPLY_BYTES_MAX).then(|| kv::property(wanted, found, log_time))
+            (bytes <= bytes_max).then(|| kv::property(wanted, found, log_time))
         });
         shape.write(&mut results, &mut Writer::new(out, self.client.choices.version));
-        if bytes > redis::REPLY_BYTES_MAX {
-            return Err(errors::too_long("ask for fewer keys at a time"));
+        if bytes > bytes_max {
+            out.truncate(before);
+            return self.write_large(shape);
         }
         if has_overdue {
             self.without_overdue_keys().inspect_err(|_| self.turn.out.truncate(before))?;
         }
         Ok(())
+    }
+
+    /// Measures a reply that has outgrown the memory at hand, and writes it once there is enough.
+    #[cold]
+    fn write_large(&mut self, shape: &Shape) -> Done {
+        let values = self.scratch.program.instructions().filter(|one| one.op == Op::Get(Property::Value));
+        let bytes: usize = values.filter_map(|one| self.turn.pinned.get(one.key)).map(|found| found.value.len()).sum();
+        if bytes > redis::REPLY_BYTES_MAX {
+            return Err(errors::too_long("ask for fewer keys at a time"));
+        }
+        self.admit_reply(bytes)?;
+        self.turn.out.reserve_exact(bytes + redis::VALUE_FRAMING_BYTES * self.scratch.program.count());
+        self.write_found(shape)
     }
 }

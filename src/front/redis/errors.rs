@@ -90,6 +90,12 @@ pub(super) fn too_long(remedy: &str) -> Halt {
     Halt::failed(format!("ERR the reply would be longer than {} MiB; {remedy}", REPLY_BYTES_MAX >> 20))
 }
 
+pub(super) fn above_memory(bytes_max: usize) -> Halt {
+    Halt::failed(format!(
+        "OOM the reply needs more than the {bytes_max} bytes that this node has for one; ask for less, or raise client-bytes"
+    ))
+}
+
 /// The error for a command whose read permit was refused or timed out.
 pub(super) fn unread(reason: Reason) -> Halt {
     not_executed(if reason == Reason::Deadline { Reason::NoLeader } else { reason })

@@ -24,6 +24,8 @@ pub const SHORT_COMMAND_BYTES_MAX: usize = POOL_CLASS_BYTES[0];
 pub const OUT_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Maximum bytes of values or keys in one reply.
 pub const REPLY_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The most bytes of a reply around each of its values.
+pub const VALUE_FRAMING_BYTES: usize = 32;
 /// A write that returns values waits if its connection already has this many writes in flight, because each reply may be a megabyte.
 pub const VALUE_WRITES_MAX: usize = 8;
 /// Maximum number of commands in a series: a run of pipelined commands that share one log entry and count as one request in flight.
@@ -48,7 +50,7 @@ pub const DATABASES: u8 = 16;
 pub const KEYS_PER_STEP: usize = 1024;
 /// This many pattern matching steps count as one examined key towards a scan's work limit, because they take about as long.
 pub const MATCH_STEPS_PER_KEY: u64 = 64;
-/// Memory for a node's SCAN cursors, in bytes: enough for tens of thousands of scans at once. Beyond this, the oldest cursors are dropped.
+/// The most memory for a node's SCAN cursors, in bytes: enough for tens of thousands of scans at once. Beyond this, the oldest cursors are dropped.
 pub const CURSOR_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Maximum number of scripts that a node remembers by their SHA-1.
 pub const SCRIPTS_MAX: usize = 1024;

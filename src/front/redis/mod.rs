@@ -43,15 +43,15 @@ use protocol::program::ProgramBuilder;
 use protocol::reply::Reason;
 use protocol::NodeId;
 
-use crate::protocols::{After, Pressure, Step, Turn};
+use crate::protocols::{After, Step, Turn};
 use crate::rates::{Gate, Pass};
 use crate::requests::{Counts, ErrorKind};
 use crate::resp::{self, Parsed, Parser, Skipper, Version, Writer};
 use crate::sampler::Sampler;
 use crate::{Protocol, RequestKind};
 use call::Call;
+use engine::account::{Reservation, Share, PREPAID_BYTES};
 use engine::kv::Pinned;
-use engine::limits::memory::Budgets;
 use engine::limits::CLIENT_OUT_BYTES_MAX;
 use engine::random::SplitMix64;
 use engine::service::{Connection, Response, Service};
@@ -82,8 +82,6 @@ pub struct Settings {
     pub port_offsets: [i32; 2],
     /// Reads the CPU time of the process: user time, then system time.
     pub cpu_time: Option<fn() -> [Span; 2]>,
-    /// The node's memory budgets.
-    pub budgets: Budgets,
 }
 
 /// State shared by all io threads of a node. Ordinary key commands take none of its locks.
@@ -116,8 +114,6 @@ struct Scratch {
     series: series::Series,
     /// Holds the current key with its database prefix during compilation, and the encoded command afterwards.
     bytes: Vec<u8>,
-    /// The sum of [`Client::held`] over this thread's connections.
-    held: usize,
     random: SplitMix64,
     counts: Counts,
     /// Reads the wall clock, in milliseconds since 1970.
@@ -160,8 +156,10 @@ pub(crate) struct Client {
     /// The progress of a command that spans several iterations of the event loop.
     walk: Option<walk::Walk>,
     subscriptions: Vec<subscriptions::Subscription>,
-    /// The bytes held by `transaction`, `watched` and `walk`, as last counted.
-    held: usize,
+    /// The bytes that are charged for `transaction`, `watched` and `writes`.
+    charged: usize,
+    /// The memory for the reply that `walk` collects.
+    reservation: Reservation,
 }
 
 /// The connection settings that RESET restores to their defaults.
@@ -207,6 +205,11 @@ struct Context<'a> {
     pinned: &'a Pinned<'a>,
     connection: &'a mut Connection,
     out: &'a mut Vec<u8>,
+    /// The length of `out` up to which replies need not ask for memory.
+    affordable_len: usize,
+    /// The length of `out` at the start of the turn, and the bytes that the client had yet to receive then.
+    start_len: usize,
+    pending: usize,
     /// The transport may hold bytes that are not in the read buffer yet.
     has_unread: bool,
     /// The number of commands processed in this iteration and not yet added to [`Shared::commands`].
@@ -242,7 +245,6 @@ impl FrontEnd {
             program: ProgramBuilder::default(),
             series: series::Series::default(),
             bytes: Vec::new(),
-            held: 0,
             random: SplitMix64::new(seed),
             counts,
             wall_clock,
@@ -258,7 +260,6 @@ impl FrontEnd {
 
     /// Unregisters a closed connection.
     pub(crate) fn close(&mut self, client: &Client) {
-        self.scratch.held -= client.held;
         locked(&self.shared.client_list).remove(client.id);
     }
 
@@ -266,13 +267,11 @@ impl FrontEnd {
         if turn.input.untaken().is_empty() {
             return Step::Needs(1);
         }
-        // Many clients send a whole pipeline before they read. They get the high limit until half of the thread's output budget is used.
-        let unsent_max = match turn.pressure {
-            Pressure::Low => limits::OUT_BYTES_MAX,
-            Pressure::High => CLIENT_OUT_BYTES_MAX,
-            Pressure::Full => 0,
-        };
-        if turn.output.unsent().len() >= unsent_max {
+        // Many clients send a whole pipeline before they read. They get the high limit while memory is ample.
+        let is_ample = turn.service.ledger.is_ample(Share::Replies, 0);
+        let unsent_max = if is_ample { turn.affordable_bytes.min(limits::OUT_BYTES_MAX) } else { turn.unsent_max };
+        let unsent = turn.output.unsent().len();
+        if unsent >= unsent_max {
             client.timer_since(turn.connection.received).enter(Phase::Send, turn.service.now());
             return Step::Paused;
         }
@@ -281,8 +280,10 @@ impl FrontEnd {
             let mut rest = bytes;
             pinned.warm(std::iter::from_fn(|| resp::take_get(&mut rest)).take(turn.requests_left as usize));
         }
-        let (out, has_unread) = (turn.output.out(), turn.has_unread);
-        let out_max = out.len() + CLIENT_OUT_BYTES_MAX;
+        let (pending, has_unread) = (turn.output.pending(), turn.has_unread);
+        let out = turn.output.out();
+        let affordable_len = out.len() + turn.affordable_bytes - unsent;
+        let out_max = affordable_len.min(out.len() + CLIENT_OUT_BYTES_MAX);
         let mut context = Context {
             service: turn.service,
             sampler: turn.sampler,
@@ -290,6 +291,9 @@ impl FrontEnd {
             gate: Gate { limiter: turn.gate.limiter, meter: turn.gate.meter },
             pinned,
             connection: turn.connection,
+            affordable_len,
+            start_len: out.len(),
+            pending,
             out,
             has_unread,
             commands: 0,
@@ -310,6 +314,7 @@ impl FrontEnd {
             }
         };
         let commands = context.commands;
+        client.count(turn.service, turn.connection);
         client.note_halt(step, turn.connection.received, turn.service.now());
         turn.input.take(turn.input.untaken().len() - bytes.len());
         turn.requests_left = turn.requests_left.saturating_sub(commands);
@@ -371,7 +376,7 @@ impl FrontEnd {
         if call.turn.is_gated && !call.passes_gate(&parsed) {
             return Err(Step::Limited);
         }
-        let step = match parsed {
+        match parsed {
             Ok(Parsed::Needs(len)) => return Err(Step::Needs(len)),
             Ok(Parsed::Command(arguments, len)) => {
                 call.following = &bytes[len..];
@@ -379,12 +384,7 @@ impl FrontEnd {
                     .map(|()| Taken { bytes: bytes.len() - call.following.len(), commands: call.commands })
             }
             Err(malformed) => call.refuse_stream(malformed, bytes),
-        };
-        let held = client.watched.bytes()
-            + client.transaction.as_ref().map_or(0, transaction::Transaction::bytes)
-            + client.walk.as_ref().map_or(0, walk::Walk::bytes);
-        self.scratch.held = self.scratch.held + held - std::mem::replace(&mut client.held, held);
-        step
+        }
     }
 }
 
@@ -397,6 +397,36 @@ impl Client {
 
     pub(crate) fn protocol(&self) -> Protocol {
         Protocol::Redis(self.mode)
+    }
+
+    /// Frees the queue of writes if it is empty. Call this about once a second.
+    pub(crate) fn settle(&mut self, service: &mut Service, connection: &mut Connection) {
+        if self.charged > 0 && self.writes.is_empty() {
+            self.writes = VecDeque::new();
+            self.count(service, connection);
+        }
+    }
+
+    /// Whether the client has begun a transaction that is large enough to be charged.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.held() > PREPAID_BYTES
+    }
+
+    /// The memory of the open transaction and its conditions.
+    #[inline]
+    fn held(&self) -> usize {
+        self.watched.bytes() + self.transaction.as_ref().map_or(0, transaction::Transaction::bytes)
+    }
+
+    /// Charges what the connection holds beyond its prepaid bytes.
+    #[inline]
+    fn count(&mut self, service: &mut Service, connection: &mut Connection) {
+        let mut holder = service.holder(connection);
+        let held = (self.held() + self.writes.capacity() * size_of::<Awaited>()).saturating_sub(PREPAID_BYTES);
+        holder.count(Share::Calls, &mut self.charged, held);
+        if self.walk.is_none() && self.reservation.bytes() > 0 {
+            holder.end_reservation(&mut self.reservation);
+        }
     }
 
     fn respond(&mut self, response: Response<'_>, has_more: bool, out: &mut Vec<u8>) -> After {

@@ -45,7 +45,6 @@ impl Call<'_, '_> {
 
     /// Queues the compiled command. If compiling failed, queues the error, which EXEC will return as that command's result.
     pub(super) fn queue(&mut self, compiled: Done<Shape>) -> Done {
-        self.check_held()?;
         let shape = match compiled {
             Err(halt @ (Halt::Failed(_) | Halt::Unavailable(_))) => {
                 let (mut reply, is_alone) = (Vec::new(), false);
@@ -54,6 +53,8 @@ impl Call<'_, '_> {
             }
             other => other?,
         };
+        let bytes = if let Shape::Literal(reply) = &shape { reply.len() } else { self.scratch.program.bytes() };
+        self.check_held(bytes + size_of::<Shape>())?;
         if let Some(open) = self.client.transaction.as_mut().filter(|open| !open.is_doomed) {
             match &shape {
                 Shape::Literal(reply) => open.literal_bytes += reply.len(),
@@ -131,7 +132,7 @@ fn note_revisions(call: &mut Call<'_, '_>) -> Done {
     call.permitted()?;
     call.check_reads()?;
     call.without_overdue_keys()?;
-    call.check_held()?;
+    call.check_held(2 * call.scratch.program.bytes())?;
     let (watched, more) = (&call.client.watched, &call.scratch.program);
     call.check_size(watched.count() + 2 * more.count(), watched.bytes() + more.bytes())?;
     for Instruction { key, .. } in more.instructions() {

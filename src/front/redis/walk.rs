@@ -10,6 +10,7 @@ use super::limits as redis;
 use super::shape::Shape;
 use super::{locked, Context, Step};
 use crate::resp::{glob, Arguments, Version, Writer};
+use engine::account::Shortage;
 use engine::kv::Item;
 use engine::limits;
 use engine::service::ranges::{self, upper_bound};
@@ -32,10 +33,6 @@ pub(super) struct Walk {
 }
 
 impl Walk {
-    pub(super) fn bytes(&self) -> usize {
-        self.encoded.len()
-    }
-
     /// Records the result of one step of FLUSHDB.
     pub(super) fn removed(&mut self, result: &ForwardResult) {
         self.failure = match result {
@@ -126,6 +123,7 @@ pub(super) fn scan(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Don
         }
     }
     let mut walk = Walk::matching(call, pattern)?;
+    call.admit_reply(limits::PAGE_BYTES_MAX)?;
     if cursor != 0 {
         let unknown = Halt::failed("ERR invalid cursor: it has expired or belongs to another node; start again with 0");
         let resume = locked(&call.shared.cursors).resume(cursor).ok_or(unknown)?;
@@ -137,20 +135,29 @@ pub(super) fn scan(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Don
         walk.list(item.key);
         walk.has_capacity(count)
     });
-    let next = walk.next.map_or(0, |key| locked(&call.shared.cursors).add(&key, cursor));
+    let account = call.turn.service.ledger.account();
+    let next = walk.next.map_or(0, |key| locked(&call.shared.cursors).add(&key, cursor, account));
     call.out().array(2).bulk(next.to_string()).array(walk.count).raw(&walk.encoded);
     Ok(())
 }
 
 pub(super) fn keys(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
     let [pattern] = take(&mut arguments)?;
-    call.check_held()?;
     let mut walk = Walk::matching(call, pattern)?;
-    walk.step(call.turn, pattern, |walk, item| walk.list(item.key).bytes.len() <= redis::REPLY_BYTES_MAX);
-    if walk.bytes() > redis::REPLY_BYTES_MAX {
+    // Each step adds at most a page, which is held twice once the reply is written.
+    let step_end = walk.encoded.len() + limits::PAGE_BYTES_MAX;
+    match call.turn.service.holder(call.turn.connection).claim(&mut call.client.reservation, 2 * step_end) {
+        Ok(()) => {}
+        Err(Shortage::Waits | Shortage::Lost) => return Err(Halt::Step(Step::Paused)),
+        Err(Shortage::TooLarge(bytes_max)) => return Err(errors::above_memory(bytes_max)),
+    }
+    walk.step(call.turn, pattern, |walk, item| walk.list(item.key).bytes.len() < step_end);
+    if walk.encoded.len() > redis::REPLY_BYTES_MAX {
         return Err(errors::too_long("use SCAN"));
     }
     let walk = walk.finished(call)?;
+    call.turn.service.holder(call.turn.connection).end_reservation(&mut call.client.reservation);
+    call.turn.out.reserve(walk.encoded.len() + redis::VALUE_FRAMING_BYTES);
     call.out().array(walk.count).raw(&walk.encoded);
     Ok(())
 }
@@ -232,6 +239,7 @@ pub(super) fn range(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Do
     };
     let to = if to.is_empty() { prefix_end(prefix) } else { [prefix, to].concat() };
     let mut walk = Walk::over(call, [prefix, from].concat(), to)?;
+    call.admit_reply(limits::PAGE_BYTES_MAX)?;
     walk.step(call.turn, b"*", |walk, Item { key, versioned }| {
         Writer::new(&mut walk.encoded, Version::Two).array(3);
         walk.list(key).bulk(versioned.value).integer(versioned.revision.0.cast_signed());

@@ -3,10 +3,14 @@
 use std::fmt;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::{Shutdown, SocketAddr};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::time::Duration;
 
+use engine::limits;
 pub use front::Received;
 use mio::event::Source;
 use mio::net::{TcpStream, UnixStream};
+use socket2::SockRef;
 
 use super::hosts::{HostGuard, Hosts};
 use super::port::Port;
@@ -146,6 +150,22 @@ impl Stream {
         }
     }
 
+    /// Bounds the kernel's buffers of a client's socket, for a node whose clients have `account_bytes`.
+    pub fn bound_buffers(&self, account_bytes: u64) -> io::Result<()> {
+        let bytes = (account_bytes / limits::SOCKET_BUFFER_PARTS).max(limits::SOCKET_BUFFER_BYTES.start);
+        // A large node keeps the kernel's own bounds, within which it adapts the buffers to the path.
+        let Some(socket) = self.tcp().filter(|_| bytes < limits::SOCKET_BUFFER_BYTES.end) else { return Ok(()) };
+        let socket = SockRef::from(socket);
+        // The kernel doubles this figure. Sent bytes are charged, so only those that the client cannot take are bounded.
+        socket.set_recv_buffer_size(bytes as usize / 2)?;
+        socket.set_tcp_notsent_lowat(bytes as u32)
+    }
+
+    /// Makes the kernel drop the unsent output when the stream is closed, and reset the connection.
+    pub fn abort(&self) -> io::Result<()> {
+        self.tcp().map_or(Ok(()), |socket| SockRef::from(socket).set_linger(Some(Duration::ZERO)))
+    }
+
     /// Shuts down the sending side.
     pub fn finish(&mut self) -> io::Result<()> {
         match &mut self.transport {
@@ -155,6 +175,16 @@ impl Stream {
                 session.socket.shutdown(Shutdown::Write)
             }
             Transport::Local(socket) => socket.shutdown(Shutdown::Write),
+        }
+    }
+}
+
+impl AsFd for Stream {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        match &self.transport {
+            Transport::Plain(socket) => socket.as_fd(),
+            Transport::Tls(session) => session.socket.as_fd(),
+            Transport::Local(socket) => socket.as_fd(),
         }
     }
 }

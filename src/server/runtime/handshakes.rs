@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::account::Share;
 use engine::limits::{self, tls as bounds};
 use engine::mailbox::{Receiver, Sender};
 use engine::metrics::{Counter, Recorder};
@@ -47,6 +48,8 @@ struct HandshakeLoop {
     place: Place<Poll>,
     pending: Sockets<Pending>,
     seats: InTransit,
+    /// The bytes that are charged for the handshakes of clients.
+    charged: usize,
     opened: Sender<Vec<(Stream, TransitGuard)>>,
     calls: Receiver<Vec<Call>>,
     called: Sender<Vec<Called>>,
@@ -91,7 +94,19 @@ pub(super) fn spawn_for(
     let (called, called_in) = place.link_to(owner);
     let pending = Sockets::new(place.wait.registry().try_clone()?, listeners.divert(opened_in))?;
     let (seats, recorder, process) = (InTransit::default(), process.recorder(), process.clone());
-    let thread = HandshakeLoop { port, place, pending, seats, opened, calls, called, certificates, process, recorder };
+    let thread = HandshakeLoop {
+        port,
+        place,
+        pending,
+        seats,
+        charged: 0,
+        opened,
+        calls,
+        called,
+        certificates,
+        process,
+        recorder,
+    };
     spawn(&format!("tls-{port:?}").to_lowercase(), thread.place.stop.clone(), move || thread.run())?;
     Ok(Some(Dialler { calls: calls_out, called: called_in }))
 }
@@ -116,6 +131,7 @@ impl HandshakeLoop {
             self.expire_late(now);
             self.dial(now);
             self.accept(now);
+            self.count();
             self.opened.flush();
             self.called.flush();
         }
@@ -142,8 +158,19 @@ impl HandshakeLoop {
             Port::Admin => bounds::ADMIN_HANDSHAKES_MAX,
             _ => {
                 let files = self.process.clients_max.saturating_sub(self.process.gauges.clients_open());
-                bounds::CLIENT_HANDSHAKES_MAX.min(files + bounds::SURPLUS_HANDSHAKES_MAX)
+                // The other half of the free memory is for the connections that these handshakes become.
+                let bytes = (self.process.published.clients.free(Share::Connections) + self.charged) / 2;
+                let affordable = files.min(bytes / bounds::HANDSHAKE_MEMORY_BYTES);
+                bounds::CLIENT_HANDSHAKES_MAX.min(affordable + bounds::SURPLUS_HANDSHAKES_MAX)
             }
+        }
+    }
+
+    /// Charges the handshakes of clients to their account (C-180). The other ports have few, within a fixed bound.
+    fn count(&mut self) {
+        if self.port == Port::Clients {
+            let bytes = self.pending.len() * bounds::HANDSHAKE_MEMORY_BYTES;
+            self.process.published.clients.count(Share::Connections, &mut self.charged, bytes);
         }
     }
 
@@ -277,6 +304,7 @@ impl HandshakeLoop {
             self.called.batch().push((target, taken_out.map(|()| stream)));
             self.called.flush();
         } else if taken_out.is_ok() {
+            self.count();
             self.opened.batch().push((stream, seat));
             self.opened.flush();
         }

@@ -66,6 +66,7 @@ impl IoLoop {
             io_loop: host.number,
             credits: process.config.credits,
             budgets: process.config.budgets,
+            unsent_bytes_max: limits::CLIENT_OUT_BYTES_MAX,
             input_timeout: timeout(limits::CLIENT_TIMEOUT_MS),
             login_timeout: timeout(limits::UNAUTHENTICATED_TIMEOUT_MS),
             redis: process.redis.clone(),
@@ -248,10 +249,8 @@ impl IoLoop {
             }
         }
         for stream in adopted {
-            match self.host.register(now, stream) {
-                Ok(Some(accepted)) => self.connections.open(now, accepted),
-                Ok(None) => {}
-                Err(error) => warn!("cannot use a client's connection: {error}"),
+            if let Err(error) = self.host.register(now, stream, &mut self.connections) {
+                warn!("cannot use a client's connection: {error}");
             }
         }
     }

@@ -256,7 +256,6 @@ impl Config {
             request_bytes_max: self.etcd_request_bytes_max,
             is_loopback_only: addresses.all(|address| address.ip().to_canonical().is_loopback()),
             allowed_hosts: self.etcd_allowed_hosts.clone(),
-            budget_bytes: self.budgets.front_end * usize::from(self.io_threads),
             is_under_etcd_flags: self.etcd.is_some(),
             progress_interval: self.etcd_progress_interval,
             election_timeout: self.election_timeout_min,
@@ -269,14 +268,7 @@ impl Config {
     pub(super) fn of_redis(&self) -> redis::Settings {
         let RedisConfig { ref listen, leader_wait, may_flush_db0 } = self.redis;
         let port_offsets = listen.each_ref().map(|at| self.port_offset(at.as_ref()));
-        redis::Settings {
-            id: self.id,
-            leader_wait,
-            may_flush_db0,
-            port_offsets,
-            cpu_time: Some(system::cpu_time),
-            budgets: self.budgets,
-        }
+        redis::Settings { id: self.id, leader_wait, may_flush_db0, port_offsets, cpu_time: Some(system::cpu_time) }
     }
 
     /// Returns the keys of the settings that differ in `new`. A setting is omitted if it changed just because its default depends on another

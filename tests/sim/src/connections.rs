@@ -20,7 +20,7 @@ use crate::random::Random;
 pub const FRAME_BYTES_MAX: usize = 1 << 20;
 /// The chance, in 1,000, that a socket accepts only a few bytes in an iteration.
 const SLOW_SOCKETS: u64 = 20;
-/// Limits on unsent output, from which each process picks one at random. The small limits often postpone reads and watches.
+/// Limits on the unsent output of a connection, from which each process picks one at random. The small limits often postpone reads and watches.
 const UNSENT_BYTES: [usize; 4] = [600, 5_000, 1 << 20, 1 << 20];
 
 /// The io thread that holds a connection, and the connection's id within that thread.
@@ -133,7 +133,7 @@ impl IoThread {
     ) -> Self {
         let mut settings = unlimited(credits);
         settings.io_loop = number;
-        settings.budgets.unsent = random.pick(&UNSENT_BYTES);
+        settings.unsent_bytes_max = random.pick(&UNSENT_BYTES);
         // Small pieces make ordinary replies take the path of very large ones.
         settings.etcd = Arc::new(etcd::Shared::new(etcd::Settings { piece_bytes: 64, ..Default::default() }));
         let front = front::Connections::new(

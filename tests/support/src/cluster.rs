@@ -25,6 +25,8 @@ use crate::rig::WALL_CLOCK_MS;
 
 /// The contents of every snapshot file that a client saves.
 pub const SNAPSHOT: &[u8] = b"a snapshot";
+/// The memory for the clients of each node. It is that of a node with 256 MiB.
+pub const CLIENT_BYTES: u64 = 32 << 20;
 /// The step in which time passes.
 const TICK: Span = Span::millis(10);
 /// The io thread of the writes that the test itself proposes. No node has it, so their replies are dropped.
@@ -175,8 +177,8 @@ impl Node {
         let mut replica = Replica::new(Time(0), replica_settings(id, size), recovered, store);
         replica.serve_etcd();
         let node = NodeId(id);
-        // The etcd port has the least memory that it can have.
-        let etcd = Arc::new(etcd::Shared::new(etcd::Settings { node, budget_bytes: 0, ..Default::default() }));
+        replica.published().clients.set_limit(CLIENT_BYTES);
+        let etcd = Arc::new(etcd::Shared::new(etcd::Settings { node, ..Default::default() }));
         let login_timeout = Span::secs(5);
         let settings = Settings { node, etcd, login_timeout, ..shared };
         let buffers = Pool::new(1 << 26).buffers();

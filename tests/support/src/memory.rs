@@ -11,7 +11,7 @@ use engine::limits::memory::Budgets;
 use engine::replica::{ConnectionId, Published};
 use engine::service::{Caller, Identity, Login, Refusal, Tag, Verification};
 use engine::time::{Span, Time};
-use front::{redis, BackupRead, Closed, Host, NewPassword, Received, Settings};
+use front::{redis, BackupRead, Closed, Host, NewPassword, Queued, Received, Settings};
 use health::Vitals;
 use protocol::members::Members;
 use protocol::password::{PasswordHash, BCRYPT_COSTS};
@@ -28,6 +28,7 @@ pub fn unlimited(credits: u32) -> Settings {
         io_loop: 0,
         credits,
         budgets: Budgets::UNLIMITED,
+        unsent_bytes_max: engine::limits::CLIENT_OUT_BYTES_MAX,
         input_timeout: YEAR,
         login_timeout: YEAR,
         redis: Arc::new(redis::Shared::new(redis, Time(0), 0)),
@@ -65,6 +66,8 @@ pub struct MemorySocket {
     /// The length of `output` at which the server's writes block.
     pub output_max: usize,
     pub has_partial_input: bool,
+    /// The memory that the kernel would hold for the socket.
+    pub queued: Queued,
     /// The client has closed the connection.
     pub is_shut_down: bool,
     /// The server has closed the connection.
@@ -120,6 +123,10 @@ impl Host for MemoryHost {
                 Ok(n)
             }
         }
+    }
+
+    fn queued(&self, id: ConnectionId) -> Queued {
+        self.sockets[id.slot as usize].queued
     }
 
     fn close(&mut self, id: ConnectionId, _: Closed<'_>) {

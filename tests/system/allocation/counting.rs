@@ -62,6 +62,8 @@ thread_local! {
     static KIND: Cell<Option<Kind>> = const { Cell::new(None) };
     /// Blocks that this thread has allocated.
     static TAKEN: Cell<u64> = const { Cell::new(0) };
+    /// See [`live_bytes`].
+    static LIVE: Cell<isize> = const { Cell::new(0) };
 }
 
 /// Wraps the system allocator and counts its calls.
@@ -74,24 +76,28 @@ static ALLOCATOR: Counting = Counting;
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(Calls { taken: 1, bytes: layout.size() as u64, ..Calls::default() });
+        LIVE.set(LIVE.get() + block_bytes(layout.size()));
         // SAFETY: the caller upholds the system allocator's requirements.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         count(Calls { taken: 1, bytes: layout.size() as u64, ..Calls::default() });
+        LIVE.set(LIVE.get() + block_bytes(layout.size()));
         // SAFETY: as above.
         unsafe { System.alloc_zeroed(layout) }
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
         count(Calls { taken: 1, bytes: bytes as u64, given: 1, mapped: 0 });
+        LIVE.set(LIVE.get() + block_bytes(bytes) - block_bytes(layout.size()));
         // SAFETY: as above; the pointer came from this allocator, which is the system's.
         unsafe { System.realloc(pointer, layout, bytes) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         count(Calls { given: 1, ..Calls::default() });
+        LIVE.set(LIVE.get() - block_bytes(layout.size()));
         // SAFETY: as above.
         unsafe { System.dealloc(pointer, layout) }
     }
@@ -167,6 +173,16 @@ pub fn allocated(work: impl FnOnce()) -> u64 {
     let before = TAKEN.get();
     work();
     TAKEN.get() - before
+}
+
+/// The memory of the blocks that this thread has allocated, less that of those that it has freed.
+pub fn live_bytes() -> isize {
+    LIVE.get()
+}
+
+/// The memory that glibc's allocator takes for a block.
+fn block_bytes(size: usize) -> isize {
+    (size + 8).next_multiple_of(16).max(32).cast_signed()
 }
 
 /// The test's view of a server's counts file.

@@ -21,8 +21,10 @@ pub struct Ledger {
     /// The size of the account, as last seen.
     limit: usize,
     balances: [Balance; SHARES],
-    /// Some balance has a waiter, or the account lists one for this ledger.
+    /// Some balance has a waiter.
     has_waiters: bool,
+    /// The account lists a waiter of this ledger.
+    is_listed: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -77,7 +79,8 @@ pub enum Shortage {
 impl Ledger {
     pub fn new(account: Arc<Account>) -> Ledger {
         let id = account.next_ticket();
-        let mut ledger = Ledger { account, id, limit: 0, balances: Default::default(), has_waiters: false };
+        let balances = Default::default();
+        let mut ledger = Ledger { account, id, limit: 0, balances, has_waiters: false, is_listed: false };
         ledger.exchange();
         ledger
     }
@@ -104,6 +107,11 @@ impl Ledger {
         if self.has_waiters || self.account.has_waiters.load(Ordering::Relaxed) {
             self.exchange_waiters();
         }
+    }
+
+    /// Whether a waiter of this thread holds back other charges. The thread must not sleep for long meanwhile.
+    pub fn has_waiter(&self) -> bool {
+        self.is_listed
     }
 
     /// Changes a charge from `counted` to `held` bytes, whether or not they fit.
@@ -217,10 +225,11 @@ impl Ledger {
     fn exchange_waiters(&mut self) {
         let denied = self.balances.each_mut().map(|balance| std::mem::take(&mut balance.denied));
         let mut waiters = self.account.waiters();
-        if denied == [Waiter::NONE; SHARES] {
-            waiters.remove(&self.id);
-        } else {
+        self.is_listed = denied != [Waiter::NONE; SHARES];
+        if self.is_listed {
             waiters.insert(self.id, denied);
+        } else {
+            waiters.remove(&self.id);
         }
         for (number, balance) in self.balances.iter_mut().enumerate() {
             balance.first = waiters.values().map(|of_ledger| of_ledger[number]).min().unwrap_or_default();
@@ -295,9 +304,8 @@ impl Holder<'_> {
         false
     }
 
-    /// Adds `bytes` to a reply that is being collected.
-    pub fn claim(&mut self, reservation: &mut Reservation, bytes: usize) -> Result<(), Shortage> {
-        let claimed = reservation.claimed + bytes;
+    /// Makes sure that a reply that is being collected may have `claimed` bytes in all.
+    pub fn claim(&mut self, reservation: &mut Reservation, claimed: usize) -> Result<(), Shortage> {
         let largest = self.ledger.largest(Share::Replies);
         if claimed > largest {
             return Err(Shortage::TooLarge(largest));
@@ -317,7 +325,7 @@ impl Holder<'_> {
             }
             self.count(Share::Replies, &mut reservation.reserved, claimed);
         }
-        reservation.claimed = claimed;
+        reservation.claimed = reservation.claimed.max(claimed);
         Ok(())
     }
 
@@ -329,6 +337,11 @@ impl Holder<'_> {
 }
 
 impl Reservation {
+    /// The largest claim so far.
+    pub fn claimed(&self) -> usize {
+        self.claimed
+    }
+
     #[inline]
     pub fn bytes(&self) -> usize {
         self.reserved

@@ -37,7 +37,7 @@ impl Client {
 /// Returns an account whose replies have 9 MiB below a reserve of 3 MiB.
 fn clients<const N: usize>() -> (Arc<Account>, [Client; N]) {
     let account = Arc::new(Account::default());
-    account.set_limit(40 * MIB as u64 + 100);
+    account.set_limit((12 * MIB as u64).div_ceil(33) * 100);
     let client = |_| Client { ledger: Ledger::new(account.clone()), holdings: Holdings::default(), counted: 0 };
     let clients = std::array::from_fn(client);
     (account, clients)
@@ -83,12 +83,12 @@ fn a_collector_holds_nothing_while_it_waits_c180() {
         collector.ledger.end_turn();
         collector.holder().claim(&mut reservation, bytes)
     };
-    assert_eq!([2 * MIB, 2 * MIB, MIB].map(&mut claim), [Ok(()), Err(Shortage::Lost), Err(Shortage::Waits)]);
+    assert_eq!([2 * MIB, 4 * MIB, MIB].map(&mut claim), [Ok(()), Err(Shortage::Lost), Err(Shortage::Waits)]);
     assert_eq!(account.used(), 6 * MIB as u64);
     other.hold(0);
     assert_eq!(claim(MIB), Ok(()));
     assert_eq!(account.used(), 8 * MIB as u64, "it has twice what it lacked");
-    assert!(matches!(claim(8 * MIB), Err(Shortage::TooLarge(_))));
+    assert!(matches!(claim(9 * MIB), Err(Shortage::TooLarge(_))));
 }
 
 #[test]
@@ -120,22 +120,24 @@ fn every_wait_ends_and_the_share_is_never_exceeded_c180() {
 #[test]
 fn a_loan_leaves_each_share_its_charges() {
     let (account, [mut client]) = clients();
-    assert_eq!(account.lend(u64::MAX), account.limit() - BYTES_MIN / 2);
+    assert_eq!(account.lend(u64::MAX), account.limit() - account.limit() / 4);
     assert!(!client.ask(6 * MIB));
     assert_eq!(account.lend(0), 0);
     assert!(client.ask(6 * MIB));
-    assert_eq!(account.lend(u64::MAX), account.limit() - 20 * MIB as u64);
+    let kept = account.limit() - account.lend(u64::MAX);
+    assert!((16..18).contains(&(kept >> 20)), "{kept}");
     client.ledger.end_turn();
     assert_eq!(client.ledger.overdraft(), 0);
 }
 
 #[test]
 fn the_promised_figures_fit() {
-    assert_eq!(Share::ALL.map(|share| share.terms().0).iter().sum::<usize>(), 100);
-    let of_a_gib = Capacity::of(128 << 20);
+    let of_a_gib = Capacity::of((1 << 30) / 10);
     assert!(of_a_gib.connections >= 1_600 && of_a_gib.watches >= 16_384, "{of_a_gib:?}");
-    let smallest = Capacity::of(BYTES_MIN);
+    // The gateway holds the value as base64 and as protobuf.
     let value = STORED_VALUE_BYTES_MAX as u64;
-    assert!(smallest.request_bytes > value / 3 * 4 && smallest.reply_bytes > 3 * value, "{smallest:?}");
-    assert!(Share::Replies.reserve(BYTES_MIN as usize) > STORED_VALUE_BYTES_MAX + 2 * LIGHT_BYTES);
+    for (bytes, copies_percent) in [(BYTES_MIN, 110), (16 << 20, 240)] {
+        let capacity = Capacity::of(bytes);
+        assert!(capacity.request_bytes.min(capacity.reply_bytes) > value * copies_percent / 100, "{capacity:?}");
+    }
 }

@@ -6,6 +6,8 @@ pub const RECORD_BYTES_MAX: usize = 5 + 16 * 1024 + 2048;
 pub const CHUNK_BYTES: usize = 64 * 1024;
 /// Bytes that the other side may send before it is authenticated. A chain of eight RSA-4096 certificates fits.
 pub const HANDSHAKE_BYTES_MAX: usize = 16 * 1024;
+/// The memory of a handshake: its bytes in both directions, and its socket.
+pub const HANDSHAKE_MEMORY_BYTES: usize = 2 * HANDSHAKE_BYTES_MAX;
 /// Handshake timeout, counted from accepting the connection, in milliseconds.
 pub const HANDSHAKE_MS: u64 = 5_000;
 /// How long a refused client has to read the reason before its connection is closed, in milliseconds. Closing at once, with the client's

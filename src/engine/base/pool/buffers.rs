@@ -74,6 +74,12 @@ impl Pool {
 }
 
 impl Buffers {
+    /// Returns the capacity of the buffer that [`Buffers::take`] returns for `capacity_min` bytes.
+    #[inline]
+    pub fn capacity_for(capacity_min: usize) -> usize {
+        POOL_CLASS_BYTES.into_iter().find(|bytes| *bytes >= capacity_min).unwrap_or(capacity_min)
+    }
+
     /// Returns an empty buffer of at least `capacity_min` bytes. Returns `None` if no class is that large, or if the budget is used up
     /// (retry after a buffer is dropped).
     pub fn take(&mut self, capacity_min: usize) -> Option<Buffer> {

@@ -7,6 +7,7 @@ use protocol::watch::Start;
 use protocol::Index;
 
 use super::{Next, WatchId, WatchedRange};
+use crate::account::Share;
 use crate::kv::{Changes, Pinned};
 use crate::limits;
 use crate::replica::{RecentChanges, Request};
@@ -42,10 +43,6 @@ impl Service {
         self.watches.watches.len()
     }
 
-    pub fn watches_max(&self) -> usize {
-        self.watches.watches_max
-    }
-
     /// Ends the watch with this tag. Returns false if there is none.
     pub fn unwatch(&mut self, connection: &Connection, tag: Tag) -> bool {
         self.end_watch(WatchId::new(connection.id, tag))
@@ -79,6 +76,10 @@ impl Service {
         self.due.extend(ids.into_iter().map(|id| Answer(Due::Watch(id))));
     }
 
+    pub(in crate::service) fn check_watch(&self, id: WatchId, range: &WatchedRange) -> Result<(), Refusal> {
+        self.watches.check_capacity(id, range, self.ledger.free(Share::Connections))
+    }
+
     pub(in crate::service) fn begin_watch(
         &mut self,
         id: WatchId,
@@ -95,10 +96,12 @@ impl Service {
             self.progress.next = Some(self.now);
         }
         self.watches.begin(id, login, range, start, [permitted, self.published.compacted()]);
+        self.count_watches();
     }
 
     pub(in crate::service) fn end_watch(&mut self, id: WatchId) -> bool {
         let existed = self.watches.end(id);
+        self.count_watches();
         if existed && self.watches.is_empty() {
             self.progress.next = None;
             self.push_uncredited(Request::Watch { io_loop: self.io_loop, is_on: false });

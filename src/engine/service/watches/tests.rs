@@ -30,13 +30,7 @@ impl Rig {
         let mut store = Store::new();
         store.record();
         let reader = store.reader();
-        Rig {
-            store,
-            reader,
-            recent: RecentChanges::after(Index(0)),
-            watches: Watches::new(limits::WATCHES_MIN),
-            revision: 0,
-        }
+        Rig { store, reader, recent: RecentChanges::after(Index(0)), watches: Watches::default(), revision: 0 }
     }
 
     fn watch(&mut self, request: u64, from: &[u8], to: &[u8], start: Start) {
@@ -359,11 +353,11 @@ fn values_that_were_not_recorded_come_from_the_history_c88() {
 
 #[test]
 fn a_refusal_names_the_limit_that_a_watch_has_met() {
-    let mut rig = Rig { watches: Watches::new(1), ..Rig::new() };
-    let (connection, range) = (id(1).connection(), WatchedRange::of_revisions(b"a", b"b"));
-    assert_eq!(rig.watches.check_capacity(connection, &range), Ok(()));
+    let (mut rig, range) = (Rig::new(), WatchedRange::of_revisions(b"a", b"b"));
+    assert_eq!(rig.watches.check_capacity(id(1), &range, WATCH_BYTES + 4), Ok(()));
     rig.watch(1, b"a", b"b", Start::Now);
-    let refusal = rig.watches.check_capacity(connection, &range).unwrap_err();
+    assert_eq!(rig.watches.check_capacity(id(1), &range, 0), Ok(()), "it replaces the open watch");
+    let refusal = rig.watches.check_capacity(id(2), &range, WATCH_BYTES + 3).unwrap_err();
     assert!(refusal.reason() == Reason::Overload && refusal.text().contains("more memory"), "{refusal:?}");
 }
 

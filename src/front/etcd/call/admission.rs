@@ -3,16 +3,17 @@
 
 use std::sync::atomic::Ordering;
 
+use engine::account::{Share, LIGHT_BYTES};
 use engine::service::{Call as ServiceCall, Identity};
 use engine::time::{Span, Time};
 
-use super::budget::Budget;
 use super::context::{Context, Halt, Operation};
+use super::inbox::Inbox;
 use super::work::Task;
 use super::{Call, Line};
 use crate::etcd::auth::{check_gateway_caller, Recognised};
 use crate::etcd::cluster::check_not_learner;
-use crate::etcd::limits::{REFUSAL_DELAY_MS, RESERVED_SILENCE_MS, STALL_MS, TIMEOUT_MS};
+use crate::etcd::limits::{REFUSAL_DELAY_MS, STALL_MS, TIMEOUT_MS};
 use crate::etcd::methods::{Method, Shape};
 use crate::etcd::status::Status;
 use crate::etcd::watch::Watches;
@@ -20,10 +21,9 @@ use crate::http::INITIAL_WINDOW;
 
 /// The facts by which all calls are judged once a second.
 #[derive(Clone, Copy)]
-pub struct Sweep<'a> {
+pub struct Sweep {
     pub now: Time,
     pub has_given_up_on_leader: bool,
-    pub budget: &'a Budget,
 }
 
 impl Call {
@@ -62,12 +62,11 @@ impl Call {
     }
 
     /// Returns the reason to end a call that has waited for too long, if it has.
-    pub fn overdue(&self, sweep: Sweep<'_>) -> Option<Status> {
+    pub fn overdue(&self, sweep: Sweep) -> Option<Status> {
         let has_passed =
             |since: Option<Time>, ms| since.is_some_and(|since| sweep.now.since(since) >= Span::millis(ms));
         let is_stalled =
             has_passed(self.stalled_since, if self.failure.is_some() { REFUSAL_DELAY_MS } else { STALL_MS });
-        let is_silent = !self.inbox.is_ended && has_passed(self.inbox.progressed, RESERVED_SILENCE_MS);
         let needs_leader = self.headers.needs_leader && self.method.is_some_and(Method::is_stream);
         if self.is_late(sweep.now) {
             return Some(Status::DEADLINE_EXCEEDED);
@@ -78,7 +77,7 @@ impl Call {
         if is_stalled && self.has_output() {
             return Some(Status::TIMED_OUT);
         }
-        (is_stalled || is_silent && sweep.budget.has_waiting()).then_some(Status::REQUEST_STALLED)
+        is_stalled.then_some(Status::REQUEST_STALLED)
     }
 
     /// The earliest time at which the call may be overdue or have work, unless it runs before.
@@ -93,18 +92,27 @@ impl Call {
         let (length, missing) = self.inbox.expected(self.headers.is_grpc, self.headers.content_length)?;
         if length > INITIAL_WINDOW && !self.inbox.is_reserved() {
             context.service.check_logged_in(context.connection)?;
-            // JSON is held beside its protobuf.
-            let bytes = if self.headers.is_grpc { length } else { 2 * length };
-            let reserve = || line.pool.reserve(bytes, context.connection.id, self.stream);
             self.stalled_since = None;
-            if !self.inbox.reservation.get_or_insert_with(reserve).is_admitted() {
-                return Err(Halt::Wait);
-            }
-            self.inbox.begin_reservation(now, missing);
+            self.reserve_request(context, length, missing)?;
         }
         self.stalled_since.get_or_insert(now);
         line.transport.open_window(self.stream, missing, line.out);
         Err(Halt::Wait)
+    }
+
+    fn reserve_request(&mut self, context: &mut Context<'_>, length: usize, missing: usize) -> Result<(), Halt> {
+        let needed = Inbox::memory_for(length, self.headers.is_grpc);
+        let bytes = needed.min(context.service.ledger.largest(Share::Requests));
+        let is_length_known = self.headers.is_grpc || self.headers.content_length.is_some();
+        if is_length_known && needed > bytes {
+            return Err(Status::REQUEST_ABOVE_MEMORY.into());
+        }
+        // The share's reserve is left to the read buffers, through which the reserved requests arrive.
+        if !context.holder().admits(Share::Requests, LIGHT_BYTES, bytes) {
+            return Err(Halt::Paused);
+        }
+        self.inbox.begin_reservation(bytes, missing);
+        Ok(())
     }
 
     /// Lets the client of a stream send its next messages, which are small.

@@ -3,6 +3,7 @@
 //! A call's handler is an ordinary function that is run again whenever something has happened. An operation such as [`Context::write`] starts its
 //! work the first time and halts the handler. When the handler reaches the same operation again, it gets the result.
 
+use engine::account::{Holder, Reservation, Share, Shortage, PREPAID_BYTES};
 use engine::kv::{History, NamedLeaseQuery, NamedLeases, Pinned};
 use engine::node::download::BackupPart;
 use engine::random::SplitMix64;
@@ -32,7 +33,7 @@ pub enum Halt {
     Wait,
     /// The call has had its share of work, and continues in the next step.
     Yield,
-    /// The service takes no further request now, or the connection no further output. The loop tries again when it resumes the connection.
+    /// The service takes no further request now, the connection no further output, or the call waits for memory. The loop tries again when it resumes the connection.
     Paused,
     Failed(Status),
 }
@@ -94,6 +95,10 @@ pub struct Context<'a> {
     /// The stream of the running call, and how long that call waits for an operation.
     pub stream: StreamId,
     pub timeout: Span,
+    /// The running call's memory for a reply that it collects.
+    pub reservation: Reservation,
+    /// See [`Context::piece_bytes`].
+    pub piece_bytes: usize,
 }
 
 impl<T: Into<Status>> From<T> for Halt {
@@ -188,7 +193,45 @@ impl<'a> Context<'a> {
     /// A reply up to this size is built at once. A larger one is written from the store in pieces of this size.
     #[inline]
     pub fn piece_bytes(&self) -> usize {
-        self.shared.settings.piece_bytes
+        self.piece_bytes
+    }
+
+    /// Adapts the size of pieces to the memory at hand. A reply that is built at once fits even as JSON.
+    #[inline]
+    pub fn fit_pieces(&mut self) {
+        let allowance = self.service.ledger.allowance(Share::Replies, self.connection.holdings.of(Share::Replies));
+        self.piece_bytes = (allowance.max(PREPAID_BYTES) / 4).min(self.shared.settings.piece_bytes);
+    }
+
+    #[inline]
+    pub fn holder(&mut self) -> Holder<'_> {
+        self.service.holder(self.connection)
+    }
+
+    /// Halts the call until there is memory for a piece of `bytes`. A reservation includes its call's pieces.
+    pub fn admit_piece(&mut self, bytes: usize) -> Result<(), Halt> {
+        let is_included = self.reservation.bytes() > 0 || bytes <= PREPAID_BYTES / 2;
+        let held = self.connection.holdings.of(Share::Replies);
+        // An event with two of the longest values exceeds the smallest share, and then has that alone.
+        let bytes = bytes.min(self.service.ledger.largest(Share::Replies));
+        (is_included || self.holder().admits(Share::Replies, held, bytes)).then_some(()).ok_or(Halt::Paused)
+    }
+
+    /// Makes sure that the reply that the call collects may have `bytes` in all.
+    pub fn claim(&mut self, bytes: usize) -> Result<(), Shortage> {
+        if bytes <= PREPAID_BYTES {
+            return Ok(());
+        }
+        self.service.holder(self.connection).claim(&mut self.reservation, bytes)
+    }
+
+    /// Halts the call until it has memory for a result of up to `bytes`, or else the most that one reply can have.
+    pub fn claim_at_most(&mut self, bytes: usize) -> Result<(), Halt> {
+        self.claim(bytes.min(self.service.ledger.largest(Share::Replies))).map_err(|_| Halt::Paused)
+    }
+
+    pub fn end_reservation(&mut self) {
+        self.service.holder(self.connection).end_reservation(&mut self.reservation);
     }
 
     #[inline]

@@ -1,8 +1,5 @@
 //! The request messages of one call.
 
-use engine::time::Time;
-
-use super::budget::Reservation;
 use crate::etcd::limits::{JSON_BYTES_MAX, MESSAGE_BYTES_MAX, STREAMED_BYTES_MAX};
 use crate::etcd::methods::{Method, Shape};
 use crate::etcd::status::{Code, Status};
@@ -20,49 +17,64 @@ pub struct Inbox {
     /// The first message of a JSON body as protobuf, and the length of its text.
     converted: Option<(Vec<u8>, usize)>,
     pub is_ended: bool,
-    /// The memory for a large request, once the call has asked for it.
-    pub reservation: Option<Reservation>,
-    /// The time of the last progress of a request whose memory is reserved.
-    pub progressed: Option<Time>,
+    /// The memory for a large request, or 0 before the call has got it.
+    reserved: usize,
     /// The body has changed since the window of its stream was last checked.
     pub has_changed: bool,
 }
 
 impl Inbox {
     #[inline]
-    pub fn push(&mut self, now: Time, data: &[u8], is_grpc: bool) -> Result<(), Status> {
-        self.progressed = self.progressed.and(Some(now));
+    pub fn push(&mut self, data: &[u8], is_grpc: bool) -> Result<(), Status> {
         self.has_changed = true;
         if self.taken > self.body.len() / 2 {
             self.body.drain(..std::mem::take(&mut self.taken));
+        }
+        // A body in chunks may outgrow the largest reservation.
+        if !is_grpc && self.is_reserved() && Inbox::memory_for(self.len() + data.len(), false) > self.reserved {
+            return Err(Status::REQUEST_ABOVE_MEMORY);
         }
         self.body.extend_from_slice(data);
         // Flow control bounds the body of a gRPC call.
         (is_grpc || self.body.len() - self.taken <= JSON_BYTES_MAX).then_some(()).ok_or(Status::TOO_LARGE)
     }
 
-    /// The memory that no reservation covers.
+    /// The bytes of the body that are not consumed.
     #[inline]
+    pub fn len(&self) -> usize {
+        self.body.len() - self.taken
+    }
+
+    /// The memory that the request holds or has reserved.
     pub fn held(&self) -> usize {
-        if self.is_reserved() {
-            return 0;
-        }
-        self.body.len() + self.converted.as_ref().map_or(0, |(message, _)| message.len())
+        self.reserved.max(self.body.capacity() + self.converted.as_ref().map_or(0, |(message, _)| message.len()))
+    }
+
+    /// The memory for a request of `length` bytes. JSON is held beside its protobuf, which has no base64.
+    pub fn memory_for(length: usize, is_grpc: bool) -> usize {
+        length + if is_grpc { 0 } else { length / 4 * 3 }
     }
 
     #[inline]
     pub fn is_reserved(&self) -> bool {
-        self.progressed.is_some()
+        self.reserved > 0
     }
 
-    /// Begins to use an admitted reservation, for a request of which `missing` bytes have not arrived.
-    pub fn begin_reservation(&mut self, now: Time, missing: usize) {
-        self.progressed = Some(now);
-        self.body.reserve_exact(missing);
+    /// Takes `bytes` that were admitted, for a request of which `missing` bytes have not arrived.
+    pub fn begin_reservation(&mut self, bytes: usize, missing: usize) {
+        self.reserved = bytes;
+        self.body.reserve_exact(missing.min(bytes.saturating_sub(self.body.len())));
     }
 
     pub fn end_reservation(&mut self) {
-        (self.reservation, self.progressed) = (None, None);
+        self.reserved = 0;
+    }
+
+    /// Frees a buffer above `kept` bytes whose messages are all consumed.
+    pub fn shrink(&mut self, kept: usize) {
+        if self.len() == 0 && self.body.capacity() > kept {
+            (self.body, self.taken) = (Vec::new(), 0);
+        }
     }
 
     /// Returns the length that the first message may have in the body, and how much of that has not arrived.

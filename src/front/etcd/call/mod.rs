@@ -1,7 +1,7 @@
 //! One call, from its request to its status. gRPC and the gateway differ only in how messages are framed.
 
 pub mod admission;
-pub mod budget;
+pub mod charges;
 pub mod context;
 pub mod headers;
 pub mod inbox;
@@ -11,24 +11,25 @@ pub mod reply;
 mod timing;
 pub mod work;
 
+use engine::account::{Reservation, Shortage, LIGHT_BYTES};
 use engine::service::Identity;
 use engine::slow::{Ending, Timer};
 use engine::time::Time;
 use protocol::Index;
 
+use self::charges::Charges;
 use self::context::{Context, Halt, Operation};
 use self::headers::Headers;
 use self::inbox::{Inbox, PREFIX_BYTES};
-use self::pool::Pool;
 use self::reply::Reply;
 use self::work::{Task, Work};
-use crate::etcd::limits::{COLLECTED_BYTES_MAX, PIECE_BYTES};
 use crate::etcd::methods::{Method, Shape};
 use crate::etcd::status::Status;
 use crate::etcd::watch::Watches;
 use crate::etcd::wire::{json, Fields, Value};
 use crate::etcd::{metrics, pages};
 use crate::http::{ErrorCode, Head, StreamId, Transport};
+use crate::pace::Pace;
 use crate::rates::Pass;
 use crate::RequestKind;
 use timing::Ration;
@@ -69,8 +70,12 @@ pub struct Call {
     pub opened: Time,
     /// The code of the call's status, once it has one.
     pub code: Option<u8>,
-    /// The memory that is counted for the call.
-    pub counted: usize,
+    charges: Charges,
+    /// The memory for a reply that the call collects. The context has it while the call runs.
+    pub reservation: Reservation,
+    /// The bytes that the client has sent and received on this stream.
+    moved: u64,
+    pace: Pace,
     pub is_ready: bool,
     /// The timer runs from the end of the request.
     pub timer: Timer,
@@ -88,7 +93,6 @@ pub struct Line<'a> {
     pub out: &'a mut Vec<u8>,
     /// The length of `out` at which calls must pause.
     pub out_max: usize,
-    pub pool: &'a mut Pool,
 }
 
 impl Call {
@@ -99,16 +103,12 @@ impl Call {
         self.inbox.clear();
         self.reply.clear();
         self.code = None;
-        (self.failure, self.login, self.collected, self.stalled_since, self.counted) = Default::default();
+        (self.failure, self.login, self.collected, self.stalled_since, self.moved) = Default::default();
         (self.is_answered, self.has_head, self.is_mid_message, self.is_ready, self.is_held) = Default::default();
+        self.pace = Pace::default();
         self.compacted = None;
         self.waits_from = None;
         (self.timer, self.ending, self.is_reported, self.reply_bytes, self.pass) = Default::default();
-    }
-
-    #[inline]
-    pub fn held(&self) -> usize {
-        self.inbox.held() + self.reply.held() + self.work.held() + self.collected.as_ref().map_or(0, Vec::len)
     }
 
     #[inline]
@@ -233,10 +233,6 @@ impl Call {
                 .ok_or(Status::REPLY_ABOVE_2_GIB)?;
             self.reply.bytes[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
         } else if !matches!(method.shape, Shape::Page(..)) {
-            let bytes_max = line.pool.free_bytes().clamp(PIECE_BYTES, COLLECTED_BYTES_MAX);
-            if length > bytes_max {
-                return Err(Status::reply_too_large(length, bytes_max).into());
-            }
             self.collected = Some(Vec::new());
         }
         Ok(())
@@ -280,13 +276,22 @@ impl Call {
         if let Some(length) = request.map(<[u8]>::len) {
             self.inbox.pop(length);
             self.ration.take();
+            // One run may create many watches, and each must see the charges of those before it.
+            self.count(&mut context.holder());
         }
         Ok(())
     }
 
     /// Collects the reply, and replaces it with its JSON.
     fn convert(&mut self, context: &mut Context<'_>, method: &Method) -> Result<(), Halt> {
+        // The claim is for the protobuf and for JSON that is mostly base64. Many short keys need more.
+        let estimate = |length: usize| length / 2 * 5;
         let collected = self.collected.get_or_insert_default();
+        if collected.capacity() == 0 {
+            let length = self.reply.len();
+            claim_for_json(context, estimate(length), length)?;
+            collected.reserve_exact(length);
+        }
         while !self.reply.is_empty() {
             let bytes = self.reply.next(context).map_err(Halt::while_replying)?;
             collected.extend_from_slice(bytes);
@@ -295,10 +300,20 @@ impl Call {
         }
         self.reply.clear();
         let (before, after) = if method.is_stream() { (r#"{"result":"#, "}\n") } else { ("", "\n") };
+        let json_bytes = before.len() + json::encoded_len_max(collected, (method.reply)()) + after.len();
+        let missing = (collected.len() + json_bytes).saturating_sub(estimate(collected.len()));
+        if missing > LIGHT_BYTES {
+            claim_for_json(context, missing, collected.len())?;
+        }
+        self.reply.bytes.reserve_exact(json_bytes);
         self.reply.bytes.extend(before.bytes());
         json::encode(collected, (method.reply)(), &mut self.reply.bytes);
         self.reply.bytes.extend(after.bytes());
+        debug_assert!(self.reply.bytes.len() <= json_bytes);
         self.collected = None;
+        self.reservation = Reservation::default();
+        self.count(&mut context.holder());
+        context.end_reservation();
         Ok(())
     }
 
@@ -316,9 +331,12 @@ impl Call {
                 return Err(if window == 0 { Halt::Wait } else { Halt::Paused });
             }
             let bytes = self.reply.next(context).map_err(Halt::while_replying)?;
-            let sent = bytes.len().min(window);
+            // Clients of the gateway expect each message of an HTTP/1.1 stream in one chunk.
+            let is_chunk = !line.transport.is_http2() && self.method.is_some_and(Method::is_stream);
+            let sent = if is_chunk { bytes.len() } else { bytes.len().min(window).min(line.out_max - line.out.len()) };
             line.transport.send_data(self.stream, &bytes[..sent], line.out);
             self.reply.take(sent);
+            self.moved += sent as u64;
             self.is_mid_message = true;
         }
         self.is_mid_message = false;
@@ -354,4 +372,13 @@ impl Call {
             line.transport.send_head(self.stream, head, line.out);
         }
     }
+}
+
+/// Adds `bytes` to the call's reservation, for the conversion of a reply of `length` bytes.
+fn claim_for_json(context: &mut Context<'_>, bytes: usize, length: usize) -> Result<(), Halt> {
+    context.claim(context.reservation.claimed() + bytes).map_err(|shortage| match shortage {
+        Shortage::Waits => Halt::Paused,
+        Shortage::Lost => Status::REPLY_NOT_HELD.into(),
+        Shortage::TooLarge(bytes_max) => Status::reply_too_large(length, bytes_max).into(),
+    })
 }

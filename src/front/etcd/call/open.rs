@@ -2,20 +2,23 @@
 
 use std::collections::VecDeque;
 
+use engine::account::Holder;
 use engine::service::{Response, Tag};
 use engine::slow::Timer;
 use engine::time::Time;
 
 use super::admission::Sweep;
+use super::charges::{check_new, exhausted};
 use super::context::split_tag;
 use super::headers::Headers;
-use super::pool::{exhausted, Pool};
+use super::pool::Pool;
 use super::Call;
 use crate::etcd::access::Entrance;
 use crate::etcd::methods::Method;
-use crate::etcd::status::Status;
+use crate::etcd::status::{Code, Status};
 use crate::etcd::Settings;
 use crate::http::{Event, Requests, StreamId, Streams, STREAMS_MAX};
+use crate::protocols::NO_MEMORY;
 use crate::requests::Counts;
 
 #[derive(Default)]
@@ -29,6 +32,8 @@ pub struct Calls {
     /// No call has a timeout or a timer before this time, so idle streams cost nothing.
     pub next_sweep: Time,
     pub entrance: Entrance,
+    /// The connection does not fit, and gets only probes and renewals until it is closed.
+    pub is_brief: bool,
     /// The headers of the next call.
     headers: Headers,
 }
@@ -37,6 +42,7 @@ pub struct Calls {
 pub struct Intake<'a> {
     pub calls: &'a mut Calls,
     pub pool: &'a mut Pool,
+    pub holder: Holder<'a>,
     pub settings: &'a Settings,
     pub now: Time,
     /// The time at which the input was received.
@@ -67,7 +73,7 @@ impl Calls {
         }
     }
 
-    pub fn sweep(&mut self, sweep: Sweep<'_>) {
+    pub fn sweep(&mut self, sweep: Sweep) {
         self.next_sweep = Time::NEVER;
         for call in self.open.values_mut() {
             let overdue = call.overdue(sweep);
@@ -88,8 +94,12 @@ impl Intake<'_> {
         if self.calls.open.len() >= STREAMS_MAX {
             return Err(exhausted(&format!("a connection may have {STREAMS_MAX} open calls: open another one")));
         }
-        self.pool.check_calls()?;
-        headers.method(self.settings, self.calls.entrance)
+        let method = headers.method(self.settings, self.calls.entrance)?;
+        if self.calls.is_brief && !method.is_exempt() {
+            // This code makes clients try another node.
+            return Err(Status::new(Code::Unavailable, format!("raftkv: the call was not executed; {NO_MEMORY}")));
+        }
+        check_new(&self.holder, method).map(|()| method)
     }
 
     #[inline]
@@ -107,6 +117,7 @@ impl Intake<'_> {
             wake(&mut call, &mut self.calls.ready);
         }
         call.opened = self.now;
+        call.charge_new(&mut self.holder);
         call.method.inspect(|method| self.pool.counts.started(method));
         self.counts.requests(call.kind(), 1);
         self.calls.open.push(stream, call);
@@ -135,14 +146,14 @@ impl Requests for Intake<'_> {
             (_, None) => {}
             (Event::Data(_), Some(call)) if call.failure.is_some() => {}
             (Event::Data(data), Some(call)) => {
-                let held = call.inbox.held() + data.len();
                 let is_anonymous = call.headers.token.is_empty() || call.method.is_some_and(Method::ignores_token);
-                call.failure = match call.inbox.push(self.now, data, call.headers.is_grpc) {
-                    Ok(()) if held > self.anonymous_bytes_max && is_anonymous => Some(Status::USER_EMPTY),
-                    Ok(()) if !call.inbox.is_reserved() => self.pool.check_data().err(),
-                    pushed => pushed.err(),
+                let checked = match call.inbox.len() + data.len() {
+                    bytes if bytes > self.anonymous_bytes_max && is_anonymous => Err(Status::USER_EMPTY),
+                    _ => call.check_data(&self.holder, data.len()),
                 };
-                self.pool.count(call);
+                call.failure = checked.and_then(|()| call.inbox.push(data, call.headers.is_grpc)).err();
+                call.moved += data.len() as u64;
+                call.count(&mut self.holder);
                 wake(call, ready);
             }
             (Event::Ended | Event::Unblocked, Some(call)) => {

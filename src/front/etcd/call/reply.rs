@@ -11,6 +11,9 @@ use super::context::{Context, Halt};
 use crate::etcd::kv::listing::Listing;
 use crate::etcd::watch::events::Events;
 
+/// The largest buffer that is kept for the next reply.
+const KEPT_BYTES: usize = 8 * 1024;
+
 #[derive(Default)]
 pub struct Reply {
     /// The message without its gaps.
@@ -32,6 +35,7 @@ impl Reply {
     /// Appends a measured list. A small one is written at once, so that no compaction can come in between.
     pub fn append(&mut self, context: &mut Context<'_>, mut list: List) -> Result<(), Halt> {
         if list.bytes_left() > 0 && self.bytes.len() + list.bytes_left() <= context.piece_bytes() {
+            self.bytes.reserve(list.bytes_left());
             list.write(context, &mut self.bytes)?;
         }
         if list.bytes_left() > 0 {
@@ -49,7 +53,7 @@ impl Reply {
     /// The memory that the reply holds.
     #[inline]
     pub fn held(&self) -> usize {
-        self.bytes.len() + self.piece.capacity() + self.gaps.iter().map(|(_, list)| list.held()).sum::<usize>()
+        self.bytes.capacity() + self.piece.capacity() + self.gaps.iter().map(|(_, list)| list.held()).sum::<usize>()
     }
 
     /// The oldest revision at which the reply has yet to read keys.
@@ -79,6 +83,12 @@ impl Reply {
             }
             self.piece.clear();
             self.taken[1] = 0;
+            let bytes_max = list.piece_bytes_max(context);
+            if bytes_max > self.piece.capacity() {
+                self.piece = Vec::new();
+                context.admit_piece(bytes_max)?;
+                self.piece.reserve_exact(bytes_max);
+            }
             list.write(context, &mut self.piece)?;
             if list.bytes_left() == 0 {
                 self.gaps.pop_front();
@@ -92,11 +102,18 @@ impl Reply {
         self.taken[usize::from(self.taken[1] < self.piece.len())] += bytes;
     }
 
+    /// Frees a buffer above `kept` bytes if there is nothing to send.
+    pub fn shrink(&mut self, kept: usize) {
+        if self.bytes.is_empty() && self.bytes.capacity() > kept {
+            self.bytes = Vec::new();
+        }
+    }
+
     /// Empties the reply. A small buffer is kept.
     #[inline]
     pub fn clear(&mut self) {
         self.bytes.clear();
-        if self.bytes.capacity() > 16 * 1024 {
+        if self.bytes.capacity() > KEPT_BYTES {
             self.bytes = Vec::new();
         }
         self.gaps.clear();
@@ -109,6 +126,14 @@ impl List {
         match self {
             List::Keys(listing) => listing.bytes,
             List::Events(events) => events.bytes,
+        }
+    }
+
+    /// The most bytes of the next piece, which ends after the key or the event that fills it.
+    fn piece_bytes_max(&self, context: &Context<'_>) -> usize {
+        match self {
+            List::Keys(listing) => listing.piece_bytes_max(context),
+            List::Events(events) => events.bytes.min(context.piece_bytes() + events.largest),
         }
     }
 
@@ -128,7 +153,6 @@ impl List {
 
     /// Appends about one piece, or less if that takes too many visits.
     fn write(&mut self, context: &mut Context<'_>, out: &mut Vec<u8>) -> Result<(), Halt> {
-        out.reserve(self.bytes_left().min(context.piece_bytes() / 8 * 9));
         match self {
             List::Keys(listing) => listing.write(context, out),
             List::Events(events) => events.write(context, out),

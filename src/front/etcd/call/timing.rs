@@ -7,8 +7,8 @@ use engine::slow::{Ending, Phase, Timer};
 use engine::time::Time;
 use protocol::Index;
 
+use super::charges::check_waiting;
 use super::context::{Context, Halt, Operation};
-use super::pool::Pool;
 use super::{Call, Line};
 use crate::etcd::methods::{Method, Shape};
 use crate::rates::Gate;
@@ -44,7 +44,7 @@ impl Call {
         // The error of a gateway call is sent like a reply, and must not wait.
         match self.method.filter(|method| !self.is_answered && !method.is_exempt()) {
             Some(method) if matches!(method.shape, Shape::Watch) => return self.run_watch(method, gate, context, line),
-            Some(_) => self.pass_gate(gate, context, line.pool)?,
+            Some(_) => self.pass_gate(gate, context)?,
             None => {}
         }
         let (now, before) = (context.service.now(), line.out.len());
@@ -84,7 +84,7 @@ impl Call {
     }
 
     /// Halts the call until its rate limit lets it begin. That is before memory is reserved for a large request.
-    fn pass_gate(&mut self, gate: &mut Gate<'_>, context: &mut Context<'_>, pool: &Pool) -> Result<(), Halt> {
+    fn pass_gate(&mut self, gate: &mut Gate<'_>, context: &mut Context<'_>) -> Result<(), Halt> {
         // The call gets here again when its length has arrived.
         let Some(bytes) = self.inbox.announced(self.headers.is_grpc, self.headers.content_length) else {
             return Ok(());
@@ -98,7 +98,7 @@ impl Call {
         }
         self.timer = Timer::OFF;
         self.stalled_since = None;
-        pool.check_waiting()?;
+        check_waiting(&context.service.ledger)?;
         Err(Halt::Wait)
     }
 

@@ -104,9 +104,28 @@ impl Work {
         *self = Work::default();
     }
 
-    /// The memory that the work holds, apart from watches, which the service limits.
-    #[inline]
-    pub fn held(&self) -> usize {
+    /// Whether the call has had to wait for a lock or for a leader.
+    pub fn is_waiter(&self) -> bool {
+        matches!(&self.task, Task::Waiting(waiter) if waiter.has_waited)
+    }
+
+    /// Whether a stream takes no further renewal until an earlier one is answered.
+    pub fn is_renewing_many(&self) -> bool {
+        matches!(&self.task, Task::Renewing(renewals) if renewals.is_full())
+    }
+
+    /// The memory that stays for as long as the call does.
+    pub fn state_bytes(&self) -> usize {
+        match &self.task {
+            Task::Watching(watches) => watches.held(),
+            Task::Renewing(renewals) => renewals.held(),
+            Task::Waiting(waiter) => waiter.held(),
+            _ => 0,
+        }
+    }
+
+    /// The memory of the reply that is being prepared.
+    pub fn reply_bytes(&self) -> usize {
         match &self.task {
             Task::Listing(listing, _) | Task::Streaming(listing, _) => listing.held(),
             Task::Replying(node) => node.held(),

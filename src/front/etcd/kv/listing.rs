@@ -1,14 +1,13 @@
 //! The keys of a range at fixed revisions, filtered, sorted and limited as a `RangeRequest` says. All work is done in bounded steps.
 
-use std::cmp::Reverse;
-use std::collections::BTreeSet;
-
+use engine::account::Shortage;
 use engine::kv::{upper_bound, Found, Item};
 use engine::service::ranges::walk;
 use protocol::Index;
 
 use super::keys::{KeyRange, Span, StoredKey};
 use super::past_revision;
+use super::sorted::{Ranked, Sorted};
 use crate::etcd::call::context::{Context, Halt};
 use crate::etcd::limits::VISITS_PER_STEP;
 use crate::etcd::messages::{DeleteRangeResponse, PutResponse, RangeRequest, RangeResponse, SortOrder, SortTarget};
@@ -16,8 +15,8 @@ use crate::etcd::status::Status;
 use crate::etcd::wire::table::View;
 use crate::etcd::wire::Sink;
 
-/// The memory that a sorted key takes beside its bytes.
-const RANKED_BYTES: usize = 128;
+/// A sort claims its memory in steps of this size, and needs no claim below it.
+const CLAIM_STEP_BYTES: usize = 16 * 1024;
 
 /// A checked `RangeRequest`.
 #[derive(Clone, Copy, Debug)]
@@ -58,21 +57,6 @@ pub enum Listed {
     Deleted,
 }
 
-/// A key in its sorted place. Keys that are equal in the sorted property stay in ascending order.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Ranked {
-    rank: Rank,
-    key: Vec<u8>,
-    revision: Index,
-    encoded_len: usize,
-}
-
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
-    Ascending(u64, Vec<u8>),
-    Descending(Reverse<(u64, Vec<u8>)>),
-}
-
 pub struct Listing {
     /// The parts of the range in ascending order, each with the revision at which it is read.
     parts: Vec<(Span, Index)>,
@@ -86,8 +70,11 @@ pub struct Listing {
     matches: u64,
     /// The size of the listed keys that are not written yet.
     pub bytes: usize,
-    sorted: BTreeSet<Ranked>,
-    sorted_bytes: usize,
+    /// The size of the largest of them.
+    largest: usize,
+    sorted: Sorted,
+    /// The part of the call's reservation that is for this listing.
+    claimed: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -182,18 +169,18 @@ impl Options {
 impl Listing {
     pub fn new(parts: Vec<(Span, Index)>, options: Options, listed: Listed) -> Box<Listing> {
         let position = (0, parts.first().map(|(span, _)| span.from.clone()).unwrap_or_default());
-        let (stage, sorted) = (Stage::Measuring, BTreeSet::new());
         Box::new(Listing {
             parts,
             options,
             listed,
-            stage,
+            stage: Stage::Measuring,
             position,
             count: 0,
             matches: 0,
             bytes: 0,
-            sorted,
-            sorted_bytes: 0,
+            largest: 0,
+            sorted: Sorted::default(),
+            claimed: 0,
         })
     }
 
@@ -204,11 +191,24 @@ impl Listing {
 
     /// The first key of a sorted listing.
     pub fn first(&self) -> Option<&[u8]> {
-        self.sorted.first().map(|first| &*first.key)
+        self.sorted.first().map(Ranked::key)
     }
 
     pub fn held(&self) -> usize {
-        self.sorted_bytes
+        let of_part = |(span, _): &(Span, Index)| size_of::<(Span, Index)>() + span.from.len() + span.to.len();
+        size_of::<Listing>() + self.parts.iter().map(of_part).sum::<usize>() + self.sorted.held()
+    }
+
+    /// The most bytes of the next piece, which ends after the key that fills it.
+    pub fn piece_bytes_max(&self, context: &Context<'_>) -> usize {
+        self.bytes.min(context.piece_bytes() + self.largest)
+    }
+
+    /// Drops what a sort has collected, so that it holds nothing while it waits for memory.
+    pub fn restart_sort(&mut self) {
+        if self.options.order.is_some() {
+            *self = *Listing::new(std::mem::take(&mut self.parts), self.options, self.listed);
+        }
     }
 
     /// The oldest revision at which a part of the range is read.
@@ -216,9 +216,8 @@ impl Listing {
         self.parts.iter().map(|(_, revision)| *revision).min()
     }
 
-    /// Counts the keys and their size. Yields until that is done.
+    /// Counts the keys and their size. Yields until that is done, and pauses while a sort lacks memory.
     pub fn measure(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
-        let sorted_bytes_max = context.shared.collected_bytes_max();
         while self.stage != Stage::Measured {
             let allowance = context.allowance()?;
             let Some((span, revision)) = self.parts.get(self.position.0).cloned() else {
@@ -231,11 +230,11 @@ impl Listing {
                 (state.range(&self.position.1, to).at_most(allowance), self.stage == Stage::Measuring);
             let mut is_page_full = false;
             while let Some((Item { key, versioned }, ends)) = range.next_with_expiry() {
-                is_page_full =
-                    !self.add(StoredKey { key, found: Found { versioned, ends } }, revision) && was_measuring;
-                if self.sorted_bytes > sorted_bytes_max {
-                    return Err(Status::SORT_TOO_LARGE.into());
+                let stored = StoredKey { key, found: Found { versioned, ends } };
+                if let Some(order) = self.options.order {
+                    self.claim(context, Sorted::cost(order, &stored), versioned.value.len())?;
                 }
+                is_page_full = !self.add(stored, revision) && was_measuring;
                 if is_page_full {
                     self.count_rest(key, context);
                     break;
@@ -262,36 +261,40 @@ impl Listing {
         self.matches += 1;
         let mut encoded_len = 0;
         self.listed.write(&stored.without_value(self.options.keys_only), &mut encoded_len);
+        self.largest = self.largest.max(encoded_len);
         match self.options.order {
-            Some(order) => self.sort(order, stored, revision, encoded_len),
+            Some(order) => {
+                let ranked = Ranked::new(order, &stored, revision, encoded_len);
+                self.bytes = self.bytes + encoded_len - self.sorted.insert(ranked, self.has_more());
+            }
             None if self.has_more() => return false,
             None => self.bytes += encoded_len,
         }
         true
     }
 
-    fn sort(&mut self, order: Order, StoredKey { key, found }: StoredKey<'_>, revision: Index, encoded_len: usize) {
-        let (number, bytes) = match order.by {
-            SortTarget::Key => (0, key),
-            SortTarget::Value => (0, found.versioned.value),
-            SortTarget::Version => (found.versioned.version, &[][..]),
-            SortTarget::Create => (found.versioned.create_revision.0, &[][..]),
-            SortTarget::Mod => (found.versioned.revision.0, &[][..]),
-        };
-        let rank = if order.is_descending {
-            Rank::Descending(Reverse((number, bytes.to_vec())))
-        } else {
-            Rank::Ascending(number, bytes.to_vec())
-        };
-        if self.has_more() && self.sorted.last().is_some_and(|last| last.rank <= rank) {
-            return;
+    /// Claims the memory for one more sorted key. The claim includes a piece of the reply, because the call may not wait
+    /// for that while it holds the keys.
+    fn claim(&mut self, context: &mut Context<'_>, key_bytes: usize, value_bytes: usize) -> Result<(), Halt> {
+        let keys_bytes = self.sorted.held() + key_bytes;
+        if keys_bytes <= CLAIM_STEP_BYTES {
+            return Ok(());
         }
-        let ranked = Ranked { rank, key: key.to_vec(), revision, encoded_len };
-        (self.bytes, self.sorted_bytes) = (self.bytes + encoded_len, self.sorted_bytes + ranked.held());
-        self.sorted.insert(ranked);
-        if let Some(last) = self.has_more().then(|| self.sorted.pop_last()).flatten() {
-            (self.bytes, self.sorted_bytes) = (self.bytes - last.encoded_len, self.sorted_bytes - last.held());
+        let largest = self.largest.max(if self.options.keys_only { 0 } else { value_bytes });
+        let needed = keys_bytes + self.bytes.min(context.shared.settings.piece_bytes) + largest;
+        if needed <= self.claimed {
+            return Ok(());
         }
+        let more = (needed - self.claimed).next_multiple_of(CLAIM_STEP_BYTES);
+        match context.claim(context.reservation.claimed() + more) {
+            Ok(()) => self.claimed += more,
+            Err(Shortage::TooLarge(_)) => return Err(Status::SORT_TOO_LARGE.into()),
+            Err(Shortage::Waits | Shortage::Lost) => {
+                self.restart_sort();
+                return Err(Halt::Paused);
+            }
+        }
+        Ok(())
     }
 
     /// Chooses how to count the range once its page is full. `key` is the first key after the page, and is already counted.
@@ -313,6 +316,7 @@ impl Listing {
             context.service.range_counts().remember(&span.from, &span.to, *revision, self.count);
         }
         self.stage = Stage::Measured;
+        self.sorted.finish();
         self.begin_part(0);
     }
 
@@ -326,10 +330,10 @@ impl Listing {
         let Listing { options, listed, .. } = *self;
         let end = start + self.bytes.min(context.piece_bytes());
         while out.len() < end && visited < VISITS_PER_STEP {
-            if let Some(ranked) = self.sorted.pop_first() {
-                let found = history.at(ranked.revision)?.found(&ranked.key).expect("a past revision does not change");
-                listed.write(&StoredKey { key: &ranked.key, found }.without_value(options.keys_only), out);
-                (self.sorted_bytes, visited) = (self.sorted_bytes - ranked.held(), visited + 4);
+            if let Some(ranked) = self.sorted.take_first() {
+                let found = history.at(ranked.revision)?.found(ranked.key()).expect("a past revision does not change");
+                listed.write(&StoredKey { key: ranked.key(), found }.without_value(options.keys_only), out);
+                visited += 4;
                 continue;
             }
             let (span, revision) = &self.parts[self.position.0];
@@ -351,12 +355,5 @@ impl Listing {
         self.bytes -= out.len() - start;
         context.scanned(visited);
         Ok(())
-    }
-}
-
-impl Ranked {
-    fn held(&self) -> usize {
-        let (Rank::Ascending(_, bytes) | Rank::Descending(Reverse((_, bytes)))) = &self.rank;
-        RANKED_BYTES + self.key.len() + bytes.len()
     }
 }

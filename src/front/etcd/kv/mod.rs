@@ -3,6 +3,7 @@
 pub mod keys;
 pub mod listing;
 pub mod outcome;
+mod sorted;
 pub mod transaction;
 
 use engine::kv::{Found, Outcome, Refusal};
@@ -45,6 +46,7 @@ pub fn range_stream(context: &mut Context<'_>, request: &[u8], work: &mut Work, 
         work.task = Task::Streaming(listing, header);
     }
     let Task::Streaming(listing, header) = &mut work.task else { unreachable!("set above") };
+    context.admit_piece(listing.piece_bytes_max(context))?;
     let mut part = std::mem::take(&mut context.scratch.command);
     part.clear();
     while part.is_empty() && listing.bytes > 0 {
@@ -95,6 +97,7 @@ fn measure(
         // A read of the current state never fails as compacted.
         Err(Halt::Failed(status)) if status == Status::COMPACTED && request.revision.is_none() => {
             work.task = Task::New;
+            context.end_reservation();
             return Err(Halt::Yield);
         }
         other => other?,

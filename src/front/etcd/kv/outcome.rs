@@ -61,7 +61,16 @@ impl Node {
     }
 
     pub fn held(&self) -> usize {
-        self.listing.as_ref().map_or(0, |listing| listing.held()) + self.nodes().iter().map(Node::held).sum::<usize>()
+        let own = size_of::<Node>() + self.listing.as_ref().map_or(0, |listing| listing.held());
+        own + self.nodes().iter().map(Node::held).sum::<usize>()
+    }
+
+    /// Drops what the sorted listings have collected, because their memory is lost.
+    pub fn restart_sorts(&mut self) {
+        self.listing.iter_mut().for_each(|listing| listing.restart_sort());
+        if let Body::Transaction { nodes, .. } = &mut self.body {
+            nodes.iter_mut().for_each(Node::restart_sorts);
+        }
     }
 
     #[inline]

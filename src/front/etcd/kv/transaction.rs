@@ -87,6 +87,11 @@ fn execute(
     let mut node = match std::mem::take(&mut work.task) {
         Task::Replying(node) => *node,
         _ => {
+            // A transaction that only reads is copied, and the copy outlives a call that is cancelled.
+            let is_new_transaction = matches!((request, &work.operation), (Request::Transaction(_), Operation::None));
+            if is_new_transaction && !context.service.admits_read(context.connection, bytes) {
+                return Err(Halt::Paused);
+            }
             let executed = run(context, &mut work.operation, |context, builder| {
                 let mut compiler = Compiler { context, writes: 0, is_linearizable: false };
                 compiler.compile(request, builder)?;
@@ -104,12 +109,18 @@ fn execute(
     };
     match node.measure(context) {
         Ok(()) => node.write(context, reply).map_err(Halt::while_replying),
-        Err(Halt::Yield) => {
+        Err(halt @ (Halt::Yield | Halt::Paused)) => {
+            if matches!(halt, Halt::Paused) {
+                node.restart_sorts();
+            }
             work.task = Task::Replying(Box::new(node));
-            Err(Halt::Yield)
+            Err(halt)
         }
         // A transaction that has changed nothing can run again, and then fails only if it names the compacted revision.
-        Err(Halt::Failed(status)) if status == Status::COMPACTED && !node.has_changed() => Err(Halt::Yield),
+        Err(Halt::Failed(status)) if status == Status::COMPACTED && !node.has_changed() => {
+            context.end_reservation();
+            Err(Halt::Yield)
+        }
         Err(other) => Err(other.while_replying()),
     }
 }

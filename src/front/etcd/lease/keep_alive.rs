@@ -38,6 +38,10 @@ impl Renewals {
         self.renewals.is_empty()
     }
 
+    pub fn held(&self) -> usize {
+        self.renewals.capacity() * size_of::<Renewal>()
+    }
+
     pub fn is_full(&self) -> bool {
         self.renewals.len() >= RENEWALS_PER_STREAM_MAX
     }

@@ -2,8 +2,9 @@
 
 pub mod keep_alive;
 
+use engine::account::Shortage;
 use engine::kv::{NamedLeaseQuery, Outcome};
-use engine::limits::NAMED_LEASE_MS_MAX;
+use engine::limits::{KEY_BYTES_MAX, LEASES_PER_PAGE, NAMED_LEASE_MS_MAX};
 use engine::replica::WriteResult;
 use protocol::command::Command;
 use protocol::SessionId;
@@ -18,6 +19,9 @@ use crate::etcd::messages::{
 };
 use crate::etcd::status::Status;
 use crate::etcd::wire::{Encode, Sink};
+
+/// The memory of a lease in the list of all leases: its name, and its part of the reply.
+const LISTED_BYTES: usize = 24;
 
 /// A lease in the list of all leases.
 struct Listed(u64);
@@ -75,6 +79,9 @@ pub fn time_to_live(context: &mut Context<'_>, request: &[u8], work: &mut Work, 
     let request = LeaseTimeToLiveRequest::decode(request)?;
     let name = request.id.cast_unsigned();
     if let Task::New = work.task {
+        if request.keys {
+            context.claim_at_most(LEASES_PER_PAGE * KEY_BYTES_MAX)?;
+        }
         work.task = Task::LeaseKeys(Vec::new(), Box::default());
     }
     let Task::LeaseKeys(keys, from) = &mut work.task else { unreachable!("set above") };
@@ -85,11 +92,17 @@ pub fn time_to_live(context: &mut Context<'_>, request: &[u8], work: &mut Work, 
             context.check_read(KeyRange::single(key))?;
             LeaseTimeToLiveResponse::write(keys).keys(key);
         }
-        match found.keys.last() {
-            _ if keys.len() > context.shared.collected_bytes_max() => return Err(Status::TOO_MANY_LEASE_KEYS.into()),
-            Some(last) if found.keys.len() == engine::limits::LEASES_PER_PAGE => {
-                *from = [last, &[0][..]].concat().into()
+        // The keys are held twice once the reply is written.
+        match context.claim(2 * keys.len()) {
+            Ok(()) => {}
+            Err(Shortage::TooLarge(_)) => return Err(Status::TOO_MANY_LEASE_KEYS.into()),
+            Err(Shortage::Waits | Shortage::Lost) => {
+                work.task = Task::New;
+                return Err(Halt::Paused);
             }
+        }
+        match found.keys.last() {
+            Some(last) if found.keys.len() == LEASES_PER_PAGE => *from = [last, &[0][..]].concat().into(),
             _ => break found.lease,
         }
     };
@@ -104,6 +117,7 @@ pub fn time_to_live(context: &mut Context<'_>, request: &[u8], work: &mut Work, 
 }
 
 pub fn list(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
+    context.claim_at_most(context.service.published().sessions().leases as usize * LISTED_BYTES)?;
     let query = NamedLeaseQuery::Names(context.user());
     let names = context.leases(&mut work.operation, 0, &query)?.names.ok_or(Status::PERMISSION_DENIED)?;
     let mut response = LeaseLeasesResponse::write(&mut reply.bytes).header(&context.header());

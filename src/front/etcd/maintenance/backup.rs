@@ -1,6 +1,7 @@
 //! The Snapshot call, which sends a snapshot of this node in raftkv's format (C-42).
 
 use engine::kv::Users;
+use engine::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 use engine::node::download::{BackupPart, WantedPart};
 use engine::service::{Call, Identity};
 use engine::time::{Span, Time};
@@ -140,6 +141,7 @@ fn read_part(
     wanted: &mut WantedPart,
 ) -> Result<BackupPart, Halt> {
     let start = || {
+        context.claim_at_most(2 * SNAPSHOT_CHUNK_BYTES_MAX)?;
         let read = BackupRead { connection: context.connection.id, tag: context.call(0).tag, wanted: wanted.clone() };
         context.host.read_backup(read);
         Ok(())

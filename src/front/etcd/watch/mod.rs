@@ -25,6 +25,8 @@ use crate::etcd::status::{Code, Status};
 
 /// The id in replies that are about the whole stream, or about a watch that was refused.
 const NO_WATCH: i64 = -1;
+/// The memory of a watch here, without the bounds of its range. The service has a charge of its own.
+const WATCH_BYTES: usize = 384;
 const DENIED: &str = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
 const INVALID_TOKEN: &str = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
 
@@ -36,6 +38,8 @@ pub struct Watches {
     /// The watches by the number in their tags, which is never reused, and that number by the id that the client knows.
     watches: BTreeMap<u32, Watch>,
     numbers: BTreeMap<i64, u32>,
+    /// The size of the bounds of all watched ranges.
+    key_bytes: usize,
     last_number: u32,
     next_id: i64,
     /// The watches that may have something to send.
@@ -86,6 +90,10 @@ impl Watches {
         let due = self.due.iter().filter_map(|number| self.watches.get(number));
         let behind = due.map(|watch| watch.sent.revision.max(watch.filter.compacted));
         behind.chain(is_replying.then_some(self.replied_after)).filter(|needed| *needed >= floor).min()
+    }
+
+    pub fn held(&self) -> usize {
+        self.watches.len() * WATCH_BYTES + self.key_bytes
     }
 
     pub fn numbers(&self) -> impl Iterator<Item = u32> + '_ {
@@ -236,6 +244,7 @@ impl Watches {
             0 => current,
             start => Index(start.cast_unsigned() - 1),
         };
+        self.key_bytes += span.from.len() + span.to.len();
         let filter = Filter {
             span,
             has_puts: !request.filters.contains(messages::Filter::NoPut),
@@ -275,7 +284,8 @@ impl Watches {
     }
 
     fn cancel(&mut self, context: &mut Context<'_>, number: u32, revision: Index, reply: &mut Reply) {
-        let Some(Watch { id, listed_at, .. }) = self.watches.remove(&number) else { return };
+        let Some(Watch { id, listed_at, filter, .. }) = self.watches.remove(&number) else { return };
+        self.key_bytes -= filter.span.from.len() + filter.span.to.len();
         self.quiet.remove(&(listed_at, number));
         self.numbers.remove(&id);
         self.measuring.take_if(|_| self.due.front() == Some(&number));

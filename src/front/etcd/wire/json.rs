@@ -4,6 +4,7 @@ use std::fmt;
 use std::io::Write as _;
 
 use base64::alphabet::{STANDARD, URL_SAFE};
+use base64::display::Base64Display;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
 use base64::engine::DecodePaddingMode;
 use base64::prelude::{Engine as _, BASE64_STANDARD};
@@ -226,11 +227,34 @@ pub fn encode(message: &[u8], schema: &Schema, out: &mut Vec<u8>) {
     out.push(b'}');
 }
 
+/// A close upper bound of the bytes that [`encode`] appends.
+pub fn encoded_len_max(message: &[u8], schema: &Schema) -> usize {
+    let of_field = |&Field { number, name, kind }: &Field| {
+        let kind = if let Kind::List(kind) = kind { *kind } else { kind };
+        let bytes: usize = values(message, number).map(|value| value_len_max(value, kind) + ",".len()).sum();
+        bytes + if bytes > 0 { name.len() + r#""":[]"#.len() } else { 0 }
+    };
+    "{}".len() + schema.iter().map(of_field).sum::<usize>()
+}
+
+fn value_len_max(value: Value<'_>, kind: Kind) -> usize {
+    let quoted = match (value, kind) {
+        (Value::Bytes(message), Kind::Nested(schema)) => return encoded_len_max(message, schema()),
+        (Value::Bytes(text), Kind::Text) => text.len() * r"\u0000".len(),
+        (Value::Bytes(bytes), _) => bytes.len().div_ceil(3) * 4,
+        (Value::Number(number), Kind::Choice(names)) => names[number as usize].len(),
+        // Three digits stand for the letters of `false`, and one for a sign.
+        (Value::Number(number), _) => (number.checked_ilog10().unwrap_or(0) as usize + 2).max(3),
+        (Value::Fixed, _) => 0,
+    };
+    quoted + 2
+}
+
 fn encode_value(value: Value<'_>, kind: Kind, out: &mut Vec<u8>) {
     let _ = match (value, kind) {
         (Value::Bytes(message), Kind::Nested(schema)) => return encode(message, schema(), out),
         (Value::Bytes(text), Kind::Text) => write!(out, "{}", Json::from(String::from_utf8_lossy(text))),
-        (Value::Bytes(bytes), _) => write!(out, "\"{}\"", BASE64_STANDARD.encode(bytes)),
+        (Value::Bytes(bytes), _) => write!(out, "\"{}\"", Base64Display::new(bytes, &BASE64_STANDARD)),
         (Value::Number(number), Kind::Bool) => write!(out, "{}", number != 0),
         (Value::Number(number), Kind::Int) => write!(out, "\"{}\"", number.cast_signed()),
         (Value::Number(number), Kind::Short) => write!(out, "{number}"),

@@ -122,6 +122,11 @@ impl Session {
         self.names.as_deref()
     }
 
+    /// Returns the memory of the input and of the output that the session holds.
+    pub fn buffered(&self) -> [usize; 2] {
+        [self.partial.capacity() + self.pending.plaintext.capacity(), self.pending.ciphertext.capacity()]
+    }
+
     /// Returns true if a record has arrived only in part.
     pub fn is_inside_record(&self) -> bool {
         !self.partial.is_empty()

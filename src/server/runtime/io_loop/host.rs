@@ -1,9 +1,11 @@
 //! Gives the connection loop its sockets, its clock and the state of the process.
 
 use std::io::{self, Write as _};
+use std::os::fd::AsFd as _;
 use std::sync::atomic::Ordering;
 use std::sync::Arc;
 
+use engine::account::TLS_BYTES;
 use engine::limits;
 use engine::mailbox::{Parking, Sender};
 use engine::metrics::{Counter, Recorder};
@@ -11,7 +13,7 @@ use engine::node::download::BackupPart;
 use engine::replica::ConnectionId;
 use engine::service::{Caller, Login, PendingLogin, Refusal, Tag, Verification};
 use engine::time::Time;
-use front::{Accepted, BackupRead, Closed, Host, NewPassword, Received};
+use front::{Accepted, BackupRead, Closed, Connections, Host, NewPassword, Queued, Received};
 use health::Vitals;
 use log::info;
 use mio::Poll;
@@ -71,21 +73,25 @@ impl IoHost {
         Ok(IoHost { number, process, sockets, recorder, backups, finished, parking })
     }
 
-    /// Adds a new client's socket to the poll. Returns `None` if this thread has too many connections.
-    pub(super) fn register(&mut self, now: Time, stream: Stream) -> io::Result<Option<Accepted>> {
-        if self.sockets.len() >= self.process.config.budgets.connections {
-            self.recorder.count(Counter::ClientConnectionsRefused);
-            self.process.gauges.refusals.closed(now, Port::Clients, Cause::Limit, &stream);
-            self.count_closed();
-            return Ok(None);
-        }
+    /// Adds a new client's socket to the poll, and hands it to the connection loop.
+    pub(super) fn register(&mut self, now: Time, stream: Stream, connections: &mut Connections) -> io::Result<()> {
         self.recorder.count(Counter::ClientConnections);
         self.recorder.add(Counter::ClientConnectionsPlain, (stream.origin() == Origin::Plain).into());
         let protocol = stream.port().protocol().expect("io threads listen only at ports for clients");
         let (caller, needs_restricted_default) = (caller_of(&stream), self.process.needs_restricted_default(&stream));
-        let id = self.sockets.insert(Some(Keepalive::CLIENT), stream).map_err(|(error, _)| error);
+        // The certificates are held as they were sent, and the names in them once more.
+        let tls_bytes = |session: &Session| TLS_BYTES + 2 * session.chain().iter().map(|der| der.len()).sum::<usize>();
+        let transport_bytes = stream.tls().map_or(0, tls_bytes);
+        let id = stream
+            .bound_buffers(self.process.published.clients.limit())
+            .and_then(|()| self.sockets.insert(Some(Keepalive::CLIENT), stream).map_err(|(error, _)| error));
         let id = id.inspect_err(|_| self.count_closed())?;
-        Ok(Some(Accepted { id, protocol, caller, needs_restricted_default }))
+        if !connections.admit(now, Accepted { id, protocol, caller, needs_restricted_default }, transport_bytes) {
+            self.recorder.count(Counter::ClientConnectionsRefused);
+            let what = || "turned a connection away, because the memory for them is used up (client-bytes)".to_owned();
+            self.process.gauges.refusals.refused(now, Port::Clients, Cause::Limit, 1, what);
+        }
+        Ok(())
     }
 
     pub(super) fn has_finished(&self) -> bool {
@@ -128,6 +134,14 @@ impl Host for IoHost {
         self.sockets[id].write(bytes)
     }
 
+    fn queued(&self, id: ConnectionId) -> Queued {
+        let stream = &self.sockets[id];
+        // A kernel before 4.12 cannot tell, and then only the bounds of the buffers hold.
+        let [input, output] = system::socket_memory(stream.as_fd()).unwrap_or_default();
+        let [records, ciphertext] = stream.tls().map(Session::buffered).unwrap_or_default();
+        Queued { input: input + records, output: output + ciphertext }
+    }
+
     fn close(&mut self, id: ConnectionId, how: Closed<'_>) {
         let Some((mut stream, _)) = self.sockets.take(id) else { return };
         self.count_closed();
@@ -141,6 +155,7 @@ impl Host for IoHost {
                     .batch()
                     .push(Download::Connection(PeerConnection::taken_over(stream, received, unsent), caller));
             }
+            Closed::Aborted => drop(stream.abort()),
             Closed::Backup { .. } | Closed::Done => {}
         }
     }

@@ -35,7 +35,7 @@ fn large_requests_beyond_the_budget_wait_their_turn_c90() {
     assert_eq!(statuses(connection.exchange(&mut server, socket)), vec![(0, String::new()); 48]);
 }
 
-/// The nodes of these tests have the smallest budget, that of a node with 128 MiB.
+/// The nodes of these tests have the clients' account of a node with 256 MiB.
 #[test]
 fn a_sorted_range_takes_only_a_share_of_the_memory_c94() {
     let mut client = Player::new(Raftkv::new());
@@ -76,6 +76,7 @@ fn a_sender_that_stalls_on_its_reservation_makes_way_c90() {
 fn a_call_above_the_limit_of_streams_is_refused_with_that_limit_c90() {
     let (mut server, mut connection) = (Raftkv::new(), Connection::new());
     let socket = server.connect();
+    server.cluster.nodes[0].replica.published().clients.set_limit(1 << 30);
     for _ in 0..16_385 {
         connection.open("/etcdserverpb.Watch/Watch", None);
     }
@@ -111,6 +112,7 @@ fn only_a_connection_without_a_login_is_closed_and_it_is_told_why_c62() {
 #[test]
 fn json_of_any_shape_is_refused_with_its_cause_c90() {
     let mut cluster = MemoryCluster::new(1);
+    cluster.nodes[0].replica.published().clients.set_limit(1 << 30);
     let operations = format!(r#"{{"success":[{}]}}"#, [r#"{"request_put":{"key":"YQ=="}}"#; 88_000].join(","));
     let nested = format!("{}{{}}{}", r#"{"success":[{"request_txn":"#.repeat(500), "}]}".repeat(500));
     for (body, cause) in [(operations, "too many operations"), (nested, "nested more than 64 messages deep")] {

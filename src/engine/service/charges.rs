@@ -1,0 +1,121 @@
+//! Charges reads, watches and their replies to the clients' account (C-180).
+
+use bytes::Bytes;
+
+use super::answers::Due;
+use super::reads::{Read, ReadKind};
+use super::{Answer, Connection, Service};
+use crate::account::{Holder, Share, LIGHT_BYTES, PREPAID_BYTES};
+use crate::kv::Pinned;
+use crate::limits;
+
+/// A read whose request has at most this many bytes is not charged. The credits bound the memory of such reads.
+pub const SHORT_READ_BYTES: usize = 128;
+/// A reply without its keys and values.
+const REPLY_OVERHEAD_BYTES: usize = 256;
+/// The charge for a reply whose size is known only once it is built. A thread builds one reply at a time, and then
+/// charges its real size.
+const UNKNOWN_REPLY_BYTES: usize = limits::PAGE_BYTES_MAX;
+
+impl Service {
+    #[inline]
+    pub fn holder<'a>(&'a mut self, connection: &'a mut Connection) -> Holder<'a> {
+        Holder { ledger: &mut self.ledger, holdings: &mut connection.holdings }
+    }
+
+    /// Whether a read that keeps `bytes` of its request may begin now. A connection's only read may use the reserve,
+    /// so that it does not wait for input that others have read ahead.
+    pub fn admits_read(&self, connection: &Connection, bytes: usize) -> bool {
+        let fits_reserve = || bytes <= PREPAID_BYTES || self.ledger.fits_reserve(Share::Calls, bytes.min(LIGHT_BYTES));
+        bytes <= self.ledger.free(Share::Calls) || connection.in_flight == 0 && fits_reserve()
+    }
+
+    /// Whether there is memory for the reply to `answer`, on a connection whose client has yet to receive `pending`
+    /// bytes.
+    #[inline]
+    pub fn admits_reply(
+        &mut self,
+        answer: &Answer,
+        connection: &mut Connection,
+        pending: usize,
+        pinned: &Pinned<'_>,
+    ) -> bool {
+        self.ledger.free(Share::Replies) >= UNKNOWN_REPLY_BYTES
+            || self.admits_bytes(self.reply_bytes(answer, pinned), connection, pending)
+    }
+
+    /// Like [`Service::admits_reply`], for the connection's oldest postponed answer.
+    pub fn admits_postponed(&mut self, connection: &mut Connection, pending: usize, pinned: &Pinned<'_>) -> bool {
+        let Some(answer) = connection.postponed.front() else { return true };
+        self.ledger.free(Share::Replies) >= UNKNOWN_REPLY_BYTES
+            || self.admits_bytes(self.reply_bytes(answer, pinned), connection, pending)
+    }
+
+    #[inline]
+    pub(super) fn charge_read(&mut self, read: &mut Read) {
+        let bytes = read.kind.request_bytes();
+        if bytes > SHORT_READ_BYTES {
+            self.ledger.count(Share::Calls, &mut read.charged, bytes + SHORT_READ_BYTES);
+        }
+    }
+
+    #[inline]
+    pub(super) fn release_read(&mut self, read: &mut Read) {
+        if read.charged > 0 {
+            self.ledger.count(Share::Calls, &mut read.charged, 0);
+        }
+    }
+
+    /// Brings the charge for the watches up to date.
+    pub(super) fn count_watches(&mut self) {
+        self.ledger.count(Share::Connections, &mut self.watches_charged, self.watches.bytes());
+    }
+
+    fn admits_bytes(&mut self, bytes: usize, connection: &mut Connection, pending: usize) -> bool {
+        // A connection that has much to deliver waits for its own client, and takes no place in the queue.
+        bytes == 0 || pending <= LIGHT_BYTES && self.holder(connection).admits(Share::Replies, pending, bytes)
+    }
+
+    /// The size of the reply to `answer`, or 0 if the answer cannot be postponed.
+    #[cold]
+    fn reply_bytes(&self, answer: &Answer, pinned: &Pinned<'_>) -> usize {
+        let data_bytes = match &answer.0 {
+            Due::Read(read, _) => match &read.kind {
+                ReadKind::Permit | ReadKind::Login(_) => return 0,
+                ReadKind::Get(key) => Some(pinned.found(key).map_or(0, |found| found.versioned.value.len())),
+                ReadKind::Expiry(_) | ReadKind::History => Some(0),
+                _ => None,
+            },
+            Due::Watch(id) => self.watches.next_batch_bytes(*id),
+            Due::Progress(_) => Some(0),
+            Due::Finished(..) | Due::View(..) | Due::Refused(..) | Due::Unwatched(..) => return 0,
+        };
+        data_bytes.map_or(UNKNOWN_REPLY_BYTES, |bytes| bytes + REPLY_OVERHEAD_BYTES)
+    }
+}
+
+impl ReadKind {
+    /// The bytes that the read has copied from its request.
+    #[inline]
+    fn request_bytes(&self) -> usize {
+        match self {
+            ReadKind::Get(key) | ReadKind::Expiry(key) => key.len(),
+            ReadKind::Scan(scan) => scan.from.len() + scan.to.len(),
+            ReadKind::Past(read) => read.from.len() + read.to.len(),
+            ReadKind::Transaction(pending) => pending.bytes(),
+            ReadKind::Watch(watch) => watch.0.key_bytes(),
+            _ => 0,
+        }
+    }
+
+    /// Copies the keys out of the arena. A read that waits for its client would otherwise keep a whole block.
+    pub(super) fn detach_keys(&mut self) {
+        let detach = |key: &mut Bytes| *key = Bytes::copy_from_slice(key);
+        match self {
+            ReadKind::Get(key) | ReadKind::Expiry(key) => detach(key),
+            ReadKind::Scan(scan) => [&mut scan.from, &mut scan.to].into_iter().for_each(detach),
+            ReadKind::Past(read) => [&mut read.from, &mut read.to].into_iter().for_each(detach),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Ends the clients that keep memory which others need (C-181).
+//!
+//! While a share is short, its largest holders are ended for which the node waits, and which are slow. A holder is a
+//! connection, or one call of a connection that is otherwise healthy. A client that waits for the node is not ended,
+//! unless charges that could not be refused have overdrawn the whole account.
+
+use std::cmp::Reverse;
+
+use engine::account::{Share, PREPAID_BYTES};
+use engine::limits;
+use engine::metrics::Counter;
+use engine::replica::ConnectionId;
+use engine::time::{Span, Time};
+
+use super::{Client, Connections};
+use crate::http::StreamId;
+use crate::pace::Pace;
+use crate::Host;
+
+/// The shares of which a slow client can hold more than a healthy one.
+const CONTESTED: [Share; 4] = [Share::Calls, Share::Requests, Share::Replies, Share::Unasked];
+/// Closing a connection that holds no more than this would not relieve an overdrawn account.
+const TRIFLING_BYTES: usize = 4 * PREPAID_BYTES;
+
+const TOO_SLOW: &str = "the client is too slow, and holds memory that other clients need (client-bytes)";
+const OVERDRAWN: &str = "the node has no memory for all that its clients have sent or asked for (client-bytes)";
+
+#[derive(Debug, Default)]
+pub(super) struct Inspections {
+    last: Time,
+    /// The last inspection has ended a holder.
+    has_evicted: bool,
+    /// A finished connection stays open until its client has received the last reply.
+    pub(super) is_lingering: bool,
+}
+
+/// A connection or a call, with its bytes of each of the [`CONTESTED`] shares.
+struct SlowHolder {
+    id: ConnectionId,
+    stream: Option<StreamId>,
+    bytes: [usize; 4],
+}
+
+impl Connections {
+    /// The time of the next inspection before the next sweep, which makes one too.
+    #[inline]
+    pub(super) fn next_inspection(&self) -> Time {
+        let (ledger, inspections) = (&self.service.ledger, &self.inspections);
+        let interval = if inspections.has_evicted || ledger.overdraft() > 0 {
+            limits::URGENT_INSPECTION_MS
+        } else if inspections.is_lingering || CONTESTED.into_iter().any(|share| ledger.is_short(share)) {
+            limits::INSPECTION_MS
+        } else {
+            return Time::NEVER;
+        };
+        inspections.last + Span::millis(interval)
+    }
+
+    /// Brings the charges of all connections up to date, and ends holders if memory is short.
+    #[cold]
+    pub(super) fn inspect(&mut self, host: &mut dyn Host) {
+        self.inspections = Inspections { last: self.service.now(), ..Inspections::default() };
+        self.measure_all(host);
+        self.release_idle_memory(host);
+        let mut slow = self.slow_holders();
+        for (number, share) in CONTESTED.into_iter().enumerate() {
+            slow.sort_by_key(|holder| Reverse(holder.bytes[number]));
+            // A call releases its memory only when it runs again, so the ledger cannot be asked after each one.
+            let mut lacking = self.service.ledger.lacking(share);
+            while lacking > 0 && slow.first().is_some_and(|holder| holder.bytes[number] > 0) {
+                let holder = slow.remove(0);
+                lacking = lacking.saturating_sub(holder.bytes[number]);
+                self.evict(holder.id, holder.stream, TOO_SLOW, host);
+            }
+        }
+        if self.service.ledger.overdraft() > 0 {
+            self.relieve_overdraft(&slow, host);
+        }
+        self.may_resume = true;
+    }
+
+    /// Frees the buffers that are kept only to save time, and closes the connections that have lingered.
+    fn release_idle_memory(&mut self, host: &mut dyn Host) {
+        let is_scarce = |share| !self.service.ledger.is_ample(share, 0);
+        if is_scarce(Share::Calls) {
+            self.buffers.trim();
+            self.front_ends.release_memory();
+        }
+        let lacks_replies = is_scarce(Share::Replies);
+        let mut finished = Vec::new();
+        for client in self.clients.iter_mut() {
+            if !std::mem::take(&mut client.has_sent) || lacks_replies {
+                client.output.release();
+                client.count_output(&mut self.service);
+            }
+            finished.extend(client.is_finished().then(|| client.id()));
+        }
+        for id in finished {
+            self.close_if_finished(id, host);
+        }
+    }
+
+    fn slow_holders(&mut self) -> Vec<SlowHolder> {
+        let (now, mut slow) = (self.service.now(), Vec::new());
+        for client in self.clients.iter_mut() {
+            let (id, bytes) = (client.id(), CONTESTED.map(|share| client.connection.holdings.of(share)));
+            if client.is_slow(now) {
+                slow.push(SlowHolder { id, stream: None, bytes });
+            } else if client.awaits_input && bytes != [0; 4] {
+                // Otherwise the client's data or window updates may be waiting for this node to read them.
+                client.state.slow_calls(now, |stream, held| {
+                    slow.push(SlowHolder { id, stream: Some(stream), bytes: CONTESTED.map(held) });
+                });
+            }
+        }
+        slow
+    }
+
+    /// Closes the slow connections, and then the others, each from the largest down, until the account is covered.
+    fn relieve_overdraft(&mut self, slow: &[SlowHolder], host: &mut dyn Host) {
+        let mut slow: Vec<u32> = slow.iter().filter(|one| one.stream.is_none()).map(|one| one.id.slot).collect();
+        slow.sort_unstable();
+        let rank = |client: &mut Client| {
+            let bytes: usize = CONTESTED.into_iter().map(|share| client.connection.holdings.of(share)).sum();
+            (slow.binary_search(&client.id().slot).is_ok(), bytes, client.id())
+        };
+        let mut holders: Vec<_> =
+            self.clients.iter_mut().map(rank).filter(|(_, bytes, _)| *bytes > TRIFLING_BYTES).collect();
+        holders.sort_by_key(|(is_slow, bytes, _)| Reverse((*is_slow, *bytes)));
+        for (_, _, id) in holders {
+            self.service.ledger.exchange();
+            if self.service.ledger.overdraft() == 0 {
+                break;
+            }
+            self.evict(id, None, OVERDRAWN, host);
+        }
+    }
+
+    fn evict(&mut self, id: ConnectionId, stream: Option<StreamId>, why: &str, host: &mut dyn Host) {
+        let Some(client) = self.clients.get_mut(id) else { return };
+        self.inspections.has_evicted = true;
+        self.recorder.count(Counter::ClientsEvicted);
+        log::debug!("ending connection {} or a call of it: {why}", client.connection.number);
+        match stream {
+            Some(stream) => {
+                client.state.evict(stream);
+                client.note_readable(&mut self.readable);
+            }
+            None => self.dismiss(id, why, host),
+        }
+    }
+}
+
+impl Client {
+    fn is_slow(&mut self, now: Time) -> bool {
+        let is_incomplete = self.awaits_input && (self.holds_input() || self.state.is_incomplete());
+        let awaited = if is_incomplete { Pace::UNKNOWN } else { self.output.pending() as u64 };
+        self.pace.is_slow(now, self.received + self.output.delivered(), awaited)
+    }
+}

@@ -1,0 +1,175 @@
+//! Charges a call to the clients' account, and finds the calls whose clients are slow (C-180, C-181).
+//!
+//! | what the call holds | share | if it does not fit |
+//! |---|---|---|
+//! | its own state | `Calls` | it is refused, once the connection has nothing in flight |
+//! | a stream with its watches, a waiting lock | `Connections` | it is refused |
+//! | the first window of its request | `Unasked` | as for its own state |
+//! | a larger request, as a whole | `Requests` | it waits before its client gets the window |
+//! | a piece of its reply, a sort, a conversion | `Replies` | it waits |
+
+use engine::account::{Holder, Ledger, Share, LIGHT_BYTES, PREPAID_BYTES};
+use engine::time::Time;
+
+use super::work::Task;
+use super::Call;
+use crate::etcd::methods::Method;
+use crate::etcd::status::{Code, Status};
+use crate::pace::Pace;
+
+/// The charge for a call itself. It includes its headers, its stream, and [`INCLUDED_BYTES`].
+const CALL_BYTES: usize = PREPAID_BYTES;
+/// A call whose request and reply have no more bytes than this needs no further charge.
+const INCLUDED_BYTES: usize = 768;
+const _: () = assert!(size_of::<Call>() + INCLUDED_BYTES + 256 <= CALL_BYTES);
+
+/// The bytes that a call has of each share, apart from its reservation.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Charges {
+    bytes: [usize; Share::ALL.len()],
+    /// The call has more than its first charge.
+    are_detailed: bool,
+}
+
+/// Whether a connection should take no further frames while it has calls that will end by themselves. The calls in those
+/// frames might have to be refused.
+#[inline]
+pub fn is_crowded(holder: &Holder<'_>) -> bool {
+    let is_roomy = holder.ledger.free(Share::Calls) >= CALL_BYTES && holder.ledger.free(Share::Unasked) >= LIGHT_BYTES;
+    !is_roomy && !(holder.fits(Share::Calls, CALL_BYTES) && fits_unasked(holder, LIGHT_BYTES / 4))
+}
+
+/// Refuses a new call that does not fit. Renewals and probes may use the reserve.
+#[inline]
+pub fn check_new(holder: &Holder<'_>, method: &Method) -> Result<(), Status> {
+    let fits = if method.is_stream() {
+        let ledger = &*holder.ledger;
+        ledger.free(Share::Connections) >= CALL_BYTES
+            || method.is_exempt() && ledger.fits_reserve(Share::Connections, CALL_BYTES)
+    } else {
+        holder.fits(Share::Calls, CALL_BYTES)
+    };
+    if fits {
+        return Ok(());
+    }
+    Err(exhausted("this node has no memory for more open calls: use other nodes, or raise client-bytes"))
+}
+
+/// Refuses a call that would wait for its rate limit while memory is scarce. Waiting calls must leave half of it to
+/// clients without a limit (C-143).
+pub fn check_waiting(ledger: &Ledger) -> Result<(), Status> {
+    if ledger.is_ample(Share::Calls, 0) && ledger.is_ample(Share::Unasked, 0) {
+        return Ok(());
+    }
+    Err(exhausted("this client has a rate limit, and too many calls wait: make fewer calls at once"))
+}
+
+#[cold]
+pub fn exhausted(limit: &str) -> Status {
+    Status::new(Code::ResourceExhausted, format!("raftkv: too many requests, so this one was not executed; {limit}"))
+}
+
+fn fits_unasked(holder: &Holder<'_>, bytes: usize) -> bool {
+    let held = holder.holdings.of(Share::Unasked) + bytes;
+    let fits_share = held <= LIGHT_BYTES || bytes <= holder.ledger.free(Share::Unasked);
+    held <= PREPAID_BYTES || fits_share && holder.ledger.overdraft() == 0
+}
+
+impl Call {
+    /// Makes the first charge of a new call.
+    #[inline]
+    pub fn charge_new(&mut self, holder: &mut Holder<'_>) {
+        if self.method.is_some_and(Method::is_stream) {
+            return self.count_in_detail(holder);
+        }
+        holder.count(Share::Calls, &mut self.charges.bytes[Share::Calls as usize], CALL_BYTES);
+    }
+
+    /// Refuses `bytes` more of the request if they are not reserved, and do not fit.
+    #[inline]
+    pub fn check_data(&self, holder: &Holder<'_>, bytes: usize) -> Result<(), Status> {
+        if self.inbox.len() + bytes <= INCLUDED_BYTES || self.inbox.is_reserved() || fits_unasked(holder, bytes) {
+            return Ok(());
+        }
+        Err(exhausted("unfinished calls hold too much memory: make fewer large calls at once, or raise client-bytes"))
+    }
+
+    /// Brings the charges up to date.
+    #[inline]
+    pub fn count(&mut self, holder: &mut Holder<'_>) {
+        let is_small = self.inbox.len() + self.reply.bytes.len() <= INCLUDED_BYTES && !self.has_output();
+        if self.charges.are_detailed || !is_small || !matches!(self.work.task, Task::New) {
+            self.count_in_detail(holder);
+        }
+    }
+
+    /// Counts a call that has halted. Fails it if it has grown by much that it could not ask for, and that does not fit.
+    #[inline]
+    pub fn check_kept(&mut self, holder: &mut Holder<'_>) -> Result<(), Status> {
+        let before = self.charges.bytes;
+        self.count(holder);
+        if !self.charges.are_detailed {
+            return Ok(());
+        }
+        let growth = |share: Share| self.charges.bytes[share as usize].saturating_sub(before[share as usize]);
+        if growth(Share::Replies) > LIGHT_BYTES && !holder.ledger.fits_reserve(Share::Replies, 0) {
+            return Err(Status::REPLY_NOT_HELD);
+        }
+        let is_large_waiter = self.work.is_waiter() && growth(Share::Connections) > 2 * CALL_BYTES;
+        if is_large_waiter && holder.ledger.free(Share::Connections) == 0 {
+            return Err(exhausted("this node has no memory for more waiting calls: raise client-bytes"));
+        }
+        Ok(())
+    }
+
+    /// Releases the charges of a call that has ended.
+    #[inline]
+    pub fn release(&mut self, holder: &mut Holder<'_>) {
+        holder.end_reservation(&mut self.reservation);
+        if !std::mem::take(&mut self.charges.are_detailed) {
+            return holder.count(Share::Calls, &mut self.charges.bytes[Share::Calls as usize], 0);
+        }
+        for (share, charged) in Share::ALL.into_iter().zip(&mut self.charges.bytes) {
+            holder.count(share, charged, 0);
+        }
+    }
+
+    pub fn charged(&self, share: Share) -> usize {
+        self.charges.bytes[share as usize] + if share == Share::Replies { self.reservation.bytes() } else { 0 }
+    }
+
+    /// Whether the call waits for its client, which has fallen behind the minimum rate.
+    pub fn is_slow(&mut self, now: Time) -> bool {
+        let waits_for_node = self.is_ready || self.pass.waits() || self.work.is_renewing_many();
+        let has_partial_message = self.method.is_some_and(Method::takes_stream) && self.inbox.len() > 0;
+        let is_awaited = self.stalled_since.is_some() || has_partial_message && !waits_for_node;
+        self.pace.is_slow(now, self.moved, if is_awaited { Pace::UNKNOWN } else { 0 })
+    }
+
+    fn count_in_detail(&mut self, holder: &mut Holder<'_>) {
+        let is_lasting = self.method.is_some_and(Method::is_stream) || self.work.is_waiter();
+        if is_lasting {
+            // Other requests must not wait for a lock, or for the end of a stream.
+            if self.inbox.is_ended {
+                self.inbox.end_reservation();
+            }
+            self.inbox.shrink(INCLUDED_BYTES / 2);
+            self.reply.shrink(INCLUDED_BYTES / 2);
+        }
+        let mut held = [0; Share::ALL.len()];
+        let own_share = if is_lasting { Share::Connections } else { Share::Calls };
+        held[own_share as usize] = CALL_BYTES + self.work.state_bytes();
+        let request_share = match self.inbox.is_reserved() {
+            true => Share::Requests,
+            false if is_lasting && self.inbox.is_ended => Share::Connections,
+            false => Share::Unasked,
+        };
+        held[request_share as usize] += self.inbox.held().saturating_sub(INCLUDED_BYTES / 2);
+        let reply = self.reply.held() + self.work.reply_bytes() + self.collected.as_ref().map_or(0, Vec::capacity);
+        held[Share::Replies as usize] = reply.saturating_sub(INCLUDED_BYTES / 2 + self.reservation.bytes());
+        for share in Share::ALL {
+            holder.count(share, &mut self.charges.bytes[share as usize], held[share as usize]);
+        }
+        self.charges.are_detailed = true;
+    }
+}

@@ -1,0 +1,382 @@
+//! Checks the clients' account on a node in memory: what clients make the node hold is charged, the account is never
+//! exceeded, and a steady client is served beside every flood.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use engine::account::{Account, Capacity, Share, BYTES_MIN, THREAD_BYTES};
+use engine::limits::{CLIENT_SLOW_AFTER_MS, STORED_VALUE_BYTES_MAX};
+use engine::service::Caller;
+use engine::time::Span;
+use front::redis::Mode;
+use front::{Protocol, Queued};
+use protocol::command::{Command, Operation};
+use protocol::format::Hello;
+use protocol::request::{ReadMode, Request, RequestHeader};
+use protocol::transaction::{Step, TransactionBuilder};
+use protocol::watch::Watch;
+use protocol::RequestId;
+use support::cluster::{MemoryCluster, Socket};
+use support::grpc::{self, Message};
+
+use super::counting::live_bytes;
+
+const REDIS: Protocol = Protocol::Redis(Mode::Plain);
+const GATEWAY: Protocol = Protocol::EtcdHttp;
+const VALUE_BYTES: usize = 300_000;
+/// The part of a connection's charge that is for the kernel and for the server's own table of sockets.
+const SOCKET_BYTES: isize = 4 * 1024;
+const TICK: Span = Span::millis(10);
+
+struct Node {
+    cluster: MemoryCluster,
+    account: Arc<Account>,
+    /// One connection to each port, which was opened before any flood.
+    steady: [Socket; 3],
+    next_stream: u32,
+    /// The allocated and the charged bytes at the start of the flood.
+    before: (isize, u64),
+}
+
+impl Node {
+    /// A node with the smallest account, three large values under `v/`, and 8,000 short keys under `k/`.
+    fn new() -> Node {
+        let mut cluster = MemoryCluster::new(1);
+        for key in [b"v/1", b"v/2", b"v/3"] {
+            cluster.execute(&Command::Update { key, value: &[7; VALUE_BYTES] });
+        }
+        for half in 0..2 {
+            let mut builder = TransactionBuilder::default();
+            let keys: Vec<String> = (0..4_000).map(|number| format!("k/{half}/{number}")).collect();
+            let step = |key: &String| builder.then(Step::change(Operation::Update { key: key.as_bytes(), value: b"" }));
+            assert!(keys.iter().all(step));
+            cluster.execute(&Command::Transaction(builder.transaction()));
+        }
+        let account = cluster.nodes[0].replica.published().clients.clone();
+        account.set_limit(BYTES_MIN);
+        let steady = [Protocol::Native, REDIS, Protocol::Etcd].map(|protocol| connect(&mut cluster, protocol));
+        let mut node = Node { cluster, account, steady, next_stream: 1, before: (0, 0) };
+        node.check_steady();
+        node.before = (live_bytes(), node.account.used());
+        node
+    }
+
+    /// Sends a request on a new connection. A client that hangs reads nothing.
+    fn ask(&mut self, protocol: Protocol, request: &[u8], hangs: bool) -> Socket {
+        let socket = connect(&mut self.cluster, protocol);
+        self.cluster.socket(socket).output_max = if hangs { 0 } else { usize::MAX };
+        self.cluster.send(socket, request);
+        socket
+    }
+
+    /// Checks that a small write is answered on each port while at most a tick passes.
+    #[track_caller]
+    fn check_steady(&mut self) {
+        let put = Message::default().with_bytes(1, "steady").with_bytes(2, "1");
+        let requests = [
+            native(Request::Write(Command::Update { key: b"steady", value: b"1" }), 1),
+            b"SET steady 1\r\n".to_vec(),
+            grpc::call(self.next_stream, "/etcdserverpb.KV/Put", &put),
+        ];
+        self.next_stream += 2;
+        for (socket, request) in self.steady.into_iter().zip(requests) {
+            self.cluster.send(socket, &request);
+        }
+        self.cluster.pass(TICK);
+        let [native, redis, etcd] = self.steady.map(|socket| self.cluster.receive(socket));
+        assert!(!native.is_empty() && redis == b"+OK\r\n", "{}", redis.escape_ascii());
+        assert!(etcd.ends_with(b"grpc-status\x010"), "{}", etcd.escape_ascii());
+    }
+
+    /// Checks that the node has allocated no more than it has charged, apart from `slack`, and that the account holds.
+    #[track_caller]
+    fn check_charged(&mut self, what: &str, slack: isize) {
+        let sockets = self.cluster.nodes[0].host.sockets.iter();
+        let of_clients: usize = sockets.map(|socket| socket.input.capacity() + socket.output.capacity()).sum();
+        let allocated = live_bytes() - self.before.0 - of_clients.cast_signed();
+        let charged = self.account.used() as isize - self.before.1 as isize;
+        assert!(allocated <= charged + slack, "{what}: {allocated} bytes are allocated, and {charged} are charged");
+        assert!(self.account.used() <= self.account.limit(), "{what}: {charged} bytes are charged");
+    }
+
+    /// Hangs up all connections, and checks that nothing stays charged.
+    #[track_caller]
+    fn finish(mut self, sockets: &[Socket]) {
+        self.cluster.nodes[0].host.sockets.iter_mut().for_each(|socket| socket.is_shut_down = true);
+        for socket in sockets.iter().chain(&self.steady) {
+            self.cluster.notify(*socket, true);
+        }
+        self.cluster.pass(Span::secs(2));
+        assert_eq!(Share::ALL.map(|share| self.account.used_of(share)), [0; 5]);
+    }
+}
+
+/// Connects from the network, and completes the protocol's greeting.
+fn connect(cluster: &mut MemoryCluster, protocol: Protocol) -> Socket {
+    let socket = cluster.connect_as(0, protocol, remote());
+    let mut greeting = Vec::new();
+    match protocol {
+        Protocol::Native => Hello::client().encode(&mut greeting),
+        Protocol::Etcd => greeting = grpc::greeting(1 << 22),
+        _ => {}
+    }
+    cluster.send(socket, &greeting);
+    cluster.settle();
+    if protocol != REDIS {
+        cluster.receive(socket);
+    }
+    socket
+}
+
+fn remote() -> Caller {
+    Caller::remote(Some(SocketAddr::from(([127, 0, 0, 1], 1))), Vec::new())
+}
+
+fn native(request: Request<'_>, id: u64) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    request.encode(&RequestHeader { request: RequestId(id), ..RequestHeader::default() }, &mut bytes);
+    bytes
+}
+
+fn range(prefix: &str) -> Message {
+    Message::default().with_bytes(1, format!("{prefix}/")).with_bytes(2, format!("{prefix}0"))
+}
+
+fn post(path: &str, body: &str) -> Vec<u8> {
+    format!("POST {path} HTTP/1.1\r\nContent-Length: {}\r\n\r\n{body}", body.len()).into_bytes()
+}
+
+fn says(output: &[u8], text: &str) -> bool {
+    output.windows(text.len()).any(|bytes| bytes == text.as_bytes())
+}
+
+#[test]
+fn connections_are_charged_and_refused_in_their_protocols_way_c180() {
+    for protocol in [Protocol::Native, REDIS, Protocol::Etcd] {
+        let (mut node, mut sockets) = (Node::new(), Vec::new());
+        while node.account.free(Share::Connections) >= engine::account::CONNECTION_BYTES {
+            sockets.push(connect(&mut node.cluster, protocol));
+        }
+        assert!(sockets.len() as u64 >= Capacity::of(BYTES_MIN).connections);
+        node.check_charged(protocol.name(), -SOCKET_BYTES * sockets.len().cast_signed());
+        node.check_steady();
+
+        let redis = connect(&mut node.cluster, REDIS);
+        assert!(node.cluster.receive(redis).starts_with(b"-ERR max number of clients reached"));
+        let native = connect(&mut node.cluster, Protocol::Native);
+        assert!(node.cluster.socket(native).is_closed);
+        let requests = [post("/v3/kv/range", r#"{"key":"YQ=="}"#), b"GET /livez HTTP/1.1\r\n\r\n".to_vec()];
+        for (request, status) in requests.into_iter().zip(["HTTP/1.1 503", "HTTP/1.1 200"]) {
+            let socket = node.cluster.connect_as(0, Protocol::Etcd, remote());
+            node.cluster.send(socket, &request);
+            node.cluster.pass(Span::secs(2));
+            assert!(node.cluster.receive(socket).starts_with(status.as_bytes()));
+            assert!(node.cluster.socket(socket).is_closed);
+        }
+        let local = node.cluster.connect_as(0, REDIS, Caller::local());
+        node.cluster.send(local, b"PING\r\n");
+        node.cluster.pass(Span::secs(2));
+        assert_eq!(node.cluster.receive(local), b"+PONG\r\n");
+        sockets.push(local);
+        node.finish(&sockets);
+    }
+}
+
+#[test]
+fn watches_are_charged_and_refused_with_the_setting_c180() {
+    for protocol in [Protocol::Native, Protocol::Etcd] {
+        let (mut node, mut sockets, mut is_refused) = (Node::new(), Vec::new(), false);
+        while !is_refused {
+            let watch = |number: u32| {
+                let key = format!("/registry/configmaps/namespace-{}/name-{number:020}", sockets.len());
+                if protocol == Protocol::Native {
+                    let to = format!("{key}\0");
+                    let watch = Watch { from: key.as_bytes(), to: to.as_bytes(), ..Watch::default() };
+                    return native(Request::Watch(watch), number.into());
+                }
+                let create = Message::default().with_bytes(1, Message::default().with_bytes(1, key));
+                let data = [&[0][..], &(create.0.len() as u32).to_be_bytes(), &create.0].concat();
+                grpc::frame(grpc::DATA, 0, 1, &data)
+            };
+            let mut requests =
+                if protocol == Protocol::Etcd { open_stream("/etcdserverpb.Watch/Watch") } else { Vec::new() };
+            requests.extend((1..=300).flat_map(watch));
+            sockets.push(node.ask(protocol, &requests, false));
+            node.cluster.pass(TICK);
+            is_refused = says(&node.cluster.receive(sockets[sockets.len() - 1]), "client-bytes");
+        }
+        let watches = node.cluster.nodes[0].front.service().open_watches() as u64;
+        assert!(watches >= Capacity::of(BYTES_MIN).watches, "{watches} watches");
+        node.check_charged(protocol.name(), 0);
+        node.check_steady();
+        node.finish(&sockets);
+    }
+}
+
+/// The headers of a gRPC call on stream 1, without its request.
+fn open_stream(path: &str) -> Vec<u8> {
+    let mut call = grpc::call(1, path, &Message::default());
+    call.truncate(call.len() - grpc::frame(grpc::DATA, 1, 1, &[0; 5]).len());
+    call
+}
+
+/// Requests with large replies, each with the least bytes of its reply.
+fn large_reads() -> Vec<(&'static str, Protocol, Vec<u8>, usize)> {
+    let grpc_range = |request: &Message| grpc::call(1, "/etcdserverpb.KV/Range", request);
+    let by_value = range("v").with_number(5, 2).with_number(6, 4);
+    let in_transaction = Message::default().with_bytes(2, Message::default().with_bytes(1, &by_value));
+    let mut local_get = Vec::new();
+    let header = RequestHeader { read_mode: ReadMode::Local, ..RequestHeader::default() };
+    Request::Get { key: b"v/1" }.encode(&header, &mut local_get);
+    let (etcd, all) = (Protocol::Etcd, 3 * VALUE_BYTES);
+    vec![
+        ("get", Protocol::Native, native(Request::Get { key: b"v/1" }, 1).repeat(3), all),
+        ("local get", Protocol::Native, local_get.repeat(3), all),
+        ("GET", REDIS, b"GET v/1\r\n".repeat(3), all),
+        ("MGET", REDIS, b"MGET v/1 v/2 v/3\r\n".to_vec(), all),
+        ("KV.RANGE", REDIS, b"KV.RANGE v/ v0\r\n".to_vec(), VALUE_BYTES),
+        ("KEYS", REDIS, b"KEYS k/*\r\n".to_vec(), 100_000),
+        ("Range", etcd, grpc_range(&range("v")), all),
+        ("RangeStream", etcd, grpc::call(1, "/etcdserverpb.KV/RangeStream", &range("v")), all),
+        ("sorted Range", etcd, grpc_range(&by_value), all),
+        ("sorted Txn", etcd, grpc::call(1, "/etcdserverpb.KV/Txn", &in_transaction), all),
+        ("JSON", GATEWAY, post("/v3/kv/range", r#"{"key":"di8x"}"#), VALUE_BYTES),
+    ]
+}
+
+#[test]
+fn hung_readers_make_way_for_a_client_that_reads_c181() {
+    for (what, protocol, request, reply_bytes) in large_reads() {
+        let mut node = Node::new();
+        let hung = if what == "KEYS" { 24 } else { 12 };
+        let mut sockets: Vec<Socket> = (0..hung).map(|_| node.ask(protocol, &request, true)).collect();
+        let (reader, mut received) = (node.ask(protocol, &request, false), 0);
+        node.cluster.settle();
+        assert!(sockets.iter().all(|socket| !node.cluster.socket(*socket).is_closed), "{what}: none is slow yet");
+        for step in 0.. {
+            assert!(step < 100, "{what}: the reader has only {received} bytes after 20 s");
+            node.check_steady();
+            node.check_charged(what, THREAD_BYTES as isize);
+            node.cluster.pass(Span::millis(190));
+            received += node.cluster.receive(reader).len();
+            if received >= reply_bytes {
+                break;
+            }
+        }
+        sockets.push(reader);
+        node.finish(&sockets);
+    }
+}
+
+#[test]
+fn large_replies_wait_for_each_other_and_none_fails_c180() {
+    for (what, protocol, request, reply_bytes) in large_reads() {
+        let mut node = Node::new();
+        let sockets: Vec<Socket> = (0..8).map(|_| connect(&mut node.cluster, protocol)).collect();
+        sockets.iter().for_each(|socket| node.cluster.send(*socket, &request));
+        node.cluster.pass(Span::millis(CLIENT_SLOW_AFTER_MS));
+        for socket in &sockets {
+            let received = node.cluster.receive(*socket).len();
+            assert!(received >= reply_bytes, "{what}: {received} bytes");
+        }
+        node.finish(&sockets);
+    }
+}
+
+/// A large write through each port that can send it without waiting for a window.
+fn large_writes() -> [(Protocol, Vec<u8>); 3] {
+    let value = "dmFs".repeat(VALUE_BYTES / 4);
+    [
+        (Protocol::Native, native(Request::Write(Command::Update { key: b"w", value: value.as_bytes() }), 1)),
+        (REDIS, format!("*3\r\n$3\r\nSET\r\n$1\r\nw\r\n${}\r\n{value}\r\n", value.len()).into_bytes()),
+        (GATEWAY, post("/v3/kv/put", &format!(r#"{{"key":"dw==","value":"{value}"}}"#))),
+    ]
+}
+
+#[test]
+fn hung_senders_make_way_for_a_client_that_sends_c181() {
+    for (protocol, request) in large_writes() {
+        let mut node = Node::new();
+        let mut sockets: Vec<Socket> =
+            (0..6).map(|_| node.ask(protocol, &request[..request.len() - 9], false)).collect();
+        let sender = node.ask(protocol, &request, false);
+        node.cluster.pass(Span::millis(CLIENT_SLOW_AFTER_MS / 2));
+        assert!(node.cluster.receive(sender).is_empty(), "{protocol:?}: the request waits");
+        node.check_steady();
+        node.check_charged(protocol.name(), 0);
+        node.cluster.pass(Span::secs(8));
+        let reply = node.cluster.receive(sender);
+        assert!(!reply.is_empty() && !says(&reply, "executed"), "{protocol:?}: {}", reply.escape_ascii());
+        sockets.push(sender);
+        node.finish(&sockets);
+    }
+}
+
+#[test]
+fn a_write_behind_a_slow_sync_is_never_ended_c181() {
+    for (protocol, request) in large_writes() {
+        let mut node = Node::new();
+        node.cluster.nodes[0].is_disk_stalled = true;
+        let sockets: Vec<Socket> = (0..6).map(|_| node.ask(protocol, &request, false)).collect();
+        node.cluster.pass(Span::millis(CLIENT_SLOW_AFTER_MS + 400));
+        node.cluster.nodes[0].is_disk_stalled = false;
+        node.cluster.pass(Span::secs(1));
+        for socket in &sockets {
+            let reply = node.cluster.receive(*socket);
+            assert!(!reply.is_empty() && !says(&reply, "executed"), "{protocol:?}: {}", reply.escape_ascii());
+        }
+        node.finish(&sockets);
+    }
+}
+
+#[test]
+fn a_stream_without_a_window_is_ended_and_its_connection_stays_c181() {
+    let mut node = Node::new();
+    let socket = node.cluster.connect_as(0, Protocol::Etcd, remote());
+    let calls = (0..12).flat_map(|call| grpc::call(2 * call + 1, "/etcdserverpb.KV/Range", &range("v")));
+    node.cluster.send(socket, &grpc::greeting(1_000).into_iter().chain(calls).collect::<Vec<u8>>());
+    let reader = node.ask(REDIS, b"MGET v/1 v/2 v/3\r\n", false);
+    node.cluster.pass(Span::secs(5));
+    assert!(node.cluster.receive(reader).len() > 3 * VALUE_BYTES);
+    let output = node.cluster.receive(socket);
+    let mut output = &output[..];
+    let resets = std::iter::from_fn(|| grpc::Frame::read(&mut output)).filter(|frame| frame.kind == grpc::RST_STREAM);
+    assert!((1..12).contains(&resets.count()), "only as many are ended as the memory needs");
+    assert!(!node.cluster.socket(socket).is_closed);
+    node.finish(&[socket, reader]);
+}
+
+#[test]
+fn what_a_socket_holds_is_charged_and_an_overdraft_closes_the_largest_c181() {
+    let mut node = Node::new();
+    let sockets = [3 << 20, 6 << 20].map(|bytes| {
+        let socket = node.ask(REDIS, b"PING\r\n", false);
+        node.cluster.socket(socket).queued = Queued { input: bytes, output: 0 };
+        node.cluster.pass(Span::secs(1));
+        socket
+    });
+    assert_eq!(sockets.map(|socket| node.cluster.socket(socket).is_closed), [false, true]);
+    assert!(node.account.used_of(Share::Unasked) > 2 << 20);
+    node.check_steady();
+    node.finish(&sockets);
+}
+
+#[test]
+fn what_can_never_fit_is_refused_with_the_setting_c180() {
+    let mut node = Node::new();
+    let by_value = range("v").with_number(5, 2).with_number(6, 4);
+    let thrice =
+        (0..3).fold(Message::default(), |txn, _| txn.with_bytes(2, Message::default().with_bytes(1, &by_value)));
+    let sockets = [
+        node.ask(REDIS, format!("MGET{}\r\n", " v/1".repeat(9)).as_bytes(), false),
+        node.ask(Protocol::Etcd, &grpc::call(1, "/etcdserverpb.KV/Txn", &thrice), false),
+        node.ask(GATEWAY, &post("/v3/kv/range", r#"{"key":"di8=","range_end":"djA="}"#), false),
+        node.ask(GATEWAY, &post("/v3/kv/put", &" ".repeat(STORED_VALUE_BYTES_MAX)), false),
+    ];
+    node.cluster.pass(Span::millis(100));
+    for socket in sockets {
+        let reply = node.cluster.receive(socket);
+        assert!(says(&reply, "raise client-bytes"), "{}", reply[..reply.len().min(300)].escape_ascii());
+    }
+    node.finish(&sockets);
+}
