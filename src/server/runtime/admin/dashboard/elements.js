@@ -35,6 +35,6 @@ function table(rows, columns, whenEmpty) {
   if (rows.length === 0) return note(whenEmpty);
   const all = Object.entries(columns).map(([heading, cell]) => ({ heading, cell, class: heading.startsWith("#") && "number" }));
   const head = html("tr", {}, all.map((column) => html("th", { class: column.class, scope: "col" }, column.heading.replace("#", ""))));
-  const body = rows.map((row) => html("tr", {}, all.map((column) => html("td", { class: column.class }, column.cell(row)))));
+  const body = rows.map((row) => html("tr", {}, all.map((column) => html("td", { class: column.class, "data-heading": column.heading.replace("#", "") }, column.cell(row)))));
   return html("div", { class: "scroll" }, html("table", {}, html("thead", {}, head), html("tbody", {}, body)));
 }

@@ -1,6 +1,8 @@
 // Draws series of numbers over time. The pointer and the arrow keys select the time whose values the legend shows.
 
 const [PLOT_HEIGHT, PLOT_LEFT, PLOT_TOP, PLOT_BOTTOM] = [130, 54, 6, 112];
+// A single sample is drawn at least this wide, however many samples the plot has.
+const SAMPLE_PIXELS_MIN = 4;
 
 // Returns a round number that is at least `value`, and whose half is round too.
 function roundUp(value, base) {
@@ -23,8 +25,9 @@ class Plot {
   #cursor = null;
   #shown = null;
 
-  constructor(title, format, { isStacked = false, base = 1000, whenEmpty }) {
-    Object.assign(this, { format, isStacked, base, whenEmpty, remark: html("span"), legend: html("ul", { class: "legend" }) });
+  // A sparse series has values only at the times of requests, so a dotted line joins them.
+  constructor(title, format, { isStacked = false, isSparse = false, base = 1000, whenEmpty }) {
+    Object.assign(this, { format, isStacked, isSparse, base, whenEmpty, remark: html("span"), legend: html("ul", { class: "legend" }) });
     this.canvas = svg("svg", {
       tabindex: 0,
       role: "img",
@@ -69,10 +72,21 @@ class Plot {
     const x = (index) => (PLOT_LEFT + (width * index) / this.#last).toFixed(1);
     const y = (value) => (PLOT_BOTTOM - ((PLOT_BOTTOM - PLOT_TOP) * value) / top).toFixed(1);
     const points = (run, values) => run.map((index) => `${x(index)},${y(values[index])}`).join(" ");
-    const path = ({ color, values, bottoms, tops }) => svg("path", {
-      class: `${this.isStacked ? "area" : "curve"} ${colorClass(color)}`,
-      d: runsOf(values).map((run) => `M${points(run, tops)}${this.isStacked ? ` ${points(run.toReversed(), bottoms)}z` : run.length > 1 ? "" : "m-3,0h3"}`).join(""),
+    // The stack is drawn where it has a height, and each part of it is widened by half a sample on both sides.
+    const stacked = runsOf(below.map((height) => height || null));
+    const margin = Math.max(width / this.#last, SAMPLE_PIXELS_MIN) / 2;
+    const beside = (index, side, values) => `${Math.min(Math.max(Number(x(index)) + side * margin, PLOT_LEFT), PLOT_LEFT + width).toFixed(1)},${y(values[index])}`;
+    const edge = (run, side, values) => `${beside(run[0], -side, values)} ${points(run, values)} ${beside(run.at(-1), side, values)}`;
+    const area = ({ color, bottoms, tops }) => svg("path", {
+      class: `area ${colorClass(color)}`,
+      d: stacked.map((run) => `M${edge(run, 1, tops)} ${edge(run.toReversed(), -1, bottoms)}z`).join(""),
     });
+    const curve = ({ color, values }) => {
+      const runs = runsOf(values);
+      const line = (kind, parts) => svg("path", { class: `curve ${kind} ${colorClass(color)}`, d: parts.map((run) => `M${points(run, values)}h0`).join("") });
+      const isShort = (run) => x(run.at(-1)) - x(run[0]) < SAMPLE_PIXELS_MIN;
+      return [this.isSparse && line("between", [runs.flat()]), line("", runs), line("dots", runs.filter(isShort))];
+    };
     const level = (value, kind) => svg("line", { class: kind, x1: PLOT_LEFT, x2: PLOT_LEFT + width, y1: y(value), y2: y(value) });
     const upright = (index, kind) => svg("line", { class: kind, x1: x(index), x2: x(index), y1: PLOT_TOP, y2: PLOT_BOTTOM });
     const label = (left, height, anchor, text) => svg("text", { x: left, y: height, "text-anchor": anchor }, text);
@@ -84,7 +98,7 @@ class Plot {
       series.length > 0 && [0, top / 2, top].map((value) => label(PLOT_LEFT - 6, Number(y(value)) + 4, "end", value ? this.format(value) : "0")),
       series.length === 0 && label(PLOT_LEFT + width / 2, 45, "middle", this.whenEmpty),
       [[0, "start"], [this.#last, "end"]].map(([index, anchor]) => label(x(index), PLOT_HEIGHT - 3, anchor, clock(times[index]))),
-      layers.map(path),
+      layers.map(this.isStacked ? area : curve),
       marks.filter((at) => at >= times[0] && at <= times.at(-1)).map((at) => upright((this.#last * (at - times[0])) / (times.at(-1) - times[0]), "election")),
       showsLimit && level(limit, "limit"),
       this.#cursor != null && upright(selected, "cursor"));

@@ -62,9 +62,9 @@ class Timeline {
 const plots = {
   kinds: new Plot("Requests by kind", rate, { isStacked: true, whenEmpty: "no requests" }),
   protocols: new Plot("Requests by protocol", rate, { isStacked: true, whenEmpty: "no requests" }),
-  latency: new Plot("Latency", latency, { whenEmpty: "no request was served" }),
+  latency: new Plot("Latency", latency, { isSparse: true, whenEmpty: "no request was served" }),
   stages: new Plot("Stages of a write", latency, { isStacked: true, whenEmpty: "no writes" }),
-  sync: new Plot("Log sync", latency, { whenEmpty: "no writes" }),
+  sync: new Plot("Log sync", latency, { isSparse: true, whenEmpty: "no writes" }),
   errors: new Plot("Errors", rate, { isStacked: true, whenEmpty: "no errors" }),
   keys: new Plot("Size of the keys", size, { base: 1024, whenEmpty: "no samples yet" }),
   memory: new Plot("Memory", size, { base: 1024, isStacked: true, whenEmpty: "no samples yet" }),
