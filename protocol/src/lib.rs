@@ -87,4 +87,5 @@ pub const VERSION_MAX: u16 = 1;
 ///    [time and an author](timeline).
 /// 8. The features of version 0.5.0. A cluster reaches this level only when it first uses one of them.
 ///    - A login token has [a lifetime](users::UserAction::AddTokenWithTtl).
+///    - The times of revisions [follow a clock that is set back](timeline::CLOCK_CORRECTION_LEVEL).
 pub const FEATURE_LEVEL: u32 = 8;

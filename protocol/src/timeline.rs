@@ -1,14 +1,16 @@
 //! The timeline of the [history](crate::history): when each revision was made and by whom, what it did, and how two
 //! revisions differ.
 //!
-//! Times are seconds since 1970 by the leader's wall clock. They are recorded from [`STAMPS_LEVEL`] on, and never
-//! decrease from one revision to the next.
+//! Times are seconds since 1970 by the leader's wall clock. They are recorded from [`STAMPS_LEVEL`] on. They decrease from
+//! one revision to the next only from [`CLOCK_CORRECTION_LEVEL`] on, where that clock was set back.
 
 use crate::ids::Index;
 use crate::reply::{KeyExpiry, Versioned};
 
 /// The feature level from which revisions have a time and an author.
 pub const STAMPS_LEVEL: u32 = 7;
+/// The feature level from which times follow a clock that is set back, instead of waiting for it to catch up.
+pub const CLOCK_CORRECTION_LEVEL: u32 = 8;
 
 /// The time and the author of a revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -101,6 +101,8 @@ pub const HISTORY_YOUNG_BYTES: u64 = 2 << 30;
 pub const HISTORY_WANTED_MS: u64 = 100;
 /// `status` warns if the size limit leaves less history than this.
 pub const HISTORY_SHORT_SECONDS: u64 = 600;
+/// A clock that is set back this far causes a warning, and raises the feature level that corrects later times.
+pub const CLOCK_JUMP_SECONDS_MIN: u32 = 60;
 
 /// Maximum number of operations in a batch, fixed by the encoding. This bounds the work done for one entry.
 pub const BATCH_OPERATIONS_MAX: usize = 128;

@@ -86,7 +86,7 @@ pub use skiplist::{
     Builder, Built, History, LoggedChange, OutOfOrder, Pinned, Range, Reader, ReplacedList as Retired, ViewPinned,
     WithExpiry,
 };
-pub use stamps::{Run, StampRecord, StampRecords, Stamps};
+pub use stamps::{Run, SetBack, StampRecord, StampRecords, Stamps};
 pub use timeline::{expiry_at, Timeline};
 pub use transaction::{read, upper_bound, Paused, RangeCounts, Walks};
 pub use users::{Users, UsersRefusal};
@@ -167,6 +167,7 @@ impl Store {
         }
         if level >= RECORDED_LEVEL {
             self.level = self.level.max(level);
+            self.stamps.end_run();
         }
     }
 

@@ -9,6 +9,12 @@
 //! ```
 //!
 //! Runs are kept in shared chunks, so a snapshot captures them without copying them.
+//!
+//! Times ascend until the leader's clock is set back. Such a *set-back* begins a new *period*, and a time is looked up in
+//! the last period that begins at or before it. Below [`CLOCK_CORRECTION_LEVEL`] there is only one period, whose times
+//! stand still while the clock lags.
+//!
+//! [`CLOCK_CORRECTION_LEVEL`]: protocol::timeline::CLOCK_CORRECTION_LEVEL
 
 mod recorder;
 #[cfg(all(test, not(loom)))]
@@ -18,9 +24,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use protocol::timeline::RevisionAt;
-use protocol::{Index, UserId};
+use protocol::{Index, LogTime, UserId};
 
 use super::digest;
+use crate::limits::CLOCK_JUMP_SECONDS_MIN;
 pub(super) use recorder::{Recorder, SharedStamps};
 
 /// The author of the entries by which a leader removes expired keys and leases. Users never reach this id.
@@ -28,16 +35,26 @@ pub const LEADER: UserId = UserId(u32::MAX - 1);
 const CHUNK_RUNS_MAX: usize = 1024;
 /// A clock that is this many seconds behind has been set back. Less can come from rounding at a change of leader.
 const SET_BACK_SECONDS_MIN: u32 = 2;
+/// A clock is taken to have shown every time up to this long after a run. A longer gap may be a jump.
+const SHOWN_SECONDS_MAX: u64 = 3_600;
 
 /// The time and the author of all changes from `revision` up to the next run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
     pub revision: Index,
-    /// Seconds since 1970. It is never lower than that of an earlier run.
+    /// Seconds since 1970. It is lower than that of the run before only after a [`SetBack`].
     pub time: u32,
     /// The most seconds by which the leader's clock has been behind `time` so far.
     pub lag: u32,
     pub author: UserId,
+}
+
+/// The leader's clock went back from one time to another, before `revision`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SetBack {
+    pub revision: Index,
+    pub from: u32,
+    pub to: u32,
 }
 
 /// The runs of a history, and the clock from which they are derived.
@@ -47,6 +64,8 @@ pub struct Stamps {
     offset: Option<i64>,
     /// No chunk is empty.
     chunks: VecDeque<Arc<Chunk>>,
+    /// The places at which the times of the runs decrease, in ascending order.
+    set_backs: Vec<SetBack>,
     /// The names of the runs' authors. They are kept here, because a user may have been removed since.
     names: BTreeMap<UserId, Name>,
     runs: u64,
@@ -95,6 +114,12 @@ pub struct StampRecords {
 }
 
 impl Run {
+    /// The set-back for which the time of this run stands still, if any.
+    fn lagging(self) -> Option<SetBack> {
+        let set_back = SetBack { revision: self.revision, from: self.time, to: self.time - self.lag };
+        (self.lag >= SET_BACK_SECONDS_MIN).then_some(set_back)
+    }
+
     fn hash(self) -> u64 {
         digest::hash([self.revision.0, self.time.into(), self.lag.into(), self.author.0.into()])
     }
@@ -123,26 +148,69 @@ impl Stamps {
         self.names.get(&author).map(|name| &*name.text)
     }
 
+    /// The time of an entry with this log time, if no later entry has changed the offset.
+    pub fn time_at(&self, log_time: LogTime) -> Option<u64> {
+        let clock = log_time.0.saturating_add_signed(self.offset?) / 1_000;
+        Some(clock.max(self.last()?.time.into()))
+    }
+
     /// Looks up the last revision up to `last` whose time is at most `time`. That revision need not have changed a key.
     pub fn revision_at(&self, time: u64, last: Index) -> RevisionAt {
-        let shows_twice = |chunk: &&Arc<Chunk>| {
-            let repeated = u64::from(chunk.time - chunk.lag)..u64::from(chunk.time);
-            chunk.lag >= SET_BACK_SECONDS_MIN && chunk.revision <= last && repeated.contains(&time)
+        let set_backs = &self.set_backs[..self.set_backs.partition_point(|set_back| set_back.revision <= last)];
+        let period = set_backs.iter().rposition(|set_back| u64::from(set_back.to) <= time).map_or(0, |at| at + 1);
+        // The first revision of a period, and the first after it.
+        let bounds = |period: usize| {
+            let start = period.checked_sub(1).map_or(Index(0), |before| set_backs[before].revision);
+            start..set_backs.get(period).map_or(last.next(), |set_back| set_back.revision)
         };
-        if let Some(chunk) = self.chunks.iter().find(shows_twice) {
-            let set_back_to = (chunk.time - chunk.lag).into();
-            return RevisionAt::Ambiguous { revision: chunk.revision, time: chunk.time.into(), set_back_to };
+        let search = |period: usize| {
+            let bounds = bounds(period);
+            let (run, next) = self
+                .split(|run| run.revision < bounds.start || run.revision < bounds.end && u64::from(run.time) <= time);
+            (run.filter(|run| bounds.contains(&run.revision)), next.filter(|next| bounds.contains(&next.revision)))
+        };
+        let (run, next) = search(period);
+
+        // The clock has shown the time twice if it was running through it in an earlier period too.
+        let was_shown = |earlier: &usize| {
+            let is_near =
+                |run: Run| run.time > set_backs[period - 1].to && time - u64::from(run.time) <= SHOWN_SECONDS_MAX;
+            time <= set_backs[*earlier].from.into() && search(*earlier).0.is_some_and(is_near)
+        };
+        // The next run has a time that was taken back later, so it may really have been before this time or after it.
+        let is_next_wrong = |set_back: &SetBack| {
+            run.zip(next).is_some_and(|(run, next)| u64::from(run.time) < time && next.time > set_back.to)
+        };
+        let mut lags = self
+            .chunks
+            .iter()
+            .filter(|chunk| bounds(period).contains(&chunk.revision))
+            .filter_map(|chunk| chunk.get(0)?.lagging());
+        let doubt = (0..period).rfind(was_shown).map(|earlier| set_backs[earlier]);
+        let doubt = doubt.or(set_backs.get(period).copied().filter(is_next_wrong));
+        if let Some(SetBack { revision, from, to }) =
+            doubt.or_else(|| lags.find(|lag| (lag.to.into()..lag.from.into()).contains(&time)))
+        {
+            return RevisionAt::Ambiguous { revision, time: from.into(), set_back_to: to.into() };
         }
-        match self.split(|run| u64::from(run.time) <= time && run.revision <= last) {
+
+        match (run, next) {
             (Some(run), next) => {
-                let revision = next.map_or(last, |next| next.revision.previous().min(last));
-                RevisionAt::Found { revision, time: run.time.into() }
+                let end = next.map_or(bounds(period).end, |next| next.revision);
+                RevisionAt::Found { revision: end.previous(), time: run.time.into() }
             }
-            (None, Some(run)) if run.revision <= last => {
-                RevisionAt::TooEarly { revision: run.revision, time: run.time.into() }
+            (None, Some(first)) => {
+                let earliest = set_backs.iter().map(|set_back| set_back.to).fold(first.time, u32::min);
+                RevisionAt::TooEarly { revision: first.revision, time: earliest.into() }
             }
-            (None, _) => RevisionAt::Unrecorded,
+            (None, None) => RevisionAt::Unrecorded,
         }
+    }
+
+    /// Returns the last large set-back that has left wrong times in the history.
+    fn last_jump(&self) -> Option<SetBack> {
+        let mut all = self.set_backs.iter().copied().chain(self.last().and_then(Run::lagging));
+        all.rfind(|set_back| set_back.from - set_back.to >= CLOCK_JUMP_SECONDS_MIN)
     }
 
     /// Adds the next record of a snapshot.
@@ -161,12 +229,15 @@ impl Stamps {
     fn bytes(&self) -> u64 {
         let chunks = self.chunks.len() * (size_of::<Chunk>() + 4 * size_of::<usize>());
         let names = self.names.len() * 2 * size_of::<(UserId, Name)>();
-        self.runs * size_of::<PackedRun>() as u64 + (chunks + names) as u64
+        self.runs * size_of::<PackedRun>() as u64 + (chunks + names + size_of_val(&self.set_backs[..])) as u64
     }
 
     /// Appends a run. `name` is used if this is the first run of its author.
     fn push(&mut self, run: Run, name: &str) {
         assert!(self.last().is_none_or(|last| last.revision < run.revision), "runs are appended in order");
+        if let Some(last) = self.last().filter(|last| run.time < last.time) {
+            self.set_backs.push(SetBack { revision: run.revision, from: last.time, to: run.time });
+        }
         if self.chunks.back().is_none_or(|chunk| chunk.pack(run).is_none()) {
             if let Some(full) = self.chunks.back_mut().and_then(Arc::get_mut) {
                 full.runs.shrink_to_fit();
@@ -199,6 +270,7 @@ impl Stamps {
         chunk.hash = chunk.hash.wrapping_sub(hash);
         self.hash = self.hash.wrapping_sub(hash);
         self.runs -= count as u64;
+        self.set_backs.retain(|set_back| set_back.revision > kept);
         self.names.retain(|_, name| name.last >= kept);
     }
 

@@ -8,12 +8,13 @@
 
 use bytes::Bytes;
 use protocol::command::Command;
-use protocol::timeline::STAMPS_LEVEL;
+use protocol::timeline::{CLOCK_CORRECTION_LEVEL, STAMPS_LEVEL};
 use protocol::{Entry, EntryHeader, LogTime, Sequence, Term};
 
+use super::feature_level::Raised;
 use super::waiting::Waiting;
 use super::{Phase, Replica};
-use crate::limits::CLOCK_OFFSET_ERROR_MS_MAX;
+use crate::limits::{CLOCK_JUMP_SECONDS_MIN, CLOCK_OFFSET_ERROR_MS_MAX};
 use crate::raft::Proposal;
 use crate::time::Time;
 
@@ -103,15 +104,25 @@ impl Replica {
         true
     }
 
-    /// Leader only: logs the time once for a history that has none yet, so that its times begin before its next change.
-    /// Returns whether it has appended an entry.
+    /// Leader only: logs the time without waiting for a write, if the history has no time yet, or one that is far ahead
+    /// of the clock. Returns whether it has appended an entry.
     pub(super) fn date_history_if_due(&mut self, now: Time) -> bool {
-        if !self.store.lacks_time() {
+        let jump_ms = u64::from(CLOCK_JUMP_SECONDS_MIN) * 1_000;
+        let is_ahead = self.store.last_time().is_some_and(|time| time * 1_000 >= self.clock.wall(now).0 + jump_ms);
+        if !is_ahead && !self.store.lacks_time() {
             return false;
         }
-        let last = self.raft().map(|raft| raft.last());
+        let Some(raft) = self.raft().filter(|raft| raft.is_leader()) else { return false };
+        let last = raft.last();
+        let lacks_level = raft.configuration().level < CLOCK_CORRECTION_LEVEL;
+        if is_ahead && lacks_level && self.all_support(CLOCK_CORRECTION_LEVEL) {
+            // A level that is held is refused. Otherwise, the new period begins with the entry after the raise.
+            if self.raise_level(now, CLOCK_CORRECTION_LEVEL) == Ok(Raised::Recorded) {
+                self.clock.adopted_in = None;
+            }
+        }
         self.log_time_if_wrong(now);
-        self.raft().map(|raft| raft.last()) != last
+        self.raft().is_some_and(|raft| raft.last() != last)
     }
 
     /// Like [`Replica::propose`], for a [`Command::DatedProgram`]. A write that has to wait is returned with its Unix times unconverted.

@@ -398,7 +398,7 @@ impl Published {
             find(Kind::WritesRefused, &format!("{writes} are refused until disk space or memory is freed"));
         }
         if self.role() == Role::Leader {
-            findings.extend(self.history.finding(self.log_time(now)));
+            findings.extend(self.history.findings(self.log_time(now)));
         }
         findings.extend(self.memory.findings());
         // A small lag resolves itself and is not reported. Clients detect lag by comparing the nodes.

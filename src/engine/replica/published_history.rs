@@ -5,25 +5,37 @@ use protocol::history::HistoryStatus;
 use protocol::{Index, LogTime};
 
 use super::published::Words;
-use crate::kv::{Bounds, Store};
+use crate::kv::{Bounds, SetBack, Store};
 use crate::limits;
 
 /// Two of these numbers may be from different moments.
 #[derive(Debug, Default)]
-pub(super) struct PublishedHistory(Words<8>);
+pub(super) struct PublishedHistory(Words<10>);
 
 impl PublishedHistory {
     pub(super) fn set(&self, store: &Store, bytes_max: u64) {
         let HistoryStatus { is_on, compacted, revision, changes, bytes, .. } = store.history_status();
         let Bounds { since, is_trimmed, .. } = store.history_bounds().unwrap_or_default();
-        let numbers =
-            [is_on.into(), compacted.0, revision.0, changes, bytes, bytes_max, since.into(), is_trimmed.into()];
+        let jump = store.last_clock_jump().map(|SetBack { revision, from, to }| [revision.0, (from - to).into()]);
+        let [jump_revision, jump_seconds] = jump.unwrap_or_default();
+        let numbers = [
+            is_on.into(),
+            compacted.0,
+            revision.0,
+            changes,
+            bytes,
+            bytes_max,
+            since.into(),
+            is_trimmed.into(),
+            jump_revision,
+            jump_seconds,
+        ];
         self.0.set(numbers);
     }
 
     /// Returns the status at `log_time`, and whether the last compaction was due to a size limit.
     pub(super) fn get(&self, log_time: LogTime) -> (HistoryStatus, bool) {
-        let [is_on, compacted, revision, changes, bytes, bytes_max, since, is_trimmed] = self.0.get();
+        let [is_on, compacted, revision, changes, bytes, bytes_max, since, is_trimmed, ..] = self.0.get();
         let mut status = HistoryStatus::default();
         (status.is_on, status.compacted, status.revision) = (is_on == 1, Index(compacted), Index(revision));
         (status.changes, status.bytes, status.bytes_max) = (changes, bytes, bytes_max);
@@ -36,14 +48,20 @@ impl PublishedHistory {
         Index(self.0.at(1))
     }
 
-    /// Returns a warning if the size limit leaves little history.
-    pub(super) fn finding(&self, log_time: LogTime) -> Option<Finding> {
+    /// Returns warnings if the size limit leaves little history, or if the history has wrong times.
+    pub(super) fn findings(&self, log_time: LogTime) -> impl Iterator<Item = Finding> {
         let (HistoryStatus { seconds, .. }, is_trimmed) = self.get(log_time);
-        (is_trimmed && seconds < limits::HISTORY_SHORT_SECONDS).then(|| {
+        let short = (is_trimmed && seconds < limits::HISTORY_SHORT_SECONDS).then(|| {
             Finding::new(
                 Kind::HistoryShort,
                 format!("the history is at its size limit and reaches back only {seconds} s"),
             )
-        })
+        });
+        let [.., revision, seconds] = self.0.get();
+        let jump = (seconds > 0).then(|| {
+            let text = format!("the leader's clock went back by {seconds} s before revision {revision}, so some times in the history are wrong");
+            Finding::new(Kind::ClockJumped, text)
+        });
+        short.into_iter().chain(jump)
     }
 }

@@ -25,6 +25,8 @@ pub struct Past {
     pub first: Index,
     pub last: Index,
     pub stamps: Stamps,
+    /// The time of the last entry in seconds since 1970. The file knows nothing about any later time.
+    pub end: Option<u64>,
 }
 
 /// The state that a return to an earlier revision has left out.
@@ -49,7 +51,8 @@ struct Earlier {
 impl Past {
     pub(super) fn of(header: &Header, stamps: Stamps) -> Past {
         let last = header.position.id.index;
-        Past { first: header.features.history.map_or(last, |bounds| bounds.first()), last, stamps }
+        let first = header.features.history.map_or(last, |bounds| bounds.first());
+        Past { first, last, end: stamps.time_at(header.position.log_time), stamps }
     }
 
     /// Looks up the last revision whose time is at most `time`.

@@ -75,6 +75,8 @@ kinds! {
     SettingDiffers = "setting_differs";
     /// A changed setting takes effect at the next start.
     RestartNeeded = "restart_needed";
+    /// A leader's clock was set back, and the history still has revisions from before that.
+    ClockJumped = "clock_jumped";
     /// The size limit of the history leaves less than ten minutes of it.
     HistoryShort = "history_short";
     /// A node listens beyond loopback, and lets clients write without a login or a certificate.
@@ -87,7 +89,10 @@ impl Kind {
     /// Whether this kind is a warning. Warnings do not make `raftkv status` fail, because the cluster serves all requests meanwhile.
     pub fn is_warning(self) -> bool {
         use Kind::*;
-        matches!(self, ReloadFailed | SettingDiffers | RestartNeeded | HistoryShort | OpenToEveryone | LessMemory)
+        matches!(
+            self,
+            ReloadFailed | SettingDiffers | RestartNeeded | ClockJumped | HistoryShort | OpenToEveryone | LessMemory
+        )
     }
 
     /// Whether a node can detect this kind by itself. The other kinds require a client that queries all nodes.
@@ -116,6 +121,7 @@ impl Kind {
             Kind::HistoryShort => "raise history-bytes-max, or give all nodes more memory if the keys nearly fill it",
             Kind::LessMemory => "give all nodes the same memory",
             Kind::OpenToEveryone => "unless the whole network is trusted, set up users or require TLS",
+            Kind::ClockJumped => "synchronise the clocks of all nodes, and name those revisions by number",
             Kind::StateFull => {
                 "remove keys, or raise the limit: state-bytes-max if it is set, else the memory of all nodes"
             }

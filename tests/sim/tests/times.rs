@@ -3,8 +3,8 @@
 use engine::replica::{Input, ReplyTo, Request};
 use engine::time::{Span, Time};
 use protocol::command::Command;
-use protocol::timeline::RevisionAt;
-use protocol::NodeId;
+use protocol::timeline::{RevisionAt, CLOCK_CORRECTION_LEVEL, STAMPS_LEVEL};
+use protocol::{LogTime, NodeId};
 use support::cluster::{MemoryCluster, NO_IO_LOOP};
 use support::rig::WALL_CLOCK_MS;
 
@@ -38,6 +38,23 @@ fn an_outage_moves_neither_earlier_nor_later_times_and_all_nodes_agree_c150() {
                 matches!(store.revision_at(time - 1), RevisionAt::Found { revision: found, .. } if found < *revision)
             );
         }
+        assert_eq!(store.digest(), cluster.nodes[0].replica.store().digest());
+    }
+}
+
+#[test]
+fn a_corrected_clock_raises_the_level_and_dates_the_history_without_a_write_c150() {
+    let mut cluster = MemoryCluster::new(3);
+    assert_eq!(cluster.nodes[0].replica.store().level(), STAMPS_LEVEL);
+    // The clock is right again at the next tick, which ends `execute`.
+    cluster.nodes[0].replica.set_wall_clock(cluster.now, LogTime(WALL_CLOCK_MS + 400 * 86_400_000));
+    cluster.execute(&Command::Update { key: b"k", value: b"v" });
+    cluster.pass(Span::secs(3));
+    let now = (WALL_CLOCK_MS + cluster.now.since(Time(0)).as_millis()) / 1_000;
+    for store in cluster.nodes.iter().map(|node| node.replica.store()) {
+        let written = store.get(b"k").expect("it is written").revision;
+        assert!(matches!(store.revision_at(now), RevisionAt::Found { revision, .. } if revision > written));
+        assert!(store.last_clock_jump().is_some() && store.level() == CLOCK_CORRECTION_LEVEL);
         assert_eq!(store.digest(), cluster.nodes[0].replica.store().digest());
     }
 }

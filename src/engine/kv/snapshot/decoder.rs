@@ -295,7 +295,7 @@ impl Decoder {
             Kind::Stamps => {
                 // Without history, there is only the offset.
                 let last = self.features.history.map_or(Index(0), |_| self.position.id.index);
-                Piece::Stamps(self.stamps.block(head.count(), body, last)?)
+                Piece::Stamps(self.stamps.block(head.count(), body, last, self.features.level)?)
             }
             Kind::Changes => self.changes(head.count(), body)?,
             Kind::Items => self.items(head.count(), body)?,

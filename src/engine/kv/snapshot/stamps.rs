@@ -7,6 +7,7 @@
 //! | 3 | 20 | run, in ascending order: revision (8), time in seconds since 1970 (4), lag in seconds (4), user id (4) |
 
 use bytes::{Buf, BufMut};
+use protocol::timeline::CLOCK_CORRECTION_LEVEL;
 use protocol::{Index, UserId};
 
 use super::Reason;
@@ -45,11 +46,17 @@ pub(super) fn put_stamp(record: StampRecord, out: &mut Vec<u8>) {
 
 impl StampDecoder {
     /// Decodes a block whose runs begin at or before `last`. After an error, the decoder is unchanged.
-    pub(super) fn block(&mut self, count: u64, mut body: &[u8], last: Index) -> Result<Vec<StampRecord>, Reason> {
+    pub(super) fn block(
+        &mut self,
+        count: u64,
+        mut body: &[u8],
+        last: Index,
+        level: u32,
+    ) -> Result<Vec<StampRecord>, Reason> {
         let mut decoder = *self;
         let mut records = Vec::new();
         while !body.is_empty() {
-            let record = read_stamp(&mut body).filter(|record| decoder.accept(record, last));
+            let record = read_stamp(&mut body).filter(|record| decoder.accept(record, last, level));
             records.push(record.ok_or(Reason::Field("time or author of a revision"))?);
         }
         if records.len() as u64 != count {
@@ -59,12 +66,13 @@ impl StampDecoder {
         Ok(records)
     }
 
-    fn accept(&mut self, record: &StampRecord, last: Index) -> bool {
+    fn accept(&mut self, record: &StampRecord, last: Index, level: u32) -> bool {
         match *record {
             StampRecord::Offset(_) => !std::mem::replace(&mut self.has_offset, true),
             StampRecord::Name(..) => self.has_offset && self.last.is_none(),
             StampRecord::Run(run) => {
-                let is_after = |before: Run| before.revision < run.revision && before.time <= run.time;
+                let may_go_back = level >= CLOCK_CORRECTION_LEVEL;
+                let is_after = |before: Run| before.revision < run.revision && (may_go_back || before.time <= run.time);
                 let is_valid = (Index(1)..=last).contains(&run.revision) && run.lag <= run.time;
                 self.last.replace(run).is_none_or(is_after) && is_valid && self.has_offset
             }

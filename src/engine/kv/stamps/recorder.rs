@@ -4,10 +4,10 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use protocol::command::Command;
-use protocol::timeline::{RevisionAt, STAMPS_LEVEL};
+use protocol::timeline::{RevisionAt, CLOCK_CORRECTION_LEVEL, STAMPS_LEVEL};
 use protocol::{Index, LogTime, Sequence, UserId};
 
-use super::{Run, Stamps, LEADER};
+use super::{Run, SetBack, Stamps, LEADER, SET_BACK_SECONDS_MIN};
 use crate::kv::sessions::Origin;
 use crate::kv::{digest, Store};
 
@@ -29,6 +29,7 @@ pub(in crate::kv) struct Recorder {
     /// The sum of the hashes of all runs, including the pending ones.
     hash: u64,
     bytes: u64,
+    last_jump: Option<SetBack>,
 }
 
 impl SharedStamps {
@@ -55,11 +56,27 @@ impl Recorder {
         self.offset.map_or(0, |offset| digest::hash([offset.cast_unsigned(), self.hash, 0, 0]))
     }
 
-    fn record(&mut self, revision: Index, log_time: LogTime, author: UserId) {
+    /// Makes the next entry look at the clock, because the rules have changed.
+    pub(in crate::kv) fn end_run(&mut self) {
+        self.until = LogTime(0);
+    }
+
+    /// The leader's wall clock at a log time, in seconds since 1970.
+    fn clock(&self, log_time: LogTime) -> u32 {
         let offset = self.offset.expect("the recorder is on");
-        let clock = u32::try_from(log_time.0.saturating_add_signed(offset) / 1_000).unwrap_or(u32::MAX);
+        u32::try_from(log_time.0.saturating_add_signed(offset) / 1_000).unwrap_or(u32::MAX)
+    }
+
+    fn is_set_back(&self, log_time: LogTime) -> bool {
+        self.last.is_some_and(|last| last.time.saturating_sub(self.clock(log_time)) >= SET_BACK_SECONDS_MIN)
+    }
+
+    /// `begins_period` says that the run takes the clock's time although that is lower than the last one.
+    fn record(&mut self, revision: Index, log_time: LogTime, author: UserId, begins_period: bool) {
+        let offset = self.offset.expect("the recorder is on");
+        let clock = self.clock(log_time);
         let (time, lag) = match self.last {
-            Some(last) if clock <= last.time => (last.time, last.lag.max(last.time - clock)),
+            Some(last) if clock <= last.time && !begins_period => (last.time, last.lag.max(last.time - clock)),
             _ => (clock, 0),
         };
         let run = Run { revision, time, lag, author };
@@ -84,6 +101,11 @@ impl Store {
         self.stamps.last.map(|run| run.time.into())
     }
 
+    /// The last large set-back of a leader's clock, for as long as the history has the times that it has left wrong.
+    pub fn last_clock_jump(&self) -> Option<SetBack> {
+        self.stamps.last_jump
+    }
+
     /// Looks up the last published revision whose time is at most `time`.
     pub fn revision_at(&self, time: u64) -> RevisionAt {
         self.list.stamps().lock().revision_at(time, self.applied())
@@ -96,12 +118,13 @@ impl Store {
     }
 
     /// Records the time and the author of the entry that has just been executed. An entry that has changed no key needs
-    /// none, except for the first one, which marks the time from which on the history is dated.
+    /// none, except for the first of a period, which marks the time from which on the history is dated.
     #[inline(never)]
     pub(in crate::kv) fn stamp(&mut self, revision: Index, origin: Origin, command: &Command<'_>) {
-        if self.stamps.last.is_none() || self.list.log().last_revision() == Some(revision) {
+        let begins_period = self.level >= CLOCK_CORRECTION_LEVEL && self.stamps.is_set_back(origin.log_time);
+        if begins_period || self.stamps.last.is_none() || self.list.log().last_revision() == Some(revision) {
             let author = if matches!(command, Command::RemoveEnded) { LEADER } else { origin.user };
-            self.stamps.record(revision, origin.log_time, author);
+            self.stamps.record(revision, origin.log_time, author, begins_period);
         }
     }
 
@@ -111,7 +134,7 @@ impl Store {
             return;
         }
         // The entry's header cannot tell its author from a client that has not logged in.
-        self.stamps.until = LogTime(0);
+        self.stamps.end_run();
         let offset = Some(unix_ms.0.wrapping_sub(log_time.0).cast_signed());
         if offset != self.stamps.offset {
             self.list.stamps().lock().offset = offset;
@@ -131,6 +154,7 @@ impl Store {
             shared.push(run, if run.author == LEADER { "" } else { self.users.name_of(run.author) });
         }
         self.stamps.bytes = shared.bytes();
+        self.stamps.last_jump = shared.last_jump();
     }
 
     /// Drops the runs that have left the history. Call this whenever its bounds have changed.
@@ -148,6 +172,7 @@ impl Store {
             last: shared.last(),
             hash: shared.hash,
             bytes: shared.bytes(),
+            last_jump: shared.last_jump(),
             ..Recorder::default()
         };
     }

@@ -2,7 +2,7 @@
 
 use protocol::command::{Command, Operation};
 use protocol::history::HistoryAction;
-use protocol::timeline::{RevisionAt, RevisionSummary, Span, STAMPS_LEVEL};
+use protocol::timeline::{RevisionAt, RevisionSummary, Span, CLOCK_CORRECTION_LEVEL, STAMPS_LEVEL};
 use protocol::transaction::{Step, TransactionBuilder, Ttl};
 use protocol::users::{Rights, UserAction, UserChange};
 use protocol::{Index, LogTime, Sequence, UserId};
@@ -126,6 +126,52 @@ fn times_do_not_follow_a_clock_that_is_set_back_c150() {
         log.pass(40);
     }
     assert_eq!(log.stamps(ROOT), "100 root, 100 root, 100 root, 120 root", "C-150");
+}
+
+#[test]
+fn a_write_under_a_wrong_clock_spoils_no_later_time_even_if_the_level_is_raised_afterwards_c150() {
+    const WRONG: u64 = 400 * 86_400;
+    for level in [STAMPS_LEVEL, CLOCK_CORRECTION_LEVEL] {
+        let mut log = Log::at_level(level);
+        log.pass(10);
+        let early = log.put(ROOT, "k", "early");
+        log.set_clock(START + WRONG);
+        log.put(ROOT, "k", "wrong");
+        log.set_clock(START + 20);
+        log.put(ROOT, "k", "corrected");
+        assert_eq!(log.store.last_clock_jump().map(|jump| u64::from(jump.from - jump.to)), Some(WRONG - 20));
+        log.store.reach_level(log.store.applied(), CLOCK_CORRECTION_LEVEL);
+        log.pass(10);
+        let good = log.put(ROOT, "k", "good");
+        log.pass(10);
+        let last = log.put(ROOT, "k", "mistake");
+
+        let corrected = if level == STAMPS_LEVEL { WRONG } else { 20 };
+        assert_eq!(log.stamps(ROOT), format!("10 root, {WRONG} root, {corrected} root, 30 root, 40 root"));
+        assert_eq!(log.revision_at(10), RevisionAt::Found { revision: early, time: START + 10 });
+        assert!(matches!(log.revision_at(15), RevisionAt::Ambiguous { .. }), "the wrong write may be on either side");
+        assert_eq!(log.revision_at(35), RevisionAt::Found { revision: good, time: START + 30 });
+        log.execute(ROOT, &Command::History(HistoryAction::Compact(last)));
+        assert_eq!(log.store.last_clock_jump(), None);
+    }
+}
+
+#[test]
+fn a_time_through_which_the_clock_has_run_twice_is_refused_and_later_ones_are_not_c153() {
+    let mut log = Log::at_level(CLOCK_CORRECTION_LEVEL);
+    let write_for = |log: &mut Log, seconds| {
+        for _ in 0..seconds / 10 {
+            log.pass(10);
+            log.put(ROOT, "k", "v");
+        }
+    };
+    write_for(&mut log, 100);
+    let revision = log.set_clock(START + 40);
+    write_for(&mut log, 100);
+    let ambiguous = RevisionAt::Ambiguous { revision, time: START + 100, set_back_to: START + 40 };
+    assert_eq!([50, 75, 100].map(|seconds| log.revision_at(seconds)), [ambiguous; 3]);
+    assert_eq!(log.revision_at(115), RevisionAt::Found { revision: Index(revision.0 + 7), time: START + 110 });
+    assert!(matches!(log.revision_at(25), RevisionAt::Found { time, .. } if time == START + 20));
 }
 
 #[test]
