@@ -428,6 +428,7 @@ fn open_backup(file: &Path, at: Option<&Point>, scratch: &Path) -> Result<cli::B
     Ok(cli::BackupKeys {
         cluster: keys.cluster(),
         revision: keys.chosen.revision,
+        time: keys.time(),
         dated: keys.chosen.dated,
         offset_ms: keys.offset_ms(),
         read: Box::new(move |from, to, visit| keys.read(from, to, visit).map_err(unreadable)),

@@ -1,11 +1,11 @@
 //! A point in the history, which is a revision or a time (C-153), and the notation in which times are shown.
 
+mod calendar;
+
 use std::fmt;
 use std::str::FromStr;
 
-use jiff::civil::{DateTime, Time};
-use jiff::fmt::temporal::Pieces;
-use jiff::tz::{AmbiguousOffset, TimeZone};
+use jiff::tz::TimeZone;
 use jiff::Timestamp;
 use protocol::timeline::RevisionAt;
 use protocol::Index;
@@ -14,6 +14,8 @@ use super::{plain, Millis, Notation as _};
 
 /// A time that is further ahead of this machine's clock is a mistake, such as yesterday's time without its date.
 const AHEAD_SECONDS_MAX: i64 = 60;
+/// The time of a revision may be this much earlier than the leader's clock was.
+const RECORDED_ERROR_MS_MAX: i64 = 100;
 const FORMS: &str = "write a revision, or a time such as 14:05, '2027-01-31 14:05' or '10m ago'";
 
 /// A revision, or a time that stands for the last revision up to the end of its second.
@@ -21,8 +23,10 @@ const FORMS: &str = "write a revision, or a time such as 14:05, '2027-01-31 14:0
 pub enum Point {
     Revision(Index),
     Time {
-        /// Seconds since 1970.
+        /// Seconds since 1970. Times are recorded in whole seconds, so for a time with a fraction, this is the last
+        /// second that has no later write.
         seconds: u64,
+        has_fraction: bool,
         typed: String,
     },
 }
@@ -54,11 +58,12 @@ impl Point {
         if typed.trim_start_matches('+').bytes().all(|byte| byte.is_ascii_digit()) {
             return typed.parse().map(|revision| Point::Revision(Index(revision))).map_err(|_| FORMS.to_owned());
         }
-        let seconds = match seconds_ago(&typed) {
-            Some(ago) => now.as_second().saturating_sub_unsigned(ago),
-            None => absolute(&typed, now, zone)?.as_second(),
+        let (millis, has_fraction) = match millis_ago(&typed) {
+            Some(ago) => (now.as_millisecond().saturating_sub_unsigned(ago), ago % 1_000 != 0),
+            None => (absolute(&typed, now, zone)?.as_millisecond(), has_fraction(&typed)),
         };
-        Ok(Point::Time { seconds: seconds.try_into().unwrap_or(0), typed })
+        let millis = if has_fraction { millis.saturating_sub(RECORDED_ERROR_MS_MAX + 1_000) } else { millis };
+        Ok(Point::Time { seconds: (millis / 1_000).try_into().unwrap_or(0), has_fraction, typed })
     }
 }
 
@@ -116,6 +121,14 @@ impl Dated {
         };
         Err(Undated { name, exit, what, hint })
     }
+
+    /// Refuses a time after `end`, the time of the last entry in a backup or in a node's log.
+    pub fn not_after(self, end: Option<u64>) -> Result<Dated, Undated> {
+        let Some(end) = end.filter(|end| *end < self.asked) else { return Ok(self) };
+        let what = format!("{} is after the end of the data, at {}", full_time(self.asked), full_time(end));
+        let hint = format!("any later change is missing; name revision {} to take the last state", self.revision);
+        Err(Undated { name: "FUTURE_REVISION", exit: 2, what, hint })
+    }
 }
 
 impl fmt::Display for Dated {
@@ -156,56 +169,31 @@ fn local_zone() -> Result<TimeZone, String> {
 }
 
 /// Parses `now`, `10m ago` and `10m`.
-fn seconds_ago(typed: &str) -> Option<u64> {
+fn millis_ago(typed: &str) -> Option<u64> {
     if typed.eq_ignore_ascii_case("now") {
         return Some(0);
     }
     let amount = typed.strip_suffix("ago").unwrap_or(typed).trim_end();
     let has_unit = amount.ends_with(|last: char| last.is_ascii_alphabetic());
-    Millis::read(amount).ok().filter(|_| has_unit).map(|Millis(ms)| ms / 1_000)
+    Millis::read(amount).ok().filter(|_| has_unit).map(|Millis(ms)| ms)
 }
 
-/// Parses a time of day, with an optional date before it and an optional zone after it.
+/// Parses a date and a time of day, or `@` and the seconds since 1970.
 fn absolute(
     typed: &str,
     now: Timestamp,
     local: impl FnOnce() -> Result<TimeZone, String>,
 ) -> Result<Timestamp, String> {
-    if let Some(seconds) = typed.strip_prefix('@') {
-        return seconds.parse().ok().and_then(|seconds| Timestamp::from_second(seconds).ok()).ok_or(FORMS.to_owned());
-    }
-    let text = typed.replace(" UTC", "Z").replace(" Z", "Z").replace(" +", "+").replace(" -", "-");
-    let (is_yesterday, text) = text.strip_prefix("yesterday ").map_or((false, &*text), |rest| (true, rest));
-    let hour_digits = text.find(':').filter(|digits| *digits <= 2);
-    // The parser needs a date, and two digits for the hour.
-    let dated = match hour_digits {
-        Some(digits) => format!("2000-01-01T{}{text}", "0".repeat(2 - digits)),
-        None if is_yesterday => return Err(FORMS.to_owned()),
-        None => text.to_owned(),
-    };
-    let pieces = Pieces::parse(&dated).map_err(|_| FORMS)?;
-    let zone = match pieces.to_numeric_offset() {
-        Some(offset) => TimeZone::fixed(offset),
-        None => pieces.to_time_zone().map_err(|_| "that time zone is unknown here")?.map_or_else(local, Ok)?,
-    };
-    let today = now.to_zoned(zone.clone()).date();
-    let date = match hour_digits {
-        Some(_) if is_yesterday => today.yesterday().map_err(|_| FORMS)?,
-        Some(_) => today,
-        None => pieces.date(),
-    };
-    in_zone(date.to_datetime(pieces.time().unwrap_or(Time::midnight())), &zone)
+    let Some(seconds) = typed.strip_prefix('@') else { return calendar::parse(typed, now, local) };
+    let (whole, fraction) = seconds.split_once('.').unwrap_or((seconds, "0"));
+    let millis = format!("{whole}{fraction:0<3.3}").parse().map_err(|_| FORMS)?;
+    Timestamp::from_millisecond(millis).map_err(|_| FORMS.to_owned())
 }
 
-fn in_zone(civil: DateTime, zone: &TimeZone) -> Result<Timestamp, String> {
-    let shown = civil.strftime("%F %T");
-    match zone.to_ambiguous_timestamp(civil).offset() {
-        AmbiguousOffset::Unambiguous { offset } => offset.to_timestamp(civil).map_err(|_| FORMS.to_owned()),
-        AmbiguousOffset::Gap { .. } => Err(format!("{shown} did not exist, because the clocks were set forward")),
-        AmbiguousOffset::Fold { before, after } => Err(format!(
-            "{shown} is ambiguous, because the clocks were set back; write '{shown} {before}' or '{shown} {after}'"
-        )),
-    }
+/// Whether the seconds of a time have a fraction, even one of zero. Go's monotonic clock does not count.
+fn has_fraction(typed: &str) -> bool {
+    let time = typed.split("m=").next().unwrap_or_default();
+    time.as_bytes().windows(2).any(|pair| b".,".contains(&pair[0]) && pair[1].is_ascii_digit())
 }
 
 #[cfg(test)]
@@ -234,7 +222,27 @@ mod tests {
             ("yesterday 23:00", "2026-10-25T22:00:00Z"),
             ("2026-07-01", "2026-06-30T22:00:00Z"),
             ("2026-07-01 14:05", "2026-07-01T12:05:00Z"),
-            ("2026-07-01T14:05:09.9-07:00", "2026-07-01T21:05:09Z"),
+            ("2026-07-01T14:05:09.9-07:00", "2026-07-01T21:05:08Z"),
+            ("2026-07-01T14:05:09.000Z", "2026-07-01T14:05:07Z"),
+            ("@1000000000.5", "2001-09-09T01:46:39Z"),
+            ("1.5s ago", "2026-10-26T10:59:57Z"),
+            ("today 11:05", "2026-10-26T10:05:00Z"),
+            ("11:05 CET", "2026-10-26T10:05:00Z"),
+            ("yesterday 02:30 CEST", "2026-10-25T00:30:00Z"),
+            ("Yesterday 2:05 PM", "2026-10-25T13:05:00Z"),
+            ("12:05am", "2026-10-25T23:05:00Z"),
+            ("9 am", "2026-10-26T08:00:00Z"),
+            ("noon", "2026-10-26T11:00:00Z"),
+            ("Wed Jul  1 14:05:09 CEST 2026", "2026-07-01T12:05:09Z"),
+            ("Wed 01 Jul 2026 02:05:09 PM UTC", "2026-07-01T14:05:09Z"),
+            ("Wed, 01 Jul 2026 14:05:09 -0700", "2026-07-01T21:05:09Z"),
+            ("Oct 26 11:05:09", "2026-10-26T10:05:09Z"),
+            ("Dec 31 23:59:59", "2025-12-31T22:59:59Z"),
+            ("Wed 2026-07-01 14:05:09 CEST", "2026-07-01T12:05:09Z"),
+            ("2026-07-01T14:05:09+0200", "2026-07-01T12:05:09Z"),
+            ("2026/07/01 14:05:09", "2026-07-01T12:05:09Z"),
+            ("2026-07-01 14:05:09 -0700 PDT m=+0.25", "2026-07-01T21:05:09Z"),
+            ("2026-07-01 14:05:09.5 +0300 +03", "2026-07-01T11:05:08Z"),
             ("2026-10-25 02:30:00 +02:00", "2026-10-25T00:30:00Z"),
             ("2026-10-25 02:30:00 +01", "2026-10-25T01:30:00Z"),
             ("10m ago", "2026-10-26T10:50:00Z"),
@@ -262,7 +270,12 @@ mod tests {
             ("2026-03-29 02:30", "did not exist"),
             ("10 ago", "write a revision"),
             ("25:00", "write a revision"),
-            ("11:05 CET", "write a revision"),
+            ("11:05 IST", "`IST` is not the local time zone"),
+            ("Tue 11:05", "2026-10-26 is a Monday"),
+            ("14:05 PM", "write a revision"),
+            ("11:05 11:06", "write a revision"),
+            ("01/07/2026", "write a revision"),
+            ("today", "write a revision"),
             ("99999999999999999999", "write a revision"),
             ("-5", "write a revision"),
             ("", "write a revision"),

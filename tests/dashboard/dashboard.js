@@ -20,7 +20,9 @@ function withCluster(name, nodes, body) {
 }
 
 const records = (count, keyOf) => Array.from({ length: count }, (_, number) => `${JSON.stringify({ key: keyOf(number), value: "v".repeat(100) })}\n`).join("");
-const overflow = (page) => page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
+// The pixels by which the page, or a table of its view, is wider than its place.
+const overflow = (page) => page.evaluate(() => Math.max(document.documentElement.scrollWidth - innerWidth,
+  ...[...document.querySelectorAll("#view .scroll")].map((table) => table.scrollWidth - table.clientWidth)));
 
 withCluster("an election and the catching up can be watched", 5, async (cluster, open) => {
   await cluster.run("history", "on");
@@ -185,6 +187,21 @@ withCluster("keys are browsed by folder, and values appear only in an open key, 
     await page.view("Next page");
     await page.waitForFunction(() => document.querySelectorAll("#view tbody tr").length === 20);
   }
+});
+
+withCluster("one write is visible in the plots, and objects of Kubernetes are readable", 1, async (cluster, open) => {
+  const page = await open(0);
+  const stored = (kind, password) => JSON.stringify({ kind, apiVersion: "v1", metadata: { name: "login" }, data: { password } });
+  await cluster.run("update", "/registry/secrets/shop/login", stored("Secret", "first"));
+  await page.waitForFunction(() => [...document.querySelectorAll("figure .dots")].some((dots) => dots.getAttribute("d")));
+  await page.keep("quiet");
+  await cluster.run("update", "/registry/secrets/shop/login", stored("Secret", "canary"));
+  await page.evaluate(() => (location.hash = "#keys?key=%2Fregistry%2Fsecrets%2Fshop%2Flogin"));
+  await page.sees(".value", "password: (hidden)");
+  assert.doesNotMatch(await page.locator("#view").innerText(), /canary/);
+  await page.getByText("Compare the Secret's data too").click();
+  await page.sees(".diff .added", "password: canary");
+  await page.keep("secret");
 });
 
 withCluster("the history marks a large removal, and its command undoes it", 1, async (cluster, open) => {

@@ -7,8 +7,8 @@ Needs kube-apiserver and kubectl 1.34 (conda-forge: kubernetes-server, kubernete
 Give it a throw-away store: it writes under a random prefix and compacts the whole store every few seconds.
 Everything binds to 127.0.0.1. Exit 1 = a check failed, 2 = kube-apiserver did not become ready.
 """
-import argparse, concurrent.futures, http.client, json, os, re, secrets, shutil, signal, ssl
-import subprocess, sys, tempfile, time, urllib.parse
+import argparse, concurrent.futures, functools, http.client, json, os, re, secrets, shutil, signal, ssl
+import base64, subprocess, sys, tempfile, time, urllib.parse
 from typing import Optional
 
 ap = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -20,7 +20,7 @@ ap.add_argument("--no-watch-cache", action="store_true", help="send every read a
 ap.add_argument("--compact-every", type=int, default=8, metavar="SECONDS")
 ap.add_argument("--ready-within", type=int, default=180, metavar="SECONDS")
 ap.add_argument("--linger", type=int, default=0, metavar="SECONDS", help="stay idle this long before the restart")
-ap.add_argument("--raftkv", metavar="PROGRAM", help="with --controllers, also undo the deletion of a namespace")
+ap.add_argument("--raftkv", metavar="PROGRAM", help="with --controllers, also undo deletions")
 ap.add_argument("--only", default="", help="comma-separated check names")
 ap.add_argument("--keep", metavar="DIR", help="keep logs here")
 ap.add_argument("--flag", action="append", default=[], help="extra kube-apiserver flag, as --flag=--etcd-cafile=F")
@@ -36,6 +36,7 @@ CORE = f"/api/v1/namespaces/{NS}"
 EVENT_TTL = 20
 TLS = ssl._create_unverified_context()  # kube-apiserver signs its own certificate
 children, checks = [], []
+controller_manager = None
 
 
 def program(name):
@@ -342,8 +343,6 @@ def undo_namespace() -> Optional[str]:
     same(uids(), [])
     later = api("POST", f"{CORE}/configmaps", configmap("after-the-deletion"))
 
-    endpoints = ",".join(urllib.parse.urlsplit(e).netloc for e in A.endpoints.split(","))
-
     def follow() -> list[dict]:
         """Resumes as an informer does, because the API server ends a watch that falls behind."""
         got: list[dict] = []
@@ -356,9 +355,7 @@ def undo_namespace() -> Optional[str]:
 
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         seen = pool.submit(follow)
-        undo = subprocess.run([A.raftkv, "--endpoints", endpoints, "undo", "--namespace", "shop", "--prefix", PREFIX, "--yes",
-                               "--plan", f"{DIR}/undo.plan"], capture_output=True, text=True, timeout=120, check=False)
-        assert undo.returncode == 0, undo.stdout[-300:] + undo.stderr[:300]
+        said = undo("--namespace", "shop", "--prefix", PREFIX)
         same(len({e["object"]["metadata"]["name"] for e in seen.result()}), 980)
     same(api("GET", base)["status"]["phase"], "Active")
     same(rv(api("GET", f"{CORE}/configmaps/after-the-deletion")), rv(later))
@@ -370,9 +367,135 @@ def undo_namespace() -> Optional[str]:
     # A controller may replace a pod or the namespace's own config map before the old one has returned.
     kept = {item["metadata"]["uid"] for path in paths for item in api("GET", path)["items"]} & set(before)
     assert len(before) > 1000 and len(kept) >= len(before) - 20, f"{len(kept)} of {len(before)} objects are the old ones"
-    print(f"{len(kept)} of {len(before)} objects are the old ones; {undo.stdout.splitlines()[-1]}")
+    print(f"{len(kept)} of {len(before)} objects are the old ones; {re.findall('wrote .*', said)[0]}")
     stop(p)
     return None
+
+
+def raftkv(*args: str, exits: int = 0) -> str:
+    endpoints = ",".join(urllib.parse.urlsplit(e).netloc for e in A.endpoints.split(","))
+    p = subprocess.run([A.raftkv, "--endpoints", endpoints, *args], capture_output=True, text=True, timeout=120, check=False)
+    assert p.returncode == exits, f"raftkv {args} exited with {p.returncode}: {p.stdout[-600:]}{p.stderr[:600]}"
+    return p.stdout + p.stderr
+
+
+def undo(*args: str, exits: int = 0) -> str:
+    return raftkv("undo", *args, "--yes", "--plan", f"{DIR}/undo.plan", exits=exits)
+
+
+def last_change(key: str) -> str:
+    return str(json.loads(raftkv("history", "show", PREFIX + key, "--limit", "1", "-o", "json").splitlines()[0])["revision"])
+
+
+def secret(name: str, text: str) -> dict:
+    return {"metadata": {"name": name}, "data": {"password": base64.b64encode(text.encode()).decode()}}
+
+
+def undo_scene(f):
+    """Registers a check that needs raftkv's commands. These checks share one controller manager."""
+    @functools.wraps(f)
+    def scene() -> Optional[str]:
+        global controller_manager
+        if not (A.controllers and A.raftkv):
+            return "skipped"
+        controller_manager = controller_manager or spawn(
+            [program("kube-controller-manager"), "--kubeconfig", f"{DIR}/kubeconfig", "--bind-address", "127.0.0.1", "--secure-port", "0",
+             "--flex-volume-plugin-dir", f"{DIR}/flex", "--leader-elect=false",
+             "--controllers=namespace,garbagecollector,pvc-protection,serviceaccount"], "controllers.log")
+        return f()
+    check(scene)
+
+
+@undo_scene
+def undo_claim() -> None:
+    """A claim has a finalizer, so one revision marks it and another removes it. It must return to stay."""
+    path = f"{CORE}/persistentvolumeclaims"
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    claim = api("POST", path, {"metadata": {"name": "data"}, "spec": spec})["metadata"]
+    assert claim["finalizers"]
+    kubectl("delete", "pvc", "data", "--timeout=100s")
+    said = undo(last_change(f"/persistentvolumeclaims/{NS}/data"))
+    assert "without its volume" in said, said
+    # The controller has passed the returned claim by the time it has removed a later one.
+    api("POST", path, {"metadata": {"name": "later"}, "spec": spec})
+    kubectl("delete", "pvc", "later", "--timeout=100s")
+    same({name: value for name, value in api("GET", f"{path}/data")["metadata"].items() if name != "resourceVersion"},
+         {name: value for name, value in claim.items() if name != "resourceVersion"})
+
+
+@undo_scene
+def undo_recreated_namespace() -> None:
+    """A pipeline has created the namespace again, with a rotated Secret. Only the objects that are still missing return."""
+    base = namespace("again")
+    api("POST", f"{base}/secrets", secret("login", "first-password"))
+    lost = api("POST", f"{base}/configmaps", configmap("lost"))
+    api("POST", f"{base}/services", {"metadata": {"name": "web"}, "spec": {"type": "NodePort", "ports": [{"port": 80}]}})
+    kubectl("delete", "namespace", "again", "--timeout=100s")
+    namespace("again")
+    rotated = api("POST", f"{base}/secrets", secret("login", "rotated-password"))
+    later = api("POST", f"{base}/configmaps", configmap("later"))
+    said = [undo("--namespace", "again", "--prefix", PREFIX.lstrip("/"), exits=4) for _ in range(2)]
+    assert "node port" in said[0] and "nothing to undo" in said[1], said
+    same([api("GET", f"{base}/secrets/login"), api("GET", f"{base}/configmaps/later")], [rotated, later])
+    same(api("GET", f"{base}/configmaps/lost")["metadata"]["uid"], lost["metadata"]["uid"])
+    shown = raftkv("history", "show", f"{PREFIX}/secrets/again/login")
+    assert "kind: Secret" in shown and "name: login" in shown and "-password" not in shown, shown
+    assert "rotated-password" in raftkv("history", "show", f"{PREFIX}/secrets/again/login", "--show-secrets")
+
+
+@undo_scene
+def undo_custom_resources() -> None:
+    """Custom resources with a finalizer return unmarked, each at its own revision. The history shows the changed image."""
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    api("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", {"metadata": {"name": "carts.undo.test"}, "spec": {
+        "group": "undo.test", "scope": "Namespaced", "names": {"plural": "carts", "kind": "Cart"},
+        "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}]}})
+    path = f"/apis/undo.test/v1/namespaces/{NS}/carts"
+    until("the new resource is served", 60, lambda: call("GET", path)[0] == 200)
+    for name in "abc":
+        api("POST", path, {"apiVersion": "undo.test/v1", "kind": "Cart", "metadata": {"name": name, "finalizers": ["undo.test/keep"]}})
+        api("DELETE", f"{path}/{name}")
+        api("PATCH", f"{path}/{name}", {"metadata": {"finalizers": None}})
+    undo(*(last_change(f"/undo.test/carts/{NS}/{name}") for name in "abc"))
+    carts = [api("GET", f"{path}/{name}") for name in "abc"]
+    same([(cart["metadata"].get("deletionTimestamp"), cart["metadata"]["finalizers"]) for cart in carts], [(None, ["undo.test/keep"])] * 3)
+    same(len(set(map(rv, carts))), 3)
+    kubectl("create", "deployment", "web", "--image=nginx:1.26")
+    before = last_change(f"/deployments/{NS}/web")
+    kubectl("set", "image", "deployment/web", "nginx=nginx:1.27")
+    diff = raftkv("history", "diff", f"{PREFIX}/deployments/", "--from", before)
+    assert re.search(r"^- +2: nginx:1.26\n\+ +2: nginx:1.27$", diff, re.M), diff
+
+
+@undo_scene
+def undo_rotated_encryption_key() -> None:
+    """A Secret of a backup has a key that the API server has dropped. It would fail every list of Secrets."""
+    keys = {name: base64.b64encode(os.urandom(32)).decode() for name in ("key1", "key2")}
+    path = f"{CORE}/secrets"
+
+    def configure(*used: str) -> None:
+        providers = [{"aescbc": {"keys": [{"name": name, "secret": keys[name]} for name in used]}}, {"identity": {}}]
+        with open(f"{DIR}/encryption.json", "w") as f:
+            json.dump({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration",
+                       "resources": [{"resources": ["secrets"], "providers": providers}]}, f)
+        global server
+        stop(server)
+        server = start_apiserver()
+
+    A.flag.append(f"--encryption-provider-config={DIR}/encryption.json")
+    configure("key1")
+    api("POST", path, secret("encrypted", "old"))
+    raftkv("snapshot", "save", f"{DIR}/backup.snap")
+    configure("key2", "key1")
+    api("PUT", f"{path}/encrypted", secret("encrypted", "new"))
+    current = api("GET", f"{path}/encrypted")
+    said = undo("--key", f"{PREFIX}/secrets/{NS}/encrypted", "--from", f"{DIR}/backup.snap", exits=4)
+    assert "--any-encryption-key" in said, said
+    api("DELETE", f"{path}/encrypted")
+    api("POST", path, secret("neighbour", "new"))
+    undo(last_change(f"/secrets/{NS}/encrypted"))
+    configure("key2")
+    same([item["data"] for item in api("GET", path)["items"] if item["metadata"]["name"] == "encrypted"], [current["data"]])
 
 
 @check

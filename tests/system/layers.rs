@@ -128,6 +128,7 @@ const MODULES: &[(&str, &[&str])] = &[
             "supervisor",
             "health",
             "diagnostics",
+            "notation",
             "system",
             "layout",
             "client",

@@ -68,7 +68,12 @@ impl Scene {
     /// Runs a command that must succeed, and returns its objects.
     #[track_caller]
     fn objects(&self, line: &str) -> Vec<Value> {
-        let said = self.run(&format!("{line} -o json"), 0);
+        self.objects_and_exit(line, 0)
+    }
+
+    #[track_caller]
+    fn objects_and_exit(&self, line: &str, code: i32) -> Vec<Value> {
+        let said = self.run(&format!("{line} -o json"), code);
         said.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
     }
 
@@ -215,11 +220,14 @@ fn no_change_is_overwritten_whether_it_comes_before_the_plan_or_after_it_c154() 
 }
 
 #[test]
-fn no_key_returns_without_its_lease_or_ttl_and_no_lock_changes_hands_c154() {
+fn no_key_returns_without_its_lease_or_ttl_and_no_lock_changes_hands_c157() {
     let mut scene = Scene::new("undo-leases");
     let [lives, ends, other] = [0; 3].map(|_| scene.client.open_lease(LONG).expect("a lease").id);
+    scene.client.open_named_lease(0x2a.try_into().expect("a name"), LONG).expect("a lease");
     let mut good = Index(0);
     for (key, ttl) in [
+        ("app/leader/2a", Ttl::Named(0x2a)),
+        ("app/members/2b", Ttl::Named(0x2a)),
         ("app/lives", Ttl::With(lives)),
         ("app/lock", Ttl::With(lives)),
         ("app/ends", Ttl::With(ends)),
@@ -239,13 +247,14 @@ fn no_key_returns_without_its_lease_or_ttl_and_no_lock_changes_hands_c154() {
         skips.collect::<Vec<_>>().join(", ")
     };
     let undo = format!("undo --prefix app/ --to {good} --yes");
-    let skipped = skips(scene.objects(&undo));
-    for skip in ["app/lives leased", "app/ends leased", "app/lock held", "app/short expired"] {
+    let skipped = skips(scene.objects_and_exit(&undo, 4));
+    for skip in ["app/lives leased", "app/ends leased", "app/lock held", "app/short expired", "app/long may_be_lock"] {
         assert!(skipped.contains(skip), "{skipped}");
     }
-    assert_eq!(scene.listing(), "app/lock=new app/long=old");
-    assert!(skips(scene.objects(&format!("{undo} --leased"))).contains("app/ends lease_ended"));
-    assert_eq!(scene.listing(), "app/lives=old app/lock=new app/long=old");
+    assert_eq!(scene.listing(), "app/lock=new");
+    let skipped = skips(scene.objects_and_exit(&format!("{undo} --leased"), 4));
+    assert!(skipped.contains("app/ends lease_ended") && skipped.contains("app/leader/2a contender"), "{skipped}");
+    assert_eq!(scene.listing(), "app/lives=old app/lock=new app/long=old app/members/2b=old");
     let mut expiry = |key: &[u8]| scene.client.expiry_of(key).expect("read").expect("it exists");
     assert_eq!(expiry(b"app/lives").ends, Expiry::With(lives));
     assert!((3_500_000..3_600_000).contains(&expiry(b"app/long").left_ms));
@@ -306,7 +315,7 @@ fn a_continued_undo_lists_its_rest_and_reports_the_revisions_of_all_runs_c154() 
 }
 
 #[test]
-fn a_plan_is_not_continued_for_another_backup_or_another_deletion_c154() {
+fn a_plan_is_not_continued_for_another_backup_or_another_deletion_c158() {
     let mut scene = Scene::new("undo-other-source");
     let namespace = "/registry/namespaces/shop";
     for key in [namespace, "/registry/pods/shop/web"] {
@@ -320,16 +329,50 @@ fn a_plan_is_not_continued_for_another_backup_or_another_deletion_c154() {
     let undo = "undo --namespace shop --yes";
     scene.interrupt(undo);
     scene.client.remove(namespace.as_bytes()).expect("it had returned");
-    assert!(scene.run(undo, 4).contains("`shop` was deleted again since the unfinished undo"));
+    assert!(scene.run(undo, 4).contains("`shop` was deleted again"));
+    scene.run(&format!("{undo} --continue --dry-run"), 0);
     std::fs::remove_file(&scene.plans()[0]).expect("removed");
 
     let undo = "undo --namespace shop --from b.snap --yes";
     scene.interrupt(undo);
     std::fs::rename(scene.cluster.dir.join("empty.snap"), scene.cluster.dir.join("b.snap")).expect("replaced");
-    assert!(scene.run(undo, 4).contains("b.snap has changed since the unfinished undo"));
-    std::fs::remove_file(&scene.plans()[0]).expect("removed");
-    assert!(scene.run(undo, 3).contains("b.snap has none of those keys"));
+    assert!(scene.run(undo, 4).contains("b.snap has changed"));
+    assert!(scene.run(&format!("{undo} --replan"), 3).contains("b.snap has none of those keys"));
     assert_eq!(scene.state().into_keys().collect::<Vec<_>>(), [namespace]);
+}
+
+#[test]
+fn a_plan_of_version_0_4_is_found_and_continued_on_request_c158() {
+    let mut scene = Scene::new("undo-old-plan");
+    let revision = scene.write("other", "kept");
+    let words = r#"(["7..7"], "", None, None, None, false)"#;
+    let identity = format!("{:016x} {words}", scene.client.pipeline().cluster().0);
+    let tally = json!({
+        "restore": 1, "revert": 0, "remove": 0, "skipped": 0, "changed_since": 0, "transactions": 1,
+        "is_one_by_one": false, "revision": revision.0, "time": 0, "backup": null,
+    });
+    let checksum = protocol::Entry::checksum;
+    let record = |bytes: &[u8]| [&(bytes.len() as u32).to_le_bytes(), &checksum(bytes).to_le_bytes(), bytes].concat();
+    let head = record(json!([identity, tally]).to_string().as_bytes());
+    let write = record(&[&[0; 24][..], b"\x01\x01\0\0\0kold"].concat());
+    let dir = scene.cluster.dir.join("raftkv");
+    std::fs::create_dir(&dir).expect("a directory");
+    let file = dir.join(format!("undo-{:08x}.plan", checksum(identity.as_bytes())));
+    std::fs::write(file, [&b"RKVUNDO1"[..], &[0; 32], &head, &[0; 8], &write].concat()).expect("written");
+
+    assert!(scene.run("undo 7 --yes", 4).contains("an earlier version made it"));
+    scene.run("undo 7 --yes --continue", 0);
+    assert_eq!((&*scene.listing(), scene.plans()), ("k=old other=kept", Vec::new()));
+}
+
+#[test]
+fn a_run_is_refused_if_it_is_reversed_or_has_a_fraction_and_one_key_can_be_chosen_c153() {
+    let mut scene = Scene::new("undo-words");
+    let [first, second] = ["a", "ab"].map(|key| scene.write(key, "bad"));
+    assert!(scene.run(&format!("undo {second}..{first} --yes"), 2).contains("the later revision comes first"));
+    assert!(scene.run("undo 0.5s --yes", 2).contains("cannot have a fraction"));
+    scene.run(&format!("undo {first}..{second} --key a --yes"), 0);
+    assert_eq!(scene.listing(), "ab=bad");
 }
 
 #[test]
@@ -390,6 +433,10 @@ fn a_backup_gives_a_prefix_back_to_a_running_cluster_and_an_earlier_state_to_a_n
     scene.run(&format!("undo --prefix app/ --from b.snap --to {good} --yes"), 0);
     let earlier = "app/changed=good app/removed=a value that is stored only once";
     assert_eq!(scene.listing(), format!("{earlier} other=later"));
+    let later = jiff::Timestamp::now().as_second() + 30;
+    for command in ["undo --all --from b.snap --to", "snapshot restore b.snap --data late --id 0 --at"] {
+        assert!(scene.run(&format!("{command} @{later}"), 2).contains("is after the end of the data"));
+    }
     assert!(scene.run("undo --prefix app/ --from b.snap --to 1 --yes", 1).contains("the file lacks revision 1"));
 
     let (mut new, said) = Scene::restored("undo-at", &scene.cluster.dir.join("b.snap"), &["--at", &good.to_string()]);
@@ -413,7 +460,7 @@ fn a_snapshot_of_etcd_serves_at_any_revision_that_it_has_c156() {
     assert_eq!(scene.state(), expected.collect());
     assert!(scene.run("undo --prefix key/ --from etcd.db --to 29", 1).contains("the revisions 30 to 64"));
     assert!(scene.run("undo --prefix key/ --from etcd.db --to now", 1).contains("has no times"));
-    let said = scene.run("undo --all --from etcd.db --yes", 0);
+    let said = scene.run("undo --all --from etcd.db --yes", 4);
     assert!(said.contains("skip     leased") && scene.state().len() == 45, "{said}");
 
     let restored = &scene.objects("snapshot restore etcd.db --at 40 --data new --id 0")[0];

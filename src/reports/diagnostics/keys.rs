@@ -42,6 +42,7 @@ pub struct KeyDetails {
     pub current: Option<KeyEntry>,
     /// The start of the current value.
     pub value: Option<Text>,
+    pub object: Option<ObjectText>,
     /// One page of the versions, newest first. `None` if history is off.
     pub history: Option<Vec<Version>>,
     /// Whether the history has older versions than those listed.
@@ -58,6 +59,17 @@ pub struct Version {
     /// The start of the value, or `None` for a removal.
     pub value: Option<Text>,
     pub value_bytes: usize,
+    pub object: Option<ObjectText>,
+}
+
+/// A value that is an object of Kubernetes, as lines for people.
+#[derive(Clone, Debug, Serialize)]
+pub struct ObjectText {
+    /// The start of the lines, and their whole length.
+    pub value: Text,
+    pub value_bytes: usize,
+    /// For a Secret: the lines with its data, which the others hide.
+    pub revealed: Option<Box<ObjectText>>,
 }
 
 /// One page of the revisions that have changed a prefix, newest first. It may be empty although it is not the last.

@@ -26,7 +26,7 @@ pub use clients::{ClientGroup, Clients};
 pub use control::{ClientId, Limit, NodeOrdered, Order, Ordered, Selection, Subject};
 pub use fitness::{Fitness, Machine, PeerDistance};
 pub use json::{FromJson, ToJson};
-pub use keys::{Folder, KeyDetails, KeyEntry, KeyPage, Revision, RevisionList, Version};
+pub use keys::{Folder, KeyDetails, KeyEntry, KeyPage, ObjectText, Revision, RevisionList, Version};
 pub use leases::{Contender, Lease, LeasePage, Lock, Locks};
 pub use memory::{memory_limit, MemoryMeter};
 pub use outages::{judge_outages, Outage};

@@ -127,7 +127,9 @@ fn date(disk: &Disk, survivor: &Survivor, seconds: u64) -> Result<Dated, Recover
     survivor.uncertain(|entries| {
         for entry in entries.chunks(1) {
             replica::replay(&mut store, entry).map_err(RecoverError::Impossible)?;
-            found = found.or_else(|| once_passed(&store));
+            // A clock that is set back passes the time once more.
+            let has_passed = store.last_time().is_some_and(|time| time > seconds);
+            found = found.filter(|_| has_passed).or_else(|| once_passed(&store));
         }
         Ok(())
     })?;
@@ -135,7 +137,8 @@ fn date(disk: &Disk, survivor: &Survivor, seconds: u64) -> Result<Dated, Recover
         ambiguous @ RevisionAt::Ambiguous { .. } => ambiguous,
         at_end => found.unwrap_or(at_end),
     };
-    Dated::of(seconds, found).map_err(RecoverError::Undated)
+    let end = store.capture_stamps().time_at(survivor.log.last.log_time);
+    Dated::of(seconds, found).and_then(|dated| dated.not_after(end)).map_err(RecoverError::Undated)
 }
 
 /// Loads the newest snapshot, at its position in the log.

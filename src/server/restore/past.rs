@@ -46,7 +46,9 @@ impl Chosen {
                 return Ok(Chosen { revision, dated: None })
             }
             Some(Point::Revision(revision)) => return Err(not_in_file(*revision, past.first, past.last)),
-            Some(&Point::Time { seconds, .. }) => Dated::of(seconds, past.revision_at(seconds)),
+            Some(&Point::Time { seconds, .. }) => {
+                Dated::of(seconds, past.revision_at(seconds)).and_then(|dated| dated.not_after(past.end))
+            }
         };
         dated.map(|dated| Chosen { revision: dated.revision, dated: Some(dated) }).map_err(RestoreError::Point)
     }
@@ -78,6 +80,12 @@ impl PastKeys {
             Contents::Backup(backup) => backup.summary().cluster,
             Contents::Etcd(_) => ClusterId(0),
         }
+    }
+
+    /// The time of the chosen revision in seconds since 1970, if the file has times.
+    pub fn time(&self) -> Option<u64> {
+        let Contents::Backup(backup) = &self.contents else { return None };
+        backup.past().stamps.run_of(self.chosen.revision).map(|run| run.time.into())
     }
 
     /// The wall clock minus the file's log time, in milliseconds. Without a recorded one, 0 lets no key live too long,

@@ -79,6 +79,7 @@ Examples:
 pub(crate) const UNDO: &str = "\
 Examples:
   raftkv undo 63                     revert a revision from `history log`
+  raftkv undo 63 --key app/port      revert only its change of one key
   raftkv undo --prefix app/ --to 14:05
                                      make the prefix what it was then
   raftkv undo --prefix app/ --from backup.snap

@@ -3,13 +3,14 @@
 mod diff;
 mod listing;
 mod log;
+mod readable;
 mod show;
 
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use client::{Client, Error, HistoryAction, HistoryStatus, Index, Reason, RevisionAt};
-use notation::Point;
+use notation::{Point, Secrets};
 use protocol::history::EVERYTHING;
 use serde_json::{json, Value};
 
@@ -28,6 +29,9 @@ pub struct HistoryArgs {
     /// With KEY: maximum number of versions
     #[arg(long, value_name = "N", requires = "key")]
     limit: Option<usize>,
+    /// With KEY: show the data of a Kubernetes Secret
+    #[arg(long, requires = "key")]
+    show_secrets: bool,
     #[command(subcommand)]
     verb: Option<HistoryVerb>,
 }
@@ -43,6 +47,9 @@ pub enum HistoryVerb {
         /// Maximum number of versions
         #[arg(long, value_name = "N")]
         limit: Option<usize>,
+        /// Show the data of a Kubernetes Secret
+        #[arg(long)]
+        show_secrets: bool,
     },
     /// List the revisions with their times, authors and keys, newest first
     #[command(before_help = examples::HISTORY_LOG)]
@@ -73,7 +80,7 @@ pub enum HistoryVerb {
 
 pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &HistoryArgs) -> Result<ExitCode, Report> {
     match (&arguments.key, &arguments.verb) {
-        (Some(key), None) => show::run(client, globals, key, arguments.limit),
+        (Some(key), None) => show::run(client, globals, key, arguments.limit, secrets(arguments.show_secrets)),
         (None, Some(verb)) => run_verb(client, globals, verb),
         _ => Err(Report::usage("`history` takes either a key or a command")),
     }
@@ -87,7 +94,9 @@ fn run_verb(client: &mut Client, globals: &Globals, verb: &HistoryVerb) -> Resul
             let text = if *verb == HistoryVerb::On { "history is already on" } else { "history is already off" };
             return output::done(globals, text, &json!({ "ok": true, "did": "nothing" }));
         }
-        HistoryVerb::Show { ref key, limit } => return show::run(client, globals, key, limit),
+        HistoryVerb::Show { ref key, limit, show_secrets } => {
+            return show::run(client, globals, key, limit, secrets(show_secrets))
+        }
         HistoryVerb::Log(ref arguments) => return log::run(client, globals, arguments),
         HistoryVerb::Diff(ref arguments) => return diff::run(client, globals, arguments),
         HistoryVerb::Status => {
@@ -119,6 +128,14 @@ fn run_verb(client: &mut Client, globals: &Globals, verb: &HistoryVerb) -> Resul
         }
     };
     output::done(globals, &text, &json!({ "ok": true, "did": did, "revision": revision.0 }))
+}
+
+fn secrets(are_shown: bool) -> Secrets {
+    if are_shown {
+        Secrets::Shown
+    } else {
+        Secrets::Hidden
+    }
 }
 
 fn oldest(text: &str) -> Result<Point, String> {

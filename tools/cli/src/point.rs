@@ -1,6 +1,6 @@
 //! Turns a time into a revision, for every command that accepts either (C-153).
 
-use client::{Client, Index};
+use client::{Client, Index, RevisionAt};
 use notation::{Dated, Point, Undated};
 
 use crate::args::Globals;
@@ -32,18 +32,6 @@ pub(crate) fn resolve_some(
     at.map(|point| resolve(client, globals, point)).transpose()
 }
 
-/// Returns the last revision before a point. For a time, that is the last one before its second begins.
-pub(crate) fn resolve_before(client: &mut Client, point: &Point) -> Result<Index, Report> {
-    match point {
-        Point::Revision(revision) => Ok(Index(revision.0.saturating_sub(1))),
-        Point::Time { seconds, .. } => {
-            // An error should name the time that was typed, if that one has an error too.
-            look_up(client, *seconds)?;
-            look_up(client, seconds.saturating_sub(1)).map(|dated| dated.revision)
-        }
-    }
-}
-
 /// Returns the revision that a conditional write expects. A time stands for the revision that the key had then.
 pub(crate) fn expected(client: &mut Client, globals: &Globals, key: &[u8], point: &Point) -> Result<Index, Report> {
     let revision = resolve(client, globals, point)?;
@@ -55,6 +43,10 @@ pub(crate) fn expected(client: &mut Client, globals: &Globals, key: &[u8], point
 }
 
 fn look_up(client: &mut Client, seconds: u64) -> Result<Dated, Report> {
-    let found = client.revision_at(seconds).map_err(|error| Report::of(&error, "history"))?;
+    dated(seconds, client.revision_at(seconds).map_err(|error| Report::of(&error, "history"))?)
+}
+
+/// Interprets the result of looking up a time.
+pub(crate) fn dated(seconds: u64, found: RevisionAt) -> Result<Dated, Report> {
     Dated::of(seconds, found).map_err(|Undated { name, exit, what, hint }| Report::new(name, exit, what, &hint))
 }

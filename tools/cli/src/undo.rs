@@ -1,30 +1,47 @@
-//! `raftkv undo`: reverts revisions, or makes a prefix what it was (C-154).
+//! `raftkv undo`: reverts revisions, or makes keys what they were (C-154).
 //!
-//! An undo has two phases. The `planner` reads the history or a backup, and decides on a write for each key. The `plan`
-//! is saved with its values before the first write, because the undo's own writes may push those values out of the
-//! history. Then `apply` makes each write on the condition that its key is still as the planner saw it.
+//! | step | module |
+//! |---|---|
+//! | find the revisions that the words mean | `target` |
+//! | decide on a write for each key, from the history or a backup | `planner`, with the `rules` that skip keys |
+//! | save the plan with its values, which the undo's own writes may push out of the history | `plan` |
+//! | or continue the plan of an earlier run, if it still fits | `origin` |
+//! | make each write on the condition that its key is still as the planner saw it | `apply` |
 
 mod apply;
 mod backup;
+mod cluster;
+mod console;
 mod kubernetes;
+mod later;
+#[cfg(test)]
+mod model_tests;
+mod origin;
 mod plan;
 mod planner;
+mod rules;
+mod target;
 mod view;
 
-use std::io::{BufRead as _, Read as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::str::FromStr;
 
 use clap::{ArgGroup, Args};
-use client::Client;
+use client::{Client, Error, HistoryStatus, Index, Reason, Span};
 use notation::Point;
 
-use crate::args::{Globals, Output};
+use crate::args::Globals;
 use crate::report::Report;
-use crate::{exit, output, scan, text};
+use crate::{exit, scan, text};
+use apply::Applier;
 pub use backup::{BackupError, BackupKeys, OpenBackup};
-use plan::{FileStamp, Place, SavedPlan, Spool, Tally};
+use cluster::{Cluster, Remote};
+use console::{Console, Terminal};
+use origin::Origin;
+use plan::{Place, SavedPlan, Spool, Tally};
+use planner::Planner;
+use target::Target;
 use view::View;
 
 #[derive(Args, Clone, Debug)]
@@ -36,21 +53,27 @@ pub struct UndoArgs {
     /// Only keys with this prefix
     #[arg(long, allow_negative_numbers = true)]
     prefix: Option<String>,
+    /// Only this one key
+    #[arg(id = "only_key", long = "key", value_name = "KEY", allow_negative_numbers = true, conflicts_with_all = ["prefix", "all", "namespace"])]
+    key: Option<String>,
     /// All keys, instead of a prefix
     #[arg(long, conflicts_with_all = ["prefix", "namespace"])]
     all: bool,
     /// Only this Kubernetes namespace and its objects, under --prefix or /registry/; alone, it reverts their deletion
     #[arg(long, value_name = "NAME", value_parser = kubernetes::parse_name)]
     namespace: Option<String>,
-    /// Make the keys what they were at this revision or time, such as 14:05 or '10m ago'
+    /// Make the keys what they were at this revision or time, such as 14:05 or '10m ago'; this overwrites later work
     #[arg(long, value_name = "WHEN")]
     to: Option<Point>,
-    /// Take the keys from this backup or snapshot of etcd, instead of from the cluster's history
+    /// Take the keys from this backup or snapshot of etcd; this overwrites later work
     #[arg(long, value_name = "BACKUP")]
     from: Option<PathBuf>,
-    /// Also bring back keys that had a lease, if that lease still lives
+    /// Also write keys with a lease or a TTL, and Lease objects of Kubernetes; a lock may get two holders
     #[arg(long)]
     leased: bool,
+    /// Also write objects of Kubernetes whose encryption key no current object has
+    #[arg(long)]
+    any_encryption_key: bool,
     /// List all that would be done, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -60,6 +83,12 @@ pub struct UndoArgs {
     /// Where the plan is kept until it is done [default: in ~/.local/state/raftkv]
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
+    /// Finish the saved plan of this command, even if the command would now mean something else
+    #[arg(long = "continue")]
+    continues: bool,
+    /// Drop the saved plan of this command, and plan anew
+    #[arg(long, conflicts_with = "continues")]
+    replan: bool,
 }
 
 /// A run of revisions as it was typed. Both ends are included.
@@ -72,10 +101,18 @@ struct Revisions {
 /// The keys that an undo may change.
 #[derive(Debug)]
 struct Selection {
-    prefix: Vec<u8>,
+    /// The range of the keys. It begins with their prefix, or with the only key.
     from: Vec<u8>,
     to: Vec<u8>,
     namespace: Option<String>,
+}
+
+/// One run of the command.
+struct Undo<'a> {
+    cluster: &'a mut dyn Cluster,
+    view: View<'a>,
+    arguments: &'a UndoArgs,
+    selection: &'a Selection,
 }
 
 impl FromStr for Revisions {
@@ -87,39 +124,51 @@ impl FromStr for Revisions {
     }
 }
 
+impl UndoArgs {
+    /// Whether this form overwrites later work on purpose.
+    fn overwrites(&self) -> bool {
+        self.to.is_some() || self.from.is_some()
+    }
+}
+
 impl Selection {
     fn of(arguments: &UndoArgs) -> Result<Selection, Report> {
+        if let Some(key) = &arguments.key {
+            let key = text::parse_key(key)?.bytes;
+            if key.is_empty() {
+                return Err(Report::usage("the key is empty"));
+            }
+            return Ok(Selection { to: [&key[..], &[0]].concat(), from: key, namespace: None });
+        }
         let typed = arguments.prefix.as_deref().map(text::parse_key).transpose()?.map(|key| key.bytes);
         let prefix = match (typed, &arguments.namespace) {
             (Some(prefix), _) if prefix.is_empty() => {
                 let hint = "to undo changes to all keys on purpose, write --all instead";
                 return Err(Report::usage("the prefix is empty, which would mean all keys").with_hint(hint));
             }
-            (prefix, Some(_)) => kubernetes::root(prefix),
+            (prefix, Some(_)) => kubernetes::root(prefix.as_deref()),
             (Some(prefix), None) => prefix,
             (None, None) if arguments.all || !arguments.revisions.is_empty() => Vec::new(),
-            (None, None) => return Err(Report::usage("name the keys with --prefix, --namespace or --all")),
+            (None, None) => return Err(Report::usage("name the keys with --key, --prefix, --namespace or --all")),
         };
-        let (from, to) = scan::range(&prefix, None, None);
-        Ok(Selection { prefix, from, to, namespace: arguments.namespace.clone() })
+        let (_, to) = scan::range(&prefix, None, None);
+        Ok(Selection { from: prefix, to, namespace: arguments.namespace.clone() })
     }
 
-    /// Whether a key with the prefix is selected.
+    /// The changes to the range after the revision `after`, up to and including `up_to`.
+    fn span(&self, after: Index, up_to: Index) -> Span<'_> {
+        Span { from: &self.from, to: &self.to, after, up_to, skip: 0 }
+    }
+
+    /// Whether a key in the range is selected.
     fn includes(&self, key: &[u8]) -> bool {
-        let in_namespace =
-            |name: &String| key.get(self.prefix.len()..).is_some_and(|path| kubernetes::is_in(name, path));
+        let in_namespace = |name: &String| key.get(self.from.len()..).is_some_and(|path| kubernetes::is_in(name, path));
         self.namespace.as_ref().is_none_or(in_namespace)
     }
-}
 
-impl UndoArgs {
-    /// Describes the command by its words, so that a repetition finds the saved plan although `10m ago` has moved.
-    fn identity(&self, selection: &Selection) -> String {
-        let revisions: Vec<String> = self.revisions.iter().map(|run| format!("{}..{}", run.first, run.last)).collect();
-        let to = self.to.as_ref().map(Point::to_string);
-        let from = self.from.as_ref().map(|file| std::path::absolute(file).unwrap_or_else(|_| file.clone()));
-        let parts = (revisions, text::show(&selection.prefix), &self.namespace, to, from, self.leased);
-        format!("{parts:?}")
+    /// Whether the undo is a success even without this key. That holds only for the Events of a namespace.
+    fn can_spare(&self, key: &[u8]) -> bool {
+        self.namespace.is_some() && key.get(self.from.len()..).is_some_and(|path| path.starts_with(b"events/"))
     }
 }
 
@@ -129,87 +178,95 @@ pub(crate) fn run(
     arguments: &UndoArgs,
     open_backup: OpenBackup,
 ) -> Result<ExitCode, Report> {
-    let selection = Selection::of(arguments)?;
-    // Any request reveals the cluster's id. A plan from a backup needs no history.
-    let history = client.history().map_err(|error| Report::of(&error, "history"))?;
-    let identity = format!("{:016x} {}", client.pipeline().cluster().0, arguments.identity(&selection));
-    let place = Place::of(arguments.plan.as_deref(), identity);
-    let mut view = View::new(globals, arguments.dry_run);
-    let plan = match SavedPlan::open(&place)? {
-        Some(mut plan) => {
-            check_same_source(client, arguments, &selection, &plan)?;
-            let is_covered = history.is_on && history.compacted.0 <= plan.tally.revision + 1;
-            view.resumed(&mut plan, is_covered)?;
-            if arguments.dry_run {
-                return view.dry_run(&plan.tally);
-            }
-            confirm(globals, arguments)?;
-            plan
-        }
-        None => {
-            let backup = arguments.from.as_deref().and_then(FileStamp::of);
-            let mut spool = if arguments.dry_run { Spool::without_file() } else { Spool::beside(&place)? };
-            let mut planner = planner::Planner::new(globals, arguments, &selection, &mut spool, &mut view);
-            planner.run(client, &history, open_backup, &place)?;
-            let tally = Tally { backup, ..spool.tally(history.revision, selection.namespace.is_some()) };
-            view.planned(&tally)?;
-            if arguments.dry_run {
-                return view.dry_run(&tally);
-            } else if tally.writes() == 0 {
-                return view.done(&tally, &apply::Applied::default());
-            }
-            confirm(globals, arguments)?;
-            spool.save(&place, tally)?
-        }
-    };
-    let tally = plan.tally.clone();
-    let applied = apply::run(client, globals, plan, &mut view)?;
-    place.remove()?;
-    view.done(&tally, &applied)
+    undo(&mut Remote { client, globals }, &mut Terminal(globals), arguments, open_backup).map(ExitCode::from)
 }
 
-/// Refuses to continue a plan if the same words now name another backup or another deletion. A plan has its values, so
-/// it does not matter if either is gone.
-fn check_same_source(
-    client: &mut Client,
+/// Returns the exit code.
+fn undo(
+    cluster: &mut dyn Cluster,
+    console: &mut dyn Console,
     arguments: &UndoArgs,
-    selection: &Selection,
-    plan: &SavedPlan,
-) -> Result<(), Report> {
-    let change = match (&arguments.from, &selection.namespace) {
-        (Some(file), _) => FileStamp::of(file)
-            .filter(|stamp| Some(*stamp) != plan.tally.backup)
-            .map(|_| format!("{} has changed", file.display())),
-        (None, Some(name)) if arguments.to.is_none() && arguments.revisions.is_empty() => {
-            let deletion = kubernetes::last_deletion(client, selection, name).ok();
-            deletion
-                .filter(|deletion| deletion.first.0 > plan.tally.revision)
-                .map(|_| format!("`{name}` was deleted again"))
+    open_backup: OpenBackup,
+) -> Result<u8, Report> {
+    let selection = &Selection::of(arguments)?;
+    // Every later change counts as one after the plan. A plan from a backup needs no history.
+    let history = cluster.history().map_err(|error| Report::of(&error, "history"))?;
+    let origin = Origin::of(cluster, arguments, selection)?;
+    let place = Place::of(arguments.plan.as_deref(), &origin);
+    let mut undo = Undo { cluster, view: View::new(console, arguments.dry_run), arguments, selection };
+    match SavedPlan::open(&place)? {
+        Some(plan) if !arguments.replan => undo.continue_plan(plan, &origin, &history),
+        None if arguments.continues => {
+            let hint = "repeat its words exactly, also --plan; or leave --continue out to plan anew";
+            Err(Report::new("NOT_FOUND", exit::NOT_FOUND, "this command has no saved plan", hint))
         }
-        _ => None,
-    };
-    let Some(change) = change else { return Ok(()) };
-    let what = format!("{change} since the unfinished undo of {}", notation::full_time(plan.tally.time));
-    let hint = format!("remove {} and repeat the command to plan anew", plan.path().display());
-    Err(Report::new("PLAN_OUTDATED", exit::CONFLICT, what, &hint))
+        dropped => {
+            dropped.as_ref().map(|plan| origin.check_same_command(plan)).transpose()?;
+            undo.begin(&place, origin, &history, dropped, open_backup)
+        }
+    }
 }
 
-fn confirm(globals: &Globals, arguments: &UndoArgs) -> Result<(), Report> {
-    if arguments.yes {
-        return Ok(());
-    }
-    let mut answer = String::new();
-    // A script that reads JSON cannot answer.
-    if globals.output == Output::Text {
-        eprint!("Go ahead? [y/N] ");
-        let _ = std::io::stdin().lock().take(64).read_line(&mut answer);
-        if !answer.ends_with('\n') || !output::is_screen(&std::io::stdin()) {
-            eprintln!();
+impl Undo<'_> {
+    /// Makes a plan and applies it. The plan that it replaces stays until the user has agreed.
+    fn begin(
+        &mut self,
+        place: &Place,
+        origin: Origin,
+        history: &HistoryStatus,
+        dropped: Option<SavedPlan>,
+        open_backup: OpenBackup,
+    ) -> Result<u8, Report> {
+        let target = Target::of(self.cluster, self.arguments, self.selection, history)?;
+        let spool = if self.arguments.dry_run { Spool::without_file() } else { Spool::beside(place)? };
+        let spool = Planner::new(self, spool)?.run(&target, open_backup, &place.scratch())?;
+        let tally = Tally { revision: history.revision.0, time: self.cluster.now_ms() / 1_000, ..spool.tally() };
+        self.view.planned(&tally)?;
+        if self.arguments.dry_run {
+            return self.view.dry_run(&tally);
         }
+        if tally.writes() > 0 {
+            self.confirm()?;
+        }
+        dropped.map(SavedPlan::remove).transpose()?;
+        if tally.writes() == 0 {
+            return self.view.done(&tally, &apply::Applied::default());
+        }
+        let plan = spool.save(place, &origin.resolved_to(&target), tally)?;
+        Applier::new(self, plan).run()
     }
-    if ["y", "yes"].contains(&&*answer.trim().to_lowercase()) {
-        return Ok(());
+
+    fn continue_plan(&mut self, plan: SavedPlan, origin: &Origin, history: &HistoryStatus) -> Result<u8, Report> {
+        origin.check_same_command(&plan)?;
+        if !self.arguments.continues {
+            origin.check_fits(&plan, || Target::of(self.cluster, self.arguments, self.selection, history))?;
+        }
+        let tally = plan.tally.clone();
+        let mut applier = Applier::new(self, plan);
+        applier.preview()?;
+        if applier.undo.arguments.dry_run {
+            return self.view.dry_run(&tally);
+        }
+        applier.undo.confirm()?;
+        applier.run()
     }
-    let hint = "answer `y`, or add --yes to undo without being asked";
-    Err(Report::new("NOT_CONFIRMED", exit::OTHER, "the undo was not confirmed", hint))
+
+    fn confirm(&mut self) -> Result<(), Report> {
+        if self.arguments.yes || self.view.is_confirmed() {
+            return Ok(());
+        }
+        let hint = "answer `y`, or add --yes to undo without being asked";
+        Err(Report::new("NOT_CONFIRMED", exit::OTHER, "the undo was not confirmed", hint))
+    }
+}
+
+/// Reports a request that has failed.
+fn failed(error: Error) -> Report {
+    let report = Report::of(&error, "undo");
+    match error.reason {
+        Reason::Compacted | Reason::HistoryOff => {
+            report.with_hint("an undo needs the revision before the first one that it reverts; --from uses a backup")
+        }
+        _ => report,
+    }
 }

@@ -2,13 +2,16 @@
 
 use std::sync::Arc;
 
-use diagnostics::{Folder, KeyDetails, KeyEntry, KeyPage, Query, Text, ToJson, Usage, UsageCounter, Version};
+use diagnostics::{
+    Folder, KeyDetails, KeyEntry, KeyPage, ObjectText, Query, Text, ToJson, Usage, UsageCounter, Version,
+};
 use engine::kv::{Found, Pinned, Reader, Timeline};
 use engine::limits::diagnostics::{
     COUNTS_MAX, COUNT_IDLE_MS, COUNT_PAUSE_US, COUNT_STEP_MS, DEPTH_MAX, KEYS_PER_PIN, PAGE_BYTES,
 };
 use engine::service::Refusal;
 use engine::time::{Span, Time};
+use notation::{Object, Secrets};
 use protocol::keys::prefix_end;
 use protocol::reply::Reason;
 use protocol::timeline::Stamp;
@@ -153,6 +156,7 @@ impl Keys {
         let mut details = KeyDetails {
             current: found.map(|found| entry(key, found, log_time)),
             value: found.map(|found| Text::start_of(found.versioned.value, SHOWN_BYTES)),
+            object: found.and_then(|found| object_text(found.versioned.value)),
             history: None,
             has_more: false,
         };
@@ -163,12 +167,21 @@ impl Keys {
         let (listed, mut bytes) = (details.history.insert(Vec::new()), 0);
         let timeline = Timeline::new(&pinned, history, asker.user);
         for happened in history.versions(key, from).into_iter().flatten() {
-            if listed.len() == VERSIONS_MAX || bytes >= PAGE_BYTES {
+            // The last version of a page is also the first of the next, so a page needs two.
+            if listed.len() == VERSIONS_MAX || bytes >= PAGE_BYTES && listed.len() > 1 {
                 details.has_more = true;
                 break;
             }
             listed.push(version(happened, asker.shown(timeline.stamp_of(key, happened))));
-            bytes += listed.last().map_or(0, |version| version.value_bytes.min(SHOWN_BYTES));
+            // An object is decoded whole, while the store is pinned.
+            let cost = |version: &Version| {
+                if version.object.is_some() {
+                    version.value_bytes
+                } else {
+                    version.value_bytes.min(SHOWN_BYTES)
+                }
+            };
+            bytes += listed.last().map_or(0, cost);
         }
         Ok(details)
     }
@@ -214,5 +227,17 @@ fn version(happened: Happened<'_>, stamp: Stamp) -> Version {
         author: stamp.author,
         value: value.map(|value| Text::start_of(value, SHOWN_BYTES)),
         value_bytes: value.map_or(0, <[u8]>::len),
+        object: value.and_then(object_text),
     }
+}
+
+fn object_text(value: &[u8]) -> Option<ObjectText> {
+    let object = Object::decode(value)?;
+    let text = |secrets| {
+        let lines = object.text(secrets);
+        let lines = lines.trim_end().as_bytes();
+        ObjectText { value: Text::start_of(lines, SHOWN_BYTES), value_bytes: lines.len(), revealed: None }
+    };
+    let revealed = object.is("", "Secret").then(|| Box::new(text(Secrets::Shown)));
+    Some(ObjectText { revealed, ..text(Secrets::Hidden) })
 }

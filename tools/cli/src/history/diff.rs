@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use clap::Args;
 use client::{Client, Difference, Expiry, Index, PastKey, Span};
-use notation::Point;
+use notation::{Object, Point, Secrets};
 use serde_json::{json, Value};
 use similar::TextDiff;
 
+use super::readable::{self, printable_lines};
 use crate::args::{Globals, Output};
 use crate::progress::Progress;
 use crate::report::Report;
@@ -29,6 +30,9 @@ pub struct DiffArgs {
     /// The later revision or time [default: now]
     #[arg(long, value_name = "WHEN")]
     to: Option<Point>,
+    /// Show the data of Kubernetes Secrets
+    #[arg(long)]
+    show_secrets: bool,
 }
 
 pub(super) fn run(client: &mut Client, globals: &Globals, arguments: &DiffArgs) -> Result<ExitCode, Report> {
@@ -58,7 +62,7 @@ pub(super) fn run(client: &mut Client, globals: &Globals, arguments: &DiffArgs) 
     for difference in &differences {
         let shown = match globals.output {
             Output::Json => object(difference).to_string(),
-            Output::Text => unified(difference, [after, up_to]),
+            Output::Text => unified(difference, [after, up_to], super::secrets(arguments.show_secrets)),
         };
         output::check(output::write_line(&mut out, &shown))?;
     }
@@ -78,7 +82,7 @@ fn object(Difference { key, before, after, .. }: &Difference) -> Value {
     json!({ "key": json::from_bytes(key), "from": side(before), "to": side(after) })
 }
 
-fn unified(difference: &Difference, revisions: [Index; 2]) -> String {
+fn unified(difference: &Difference, revisions: [Index; 2], secrets: Secrets) -> String {
     let sides = [contents(&difference.before), contents(&difference.after)];
     let heading = |mark: &str, side: usize| {
         let state = match sides[side] {
@@ -89,8 +93,22 @@ fn unified(difference: &Difference, revisions: [Index; 2]) -> String {
         format!("{mark} {}\t(revision {}{state})", text::show(&difference.key), revisions[side])
     };
     let values = sides.map(|side| side.map_or(&[][..], |(value, _)| value));
-    let lines = [heading("---", 0), heading("+++", 1), hunks(values)];
+    let lines = [heading("---", 0), heading("+++", 1), changes(values, secrets)];
     lines.join("\n").trim_end_matches('\n').to_owned()
+}
+
+/// Compares objects of Kubernetes by their fields, and other values as they are.
+fn changes(values: [&[u8]; 2], secrets: Secrets) -> String {
+    let objects = values.map(|value| readable::object(value, secrets));
+    let shown = hunks([0, 1].map(|side| objects[side].as_ref().map_or(values[side], String::as_bytes)));
+    let remark = match values.map(Object::decode) {
+        [Some(old), Some(new)] if secrets == Secrets::Hidden && new.has_other_secrets_than(&old) => {
+            "the Secret's data differs; --show-secrets shows it"
+        }
+        _ if shown.is_empty() && values[0] != values[1] => "the values differ in parts that are not shown",
+        _ => "",
+    };
+    shown + remark
 }
 
 /// Returns the hunks of a unified diff, or one line for values that are not both text.
@@ -107,15 +125,20 @@ fn hunks(values: [&[u8]; 2]) -> String {
     diff.unified_diff().missing_newline_hint(marks_line_end).to_string()
 }
 
-/// Escapes everything that could steer a terminal or forge a line, but keeps line ends and tabs.
-fn printable_lines(value: &str) -> String {
-    let line = |line: &str| line.split('\t').map(text::printable).collect::<Vec<_>>().join("\t");
-    value.split('\n').map(line).collect::<Vec<_>>().join("\n")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn objects_are_compared_by_their_fields_and_a_secret_says_only_that_it_differs_c159() {
+        let stored =
+            |kind: &str, data: &str| format!(r#"{{"kind":"{kind}","data":{{"a":"{data}"}},"apiVersion":"v1"}}"#);
+        let compare =
+            |kind, secrets| changes([stored(kind, "old").as_bytes(), stored(kind, "new").as_bytes()], secrets);
+        assert!(compare("ConfigMap", Secrets::Hidden).ends_with(" data:\n-  a: old\n+  a: new\n"));
+        assert!(compare("Secret", Secrets::Shown).ends_with(" data:\n-  a: old\n+  a: new\n"));
+        assert_eq!(compare("Secret", Secrets::Hidden), "the Secret's data differs; --show-secrets shows it");
+    }
 
     #[test]
     fn text_is_compared_by_lines_and_cannot_steer_the_terminal() {

@@ -75,18 +75,23 @@ pub(super) fn run(client: &mut Client, globals: &Globals, arguments: &LogArgs) -
 
 /// Returns the revision before `since`. If the history begins later, all of it is listed after a note.
 fn before(client: &mut Client, globals: &Globals, since: &Point) -> Result<Index, Report> {
-    if let Point::Time { seconds, .. } = since {
-        let found = client.revision_at(seconds.saturating_sub(1)).map_err(|error| Report::of(&error, "history"))?;
-        if let RevisionAt::TooEarly { revision, time } = found {
-            let note = format!("the history reaches back only to {}", notation::full_time(time));
-            output::note(globals, &note);
-            return Ok(revision.previous());
-        }
+    let (seconds, has_fraction) = match *since {
+        Point::Revision(revision) => return Ok(Index(revision.0.saturating_sub(1))),
+        Point::Time { seconds, has_fraction, .. } => (seconds, has_fraction),
+    };
+    let mut look_up = |seconds| client.revision_at(seconds).map_err(|error| Report::of(&error, "history"));
+    // A time with a fraction already stands for the second before its own.
+    let start = seconds + u64::from(has_fraction);
+    let previous = start.saturating_sub(1);
+    let found = look_up(previous)?;
+    if let RevisionAt::TooEarly { revision, time } = found {
+        output::note(globals, &format!("the history reaches back only to {}", notation::full_time(time)));
+        return Ok(revision.previous());
     }
-    let revision = point::resolve_before(client, since)?;
-    if let Point::Time { seconds, .. } = since {
-        output::note(globals, &format!("{} follows revision {revision}", notation::full_time(*seconds)));
-    }
+    // An error should name the time that was typed, if that one has an error too.
+    point::dated(start, look_up(start)?)?;
+    let revision = point::dated(previous, found)?.revision;
+    output::note(globals, &format!("{} follows revision {revision}", notation::full_time(start)));
     Ok(revision)
 }
 

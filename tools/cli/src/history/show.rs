@@ -3,14 +3,22 @@
 use std::process::ExitCode;
 
 use client::{Client, Stamp, Version};
+use notation::Secrets;
 use serde_json::{json, Value};
 
 use super::listing::Listing;
+use super::readable;
 use crate::args::{Globals, Output};
 use crate::report::Report;
 use crate::{exit, json, output, text, watch};
 
-pub(super) fn run(client: &mut Client, globals: &Globals, key: &str, limit: Option<usize>) -> Result<ExitCode, Report> {
+pub(super) fn run(
+    client: &mut Client,
+    globals: &Globals,
+    key: &str,
+    limit: Option<usize>,
+    secrets: Secrets,
+) -> Result<ExitCode, Report> {
     let limit = limit.unwrap_or(usize::MAX);
     let key = text::parse_key(key)?.bytes;
     let mut versions = client.versions(&key).with_stamps();
@@ -25,7 +33,7 @@ pub(super) fn run(client: &mut Client, globals: &Globals, key: &str, limit: Opti
         match globals.output {
             Output::Json => listing.line(&object(&key, &version, versions.last_stamp()).to_string())?,
             Output::Text => {
-                listing.row(version.revision(), versions.last_stamp(), [String::new(), change(&version)])?
+                listing.row(version.revision(), versions.last_stamp(), [String::new(), change(&version, secrets)])?
             }
         }
         oldest = Some(version);
@@ -54,10 +62,16 @@ fn object(key: &[u8], version: &Version, stamp: &Stamp) -> Value {
     json::with_stamp(object, stamp)
 }
 
-fn change(version: &Version) -> String {
+fn change(version: &Version, secrets: Secrets) -> String {
     match version {
         Version::Written(entry) => {
-            format!("{}  {}", if entry.version == 1 { "created" } else { "updated" }, text::show(&entry.value))
+            let did = if entry.version == 1 { "created" } else { "updated" };
+            match readable::object(&entry.value, secrets) {
+                Some(lines) => {
+                    format!("{did}\n{}", readable::printable_lines(lines.trim_end())).replace('\n', "\n          ")
+                }
+                None => format!("{did}  {}", text::show(&entry.value)),
+            }
         }
         Version::Removed { why, .. } => format!("removed{}", watch::reason(*why)),
         _ => String::new(),

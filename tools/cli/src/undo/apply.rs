@@ -5,17 +5,14 @@
 //! made without recording them.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use client::{
-    Action, Client, Command, Completion, Condition, Effect, Error, Index, More, Operation, Reason, Reply, ReplyBody,
-    Request, Status, Step, Submission, Token, TransactionBuilder, Ttl,
-};
-use protocol::transaction::STEPS_MAX;
+use client::{Action, Condition, Effect, Error, Index, More, Operation, Reason, Status, Step, TransactionBuilder, Ttl};
 
-use super::plan::{now_ms, Lifetime, SavedPlan, Write};
-use super::view::{Skip, View};
-use crate::args::Globals;
+use super::kubernetes::EncryptionKeys;
+use super::later::LaterChanges;
+use super::plan::{Lifetime, SavedPlan, Write};
+use super::rules::Skip;
+use super::{failed, Undo};
 use crate::report::Report;
 use crate::text;
 
@@ -23,13 +20,14 @@ use crate::text;
 const TRANSACTION_BYTES_MAX: usize = 1024 * 1024;
 /// The most bytes that a step or a condition takes beyond its key and value.
 const STEP_BYTES: usize = 32;
+/// The model test has few keys, and still needs plans with several transactions and rounds.
+const STEPS_MAX: usize = if cfg!(test) { 2 } else { protocol::transaction::STEPS_MAX };
 /// A round ends at this many requests, bytes or writes. Its progress is then saved.
-const ROUND_REQUESTS_MAX: usize = 256;
+const ROUND_REQUESTS_MAX: usize = if cfg!(test) { 2 } else { 256 };
 const ROUND_BYTES_MAX: usize = 4 * TRANSACTION_BYTES_MAX;
 const ROUND_WRITES_MAX: usize = 8 * STEPS_MAX;
-/// The default timeout per request, long enough to survive elections.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_TIMEOUT: Duration = Duration::from_millis(200);
+const GAP: &str =
+    "the history does not reach back to the plan, so a key that was removed on purpose since then may return";
 
 /// Divides writes into transactions.
 #[derive(Debug, Default)]
@@ -43,7 +41,7 @@ pub(super) struct Packing {
 pub(super) struct Applied {
     pub(super) written: u64,
     pub(super) not_written: u64,
-    /// The keys that others have changed meanwhile, or that exceed a limit.
+    /// The keys that are not back, apart from those that the plan has skipped.
     pub(super) conflicts: u64,
     /// The revisions of the writes, in ascending order.
     pub(super) revisions: Vec<Index>,
@@ -52,11 +50,14 @@ pub(super) struct Applied {
 /// The writes of one transaction.
 type Batch = Vec<Write>;
 
-struct Run<'a, 'g> {
-    client: &'a mut Client,
-    view: &'a mut View<'g>,
+pub(super) struct Applier<'u, 'a> {
+    pub(super) undo: &'u mut Undo<'a>,
     plan: SavedPlan,
-    timeout: Duration,
+    later: LaterChanges,
+    /// The keys of a continued plan whose encryption key has been retired since.
+    unreadable: BTreeSet<Vec<u8>>,
+    /// The number of keys that the rest of a continued plan does not cover, but that others have changed since.
+    overtaken: u64,
     /// The revisions of the current round.
     revisions: BTreeSet<Index>,
 }
@@ -75,51 +76,90 @@ impl Packing {
     }
 }
 
-/// Makes the writes that are not done yet. After an error, the same command continues.
-pub(super) fn run(
-    client: &mut Client,
-    globals: &Globals,
-    plan: SavedPlan,
-    view: &mut View<'_>,
-) -> Result<Applied, Report> {
-    let timeout = globals.timeout.unwrap_or(REQUEST_TIMEOUT);
-    let mut run = Run { client, view, plan, timeout, revisions: BTreeSet::new() };
-    let result = run.all_rounds();
-    let Run { plan, view, .. } = run;
-    view.clear_progress();
-    if let Err(report) = result {
-        let (written, writes) = (plan.done.written, plan.tally.writes());
-        let what = format!("the undo stopped after {written} of {}: {}", text::counted(writes, "key"), report.what);
-        let again = format!("run the same command again to continue from {}", plan.path().display());
-        let hint = if report.effect == Effect::Unknown { again } else { format!("{}; then {again}", report.hint) };
-        let effect = if written > 0 && report.effect == Effect::None { Effect::Applied } else { report.effect };
-        return Err(Report { what, hint, effect, ..report });
+impl<'u, 'a> Applier<'u, 'a> {
+    pub(super) fn new(undo: &'u mut Undo<'a>, plan: SavedPlan) -> Self {
+        let later = LaterChanges::after(Index(plan.tally.revision));
+        Self { undo, plan, later, unreadable: BTreeSet::new(), overtaken: 0, revisions: BTreeSet::new() }
     }
-    let SavedPlan { done, mut revisions, .. } = plan;
-    revisions.sort_unstable();
-    revisions.dedup();
-    Ok(Applied { written: done.written, not_written: done.not_written, conflicts: done.conflicts, revisions })
-}
 
-impl Run<'_, '_> {
+    /// Shows the rest of an earlier run's plan, and what has happened to its keys since.
+    pub(super) fn preview(&mut self) -> Result<(), Report> {
+        let Undo { cluster, view, arguments, selection } = self.undo;
+        view.note(&format!("continuing the plan of {}; --replan drops it", notation::full_time(self.plan.tally.time)));
+        self.later.catch_up(*cluster, selection, &self.plan.revisions)?;
+        if self.later.has_gap {
+            view.note(GAP);
+        }
+        // A form that overwrites is about all selected keys, and the others only about those of the plan.
+        let mut overtaken = if arguments.overwrites() { self.later.keys.clone() } else { BTreeSet::new() };
+        let mut encryption_keys = EncryptionKeys::default();
+        self.plan.preview(|write, is_done| {
+            if is_done {
+                overtaken.extend(self.later.keys.get(&write.key).cloned());
+                return Ok(());
+            }
+            overtaken.remove(&write.key);
+            let checked = write.value.as_ref().filter(|_| !arguments.any_encryption_key);
+            if !checked.map_or(Ok(true), |value| encryption_keys.can_read(*cluster, &write.key, value))? {
+                self.unreadable.insert(write.key.clone());
+            }
+            view.planned_write(write)
+        })?;
+        for key in overtaken.iter().filter(|key| !selection.can_spare(key)) {
+            self.overtaken += 1;
+            view.skipped(key, Skip::ChangedMeanwhile)?;
+        }
+        view.planned(&self.plan.tally)?;
+        // Progress is saved once per round.
+        view.heading(&match self.plan.done.written + self.plan.done.not_written {
+            0 => "some of those keys may be done already".to_owned(),
+            done => format!("of those keys, at least {done} are done already"),
+        })
+    }
+
+    /// Makes the writes that are not done yet, and returns the exit code. After an error, the plan stays.
+    pub(super) fn run(mut self) -> Result<u8, Report> {
+        let result = self.all_rounds();
+        let Applier { undo, plan, overtaken, .. } = self;
+        undo.view.clear_progress();
+        let done = plan.done;
+        if let Err(report) = result {
+            let keys = text::counted(plan.tally.writes(), "key");
+            let what = format!("the undo stopped after {} of {keys}: {}", done.written, report.what);
+            let again = format!("run the same command again to continue from {}", plan.path().display());
+            let hint = if report.effect == Effect::Unknown { again } else { format!("{}; then {again}", report.hint) };
+            let effect =
+                if done.written > 0 && report.effect == Effect::None { Effect::Applied } else { report.effect };
+            return Err(Report { what, hint, effect, ..report });
+        }
+        let applied = Applied {
+            written: done.written,
+            not_written: done.not_written,
+            conflicts: done.conflicts + overtaken,
+            revisions: plan.revisions.iter().copied().collect(),
+        };
+        let tally = plan.tally.clone();
+        plan.remove()?;
+        undo.view.done(&tally, &applied)
+    }
+
     fn all_rounds(&mut self) -> Result<(), Report> {
-        self.view.begin_writing();
+        self.undo.view.begin_writing();
         loop {
             let mut batches = self.next_round()?;
             if batches.is_empty() {
                 return self.plan.check_complete();
             }
+            // The interrupted run may have made the writes of this round, and only their keys can show that.
             if self.plan.is_resumed {
-                // A key that exists must leave first: if it is removed later, its write's condition holds again.
-                let check = |batch| self.without_changed(batch).and_then(|rest| self.without_removed_again(rest));
-                batches = batches.into_iter().map(check).collect::<Result<_, _>>()?;
+                batches = batches.into_iter().map(|batch| self.without_changed(batch)).collect::<Result<_, _>>()?;
                 self.plan.is_resumed = false;
             }
             while !batches.is_empty() {
                 batches = self.send(batches)?;
             }
             self.plan.mark_done(&Vec::from_iter(std::mem::take(&mut self.revisions)))?;
-            self.view.wrote(self.plan.done.written + self.plan.done.not_written, self.plan.tally.writes());
+            self.undo.view.wrote(self.plan.done.written + self.plan.done.not_written, self.plan.tally.writes());
         }
     }
 
@@ -143,21 +183,28 @@ impl Run<'_, '_> {
 
     /// Sends one transaction for each batch, and returns the writes that have to be sent again.
     fn send(&mut self, batches: Vec<Batch>) -> Result<Vec<Batch>, Report> {
-        let now_ms = now_ms();
-        let has_expired = |write: &Write| matches!(write.lifetime, Lifetime::Until(deadline) if deadline <= now_ms);
-        let mut sent = Vec::new();
-        for batch in batches {
-            let batch = self.without(batch, has_expired, Skip::Expired)?;
-            if !batch.is_empty() {
-                let mut builder = transaction(&batch, now_ms);
-                self.submit(sent.len(), Request::Write(Command::Transaction(builder.transaction())));
-                sent.push(batch);
+        if batches.iter().flatten().any(|write| write.expected == Index(0)) {
+            let had_gap = self.later.has_gap;
+            self.later.catch_up(self.undo.cluster, self.undo.selection, &self.plan.revisions)?;
+            // Without any history, there is nothing that the user could expect of it.
+            if self.later.has_gap && !had_gap && self.plan.tally.revision > 0 {
+                self.undo.view.note(GAP);
             }
         }
-        let results = self.collect(|_, reply| {
-            let held = matches!(&reply.body, ReplyBody::Decided(decided) if decided.held);
-            held.then_some(reply.header.revision)
-        })?;
+        let now_ms = self.undo.cluster.now_ms();
+        let mut sent = Vec::new();
+        for batch in batches {
+            let mut rest = Vec::new();
+            for write in batch {
+                match self.objection(&write, now_ms) {
+                    Some(skip) => self.skip(&write, skip)?,
+                    None => rest.push(write),
+                }
+            }
+            sent.extend(Some(rest).filter(|rest| !rest.is_empty()));
+        }
+        let mut transactions: Vec<_> = sent.iter().map(|batch| transaction(batch, now_ms)).collect();
+        let results = self.undo.cluster.transact_all(&mut transactions);
         let mut refused = Vec::new();
         for (batch, result) in sent.into_iter().zip(results) {
             if let Ok(Some(revision)) = result {
@@ -174,6 +221,16 @@ impl Run<'_, '_> {
             again.extend(self.rest_of(batch, error)?.into_iter().filter(|batch| !batch.is_empty()));
         }
         Ok(again)
+    }
+
+    /// Returns a reason against a write that its condition would not notice.
+    fn objection(&self, write: &Write, now_ms: u64) -> Option<Skip> {
+        match write.lifetime {
+            _ if write.expected == Index(0) && self.later.keys.contains(&write.key) => Some(Skip::ChangedMeanwhile),
+            _ if self.unreadable.contains(&write.key) => Some(Skip::RetiredEncryptionKey),
+            Lifetime::Until(deadline) if deadline <= now_ms => Some(Skip::Expired),
+            _ => None,
+        }
     }
 
     /// Returns what remains to be sent of a batch whose conditions have not held, or that has failed with `error`.
@@ -201,16 +258,11 @@ impl Run<'_, '_> {
     fn without_changed(&mut self, batch: Batch) -> Result<Batch, Report> {
         let mut rest = Vec::new();
         for writes in batch.chunks(ROUND_REQUESTS_MAX) {
-            (0..).zip(writes).for_each(|(number, write)| self.submit(number, Request::Get { key: &write.key }));
-            let states = self.collect(|number, reply| match &reply.body {
-                ReplyBody::Value(found) => (found.revision, writes[number].value.as_deref() == Some(found.value)),
-                _ => (Index(0), false),
-            })?;
-            for (write, state) in writes.iter().zip(states) {
-                let (revision, is_as_wanted) = match state {
-                    Err(error) if error.status == Status::NotFound => (Index(0), write.value.is_none()),
-                    state => state.map_err(|error| Report::of(&error, &text::name(&write.key)))?,
-                };
+            let keys: Vec<&[u8]> = writes.iter().map(|write| &*write.key).collect();
+            for (write, entry) in writes.iter().zip(self.undo.cluster.get_all(&keys)) {
+                let entry = entry.map_err(|error| Report::of(&error, &text::name(&write.key)))?;
+                let revision = entry.as_ref().map_or(Index(0), |entry| entry.revision);
+                let is_as_wanted = entry.map(|entry| entry.value) == write.value;
                 if revision == write.expected {
                     rest.push(write.clone());
                 } else if is_as_wanted {
@@ -235,27 +287,15 @@ impl Run<'_, '_> {
 
     /// Returns the revision at which a missing key was removed, if the history has it and it is later than the plan.
     fn removal_of(&mut self, key: &[u8]) -> Result<Option<Index>, Report> {
-        match self.client.versions(key).next() {
-            Some(Ok(client::Version::Removed { revision, .. })) if revision.0 > self.plan.tally.revision => {
-                Ok(Some(revision))
-            }
-            Some(Err(error)) if error.reason != Reason::HistoryOff => Err(Report::of(&error, "undo")),
-            _ => Ok(None),
+        let mut removal = None;
+        let result = self.undo.cluster.versions(key, &mut |revision, entry| {
+            removal = entry.is_none().then_some(revision);
+            false
+        });
+        match result {
+            Err(error) if error.reason != Reason::HistoryOff => Err(failed(error)),
+            _ => Ok(removal.filter(|revision| revision.0 > self.plan.tally.revision)),
         }
-    }
-
-    /// Drops the writes of keys that have been removed since the plan was made. Such a key may be one that the
-    /// interrupted run has brought back, and its condition would hold again. Only the history can tell.
-    fn without_removed_again(&mut self, batch: Batch) -> Result<Batch, Report> {
-        let mut rest = Vec::new();
-        for write in batch {
-            if write.expected == Index(0) && self.removal_of(&write.key)?.is_some() {
-                self.skip(&write, Skip::ChangedMeanwhile)?;
-            } else {
-                rest.push(write);
-            }
-        }
-        Ok(rest)
     }
 
     fn without(&mut self, mut batch: Batch, is_dropped: impl Fn(&Write) -> bool, skip: Skip) -> Result<Batch, Report> {
@@ -265,31 +305,8 @@ impl Run<'_, '_> {
 
     fn skip(&mut self, write: &Write, skip: Skip) -> Result<(), Report> {
         self.plan.done.not_written += 1;
-        self.plan.done.conflicts += u64::from(matches!(skip, Skip::ChangedMeanwhile | Skip::OverLimit));
-        self.view.not_written(&write.key, skip)
-    }
-
-    fn submit(&mut self, number: usize, request: Request<'_>) {
-        // The client's own calls count their tokens from 1.
-        let token = Token(u64::MAX / 2 + number as u64);
-        self.client.pipeline().submit(Submission { timeout: Some(self.timeout), ..Submission::new(token, request) });
-    }
-
-    /// Waits for all submitted requests, and returns their results in the order of their numbers.
-    fn collect<T>(&mut self, take: impl Fn(usize, &Reply<'_>) -> T) -> Result<Vec<Result<T, Error>>, Report> {
-        let mut results = Vec::new();
-        while self.client.pipeline().pending() > 0 {
-            let mut done = |completion: Completion<'_>| {
-                let number = (completion.token.0 - u64::MAX / 2) as usize;
-                results.push((number, completion.result.map(|reply| take(number, &reply))));
-            };
-            let polled = self.client.pipeline().poll(POLL_TIMEOUT, &mut done);
-            polled.map_err(|error| {
-                Report::local(format!("this process cannot poll its sockets: {error}"), Effect::Unknown)
-            })?;
-        }
-        results.sort_by_key(|(number, _)| *number);
-        Ok(results.into_iter().map(|(_, result)| result).collect())
+        self.plan.done.conflicts += u64::from(!self.undo.selection.can_spare(&write.key));
+        self.undo.view.not_written(&write.key, skip)
     }
 }
 

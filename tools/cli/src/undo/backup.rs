@@ -19,6 +19,8 @@ pub struct BackupKeys {
     /// The cluster that the backup is from, or 0 for etcd.
     pub cluster: ClusterId,
     pub revision: Index,
+    /// The time of that revision in seconds since 1970, if the backup has times.
+    pub time: Option<u64>,
     /// Set if the revision was chosen by a time.
     pub dated: Option<Dated>,
     /// The backup's wall clock minus its log time, in milliseconds.

@@ -3,26 +3,94 @@
 //! The deletion of a namespace is one revision that marks it as terminating, one or more for each of its objects under
 //! a prefix per resource, and one that removes it. Other namespaces are written in between.
 
-use client::{Client, Index, Version};
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::Selection;
+use client::{Index, Reason};
+use notation::{encryption_key, Object};
+use protocol::keys::prefix_end;
+
+use super::cluster::Cluster;
+use super::{failed, Selection};
 use crate::report::Report;
 use crate::{exit, text};
 
 /// The default of the API server's `--etcd-prefix`.
 const ROOT: &[u8] = b"/registry/";
-/// The beginnings of values in protobuf, of encrypted values, and of custom resources.
-const PROTOBUF: &[u8] = b"k8s\0";
-const ENCRYPTED: &[u8] = b"k8s:enc:";
-const JSON: &[u8] = b"{\"apiVersion\":";
 /// A namespace's `status.phase` while it is being deleted, in protobuf and in JSON.
 const TERMINATING: [&[u8]; 2] = [b"\x0a\x0bTerminating", b"\"phase\":\"Terminating\""];
 
+pub(super) const UNDER_WAY: &str =
+    "the namespace is still being deleted; objects that go missing after this undo need --to";
+/// The things outside its record that an object of an API group and a kind depends on.
+const CAVEATS: [(&str, &str, &str); 5] = [
+    ("", "Service", "a Service's node port and cluster IP were released, and another Service may have them now; its load balancer stays deleted"),
+    ("", "PersistentVolumeClaim", "a claim returns without its volume, whose data is lost unless its reclaim policy was Retain"),
+    ("", "PersistentVolume", "a volume returns as a record; storage that was deleted stays deleted"),
+    ("", "Pod", "a Pod's containers start anew, without their local data"),
+    ("apiextensions.k8s.io", "CustomResourceDefinition", "the custom resources of a definition were removed by earlier revisions, and return only if you undo those too"),
+];
+
 /// The last deletion of a namespace.
 pub(super) struct Deletion {
-    /// The revision that began it.
+    /// The revisions that began and ended it. One that is under way ends at the present.
     pub(super) first: Index,
+    pub(super) last: Index,
     pub(super) is_under_way: bool,
+}
+
+/// The encryption keys that current objects have, as far as they were needed. `None` stands for no encryption.
+#[derive(Default)]
+pub(super) struct EncryptionKeys(BTreeMap<Vec<u8>, Survey>);
+
+/// The state of a scan for the encryption keys under one prefix.
+struct Survey {
+    found: BTreeSet<Option<String>>,
+    /// The start of the next page, or `None` after the last.
+    next: Option<Vec<u8>>,
+}
+
+impl EncryptionKeys {
+    /// Whether the API servers can be expected to read a value. They cannot list a resource, and do not become ready,
+    /// if one of its objects has a key that they no longer have.
+    pub(super) fn can_read(&mut self, cluster: &mut dyn Cluster, key: &[u8], value: &[u8]) -> Result<bool, Report> {
+        if !key.starts_with(b"/") || !is_object(key, value) {
+            return Ok(true);
+        }
+        let wanted = encryption_key(value);
+        // Encryption is configured by resource, so the object's neighbours come first. An API server's prefix may have
+        // several segments, but the first of them covers it.
+        let slashes: Vec<usize> = (0..key.len()).filter(|at| key[*at] == b'/').collect();
+        let root = &key[..=slashes[1.min(slashes.len() - 1)]];
+        let is_in_namespace = slashes.len() > 3;
+        let resource = &key[..=slashes[slashes.len() - 1 - usize::from(is_in_namespace)]];
+        let neighbours = self.search(cluster, resource, &wanted)?;
+        match wanted {
+            _ if neighbours.contains(&wanted) => Ok(true),
+            None => Ok(neighbours.is_empty()),
+            Some(_) => Ok(self.search(cluster, root, &wanted)?.contains(&wanted)),
+        }
+    }
+
+    /// Scans a prefix until an object has the key `wanted`, and returns all keys that were found there so far.
+    fn search(
+        &mut self,
+        cluster: &mut dyn Cluster,
+        prefix: &[u8],
+        wanted: &Option<String>,
+    ) -> Result<&BTreeSet<Option<String>>, Report> {
+        let unread = || Survey { found: BTreeSet::new(), next: Some(prefix.to_vec()) };
+        let survey = self.0.entry(prefix.to_vec()).or_insert_with(unread);
+        while let Some(from) = survey.next.take_if(|_| !survey.found.contains(wanted)) {
+            let page = match cluster.scan(&from, &prefix_end(prefix)) {
+                Err(error) if error.reason == Reason::Denied => Vec::new(),
+                page => page.map_err(failed)?,
+            };
+            let objects = page.iter().filter(|(key, stored)| is_object(key, &stored.entry.value));
+            survey.found.extend(objects.map(|(_, stored)| encryption_key(&stored.entry.value)));
+            survey.next = page.last().map(|(last, _)| [&last[..], &[0]].concat());
+        }
+        Ok(&survey.found)
+    }
 }
 
 pub(super) fn parse_name(name: &str) -> Result<String, &'static str> {
@@ -31,13 +99,17 @@ pub(super) fn parse_name(name: &str) -> Result<String, &'static str> {
     is_name.then(|| name.to_owned()).ok_or("the name of a namespace has only lower-case letters, digits and dashes")
 }
 
-/// Returns the prefix of all objects, with its last slash.
-pub(super) fn root(prefix: Option<Vec<u8>>) -> Vec<u8> {
-    let mut root = prefix.unwrap_or_else(|| ROOT.to_vec());
-    if !root.ends_with(b"/") {
-        root.push(b'/');
+/// Returns the prefix of all objects for an `--etcd-prefix`. The API server makes that a clean, absolute path.
+pub(super) fn root(prefix: Option<&[u8]>) -> Vec<u8> {
+    let mut segments: Vec<&[u8]> = Vec::new();
+    for segment in prefix.unwrap_or(ROOT).split(|byte| *byte == b'/') {
+        match segment {
+            b"" | b"." => {}
+            b".." => drop(segments.pop()),
+            _ => segments.push(segment),
+        }
     }
-    root
+    [&[&b""[..]], &segments[..], &[b""]].concat().join(&b'/')
 }
 
 /// Whether the key with this path below the root is the namespace itself or one of its objects.
@@ -56,68 +128,146 @@ pub(super) fn is_in(namespace: &str, path: &[u8]) -> bool {
 /// Whether a key is an object of an API server. Its clients resume a watch at a revision, so they could miss all but
 /// the first of several objects that share one.
 pub(super) fn is_object(key: &[u8], value: &[u8]) -> bool {
-    value.starts_with(PROTOBUF) || value.starts_with(ENCRYPTED) || key.starts_with(ROOT) && value.starts_with(JSON)
+    Object::has_magic(value) || decode(key, value).is_some()
+}
+
+/// Whether a key is a Lease object, with which controllers elect their leader.
+pub(super) fn is_lease(key: &[u8], value: &[u8]) -> bool {
+    match decode(key, value) {
+        Some(object) => object.is("coordination.k8s.io", "Lease"),
+        None => Object::has_magic(value) && key.rsplit(|byte| *byte == b'/').nth(2) == Some(b"leases"),
+    }
+}
+
+/// Whether an object is marked for deletion, and waits only for its finalizers or its grace period.
+pub(super) fn is_marked(key: &[u8], value: &[u8]) -> bool {
+    let is_namespace = key.starts_with(b"/") && key.rsplit(|byte| *byte == b'/').nth(1) == Some(b"namespaces");
+    let has = |mark: &&[u8]| value.windows(mark.len()).any(|window| window == *mark);
+    is_namespace && TERMINATING.iter().any(has)
+        || decode(key, value).is_some_and(|object| object.has_metadata("deletionTimestamp"))
+}
+
+/// Returns the last value without a mark of the object that is marked at `revision`, if the history has it.
+pub(super) fn before_mark(cluster: &mut dyn Cluster, key: &[u8], revision: Index) -> Result<Option<Vec<u8>>, Report> {
+    let mut unmarked = None;
+    let result = cluster.versions(key, &mut |written, entry| match entry {
+        _ if written > revision => true,
+        Some(entry) if is_marked(key, &entry.value) => true,
+        // A removal ends the search, because any earlier value is that of another object.
+        entry => {
+            unmarked = entry.map(|entry| entry.value);
+            false
+        }
+    });
+    match result {
+        Err(error) if error.reason != Reason::HistoryOff => Err(failed(error)),
+        _ => Ok(unmarked),
+    }
+}
+
+/// Names the things that do not return with an object. `is_namespace` says that its whole namespace returns.
+pub(super) fn caveats(value: &[u8], is_namespace: bool) -> Vec<&'static str> {
+    let object = Object::decode(value);
+    let is = |group, kind| object.as_ref().is_some_and(|object| object.is(group, kind));
+    let has_owner = object.as_ref().is_some_and(|object| object.has_metadata("ownerReferences"));
+    let alone = [
+        (has_owner, "an object that has an owner is deleted again, unless that owner exists or returns too"),
+        (is("", "Namespace"), "a namespace's objects were removed by earlier revisions; --namespace brings back both"),
+        (
+            encryption_key(value).is_some(),
+            "an encrypted object is deleted again if it was marked for deletion, which cannot be seen",
+        ),
+    ];
+    let of_kind = CAVEATS.iter().filter(|(group, kind, _)| is(group, kind)).map(|(.., caveat)| *caveat);
+    of_kind
+        .chain(alone.into_iter().filter(|(applies, _)| *applies && !is_namespace).map(|(_, caveat)| caveat))
+        .collect()
+}
+
+/// An API server's keys begin with a slash. Other clients may store manifests too, but no controller acts on those.
+fn decode(key: &[u8], value: &[u8]) -> Option<Object> {
+    key.starts_with(b"/").then(|| Object::decode(value)).flatten()
 }
 
 fn key_of(selection: &Selection, name: &str) -> Vec<u8> {
-    [&selection.prefix, &b"namespaces/"[..], name.as_bytes()].concat()
+    [&selection.from, &b"namespaces/"[..], name.as_bytes()].concat()
 }
 
 /// Refuses a revision at which the namespace did not exist. Returning to it would remove every object, and bypass
 /// their finalizers.
 pub(super) fn check_existed(
-    client: &mut Client,
+    cluster: &mut dyn Cluster,
     selection: &Selection,
     name: &str,
     revision: Index,
 ) -> Result<(), Report> {
     // Any error recurs when the changes are read, which has the better hints.
-    if !matches!(client.get_at(&key_of(selection, name), revision), Ok(None)) {
+    if !matches!(cluster.get_at(&key_of(selection, name), revision), Ok(None)) {
         return Ok(());
     }
     let what = format!("there was no namespace `{name}` at revision {revision}");
     Err(Report::new("NOT_FOUND", exit::NOT_FOUND, what, "name a time at which it existed, or leave --to out"))
 }
 
-/// Finds the last deletion of the selected namespace in the history.
-pub(super) fn last_deletion(client: &mut Client, selection: &Selection, name: &str) -> Result<Deletion, Report> {
+/// Finds the last deletion of the selected namespace in the history, which ends at the revision `present`.
+pub(super) fn last_deletion(
+    cluster: &mut dyn Cluster,
+    selection: &Selection,
+    name: &str,
+    present: Index,
+) -> Result<Deletion, Report> {
     let key = key_of(selection, name);
     let mut deletion: Option<Deletion> = None;
-    for (position, version) in client.versions(&key).enumerate() {
-        let version = version.map_err(|error| Report::of(&error, &text::name(&key)))?;
-        let value = if let Version::Written(entry) = &version { Some(&*entry.value) } else { None };
-        if value.is_some_and(|value| value.starts_with(ENCRYPTED)) {
-            let hint = format!(
-                "`raftkv history {}` shows when it changed; name a time before that with --to",
-                text::name(&key)
-            );
-            return Err(
-                Report::usage("the namespace is encrypted, so its deletion cannot be recognised").with_hint(&hint)
-            );
-        }
-        let has = |value: &[u8], mark: &[u8]| value.windows(mark.len()).any(|window| window == mark);
-        let is_deleted = value.is_none_or(|value| TERMINATING.iter().any(|mark| has(value, mark)));
-        match deletion {
-            Some(deletion) if !is_deleted => return Ok(deletion),
-            Some(ref mut deletion) => deletion.first = version.revision(),
+    // The revision of the version after the one that is being looked at.
+    let mut next: Option<Index> = None;
+    let mut has_beginning = false;
+    let mut is_encrypted = false;
+    let mut visit = |revision: Index, entry: Option<client::Entry>| {
+        is_encrypted = entry.as_ref().is_some_and(|entry| encryption_key(&entry.value).is_some());
+        let is_deleted = entry.as_ref().is_none_or(|entry| is_marked(&key, &entry.value));
+        match &mut deletion {
+            Some(deletion) if is_deleted => deletion.first = revision,
+            Some(_) => has_beginning = true,
             None if is_deleted => {
-                deletion = Some(Deletion { first: version.revision(), is_under_way: position == 0 && value.is_some() });
+                let last = if entry.is_none() { revision } else { next.map_or(present.max(revision), Index::previous) };
+                deletion = Some(Deletion { first: revision, last, is_under_way: entry.is_some() && next.is_none() });
             }
-            None => {}
+            None => next = Some(revision),
         }
+        !has_beginning && !is_encrypted
+    };
+    cluster.versions(&key, &mut visit).map_err(|error| Report::of(&error, &text::name(&key)))?;
+    if is_encrypted {
+        let hint =
+            format!("`raftkv history {}` shows when it changed; name a time before that with --to", text::name(&key));
+        return Err(Report::usage("the namespace is encrypted, so its deletion cannot be recognised").with_hint(&hint));
     }
     let hint = "--from takes its objects from a backup, and --to names a time in the history";
-    Err(match deletion {
-        Some(_) => {
-            Report::new("COMPACTED", exit::OTHER, format!("the deletion of `{name}` began before the history"), hint)
+    match deletion {
+        Some(deletion) if has_beginning => Ok(deletion),
+        Some(_) => Err(Report::new(
+            "COMPACTED",
+            exit::OTHER,
+            format!("the deletion of `{name}` began before the history"),
+            hint,
+        )),
+        None => {
+            Err(Report::new("NOT_FOUND", exit::NOT_FOUND, format!("the history has no deletion of `{name}`"), hint))
         }
-        None => Report::new("NOT_FOUND", exit::NOT_FOUND, format!("the history has no deletion of `{name}`"), hint),
-    })
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_root_is_spelled_as_the_api_server_spells_it_c155() {
+        for prefix in ["a/b", "/a/b", "/a/b/", "//a/./c/../b//"] {
+            assert_eq!(root(Some(prefix.as_bytes())), b"/a/b/", "{prefix}");
+        }
+        assert_eq!([root(None), root(Some(b"/"))], [ROOT, b"/"]);
+    }
 
     #[test]
     fn a_namespace_has_its_own_objects_and_none_that_only_share_its_name_c155() {

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | 8 | magic `RKVUNDO1` |
 //! | 32 | progress, rewritten in place: the four fields of [`Done`], 8 bytes each |
-//! | - | a record with the command's identity and its [`Tally`] in JSON |
+//! | - | a record with its [`Origin`] and its [`Tally`] in JSON |
 //! | 8 per write | zeroes; each finished round stores its revisions from the place of its first write on |
 //! | - | one record for each write |
 //!
@@ -12,9 +12,10 @@
 //! create revision (8), a deadline or a lease (8), the kind (1: 0 removal, 1 permanent, 2 with a deadline, 3 with a
 //! lease), the key's length (4), the key and the value.
 
+use std::collections::BTreeSet;
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, BufWriter, ErrorKind, Read, Seek as _, SeekFrom, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use client::{Index, SessionId};
@@ -23,7 +24,7 @@ use rustix::fs::{flock, FlockOperation};
 use serde::{Deserialize, Serialize};
 
 use super::apply::Packing;
-use super::view::Skip;
+use super::origin::{Origin, SavedOrigin};
 use crate::exit;
 use crate::report::Report;
 
@@ -58,29 +59,25 @@ pub(super) enum Lifetime {
 
 /// The totals of a plan.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Tally {
     /// Missing keys that return, existing keys that get their old value, and keys that are removed.
     pub(super) restore: u64,
     pub(super) revert: u64,
     pub(super) remove: u64,
-    /// The keys that are skipped, and those of them that others have changed.
+    /// The keys that are skipped, and those of them without which the undo is still a success.
     pub(super) skipped: u64,
-    pub(super) changed_since: u64,
+    pub(super) spared: u64,
+    /// The revisions have also changed keys that the user may not read.
+    pub(super) has_hidden: bool,
     pub(super) transactions: u64,
     /// Each key gets a revision of its own, in the order in which the keys were created (C-155).
     pub(super) is_one_by_one: bool,
     /// The store revision and the time in seconds at which the plan was made.
     pub(super) revision: u64,
     pub(super) time: u64,
-    /// The backup that the plan was made from, if that was a regular file.
-    pub(super) backup: Option<FileStamp>,
-}
-
-/// The size and the modification time of a file, which tell whether it has been replaced.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct FileStamp {
-    bytes: u64,
-    modified: (i64, i64),
+    /// What the user must know before agreeing.
+    pub(super) warnings: Vec<String>,
 }
 
 /// How much of a plan is done.
@@ -90,7 +87,7 @@ pub(super) struct Done {
     bytes: u64,
     pub(super) written: u64,
     pub(super) not_written: u64,
-    /// The writes that were not made because of another change or a limit.
+    /// The writes that were not made, and without which the undo is no success.
     pub(super) conflicts: u64,
 }
 
@@ -98,13 +95,14 @@ pub(super) struct Done {
 pub(super) struct Place {
     /// `None` if the user has no home directory.
     path: Option<PathBuf>,
-    identity: String,
+    /// The place at which an earlier version has kept the plan of the same command.
+    former: Option<PathBuf>,
 }
 
 /// A plan that is being made. Its file has no name, so nothing is left behind if the user declines.
 pub(super) struct Spool {
     file: Option<BufWriter<File>>,
-    tally: Tally,
+    pub(super) totals: Tally,
     packing: Packing,
     record: Vec<u8>,
 }
@@ -113,24 +111,18 @@ pub(super) struct Spool {
 pub(super) struct SavedPlan {
     file: BufReader<File>,
     path: PathBuf,
+    pub(super) origin: SavedOrigin,
     pub(super) tally: Tally,
     pub(super) done: Done,
     /// An earlier run may have made some writes after those that are marked as done.
     pub(super) is_resumed: bool,
     /// The revisions of the rounds that are done.
-    pub(super) revisions: Vec<Index>,
+    pub(super) revisions: BTreeSet<Index>,
     /// The offset at which the revisions of the next round are stored.
     revisions_at: u64,
     /// The bytes and the number of the writes that have been read since the last round was done.
     round_bytes: u64,
     round_writes: u64,
-}
-
-impl FileStamp {
-    pub(super) fn of(path: &Path) -> Option<FileStamp> {
-        let file = path.metadata().ok().filter(|file| file.is_file())?;
-        Some(FileStamp { bytes: file.len(), modified: (file.mtime(), file.mtime_nsec()) })
-    }
 }
 
 impl Tally {
@@ -174,11 +166,12 @@ impl Write {
 }
 
 impl Place {
-    pub(super) fn of(typed: Option<&Path>, identity: String) -> Place {
+    pub(super) fn of(typed: Option<&Path>, origin: &Origin) -> Place {
         let absolute = |name| std::env::var_os(name).map(PathBuf::from).filter(|dir| dir.is_absolute());
         let state = || absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")));
-        let name = format!("raftkv/undo-{:08x}.plan", Entry::checksum(identity.as_bytes()));
-        Place { path: typed.map(Path::to_owned).or_else(|| Some(state()?.join(name))), identity }
+        let place = |name| typed.map(Path::to_owned).or_else(|| Some(state()?.join("raftkv").join(name)));
+        let [path, former] = origin.file_names().map(place);
+        Place { path, former }
     }
 
     /// A directory for temporary files.
@@ -188,17 +181,6 @@ impl Place {
             .map(directory_of)
             .filter(|dir| dir.is_dir())
             .map_or_else(std::env::temp_dir, Path::to_owned)
-    }
-
-    /// Removes the plan, because it is done.
-    pub(super) fn remove(&self) -> Result<(), Report> {
-        match std::fs::remove_file(self.path()?) {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                let what = format!("the undo is done, but {} cannot be removed: {error}", self.path()?.display());
-                Err(Report::local(what, client::Effect::Applied).with_hint("remove the file, which holds old values"))
-            }
-            _ => Ok(()),
-        }
     }
 
     fn path(&self) -> Result<&Path, Report> {
@@ -222,7 +204,7 @@ impl Place {
 impl Spool {
     /// Creates a plan that is only counted.
     pub(super) fn without_file() -> Spool {
-        Spool { file: None, tally: Tally::default(), packing: Packing::default(), record: Vec::new() }
+        Spool { file: None, totals: Tally::default(), packing: Packing::default(), record: Vec::new() }
     }
 
     pub(super) fn beside(place: &Place) -> Result<Spool, Report> {
@@ -231,38 +213,29 @@ impl Spool {
         Ok(Spool { file: Some(BufWriter::with_capacity(BUFFER_BYTES, file)), ..Spool::without_file() })
     }
 
-    /// Adds a write. `is_object` says that its key belongs to Kubernetes.
-    pub(super) fn push(&mut self, write: &Write, is_object: bool) -> Result<(), Report> {
+    pub(super) fn push(&mut self, write: &Write) -> Result<(), Report> {
         match write {
-            Write { value: None, .. } => self.tally.remove += 1,
-            Write { expected: Index(0), .. } => self.tally.restore += 1,
-            _ => self.tally.revert += 1,
+            Write { value: None, .. } => self.totals.remove += 1,
+            Write { expected: Index(0), .. } => self.totals.restore += 1,
+            _ => self.totals.revert += 1,
         }
-        self.tally.transactions += u64::from(self.packing.begins_transaction(write));
-        self.tally.is_one_by_one |= is_object;
+        self.totals.transactions += u64::from(self.packing.begins_transaction(write));
         let Some(file) = &mut self.file else { return Ok(()) };
         self.record.clear();
         write.encode(&mut self.record);
         put_record(file, &self.record).map_err(not_saved)
     }
 
-    pub(super) fn count_skipped(&mut self, skip: Skip) {
-        self.tally.skipped += 1;
-        self.tally.changed_since += u64::from(matches!(skip, Skip::ChangedSince(_)));
-    }
-
-    /// Returns the totals of the plan, which was begun at the store revision `revision`.
-    pub(super) fn tally(&self, revision: Index, is_namespace: bool) -> Tally {
-        let is_one_by_one = self.tally.is_one_by_one || is_namespace;
-        let transactions = if is_one_by_one { self.tally.writes() } else { self.tally.transactions };
-        Tally { is_one_by_one, transactions, revision: revision.0, time: now_ms() / 1_000, ..self.tally.clone() }
+    pub(super) fn tally(&self) -> Tally {
+        let transactions = if self.totals.is_one_by_one { self.totals.writes() } else { self.totals.transactions };
+        Tally { transactions, ..self.totals.clone() }
     }
 
     /// Makes the plan durable under its name.
-    pub(super) fn save(self, place: &Place, tally: Tally) -> Result<SavedPlan, Report> {
+    pub(super) fn save(self, place: &Place, origin: &Origin, tally: Tally) -> Result<SavedPlan, Report> {
         let (file, partial) = place.create_temporary()?;
         let path = place.path()?;
-        let saved = self.copy_to(file, &place.identity, &tally).and_then(|()| std::fs::rename(&partial, path));
+        let saved = self.copy_to(file, origin, &tally).and_then(|()| std::fs::rename(&partial, path));
         if let Err(error) = saved.and_then(|()| File::open(directory_of(path))?.sync_all()) {
             let _ = std::fs::remove_file(&partial);
             return Err(not_saved(format!("{}: {error}", path.display())));
@@ -271,12 +244,12 @@ impl Spool {
         Ok(SavedPlan { is_resumed: false, ..plan })
     }
 
-    fn copy_to(self, file: File, identity: &str, tally: &Tally) -> io::Result<()> {
+    fn copy_to(self, file: File, origin: &Origin, tally: &Tally) -> io::Result<()> {
         let mut spool = BufReader::new(self.file.expect("a dry run saves nothing").into_inner()?);
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, file);
         out.write_all(MAGIC)?;
         out.write_all(&[0; PROGRESS_BYTES])?;
-        put_record(&mut out, &serde_json::to_vec(&(identity, tally))?)?;
+        put_record(&mut out, &serde_json::to_vec(&(origin, tally))?)?;
         out.seek_relative((REVISION_BYTES * tally.writes()).cast_signed())?;
         spool.rewind()?;
         if tally.is_one_by_one {
@@ -294,23 +267,30 @@ impl Spool {
 impl SavedPlan {
     /// Opens the plan that an earlier run of the same command has left, if there is one.
     pub(super) fn open(place: &Place) -> Result<Option<SavedPlan>, Report> {
-        let Some(path) = &place.path else { return Ok(None) };
+        let Some(path) = [&place.path, &place.former].into_iter().flatten().find(|path| path.exists()) else {
+            return Ok(None);
+        };
         let file = match OpenOptions::new().read(true).write(true).open(path) {
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => return Ok(None),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             file => file.map_err(|error| unreadable(path, &error))?,
         };
         flock(&file, FlockOperation::NonBlockingLockExclusive).map_err(|error| {
             let what = format!("the plan {} cannot be locked: {error}", path.display());
             Report::new("LOCAL", exit::OTHER, what, "another undo is probably using it; wait until that has ended")
         })?;
-        let (identity, plan) = SavedPlan::read_start(file, path).map_err(|error| unreadable(path, &error))?;
-        if identity != place.identity {
-            let what = format!("{} is the plan of another undo, or for another cluster", path.display());
-            return Err(
-                Report::usage(what).with_hint("repeat that command to finish it, or name another file with --plan")
-            );
+        SavedPlan::read_start(file, path).map(Some).map_err(|error| unreadable(path, &error))
+    }
+
+    /// Removes the plan, because it is done or dropped.
+    pub(super) fn remove(self) -> Result<(), Report> {
+        match std::fs::remove_file(&self.path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                let what = format!("the plan {} is not needed, but cannot be removed: {error}", self.path.display());
+                let effect = if self.done.written > 0 { client::Effect::Applied } else { client::Effect::None };
+                Err(Report::local(what, effect).with_hint("remove the file, which holds old values"))
+            }
+            _ => Ok(()),
         }
-        Ok(Some(plan))
     }
 
     /// Reads the next write.
@@ -324,14 +304,16 @@ impl SavedPlan {
         read().map_err(|error| unreadable(&self.path, &error))
     }
 
-    /// Passes each write that is not done to `visit`. [`SavedPlan::next`] still begins at the first of them.
-    pub(super) fn preview(&mut self, mut visit: impl FnMut(&Write) -> Result<(), Report>) -> Result<(), Report> {
+    /// Passes each write to `visit`, with whether it is done. [`SavedPlan::next`] still begins at the first that is not.
+    pub(super) fn preview(&mut self, mut visit: impl FnMut(&Write, bool) -> Result<(), Report>) -> Result<(), Report> {
+        let done_bytes = self.done.bytes.cast_signed();
+        self.file.seek_relative(-done_bytes).map_err(|error| unreadable(&self.path, &error))?;
         while let Some(write) = self.next()? {
-            visit(&write)?;
+            visit(&write, self.round_bytes <= self.done.bytes)?;
         }
         self.round_writes = 0;
-        let bytes = std::mem::take(&mut self.round_bytes).cast_signed();
-        self.file.seek_relative(-bytes).map_err(|error| unreadable(&self.path, &error))
+        let all_bytes = std::mem::take(&mut self.round_bytes).cast_signed();
+        self.file.seek_relative(done_bytes - all_bytes).map_err(|error| unreadable(&self.path, &error))
     }
 
     /// Records that all writes that have been read are done, at these revisions, of which there is at most one for each
@@ -362,7 +344,7 @@ impl SavedPlan {
         &self.path
     }
 
-    fn read_start(file: File, path: &Path) -> io::Result<(String, SavedPlan)> {
+    fn read_start(file: File, path: &Path) -> io::Result<SavedPlan> {
         let mut file = BufReader::with_capacity(BUFFER_BYTES, file);
         let mut start = [0; MAGIC.len() + PROGRESS_BYTES];
         let is_read = file.read_exact(&mut start).is_ok();
@@ -370,11 +352,12 @@ impl SavedPlan {
             start.strip_prefix(MAGIC).filter(|_| is_read).ok_or_else(|| io::Error::other("it is no plan"))?;
         let [bytes, written, not_written, conflicts] =
             [0, 1, 2, 3].map(|at| u64::from_le_bytes(progress.as_chunks().0[at]));
-        let (identity, tally): (String, Tally) = serde_json::from_slice(&read_record(&mut file)?.ok_or_else(damaged)?)?;
+        let (origin, tally): (SavedOrigin, Tally) =
+            serde_json::from_slice(&read_record(&mut file)?.ok_or_else(damaged)?)?;
         if written.saturating_add(not_written) > tally.writes() {
             return Err(damaged());
         }
-        let mut revisions = Vec::new();
+        let mut revisions = BTreeSet::new();
         for _ in 0..written + not_written {
             let mut revision = [0; REVISION_BYTES as usize];
             file.read_exact(&mut revision)?;
@@ -383,8 +366,9 @@ impl SavedPlan {
         let revisions_at = file.stream_position()?;
         let skipped = (tally.writes() - written - not_written).saturating_mul(REVISION_BYTES).saturating_add(bytes);
         file.seek_relative(skipped.try_into().map_err(|_| damaged())?)?;
-        let plan = SavedPlan {
+        Ok(SavedPlan {
             file,
+            origin,
             path: path.to_owned(),
             tally,
             done: Done { bytes, written, not_written, conflicts },
@@ -393,14 +377,8 @@ impl SavedPlan {
             revisions_at,
             round_bytes: 0,
             round_writes: 0,
-        };
-        Ok((identity, plan))
+        })
     }
-}
-
-/// The wall clock in milliseconds since 1970.
-pub(super) fn now_ms() -> u64 {
-    jiff::Timestamp::now().as_millisecond().try_into().unwrap_or(0)
 }
 
 /// Returns the old create revision and the offset of each write, in ascending order.

@@ -1,13 +1,15 @@
 //! The output of an undo: its plan, the keys that it skips, its progress and its result.
 
-use std::process::ExitCode;
+use std::io::ErrorKind;
 
 use client::Index;
 use serde_json::{json, Value};
 
 use super::apply::Applied;
-use super::plan::{SavedPlan, Tally, Write};
-use crate::args::{Globals, Output};
+use super::console::Console;
+use super::plan::{Tally, Write};
+use super::rules::Skip;
+use crate::args::Output;
 use crate::progress::Progress;
 use crate::report::Report;
 use crate::{exit, json, output, table, text};
@@ -19,24 +21,8 @@ const RUNS_SHOWN_MAX: usize = 6;
 const ACTIONS: [&str; 4] = ["restore", "revert", "remove", "skip"];
 const SKIP: usize = 3;
 
-/// The reason why an undo leaves a key as it is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Skip {
-    /// This revision, which is not undone, has changed the key.
-    ChangedSince(Index),
-    /// The key has changed after it was planned.
-    ChangedMeanwhile,
-    /// The key had a lease.
-    Leased,
-    /// The key has a lease now that it did not have before.
-    Held,
-    LeaseEnded,
-    Expired,
-    OverLimit,
-}
-
 pub(super) struct View<'g> {
-    globals: &'g Globals,
+    console: &'g mut dyn Console,
     is_dry_run: bool,
     progress: Progress,
     looked_at: u64,
@@ -45,33 +31,26 @@ pub(super) struct View<'g> {
     left_out: u64,
 }
 
-impl Skip {
-    /// Returns the name for scripts, and the words for people.
-    fn describe(self) -> (&'static str, String) {
-        let (name, words) = match self {
-            Skip::ChangedSince(revision) => return ("changed_since", format!("changed since, at revision {revision}")),
-            Skip::ChangedMeanwhile => ("changed_meanwhile", "changed after the plan was made"),
-            Skip::Leased => ("leased", "it had a lease; see --leased"),
-            Skip::Held => ("held", "a lease holds it now"),
-            Skip::LeaseEnded => ("lease_ended", "its lease has ended"),
-            Skip::Expired => ("expired", "its time to live has passed"),
-            Skip::OverLimit => ("over_limit", "it exceeds a limit of the server"),
-        };
-        (name, words.to_owned())
-    }
-}
-
 impl<'g> View<'g> {
-    pub(super) fn new(globals: &'g Globals, is_dry_run: bool) -> Self {
-        Self { globals, is_dry_run, progress: Progress::new(None), looked_at: 0, listed: [0; 4], left_out: 0 }
+    pub(super) fn new(console: &'g mut dyn Console, is_dry_run: bool) -> Self {
+        Self { console, is_dry_run, progress: Progress::new(None), looked_at: 0, listed: [0; 4], left_out: 0 }
     }
 
     /// Prints a line that only people need.
     pub(super) fn heading(&mut self, line: &str) -> Result<(), Report> {
-        if self.globals.output == Output::Text {
+        if self.console.format() == Output::Text {
             self.print(line)?;
         }
         Ok(())
+    }
+
+    pub(super) fn note(&mut self, note: &str) {
+        self.progress.clear();
+        self.console.note(&text::printable(note));
+    }
+
+    pub(super) fn is_confirmed(&mut self) -> bool {
+        self.console.is_confirmed()
     }
 
     pub(super) fn looked_at(&mut self) {
@@ -85,13 +64,13 @@ impl<'g> View<'g> {
             Write { expected: Index(0), .. } => 0,
             _ => 1,
         };
-        let shown_max = if self.globals.output == Output::Text { SHOWN_MAX } else { 0 };
+        let shown_max = if self.console.format() == Output::Text { SHOWN_MAX } else { 0 };
         self.list(action, &write.key, None, shown_max)
     }
 
     /// Lists a key that the plan skips. Only a terminal gets a part of that list.
     pub(super) fn skipped(&mut self, key: &[u8], skip: Skip) -> Result<(), Report> {
-        let is_shortened = self.globals.output == Output::Text && table::is_shortened();
+        let is_shortened = self.console.format() == Output::Text && table::is_shortened();
         self.list(SKIP, key, Some(skip), if is_shortened { SHOWN_MAX } else { u64::MAX })
     }
 
@@ -100,42 +79,27 @@ impl<'g> View<'g> {
         self.list(SKIP, key, Some(skip), u64::MAX)
     }
 
-    /// Ends the list of a plan with its totals.
+    /// Ends the list of a plan with its totals and its warnings.
     pub(super) fn planned(&mut self, tally: &Tally) -> Result<(), Report> {
         if self.left_out > 0 {
             self.heading(&format!("  and {} more; --dry-run lists all", self.left_out))?;
         }
         if tally.writes() > 0 {
             self.heading(&format!("would {}", totals(tally)))?;
+            tally.warnings.iter().for_each(|warning| self.note(warning));
+        }
+        if tally.has_hidden {
+            self.note("keys that you may not read have changed too; they are left as they are");
         }
         self.clear_progress();
         Ok(())
     }
 
-    /// Shows the rest of a saved plan. `is_covered` says whether the history has all changes since the plan was made.
-    pub(super) fn resumed(&mut self, plan: &mut SavedPlan, is_covered: bool) -> Result<(), Report> {
-        let (made, path) = (notation::full_time(plan.tally.time), plan.path().display());
-        let note = format!("continuing the plan of {made}; to plan anew, remove {path}");
-        output::note(self.globals, &text::printable(&note));
-        if !is_covered {
-            let note =
-                "the history does not reach back to the plan, so a key that the undo wrote just before it stopped, \
-                        and that was then removed, would return";
-            output::note(self.globals, note);
-        }
-        plan.preview(|write| self.planned_write(write))?;
-        self.planned(&plan.tally)?;
-        // Progress is saved once per round.
-        self.heading(&match plan.done.written + plan.done.not_written {
-            0 => "some of those keys may be done already".to_owned(),
-            done => format!("of those keys, at least {done} are done already"),
-        })
-    }
-
-    pub(super) fn dry_run(&mut self, tally: &Tally) -> Result<ExitCode, Report> {
+    pub(super) fn dry_run(&mut self, tally: &Tally) -> Result<u8, Report> {
         let text =
             if tally.writes() == 0 { nothing(tally) } else { "this was a dry run; nothing has changed".to_owned() };
-        output::show(self.globals, &text, &object(tally, "planned"))
+        let line = self.result(text, &object(tally, "planned"));
+        self.print(&line).map(|()| exit::DONE)
     }
 
     pub(super) fn begin_writing(&mut self) {
@@ -150,9 +114,9 @@ impl<'g> View<'g> {
         self.progress.clear();
     }
 
-    /// Prints the result. The exit code is 4 if a change by someone else, or a limit, has kept a key from returning.
-    pub(super) fn done(&mut self, tally: &Tally, applied: &Applied) -> Result<ExitCode, Report> {
-        let is_complete = tally.changed_since == 0 && applied.conflicts == 0;
+    /// Prints the result. The exit code is 0 only if every selected key is back.
+    pub(super) fn done(&mut self, tally: &Tally, applied: &Applied) -> Result<u8, Report> {
+        let is_complete = tally.skipped == tally.spared && !tally.has_hidden && applied.conflicts == 0;
         let runs = runs(&applied.revisions);
         let skipped = tally.skipped + applied.not_written;
         let mut object = object(tally, if applied.written == 0 { "nothing" } else { "undone" });
@@ -160,14 +124,27 @@ impl<'g> View<'g> {
         object["written"] = json!(applied.written);
         object["skipped"] = json!(skipped);
         object["revisions"] = json!(runs);
-        if tally.writes() == 0 {
-            output::show(self.globals, &nothing(tally), &object)?;
+        let text = if tally.writes() == 0 {
+            nothing(tally)
         } else {
             let skipped = if skipped > 0 { format!(", skipped {skipped}") } else { String::new() };
-            let text = format!("wrote {}{}{skipped}", text::counted(applied.written, "key"), revisions(applied, &runs));
-            output::done(self.globals, &text, &object)?;
+            format!("wrote {}{}{skipped}", text::counted(applied.written, "key"), revisions(applied, &runs))
+        };
+        let line = self.result(text, &object);
+        match self.console.line(&line) {
+            Err(error) if error.kind() != ErrorKind::BrokenPipe && applied.written > 0 => {
+                Err(Report::result_not_printed(&line, &error))
+            }
+            Err(error) if error.kind() != ErrorKind::BrokenPipe => output::check(Err(error)),
+            _ => Ok(if is_complete { exit::DONE } else { exit::CONFLICT }),
         }
-        Ok(ExitCode::from(if is_complete { exit::DONE } else { exit::CONFLICT }))
+    }
+
+    fn result(&self, text: String, object: &Value) -> String {
+        match self.console.format() {
+            Output::Text => text,
+            Output::Json => object.to_string(),
+        }
     }
 
     fn list(&mut self, action: usize, key: &[u8], skip: Option<Skip>, shown_max: u64) -> Result<(), Report> {
@@ -177,7 +154,7 @@ impl<'g> View<'g> {
             return Ok(());
         }
         let (action, why) = (ACTIONS[action], skip.map(Skip::describe));
-        self.print(&match (self.globals.output, why) {
+        self.print(&match (self.console.format(), why) {
             (Output::Text, None) => format!("  {action:7}  {}", text::show(key)),
             (Output::Text, Some((_, words))) => format!("  {action:7}  {}  ({words})", text::show(key)),
             (Output::Json, why) => {
@@ -188,7 +165,7 @@ impl<'g> View<'g> {
 
     fn print(&mut self, line: &str) -> Result<(), Report> {
         self.progress.clear();
-        match output::try_line(line) {
+        match self.console.line(line) {
             Ok(()) => Ok(()),
             Err(error) if self.is_dry_run => output::check(Err(error)),
             // A closed pipe must not end the process with success, as it does for commands that only print.

@@ -3,6 +3,7 @@
 
 /** @typedef {string | {b64: string}} Bytes */
 /** @typedef {{value: Bytes, value_bytes: number}} Value The start of a value, and its whole length. */
+/** @typedef {Value & {revealed: ?Value}} ObjectText The lines of an object of Kubernetes. A Secret also has them with its data. */
 /** @typedef {{sign: string, items: string[]}} Run The sign is "-", "+" or " ". */
 
 // Above this product of the two lengths, the changed middle counts as replaced, which bounds time and memory.
@@ -39,6 +40,8 @@ function edits(before, after) {
   return runs;
 }
 
+/** @type {(summary: string, content: unknown) => Element} */
+const folded = (summary, content) => html("details", {}, html("summary", {}, summary), content);
 const ellipsis = () => html("span", { class: "muted" }, "…");
 /** @type {(sign: string, ...parts: unknown[]) => Element} */
 const diffLine = (sign, ...parts) => html("div", { class: { "-": "removed", "+": "added" }[sign] }, html("span", { class: "sign" }, sign), html("span", {}, parts));
@@ -105,6 +108,25 @@ function valueBlock(value, bytes) {
 function valueChange(before, after) {
   const isCut = [before, after].some(({ value, value_bytes: bytes }) => bytesOf(value).length < bytes);
   if (percentEncoded(before.value) === percentEncoded(after.value)) return note(isCut ? "The start of the value is unchanged, and the rest is not compared." : "The value is unchanged.");
-  if (!isText(before.value) || !isText(after.value)) return html("details", {}, html("summary", {}, "Binary values are not compared. Show this one"), valueBlock(after.value, after.value_bytes));
+  if (!isText(before.value) || !isText(after.value)) return folded("Binary values are not compared. Show this one", valueBlock(after.value, after.value_bytes));
   return [diff(String(before.value), String(after.value)), isCut && note("Only the start of these values is compared.")];
+}
+
+// Shows a value, or the lines of its object.
+/** @type {(stored: Value, object: ?ObjectText) => unknown} */
+function readableValue(stored, object) {
+  const { value, value_bytes: bytes } = object ?? stored;
+  return [valueBlock(value, bytes), object?.revealed && folded("Show the Secret's data", valueBlock(object.revealed.value, object.revealed.value_bytes))];
+}
+
+// Shows how one object of Kubernetes differs from the one before.
+/** @type {(before: ObjectText, after: ObjectText) => unknown} */
+function objectChange(before, after) {
+  /** @type {(one: Value, other: Value) => unknown} */
+  const compared = (one, other) => [
+    one.value === other.value ? note("No field that is shown has changed.") : diff(String(one.value), String(other.value)),
+    [one, other].some(({ value, value_bytes: bytes }) => bytesOf(value).length < bytes) && note("Only the start of these objects is compared."),
+  ];
+  const hasRevealed = before.revealed != null || after.revealed != null;
+  return [compared(before, after), hasRevealed && folded("Compare the Secret's data too", compared(before.revealed ?? before, after.revealed ?? after))];
 }

@@ -5,8 +5,8 @@
 /** @typedef {{prefix: Bytes, keys: number, bytes: number, has_more: boolean}} Folder */
 /** @typedef {{key: Bytes, value_bytes: number, revision: number, create_revision: number, version: number, left_ms: ?number, lease: ?number}} KeyEntry */
 /** @typedef {{folders: Folder[], keys: KeyEntry[], next: ?Bytes}} KeyPage */
-/** @typedef {{revision: number, time: ?number, author: ?string, value: ?Bytes, value_bytes: number}} Version */
-/** @typedef {{current: ?KeyEntry, value: ?Bytes, history: ?Version[], has_more: boolean}} KeyDetails */
+/** @typedef {{revision: number, time: ?number, author: ?string, value: ?Bytes, value_bytes: number, object: ?ObjectText}} Version */
+/** @typedef {{current: ?KeyEntry, value: ?Bytes, object: ?ObjectText, history: ?Version[], has_more: boolean}} KeyDetails */
 /** @typedef {(ask: (query: string) => Promise<any>, show: (...children: unknown[]) => void) => Promise<void>} Load */
 
 /** @type {(prefix: string) => string} */
@@ -78,9 +78,10 @@ function versionFacts(version, before) {
 
 // How a version differs from the one before. A value that cannot be compared is folded away.
 /** @type {(version: Version, before?: Version) => unknown} */
-function versionBody({ value, value_bytes: bytes }, before) {
+function versionBody({ value, value_bytes: bytes, object }, before) {
   if (value == null) return null;
-  if (before?.value == null) return html("details", {}, html("summary", {}, "Show this value"), valueBlock(value, bytes));
+  if (before?.object && object) return objectChange(before.object, object);
+  if (before?.value == null || before.object || object) return folded("Show this value", readableValue({ value, value_bytes: bytes }, object));
   return valueChange({ ...before, value: before.value }, { value, value_bytes: bytes });
 }
 
@@ -102,13 +103,13 @@ function historyCard(key, { history, has_more: hasMore }) {
 }
 
 /** @type {(key: string, details: KeyDetails) => Element} */
-function keyCard(key, { current, value }) {
+function keyCard(key, { current, value, object }) {
   if (!current || value == null) return card(breadcrumbs(key), note("This key does not exist now."));
   const facts = [
     size(current.value_bytes), `revision ${current.revision}`, `created at revision ${current.create_revision}`, `version ${current.version}`,
     current.left_ms != null && `expires in ${duration(current.left_ms)}`, current.lease != null && `lease ${current.lease}`,
   ];
-  return card(breadcrumbs(key), note(facts.filter(Boolean).join(" · ")), valueBlock(value, current.value_bytes));
+  return card(breadcrumbs(key), note(facts.filter(Boolean).join(" · ")), readableValue({ value, value_bytes: current.value_bytes }, object));
 }
 
 /** @type {(parameters: Record<string, string | undefined>) => {form?: Element, load: Load}} */

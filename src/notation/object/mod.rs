@@ -1,0 +1,149 @@
+//! The objects that Kubernetes' API server stores, decoded without their schemas (C-159).
+//!
+//! Built-in kinds are stored as protobuf, and custom resources as JSON or CBOR. All three become one tree. Protobuf has
+//! no names, so only the kind and the metadata, which all objects share, get theirs. Other fields keep their numbers.
+
+mod cbor;
+mod protobuf;
+#[cfg(test)]
+mod tests;
+
+use std::fmt::Write as _;
+
+use serde_json::{Map, Value};
+
+const ENCRYPTED: &[u8] = b"k8s:enc:";
+/// This annotation repeats the whole object, including a Secret's data.
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+const SECRET_FIELDS: [&str; 2] = ["data", "stringData"];
+const FIRST_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
+/// A value that nests deeper is not decoded, which bounds the stack.
+const DEPTH_MAX: usize = 64;
+
+/// An object of Kubernetes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Object(Map<String, Value>);
+
+/// Whether the text of a Secret includes its data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Secrets {
+    Hidden,
+    Shown,
+}
+
+impl Object {
+    /// Returns `None` if the value is no object, or is encrypted.
+    pub fn decode(value: &[u8]) -> Option<Object> {
+        let has_version = || value.windows(b"apiVersion".len()).any(|window| window == b"apiVersion");
+        let tree = if let Some(envelope) = value.strip_prefix(protobuf::MAGIC) {
+            protobuf::object(envelope)?
+        } else if let Some(item) = value.strip_prefix(cbor::MAGIC) {
+            cbor::decode(item)?
+        } else if value.trim_ascii_start().starts_with(b"{") && has_version() {
+            serde_json::from_slice(value).ok()?
+        } else {
+            return None;
+        };
+        let Value::Object(fields) = tree else { return None };
+        fields.get("apiVersion")?.is_string().then_some(Object(fields))
+    }
+
+    /// Whether a value begins as only those of an API server do, whether or not it can be decoded.
+    pub fn has_magic(value: &[u8]) -> bool {
+        value.starts_with(protobuf::MAGIC) || value.starts_with(ENCRYPTED)
+    }
+
+    /// Whether the object is of this kind in this API group. The core group has an empty name.
+    pub fn is(&self, group: &str, kind: &str) -> bool {
+        let text = |name| self.0.get(name).and_then(Value::as_str).unwrap_or_default();
+        let own_group = text("apiVersion").split_once('/').map_or("", |(group, _)| group);
+        own_group == group && text("kind") == kind
+    }
+
+    /// Whether the metadata have this field.
+    pub fn has_metadata(&self, field: &str) -> bool {
+        self.0.get("metadata").and_then(|metadata| metadata.get(field)).is_some_and(|value| !value.is_null())
+    }
+
+    /// Whether this is a Secret whose hidden parts differ from those of `other`.
+    pub fn has_other_secrets_than(&self, other: &Object) -> bool {
+        self.is("", "Secret") && SECRET_FIELDS.iter().any(|field| self.0.get(*field) != other.0.get(*field))
+    }
+
+    /// Formats the object as an indented tree, with one line for each value. The items of a list repeat its name. The
+    /// text may contain any character, so escape it for a terminal.
+    pub fn text(&self, secrets: Secrets) -> String {
+        let mut fields = self.0.clone();
+        // These list the name of every field once more.
+        let managers = fields.get_mut("metadata").and_then(|metadata| metadata.get_mut("managedFields"));
+        for manager in managers.and_then(Value::as_array_mut).into_iter().flatten().filter_map(Value::as_object_mut) {
+            manager.retain(|name, _| !name.starts_with("fields"));
+        }
+        if secrets == Secrets::Hidden && self.is("", "Secret") {
+            hide_secrets(&mut fields);
+        }
+        let mut text = String::new();
+        write_fields(&mut text, &fields, 0);
+        text
+    }
+}
+
+/// Names the key with which an API server has encrypted a value, such as `aescbc:v1:key1`.
+pub fn encryption_key(value: &[u8]) -> Option<String> {
+    let mut parts = value.strip_prefix(ENCRYPTED)?.splitn(4, |byte| *byte == b':');
+    let name: Vec<_> = parts.by_ref().take(3).map(String::from_utf8_lossy).collect();
+    // Version 2 of KMS names its provider here, and the key inside the value.
+    let is_kms_2 = name.starts_with(&["kms".into(), "v2".into()]);
+    let id = parts.next().filter(|_| is_kms_2).and_then(protobuf::kms_key_id);
+    Some(name.join(":") + &id.map_or(String::new(), |id| format!(":{id}")))
+}
+
+fn hide_secrets(fields: &mut Map<String, Value>) {
+    let hide = |value: &mut Value| *value = "(hidden)".into();
+    for field in SECRET_FIELDS {
+        match fields.get_mut(field) {
+            Some(Value::Object(entries)) => entries.values_mut().for_each(hide),
+            other => other.into_iter().for_each(hide),
+        }
+    }
+    let annotations = fields.get_mut("metadata").and_then(|metadata| metadata.get_mut("annotations"));
+    annotations.and_then(|annotations| annotations.get_mut(LAST_APPLIED)).into_iter().for_each(hide);
+}
+
+fn write_fields(out: &mut String, fields: &Map<String, Value>, depth: usize) {
+    let mut sorted: Vec<(&String, &Value)> = fields.iter().collect();
+    sorted.sort_by_key(|(name, _)| {
+        let rank = FIRST_FIELDS.iter().position(|first| first == name).unwrap_or(FIRST_FIELDS.len());
+        (rank, name.parse::<u64>().ok())
+    });
+    for (name, value) in sorted {
+        write_field(out, &name.replace('\n', "\\n"), value, depth);
+    }
+}
+
+fn write_field(out: &mut String, name: &str, value: &Value, depth: usize) {
+    let indent = "  ".repeat(depth);
+    let mut line = |rest: &str| writeln!(out, "{indent}{name}:{rest}").expect("a string can be written");
+    match value {
+        Value::Array(items) if !items.is_empty() => items.iter().for_each(|item| write_field(out, name, item, depth)),
+        Value::Object(fields) if !fields.is_empty() => {
+            line("");
+            write_fields(out, fields, depth + 1);
+        }
+        Value::String(text) if text.contains('\n') => {
+            line(" |");
+            text.split_terminator('\n').for_each(|part| out.extend([&indent, "  ", part, "\n"]));
+        }
+        Value::String(text) if !text.is_empty() => line(&format!(" {text}")),
+        other => line(&format!(" {other}")),
+    }
+}
+
+/// Converts bytes to text, or to their hexadecimal digits if they are none.
+fn text_or_hex(bytes: &[u8]) -> Value {
+    let is_text = |text: &&str| !text.contains(|letter: char| letter.is_control() && !letter.is_ascii_whitespace());
+    match str::from_utf8(bytes).ok().filter(is_text) {
+        Some(text) => text.into(),
+        None => format!("hex:{}", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()).into(),
+    }
+}

@@ -1,0 +1,92 @@
+//! Tests of the three encodings of objects, and of their text.
+
+use proptest::prelude::*;
+
+use super::*;
+
+fn field(number: u8, parts: &[&[u8]]) -> Vec<u8> {
+    let body = parts.concat();
+    let length = [body.len() as u8 | 0x80, (body.len() >> 7) as u8];
+    [&[number << 3 | 2][..], &length, &body].concat()
+}
+
+fn stored(version: &str, kind: &str, fields: &[&[u8]]) -> Vec<u8> {
+    let names = field(1, &[&field(1, &[version.as_bytes()]), &field(2, &[kind.as_bytes()])]);
+    [b"k8s\0", &names[..], &field(2, fields), &field(3, &[])].concat()
+}
+
+fn entry(number: u8, name: &str, value: &[u8]) -> Vec<u8> {
+    field(number, &[&field(1, &[name.as_bytes()]), &field(2, &[value])])
+}
+
+fn deployment() -> Vec<u8> {
+    let metadata =
+        field(1, &[&field(1, &[b"web"]), &field(2, &[]), &field(9, &[b"\x08\x3c"]), &entry(11, "app", b"web")]);
+    let spec = field(2, &[b"\x08\x03", &entry(3, "web", b"nginx:1.27"), &entry(3, "conf", b"a: 1\nb: 2\n")]);
+    stored("apps/v1", "Deployment", &[&metadata, &spec, &field(10, &[b"\xff\x00"])])
+}
+
+#[test]
+fn protobuf_has_its_metadata_by_name_and_its_other_fields_by_number_c159() {
+    let object = Object::decode(&deployment()).expect("an object");
+    let expected = "apiVersion: apps/v1\nkind: Deployment\nmetadata:\n  deletionTimestamp: 1970-01-01T00:01:00Z\n  \
+                    labels:\n    app: web\n  name: web\n2:\n  1: 3\n  3:\n    1: web\n    2: nginx:1.27\n  3:\n    \
+                    1: conf\n    2: |\n      a: 1\n      b: 2\n10: hex:ff00\n";
+    assert_eq!(object.text(Secrets::Hidden), expected);
+    assert!(object.is("apps", "Deployment") && object.has_metadata("deletionTimestamp"));
+}
+
+#[test]
+fn json_in_any_order_and_cbor_give_the_same_object_c159() {
+    let json = br#" {"kind":"Cart","n":[-2,1.5,true,null],"apiVersion":"a.io/v1"}"#;
+    let cbor = b"\xd9\xd9\xf7\xa3\x41n\x84\x21\xf9\x3e\x00\xf5\xf6\x44kind\x44Cart\x4aapiVersion\x47a.io/v1";
+    assert!(Object::decode(json).is_some_and(|object| object.is("a.io", "Cart")));
+    assert_eq!(Object::decode(cbor), Object::decode(json));
+    for other in [&br#"{"kind":"Cart","spec":{"apiVersion":"v1"}}"#[..], b"apiVersion", b"k8s\0data", b""] {
+        assert_eq!(Object::decode(other), None);
+    }
+}
+
+#[test]
+fn the_data_of_a_secret_is_hidden_until_it_is_asked_for_c159() {
+    let metadata = field(1, &[&entry(12, LAST_APPLIED, b"canary")]);
+    let protobuf = stored("v1", "Secret", &[&metadata, &entry(2, "password", b"canary")]);
+    let json = br#"{"apiVersion":"v1","kind":"Secret","data":{"password":"canary"},"stringData":"canary"}"#;
+    for secret in [&protobuf[..], json].map(|value| Object::decode(value).expect("an object")) {
+        let hidden = secret.text(Secrets::Hidden);
+        assert!(hidden.contains("password: (hidden)") && !hidden.contains("canary"), "{hidden}");
+        assert_eq!(secret.text(Secrets::Shown).matches("canary").count(), 2);
+    }
+}
+
+#[test]
+fn an_encrypted_value_names_its_key() {
+    let kms = [&b"k8s:enc:kms:v2:vault:"[..], &entry(0, "data", b"7")[3..]].concat();
+    assert_eq!(encryption_key(b"k8s:enc:aescbc:v1:key1:\xff:").as_deref(), Some("aescbc:v1:key1"));
+    assert_eq!(encryption_key(&kms).as_deref(), Some("kms:v2:vault:7"));
+    assert_eq!(encryption_key(&deployment()), None);
+}
+
+#[test]
+fn deep_nesting_and_false_lengths_are_no_objects() {
+    let deep = [cbor::MAGIC, &[0x81; 100_000]].concat();
+    let long = [cbor::MAGIC, b"\x9b\xff\xff\xff\xff\xff\xff\xff\xff"].concat();
+    assert_eq!([Object::decode(&deep), Object::decode(&long)], [None, None]);
+    let nested = (0..3_000).fold(b"\x08\x01".to_vec(), |inner, _| field(2, &[&inner]));
+    let object = Object::decode(&stored("v1", "Pod", &[&nested])).expect("the deepest part stays bytes");
+    assert!(object.text(Secrets::Hidden).contains("hex:"));
+}
+
+proptest! {
+    #[test]
+    fn no_damage_causes_a_panic(changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4)) {
+        let cbor = b"\xd9\xd9\xf7\xa2\x41n\x83\x21\xf9\x3e\x00\xc1\x01\x4aapiVersion\x42v1".to_vec();
+        for mut value in [deployment(), cbor] {
+            for (position, byte) in &changes {
+                *position.get_mut(&mut value) = *byte;
+            }
+            let text = Object::decode(&value).map(|object| object.text(Secrets::Hidden));
+            prop_assert!(text.is_none_or(|text| text.starts_with("apiVersion:")));
+        }
+    }
+}

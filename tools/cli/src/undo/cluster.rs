@@ -1,0 +1,250 @@
+//! Everything that an undo asks of a cluster. The planner and the applier use nothing else, so the model test runs them
+//! without sockets and in virtual time.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use client::{
+    Client, ClusterId, Command, Completion, Effect, Entry, Error, Expiry, HistoryStatus, Index, KeyExpiry, Reply,
+    ReplyBody, Request, RevisionAt, RevisionSummary, ScanOptions, SessionId, Span, Status, Submission, Token,
+    TransactionBuilder, Version,
+};
+use protocol::reply::Versioned;
+use protocol::timeline::{DifferencePage, KeyState};
+
+use crate::args::Globals;
+use crate::lease;
+use crate::report::Report;
+
+/// The default timeout per write, long enough to survive elections.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_TIMEOUT: Duration = Duration::from_millis(200);
+/// A page of a scan ends at this many keys, or after this many bytes.
+const PAGE_KEYS_MAX: u64 = 1024;
+const PAGE_BYTES_MAX: usize = 4 << 20;
+/// The client's own calls count their tokens from 1.
+const FIRST_TOKEN: u64 = u64::MAX / 2;
+
+pub(super) trait Cluster {
+    /// The cluster's id, which any answered request has revealed.
+    fn id(&mut self) -> ClusterId;
+    /// The wall clock in milliseconds since 1970.
+    fn now_ms(&self) -> u64;
+    /// The name of the user who runs the undo.
+    fn user(&mut self) -> Result<String, Error>;
+    fn history(&mut self) -> Result<HistoryStatus, Error>;
+    fn revision_at(&mut self, seconds: u64) -> Result<RevisionAt, Error>;
+    /// Describes the last revision of a span.
+    fn summary(&mut self, span: Span<'_>) -> Result<Option<RevisionSummary>, Error>;
+    fn changes(&mut self, span: Span<'_>) -> Result<ChangePage, Error>;
+    /// Passes the versions of a key to `visit`, newest first, for as long as it returns true. A removal has no value.
+    fn versions(&mut self, key: &[u8], visit: &mut dyn FnMut(Index, Option<Entry>) -> bool) -> Result<(), Error>;
+    fn get_at(&mut self, key: &[u8], revision: Index) -> Result<Option<Entry>, Error>;
+    /// Returns the first keys of a range. The result is empty only if the range is.
+    fn scan(&mut self, from: &[u8], to: &[u8]) -> Result<Vec<(Vec<u8>, Stored)>, Error>;
+    fn leases(&mut self) -> Result<Vec<SessionId>, Error>;
+    /// Returns the leases that have a name, by that name.
+    fn named_leases(&mut self) -> Result<BTreeMap<u64, SessionId>, Report>;
+    fn get_all(&mut self, keys: &[&[u8]]) -> Vec<Result<Option<Entry>, Error>>;
+    /// Executes transactions in order. Each result is the revision, or `None` if the conditions have not held.
+    fn transact_all(&mut self, transactions: &mut [TransactionBuilder]) -> Vec<Result<Option<Index>, Error>>;
+}
+
+/// A key's value and expiry.
+#[derive(Clone, Debug)]
+pub(super) struct Stored {
+    pub(super) entry: Entry,
+    pub(super) expiry: KeyExpiry,
+}
+
+/// A key at one revision.
+#[derive(Debug)]
+pub(super) struct State {
+    /// The revision of the write or removal that led to this state, or 0 if the history has none.
+    pub(super) since: Index,
+    pub(super) stored: Option<Stored>,
+}
+
+/// A key that a span has changed.
+#[derive(Debug)]
+pub(super) struct Change {
+    pub(super) key: Vec<u8>,
+    pub(super) before: State,
+    pub(super) after: State,
+    /// The revision of the key's newest change, which may be after the span.
+    pub(super) latest: Index,
+}
+
+/// An owned [`DifferencePage`].
+pub(super) struct ChangePage {
+    pub(super) changes: Vec<Change>,
+    /// The `skip` of the next page, or 0 if this is the last page.
+    pub(super) skip: u64,
+    /// The page leaves out keys that the user may not read.
+    pub(super) has_hidden: bool,
+}
+
+/// A cluster that is reached through the client.
+pub(super) struct Remote<'a> {
+    pub(super) client: &'a mut Client,
+    pub(super) globals: &'a Globals,
+}
+
+impl ChangePage {
+    pub(super) fn of(page: &DifferencePage<'_>) -> ChangePage {
+        let state = |state: KeyState<'_>| State {
+            since: state.since,
+            stored: state.value.map(|(versioned, expiry)| Stored { entry: owned(&versioned), expiry }),
+        };
+        let changes = page.differences.iter().map(|each| Change {
+            key: each.key.to_vec(),
+            before: state(each.before),
+            after: state(each.after),
+            latest: each.latest,
+        });
+        ChangePage { changes: changes.collect(), skip: page.skip, has_hidden: page.has_hidden }
+    }
+}
+
+impl Remote<'_> {
+    /// Sends all requests at once, and returns their results in the same order. `take` returns `None` for a reply that
+    /// does not fit its request.
+    fn call_all<'r, T>(
+        &mut self,
+        requests: impl Iterator<Item = Request<'r>>,
+        take: impl Fn(&Reply<'_>) -> Option<T>,
+    ) -> Vec<Result<T, Error>> {
+        let timeout = Some(self.globals.timeout.unwrap_or(WRITE_TIMEOUT));
+        let pipeline = self.client.pipeline();
+        let mut results: Vec<Option<Result<T, Error>>> = Vec::new();
+        for (token, request) in (FIRST_TOKEN..).zip(requests) {
+            pipeline.submit(Submission { timeout, ..Submission::new(Token(token), request) });
+            results.push(None);
+        }
+        let mut done = |Completion { token, result }: Completion<'_>| {
+            let unfit = || local_error("a reply does not fit its request".to_owned());
+            results[(token.0 - FIRST_TOKEN) as usize] = Some(result.and_then(|reply| take(&reply).ok_or_else(unfit)));
+        };
+        let mut failure = String::new();
+        while pipeline.pending() > 0 && failure.is_empty() {
+            if let Err(error) = pipeline.poll(POLL_TIMEOUT, &mut done) {
+                failure = format!("this process cannot poll its sockets: {error}");
+            }
+        }
+        results.into_iter().map(|result| result.unwrap_or_else(|| Err(local_error(failure.clone())))).collect()
+    }
+}
+
+impl Cluster for Remote<'_> {
+    fn id(&mut self) -> ClusterId {
+        self.client.pipeline().cluster()
+    }
+
+    fn now_ms(&self) -> u64 {
+        jiff::Timestamp::now().as_millisecond().try_into().unwrap_or(0)
+    }
+
+    fn user(&mut self) -> Result<String, Error> {
+        let list = self.client.users()?;
+        let caller = list.users.into_iter().find(|user| user.id == list.caller);
+        // Only the caller on a node's Unix socket is not in the list.
+        Ok(caller.map_or("(local)".to_owned(), |user| user.name))
+    }
+
+    fn history(&mut self) -> Result<HistoryStatus, Error> {
+        self.client.history()
+    }
+
+    fn revision_at(&mut self, seconds: u64) -> Result<RevisionAt, Error> {
+        self.client.revision_at(seconds)
+    }
+
+    fn summary(&mut self, span: Span<'_>) -> Result<Option<RevisionSummary>, Error> {
+        self.client.revisions(span).next().transpose()
+    }
+
+    fn changes(&mut self, span: Span<'_>) -> Result<ChangePage, Error> {
+        let take = |reply: &Reply<'_>| match &reply.body {
+            ReplyBody::Differences(page) => Some(ChangePage::of(page)),
+            _ => None,
+        };
+        self.call_all(std::iter::once(Request::Differences(span)), take).remove(0)
+    }
+
+    fn versions(&mut self, key: &[u8], visit: &mut dyn FnMut(Index, Option<Entry>) -> bool) -> Result<(), Error> {
+        for version in self.client.versions(key) {
+            let wants_more = match version? {
+                Version::Written(entry) => visit(entry.revision, Some(entry)),
+                removal => visit(removal.revision(), None),
+            };
+            if !wants_more {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn get_at(&mut self, key: &[u8], revision: Index) -> Result<Option<Entry>, Error> {
+        self.client.get_at(key, revision)
+    }
+
+    fn scan(&mut self, from: &[u8], to: &[u8]) -> Result<Vec<(Vec<u8>, Stored)>, Error> {
+        let options = ScanOptions { from: from.to_vec(), to: to.to_vec(), limit: PAGE_KEYS_MAX, ..Default::default() };
+        let mut scan = self.client.scan(options)?.with_expiry();
+        let mut page = Vec::new();
+        let mut bytes = 0;
+        while bytes < PAGE_BYTES_MAX {
+            let Some(item) = scan.next().transpose()? else { break };
+            let expiry = scan.last_expiry().unwrap_or(KeyExpiry { ends: Expiry::Never, left_ms: 0 });
+            bytes += item.key.len() + item.entry.value.len();
+            page.push((item.key, Stored { entry: item.entry, expiry }));
+        }
+        Ok(page)
+    }
+
+    fn leases(&mut self) -> Result<Vec<SessionId>, Error> {
+        Ok(self.client.leases()?.iter().map(|lease| lease.id).collect())
+    }
+
+    fn named_leases(&mut self) -> Result<BTreeMap<u64, SessionId>, Report> {
+        lease::by_name(self.client, self.globals)
+    }
+
+    fn get_all(&mut self, keys: &[&[u8]]) -> Vec<Result<Option<Entry>, Error>> {
+        let take = |reply: &Reply<'_>| match &reply.body {
+            ReplyBody::Value(found) => Some(Some(owned(found))),
+            _ => None,
+        };
+        let or_missing = |error: Error| if error.status == Status::NotFound { Ok(None) } else { Err(error) };
+        let results = self.call_all(keys.iter().map(|key| Request::Get { key }), take);
+        results.into_iter().map(|result| result.or_else(or_missing)).collect()
+    }
+
+    fn transact_all(&mut self, transactions: &mut [TransactionBuilder]) -> Vec<Result<Option<Index>, Error>> {
+        let requests = transactions.iter_mut().map(|each| Request::Write(Command::Transaction(each.transaction())));
+        self.call_all(requests, |reply| match &reply.body {
+            ReplyBody::Decided(result) => Some(result.held.then_some(reply.header.revision)),
+            _ => None,
+        })
+    }
+}
+
+pub(super) fn owned(versioned: &Versioned<'_>) -> Entry {
+    let Versioned { value, revision, create_revision, version } = *versioned;
+    Entry { value: value.to_vec(), revision, create_revision, version }
+}
+
+/// A failure in this process, after which the outcome of the requests in flight is unknown.
+pub(super) fn local_error(message: String) -> Error {
+    Error {
+        status: Status::Internal,
+        reason: client::Reason::None,
+        effect: Effect::Unknown,
+        cause: client::Cause::Answered,
+        leader: None,
+        endpoint: None,
+        message,
+        attempts: 0,
+        more: client::More::Nothing,
+    }
+}

@@ -1,0 +1,47 @@
+//! The terminal on which an undo reports and asks.
+
+use std::io::{self, BufRead as _, Read as _};
+
+use crate::args::{Globals, Output};
+use crate::output;
+
+pub(super) trait Console {
+    fn format(&self) -> Output;
+    /// Prints a line to standard output.
+    fn line(&mut self, line: &str) -> io::Result<()>;
+    /// Prints a note to standard error.
+    fn note(&mut self, note: &str);
+    /// Asks whether to go ahead.
+    fn is_confirmed(&mut self) -> bool;
+}
+
+/// The standard streams of this process.
+pub(super) struct Terminal<'a>(pub(super) &'a Globals);
+
+impl Console for Terminal<'_> {
+    fn format(&self) -> Output {
+        self.0.output
+    }
+
+    fn line(&mut self, line: &str) -> io::Result<()> {
+        output::try_line(line)
+    }
+
+    fn note(&mut self, note: &str) {
+        output::note(self.0, note);
+    }
+
+    fn is_confirmed(&mut self) -> bool {
+        // A script that reads JSON cannot answer.
+        if self.0.output == Output::Json {
+            return false;
+        }
+        let mut answer = String::new();
+        eprint!("Go ahead? [y/N] ");
+        let _ = io::stdin().lock().take(64).read_line(&mut answer);
+        if !answer.ends_with('\n') || !output::is_screen(&io::stdin()) {
+            eprintln!();
+        }
+        ["y", "yes"].contains(&&*answer.trim().to_lowercase())
+    }
+}

@@ -1,0 +1,171 @@
+//! The rules by which an undo leaves a key alone (C-154, C-155, C-157). Every form of the command goes through them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::{Expiry, Index, SessionId};
+use protocol::locks::LockKey;
+
+use super::cluster::{Cluster, Stored};
+use super::kubernetes::{self, EncryptionKeys};
+use super::plan::{Lifetime, Write};
+use super::{failed, UndoArgs};
+use crate::report::Report;
+
+/// The reason why an undo leaves a key as it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Skip {
+    /// This revision, which is not undone, has changed the key.
+    ChangedSince(Index),
+    /// The key has changed after it was planned.
+    ChangedMeanwhile,
+    /// The key had a lease.
+    Leased,
+    /// The key has a lease now that it did not have before.
+    Held,
+    /// The key has a TTL or is a Lease object, so it may be a lock.
+    MayBeLock,
+    /// The key was that of a contender for a lock or in an election.
+    Contender,
+    LeaseEnded,
+    Expired,
+    /// The object was marked for deletion, and cannot return as it was before.
+    Marked,
+    RetiredEncryptionKey,
+    OverLimit,
+}
+
+/// The value that a key should get back.
+pub(super) struct Wanted {
+    pub(super) value: Vec<u8>,
+    /// The revision of the value in this cluster's history, or 0 if it is from another cluster.
+    pub(super) revision: Index,
+    pub(super) create_revision: Index,
+    pub(super) expiry: Expiry,
+    /// For a key with a TTL: when it expires, in milliseconds since 1970.
+    pub(super) deadline_ms: u64,
+}
+
+pub(super) struct Rules<'a> {
+    arguments: &'a UndoArgs,
+    /// The leases with which keys may return. Empty without `--leased`.
+    live_leases: BTreeSet<SessionId>,
+    /// The leases by name, once a key has needed them. An error means that the user may not list them.
+    named_leases: Option<Result<BTreeMap<u64, SessionId>, Report>>,
+    encryption_keys: EncryptionKeys,
+    /// `--leased` has permitted a write to a key that may be a lock.
+    pub(super) risks_two_holders: bool,
+}
+
+impl<'a> Rules<'a> {
+    pub(super) fn new(cluster: &mut dyn Cluster, arguments: &'a UndoArgs) -> Result<Rules<'a>, Report> {
+        let live_leases = if arguments.leased { cluster.leases().map_err(failed)? } else { Vec::new() };
+        Ok(Rules {
+            arguments,
+            live_leases: live_leases.into_iter().collect(),
+            named_leases: None,
+            encryption_keys: EncryptionKeys::default(),
+            risks_two_holders: false,
+        })
+    }
+
+    /// Returns the write that turns `present` into `wanted`, or the reason against it.
+    pub(super) fn write(
+        &mut self,
+        cluster: &mut dyn Cluster,
+        key: &[u8],
+        wanted: Option<Wanted>,
+        present: Option<&Stored>,
+    ) -> Result<Result<Write, Skip>, Report> {
+        let lifetime = match self.lifetime(cluster, key, wanted.as_ref(), present) {
+            Ok(lifetime) => lifetime,
+            Err(skip) => return Ok(Err(skip)),
+        };
+        let expected = present.map_or(Index(0), |present| present.entry.revision);
+        let Some(mut wanted) = wanted else {
+            return Ok(Ok(Write { key: key.to_vec(), expected, created: Index(u64::MAX), value: None, lifetime }));
+        };
+        // A controller would delete a marked object within seconds, together with anything that has taken its place.
+        let is_being_deleted = present.is_some_and(|present| kubernetes::is_marked(key, &present.entry.value));
+        if !is_being_deleted && kubernetes::is_marked(key, &wanted.value) {
+            let unmarked =
+                if present.is_none() { kubernetes::before_mark(cluster, key, wanted.revision)? } else { None };
+            let Some(unmarked) = unmarked else { return Ok(Err(Skip::Marked)) };
+            wanted.value = unmarked;
+        }
+        if !self.arguments.any_encryption_key && !self.encryption_keys.can_read(cluster, key, &wanted.value)? {
+            return Ok(Err(Skip::RetiredEncryptionKey));
+        }
+        Ok(Ok(Write {
+            key: key.to_vec(),
+            expected,
+            created: wanted.create_revision,
+            value: Some(wanted.value),
+            lifetime,
+        }))
+    }
+
+    /// Returns how long a key lives after it has returned, unless it serves to coordinate its clients.
+    fn lifetime(
+        &mut self,
+        cluster: &mut dyn Cluster,
+        key: &[u8],
+        wanted: Option<&Wanted>,
+        present: Option<&Stored>,
+    ) -> Result<Lifetime, Skip> {
+        let old = wanted.map_or(Expiry::Never, |wanted| wanted.expiry);
+        let new = present.map_or(Expiry::Never, |present| present.expiry.ends);
+        // Taking a key from a lease would end a lock without its holder knowing.
+        if new.lease().is_some() && new.lease() != old.lease() {
+            return Err(Skip::Held);
+        }
+        let lifetime = match (old.lease(), wanted) {
+            // A contender that has resigned never resigns again, so its key would block all others.
+            (Some(lease), _) if self.is_contender(cluster, key, lease) => return Err(Skip::Contender),
+            (Some(_), _) if !self.arguments.leased => return Err(Skip::Leased),
+            (Some(lease), _) if self.live_leases.contains(&lease) => Lifetime::Lease(lease),
+            (Some(_), _) => return Err(Skip::LeaseEnded),
+            (None, Some(&Wanted { expiry: Expiry::At(_), deadline_ms, .. })) => {
+                (deadline_ms > cluster.now_ms()).then_some(Lifetime::Until(deadline_ms)).ok_or(Skip::Expired)?
+            }
+            (None, _) => Lifetime::Forever,
+        };
+        let is_lease_object = present.is_some_and(|present| kubernetes::is_lease(key, &present.entry.value));
+        let may_have_holder = new != Expiry::Never || is_lease_object;
+        // The other forms bring a key back only if nobody has taken it since the mistake.
+        let may_have_had_holder = old != Expiry::Never && self.arguments.overwrites();
+        if may_have_holder || may_have_had_holder {
+            self.arguments.leased.then_some(()).ok_or(Skip::MayBeLock)?;
+            self.risks_two_holders = true;
+        }
+        Ok(lifetime)
+    }
+
+    fn is_contender(&mut self, cluster: &mut dyn Cluster, key: &[u8], lease: SessionId) -> bool {
+        let Some(lock_key) = LockKey::of(key) else { return false };
+        let Some(name) = lock_key.required_lease() else { return true };
+        let names = self.named_leases.get_or_insert_with(|| cluster.named_leases());
+        names.as_ref().map_or(true, |names| names.get(&name) == Some(&lease))
+    }
+}
+
+impl Skip {
+    /// Returns the name for scripts, and the words for people.
+    pub(super) fn describe(self) -> (&'static str, String) {
+        let (name, words) = match self {
+            Skip::ChangedSince(revision) => return ("changed_since", format!("changed since, at revision {revision}")),
+            Skip::ChangedMeanwhile => ("changed_meanwhile", "changed after the plan was made"),
+            Skip::Leased => ("leased", "it had a lease; see --leased"),
+            Skip::Held => ("held", "a lease holds it now"),
+            Skip::MayBeLock => ("may_be_lock", "it may be a lock; see --leased"),
+            Skip::Contender => ("contender", "it belongs to a lock or an election"),
+            Skip::LeaseEnded => ("lease_ended", "its lease has ended"),
+            Skip::Expired => ("expired", "its time to live has passed"),
+            Skip::Marked => ("marked_for_deletion", "it was marked for deletion; name an earlier state"),
+            Skip::RetiredEncryptionKey => {
+                ("retired_encryption_key", "no current object is encrypted as it is; see --any-encryption-key")
+            }
+            Skip::OverLimit => ("over_limit", "it exceeds a limit of the server"),
+        };
+        (name, words.to_owned())
+    }
+}
