@@ -165,14 +165,10 @@ pub const LEASES_GATHERED_MAX: usize = 64 * 1024;
 /// Bytes of recent changes that a node keeps for watches (C-46). This covers a few seconds of writes, so that a client whose node fails
 /// can resume its watches at another node.
 pub const RECENT_CHANGES_BYTES: usize = 64 * 1024 * 1024;
-/// The least limit on the watches of an io thread. See [`memory::Budgets::watches`].
-pub const WATCHES_MIN: usize = 64 * 1024;
 /// Maximum number of watches per connection.
 pub const WATCHES_PER_CONNECTION_MAX: usize = 1024;
 /// Maximum number of watches per io thread on ranges other than a single key or a prefix. Every change is compared with each such range.
 pub const WATCHES_OF_ODD_RANGES_MAX: usize = 1024;
-/// The keys that define the watched ranges of an io thread may take this many bytes for each watch that it may have.
-pub const WATCHED_KEY_BYTES: usize = 256;
 /// Bytes of changes at which an event frame is full. The frame still takes the rest of the current revision. The limit is small, so that
 /// even with thousands of lagging watches, each watch gets a frame several times a second.
 pub const WATCH_FRAME_BYTES: usize = 32 * 1024;
@@ -609,8 +605,6 @@ pub const CONNECTIONS_WAITING_MAX: i32 = 4 * 1024;
 /// Clients accepted per iteration of the event loop. Accepting them takes a few milliseconds, so connected clients are still served during
 /// a flood of new connections.
 pub const CLIENT_ACCEPTS_PER_TURN: usize = 256;
-/// The least limit on the connections of an io thread. See [`memory::Budgets::connections`].
-pub const CLIENT_CONNECTIONS_MIN: usize = 16 * 1024;
 /// File descriptors that clients may not use, plus three per io thread. They cover the log and its next segment, the meta files, peers,
 /// unauthenticated connections to the peer port, polls and wakers. Without this reserve, clients could leave the log unable to open its
 /// next segment, and the process would exit.
@@ -648,8 +642,6 @@ pub const SOCKET_BUFFER_PARTS: u64 = 512;
 pub const SOCKET_BUFFER_BYTES: std::ops::Range<u64> = 128 * 1024..1024 * 1024;
 /// How long a connection that does not fit may stay for a probe or a renewal, in milliseconds.
 pub const BRIEF_CONNECTION_MS: u64 = 1_000;
-/// Memory for unsent replies per io thread, in bytes.
-pub const IO_UNSENT_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Capacity that an idle connection keeps for replies, in bytes.
 pub const CLIENT_OUT_BYTES_KEPT: usize = 16 * 1024;
 /// Reads are postponed while a connection has too much unsent output. At most this many of them are answered before other connections are

@@ -82,7 +82,7 @@ impl Connections {
     /// Frees the buffers that are kept only to save time, and closes the connections that have lingered.
     fn release_idle_memory(&mut self, host: &mut dyn Host) {
         let is_scarce = |share| !self.service.ledger.is_ample(share, 0);
-        if is_scarce(Share::Calls) {
+        if CONTESTED.into_iter().any(is_scarce) {
             self.buffers.trim();
             self.front_ends.release_memory();
         }

@@ -1,6 +1,5 @@
 //! The limits of the etcd port. Those with a counterpart in etcd have etcd's default.
 
-use engine::limits::memory::FrontEndMemory;
 use engine::limits::STORED_VALUE_BYTES_MAX;
 
 /// The largest request that writes.
@@ -33,6 +32,3 @@ pub const PROGRESS_INTERVAL_MS: u64 = 5_000;
 pub const BCRYPT_COST: u32 = 10;
 /// The time to live of the lease that a lock or a campaign gets if it names none.
 pub const DEFAULT_LEASE_SECONDS: i64 = 60;
-
-pub const MEMORY: FrontEndMemory =
-    FrontEndMemory { what: "etcd calls and forwarded writes", reply_bytes: 64 << 20, shared_bytes: 0 };

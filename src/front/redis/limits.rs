@@ -1,15 +1,7 @@
 //! Limits of the Redis ports.
 
 use engine::limits::forwarding::PROGRAM_READ_BYTES_MAX;
-use engine::limits::memory::FrontEndMemory;
 use engine::limits::{COPIED_COMMAND_BYTES_MAX, POOL_CLASS_BYTES};
-
-/// The worst-case memory of this front end, for a node's memory plan.
-pub const MEMORY: FrontEndMemory = FrontEndMemory {
-    what: "transactions, cursors and forwarded writes of Redis clients",
-    reply_bytes: REPLY_BYTES_MAX,
-    shared_bytes: CURSOR_BYTES_MAX,
-};
 
 /// Default of `redis-leader-wait`, in milliseconds: longer than an election after a crash, shorter than most clients' timeouts.
 pub const LEADER_WAIT_MS: u64 = 1_500;

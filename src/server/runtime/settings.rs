@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use diagnostics::Limit;
 use engine::limits;
-use engine::limits::memory::{Budgets, FrontEndMemory};
+use engine::limits::memory::Budgets;
 use engine::node::start_history::Starts;
 use engine::raft::Tuning;
 use engine::replica::{self, ReadsBy};
@@ -522,19 +522,6 @@ impl RedisConfig {
     /// Whether either port is on.
     pub fn is_on(&self) -> bool {
         self.listen.iter().any(Option::is_some)
-    }
-
-    /// The memory that the Redis ports and the etcd port can use, if any of them is enabled.
-    pub fn memory(&self, has_etcd: bool) -> Option<FrontEndMemory> {
-        let (redis, etcd) = (redis::limits::MEMORY, etcd::limits::MEMORY);
-        let reply_bytes = redis.reply_bytes + 2 * etcd.reply_bytes;
-        match (self.is_on(), has_etcd) {
-            (true, true) => {
-                Some(FrontEndMemory { what: "Redis commands, etcd calls and forwarded writes", reply_bytes, ..redis })
-            }
-            (true, false) => Some(redis),
-            (false, _) => has_etcd.then_some(etcd),
-        }
     }
 }
 

@@ -11,10 +11,6 @@ use super::*;
 const MIB: u64 = 1 << 20;
 /// The memory of a process without a limit. It is small enough for sums.
 const UNLIMITED_BYTES: u64 = 1 << 56;
-/// The most that an idle connection takes: its reply buffer, a TLS record, and its state.
-const CONNECTION_BYTES: usize = CLIENT_OUT_BYTES_KEPT + tls::RECORD_BYTES_MAX + 8 * 1024;
-/// The most that a watch takes, with its share of the watched keys. The service and the front end each have a copy.
-const WATCH_BYTES: usize = 2 * (WATCHED_KEY_BYTES + 256);
 /// The setting `client-bytes`. Its default depends on the memory, and is at most this one.
 pub const CLIENT_BYTES: SizeLimits = SizeLimits { min: 8 << 20, default: 8 << 30, max: 1 << 40 };
 /// A node with no more memory than this keeps no spare pages, neither for the store nor in the allocator.
@@ -49,16 +45,8 @@ pub struct Budgets {
     pub batch: usize,
     /// Changes that are kept for watches.
     pub recent_changes: usize,
-    /// Replies that clients have not read yet, per io thread.
-    pub unsent: usize,
-    /// Unfinished commands that a front end holds for its connections, such as open transactions, per io thread.
-    pub front_end: usize,
     /// Writes that wait for the leader.
     pub relayed: usize,
-    /// The number of connections per io thread. Further connections are closed at once.
-    pub connections: usize,
-    /// The number of watches per io thread.
-    pub watches: usize,
 }
 
 /// The settings that the split depends on.
@@ -77,17 +65,6 @@ pub struct Holder {
     pub bytes: u64,
 }
 
-/// The memory that a front end can use beyond [`Budgets::front_end`].
-#[derive(Clone, Copy, Debug)]
-pub struct FrontEndMemory {
-    /// A description of the data held.
-    pub what: &'static str,
-    /// The largest reply that an io thread builds.
-    pub reply_bytes: usize,
-    /// The state that all io threads share.
-    pub shared_bytes: usize,
-}
-
 impl Budgets {
     /// The budgets when memory is not limited.
     pub const UNLIMITED: Budgets = Budgets::unsplit(UNLIMITED_BYTES, Shape { io_threads: 1, client_bytes: None });
@@ -104,10 +81,7 @@ impl Budgets {
         let store = account - margin;
         // The rest is for the indexes of the keys, and for the history.
         let state = (usable(store) / 11 * 10 / MIB * MIB).clamp(STATE_BYTES.min, STATE_BYTES.max);
-        let per_thread = |share: u64, bytes: usize| (share / u64::from(shape.io_threads.max(1))) as usize / bytes;
-        let connections = per_thread(memory / 16, CONNECTION_BYTES).max(CLIENT_CONNECTIONS_MIN);
-        let watches = per_thread(memory / 64, WATCH_BYTES).max(WATCHES_MIN);
-        Budgets { fixed, clients, store, margin, state, connections, watches, ..unsplit }
+        Budgets { fixed, clients, store, margin, state, ..unsplit }
     }
 
     /// The sizes of the three accounts, with their names.
@@ -193,11 +167,7 @@ impl Budgets {
             uncommitted: bounded(memory / 128, least, RAFT_UNCOMMITTED_BYTES_MAX),
             batch: bounded(memory / 256 / io_threads, BATCH_BYTES_MIN, IO_BATCH_BYTES_MAX),
             recent_changes: bounded(memory / 64, 2 * least, RECENT_CHANGES_BYTES),
-            unsent: bounded(memory / 32 / io_threads, 4 * CLIENT_OUT_BYTES_MAX, IO_UNSENT_BYTES_MAX),
-            front_end: bounded(memory / 64 / io_threads, 3 * VALUE_BYTES_MAX, 64 * least),
             relayed: bounded(memory / 128, least, forwarding::RELAYED_BYTES_MAX),
-            connections: CLIENT_CONNECTIONS_MIN,
-            watches: WATCHES_MIN,
         }
     }
 }
