@@ -6,8 +6,10 @@ use super::contract::{ConnectionId, EndpointId, Kind, Own, Span, Time, Token};
 use super::numbering::Number;
 use crate::error::Cause;
 
-/// The maximum timeout for one attempt of a numbered write.
+/// The maximum timeout for one attempt.
 const ATTEMPT_MAX: Span = Span(16_000_000_000);
+/// How often a read is repeated with its first timeout. One silent node should not make the next attempts slow.
+const QUICK_READ_RETRIES: u32 = 2;
 
 /// The origin of an operation: the caller or the state machine itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,12 +76,16 @@ impl Operation {
         self.kind != Kind::Write || self.number.is_some()
     }
 
-    /// Returns the time at which an unanswered attempt is retried on another node. The timeout of a write doubles with each attempt,
-    /// because on a busy cluster an unanswered write is usually just slow, and frequent retries would add load.
+    /// Returns the time at which an unanswered attempt is retried on another node. The timeout doubles,
+    /// because a cluster that is merely slow would otherwise never answer in time, and retries would add to its load.
     pub(super) fn attempt_deadline(&self, since: Time, timeout: Span) -> Time {
         match (self.kind, self.number) {
-            (Kind::Read, _) => since.plus(timeout),
-            (Kind::Repeatable, None) if matches!(self.origin, Origin::Own(_)) => since.plus(timeout),
+            (Kind::Read, _) => {
+                since.plus(Span(doubled(timeout, self.timeouts.saturating_sub(QUICK_READ_RETRIES), ATTEMPT_MAX)))
+            }
+            (Kind::Repeatable, None) if matches!(self.origin, Origin::Own(_)) => {
+                since.plus(Span(doubled(timeout, self.timeouts, ATTEMPT_MAX)))
+            }
             (Kind::Repeatable | Kind::Write, None) if !self.is_urgent => Time(u64::MAX),
             // Count only timeouts here, so that repeated redirects to a hung leader do not lengthen an urgent operation's timeout.
             _ if self.is_urgent => since.plus(Span(doubled(timeout, self.timeouts, ATTEMPT_MAX))),

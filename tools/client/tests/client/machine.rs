@@ -279,6 +279,23 @@ fn an_unanswered_read_is_retried_on_another_node() {
 }
 
 #[test]
+fn a_cluster_that_is_slower_than_the_first_attempt_still_answers() {
+    // With sessions, the first request opens the session.
+    for (kind, sessions, expected) in [(Kind::Read, false, [1, 1, 1, 2, 4]), (Kind::Write, true, [1, 2, 4, 8, 16])] {
+        let mut rig = Rig::with(|settings| Settings { endpoints: vec!["a:1".to_owned()], sessions, ..settings });
+        let deadline = Time(rig.now.0 + 60_000 * MS);
+        let connection = connect(&rig.step(Input::Submit { token: Token(1), kind, deadline, only: None }));
+        rig.step(Input::Connected(connection));
+        let seconds = expected.map(|_| {
+            let before = rig.now;
+            rig.wait();
+            (rig.now.0 - before.0) / (1000 * MS)
+        });
+        assert_eq!(seconds, expected, "{kind:?}");
+    }
+}
+
+#[test]
 fn late_doubled_and_invented_replies_are_ignored() {
     let mut rig = Rig::new();
     let sent = rig.sent(Kind::Write);
