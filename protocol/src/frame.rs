@@ -27,6 +27,8 @@ pub const LENGTH_MIN: u32 = (HEADER_BYTES - LENGTH_BYTES) as u32;
 const LENGTH_BYTES: usize = 4;
 /// The offset of the first byte that the checksum covers.
 const COVERED_FROM: usize = 8;
+/// The offset of the kind.
+pub(crate) const KIND_AT: usize = 12;
 /// The number of checksummed bytes in a frame without payload: the fields `covered`, kind, flags and reserved.
 const COVERED_MIN: u32 = (HEADER_BYTES - COVERED_FROM) as u32;
 
@@ -138,7 +140,7 @@ pub fn split(bytes: &[u8], max: usize) -> Result<Option<(Frame<'_>, usize)>, Fra
     if header[13..HEADER_BYTES] != [0, 0, 0] {
         return Err(FrameError::Reserved);
     }
-    Ok(bytes.get(HEADER_BYTES..whole).map(|payload| (Frame { number: header[12], covered, payload }, whole)))
+    Ok(bytes.get(HEADER_BYTES..whole).map(|payload| (Frame { number: header[KIND_AT], covered, payload }, whole)))
 }
 
 /// Appends a frame header and calls `payload` to write the payload. `payload_len` is the length of the whole payload. If the kind has

@@ -67,6 +67,18 @@ impl Envelope {
         });
     }
 
+    /// Returns the kind, cluster and term of a peer message of which only the beginning has arrived, or `None` if too
+    /// little has arrived, or if that is malformed. Only for AppendEntries has the checksum verified the result.
+    pub fn peek(bytes: &[u8]) -> Option<(Kind, ClusterId, Term)> {
+        let head = bytes.get(..HEADER_BYTES + APPEND_ENTRIES_HEAD_BYTES)?;
+        frame::split(head, usize::MAX).ok()?;
+        let kind = Kind::from_wire(head[frame::KIND_AT]).ok().filter(|kind| kind.group() == Group::Peer)?;
+        let mut fields = Fields::new(&head[HEADER_BYTES..]);
+        let cluster = ClusterId(fields.u64("cluster").ok()?);
+        fields.take(16, "incarnation, from and to").ok()?;
+        Some((kind, cluster, Term(fields.u64("term").ok()?)))
+    }
+
     /// Decodes a peer message. `keep` converts each entry body in the frame to `Bytes`, either as a slice of the shared read
     /// buffer (`|body| buffer.slice_ref(body)`) or as a copy (`Bytes::copy_from_slice`).
     ///

@@ -4,7 +4,9 @@ use protocol::format::HardState;
 use protocol::message::{Capacity, Message};
 use protocol::{EntryId, Index, NodeId, Round, Term};
 
+use super::backoff::Backoff;
 use super::progress::Progress;
+use super::slow_leader::Departures;
 use super::{quorum, Campaign, Follower, Leader, Raft, Role};
 use crate::time::{Span, Time};
 
@@ -20,8 +22,8 @@ const GRANT_POSTPONES: Span = Span::millis(50);
 /// slightly longer, and would refuse the PreVote.
 const PROMISES_SPREAD: Span = Span::millis(2);
 
-/// The timers of a node that is not the leader.
-#[derive(Clone, Debug)]
+/// The timers that outlast a role.
+#[derive(Clone, Debug, Default)]
 pub(super) struct Timers {
     /// The ordinary, randomised election timeout.
     pub(super) election: Time,
@@ -31,6 +33,13 @@ pub(super) struct Timers {
     pub(super) booting: bool,
     /// Until this time the node neither votes nor campaigns in any term, except in a leadership transfer (C-14).
     pub(super) promised_until: Time,
+    /// Set from this node's vote until it knows a leader or its timer expires: until when the other voters are
+    /// probably storing their votes (C-16).
+    pub(super) votes_due: Option<Time>,
+    pub(super) backoff: Backoff,
+    pub(super) departures: Departures,
+    /// When this node last repeated a reply because an AppendEntries was incomplete (C-12).
+    pub(super) reply_repeated: Time,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -57,7 +66,10 @@ impl Raft {
     }
 
     pub(super) fn draw_election_timeout(&mut self, now: Time) {
-        let min = self.settings.tuning.election_timeout_min;
+        self.draw_timeout(now, self.settings.tuning.election_timeout_min);
+    }
+
+    fn draw_timeout(&mut self, now: Time, min: Span) {
         // A node that is short of capacity lets the others campaign first.
         let delay = if self.capacities.own == Capacity::Enough { Span::ZERO } else { min };
         self.timers.election = now + delay + self.random.span(min, min.times(2));
@@ -90,15 +102,22 @@ impl Raft {
         if now < self.timers.next() {
             return;
         }
-        if self.disk_hangs(now) || !self.is_voter() {
-            // This node cannot campaign: its disk could not store the vote (C-13), or it is not a voter. Forget the leader and check again
-            // later.
-            self.timers.early = None;
-            self.follow(now, self.hard_state.term, None);
-            self.draw_election_timeout(now);
-            return;
+        // The wait for this node's own sync does not count: the timer starts anew when the vote is durable (C-16).
+        let can_campaign = self.is_voter() && !self.is_storing_vote() && !self.is_sync_overdue(now);
+        if can_campaign {
+            return self.pre_campaign(now);
         }
-        self.pre_campaign(now);
+        self.timers.early = None;
+        if matches!(self.role, Role::Follower(_)) {
+            self.follow(now, self.hard_state.term, None); // forgets the silent leader
+        }
+        self.draw_election_timeout(now);
+    }
+
+    /// Whether this node has cast a vote that is not durable yet.
+    pub(super) fn is_storing_vote(&self) -> bool {
+        let HardState { term, vote, .. } = self.hard_state;
+        vote.is_some() && (term, vote) != (self.durable_hard_state.term, self.durable_hard_state.vote)
     }
 
     /// Starts a PreVote. The term does not change, so a node that cannot win does not disrupt the cluster.
@@ -109,7 +128,15 @@ impl Raft {
         let early = self.timers.early.take().filter(|early| now >= early.at && early.retries > 0);
         self.timers.early =
             early.map(|early| Early { at: now + self.random.span(RETRY.0, RETRY.1), retries: early.retries - 1 });
-        self.role = Role::PreCandidate(Campaign::new(self.settings.id));
+        if self.timers.votes_due.take().is_some() {
+            self.timers.backoff.double();
+        }
+        let votes = match &mut self.role {
+            Role::Candidate(campaign) => std::mem::take(&mut campaign.answers),
+            Role::PreCandidate(campaign) => std::mem::take(&mut campaign.votes),
+            Role::Follower(_) | Role::Leader(_) => Vec::new(),
+        };
+        self.role = Role::PreCandidate(Campaign { votes, ..Campaign::new(vec![(self.settings.id, true)]) });
         self.campaigns += 1;
         if self.has_won() {
             self.campaign(now, false);
@@ -129,9 +156,9 @@ impl Raft {
         self.hard_state = HardState { term, vote: Some(self.settings.id), ..self.hard_state };
         self.timers.early = None;
         self.draw_election_timeout(now);
-        // This node's own vote counts only once it is durable: see `own_vote_persisted`.
+        // This node's own vote counts only once it is durable: see `vote_persisted`.
         let ask_again = now + self.settings.tuning.heartbeat;
-        self.role = Role::Candidate(Campaign { answers: Vec::new(), ask_again, is_transfer });
+        self.role = Role::Candidate(Campaign { ask_again, is_transfer, ..Campaign::new(Vec::new()) });
         let last = self.log.last();
         for peer in self.other_voters() {
             self.send_when_durable(peer, Message::RequestVote { last, transfer: is_transfer });
@@ -158,11 +185,17 @@ impl Raft {
         }
     }
 
-    /// Counts a candidate's own vote once that vote is durable.
-    pub(super) fn own_vote_persisted(&mut self, now: Time) {
-        let counts = self.durable_hard_state.term == self.hard_state.term
-            && self.durable_hard_state.vote == Some(self.settings.id);
-        if let (true, Role::Candidate(campaign)) = (counts, &mut self.role) {
+    /// Starts the election's timer, now that this node's vote is durable and its messages have left. Counts a
+    /// candidate's own vote.
+    pub(super) fn vote_persisted(&mut self, now: Time) {
+        if self.leader().is_some() {
+            return;
+        }
+        let votes_due = now + self.timers.backoff.vote_time();
+        self.timers.votes_due = Some(votes_due);
+        // The random range grows too, because campaigns that begin within a round trip of each other split the vote.
+        self.draw_timeout(votes_due, self.quorum_timeout());
+        if let Role::Candidate(campaign) = &mut self.role {
             campaign.answer(self.settings.id, true);
             self.conclude(now);
         }
@@ -178,6 +211,10 @@ impl Raft {
         if !granted {
             // Reply with this node's term, so that a node with an older term learns it (T-19).
             self.send(from, Message::PreVoteReply { granted });
+            return;
+        }
+        // A new election would cut short the one that still waits for disks. The sender will ask again (C-16).
+        if self.is_storing_vote() || self.timers.votes_due.is_some_and(|due| now < due) {
             return;
         }
         self.send_in_term(from, term, Message::PreVoteReply { granted });
@@ -218,10 +255,25 @@ impl Raft {
 
     pub(super) fn vote_answered(&mut self, now: Time, from: NodeId, granted: bool) {
         // No request is sent before this node's own vote is durable, so an earlier reply cannot be valid.
-        let asked = self.durable_hard_state == self.hard_state;
-        if let (true, Role::Candidate(campaign)) = (asked, &mut self.role) {
-            campaign.answer(from, granted);
-            self.conclude(now);
+        if self.durable_hard_state != self.hard_state {
+            return;
+        }
+        match &mut self.role {
+            Role::Candidate(campaign) => {
+                campaign.answer(from, granted);
+                self.conclude(now);
+            }
+            Role::PreCandidate(campaign) if !campaign.votes.is_empty() => {
+                let mut election = Campaign::new(std::mem::take(&mut campaign.votes));
+                election.answer(from, granted);
+                campaign.votes.clone_from(&election.answers);
+                if self.count(&election, true) >= self.majority() {
+                    crate::mark!("raft: elected by a late vote");
+                    self.role = Role::Candidate(election);
+                    self.lead(now);
+                }
+            }
+            Role::PreCandidate(_) | Role::Follower(_) | Role::Leader(_) => {}
         }
     }
 
@@ -248,6 +300,7 @@ impl Raft {
                 if self.count(campaign, false) >= self.majority() =>
             {
                 self.role = Role::Follower(Follower::of(None, now));
+                self.timers.votes_due = self.timers.votes_due.map(|due| due.min(now));
             }
             _ => {}
         }
@@ -257,6 +310,8 @@ impl Raft {
         assert_eq!(self.durable_hard_state, self.hard_state, "a leader's term and vote are durable");
         self.timers.early = None;
         self.timers.booting = false;
+        self.timers.votes_due = None;
+        self.timers.backoff.begin_term();
         let is_transfer = matches!(&self.role, Role::Candidate(campaign) if campaign.is_transfer);
         let leader = Leader::new(now, self);
         self.role = Role::Leader(leader);
@@ -287,6 +342,7 @@ impl Raft {
         follower.contacted = now;
         self.timers.early = None;
         self.timers.booting = false;
+        self.timers.votes_due = None;
         self.draw_leader_timeout(now);
     }
 
@@ -345,46 +401,40 @@ impl Raft {
         self.timers.early = Some(Early { at: free + RANK_STEP.times(rank) + spread, retries: RETRIES });
     }
 
-    /// Leader: runs its timers. Steps down if it has lost its quorum (CheckQuorum), its disk hangs (C-13), or a majority has more capacity.
+    /// Leader: runs its timers. Steps down if it has lost its quorum (CheckQuorum), or if a majority has faster disks
+    /// (C-13) or more capacity.
     pub(super) fn tick_leader(&mut self, now: Time) {
         self.expire_transfer(now);
         self.check_learners(now);
-        let timeout = self.settings.tuning.election_timeout_min;
-        let hangs = sabotage!(HungDiskLeads, self.disk_hangs(now), false);
         let Role::Leader(leader) = &self.role else { return };
-        let contacted = leader.voters().filter(|peer| now.since(peer.contacted) < timeout).count() + 1;
-        let contacted = sabotage!(NoStepDown, contacted, self.majority());
-        let yields = self.should_yield(now);
-        if hangs || yields || contacted < self.majority() {
-            if hangs {
-                crate::mark!("raft: stepped down because the disk hangs");
+        if now >= self.quorum_lost_at(leader) {
+            // If no round has ever returned, the election was won too slowly to be of use (C-16).
+            if leader.confirmed_round == Round(0) {
+                self.timers.backoff.double();
             }
-            if yields {
-                crate::mark!("raft: stepped down because others have more room");
-            }
-            let term = self.hard_state.term;
-            self.follow(now, term, None);
+        } else if self.should_yield(now) {
+            crate::mark!("raft: stepped down because others have more room");
+        } else if sabotage!(HungDiskLeads, self.leave_for_disk(now), false) {
+            crate::mark!("raft: stepped down because the disk hangs");
+        } else {
+            return;
         }
+        self.follow(now, self.hard_state.term, None);
     }
 
-    /// Whether this node's pending appends have made no progress for an election timeout.
-    pub(super) fn disk_hangs(&self, now: Time) -> bool {
-        self.log.waiting_since().is_some_and(|since| now.since(since) >= self.settings.tuning.election_timeout_min)
+    /// The quorum is lost a timeout after the last time by which a majority had been in contact.
+    fn quorum_lost_at(&self, leader: &Leader) -> Time {
+        let contacted = quorum::committed_with(Time::NEVER, leader.voters().map(|peer| peer.contacted));
+        sabotage!(NoStepDown, contacted + self.quorum_timeout(), Time::NEVER)
     }
 
-    /// When [`Raft::tick_leader`] is next due.
+    /// When [`Raft::tick_leader`] is next due. The disk has no deadline, because each heartbeat checks it.
     pub(super) fn leader_deadline(&self) -> Time {
         let Role::Leader(leader) = &self.role else { return Time::NEVER };
-        let timeout = self.settings.tuning.election_timeout_min;
-        // The quorum is lost an election timeout after the last time by which a majority had replied.
-        let contacted = leader.voters().map(|peer| peer.contacted);
-        let quorum_lost = quorum::committed_with(Time::NEVER, contacted) + timeout;
-        let quorum_lost = sabotage!(NoStepDown, quorum_lost, Time::NEVER);
-        let hangs = self.log.waiting_since().map_or(Time::NEVER, |since| since + timeout);
-        let hangs = sabotage!(HungDiskLeads, hangs, Time::NEVER);
+        let quorum_lost = self.quorum_lost_at(leader);
         let notice = leader.peers.iter().map(|peer| peer.commit_notice_at).min().unwrap_or(Time::NEVER);
         let transfer = leader.transfer.map_or(Time::NEVER, |transfer| transfer.until);
-        leader.heartbeat_at.min(notice).min(quorum_lost).min(hangs).min(transfer).min(leader.read_lease.next_check)
+        leader.heartbeat_at.min(notice).min(quorum_lost).min(transfer).min(leader.read_lease.next_check)
     }
 
     /// Whether this leader has committed an entry of its term. Reads and membership changes wait for that (C-18, C-29).

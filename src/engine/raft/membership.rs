@@ -145,7 +145,7 @@ impl Raft {
         self.progress_of(member).map_or(Index(0), |peer| peer.matched)
     }
 
-    fn progress_of(&self, member: NodeId) -> Option<&Progress> {
+    pub(super) fn progress_of(&self, member: NodeId) -> Option<&Progress> {
         let Role::Leader(leader) = &self.role else { return None };
         leader.peers.iter().find(|peer| peer.id == member)
     }

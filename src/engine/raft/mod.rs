@@ -8,7 +8,9 @@
 //! (Ongaro's thesis, sections 6.2, 9.6 and 4.2.3), always on.
 #![forbid(unsafe_code)]
 
+mod backoff;
 mod capacity;
+mod contact;
 mod digests;
 mod election;
 mod log;
@@ -24,6 +26,7 @@ mod ready;
 mod replication;
 mod rollbacks;
 mod rounds;
+mod slow_leader;
 mod snapshot;
 mod transfer;
 
@@ -132,6 +135,8 @@ pub struct Follower {
     reject: Option<protocol::message::RejectHint>,
     reported_round: Round,
     reported_matched: Index,
+    /// The next reply is sent even if it has no news.
+    repeats_reply: bool,
     /// The index for which the leader requests a state digest, or 0 for none.
     asked: Index,
     /// The last reply carried a digest, and therefore did not report this node's capacity.
@@ -145,6 +150,9 @@ pub struct Follower {
 #[derive(Clone, Debug)]
 pub struct Campaign {
     answers: Vec<(NodeId, bool)>,
+    /// In a PreVote: the answers in this node's election of the current term, if that has timed out. A slow voter's
+    /// vote can still win it (C-16).
+    votes: Vec<(NodeId, bool)>,
     /// When a candidate repeats its request to the voters that have not answered.
     ask_again: Time,
     /// The campaign is part of a leadership transfer (C-39).
@@ -173,6 +181,8 @@ pub struct Leader {
     comparison: Option<Comparison>,
     /// The leadership transfer in progress.
     transfer: Option<Transfer>,
+    /// The leader has begun the transfer because of its disk, and steps down if the transfer fails (C-13).
+    is_leaving: bool,
     pace: Pace,
     /// The voters that elected this leader.
     electors: Vec<NodeId>,
@@ -181,9 +191,9 @@ pub struct Leader {
 }
 
 impl Campaign {
-    /// Starts a campaign in which the candidate's own vote is already counted.
-    fn new(own: NodeId) -> Self {
-        Self { answers: vec![(own, true)], ask_again: Time::NEVER, is_transfer: false }
+    /// Starts a campaign with the answers that are already known.
+    fn new(answers: Vec<(NodeId, bool)>) -> Self {
+        Self { answers, votes: Vec::new(), ask_again: Time::NEVER, is_transfer: false }
     }
 
     /// Records a vote. Only the first answer of each node counts.
@@ -221,6 +231,7 @@ impl Leader {
             uncommitted_bytes: 0,
             comparison: None,
             transfer: None,
+            is_leaving: false,
             pace: Pace::default(),
             electors: raft.electors(),
             outrun_by: None,
@@ -257,7 +268,7 @@ impl Raft {
             membership,
             links: BTreeSet::new(),
             role: Role::Follower(Follower::of(None, now)),
-            timers: Timers { election: now, early: None, booting: true, promised_until },
+            timers: Timers { election: now, booting: true, promised_until, ..Timers::default() },
             random,
             wall_clock: LogTime(0),
             hard_state,
@@ -576,13 +587,23 @@ impl Raft {
 
     fn persisted(&mut self, now: Time, sequence: AppendSequence, queue_us: u32, sync_us: u32) {
         assert!(sequence <= self.sequence, "only what was handed over completes");
+        let durable_before = (self.durable_hard_state, self.log.durable());
+        let was_storing_vote = self.is_storing_vote();
         while self.hard_states_in_flight.front().is_some_and(|(carried, _)| *carried <= sequence) {
             let (_, hard_state) = self.hard_states_in_flight.pop_front().expect("looked at");
             self.durable_hard_state = hard_state;
         }
         self.disk_us = (queue_us, sync_us);
         self.log.persisted(sequence, now);
-        self.own_vote_persisted(now);
+        // An append that only carries messages needs no sync, and says nothing about the disk.
+        if durable_before != (self.durable_hard_state, self.log.durable()) {
+            let duration = Span::micros(sync_us.into());
+            self.timers.backoff.synced(now, duration);
+            self.timers.departures.synced(now, duration, self.settings.tuning.election_timeout_min);
+        }
+        if was_storing_vote && !self.is_storing_vote() {
+            self.vote_persisted(now);
+        }
         self.commit_by_quorum();
     }
 

@@ -8,9 +8,12 @@ impl Raft {
     /// Sends all messages that wait for a sync, as if the sync had completed.
     pub(super) fn answer_early(&mut self, now: Time, mut append: Append) -> Append {
         self.outbox.append(&mut append.waiting);
+        let was_storing_vote = self.is_storing_vote();
         self.durable_hard_state = self.hard_state;
         self.log.persisted(append.sequence, now);
-        self.own_vote_persisted(now);
+        if was_storing_vote {
+            self.vote_persisted(now);
+        }
         self.commit_by_quorum();
         append
     }

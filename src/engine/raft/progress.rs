@@ -34,8 +34,10 @@ pub(super) struct Progress {
     pub(super) sent_commit: Index,
     /// When to send the commit index in a message without entries. `Time::NEVER` if the follower already has it.
     pub(super) commit_notice_at: Time,
-    /// When the follower last replied in this term (CheckQuorum).
+    /// When the follower was last in contact in this term (CheckQuorum).
     pub(super) contacted: Time,
+    /// How long the follower's last sync took, as of its last reply.
+    pub(super) sync_time: Span,
     /// When the follower last made progress, by acknowledging a new entry or fetching part of a snapshot.
     pub(super) advanced: Time,
     /// The id and chain value of the last entry sent, or of the entry known to precede `next`. The next AppendEntries needs this chain value.
@@ -131,6 +133,7 @@ impl Progress {
             sent_commit: Index(0),
             commit_notice_at: Time::NEVER,
             contacted: now,
+            sync_time: Span::ZERO,
             advanced: now,
             sent: None,
             fetched: VecDeque::new(),

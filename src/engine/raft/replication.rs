@@ -9,7 +9,7 @@ use super::progress::{Progress, State};
 use super::ready::{LogRead, LogReadResult, Proposal, ProposeError, ReadLog, ReadPurpose};
 use super::{membership, quorum, Follower, Raft, Role};
 use crate::limits;
-use crate::time::Time;
+use crate::time::{Span, Time};
 
 /// The size of an entry excluding its body, in bytes.
 pub(super) const HEADER_BYTES: usize = 64;
@@ -282,6 +282,7 @@ impl Raft {
             return;
         }
         progress.contacted = now;
+        progress.sync_time = Span::micros(reply.sync_us.into());
         if reply.digest_index == Index(0) {
             progress.capacity = Some(reply.capacity());
         }
@@ -409,6 +410,7 @@ impl Raft {
         // Never beyond what was verified against this leader (C-11, T-37).
         let verified = sabotage!(CommitUnclamped, follower.matched, self.log.last().index);
         self.commit = self.commit.max(append.commit.min(verified));
+        self.end_backoff_if_settled();
         if append.lease_span_us > 0 {
             self.store_lease_span();
         }
@@ -493,10 +495,8 @@ impl Raft {
         let Role::Follower(follower) = &mut self.role else { return };
         let Some(leader) = follower.leader else { return };
         let matched = sabotage!(MatchAboveMatched, durable.min(follower.matched), durable);
-        if follower.round == follower.reported_round
-            && matched == follower.reported_matched
-            && follower.reject.is_none()
-        {
+        let has_news = (follower.round, matched) != (follower.reported_round, follower.reported_matched);
+        if !std::mem::take(&mut follower.repeats_reply) && !has_news && follower.reject.is_none() {
             return;
         }
         (follower.reported_round, follower.reported_matched) = (follower.round, matched);

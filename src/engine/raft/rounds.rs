@@ -36,23 +36,20 @@ pub(super) struct Forwarded {
     pub(super) arrived: Vec<u64>,
     /// Reads whose request has been sent and not yet answered.
     pub(super) asked: Vec<Asked>,
+    /// When the last request was sent. It stands for all earlier ones, so only this one is ever repeated.
+    requested: Time,
     /// The total number of tokens in `arrived` and `asked`.
     count: usize,
 }
 
-/// A batch of reads for which a follower has requested a read index, possibly several times. A reply to any of these requests is valid,
-/// since all were sent after the reads arrived. Accepting only the latest would starve reads if the round trip exceeded the retry timeout.
+/// A batch of reads for which a follower has requested a read index. The reply to that request or to any later one is
+/// valid, since all were sent after the reads arrived. Accepting only recent ones would starve reads on a slow link.
 #[derive(Clone, Debug)]
 pub(super) struct Asked {
-    /// The id of each request sent for this batch. Ids are never reused.
-    contexts: Vec<u64>,
-    /// When the last request was sent.
-    at: Time,
+    /// The id of the first request for this batch. Ids are consecutive, and wrap around.
+    first_context: u64,
     tokens: Vec<u64>,
 }
-
-/// The number of unanswered requests remembered per batch of reads. The oldest request is forgotten first.
-const CONTEXTS_MAX: usize = 16;
 
 impl Forwarded {
     /// Removes and returns the tokens of all pending reads.
@@ -125,7 +122,8 @@ impl Raft {
         if follower.leader != Some(from) {
             return;
         }
-        let answered = follower.forwarded.asked.extract_if(.., |asked| asked.contexts.contains(&context));
+        let age = |context: u64| self.context.wrapping_sub(context);
+        let answered = follower.forwarded.asked.extract_if(.., |asked| age(context) <= age(asked.first_context));
         let tokens: Vec<u64> = answered.flat_map(|asked| asked.tokens).collect();
         follower.forwarded.count -= tokens.len();
         for token in tokens {
@@ -159,6 +157,7 @@ impl Raft {
                 let is_idle = leader.uncommitted.is_empty();
                 leader.clock.confirm(now, timeout, (!is_idle).then_some(commit));
             }
+            self.timers.backoff.decay(now, timeout, leader.round, confirmed);
             leader.heartbeat_round = leader.round;
             leader.heartbeat_at = now + heartbeat;
         }
@@ -189,37 +188,33 @@ impl Raft {
         leader.reads.waiting.pop_front().map(|(_, index, reader)| (index, reader))
     }
 
-    /// Follower: requests a read index for new reads, and repeats requests that have been unanswered for two heartbeat intervals.
+    /// Follower: requests a read index for new reads, or again if the last request is two heartbeat intervals old.
     pub(super) fn forward_reads(&mut self, now: Time) {
-        let timeout = self.settings.tuning.heartbeat.times(2);
+        let is_overdue = now >= self.forwarded_deadline();
         let Role::Follower(follower) = &mut self.role else { return };
         let Some(leader) = follower.leader else { return };
         let forwarded = &mut follower.forwarded;
-        let overdue = |asked: &Asked| now.since(asked.at) >= timeout;
-        if forwarded.arrived.is_empty() && !forwarded.asked.iter().any(overdue) {
+        if forwarded.arrived.is_empty() && !is_overdue {
             return;
         }
         self.context = self.context.wrapping_add(1);
         let context = self.context;
-        for asked in forwarded.asked.iter_mut().filter(|asked| overdue(asked)) {
-            if asked.contexts.len() == CONTEXTS_MAX {
-                asked.contexts.remove(0);
-            }
-            asked.contexts.push(context);
-            asked.at = now;
-        }
+        forwarded.requested = now;
         if !forwarded.arrived.is_empty() {
             let tokens = std::mem::take(&mut forwarded.arrived);
-            forwarded.asked.push(Asked { contexts: vec![context], at: now, tokens });
+            forwarded.asked.push(Asked { first_context: context, tokens });
         }
         self.send(leader, Message::ReadIndex { context });
     }
 
     /// Follower: when [`Raft::forward_reads`] must next repeat a request.
     pub(super) fn forwarded_deadline(&self) -> Time {
-        let Role::Follower(follower) = &self.role else { return Time::NEVER };
-        let oldest = follower.forwarded.asked.iter().map(|asked| asked.at).min();
-        oldest.map_or(Time::NEVER, |asked| asked + self.settings.tuning.heartbeat.times(2))
+        match &self.role {
+            Role::Follower(Follower { forwarded, .. }) if !forwarded.asked.is_empty() => {
+                forwarded.requested + self.settings.tuning.heartbeat.times(2)
+            }
+            _ => Time::NEVER,
+        }
     }
 }
 
@@ -316,7 +311,7 @@ mod tests {
         follower.step(now, Input::Persisted { sequence, queue_us: 0, sync_us: 0 });
         follower.step(now, Input::Read { token: 7 });
         let mut contexts = Vec::new();
-        for _ in 0..3 {
+        for _ in 0..40 {
             follower.ready(now, &mut ready);
             contexts.extend(ready.messages.iter().filter_map(|envelope| match envelope.message {
                 Message::ReadIndex { context } => Some(context),
@@ -324,7 +319,7 @@ mod tests {
             }));
             now += heartbeat.times(2);
         }
-        assert_eq!(contexts.len(), 3, "asked again and again: {contexts:?}");
+        assert_eq!(contexts.len(), 40, "asked again and again: {contexts:?}");
         let answer = Message::ReadIndexReply { context: contexts[0], index: Some(Index(4)) };
         follower.step(now, from_leader(answer.clone()));
         follower.step(now, from_leader(answer));

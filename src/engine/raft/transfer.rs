@@ -5,7 +5,12 @@ use protocol::message::Message;
 use protocol::{Index, NodeId, Round};
 
 use super::{Raft, Role};
-use crate::time::Time;
+use crate::time::{Span, Time};
+
+/// The target of a transfer needs two syncs for the last entries and two for its vote. Two more cover the variance.
+const SYNCS_PER_TRANSFER: u64 = 6;
+/// Writes wait during a transfer, so a slow target gets at most this many further election timeouts.
+const EXTRA_TIMEOUTS_MAX: u64 = 8;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Transfer {
@@ -17,10 +22,10 @@ pub(super) struct Transfer {
 }
 
 impl Raft {
-    /// Leader: starts transferring leadership to `to`, for at most an election timeout. Returns false if this node is not the leader, `to` is
-    /// not a connected peer, or another transfer is in progress.
+    /// Leader: starts transferring leadership to `to`, for at most [`Raft::transfer_timeout`]. Returns false if this node
+    /// is not the leader, `to` is not a connected peer, or another transfer is in progress.
     pub fn transfer(&mut self, now: Time, to: NodeId) -> bool {
-        let until = now + self.settings.tuning.election_timeout_min;
+        let until = now + self.transfer_timeout(to);
         let is_linked = self.links.contains(&to);
         match &mut self.role {
             Role::Leader(leader) if leader.transfer.is_none() && is_linked => {
@@ -29,6 +34,13 @@ impl Raft {
             }
             _ => false,
         }
+    }
+
+    /// Leader: how long a transfer to `to` may take. This is an election timeout plus the time for the target's syncs.
+    pub fn transfer_timeout(&self, to: NodeId) -> Span {
+        let timeout = self.settings.tuning.election_timeout_min;
+        let sync_time = self.progress_of(to).map_or(Span::ZERO, |peer| peer.sync_time);
+        timeout + sync_time.times(SYNCS_PER_TRANSFER).min(timeout.times(EXTRA_TIMEOUTS_MAX))
     }
 
     /// Leader: the target of the leadership transfer in progress.
@@ -92,7 +104,7 @@ impl Raft {
     /// committed entries, and the voters ignore leader stickiness.
     pub(super) fn campaign_after_timeout_now(&mut self, now: Time) {
         let Role::Follower(follower) = &mut self.role else { return };
-        if std::mem::take(&mut follower.has_timeout_now) && !self.disk_hangs(now) && self.is_voter() {
+        if std::mem::take(&mut follower.has_timeout_now) && !self.is_sync_overdue(now) && self.is_voter() {
             crate::mark!("raft: told to lead");
             sabotage!(LeadsWhenTold: { return self.lead_at_once(now) });
             self.campaigns += 1;

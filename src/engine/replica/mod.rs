@@ -361,6 +361,22 @@ impl Replica {
         }
     }
 
+    /// Records that more bytes have arrived from a peer, but that the frame which begins with `bytes` is still
+    /// incomplete (C-12).
+    pub fn receiving(&mut self, now: Time, from: NodeId, bytes: &[u8]) {
+        let (Phase::Member(raft), Some((kind, cluster, term))) = (&mut self.phase, Envelope::peek(bytes)) else {
+            return;
+        };
+        if cluster != self.formation.cluster() || !self.formation.has_member(from) {
+            return;
+        }
+        match kind {
+            protocol::Kind::AppendEntries => raft.append_arriving(now, from, term),
+            protocol::Kind::Forward => raft.forward_arriving(now, from, term),
+            _ => {}
+        }
+    }
+
     /// Clears `effects` and fills it with the work that results from the inputs so far. Call again while `more` is set.
     ///
     /// `now` must be read after all messages so far were received (C-14).
@@ -498,7 +514,10 @@ impl Replica {
                 self.record();
                 self.store.record_values();
             }
-            Message::Forward { number, write } => self.forwarded(now, envelope.from, envelope.term, number, write),
+            Message::Forward { number, write } => {
+                raft.forward_arriving(now, envelope.from, envelope.term);
+                self.forwarded(now, envelope.from, envelope.term, number, write);
+            }
             Message::ForwardReply { number, verdict: result } => {
                 self.relay.record_result(now, envelope.from, number, result)
             }

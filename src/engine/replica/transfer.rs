@@ -84,7 +84,7 @@ impl Replica {
         if !raft.transfer(now, to) {
             return Err(NotLed::Busy);
         }
-        let until = now + self.settings.tuning.election_timeout_min.times(2);
+        let until = now + raft.transfer_timeout(to).times(2);
         Ok(Some(Transfer { to, until, asker: None }))
     }
 

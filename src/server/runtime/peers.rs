@@ -586,6 +586,10 @@ fn take_messages(
         replica.step(now, Input::Peer(envelope));
     }
     replica.give_back(spare);
+    if !socket.untaken().is_empty() {
+        watch.silence.received();
+        replica.receiving(now, peer, socket.untaken());
+    }
     watch.recorder.add(Counter::PeerBytesReceived, (untaken - socket.untaken().len()) as u64);
     Ok(())
 }

@@ -54,6 +54,8 @@ pub(super) struct WalLoop {
     recorder: Recorder,
     background: Background,
     slow_disk: Arc<SlowDisk>,
+    /// How long the last group commit took.
+    last_sync: Span,
 }
 
 /// An append whose data was added to the current group commit. Holds the fields that are still needed after the sync.
@@ -75,7 +77,17 @@ impl WalLoop {
     ) -> WalLoop {
         let (recorder, background) = (process.recorder(), process.background.clone());
         let (writer, slow_disk) = (LogWriter::new(wal), process.slow_disk.clone());
-        WalLoop { writer, appends, persisted, place, bulk_worker, recorder, background, slow_disk }
+        WalLoop {
+            writer,
+            appends,
+            persisted,
+            place,
+            bulk_worker,
+            recorder,
+            background,
+            slow_disk,
+            last_sync: Span::ZERO,
+        }
     }
 
     pub(super) fn spawn(self) -> io::Result<Running> {
@@ -154,7 +166,8 @@ impl WalLoop {
         let end = system::now();
         self.background.succeeded(Task::WriteLog);
         self.slow_disk.synced(start, end);
-        let sync_us = micros(end - start);
+        self.last_sync = end - start;
+        let sync_us = micros(self.last_sync);
         self.recorder.add(Counter::Syncs, u64::from(synced.syncs));
         self.recorder.add(Counter::BytesAppended, synced.bytes);
         self.recorder.measure(Measure::SyncUs, u64::from(sync_us));
@@ -199,7 +212,8 @@ impl WalLoop {
     fn rest(&mut self, last_commit: Time, written: &mut WriteAmplification) {
         self.persisted.flush();
         let now = system::now();
-        let confirm_due = self.writer.confirm_due(last_commit);
+        // A write that arrives during the confirmation waits for it, so a slow disk must be idle for longer.
+        let confirm_due = self.writer.confirm_due(last_commit).map(|due| due.max(last_commit + self.last_sync));
         if confirm_due.is_some_and(|end| now >= end) {
             if let Err(error) = self.writer.confirm() {
                 self.is_full_or_fail(&error);
@@ -313,6 +327,7 @@ mod tests {
         place.stop.ask(); // exits once the queue is empty
         WalLoop {
             slow_disk: Arc::default(),
+            last_sync: Span::ZERO,
             writer: LogWriter::new(wal),
             appends: appends_in,
             persisted,

@@ -24,8 +24,8 @@ pub const NOTICE: Span = Span(1);
 pub const HEARTBEAT: Span = Span::micros(1);
 /// The shortest election timeout.
 pub const ELECTION_TIMEOUT: Span = Span::secs(1);
-/// A time step long enough for every timer to fire.
-pub const LONG: Span = Span::secs(10);
+/// A time step long enough for every timer to fire, whatever its back-off.
+pub const LONG: Span = Span::secs(3600);
 
 /// Fields that are omitted from the digest because they affect no decision in this model.
 const LEFT_OUT: &[&str] = &[
@@ -45,6 +45,8 @@ const LEFT_OUT: &[&str] = &[
     // Whether a learner keeps up. In the model, a learner may be promoted at any time.
     "pace",
     "near_since",
+    // Reads are never requested.
+    "requested",
     // Read leases are never requested. They depend on durations, which the model does not represent.
     "read_lease",
     // Used only by the replica, to detect copied disks.
@@ -63,7 +65,7 @@ const LEFT_OUT: &[&str] = &[
 ];
 
 /// Lists that are treated as sets: voters, peers, received answers, and messages that are sent together into an unordered network.
-const UNORDERED: &[&str] = &["voters", "peers", "answers", "waiting"];
+const UNORDERED: &[&str] = &["voters", "peers", "answers", "votes", "waiting"];
 
 /// The context for digesting a `Debug` text.
 #[derive(Clone, Copy)]

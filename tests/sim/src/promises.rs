@@ -9,7 +9,7 @@ use engine::raft;
 use engine::replica::Seen;
 use engine::time::{Span, Time};
 use protocol::message::{Envelope, Message};
-use protocol::{Incarnation, LogTime, NodeId};
+use protocol::{Incarnation, Index, LogTime, NodeId, Term};
 
 use crate::network::ConnectionNumber;
 use crate::oracle::violated;
@@ -29,6 +29,12 @@ const EVENTS_MAX: u64 = 200_000;
 pub struct Watch {
     /// For each host and id of a peer, the time at which the node last received an `AppendReply` from the peer.
     heard: BTreeMap<(u32, u32), Time>,
+    /// The same for any bytes that a follower sends to its leader.
+    contacted: BTreeMap<(u32, u32), Time>,
+    /// For each leader, since when a majority without it has been committing with much faster disks, or been silent.
+    outpaced: BTreeMap<u32, Time>,
+    /// For each host and id of a peer, the term, match index and sync time in the peer's last reply.
+    replies: BTreeMap<(u32, u32), (Term, Index, Span)>,
     /// For each disk, the local time until which its node has promised not to vote.
     promised: BTreeMap<(NodeId, Incarnation), Time>,
     /// For each leader, its term and the time at which it began to lead.
@@ -82,9 +88,20 @@ impl World {
 
     /// Records that a node is about to process a message.
     pub fn note_received(&mut self, id: u32, envelope: &Envelope) {
-        if let Envelope { from, message: Message::AppendReply(_), .. } = envelope {
-            self.watch.heard.insert((id, from.0), self.queue.now());
+        let link = (id, envelope.from.0);
+        match &envelope.message {
+            Message::AppendReply(reply) => {
+                self.watch.heard.insert(link, self.queue.now());
+                self.watch.replies.insert(link, (envelope.term, reply.matched, Span::micros(reply.sync_us.into())));
+                self.note_contact(id, envelope.from);
+            }
+            Message::Forward { .. } => self.note_contact(id, envelope.from),
+            _ => {}
         }
+    }
+
+    pub fn note_contact(&mut self, id: u32, peer: NodeId) {
+        self.watch.contacted.insert((id, peer.0), self.queue.now());
     }
 
     /// Whether node `id` has received an `AppendReply` from `peer` since this time.
@@ -109,12 +126,12 @@ impl World {
         self.watch.writes.insert(id, self.queue.now());
     }
 
-    /// Records that a node's log write has finished, or that the node has crashed.
-    pub fn note_written(&mut self, id: u32) {
-        self.watch.writes.remove(&id);
+    /// Records that a node's log write has finished, or that the node has crashed. Returns how long the write took.
+    pub fn note_written(&mut self, id: u32) -> Span {
+        self.watch.writes.remove(&id).map_or(Span::ZERO, |began| self.queue.now().since(began))
     }
 
-    /// Checks after a step that the node does not lead without a quorum or on a hung disk.
+    /// Checks after a step that the node does not lead without a quorum or on a hung disk while others could do better.
     pub fn check_leadership(&mut self, id: u32) {
         let now = self.queue.now();
         let process = self.nodes[id as usize].running();
@@ -127,21 +144,34 @@ impl World {
         let known = self.watch.leads.get(&id).filter(|(led, _)| *led == term);
         let Some(&(_, since)) = known else {
             self.watch.leads.insert(id, (term, now));
+            self.watch.outpaced.remove(&id);
             return self.note_election(id);
         };
-        let timeout = self.profile.election_timeout().times(2);
         let voters = &raft.configuration().voters;
-        let recently = Time(now.0 - timeout.0);
-        let is_near = |voter: NodeId| voter != own && (since >= recently || self.has_heard(id, voter, recently));
+        let recently = Time(now.0 - raft.quorum_timeout().times(2).0);
+        let has_contact = |voter: NodeId| self.watch.contacted.get(&(id, voter.0)).is_some_and(|at| *at >= recently);
+        let is_near = |voter: NodeId| voter != own && (since >= recently || has_contact(voter));
         let near = voters.iter().filter(|voter| is_near(voter.id)).count() + 1;
         if near <= voters.len() / 2 {
             violated("I-20: nobody leads without a quorum", id, format!("term {term}, {near} nodes heard"));
         }
-        // A paused process cannot step down, so time spent paused does not count as a disk hang.
-        let since = since.max(self.nodes[id as usize].paused_until);
-        let writes = self.watch.writes.get(&id).filter(|began| now.since((**began).max(since)) > timeout);
-        if let Some(began) = writes {
-            violated("C-13: nobody leads on a hung disk", id, format!("term {term}, it has hung since {began:?}"));
+        let wait = self.watch.writes.get(&id).map_or(Span::ZERO, |began| now.since(*began));
+        let is_faster = |(replied_in, matched, sync): &(Term, Index, Span)| {
+            replied_in.0 == term && *matched > raft.durable_index() && sync.times(5) < wait
+        };
+        let could_do_better = |voter: NodeId| {
+            voter != own && (!is_near(voter) || self.watch.replies.get(&(id, voter.0)).is_some_and(is_faster))
+        };
+        let better = voters.iter().filter(|voter| could_do_better(voter.id)).count();
+        if better <= voters.len() / 2 || wait <= raft.sync_timeout().times(2) {
+            self.watch.outpaced.remove(&id);
+            return;
+        }
+        // The leader may try a transfer first, which takes up to nine election timeouts. A paused process does nothing.
+        let transfer = self.profile.election_timeout().times(if raft.transferring().is_some() { 11 } else { 1 });
+        let outpaced = *self.watch.outpaced.entry(id).or_insert(now);
+        if now.since(outpaced.max(self.nodes[id as usize].paused_until)) > transfer {
+            violated("C-13: nobody leads on a hung disk", id, format!("term {term}, it has hung for {wait:?}"));
         }
     }
 

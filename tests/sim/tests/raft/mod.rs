@@ -17,5 +17,6 @@ mod node;
 mod persistence;
 mod reads;
 mod replication;
+mod slowness;
 mod snapshots;
 mod transfers;
