@@ -38,6 +38,7 @@ pub mod runs;
 pub mod scenario;
 mod schedule;
 pub mod shrink;
+mod slowness;
 mod stale_disks;
 mod supervisor;
 mod tenant;

@@ -48,6 +48,9 @@ struct Args {
     /// Run short seeds whose clocks stall beyond the read lease's margin. Stale reads are expected.
     #[arg(long, conflicts_with_all = ["beyond", "increments"])]
     bad_clocks: bool,
+    /// Make disks and links slow for a long time, without other faults, and check the progress meanwhile.
+    #[arg(long, conflicts_with_all = ["beyond", "bad_clocks", "deployments", "increments"])]
+    slow: bool,
     /// Simulate a deployer that manages nodes under etcd's flags, instead of clients.
     #[arg(long, conflicts_with_all = ["increments", "short", "beyond", "bad_clocks", "scenario"])]
     deployments: bool,
@@ -81,6 +84,7 @@ fn main() -> ExitCode {
     let profile = match (args.short, args.beyond) {
         _ if args.increments.is_some() => Profile::counting,
         _ if args.deployments => Profile::deployment,
+        _ if args.slow => Profile::slow,
         _ if args.bad_clocks => Profile::bad_clocks,
         (true, false) => Profile::short,
         (true, true) => Profile::short_beyond,

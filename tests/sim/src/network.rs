@@ -23,6 +23,11 @@ const USER_TIMEOUT: Span = Span::secs(2);
 /// Maximum extra delay of the few messages that are chosen to arrive very late.
 const STRAGGLER: Span = Span::secs(2);
 
+/// On a narrow link, the receiver reads a part of a long frame at this interval.
+const PART_INTERVAL: Span = Span::millis(40);
+/// The bytes of an incomplete frame that a [`Packet::Part`] carries at most. A receiver looks only at the head.
+const PART_BYTES_MAX: usize = 256;
+
 /// An event at one end of a connection.
 #[derive(Debug, Hash)]
 pub enum Packet {
@@ -30,6 +35,8 @@ pub enum Packet {
     /// No process listens at the address that was dialled.
     Refused,
     Frames(Vec<u8>),
+    /// More bytes of a frame have arrived, but not all. Holds the beginning of the frame.
+    Part(Vec<u8>),
     Closed,
 }
 
@@ -49,6 +56,14 @@ pub enum Delivery {
     Unreliable,
 }
 
+/// The lasting slowness of all connections of a node, in both directions.
+#[derive(Clone, Copy)]
+pub struct SlowLink {
+    /// Bytes per second, or 0 for no limit. Connections get their share independently, as with TCP's fairness.
+    pub rate: u64,
+    pub delay: Span,
+}
+
 pub struct Network {
     profile: Profile,
     random: Random,
@@ -58,6 +73,7 @@ pub struct Network {
     blocked: BTreeSet<(NodeNumber, NodeNumber)>,
     /// For each link, the last time at which a partition or a straggler held it up.
     held_up: BTreeMap<(NodeNumber, NodeNumber), Time>,
+    slow: BTreeMap<NodeNumber, SlowLink>,
     /// Healed nodes. Messages between two of them suffer no more faults.
     pub healed: BTreeSet<NodeNumber>,
 }
@@ -92,6 +108,7 @@ impl Network {
             connections: BTreeMap::new(),
             blocked: BTreeSet::new(),
             held_up: BTreeMap::new(),
+            slow: BTreeMap::new(),
             healed: BTreeSet::new(),
         }
     }
@@ -219,6 +236,13 @@ impl Network {
         }
     }
 
+    pub fn set_slow(&mut self, node: NodeNumber, link: Option<SlowLink>) {
+        match link {
+            Some(link) => self.slow.insert(node, link),
+            None => self.slow.remove(&node),
+        };
+    }
+
     pub fn blocked(&self) -> &BTreeSet<(NodeNumber, NodeNumber)> {
         &self.blocked
     }
@@ -261,11 +285,23 @@ impl Network {
             time += Span(self.random.below(STRAGGLER.0));
             self.note_held_up((from, to), time);
         }
+        let slow = self.slow.get(&from).or(self.slow.get(&to)).copied();
+        time += slow.map_or(Span::ZERO, |link| link.delay);
         let open = self.connections.get_mut(&connection).expect("the caller has seen it");
         let end = open.far_end(from);
         let last = &mut open.last_arrival[end];
         if !may_overtake {
             time = time.max(*last);
+        }
+        if let Some(SlowLink { rate: rate @ 1.., .. }) = slow {
+            let transmission = Span(Span::secs(frames.len() as u64).0 / rate);
+            for part in 1..transmission.0.div_ceil(PART_INTERVAL.0) {
+                let passed = PART_INTERVAL.times(part);
+                let bytes = (passed.0 * rate / Span::secs(1).0) as usize;
+                let packet = Packet::Part(frames[..bytes.min(PART_BYTES_MAX)].to_vec());
+                queue.at(time + passed, arrival(open.ends[end], open.thread, connection, packet));
+            }
+            time += transmission;
         }
         *last = time.max(*last) + Span(1);
         queue.at(time, arrival(open.ends[end], open.thread, connection, Packet::Frames(frames)));

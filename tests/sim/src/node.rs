@@ -64,6 +64,8 @@ pub struct Node {
     pub power_goes_in_sync: Option<Span>,
     /// Syncs block until this time.
     pub disk_hangs_until: Time,
+    /// The longest time of one sync during lasting slowness, or 0.
+    pub slow_disk: Span,
     pub disk_is_full: bool,
     /// The free-space level that the server would report for this disk.
     pub capacity: Capacity,
@@ -119,6 +121,7 @@ impl Node {
             lost_unsynced: false,
             power_goes_in_sync: None,
             disk_hangs_until: Time(0),
+            slow_disk: Span::ZERO,
             disk_is_full: false,
             capacity: Capacity::Enough,
             clock: Clock::new(profile, id),
@@ -323,6 +326,20 @@ impl Node {
     pub fn sync_time(&mut self, profile: &Profile, healed: bool) -> Span {
         let slow = !healed && self.random.chance(profile.slow_sync);
         Span(1_000 + self.random.around(profile.sync.0)).times(if slow { 50 } else { 1 })
+    }
+
+    /// Draws how much longer the current group takes during lasting slowness. A hard state is synced in two files.
+    pub fn slow_group_time(&mut self) -> Span {
+        if self.slow_disk == Span::ZERO {
+            return Span::ZERO;
+        }
+        let group = &self.running().group;
+        let has_hard_state = group.iter().any(|append| append.hard_state.is_some());
+        let is_for_log = |append: &raft::Append| {
+            !append.entries.is_empty() || append.hard_state.is_none() && append.waiting.is_empty()
+        };
+        let syncs = 2 * u64::from(has_hard_state) + u64::from(group.iter().any(is_for_log));
+        Span(self.random.between(self.slow_disk.0 / 10 * 8, self.slow_disk.0)).times(syncs)
     }
 
     pub fn wal_options(&mut self, profile: &Profile) -> Options {

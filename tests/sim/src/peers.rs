@@ -108,6 +108,12 @@ impl World {
                 links.closed(now, connection, replica);
             }
             Packet::Closed => drop(links.closed(now, connection, replica)),
+            Packet::Part(bytes) => {
+                if let Some(Stage::Up(from)) = links.stage(connection) {
+                    replica.receiving(now, from, &bytes);
+                    self.note_contact(id, from);
+                }
+            }
             Packet::Frames(bytes) => {
                 let frame = whole(&bytes);
                 if frame.kind().is_ok_and(|kind| kind.group() == Group::Hello) {

@@ -250,7 +250,7 @@ impl World {
         self.clients.iter().map(|client| client.tally.executed + client.tally.read).sum()
     }
 
-    fn executed(&self) -> u64 {
+    pub fn executed(&self) -> u64 {
         self.clients.iter().map(|client| client.tally.executed).sum()
     }
 

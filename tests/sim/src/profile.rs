@@ -34,6 +34,20 @@ pub struct Profile {
     pub sync: Span,
     /// Rate of syncs that take fifty times as long.
     pub slow_sync: u64,
+    /// The number of nodes with lasting slowness, or 0 in a run of ordinary faults. The next five fields describe it.
+    pub slow_nodes: u32,
+    /// The longest sync of a slow node.
+    pub slow_disk: Span,
+    /// Bytes per second on each connection of a slow node, or 0 for no limit.
+    pub link_rate: u64,
+    /// The extra one-way delay on each connection of a slow node.
+    pub link_delay: Span,
+    /// The length of each burst of slowness and of each pause, or 0 for steady slowness.
+    pub slow_burst: Span,
+    /// The leader is the last node to become slow, and not the first.
+    pub spares_leader: bool,
+    /// The leader crashes once during the slowness.
+    pub leader_dies: bool,
     /// Mean time between two injected faults.
     pub fault_every: Span,
     pub kills: bool,
@@ -318,6 +332,13 @@ impl Profile {
             duplicates: if lossy { r.pick(&[0, 50, 300]) } else { 0 },
             sync: Span::micros(r.pick(&[50, 500, 5_000])),
             slow_sync: r.pick(&[0, 0, 20]),
+            slow_nodes: 0,
+            slow_disk: Span::ZERO,
+            link_rate: 0,
+            link_delay: Span::ZERO,
+            slow_burst: Span::ZERO,
+            spares_leader: false,
+            leader_dies: false,
             fault_every: Span::millis(r.pick(&[500, 1_500, 3_500])),
             kills: r.chance(800),
             power_cuts: r.chance(980),

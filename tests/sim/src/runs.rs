@@ -277,6 +277,7 @@ fn replay(profile: &Profile) -> String {
         (profile.deploys, " --deployments"),
         (profile.beyond, " --beyond"),
         (profile.has_bad_clocks(), " --bad-clocks"),
+        (profile.has_slowness(), " --slow"),
         (profile.is_short, " --short"),
         (profile.increments, " --increments 1"),
     ];

@@ -146,6 +146,7 @@ impl World {
                 }
                 Err(error) => violated("what is queued fits the log", id, error),
             }
+            let time = time + node.slow_group_time();
             self.schedule(id, self.queue.now() + time, ProcessEvent::Synced);
             self.note_writing(id);
         }
@@ -197,11 +198,11 @@ impl World {
         }
         let group = std::mem::take(&mut process.group);
         self.note_written_pages(id);
-        self.note_written(id);
+        let sync_us = u32::try_from(self.note_written(id).as_micros()).unwrap_or(u32::MAX);
         for append in group {
             self.observe_persisted(id, &append);
             append.waiting.into_iter().for_each(|envelope| self.send(id, envelope.into()));
-            self.input(id, Input::Persisted { sequence: append.sequence, queue_us: 0, sync_us: 0 });
+            self.input(id, Input::Persisted { sequence: append.sequence, queue_us: 0, sync_us });
         }
         self.start_sync(id);
     }

@@ -183,7 +183,7 @@ impl World {
         let fetching = bulk.fetching.as_mut().filter(|(own, _)| *own == connection);
         match (packet, fetching, bulk.serving.get_mut(&connection)) {
             (Packet::Opened, Some(_), _) => bulk.worker.fetcher.connected(),
-            (Packet::Opened, None, _) => return,
+            (Packet::Opened, None, _) | (Packet::Part(_), ..) => return,
             (Packet::Refused | Packet::Closed, ..) => {
                 bulk.disconnected(connection);
                 return self.take_bulk_inputs(id);

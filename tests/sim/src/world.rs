@@ -25,6 +25,7 @@ use crate::queue::Queue;
 use crate::random::Random;
 use crate::runs::Summary;
 use crate::schedule::{MemberOperation, ScheduledFault};
+use crate::slowness::{self, Slowness};
 use crate::stale_disks::StaleDisks;
 use crate::trace::Trace;
 use crate::wires::{ClientEvent, ClientWire};
@@ -58,6 +59,8 @@ pub enum Event {
     StrikeElected {
         node: u32,
     },
+    /// Changes the lasting slowness, and checks the progress during it.
+    Slowness,
     HealQuorum,
     Client(u32, ClientEvent),
     Check,
@@ -85,6 +88,7 @@ pub struct World {
     pub observed: Observed,
     pub drills: Drills,
     pub oracle: Oracle,
+    pub slowness: Slowness,
     pub stale_disks: StaleDisks,
     nemesis: Option<Nemesis>,
     pub random: Random,
@@ -130,6 +134,9 @@ impl World {
         }
         // The first fault comes while the cluster is still forming.
         queue.last_after(Span::millis(random.below(600)), Event::Fault);
+        if profile.has_slowness() {
+            queue.after(slowness::BEGINS, Event::Slowness);
+        }
         if profile.deploys {
             queue.after(Span::ZERO, Event::Check);
         } else {
@@ -144,6 +151,7 @@ impl World {
             observed: Observed::default(),
             drills: Drills::default(),
             oracle: Oracle::default(),
+            slowness: Slowness::default(),
             stale_disks: StaleDisks::default(),
             nemesis: Some(match schedule {
                 None => Nemesis::new(&profile),
@@ -188,6 +196,7 @@ impl World {
             Event::Revert { node } => self.revert(node),
             Event::Fault => self.fault(),
             Event::StrikeElected { node } => self.strike_elected(node),
+            Event::Slowness => self.poll_slowness(),
             Event::HealQuorum if self.has_enough_coverage() => self.heal_quorum(),
             Event::HealQuorum => self.queue.after(COVERAGE_POLL_INTERVAL, event),
             Event::Client(client, event) => self.handle_for_client(client, event),
@@ -331,7 +340,11 @@ impl World {
         self.events += 1;
         self.check_no_busy_loop();
         self.log(|| match event {
-            Event::Process { node, event: ProcessEvent::Packet(_, connection, Packet::Frames(_)), .. } => {
+            Event::Process {
+                node,
+                event: ProcessEvent::Packet(_, connection, Packet::Frames(_) | Packet::Part(_)),
+                ..
+            } => {
                 format!("node {node} receives on connection {connection}")
             }
             other => format!("{other:?}"),

@@ -8,4 +8,5 @@ mod linearizability;
 mod raft;
 mod redis;
 mod seeds;
+mod slowness;
 mod times;

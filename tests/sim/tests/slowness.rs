@@ -1,0 +1,53 @@
+//! Runs the simulator with lasting slowness, which checks the progress and the number of elections meanwhile.
+
+use engine::time::Span;
+use raftkv_sim::profile::Profile;
+use raftkv_sim::runs::{self, run_all, Plan};
+use support::amount;
+
+/// Runs a cluster in which all nodes are slow. The simulator's election timeout is half a second.
+fn run(nodes: u32, slow_down: impl Fn(Profile) -> Profile) {
+    for seed in 0..amount(1, 20) {
+        let profile = slow_down(Profile::before_slowness(seed, nodes)).with_time_for_slowness();
+        runs::run(profile).unwrap_or_else(|line| panic!("{line}"));
+    }
+}
+
+#[test]
+fn a_sole_member_with_slow_syncs_goes_on_leading_c13() {
+    run(1, |profile| Profile { slow_disk: Span::millis(650), ..profile });
+}
+
+#[test]
+fn a_leader_whose_peers_are_as_slow_goes_on_leading_c13() {
+    run(3, |profile| Profile { slow_disk: Span::millis(650), ..profile });
+}
+
+#[test]
+fn survivors_with_slow_syncs_elect_a_leader_c16() {
+    run(3, |profile| Profile { slow_disk: Span::millis(320), leader_dies: true, ..profile });
+}
+
+#[test]
+fn large_values_on_narrow_links_cause_no_election_c12() {
+    run(3, |profile| Profile { link_rate: 16_000, ..profile });
+}
+
+#[test]
+fn writes_go_on_during_any_slowness_c16() {
+    let plan =
+        Plan { first: 0, seeds: Some(amount(6, 200)), end: None, increments: None, jobs: 2, profile: Profile::slow };
+    let totals = run_all(plan);
+    println!("{totals}");
+    assert!(totals.failures.is_empty(), "the first: {}", totals.failures[0]);
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn without_the_backoff_distant_nodes_never_keep_a_leader_c16() {
+    use engine::sabotage::Bug;
+
+    let distant = |seed| Profile { link_delay: Span::millis(750), ..Profile::before_slowness(seed, 3) };
+    let profiles = (0..5).map(distant).map(Profile::with_time_for_slowness);
+    raftkv_sim::hunt::find(Bug::NoBackoff, "C-16", profiles).unwrap_or_else(|line| panic!("{line}"));
+}
