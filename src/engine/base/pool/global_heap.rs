@@ -50,6 +50,23 @@ impl Heap {
     /// Does nothing, because no memory is idle.
     pub fn trim(&self) {}
 
+    pub fn untouched(&self) -> usize {
+        0
+    }
+
+    /// Always true, so that the sanitizer sees every block being moved.
+    pub(super) fn begin_drain(&self, _unused_bytes: usize, _free_bytes: usize) -> bool {
+        true
+    }
+
+    pub(super) fn end_drain(&self) {}
+
+    /// # Safety
+    /// There are no requirements, because the block is not read.
+    pub(super) unsafe fn is_draining(&self, _block: NonNull<u8>, _bytes: usize) -> bool {
+        true
+    }
+
     pub(super) fn alloc(&self, bytes: usize) -> Option<NonNull<u8>> {
         Cache.alloc(bytes)
     }
@@ -101,12 +118,16 @@ impl Cache {
     }
 
     /// Returns one span at address 0 that stands for all memory, so that the sanitizer sees every block being moved.
-    pub fn begin_drain(&mut self, _spans_max: usize, _bytes_max: usize) -> DrainingSpans {
+    pub fn begin_drain(&mut self, _unused_bytes: usize, _free_bytes: usize) -> DrainingSpans {
         DrainingSpans(vec![0])
     }
 
     pub fn end_drain(&mut self) -> usize {
         0
+    }
+
+    pub fn alloc_uncached(&mut self, bytes: usize) -> Option<NonNull<u8>> {
+        self.alloc(bytes)
     }
 
     /// # Safety
@@ -116,7 +137,7 @@ impl Cache {
         unsafe { self.free(block, bytes) }
     }
 
-    pub(super) fn heap(&self) -> Heap {
+    pub fn heap(&self) -> Heap {
         Heap
     }
 
@@ -132,6 +153,11 @@ impl Cache {
 
 /// Returns the requested size, because the global allocator does not report its overhead.
 pub fn block_bytes(bytes: usize) -> usize {
+    bytes
+}
+
+/// Returns the requested size, as [`block_bytes`] does.
+pub const fn charged_bytes(bytes: usize) -> usize {
     bytes
 }
 

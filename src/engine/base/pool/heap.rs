@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::class::{class_bytes, class_for, rounded, CLASSES, CLASS_BYTES_MAX};
 use super::depot::{Depot, Magazine};
+pub use super::pages::charged_bytes;
 use super::pages::{large_bytes, Pages, MAPPED_FOR_STATES};
 use super::DrainingSpans;
 
@@ -98,6 +99,29 @@ impl Heap {
         self.shared.pages().trim();
     }
 
+    /// Returns the charges for the rest of the slabs that are still being filled, which no drain returns.
+    pub fn untouched(&self) -> usize {
+        self.shared.pages().untouched()
+    }
+
+    /// Like [`Cache::begin_drain`], for a heap without caches.
+    pub(super) fn begin_drain(&self, unused_bytes: usize, free_bytes: usize) -> bool {
+        !self.shared.pages().begin_drain(unused_bytes, free_bytes).is_empty()
+    }
+
+    pub(super) fn end_drain(&self) {
+        self.shared.pages().end_drain();
+    }
+
+    /// Whether a block should be moved.
+    ///
+    /// # Safety
+    /// The block came from this heap with the same `bytes`, and has not been freed.
+    pub(super) unsafe fn is_draining(&self, block: NonNull<u8>, bytes: usize) -> bool {
+        // SAFETY: guaranteed by the caller.
+        unsafe { self.shared.pages().is_draining(block, bytes) }
+    }
+
     /// Allocates a block directly, bypassing all caches.
     pub(super) fn alloc(&self, bytes: usize) -> Option<NonNull<u8>> {
         self.shared.pages().take(bytes)
@@ -119,7 +143,7 @@ impl Heap {
 }
 
 impl Cache {
-    pub(super) fn heap(&self) -> Heap {
+    pub fn heap(&self) -> Heap {
         Heap { shared: Arc::clone(&self.shared) }
     }
 
@@ -175,17 +199,25 @@ impl Cache {
         self.shared.mapped.load(Ordering::Relaxed)
     }
 
-    /// Stops allocating in up to `spans_max` sparse spans, so that they are unmapped once their blocks are freed. Unless there is
-    /// only one such span, their blocks take at most `bytes_max`. This must be the heap's only cache. Until
-    /// [`Cache::end_drain`], free blocks with [`Cache::free_uncached`], so that they are not allocated again.
-    pub fn begin_drain(&mut self, spans_max: usize, bytes_max: usize) -> DrainingSpans {
+    /// Stops allocating in the sparsest spans, which have about `unused_bytes` between them, so that they are unmapped
+    /// once their blocks are freed. Copies of those blocks map at most `free_bytes`, or one span if that is more.
+    ///
+    /// This must be the heap's only cache. Until [`Cache::end_drain`], use [`Cache::alloc_uncached`] and
+    /// [`Cache::free_uncached`]. A magazine would hand out blocks of those spans again, and leave holes in others.
+    pub fn begin_drain(&mut self, unused_bytes: usize, free_bytes: usize) -> DrainingSpans {
         self.reclaim();
-        self.shared.pages().begin_drain(spans_max, bytes_max)
+        self.shared.pages().begin_drain(unused_bytes, free_bytes)
     }
 
     /// Ends a drain. Returns the number of its spans that still have blocks.
     pub fn end_drain(&mut self) -> usize {
         self.shared.pages().end_drain()
+    }
+
+    /// Like [`Cache::alloc`], but takes the block from its slab.
+    #[cold]
+    pub fn alloc_uncached(&mut self, bytes: usize) -> Option<NonNull<u8>> {
+        self.shared.pages().take(bytes)
     }
 
     /// Frees a block into its slab.

@@ -9,8 +9,9 @@ use std::thread;
 use proptest::prelude::*;
 
 use super::class::{class_bytes, CLASSES, CLASS_BYTES_MAX};
-use super::heap::{block_bytes, Cache, Heap, Levels};
+use super::heap::{block_bytes, charged_bytes, Cache, Heap, Levels};
 use super::SPAN_BYTES;
+use crate::random::SplitMix64;
 
 /// A block and the byte that fills it.
 struct Filled {
@@ -280,7 +281,7 @@ fn drained_spans_take_no_new_blocks_and_are_unmapped_with_their_last_block() {
     let (kept, freed): (Vec<_>, Vec<_>) = all.into_iter().partition(|filled| filled.mark % 8 == 0);
     freed.into_iter().for_each(|filled| filled.give(&mut cache));
     let before = heap.mapped();
-    let draining = cache.begin_drain(5, usize::MAX);
+    let draining = cache.begin_drain(4 * SPAN_BYTES, usize::MAX);
     let (mut moving, mut kept): (Vec<_>, Vec<_>) = kept.into_iter().partition(|filled| draining.contains(filled.block));
     kept.extend(moving.pop());
     for original in moving {
@@ -294,4 +295,60 @@ fn drained_spans_take_no_new_blocks_and_are_unmapped_with_their_last_block() {
     kept.into_iter().for_each(|filled| filled.give(&mut cache));
     cache.trim();
     assert_eq!(heap.mapped(), 0);
+}
+
+#[test]
+fn a_charge_covers_its_block_and_grows_with_it() {
+    let charges: Vec<usize> = (0..CLASSES).map(|class| charged_bytes(class_bytes(class))).collect();
+    assert!(charges.is_sorted());
+    for (class, charge) in charges.into_iter().enumerate() {
+        let bytes = class_bytes(class);
+        let waste_max = if bytes <= 1024 { bytes / 20 + 1 } else { bytes / 5 };
+        assert!((bytes + 1..=bytes + waste_max).contains(&charge), "{bytes} bytes are charged as {charge}");
+    }
+}
+
+/// Each seed has other classes, and frees another share of the blocks. The drains get the least memory that they can
+/// have, or little more.
+#[test]
+fn repeated_drains_stay_within_their_memory_and_end_with_every_span_paid_for_c186() {
+    for seed in 0..crate::amount(24, 2_000) {
+        let mut random = SplitMix64::new(seed);
+        let heap = Heap::new(usize::MAX);
+        let mut cache = heap.cache();
+        let mut draw = |count: usize| random.below(count as u64) as usize;
+        let sizes: Vec<usize> = (0..=draw(20)).map(|_| class_bytes(CLASSES - 1 - draw(CLASSES - 48))).collect();
+        let mut blocks = Vec::new();
+        while heap.mapped() < 24 * SPAN_BYTES {
+            let bytes = sizes[draw(sizes.len())];
+            blocks.push((cache.alloc(bytes).expect("no limit"), bytes));
+        }
+        let freed_percent = [0, 3, 20, 50, 95][draw(5)];
+        for (block, bytes) in blocks.extract_if(.., |_| draw(100) < freed_percent) {
+            // SAFETY: the block came from this cache with this size, and is not used again.
+            unsafe { cache.free(block, bytes) };
+        }
+
+        let free_bytes = draw(4) * SPAN_BYTES;
+        for drains in 0.. {
+            let draining = cache.begin_drain(usize::MAX, free_bytes);
+            if draining.is_empty() {
+                break;
+            }
+            assert!(drains < 24, "seed {seed}: C-186: a span is drained twice");
+            let before = heap.mapped();
+            let moving: Vec<_> = blocks.extract_if(.., |(block, _)| draining.contains(*block)).collect();
+            blocks.extend(moving.iter().map(|&(_, bytes)| (cache.alloc_uncached(bytes).expect("no limit"), bytes)));
+            assert!(heap.mapped() <= before + free_bytes.max(SPAN_BYTES), "seed {seed}: C-186: the moves map too much");
+            // SAFETY: as above.
+            moving.into_iter().for_each(|(block, bytes)| unsafe { cache.free_uncached(block, bytes) });
+            assert_eq!(cache.end_drain(), 0);
+        }
+        let charged = blocks.iter().map(|(_, bytes)| charged_bytes(*bytes)).sum::<usize>() + heap.untouched();
+        assert!(heap.mapped() <= charged + SPAN_BYTES / 7 * 8, "seed {seed}: C-186: {heap:?} for {charged} bytes");
+        // SAFETY: as above.
+        blocks.into_iter().for_each(|(block, bytes)| unsafe { cache.free(block, bytes) });
+        cache.trim();
+        assert_eq!((heap.mapped(), heap.untouched()), (0, 0));
+    }
 }

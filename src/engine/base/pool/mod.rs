@@ -8,6 +8,7 @@
 //!
 //! A [`Heap`] allocates raw blocks of any size, for the skip list's nodes and versions. A [`Pool`] is a heap with a budget that allocates
 //! read buffers in a few sizes. When a pool is exhausted, allocation fails and the caller leaves the socket unread.
+//! A [`CowVec`] owns a block of a [`CountedHeap`], and is the safe way to keep other state in a heap.
 //!
 //! A growing heap uses spans that a background thread has pre-faulted ([`keep_span_ahead`]). An owner that can move its
 //! blocks gets sparse spans back by *draining* them ([`Cache::begin_drain`]).
@@ -21,6 +22,7 @@ mod array;
 mod buffers;
 #[cfg(not(feature = "global-memory"))]
 mod class;
+mod cow;
 #[cfg(not(feature = "global-memory"))]
 mod depot;
 mod exhaustion;
@@ -37,8 +39,9 @@ mod system;
 pub use ahead::{keep_span_ahead, spans_ahead, SpansAhead};
 pub use array::Array;
 pub use buffers::{Buffer, Buffers, Pool};
+pub use cow::{CountedHeap, CowVec};
 pub use exhaustion::{on_out_of_memory, out_of_memory, Allocator};
-pub use heap::{block_bytes, mapped_for_states, Cache, Heap, Levels};
+pub use heap::{block_bytes, charged_bytes, mapped_for_states, Cache, Heap, Levels};
 
 /// Size and alignment of a span, in bytes: one huge page.
 pub const SPAN_BYTES: usize = 2 * 1024 * 1024;

@@ -9,6 +9,10 @@
 //! the span at once. A span without slabs is idle. The heap keeps one idle span per eight spans in use, and at least one, so that
 //! fluctuating demand does not map and unmap repeatedly. Other idle spans are unmapped.
 //!
+//! A new slab goes into the oldest span that has enough adjacent free pages. A block is *charged* with its share of the
+//! pages that this can leave free ([`charged_bytes`]), so spans that were filled without any free in between take at
+//! most the charges of their slabs and 8/7 of a span. Draining (`drain`) brings any heap back to that state.
+//!
 //! A heap uses normal pages for its first span, so that a small heap does not occupy 2 MiB, and requests huge pages after that. Once the
 //! heap of a skip list has four spans, it takes further spans from the process-wide supply of pre-faulted spans (`ahead`), if one is ready.
 //!
@@ -19,6 +23,7 @@
 
 mod drain;
 
+use std::ops::Range;
 use std::ptr::{self, NonNull};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
@@ -35,9 +40,8 @@ const PAGES: usize = SPAN_BYTES / PAGE_BYTES;
 /// Pages per slab of small blocks. Exactly 51 such slabs fill a span.
 const SMALL_SLAB_PAGES: usize = 5;
 const SLAB_PAGES_MAX: usize = 32;
-/// Number of spans searched for free pages in each of two passes, before a new span is mapped. The first pass covers the most recently
-/// opened spans. The second goes round-robin through all open spans, and resumes where the previous search stopped.
-const SEARCHED_SPANS_MAX: usize = 8;
+/// The search for free pages skips this many spans at a time, with vector instructions.
+const SEARCH_STRIDE: usize = 64;
 /// One idle span is kept for this many spans in use.
 const SPANS_PER_IDLE: usize = 8;
 /// Bytes of freed large blocks that are kept for reuse.
@@ -54,6 +58,26 @@ const SLAB_PAGES: [u8; CLASSES] = {
     pages
 };
 
+/// The charge for a block, by class. It never falls from one class to the next.
+///
+/// A span is passed over for a slab of n pages only if fewer than n pages are free, so a slab pays for n of the
+/// `PAGES - n` pages that are then in use at least.
+const CHARGES: &[u32; CLASSES] = &{
+    let mut charges = [0; CLASSES];
+    let mut highest = 0;
+    let mut class = 0;
+    while class < CLASSES {
+        let pages = SLAB_PAGES[class] as usize;
+        let charge = (SPAN_BYTES * pages).div_ceil((PAGES - pages) * slab_blocks(class));
+        if charge > highest {
+            highest = charge;
+        }
+        charges[class] = highest as u32;
+        class += 1;
+    }
+    charges
+};
+
 /// The bytes that all unlimited heaps of the process have mapped.
 pub(super) static MAPPED_FOR_STATES: AtomicUsize = AtomicUsize::new(0);
 
@@ -62,13 +86,13 @@ pub(super) static MAPPED_FOR_STATES: AtomicUsize = AtomicUsize::new(0);
 struct Span {
     /// A bitmap of the pages that belong to no slab. The header page's bit is never set.
     free: [u64; PAGES / 64],
-    /// The span's index in [`Pages::open`], valid while the span has a free page.
-    place: usize,
-    /// The span's index in [`Pages::spans`].
-    number: usize,
-    /// Bytes of the span's allocated blocks.
-    given: usize,
-    /// Nothing is allocated in the span. It is not in [`Pages::open`], and none of its slabs is in a list.
+    /// The span's number in [`Pages::spans`], valid unless the span is idle.
+    serial: u64,
+    /// The sum of the charges for the span's allocated blocks.
+    charged: usize,
+    /// A block has been freed since the span was last idle.
+    has_holes: bool,
+    /// Nothing is allocated in the span. Its entry in [`Pages::runs`] is 0, and none of its slabs is in a list.
     is_draining: bool,
     /// For each page in a slab, the first page of that slab.
     first: [u8; PAGES],
@@ -100,20 +124,22 @@ const _: () = assert!(SPAN_BYTES - PAGE_BYTES >= CLASS_BYTES_MAX);
 pub(super) struct Pages {
     /// For each class, a doubly linked list of the slabs that have a free block.
     partial: [*mut Slab; CLASSES],
-    /// Spans that have both free and used pages.
-    open: Vec<NonNull<Span>>,
-    /// The index in `open` where the next search resumes, so that all spans are searched eventually.
-    search_from: usize,
+    /// The spans that have a slab, each with its serial number, oldest first.
+    spans: Vec<(u64, NonNull<Span>)>,
+    /// For each of `spans`, the most adjacent pages that a new slab can take.
+    runs: Vec<u8>,
+    /// The last serial number.
+    opened: u64,
     /// Spans whose pages are all free.
     idle: Vec<NonNull<Span>>,
-    /// All mapped spans.
-    spans: Vec<NonNull<Span>>,
     /// Freed large blocks that are kept for reuse, with their lengths.
     large: Vec<(NonNull<u8>, usize)>,
     /// Bytes of spans and large blocks, in use or not. The heap reads this without taking the lock.
     mapped: Arc<AtomicUsize>,
     /// Bytes of allocated blocks.
     given: usize,
+    /// The charges for the blocks that their slabs have never handed out.
+    untouched: usize,
     /// Upper limit for `given`.
     limit: usize,
     /// The heap is unlimited, so it uses pre-faulted spans to avoid stalling when it grows.
@@ -128,13 +154,14 @@ impl Pages {
     pub(super) fn new(limit: usize, mapped: Arc<AtomicUsize>) -> Self {
         Self {
             partial: [ptr::null_mut(); CLASSES],
-            open: Vec::new(),
-            search_from: 0,
-            idle: Vec::new(),
             spans: Vec::new(),
+            runs: Vec::new(),
+            opened: 0,
+            idle: Vec::new(),
             large: Vec::new(),
             mapped,
             given: 0,
+            untouched: 0,
             limit,
             grows: limit == usize::MAX,
         }
@@ -166,6 +193,11 @@ impl Pages {
     /// Returns the bytes of allocated blocks, whether in use or in a magazine.
     pub(super) fn given(&self) -> usize {
         self.given
+    }
+
+    /// Returns the charges for the rest of the slabs that are still being filled. There is one for each class in use.
+    pub(super) fn untouched(&self) -> usize {
+        self.untouched
     }
 
     /// Allocates one block. Returns `None` if the limit is reached or the system is out of memory.
@@ -269,11 +301,13 @@ impl Pages {
         // free block in its first bytes. Block sizes are even and at least eight bytes, so that `u16` is aligned.
         unsafe {
             let this = slab.as_ptr();
-            let bytes = class_bytes(usize::from((*this).class));
+            let class = usize::from((*this).class);
+            let bytes = class_bytes(class);
             let (start, blocks) = extent(slab);
             let block = match (*this).free {
                 0 => {
                     (*this).begun += 1;
+                    self.untouched -= charge(class);
                     start.add(usize::from((*this).begun - 1) * bytes)
                 }
                 number => {
@@ -283,7 +317,7 @@ impl Pages {
                 }
             };
             (*this).used += 1;
-            (*span_of(block).as_ptr()).given += bytes;
+            (*span_of(block).as_ptr()).charged += charge(class);
             self.given += bytes;
             if (*this).free == 0 && usize::from((*this).begun) == blocks {
                 self.unlink(slab);
@@ -312,19 +346,17 @@ impl Pages {
             (*this).used -= 1;
             self.given -= bytes;
             let span = span_of(block);
-            (*span.as_ptr()).given -= bytes;
-            if span.as_ref().is_draining {
-                return self.note_drained(slab);
-            }
-            match ((*this).used, was_full) {
-                (0, _) => {
-                    if !was_full {
-                        self.unlink(slab);
-                    }
-                    self.free_slab(slab);
+            (*span.as_ptr()).charged -= charge(class);
+            (*span.as_ptr()).has_holes = true;
+            let is_draining = span.as_ref().is_draining;
+            let is_listed = !was_full && !is_draining;
+            if (*this).used == 0 {
+                if is_listed {
+                    self.unlink(slab);
                 }
-                (_, true) => self.link(slab),
-                (_, false) => {}
+                self.free_slab(slab);
+            } else if was_full && !is_draining {
+                self.link(slab);
             }
         }
     }
@@ -340,9 +372,8 @@ impl Pages {
         unsafe {
             let this = span.as_ptr();
             (*this).take(first, pages);
-            if (*this).is_full() {
-                self.close(span);
-            }
+            self.update_run(span);
+            self.untouched += slab_blocks(class) * charge(class);
             (*this).slabs[first] = Slab { class: class as u8, ..NO_SLAB };
             let slab = NonNull::new_unchecked(&raw mut (*this).slabs[first]);
             self.link(slab);
@@ -356,49 +387,76 @@ impl Pages {
         // SAFETY: the slab lies in a mapped span, and `self` is borrowed exclusively.
         unsafe {
             let span = span_of(slab.cast());
-            let first = slab_number(slab);
-            let pages = usize::from(SLAB_PAGES[usize::from(slab.as_ref().class)]);
-            let this = span.as_ptr();
-            if (*this).is_full() {
-                self.open(span);
-            }
-            (*this).give(first, pages);
-            if (*this).is_idle() {
-                self.close(span);
-                self.idle.push(span);
-                let in_use = self.spans.len() - self.idle.len();
-                self.unmap_idle((in_use / SPANS_PER_IDLE).max(1));
+            let class = usize::from(slab.as_ref().class);
+            self.untouched -= (slab_blocks(class) - usize::from(slab.as_ref().begun)) * charge(class);
+            (*span.as_ptr()).give(slab_number(slab), usize::from(SLAB_PAGES[class]));
+            match span.as_ref().is_idle() {
+                true => self.close_span(span),
+                false => self.update_run(span),
             }
         }
     }
 
-    /// Finds a run of free pages, first in the most recently opened spans, then in the others round-robin.
-    fn find_pages(&mut self, pages: usize) -> Option<(NonNull<Span>, usize)> {
+    /// Finds `pages` adjacent free pages in the oldest span that has them.
+    fn find_pages(&self, pages: usize) -> Option<(NonNull<Span>, usize)> {
+        let is_enough = |run: u8| usize::from(run) >= pages;
+        let longest = |runs: &[u8]| runs.iter().copied().fold(0, u8::max);
+        let skipped = SEARCH_STRIDE * self.runs.chunks(SEARCH_STRIDE).position(|runs| is_enough(longest(runs)))?;
+        let (_, span) = self.spans[skipped + self.runs[skipped..].iter().copied().position(is_enough)?];
         // SAFETY: the span is mapped, and cannot change while `self` is borrowed.
-        let find = |span: NonNull<Span>| unsafe { span.as_ref() }.find(pages).map(|first| (span, first));
-        let newest = self.open.iter().rev().take(SEARCHED_SPANS_MAX).find_map(|span| find(*span));
-        if newest.is_some() {
-            return newest;
-        }
-        for _ in 0..SEARCHED_SPANS_MAX.min(self.open.len()) {
-            self.search_from = if self.search_from < self.open.len() { self.search_from } else { 0 };
-            let found = find(self.open[self.search_from]);
-            if found.is_some() {
-                return found; // the next search starts at this span, which may have more free pages
-            }
-            self.search_from += 1;
-        }
-        None
+        let run = unsafe { span.as_ref() }.free_runs().find(|run| run.len() >= pages);
+        Some((span, run.expect("`runs` is up to date").start))
     }
 
-    /// Takes an idle span or maps a new one, and adds it to `open`.
+    /// Takes an idle span or maps a new one, and appends it to `spans`.
     fn open_span(&mut self) -> Option<NonNull<Span>> {
         let span = match self.idle.pop() {
             Some(span) => span,
             None => self.map_span()?,
         };
-        self.open(span);
+        self.opened += 1;
+        // SAFETY: the span is mapped, and `self` is borrowed exclusively.
+        unsafe {
+            (*span.as_ptr()).serial = self.opened;
+            (*span.as_ptr()).has_holes = false;
+        }
+        self.spans.push((self.opened, span));
+        self.runs.push((PAGES - 1) as u8);
         Some(span)
+    }
+
+    /// Takes a span out of `spans`. It becomes idle, or is unmapped at once if it was draining.
+    ///
+    /// # Safety
+    /// The span is in `spans`, and has no slab.
+    unsafe fn close_span(&mut self, span: NonNull<Span>) {
+        // SAFETY: a span in `spans` is mapped.
+        let Span { serial, is_draining, .. } = *unsafe { span.as_ref() };
+        let position = self.position(serial);
+        self.spans.remove(position);
+        self.runs.remove(position);
+        if is_draining {
+            // SAFETY: the span has no slab, and is no longer in a list.
+            return unsafe { self.unmap(span.cast(), SPAN_BYTES) };
+        }
+        self.idle.push(span);
+        self.unmap_idle((self.spans.len() / SPANS_PER_IDLE).max(1));
+    }
+
+    /// Updates a span's entry in `runs`.
+    ///
+    /// # Safety
+    /// The span is in `spans`.
+    unsafe fn update_run(&mut self, span: NonNull<Span>) {
+        // SAFETY: a span in `spans` is mapped, and this function does not change it.
+        let span = unsafe { span.as_ref() };
+        let longest = span.free_runs().map(|run| run.len()).max().filter(|_| !span.is_draining);
+        let position = self.position(span.serial);
+        self.runs[position] = longest.unwrap_or(0) as u8;
+    }
+
+    fn position(&self, serial: u64) -> usize {
+        self.spans.binary_search_by_key(&serial, |(serial, _)| *serial).expect("a span with a slab is in `spans`")
     }
 
     /// Unmaps idle memory if mapping `bytes` more would exceed the limit.
@@ -430,9 +488,7 @@ impl Pages {
             let free = &mut (*span.as_ptr()).free;
             *free = [u64::MAX; PAGES / 64];
             free[0] -= 1;
-            (*span.as_ptr()).number = self.spans.len();
         }
-        self.spans.push(span);
         Some(span)
     }
 
@@ -440,41 +496,8 @@ impl Pages {
     fn unmap_idle(&mut self, most: usize) {
         while self.idle.len() > most {
             let span = self.idle.swap_remove(0);
-            // SAFETY: the span was idle.
-            unsafe { self.unmap_span(span) };
-        }
-    }
-
-    /// # Safety
-    /// None of the span's pages is in use, and only `spans` refers to it.
-    unsafe fn unmap_span(&mut self, span: NonNull<Span>) {
-        // SAFETY: this span and the span that moves to its index are mapped, and the caller guarantees the rest.
-        unsafe {
-            let number = span.as_ref().number;
-            assert!(self.spans.swap_remove(number) == span, "a span stores its index in `spans`");
-            if let Some(moved) = self.spans.get(number) {
-                (*moved.as_ptr()).number = number;
-            }
-            self.unmap(span.cast(), SPAN_BYTES);
-        }
-    }
-
-    /// Puts a span into `open`.
-    fn open(&mut self, span: NonNull<Span>) {
-        // SAFETY: the span is mapped, and `self` is borrowed exclusively.
-        unsafe { (*span.as_ptr()).place = self.open.len() };
-        self.open.push(span);
-    }
-
-    /// Takes a span out of `open`.
-    fn close(&mut self, span: NonNull<Span>) {
-        // SAFETY: this span and the span that moves to its index are mapped, and `self` is borrowed exclusively.
-        unsafe {
-            let place = span.as_ref().place;
-            assert!(self.open.swap_remove(place) == span, "a span stores its index in `open`");
-            if let Some(moved) = self.open.get(place) {
-                (*moved.as_ptr()).place = place;
-            }
+            // SAFETY: the span was idle, and is no longer in a list.
+            unsafe { self.unmap(span.cast(), SPAN_BYTES) };
         }
     }
 
@@ -523,20 +546,14 @@ impl Span {
         self.free.iter().map(|word| word.count_ones() as usize).sum::<usize>() == PAGES - 1
     }
 
-    fn is_full(&self) -> bool {
-        self.free.iter().all(|&word| word == 0)
-    }
-
-    /// Finds `pages` adjacent free pages and returns the first.
-    fn find(&self, pages: usize) -> Option<usize> {
-        let mut page = 1;
-        while page + pages <= PAGES {
-            match (page..page + pages).rev().find(|&page| !self.is_free(page)) {
-                Some(used) => page = used + 1,
-                None => return Some(page),
-            }
-        }
-        None
+    /// The runs of adjacent free pages, in ascending order.
+    fn free_runs(&self) -> impl Iterator<Item = Range<usize>> + '_ {
+        let mut end = 0;
+        std::iter::from_fn(move || {
+            let start = first_set(self.free, end);
+            end = first_set(self.free.map(|word| !word), start);
+            (start < end).then_some(start..end)
+        })
     }
 
     fn is_free(&self, page: usize) -> bool {
@@ -557,6 +574,16 @@ impl Span {
             self.free[page / 64] ^= 1 << (page % 64);
         }
     }
+}
+
+/// Returns the first page at or after `from` whose bit is set, or [`PAGES`] if there is none.
+fn first_set(bitmap: [u64; PAGES / 64], from: usize) -> usize {
+    let in_word = |word: usize| {
+        let skipped = from.saturating_sub(word * 64);
+        let bits = bitmap[word] >> skipped << skipped;
+        (bits != 0).then(|| word * 64 + bits.trailing_zeros() as usize)
+    };
+    (from / 64..bitmap.len()).find_map(in_word).unwrap_or(PAGES)
 }
 
 /// Returns the span that contains an address.
@@ -592,7 +619,7 @@ unsafe fn extent(slab: NonNull<Slab>) -> (NonNull<u8>, usize) {
     unsafe {
         let class = usize::from((*slab.as_ptr()).class);
         let start = span_of(slab.cast()).cast::<u8>().add(slab_number(slab) * PAGE_BYTES);
-        (start, usize::from(SLAB_PAGES[class]) * PAGE_BYTES / class_bytes(class))
+        (start, slab_blocks(class))
     }
 }
 
@@ -604,6 +631,24 @@ const fn slab_pages(block: usize) -> usize {
     }
     assert!(pages <= SLAB_PAGES_MAX);
     pages
+}
+
+/// Returns the number of blocks in a slab of `class`.
+const fn slab_blocks(class: usize) -> usize {
+    SLAB_PAGES[class] as usize * PAGE_BYTES / class_bytes(class)
+}
+
+const fn charge(class: usize) -> usize {
+    CHARGES[class] as usize
+}
+
+/// Returns the memory that a block of `bytes` takes, with its share of the waste in its slab and its span (C-186).
+#[inline]
+pub const fn charged_bytes(bytes: usize) -> usize {
+    match bytes <= CLASS_BYTES_MAX {
+        true => charge(class_for(bytes)),
+        false => bytes.next_multiple_of(SYSTEM_PAGE_BYTES),
+    }
 }
 
 /// Returns the size of the mapping for a large block.

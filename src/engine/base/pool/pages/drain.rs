@@ -1,34 +1,59 @@
-//! Draining: sparse spans are closed to allocation while their owner moves its blocks out of them (C-96).
+//! Draining: sparse spans are closed to allocation while their owner moves its blocks out of them (C-186).
 //!
 //! A draining span is unmapped as soon as its last block is freed. Spans that still have blocks at the end are opened
 //! again.
+//!
+//! A span is *sparse* if a block has been freed in it, and its remaining blocks are charged less than the span takes.
+//! Moves free blocks only in draining spans, so each drain lowers the number of sparse spans, and repeated drains end.
+//! Every span is then either paid for by its blocks, or has been filled without any free in between.
 
 use std::ptr::NonNull;
 
-use super::{extent, slab_number, span_of, Pages, Slab, Span, PAGES, SLAB_PAGES};
+use super::{charge, slab_blocks, span_of, Pages, Slab, Span, CLASSES, CLASS_BYTES_MAX, PAGES};
 use crate::pool::{DrainingSpans, SPAN_BYTES};
 
-/// A span with more bytes in use is not worth draining. Slabs and spans waste about this much even when they are full.
-const SPARSE_BYTES_MAX: usize = SPAN_BYTES / 16 * 15;
 /// The most spans that are drained at once. Closing or opening this many takes about a millisecond.
 const DRAINED_SPANS_MAX: usize = 256;
+/// The most by which new spans, other than the last, take more than their slabs are charged. A span falls short only by
+/// the pages that its end has beyond those of the older spans, because its slabs did not fit there. Those differences
+/// add up to less than the largest slab.
+const SHORTFALL_BYTES_MAX: usize = SPAN_BYTES / 7;
+
+/// The blocks that a drain moves, by class.
+struct Moves([usize; CLASSES]);
+
+impl Moves {
+    /// The most bytes that are mapped for the copies.
+    fn mapped_max(&self) -> usize {
+        let in_whole_slabs = |class: usize| self.0[class].next_multiple_of(slab_blocks(class)) * charge(class);
+        ((0..CLASSES).map(in_whole_slabs).sum::<usize>() + SHORTFALL_BYTES_MAX).next_multiple_of(SPAN_BYTES)
+    }
+}
 
 impl Pages {
-    /// Closes up to `spans_max` of the sparsest spans. Unless there is only one, their blocks take at most `bytes_max`.
-    pub(in crate::base::pool) fn begin_drain(&mut self, spans_max: usize, mut bytes_max: usize) -> DrainingSpans {
+    /// Closes the sparsest spans, until they have `unused_bytes` between them. The copies of their blocks map at most
+    /// `free_bytes`, or one span if that is more: the slabs of one span always fit into a new one.
+    pub(in crate::base::pool) fn begin_drain(&mut self, mut unused_bytes: usize, free_bytes: usize) -> DrainingSpans {
         self.trim();
-        // SAFETY: all spans in the list are mapped.
-        let headers = self.spans.iter().map(|span| unsafe { span.as_ref() });
-        let mut sparse: Vec<(usize, usize)> =
-            headers.filter(|span| span.given <= SPARSE_BYTES_MAX).map(|span| (span.given, span.number)).collect();
+        let sparse = self.spans.iter().filter_map(|&(serial, span)| {
+            // SAFETY: all spans in the list are mapped.
+            let Span { charged, has_holes, .. } = *unsafe { span.as_ref() };
+            (has_holes && charged < SPAN_BYTES).then_some((charged, serial, span))
+        });
+        let mut sparse: Vec<_> = sparse.collect();
         sparse.sort_unstable();
+        let mut moves = Moves([0; CLASSES]);
         let mut addresses = Vec::new();
-        for (given, number) in sparse.into_iter().take(spans_max.min(DRAINED_SPANS_MAX)) {
-            if given > bytes_max && !addresses.is_empty() {
+        for (charged, _, span) in sparse.into_iter().take(DRAINED_SPANS_MAX) {
+            // SAFETY: the span is mapped, and does not change meanwhile.
+            for Slab { class, used, .. } in unsafe { slabs_of(span).map(|slab| slab.read()) } {
+                moves.0[usize::from(class)] += usize::from(used);
+            }
+            let is_enough = unused_bytes == 0 || moves.mapped_max() > free_bytes;
+            if is_enough && !addresses.is_empty() {
                 break;
             }
-            bytes_max = bytes_max.saturating_sub(given);
-            let span = self.spans[number];
+            unused_bytes = unused_bytes.saturating_sub(SPAN_BYTES - charged);
             self.set_draining(span, true);
             addresses.push(span.addr().get());
         }
@@ -40,51 +65,33 @@ impl Pages {
     pub(in crate::base::pool) fn end_drain(&mut self) -> usize {
         // SAFETY: all spans in the list are mapped.
         let is_draining = |span: &NonNull<Span>| unsafe { span.as_ref() }.is_draining;
-        let left: Vec<_> = self.spans.iter().copied().filter(is_draining).collect();
+        let left: Vec<_> = self.spans.iter().map(|(_, span)| *span).filter(is_draining).collect();
         left.iter().for_each(|span| self.set_draining(*span, false));
         left.len()
     }
 
-    /// Frees a slab of a draining span if it has no blocks left, and then the span if it has no slabs left.
+    /// Whether a block is in a draining span.
     ///
     /// # Safety
-    /// The slab lies in a draining span.
-    pub(super) unsafe fn note_drained(&mut self, slab: NonNull<Slab>) {
-        // SAFETY: the span is mapped, and `self` is borrowed exclusively. Neither the slab nor the span is in a list.
-        unsafe {
-            let Slab { used, class, .. } = *slab.as_ptr();
-            if used > 0 {
-                return;
-            }
-            let span = span_of(slab.cast());
-            (*span.as_ptr()).give(slab_number(slab), SLAB_PAGES[usize::from(class)].into());
-            if span.as_ref().is_idle() {
-                self.unmap_span(span);
-            }
-        }
+    /// The block was allocated from these pages with the same `bytes`, and has not been freed.
+    pub(in crate::base::pool) unsafe fn is_draining(&self, block: NonNull<u8>, bytes: usize) -> bool {
+        // SAFETY: a block of a class lies in a span, which stays mapped until that block is freed.
+        bytes <= CLASS_BYTES_MAX && unsafe { span_of(block).as_ref() }.is_draining
     }
 
     /// Takes a span that has blocks, and its slabs, out of the lists from which blocks are allocated, or puts them
     /// back.
     fn set_draining(&mut self, span: NonNull<Span>, is_draining: bool) {
         let this = span.as_ptr();
-        // SAFETY: the span is mapped, and `self` is borrowed exclusively. Outside a drain, a span is in `open` exactly
-        // if it has a free page, and a slab is in its list exactly if it has a free block.
+        // SAFETY: the span is in `spans`, and `self` is borrowed exclusively. Outside a drain, a slab is in its list
+        // exactly if it has a free block.
         unsafe {
-            assert!((*this).is_draining != is_draining && (*this).given > 0, "one drain at a time, of spans in use");
+            assert!((*this).is_draining != is_draining && (*this).charged > 0, "one drain at a time, of spans in use");
             (*this).is_draining = is_draining;
-            match ((*this).is_full(), is_draining) {
-                (true, _) => {}
-                (false, true) => self.close(span),
-                (false, false) => self.open(span),
-            }
-            for page in 1..PAGES {
-                let begins_slab = !(*this).is_free(page) && usize::from((*this).first[page]) == page;
-                if !begins_slab {
-                    continue;
-                }
-                let slab = NonNull::new_unchecked(&raw mut (*this).slabs[page]);
-                let is_full = usize::from(slab.as_ref().used) == extent(slab).1;
+            self.update_run(span);
+            for slab in slabs_of(span) {
+                let Slab { class, used, .. } = slab.read();
+                let is_full = usize::from(used) == slab_blocks(class.into());
                 match (is_full, is_draining) {
                     (true, _) => {}
                     (false, true) => self.unlink(slab),
@@ -93,4 +100,17 @@ impl Pages {
             }
         }
     }
+}
+
+/// Iterates over the slabs of a span.
+///
+/// # Safety
+/// The span stays mapped, and no other thread uses its header, while the iterator is used.
+unsafe fn slabs_of(span: NonNull<Span>) -> impl Iterator<Item = NonNull<Slab>> {
+    let this = span.as_ptr();
+    // SAFETY: guaranteed by the caller.
+    (1..PAGES).filter_map(move |page| unsafe {
+        let begins_slab = !(*this).is_free(page) && usize::from((*this).first[page]) == page;
+        begins_slab.then(|| NonNull::new_unchecked(&raw mut (*this).slabs[page]))
+    })
 }
