@@ -5,7 +5,7 @@ use protocol::command::{Command, Operation};
 use protocol::transaction::{Action, Results, Step, StepResult, Ttl};
 use protocol::Sequence;
 
-use super::for_tests::{execute_as, of_steps, round_trip, HELD};
+use super::for_tests::{execute_as, of_steps, reload_sessions, HELD};
 use super::sessions::Origin;
 use super::*;
 
@@ -113,7 +113,7 @@ fn leases_are_extended_in_slices_and_their_snapshot_records_say_so_c87() {
     assert_eq!(left, [4_000, 0, 10_000, 10_000, 20_000], "a native and an overdue lease stay as they are");
     assert!(slices > 1);
 
-    let restored = Sessions::restore(log.store.capture_sessions().iter().map(round_trip).collect());
+    let restored = reload_sessions(&log.store.capture_sessions());
     assert_eq!(restored.capture(), log.store.capture_sessions());
     assert_eq!(restored.digest(), log.store.sessions().digest());
 }
@@ -239,5 +239,5 @@ fn a_retry_gets_the_original_results_c48() {
     }
     assert_eq!(log.entry(origin(1), &Command::Transaction(builder.transaction())), HELD);
     assert_eq!(log.store.take_results(), None);
-    assert!(log.store.sessions().bytes() < 40_000);
+    assert!(log.store.sessions().memory().allocated < 40_000);
 }

@@ -25,6 +25,11 @@ impl<T> Fifo<T> {
         self.length
     }
 
+    /// The bytes of the items. The chunks take a bounded amount more.
+    pub(super) fn bytes(&self) -> usize {
+        self.length * size_of::<T>()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.length == 0
     }

@@ -288,7 +288,6 @@ fn restored(applied: u64) -> Restored {
         position: Position { id, ..Position::default() },
         identity: protocol::format::ClusterIdentity { cluster: protocol::ClusterId(1), members: Vec::new() },
         configuration: None,
-        sessions: Vec::new(),
         built: builder.finish(Index(applied)),
     }
 }

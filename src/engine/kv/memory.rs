@@ -1,5 +1,7 @@
 //! The store's part of the memory ledger (C-94), and the means by which its owner frees memory.
 
+use std::ops::Add;
+
 use protocol::transaction::Expiry;
 
 use protocol::Index;
@@ -10,21 +12,25 @@ use crate::pool::SPAN_BYTES;
 /// The memory that the removal of one key takes until its change is compacted and freed, in bytes.
 pub const REMOVAL_BYTES: u64 = skiplist::REMOVAL_BYTES;
 
+/// The most bytes that are mapped beyond [`StoreMemory::pages`]: the span that is being filled in each of the heaps of
+/// the nodes, the fingers, the change log and the tables. A small heap has only that span, of which little is resident.
+pub const UNCOUNTED_BYTES: u64 = 4 * SPAN_BYTES as u64;
+
 /// The uses of the store's memory, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreMemory {
     /// The existing keys, the leases and the sessions. `state-bytes-max` limits this.
     pub keys: u64,
-    /// The indexes of the existing keys: the jumps of their versions, and the writer's fingers.
-    /// The times and authors of the history count here too.
+    /// What those take beyond their own size: the waste in slabs, spans and tables, the jumps of the versions, and the
+    /// writer's fingers. Single-write sessions, and the times and authors of the history, count here too.
     pub overhead: u64,
     /// The bytes that compacting the whole history would free.
     pub history: u64,
-    /// Old versions outside the history. Snapshots, views or readers hold them, or they are about to be freed.
+    /// Old versions outside the history, and old sessions. Snapshots, views or readers hold them, or they are about to be freed.
     pub held: u64,
     /// Not allocated, but set aside for the removal of the keys that have a deadline or a lease (C-95).
     pub reserve: u64,
-    /// Mapped, but in no block.
+    /// Mapped, but charged to no block. Defragmentation returns it (C-96).
     pub unused: u64,
 }
 
@@ -71,6 +77,29 @@ impl StoreMemory {
     pub fn fixed(&self) -> u64 {
         self.keys + self.overhead + self.reserve
     }
+
+    /// Accounts for what a heap has mapped beyond the charges for its blocks and its last span. The rest of the slabs
+    /// that are being filled, which `untouched` returns, is overhead, because no move can free it.
+    pub(super) fn beyond_blocks(mapped: usize, charged: usize, untouched: impl FnOnce() -> usize) -> Self {
+        let excess = mapped.saturating_sub(charged + SPAN_BYTES);
+        let overhead = if excess == 0 { 0 } else { untouched().min(excess) };
+        Self { overhead: overhead as u64, unused: (excess - overhead) as u64, ..Self::default() }
+    }
+}
+
+impl Add for StoreMemory {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self {
+            keys: self.keys + other.keys,
+            overhead: self.overhead + other.overhead,
+            history: self.history + other.history,
+            held: self.held + other.held,
+            reserve: self.reserve + other.reserve,
+            unused: self.unused + other.unused,
+        }
+    }
 }
 
 impl Hold {
@@ -100,16 +129,36 @@ impl RemovalCount {
 
 impl Store {
     pub fn memory(&self) -> StoreMemory {
-        let list = self.list.memory();
-        let keys = list.keys + self.expiries.bytes() + self.sessions.bytes();
-        let reserve = self.expiries.keys() * REMOVAL_BYTES;
         // The last run of the stamps outlives every compaction, so they do not count as history.
-        StoreMemory { keys, overhead: list.overhead + self.stamps.bytes(), reserve, ..list }
+        let stamps = StoreMemory { overhead: self.stamps.bytes(), ..StoreMemory::default() };
+        self.list.memory() + self.memory_of_tables() + stamps
+    }
+
+    pub(super) fn memory_of_tables(&self) -> StoreMemory {
+        let limited = self.expiries.memory() + self.sessions.memory();
+        let all = limited + self.sessions.memory_of_singles();
+        // Any other block is one that a snapshot has captured, and an entry has since replaced.
+        let held = self.table_heap.bytes() - all.allocated;
+        let blocks = StoreMemory {
+            keys: limited.rows as u64,
+            overhead: (all.charged - limited.rows) as u64,
+            held: held as u64,
+            reserve: self.expiries.keys() * REMOVAL_BYTES,
+            ..StoreMemory::default()
+        };
+        blocks
+            + StoreMemory::beyond_blocks(self.table_heap.mapped(), all.charged + held, || self.table_heap.untouched())
+    }
+
+    /// The most bytes by which [`StoreMemory::held`] grows if an entry renews, uses, closes or expires this many sessions
+    /// or leases, apart from the result that it stores. This is 0 unless a snapshot has captured the sessions.
+    pub fn copy_bytes_max(&self, sessions: u64) -> u64 {
+        self.sessions.copy_bytes_max(usize::try_from(sessions).unwrap_or(usize::MAX)) as u64
     }
 
     /// The bytes that the store's heaps have mapped.
     pub fn mapped(&self) -> u64 {
-        self.list.mapped()
+        self.list.mapped() + self.table_heap.mapped() as u64
     }
 
     /// The memory, beyond the reserve, that removing all keys at once would take.
@@ -131,22 +180,6 @@ impl Store {
     /// Returns cached blocks and idle spans to the system.
     pub fn release_idle(&mut self) {
         self.list.release_idle();
-    }
-
-    /// Begins to empty the sparsest spans, as many as `unused_bytes` would fill (C-96). The moves may map up to
-    /// `free_bytes` meanwhile. Returns false if no span is sparse.
-    pub fn begin_defragmenting(&mut self, unused_bytes: u64, free_bytes: u64) -> bool {
-        let clamp = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
-        self.list.begin_defragmenting((clamp(unused_bytes) / SPAN_BYTES).max(1), clamp(free_bytes))
-    }
-
-    pub fn is_defragmenting(&self) -> bool {
-        self.list.is_defragmenting()
-    }
-
-    /// Continues to defragment, for about `steps` visited keys or changes. Unless `may_move`, only finishes what has
-    /// been begun.
-    pub fn defragment(&mut self, steps: usize, may_move: bool) {
-        self.list.defragment(steps, may_move);
+        self.table_heap.trim();
     }
 }

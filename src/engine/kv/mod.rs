@@ -13,6 +13,7 @@ mod access;
 mod changes;
 mod cost;
 mod cursor;
+mod defragment;
 mod digest;
 #[cfg(all(test, not(loom)))]
 mod digest_tests;
@@ -30,6 +31,8 @@ mod history_tests;
 #[cfg(all(test, loom))]
 mod loom_tests;
 mod memory;
+#[cfg(all(test, not(loom), not(feature = "global-memory")))]
+mod memory_tests;
 #[cfg(all(test, not(loom)))]
 mod model_tests;
 mod named_leases;
@@ -48,6 +51,8 @@ mod stamps;
 #[cfg(all(test, not(loom)))]
 mod stress_tests;
 mod sync;
+mod table;
+mod tables;
 #[cfg(all(test, not(loom)))]
 mod tests;
 mod timeline;
@@ -57,9 +62,10 @@ mod view;
 
 use std::sync::Arc;
 
+use defragment::Defragmentation;
 use execute::Unfinished;
-pub use expiries::Deadlines;
 use expiries::Expiries;
+pub use expiries::{expiry_bytes, Deadlines};
 use protocol::command::SINGLE_WRITE_LEVEL;
 use protocol::configuration::RECORDED_LEVEL;
 use protocol::reply::OpenLease;
@@ -68,23 +74,27 @@ use protocol::request::ViewId;
 use protocol::transaction::Expiry;
 use protocol::{Index, LogTime, SessionId, UserId};
 use sessions::Sessions;
+use tables::Tables;
 use view::Purpose;
+
+use crate::pool::CountedHeap;
 
 pub use changes::{Changes, Gap, RecordedChange};
 pub use cost::Cost;
 pub use cursor::{Cursor, Revised};
+pub use defragment::MOVE_RESERVE_BYTES;
 pub use history::{Bounds, HistoryLimit, HistorySize, KeyChange, OmittedValue};
-pub use memory::{Hold, ReaderLimits, RemovalCount, StoreMemory, REMOVAL_BYTES};
+pub use memory::{Hold, ReaderLimits, RemovalCount, StoreMemory, REMOVAL_BYTES, UNCOUNTED_BYTES};
 pub use named_leases::{NamedLeaseQuery, NamedLeases};
 pub use numbers::integer;
 pub use operations::Found;
 pub use outcome::{Executed, Fate, Outcome, Refusal, Reply};
 pub use program::property;
 pub use restored::{Contents, Features, Restored};
-pub use sessions::{Session, SessionError};
+pub use sessions::{CapturedSessions, Session, SessionError, RESULT_BYTES_MAX, SESSION_BYTES};
 pub use skiplist::{
-    Builder, Built, History, LoggedChange, OutOfOrder, Pinned, Range, Reader, ReplacedList as Retired, ViewPinned,
-    WithExpiry,
+    write_bytes_max, Builder, Built, History, LoggedChange, OutOfOrder, Pinned, Range, Reader, ReplacedList as Retired,
+    ViewPinned, WithExpiry,
 };
 pub use stamps::{Run, SetBack, StampRecord, StampRecords, Stamps};
 pub use timeline::{expiry_at, Timeline};
@@ -99,6 +109,9 @@ pub struct Store {
     /// The index of expiring keys.
     expiries: Expiries,
     sessions: Sessions,
+    /// The memory of `expiries` and `sessions`.
+    table_heap: CountedHeap,
+    defragmentation: Defragmentation,
     users: Arc<Users>,
     stamps: stamps::Recorder,
     /// The step results of the last transaction, kept until [`Store::take_results`] is called.
@@ -123,13 +136,13 @@ impl Default for Store {
 impl Store {
     /// An empty store, applied up to index 0.
     pub fn new() -> Self {
-        Self::over(Builder::new().finish(Index(0)), Sessions::default(), Arc::default())
+        Self::over(Builder::new().finish(Index(0)), Arc::default())
     }
 
     /// Creates a store from a snapshot at startup. A snapshot restored from a backup has a [`provisional`] position that precedes the start of
     /// the cluster's log. In that case, the store's revision advances to the start of the log.
     pub fn restore(restored: Restored) -> Self {
-        let mut store = Self::over(restored.built, Sessions::restore(restored.sessions), restored.users);
+        let mut store = Self::over(restored.built, restored.users);
         store.begin_at(restored.position.id.index, restored.position.log_time);
         store
     }
@@ -142,15 +155,19 @@ impl Store {
         assert!(index == restored.built.applied(), "a list of {} at position {index}", restored.built.applied());
         let mut built = restored.built;
         (self.keys, self.level, self.unfinished) = (built.keys(), built.level, None);
-        self.expiries = built.take_expiries();
-        self.sessions.replace(restored.sessions);
-        self.open_leases();
+        self.stop_moving_tables();
+        let loaded = built.take_tables();
+        let old_tables = Tables {
+            heap: std::mem::replace(&mut self.table_heap, loaded.heap),
+            expiries: std::mem::replace(&mut self.expiries, loaded.expiries),
+            sessions: self.sessions.replace(loaded.sessions),
+        };
         self.users = restored.users;
         self.list.users().put(&self.users);
         let stamps = std::mem::take(&mut built.stamps);
         // Readers of the new list need its stamps, but only that list has the bounds to trim them to.
         *self.list.stamps().lock() = stamps.clone();
-        let retired = self.list.replace(built);
+        let retired = self.list.replace(built, old_tables);
         self.replace_stamps(stamps);
         retired
     }
@@ -253,13 +270,8 @@ impl Store {
         Features { has_expiry, level: self.level, history: self.history_bounds() }
     }
 
-    /// Registers every lease in the expiry index. Leases without keys appear only in the session table.
-    fn open_leases(&mut self) {
-        self.sessions.leases().for_each(|(lease, name)| self.expiries.open(lease, name));
-    }
-
-    /// Captures all sessions for a snapshot, ordered by id (C-22).
-    pub fn capture_sessions(&self) -> Vec<Arc<Session>> {
+    /// Captures all sessions for a snapshot, in constant time (C-22).
+    pub fn capture_sessions(&self) -> CapturedSessions {
         self.sessions.capture()
     }
 
@@ -304,10 +316,10 @@ impl Store {
         parts.into_iter().fold(0, u64::wrapping_add)
     }
 
-    /// Bytes allocated for nodes and versions, including those waiting to be freed. The pages that hold them take a few percent more.
-    /// A 16-byte key with a 64-byte value takes 154.7 bytes on average (measured by `tests::bytes_per_key`).
+    /// The charges for all allocated blocks: nodes, versions and tables, including those that are waiting to be freed.
+    /// A 16-byte key with a 64-byte value takes 159 bytes on average (measured by `tests::bytes_per_key`).
     pub fn bytes(&self) -> u64 {
-        self.list.bytes() as u64 + self.expiries.bytes() + self.stamps.bytes()
+        (self.list.bytes() + self.table_heap.bytes()) as u64 + self.stamps.bytes()
     }
 
     /// The number of old versions and nodes that [`Store::reclaim`] will unlink or free once the current pins have ended. What views,
@@ -367,8 +379,9 @@ impl Store {
         self.list.view_counts()
     }
 
-    fn over(mut built: Built, sessions: Sessions, users: Arc<Users>) -> Self {
-        let (keys, expiries, level) = (built.keys(), built.take_expiries(), built.level);
+    fn over(mut built: Built, users: Arc<Users>) -> Self {
+        let (keys, level) = (built.keys(), built.level);
+        let Tables { heap: table_heap, expiries, sessions } = built.take_tables();
         let stamps = std::mem::take(&mut built.stamps);
         let (list, slice_keys) = (skiplist::Writer::over(built), crate::limits::SLICE_KEYS);
         let mut store = Self {
@@ -376,6 +389,8 @@ impl Store {
             keys,
             expiries,
             sessions,
+            table_heap,
+            defragmentation: Defragmentation::default(),
             users,
             stamps: stamps::Recorder::default(),
             results: None,
@@ -386,7 +401,6 @@ impl Store {
             level,
         };
         store.list.users().put(&store.users);
-        store.open_leases();
         store.replace_stamps(stamps);
         store
     }

@@ -6,7 +6,7 @@ use protocol::format::ClusterIdentity;
 use protocol::roster::Membership;
 use protocol::Position;
 
-use super::{Bounds, Built, Session, Stamps, Users};
+use super::{Bounds, Built, CapturedSessions, Stamps, Users};
 
 /// The properties of a state that decide the format version of its snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct Contents {
     pub identity: ClusterIdentity,
     /// The members at this position, or `None` if they are still the initial members in `identity`.
     pub configuration: Option<Arc<Membership>>,
-    pub sessions: Vec<Arc<Session>>,
+    pub sessions: CapturedSessions,
     pub users: Arc<Users>,
     pub features: Features,
     pub stamps: Stamps,
@@ -43,8 +43,7 @@ pub struct Restored {
     pub identity: ClusterIdentity,
     /// The members at this position, or `None` if they are still the initial members in `identity`.
     pub configuration: Option<Arc<Membership>>,
-    pub sessions: Vec<Session>,
     pub users: Arc<Users>,
-    /// The keys as of `position`.
+    /// The keys and sessions as of `position`.
     pub built: Built,
 }

@@ -4,32 +4,47 @@
 //! executed, or marked as never executed. A retry gets the original result. The session table is part of the state machine: only entries
 //! change it, and sessions expire by log time, so it is the same on every node that has applied the same entries.
 //!
-//! Results are stored in a ring that grows up to the window size; after that, writes do not allocate. A priority queue holds each
+//! Results are stored in a ring that grows up to the window size; after that, writes do not allocate. A queue holds each
 //! session's earliest possible expiry time. Using a session does not update the queue. When the queued time arrives, a session that has
 //! been used since is queued again with its new expiry time.
 
+mod captured;
 mod leases;
 mod record;
 mod singles;
+mod step_results;
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::sync::Arc;
 
 use protocol::{Index, LogTime, Sequence, SessionId, UserId};
 
 use super::digest;
+use super::expiries::OWNER_BYTES;
 use super::outcome::{Executed, Fate, Outcome};
+use super::table::{Key, Movable, Row, Table, TableMemory};
 use super::transaction::Results;
 use crate::limits;
+use crate::pool::{CountedHeap, CowVec};
 
+pub use captured::CapturedSessions;
 pub(super) use leases::Lease;
 pub use record::SessionError;
 use singles::Singles;
+use step_results::StepResults;
 
 /// The size of the result ring. The lowest bits of a sequence number select its slot.
 const WINDOW: u64 = limits::SESSION_WINDOW as u64;
 const _: () = assert!(limits::SESSION_WINDOW.is_power_of_two());
+
+/// The most memory that an open session or lease takes, without its results and its keys.
+pub const SESSION_BYTES: u64 =
+    (Table::<Session>::ROW_BYTES + Table::<(LogTime, SessionId)>::ROW_BYTES + OWNER_BYTES) as u64;
+/// The most memory that storing the result of one write takes, in a session or as a single write.
+pub const RESULT_BYTES_MAX: u64 =
+    SESSION_BYTES + (CowVec::<Kept>::bytes_for(limits::SESSION_WINDOW) + StepResults::GROWTH_BYTES_MAX) as u64;
+
+/// The key of a session: its id, plus the sequence number for single writes, which can share an id.
+pub type Number = (SessionId, Sequence);
 
 /// The request that an entry came from, as recorded in the entry's header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,21 +60,19 @@ pub struct Origin {
 }
 
 /// All open sessions.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub struct Sessions {
-    open: BTreeMap<SessionId, Arc<Session>>,
-    /// The earliest possible expiry time of each ordinary session. May contain stale records of closed sessions.
-    due: BinaryHeap<Reverse<(LogTime, SessionId)>>,
+    open: Table<Session>,
+    /// The ordinary sessions, ordered by [`Session::due`].
+    due: Table<(LogTime, SessionId)>,
     /// The leases, ordered by the last log time at which each is still valid.
-    leases: BTreeSet<(LogTime, SessionId)>,
+    leases: Table<(LogTime, SessionId)>,
     /// The number of named leases among `open`.
     named: usize,
     counts: SessionCounts,
     singles: Singles,
-    /// Total number of slots in all result rings.
-    places: usize,
-    /// Total size of the stored transaction results.
-    result_bytes: usize,
+    /// Each capture holds a clone, so that it is known whether one exists.
+    captures: Arc<()>,
     /// Whether a session may hold a transaction result, which earlier versions cannot read.
     has_transacted: bool,
     /// The sum of the sessions' hashes.
@@ -83,24 +96,17 @@ pub struct Session {
     /// The user who opened it (C-59).
     user: UserId,
     last_use: LogTime,
+    /// For an ordinary session, its earliest possible expiry time, under which it is queued. It is not replicated.
+    due: LogTime,
     /// The highest sequence number that has a result.
     highest: Sequence,
     /// A ring indexed by sequence number modulo the window size. Empty slots have sequence number 0.
-    results: Vec<Kept>,
+    results: CowVec<Kept>,
     /// The sum of the hashes of the results within the window.
     digest: u64,
     lease: Option<Lease>,
     /// The step results of recent transactions, kept for retries (C-48).
     step_results: StepResults,
-}
-
-/// Transaction results, oldest first, limited to [`limits::SESSION_RESULTS_BYTES_MAX`] in total.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct StepResults {
-    results: VecDeque<(Sequence, Results)>,
-    bytes: usize,
-    /// The sum of the hashes of `results`.
-    digest: u64,
 }
 
 /// A stored result and its sequence number.
@@ -111,38 +117,30 @@ struct Kept {
 }
 
 impl Sessions {
-    /// Builds the table from a snapshot's sessions.
-    pub fn restore(sessions: Vec<Session>) -> Self {
-        let mut restored = Self::default();
-        for session in sessions {
-            if session.id.is_single() {
-                restored.singles.restore(session);
-                continue;
-            }
-            restored.places += session.results.len();
-            restored.result_bytes += session.step_results.bytes;
-            restored.digest = restored.digest.wrapping_add(session.hash());
-            restored.has_transacted |= session.kept_results().any(|kept| kept.executed.outcome.is_of_transaction());
-            if session.is_lease() {
-                restored.leases.insert((session.expiry(), session.id));
-                restored.named += usize::from(session.lease_name() != 0);
-            }
-            restored.open.insert(session.id, Arc::new(session));
+    pub(super) fn new(heap: &CountedHeap) -> Self {
+        Self {
+            open: Table::new(heap),
+            due: Table::new(heap),
+            leases: Table::new(heap),
+            singles: Singles::new(heap),
+            ..Self::default()
         }
-        restored.rebuild_due();
-        restored
     }
 
-    /// Replaces the table with a snapshot's sessions. The statistics are preserved.
-    pub(super) fn replace(&mut self, sessions: Vec<Session>) {
-        *self = Self { counts: self.counts, ..Self::restore(sessions) };
+    /// Adds a session of a snapshot, and copies its results into the heap.
+    pub(super) fn load(&mut self, mut session: Session) {
+        session.relocate(self.open.heap());
+        if session.id.is_single() {
+            return self.singles.load(session);
+        }
+        self.has_transacted |= session.kept_results().any(|kept| kept.executed.outcome.is_of_transaction());
+        self.insert(session);
     }
 
-    /// Captures all sessions, ordered by id. Later entries do not affect the returned sessions (C-22).
-    pub fn capture(&self) -> Vec<Arc<Session>> {
-        let mut sessions = self.open.values().cloned().collect();
-        self.singles.capture(&mut sessions);
-        sessions
+    /// Replaces the table with a snapshot's, and returns the old one. The statistics are preserved.
+    pub(super) fn replace(&mut self, loaded: Self) -> Self {
+        let counts = self.counts;
+        std::mem::replace(self, Self { counts, ..loaded })
     }
 
     /// The sessions' part of the state's digest.
@@ -150,16 +148,26 @@ impl Sessions {
         self.digest.wrapping_add(self.singles.digest())
     }
 
-    /// Approximate memory use in bytes. Single-write sessions have their own limit and do not count towards the size of the state.
-    pub fn bytes(&self) -> u64 {
-        (self.open.len() * size_of::<Session>() + self.places * size_of::<Kept>() + self.result_bytes) as u64
+    /// The memory of the sessions and leases.
+    pub(super) fn memory(&self) -> TableMemory {
+        self.open.memory() + self.due.memory() + self.leases.memory()
+    }
+
+    /// The memory of the single-write sessions, which have their own limit.
+    pub(super) fn memory_of_singles(&self) -> TableMemory {
+        self.singles.memory()
+    }
+
+    pub(super) fn tables(&mut self) -> [&mut dyn Movable; 5] {
+        let [kept, order] = self.singles.tables();
+        [&mut self.open, &mut self.due, &mut self.leases, kept, order]
     }
 
     /// The user of an open session, or of a single write that has a result.
     pub fn owner(&self, id: SessionId, sequence: Sequence) -> Option<UserId> {
         match id.is_single() {
             true => self.singles.owner((id, sequence)),
-            false => self.open.get(&id).map(|session| session.user),
+            false => self.session(id).map(|session| session.user),
         }
     }
 
@@ -181,18 +189,15 @@ impl Sessions {
     /// Removes sessions that have been idle for longer than [`limits::SESSION_TTL_MS`]. Called before each entry is applied.
     pub(super) fn expire(&mut self, log_time: LogTime) {
         self.singles.expire(log_time);
-        while let Some(&Reverse((due, id))) = self.due.peek() {
-            if due >= log_time {
-                return;
-            }
-            self.due.pop();
-            match self.open.get(&id).map(|session| session.expiry()) {
-                Some(expiry) if expiry >= log_time => self.due.push(Reverse((expiry, id))),
-                Some(_) => {
-                    self.remove(id);
-                    self.counts.expired += 1;
-                }
-                None => {}
+        while let Some(&(_, id)) = self.due.first().filter(|(due, _)| *due < log_time) {
+            let expiry = self.session(id).expect("a queued session is open").expiry();
+            if expiry < log_time {
+                self.remove(id);
+                self.counts.expired += 1;
+            } else {
+                self.due.pop_first();
+                self.due.insert((expiry, id));
+                self.open.update(number_of(id), |session, _| session.due = expiry);
             }
         }
     }
@@ -207,22 +212,9 @@ impl Sessions {
         if is_full {
             return Outcome::SessionsFull;
         }
-        self.named += usize::from(is_named);
         let user = if is_named { UserId::ANONYMOUS } else { origin.user };
-        let session = Session { lease, user, ..Session::new(SessionId(revision.0), origin.log_time) };
-        self.digest = self.digest.wrapping_add(session.hash());
-        if let Some(lease) = lease {
-            self.leases.insert((session.expiry(), session.id));
-            self.open.insert(session.id, Arc::new(session));
-            return Outcome::LeaseOpened { ttl_ms: lease.ttl_ms() };
-        }
-        self.due.push(Reverse((session.expiry(), session.id)));
-        self.open.insert(session.id, Arc::new(session));
-        // Closed sessions leave stale records in the heap until those are due.
-        if self.due.len() > 2 * limits::SESSIONS_MAX {
-            self.rebuild_due();
-        }
-        Outcome::SessionOpened
+        self.insert(Session { lease, user, ..Session::new(SessionId(revision.0), origin.log_time) });
+        lease.map_or(Outcome::SessionOpened, |lease| Outcome::LeaseOpened { ttl_ms: lease.ttl_ms() })
     }
 
     pub(super) fn close(&mut self, id: SessionId) -> Outcome {
@@ -239,11 +231,11 @@ impl Sessions {
     }
 
     /// Records a use of the session, which postpones its expiry.
-    fn renew(leases: &mut BTreeSet<(LogTime, SessionId)>, session: &mut Session, log_time: LogTime) {
+    fn renew(leases: &mut Table<(LogTime, SessionId)>, session: &mut Session, log_time: LogTime) {
         if let Some(lease) = &mut session.lease {
             lease.is_extended = false;
             if session.last_use != log_time {
-                leases.remove(&(session.expiry(), session.id));
+                leases.remove((session.expiry(), session.id));
                 session.last_use = log_time;
                 leases.insert((session.expiry(), session.id));
             }
@@ -251,35 +243,51 @@ impl Sessions {
         session.last_use = log_time;
     }
 
+    #[inline]
+    fn session(&self, id: SessionId) -> Option<&Session> {
+        self.open.get(number_of(id))
+    }
+
+    fn insert(&mut self, mut session: Session) {
+        session.due = session.expiry();
+        let queue = if session.is_lease() { &mut self.leases } else { &mut self.due };
+        queue.insert((session.due, session.id));
+        self.named += usize::from(session.lease_name() != 0);
+        self.digest = self.digest.wrapping_add(session.hash());
+        let is_new = self.open.insert(session);
+        assert!(is_new, "no two sessions have the same id");
+    }
+
     fn remove(&mut self, id: SessionId) -> bool {
-        let Some(session) = self.open.remove(&id) else { return false };
-        if session.is_lease() {
-            self.leases.remove(&(session.expiry(), id));
-            self.named -= usize::from(session.lease_name() != 0);
-        }
-        self.places -= session.results.len();
-        self.result_bytes -= session.step_results.bytes;
+        let Some(session) = self.open.remove(number_of(id)) else { return false };
+        let queued = match session.is_lease() {
+            true => self.leases.remove((session.expiry(), id)),
+            false => self.due.remove((session.due, id)),
+        };
+        assert!(queued.is_some(), "every session is queued");
+        self.named -= usize::from(session.lease_name() != 0);
         self.digest = self.digest.wrapping_sub(session.hash());
         true
     }
 
     pub(super) fn keep(&mut self, origin: Origin) -> Outcome {
-        let Some(session) = self.open.get_mut(&origin.session) else { return Outcome::SessionExpired };
-        let session = Arc::make_mut(session);
-        let before = session.hash();
-        Self::renew(&mut self.leases, session, origin.log_time);
-        self.digest = self.digest.wrapping_sub(before).wrapping_add(session.hash());
-        Outcome::SessionKept
+        let kept = self.open.update(number_of(origin.session), |session, _| {
+            let before = session.hash();
+            Self::renew(&mut self.leases, session, origin.log_time);
+            self.digest = self.digest.wrapping_sub(before).wrapping_add(session.hash());
+            Outcome::SessionKept
+        });
+        kept.unwrap_or(Outcome::SessionExpired)
     }
 
     /// Whether [`Sessions::execute_once`] would execute this write.
     pub(super) fn is_new(&self, origin: Origin, revision: Index) -> bool {
         let is_unused =
-            |session: &Arc<Session>| session.kept(origin.sequence).is_none() && !session.has_forgotten(origin.sequence);
+            |session: &Session| session.kept(origin.sequence).is_none() && !session.has_forgotten(origin.sequence);
         match origin.session {
             SessionId(0) => true,
             id if id.is_single() => self.singles.known(origin, revision).is_none(),
-            id => self.open.get(&id).is_some_and(is_unused),
+            id => self.session(id).is_some_and(is_unused),
         }
     }
 
@@ -304,37 +312,35 @@ impl Sessions {
                 return known;
             }
             let (executed, results) = execute();
-            self.singles.keep(origin, executed, results.clone());
+            self.singles.keep(origin, executed, results.as_deref());
             return (executed, results);
         }
-        let Some(session) = self.open.get_mut(&origin.session) else {
-            return (Executed { outcome: Outcome::SessionExpired, revision }, None);
-        };
-        let (session, sequence) = (Arc::make_mut(session), origin.sequence);
-        self.digest = self.digest.wrapping_sub(session.hash());
-        Self::renew(&mut self.leases, session, origin.log_time);
-        let result = match sabotage!(NoDedupe, session.kept(sequence), None) {
-            Some(executed) => {
-                self.counts.repeated += 1;
-                (executed, session.step_results.of(sequence))
-            }
-            None if session.has_forgotten(sequence) => {
-                (Executed { outcome: Outcome::Forgotten, revision }, session.step_results.of(sequence))
-            }
-            None => {
-                let (executed, results) = execute();
-                self.places += session.keep(sequence, executed);
-                self.has_transacted |= executed.outcome.is_of_transaction();
-                if let Some(results) = &results {
-                    self.result_bytes -= session.step_results.bytes;
-                    session.step_results.keep(sequence, Arc::clone(results));
-                    self.result_bytes += session.step_results.bytes;
+        let sequence = origin.sequence;
+        let result = self.open.update(number_of(origin.session), |session, heap| {
+            self.digest = self.digest.wrapping_sub(session.hash());
+            Self::renew(&mut self.leases, session, origin.log_time);
+            let result = match sabotage!(NoDedupe, session.kept(sequence), None) {
+                Some(executed) => {
+                    self.counts.repeated += 1;
+                    (executed, session.step_results.of(sequence))
                 }
-                (executed, results)
-            }
-        };
-        self.digest = self.digest.wrapping_add(session.hash());
-        result
+                None if session.has_forgotten(sequence) => {
+                    (Executed { outcome: Outcome::Forgotten, revision }, session.step_results.of(sequence))
+                }
+                None => {
+                    let (executed, results) = execute();
+                    session.keep(heap, sequence, executed);
+                    self.has_transacted |= executed.outcome.is_of_transaction();
+                    if let Some(results) = &results {
+                        session.step_results.keep(heap, sequence, results);
+                    }
+                    (executed, results)
+                }
+            };
+            self.digest = self.digest.wrapping_add(session.hash());
+            result
+        });
+        result.unwrap_or((Executed { outcome: Outcome::SessionExpired, revision }, None))
     }
 
     /// Answers the query in the entry at `revision` with the outcome of an earlier request. If that request has not arrived yet, it is marked
@@ -344,7 +350,7 @@ impl Sessions {
         if id.is_single() {
             return self.singles.query(asked, revision);
         }
-        let Some(session) = self.open.get_mut(&id) else { return Fate::SessionExpired };
+        let Some(session) = self.session(id) else { return Fate::SessionExpired };
         match session.kept(sequence) {
             Some(Executed { outcome: Outcome::Never, .. }) => Fate::Never,
             Some(executed) => Fate::Executed(executed),
@@ -354,9 +360,11 @@ impl Sessions {
             }
             None => {
                 let never = Executed { outcome: Outcome::Never, revision };
-                let before = session.hash();
-                self.places += Arc::make_mut(session).keep(sequence, never);
-                self.digest = self.digest.wrapping_sub(before).wrapping_add(session.hash());
+                self.open.update(number_of(id), |session, heap| {
+                    let before = session.hash();
+                    session.keep(heap, sequence, never);
+                    self.digest = self.digest.wrapping_sub(before).wrapping_add(session.hash());
+                });
                 Fate::Never
             }
         }
@@ -376,26 +384,20 @@ impl Sessions {
     pub fn has_capacity_for_single(&self) -> bool {
         self.singles.has_capacity()
     }
-
-    fn rebuild_due(&mut self) {
-        self.due.clear();
-        let sessions = self.open.values().filter(|session| !session.is_lease());
-        self.due.extend(sessions.map(|session| Reverse((session.expiry(), session.id))));
-    }
 }
 
 impl Session {
     fn new(id: SessionId, log_time: LogTime) -> Self {
-        let (highest, step_results) = (Sequence(0), StepResults::default());
         Self {
             id,
             user: UserId::ANONYMOUS,
             last_use: log_time,
-            highest,
-            results: Vec::new(),
+            due: log_time,
+            highest: Sequence(0),
+            results: CowVec::default(),
             digest: 0,
             lease: None,
-            step_results,
+            step_results: StepResults::default(),
         }
     }
 
@@ -424,27 +426,33 @@ impl Session {
         self.id
     }
 
-    /// The session's sort key in a snapshot: its id, plus the sequence number for single writes, which can share an id.
-    pub fn number(&self) -> (SessionId, Sequence) {
+    /// The session's key, by which tables and snapshots are sorted.
+    #[inline]
+    pub fn number(&self) -> Number {
         (self.id, if self.id.is_single() { self.highest } else { Sequence(0) })
     }
 
-    /// Stores the result of a sequence number within or above the window. Returns the number of slots by which the ring grew.
-    pub(super) fn keep(&mut self, sequence: Sequence, executed: Executed) -> usize {
-        let (place, before) = (place(sequence), self.results.len());
+    /// The most memory that the session takes in a store, without its keys.
+    pub fn memory(&self) -> u64 {
+        SESSION_BYTES + self.bytes() as u64
+    }
+
+    /// Stores the result of a sequence number within or above the window.
+    fn keep(&mut self, heap: &CountedHeap, sequence: Sequence, executed: Executed) {
+        let place = place(sequence);
         if self.results.len() <= place {
             // Grow in powers of two, so that a session that is used once stays small.
-            self.results.resize((place + 1).next_power_of_two(), Kept::EMPTY);
+            self.results.set_capacity(heap, (place + 1).next_power_of_two());
+            (self.results.len()..self.results.capacity()).for_each(|_| self.results.push(Kept::EMPTY));
         }
         self.forget_up_to(sequence.0.saturating_sub(WINDOW));
         let kept = Kept { sequence, executed };
-        let replaced = std::mem::replace(&mut self.results[place], kept);
+        let replaced = std::mem::replace(&mut self.results.to_mut()[place], kept);
         if replaced.sequence == sequence {
             self.digest = self.digest.wrapping_sub(replaced.hash());
         }
         self.digest = self.digest.wrapping_add(kept.hash());
         self.highest = self.highest.max(sequence);
-        self.results.len() - before
     }
 
     /// Removes the results up to sequence number `last` from the digest, as they leave the window. Usually there is at most one.
@@ -466,7 +474,7 @@ impl Session {
         digest::hash([
             hash ^ self.lease_name(),
             self.lease.map_or(0, Lease::word),
-            self.step_results.digest,
+            self.step_results.digest(),
             self.user.0.into(),
         ])
     }
@@ -491,31 +499,22 @@ impl Session {
     }
 }
 
-impl StepResults {
-    fn keep(&mut self, sequence: Sequence, results: Results) {
-        if results.len() > limits::SESSION_RESULTS_BYTES_MAX {
-            return;
-        }
-        self.bytes += results.len();
-        self.digest = self.digest.wrapping_add(Self::hash(sequence, &results));
-        self.results.push_back((sequence, results));
-        while self.bytes > limits::SESSION_RESULTS_BYTES_MAX || self.results.len() > limits::SESSION_WINDOW {
-            let (sequence, oldest) = self.results.pop_front().expect("a list over its limit is not empty");
-            self.bytes -= oldest.len();
-            self.digest = self.digest.wrapping_sub(Self::hash(sequence, &oldest));
-        }
+impl Row for Session {
+    type Number = Number;
+
+    #[inline]
+    fn key(&self) -> Key<'_, Number> {
+        self.number().into()
     }
 
-    fn of(&self, sequence: Sequence) -> Option<Results> {
-        self.results
-            .iter()
-            .rev()
-            .find(|(kept, _)| sabotage!(CopyBringsNewest, *kept == sequence, true))
-            .map(|(_, results)| Results::clone(results))
+    #[inline]
+    fn bytes(&self) -> usize {
+        self.results.bytes() + self.step_results.memory()
     }
 
-    fn hash(sequence: Sequence, results: &Results) -> u64 {
-        digest::hash([sequence.0, digest::of_bytes(results), 1, 0])
+    fn relocate(&mut self, heap: &CountedHeap) {
+        self.results.relocate(heap);
+        self.step_results.relocate(heap);
     }
 }
 
@@ -540,6 +539,11 @@ impl Kept {
 /// keeps its locks when it logs in (C-60).
 fn is_shared(owner: UserId, with: UserId) -> bool {
     owner == with || owner == UserId::ANONYMOUS || with == UserId::LOCAL
+}
+
+/// The key of a session that is not a single write.
+fn number_of(id: SessionId) -> Number {
+    (id, Sequence(0))
 }
 
 fn place(sequence: Sequence) -> usize {

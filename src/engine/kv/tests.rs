@@ -114,10 +114,10 @@ fn a_view_holds_exactly_what_it_needs() {
     }
     execute(&mut store, &Command::Remove { key: &key(0) });
     settle(&mut store);
-    let version = (size_of_version() + 48) as u64;
+    let version = version_bytes(48);
     assert_eq!(store.views(), ViewCounts { open: 1, held_bytes: 5 * version, abandoned: 0 });
     assert_eq!(store.backlog(), 0);
-    let tombstone = 48; // one of the five is a tombstone and has no value
+    let tombstone = version - version_bytes(0); // one of the five is a tombstone and has no value
     let new_node = node_bytes(&mut store, b"new");
     assert_eq!(store.bytes(), before + 5 * version - tombstone + new_node + version);
     let mut reader = store.reader();
@@ -141,9 +141,9 @@ fn a_view_holds_exactly_what_it_needs() {
     assert!(store.bytes().abs_diff(before) < 200, "only the height of one tower may differ");
 }
 
-/// The size of a version without its value. There is no padding if the value's length is a multiple of 8.
-fn size_of_version() -> usize {
-    40
+/// The charge for a version with a value of this length.
+fn version_bytes(value_bytes: usize) -> u64 {
+    crate::pool::charged_bytes(40 + value_bytes) as u64
 }
 
 /// The size of the node of `key`: the bytes freed by removing the key, apart from its version.
@@ -152,7 +152,7 @@ fn node_bytes(store: &mut Store, key: &[u8]) -> u64 {
     let before = store.bytes();
     execute(store, &Command::Remove { key });
     settle(store);
-    let bytes = before - store.bytes() - (size_of_version() + value.len()) as u64;
+    let bytes = before - store.bytes() - version_bytes(value.len());
     // Rewrite the key until its tower has its previous height.
     loop {
         execute(store, &update(key, &value));
@@ -341,7 +341,7 @@ fn bytes_per_key() {
     let overhead = store.bytes() as f64 / keys as f64 - 80.0;
     println!("{overhead:.1} bytes besides key and value");
     assert_eq!(store.keys(), keys);
-    assert!((68.0..75.5).contains(&overhead), "{overhead:.1} bytes per key");
+    assert!((68.0..80.0).contains(&overhead), "{overhead:.1} bytes per key");
 }
 
 /// Reading one page of a view must not walk an unbounded number of keys that were written after the view was opened.

@@ -252,6 +252,11 @@ impl<H> Views<H> {
         self.places.iter().flatten().flat_map(|view| (0..).map_while(|position| view.held.get(position)))
     }
 
+    /// Bytes of the lists of held versions.
+    pub(super) fn list_bytes(&self) -> usize {
+        self.places.iter().flatten().map(|view| view.held.bytes()).sum()
+    }
+
     /// Whether any view is closing or draining.
     pub(super) fn any_closing(&self) -> bool {
         self.places.iter().flatten().any(|view| view.state != State::Open)

@@ -139,7 +139,7 @@ impl Replica {
         {
             return snapshots.schedule.pause();
         }
-        let bytes = load_cost(self.store.bytes() + self.store.sessions().bytes(), self.store.history_size().changes);
+        let bytes = load_cost(self.store.bytes(), self.store.history_size().changes);
         let growth = bytes.saturating_sub(*snapshots.load_cost.get_or_insert(bytes));
         let [load_cost, growth] =
             [bytes, growth].map(|cost| cost.saturating_mul(self.settings.snapshot_state_percent) / 100);

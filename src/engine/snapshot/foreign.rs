@@ -98,8 +98,7 @@ impl ForeignState {
                 (Item { key, versioned: Versioned { value, revision, create_revision, version } }, expiry)
             },
         ))?;
-        writer
-            .sessions(store.capture_sessions().iter().map(|session| &**session).filter(|session| session.is_lease()))?;
+        writer.sessions(store.capture_sessions().iter().filter(|session| session.is_lease()))?;
         writer.finish()
     }
 }

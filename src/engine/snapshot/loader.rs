@@ -7,15 +7,13 @@ use protocol::Index;
 
 use crate::disk::Disk;
 use crate::kv::snapshot::{Header, Piece, Reason};
-use crate::kv::{Builder, Restored, Session, Stamps, REMOVAL_BYTES};
+use crate::kv::{expiry_bytes, Builder, Restored, Session, Stamps, REMOVAL_BYTES};
 
 use super::reader::SnapshotReader;
 use super::{SnapshotError, Snapshots};
 
 /// The memory that a key takes beyond its own bytes and those of its value, with the rounding of its blocks.
 const KEY_OVERHEAD_BYTES: u64 = 88;
-/// The same for an expiring key's place in the expiry index.
-const EXPIRY_OVERHEAD_BYTES: u64 = 48;
 
 /// The bytes that are read and verified while the previous ones are added to the state. Starting a thread takes far
 /// less time than that.
@@ -39,7 +37,6 @@ pub struct SnapshotLoader(SnapshotReader);
 pub(super) struct PartialState {
     header: Option<Header>,
     builder: Builder,
-    sessions: Vec<Session>,
     stamps: Stamps,
     /// Set if only the last revision of the history is wanted.
     shedding: Option<Survey>,
@@ -73,9 +70,10 @@ impl Survey {
             }),
             Piece::Items(items) => items.for_each(|(item, expiry)| {
                 let (key, value) = (item.key.len() as u64, item.versioned.value.len() as u64);
-                let for_expiry = if expiry == Expiry::Never { 0 } else { EXPIRY_OVERHEAD_BYTES + key + REMOVAL_BYTES };
+                let for_expiry = if expiry == Expiry::Never { 0 } else { expiry_bytes(item.key.len()) + REMOVAL_BYTES };
                 self.key_bytes += KEY_OVERHEAD_BYTES + key + value + value / 16 + for_expiry;
             }),
+            Piece::Sessions(sessions) => self.key_bytes += sessions.iter().map(Session::memory).sum::<u64>(),
             _ => {}
         }
     }
@@ -181,7 +179,7 @@ impl PartialState {
                     self.builder.push_with_expiry(&item, ends).expect("the decoder has compared the keys");
                 }
             }
-            Piece::Sessions(mut sessions) => self.sessions.append(&mut sessions),
+            Piece::Sessions(sessions) => sessions.into_iter().for_each(|session| self.builder.push_session(session)),
         }
     }
 
@@ -201,7 +199,7 @@ impl PartialState {
         if !built.is_consistent() {
             return Err(Reason::Field("history, which does not lead to the keys"));
         }
-        Ok(Restored { position, identity, configuration, users, sessions: self.sessions, built })
+        Ok(Restored { position, identity, configuration, users, built })
     }
 }
 

@@ -63,6 +63,6 @@ pub fn write(disk: &Disk, path: &Path, header: &Header, store: &Store) -> Result
         blocking_writer.changes(history.changes().stored(header.features.level))?;
     }
     blocking_writer.items(pinned.range(&[], None).with_expiry())?;
-    blocking_writer.sessions(store.capture_sessions().iter().map(|session| &**session))?;
+    blocking_writer.sessions(store.capture_sessions().iter())?;
     blocking_writer.finish()
 }

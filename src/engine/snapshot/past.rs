@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::Arc;
 
 use protocol::timeline::RevisionAt;
 use protocol::transaction::Expiry;
@@ -111,8 +110,8 @@ impl Backup {
         let mut reader = self.reader()?;
         loop {
             match reader.next()? {
-                Piece::Sessions(block) => sessions.extend(block.into_iter().map(Arc::new)),
-                Piece::End(_) => return self.rewind_with(revision, &self.header, &sessions, path),
+                Piece::Sessions(block) => sessions.extend(block),
+                Piece::End(_) => return self.rewind_with(revision, &self.header, sessions.iter(), path),
                 _ => {}
             }
         }
@@ -120,11 +119,11 @@ impl Backup {
 
     /// Like [`Backup::rewind`], with the position, the users and the leases of a later state. The file keeps that
     /// position, so that a cluster that is restored from it uses no revision again.
-    pub fn rewind_with(
+    pub fn rewind_with<'s>(
         &self,
         revision: Index,
         header: &Header,
-        sessions: &[Arc<Session>],
+        sessions: impl Iterator<Item = &'s Session>,
         path: &Path,
     ) -> Result<Rewound, SnapshotError> {
         let mut header = header.clone();
@@ -133,7 +132,7 @@ impl Backup {
             header.features.history.map(|bounds| bounds.restarted_at(header.position.id.index, log_time));
         // The cluster has never had this state, so the file must not pass for one of its snapshots.
         header.identity.cluster = ClusterId(fold(header.cluster().0, &revision.0.to_le_bytes()).max(1));
-        let leases: Vec<Session> = sessions.iter().filter_map(|session| session.lease_without_results()).collect();
+        let leases: Vec<Session> = sessions.filter_map(Session::lease_without_results).collect();
         let open: BTreeSet<_> = leases.iter().map(Session::id).collect();
         let lives = |expiry: Expiry| match expiry {
             Expiry::At(deadline) => deadline > log_time,

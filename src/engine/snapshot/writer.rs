@@ -4,8 +4,9 @@ use protocol::request::ViewId;
 use protocol::{Incarnation, Index, NodeId};
 
 use crate::disk::Disk;
+use crate::kv::sessions::Number;
 use crate::kv::snapshot::{Encoder, Footer, Header};
-use crate::kv::{Contents, Reader, StampRecords};
+use crate::kv::{Contents, Reader, Session, StampRecords};
 
 use super::output::Output;
 use super::{Progress, SnapshotError, Snapshots, Summary, TAKING};
@@ -37,8 +38,8 @@ enum Next {
     Changes(Index),
     /// The keys, starting at this key.
     Items(Vec<u8>),
-    /// The sessions, starting at this position in the list.
-    Sessions(usize),
+    /// The sessions, after the one with this number.
+    Sessions(Number),
     Footer,
     /// The snapshot is complete or was abandoned.
     Ended,
@@ -126,18 +127,17 @@ impl IncrementalWriter {
                 let range = sabotage!(SnapshotShowsNewest, at_view.range(from, None), pinned.range(from, None));
                 let mut items = range.with_expiry().inspect(|(item, _)| last = Some(item.key));
                 if self.encoder.items(&mut items, &mut self.output.next) == 0 {
-                    self.stage = Next::Sessions(0);
+                    self.stage = Next::Sessions(Number::default());
                 } else if let Some(last) = last {
                     from.clear();
                     from.extend_from_slice(last);
                     from.push(0); // the smallest key above `last`
                 }
             }
-            Next::Sessions(from) => {
-                let mut sessions = self.contents.sessions[*from..].iter().map(|session| &**session);
-                let encoded = self.encoder.sessions(&mut sessions, &mut self.output.next);
-                *from += encoded;
-                if encoded == 0 {
+            Next::Sessions(last) => {
+                let rest = self.contents.sessions.after(*last);
+                let note = |session: &&Session| *last = session.number();
+                if self.encoder.sessions(&mut rest.inspect(note), &mut self.output.next) == 0 {
                     self.stage = Next::Footer;
                 }
             }

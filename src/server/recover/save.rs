@@ -79,7 +79,7 @@ pub(crate) fn save_on(
     let written = match history {
         None => snapshot::write(disk, &partial, &header, &store).map(|summary| (summary, None)),
         Some(backup) => backup
-            .rewind_with(revision, &header, &store.capture_sessions(), &partial)
+            .rewind_with(revision, &header, store.capture_sessions().iter(), &partial)
             .and_then(|rewound| Ok((Backup::open(disk, &partial)?.summary(), Some(rewound)))),
     };
     let (summary, rewound) = written.inspect_err(|_| drop(disk.unlink(&partial)))?;

@@ -110,7 +110,7 @@ fn state(store: &Store) -> Vec<(Vec<u8>, Vec<u8>, [u64; 3])> {
 }
 
 fn sessions(store: &Store) -> Vec<engine::kv::Session> {
-    store.capture_sessions().iter().map(|session| (**session).clone()).collect()
+    store.capture_sessions().iter().cloned().collect()
 }
 
 #[test]

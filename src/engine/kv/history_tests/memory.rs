@@ -21,12 +21,15 @@ fn the_history_in_the_ledger_is_what_a_compaction_frees_c94() {
     assert_eq!(store.memory().keys, keys, "history is not growth");
     (0..100_u32).for_each(|key| _ = execute(&mut store, &Command::Remove { key: &key.to_be_bytes() }));
     let (before, bytes) = (store.memory(), store.bytes());
-    assert_eq!((before.pages(), before.held), (bytes - Store::new().bytes(), 0));
+    let fingers = |store: &Store| store.list.memory_of_fingers().overhead;
+    let fingers_before = fingers(&store);
+    assert_eq!((before.pages(), before.held), (bytes + fingers_before, 0));
     assert_eq!(Store::restore(reloaded(&mut store)).memory().history / 1_000, before.history / 1_000);
     compact_all(&mut store);
     assert_eq!(store.memory().history, 0);
     reclaim_all(&mut store);
-    assert_eq!(store.memory(), StoreMemory { history: 0, ..before });
+    let overhead = before.overhead - fingers_before + fingers(&store);
+    assert_eq!(store.memory(), StoreMemory { history: 0, overhead, ..before });
     assert_eq!(bytes - store.bytes(), before.history);
 }
 
@@ -72,8 +75,9 @@ fn sparse_spans_are_unmapped_with_and_without_history_c96() {
         assert!(store.begin_defragmenting(before.unused, u64::MAX));
         let steps = std::iter::from_fn(|| store.is_defragmenting().then(|| store.defragment(100, true))).count();
         store.list.check_pointers();
-        assert!(steps > 50 && store.memory().unused <= 2 * SPAN_BYTES as u64, "{steps} steps to {:?}", store.memory());
-        assert_eq!((store.memory(), store.digest()), (StoreMemory { unused: store.memory().unused, ..before }, digest));
+        assert!(steps > 50 && store.memory().unused < SPAN_BYTES as u64, "{steps} steps to {:?}", store.memory());
+        let StoreMemory { overhead, unused, .. } = store.memory();
+        assert_eq!((store.memory(), store.digest()), (StoreMemory { overhead, unused, ..before }, digest));
         assert!((10..8_000_u32)
             .step_by(20)
             .all(|key| store.get(&key.to_be_bytes()).unwrap().value == [key as u8; 3_000]));
@@ -86,7 +90,7 @@ fn a_list_that_is_replaced_during_a_cycle_is_freed_whole_c96() {
     fill(&mut store, 100, Ttl::AsBefore);
     let mut newer = with_history();
     fill(&mut newer, 200, Ttl::AsBefore);
-    store.begin_defragmenting(u64::MAX, u64::MAX);
+    assert!(store.begin_defragmenting(u64::MAX, u64::MAX));
     [1_000, 100].into_iter().for_each(|steps| store.defragment(steps, true));
     let retired = store.replace(reloaded(&mut newer));
     assert!(retired.try_free().is_ok() && !store.is_defragmenting());

@@ -125,13 +125,15 @@ impl Run {
             (self.twin.digest(), self.model.keys.len() as u64),
             "C-83, C-85: the twin differs"
         );
+        let charged = |store: &Store| (store.expiries.memory() + store.sessions.memory()).charged;
+        assert_eq!(charged(&self.store), charged(&self.twin), "C-185: the tables of the twin cost something else");
         self.advance_moves();
     }
 
-    /// Moves a few nodes and versions. Every cycle moves all of them.
+    /// Moves a few blocks. Every cycle moves all blocks of one heap.
     fn advance_moves(&mut self) {
-        if !self.store.is_defragmenting() && self.commands.one_in(8) {
-            assert!(self.store.begin_defragmenting(u64::MAX, u64::MAX));
+        if !self.store.is_defragmenting() && self.commands.one_in(4) {
+            self.store.begin_defragmenting(u64::MAX, u64::MAX);
         }
         let steps = self.commands.pick(&[0, 1, 10, 40, 200]);
         self.store.defragment(steps, !self.commands.one_in(50));
@@ -302,6 +304,9 @@ impl Run {
         (0..1_000).for_each(|_| store.publish(store.applied().next()));
         assert_eq!((store.bytes(), store.backlog()), (Store::new().bytes(), 0));
         assert_eq!(store.views(), ViewCounts::default());
+        store.release_idle();
+        assert_eq!(store.memory(), StoreMemory::default(), "C-186: space has not come back");
+        assert_eq!(store.mapped(), store.list.log().mapped() as u64, "only the change log keeps a chunk");
     }
 }
 

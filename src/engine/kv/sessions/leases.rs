@@ -3,12 +3,9 @@
 //! A lease must not disappear before its keys do, so ordinary entries do not expire it. An overdue lease is removed by a dedicated
 //! entry (C-50), or by the next request sent in its session.
 
-use std::ops::Bound;
-use std::sync::Arc;
-
 use protocol::{LogTime, SessionId, UserId};
 
-use super::{is_shared, Origin, Session, Sessions};
+use super::{is_shared, number_of, Origin, Session, Sessions};
 use crate::limits;
 
 const EXTENDED_BIT: u32 = 63;
@@ -69,11 +66,6 @@ impl Sessions {
         self.counts.expired += u64::from(self.remove(id));
     }
 
-    /// The id of each lease, with its name or 0.
-    pub(in crate::kv) fn leases(&self) -> impl Iterator<Item = (SessionId, u64)> + '_ {
-        self.open.values().filter_map(|session| Some((session.id, session.lease?.name)))
-    }
-
     /// Renews a lease. Returns false if the lease does not exist or is overdue.
     pub(in crate::kv) fn keep_lease(&mut self, id: SessionId, log_time: LogTime) -> bool {
         let is_alive =
@@ -94,7 +86,7 @@ impl Sessions {
     ) -> Option<(LogTime, SessionId)> {
         let horizon = LogTime(log_time.0.saturating_add(limits::LEASE_EXTENSION_MS_MAX));
         loop {
-            let next = self.leases.range((Bound::Excluded(after), Bound::Unbounded)).next();
+            let next = self.leases.after(after).next();
             let next = *next.filter(|(expiry, _)| *expiry < horizon)?;
             let Some(left) = allowance.checked_sub(1) else { return Some(after) };
             (*allowance, after) = (left, next);
@@ -104,19 +96,20 @@ impl Sessions {
 
     /// A lease is extended only once between two renewals. Otherwise frequent elections would keep a dead one for ever.
     fn extend_lease(&mut self, id: SessionId, log_time: LogTime) {
-        let session = self.open.get_mut(&id).expect("a lease is an open session");
+        let session = self.session(id).expect("a lease is an open session");
         let Some(lease) = session.lease.filter(|lease| lease.name != 0 && !lease.is_extended) else { return };
         let expiry = LogTime(log_time.0.saturating_add(lease.ttl_ms.min(limits::LEASE_EXTENSION_MS_MAX)));
         if expiry <= session.expiry() {
             return;
         }
-        let session = Arc::make_mut(session);
-        self.digest = self.digest.wrapping_sub(session.hash());
-        self.leases.remove(&(session.expiry(), id));
-        session.last_use = LogTime(expiry.0 - lease.ttl_ms);
-        session.lease = Some(Lease { is_extended: true, ..lease });
-        self.leases.insert((expiry, id));
-        self.digest = self.digest.wrapping_add(session.hash());
+        self.open.update(number_of(id), |session, _| {
+            self.digest = self.digest.wrapping_sub(session.hash());
+            self.leases.remove((session.expiry(), id));
+            session.last_use = LogTime(expiry.0 - lease.ttl_ms);
+            session.lease = Some(Lease { is_extended: true, ..lease });
+            self.leases.insert((expiry, id));
+            self.digest = self.digest.wrapping_add(session.hash());
+        });
     }
 
     /// The leases with an id above `after` that the user may see, each with its time to live in milliseconds and its expiry.
@@ -125,13 +118,13 @@ impl Sessions {
         user: UserId,
         after: SessionId,
     ) -> impl Iterator<Item = (SessionId, u64, LogTime)> + '_ {
-        let sessions = self.open.range((Bound::Excluded(after), Bound::Unbounded)).map(|(_, session)| session);
-        sessions
+        self.open
+            .after(number_of(after))
             .filter(move |session| is_shared(session.user, user))
             .filter_map(|session| Some((session.id, session.lease?.ttl_ms(), session.expiry())))
     }
 
     fn lease(&self, id: SessionId) -> Option<&Session> {
-        self.open.get(&id).map(|session| &**session).filter(|session| session.is_lease())
+        self.session(id).filter(|session| session.is_lease())
     }
 }

@@ -29,6 +29,7 @@ use super::{Kept, Lease, Session, WINDOW};
 use crate::kv::digest;
 use crate::kv::outcome::{Executed, Outcome, Refusal};
 use crate::kv::UsersRefusal;
+use crate::pool::{CountedHeap, CowVec};
 
 const HEAD_BYTES: usize = 28;
 const RESULT_BYTES: usize = 40;
@@ -58,7 +59,7 @@ impl Session {
     /// Bytes that [`Session::encode`] appends.
     pub fn encoded_len(&self) -> usize {
         let more = match self.has_more() {
-            true => MORE_BYTES + self.step_results.results.len() * STEP_RESULTS_HEAD_BYTES + self.step_results.bytes,
+            true => MORE_BYTES + self.step_results.len() * STEP_RESULTS_HEAD_BYTES + self.step_results.bytes(),
             false => 0,
         };
         let named = if self.lease_name() == 0 { 0 } else { NAMED_BYTES };
@@ -66,7 +67,7 @@ impl Session {
     }
 
     pub(super) fn has_more(&self) -> bool {
-        self.is_lease() || self.user != UserId::ANONYMOUS || !self.step_results.results.is_empty()
+        self.is_lease() || self.user != UserId::ANONYMOUS || self.step_results.len() > 0
     }
 
     /// Appends the session's record to `out`.
@@ -83,11 +84,11 @@ impl Session {
             let (name, ttl_ms) = (self.lease_name(), self.lease.map_or(0, Lease::word));
             out.extend_from_slice(&(if name == 0 { ttl_ms as u32 } else { NAMED }).to_le_bytes());
             out.extend_from_slice(&self.user.0.to_le_bytes());
-            out.extend_from_slice(&(self.step_results.results.len() as u32).to_le_bytes());
+            out.extend_from_slice(&(self.step_results.len() as u32).to_le_bytes());
             if name != 0 {
                 out.extend([name, ttl_ms].into_iter().flat_map(u64::to_le_bytes));
             }
-            for (sequence, results) in &self.step_results.results {
+            for (sequence, results) in self.step_results.iter() {
                 out.extend_from_slice(&sequence.0.to_le_bytes());
                 out.extend_from_slice(&(results.len() as u32).to_le_bytes());
                 out.extend_from_slice(results);
@@ -96,8 +97,10 @@ impl Session {
     }
 
     /// Decodes one record. Fails on trailing bytes and on any content that a valid session cannot have.
+    /// The results are in the global allocator until a store loads the session.
     pub fn decode(bytes: &[u8]) -> Result<Self, SessionError> {
         let wrong = |what| SessionError { what };
+        let heap = &CountedHeap::default();
         let (head, mut rest) = bytes.split_at_checked(HEAD_BYTES).ok_or(wrong("truncated header"))?;
         let count = u32::from_le_bytes(head[24..28].try_into().expect("four bytes")) as usize;
         let mut session = Session::new(SessionId(u64_at(head, 0)), LogTime(u64_at(head, 8)));
@@ -109,7 +112,7 @@ impl Session {
             if kept.sequence <= session.highest || kept.executed.revision.0 == 0 {
                 return Err(wrong("results out of order"));
             }
-            session.keep(kept.sequence, kept.executed);
+            session.keep(heap, kept.sequence, kept.executed);
             rest = after;
         }
         let highest = Sequence(u64_at(head, 16));
@@ -117,19 +120,20 @@ impl Session {
             return Err(wrong("result outside the window"));
         }
         if !more.is_empty() {
-            session.decode_more(more).ok_or(wrong("bad TTL or transaction results"))?;
+            session.decode_more(heap, more).ok_or(wrong("bad TTL or transaction results"))?;
         }
         if session.id.is_single() {
             if count > 1 || session.is_lease() {
                 return Err(wrong("single write with a TTL or several results"));
             }
-            session.results = session.kept_results().copied().collect();
+            let result = session.kept_results().next().copied();
+            session.results = CowVec::from_slice(heap, result.as_slice());
         }
         Ok(session)
     }
 
     /// Decodes the extension that follows the results. Returns `None` if [`Session::encode`] could not have written it.
-    fn decode_more(&mut self, more: &[u8]) -> Option<()> {
+    fn decode_more(&mut self, heap: &CountedHeap, more: &[u8]) -> Option<()> {
         let (head, mut rest) = more.split_at_checked(MORE_BYTES)?;
         let (mut name, mut ttl_ms) = (0, u64::from(u32::from_le_bytes(head[..4].try_into().ok()?)));
         if ttl_ms == u64::from(NAMED) {
@@ -143,10 +147,9 @@ impl Session {
         for _ in 0..u32::from_le_bytes(head[8..].try_into().ok()?) {
             let (head, after) = rest.split_at_checked(STEP_RESULTS_HEAD_BYTES)?;
             let (results, after) = after.split_at_checked(u32::from_le_bytes(head[8..].try_into().ok()?) as usize)?;
-            let (before, sequence) = (self.step_results.results.len(), Sequence(u64_at(head, 0)));
-            self.step_results.keep(sequence, results.into());
-            if self.step_results.results.len() != before + 1 || protocol::transaction::Results::decode(results).is_err()
-            {
+            let (before, sequence) = (self.step_results.len(), Sequence(u64_at(head, 0)));
+            self.step_results.keep(heap, sequence, results);
+            if self.step_results.len() != before + 1 || protocol::transaction::Results::decode(results).is_err() {
                 return None;
             }
             rest = after;

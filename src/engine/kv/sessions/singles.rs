@@ -5,29 +5,25 @@
 //! result, called the `floor`. A write that has no stored result and an id at or below the `floor` is refused, because it may be a late
 //! retry of a write whose result was evicted.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use protocol::{Index, LogTime, SessionId, UserId};
 
-use protocol::{Index, LogTime, Sequence, SessionId, UserId};
-
-use super::{Kept, Origin, Session};
+use super::{Kept, Number, Origin, Session};
 use crate::kv::outcome::{Executed, Fate, Outcome};
+use crate::kv::table::{Movable, Table, TableMemory};
 use crate::kv::transaction::Results;
 use crate::limits;
-
-/// The identifier of a single write.
-type Number = (SessionId, Sequence);
+use crate::pool::{CountedHeap, CowVec};
 
 /// The results of single writes.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct Singles {
     /// New writes with an id at or below this are refused. `None` until the cluster reaches the required feature level, and until then all
     /// single writes are refused. Older releases refuse them too, and all releases must apply an entry in the same way (C-49).
     floor: Option<SessionId>,
     /// One immutable session per write, each with one result.
-    kept: BTreeMap<Number, Arc<Session>>,
+    kept: Table<Session>,
     /// The keys of `kept`, ordered by expiry time.
-    order: BTreeSet<(LogTime, Number)>,
+    order: Table<(LogTime, Number)>,
     /// The first expiry time in `order`, cached because every entry checks it.
     first_expiry: Option<LogTime>,
     result_bytes: usize,
@@ -36,8 +32,12 @@ pub(super) struct Singles {
 }
 
 impl Singles {
+    pub(super) fn new(heap: &CountedHeap) -> Self {
+        Self { kept: Table::new(heap), order: Table::new(heap), ..Self::default() }
+    }
+
     /// Loads a snapshot record. The id of the record without a result becomes the `floor`.
-    pub(super) fn restore(&mut self, session: Session) {
+    pub(super) fn load(&mut self, session: Session) {
         if session.results.is_empty() {
             self.floor = Some(session.id);
         } else {
@@ -45,13 +45,16 @@ impl Singles {
         }
     }
 
-    /// Appends the records for a snapshot, ordered by identifier.
-    pub(super) fn capture(&self, sessions: &mut Vec<Arc<Session>>) {
-        let Some(floor) = self.floor_record() else { return };
-        let number = floor.number();
-        sessions.extend(self.kept.range(..number).map(|(_, session)| Arc::clone(session)));
-        sessions.push(Arc::new(floor));
-        sessions.extend(self.kept.range(number..).map(|(_, session)| Arc::clone(session)));
+    pub(super) fn kept(&self) -> &Table<Session> {
+        &self.kept
+    }
+
+    pub(super) fn memory(&self) -> TableMemory {
+        self.kept.memory() + self.order.memory()
+    }
+
+    pub(super) fn tables(&mut self) -> [&mut dyn Movable; 2] {
+        [&mut self.kept, &mut self.order]
     }
 
     pub(super) fn digest(&self) -> u64 {
@@ -87,14 +90,14 @@ impl Singles {
 
     /// The user of an executed write. A "never executed" mark has no owner, because it applies to every user.
     pub(super) fn owner(&self, number: Number) -> Option<UserId> {
-        let session = self.kept.get(&number)?;
+        let session = self.kept.get(number)?;
         (session.results[0].executed.outcome != Outcome::Never).then_some(session.user)
     }
 
     /// The original result or the refusal for the write in the entry at `revision`. Returns `None` if the write is new.
     pub(super) fn known(&self, origin: Origin, revision: Index) -> Option<(Executed, Option<Results>)> {
         let Origin { session: id, sequence, .. } = origin;
-        if let Some(session) = self.kept.get(&(id, sequence)) {
+        if let Some(session) = self.kept.get((id, sequence)) {
             return Some((session.results[0].executed, session.step_results.of(sequence)));
         }
         // An id with a future revision would raise the floor above all valid ids.
@@ -104,12 +107,18 @@ impl Singles {
 
     /// Stores the result of a new write, and evicts the oldest results if the table is full. The table can fill up if clients write without
     /// first asking for a session id.
-    pub(super) fn keep(&mut self, origin: Origin, executed: Executed, results: Option<Results>) {
+    pub(super) fn keep(&mut self, origin: Origin, executed: Executed, results: Option<&[u8]>) {
+        let heap = self.kept.heap();
         let kept = Kept { sequence: origin.sequence, executed };
         let empty = Session { user: origin.user, ..Session::new(origin.session, origin.log_time) };
-        let mut session = Session { highest: kept.sequence, results: vec![kept], digest: kept.hash(), ..empty };
+        let mut session = Session {
+            highest: kept.sequence,
+            results: CowVec::from_slice(heap, &[kept]),
+            digest: kept.hash(),
+            ..empty
+        };
         if let Some(results) = results {
-            session.step_results.keep(origin.sequence, results);
+            session.step_results.keep(heap, origin.sequence, results);
         }
         self.insert(session);
         while self.kept.len() > limits::SINGLES_MAX || self.result_bytes > limits::SINGLES_RESULTS_BYTES_MAX {
@@ -132,23 +141,24 @@ impl Singles {
 
     fn insert(&mut self, session: Session) {
         self.digest = self.digest.wrapping_add(session.hash());
-        self.result_bytes += session.step_results.bytes;
+        self.result_bytes += session.step_results.bytes();
         self.order.insert((session.expiry(), session.number()));
         self.first_expiry = self.order.first().map(|(expiry, _)| *expiry);
-        self.kept.insert(session.number(), Arc::new(session));
+        self.kept.insert(session);
     }
 
     #[cold]
     fn evict_oldest(&mut self) {
         let (_, number) = self.order.pop_first().expect("the table is not empty");
-        let session = self.kept.remove(&number).expect("both trees hold the same");
+        let session = self.kept.remove(number).expect("both trees hold the same");
         self.first_expiry = self.order.first().map(|(expiry, _)| *expiry);
         self.digest = self.digest.wrapping_sub(session.hash());
-        self.result_bytes -= session.step_results.bytes;
+        self.result_bytes -= session.step_results.bytes();
         self.floor = self.floor.max(Some(session.id));
     }
 
-    fn floor_record(&self) -> Option<Session> {
+    /// The snapshot record that stands for the `floor`.
+    pub(super) fn floor_record(&self) -> Option<Session> {
         self.floor.map(|floor| Session::new(floor, LogTime(0)))
     }
 }

@@ -2,7 +2,7 @@ use proptest::prelude::*;
 use protocol::command::Command;
 
 use super::*;
-use crate::kv::for_tests::{append, round_trip};
+use crate::kv::for_tests::{append, reload_sessions, round_trip};
 use crate::kv::{Refusal, Reply, Store};
 
 const TTL: u64 = limits::SESSION_TTL_MS;
@@ -50,6 +50,11 @@ impl Log {
     fn sum(&self) -> &[u8] {
         self.store.get(b"sum").map_or(b"0", |found| found.value)
     }
+}
+
+fn only(captured: &CapturedSessions) -> &Session {
+    assert_eq!(captured.iter().count(), 1);
+    captured.iter().next().unwrap()
 }
 
 fn sum(sum: i64, revision: u64) -> Executed {
@@ -100,7 +105,7 @@ fn sequence_gaps_and_the_maximum_sequence_are_allowed() {
     assert_eq!(log.increment(session, u64::MAX), Reply::Executed(sum(5, 6)));
     assert_eq!(log.increment(session, 5_001), log.now(Outcome::Forgotten));
     let captured = log.store.capture_sessions();
-    assert_eq!(round_trip(&captured[0]), *captured[0]);
+    assert_eq!(round_trip(only(&captured)), *only(&captured));
 }
 
 #[test]
@@ -164,11 +169,11 @@ fn a_request_reported_as_never_executed_is_refused_later_c24() {
 #[test]
 fn the_session_table_is_bounded_and_closed_sessions_are_freed() {
     let mut log = Log::new();
-    for _ in 0..5 * limits::SESSIONS_MAX {
+    for _ in 0..2 * limits::SESSIONS_MAX {
         let session = log.open();
         log.entry(session, 0, Command::CloseSession);
     }
-    assert!(log.store.sessions().due.len() <= 2 * limits::SESSIONS_MAX);
+    assert_eq!(log.store.bytes(), 0);
     for _ in 0..limits::SESSIONS_MAX {
         log.open();
     }
@@ -184,17 +189,17 @@ fn captured_sessions_do_not_change_c22() {
     let session = log.open();
     log.increment(session, 1);
     let before = log.store.capture_sessions();
-    assert!(Arc::ptr_eq(&before[0], &log.store.capture_sessions()[0]), "what is not used is not copied");
+    assert!(std::ptr::eq(only(&before), only(&log.store.capture_sessions())), "what is not used is not copied");
     log.increment(session, 2);
     let after = log.store.capture_sessions();
-    assert_eq!(before[0].kept(Sequence(2)), None);
-    assert_eq!(after[0].kept(Sequence(2)), Some(sum(2, 3)));
+    assert_eq!(only(&before).kept(Sequence(2)), None);
+    assert_eq!(only(&after).kept(Sequence(2)), Some(sum(2, 3)));
     // The counterexample of C-22: after a restore from the capture, the next entry must be executed and not mistaken for a retry.
-    let mut restored = Sessions::restore(vec![Session::clone(&before[0])]);
+    let mut restored = reload_sessions(&before);
     let origin = Origin { session, sequence: Sequence(2), log_time: log.now, ..Origin::default() };
     let execute = |sessions: &mut Sessions| sessions.execute_once(origin, Index(4), || (Outcome::Created, None)).0;
     assert_eq!(execute(&mut restored), Executed { outcome: Outcome::Created, revision: Index(4) });
-    assert_eq!(execute(&mut Sessions::restore(vec![Session::clone(&after[0])])), sum(2, 3));
+    assert_eq!(execute(&mut reload_sessions(&after)), sum(2, 3));
 }
 
 #[test]
@@ -204,25 +209,29 @@ fn a_busy_session_keeps_its_memory() {
     for sequence in 1..=WINDOW {
         log.increment(session, sequence);
     }
-    let place = |log: &Log| log.store.sessions().open[&session].results.as_ptr();
+    let place = |log: &Log| log.store.sessions().session(session).unwrap().results.as_ptr();
     let before = place(&log);
     for sequence in WINDOW + 1..4 * WINDOW {
         log.increment(session, sequence);
     }
     assert_eq!(place(&log), before);
-    assert!(log.store.sessions().bytes() > WINDOW * 32);
+    assert!(log.store.sessions().memory().rows as u64 > WINDOW * 32);
     log.entry(session, 0, Command::CloseSession);
-    assert_eq!(log.store.sessions().bytes(), 0);
+    assert_eq!(log.store.sessions().memory(), TableMemory::default());
     let session = log.open();
     log.increment(session, WINDOW - 1);
-    assert_eq!(log.store.sessions().open[&session].results.capacity() as u64, WINDOW);
+    assert_eq!(log.store.sessions().session(session).unwrap().results.capacity() as u64, WINDOW);
 }
 
 #[test]
 fn records_that_no_session_wrote_are_refused() {
     let mut session = Session::new(SessionId(7), LogTime(9));
-    session.keep(Sequence(300), sum(1, 8));
-    session.keep(Sequence(299), Executed { outcome: Outcome::Mismatch(Index(3)), revision: Index(9) });
+    session.keep(&CountedHeap::default(), Sequence(300), sum(1, 8));
+    session.keep(
+        &CountedHeap::default(),
+        Sequence(299),
+        Executed { outcome: Outcome::Mismatch(Index(3)), revision: Index(9) },
+    );
     let mut good = Vec::new();
     session.encode(&mut good);
     assert_eq!((good.len(), Session::decode(&good)), (session.encoded_len(), Ok(session)));
@@ -276,7 +285,7 @@ proptest! {
             // Check sequence numbers on both sides of the highest.
             let sequence = Sequence((session.highest.0 + ahead).saturating_sub(300));
             if !session.has_forgotten(sequence) {
-                session.keep(sequence, Executed { outcome, revision: Index(revision) });
+                session.keep(&CountedHeap::default(), sequence, Executed { outcome, revision: Index(revision) });
             }
         }
         let mut bytes = Vec::new();

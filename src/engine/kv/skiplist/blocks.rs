@@ -20,7 +20,7 @@ use crate::pool::{out_of_memory, Cache, DrainingSpans, Heap};
 /// Bytes of the next free block that are prefetched. The hardware prefetcher handles the rest.
 #[cfg(not(loom))]
 const FETCHED_BYTES_MAX: usize = 512;
-/// A heap that has mapped no more than this many bytes is trimmed only when it is empty.
+/// A heap that has mapped no more than this many bytes is trimmed only on request.
 #[cfg(not(loom))]
 const TRIM_MAPPED_MIN: usize = 8 * 1024 * 1024;
 
@@ -41,6 +41,9 @@ impl Blocks {
     /// Allocates a block. The heap has no limit of its own: the replica keeps it within the node's memory (C-95).
     pub(super) fn take(&mut self, layout: Layout) -> NonNull<u8> {
         assert!(layout.align() <= 8, "blocks lie at multiples of 8");
+        if !self.draining.is_empty() {
+            return self.cache.alloc_uncached(layout.size()).unwrap_or_else(|| out_of_memory(layout));
+        }
         let block = self.cache.alloc(layout.size()).unwrap_or_else(|| out_of_memory(layout));
         // A free block is not in the CPU cache, and the next write would stall on each of its cache lines.
         if let Some(next) = self.cache.upcoming(layout.size()) {
@@ -69,14 +72,19 @@ impl Blocks {
         self.cache.mapped()
     }
 
+    /// See [`Heap::untouched`].
+    pub(super) fn untouched(&self) -> usize {
+        self.cache.heap().untouched()
+    }
+
     /// Returns all idle memory to the system.
     pub(super) fn release_idle(&mut self) {
         self.cache.trim();
     }
 
     /// Stops allocating in sparse spans (see [`Cache::begin_drain`]). Returns whether there are any.
-    pub(super) fn begin_drain(&mut self, spans_max: usize, bytes_max: usize) -> bool {
-        self.draining = self.cache.begin_drain(spans_max, bytes_max);
+    pub(super) fn begin_drain(&mut self, unused_bytes: usize, free_bytes: usize) -> bool {
+        self.draining = self.cache.begin_drain(unused_bytes, free_bytes);
         !self.draining.is_empty()
     }
 
@@ -91,13 +99,13 @@ impl Blocks {
         self.cache.end_drain();
     }
 
-    /// Returns cached blocks to their spans whenever the allocated size, `bytes`, has halved or has reached zero. Otherwise a single cached
+    /// Returns cached blocks to their spans whenever the allocated size, `bytes`, has halved. Otherwise a single cached
     /// block could keep a whole span mapped.
     pub(super) fn trim(&mut self, bytes: usize) {
         self.trim_at = self.trim_at.max(bytes / 2);
         if bytes <= self.trim_at {
             self.trim_at = bytes / 2;
-            if bytes == 0 || self.cache.mapped() > TRIM_MAPPED_MIN {
+            if self.cache.mapped() > TRIM_MAPPED_MIN {
                 self.cache.trim();
             }
         }
@@ -135,9 +143,13 @@ impl Blocks {
         0
     }
 
+    pub(super) fn untouched(&self) -> usize {
+        0
+    }
+
     pub(super) fn release_idle(&mut self) {}
 
-    pub(super) fn begin_drain(&mut self, _spans_max: usize, _bytes_max: usize) -> bool {
+    pub(super) fn begin_drain(&mut self, _unused_bytes: usize, _free_bytes: usize) -> bool {
         self.is_draining = true;
         true
     }

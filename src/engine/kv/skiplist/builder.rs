@@ -15,9 +15,10 @@ use super::fingers::Fingers;
 use super::list::{free_unlinked, Heights, List, Unlinked, WholeList};
 use super::node::{Memory, NewVersion, Node, NodeRef, VersionRef};
 use crate::kv::changes::Cause;
-use crate::kv::expiries::{Expiries, ExpiriesBuilder};
+use crate::kv::sessions::Sessions;
 use crate::kv::sync::LEVELS;
-use crate::kv::{digest, Bounds, Features, Found, Item, KeyChange, Stamps, Versioned};
+use crate::kv::tables::Tables;
+use crate::kv::{digest, Bounds, Features, Found, Item, KeyChange, Session, Stamps, Versioned};
 use protocol::transaction::Expiry;
 use protocol::watch::Happened;
 use protocol::Index;
@@ -37,7 +38,7 @@ pub struct Builder {
     /// The highest revision of any value.
     newest: Index,
     digest: u64,
-    expiries: ExpiriesBuilder,
+    tables: Tables,
     log: ChangeLog,
     /// The nodes of the history that are not linked yet.
     changed: ChangedNodes,
@@ -54,7 +55,7 @@ pub struct Built {
     applied: Index,
     keys: u64,
     digest: u64,
-    expiries: Expiries,
+    tables: Tables,
     log: ChangeLog,
     is_consistent: bool,
     pub(in crate::kv) level: u32,
@@ -78,13 +79,13 @@ impl Builder {
 
     /// Creates the builder for a snapshot with these features.
     pub fn with_features(features: Features) -> Self {
-        let (mut memory, mut log) = (Memory::default(), ChangeLog::default());
+        let mut log = ChangeLog::default();
         log.set_bounds(0, features.history);
         log.settle(0);
-        let list = List::new(&mut memory, log.shared().clone());
+        let list = List::new(log.shared().clone());
         // SAFETY: the list was just created, and no part of it is freed before `own` is dropped.
         let head = unsafe { list.as_ref().head() }.pointer();
-        let own = Unpublished(Some(WholeList::new(list, memory)));
+        let own = Unpublished(Some(WholeList::new(list, Memory::default())));
         Self {
             own,
             last: [head; LEVELS],
@@ -93,7 +94,7 @@ impl Builder {
             keys: 0,
             newest: Index(0),
             digest: 0,
-            expiries: ExpiriesBuilder::default(),
+            tables: Tables::new(),
             log,
             changed: ChangedNodes::default(),
             is_consistent: true,
@@ -179,9 +180,14 @@ impl Builder {
         self.newest = self.newest.max(item.versioned.revision);
         self.digest = self.digest.wrapping_add(hash);
         if ends != Expiry::Never {
-            self.expiries.push(item.key, ends);
+            self.tables.expiries.insert(item.key, ends);
         }
         Ok(())
+    }
+
+    /// Adds a session or a lease, whose number no earlier one may have.
+    pub fn push_session(&mut self, session: Session) {
+        self.tables.load(session);
     }
 
     pub fn keys(&self) -> u64 {
@@ -193,10 +199,10 @@ impl Builder {
         self.own.as_ref().memory.bytes() as u64
     }
 
-    /// Returns the memory that the builder takes so far, including its indexes.
+    /// Returns the memory that the builder takes so far, as a store would count it, and that of its own index.
     pub fn memory(&self) -> u64 {
-        let fingers = self.fingers.mapped().saturating_sub(crate::pool::SPAN_BYTES);
-        self.bytes() + (self.log.record_bytes() + fingers + self.changed.memory()) as u64 + self.expiries.bytes()
+        let indexes = self.log.record_bytes() + self.fingers.bytes() + self.changed.memory();
+        self.bytes() + indexes as u64 + self.tables.charged()
     }
 
     /// Finishes the list as the state at revision `applied`. Panics if a value has a higher revision, so validate data from files first.
@@ -206,16 +212,15 @@ impl Builder {
         self.log.publish();
         let own = mem::replace(&mut self.own, Unpublished(None));
         own.as_ref().list().publish(applied.0);
-        let (fingers, expiries) = (mem::take(&mut self.fingers), mem::take(&mut self.expiries).finish());
         let Builder { keys, digest, is_consistent, level, agreed, .. } = self;
         Built {
             own,
-            fingers,
+            fingers: mem::take(&mut self.fingers),
             stamps: Stamps::default(),
             applied,
             keys,
             digest,
-            expiries,
+            tables: mem::take(&mut self.tables),
             log: mem::take(&mut self.log),
             is_consistent,
             level,
@@ -309,9 +314,13 @@ impl Built {
         self.digest
     }
 
-    /// Takes the expiry index of the list's keys.
-    pub(in crate::kv) fn take_expiries(&mut self) -> Expiries {
-        mem::take(&mut self.expiries)
+    /// Takes the sessions, and the index of the expiring keys.
+    pub(in crate::kv) fn take_tables(&mut self) -> Tables {
+        mem::take(&mut self.tables)
+    }
+
+    pub fn sessions(&self) -> &Sessions {
+        &self.tables.sessions
     }
 
     /// Returns the bytes allocated for nodes and versions.

@@ -399,7 +399,7 @@ impl ChangeLog {
     }
 
     /// Returns the bytes that are mapped for the records.
-    pub(super) fn mapped(&self) -> usize {
+    pub(in crate::kv) fn mapped(&self) -> usize {
         self.heap.mapped()
     }
 

@@ -52,15 +52,26 @@ enum Pass {
     Freeing(u64),
 }
 
+impl Cycle {
+    /// The bytes of the list of moved nodes.
+    pub(super) fn bytes(&self) -> usize {
+        self.moved.bytes()
+    }
+}
+
 impl Writer {
-    /// Begins a cycle over at most `spans_max` spans, whose blocks take at most `bytes_max` unless there is only one.
-    /// Returns false if no span is sparse.
-    pub(in crate::kv) fn begin_defragmenting(&mut self, spans_max: usize, bytes_max: usize) -> bool {
+    /// See [`crate::kv::Store::begin_defragmenting`].
+    pub(in crate::kv) fn begin_defragmenting(&mut self, unused_bytes: usize, free_bytes: usize) -> bool {
         assert!(self.cycle.is_none(), "one cycle at a time");
-        if self.memory.blocks.begin_drain(spans_max, bytes_max) {
+        if self.memory.blocks.begin_drain(unused_bytes, free_bytes) {
             self.cycle = Some(Cycle { pass: Pass::Versions(self.log.positions()), moved: Fifo::default() });
         }
         self.cycle.is_some()
+    }
+
+    /// Runs a whole cycle over the heap of the fingers. Returns false if no span is sparse.
+    pub(in crate::kv) fn defragment_fingers(&mut self, unused_bytes: usize, free_bytes: usize) -> bool {
+        self.fingers.defragment(unused_bytes, free_bytes)
     }
 
     pub(in crate::kv) fn is_defragmenting(&self) -> bool {

@@ -210,7 +210,7 @@ fn keys_that_are_written_again_get_shortcuts_up_to_a_bound() {
         }
         rig.publish();
         rig.check();
-        let _old = rig.writer.replace(Builder::new().finish(Index(rig.revision + 1)));
+        let _old = rig.writer.replace(Builder::new().finish(Index(rig.revision + 1)), Default::default());
         assert!(rig.writer.shortcuts.is_empty());
     }
 }

@@ -14,6 +14,8 @@ use super::blocks::Blocks;
 use super::node::{prefetch, Node, NodeRef, Wanted, CACHE_LINE};
 use super::warm::LANES;
 use crate::kv::sync::FINGER_HEIGHT;
+use crate::kv::StoreMemory;
+use crate::pool::charged_bytes;
 
 /// Maximum number of fingers per chunk. A chunk is an array, so an insertion moves half of its fingers on average.
 pub(super) const CHUNK: usize = if cfg!(loom) { 2 } else { 31 };
@@ -169,6 +171,36 @@ impl Fingers {
         }
     }
 
+    /// Returns the charges for the chunks, and the size of the arrays that list them.
+    pub(super) fn bytes(&self) -> usize {
+        self.chunk_bytes() + self.chunks.capacity() * size_of::<(u64, Sequel<LONG>, Owned)>()
+    }
+
+    pub(super) fn memory(&self) -> StoreMemory {
+        let blocks = StoreMemory { overhead: self.bytes() as u64, ..StoreMemory::default() };
+        blocks + StoreMemory::beyond_blocks(self.mapped(), self.chunk_bytes(), || self.blocks.untouched())
+    }
+
+    /// Moves the chunks out of the sparsest spans (C-96), as [`Blocks::begin_drain`] chooses them. Returns false if no
+    /// span is sparse.
+    pub(super) fn defragment(&mut self, unused_bytes: usize, free_bytes: usize) -> bool {
+        if !self.blocks.begin_drain(unused_bytes, free_bytes) {
+            return false;
+        }
+        for Owned(chunk) in &mut self.chunks {
+            if self.blocks.is_draining(*chunk) {
+                let copy = self.blocks.take(Layout::new::<Chunk>()).cast::<Chunk>();
+                // SAFETY: both blocks have the layout of a chunk, and nothing else refers to either of them.
+                unsafe {
+                    copy.write(chunk.read());
+                    self.blocks.give(std::mem::replace(chunk, copy).cast(), Layout::new::<Chunk>());
+                }
+            }
+        }
+        self.blocks.end_drain();
+        true
+    }
+
     /// Returns the bytes that are mapped for the chunks.
     pub(super) fn mapped(&self) -> usize {
         self.blocks.mapped()
@@ -176,6 +208,10 @@ impl Fingers {
 
     pub(super) fn release_idle(&mut self) {
         self.blocks.release_idle();
+    }
+
+    fn chunk_bytes(&self) -> usize {
+        self.chunks.len() * charged_bytes(size_of::<Chunk>())
     }
 
     /// Merges the next chunk into this one if both are nearly empty.
@@ -223,6 +259,11 @@ impl Fingers {
         self.firsts.remove(chunk);
         self.sequels.remove(chunk);
         let Owned(chunk) = self.chunks.remove(chunk);
+        if self.chunks.len() <= self.chunks.capacity() / 4 {
+            self.firsts.shrink_to_fit();
+            self.sequels.shrink_to_fit();
+            self.chunks.shrink_to_fit();
+        }
         // SAFETY: the chunk came from these blocks, is no longer referenced, and needs no drop.
         unsafe { self.blocks.give(chunk.cast(), Layout::new::<Chunk>()) };
     }

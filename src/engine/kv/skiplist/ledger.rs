@@ -1,35 +1,49 @@
 //! The uses of the list's memory, and the limits on what readers may hold of it (C-94, C-97).
 
 use super::change_log::RECORD_BYTES;
-use super::node::TOMBSTONE_BYTES;
+use super::defragment::Cycle;
+use super::node::{blocks_bytes_max, TOMBSTONE_BYTES};
 use super::Writer;
 use crate::kv::sync::Ordering;
 use crate::kv::{ReaderLimits, StoreMemory, ViewCounts};
-use crate::pool::SPAN_BYTES;
 
 /// The memory that the removal of a key takes until it is freed: a tombstone, and a record in the change log or in a
 /// queue.
 pub(in crate::kv) const REMOVAL_BYTES: u64 = TOMBSTONE_BYTES as u64 + RECORD_BYTES;
 
+/// Returns the most memory that one write takes: a node, a version, and a record in the change log or in a queue. The
+/// node is charged at its greatest height, which on average also pays for the fingers.
+pub fn write_bytes_max(key_bytes: usize, value_bytes: usize) -> u64 {
+    blocks_bytes_max(key_bytes, value_bytes) as u64 + RECORD_BYTES
+}
+
 impl Writer {
     /// Returns the list's share of the store's memory.
     pub(in crate::kv) fn memory(&self) -> StoreMemory {
+        let log = StoreMemory::beyond_blocks(self.log.mapped(), self.log.record_bytes(), || 0);
+        self.memory_of_nodes() + self.memory_of_fingers() + log
+    }
+
+    /// Returns the memory of the nodes and versions, and of the records and queues that refer to them.
+    pub(in crate::kv) fn memory_of_nodes(&self) -> StoreMemory {
         let live = self.memory.live();
-        // SAFETY: nothing is freed in this function.
-        let head = unsafe { self.list().head() };
-        let old = (self.bytes() - live.bytes - head.bytes()) as u64;
+        let old = (self.bytes() - live.bytes) as u64;
         let history = self.log.size().memory.min(old);
-        // The last span of a heap is not resident in full, so one span of each heap is left out.
-        let unused = |mapped: usize, used: usize| mapped.saturating_sub(SPAN_BYTES + used) as u64;
-        StoreMemory {
+        let moved = self.cycle.as_ref().map_or(0, Cycle::bytes);
+        let queues = self.superseded.bytes() + self.retired.bytes() + self.views.list_bytes() + moved;
+        let blocks = StoreMemory {
             keys: live.plain_bytes as u64,
-            overhead: (live.bytes - live.plain_bytes) as u64 + unused(self.fingers.mapped(), 0),
+            overhead: (live.bytes - live.plain_bytes) as u64,
             history,
-            held: old - history,
-            reserve: 0,
-            unused: unused(self.memory.blocks.mapped(), self.memory.bytes())
-                + unused(self.log.mapped(), self.log.record_bytes()),
-        }
+            held: old - history + queues as u64,
+            ..StoreMemory::default()
+        };
+        let heap = &self.memory.blocks;
+        blocks + StoreMemory::beyond_blocks(heap.mapped(), self.memory.bytes(), || heap.untouched())
+    }
+
+    pub(in crate::kv) fn memory_of_fingers(&self) -> StoreMemory {
+        self.fingers.memory()
     }
 
     /// Returns the bytes that the list's heaps have mapped.

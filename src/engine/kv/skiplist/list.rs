@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::change_log::SharedLog;
 use super::fingers::Fingers;
-use super::node::{Memory, Node, NodeRef, Version, Wanted};
+use super::node::{Head, Memory, Node, NodeRef, Version, Wanted};
 use crate::kv::fifo::Fifo;
 use crate::kv::sync::{AtomicU64, AtomicUsize, Ordering, LEVELS};
 
@@ -17,15 +17,14 @@ pub(super) struct List {
     epoch: AtomicU64,
     /// Number of levels in use. Only a hint: a reader with a stale value starts lower, or finds a level empty.
     height: AtomicUsize,
-    /// A node of maximum height without a key.
-    head: NonNull<Node>,
+    head: Head,
     pub(super) log: Arc<SharedLog>,
 }
 
 impl List {
     /// Creates an empty list at revision 0.
-    pub(super) fn new(memory: &mut Memory, log: Arc<SharedLog>) -> NonNull<List> {
-        let head = memory.node(&[], LEVELS, None, |_| None);
+    pub(super) fn new(log: Arc<SharedLog>) -> NonNull<List> {
+        let head = Head::new();
         let list =
             List { applied: AtomicU64::new(0), epoch: AtomicU64::new(0), height: AtomicUsize::new(1), head, log };
         NonNull::from(Box::leak(Box::new(list)))
@@ -59,7 +58,7 @@ impl List {
     /// reader must take a pin before this call and hold it throughout `'a`.
     pub(super) unsafe fn head<'a>(&self) -> NodeRef<'a> {
         // SAFETY: the head is freed only with the list, and the caller guarantees that the list stays alive.
-        unsafe { NodeRef::new(self.head) }
+        unsafe { NodeRef::new(self.head.pointer()) }
     }
 
     /// Returns the first node at or after `key`. Calls `passed` with the last node before `key` on each level in use.
@@ -179,7 +178,7 @@ impl WholeList {
     /// Takes ownership of a list. All of `list` must have been allocated from `memory`.
     pub(super) fn new(list: NonNull<List>, memory: Memory) -> Self {
         // SAFETY: the header lives as long as this list, or as long as the `Shared` that refers to it (`Shared::root`).
-        let head = unsafe { list.as_ref().head };
+        let head = unsafe { list.as_ref().head.pointer() };
         Self { list, next: Some(head), retired: Fifo::default(), memory, fingers: Box::default() }
     }
 
@@ -206,7 +205,9 @@ impl WholeList {
                 // SAFETY: the node is linked, so it has not been freed. Its successor is loaded before it is freed.
                 unsafe {
                     self.next = NodeRef::new(node).next(0).map(NodeRef::pointer);
-                    free_with_versions(&mut self.memory, node);
+                    if node != self.list().head.pointer() {
+                        free_with_versions(&mut self.memory, node);
+                    }
                 }
             } else {
                 break;
@@ -217,6 +218,7 @@ impl WholeList {
         assert!(!done || left == 0, "{left} bytes of the skip list were lost");
         self.memory.trim();
         if done {
+            self.memory.blocks.release_idle();
             self.list().log.clear();
             (*self.fingers, self.retired) = Default::default();
         }

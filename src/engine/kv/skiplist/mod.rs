@@ -50,6 +50,7 @@ use std::ptr::NonNull;
 
 pub use builder::{Builder, Built, OutOfOrder};
 pub use history::{History, LoggedChange};
+pub use ledger::write_bytes_max;
 pub(super) use ledger::REMOVAL_BYTES;
 pub use reader::{Pinned, Range, Reader, ViewPinned, WithExpiry};
 pub use replaced::ReplacedList;
@@ -70,6 +71,7 @@ use super::history::{seconds, Bounds};
 use super::operations::{Found, Write};
 use super::stamps::SharedStamps;
 use super::sync::{Arc, FINGER_HEIGHT, LEVELS};
+use super::tables::Tables;
 use super::users::RecentUsers;
 use super::view::{Purpose, Views, ViewsFull};
 use crate::limits;
@@ -197,8 +199,9 @@ impl Writer {
         }
     }
 
-    /// Publishes `built` in place of the current list, and closes all views. `built` must have a newer revision.
-    pub(super) fn replace(&mut self, built: Built) -> ReplacedList {
+    /// Publishes `built` in place of the current list, and closes all views. `built` must have a newer revision. The
+    /// store's `old_tables` are freed with the old list.
+    pub(super) fn replace(&mut self, built: Built, old_tables: Tables) -> ReplacedList {
         let applied = built.applied().0;
         assert!(applied > self.applied, "a list of {applied} replaces one of {}", self.applied);
         assert!(self.written <= applied, "a list of {applied} replaces the unpublished revision {}", self.written);
@@ -219,7 +222,7 @@ impl Writer {
         self.noted = self.noted.as_ref().map(|_| Changes::default());
         let last = mem::replace(&mut self.applied, applied);
         (self.written, self.changes) = (applied, 0);
-        ReplacedList::new(Arc::clone(&self.shared), last, whole)
+        ReplacedList::new(Arc::clone(&self.shared), last, whole, old_tables)
     }
 
     pub(super) fn applied(&self) -> u64 {

@@ -28,11 +28,11 @@ use std::alloc::Layout;
 use std::marker::PhantomData;
 use std::ptr::{self, NonNull};
 
-pub(super) use self::memory::Memory;
+pub(super) use self::memory::{blocks_bytes_max, Head, Memory};
 use crate::kv::changes::Cause;
 use crate::kv::sync::{Alive, AtomicBool, AtomicPtr, Ordering};
 use crate::kv::{digest, Found, OmittedValue, Versioned};
-use crate::pool::block_bytes;
+use crate::pool::{block_bytes, charged_bytes};
 use protocol::transaction::Expiry;
 use protocol::watch::Happened;
 use protocol::{Index, SessionId};
@@ -101,7 +101,8 @@ const EXPIRY_SHIFT: u32 = 30;
 const JUMP_SHIFT: u32 = 29;
 const _: () = assert!(crate::limits::STORED_VALUE_BYTES_MAX < 1 << JUMP_SHIFT && size_of::<Jump>() <= JUMP_BYTES);
 const JUMP_BYTES: usize = 16;
-pub(super) const TOMBSTONE_BYTES: usize = size_of::<Version>();
+/// The charge for a tombstone.
+pub(super) const TOMBSTONE_BYTES: usize = charged_bytes(size_of::<Version>());
 /// The expiry kind of a key with a named lease, for which the lease's id and name are stored.
 const NAMED: u8 = 3;
 
@@ -235,10 +236,15 @@ impl<'a> NodeRef<'a> {
         self.header().is_moved.store(true, Ordering::Relaxed);
     }
 
-    /// Returns the size of the node's block, in bytes.
+    /// Returns the charge for the node's block, in bytes.
     #[inline]
     pub(super) fn bytes(self) -> usize {
-        block_bytes(node_layout(self.height(), self.header().key_bytes as usize).size())
+        charged_bytes(self.size())
+    }
+
+    #[inline]
+    fn size(self) -> usize {
+        node_layout(self.height(), self.header().key_bytes as usize).size()
     }
 
     #[inline]
@@ -379,10 +385,10 @@ impl<'a> VersionRef<'a> {
         self.header().version == 0
     }
 
-    /// Returns the size of the version's block, in bytes.
+    /// Returns the charge for the version's block, in bytes.
     #[inline]
     pub(super) fn bytes(self) -> usize {
-        block_bytes(self.header().size())
+        charged_bytes(self.header().size())
     }
 
     /// Returns whether both versions have the same optional fields, and values of the same length.

@@ -5,6 +5,7 @@ use std::fmt;
 use super::list::WholeList;
 use super::shared::Shared;
 use crate::kv::sync::{fence, Arc, Ordering};
+use crate::kv::tables::Tables;
 use crate::limits;
 
 /// A replaced list, to be passed to the thread that frees it. If it is dropped early, its remaining memory is freed when the store and all
@@ -15,20 +16,23 @@ pub struct ReplacedList {
     applied: u64,
     /// `None` only during drop.
     whole: Option<WholeList>,
+    /// The tables of the same state. No reader uses them, but freeing them would delay the writer.
+    tables: Option<Box<Tables>>,
     /// No reader is in the list, and none can enter it.
     left: bool,
 }
 
 impl ReplacedList {
     /// Wraps `whole`, the list that was the root of `shared` up to revision `applied`.
-    pub(super) fn new(shared: Arc<Shared>, applied: u64, whole: WholeList) -> Self {
-        Self { shared, applied, whole: Some(whole), left: false }
+    pub(super) fn new(shared: Arc<Shared>, applied: u64, whole: WholeList, tables: Tables) -> Self {
+        Self { shared, applied, whole: Some(whole), tables: Some(Box::new(tables)), left: false }
     }
 
     /// Frees up to [`limits::REPLACED_LIST_STEPS`] nodes, provided that all readers have left the list. If any part remains, returns it as
     /// `Err`, and the caller must call this method again. Wait before the next call if [`ReplacedList::has_no_readers`] is still false.
     #[expect(clippy::result_large_err, reason = "the list is returned for another attempt")]
     pub fn try_free(mut self) -> Result<(), Self> {
+        self.tables = None;
         self.left = self.left || self.every_reader_has_left();
         if !self.left {
             return Err(self);
@@ -48,7 +52,8 @@ impl ReplacedList {
 
     /// Returns the bytes that are not freed yet.
     pub fn bytes(&self) -> u64 {
-        self.whole.as_ref().expect("taken when it is dropped").memory.bytes() as u64
+        let tables = self.tables.as_ref().map_or(0, |tables| tables.heap.bytes());
+        (self.whole.as_ref().expect("taken when it is dropped").memory.bytes() + tables) as u64
     }
 
     /// Checks that no reader can reach the old list. The writer stored the new root before it handed out the old list. If a slot is above

@@ -107,7 +107,7 @@ fn some_sessions(count: u64) -> Vec<Session> {
         let origin = Origin { session: SessionId(id), sequence: Sequence(id), ..origin };
         store.execute(Index(count + 1), origin, &Command::Update { key: b"k", value: b"v" });
     }
-    store.capture_sessions().iter().map(|session| (**session).clone()).collect()
+    store.capture_sessions().iter().cloned().collect()
 }
 
 fn value() -> impl Strategy<Value = Value> {

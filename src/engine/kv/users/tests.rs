@@ -78,8 +78,8 @@ fn a_copy_gets_its_first_result_whatever_the_permissions_are_by_then_c59() {
         assert_eq!([write(&mut log, 1), write(&mut log, 2)], [Outcome::Created, Outcome::Denied]);
         log.change(ROOT, "ann", Grant(Rights::WRITE, b"a/"));
         assert_eq!([write(&mut log, 2), write(&mut log, 3)], [Outcome::Denied, Outcome::Updated]);
-        for session in log.0.capture_sessions() {
-            assert_eq!(round_trip(&session), *session);
+        for session in log.0.capture_sessions().iter() {
+            assert_eq!(round_trip(session), *session);
         }
     }
 }

@@ -57,7 +57,7 @@ fn restored(rig: &Rig, position: Position, last: u64) -> Box<Restored> {
     }
     let identity = rig.replicas[0].formation.identity().expect("formed").clone();
     let (configuration, built) = (None, builder.finish(position.id.index));
-    Box::new(Restored { position, identity, configuration, sessions: Vec::new(), users: Default::default(), built })
+    Box::new(Restored { position, identity, configuration, users: Default::default(), built })
 }
 
 fn position_of(entry: &Entry) -> Position {

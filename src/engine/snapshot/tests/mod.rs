@@ -160,8 +160,7 @@ fn a_snapshot_loads_as_it_was_taken() {
     let (loaded, restored) = snapshots.load_newest(Some(CLUSTER)).expect("good").expect("one");
     assert_eq!(loaded, summary);
     assert_eq!((restored.position, &restored.identity), (contents.position, &identity()));
-    let captured: Vec<_> = contents.sessions.iter().map(|session| (**session).clone()).collect();
-    assert_eq!(restored.sessions, captured);
+    assert_eq!(restored.built.sessions().capture(), contents.sessions);
     assert_eq!(restored.built.applied(), contents.position.id.index);
     assert_eq!(state_of(restored), state);
 }
@@ -275,11 +274,10 @@ fn a_snapshot_taken_during_writes_holds_the_state_at_its_revision_c22() {
         assert!(steps > 10, "{steps} steps");
         assert_eq!((summary.position, summary.keys), (contents.position, state.len() as u64));
         assert_ne!(rig.state(), state);
-        let captured: Vec<_> = contents.sessions.iter().map(|session| (**session).clone()).collect();
         let now = rig.store.capture_sessions();
-        assert!(now.iter().zip(&captured).all(|(now, captured)| **now != *captured));
+        assert!(now.iter().zip(contents.sessions.iter()).all(|(now, captured)| now != captured));
         let (_, restored) = snapshots.load_newest(Some(CLUSTER)).expect("good").expect("one");
-        assert_eq!(restored.sessions, captured);
+        assert_eq!(restored.built.sessions().capture(), contents.sessions);
         assert_eq!(state_of(restored), state);
     }
     assert_eq!(snapshots.kept().count(), 3);

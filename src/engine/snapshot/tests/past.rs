@@ -127,7 +127,7 @@ fn a_rewound_backup_drops_the_keys_whose_lease_or_time_has_ended_and_keeps_its_l
     let rewound = backup(&mut rig).rewind(good, &path).expect("the disk works");
     assert_eq!(rewound, Rewound { revision: good, ended_keys: 2 }, "C-156");
     let restored = load(&Disk::virtual_(rig.disk.clone()), &path).expect("intact");
-    assert_eq!((restored.position.id.index, restored.sessions.len()), (rig.store.applied(), 1));
+    assert_eq!((restored.position.id.index, restored.built.sessions().counts().open), (rig.store.applied(), 1));
     expected.retain(|key, _| key != b"ends" && key != b"short");
     assert_eq!(state_of(restored), expected);
 }

@@ -78,7 +78,11 @@ fn a_snapshot_is_received_in_chunks_of_any_size() {
 fn the_state_is_loaded_as_it_arrives_unless_it_does_not_fit() {
     let (mut from, serving, _, _) = pair();
     let (state, summary) = (from.state(), serving.summary());
-    let needed = summary.bytes + 64 * summary.keys;
+    // A state that is being loaded is counted exactly like the store that it becomes (C-185).
+    let mut first = Rig::new().open().expect("an empty directory");
+    receive(&serving, &mut first, 50_000).expect("the disk works");
+    let (_, restored) = first.load_newest(Some(CLUSTER)).expect("good").expect("one");
+    let needed = Store::restore(restored).memory().pages();
     for (memory_max, interrupted_at) in [(needed, 0), (needed, summary.bytes / 2), (needed - 1, 0), (0, 0)] {
         let mut snapshots = Rig::new().open().expect("an empty directory");
         let receive_to = |end: u64| {

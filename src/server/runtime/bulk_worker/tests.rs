@@ -72,7 +72,7 @@ fn take(store: &mut Store, snapshots: &mut Snapshots, boot: u64) -> Summary {
         position,
         identity,
         configuration: None,
-        sessions: Vec::new(),
+        sessions: Default::default(),
         features: Default::default(),
         stamps: Default::default(),
         users: Default::default(),

@@ -1,5 +1,7 @@
 //! Single-write sessions.
 
+use std::collections::BTreeSet;
+
 use protocol::command::SINGLE_WRITE_LEVEL;
 use protocol::transaction::{Step, TransactionBuilder};
 
@@ -29,8 +31,8 @@ impl Log {
     /// Round-trips the session table through a snapshot.
     fn reload(&mut self) {
         let (captured, digest) = (self.store.capture_sessions(), self.store.digest());
-        assert!(captured.is_sorted_by(|a, b| a.number() < b.number()));
-        self.store.sessions.replace(captured.iter().map(round_trip).collect());
+        assert!(captured.iter().is_sorted_by(|a, b| a.number() < b.number()));
+        self.store.sessions.replace(reload_sessions(&captured));
         assert_eq!(self.store.digest(), digest);
     }
 }
@@ -50,7 +52,7 @@ fn a_copy_gets_the_first_result_for_five_minutes_and_is_refused_afterwards_c53()
     log.reload();
     assert!(log.is_refused(id, 7));
     assert_eq!((log.query(id, 7), log.sum()), (Fate::SessionExpired, &b"2"[..]));
-    assert_eq!(log.store.capture_sessions().len(), 1, "only the floor is left");
+    assert_eq!(log.store.capture_sessions().iter().count(), 1, "only the floor is left");
 }
 
 #[test]
@@ -95,7 +97,10 @@ fn the_table_is_bounded_and_evicted_writes_are_not_executed_again_c53() {
     assert!(log.is_refused(first, 7));
     log.now.0 += TTL + 1;
     log.open();
-    assert_eq!(log.store.capture_sessions().len(), limits::SINGLES_MAX - limits::SINGLES_EXPIRED_PER_ENTRY + 2);
+    assert_eq!(
+        log.store.capture_sessions().iter().count(),
+        limits::SINGLES_MAX - limits::SINGLES_EXPIRED_PER_ENTRY + 2
+    );
 }
 
 #[test]

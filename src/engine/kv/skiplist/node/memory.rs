@@ -1,29 +1,55 @@
 //! The allocation of nodes and versions, and the count of their bytes (C-94).
 
-use std::alloc::Layout;
+use std::alloc::{self, Layout};
 use std::ptr::{self, NonNull};
 
 use super::{extra_bytes, node_layout, raw, version_layout, EXPIRY_SHIFT, JUMP_BYTES, JUMP_SHIFT, NAMED};
 use super::{Jump, NewVersion, Node, NodeRef, Version, VersionRef, Wanted};
 use crate::kv::skiplist::blocks::Blocks;
-use crate::kv::sync::{Alive, AtomicBool, AtomicPtr};
+use crate::kv::sync::{Alive, AtomicBool, AtomicPtr, LEVELS};
 use crate::kv::OmittedValue;
-use crate::pool::block_bytes;
+use crate::pool::{block_bytes, charged_bytes, out_of_memory};
 
-/// The bytes of the existing keys: their nodes and their newest versions.
+/// The charges for the existing keys: their nodes and their newest versions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::kv::skiplist) struct Live {
     pub(in crate::kv::skiplist) bytes: usize,
-    /// The same as if no version had a jump. Overwriting a value with one of the same size never changes this.
+    /// The size of their blocks alone, as if no version had a jump. Overwriting a value with one of the same size never
+    /// changes this.
     pub(in crate::kv::skiplist) plain_bytes: usize,
 }
 
 /// Allocates and frees nodes and versions, and counts their bytes. Owned by the writer, or by the code that frees its list.
 pub(in crate::kv::skiplist) struct Memory {
-    /// Bytes of allocated blocks.
+    /// The charges for the allocated blocks.
     bytes: usize,
     live: Live,
     pub(in crate::kv::skiplist) blocks: Blocks,
+}
+
+/// The head of a list: a node of maximum height without a key. Readers find it at a fixed address, so it cannot be moved.
+/// It is outside the list's heap, where it would keep its span mapped for ever.
+pub(in crate::kv::skiplist) struct Head(NonNull<Node>);
+
+impl Head {
+    pub(in crate::kv::skiplist) fn new() -> Self {
+        let layout = node_layout(LEVELS, 0);
+        // SAFETY: the layout has a header in it, so its size is not 0.
+        let block = NonNull::new(unsafe { alloc::alloc(layout) }).unwrap_or_else(|| out_of_memory(layout));
+        // SAFETY: the block was just allocated with the layout of this node.
+        Self(unsafe { write_node(block, &[], LEVELS, None, |_| None) })
+    }
+
+    pub(in crate::kv::skiplist) fn pointer(&self) -> NonNull<Node> {
+        self.0
+    }
+}
+
+impl Drop for Head {
+    fn drop(&mut self) {
+        // SAFETY: the head is dropped with its list's header, which is not read now or later. Atomics need no drop.
+        unsafe { alloc::dealloc(self.0.as_ptr().cast(), node_layout(LEVELS, 0)) };
+    }
 }
 
 impl Default for Memory {
@@ -33,7 +59,7 @@ impl Default for Memory {
 }
 
 impl Memory {
-    /// Returns the bytes currently allocated, with each block rounded up to its size class.
+    /// Returns the charges for the allocated blocks.
     pub(in crate::kv::skiplist) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -58,14 +84,18 @@ impl Memory {
         if new.is_tombstone() {
             let node_bytes = node.bytes();
             // A snapshot can have a removal without the value that it removed.
-            let live_node_bytes = if replaced.is_some() { node_bytes } else { 0 };
-            self.live.bytes -= bytes + live_node_bytes;
-            self.live.plain_bytes -= plain_bytes + live_node_bytes;
+            if replaced.is_some() {
+                self.live.bytes -= bytes + node_bytes;
+                self.live.plain_bytes -= plain_bytes + block_bytes(node.size());
+            }
             return bytes + node_bytes + new.bytes();
         }
-        let node_bytes = if replaced.is_some() { 0 } else { node.bytes() };
-        self.live.bytes = self.live.bytes + new.bytes() + node_bytes - bytes;
-        self.live.plain_bytes = self.live.plain_bytes + new.plain_bytes() + node_bytes - plain_bytes;
+        if replaced.is_none() {
+            self.live.bytes += node.bytes();
+            self.live.plain_bytes += block_bytes(node.size());
+        }
+        self.live.bytes = self.live.bytes + new.bytes() - bytes;
+        self.live.plain_bytes = self.live.plain_bytes + new.plain_bytes() - plain_bytes;
         bytes
     }
 
@@ -94,26 +124,9 @@ impl Memory {
         newest: Option<NonNull<Version>>,
         next: impl Fn(usize) -> Option<NodeRef<'n>>,
     ) -> NonNull<Node> {
-        let node = self.take(node_layout(height, key.len())).cast::<Node>();
-        let header = Node {
-            alive: Alive::new(),
-            newest: AtomicPtr::new(raw(newest)),
-            prefix: Wanted::prefix_of(key),
-            key_bytes: u32::try_from(key.len()).expect("limits.rs bounds a key"),
-            height: u8::try_from(height).expect("LEVELS fits"),
-            is_moved: AtomicBool::new(false),
-        };
-        // SAFETY: we own the allocation exclusively, and it is large enough for header, tower and key. Each part is written where
-        // `NodeRef` reads it, with the alignment from `node_layout`.
-        unsafe {
-            node.as_ptr().write(header);
-            let tower = node.as_ptr().add(1).cast::<AtomicPtr<Node>>();
-            for level in 0..height {
-                tower.add(level).write(AtomicPtr::new(raw(next(level).map(NodeRef::pointer))));
-            }
-            ptr::copy_nonoverlapping(key.as_ptr(), tower.add(height).cast::<u8>(), key.len());
-        }
-        node
+        let block = self.take(node_layout(height, key.len()));
+        // SAFETY: the block was just allocated with the layout of this node.
+        unsafe { write_node(block, key, height, newest, next) }
     }
 
     /// Allocates an unlinked version on top of `older`.
@@ -228,15 +241,58 @@ impl Memory {
     }
 
     fn take(&mut self, layout: Layout) -> NonNull<u8> {
-        self.bytes += block_bytes(layout.size());
+        self.bytes += charged_bytes(layout.size());
         self.blocks.take(layout)
     }
 
     /// # Safety
     /// `memory` came from [`Memory::take`] with this layout and is no longer used.
     unsafe fn give(&mut self, memory: NonNull<u8>, layout: Layout) {
-        self.bytes -= block_bytes(layout.size());
+        self.bytes -= charged_bytes(layout.size());
         // SAFETY: guaranteed by the caller.
         unsafe { self.blocks.give(memory, layout) };
     }
+}
+
+/// Returns the most that the node and the version of one write are charged.
+pub(in crate::kv::skiplist) fn blocks_bytes_max(key_bytes: usize, value_bytes: usize) -> usize {
+    let all_flags = u32::from(NAMED) << EXPIRY_SHIFT | 1 << JUMP_SHIFT;
+    // A block of the largest class is charged more than a slightly larger one, which is mapped by itself.
+    let shortest = charged_bytes(version_layout(value_bytes).size());
+    let longest = charged_bytes(version_layout(extra_bytes(all_flags) + value_bytes).size());
+    charged_bytes(node_layout(LEVELS, key_bytes).size()) + shortest.max(longest)
+}
+
+/// Initialises a node whose tower points to `next(level)` on each level.
+///
+/// # Safety
+/// The caller owns the block, which has the layout of a node with this key and this height.
+#[inline(always)]
+unsafe fn write_node<'n>(
+    block: NonNull<u8>,
+    key: &[u8],
+    height: usize,
+    newest: Option<NonNull<Version>>,
+    next: impl Fn(usize) -> Option<NodeRef<'n>>,
+) -> NonNull<Node> {
+    let node = block.cast::<Node>();
+    let header = Node {
+        alive: Alive::new(),
+        newest: AtomicPtr::new(raw(newest)),
+        prefix: Wanted::prefix_of(key),
+        key_bytes: u32::try_from(key.len()).expect("limits.rs bounds a key"),
+        height: u8::try_from(height).expect("LEVELS fits"),
+        is_moved: AtomicBool::new(false),
+    };
+    // SAFETY: we own the allocation exclusively, and it is large enough for header, tower and key. Each part is written where
+    // `NodeRef` reads it, with the alignment from `node_layout`.
+    unsafe {
+        node.as_ptr().write(header);
+        let tower = node.as_ptr().add(1).cast::<AtomicPtr<Node>>();
+        for level in 0..height {
+            tower.add(level).write(AtomicPtr::new(raw(next(level).map(NodeRef::pointer))));
+        }
+        ptr::copy_nonoverlapping(key.as_ptr(), tower.add(height).cast::<u8>(), key.len());
+    }
+    node
 }
