@@ -59,6 +59,15 @@ tests:
         exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
   - interval: 1m
     input_series:
+      - {series: 'raftkv_problem{job="raftkv-healthy",kind="stalled"}', values: 0+0x10}
+      - {series: 'raftkv_problem{job="raftkv-healthy",kind="history_short"}', values: 1+0x10}
+      - {series: 'raftkv_problem{job="raftkv-faulty",kind="stalled"}', values: 1+0x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvNodeStalled", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+  - interval: 1m
+    input_series:
       - {series: 'raftkv_wal_sync_seconds_bucket{job="raftkv-healthy",le="0.01"}', values: 0+100x10}
       - {series: 'raftkv_wal_sync_seconds_bucket{job="raftkv-faulty",le="0.01"}', values: 0+0x10}
       - {series: 'raftkv_wal_sync_seconds_bucket{job="raftkv-healthy",le="1"}', values: 0+100x10}

@@ -31,7 +31,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} will stop accepting writes if one more voter fails."
-          description: "Do not stop another node. `raftkv status` names the missing voters."
+          description: "Do not stop another node. `raftkv status` names the missing or stalled voters."
       - alert: RaftkvNodeNotReady
         expr: raftkv_ready == 0
         for: 1m
@@ -53,6 +53,14 @@ groups:
         annotations:
           summary: "Node {{ $labels.peer }} of {{ $labels.job }} is far behind the leader."
           description: "Check that node's disk and network."
+      - alert: RaftkvNodeStalled
+        # A sync that never ends leaves no trace in the histogram of sync times.
+        expr: raftkv_problem{kind="stalled"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Log syncs on {{ $labels.instance }} take over a second, or never end."
+          description: "Check the node's disk, and stop no other node meanwhile."
       - alert: RaftkvSlowDisk
         expr: histogram_quantile(0.99, rate(raftkv_wal_sync_seconds_bucket[5m])) > 0.1
         for: 1m

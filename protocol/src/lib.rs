@@ -31,6 +31,7 @@ pub mod accesses;
 mod codec;
 pub mod command;
 pub mod configuration;
+pub mod disk;
 pub mod entry;
 pub mod error;
 pub mod format;

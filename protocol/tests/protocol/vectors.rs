@@ -112,6 +112,18 @@ fn frames_are_encoded_as_committed() {
 }
 
 #[test]
+fn the_report_of_a_disk_is_encoded_as_committed() {
+    use raftkv_protocol::disk::DiskReport;
+    let report = DiskReport { is_stalled: true, is_short_of_space: false };
+    let mut bytes = Vec::new();
+    report.encode(&mut bytes);
+    let (frame, _) = split(&bytes, 100).unwrap().unwrap();
+    assert_eq!(DiskReport::decode(&frame), Ok(report));
+    let note = "The node is stalled, and has enough free space.";
+    check("disk.txt", "The report of a member's disk.", &[Vector { name: "disk_report", note, bytes }]);
+}
+
+#[test]
 fn the_report_of_memory_is_encoded_as_committed() {
     use raftkv_protocol::memory::MemoryReport;
     let report =

@@ -589,6 +589,10 @@ pub const COMMIT_NOTICE_US: u64 = 2_000;
 pub const RAFT_SLEEP_MS_MAX: u64 = 10_000;
 /// The raft thread counts as hung after this many milliseconds without an iteration of its event loop (`/livez`).
 pub const RAFT_SILENT_MS: u64 = 3 * RAFT_SLEEP_MS_MAX;
+/// A sync of the log is overdue after this many milliseconds (C-175). etcd warns of a sync after the same time.
+pub const SYNC_OVERDUE_MS: u64 = 1_000;
+/// A node that has appended nothing for this many milliseconds probes its disk with a write and a sync (C-175).
+pub const DISK_PROBE_MS: u64 = 5_000;
 
 // --- buffers and connections of clients (pool, net) ---
 

@@ -18,11 +18,13 @@ pub struct LogWriter {
     compact: Option<Position>,
     /// The group restarts the log at a new base, so nothing is compacted until the group is durable.
     restarts: bool,
+    /// The group must reach the disk even if it stores nothing.
+    has_probe: bool,
 }
 
 impl LogWriter {
     pub fn new(wal: Wal) -> LogWriter {
-        LogWriter { wal, bytes: 0, compact: None, restarts: false }
+        LogWriter { wal, bytes: 0, compact: None, restarts: false, has_probe: false }
     }
 
     /// Adds an append to the group without writing it. An error means that an invariant of the log was violated.
@@ -35,6 +37,7 @@ impl LogWriter {
         self.wal.push(None, None, entries)?;
         self.bytes += entries.iter().map(Entry::encoded_len).sum::<usize>();
         self.restarts |= base.is_some();
+        self.has_probe |= append.is_probe();
         self.compact = compact.or(self.compact);
         Ok(())
     }
@@ -47,7 +50,10 @@ impl LogWriter {
     /// Makes the group durable. If the disk is full, the group is kept and can still grow; call this again later.
     pub fn commit(&mut self) -> Result<Synced, WalError> {
         let synced = self.wal.commit()?;
-        (self.bytes, self.restarts) = (0, false);
+        if self.has_probe && synced.syncs == 0 {
+            self.wal.probe()?;
+        }
+        (self.bytes, self.restarts, self.has_probe) = (0, false, false);
         Ok(synced)
     }
 

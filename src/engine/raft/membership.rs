@@ -101,7 +101,8 @@ impl Raft {
 
     /// Leader: whether this member has kept up for a whole election timeout, with its log at most about a second behind the leader's.
     pub fn has_caught_up(&self, now: Time, member: NodeId) -> bool {
-        let near_since = self.progress_of(member).and_then(|peer| peer.near_since);
+        let near_since =
+            self.progress_of(member).filter(|_| !self.is_sidelined(member)).and_then(|peer| peer.near_since);
         near_since.is_some_and(|since| now.since(since) >= self.settings.tuning.election_timeout_min)
     }
 
@@ -118,7 +119,8 @@ impl Raft {
             voter.id == self.settings.id
                 || self.links.contains(&voter.id) && self.progress_of(voter.id).is_some_and(follows)
         };
-        next.voters.iter().filter(is_here).count() >= quorum::majority(next.voters.len())
+        let counted = next.voters.iter().filter(is_here).filter(|voter| !self.is_sidelined(voter.id));
+        counted.count() >= quorum::majority(next.voters.len())
     }
 
     /// Leader: whether a majority of the voters has replied recently, not counting `member`.

@@ -28,6 +28,7 @@ mod rollbacks;
 mod rounds;
 mod slow_leader;
 mod snapshot;
+mod stalls;
 mod transfer;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -48,6 +49,7 @@ use random::Random;
 use read_lease::ReadLease;
 use rounds::{Forwarded, LogClock, Reads};
 use snapshot::Snapshots;
+use stalls::Stalls;
 use transfer::Transfer;
 
 pub use digests::Digest;
@@ -91,6 +93,7 @@ pub struct Raft {
     snapshots: Snapshots,
     capacities: Capacities,
     digests: Digests,
+    stalls: Stalls,
     /// The id of the latest ReadIndex request. Such an id is called a *context* (T-69).
     context: u64,
     /// Queue time and sync time of the last completed append, in microseconds.
@@ -285,6 +288,7 @@ impl Raft {
             snapshots: Snapshots::default(),
             capacities: Capacities::ENOUGH,
             digests: Digests::default(),
+            stalls: Stalls::default(),
             context,
             disk_us: (0, 0),
             campaigns: 0,
@@ -614,7 +618,8 @@ impl Raft {
             self.outbox.append(&mut self.waiting);
         }
         let entries = self.log.has_entries_to_hand_over();
-        if !changed && !entries && self.waiting.is_empty() && compacted.is_none() {
+        let wants_probe = std::mem::take(&mut self.stalls.wants_probe);
+        if !changed && !entries && self.waiting.is_empty() && compacted.is_none() && !wants_probe {
             return None;
         }
         self.sequence.0 += 1;

@@ -62,6 +62,7 @@ impl Raft {
         let is_fit = move |peer: &&super::progress::Progress| {
             peer.votes
                 && self.links.contains(&peer.id)
+                && !self.is_sidelined(peer.id)
                 && now.since(peer.contacted) < timeout
                 && peer.has_capacity_of(self.capacities.own)
                 && peer.follows_closely()

@@ -51,6 +51,7 @@ mod session_offers;
 mod snapshot_schedule;
 mod snapshots;
 mod stale_disks;
+mod stalls;
 mod start_records;
 mod transfer;
 mod trimming;
@@ -137,6 +138,7 @@ pub struct Replica {
     reclaim: Reclaim,
     capacity: OwnCapacity,
     memory: Memory,
+    stalls: stalls::Stalls,
     transfer: Option<Transfer>,
     membership_changes: MembershipChanges,
     member_calls: MemberCalls,
@@ -213,6 +215,7 @@ impl Replica {
             reclaim: Reclaim::default(),
             capacity: OwnCapacity::default(),
             memory: Memory::new(now, &settings.budgets),
+            stalls: stalls::Stalls::new(now),
             transfer: None,
             membership_changes: MembershipChanges::default(),
             member_calls: MemberCalls::new(settings.boot),
@@ -322,6 +325,7 @@ impl Replica {
             Input::Control { from, message } => match message {
                 Control::Start(report) => self.start_reported(from, report),
                 Control::Memory(report) => self.memory_reported(from, report),
+                Control::Disk(report) => self.disk_reported(from, report),
                 Control::Member(message) => self.member_message(now, from, message),
             },
             Input::Connected(hello) => self.connected(now, &hello),
@@ -338,6 +342,7 @@ impl Replica {
             Input::Persisted { sequence, queue_us, sync_us } => match &mut self.phase {
                 Phase::Member(raft) => {
                     self.vote_replies.persisted(sequence);
+                    self.stalls.persisted(now, raft);
                     raft.step(now, raft::Input::Persisted { sequence, queue_us, sync_us });
                 }
                 Phase::Forming => self.identity_stored(now),
@@ -400,6 +405,7 @@ impl Replica {
             self.waiting.group_commit.close(now);
             self.ask_reads(now);
             self.renew_read_lease();
+            self.watch_disk(now, effects);
             self.take_ready(now, effects);
             self.take_snapshot_if_due(now, effects);
             self.settle_leadership(now, effects);
@@ -447,6 +453,7 @@ impl Replica {
             Phase::Forming => Time::NEVER,
         };
         let others = [
+            self.raft().map_or(Time::NEVER, |raft| self.stalls.next_deadline(raft)),
             self.formation.next_deadline(),
             self.pending.next_deadline(),
             self.waiting.next_deadline(),
@@ -539,6 +546,7 @@ impl Replica {
         self.report_memory_to(node);
         self.clock.is_wanted = true;
         self.names_changed = true;
+        self.report_disk_to(node);
         if let (Phase::Member(raft), true) = (&mut self.phase, self.formation.has_member(node)) {
             raft.step(now, raft::Input::Connected(node));
         }
@@ -547,6 +555,7 @@ impl Replica {
     fn disconnected(&mut self, now: Time, node: NodeId) {
         self.watching.notified.remove(&node);
         self.relay.disconnected(node);
+        self.stalls.disconnected(node);
         self.member_calls.disconnected(node, self.settings.id);
         let was_member = self.formation.has_member(node);
         if !self.formation.disconnected(node) {
@@ -711,6 +720,7 @@ impl Replica {
                 replacements: self.replacements(now).map(|(waiting, due)| (waiting.clone(), due)).collect(),
                 findings: self.formation.findings(),
                 obstacle: self.formation.obstacle().cloned(),
+                condition: self.stalls.condition.clone(),
             };
             self.names_changed = !self.published.set_names(cluster, names);
         }

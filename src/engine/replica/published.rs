@@ -5,12 +5,13 @@ mod atomic;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, TryLockError};
 
-use health::{Finding, Kind};
+use health::{Finding, Kind, Voters};
+use protocol::disk::DiskReport;
 use protocol::format::Member;
 use protocol::history::HistoryStatus;
 use protocol::members::{MemberState, Members, Vote, WaitingNode};
 use protocol::message::Capacity;
-use protocol::reply::{MemberStatus, Role};
+use protocol::reply::{MemberStatus, NodeStatus, Role};
 use protocol::roster::Membership;
 use protocol::{ClusterId, Incarnation, Index, LogTime, NodeId, Term};
 
@@ -21,6 +22,7 @@ use super::members::countdown;
 use super::memory::PublishedMemory;
 use super::published_history::PublishedHistory;
 use super::read_lease::ReadLease;
+use super::stalls::Condition;
 use super::waits::Waits;
 use crate::account::Account;
 use crate::kv::sessions::SessionCounts;
@@ -81,6 +83,7 @@ pub(crate) struct Names {
     pub(crate) findings: Vec<Finding>,
     /// The reason why this node cannot become a working member, if any.
     pub(crate) obstacle: Option<String>,
+    pub(crate) condition: Condition,
 }
 
 /// Declares each value once: as a field of [`Numbers`], as an atomic, and as the method of [`Published`] that reads it.
@@ -268,11 +271,14 @@ impl Published {
         self.refused_messages.load(Ordering::Relaxed)
     }
 
-    /// Checks that the node is ready, so that a rolling restart may stop the next node. A ready node has caught up, and is a voter if it is
-    /// meant to become one.
+    /// Checks that the node is ready, so that a rolling restart may stop the next node. A ready node has caught up, is a voter if it is
+    /// meant to become one, and has no stall that counts against it (C-175).
     pub fn ready(&self) -> Result<(), Finding> {
         if self.is_second_cluster() {
             return Err(Finding::new(Kind::Refused, self.why_not_formed()));
+        }
+        if self.names().condition.is_unready {
+            return Err(Finding::new(Kind::Stalled, health::STALLED));
         }
         self.caught_up()?;
         match self.awaits_vote() {
@@ -345,6 +351,40 @@ impl Published {
         }
     }
 
+    /// The voters as node `own`, which is this node, sees them.
+    pub fn voters(&self, own: NodeId, now: Time) -> Voters {
+        Voters::seen_by(own, &self.membership(now), &self.names().condition.impaired)
+    }
+
+    /// The condition of this node's disk.
+    pub fn disk(&self) -> DiskReport {
+        self.names().condition.own
+    }
+
+    /// The replica's part of the status of node `own`, which is this node, without the findings.
+    pub fn status(&self, own: NodeId) -> NodeStatus {
+        NodeStatus {
+            id: own,
+            cluster: self.cluster(),
+            role: self.role(),
+            term: self.term(),
+            leader: self.leader(),
+            commit_index: self.commit(),
+            applied_index: self.applied(),
+            durable_index: self.durable(),
+            keys: self.keys(),
+            members: self.members(),
+            counters: self
+                .names()
+                .condition
+                .impaired
+                .iter()
+                .map(|node| (health::impaired_counter(node.0), 1))
+                .collect(),
+            ..NodeStatus::default()
+        }
+    }
+
     /// The committed members and reservations, or those in the log until the node knows what is committed. Empty without a cluster.
     pub fn listed(&self) -> Arc<Membership> {
         self.names().listed.clone()
@@ -379,6 +419,9 @@ impl Published {
         replacements.for_each(|(waiting, due)| find(Kind::Replacement, &countdown(waiting.member.id, due.since(now))));
         if let Some(since) = self.leaderless_since().filter(|_| self.cluster().0 != 0) {
             find(Kind::NoLeader, &format!("no leader for {:.1} s", now.since(since).as_millis() as f64 / 1e3));
+        }
+        if names.condition.own.is_stalled {
+            find(Kind::Stalled, health::STALLED);
         }
         if self.paused() {
             find(Kind::Paused, "client requests are paused until a backlog of writes has cleared");

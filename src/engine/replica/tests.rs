@@ -25,6 +25,7 @@ mod roster;
 mod sizing;
 mod snapshots;
 mod stale_disks;
+mod stalls;
 mod transfer;
 
 struct Rig {

@@ -329,6 +329,13 @@ impl Wal {
         }
     }
 
+    /// Tests the disk with a write and a sync that leave the log as it is (C-175). Errors are as for [`Wal::commit`].
+    pub fn probe(&mut self) -> Result<(), WalError> {
+        self.refuse_if_poisoned()?;
+        let probed = self.writer.as_mut().map_or(Ok(()), Writer::probe);
+        self.poison_on_error(probed)
+    }
+
     /// The write method in use, or `None` before the first segment exists.
     pub fn writes(&self) -> Option<Writes> {
         self.writer.as_ref().map(Writer::writes)

@@ -143,6 +143,14 @@ impl Writer {
         }
     }
 
+    /// Writes a zero after the last record, and syncs it. That adds nothing to the log, because direct writes pad with
+    /// zeroes anyway. A sync without a write might not reach the device.
+    pub(super) fn probe(&mut self) -> Result<(), WalError> {
+        let bytes = self.active.capacity().min(1) as usize;
+        self.pages.begin(self.active.end, bytes).extend(std::iter::repeat_n(0, bytes));
+        self.flush()
+    }
+
     /// Switches to the next segment. The active segment must be fully synced (C-2).
     fn roll(&mut self, first_bytes: u64) -> Result<(), WalError> {
         crate::mark!("wal: segment rolled");

@@ -39,6 +39,8 @@ kinds! {
     Down = "down";
     /// A node answers the other nodes, but not this client.
     Unreachable = "unreachable";
+    /// The syncs of a node's log are overdue, so the node makes little or no durable progress.
+    Stalled = "stalled";
     /// The initial members of a new cluster have different member lists.
     PeersDiffer = "peers_differ";
     /// A node belongs to no cluster yet.
@@ -116,6 +118,7 @@ impl Kind {
     fn remedy(self) -> Option<&'static str> {
         Some(match self {
             Kind::Down => "start each node, or check its server log",
+            Kind::Stalled => "check its disk, and stop no other node meanwhile",
             Kind::NotConnected => "check the network and the peer addresses",
             Kind::Paused => "look for a slow disk, follower or leader, or a snapshot in progress",
             Kind::HistoryShort => "raise history-bytes-max, or give all nodes more memory if the keys nearly fill it",
@@ -140,6 +143,9 @@ impl Serialize for Kind {
         serializer.serialize_str(self.name())
     }
 }
+
+/// The text of [`Kind::Stalled`].
+pub const STALLED: &str = "stalled: a sync of its log takes over a second, or never ends";
 
 const COUNTER_PREFIX: &str = "notes_of_";
 

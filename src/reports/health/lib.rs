@@ -9,7 +9,7 @@ mod probe;
 mod voters;
 
 pub use cluster::{committed, judge, Node, OPEN_COUNTER};
-pub use finding::{named, Finding, Kind};
+pub use finding::{named, Finding, Kind, STALLED};
 pub use peers::{peers_difference, Peer};
 pub use probe::{Probe, Question, Vitals, HEALTHY, NO_LEADER, NO_SPACE};
-pub use voters::Voters;
+pub use voters::{impaired_counter, Voters};

@@ -1,16 +1,33 @@
-//! Computes how many more failures a cluster tolerates.
+//! Computes how many more failures a cluster tolerates (C-175).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::members::{Members, Vote};
-use protocol::reply::Role;
+use protocol::members::{MemberState, Members, Vote};
+use protocol::reply::{NodeStatus, Role};
 use protocol::NodeId;
 
 use crate::Node;
 
-/// The voters by node id, and whether each is available.
+/// The voters, and what can be expected of each.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Voters(pub BTreeMap<u32, bool>);
+pub struct Voters {
+    states: BTreeMap<u32, State>,
+    /// The pairs of nodes of which the first says that it has no connection with the second.
+    broken_links: BTreeSet<(u32, u32)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Available,
+    /// The voter is connected, but may never store another write.
+    Impaired,
+    Absent,
+}
+
+/// The name of the status counter by which a node says that a member is stalled, is short of disk space, or is silent.
+pub fn impaired_counter(node: u32) -> String {
+    format!("impaired_node_{node}")
+}
 
 impl Voters {
     /// Determines the voters from the leader's member list. Older versions report an empty list; all their nodes are voters.
@@ -28,17 +45,99 @@ impl Voters {
                 false => is_connected && node.denied.is_some(),
             }
         };
-        Voters(nodes.iter().filter_map(|node| Some((node.id.filter(votes)?, is_up(node)))).collect())
+        let statuses = || nodes.iter().filter_map(|node| node.status.as_ref());
+        let is_impaired = |id: u32| {
+            let counter = impaired_counter(id);
+            statuses().flat_map(|status| &status.counters).any(|(name, _)| *name == counter)
+        };
+        let voter = |node: &Node| {
+            let id = node.id.filter(votes)?;
+            Some((id, State::of(is_up(node), is_impaired(id))))
+        };
+        let broken_links = statuses().flat_map(broken_links).collect();
+        Voters { states: nodes.iter().filter_map(voter).collect(), broken_links }
     }
 
-    /// The voters as node `own` sees them: available if it is connected to them.
-    pub fn seen_by(own: NodeId, members: &Members) -> Voters {
+    /// The voters as node `own` sees them. It does not know the connections between the others.
+    pub fn seen_by(own: NodeId, members: &Members, impaired: &[NodeId]) -> Voters {
+        let voter = |state: &MemberState| {
+            let id = state.member.id;
+            (id.0, State::of(state.is_connected || id == own, impaired.contains(&id)))
+        };
         let voters = members.members.iter().filter(|state| state.vote == Vote::Has);
-        Voters(voters.map(|state| (state.member.id.0, state.is_connected || state.member.id == own)).collect())
+        Voters { states: voters.map(voter).collect(), broken_links: BTreeSet::new() }
     }
 
-    /// Returns how many more voters can fail without losing the majority, or `None` if no majority is available.
+    pub fn ids(&self) -> impl Iterator<Item = u32> + '_ {
+        self.states.keys().copied()
+    }
+
+    /// Adds or replaces a voter that is available and connected with all others.
+    pub fn add(&mut self, id: u32) {
+        self.states.insert(id, State::Available);
+        self.broken_links.retain(|(from, to)| *from != id && *to != id);
+    }
+
+    pub fn remove(&mut self, id: u32) {
+        self.states.remove(&id);
+    }
+
+    /// Returns how many more voters can fail, whichever they are, while writes go on. Returns `None` if no majority is
+    /// connected. A cluster that depends on impaired voters may still work, but tolerates no failure.
     pub fn failures_tolerated(&self) -> Option<usize> {
-        (self.0.len().saturating_sub(1) / 2).checked_sub(self.0.values().filter(|serves| !**serves).count())
+        let majority = self.states.len() / 2 + 1;
+        let absent = self.states.values().filter(|state| **state == State::Absent).count();
+        let has_majority = self.states.is_empty() || self.states.len() - absent >= majority;
+        has_majority.then(|| self.dependable().len().saturating_sub(majority))
+    }
+
+    /// Returns available voters that are all connected with each other. Any majority among them can elect its longest
+    /// log, which a majority with a broken link may be unable to do.
+    fn dependable(&self) -> BTreeSet<u32> {
+        let mut voters: BTreeSet<u32> = self.ids().filter(|id| self.states[id] == State::Available).collect();
+        let is_broken =
+            |one, other| self.broken_links.contains(&(one, other)) || self.broken_links.contains(&(other, one));
+        loop {
+            let count_broken = |id: &u32| (voters.iter().filter(|other| is_broken(*id, **other)).count(), *id);
+            match voters.iter().map(count_broken).max() {
+                Some((1.., least_connected)) => voters.remove(&least_connected),
+                _ => return voters,
+            };
+        }
+    }
+}
+
+impl State {
+    fn of(is_up: bool, is_impaired: bool) -> State {
+        match (is_up, is_impaired) {
+            (false, _) => State::Absent,
+            (true, true) => State::Impaired,
+            (true, false) => State::Available,
+        }
+    }
+}
+
+fn broken_links(status: &NodeStatus) -> impl Iterator<Item = (u32, u32)> + '_ {
+    let missing = status.members.iter().filter(|member| !member.connected && member.id != status.id);
+    missing.map(|member| (status.id.0, member.id.0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::State::*;
+    use super::*;
+
+    #[test]
+    fn only_available_voters_that_reach_each_other_are_counted_on_c175() {
+        let tolerated = |states: &[State], broken_links: &[(u32, u32)]| {
+            let states = (0..).zip(states.iter().copied()).collect();
+            Voters { states, broken_links: broken_links.iter().copied().collect() }.failures_tolerated()
+        };
+        assert_eq!(tolerated(&[Available; 4], &[]), Some(1));
+        assert_eq!(tolerated(&[Available, Available, Impaired], &[]), Some(0));
+        assert_eq!(tolerated(&[Impaired; 3], &[]), Some(0), "slow disks still complete writes");
+        assert_eq!(tolerated(&[Available, Absent, Absent], &[]), None);
+        assert_eq!(tolerated(&[Available; 3], &[(1, 2)]), Some(0));
+        assert_eq!(tolerated(&[Available; 5], &[(1, 2), (3, 1), (1, 4)]), Some(1), "all lead to one node");
     }
 }

@@ -75,12 +75,12 @@ pub(super) const TABLE: &[Row] = &[
     }),
     gauge("is_leader", "1 = this node is the leader.", |process, _| is(process.published.role() == Role::Leader)),
     gauge("has_leader", "1 = this node knows a leader.", |process, _| is(process.published.leader().is_some())),
-    gauge("voters", "Members that vote.", |process, now| Value::Number(voters(process, now).0.len() as u64)),
+    gauge("voters", "Members that vote.", |process, now| Value::Number(voters(process, now).ids().count() as u64)),
     gauge(
         "failures_tolerated",
-        "How many more voters may fail, by this node's connections; -1 = it reaches no majority.",
+        "How many more voters may fail, by this node's connections and the voters' disks; -1 = it reaches no majority.",
         |process, now| {
-            let voters = Some(voters(process, now)).filter(|voters| !voters.0.is_empty());
+            let voters = Some(voters(process, now)).filter(|voters| voters.ids().next().is_some());
             Value::Fraction(voters.and_then(|voters| voters.failures_tolerated()).map_or(-1.0, |count| count as f64))
         },
     ),
@@ -370,7 +370,7 @@ fn is(condition: bool) -> Value {
 }
 
 fn voters(process: &Process, now: Time) -> Voters {
-    Voters::seen_by(process.config.id, &process.members(now))
+    process.published.voters(process.config.id, now)
 }
 
 fn of_tls(process: &Process, read: impl Fn(State) -> u64) -> Value {

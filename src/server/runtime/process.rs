@@ -158,22 +158,14 @@ impl Process {
         counters.extend(self.live.counters(&self.config));
         let is_open = self.config.admits_any_host() && !published.users.known().users.is_restricted();
         counters.extend(is_open.then(|| (health::OPEN_COUNTER.to_owned(), 1)));
+        let of_replica = published.status(self.config.id);
+        counters.extend(of_replica.counters);
         let mut status = NodeStatus {
-            id: self.config.id,
             name: self.config.name.clone(),
-            cluster: published.cluster(),
-            role: published.role(),
-            term: published.term(),
-            leader: published.leader(),
-            commit_index: published.commit(),
-            applied_index: published.applied(),
-            durable_index: published.durable(),
             uptime_ms: now.since(self.started).as_millis(),
-            keys: published.keys(),
-            members: published.members(),
-            notes: Vec::new(),
             counters,
             build: self.build.clone(),
+            ..of_replica
         };
         Finding::report(self.findings(now), &mut status);
         status
@@ -184,7 +176,9 @@ impl Process {
         let as_kind = |kind| move |text: String| Finding::new(kind, text);
         let mut findings = self.published.findings(now);
         findings.extend(self.stopping());
-        findings.extend(self.slow_disk.note(now).map(as_kind(Kind::SlowDisk)));
+        if !self.published.disk().is_stalled {
+            findings.extend(self.slow_disk.note(now).map(as_kind(Kind::SlowDisk)));
+        }
         findings.extend(Task::ALL.into_iter().filter_map(|task| self.failure(task)).map(as_kind(Kind::TaskFailed)));
         findings.extend(
             self.certificates.iter().flat_map(|certificates| certificates.notes()).map(as_kind(Kind::Certificate)),

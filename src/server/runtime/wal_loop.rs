@@ -143,7 +143,7 @@ impl WalLoop {
         }
         while !self.writer.is_full() {
             let Some(Queued { append, at }) = queue.pop_front() else { return };
-            self.recorder.count(Counter::Appends);
+            self.recorder.add(Counter::Appends, (!append.is_probe()).into());
             self.recorder.add(Counter::EntriesAppended, append.entries.len() as u64);
             self.writer.join(&append).unwrap_or_else(|error| fail(&error));
             let Append { sequence, mut entries, waiting, .. } = append;

@@ -5,6 +5,7 @@
 #![allow(missing_docs, reason = "nobody but the project's tests uses this crate")]
 
 mod checks;
+pub mod claims;
 mod clients;
 mod clock;
 mod connections;

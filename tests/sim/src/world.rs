@@ -186,7 +186,7 @@ impl World {
         unreachable!("the check of the end comes again and again")
     }
 
-    fn handle(&mut self, event: Event) {
+    pub fn handle(&mut self, event: Event) {
         match event {
             Event::Boot { node } => self.boot(node),
             Event::Process { node, life, event } if self.runs(node, life) => self.handle_in_process(node, event),

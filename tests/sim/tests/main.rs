@@ -1,5 +1,6 @@
 //! Tests of the engine in virtual time, without real processes, sockets, files or clocks.
 
+mod claims;
 mod deployments;
 mod etcd;
 mod floods;

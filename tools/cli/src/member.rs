@@ -381,12 +381,14 @@ fn said(globals: &Globals, id: u32, what: &str, cluster: &Cluster) -> Result<(),
 fn print_dry_run(globals: &Globals, id: u32, what: &str, cluster: &Cluster, votes: Option<bool>) -> Result<(), Report> {
     let (before, mut after) = (cluster.voters(), cluster.voters());
     if let Some(votes) = votes {
-        after.0.remove(&id);
-        after.0.extend(votes.then_some((id, true)));
+        match votes {
+            true => after.add(id),
+            false => after.remove(id),
+        }
     }
-    let ids = |voters: &Voters| voters.0.keys().copied().collect::<Vec<_>>();
+    let ids = |voters: &Voters| voters.ids().collect::<Vec<_>>();
     let line = |voters: &Voters| {
-        let names: Vec<String> = voters.0.keys().map(u32::to_string).collect();
+        let names: Vec<String> = voters.ids().map(|id| id.to_string()).collect();
         format!("voters {}; {}", names.join(", "), tolerated_in_words(voters.failures_tolerated()))
     };
     output::line(&match globals.output {

@@ -169,3 +169,23 @@ fn a_reader_at_the_end_of_the_log_sees_every_direct_write_c9() {
         }
     });
 }
+
+#[test]
+fn a_probe_leaves_the_log_as_it_is_c175() {
+    for writes in [Writes::Direct, Writes::Cached] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut wal = formed(dir.path(), Options { writes, ..options(1) });
+        let mut entries: Vec<Entry> = Vec::new();
+        // The entries fill more than a segment.
+        for length in (0..24).map(|number| 301 * number) {
+            entries.push(entry(entries.last(), 1, &vec![7; length]));
+            wal.push(None, None, &entries[entries.len() - 1..]).unwrap();
+            wal.commit().unwrap();
+            wal.probe().and_then(|()| wal.probe()).unwrap();
+        }
+        drop(wal);
+        let (_, recovered) = Wal::open(&Disk::real(), dir.path(), options(2)).unwrap();
+        check_recovered(&recovered, &entries);
+        assert!(!recovered.is_torn);
+    }
+}

@@ -1,0 +1,48 @@
+//! Reports about a member's disk, from which every node knows which voters make durable progress.
+//!
+//! The frame has no [`Kind`](crate::Kind), for the same reason as that of [`starts`](crate::starts).
+
+use crate::error::DecodeError;
+use crate::frame::{self, Frame, Out};
+use crate::wire::Fields;
+
+/// The feature level that a node needs to receive a [`DiskReport`].
+pub const DISK_REPORT_LEVEL: u32 = 8;
+const PAYLOAD_BYTES: usize = 8;
+const STALLED: u64 = 1;
+const SHORT_OF_SPACE: u64 = 2;
+
+/// The condition of the sender's disk. The default holds for a connection until its first report.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskReport {
+    /// The syncs of its log are overdue.
+    pub is_stalled: bool,
+    /// It has too little free space to accept all writes.
+    pub is_short_of_space: bool,
+}
+
+impl DiskReport {
+    /// The frame's [number](Frame::number).
+    pub const NUMBER: u8 = 0xd7;
+
+    /// Appends the whole frame.
+    pub fn encode(&self, out: &mut impl Out) {
+        let stalled = if self.is_stalled { STALLED } else { 0 };
+        let short_of_space = if self.is_short_of_space { SHORT_OF_SPACE } else { 0 };
+        frame::write_numbered(Self::NUMBER, PAYLOAD_BYTES, PAYLOAD_BYTES, out, |out| {
+            out.put_u64_le(stalled | short_of_space);
+        });
+    }
+
+    /// Decodes a frame whose kind number is [`DiskReport::NUMBER`]. Unknown flags are ignored.
+    pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
+        if frame.number() != Self::NUMBER {
+            return Err(DecodeError::WrongKind { received: frame.kind()? });
+        }
+        frame.check_covered(frame.payload().len())?;
+        let mut fields = Fields::new(frame.payload());
+        let flags = fields.u64("flags")?;
+        fields.end()?;
+        Ok(Self { is_stalled: flags & STALLED != 0, is_short_of_space: flags & SHORT_OF_SPACE != 0 })
+    }
+}

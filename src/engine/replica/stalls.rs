@@ -1,0 +1,169 @@
+//! The one definition of a stalled node (C-175).
+//!
+//! A node is *stalled* while a sync of its log is overdue, or its last two syncs were. Only the node itself can know
+//! that in an idle cluster or without a leader, so it judges itself and reports each change to its peers. Two things
+//! follow from the reports:
+//!
+//! - A member is *impaired* if it is stalled, is short of disk space, or does not answer its leader. The count of
+//!   tolerated failures never relies on such a member.
+//! - A stalled member is *sidelined* while a majority of the voters is connected and not stalled. It is then not ready,
+//!   does not become the leader by a transfer, and does not count in a change of members. If most disks are slow,
+//!   avoiding them all would only turn a slow cluster into an unavailable one.
+
+use std::collections::BTreeMap;
+
+use protocol::disk::{DiskReport, DISK_REPORT_LEVEL};
+use protocol::format::Member;
+use protocol::NodeId;
+
+use super::{Control, Effects, Phase, Replica};
+use crate::limits;
+use crate::raft::{quorum, Raft};
+use crate::time::{Span, Time};
+
+const OVERDUE: Span = Span::millis(limits::SYNC_OVERDUE_MS);
+const PROBE_AFTER: Span = Span::millis(limits::DISK_PROBE_MS);
+/// How often a busy node looks for silent members while none is impaired.
+const REVIEW_INTERVAL: Span = Span::millis(100);
+
+#[derive(Debug)]
+pub(super) struct Stalls {
+    /// When an append last completed, or the process started.
+    completed: Time,
+    /// How many of the latest syncs were overdue. A single one ends its stall when it completes.
+    overdue_in_a_row: u32,
+    /// The reports of the connected nodes.
+    received: BTreeMap<NodeId, DiskReport>,
+    next_review: Time,
+    pub(super) condition: Condition,
+}
+
+/// What a node has concluded about itself and the members.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Condition {
+    /// The report that the peers have.
+    pub(crate) own: DiskReport,
+    /// This node is stalled, and is sidelined or cannot serve reads.
+    pub(crate) is_unready: bool,
+    /// The impaired members among this node and those connected to it.
+    pub(crate) impaired: Vec<NodeId>,
+}
+
+impl Stalls {
+    pub(super) fn new(now: Time) -> Stalls {
+        let received = BTreeMap::new();
+        Stalls { completed: now, overdue_in_a_row: 0, received, next_review: now, condition: Condition::default() }
+    }
+
+    /// Notes that an append has completed. Call this before `raft` learns of it.
+    pub(super) fn persisted(&mut self, now: Time, raft: &Raft) {
+        // The appends that shared a sync complete together, and only the first of them shows how long it took.
+        if now > self.completed {
+            self.overdue_in_a_row = if is_overdue(now, raft) { self.overdue_in_a_row.saturating_add(1) } else { 0 };
+            self.completed = now;
+        }
+    }
+
+    pub(super) fn disconnected(&mut self, node: NodeId) {
+        self.received.remove(&node);
+        self.next_review = Time(0);
+    }
+
+    /// When the disk must be probed, or the sync in flight becomes overdue.
+    pub(super) fn next_deadline(&self, raft: &Raft) -> Time {
+        match raft.waiting_since() {
+            None => self.completed + PROBE_AFTER,
+            Some(_) if self.condition.own.is_stalled => Time::NEVER,
+            Some(since) => since + OVERDUE,
+        }
+    }
+}
+
+impl Replica {
+    /// Judges this node's disk, and probes it if it has been idle. Called once per batch of inputs.
+    pub(super) fn watch_disk(&mut self, now: Time, effects: &mut Effects) {
+        let Phase::Member(raft) = &mut self.phase else { return };
+        if raft.waiting_since().is_none() && now >= self.stalls.completed + PROBE_AFTER {
+            raft.probe_disk();
+        }
+        let is_stalled = is_overdue(now, raft) || self.stalls.overdue_in_a_row >= 2;
+        let own = DiskReport { is_stalled, is_short_of_space: self.capacity.is_disk_short() };
+        let Stalls { condition, next_review, .. } = &self.stalls;
+        let has_changed = own != condition.own;
+        let is_review_due = has_changed || now >= *next_review || !condition.impaired.is_empty();
+        if has_changed {
+            log_change(self.settings.id, condition.own, own, effects);
+            for node in self.formation.connected_ids() {
+                if self.formation.supports_level(node, DISK_REPORT_LEVEL) {
+                    effects.send_control(node, Control::Disk(own));
+                }
+            }
+        }
+        if is_review_due {
+            self.review_members(now, own);
+        }
+    }
+
+    /// Sends this node's report over a new connection, unless it is the default.
+    pub(super) fn report_disk_to(&mut self, node: NodeId) {
+        let own = self.stalls.condition.own;
+        if own != DiskReport::default() && self.formation.supports_level(node, DISK_REPORT_LEVEL) {
+            self.outbox.send_control(node, Control::Disk(own));
+        }
+    }
+
+    pub(super) fn disk_reported(&mut self, from: NodeId, report: DiskReport) {
+        let before = self.stalls.received.insert(from, report).unwrap_or_default();
+        // The stalled node's own server log may be on the disk that hangs.
+        log_change(from, before, report, &mut self.outbox);
+        self.stalls.next_review = Time(0);
+    }
+
+    /// Determines the impaired and the sidelined members.
+    fn review_members(&mut self, now: Time, own: DiskReport) {
+        let Replica { phase: Phase::Member(raft), formation, stalls, settings, .. } = self else { return };
+        let report_of = |member: &Member| match member.id == settings.id {
+            true => Some(own),
+            false if formation.is_disk_connected(member) => {
+                Some(stalls.received.get(&member.id).copied().unwrap_or_default())
+            }
+            false => None,
+        };
+        let silent_after = settings.tuning.election_timeout_min + OVERDUE;
+        let configuration = raft.configuration();
+        let mut impaired = Vec::new();
+        let mut stalled = Vec::new();
+        let mut timely_voters = 0;
+        for member in configuration.members() {
+            let Some(report) = report_of(member) else { continue };
+            let is_silent = raft.is_silent(now, member.id, silent_after);
+            if report.is_stalled || report.is_short_of_space || is_silent {
+                impaired.push(member.id);
+            }
+            if report.is_stalled {
+                stalled.push(member.id);
+            } else if !is_silent && configuration.is_voter(member.id) {
+                timely_voters += 1;
+            }
+        }
+        let is_majority_timely = timely_voters >= quorum::majority(configuration.voters.len());
+        raft.set_sidelined(if is_majority_timely { stalled } else { Vec::new() });
+        let is_unready = own.is_stalled && (is_majority_timely || !raft.reads_without_sync());
+        let condition = Condition { own, is_unready, impaired };
+        self.names_changed |= condition != stalls.condition;
+        stalls.condition = condition;
+        stalls.next_review = now + REVIEW_INTERVAL;
+    }
+}
+
+fn is_overdue(now: Time, raft: &Raft) -> bool {
+    raft.waiting_since().is_some_and(|since| now.since(since) >= OVERDUE)
+}
+
+fn log_change(node: NodeId, before: DiskReport, after: DiskReport, effects: &mut Effects) {
+    match (before.is_stalled, after.is_stalled) {
+        (false, true) => effects.warnings.push(format!("node {node} is {}", health::STALLED)),
+        (true, false) => effects.notices.push(format!("node {node} is no longer stalled")),
+        _ => {}
+    }
+}

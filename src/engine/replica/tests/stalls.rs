@@ -1,0 +1,88 @@
+//! What follows from a stalled disk (C-175).
+
+use health::Kind;
+
+use super::*;
+use crate::limits::{DISK_PROBE_MS, SYNC_OVERDUE_MS};
+use crate::replica::{Change, MemberChange, NotChanged, NotLed};
+
+impl Rig {
+    fn pass_ms(&mut self, ms: u64) {
+        (0..ms / 20).for_each(|_| self.pass(Span::millis(20)));
+    }
+
+    /// For each node, whether it reports a stall, and whether it is ready.
+    fn stalled_and_ready(&self) -> Vec<(bool, bool)> {
+        let of = |replica: &Replica| {
+            let findings = replica.published.findings(self.now);
+            (findings.iter().any(|finding| finding.kind == Kind::Stalled), replica.published.ready().is_ok())
+        };
+        self.replicas.iter().map(of).collect()
+    }
+
+    fn tolerated_by(&self, node: usize) -> Option<usize> {
+        self.replicas[node].published.voters(NodeId(node as u32), self.now).failures_tolerated()
+    }
+
+    fn rehearse_removal(&mut self, node: u32) -> Result<(), NotChanged> {
+        let change = MemberChange::Remove { node: NodeId(node), incarnation: Incarnation(u64::from(node) + 100) };
+        self.replicas[0].change_members(self.now, &Change { change, is_rehearsal: true }).map(drop)
+    }
+}
+
+const WELL: (bool, bool) = (false, true);
+
+#[test]
+fn an_idle_cluster_finds_a_hung_disk_and_does_not_rely_on_it_c175() {
+    let mut rig = Rig::led(3);
+    rig.disk_held.insert(1);
+    rig.pass_ms(DISK_PROBE_MS + SYNC_OVERDUE_MS + 100);
+    assert_eq!(rig.stalled_and_ready(), [WELL, (true, false), WELL]);
+    assert_eq!([0, 1, 2].map(|node| rig.tolerated_by(node)), [Some(0); 3]);
+    let warned = rig.warnings.iter().filter(|text| text.starts_with("node 1 is stalled"));
+    assert_eq!(warned.count(), 3, "each node logs it once");
+    assert_eq!(rig.rehearse_removal(2), Err(NotChanged::NoQuorum));
+    assert_eq!(rig.rehearse_removal(1), Ok(()));
+    rig.ask(0, Request::Lead { reply_to: reply_to(1), member: Some(NodeId(1)) });
+    assert_eq!(rig.take_done(), [Completion::Led { reply_to: reply_to(1), result: Err(NotLed::Unfit) }]);
+
+    // A new connection starts from the default report.
+    let hellos = [0, 1].map(|node| rig.replicas[node].hello());
+    rig.replicas[0].step(rig.now, Input::Connected(hellos[1].clone()));
+    rig.replicas[1].step(rig.now, Input::Connected(hellos[0].clone()));
+    rig.pass_ms(100);
+    assert_eq!(rig.tolerated_by(0), Some(0));
+
+    rig.disk_held.clear();
+    rig.pass_ms(100);
+    assert_eq!((rig.stalled_and_ready(), rig.tolerated_by(0)), (vec![WELL; 3], Some(1)));
+}
+
+#[test]
+fn a_stall_of_the_majority_is_reported_but_held_against_nobody_c175() {
+    let mut rig = Rig::led(3);
+    rig.disk_held.extend([1, 2]);
+    rig.write(0, 1, Span::secs(60));
+    rig.pass_ms(SYNC_OVERDUE_MS + 100);
+    assert_eq!(rig.stalled_and_ready(), [WELL, (true, true), (true, true)]);
+    assert_eq!(rig.tolerated_by(0), Some(0));
+    assert_eq!(rig.rehearse_removal(2), Ok(()));
+}
+
+#[test]
+fn a_disk_that_stays_slow_is_stalled_between_its_syncs_too_c175() {
+    let mut rig = Rig::led(3);
+    let mut is_stalled_after = |request, sync_ms| {
+        rig.disk_held.insert(1);
+        rig.write(0, request, Span::secs(60));
+        rig.pass_ms(sync_ms);
+        rig.disk_held.clear();
+        rig.pass_ms(100);
+        rig.stalled_and_ready()[1].0
+    };
+    let slow = SYNC_OVERDUE_MS + 300;
+    assert_eq!(
+        [(1, slow), (2, slow), (3, 20)].map(|(request, ms)| is_stalled_after(request, ms)),
+        [false, true, false]
+    );
+}

@@ -1,0 +1,203 @@
+//! Tests what `status` claims (C-175).
+//!
+//! A run gives a working cluster lasting faults, and waits until the count of tolerated failures is steady. If that count
+//! is N, the run stops N random voters, and writes must go on. The count is taken from the nodes' published state by the
+//! code that `status`, the dashboard and the metrics use.
+
+use std::collections::BTreeSet;
+
+use engine::time::Span;
+use health::Voters;
+use protocol::NodeId;
+
+use crate::node::Node;
+use crate::profile::Profile;
+use crate::random::Random;
+use crate::world::{Event, World};
+
+/// Longer than any run.
+const FOR_GOOD: Span = Span::secs(3_600);
+/// Time for an idle node to probe its disk and find the sync overdue, and for the election that may follow.
+const NOTICED_WITHIN: Span = Span::secs(9);
+/// A report is steady once it has been the same in this many consecutive steps.
+const STEADY_STEPS: usize = 10;
+const STEP: Span = Span::millis(200);
+/// The time limit for a write, and for a report to become steady.
+const WITHIN: Span = Span::secs(20);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fault {
+    HungDisk,
+    FullDisk,
+    Frozen,
+    Down,
+    BrokenLink,
+}
+
+/// What a run has shown.
+#[derive(Debug)]
+pub struct Outcome {
+    pub faults: Vec<(u32, Fault)>,
+    /// No client was active between the faults and the report.
+    pub was_idle: bool,
+    pub tolerated: usize,
+}
+
+struct Run {
+    world: World,
+    random: Random,
+    /// While the cluster is idle, the events of the clients wait here.
+    held: Option<Vec<Event>>,
+}
+
+/// Runs one seed. The error describes the claim that was wrong.
+pub fn run(seed: u64) -> Result<Outcome, String> {
+    let mut random = Random::of(seed, "claims");
+    let profile = profile(seed, random.pick(&[3, 5, 5, 7]));
+    let nodes = profile.nodes as usize;
+    let mut run = Run { world: World::new(profile, Some(Vec::new())), random, held: None };
+    if !run.takes_writes() {
+        return Err(format!("seed {seed}: the healthy cluster takes no writes"));
+    }
+
+    let was_idle = run.random.chance(500);
+    if was_idle {
+        run.held = Some(Vec::new());
+        run.pass(Span::secs(1));
+    }
+    let faults: Vec<(u32, Fault)> = (0..run.random.between(1, nodes as u64 / 2)).map(|_| run.inject()).collect();
+    let failed = |why: String| format!("seed {seed}: {nodes} nodes, idle: {was_idle}, faults {faults:?}: {why}");
+    run.pass(NOTICED_WITHIN);
+    let tolerated = run.steady_claim(&faults).ok_or_else(|| failed("no steady report finds a majority".to_owned()))?;
+    // A report that always says 0 would never be wrong.
+    if tolerated + faults.len() < nodes / 2 {
+        return Err(failed(format!("only {tolerated} failures are said to be tolerated")));
+    }
+
+    let stopped = run.stop_voters(tolerated);
+    for event in run.held.take().unwrap_or_default() {
+        run.world.handle(event);
+    }
+    if tolerated > 0 && !run.takes_writes() {
+        return Err(failed(format!("{tolerated} failures are said to be tolerated, but writes end with {stopped:?}")));
+    }
+    Ok(Outcome { faults, was_idle, tolerated })
+}
+
+/// A profile with a quick network and few writes, whose fault phase never ends.
+fn profile(seed: u64, nodes: u32) -> Profile {
+    Profile {
+        nodes,
+        founders: nodes,
+        clients: 2,
+        think: Span::millis(300),
+        timeout: Span::secs(1),
+        turmoil: FOR_GOOD,
+        delay: Span::millis(1),
+        slow_sync: 0,
+        ends: false,
+        users: false,
+        history: false,
+        ..Profile::calm(seed)
+    }
+}
+
+impl Run {
+    /// Injects a random lasting fault at a random node.
+    fn inject(&mut self) -> (u32, Fault) {
+        use Fault::*;
+        let world = &mut self.world;
+        let id = self.random.below(world.nodes.len() as u64) as u32;
+        let fault = self.random.pick(&[HungDisk, HungDisk, FullDisk, Frozen, Down, BrokenLink]);
+        let never = world.queue.now() + FOR_GOOD;
+        let node = &mut world.nodes[id as usize];
+        match fault {
+            HungDisk => node.disk_hangs_until = never,
+            FullDisk => {
+                node.capacity = protocol::message::Capacity::None;
+                world.report_free_space(id);
+            }
+            Frozen => node.paused_until = never,
+            Down => world.crash(id, false, FOR_GOOD),
+            BrokenLink => {
+                let other = (id + 1) % world.profile.nodes;
+                let blocked = world.network.blocked() | &BTreeSet::from([(id, other), (other, id)]);
+                world.network.close_between(&mut world.queue, id, other);
+                world.network.partition(&mut world.queue, blocked);
+            }
+        }
+        (id, fault)
+    }
+
+    /// Waits until the same number of failures has been claimed for a while, and returns it.
+    fn steady_claim(&mut self, faults: &[(u32, Fault)]) -> Option<usize> {
+        let has_all_links = faults.iter().all(|(_, fault)| *fault != Fault::BrokenLink);
+        let mut claims = Vec::new();
+        for _ in 0..WITHIN.0 / STEP.0 {
+            self.pass(STEP);
+            claims.push(self.claim(has_all_links));
+            let is_steady = |recent: &&[_; STEADY_STEPS]| recent.iter().all(|claim| *claim == recent[0]);
+            if let Some([Some(claim), ..]) = claims.last_chunk().filter(is_steady) {
+                return Some(*claim);
+            }
+        }
+        None
+    }
+
+    /// The higher of the counts in `status` and in the leader's metric. The metric does not claim to know the links
+    /// between followers.
+    fn claim(&self, has_all_links: bool) -> Option<usize> {
+        let now = self.world.queue.now();
+        let published = |node: &Node| {
+            let process = node.process.as_ref().filter(|_| node.paused_until <= now)?;
+            Some(process.replica.published())
+        };
+        let row = |node: &Node| health::Node {
+            id: Some(node.id),
+            address: String::new(),
+            status: published(node).map(|published| published.status(NodeId(node.id))),
+            denied: None,
+        };
+        let rows: Vec<health::Node> = self.world.nodes.iter().map(row).collect();
+        let leaders = self.world.nodes.iter().filter(|node| node.leads());
+        let (leader, of_leader) = leaders.filter_map(|node| Some((node, published(node)?))).next()?;
+        let in_status = Voters::of(&rows, &of_leader.membership(leader.local(now))).failures_tolerated();
+        let in_metric = of_leader.voters(NodeId(leader.id), leader.local(now)).failures_tolerated();
+        in_status.max(in_metric.filter(|_| has_all_links))
+    }
+
+    /// Stops this many of the running voters for good.
+    fn stop_voters(&mut self, count: usize) -> Vec<u32> {
+        let mut stopped = Vec::new();
+        for _ in 0..count {
+            let running = self.world.nodes.iter().filter(|node| node.process.is_some());
+            let id = self.random.pick(&Vec::from_iter(running.map(|node| node.id)));
+            self.world.crash(id, false, FOR_GOOD);
+            stopped.push(id);
+        }
+        stopped
+    }
+
+    /// Whether writes complete in time. Those that were committed earlier may still be answered, so a few do not count.
+    fn takes_writes(&mut self) -> bool {
+        let executed = |world: &World| world.clients.iter().map(|client| client.tally.executed).sum::<u64>();
+        self.pass(STEP);
+        let committed = self.world.oracle.commit_index();
+        let wanted = executed(&self.world) + self.world.clients.len() as u64 + 1;
+        (0..WITHIN.0 / STEP.0).any(|_| {
+            self.pass(STEP);
+            executed(&self.world) >= wanted && self.world.oracle.commit_index() > committed
+        })
+    }
+
+    fn pass(&mut self, span: Span) {
+        self.world.queue.after(span, Event::Check);
+        loop {
+            match (self.world.queue.next().expect("the check is queued"), &mut self.held) {
+                (Event::Check, _) => return,
+                (event @ Event::Client(..), Some(held)) => held.push(event),
+                (event, _) => self.world.handle(event),
+            }
+        }
+    }
+}
