@@ -384,6 +384,10 @@ pub const ACCEPT_RETRY_MS: u64 = 250;
 pub const NAMES_RETRY_MS: u64 = 500;
 /// A peer connection is closed if it is not admitted within this many milliseconds.
 pub const PEER_GREETING_MS: u64 = 3_000;
+/// How long a name server is waited for before a peer's next address is tried, in milliseconds.
+pub const PEER_LOOKUP_MS: u64 = 1_000;
+/// How long an answer that came later than that is kept for the next attempt, in milliseconds.
+pub const PEER_LATE_ANSWER_MS: u64 = 30_000;
 /// A peer connection is closed if the peer's kernel acknowledges nothing for this many milliseconds (`TCP_USER_TIMEOUT`).
 pub const PEER_SILENCE_MS: u64 = 5_000;
 /// Idle time before a peer connection is probed, in seconds (`TCP_KEEPIDLE`). A connection between two followers is idle until the next

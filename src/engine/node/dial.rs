@@ -1,4 +1,9 @@
-//! Schedules connection attempts to a peer, with exponential backoff and jitter.
+//! Schedules connection attempts to a peer, with exponential backoff and jitter (C-176).
+//!
+//! A *pass* tries each of the peer's addresses in order. An address with a host name is resolved anew in each pass, and
+//! then stands for all of its IP addresses.
+
+use std::collections::VecDeque;
 
 use crate::limits;
 use crate::random::SplitMix64;
@@ -7,15 +12,18 @@ use crate::time::{Span, Time};
 /// The retry state for connecting to one peer.
 #[derive(Debug)]
 pub struct Dial {
-    /// The peer's possible addresses, each as `host:port`.
+    /// The peer's possible addresses, each as `host:port`. Never empty.
     addresses: Vec<String>,
-    /// The index of the address to try next.
-    next: usize,
+    /// The index of the address that is being tried, or is next.
+    position: usize,
+    /// The IP addresses of that address that have not failed yet. Empty until its name is resolved.
+    resolved: VecDeque<String>,
+    /// The IP address that was in use at the last success. It is tried first, because name servers rotate their answers.
+    preferred: Option<String>,
     /// The time of the next attempt, or [`Time::NEVER`] while an attempt is in progress or a connection is open.
     due: Time,
     /// The delay after the next failure, before jitter.
     delay: Span,
-    has_failed: bool,
     /// An extra delay that lets the peer dial first.
     yields: Span,
     random: SplitMix64,
@@ -25,29 +33,50 @@ pub struct Dial {
 pub struct Attempt {
     /// The address as `host:port`, where the host is an IP address or a name to resolve.
     pub address: String,
-    /// The previous attempt failed, so another IP address should be tried if the name has several.
-    pub again: bool,
+    /// The peer has other addresses, so a slow name server should not be waited for.
+    pub has_alternative: bool,
 }
 
 impl Dial {
     /// Creates the state. The first attempt is due at once. If `yields` is set, the attempt is delayed so that the peer can dial first.
-    pub fn new(now: Time, address: String, yields: bool, seed: u64) -> Dial {
-        let (delay, random) = (Span::millis(limits::PEER_RETRY_MS_MIN), SplitMix64::new(seed));
+    pub fn new(now: Time, addresses: Vec<String>, yields: bool, seed: u64) -> Dial {
+        assert!(!addresses.is_empty(), "a peer has an address");
         let yields = if yields { Span::millis(limits::PEER_YIELD_MS) } else { Span::ZERO };
-        let addresses = vec![address];
-        Dial { addresses, next: 0, due: now + yields, delay, has_failed: false, yields, random }
-    }
-
-    /// Replaces the peer's addresses. They are tried in order until one works.
-    pub fn set_addresses(&mut self, addresses: Vec<String>) {
-        if self.addresses != addresses {
-            (self.addresses, self.next, self.has_failed) = (addresses, 0, false);
+        Dial {
+            addresses,
+            position: 0,
+            resolved: VecDeque::new(),
+            preferred: None,
+            due: now + yields,
+            delay: Span::millis(limits::PEER_RETRY_MS_MIN),
+            yields,
+            random: SplitMix64::new(seed),
         }
     }
 
-    /// Whether the current attempt uses the first address.
-    pub fn is_at_first_address(&self) -> bool {
-        self.next == 0
+    /// Replaces the peer's addresses, and begins a new pass if they have changed.
+    pub fn set_addresses(&mut self, addresses: Vec<String>) {
+        assert!(!addresses.is_empty(), "a peer has an address");
+        if self.addresses != addresses {
+            self.addresses = addresses;
+            self.position = 0;
+            self.resolved.clear();
+        }
+    }
+
+    /// The address of the current attempt, before its name was resolved.
+    pub fn address(&self) -> &str {
+        &self.addresses[self.position]
+    }
+
+    /// Whether the next attempt begins a pass.
+    pub fn begins_pass(&self) -> bool {
+        self.position == 0 && self.resolved.is_empty()
+    }
+
+    /// Whether the failure of the current attempt ends a pass.
+    pub fn ends_pass(&self) -> bool {
+        self.position + 1 == self.addresses.len() && self.resolved.len() <= 1
     }
 
     pub fn due(&self) -> Time {
@@ -58,23 +87,32 @@ impl Dial {
         self.due <= now
     }
 
-    /// Starts an attempt. A call to [`Dial::failed`] or [`Dial::succeeded`] must follow.
+    /// Starts an attempt. A call to [`Dial::resolved`], [`Dial::failed`] or [`Dial::succeeded`] must follow.
     pub fn start(&mut self) -> Attempt {
         self.due = Time::NEVER;
-        Attempt { address: self.addresses[self.next].clone(), again: self.has_failed }
+        let address = self.resolved.front().map_or(self.address(), String::as_str).to_owned();
+        Attempt { address, has_alternative: self.addresses.len() > 1 }
+    }
+
+    /// Records the IP addresses of the name in `address`. The next attempt is due at once, and goes to the first of them.
+    pub fn resolved(&mut self, now: Time, address: &str, mut found: Vec<String>) {
+        self.due = now;
+        // The peer's addresses may have changed during the lookup.
+        if address == self.address() {
+            found.sort_by_key(|found| Some(found) != self.preferred.as_ref());
+            self.resolved = found.into();
+        }
     }
 
     /// Records a failed attempt, and schedules one to the next address with a longer delay.
     pub fn failed(&mut self, now: Time) {
-        self.next = (self.next + 1) % self.addresses.len();
-        self.has_failed = true;
+        self.advance();
         self.wait(now);
     }
 
-    /// Schedules the next attempt after the peer was reached but one side refused the other.
+    /// Schedules the next attempt after a node was reached but one side refused the other.
     pub fn refused(&mut self, now: Time) {
         self.delay = Span::millis(limits::PEER_REFUSED_RETRY_MS);
-        self.has_failed = true;
         self.due = now + self.jittered();
     }
 
@@ -86,6 +124,7 @@ impl Dial {
 
     /// Schedules an early attempt after an open connection was lost.
     pub fn lost(&mut self, now: Time) {
+        self.keep_preferred();
         self.delay = Span::millis(limits::PEER_RETRY_MS_MIN);
         self.wait(now);
     }
@@ -94,7 +133,20 @@ impl Dial {
     pub fn succeeded(&mut self) {
         self.due = Time::NEVER;
         self.delay = Span::millis(limits::PEER_RETRY_MS_MIN);
-        self.has_failed = false;
+        self.keep_preferred();
+    }
+
+    /// Notes the IP address in use, and makes the next attempt resolve its name again.
+    fn keep_preferred(&mut self) {
+        self.preferred = self.resolved.pop_front().or(self.preferred.take());
+        self.resolved.clear();
+    }
+
+    fn advance(&mut self) {
+        self.resolved.pop_front();
+        if self.resolved.is_empty() {
+            self.position = (self.position + 1) % self.addresses.len();
+        }
     }
 
     fn wait(&mut self, now: Time) {
@@ -112,12 +164,16 @@ impl Dial {
 mod tests {
     use super::*;
 
+    fn texts(all: &[&str]) -> Vec<String> {
+        all.iter().map(|text| (*text).to_owned()).collect()
+    }
+
     #[test]
     fn attempts_slow_down_to_the_limit_and_start_over() {
-        let mut dial = Dial::new(Time(0), "127.0.0.1:7401".to_owned(), false, 1);
+        let mut dial = Dial::new(Time(0), texts(&["127.0.0.1:7401"]), false, 1);
         let now = Time(1_000_000_000_000);
         assert!(dial.is_due(now));
-        assert_eq!(dial.start(), Attempt { address: "127.0.0.1:7401".to_owned(), again: false });
+        assert_eq!(dial.start(), Attempt { address: "127.0.0.1:7401".to_owned(), has_alternative: false });
         assert!(!dial.is_due(now + Span::secs(3600)), "an attempt is under way");
         let mut delays = Vec::new();
         for _ in 0..12 {
@@ -134,15 +190,30 @@ mod tests {
     }
 
     #[test]
-    fn another_address_is_tried_after_a_failure() {
-        let name = "node-1.example:7401";
-        let mut dial = Dial::new(Time(0), name.to_owned(), false, 1);
-        let attempt = |again| Attempt { address: name.to_owned(), again };
-        assert_eq!(dial.start(), attempt(false));
-        dial.failed(Time(0));
-        assert_eq!(dial.start(), attempt(true), "another address, if there is one");
+    fn a_pass_tries_each_ip_address_of_each_address_c176() {
+        let [name, six, four, other] = ["db.example:1", "[2001:db8::1]:1", "192.0.2.1:1", "192.0.2.9:1"];
+        let mut dial = Dial::new(Time(0), texts(&[other, name]), false, 1);
+        let mut tried = Vec::new();
+        for _ in 0..6 {
+            let begins_pass = dial.begins_pass();
+            let mut address = dial.start().address;
+            if address == name {
+                dial.resolved(Time(0), name, texts(&[six, four]));
+                address = dial.start().address;
+            }
+            tried.push((begins_pass, address, dial.ends_pass()));
+            if tried.len() < 6 {
+                dial.failed(Time(0));
+            }
+        }
+        let pass = [(true, other, false), (false, six, false), (false, four, true)];
+        let pass = pass.map(|(begins, address, ends)| (begins, address.to_owned(), ends));
+        assert_eq!(tried, [pass.clone(), pass].concat());
+
         dial.succeeded();
         dial.lost(Time(0));
-        assert_eq!(dial.start(), attempt(false), "where it was reached before");
+        assert_eq!(dial.start().address, name, "the name may have another address by now");
+        dial.resolved(Time(0), name, texts(&[six, four]));
+        assert_eq!(dial.start().address, four, "where it was reached before");
     }
 }

@@ -24,7 +24,7 @@ use super::greeting::{check_answer, greet_node, refused_as};
 use crate::limits;
 use crate::replica::{self, advertised, is_known_by_url, Input, Replica};
 use crate::time::{Span, Time};
-use copy_check::{CopyCheck, Probed};
+use copy_check::{CopyCheck, Pass, Probed};
 
 /// All of a node's peer connections, identified by keys of type `K`.
 #[derive(Debug)]
@@ -38,6 +38,10 @@ pub struct Links<K> {
     members: Vec<Member>,
     /// The members in this node's settings, whose addresses may be more recent.
     configured: Vec<Member>,
+    /// The addresses of each member that has several peer URLs, beginning with the recorded one. Those in the cluster's
+    /// configuration come before those in this node's settings, which serve until the members have published theirs.
+    listed_addresses: Vec<Vec<String>>,
+    configured_addresses: Vec<Vec<String>>,
     /// The checks, pending or finished, of whether a connecting process runs on a copy of a member's data directory (C-77).
     copy_checks: Vec<CopyCheck>,
 }
@@ -77,6 +81,8 @@ struct Route<K> {
     is_doubted: bool,
     /// When the last attempt began.
     called: Time,
+    /// What the probes of [`Target::Original`] have found at the addresses so far.
+    pass: Pass,
 }
 
 #[derive(Debug)]
@@ -140,24 +146,47 @@ pub struct Call {
 impl<K: Copy + Ord> Links<K> {
     /// Creates the state without connections. `configured` are the members in the node's settings, and `join` the `--join` addresses.
     pub fn new(own: NodeId, configured: Vec<Member>, join: &[String], seed: u64) -> Self {
-        let (connections, routes, members) = (BTreeMap::new(), Vec::new(), Vec::new());
-        let mut links = Self { own, seed, connections, routes, members, configured, copy_checks: Vec::new() };
+        let mut links = Self {
+            own,
+            seed,
+            connections: BTreeMap::new(),
+            routes: Vec::new(),
+            members: Vec::new(),
+            configured,
+            listed_addresses: Vec::new(),
+            configured_addresses: Vec::new(),
+            copy_checks: Vec::new(),
+        };
         for (target, address) in (0..).map(Target::Join).zip(join) {
             links.add_route(target, address, Time(0));
         }
         links
     }
 
+    /// Adds the peer URLs that this node's settings give for each member.
+    pub fn with_peer_urls(mut self, urls_of_members: &[Vec<String>]) -> Self {
+        self.configured_addresses = urls_of_members.iter().map(|urls| replica::peer_addresses(urls)).collect();
+        for position in 0..self.routes.len() {
+            let addresses = self.addresses_at(self.routes[position].dial.address());
+            self.routes[position].dial.set_addresses(addresses);
+        }
+        self
+    }
+
     /// Replaces the member list, which may include this node.
-    pub fn set_members(&mut self, now: Time, members: &[Member]) {
+    pub fn set_members(&mut self, now: Time, members: &[Member], replica: &Replica) {
         self.members = members.iter().filter(|member| member.id != self.own).cloned().collect();
+        let listings = replica.raft().into_iter().flat_map(|raft| &raft.configuration().roster.listings);
+        self.listed_addresses =
+            listings.map(|listing| replica::peer_addresses(&listing.description.peer_urls)).collect();
         self.prune_routes();
         for member in self.members.clone() {
+            let mut addresses = self.addresses_at(&member.peer_address);
             // Also try the address in the settings: if all nodes move at once, the configuration has no working address.
             let configured = self.configured.iter().find(|configured| configured.id == member.id);
-            let configured = configured.map(|configured| &configured.peer_address);
-            let mut addresses = vec![member.peer_address.clone()];
-            addresses.extend(configured.filter(|address| **address != member.peer_address).cloned());
+            if let Some(moved) = configured.filter(|configured| !addresses.contains(&configured.peer_address)) {
+                addresses.extend(self.addresses_at(&moved.peer_address));
+            }
             if self.route(Target::Node(member.id)).is_none() {
                 self.add_route(Target::Node(member.id), &member.peer_address, now);
             }
@@ -165,20 +194,39 @@ impl<K: Copy + Ord> Links<K> {
         }
     }
 
-    /// The next connection to open now, if any. A call to [`Links::dialled`] or [`Links::dial_failed`] must follow.
+    /// All addresses of the node that is recorded at `address`, beginning with that one.
+    pub fn addresses_at(&self, address: &str) -> Vec<String> {
+        let mut known = self.listed_addresses.iter().chain(&self.configured_addresses);
+        let all = known.find(|addresses| addresses.first().is_some_and(|first| first == address));
+        all.cloned().unwrap_or_else(|| vec![address.to_owned()])
+    }
+
+    /// The next connection to open now, if any. A call to [`Links::resolved`], [`Links::dialled`] or
+    /// [`Links::dial_failed`] must follow.
     pub fn call(&mut self, now: Time) -> Option<Call> {
         let has_cluster = self.has_cluster();
         let route = self.routes.iter_mut().find(|route| route.wants_call(has_cluster) && route.dial.is_due(now))?;
         route.called = now;
-        Some(Call { target: route.target, attempt: route.dial.start() })
+        route.pass.begin_attempt(now, route.dial.begins_pass());
+        let mut attempt = route.dial.start();
+        // A slow name server must not make a running original look silent.
+        attempt.has_alternative &= !matches!(route.target, Target::Original(_));
+        Some(Call { target: route.target, attempt })
+    }
+
+    /// Records the IP addresses of the name in a call's `address`. The next calls to the target go to them.
+    pub fn resolved(&mut self, now: Time, target: Target, address: &str, found: Vec<String>) {
+        if let Some(route) = self.route(target) {
+            route.dial.resolved(now, address, found);
+        }
     }
 
     pub fn dial_failed(&mut self, now: Time, target: Target) {
+        if let Target::Original(node) = target {
+            self.note_probe(now, node, Probed::Silent);
+        }
         if let Some(route) = self.route(target) {
             route.dial.failed(now);
-            if let Target::Original(node) = target {
-                self.apply_probe(now, node, Probed::Silent);
-            }
         }
     }
 
@@ -226,7 +274,7 @@ impl<K: Copy + Ord> Links<K> {
     pub fn hello(&mut self, now: Time, key: K, hello: Hello, replica: &mut Replica) -> Answered<K> {
         // A HELLO may arrive before the event loop's first iteration, and the check for copies needs the recorded addresses (C-77).
         if let Some(raft) = replica.raft().filter(|_| self.members.is_empty()) {
-            self.set_members(now, &Vec::from_iter(raft.configuration().members().cloned()));
+            self.set_members(now, &Vec::from_iter(raft.configuration().members().cloned()), replica);
         }
         replica.called(now, &hello);
         self.greet(now, key, hello, replica)
@@ -294,13 +342,14 @@ impl<K: Copy + Ord> Links<K> {
             HelloReply::Accepted(hello) => hello,
             HelloReply::Refused(refusal) => return (None, self.turned_away(now, key, &refusal, replica)),
         };
-        let is_first_address = self.route(asked).is_some_and(|route| route.dial.is_at_first_address());
-        let is_at_recorded_address = is_first_address && asked == Target::Node(hello.node);
+        let is_at_recorded_address = asked == Target::Node(hello.node) && self.dials_recorded_address(hello.node);
         if let Err(refusal) = self.refuse_copy(&hello).and_then(|()| check_answer(asked, &hello, replica)) {
             if is_at_recorded_address {
                 replica.step(now, Input::Answered(hello.clone()));
             }
             if let Some(route) = self.route(asked) {
+                // The node that was asked for may be at another of its addresses.
+                route.dial.failed(now);
                 route.dial.refused(now);
             }
             replica.step(now, Input::Refused { hello, text: refusal.text.clone() });
@@ -317,6 +366,13 @@ impl<K: Copy + Ord> Links<K> {
             route.dial.lost(now); // a `--join` address is dialled again when no peer is connected
         }
         (None, self.up(now, key, hello, replica))
+    }
+
+    /// Whether the current call to `node` goes to an address that the cluster knows, and not only this node's settings.
+    fn dials_recorded_address(&self, node: NodeId) -> bool {
+        let Some(route) = self.routes.iter().find(|route| route.target == Target::Node(node)) else { return false };
+        let Some(member) = self.members.iter().find(|member| member.id == node) else { return true };
+        self.addresses_at(&member.peer_address).iter().any(|address| address == route.dial.address())
     }
 
     /// Handles the reply to a probe of the new address that a connected node advertises.
@@ -515,8 +571,15 @@ impl<K: Copy + Ord> Links<K> {
             Target::Join(number) => (u64::MAX - u64::from(number), false),
             Target::Check(node) | Target::Original(node) => (u64::from(node.0) << 32, false),
         };
-        let dial = Dial::new(now, address.to_owned(), yields, self.seed ^ number);
-        self.routes.push(Route { target, dial, connection: None, is_doubted: false, called: now });
+        let dial = Dial::new(now, self.addresses_at(address), yields, self.seed ^ number);
+        self.routes.push(Route {
+            target,
+            dial,
+            connection: None,
+            is_doubted: false,
+            called: now,
+            pass: Pass::default(),
+        });
         self.routes.sort_by_key(|route| route.target);
     }
 

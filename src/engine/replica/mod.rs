@@ -84,7 +84,7 @@ pub use published::{Published, Standing, StateSize};
 pub use read_lease::{ReadLease, ReadsBy};
 pub use recent_changes::RecentChanges;
 pub use refusal::Refusal;
-pub use roster::awaits_promotion;
+pub use roster::{awaits_promotion, peer_addresses};
 pub use stale_disks::REMOVED_FOR_DEPLOYERS;
 pub use waits::{Wait, Waits};
 

@@ -395,6 +395,14 @@ impl Published {
         self.names().configuration.level
     }
 
+    /// All addresses of a member's peer port, beginning with the recorded one.
+    pub fn peer_addresses(&self, member: &MemberStatus) -> Vec<String> {
+        let names = self.names();
+        let urls = names.configuration.listing(member.id).map_or(&[][..], |listing| &listing.description.peer_urls);
+        let others = super::peer_addresses(urls).into_iter().filter(|address| *address != member.peer_address);
+        std::iter::once(member.peer_address.clone()).chain(others).collect()
+    }
+
     /// A node's client address, for a redirect.
     pub fn client_address(&self, id: NodeId) -> Option<String> {
         let names = self.names();

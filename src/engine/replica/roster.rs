@@ -2,6 +2,7 @@
 //! connections are here.
 
 use core::net::IpAddr;
+use std::collections::BTreeSet;
 
 use protocol::configuration::Configuration;
 use protocol::member_calls::{CallError, MemberCall};
@@ -62,6 +63,12 @@ pub(super) fn decide(
 pub fn awaits_promotion(membership: &Membership, node: NodeId) -> bool {
     let is_waiting_learner = membership.learners.iter().any(|learner| learner.member.id == node && !learner.is_to_vote);
     is_waiting_learner || membership.reservation(node).is_some_and(|listing| listing.is_learner)
+}
+
+/// The addresses of a member's peer URLs, sorted. The first is its recorded address.
+pub fn peer_addresses(urls: &[String]) -> Vec<String> {
+    let addresses: BTreeSet<String> = urls.iter().filter_map(|url| address(url)).collect();
+    addresses.into_iter().collect()
 }
 
 /// Removes the listing of a member that leaves, and keeps its id from being used again.

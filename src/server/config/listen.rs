@@ -9,7 +9,7 @@ use notation::{items, plain, Millis};
 use protocol::format::Member;
 use protocol::{Incarnation, NodeId};
 
-use super::machine::{find_route, is_local, look_up, Route};
+use super::machine::{find_routes, is_local, look_up, Route};
 use super::source::MergedSettings;
 use super::{bounded, refuse, tls, ConfigError, Listen, Settings};
 use raftkv::net::listen::{joined, Endpoint, ListenAt};
@@ -137,7 +137,7 @@ fn find(
         // Debian maps the machine's own name to a loopback address in /etc/hosts, which other machines cannot reach.
         Some(hidden) if is_name => {
             let hidden = format!("{host} is {hidden} on this machine, which other members cannot reach");
-            match reachable(others.iter().map(|other| find_route(other))) {
+            match reachable(find_routes(others.iter().map(|other| &**other))) {
                 Reachable::Enough => {}
                 Reachable::From(ips) => {
                     let outside: Vec<SocketAddr> = ips.iter().map(|ip| (*ip, port).into()).collect();

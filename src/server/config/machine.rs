@@ -1,7 +1,10 @@
 //! Resolves names and routes on this machine, and infers the node id when all nodes share one configuration file.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
+use std::sync::mpsc;
+use std::time::Duration;
 
 use client::Address;
 use protocol::format::Member;
@@ -40,7 +43,7 @@ pub(super) fn look_up(address: &str) -> Result<Vec<SocketAddr>, String> {
 }
 
 /// Determines how this machine reaches `host:port`.
-pub(super) fn find_route(address: &str) -> Route {
+fn find_route(address: &str) -> Route {
     let addresses = match look_up(address) {
         Ok(addresses) => addresses,
         Err(why) => return Route::None(why),
@@ -58,6 +61,38 @@ pub(super) fn find_route(address: &str) -> Route {
     Route::None(why)
 }
 
+/// Determines how this machine reaches the other members. Those whose names get no timely answer may be left out.
+pub(super) fn find_routes<'a>(addresses: impl Iterator<Item = &'a str>) -> impl Iterator<Item = Route> {
+    ask_each(addresses, find_route, |route| matches!(route, Route::From(_))).into_values()
+}
+
+/// Asks a question about all addresses at once, and returns the answers by position. Once one answer `suffices`, the
+/// others get only a moment, so that the name of a dead member does not delay this node's start (C-176).
+fn ask_each<'a, T: Send + 'static>(
+    addresses: impl Iterator<Item = &'a str>,
+    ask: impl Fn(&str) -> T + Clone + Send + 'static,
+    suffices: impl Fn(&T) -> bool,
+) -> BTreeMap<usize, T> {
+    let (sender, receiver) = mpsc::channel();
+    for (position, address) in addresses.enumerate() {
+        let (sender, ask, address) = (sender.clone(), ask.clone(), address.to_owned());
+        let answer = move || drop(sender.send((position, ask(&address))));
+        if std::thread::Builder::new().spawn(answer.clone()).is_err() {
+            answer();
+        }
+    }
+    drop(sender);
+    let mut answers = BTreeMap::new();
+    let mut timeout = Duration::MAX;
+    while let Ok((position, answer)) = receiver.recv_timeout(timeout) {
+        if suffices(&answer) {
+            timeout = Duration::from_millis(engine::limits::PEER_LOOKUP_MS);
+        }
+        answers.insert(position, answer);
+    }
+    answers
+}
+
 /// Returns the source address for a connection to `to`. Connecting a datagram socket sends no packets.
 fn source_address(to: SocketAddr) -> io::Result<IpAddr> {
     let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
@@ -71,9 +106,11 @@ pub(super) fn own_id(members: &[Member]) -> Result<u32, ConfigError> {
     let own_name = host_name();
     let mut own = Vec::new();
     let mut unknown = None;
-    for member in members {
-        match is_here(&member.peer_address, own_name.as_deref()) {
-            Ok(true) => own.push(member.id.0),
+    let addresses = members.iter().map(|member| member.peer_address.as_str());
+    let is_here = move |address: &str| is_here(address, own_name.as_deref());
+    for (position, result) in ask_each(addresses, is_here, |result| *result == Ok(true)) {
+        match result {
+            Ok(true) => own.push(members[position].id.0),
             Ok(false) => {}
             Err(why) => unknown = Some(why),
         }
@@ -111,4 +148,23 @@ pub(super) fn is_local(mut address: SocketAddr) -> bool {
 fn host_name() -> Option<String> {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
     Some(name.trim().to_owned()).filter(|name| !name.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dead_name_is_not_waited_for_once_another_answer_suffices_c176() {
+        let ask = |address: &str| {
+            if address == "dead:1" {
+                loop {
+                    std::thread::park();
+                }
+            }
+            address == "own:1"
+        };
+        let answers = ask_each(["dead:1", "own:1"].into_iter(), ask, |is_own| *is_own);
+        assert_eq!(answers, BTreeMap::from([(1, true)]));
+    }
 }

@@ -25,9 +25,9 @@ impl Blocking {
         Ok(Blocking { socket, poll, events: Events::with_capacity(1), timeout })
     }
 
-    /// Resolves `address`, and connects to the first of its addresses that completes the handshake. `dial` begins a connection.
+    /// Resolves `addresses`, and connects to the first IP address that completes the handshake. `dial` begins a connection.
     pub fn connect(
-        address: &str,
+        addresses: &[String],
         dial: impl Fn(SocketAddr) -> io::Result<Stream>,
         timeout: Duration,
     ) -> io::Result<Blocking> {
@@ -41,11 +41,10 @@ impl Blocking {
                 }
             }
         };
-        let mut connected = Err(ErrorKind::NotFound.into());
-        for address in address.to_socket_addrs()? {
-            connected = connected.or_else(|_| connect(address));
-        }
-        connected
+        let none = || Err(ErrorKind::NotFound.into());
+        let connect_to_name =
+            |name: &String| name.to_socket_addrs()?.fold(none(), |result, ip| result.or_else(|_| connect(ip)));
+        addresses.iter().fold(none(), |result, name| result.or_else(|_| connect_to_name(name)))
     }
 
     pub fn stream(&mut self) -> &mut Stream {

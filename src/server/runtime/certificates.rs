@@ -1,5 +1,5 @@
-//! The certificates thread reloads the TLS files when they change. After a CA rotation, it also ends the trust in the old CAs (C-58). The
-//! thread may block on files, name servers and other nodes.
+//! The certificates thread reloads the TLS files when they change. After a CA rotation, a second thread ends the trust in the old CAs (C-58).
+//! That one may block on name servers and other nodes, which must not delay a renewal (C-176).
 
 use std::io::{self};
 use std::net::SocketAddr;
@@ -42,14 +42,19 @@ pub(super) struct State {
     awaited: Option<NodeId>,
 }
 
-/// Starts the thread, if TLS is on. It is never joined.
+/// Starts the threads, if TLS is on. They are never joined.
 pub(super) fn spawn(process: Arc<Process>) -> io::Result<()> {
     let Some(certificates) = process.certificates.clone() else { return Ok(()) };
+    let of_retirement = certificates.clone();
+    let retire = move || loop {
+        std::thread::sleep(Duration::from_millis(limits::tls::FILES_POLL_MS));
+        of_retirement.retire_former(&process);
+    };
+    std::thread::Builder::new().name("former-cas".to_owned()).spawn::<_, ()>(retire)?;
     let mut throttle = LogThrottle::default();
     let run = move || loop {
         std::thread::sleep(Duration::from_millis(limits::tls::FILES_POLL_MS));
         certificates.reload(None);
-        certificates.retire_former(&process);
         certificates.notes().into_iter().for_each(|note| throttle.warn(system::now(), note));
     };
     std::thread::Builder::new().name("certificates".to_owned()).spawn::<_, ()>(run).map(drop)
@@ -149,7 +154,9 @@ impl Certificates {
         }
         let members = process.published.members();
         let mut others = members.iter().filter(|member| member.id != process.config.id);
-        let awaited = others.find(|member| !is_renewed(&credentials, &member.peer_address)).map(|member| member.id);
+        let awaited = others
+            .find(|member| !is_renewed(&credentials, &process.published.peer_addresses(member)))
+            .map(|member| member.id);
         let _turn = lock(&self.files);
         if !Arc::ptr_eq(&credentials, &self.credentials()) {
             return;
@@ -185,10 +192,10 @@ fn renew(credentials: &Credentials, files: &Files, hosts: &CertifiedHosts) -> Re
     Ok(Some(credentials.renewed(material)))
 }
 
-/// Whether the node at `address` presents a certificate from a current CA.
-fn is_renewed(credentials: &Credentials, address: &str) -> bool {
+/// Whether the node at `addresses` presents a certificate from a current CA.
+fn is_renewed(credentials: &Credentials, addresses: &[String]) -> bool {
     let dial = |address| credentials.dial(Stream::dial(address)?);
-    let connection = Blocking::connect(address, dial, Duration::from_millis(limits::PEER_GREETING_MS));
+    let connection = Blocking::connect(addresses, dial, Duration::from_millis(limits::PEER_GREETING_MS));
     connection.is_ok_and(|mut connection| {
         connection.stream().tls().is_some_and(|session| credentials.is_current(session.chain()))
     })

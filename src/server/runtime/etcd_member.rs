@@ -56,7 +56,7 @@ impl EtcdMember {
 }
 
 impl Url {
-    /// Returns the URL at which other nodes dial a member that has `urls`.
+    /// Returns the URL that the cluster records as the address of a member that has `urls`.
     pub fn first(urls: &[Url]) -> &Url {
         urls.iter().min_by_key(|url| &url.address).expect("a member has a URL")
     }

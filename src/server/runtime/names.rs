@@ -1,16 +1,20 @@
-//! The thread that resolves host names. The system resolver blocks while a name server does not respond, so it runs on a separate
-//! thread, where it cannot delay log reads, snapshots or heartbeats.
+//! Resolves host names for the raft thread. The system resolver blocks while a name server does not respond, so each name
+//! is resolved on a thread of its own, where it delays no other (C-176). The thread `names` hands out the answers.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::Arc;
+use std::sync::{mpsc, Arc};
 
+use engine::limits;
 use engine::mailbox::{Receiver, Sender, ThreadPark};
+use engine::node::dial::Attempt;
 use engine::node::links::Target;
+use engine::time::{Span, Time};
 use protocol::NodeId;
 
 use super::threads::{spawn, Place};
+use crate::system;
 
 /// The reason for a name lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,22 +25,21 @@ pub(super) enum Purpose {
     Snapshot(NodeId),
 }
 
-/// A name to resolve. At most one lookup is pending for each peer and purpose.
+/// A name to resolve. It replaces any pending lookup with the same purpose.
 pub(super) struct LookUp {
-    /// Returned with the result.
     pub(super) purpose: Purpose,
-    /// `host:port`.
-    pub(super) address: String,
-    /// The previous address did not work, so try another if the name has several.
-    pub(super) again: bool,
+    pub(super) attempt: Attempt,
 }
 
 pub(super) struct Found {
-    /// Copied from the request.
+    /// The purpose and the `host:port` of the request.
     pub(super) purpose: Purpose,
-    /// One of the name's addresses.
-    pub(super) address: io::Result<SocketAddr>,
+    pub(super) address: String,
+    pub(super) answer: Answer,
 }
+
+/// At least one `ip:port`, in the system's order of preference, or the reason why there is none.
+pub(super) type Answer = Result<Vec<String>, String>;
 
 pub(super) struct Names {
     pub(super) place: Place<Arc<ThreadPark>>,
@@ -44,107 +47,170 @@ pub(super) struct Names {
     pub(super) found: Sender<Vec<Found>>,
 }
 
+/// Matches requests with answers. A name has at most one thread at a time, however often it is asked for.
+#[derive(Default)]
+struct Lookups {
+    /// Each pending request with its address, and the time at which it is given up.
+    pending: Vec<(Purpose, String, Time)>,
+    running: Vec<String>,
+    /// The answers that came after their requests were given up, with the time at which they expire. Without them, a
+    /// name server that is slow but works would never be of use.
+    late: BTreeMap<String, (Vec<String>, Time)>,
+}
+
 impl Names {
     /// Starts the thread. Shutdown does not wait for the thread, because an unfinished lookup can safely be abandoned.
     pub(super) fn spawn(self) -> io::Result<()> {
-        spawn("names", self.place.stop.clone(), move || self.run()).map(drop)
+        spawn("names", self.place.stop.clone(), move || self.run(look_up)).map(drop)
     }
 
     /// Runs until the thread is asked to stop.
-    pub(super) fn run(mut self) {
-        // One for each peer and purpose.
-        let mut tried: BTreeMap<Purpose, Tried> = BTreeMap::new();
+    fn run(mut self, resolve: fn(&str) -> Answer) {
+        let mut lookups = Lookups::default();
+        let (sender, answers) = mpsc::channel::<(String, Answer)>();
         while !self.place.stop.is_asked() {
+            let now = system::now();
             while let Some(mut batch) = self.wanted.take() {
-                for LookUp { purpose, address, again } in batch.drain(..) {
-                    let address = look_up(&address, again, tried.entry(purpose).or_default());
-                    self.found.batch().push(Found { purpose, address });
-                    self.found.flush(); // the next name may take long
+                for request in batch.drain(..) {
+                    if let Some(address) = lookups.ask(now, request, self.found.batch()) {
+                        let (sender, parking, own) = (sender.clone(), self.place.parking.clone(), address.clone());
+                        let started = std::thread::Builder::new().name("lookup".to_owned()).spawn(move || {
+                            let answer = resolve(&own);
+                            let _ = sender.send((own, answer)); // the node may be stopping
+                            parking.notify();
+                        });
+                        if let Err(error) = started {
+                            lookups.answered(now, address, Err(error.to_string()), self.found.batch());
+                        }
+                    }
                 }
             }
+            let next_timeout = lookups.give_up(now, self.found.batch());
             self.found.flush();
+
+            let mut answer = None;
             let (wanted, found, stop) = (&self.wanted, &self.found, &self.place.stop);
-            if self.place.parking.may_sleep(|| wanted.is_empty() && !found.can_flush() && !stop.is_asked()) {
-                self.place.wait.sleep(None);
+            let is_idle = || {
+                answer = answers.try_recv().ok();
+                answer.is_none() && wanted.is_empty() && !found.can_flush() && !stop.is_asked()
+            };
+            if self.place.parking.may_sleep(is_idle) {
+                self.place.wait.sleep((next_timeout != Time::NEVER).then(|| next_timeout.since(now).into()));
             }
             self.place.parking.awake();
+            if let Some((address, answer)) = answer {
+                lookups.answered(system::now(), address, answer, self.found.batch());
+            }
         }
     }
 }
 
-/// The addresses of a name that were tried since the last success, oldest first.
-#[derive(Debug, Default)]
-struct Tried(Vec<SocketAddr>);
-
-impl Tried {
-    /// Picks the next of `addresses`, which are in the system's order of preference. Addresses are compared by value and not by position,
-    /// because name servers rotate their answers.
-    fn next(&mut self, addresses: &[SocketAddr], again: bool) -> Option<SocketAddr> {
-        self.0.retain(|tried| addresses.contains(tried));
-        let last = self.0.last().copied().filter(|_| !again);
-        if last.is_some() {
-            self.0.clear(); // the last address worked
+impl Lookups {
+    /// Takes a request. Returns the address if a thread must be started to resolve it.
+    fn ask(&mut self, now: Time, request: LookUp, found: &mut Vec<Found>) -> Option<String> {
+        let LookUp { purpose, attempt: Attempt { address, has_alternative } } = request;
+        self.pending.retain(|(other, ..)| *other != purpose);
+        self.late.retain(|_, (_, expires)| now < *expires);
+        if let Some((addresses, _)) = self.late.remove(&address) {
+            found.push(Found { purpose, address, answer: Ok(addresses) });
+            return None;
         }
-        let next = last.or_else(|| addresses.iter().find(|address| !self.0.contains(address)).copied());
-        let next = next.or_else(|| {
-            self.0.clear(); // all were tried: start over
-            addresses.first().copied()
-        });
-        self.0.extend(next);
-        next
+        let deadline = if has_alternative { now + Span::millis(limits::PEER_LOOKUP_MS) } else { Time::NEVER };
+        self.pending.push((purpose, address.clone(), deadline));
+        if self.running.contains(&address) {
+            return None;
+        }
+        self.running.push(address.clone());
+        Some(address)
+    }
+
+    fn answered(&mut self, now: Time, address: String, answer: Answer, found: &mut Vec<Found>) {
+        self.running.retain(|running| *running != address);
+        let before = found.len();
+        let waiting = self.pending.extract_if(.., |(_, wanted, _)| *wanted == address);
+        found.extend(waiting.map(|(purpose, address, _)| Found { purpose, address, answer: answer.clone() }));
+        if let (Ok(addresses), true) = (answer, found.len() == before) {
+            self.late.insert(address, (addresses, now + Span::millis(limits::PEER_LATE_ANSWER_MS)));
+        }
+    }
+
+    /// Fails the requests whose time is up. Returns when the next one's is.
+    fn give_up(&mut self, now: Time, found: &mut Vec<Found>) -> Time {
+        for (purpose, address, _) in self.pending.extract_if(.., |(.., deadline)| *deadline <= now) {
+            found.push(Found { purpose, address, answer: Err("the name server has not answered yet".to_owned()) });
+        }
+        self.pending.iter().map(|(.., deadline)| *deadline).min().unwrap_or(Time::NEVER)
     }
 }
 
-fn look_up(address: &str, again: bool, tried: &mut Tried) -> io::Result<SocketAddr> {
-    let addresses: Vec<SocketAddr> = address.to_socket_addrs()?.collect();
-    let next = tried.next(&addresses, again);
-    next.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, format!("{address} has no address")))
+fn look_up(address: &str) -> Answer {
+    let found = address.to_socket_addrs().map_err(|error| error.to_string())?;
+    let found: Vec<String> = found.as_slice().iter().map(SocketAddr::to_string).collect();
+    if found.is_empty() {
+        return Err(format!("{address} has no address"));
+    }
+    Ok(found)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::{Duration, Instant};
+
     use super::*;
 
+    fn request(number: u16, address: &str, has_alternative: bool) -> LookUp {
+        let attempt = Attempt { address: address.to_owned(), has_alternative };
+        LookUp { purpose: Purpose::Peer(Target::Join(number)), attempt }
+    }
+
     #[test]
-    fn each_name_comes_back_with_its_purpose_and_a_wrong_one_with_an_error() {
+    fn a_name_that_gets_no_answer_delays_no_other_c176() {
         let (own, raft) = (Place::in_park(), Place::in_park());
         let (mut wanted, wanted_in) = raft.link_to::<Vec<LookUp>, _>(&own);
         let (found, mut found_in) = own.link_to::<Vec<Found>, _>(&raft);
         let stop = own.stop.clone();
+        let resolve = |address: &str| {
+            if address == "dead:1" {
+                loop {
+                    std::thread::park();
+                }
+            }
+            look_up(address)
+        };
         let names = Names { place: own, wanted: wanted_in, found };
-        let thread = std::thread::spawn(move || names.run());
-        let (good, wrong) = (Purpose::Peer(Target::Join(1)), Purpose::Snapshot(NodeId(2)));
-        wanted.batch().push(LookUp { purpose: wrong, address: "no port".to_owned(), again: false });
-        wanted.batch().push(LookUp { purpose: good, address: "127.0.0.1:7401".to_owned(), again: false });
+        let thread = std::thread::spawn(move || names.run(resolve));
+        let addresses = ["dead:1", "no port", "127.0.0.1:7401"];
+        wanted.batch().extend((0..).zip(addresses).map(|(number, address)| request(number, address, false)));
         wanted.flush();
-        let mut all = Vec::new();
-        while all.len() < 2 {
+        let mut answers = BTreeMap::new();
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while answers.len() < 2 {
+            assert!(Instant::now() < deadline, "C-176: only {answers:?}");
             match found_in.take() {
-                Some(mut batch) => all.append(&mut batch),
+                Some(mut batch) => answers.extend(batch.drain(..).map(|found| (found.purpose, found.answer.ok()))),
                 None => std::thread::yield_now(),
             }
         }
         stop.ask();
         thread.join().expect("no panic");
-        assert_eq!((all[0].purpose, all[0].address.is_err()), (wrong, true));
-        assert_eq!(all[1].purpose, good);
-        assert_eq!(all[1].address.as_ref().expect("an address").port(), 7401);
+        assert_eq!(Vec::from_iter(answers.into_values()), [None, Some(vec!["127.0.0.1:7401".to_owned()])]);
     }
 
     #[test]
-    fn a_failed_address_is_followed_by_another() {
-        let [six, four, third] = ["[2001:db8::1]:7401", "192.0.2.1:7401", "192.0.2.2:7401"]
-            .map(|address| address.parse::<SocketAddr>().expect("an address"));
-        let mut tried = Tried::default();
-        assert_eq!(tried.next(&[six, four], false), Some(six));
-        assert_eq!(tried.next(&[six, four], true), Some(four));
-        assert_eq!(tried.next(&[six, four], true), Some(six), "from the beginning");
-        assert_eq!(tried.next(&[four, six], true), Some(four), "in whatever order they come");
-        assert_eq!(tried.next(&[six, four], false), Some(four), "it has led somewhere");
-        assert_eq!(tried.next(&[six, four], true), Some(six));
-        assert_eq!(tried.next(&[third], true), Some(third), "the others are gone");
-        assert_eq!(tried.next(&[third], true), Some(third));
-        assert_eq!(tried.next(&[], true), None);
-        assert!(tried.0.is_empty());
+    fn a_slow_name_yields_to_an_alternative_and_its_answer_serves_the_next_attempt_c176() {
+        let mut lookups = Lookups::default();
+        let mut found = Vec::new();
+        let timeout = Time(0) + Span::millis(limits::PEER_LOOKUP_MS);
+        assert!(lookups.ask(Time(0), request(0, "slow:1", true), &mut found).is_some());
+        assert!(lookups.ask(Time(0), request(1, "slow:1", true), &mut found).is_none(), "one thread per name");
+        assert!(lookups.ask(Time(0), request(2, "only:1", false), &mut found).is_some());
+        assert_eq!((lookups.give_up(Time(0), &mut found), found.len()), (timeout, 0));
+        assert_eq!((lookups.give_up(timeout, &mut found), found.len()), (Time::NEVER, 2));
+
+        let answer = Ok(vec!["192.0.2.1:1".to_owned()]);
+        lookups.answered(timeout, "slow:1".to_owned(), answer.clone(), &mut found);
+        assert!(lookups.ask(timeout, request(0, "slow:1", true), &mut found).is_none());
+        assert_eq!((found.len(), &found[2].answer), (3, &answer));
+        assert!(lookups.ask(timeout, request(0, "slow:1", true), &mut found).is_some(), "an answer serves once");
     }
 }

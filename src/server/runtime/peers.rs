@@ -13,7 +13,6 @@ use std::sync::Arc;
 use engine::limits;
 use engine::metrics::{Counter, Recorder};
 use engine::node::arena::Arena;
-use engine::node::dial::Attempt;
 use engine::node::links::{Call, LinkAction, Links, Stage, Target};
 use engine::node::receipt::{OpenReceipt, Trace};
 use engine::replica::{Completion, Control, Input, Replica, ReplyTo};
@@ -26,7 +25,7 @@ use protocol::message::Envelope;
 use protocol::{DecodeError, FrameError, NodeId};
 
 use super::handshakes::{self, Dialler};
-use super::names::{self, LookUp};
+use super::names::{self, Answer, LookUp};
 use super::process::Process;
 use super::threads::Place;
 use crate::logging::throttle::LogThrottle;
@@ -110,11 +109,15 @@ impl Peers {
     ) -> io::Result<Peers> {
         let own = process.config.id;
         let dialler = handshakes::spawn_for(place, Port::Peers, &mut listeners, &process)?;
+        let initial_members = process.config.etcd.iter().flat_map(|member| &member.initial_cluster);
+        let peer_urls: Vec<Vec<String>> =
+            initial_members.map(|member| member.peer_urls.iter().map(|url| url.text.clone()).collect()).collect();
         Ok(Peers {
             connections: Sockets::new(place.wait.registry().try_clone()?, listeners)?,
             dialler: dialler
                 .filter(|_| process.config.tls.as_ref().is_some_and(|tls| tls.credentials.dials_with_tls())),
-            links: Links::new(own, process.config.members.clone(), &process.config.join, seed),
+            links: Links::new(own, process.config.members.clone(), &process.config.join, seed)
+                .with_peer_urls(&peer_urls),
             watches: BTreeMap::new(),
             readable: Vec::new(),
             unsent: Vec::new(),
@@ -131,8 +134,8 @@ impl Peers {
     }
 
     /// Applies a change of the cluster's membership.
-    pub(super) fn set_members(&mut self, now: Time, members: &[Member]) {
-        self.links.set_members(now, members);
+    pub(super) fn set_members(&mut self, now: Time, members: &[Member], replica: &Replica) {
+        self.links.set_members(now, members, replica);
         let own = self.process.config.id;
         for member in members.iter().filter(|member| member.id != own) {
             self.watch(member.id);
@@ -242,18 +245,23 @@ impl Peers {
         if now >= self.next_silence_check {
             self.check_silence(now);
         }
-        while let Some(Call { target, attempt: Attempt { address, again } }) = self.links.call(now) {
-            match address.parse() {
+        while let Some(Call { target, attempt }) = self.links.call(now) {
+            match attempt.address.parse() {
                 Ok(address) => self.connect(now, target, address),
-                Err(_) => names.push(LookUp { purpose: names::Purpose::Peer(target), address, again }),
+                Err(_) => names.push(LookUp { purpose: names::Purpose::Peer(target), attempt }),
             }
         }
     }
 
-    /// Connects to a peer whose name was resolved, or records the failure.
-    pub(super) fn resolved(&mut self, now: Time, target: Target, address: io::Result<SocketAddr>) {
-        match address {
-            Ok(address) => self.connect(now, target, address),
+    /// See [`Links::addresses_at`].
+    pub(super) fn addresses_at(&self, address: &str) -> Vec<String> {
+        self.links.addresses_at(address)
+    }
+
+    /// Records the answer for the name in `address`. [`Peers::timers`] then connects.
+    pub(super) fn resolved(&mut self, now: Time, target: Target, address: &str, answer: Answer) {
+        match answer {
+            Ok(found) => self.links.resolved(now, target, address, found),
             Err(error) => {
                 self.complain(now, format!("cannot resolve the address of {target}: {error}"));
                 self.links.dial_failed(now, target);

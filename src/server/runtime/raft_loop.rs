@@ -15,7 +15,7 @@ use engine::metrics::{Counter, Measure, Recorder};
 use engine::node::receipt::{Explained, OpenReceipt, Trace, What};
 use engine::raft::{Append, Raft};
 use engine::replica::{
-    Completion, Effect, Effects, Enrolment, FetchSnapshot, Input, Mark, PeerMessage, Published, Replica, Request, Stop,
+    Completion, Effect, Effects, Enrolment, Input, Mark, PeerMessage, Published, Replica, Request, Stop,
 };
 use engine::time::Time;
 use log::{error, info};
@@ -83,10 +83,7 @@ pub(super) struct RaftLoop {
     peers: Peers,
     place: Place<Poll>,
     links: Links,
-    /// A snapshot fetch that waits for the sender's name to be resolved.
-    fetch: Option<FetchSnapshot>,
-    /// The last snapshot fetch failed.
-    has_fetch_failed: bool,
+    fetch: snapshots::Source,
     recorder: Recorder,
     process: Arc<Process>,
     /// The arrival time of the oldest write that is held for batching.
@@ -170,8 +167,7 @@ impl RaftLoop {
             peers,
             place,
             links,
-            fetch: None,
-            has_fetch_failed: false,
+            fetch: snapshots::Source::default(),
             recorder: process.recorder(),
             process,
             waiting_since: None,
@@ -345,7 +341,7 @@ impl RaftLoop {
         while let Some(mut batch) = self.links.done.take() {
             for input in batch.drain(..) {
                 if let Input::SnapshotFetched(result) = &input {
-                    self.has_fetch_failed = result.is_err();
+                    self.fetch.ended(now, result.is_ok());
                 }
                 self.replica.step(now, input);
             }
@@ -357,10 +353,10 @@ impl RaftLoop {
         while let Some(mut batch) = self.links.found.take() {
             all.append(&mut batch);
         }
-        for Found { purpose, address } in all {
+        for Found { purpose, address, answer } in all {
             match purpose {
-                Purpose::Peer(node) => self.peers.resolved(now, node, address),
-                Purpose::Snapshot(node) => self.resolved(now, node, address),
+                Purpose::Peer(node) => self.peers.resolved(now, node, &address, answer),
+                Purpose::Snapshot(node) => self.resolved(now, node, &address, answer),
             }
         }
     }
@@ -399,7 +395,7 @@ impl RaftLoop {
             Effect::TakeSnapshot(wanted) => self.links.jobs.batch().push(Job::Take(Box::new(wanted))),
             Effect::Retired(state) => self.installed(state),
             Effect::Discarded(state) => self.links.jobs.batch().push(Job::Drop(state)),
-            Effect::FetchSnapshot(wanted) => self.fetch(wanted),
+            Effect::FetchSnapshot(wanted) => self.fetch(now, wanted),
             Effect::Seen(starts) => self.links.jobs.batch().push(Job::Remember(starts)),
             Effect::Enrolment(record) => self.links.jobs.batch().push(Job::Enrol(record)),
             Effect::Members(members) => self.set_members(now, &members, seen),
@@ -425,7 +421,7 @@ impl RaftLoop {
             let is_replaced = self.set_aside.take_if(|theirs| *theirs == cluster).is_some();
             self.links.jobs.batch().extend(is_replaced.then_some(Job::Forget));
         }
-        self.peers.set_members(now, members);
+        self.peers.set_members(now, members, &self.replica);
         let after = self.replica.raft().map(|raft| raft.configuration().clone());
         let before = std::mem::replace(&mut seen.configuration, after.clone());
         if let Some((before, after)) = before.zip(after) {

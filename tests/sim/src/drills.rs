@@ -95,7 +95,7 @@ impl World {
         let is_refused = effects.stop.is_some();
         effects.deliver(|effect| {
             if let Effect::Members(members) = effect {
-                process.links.set_members(local, &members);
+                process.links.set_members(local, &members, &process.replica);
             }
         });
         if is_refused {

@@ -124,7 +124,8 @@ impl World {
             Effect::Seen(seen) => self.process(id).starts.remember(seen),
             Effect::Enrolment(record) => self.bulk_job(id, |bulk| bulk.unstored = Some(record)),
             Effect::Members(members) => {
-                self.process(id).links.set_members(local, &members);
+                let process = self.process(id);
+                process.links.set_members(local, &members, &process.replica);
                 self.nodes[id as usize].forget_damaged_files();
             }
             Effect::Disconnect(peer) => self.disconnect(id, local, peer),

@@ -4,12 +4,15 @@
 //! address, or that has the same disk id as a connected process. A [`CopyCheck`] tracks the check. If a different process answers the probe,
 //! the connecting process is a copy or has exited. A restart cannot explain the difference: the old process exits before the new one starts,
 //! but the probe was answered after the connection was made.
+//!
+//! A member may have several peer URLs, and a name several IP addresses. One answer settles a check, but the original counts as gone only
+//! after a whole [`Pass`] over all of them (C-176).
 
 use protocol::format::{Hello, HelloReply, Member, Refusal, Start};
 use protocol::reply::Reason;
 use protocol::{Index, NodeId, Term};
 
-use super::{Connection, LinkAction, Links, Stage, Target};
+use super::{Connection, LinkAction, Links, Route, Stage, Target};
 use crate::limits;
 use crate::node::greeting::refused_as;
 use crate::replica::{self, Replica};
@@ -48,6 +51,25 @@ pub(super) enum Probed {
     /// The address refuses connections, or the node there has a different disk id.
     Vacant,
     Silent,
+}
+
+/// The probes of all addresses of one member.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Pass {
+    began: Time,
+    has_answer: bool,
+    has_silence: bool,
+    /// The probe in flight has no result yet. Only its first result counts, because a refused connection also closes.
+    awaits_result: bool,
+}
+
+impl Pass {
+    pub(super) fn begin_attempt(&mut self, now: Time, is_first: bool) {
+        if is_first {
+            *self = Pass { began: now, ..Pass::default() };
+        }
+        self.awaits_result = true;
+    }
 }
 
 impl<K: Copy + Ord> Links<K> {
@@ -102,7 +124,7 @@ impl<K: Copy + Ord> Links<K> {
     /// Records that the target's host refused the connection. A refusal is the only failure that proves that no process listens there.
     pub fn connection_refused(&mut self, now: Time, target: Target) {
         if let Target::Original(node) = target {
-            self.apply_probe(now, node, Probed::Vacant);
+            self.note_probe(now, node, Probed::Vacant);
         }
     }
 
@@ -123,10 +145,8 @@ impl<K: Copy + Ord> Links<K> {
             HelloReply::Refused(refusal) if refusal.reason != Reason::WrongCluster => Probed::Silent,
             HelloReply::Accepted(_) | HelloReply::Refused(_) => Probed::Vacant,
         };
-        if let Some(route) = self.route(Target::Original(node)) {
-            route.dial.failed(now);
-            self.apply_probe(now, node, probed);
-        }
+        self.note_probe(now, node, probed);
+        self.dial_failed(now, Target::Original(node));
         let is_copy = self.connected_as(node).is_some_and(|known| self.state_of(known) == Some(State::Copy));
         if let Some(copy) = self.of(node).filter(|_| is_copy) {
             self.closed(now, copy, replica);
@@ -137,9 +157,25 @@ impl<K: Copy + Ord> Links<K> {
         LinkAction::Drop("the probe is complete")
     }
 
-    /// Applies a probe's result to each [`CopyCheck`] that was already open when the probe began. Probing continues while any remains open.
-    pub(super) fn apply_probe(&mut self, now: Time, node: NodeId, probed: Probed) {
-        let Some(began) = self.route(Target::Original(node)).map(|route| route.called) else { return };
+    /// Records the result of the probe in flight. Call this before the dial moves on to the next address.
+    pub(super) fn note_probe(&mut self, now: Time, node: NodeId, probed: Probed) {
+        let Some(Route { pass, dial, called, .. }) = self.route(Target::Original(node)) else { return };
+        if !std::mem::take(&mut pass.awaits_result) {
+            return;
+        }
+        pass.has_answer |= matches!(probed, Probed::Answered(..));
+        pass.has_silence |= matches!(probed, Probed::Silent);
+        let (began, result) = match probed {
+            Probed::Answered(..) => (*called, probed),
+            _ if pass.has_answer || !dial.ends_pass() => return,
+            _ if pass.has_silence => (pass.began, Probed::Silent),
+            _ => (pass.began, Probed::Vacant),
+        };
+        self.apply_probe(now, node, began, result);
+    }
+
+    /// Applies a result to each [`CopyCheck`] that was already open when its probes `began`. Probing continues while any remains open.
+    fn apply_probe(&mut self, now: Time, node: NodeId, began: Time, probed: Probed) {
         for check in self.copy_checks.iter_mut().filter(|check| check.node == node) {
             check.state = match (check.state, probed) {
                 (State::Open(since), _) if since > began => continue,

@@ -43,7 +43,7 @@ impl Rig {
             Store::new(),
         );
         let mut links = Links::new(NodeId(1), Vec::new(), &["seed:2".to_owned()], 1);
-        links.set_members(Time(0), &[member(0), member(1), member(2)]);
+        links.set_members(Time(0), &[member(0), member(1), member(2)], &replica);
         Rig { now: Time(0), replica, links, next: 0 }
     }
 
@@ -273,6 +273,60 @@ fn a_process_has_moved_once_the_recorded_address_refuses_or_stays_silent_c77() {
     rig.calls();
     rig.dial(ORIGINAL, Hello { incarnation: Incarnation(9), ..rig.hello(2, 1) });
     assert!(matches!(rig.accept(elsewhere(&rig, 4)).1 .1, LinkAction::Up { .. }), "another disk is there");
+}
+
+impl Rig {
+    /// Gives node 2 a second peer URL.
+    fn with_two_urls() -> Rig {
+        let mut rig = Rig::new();
+        let urls = vec!["http://other:2".to_owned(), "http://node-2:2".to_owned()];
+        rig.links = Links::new(NodeId(1), Vec::new(), &[], 1).with_peer_urls(&[urls]);
+        rig.links.set_members(rig.now, &[member(0), member(1), member(2)], &rig.replica);
+        rig
+    }
+
+    /// Waits for the next call to `target`, and returns its address.
+    fn next_call(&mut self, target: Target) -> String {
+        self.now += Span::secs(2);
+        let mut calls = std::iter::from_fn(|| self.links.call(self.now));
+        calls.find(|call| call.target == target).expect("a call is due").attempt.address
+    }
+}
+
+#[test]
+fn a_member_is_dialled_at_each_of_its_peer_urls_c176() {
+    let mut rig = Rig::with_two_urls();
+    let target = Target::Node(NodeId(2));
+    assert_eq!(rig.next_call(target), "node-2:2");
+    rig.dial(target, rig.hello(0, 1));
+    assert_eq!(rig.next_call(target), "other:2", "another node has answered");
+    // No leader has accepted this process, so it is admitted at once only at a recorded address.
+    assert!(matches!(rig.dial(target, rig.hello(2, 4)).1 .1, LinkAction::Up { .. }));
+}
+
+#[test]
+fn the_original_is_looked_for_at_all_of_its_addresses_c176() {
+    for answers_at in [Some(0), Some(1), Some(2), None] {
+        let mut rig = Rig::with_two_urls();
+        rig.accept(elsewhere(&rig, 4));
+        assert_eq!(rig.next_call(ORIGINAL), "node-2:2");
+        rig.links.resolved(rig.now, ORIGINAL, "node-2:2", vec!["[::2]:2".to_owned(), "192.0.2.2:2".to_owned()]);
+        for (position, address) in ["[::2]:2", "192.0.2.2:2", "other:2"].into_iter().enumerate() {
+            assert!(refusal(&rig.accept(elsewhere(&rig, 4)).1).contains("it is at a new address"), "{address} is left");
+            assert_eq!(rig.next_call(ORIGINAL), address);
+            if answers_at == Some(position) {
+                rig.dial(ORIGINAL, rig.hello(2, 3));
+                break;
+            }
+            rig.links.connection_refused(rig.now, ORIGINAL);
+            rig.links.dial_failed(rig.now, ORIGINAL);
+        }
+        let (_, answer) = rig.accept(elsewhere(&rig, 4));
+        match answers_at {
+            Some(_) => assert!(refusal(&answer).contains("is a copy")),
+            None => assert!(matches!(answer.1, LinkAction::Up { .. })),
+        }
+    }
 }
 
 /// A member has moved to a new machine without this node's knowledge. The old machine is running again, with an outdated data directory.

@@ -51,9 +51,9 @@ pub(super) enum NoAnswer {
 
 type Answered = Result<Answer, NoAnswer>;
 
-/// The threads that ask the other members, by node id and peer address.
+/// The threads that ask the other members, by node id and peer addresses.
 #[derive(Default)]
-pub(super) struct PeerThreads(BTreeMap<(NodeId, String), PeerThread>);
+pub(super) struct PeerThreads(BTreeMap<(NodeId, Vec<String>), PeerThread>);
 
 struct PeerThread {
     queries: Sender<(Query, Sender<Answered>)>,
@@ -73,7 +73,7 @@ impl PeerThreads {
     /// Asks all members at once, including this node. The answers are sorted by node id.
     pub(super) fn ask_all(&mut self, process: &Arc<Process>, query: &Query) -> Vec<(NodeId, Answered)> {
         let others = process.published.members().into_iter().filter(|member| member.id != process.config.id);
-        let others: Vec<_> = others.map(|member| (member.id, member.peer_address)).collect();
+        let others: Vec<_> = others.map(|member| (member.id, process.published.peer_addresses(&member))).collect();
         self.0.retain(|member, _| others.contains(member));
         let asked: Vec<_> = others
             .iter()
@@ -98,7 +98,7 @@ impl PeerThreads {
 
 impl PeerThread {
     /// Starts a thread, which ends when the result is dropped. If it cannot be started, the member counts as silent.
-    fn spawn(process: &Arc<Process>, member: &(NodeId, String)) -> PeerThread {
+    fn spawn(process: &Arc<Process>, member: &(NodeId, Vec<String>)) -> PeerThread {
         let ((queries, asked), process, member) =
             (bounded::<(Query, Sender<Answered>)>(1), process.clone(), member.clone());
         let _ = thread(format!("ask-{}", member.0), move || {
@@ -129,7 +129,7 @@ fn own_answer(process: &Process, query: &Query) -> Answered {
     Ok(Answer { status: process.status(system::now()), json, took: Duration::ZERO, middle_ms: system::wall_clock_ms() })
 }
 
-fn ask(process: &Process, member: &(NodeId, String), kept: &mut Option<Blocking>, query: &Query) -> Answered {
+fn ask(process: &Process, member: &(NodeId, Vec<String>), kept: &mut Option<Blocking>, query: &Query) -> Answered {
     let mut reused = kept.take().map(|mut connection| {
         connection.send(encoded(Request::Status))?;
         receive_status(&mut connection).map(|status| (connection, status))
@@ -156,7 +156,7 @@ fn ask(process: &Process, member: &(NodeId, String), kept: &mut Option<Blocking>
 }
 
 /// Connects to a member, and reads its status.
-fn connect(process: &Process, (node, address): &(NodeId, String)) -> Result<(Blocking, NodeStatus), NoAnswer> {
+fn connect(process: &Process, (node, addresses): &(NodeId, Vec<String>)) -> Result<(Blocking, NodeStatus), NoAnswer> {
     let refused = |why: &str| Err(NoAnswer::Refused(why.to_owned()));
     let Some(own) = process.diagnostics.threads().raft.run(|replica| replica.hello()) else {
         return Err(NoAnswer::Silent("this node is too busy to ask it".to_owned()));
@@ -164,7 +164,7 @@ fn connect(process: &Process, (node, address): &(NodeId, String)) -> Result<(Blo
     let dial = |address| {
         process.certificates.as_ref().map_or_else(|| Stream::dial(address), |certificates| certificates.dial(address))
     };
-    let mut connection = Blocking::connect(address, dial, Duration::from_millis(PEER_TIMEOUT_MS))?;
+    let mut connection = Blocking::connect(addresses, dial, Duration::from_millis(PEER_TIMEOUT_MS))?;
     let (cluster, mut frames) = (own.cluster, Vec::new());
     Hello { purpose: Purpose::Snapshot, ..own }.encode(&mut frames);
     frames.extend(encoded(Request::Status));

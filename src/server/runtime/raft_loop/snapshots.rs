@@ -1,11 +1,11 @@
 //! Passes snapshot work from the replica to the bulk worker.
 
-use std::io;
 use std::net::SocketAddr;
 
 use diagnostics::EventKind;
 use engine::kv::Retired;
 use engine::metrics::Counter;
+use engine::node::dial::Dial;
 use engine::node::snapshot_fetcher::Wanted;
 use engine::replica::{FetchSnapshot, Input};
 use engine::time::Time;
@@ -14,7 +14,26 @@ use protocol::NodeId;
 
 use super::RaftLoop;
 use crate::runtime::bulk_worker::{Fetch, Job};
-use crate::runtime::names::{LookUp, Purpose};
+use crate::runtime::names::{Answer, LookUp, Purpose};
+
+/// The address from which snapshots are fetched. After a failure, the next fetch tries the sender's next address (C-176).
+#[derive(Default)]
+pub(super) struct Source {
+    /// Only its order of addresses is used, because Raft decides when to fetch.
+    dial: Option<Dial>,
+    /// A fetch that waits for the sender's name to be resolved.
+    unresolved: Option<FetchSnapshot>,
+}
+
+impl Source {
+    pub(super) fn ended(&mut self, now: Time, has_succeeded: bool) {
+        match &mut self.dial {
+            Some(dial) if has_succeeded => dial.succeeded(),
+            Some(dial) => dial.failed(now),
+            None => {}
+        }
+    }
+}
 
 impl RaftLoop {
     /// Reports that a fetched snapshot was installed, and has the bulk worker free the state that it has replaced.
@@ -34,24 +53,32 @@ impl RaftLoop {
     }
 
     /// Continues a fetch after the sender's name was resolved.
-    pub(super) fn resolved(&mut self, now: Time, node: NodeId, address: io::Result<SocketAddr>) {
-        let Some(wanted) = self.fetch.take_if(|wanted| wanted.from == node) else { return };
-        match address {
-            Ok(address) => self.fetch_from(&wanted, address),
+    pub(super) fn resolved(&mut self, now: Time, node: NodeId, address: &str, answer: Answer) {
+        let Some(wanted) = self.fetch.unresolved.take_if(|wanted| wanted.from == node) else { return };
+        let dial = self.fetch.dial.as_mut().expect("it has chosen the name");
+        match answer {
+            Ok(found) => {
+                dial.resolved(now, address, found);
+                self.fetch(now, wanted);
+            }
             Err(error) => {
+                dial.failed(now);
                 let why = format!("cannot resolve the address of node {node}: {error}");
                 self.replica.step(now, Input::SnapshotFetched(Err(why)));
             }
         }
     }
 
-    pub(super) fn fetch(&mut self, wanted: FetchSnapshot) {
-        match wanted.address.parse() {
+    pub(super) fn fetch(&mut self, now: Time, wanted: FetchSnapshot) {
+        let addresses = self.peers.addresses_at(&wanted.address);
+        let dial = self.fetch.dial.get_or_insert_with(|| Dial::new(now, addresses.clone(), false, 0));
+        dial.set_addresses(addresses);
+        let attempt = dial.start();
+        match attempt.address.parse() {
             Ok(address) => self.fetch_from(&wanted, address),
             Err(_) => {
-                let (purpose, address) = (Purpose::Snapshot(wanted.from), wanted.address.clone());
-                self.links.names.batch().push(LookUp { purpose, address, again: self.has_fetch_failed });
-                self.fetch = Some(wanted);
+                self.links.names.batch().push(LookUp { purpose: Purpose::Snapshot(wanted.from), attempt });
+                self.fetch.unresolved = Some(wanted);
             }
         }
     }
