@@ -114,3 +114,21 @@ fn a_volume_that_returns_after_its_replacement_becomes_a_new_disk_c33() {
     assert!(cluster.log(node).contains("it lies beneath the mount point"), "{}", cluster.log(node));
     load.finish().check(&cluster);
 }
+
+#[test]
+fn a_disk_error_while_damaged_data_is_set_aside_is_not_final_c34() {
+    let mut cluster = Cluster::start("aside-fails", 3);
+    cluster.wait_caught_up();
+    cluster.kill(2);
+    let files = fs::read_dir(cluster.data(2)).expect("it is there").map(|file| file.expect("it can be listed"));
+    for segment in files.filter(|file| file.file_name().to_string_lossy().starts_with("log-")) {
+        fs::remove_file(segment.path()).expect("it was listed");
+    }
+    let obstacle = cluster.data(2).join("DAMAGED.tmp");
+    fs::create_dir(&obstacle).expect("it is new");
+    cluster.start_node(2);
+    assert_eq!(cluster.wait_exit(2, LONG), Some(74), "{}", cluster.log(2));
+    fs::remove_dir(&obstacle).expect("it is there");
+    cluster.start_node(2);
+    cluster.wait_for_log(2, LONG, "asks its cluster for a new copy");
+}

@@ -10,7 +10,7 @@ pub const IMPOSSIBLE: i32 = 70;
 pub const BUSY: i32 = 73;
 /// The disk failed.
 pub const IO: i32 = 74;
-/// A temporary failure: a name or an address of this machine is not available yet. Start the server again.
+/// A temporary failure: a name, an address or a certificate of this machine is not usable yet. Start the server again.
 pub const TRY_AGAIN: i32 = 75;
 /// The configuration or the data was refused.
 pub const REFUSED: i32 = 78;

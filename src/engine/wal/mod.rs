@@ -591,15 +591,22 @@ fn owner(meta: &Meta) -> Option<Owner> {
     Some(Owner { cluster: identity.cluster, node: meta.node, incarnation: meta.incarnation })
 }
 
-/// The cluster and incarnation of a data directory, from its meta files or else from any readable segment.
-pub fn directory_identity(disk: &Disk, dir: &Path) -> Option<(ClusterId, Incarnation)> {
-    if let Ok(meta) = MetaFiles::read(disk, dir) {
-        return meta.identity.map(|identity| (identity.cluster, meta.incarnation));
+/// The cluster and incarnation of a data directory, from its meta files or else from any readable segment. Returns
+/// `None` if no file names them, and an error if the disk has failed to read a file that might.
+pub fn directory_identity(disk: &Disk, dir: &Path) -> Result<Option<(ClusterId, Incarnation)>, WalError> {
+    let mut errors = match MetaFiles::read(disk, dir) {
+        Ok(meta) => return Ok(meta.identity.map(|identity| (identity.cluster, meta.incarnation))),
+        Err(error) => vec![error],
+    };
+    let names = disk.list(dir).map_err(WalError::io("list", dir))?;
+    for name in names.iter().filter(|name| segment::is_segment(name)) {
+        match segment::Segment::open(disk, dir.join(name)) {
+            Ok(segment) => return Ok(Some((segment.header.owner.cluster, segment.header.owner.incarnation))),
+            Err(error) => errors.push(error),
+        }
     }
-    let names = disk.list(dir).ok()?;
-    let mut segments = names.iter().filter(|name| segment::is_segment(name)).map(|name| dir.join(name));
-    let owner = segments.find_map(|path| segment::Segment::open(disk, path).ok())?.header.owner;
-    Some((owner.cluster, owner.incarnation))
+    let may_pass = |error: &WalError| matches!(error, WalError::Disk(failed) if failed.source.kind() != std::io::ErrorKind::NotFound);
+    errors.into_iter().find(may_pass).map_or(Ok(None), Err)
 }
 
 /// Reads the meta files, or creates them with a new incarnation if the directory is new (C-17).

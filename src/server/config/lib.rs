@@ -48,7 +48,7 @@ pub enum ConfigError {
     Usage(String),
     /// A setting is invalid. Exit code 78.
     Refused(String),
-    /// A host name needed to identify this node does not resolve yet. Exit code 75 (try again).
+    /// A host name needed to identify this node does not resolve yet, or its certificate is not valid yet. Exit code 75 (try again).
     NotYet(String),
 }
 

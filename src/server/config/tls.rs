@@ -91,9 +91,7 @@ pub(super) fn load(
     }
     let policy = policy(typed)?;
     let files = files(typed, id, warnings)?;
-    let refused =
-        |FileError { key, path, why }| ConfigError::Refused(format!("{} {}: {why}", typed.name(key), path.display()));
-    let material = Contents::read(&files).and_then(|contents| contents.check(&policy.nodes)).map_err(refused)?;
+    let material = material(typed, &files, &policy.nodes, members)?;
     warnings.extend(material.validity.warning(UnixTime::now().as_secs() as i64));
     for FileError { key, path, why, .. } in &material.warnings {
         warnings.push(format!("{} {}: {why}", typed.name(key), path.display()));
@@ -106,6 +104,33 @@ pub(super) fn load(
         }
     }
     Ok(Some(TlsConfig { files, hosts, credentials: Arc::new(Credentials::new(policy, material)) }))
+}
+
+/// Reads and checks the files. Dates are no reason to refuse them if time cures that, or if nobody gets the certificate.
+fn material(
+    typed: &MergedSettings,
+    files: &Files,
+    rule: &NodeRule,
+    members: &[Member],
+) -> Result<Material, ConfigError> {
+    let check_at = |time| Contents::read(files)?.check_at(rule, time);
+    let now = UnixTime::now();
+    let FileError { key, path, why, valid_at } = match check_at(now) {
+        Ok(material) => return Ok(material),
+        Err(error) => error,
+    };
+    let text = format!("{} {}: {why}", typed.name(key), path.display());
+    let is_used = match &typed.etcd {
+        Some(etcd) => etcd.member.initial_cluster.len() > 1 || etcd.member.is_existing,
+        None => members.len() > 1 || typed.settings.join.is_some() || files.server.is_none(),
+    };
+    match valid_at {
+        // A machine may boot with a clock that is behind.
+        Some(begins) if begins > now => Err(ConfigError::NotYet(text)),
+        // The material's validity then causes a warning.
+        Some(expired) if !is_used => check_at(expired).map_err(|_| ConfigError::Refused(text)),
+        _ => Err(ConfigError::Refused(text)),
+    }
 }
 
 fn policy(typed: &MergedSettings) -> Result<Policy, ConfigError> {

@@ -33,7 +33,7 @@ impl DataDirectory {
     pub fn set_aside(&self, why: &str) -> Result<FormerIdentity, WalError> {
         let _lock = self.lock()?;
         let unknown = || WalError::Refused { reason: "no file identifies the node's cluster".to_owned() };
-        let (cluster, incarnation) = wal::directory_identity(&self.disk, &self.path).ok_or_else(unknown)?;
+        let (cluster, incarnation) = wal::directory_identity(&self.disk, &self.path)?.ok_or_else(unknown)?;
         let former = FormerIdentity { cluster, incarnation };
         self.mark_damaged(former, why)?;
         self.move_aside()?;

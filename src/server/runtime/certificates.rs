@@ -187,7 +187,7 @@ fn renew(credentials: &Credentials, files: &Files, hosts: &CertifiedHosts) -> Re
             "the certificate no longer names {host}, so {others} would refuse it; issue it with `--host {host}`, or restart the node \
              if that is intended"
         );
-        return Err(FileError { key, path: path.clone(), why });
+        return Err(FileError { key, path: path.clone(), why, valid_at: None });
     }
     Ok(Some(credentials.renewed(material)))
 }

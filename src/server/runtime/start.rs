@@ -116,7 +116,12 @@ fn set_damaged_data_aside(
              start the node with --join and the address of one of them; otherwise `raftkv recover plan` shows what can be saved",
         ));
     }
-    directory.set_aside(&why.to_string()).map_err(|error| refused(&format!("The data cannot be set aside: {error}")))
+    directory.set_aside(&why.to_string()).map_err(|error| not_set_aside(&why.to_string(), &error))
+}
+
+/// The exit code is that of the `error`, because a full disk or a held lock may pass.
+fn not_set_aside(why: &str, error: &wal::WalError) -> StartError {
+    StartError { exit_code: error.exit_code(), text: format!("{why}. The data cannot be set aside: {error}") }
 }
 
 /// Restarts the node with empty data and a new disk id, because of `why` (C-33, C-34). Marks the data as damaged and re-executes the process,
@@ -125,7 +130,8 @@ pub(super) fn restart_with_new_disk(process: &Process, former: FormerIdentity, w
     match process.directory().mark_damaged(former, why) {
         Ok(()) => restart(why),
         Err(error) => {
-            Stop { exit_code: exit::REFUSED, text: format!("{why}. The data cannot be set aside: {error}"), mark: None }
+            let StartError { exit_code, text } = not_set_aside(why, &error);
+            Stop { exit_code, text, mark: None }
         }
     }
 }

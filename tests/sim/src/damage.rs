@@ -369,7 +369,7 @@ impl World {
 
     /// Returns the cluster id and disk id of a node's disk, if any file still records them.
     pub fn former(&self, id: u32) -> Option<(ClusterId, Incarnation)> {
-        wal::directory_identity(&self.nodes[id as usize].files(), Path::new(DATA))
+        wal::directory_identity(&self.nodes[id as usize].files(), Path::new(DATA)).ok().flatten()
     }
 
     /// Whether a node's disk may be wiped. At least one disk must keep a record of the cluster.

@@ -42,12 +42,10 @@ impl World {
             node.disk.crash_at(operation);
         }
         let started = node.boot(now, &self.profile);
-        // Setting damaged files aside reports an unreadable disk as one that names no cluster.
-        let is_cut_under_flags = node.flags.is_some() && cut_at.is_some_and(|at| node.disk.operations() + 1 >= at);
         match started {
             Ok(()) if loses_power => return self.crash(id, true, Span::millis(10)),
             Ok(()) => {}
-            Err(error) if is_cut_under_flags || loses_power && error.exit_code == exit::IO => {
+            Err(error) if loses_power && error.exit_code == exit::IO => {
                 engine::mark!("simulation: power lost during a start");
                 self.crash(id, true, Span::millis(10));
                 return self.note_interrupted_start(id);

@@ -94,6 +94,27 @@ fn config_check_reads_the_files_and_knows_which_ports_they_guard() {
 }
 
 #[test]
+fn dates_refuse_a_certificate_only_if_it_is_used_and_time_cannot_help() {
+    let ca = Identity::ca();
+    let cluster = prepare("tls-dates", 1, &ca, &[]);
+    ca.node().install(&cluster.dir, "server", "");
+    let for_clients = "--tls-server-cert=server.cert --tls-server-key=server.key";
+    let with_peers = format!("{for_clients} --peers=0=127.0.0.1:1/127.0.0.1:2,1=127.0.0.1:3/127.0.0.1:4");
+    for (years, flags, code, words) in [
+        ([4000, 4001], "", 75, "is not valid before 4000-01-01"),
+        ([2001, 2002], "", 78, "expired on 2002-01-01"),
+        ([2001, 2002], &with_peers, 78, "expired on 2002-01-01"),
+        ([2001, 2002], for_clients, 0, "expired on 2002-01-01 00:00 UTC: renew it"),
+    ] {
+        let [from, until] = years.map(|year| date_time_ymd(year, 1, 1));
+        let node = ca.issue(node_params(), |params| (params.not_before, params.not_after) = (from, until));
+        node.install(&cluster.dir, 0, &ca.pem);
+        let said = check(&cluster, flags);
+        assert!(said.0 == code && said.1.contains(words), "{years:?} {flags}: {said:?}");
+    }
+}
+
+#[test]
 fn the_warning_begins_14_days_ahead_or_in_a_short_life_s_last_quarter() {
     for (not_after, first) in [(90 * DAY, 76 * DAY), (DAY, DAY * 3 / 4)] {
         let validity = Validity { not_before: 0, not_after };

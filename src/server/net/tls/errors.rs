@@ -2,6 +2,7 @@
 
 use std::io;
 
+use rustls::pki_types::UnixTime;
 use rustls::{CertificateError, Error, InvalidMessage};
 
 use super::certificate::date;
@@ -19,6 +20,15 @@ pub fn explain(error: &io::Error) -> String {
             "it does not speak TLS; all nodes need `tls = accept` before one has `prefer`".to_owned()
         }
         _ => error.to_string(),
+    }
+}
+
+/// For a certificate that was refused for its dates, returns the nearest time that lies within them.
+pub(super) fn valid_at(error: &Error) -> Option<UnixTime> {
+    match error {
+        Error::InvalidCertificate(CertificateError::NotValidYetContext { not_before, .. }) => Some(*not_before),
+        Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. }) => Some(*not_after),
+        _ => None,
     }
 }
 

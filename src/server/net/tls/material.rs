@@ -78,12 +78,16 @@ impl Contents {
 
     /// Checks that the files currently identify a node of this cluster.
     pub fn check(self, rule: &NodeRule) -> Result<Material, FileError> {
+        self.check_at(rule, UnixTime::now())
+    }
+
+    pub fn check_at(self, rule: &NodeRule, now: UnixTime) -> Result<Material, FileError> {
         let node_cas = self.node.as_ref().map(|(_, ca)| read_ca_certs(ca, rule)).transpose()?;
         let (ca_certs, of_cas) = node_cas.unwrap_or_default();
         let trust = Trust { ca_certs, revocations: read_revocations(&self.crls)? };
         let client_ca_certs =
             self.client_ca.as_ref().map(|ca| read_ca_certs(ca, rule)).transpose()?.map(|(all, _)| all);
-        let node = self.node.as_ref().map(|(own, _)| own.identity(&trust, of_cas, rule)).transpose()?;
+        let node = self.node.as_ref().map(|(own, _)| own.identity(&trust, of_cas, rule, now)).transpose()?;
         let (mut identity, of_node) = node.unzip();
         let mut warnings = Vec::new();
         if let Some(identity) = &mut identity {
@@ -133,13 +137,16 @@ impl Pair {
         trust: &Trust,
         of_cas: Vec<Validity>,
         rule: &NodeRule,
+        now: UnixTime,
     ) -> Result<(Identity, Validity), FileError> {
-        let now = UnixTime::now();
         let key = self.certified_key(rule)?;
         let (own, intermediates) = key.cert.split_first().expect("a file without a certificate is refused");
         let verified =
             NodeVerifier::new(trust.clone(), rule.clone(), AllowedNames::default()).verify(own, intermediates, now);
-        verified.map_err(|error| self.cert.error(explain_invalid_node_cert(&error, own, rule)))?;
+        verified.map_err(|error| FileError {
+            valid_at: errors::valid_at(&error),
+            ..self.cert.error(explain_invalid_node_cert(&error, own, rule))
+        })?;
         let (issuers, validities): (Vec<_>, Vec<_>) = std::iter::zip(trust.ca_certs.clone(), of_cas)
             .filter(|(ca, _)| verify_issued(slice::from_ref(ca), Usage::Server, own, intermediates, now).is_ok())
             .unzip();

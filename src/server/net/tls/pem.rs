@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use engine::limits::tls::FILE_BYTES_MAX;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::UnixTime;
 
 /// An error in a TLS file. It never quotes the contents, which may be a private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,6 +17,8 @@ pub struct FileError {
     pub path: PathBuf,
     /// The cause and the remedy.
     pub why: String,
+    /// If a certificate was refused for its dates, the nearest time that lies within them.
+    pub valid_at: Option<UnixTime>,
 }
 
 /// A file's contents, with its path and the setting that names it.
@@ -45,7 +48,7 @@ impl PemFile {
     }
 
     pub fn error(&self, why: impl Into<String>) -> FileError {
-        FileError { key: self.key, path: self.path.clone(), why: why.into() }
+        FileError { key: self.key, path: self.path.clone(), why: why.into(), valid_at: None }
     }
 }
 
