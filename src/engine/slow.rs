@@ -51,6 +51,8 @@ pub enum Ending {
     Pending,
     /// The client has cancelled the request, or the connection was closed.
     Abandoned,
+    /// The request has begun a wait for a rate limit, whose length is known.
+    Delayed,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -170,6 +172,7 @@ impl Ending {
             Ending::Unknown => "unknown",
             Ending::Pending => "pending",
             Ending::Abandoned => "abandoned",
+            Ending::Delayed => "delayed",
         }
     }
 }
@@ -204,10 +207,17 @@ impl SlowLog {
                 && (other.connection, other.arrived, &other.key) == (request.connection, request.arrived, &request.key)
         };
         state.recent.retain(|other| !is_earlier_report(other));
-        if state.recent.len() == SLOW_REQUESTS_KEPT {
-            state.recent.pop_front();
-        }
-        state.recent.push_back(request);
+        state.keep(request);
+    }
+
+    /// Records a request that waits for a rate limit. The operator has asked for that wait, so it gets no line. Only a
+    /// client's latest is kept, so that a limited flood does not push out the requests that are slow for other reasons.
+    pub(crate) fn add_delayed(&self, request: SlowRequest) {
+        let host = |request: &SlowRequest| request.address.map(|address| address.ip());
+        let is_of_same_client = |other: &SlowRequest| other.user == request.user && host(other) == host(&request);
+        let mut state = self.lock();
+        state.recent.retain(|other| other.ending != Ending::Delayed || !is_of_same_client(other));
+        state.keep(request);
     }
 
     /// Logs the number of requests that got no line, once no further line has come to carry that number.
@@ -221,6 +231,15 @@ impl SlowLog {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn keep(&mut self, request: SlowRequest) {
+        if self.recent.len() == SLOW_REQUESTS_KEPT {
+            self.recent.pop_front();
+        }
+        self.recent.push_back(request);
     }
 }
 

@@ -49,6 +49,8 @@ pub struct SpaceReport {
     pub capacity: Capacity,
     /// Free bytes, available to any process.
     pub free: u64,
+    /// Too few inodes are free, so the free bytes count as 0.
+    pub lacks_inodes: bool,
     /// Bytes in reserve.
     pub reserved: u64,
     /// Bytes that the log needs, free or in reserve, for all writes to be accepted.
@@ -109,7 +111,8 @@ impl Space {
                 Err(error) => self.reserve_error = Some(error),
             }
         }
-        if found.files < limits::FILES_KEPT {
+        let lacks_inodes = found.files < limits::FILES_KEPT;
+        if lacks_inodes {
             free = 0;
         }
         let log = free.saturating_add(self.log.bytes());
@@ -121,7 +124,7 @@ impl Space {
         let for_snapshots = if lacks_snapshot { Capacity::NoGrowth } else { Capacity::Enough };
         self.capacity = capacity(self.capacity, log, log_needs).lower(for_snapshots);
         let reserved = self.log.bytes() + self.snapshots.bytes();
-        Ok(SpaceReport { capacity: self.capacity, free, reserved, log_needs, snapshots_need })
+        Ok(SpaceReport { capacity: self.capacity, free, lacks_inodes, reserved, log_needs, snapshots_need })
     }
 
     /// The error, other than a full disk, that prevented the last check from resizing the reserves.

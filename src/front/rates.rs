@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use diagnostics::{Limit, Subject};
 use engine::bucket::Bucket;
-use engine::limits::floods::{RATE_BURST_MS, RATE_LIMITS_MAX};
+use engine::limits::floods::{RATE_BURST_MS, RATE_DELAY_REPORTED_MS, RATE_LIMITS_MAX};
 use engine::replica::ConnectionId;
 use engine::service::{Connection, Service};
 use engine::time::{Span, Time};
@@ -31,6 +31,8 @@ pub struct RateLimits {
     /// The version of `table`, so that io threads notice a change without the lock.
     version: AtomicU64,
     table: Mutex<Table>,
+    /// When the last wait for the limits in force ends, or 0 if they have delayed nothing.
+    delays_until: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -140,10 +142,17 @@ impl RateLimits {
         self.lock().in_force.clone()
     }
 
+    /// Whether the limits in force are delaying a request, or did so a short time ago.
+    pub fn has_delayed_recently(&self, now: Time) -> bool {
+        let until = Time(self.delays_until.load(Ordering::Relaxed));
+        until != Time(0) && now.since(until) < Span::millis(RATE_DELAY_REPORTED_MS)
+    }
+
     /// Debts are forgiven, because they were measured in time at the old rates.
     fn put_in_force(&self, table: &mut Table, limits: Vec<Limit>) {
         table.in_force = limits;
         table.accounts.clear();
+        self.delays_until.store(0, Ordering::Relaxed);
         table.version += 1;
         self.version.store(table.version, Ordering::Relaxed);
     }
@@ -270,7 +279,7 @@ impl Gate<'_> {
             Pass::Admitted(_) => return true,
             Pass::Waits(ticket) if ticket.version == self.limiter.version && ticket.begins > now => return false,
             Pass::Waits(ticket) => {
-                // The wait is the operator's wish, so it does not make the request slow.
+                // The wait is the operator's wish, and was reported by itself.
                 connection.received = now;
                 if ticket.version == self.limiter.version {
                     ticket.accounts = Accounts::default();
@@ -285,6 +294,8 @@ impl Gate<'_> {
             *pass = Pass::Admitted(bytes);
             return true;
         }
+        service.report_delayed(connection, begins - now, bytes);
+        self.limiter.shared.delays_until.fetch_max(begins.0, Ordering::Relaxed);
         let Limiter { version, waiting, last_number, delayed, .. } = &mut *self.limiter;
         let ticket =
             Ticket { begins, version: *version, accounts: self.meter.accounts.clone(), bytes, alive: Arc::new(()) };

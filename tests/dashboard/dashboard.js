@@ -24,6 +24,21 @@ const records = (count, keyOf) => Array.from({ length: count }, (_, number) => `
 const overflow = (page) => page.evaluate(() => Math.max(document.documentElement.scrollWidth - innerWidth,
   ...[...document.querySelectorAll("#view .scroll")].map((table) => table.scrollWidth - table.clientWidth)));
 
+withCluster("a stalled node is the headline and an event", 3, async (cluster, open) => {
+  const leader = await cluster.leader();
+  const stalled = (leader + 1) % 3;
+  const page = await open(leader);
+  await page.sees("#health", "All is well.");
+  const delay = ["--trace", "fdatasync", "--inject", "fdatasync:delay_enter=5s"];
+  const tracer = cluster.background("strace", "--follow-forks", "--attach", cluster.pid(stalled), "--output", "/dev/null", ...delay);
+  await page.sees("#health.bad", new RegExp(`^Node ${stalled} is stalled. .* tolerates no failure.*check its disk`));
+  await page.sees("#events", `Node ${stalled} is stalled`);
+  await page.keep("stalled");
+  tracer.kill();
+  await page.sees("#events", `Node ${stalled} is no longer stalled`);
+  await page.sees("#health", "All is well.");
+});
+
 withCluster("an election and the catching up can be watched", 5, async (cluster, open) => {
   await cluster.run("history", "on");
   const first = await cluster.leader();

@@ -40,10 +40,14 @@ class Cluster {
     return child;
   }
 
+  pid(node) {
+    const { processes } = JSON.parse(readFileSync(join(this.#directory, "raftkv-dev", "cluster.json")));
+    return processes.find(({ id }) => id === node).pid;
+  }
+
   // A process keeps running for a moment after SIGSTOP, so this waits for all its threads.
   async signal(node, name) {
-    const { processes } = JSON.parse(readFileSync(join(this.#directory, "raftkv-dev", "cluster.json")));
-    const { pid } = processes.find(({ id }) => id === node);
+    const pid = this.pid(node);
     process.kill(pid, name);
     const isStopped = (thread) => /\) T /.test(readFileSync(`/proc/${pid}/task/${thread}/stat`, "utf8"));
     while (name === "SIGSTOP" && !readdirSync(`/proc/${pid}/task`).every(isStopped)) await setTimeout(5);

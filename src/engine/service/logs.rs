@@ -164,6 +164,32 @@ impl Service {
         shared.slow.add(request, std::mem::take(omitted), shared.shows_keys());
     }
 
+    /// Records a request that must `wait` for a rate limit, if that makes it slow. It may not have been read yet, so only
+    /// its client and its size are known.
+    #[cold]
+    pub fn report_delayed(&mut self, connection: &mut Connection, wait: Span, request_bytes: usize) {
+        let is_slow = self.logs.shared.slow.threshold().is_some_and(|threshold| wait >= threshold);
+        if !is_slow || !connection.slow_reports.take(self.now) {
+            return;
+        }
+        let users = &self.known_users().users;
+        let user = users.name_of(connection.caller.user(users)).to_owned();
+        self.logs.shared.slow.add_delayed(SlowRequest {
+            arrived: self.now,
+            took: wait,
+            stage: "limit",
+            ending: Ending::Delayed,
+            user,
+            address: connection.caller.address,
+            connection: connection.number,
+            protocol: connection.protocol,
+            operation: "request",
+            key: Box::default(),
+            request_bytes,
+            reply_bytes: 0,
+        });
+    }
+
     /// Reports the oldest of the connection's writes in flight, if it is slow. The others wait for the same thing.
     pub fn report_unfinished(&mut self, connection: &mut Connection, ending: Ending) {
         let Some(mut oldest) = connection.writes.pop_front() else { return };

@@ -160,7 +160,10 @@ impl FrontEnd {
     }
 
     pub(crate) fn close(&mut self, client: &Client) {
-        client.calls.open.values().chain(&client.calls.reset).for_each(|call| self.pool.forget(call));
+        for call in client.calls.open.values().chain(&client.calls.reset) {
+            call.count_abandoned(&self.counts);
+            self.pool.forget(call);
+        }
     }
 
     /// Takes the buffered input and runs the calls that can continue.
@@ -305,6 +308,7 @@ impl FrontEnd {
         };
         for mut call in client.calls.reset.drain(..) {
             call.report_unfinished(context.service, context.connection, Ending::Abandoned);
+            call.count_abandoned(&self.counts);
             pool.end(call, &mut context);
         }
         // A contender that has given up may try again at once. Its new key must be written after the old one is removed.

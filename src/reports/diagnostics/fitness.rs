@@ -28,6 +28,8 @@ pub struct Machine {
     /// The type of the data directory's file system, if it is known.
     pub file_system: Option<String>,
     pub disk_free_bytes: Option<u64>,
+    /// `None` if the file system has no fixed number of inodes, and for an older version.
+    pub disk_free_inodes: Option<u64>,
     /// `None` if the node has not synced yet.
     pub sync_us: Option<Percentiles>,
     pub open_files_max: u64,
@@ -69,11 +71,11 @@ impl Machine {
             let known = FILE_SYSTEMS.iter().find(|(number, _)| *number == magic);
             known.map_or_else(|| format!("type {magic:#x}"), |(_, name)| (*name).to_owned())
         };
+        let space = rustix::fs::statvfs(directory).ok();
         Machine {
             file_system: rustix::fs::statfs(directory).ok().map(name),
-            disk_free_bytes: rustix::fs::statvfs(directory)
-                .ok()
-                .map(|found| found.f_bavail.saturating_mul(found.f_frsize)),
+            disk_free_bytes: space.as_ref().map(|space| space.f_bavail.saturating_mul(space.f_frsize)),
+            disk_free_inodes: space.filter(|space| space.f_files > 0).map(|space| space.f_favail),
             ..Machine::default()
         }
     }

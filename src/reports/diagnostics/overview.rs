@@ -28,6 +28,8 @@ pub struct Overview {
 pub struct Problem {
     pub kind: &'static str,
     pub is_warning: bool,
+    /// The nodes that have the problem, if it names any.
+    pub nodes: Vec<u32>,
     /// The finding with its remedy, as `raftkv status` prints it.
     pub text: String,
 }
@@ -134,7 +136,9 @@ pub enum EventKind {
     Member,
     Snapshot,
     Connection,
+    /// A failure begins.
     Down,
+    /// A failure ends.
     Up,
     /// The start of a process, or a kind that this version does not know.
     #[serde(other)]

@@ -64,7 +64,8 @@ impl SlowRequests {
     }
 }
 
-const STAGES: [(&str, &str); 12] = [
+const STAGES: [(&str, &str); 13] = [
+    ("limit", "a rate limit delays this client, last by this long; `raftkv clients limit` lists the limits"),
     ("queue", "waiting behind other requests; `raftkv top` shows who sends them"),
     ("election", "the node knew no leader; run `raftkv status`"),
     ("sync", "waiting for the leader's disk; `raftkv doctor` measures it"),

@@ -13,6 +13,8 @@ const BEHIND_MAX: u64 = 10_000;
 /// The status counter of a node that is open to everyone. It is not a note, because earlier clients take a note that
 /// they do not know for a problem.
 pub const OPEN_COUNTER: &str = "open_to_everyone";
+/// The same for a node whose rate limits have recently delayed a request.
+pub const LIMITED_COUNTER: &str = "rate_limited";
 
 /// A node as a client sees it.
 #[derive(Clone, Debug)]
@@ -77,7 +79,7 @@ pub fn judge(nodes: &[Node]) -> Vec<Finding> {
     if findings.is_empty() && !statuses.iter().copied().any(is_formed) {
         findings.push(Finding::new(Kind::NotFormed, "the cluster is not formed yet"));
     }
-    findings.extend(settings(&statuses).into_iter().chain(open(&statuses)));
+    findings.extend(settings(&statuses).into_iter().chain(flagged(&statuses)));
     findings.sort_by_key(|finding| finding.kind);
     findings
 }
@@ -135,12 +137,16 @@ fn settings(statuses: &[&NodeStatus]) -> Vec<Finding> {
     differences.chain(restarts.into_iter().map(restart)).collect()
 }
 
-/// Finds the nodes at which anyone on the network can write.
-fn open(statuses: &[&NodeStatus]) -> Option<Finding> {
-    let is_open = |status: &&&NodeStatus| status.counters.iter().any(|(name, _)| name == OPEN_COUNTER);
-    let nodes: Vec<u32> = statuses.iter().filter(is_open).map(|status| status.id.0).collect();
-    let text = "open to everyone: clients on other machines can write without a login or a certificate";
-    (!nodes.is_empty()).then(|| Finding { nodes, ..Finding::new(Kind::OpenToEveryone, text) })
+/// Finds the warnings that nodes report by a counter.
+fn flagged<'a>(statuses: &'a [&NodeStatus]) -> impl Iterator<Item = Finding> + 'a {
+    let open = "open to everyone: clients on other machines can write without a login or a certificate";
+    let limited = "a rate limit has delayed requests in the last minute";
+    let warnings = [(OPEN_COUNTER, Kind::OpenToEveryone, open), (LIMITED_COUNTER, Kind::RateLimited, limited)];
+    warnings.into_iter().filter_map(|(counter, kind, text)| {
+        let has_it = |status: &&&NodeStatus| status.counters.iter().any(|(name, _)| name == counter);
+        let nodes: Vec<u32> = statuses.iter().filter(has_it).map(|status| status.id.0).collect();
+        (!nodes.is_empty()).then(|| Finding { nodes, ..Finding::new(kind, text) })
+    })
 }
 
 /// Finds initial members that cannot form a cluster because their `peers` settings differ. Joining nodes list only themselves and are skipped.

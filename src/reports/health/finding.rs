@@ -83,6 +83,8 @@ kinds! {
     HistoryShort = "history_short";
     /// A node listens beyond loopback, and lets clients write without a login or a certificate.
     OpenToEveryone = "open_to_everyone";
+    /// A rate limit is delaying requests.
+    RateLimited = "rate_limited";
     /// A node has less memory than another, which limits the keys and the history of the whole cluster.
     LessMemory = "less_memory";
 }
@@ -93,7 +95,14 @@ impl Kind {
         use Kind::*;
         matches!(
             self,
-            ReloadFailed | SettingDiffers | RestartNeeded | ClockJumped | HistoryShort | OpenToEveryone | LessMemory
+            ReloadFailed
+                | SettingDiffers
+                | RestartNeeded
+                | ClockJumped
+                | HistoryShort
+                | OpenToEveryone
+                | RateLimited
+                | LessMemory
         )
     }
 
@@ -111,6 +120,7 @@ impl Kind {
                 | SettingDiffers
                 | RestartNeeded
                 | OpenToEveryone
+                | RateLimited
         )
     }
 
@@ -122,6 +132,7 @@ impl Kind {
             Kind::NotConnected => "check the network and the peer addresses",
             Kind::Paused => "look for a slow disk, follower or leader, or a snapshot in progress",
             Kind::HistoryShort => "raise history-bytes-max, or give all nodes more memory if the keys nearly fill it",
+            Kind::RateLimited => "`raftkv top --slow` shows whose, and `raftkv clients limit` lists the limits",
             Kind::LessMemory => "give all nodes the same memory",
             Kind::OpenToEveryone => "unless the whole network is trusted, set up users or require TLS",
             Kind::ClockJumped => "synchronise the clocks of all nodes, and name those revisions by number",

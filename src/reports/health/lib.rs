@@ -8,7 +8,7 @@ mod peers;
 mod probe;
 mod voters;
 
-pub use cluster::{committed, judge, Node, OPEN_COUNTER};
+pub use cluster::{committed, judge, Node, LIMITED_COUNTER, OPEN_COUNTER};
 pub use finding::{named, Finding, Kind, STALLED};
 pub use peers::{peers_difference, Peer};
 pub use probe::{Probe, Question, Vitals, HEALTHY, NO_LEADER, NO_SPACE};

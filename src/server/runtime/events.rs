@@ -1,10 +1,11 @@
-//! The recent events of a node: elections, membership changes, snapshots, and the outages of its peers.
+//! The recent events of a node: elections, membership changes, snapshots, stalls, a full store, and the outages of its peers.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
 use diagnostics::{Event, EventKind, Outage};
 use engine::limits::diagnostics::EVENTS_MAX;
+use engine::replica::Published;
 use engine::time::Span;
 use protocol::configuration::Configuration;
 use protocol::NodeId;
@@ -16,6 +17,14 @@ use crate::system;
 pub(super) struct Events {
     events: Mutex<VecDeque<Event>>,
     outages: Mutex<Vec<Outage>>,
+}
+
+/// The lasting conditions of a node whose beginning and end are events.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Conditions {
+    is_stalled: bool,
+    is_short_of_space: bool,
+    is_full: bool,
 }
 
 impl Events {
@@ -33,6 +42,23 @@ impl Events {
 
     pub(super) fn add_member_changes(&self, before: &Configuration, after: &Configuration) {
         member_changes(before, after).for_each(|text| self.add(EventKind::Member, text));
+    }
+
+    /// Records the conditions of node `own` that have begun or ended since `known`, and updates that.
+    pub(super) fn add_changes(&self, known: &mut Conditions, own: NodeId, published: &Published) {
+        let update = |was: &mut bool, is: bool, subject: &str, [begun, ended]: [&str; 2]| {
+            if std::mem::replace(was, is) != is {
+                let (kind, words) = if is { (EventKind::Down, begun) } else { (EventKind::Up, ended) };
+                self.add(kind, format!("{subject} {words}"));
+            }
+        };
+        let node = format!("node {own}");
+        let disk = published.disk();
+        let is_full = published.is_state_full() || published.is_memory_full();
+        update(&mut known.is_stalled, disk.is_stalled, &node, ["is stalled", "is no longer stalled"]);
+        let of_space = ["is short of disk space", "has enough disk space again"];
+        update(&mut known.is_short_of_space, disk.is_short_of_space, &node, of_space);
+        update(&mut known.is_full, is_full, "the store", ["is full", "is no longer full"]);
     }
 
     /// Records that contact with a peer was lost `ago`, unless that is known already.

@@ -158,6 +158,7 @@ impl Process {
         counters.extend(self.live.counters(&self.config));
         let is_open = self.config.admits_any_host() && !published.users.known().users.is_restricted();
         counters.extend(is_open.then(|| (health::OPEN_COUNTER.to_owned(), 1)));
+        counters.extend(self.live.rates.has_delayed_recently(now).then(|| (health::LIMITED_COUNTER.to_owned(), 1)));
         let of_replica = published.status(self.config.id);
         counters.extend(of_replica.counters);
         let mut status = NodeStatus {

@@ -38,6 +38,7 @@ pub struct MemoryCluster {
     /// All nodes share these, as the io threads of one node would.
     pub logs: Arc<RequestLogs>,
     pub rates: Arc<RateLimits>,
+    pub counts: front::RequestCounts,
 }
 
 pub struct Node {
@@ -69,7 +70,8 @@ impl MemoryCluster {
                 node.replica.step(Time(0), Input::Connected(hello.clone()));
             }
         }
-        let mut cluster = MemoryCluster { now: Time(0), nodes, logs: shared.logs, rates: shared.rates };
+        let mut cluster =
+            MemoryCluster { now: Time(0), nodes, logs: shared.logs, rates: shared.rates, counts: shared.counts };
         cluster.pass(Span::secs(1));
         assert!(cluster.nodes.iter().all(|node| node.replica.store().history_bounds().is_some()));
         assert_eq!(cluster.nodes[0].replica.published().leader(), Some(NodeId(0)));

@@ -55,8 +55,9 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &TopArgs) -
     };
     let mut top: Top = source.ask(&Query::Top)?;
     if arguments.once || globals.output == Output::Json || !output::is_screen(&std::io::stdout()) {
-        for _ in 0..ATTEMPTS_MAX {
-            if top.is_starting {
+        for attempt in 0..ATTEMPTS_MAX {
+            // A report covers the time since the previous one, so the first only begins the second that is shown.
+            if attempt == 0 || top.is_starting {
                 std::thread::sleep(INTERVAL);
                 top = source.ask(&Query::Top)?;
             }

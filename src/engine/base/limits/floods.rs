@@ -29,3 +29,5 @@ pub const RATE_LIMITS_MAX: usize = 1_000;
 pub const LIMITED_READ_BYTES: usize = 4 * 1024;
 /// How long a connection waits for its limit after its client has hung up.
 pub const LIMITED_AFTER_END_MS: u64 = 1_000;
+/// How long `status` warns of a rate limit after it has last delayed a request, in milliseconds.
+pub const RATE_DELAY_REPORTED_MS: u64 = 60_000;

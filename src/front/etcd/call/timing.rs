@@ -12,7 +12,8 @@ use super::context::{Context, Halt, Operation};
 use super::{Call, Line};
 use crate::etcd::methods::{Method, Shape};
 use crate::rates::Gate;
-use crate::RequestKind;
+use crate::requests::Counts;
+use crate::{ErrorKind, RequestKind};
 
 /// The number of requests that a stream may take in one run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -135,6 +136,14 @@ impl Call {
             ending,
         };
         service.report_slow(connection, timer, described);
+    }
+
+    /// Counts a call that its client has given up. A client cancels a write at its deadline, often before this node
+    /// notices that time, and never learns the result.
+    pub fn count_abandoned(&self, counts: &Counts) {
+        if self.kind() == RequestKind::Write && matches!(self.work.operation, Operation::Started) {
+            counts.errors(RequestKind::Write, ErrorKind::UnknownOutcome, 1);
+        }
     }
 
     pub fn report_unfinished(&mut self, service: &mut Service, connection: &mut Connection, ending: Ending) {

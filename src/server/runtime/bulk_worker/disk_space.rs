@@ -86,9 +86,12 @@ impl SpaceMonitor {
             info!("{data} has enough free space again: {} are free", mib(free));
         } else {
             let (free, reserved, needed) = (mib(free), mib(reserved), mib(found.enough()));
-            let why = format!(
-                "the disk is nearly full: {free} free and {reserved} in reserve in {data}, {needed} are needed"
-            );
+            let why = match found.lacks_inodes {
+                true => format!("the file system of {data} has run out of inodes: remove files from it (see `df -i`)"),
+                false => format!(
+                    "the disk is nearly full: {free} free and {reserved} in reserve in {data}, {needed} are needed"
+                ),
+            };
             if self.reported == Capacity::Enough {
                 warn!("{why}");
             }

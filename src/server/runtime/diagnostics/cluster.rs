@@ -214,7 +214,8 @@ fn problem(mut finding: Finding) -> Problem {
             "its connections are open, but it does not answer; check whether its process hangs, and check the network"
                 .to_owned();
     }
-    Problem { kind: finding.kind.name(), is_warning: finding.kind.is_warning(), text: finding.with_remedy() }
+    let text = finding.with_remedy();
+    Problem { kind: finding.kind.name(), is_warning: finding.kind.is_warning(), nodes: finding.nodes, text }
 }
 
 fn summary(node: &health::Node, members: &Members, committed: u64) -> NodeOverview {

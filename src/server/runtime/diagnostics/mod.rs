@@ -26,10 +26,10 @@ use engine::kv::Reader;
 use engine::limits::diagnostics::QUERIES_WAITING_MAX;
 use engine::replica::Replica;
 use engine::service::{Caller, Refusal};
-use engine::time::Time;
 use protocol::reply::Reason;
 
 use super::errands::Errands;
+use super::events::Conditions;
 use super::io_loop::IoLoop;
 use super::process::Process;
 pub(super) use access::audit;
@@ -44,8 +44,8 @@ pub(super) type Reported = Result<String, Refusal>;
 pub(super) struct Diagnostics {
     threads: OnceLock<Threads>,
     timeline: timeline::Timeline,
-    /// The last estimate of this node's activity, and when it was made.
-    activity: Mutex<Option<(Time, Activity)>>,
+    /// The last estimate of this node's activity, and the totals when it was made.
+    activity: Mutex<Option<(timeline::Sampler, Activity)>>,
     answering: peers::Answering,
 }
 
@@ -108,7 +108,9 @@ impl Diagnostics {
 
 fn run_inspect(process: &Process, mut keys: keys::Keys, jobs: &Receiver<Job>) {
     let mut sampler = timeline::Sampler::new(process);
+    let mut conditions = Conditions::default();
     loop {
+        process.events.add_changes(&mut conditions, process.config.id, &process.published);
         if let Ok(Job { query, caller, report }) = jobs.recv_timeout(sampler.sample_if_due(process)) {
             let reported = Asker::new(process, caller.clone()).and_then(|asker| keys.report(&query, asker));
             audit(process, &query, caller, &reported);

@@ -11,6 +11,7 @@ use engine::time::Span;
 use front::{ClientInfo, Protocol, RequestKind};
 use protocol::reply::Reason;
 
+use super::timeline::Sampler;
 use super::{orders, thread_is_busy, Reported};
 use crate::runtime::io_loop::IoLoop;
 use crate::runtime::process::Process;
@@ -111,7 +112,9 @@ fn holders(process: &Process) -> Result<Vec<(u64, String, String)>, Refusal> {
 /// Estimates the activity since the last estimate. All who ask within one period get the same estimate.
 fn activity(process: &Process) -> Result<Activity, Refusal> {
     let (mut last, now) = (process.diagnostics.activity.lock().unwrap_or_else(PoisonError::into_inner), system::now());
-    if let Some((_, activity)) = last.as_ref().filter(|(at, _)| now.since(*at) < Span::millis(SAMPLING_PERIOD_MS)) {
+    if let Some((_, activity)) =
+        last.as_ref().filter(|(totals, _)| now.since(totals.at) < Span::millis(SAMPLING_PERIOD_MS))
+    {
         return Ok(activity.clone());
     }
     let (threads, users) = (of_io_threads(process, IoLoop::take_samples)?, process.published.users.known().users);
@@ -143,10 +146,12 @@ fn activity(process: &Process) -> Result<Activity, Refusal> {
             ..client(traffic.host, traffic.user, traffic.protocol)
         }));
     }
-    let activity = Activity {
-        is_starting: threads.iter().any(Option::is_none),
-        sample: process.diagnostics.timeline.newest(),
-        ..Activity::of(keys, clients)
+    let is_starting = threads.iter().any(Option::is_none);
+    let totals = Sampler::new(process);
+    let sample = match last.as_ref().filter(|_| !is_starting) {
+        Some((before, _)) => totals.sample_since(before, process),
+        None => process.diagnostics.timeline.newest(),
     };
-    Ok(last.insert((now, activity)).1.clone())
+    let activity = Activity { is_starting, sample, ..Activity::of(keys, clients) };
+    Ok(last.insert((totals, activity)).1.clone())
 }

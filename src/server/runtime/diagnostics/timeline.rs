@@ -24,7 +24,7 @@ pub(super) struct Timeline(Mutex<VecDeque<Sample>>);
 
 /// The totals at the last sample.
 pub(super) struct Sampler {
-    at: Time,
+    pub(super) at: Time,
     next: Time,
     requests: ByLabels,
     errors: ByLabels,
@@ -78,7 +78,7 @@ impl Sampler {
         self.next.since(system::now()).into()
     }
 
-    fn sample_since(&self, before: &Sampler, process: &Process) -> Sample {
+    pub(super) fn sample_since(&self, before: &Sampler, process: &Process) -> Sample {
         let seconds = Duration::from(self.at.since(before.at)).as_secs_f32();
         let rates = |now: &ByLabels, before: &ByLabels, label: usize| {
             let mut rates: BTreeMap<String, f32> = BTreeMap::new();

@@ -50,7 +50,26 @@ pub fn all_connections_and_threads_of_a_user_share_its_rate_fairly_c142() {
     // Five seconds, and a burst of one.
     assert!(counts[..6].iter().all(|count| (59..=61).contains(count)), "C-142: {counts:?}");
     assert_eq!(counts[6..], [500; 3]);
-    assert_eq!(cluster.logs.slow.recent(), [], "a request that waits for its limit is not slow");
+    let recent = cluster.logs.slow.recent();
+    assert!(recent.len() <= 6 && recent.iter().all(|one| one.stage == "limit"), "at most one per client: {recent:?}");
+    assert_eq!(logged("slow"), [""; 0], "a wait for a limit gets no line");
+}
+
+#[test]
+fn a_wait_for_a_limit_is_reported_with_its_client_c142() {
+    for protocol in PORTS {
+        let mut cluster = cluster();
+        limit(&cluster, app(), Some(1), None);
+        let mut client = Client::connect(&mut cluster, 0, protocol, "app", 7);
+        assert!(!cluster.rates.has_delayed_recently(cluster.now));
+        (0..4).for_each(|_| client.get(&mut cluster, "app/k"));
+        cluster.pass(Span::secs(5));
+        let [delayed] = &cluster.logs.slow.recent()[..] else { panic!("{:?}", cluster.logs.slow.recent()) };
+        assert_eq!((delayed.stage, &*delayed.user, delayed.protocol), ("limit", "app", protocol.name()));
+        assert!(delayed.took >= Span::millis(900), "{delayed:?}");
+        let is_reported = [0, 60].map(|later| cluster.rates.has_delayed_recently(cluster.now + Span::secs(later)));
+        assert_eq!(is_reported, [true, false]);
+    }
 }
 
 #[test]
@@ -67,7 +86,7 @@ fn a_pipeline_is_slowed_and_loses_nothing_until_the_limit_is_lifted_c142() {
         cluster.rates.reset();
         cluster.pass(Span::millis(20));
         assert_eq!((early + client.replies(&mut cluster), cluster.nodes[0].replica.published().keys()), (1_000, 1_000));
-        assert_eq!(cluster.logs.slow.recent(), []);
+        assert!(cluster.logs.slow.recent().iter().all(|one| one.stage == "limit"));
     }
 }
 

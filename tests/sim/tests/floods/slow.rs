@@ -200,3 +200,27 @@ fn every_wait_of_the_replica_is_explained_and_no_read_waits_for_memory_c140() {
     }
     assert_eq!(cluster_stage(Wait::Memory, false), "confirm");
 }
+
+#[test]
+fn an_etcd_write_that_its_client_gives_up_has_an_unknown_outcome() {
+    let mut cluster = cluster();
+    let unknown = |cluster: &MemoryCluster| {
+        cluster.counts.errors().find(|(labels, _)| *labels == ["etcd", "unknown_outcome"]).map(|(_, count)| count)
+    };
+    let mut client = Client::connect(&mut cluster, 0, Protocol::Etcd, "app", 7);
+    client.put(&mut cluster, "app/done", b"v");
+    cluster.pass(Span::millis(20));
+    cluster.nodes.iter_mut().for_each(|node| node.is_disk_stalled = true);
+    client.put(&mut cluster, "app/cancelled", b"v");
+    let cancelled = client.stream();
+    client.put(&mut cluster, "app/left", b"v");
+    cluster.pass(Span::millis(20));
+    assert_eq!(unknown(&cluster), Some(0));
+    cluster.send(client.socket, &grpc::cancel(cancelled));
+    cluster.pass(Span::millis(20));
+    assert_eq!(unknown(&cluster), Some(1));
+    cluster.socket(client.socket).is_shut_down = true;
+    cluster.notify(client.socket, true);
+    cluster.pass(Span::millis(20));
+    assert_eq!(unknown(&cluster), Some(2));
+}

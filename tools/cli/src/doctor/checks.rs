@@ -139,8 +139,15 @@ fn sync_latency(Percentiles { p50, p99 }: Percentiles, election_timeout_ms: u64)
     Check::new("sync latency", result, format!("p50 {}, p99 {}", micros(p50), micros(p99)), remedy).ranked(p99 as f64)
 }
 
+/// A node refuses writes at a few free inodes, so this leaves a margin.
+const INODES_MIN: u64 = 100;
+
 fn file_system(machine: &Machine) -> Check {
     let name = machine.file_system.as_deref().unwrap_or("unknown");
+    if let Some(inodes) = machine.disk_free_inodes.filter(|inodes| *inodes < INODES_MIN) {
+        let text = format!("{name}, with only {inodes} free inodes");
+        return Check::new("file system", Severity::Problem, text, "remove files from it; `df -i` counts them");
+    }
     let (result, why) = match name {
         "tmpfs" | "ramfs" => (Severity::Problem, ", which loses the data when the machine restarts"),
         "nfs" | "cifs" | "9p" => (Severity::Problem, ", whose locks and syncs depend on a server"),
@@ -298,6 +305,7 @@ mod tests {
             machine: Machine {
                 file_system: Some("ext4".to_owned()),
                 disk_free_bytes: Some(1 << 40),
+                disk_free_inodes: Some(1 << 20),
                 sync_us: Some(Percentiles { p50: 300, p99: 2_000 }),
                 open_files_max: 65_536,
                 memory_bytes: Some(4 << 30),
@@ -318,11 +326,12 @@ mod tests {
 
     #[test]
     fn each_fault_fails_its_own_check_and_has_a_remedy() {
-        let faults: [(&str, Severity, Fault); 16] = [
+        let faults: [(&str, Severity, Fault); 17] = [
             ("sync latency", Warning, |node| node.machine.sync_us = Some(Percentiles { p50: 1, p99: 11_000 })),
             ("sync latency", Problem, |node| node.machine.sync_us = Some(Percentiles { p50: 1, p99: 300_000 })),
             ("file system", Problem, |node| node.machine.file_system = Some("tmpfs".to_owned())),
             ("file system", Warning, |node| node.machine.file_system = Some("overlay".to_owned())),
+            ("file system", Problem, |node| node.machine.disk_free_inodes = Some(3)),
             ("open files", Problem, |node| node.machine.open_files_max = 256),
             ("open files", Warning, |node| node.client_connections = 60_000),
             ("memory", Problem, |node| node.machine.memory_bytes = Some(1 << 30)),

@@ -31,7 +31,20 @@ function drawHealth({ node: source, knows_leader: knowsLeader, problems, nodes, 
   const failures = tolerated === 0 ? `no ${failure}` : plural(tolerated, failure);
   const facts = `${roles}, and the cluster tolerates ${failures}.`;
   if (problems.length === 0) return showHealth("good", `All is well. ${facts}`);
+  const headlines = headlinesOf(problems);
+  if (headlines.length > 0) return showHealth("bad", `${headlines.join(" ")} ${facts}`, texts);
   showHealth("warning", `Attention is needed. ${facts}`, texts);
+}
+
+// The sentences about the problems that make writes fail or wait although all nodes may be up.
+function headlinesOf(problems) {
+  const has = (kind) => problems.some((problem) => problem.kind === kind);
+  const stalled = problems.filter((problem) => problem.kind === "stalled").flatMap((problem) => problem.nodes);
+  return [
+    has("state_full") && "The store is full.",
+    !has("state_full") && has("writes_refused") && "Writes are refused.",
+    stalled.length > 0 && (stalled.length === 1 ? `Node ${stalled[0]} is stalled.` : `Nodes ${stalled.join(", ")} are stalled.`),
+  ].filter(Boolean);
 }
 
 // Under load a follower always lacks the newest entries. It counts as catching up only if it lacks more than a moment's worth of them.
