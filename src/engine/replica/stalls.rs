@@ -87,6 +87,7 @@ impl Replica {
             raft.probe_disk();
         }
         let is_stalled = is_overdue(now, raft) || self.stalls.overdue_in_a_row >= 2;
+        let is_stalled = sabotage!(StallUnnoticed, is_stalled, false);
         let own = DiskReport { is_stalled, is_short_of_space: self.capacity.is_disk_short() };
         let Stalls { condition, next_review, .. } = &self.stalls;
         let has_changed = own != condition.own;
