@@ -8,7 +8,7 @@ use protocol::UserId;
 use super::*;
 
 impl Rig {
-    fn command(&mut self, node: usize, request: u64, command: &Command<'_>) -> Vec<Completion> {
+    pub(super) fn command(&mut self, node: usize, request: u64, command: &Command<'_>) -> Vec<Completion> {
         self.propose(node, request, command, TIMEOUT);
         self.settle();
         self.take_done()
@@ -230,19 +230,6 @@ fn an_ordinary_session_stands_in_while_the_level_must_not_rise_c53() {
         assert_eq!(Command::decode(&rig.handed.last().expect("an entry").body), Ok(Command::OpenSession));
         assert_eq!(rig.replicas[0].raft().expect("formed").configuration().level, 0);
     }
-}
-
-#[test]
-fn a_login_locks_no_disconnected_member_out_c92() {
-    let action = protocol::users::UserAction::AddTokenWithTtl(&[1; 32], 1_000);
-    let login = Command::ChangeUsers(protocol::users::UserChange { name: "app", action });
-    let mut rig = Rig::led(3);
-    rig.cut_off(2);
-    let refused = WriteResult::NotExecuted { reason: Reason::Version, leader: None };
-    assert_eq!(rig.command(0, 1, &login), [write(1, refused, true)]);
-    rig.connect(0, 2).expect("a member");
-    rig.command(0, 2, &login);
-    assert_eq!(rig.replicas[0].raft().expect("formed").configuration().level, 8);
 }
 
 #[test]

@@ -478,6 +478,19 @@ fn the_newest_level_waits_for_every_member_and_for_the_end_of_a_hold_c36() {
     assert_eq!(level_after_a_while(&mut rig), 7, "a higher level waits for its first use");
 }
 
+#[test]
+fn a_login_locks_no_disconnected_member_out_c92() {
+    let action = protocol::users::UserAction::AddTokenWithTtl(&[1; 32], 1_000);
+    let login = Command::ChangeUsers(protocol::users::UserChange { name: "app", action });
+    let mut rig = Rig::led(3);
+    rig.cut_off(2);
+    let refused = WriteResult::NotExecuted { reason: Reason::Version, leader: None };
+    assert_eq!(rig.command(0, 1, &login), [write(1, refused, true)]);
+    rig.connect(0, 2).expect("a member");
+    rig.command(0, 2, &login);
+    assert_eq!(rig.replicas[0].raft().expect("formed").configuration().level, 8);
+}
+
 /// A node that lost its data directory returns with wrong settings, and is unreachable at the addresses that it advertises.
 #[test]
 fn a_new_disk_is_known_at_the_address_of_the_lost_one_c37() {
