@@ -6,8 +6,8 @@
 //! The entry that stores a token has its lifetime. Below feature level 8 every entry gives an hour, so a token with a
 //! configured lifetime also ends with its own expiry, which the hash covers.
 //!
-//! A node returns its last token for a user again while that token is young. A token applies to one call, and its expiry
-//! ends no stream.
+//! A node returns its last token for a user again while that token is young. A token applies to one call, and its
+//! expiry ends no stream.
 
 pub mod admin;
 pub mod roles;

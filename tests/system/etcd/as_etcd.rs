@@ -341,6 +341,8 @@ fn a_token_has_its_lifetime_at_any_level_and_a_login_keeps_the_auth_revision_fro
         root.call("auth/user/grant", json!({ "user": name, "role": "root" }));
     }
     root.call("auth/enable", json!({}));
+    let without_effect = root.try_call("kv/compaction", json!({ "revision": 0 }));
+    assert_eq!(without_effect.expect_err("it needs a login"), "etcdserver: user name is empty");
     let is_at_level = |deployed: &Deployed, level| {
         deployed.page(0, "/metrics").expect("a page").contains(&format!("raftkv_feature_level {level}"))
     };

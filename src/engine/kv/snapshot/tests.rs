@@ -411,6 +411,22 @@ fn users_are_the_first_block_of_version_4_and_no_damage_of_them_passes() {
 }
 
 #[test]
+fn a_snapshot_of_level_8_keeps_the_auth_revision_c92() {
+    use protocol::users::{UserAction, UserChange};
+    let mut store = Store::new();
+    for (index, action) in [(1, UserAction::Add(None)), (2, UserAction::AddTokenWithTtl(&[1; 32], 500))] {
+        store.execute(Index(index), Origin::default(), &Command::ChangeUsers(UserChange { name: "app", action }));
+    }
+    let features = crate::kv::Features { has_expiry: true, level: 8, history: None };
+    let header = Header { features, users: store.users().clone(), ..header() };
+    let mut bytes = Vec::new();
+    Encoder::begin(&header, &mut bytes).finish(&mut bytes);
+    let loaded = decode(&bytes).expect("it is whole").header;
+    assert_eq!((loaded.users.auth_revision(), loaded.users.revision()), (Index(1), Index(2)));
+    assert_eq!(loaded, header);
+}
+
+#[test]
 fn the_level_of_the_state_decides_between_versions_5_and_6_c36() {
     for (level, version) in [(6, 5), (7, 6)] {
         let header = Header { features: crate::kv::Features { has_expiry: true, level, history: None }, ..header() };

@@ -11,7 +11,7 @@ use protocol::users::{Rights, UserChange};
 use protocol::{Index, Sequence, SessionId, UserId};
 
 use super::{covers, UsersRefusal};
-use crate::kv::for_tests::{execute_as, reloaded, round_trip};
+use crate::kv::for_tests::{execute_as, round_trip};
 use crate::kv::sessions::Origin;
 use crate::kv::{NamedLeaseQuery, Outcome, Store};
 use crate::limits;
@@ -288,10 +288,8 @@ fn a_token_of_level_8_has_its_lifetime_and_keeps_the_auth_revision_c92() {
     log.0.reach_level(Index(1), 8);
     let before = log.0.users().auth_revision();
     assert_eq!(log.change(UserId::LOCAL, "ann", UserAction::AddTokenWithTtl(&[1; 32], 500)), Outcome::Updated);
-    let loaded = Store::restore(reloaded(&mut log.0));
-    assert_eq!(loaded.users(), log.0.users());
-    assert_eq!(loaded.users().tokens().expiry_of(ANN, &[1; 32]).map(|time| time.0), Some(500));
-    assert_eq!(loaded.users().auth_revision(), before);
+    assert_eq!(log.0.users().tokens().expiry_of(ANN, &[1; 32]).map(|time| time.0), Some(500));
+    assert_eq!(log.0.users().auth_revision(), before);
     log.change(UserId::LOCAL, "ann", UserAction::AddToken(&[2; 32]));
     assert_eq!(log.0.users().auth_revision(), log.0.applied(), "the older entry keeps its result");
 }

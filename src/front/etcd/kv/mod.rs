@@ -170,9 +170,11 @@ pub fn compact(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply
     let bounds = context.history()?.bounds();
     let is_trimmed = bounds.is_trimmed && revision <= bounds.compacted;
     let has_begun = !matches!(work.operation, Operation::None);
-    if !has_begun && is_trimmed {
+    // Without an entry, nothing else would check the caller's permission.
+    if !has_begun && (is_trimmed || revision == Index(0)) {
         context.service.authorise(context.connection, None)?;
-    } else if !has_begun {
+    }
+    if !has_begun && !is_trimmed {
         readable(context, Some(revision))?;
     }
     if revision > Index(0) && (has_begun || !is_trimmed) {

@@ -1,8 +1,8 @@
 //! Certificate revocation lists.
 //!
-//! A list applies to the certificates that name the same issuer, and to those that its signing key has signed. Some tools encode or order the
-//! issuer's name differently than the certificates do. A list need not be signed correctly or be up to date: the operator supplies the file,
-//! as with `tls-ca`, and a list can never add trust.
+//! A list applies to the certificates that name the same issuer, and to those that its signing key has signed. Some
+//! tools encode or order the issuer's name differently than the certificates do. A list need not be signed correctly or
+//! be up to date: the operator supplies the file, as with `tls-ca`, and a list can never add trust.
 //!
 //! This module checks a certificate against every list. webpki is not used, because it consults just the first list with the issuer's name,
 //! and two CAs may share a name during a rotation.

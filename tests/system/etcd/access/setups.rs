@@ -174,7 +174,7 @@ impl<'a> Trial<'a> {
         if caller.ca.is_some() {
             self.note([listener, client, "tls-1.2"], has_health(Caller { allows_tls13: false, ..caller }));
         }
-        // The handshake decides about a certificate before the protocol is known, so a few clients stand for the others.
+        // The handshake decides about a certificate before the protocol is known, so a few stand for the rest.
         if !["none", "plaintext", "valid", "revoked"].contains(&client) {
             return;
         }
@@ -233,8 +233,8 @@ fn key(text: &str) -> Message {
     Message::default().with_bytes(1, text)
 }
 
-/// Attaches the key `secret` to a lease, and turns authentication on. Returns the tokens of `root`, and of `app`, who may
-/// read and write only the key `app`.
+/// Attaches the key `secret` to a lease, and turns authentication on. Returns the tokens of `root`, and of `app`, who
+/// may read and write only the key `app`.
 fn add_users(caller: Caller<'_>) -> [String; 2] {
     let call = |path, request| caller.call(path, &request).unwrap_or_else(|| panic!("{path} fails"));
     call("Lease/LeaseGrant", Message::default().with_number(1, 600).with_number(2, LEASE));
