@@ -25,7 +25,7 @@ const STEP: Span = Span::millis(200);
 /// The time limit for a write, and for a report to become steady.
 const WITHIN: Span = Span::secs(20);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     HungDisk,
     FullDisk,
@@ -34,13 +34,14 @@ pub enum Fault {
     BrokenLink,
 }
 
-/// What a run has shown.
+/// The parameters of a run. The seed decides the rest, such as the nodes that get the faults.
 #[derive(Debug)]
-pub struct Outcome {
-    pub faults: Vec<(u32, Fault)>,
-    /// No client was active between the faults and the report.
-    pub was_idle: bool,
-    pub tolerated: usize,
+pub struct Case {
+    pub seed: u64,
+    pub nodes: u32,
+    /// No client is active between the faults and the report.
+    pub is_idle: bool,
+    pub faults: Vec<Fault>,
 }
 
 struct Run {
@@ -50,27 +51,39 @@ struct Run {
     held: Option<Vec<Event>>,
 }
 
-/// Runs one seed. The error describes the claim that was wrong.
-pub fn run(seed: u64) -> Result<Outcome, String> {
-    let mut random = Random::of(seed, "claims");
-    let profile = profile(seed, random.pick(&[3, 5, 5, 7]));
-    let nodes = profile.nodes as usize;
-    let mut run = Run { world: World::new(profile, Some(Vec::new())), random, held: None };
+impl Case {
+    /// Draws at most as many faults as the cluster tolerates.
+    pub fn draw(seed: u64) -> Case {
+        use Fault::*;
+        let mut random = Random::of(seed, "case");
+        let nodes = random.pick(&[3, 5, 5, 7]);
+        let is_idle = random.chance(500);
+        let count = random.between(1, u64::from(nodes / 2));
+        let faults = (0..count).map(|_| random.pick(&[HungDisk, HungDisk, FullDisk, Frozen, Down, BrokenLink]));
+        Case { seed, nodes, is_idle, faults: faults.collect() }
+    }
+}
+
+/// Returns the number of failures that were said to be tolerated. The error describes a claim that was wrong.
+pub fn run(case: &Case) -> Result<usize, String> {
+    let failed = |why: String| format!("{case:?}: {why}");
+    let world = World::new(profile(case.seed, case.nodes), Some(Vec::new()));
+    let mut run = Run { world, random: Random::of(case.seed, "claims"), held: None };
     if !run.takes_writes() {
-        return Err(format!("seed {seed}: the healthy cluster takes no writes"));
+        return Err(failed("the healthy cluster takes no writes".to_owned()));
     }
 
-    let was_idle = run.random.chance(500);
-    if was_idle {
+    if case.is_idle {
         run.held = Some(Vec::new());
         run.pass(Span::secs(1));
     }
-    let faults: Vec<(u32, Fault)> = (0..run.random.between(1, nodes as u64 / 2)).map(|_| run.inject()).collect();
-    let failed = |why: String| format!("seed {seed}: {nodes} nodes, idle: {was_idle}, faults {faults:?}: {why}");
+    case.faults.iter().for_each(|fault| run.inject(*fault));
     run.pass(NOTICED_WITHIN);
-    let tolerated = run.steady_claim(&faults).ok_or_else(|| failed("no steady report finds a majority".to_owned()))?;
+    let has_all_links = !case.faults.contains(&Fault::BrokenLink);
+    let tolerated =
+        run.steady_claim(has_all_links).ok_or_else(|| failed("no steady report finds a majority".to_owned()))?;
     // A report that always says 0 would never be wrong.
-    if tolerated + faults.len() < nodes / 2 {
+    if tolerated + case.faults.len() < case.nodes as usize / 2 {
         return Err(failed(format!("only {tolerated} failures are said to be tolerated")));
     }
 
@@ -81,7 +94,7 @@ pub fn run(seed: u64) -> Result<Outcome, String> {
     if tolerated > 0 && !run.takes_writes() {
         return Err(failed(format!("{tolerated} failures are said to be tolerated, but writes end with {stopped:?}")));
     }
-    Ok(Outcome { faults, was_idle, tolerated })
+    Ok(tolerated)
 }
 
 /// A profile with a quick network and few writes, whose fault phase never ends.
@@ -103,12 +116,11 @@ fn profile(seed: u64, nodes: u32) -> Profile {
 }
 
 impl Run {
-    /// Injects a random lasting fault at a random node.
-    fn inject(&mut self) -> (u32, Fault) {
+    /// Injects a lasting fault at a random node.
+    fn inject(&mut self, fault: Fault) {
         use Fault::*;
         let world = &mut self.world;
         let id = self.random.below(world.nodes.len() as u64) as u32;
-        let fault = self.random.pick(&[HungDisk, HungDisk, FullDisk, Frozen, Down, BrokenLink]);
         let never = world.queue.now() + FOR_GOOD;
         let node = &mut world.nodes[id as usize];
         match fault {
@@ -126,12 +138,10 @@ impl Run {
                 world.network.partition(&mut world.queue, blocked);
             }
         }
-        (id, fault)
     }
 
     /// Waits until the same number of failures has been claimed for a while, and returns it.
-    fn steady_claim(&mut self, faults: &[(u32, Fault)]) -> Option<usize> {
-        let has_all_links = faults.iter().all(|(_, fault)| *fault != Fault::BrokenLink);
+    fn steady_claim(&mut self, has_all_links: bool) -> Option<usize> {
         let mut claims = Vec::new();
         for _ in 0..WITHIN.0 / STEP.0 {
             self.pass(STEP);

@@ -1,24 +1,19 @@
 //! The number of tolerated failures that a steady report claims is true.
 
-use raftkv_sim::claims::{self, Fault, Outcome};
+use raftkv_sim::claims::{run, Case, Fault};
 use support::amount;
+
+fn with_hung_disk(seed: u64, nodes: u32, is_idle: bool) -> Case {
+    Case { seed, nodes, is_idle, faults: vec![Fault::HungDisk] }
+}
 
 #[test]
 fn writes_go_on_after_as_many_failures_as_status_tolerates_c175() {
-    let mut outcomes = Vec::new();
-    let mut failures = Vec::new();
-    for seed in 0..amount(24, 60) {
-        match claims::run(seed) {
-            Ok(outcome) => outcomes.push(outcome),
-            Err(failure) => failures.push(failure),
-        }
-    }
-    assert!(failures.is_empty(), "{failures:#?}");
-    let has_hung_disk = |outcome: &&Outcome| outcome.faults.iter().any(|(_, fault)| *fault == Fault::HungDisk);
     for is_idle in [false, true] {
-        let mut relevant = outcomes.iter().filter(has_hung_disk).filter(|outcome| outcome.was_idle == is_idle);
-        assert!(relevant.any(|outcome| outcome.tolerated > 0), "no claim was tested with a hung disk; idle: {is_idle}");
+        assert_eq!(run(&with_hung_disk(0, 5, is_idle)), Ok(1));
     }
+    let failures: Vec<String> = (0..amount(16, 60)).filter_map(|seed| run(&Case::draw(seed)).err()).collect();
+    assert!(failures.is_empty(), "{failures:#?}");
 }
 
 #[test]
@@ -28,10 +23,10 @@ fn a_claim_that_counts_on_a_hung_disk_is_refuted_c175() {
 
     for (bug, is_idle) in [(Bug::StallUnnoticed, false), (Bug::StallUnnoticed, true)] {
         arm(Some(bug));
-        let is_wanted =
-            |failure: &String| failure.contains(&format!("idle: {is_idle}")) && failure.contains("writes end");
-        let failure = (0..100).filter_map(|seed| claims::run(seed).err()).find(is_wanted);
+        let failure = (0..10).find_map(|seed| run(&with_hung_disk(seed, 3, is_idle)).err());
         arm(None);
-        println!("{}", failure.expect("a seed finds it"));
+        let failure = failure.expect("a seed stops a healthy voter");
+        println!("{failure}");
+        assert!(failure.contains("1 failures are said to be tolerated, but writes end"));
     }
 }
