@@ -6,15 +6,14 @@ use std::collections::BTreeMap;
 use protocol::accesses::AccessKind;
 use protocol::command::Command;
 use protocol::transaction::{Action, Step};
+use protocol::SessionId;
 
 use super::transaction::Paused;
-use super::{Store, REMOVAL_BYTES};
+use super::{expiry_bytes, write_bytes_max, Store, REMOVAL_BYTES, RESULT_BYTES_MAX, SESSION_BYTES};
 use crate::limits::forwarding::{FRACTION_BYTES_MAX, PROGRAM_COPIED_BYTES_MAX};
 use crate::limits::{KEYS_EXPIRED_PER_ENTRY, STORED_VALUE_BYTES_MAX};
 
-/// What an entry allocates beside its writes, such as a session or a lease.
-const ENTRY_BYTES: u64 = 512;
-/// No step allocates more. The largest is a program that copies all that it may, and has the most instructions.
+/// No step allocates more while no snapshot is open. The largest is a program that copies all that it may, and has the most instructions.
 const STEP_BYTES_MAX: u64 = 3 * PROGRAM_COPIED_BYTES_MAX as u64;
 
 /// The most that a command allocates, apart from the removal of ranges.
@@ -55,12 +54,12 @@ impl Grant {
 }
 
 impl Store {
-    /// Lets the next call of [`Store::execute_slice`] allocate `free` bytes. If its first step needs more, returns
-    /// that amount, and the command must wait. Later steps that do not fit pause the entry.
+    /// Lets the next slice of an entry in `session` allocate `free` bytes. If its first step needs more, returns that
+    /// amount, and the entry must wait. Later steps that do not fit pause the entry.
     #[inline]
-    pub fn grant(&mut self, command: &Command<'_>, free: u64) -> Result<(), u64> {
-        if free < STEP_BYTES_MAX {
-            let needed = self.next_step_bytes(command);
+    pub fn grant(&mut self, command: Option<&Command<'_>>, session: SessionId, free: u64) -> Result<(), u64> {
+        if free < STEP_BYTES_MAX || self.are_sessions_shared() {
+            let needed = self.next_step_bytes(command, session);
             if needed > free {
                 return Err(needed);
             }
@@ -71,25 +70,41 @@ impl Store {
         Ok(())
     }
 
-    fn next_step_bytes(&self, command: &Command<'_>) -> u64 {
-        match command {
-            _ if self.is_unfinished() => self.grant.wanted.max(REMOVAL_BYTES),
+    /// Whether a snapshot shares the sessions, so that changing one copies a part of their table.
+    #[inline]
+    pub fn are_sessions_shared(&self) -> bool {
+        self.copy_bytes_max(1) > 0
+    }
+
+    fn next_step_bytes(&self, command: Option<&Command<'_>>, session: SessionId) -> u64 {
+        let for_keys = match command {
             // A trim frees memory, so it must never wait for any.
-            Command::History(_) => 0,
-            Command::RemoveEnded => self.keys.min(KEYS_EXPIRED_PER_ENTRY as u64) * REMOVAL_BYTES,
+            Some(Command::History(_)) => return 0,
+            None => 0,
+            _ if self.is_unfinished() => self.grant.wanted.max(REMOVAL_BYTES),
+            Some(Command::RemoveEnded) => self.keys.min(KEYS_EXPIRED_PER_ENTRY as u64) * REMOVAL_BYTES,
             // A transaction charges its own steps, but a single update takes a shorter path.
-            Command::Transaction(transaction) => {
+            Some(Command::Transaction(transaction)) => {
                 let only = transaction.then().next().filter(|_| transaction.then_count() == 1);
-                ENTRY_BYTES + only.map_or(0, |step| step_bytes(&step, |_| 0))
+                only.map_or(0, |step| step_bytes(&step, |_| 0))
             }
-            _ => self.cost(command).bytes,
-        }
+            Some(command) => self.cost(command).bytes,
+        };
+        let changed_sessions = match command {
+            // A new leader's first entry extends the leases.
+            None => self.slice_keys,
+            Some(Command::KeepLeases(leases)) => leases.count() as u64,
+            Some(Command::RemoveEnded) => KEYS_EXPIRED_PER_ENTRY as u64,
+            Some(_) => 1,
+        };
+        let for_result = if session == SessionId(0) { 0 } else { RESULT_BYTES_MAX };
+        for_keys + for_result + self.copy_bytes_max(changed_sessions)
     }
 
     /// Returns the most that `command` allocates, whichever of its steps run.
     #[inline]
     pub fn cost(&self, command: &Command<'_>) -> Cost {
-        let mut cost = Cost { bytes: ENTRY_BYTES, ..Cost::default() };
+        let mut cost = Cost { bytes: SESSION_BYTES, ..Cost::default() };
         let mut writes = 0;
         let mut copies = 0;
         for access in command.accesses().filter(|access| access.kind.writes()) {
@@ -144,10 +159,11 @@ pub(super) fn step_bytes(step: &Step<'_>, stored: impl FnOnce(&[u8]) -> usize) -
     }
 }
 
-/// What a write allocates: a node, a version that may hold a number, a record of the change, and an expiry.
+/// What a write allocates: a node, a version that may hold a number, a record of the change, and an expiry
+/// with its reserve.
 #[inline]
 fn write_bytes(key_bytes: usize, value_bytes: usize) -> u64 {
-    with_waste(2 * key_bytes + value_bytes.max(FRACTION_BYTES_MAX)) + 256
+    write_bytes_max(key_bytes, value_bytes.max(FRACTION_BYTES_MAX)) + expiry_bytes(key_bytes) + REMOVAL_BYTES
 }
 
 /// Adds the most that a block wastes in its size class and its span.
@@ -188,7 +204,7 @@ mod tests {
         store.execute(Index(4), Origin::default(), command);
         let allocated = store.bytes() - before;
         assert!(allocated <= cost.bytes && cost.bytes <= cost.bytes_max, "C-95: {allocated} bytes for {cost:?}");
-        assert!(cost.bytes <= 2 * allocated + 2_000, "{allocated} bytes for {cost:?}");
+        assert!(cost.bytes <= 2 * allocated + 4_000, "{allocated} bytes for {cost:?}");
     }
 
     #[test]
@@ -224,10 +240,12 @@ mod tests {
         let mut store = store();
         for is_last in [false, false, true] {
             let before = store.bytes();
-            assert_eq!(store.grant(&command, 150_000), Ok(()));
+            assert_eq!(store.grant(Some(&command), SessionId(0), 150_000), Ok(()));
             assert_eq!(store.execute_slice(Index(4), Origin::default(), &command), is_last.then_some(expected));
             assert!((100_000..150_000).contains(&(store.bytes() - before)), "C-95: one step fits");
-            assert!(is_last || store.grant(&command, 100_000).is_err_and(|needed| needed < 150_000));
+            assert!(
+                is_last || store.grant(Some(&command), SessionId(0), 100_000).is_err_and(|needed| needed < 150_000)
+            );
         }
         assert_eq!((store.digest(), store.level()), (unlimited.digest(), 0), "memory never changes a result");
     }

@@ -36,8 +36,8 @@ pub struct Admission {
     history: u64,
     /// A write of this size fits into the margin, so that keys can be changed and removed however full the store is.
     small: u64,
-    /// The leader has yet to apply entries of earlier terms, whose charges it does not know.
-    is_catching_up: bool,
+    /// The leader has applied the entries of earlier terms, whose charges it does not know.
+    has_caught_up: bool,
     /// The sum of all charges, and the part of it whose entries are applied.
     charged: u64,
     settled: u64,
@@ -47,8 +47,8 @@ pub struct Admission {
 
 impl Admission {
     /// Begins a batch. The charges since the last call belong to the entries up to `last`.
-    pub fn settle(&mut self, applied: Index, last: Index, is_catching_up: bool) {
-        self.is_catching_up = is_catching_up;
+    pub fn settle(&mut self, applied: Index, last: Index, has_caught_up: bool) {
+        self.has_caught_up = has_caught_up;
         if self.batches.back().map_or(self.settled, |(_, charged)| *charged) < self.charged {
             self.batches.push_back((last, self.charged));
         }
@@ -72,16 +72,16 @@ impl Admission {
     /// The most that the entries in flight can add to the keys, or `None` if there are none.
     pub fn in_flight(&self) -> Option<u64> {
         let charged = self.charged - self.settled;
-        match self.is_catching_up {
-            true => Some(charged + self.free + self.small),
-            false => (charged > 0).then_some(charged),
+        match self.has_caught_up {
+            true => (charged > 0).then_some(charged),
+            false => Some(charged + self.free + self.small),
         }
     }
 
     /// Whether `bytes` fit beside the history and the entries in flight.
     #[inline]
     pub fn has_space_for(&self, bytes: u64) -> bool {
-        !self.is_catching_up && self.history + (self.charged - self.settled) + bytes <= self.free
+        self.has_caught_up && self.history + (self.charged - self.settled) + bytes <= self.free
     }
 
     /// Judges a write. One that `only_frees` memory does not wait for the entries in flight, if it is small.

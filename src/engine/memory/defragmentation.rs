@@ -2,7 +2,8 @@
 //! while, and at once when memory is short.
 //!
 //! A span is freed only when all its blocks have been moved, so a cycle must not run out of memory halfway. It gets the
-//! part of the margin that entries never take, or half of the free memory if that is more.
+//! part of the margin that entries never take, or half of the free memory if that is more. A cycle may free nothing
+//! yet, but repeated cycles end once entries and views stop (C-186).
 
 use super::Readings;
 use crate::limits::memory::Budgets;
@@ -27,8 +28,6 @@ pub(super) struct Defragmentation {
     cycle: Option<Cycle>,
     /// The time of the next step, or of the start of a cycle in the background.
     due: Option<Time>,
-    /// The cycles in a row that have freed nothing.
-    futile: u32,
     /// The unused space that no cycle can free, such as the gaps in the change log. Nothing waits for it.
     settled: u64,
     /// Views have kept a cycle from freeing memory. The next cycle begins when they hold nothing.
@@ -67,7 +66,9 @@ impl Defragmentation {
             return Moves::Continue(steps);
         }
         if let Some(cycle) = self.cycle.take() {
-            self.note_end(now, cycle, unused);
+            let has_freed = unused < cycle.unused;
+            self.due = has_freed.then_some(now);
+            self.awaits_views = cycle.has_met_views && !has_freed;
         }
         self.settled = self.settled.min(unused);
         self.awaits_views &= is_short && has_views;
@@ -87,20 +88,6 @@ impl Defragmentation {
         self.cycle = Some(Cycle { unused, set_aside, has_met_views: has_views });
         self.due = Some(now);
         Moves::Begin { unused: reducible, free: of_margin + set_aside }
-    }
-
-    fn note_end(&mut self, now: Time, cycle: Cycle, unused: u64) {
-        if unused < cycle.unused {
-            self.futile = 0;
-            self.due = Some(now);
-            return;
-        }
-        self.due = None;
-        self.awaits_views = cycle.has_met_views;
-        self.futile += u32::from(!cycle.has_met_views);
-        if self.futile == FUTILE_CYCLES_MAX {
-            self.give_up(unused);
-        }
     }
 
     /// Accepts the present unused space, unless views are the reason for it.

@@ -5,7 +5,7 @@ use protocol::Index;
 
 use super::*;
 use crate::limits::memory::Budgets;
-use crate::limits::thresholds::{FUTILE_CYCLES_MAX, LOAN_TIMEOUT_MS};
+use crate::limits::thresholds::LOAN_TIMEOUT_MS;
 use crate::time::{Span, Time};
 
 const MIB: u64 = 1 << 20;
@@ -99,11 +99,15 @@ fn a_wait_for_the_memory_of_clients_ends_c99() {
 }
 
 #[test]
-fn a_wait_for_cycles_that_free_nothing_ends_c96() {
+fn cycles_are_repeated_until_the_store_has_nothing_to_move_c96() {
     let mut planner = Planner::default();
     let readings = Readings { unused: 30 * MIB, ..blocked(32, 20, 30) };
-    let plans = std::iter::repeat_with(|| planner.plan(Time(0), &BUDGETS, &readings));
-    assert_eq!(plans.take(100).position(|plan| is_shed(&plan)), Some(FUTILE_CYCLES_MAX as usize));
+    for _ in 0..100 {
+        let plan = planner.plan(Time(0), &BUDGETS, &readings);
+        assert!(plan.entries == Entries::Wait && matches!(plan.moves, Moves::Begin { .. }), "{plan:?}");
+    }
+    planner.nothing_to_move(readings.unused);
+    assert!(is_shed(&planner.plan(Time(0), &BUDGETS, &readings)));
 }
 
 /// A snapshot holds one version in every sparse span.
@@ -131,10 +135,12 @@ fn a_write_is_judged_with_the_entries_in_flight_at_their_worst_c95() {
     ];
     for (counterexample, bytes, unseen, charged, expected) in table {
         let mut admission = Admission::default();
+        assert!(admission.in_flight().is_some(), "a new leader knows nothing of its log");
+        admission.settle(Index(0), Index(0), true);
         admission.set_memory(20, 15, 2);
         admission.charge(charged);
         assert_eq!(admission.fit(Need { bytes, unseen }, || false), expected, "{counterexample}");
-        admission.settle(Index(1), Index(1), false);
+        admission.settle(Index(1), Index(1), true);
         assert_eq!(admission.in_flight(), None);
     }
 }

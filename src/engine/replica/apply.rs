@@ -71,8 +71,8 @@ impl Replica {
                 }
                 let id = entry.header.id;
                 assert_eq!(id.index, applied.next(), "entries are applied in order, each once");
-                let granted = command.as_ref().map(|command| self.store.grant(command, free.saturating_sub(allocated)));
-                self.memory.blocked = granted.and_then(Result::err).map(|bytes| (id.index, bytes));
+                let granted = self.store.grant(command.as_ref(), entry.header.session, free.saturating_sub(allocated));
+                self.memory.blocked = granted.err().map(|bytes| (id.index, bytes));
                 if self.memory.blocked.is_some() {
                     break 'batch;
                 }

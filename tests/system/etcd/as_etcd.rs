@@ -317,7 +317,8 @@ fn the_metrics_have_etcds_series_with_their_meaning_c124() {
         (format!("grpc_server_handling_seconds_count{{{put}"), 4.0..=4.0),
         ("etcd_server_has_leader".to_owned(), 1.0..=1.0),
         ("etcd_server_quota_backend_bytes".to_owned(), 8_388_608.0..=8_388_608.0),
-        ("etcd_mvcc_db_total_size_in_bytes".to_owned(), 1e4..=4e6),
+        // The history has two more values, which the quota does not limit.
+        ("etcd_mvcc_db_total_size_in_bytes".to_owned(), 1e4..=2e4),
         ("etcd_network_client_grpc_received_bytes_total".to_owned(), 4e4..=5e4),
         ("etcd_network_peer_sent_bytes_total{To=".to_owned(), 6e4..=1e7),
         ("etcd_network_peer_round_trip_time_seconds_count{To=".to_owned(), 1.0..=1e6),

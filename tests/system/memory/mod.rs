@@ -1,6 +1,5 @@
 //! A node with default settings stays within its memory limit. The kernel enforces the limit, so exceeding it terminates the process.
 
-mod buffers;
 mod generated;
 mod keys;
 mod pressure;
@@ -168,6 +167,26 @@ fn logins_do_not_take_a_node_over_its_memory_c94() {
             assert!(cluster.is_running(0) && login.status.code() == Some(DENIED), "{login:?}");
         }
     }
+}
+
+#[test]
+fn a_node_follows_a_limit_that_changes_while_it_runs_c94() {
+    let mut cluster = Cluster::prepare("resized", 1, Setup::default());
+    start_within(&mut cluster, 0, raftkv(), 1024);
+    cluster.wait_for_leader();
+    let keys_limit_mib = || {
+        let counters = client(&cluster).status_of(&cluster.ports.client(0)).expect("the node answers").counters;
+        counters.iter().find(|(name, _)| name == "keys_limit_bytes").expect("it is reported").1 >> 20
+    };
+    assert_eq!(keys_limit_mib(), 700);
+    for (mib, keys_mib) in [(256, 156), (512, 339)] {
+        let limit = format!("--data={}:", (mib + STACKS_MIB) << 20);
+        succeeded(
+            &Command::new("prlimit").arg(format!("--pid={}", cluster.pid(0))).arg(limit).output().expect("it runs"),
+        );
+        wait_until(Duration::from_secs(60), "the node splits its memory anew", || keys_limit_mib() == keys_mib);
+    }
+    assert!(cluster.log(0).contains("the memory limit has changed from 1024 MiB to 256 MiB"));
 }
 
 #[test]

@@ -10,7 +10,6 @@ use client::{Client, Event, HistoryAction, Index, NodeId, ScanOptions, Start, Tt
 use engine::limits::memory::{Budgets, Shape};
 use engine::random::SplitMix64;
 
-use super::buffers::Buffers;
 use super::keys::{client, ledger, Group, TIMEOUT};
 use super::{start_watchers, start_with_flags_within, third_release};
 use crate::harness::{raftkv, wait_until, Cluster, Setup};
@@ -51,21 +50,13 @@ enum Trouble {
     Restart(usize),
 }
 
-struct Run<'a> {
+struct Run {
     plan: Plan,
     cluster: Cluster,
     client: Client,
     random: SplitMix64,
     groups: Vec<Group>,
     names: u64,
-    buffers: &'a [Buffers; 3],
-}
-
-/// The memory in use when a write was refused.
-#[derive(Debug)]
-struct Refusal {
-    key_bytes: u64,
-    buffers: [u64; 3],
 }
 
 /// Ends the background clients, also if the test fails.
@@ -116,18 +107,12 @@ impl Plan {
 
 fn run(plan: Plan) {
     use Work::*;
-    let buffers = Default::default();
-    let mut run = Run::start(plan, &buffers);
+    let mut run = Run::start(plan);
     let _watchers = start_watchers(&run.cluster);
     let is_over = AtomicBool::new(false);
     let (beater, lister, steady) = (client(&run.cluster), client(&run.cluster), run.cluster.ports.client(STEADY));
     std::thread::scope(|scope| {
         let _stop = Stop(&is_over);
-        for (node, buffers) in run.buffers.iter().enumerate() {
-            let address = run.cluster.ports.client(node);
-            let is_over = &is_over;
-            scope.spawn(move || buffers.follow(&address, is_over));
-        }
         let background = [scope.spawn(|| beat(beater, &steady, &is_over)), scope.spawn(|| list(lister, &is_over))];
         if run.plan.odd_program != raftkv() {
             let (client, is_over) = (client(&run.cluster), &is_over);
@@ -146,11 +131,11 @@ fn run(plan: Plan) {
     run.check_nodes();
 }
 
-impl<'a> Run<'a> {
-    fn start(plan: Plan, buffers: &'a [Buffers; 3]) -> Run<'a> {
+impl Run {
+    fn start(plan: Plan) -> Run {
         let cluster = Cluster::prepare("pressure", 3, Setup::default());
         let random = SplitMix64::new(support::seed());
-        let mut run = Run { plan, client: client(&cluster), cluster, random, groups: Vec::new(), names: 0, buffers };
+        let mut run = Run { plan, client: client(&cluster), cluster, random, groups: Vec::new(), names: 0 };
         (0..3).for_each(|node| run.start_node(node));
         run.cluster.wait_caught_up();
         run.client.change_history(HistoryAction::On).expect("history can be turned on");
@@ -223,11 +208,11 @@ impl<'a> Run<'a> {
     fn overwrite(&mut self, group: usize) {
         let (value_bytes, mut before) = (self.pick(self.plan.value_bytes), u64::MAX);
         while !self.groups[group].write(&self.cluster, value_bytes, Ttl::Forever) {
-            let refusal = self.measure_refusal();
-            if refusal.key_bytes >= before {
-                return self.check_refusal(&refusal);
+            let key_bytes = self.key_bytes();
+            if key_bytes >= before {
+                return self.check_refusal(key_bytes);
             }
-            before = refusal.key_bytes;
+            before = key_bytes;
         }
     }
 
@@ -242,7 +227,7 @@ impl<'a> Run<'a> {
         let group = Group { name: self.names, numbers: 0..self.plan.state_bytes() / 2 / (value_bytes as u64 + 100) };
         let fits = group.write(&self.cluster, value_bytes, ttl);
         if !fits {
-            self.check_refusal(&self.measure_refusal());
+            self.check_refusal(self.key_bytes());
         }
         // The keys of a refused group may be few, but each later piece of work on it would visit all its numbers.
         let written = group.count(&mut self.client);
@@ -275,23 +260,11 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Call this right after a refusal, because the buffers shrink when the load ends.
-    fn measure_refusal(&self) -> Refusal {
-        let buffers = self.buffers.each_ref().map(Buffers::bytes);
-        Refusal { buffers, key_bytes: self.key_bytes() }
-    }
-
     /// Checks that the refusal of a write was justified: the keys are near their limit, of which search indexes and the
-    /// ends of spans may take a part, or they and the buffers leave a node no more than its margin and its unused
-    /// space.
-    fn check_refusal(&self, refusal: &Refusal) {
+    /// ends of spans may take a part. The load of the nodes is no excuse.
+    fn check_refusal(&self, key_bytes: u64) {
         let limit = self.plan.state_bytes();
-        let is_filled = |node: usize| {
-            let memory = self.plan.mib[node] << 20;
-            refusal.key_bytes + refusal.buffers[node] >= memory - (memory / 4).min(32 << 20)
-        };
-        let is_justified = refusal.key_bytes >= limit / 8 * 7 || (0..3).any(is_filled);
-        assert!(is_justified, "a write was refused below the limit of {limit} bytes: {refusal:?}");
+        assert!(key_bytes >= limit / 8 * 7, "a write was refused at {key_bytes} bytes, below the limit of {limit}");
     }
 
     /// The keys and their reserve, once the steady node has applied all acknowledged writes.

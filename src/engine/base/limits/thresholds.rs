@@ -33,8 +33,6 @@ pub const DEFRAGMENT_IDLE_MS: u64 = 5_000;
 /// of the raft thread's time.
 pub const BACKGROUND_PACE: (usize, u64) = (1024, 2);
 pub const URGENT_PACE: (usize, u64) = (16 * 1024, 1);
-/// A cycle tries only some spans, and may free none. After this many such cycles in a row, nothing waits for the next.
-pub const FUTILE_CYCLES_MAX: u32 = 8;
 
 /// After its start, a node waits this long for the members' reports before it assumes that a silent member is small.
 pub const REPORT_GRACE_MS: u64 = 10_000;

@@ -65,15 +65,16 @@ impl Replica {
         if leading.is_none() || writes.delayed.is_empty() {
             writes.first = None;
         }
-        let Some((first, last)) = leading else {
+        if leading.is_none() {
             writes.admission = Admission::default();
-            return;
-        };
-        let applied = self.store.applied();
+        }
+        // A node can become the leader and get a write before the next batch, so every node sets its memory.
         let free = self.memory.binding.store.saturating_sub(self.memory.readings.fixed);
         let small = history_min(self.settings.budgets.margin).max(SLICE_KEYS * REMOVAL_BYTES);
-        writes.admission.settle(applied, last, applied < first);
         writes.admission.set_memory(free, self.memory.readings.history, small);
+        if let Some((first, last)) = leading {
+            writes.admission.settle(self.store.applied(), last, self.store.applied() >= first);
+        }
     }
 
     /// Whether the write has to wait until memory is freed, or for a write that does.

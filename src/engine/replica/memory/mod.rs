@@ -15,12 +15,15 @@ use self::members::Reports;
 pub use self::published::{Ledger, MemoryCounts, PublishedMemory};
 use super::{Effects, Phase, Replica, Stop};
 use crate::exit;
-use crate::kv::{ReaderLimits, StoreMemory};
-use crate::limits::memory::Budgets;
-use crate::limits::thresholds::{usable, DELIVERY_MS, OTHER_STATE_BYTES_MIN, URGENT_MS, URGENT_ROUNDS};
+use crate::kv::{ReaderLimits, StoreMemory, MOVE_RESERVE_BYTES, UNCOUNTED_BYTES};
+use crate::limits::memory::{Budgets, LAST_SPANS_BYTES};
+use crate::limits::thresholds::{usable, DELIVERY_MS, MARGIN_BYTES, OTHER_STATE_BYTES_MIN, URGENT_MS, URGENT_ROUNDS};
 use crate::memory::{Entries, Moves, Plan, Planner, Readings};
 use crate::raft::Raft;
 use crate::time::{Span, Time};
+
+const _: () = assert!(OTHER_STATE_BYTES_MIN == UNCOUNTED_BYTES && LAST_SPANS_BYTES == UNCOUNTED_BYTES);
+const _: () = assert!(*MARGIN_BYTES.start() / 3 * 2 >= MOVE_RESERVE_BYTES);
 
 /// What only the owner of the process knows about its memory, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -192,6 +195,9 @@ impl Replica {
         let other_states = states.saturating_sub(self.store.mapped());
         // A snapshot may have replaced the entry.
         self.memory.blocked.take_if(|(index, _)| *index != self.store.applied().next());
+        let step = self.memory.blocked.map_or(0, |(_, bytes)| bytes);
+        // The step may be large only because it would copy sessions for the snapshot.
+        let to_be_held = if step > 0 && self.store.are_sessions_shared() { step } else { 0 };
         self.memory.used = used;
         self.memory.readings = Readings {
             pages: used.pages(),
@@ -199,13 +205,13 @@ impl Replica {
             reserve: used.reserve,
             history: used.history,
             unused: used.unused,
-            for_snapshot: self.store.snapshot_held_bytes(),
+            for_snapshot: self.store.snapshot_held_bytes() + to_be_held,
             for_views: self.store.client_held_bytes(),
             other_states: if other_states > OTHER_STATE_BYTES_MIN { other_states } else { 0 },
             hash_wanted,
             hash_running,
             lendable: self.published.clients.lendable(),
-            step: self.memory.blocked.map_or(0, |(_, bytes)| bytes),
+            step,
             planned_write: self.memory.writes.planned(),
             can_free: self.store.can_free(),
             is_defragmenting: self.store.is_defragmenting(),

@@ -136,7 +136,7 @@ fn a_lease_that_fills_the_store_expires_within_its_memory_c95() {
     rig.run_for(25_000);
     assert!(rig.replicas[0].store.keys() == 0 && rig.peaks[&0] <= 2 * MIB, "C-95: {keys} keys took {}", rig.peaks[&0]);
     assert!(
-        ledger.keys + ledger.reserve > 3 * MIB / 2 && ledger.keys < 3 * MIB / 2,
+        ledger.keys + ledger.reserve + ledger.buffers > 3 * MIB / 2 && ledger.keys < 3 * MIB / 2,
         "memory is full first: {ledger:?}"
     );
 }
@@ -144,6 +144,7 @@ fn a_lease_that_fills_the_store_expires_within_its_memory_c95() {
 #[test]
 fn a_range_that_is_too_large_is_refused_and_can_be_removed_in_parts_c95() {
     let mut rig = cluster(&[4 * MIB]);
+    rig.replicas[0].set_state_bytes_max(5 * MIB / 2);
     let keys = rig.fill_with_tiny_keys(Ttl::AsBefore);
     let too_large = WriteResult::NotExecuted { reason: Reason::RemovalTooLarge, leader: None };
     assert_eq!(rig.remove_range(0, keys), too_large, "C-95");
@@ -681,4 +682,16 @@ fn a_committed_entry_that_exceeds_the_account_borrows_and_gives_back_c95() {
     let [leader, small] = [0, 2].map(|node| (rig.replicas[node].store.applied(), rig.replicas[node].store.digest()));
     assert!(leader == small && rig.peaks[&2] > MIB + MIB / 8, "{}", rig.peaks[&2]);
     assert!(rig.replicas[2].store.memory().pages() <= MIB);
+}
+
+#[test]
+fn only_a_limit_that_was_set_by_hand_is_named_as_the_reason_c41() {
+    for (limit, reason) in [(MIB / 2, "has reached state-bytes-max"), (MIB / 4 * 3, "fill the memory")] {
+        let mut rig = cluster(&[MIB]);
+        rig.replicas[0].set_state_bytes_max(limit);
+        rig.fill(10_000);
+        let published = &rig.replicas[0].published;
+        assert!(published.notes(rig.now).iter().any(|note| note.contains(reason)), "{:?}", published.notes(rig.now));
+        assert_eq!(published.memory.keys_max(), limit);
+    }
 }
