@@ -126,7 +126,8 @@ impl<'u, 'a> Applier<'u, 'a> {
         if let Err(report) = result {
             let keys = text::counted(plan.tally.writes(), "key");
             let what = format!("the undo stopped after {} of {keys}: {}", done.written, report.what);
-            let again = format!("run the same command again to continue from {}", plan.path().display());
+            let how = if undo.arguments.replan { " without --replan" } else { "" };
+            let again = format!("run the same command again{how} to continue from {}", plan.path().display());
             let hint = if report.effect == Effect::Unknown { again } else { format!("{}; then {again}", report.hint) };
             let effect =
                 if done.written > 0 && report.effect == Effect::None { Effect::Applied } else { report.effect };

@@ -64,7 +64,9 @@ impl<'u, 'a> Planner<'u, 'a> {
             }
             Form::Past(run) => {
                 self.revert(&[*run], false)?;
-                let time = self.summary(run.0)?.and_then(|summary| summary.stamp.time);
+                // The revision need not have changed a selected key, or any key.
+                let summary = self.undo.cluster.summary(Span { up_to: run.0, ..Span::default() }).map_err(failed)?;
+                let time = summary.and_then(|summary| summary.stamp.time);
                 Some(revision_and_time(run.0, target.dated.first().map(|dated| dated.asked).or(time)))
             }
             Form::Backup(file) => Some(self.compare_with_backup(file, open_backup, scratch)?),
@@ -80,18 +82,14 @@ impl<'u, 'a> Planner<'u, 'a> {
 
     /// Shows when a revision was made and by whom, so that the user can see whether it is the right one.
     fn describe(&mut self, name: &str, revision: Index) -> Result<(), Report> {
-        let Some(summary) = self.summary(revision)? else { return Ok(()) };
+        let span = self.undo.selection.span(revision.previous(), revision);
+        let Some(summary) = self.undo.cluster.summary(span).map_err(failed)? else { return Ok(()) };
         let time = summary.stamp.time.map(|time| format!(", {}", notation::full_time(time)));
         let author = summary.stamp.author.as_ref().map(|author| format!(", by {}", text::printable(author)));
         let stamp = time.unwrap_or_default() + &author.unwrap_or_default();
         let is_namespace = self.undo.selection.namespace.is_some();
         let counts = if is_namespace { String::new() } else { format!(": {}", history::counts(&summary)) };
         self.undo.view.heading(&format!("{name} {revision}{stamp}{counts}"))
-    }
-
-    fn summary(&mut self, revision: Index) -> Result<Option<RevisionSummary>, Report> {
-        let before = Index(revision.0.saturating_sub(1));
-        self.undo.cluster.summary(self.undo.selection.span(before, revision)).map_err(failed)
     }
 
     /// `is_deletion` says that the run is that of a namespace's deletion, in which other work may have gone on.

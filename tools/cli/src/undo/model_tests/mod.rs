@@ -175,8 +175,12 @@ impl Model<'_> {
             let typed = self.choose();
             self.world.user = if self.world.below(8) == 0 { ANN } else { ROOT };
             self.world.writers_percent = [0, 0, 30][self.world.below(3) as usize];
-            self.world.requests_left = if self.world.below(3) == 0 { 4 + self.world.below(14) } else { u64::MAX };
+            self.world.requests_left = if self.world.below(2) == 0 { 4 + self.world.below(8) } else { u64::MAX };
             let mut run = self.undo(&typed, None);
+            if run.exit.is_none() && self.world.requests_left == 0 && self.world.below(2) == 0 {
+                self.world.requests_left = u64::MAX;
+                run = self.undo(&typed, None);
+            }
             if run.said.contains("PLAN_OUTDATED") {
                 self.findings.reached.insert("an outdated plan");
                 let choice = ["--continue", "--replan"][self.world.below(2) as usize];
@@ -307,7 +311,7 @@ impl Model<'_> {
             let written = keys.into_iter().filter(|key| after.is_undo && before.keys.get(*key) != after.keys.get(*key));
             for key in written.cloned().collect::<Vec<_>>() {
                 self.findings.reached.insert(if run.was_continued { "a continued write" } else { "a write" });
-                if let Some(promise) = self.broken_by_write(run, &key, at) {
+                for promise in self.broken_by_write(run, &key, at) {
                     self.report(promise, &key, run);
                 }
             }
@@ -315,7 +319,7 @@ impl Model<'_> {
     }
 
     /// Judges the undo's write to `key` in the moment at position `at`.
-    fn broken_by_write(&self, run: &Run, key: &str, at: usize) -> Option<&'static str> {
+    fn broken_by_write(&self, run: &Run, key: &str, at: usize) -> Vec<&'static str> {
         let [old, new] = [at - 1, at].map(|at| self.world.moments[at].keys.get(key));
         let revision = self.world.moments[at].revision;
         let changes: Vec<Index> = self.changes_of(key).into_iter().filter(|change| *change < revision).collect();
@@ -324,7 +328,6 @@ impl Model<'_> {
                 let is_named = |change: &Index| runs.iter().any(|run| run.contains(change));
                 changes.into_iter().skip_while(|change| !is_named(change)).filter(|change| !is_named(change)).collect()
             }
-            Meaning::ReturnTo(_) if !run.has_announced("overwrites") => return Some("an undo says that it overwrites"),
             Meaning::ReturnTo(_) => changes.into_iter().filter(|change| *change > run.plan.confirmed).collect(),
         };
         // No condition can see that a missing key has existed. The history shows that up to the last look at it.
@@ -335,7 +338,9 @@ impl Model<'_> {
         let is_held = old.is_some() && [TTL_LOCK, LEASE_OBJECT].contains(&key);
         let text = new.map_or("", |value| &value.text);
         let current_key = format!("k8s:enc:aescbc:v1:key{}:", self.world.encryption_key);
+        let is_revert = matches!(run.plan.meaning, Meaning::Revert(_));
         let promises = [
+            (is_revert || run.has_announced("overwrites"), "an undo says that it overwrites"),
             (run.typed.selects(key), "an undo writes only selected keys"),
             (lost.iter().all(is_unseen), "no write outside the mistake is lost"),
             (self.is_back(run, key, new), "a key gets the value that the command means"),
@@ -344,7 +349,7 @@ impl Model<'_> {
             (old.is_some() || !text.contains(MARK), "no object returns with its deletion mark"),
             (!text.starts_with("k8s:enc:") || text.starts_with(&current_key), "every Secret can be decrypted"),
         ];
-        promises.into_iter().find(|(is_kept, _)| !is_kept).map(|(_, promise)| promise)
+        promises.into_iter().filter(|(is_kept, _)| !is_kept).map(|(_, promise)| promise).collect()
     }
 
     fn check_success(&mut self, run: &Run) {
