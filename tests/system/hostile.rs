@@ -357,10 +357,11 @@ fn a_client_that_never_reads_costs_bounded_memory() {
     assert!(grown < 200 * 1024, "four clients that never read cost {grown} KiB");
 }
 
-/// An io thread's total memory for clients that never read is bounded. Other clients wait only briefly.
+/// The total memory for clients that never read is bounded. Other clients wait only briefly.
 #[test]
 fn many_clients_that_never_read_cost_bounded_memory_and_are_disconnected() {
-    let cluster = Cluster::start_with("many-never-read", 1, Setup::with_flags(&["--io-threads", "1"]));
+    let cluster =
+        Cluster::start_with("many-never-read", 1, Setup::with_flags(&["--io-threads", "1", "--client-bytes", "1GiB"]));
     cluster.client(LONG).put(b"large", &vec![b'v'; 1 << 20]).expect("it is written");
     let before = resident_kib(&cluster, 0);
     let mut greedy: Vec<TcpStream> = (0..450).map(|_| greeted(&cluster.ports.client(0))).collect();

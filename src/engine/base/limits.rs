@@ -646,7 +646,7 @@ pub const URGENT_INSPECTION_MS: u64 = 10;
 pub const TRANSPORT_MEASURED_MS: u64 = 2;
 /// Each buffer of a client's socket has at most one of this many parts of the clients' account.
 pub const SOCKET_BUFFER_PARTS: u64 = 512;
-/// The least bound of such a buffer, which is two segments of a loopback device, and the size from which the kernel bounds it.
+/// The least bound of such a buffer, which is two segments of a loopback device, and the most that is set.
 pub const SOCKET_BUFFER_BYTES: std::ops::Range<u64> = 128 * 1024..1024 * 1024;
 /// How long a connection that does not fit may stay for a probe or a renewal, in milliseconds.
 pub const BRIEF_CONNECTION_MS: u64 = 1_000;

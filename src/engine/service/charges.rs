@@ -1,6 +1,9 @@
-//! Charges reads, watches and their replies to the clients' account (C-180).
+//! Charges reads, watches, replies and the results of writes to the clients' account (C-180).
 
 use bytes::Bytes;
+use protocol::command::Command;
+use protocol::program::{Instruction, Op, Property};
+use protocol::transaction::{Action, Step, Transaction, RESULTS_BYTES_MAX};
 
 use super::answers::Due;
 use super::reads::{Read, ReadKind};
@@ -16,6 +19,8 @@ const REPLY_OVERHEAD_BYTES: usize = 256;
 /// The charge for a reply whose size is known only once it is built. A thread builds one reply at a time, and then
 /// charges its real size.
 const UNKNOWN_REPLY_BYTES: usize = limits::PAGE_BYTES_MAX;
+/// The number of a connection's writes in flight that count towards the size of the values that its next one returns.
+const RECENT_WRITES_MAX: usize = 32;
 
 impl Service {
     #[inline]
@@ -49,6 +54,48 @@ impl Service {
         let Some(answer) = connection.postponed.front() else { return true };
         self.ledger.free(Share::Replies) >= UNKNOWN_REPLY_BYTES
             || self.admits_bytes(self.reply_bytes(answer, pinned), connection, pending)
+    }
+
+    /// Finds memory for the values that `command` will return, because a result cannot wait once its write is executed.
+    /// Returns the bytes for [`Service::charge_result`], or `None` if the write has to wait. `value_len` looks a key up.
+    ///
+    /// The size is that of the current values. Other connections may enlarge them before the write is applied (C-181).
+    pub fn admit_result(
+        &mut self,
+        connection: &mut Connection,
+        command: &Command<'_>,
+        mut value_len: impl FnMut(&[u8]) -> usize,
+    ) -> Option<usize> {
+        // Any of the connection's latest writes may have given a key its value by then.
+        let latest = connection.writes.iter().rev().take(RECENT_WRITES_MAX);
+        let mut written = None;
+        let mut value_len = |key: &[u8]| {
+            let largest = || latest.clone().map(|write| write.body.len()).max().unwrap_or(0);
+            value_len(key).max(*written.get_or_insert_with(largest))
+        };
+        let bytes = match command {
+            Command::Transaction(transaction) => result_bytes(*transaction, &mut value_len),
+            Command::Program(program) | Command::DatedProgram(program) => {
+                let reads = program.instructions().filter(|one| one.op == Op::Get(Property::Value));
+                reads.map(|Instruction { key, .. }| value_len(key)).sum()
+            }
+            _ => 0,
+        };
+        if bytes <= REPLY_OVERHEAD_BYTES {
+            return Some(0);
+        }
+        let bytes = bytes.min(RESULTS_BYTES_MAX).min(self.ledger.largest(Share::Replies));
+        let held = connection.holdings.of(Share::Replies);
+        self.holder(connection).admits(Share::Replies, held, bytes).then_some(bytes)
+    }
+
+    /// Charges the bytes from [`Service::admit_result`] until the write that was just submitted has its result.
+    #[inline]
+    pub fn charge_result(&mut self, connection: &mut Connection, bytes: usize) {
+        if let Some(write) = connection.writes.back_mut().filter(|_| bytes > 0) {
+            let mut holder = Holder { ledger: &mut self.ledger, holdings: &mut connection.holdings };
+            holder.count(Share::Replies, &mut write.charged, bytes);
+        }
     }
 
     #[inline]
@@ -118,4 +165,17 @@ impl ReadKind {
             _ => {}
         }
     }
+}
+
+/// The bytes of the keys and values that both branches of a transaction read.
+fn result_bytes(transaction: Transaction<'_>, value_len: &mut dyn FnMut(&[u8]) -> usize) -> usize {
+    let of_step = |step: Step<'_>| match step.action {
+        Action::Get { key } => value_len(key),
+        Action::ReadRange(range) if range.count_only => 0,
+        Action::ReadRange(range) if range.keys_only && range.limit > 0 => range.limit as usize * limits::KEY_BYTES_MAX,
+        Action::ReadRange(_) => RESULTS_BYTES_MAX,
+        Action::Nested(nested) => result_bytes(nested, &mut *value_len),
+        _ => 0,
+    };
+    transaction.steps().map(of_step).sum()
 }

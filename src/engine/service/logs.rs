@@ -17,6 +17,7 @@ use protocol::users::Rights;
 use super::answers::Finished;
 use super::reads::Read;
 use super::{Connection, Identity, Keys, Response, Service, Tag};
+use crate::account::Share;
 use crate::audit::{AuditLog, AuditResult, Audited};
 use crate::kv::Outcome;
 use crate::limits::floods::{LOGGED_KEY_BYTES_MAX, PENDING_REPORT_MS};
@@ -71,6 +72,8 @@ pub(super) struct Submitted {
     pub(super) is_audited: bool,
     /// The write was reported as pending.
     pub(super) is_reported: bool,
+    /// The bytes that are charged for the values that the write will return.
+    pub(super) charged: usize,
 }
 
 /// The facts about a slow read that outlive its execution.
@@ -244,7 +247,8 @@ impl Service {
             Some(0) => connection.writes.pop_front(),
             position => position.and_then(|position| connection.writes.remove(position)),
         };
-        let Some(write) = write else { return };
+        let Some(mut write) = write else { return };
+        self.holder(connection).count(Share::Replies, &mut write.charged, 0);
         if self.logs.sampled_write.is_none() && finished.ending() != Ending::Failed {
             self.logs.sampled_write = Some(write.timer.entered());
         }
@@ -382,6 +386,7 @@ mod tests {
     fn a_busy_connection_keeps_the_memory_of_a_deep_pipeline_only_while_it_has_one_c140() {
         let mut connection = Connection::new(Default::default(), Default::default());
         let write = || Submitted {
+            charged: 0,
             tag: Tag::default(),
             operation: "put",
             login: Identity::NONE,

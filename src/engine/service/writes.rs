@@ -147,6 +147,7 @@ impl Service {
             body: body.clone(),
             is_audited: audited.is_some(),
             is_reported: false,
+            charged: 0,
         });
         let reply_to = self.audited_reply_to(connection, call.tag, audited);
         self.batch.bytes += body.len();

@@ -76,7 +76,6 @@ impl Connections {
         if self.service.ledger.overdraft() > 0 {
             self.relieve_overdraft(&slow, host);
         }
-        self.may_resume = true;
     }
 
     /// Frees the buffers that are kept only to save time, and closes the connections that have lingered.

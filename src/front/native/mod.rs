@@ -165,6 +165,9 @@ impl FrontEnd {
                 let (host, pending, out) = (&mut **host, output.pending(), output.out());
                 let mut call = requests::Context { client, service, reader, sampler, host, connection, pending, out };
                 let taken = self.take_request(&frame, &mut call);
+                if taken == Err(Step::Paused) {
+                    return taken;
+                }
                 *requests_left -= 1;
                 turn.input.take(length);
                 if is_gated {

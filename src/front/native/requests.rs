@@ -28,10 +28,18 @@ pub(super) struct Context<'a> {
 }
 
 impl FrontEnd {
-    /// Starts or refuses one request. A frame that is not a request closes the connection, and so does a failed login (C-62).
+    /// Starts or refuses one request, unless it returns [`Step::Paused`]. A frame that is not a request closes the connection, and so does a failed login (C-62).
     #[inline]
     pub(super) fn take_request(&mut self, frame: &Frame<'_>, context: &mut Context<'_>) -> Result<(), Step> {
         let decoded = Request::decode(frame);
+        let result_bytes = match &decoded {
+            Ok(Incoming {
+                request:
+                    Request::Write(command @ (Command::Transaction(_) | Command::Program(_) | Command::DatedProgram(_))),
+                ..
+            }) => context.admit_result(command).ok_or(Step::Paused)?,
+            _ => 0,
+        };
         if let Ok(Incoming { request, .. }) = &decoded {
             self.counts.requests(kind_of(request), 1);
             if context.sampler.is_due() {
@@ -46,7 +54,10 @@ impl FrontEnd {
         }
         let (id, kind, refusal) = match decoded {
             Ok(incoming) => match context.start(&incoming) {
-                Ok(None) => return Ok(()),
+                Ok(None) => {
+                    context.service.charge_result(context.connection, result_bytes);
+                    return Ok(());
+                }
                 // Answer local reads at once, so that the output limit stops a deep pipeline of them before it uses many credits.
                 Ok(Some(answer)) => {
                     let Context { service, connection, reader, host, pending, out, .. } = context;
@@ -69,6 +80,12 @@ impl FrontEnd {
 }
 
 impl Context<'_> {
+    fn admit_result(&mut self, command: &Command<'_>) -> Option<usize> {
+        let reader = &mut *self.reader;
+        let value_len = |key: &[u8]| reader.pin().get(key).map_or(0, |found| found.value.len());
+        self.service.admit_result(self.connection, command, value_len)
+    }
+
     #[inline]
     fn start(&mut self, incoming: &Incoming<'_>) -> Result<Option<Answer>, Refusal> {
         let RequestHeader { request: tag, session, sequence, explain, read_mode, deadline_ms, .. } = incoming.header;

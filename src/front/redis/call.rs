@@ -225,9 +225,20 @@ impl Call<'_, '_> {
             self.after_writes()?;
         }
         let copies = |one: Instruction<'_>| matches!(one.op, Op::Append(..) | Op::Rename(_));
+        let result_bytes = if matches!(shape, Shape::Ok | Shape::Integer) { 0 } else { self.admit_result()? };
         self.client.has_large_write |= matches!(shape, Shape::Appended | Shape::Renamed | Shape::List(_))
             && self.scratch.program.instructions().any(copies);
-        self.propose_now(shape, numbered)
+        self.propose_now(shape, numbered)?;
+        self.turn.service.charge_result(self.turn.connection, result_bytes);
+        Ok(())
+    }
+
+    /// Suspends the compiled write until there is memory for the values that it returns. Returns their size.
+    fn admit_result(&mut self) -> Done<usize> {
+        let Context { service, connection, pinned, .. } = self.turn;
+        let Some(program) = self.scratch.program.program() else { return Ok(0) };
+        let value_len = |key: &[u8]| pinned.get(key).map_or(0, |found| found.value.len());
+        service.admit_result(connection, &Command::Program(program), value_len).ok_or(Halt::Step(Step::Paused))
     }
 
     /// Like [`Call::propose_program`], but ignores the limit on value-returning writes in flight.

@@ -153,12 +153,14 @@ impl Stream {
     /// Bounds the kernel's buffers of a client's socket, for a node whose clients have `account_bytes`.
     pub fn bound_buffers(&self, account_bytes: u64) -> io::Result<()> {
         let bytes = (account_bytes / limits::SOCKET_BUFFER_PARTS).max(limits::SOCKET_BUFFER_BYTES.start);
-        // A large node keeps the kernel's own bounds, within which it adapts the buffers to the path.
-        let Some(socket) = self.tcp().filter(|_| bytes < limits::SOCKET_BUFFER_BYTES.end) else { return Ok(()) };
-        let socket = SockRef::from(socket);
-        // The kernel doubles this figure. Sent bytes are charged, so only those that the client cannot take are bounded.
-        socket.set_recv_buffer_size(bytes as usize / 2)?;
-        socket.set_tcp_notsent_lowat(bytes as u32)
+        let Some(socket) = self.tcp().map(SockRef::from) else { return Ok(()) };
+        // A large node keeps the kernel's own bound, within which it adapts the window to the path.
+        if bytes < limits::SOCKET_BUFFER_BYTES.end {
+            // The kernel doubles this figure.
+            socket.set_recv_buffer_size(bytes as usize / 2)?;
+        }
+        // Bytes in flight are charged like all output, so only those that the client cannot take yet are bounded.
+        socket.set_tcp_notsent_lowat(bytes.min(limits::SOCKET_BUFFER_BYTES.end) as u32)
     }
 
     /// Makes the kernel drop the unsent output when the stream is closed, and reset the connection.
@@ -255,5 +257,33 @@ impl Stream {
     pub fn from_std(socket: std::net::TcpStream) -> Stream {
         let remote = socket.peer_addr().expect("it is connected");
         Stream::plain(TcpStream::from_std(socket), Port::Clients, remote)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::system::socket_memory;
+
+    /// Writes until the socket would block, and returns the number of bytes.
+    fn fill(mut socket: impl Write) -> usize {
+        std::iter::from_fn(|| socket.write(&[0; 16 * 1024]).ok()).sum()
+    }
+
+    #[test]
+    fn a_socket_that_nobody_reads_holds_little_and_reports_it_c180() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let client = std::net::TcpStream::connect(listener.local_addr().expect("bound")).expect("it connects");
+        let (server, _) = listener.accept().expect("it connects");
+        [&client, &server].into_iter().for_each(|socket| socket.set_nonblocking(true).expect("an option"));
+        let mut stream = Stream::from_std(server);
+        stream.bound_buffers(engine::account::BYTES_MIN).expect("the options exist");
+        assert_eq!(socket_memory(stream.as_fd()).expect("the option exists"), [0, 0]);
+
+        assert!(fill(&client) > 0 && fill(&mut stream) > 0);
+        let bound = limits::SOCKET_BUFFER_BYTES.start as usize;
+        for bytes in socket_memory(stream.as_fd()).expect("the option exists") {
+            assert!((1..3 * bound).contains(&bytes), "{bytes} bytes");
+        }
     }
 }

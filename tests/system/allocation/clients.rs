@@ -228,10 +228,15 @@ fn large_reads() -> Vec<(&'static str, Protocol, Vec<u8>, usize)> {
     let mut local_get = Vec::new();
     let header = RequestHeader { read_mode: ReadMode::Local, ..RequestHeader::default() };
     Request::Get { key: b"v/1" }.encode(&header, &mut local_get);
+    let mut builder = TransactionBuilder::default();
+    assert!(builder.then(Step::get(b"v/1")) && builder.then(Step::change(Operation::Update { key: b"w", value: b"" })));
+    let writing = native(Request::Write(Command::Transaction(builder.transaction())), 1);
     let (etcd, all) = (Protocol::Etcd, 3 * VALUE_BYTES);
     vec![
         ("get", Protocol::Native, native(Request::Get { key: b"v/1" }, 1).repeat(3), all),
         ("local get", Protocol::Native, local_get.repeat(3), all),
+        ("txn", Protocol::Native, writing.repeat(3), all),
+        ("EXEC", REDIS, b"MULTI\r\nGET v/1\r\nSET w 1\r\nEXEC\r\n".repeat(3), all),
         ("GET", REDIS, b"GET v/1\r\n".repeat(3), all),
         ("MGET", REDIS, b"MGET v/1 v/2 v/3\r\n".to_vec(), all),
         ("KV.RANGE", REDIS, b"KV.RANGE v/ v0\r\n".to_vec(), VALUE_BYTES),

@@ -76,6 +76,8 @@ fn a_wait_for_a_limit_is_reported_with_its_client_c142() {
 fn a_pipeline_is_slowed_and_loses_nothing_until_the_limit_is_lifted_c142() {
     for protocol in PORTS {
         let mut cluster = cluster();
+        // A thousand calls may wait at a node with 1 GiB.
+        cluster.nodes[0].replica.published().clients.set_limit((1 << 30) / 10);
         limit(&cluster, app(), Some(100), None);
         let mut client = Client::connect(&mut cluster, 0, protocol, "app", 7);
         (0..1_000).for_each(|number| client.put(&mut cluster, &format!("app/{number}"), b"v"));
@@ -253,6 +255,8 @@ fn a_node_that_stops_refuses_the_etcd_calls_that_wait_c142() {
 pub fn waiting_connections_leave_the_buffers_to_others_c143() {
     for protocol in [Protocol::Native, REDIS] {
         let mut cluster = cluster();
+        // The account must have memory for the connections, and let them read ahead into the whole pool.
+        cluster.nodes[0].replica.published().clients.set_limit(4 << 30);
         limit(&cluster, app(), None, Some(1));
         let mut large = Client::connect(&mut cluster, 0, protocol, "app", 7);
         (0..2).for_each(|_| large.put(&mut cluster, "app/k", &[0; 600_000]));
