@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 
-use client::{Expiry, Index, RevisionSummary, Span};
+use client::{Expiry, Index, Span};
 
 use super::backup::{BackupError, OpenBackup};
 use super::cluster::{Change, Stored};
