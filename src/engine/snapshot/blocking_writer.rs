@@ -1,5 +1,6 @@
 //! Writes a whole snapshot file in one pass, blocking the caller.
 
+use std::borrow::Borrow;
 use std::path::Path;
 
 use protocol::transaction::Expiry;
@@ -56,10 +57,7 @@ impl<'a> BlockingWriter<'a> {
     }
 
     /// Writes sessions. Must be called after all items have been written.
-    pub(super) fn sessions<'s>(
-        &mut self,
-        mut sessions: impl Iterator<Item = &'s Session>,
-    ) -> Result<(), SnapshotError> {
+    pub(super) fn sessions(&mut self, mut sessions: impl Iterator<Item: Borrow<Session>>) -> Result<(), SnapshotError> {
         while self.encoder.sessions(&mut sessions, &mut self.output.next) > 0 {
             self.output.write()?;
         }

@@ -7,7 +7,7 @@ use protocol::Index;
 
 use crate::disk::Disk;
 use crate::kv::snapshot::{Header, Piece, Reason};
-use crate::kv::{expiry_bytes, Builder, Restored, Session, Stamps, REMOVAL_BYTES};
+use crate::kv::{expiry_bytes, Builder, Restored, Stamps, REMOVAL_BYTES};
 
 use super::reader::SnapshotReader;
 use super::{SnapshotError, Snapshots};
@@ -73,7 +73,7 @@ impl Survey {
                 let for_expiry = if expiry == Expiry::Never { 0 } else { expiry_bytes(item.key.len()) + REMOVAL_BYTES };
                 self.key_bytes += KEY_OVERHEAD_BYTES + key + value + value / 16 + for_expiry;
             }),
-            Piece::Sessions(sessions) => self.key_bytes += sessions.iter().map(Session::memory).sum::<u64>(),
+            Piece::Sessions(sessions) => self.key_bytes += sessions.map(|session| session.memory()).sum::<u64>(),
             _ => {}
         }
     }
@@ -179,7 +179,15 @@ impl PartialState {
                     self.builder.push_with_expiry(&item, ends).expect("the decoder has compared the keys");
                 }
             }
-            Piece::Sessions(sessions) => sessions.into_iter().for_each(|session| self.builder.push_session(session)),
+            Piece::Sessions(sessions) => {
+                for session in sessions {
+                    self.builder.push_session(session);
+                    // A session can take a hundred times the size of its record.
+                    if self.bytes() > memory_max {
+                        break;
+                    }
+                }
+            }
         }
     }
 

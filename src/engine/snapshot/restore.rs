@@ -201,7 +201,7 @@ impl Backup {
                 Piece::Stamps(records) => blocking_writer.stamps(records.into_iter())?,
                 Piece::Changes(changes) => blocking_writer.changes(changes)?,
                 Piece::Items(items) => blocking_writer.items(items)?,
-                Piece::Sessions(sessions) => blocking_writer.sessions(sessions.iter())?,
+                Piece::Sessions(sessions) => blocking_writer.sessions(sessions)?,
                 Piece::End(footer) if footer.hash != self.summary.hash => {
                     return Err(SnapshotError::NotAsOffered { what: "hash" });
                 }

@@ -16,7 +16,7 @@ use protocol::watch::Happened;
 use protocol::FEATURE_LEVEL;
 use protocol::{Chain, EntryId, Incarnation, Index, LogTime, NodeId, Position, Sequence, SessionId, Term};
 
-use super::records::{read_bounds, Items, KeyChanges, BOUNDS_BYTES};
+use super::records::{read_bounds, split_record, Items, KeyChanges, SessionRecords, BOUNDS_BYTES};
 use super::stamps::StampDecoder;
 use super::{block_checksum, fold, header_checksum, Damaged, Footer, Header, Kind, NewerFormat, Reason};
 use super::{
@@ -83,7 +83,7 @@ pub enum Piece<'a> {
     /// A block of items, with keys greater than all previous keys.
     Items(Items<'a>),
     /// A block of sessions, with ids greater than all previous ids.
-    Sessions(Vec<Session>),
+    Sessions(SessionRecords<'a>),
     /// The footer. The whole file has been validated.
     End(Footer),
 }
@@ -377,9 +377,11 @@ impl Decoder {
         Ok(Piece::Items(Items(body)))
     }
 
-    fn sessions<'a>(&mut self, count: u64, mut body: &[u8]) -> Result<Piece<'a>, Reason> {
-        let (mut sessions, mut last) = (Vec::new(), self.last_session);
-        while let Some((record, rest)) = split_record(body) {
+    fn sessions<'a>(&mut self, count: u64, body: &'a [u8]) -> Result<Piece<'a>, Reason> {
+        let mut unread = body;
+        let mut read = 0;
+        let mut last = self.last_session;
+        while let Some((record, rest)) = split_record(unread) {
             let session = Session::decode(record).map_err(|_| Reason::Field("session"))?;
             let is_known = (self.features.has_expiry || !session.id().is_single())
                 && (self.features.level >= HISTORY_LEVEL || session.lease_name() == 0)
@@ -388,8 +390,8 @@ impl Decoder {
                 return Err(Reason::Field("id of a session"));
             }
             last = session.number();
-            sessions.push(session);
-            body = rest;
+            read += 1;
+            unread = rest;
         }
         let total = self.sessions + count;
         // Single-write sessions and their floor come after all other sessions.
@@ -397,11 +399,11 @@ impl Decoder {
             if self.features.level >= HISTORY_LEVEL { limits::named_leases_max(self.features.level) } else { 0 };
         let most = limits::SESSIONS_MAX + named + if last.0.is_single() { limits::SINGLES_MAX + 1 } else { 0 };
         let fits = count <= limits::SNAPSHOT_BLOCK_KEYS as u64 && total <= most as u64;
-        if !body.is_empty() || sessions.len() as u64 != count || !fits {
+        if !unread.is_empty() || read != count || !fits {
             return Err(Reason::Length("number of sessions"));
         }
         (self.sessions, self.last_session) = (total, last);
-        Ok(Piece::Sessions(sessions))
+        Ok(Piece::Sessions(SessionRecords(body)))
     }
 
     fn footer<'a>(&mut self, body: &[u8]) -> Result<Piece<'a>, Reason> {
@@ -427,12 +429,6 @@ impl Head {
     fn checksum(&self) -> u32 {
         LittleEndian::read_u32(&self.bytes[12..])
     }
-}
-
-/// Splits `bytes` into the first session record and the rest.
-fn split_record(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (length, rest) = bytes.split_at_checked(4)?;
-    rest.split_at_checked(LittleEndian::read_u32(length) as usize)
 }
 
 fn header_bytes(fixed: &[u8]) -> usize {

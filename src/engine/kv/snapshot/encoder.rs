@@ -1,5 +1,7 @@
 //! The snapshot encoder, which appends whole blocks to a buffer.
 
+use std::borrow::Borrow;
+
 use byteorder::{ByteOrder, LittleEndian};
 use bytes::BufMut;
 use protocol::configuration::RECORDED_LEVEL;
@@ -109,11 +111,11 @@ impl Encoder {
     }
 
     /// Appends a block with as many of the sessions as fit, as [`Encoder::items`] does.
-    pub fn sessions<'a>(&mut self, sessions: &mut impl Iterator<Item = &'a Session>, out: &mut Vec<u8>) -> usize {
+    pub fn sessions(&mut self, sessions: &mut impl Iterator<Item: Borrow<Session>>, out: &mut Vec<u8>) -> usize {
         let written = self.block(Kind::Sessions, sessions, out, |session, out| {
             let start = out.len();
             out.put_u32_le(0);
-            session.encode(out);
+            Session::encode(session.borrow(), out);
             let bytes = out.len() - start - 4;
             LittleEndian::write_u32(&mut out[start..], bytes as u32);
         });

@@ -106,7 +106,7 @@ use crate::limits;
 pub use decoder::{Decoder, Piece};
 pub use encoder::Encoder;
 pub use framing::Framing;
-pub use records::{Items, KeyChanges};
+pub use records::{Items, KeyChanges, SessionRecords};
 
 /// Size of the fixed part of the header, which precedes the cluster identity.
 pub const HEADER_FIXED_BYTES: usize = 88;

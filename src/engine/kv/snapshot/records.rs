@@ -1,4 +1,5 @@
-//! The encoding of items, changes and the bounds of the history. The module docs of `snapshot` have the layouts.
+//! The encoding of items, changes, sessions and the bounds of the history. The module docs of `snapshot` have the
+//! layouts.
 
 use byteorder::{ByteOrder, LittleEndian};
 use bytes::BufMut;
@@ -7,7 +8,7 @@ use protocol::watch::Happened;
 use protocol::{Index, SessionId};
 
 use crate::kv::changes::Cause;
-use crate::kv::{Bounds, Found, Item, KeyChange, OmittedValue, Versioned};
+use crate::kv::{Bounds, Found, Item, KeyChange, OmittedValue, Session, Versioned};
 use crate::limits;
 
 pub(super) const ITEM_HEAD_BYTES: usize = 32;
@@ -30,6 +31,27 @@ pub struct Items<'a>(pub(super) &'a [u8]);
 /// An iterator over the changes of one block. It stops at a malformed change.
 #[derive(Clone, Debug)]
 pub struct KeyChanges<'a>(pub(super) &'a [u8]);
+
+/// An iterator over the sessions of a block that has been validated. A record of 70 bytes can stand for a ring of
+/// results of 10 KiB, so each session is decoded only when its reader is ready to count it (C-185).
+#[derive(Clone, Debug)]
+pub struct SessionRecords<'a>(pub(super) &'a [u8]);
+
+impl Iterator for SessionRecords<'_> {
+    type Item = Session;
+
+    fn next(&mut self) -> Option<Session> {
+        let (record, rest) = split_record(self.0)?;
+        self.0 = rest;
+        Some(Session::decode(record).expect("the decoder has validated the block"))
+    }
+}
+
+/// Splits `bytes` into the first session record and the rest.
+pub(super) fn split_record(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = bytes.split_at_checked(4)?;
+    rest.split_at_checked(LittleEndian::read_u32(length) as usize)
+}
 
 #[inline]
 pub(super) fn put_item(out: &mut Vec<u8>, Item { key, versioned }: Item<'_>, ends: Expiry) {

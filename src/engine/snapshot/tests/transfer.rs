@@ -102,6 +102,27 @@ fn the_state_is_loaded_as_it_arrives_unless_it_does_not_fit() {
     }
 }
 
+/// The file is small, but each session has a whole ring for its one result.
+#[test]
+fn sessions_count_while_their_snapshot_is_loaded_c185() {
+    let mut rig = Rig::new();
+    let mut snapshots = rig.open().expect("an empty directory");
+    let last_slot = Sequence(crate::limits::SESSION_WINDOW as u64 - 1);
+    for _ in 0..100 {
+        rig.write(Command::OpenSession);
+        rig.write(Command::QueryOutcome { session: SessionId(rig.store.applied().0), sequence: last_slot });
+    }
+    let summary = rig.take(&mut snapshots).expect("the disk works");
+    let needed = rig.store.memory().pages();
+    assert!(needed > 50 * summary.bytes, "{needed} bytes for a file of {}", summary.bytes);
+
+    let loader = || SnapshotLoader::begin(&snapshots, summary.position.id.index).expect("it was taken");
+    let fits = |memory_max| loader().run_within(memory_max, None, in_turn).expect("it is intact").is_some();
+    assert_eq!([needed / 10, needed - 1, needed].map(fits), [false, false, true], "C-185");
+    let surveyed = loader().survey().expect("it is intact").bytes();
+    assert!((needed..needed + needed / 10).contains(&surveyed), "C-99: {surveyed} bytes for {needed}");
+}
+
 #[test]
 fn an_interrupted_transfer_resumes() {
     let (_, serving, to, mut snapshots) = pair();
