@@ -128,10 +128,12 @@ impl Output {
         self.in_transport = bytes;
     }
 
-    /// Frees the buffer if everything is sent.
+    /// Frees the buffer if everything is sent, and otherwise the capacity that doubling has left unused.
     pub fn release(&mut self) {
         if self.bytes.is_empty() {
             self.bytes = Vec::new();
+        } else if self.bytes.capacity() - self.bytes.len() > self.bytes.len() / 4 + CLIENT_OUT_BYTES_KEPT {
+            self.bytes.shrink_to_fit();
         }
     }
 
