@@ -34,7 +34,7 @@ const MODULES: &[(&str, &[&str])] = &[
     ("wal", &["protocol", "disk", "limits", "random", "exit"]),
     ("net", &["protocol", "pool", "mailbox", "limits", "time", "exit", "logging", "client", "front", "replica"]),
     ("space", &["protocol", "disk", "limits"]),
-    ("memory", &["protocol", "limits", "time"]),
+    ("memory", &["kv", "protocol", "limits", "time"]),
     ("replica", &["account", "health", "memory", "raft", "kv", "pool", "protocol", "time", "limits", "exit"]),
     ("snapshot", &["kv", "disk", "protocol", "limits", "exit"]),
     ("data_directory", &["protocol", "disk", "wal", "node"]),

@@ -32,10 +32,10 @@ pub enum Fit {
 #[derive(Debug, Default)]
 pub struct Admission {
     /// The smallest member's memory beside the keys, and the part of it that the history takes.
-    free: u64,
-    history: u64,
+    pub free: u64,
+    pub history: u64,
     /// A write of this size fits into the margin, so that keys can be changed and removed however full the store is.
-    small: u64,
+    pub small: u64,
     /// The leader has applied the entries of earlier terms, whose charges it does not know.
     has_caught_up: bool,
     /// The sum of all charges, and the part of it whose entries are applied.
@@ -56,11 +56,6 @@ impl Admission {
             self.batches.pop_front();
             self.settled = charged;
         }
-    }
-
-    /// Sets the memory for this batch.
-    pub fn set_memory(&mut self, free: u64, history: u64, small: u64) {
-        (self.free, self.history, self.small) = (free, history, small);
     }
 
     /// Notes that a write was logged.

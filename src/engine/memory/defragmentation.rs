@@ -25,17 +25,17 @@ pub enum Moves {
 
 #[derive(Debug, Default)]
 pub(super) struct Defragmentation {
-    cycle: Option<Cycle>,
+    pub(super) cycle: Option<Cycle>,
     /// The time of the next step, or of the start of a cycle in the background.
-    due: Option<Time>,
+    pub(super) due: Option<Time>,
     /// The unused space that no cycle can free, such as the gaps in the change log. Nothing waits for it.
     settled: u64,
     /// Views have kept a cycle from freeing memory. The next cycle begins when they hold nothing.
-    awaits_views: bool,
+    pub(super) awaits_views: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Cycle {
+pub(super) struct Cycle {
     /// The unused space at the beginning.
     unused: u64,
     /// What the moves may map beyond their part of the margin.
@@ -45,15 +45,9 @@ struct Cycle {
 
 impl Defragmentation {
     /// Returns this batch's work. `free` is the memory below the store's limit.
-    pub(super) fn plan(
-        &mut self,
-        now: Time,
-        budgets: &Budgets,
-        readings: &Readings,
-        free: u64,
-        is_short: bool,
-    ) -> Moves {
-        let Readings { pages, unused, .. } = *readings;
+    pub(super) fn plan(&mut self, now: Time, split: &Budgets, readings: &Readings, free: u64, is_short: bool) -> Moves {
+        let unused = readings.store.unused;
+        let used = readings.store.pages() - unused;
         let has_views = readings.for_snapshot + readings.for_views > 0;
         if readings.is_defragmenting {
             let cycle = self.cycle.get_or_insert(Cycle { unused, set_aside: 0, has_met_views: false });
@@ -75,16 +69,16 @@ impl Defragmentation {
 
         let reducible = unused - self.settled;
         // What is about to be freed may empty whole spans by itself.
-        let is_urgent = is_short && reducible > tolerated_unused(budgets.store) && !readings.can_free;
-        if self.awaits_views || !is_urgent && reducible <= ignored_unused(pages - unused) {
+        let is_urgent = is_short && reducible > tolerated_unused(split.store) && !readings.can_free;
+        if self.awaits_views || !is_urgent && reducible <= ignored_unused(used) {
             self.due = None;
             return Moves::None;
         }
         if !is_urgent && now < *self.due.get_or_insert(now + Span::millis(DEFRAGMENT_IDLE_MS)) {
             return Moves::None;
         }
-        let of_margin = budgets.margin - entry_margin(budgets.margin);
-        let set_aside = (free / 2).min(pages - unused).saturating_sub(of_margin);
+        let of_margin = split.margin - entry_margin(split.margin);
+        let set_aside = (free / 2).min(used).saturating_sub(of_margin);
         self.cycle = Some(Cycle { unused, set_aside, has_met_views: has_views });
         self.due = Some(now);
         Moves::Begin { unused: reducible, free: of_margin + set_aside }
@@ -98,19 +92,7 @@ impl Defragmentation {
     }
 
     /// The memory that entries must leave to the running cycle. What it has moved so far has left unused space.
-    pub(super) fn set_aside(&self, readings: &Readings) -> u64 {
-        self.cycle.map_or(0, |cycle| cycle.set_aside.saturating_sub(readings.unused.saturating_sub(cycle.unused)))
-    }
-
-    pub(super) fn is_relief(&self) -> bool {
-        self.cycle.is_some() || self.awaits_views
-    }
-
-    pub(super) fn awaits_views(&self) -> bool {
-        self.awaits_views
-    }
-
-    pub(super) fn due(&self) -> Time {
-        self.due.unwrap_or(Time::NEVER)
+    pub(super) fn set_aside(&self, unused: u64) -> u64 {
+        self.cycle.map_or(0, |cycle| cycle.set_aside.saturating_sub(unused.saturating_sub(cycle.unused)))
     }
 }

@@ -2,6 +2,8 @@
 
 use protocol::memory::MemoryReport;
 
+use crate::kv::StoreMemory;
+
 /// Another member's last report. It stays valid while the member is down.
 #[derive(Clone, Copy, Debug)]
 pub struct Reported {
@@ -11,14 +13,14 @@ pub struct Reported {
     pub is_connected: bool,
 }
 
-/// The lowest limits of this node and the members. `keys` and `fixed` are the size of the keys without and with their
-/// indexes and reserve. A member that cannot hold them is left out, because refusing writes would not save it.
-pub fn smallest(own: MemoryReport, members: impl Iterator<Item = Reported>, keys: u64, fixed: u64) -> MemoryReport {
+/// The lowest limits of this node and the members. A member that cannot hold the present keys is left out, because
+/// refusing writes would not save it.
+pub fn smallest(own: MemoryReport, members: impl Iterator<Item = Reported>, used: &StoreMemory) -> MemoryReport {
     let in_force = |member: Reported| match member.is_measured {
-        true => corrected(member, &own, fixed - keys),
+        true => corrected(member, &own, used.overhead + used.reserve),
         false => member.report,
     };
-    let can_hold = |report: &MemoryReport| fixed <= report.store.max(report.memory / 8 * 7);
+    let can_hold = |report: &MemoryReport| used.fixed() <= report.store.max(report.memory / 8 * 7);
     members.map(in_force).filter(can_hold).fold(own, |smallest, report| MemoryReport {
         memory: smallest.memory.min(report.memory),
         state: smallest.state.min(report.state),
@@ -41,8 +43,8 @@ fn corrected(Reported { report, is_connected, .. }: Reported, own: &MemoryReport
     // Only a member itself can withdraw a low report, and a restart ends both its buffers and its fragmentation.
     let least = if is_connected { 0 } else { report.state.min(beside_reserve) };
     // A larger leader must assume busy buffers, unless the operator has chosen a higher limit.
-    let when_busy =
-        if report.state > beside_reserve { report.state } else { beside_reserve.saturating_sub(reserve / 4) };
+    let is_raised = report.state > beside_reserve;
+    let when_busy = if is_raised { report.state } else { beside_reserve.saturating_sub(reserve / 4) };
     let is_smaller = when_busy < own.state && is_clearly_less(report.memory, own.memory);
     let most = if is_smaller { when_busy.saturating_add(indexes) } else { u64::MAX };
     MemoryReport { store: report.store.max(least), keys: report.keys.max(least).min(most), ..report }

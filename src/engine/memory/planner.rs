@@ -10,8 +10,10 @@
 //! 5. End the process.
 
 use protocol::memory::MemoryReport;
+use protocol::Index;
 
 use super::defragmentation::{Defragmentation, Moves};
+use crate::kv::{ReaderLimits, StoreMemory};
 use crate::limits::memory::Budgets;
 use crate::limits::thresholds::*;
 use crate::limits::HELD_HISTORY_BYTES_MAX;
@@ -20,15 +22,8 @@ use crate::time::{Span, Time};
 /// The charges to *State* at the start of a batch, in bytes. All are counted, and none is a measurement.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Readings {
-    /// The store's mapped pages.
-    pub pages: u64,
-    /// What only the removal of keys can free: the keys, their indexes and `reserve`.
-    pub fixed: u64,
-    /// Not allocated, but set aside for the removal of the keys that expire.
-    pub reserve: u64,
-    pub history: u64,
-    /// Mapped, but in no block.
-    pub unused: u64,
+    pub store: StoreMemory,
+    pub applied: Index,
     /// The old versions that snapshots hold, and those that the views of clients hold.
     pub for_snapshot: u64,
     pub for_views: u64,
@@ -62,14 +57,22 @@ pub enum Entries {
     Exit,
 }
 
+impl Entries {
+    /// The bytes that the entries may allocate, or `None` if they wait.
+    pub fn granted(self) -> Option<u64> {
+        let Entries::Apply(bytes) = self else { return None };
+        Some(bytes)
+    }
+}
+
 /// The decisions for one batch. Sizes are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Plan {
     pub entries: Entries,
     /// The size above which the store frees memory as fast as it can.
     pub limit: u64,
-    /// The memory for the keys and the history together.
-    pub usable: u64,
+    /// This node's limits, with what it borrows and what a hash wants.
+    pub own: MemoryReport,
     /// What *State* takes from *Clients*.
     pub loan: u64,
     /// The memory that a password's hash may take now.
@@ -77,10 +80,7 @@ pub struct Plan {
     pub is_short: bool,
     /// The leader's writes wait, because memory is short and some is about to be freed.
     pub delays_writes: bool,
-    /// The compacted changes that watches may hold, and the old versions that the views of clients may hold (C-97).
-    pub held_bytes: u64,
-    pub view_bytes: u64,
-    pub is_snapshot_urgent: bool,
+    pub readers: ReaderLimits,
     pub moves: Moves,
     /// When the planner must run again, even without input.
     pub next: Time,
@@ -92,82 +92,84 @@ pub struct Planner {
     defragmentation: Defragmentation,
     /// Since when a step has waited for memory that clients use.
     awaits_loan_since: Option<Time>,
+    /// The first revision that the io threads may not have passed on yet, and its next value with the time for that.
+    unseen: Index,
+    next_unseen: (Index, Time),
 }
 
 impl Planner {
     pub fn plan(&mut self, now: Time, budgets: &Budgets, readings: &Readings) -> Plan {
-        let Budgets { store, margin, state, .. } = *budgets;
-        let Readings { pages, fixed, other_states, step, .. } = *readings;
+        let Budgets { memory, store, margin, state, .. } = *budgets;
+        let Readings { store: used, other_states, step, .. } = *readings;
+        let pages = used.pages();
         let borrowable = readings.lendable.min(budgets.lendable_max()) + budgets.idle_fixed();
         let for_hash = readings.hash_wanted.saturating_sub(entry_margin(margin));
         // Keys beyond the account, as after an upgrade or under a lowered limit, extend it for as long as they exist.
-        let least = fixed + history_min(margin) + tolerated_unused(store) + for_hash;
+        let least = used.fixed() + history_min(margin) + tolerated_unused(store) + for_hash;
         let extension = least.saturating_sub(store).min(borrowable);
+        let lasting = (store + extension).saturating_sub(for_hash);
+        let own =
+            MemoryReport { memory, state, store: usable(lasting), keys: budgets.keys_max(), is_disk_short: false };
         // Another state is soon gone, so it delays writes but takes nothing from the history.
-        let usable = usable((store + extension).saturating_sub(for_hash));
-        let limit = (store + extension).saturating_sub(for_hash + other_states);
-        let passing = other_states + readings.hash_running;
-        let ceiling_with = |borrowed: u64| (store + borrowed + entry_margin(margin)).saturating_sub(passing);
+        let limit = lasting.saturating_sub(other_states);
+        let ceiling = (store + extension + entry_margin(margin)).saturating_sub(other_states + readings.hash_running);
+        let utmost = ceiling + (borrowable - extension);
 
-        let is_blocked = step > 0 && pages + step > ceiling_with(extension);
-        let is_short = is_blocked || pages + readings.reserve > limit;
+        let is_blocked = step > 0 && pages + step > ceiling;
+        let is_short = is_blocked || pages + used.reserve > limit;
         let moves = self.defragmentation.plan(now, budgets, readings, limit.saturating_sub(pages), is_short);
-        let has_relief = readings.can_free
-            || self.defragmentation.is_relief()
-            || other_states > 0
-            || readings.for_snapshot > significant(store);
-
-        let own = MemoryReport { state, store: usable, keys: budgets.keys_max(), ..MemoryReport::default() };
+        let is_moving = self.defragmentation.cycle.is_some() || self.defragmentation.awaits_views;
+        let has_relief =
+            readings.can_free || is_moving || other_states > 0 || readings.for_snapshot > significant(store);
+        let must_end_views = is_blocked && !has_relief && readings.for_views > 0;
         let allowed = allowed_history(&own, budgets, readings);
         // The history makes way for the step, and leaves a little more so that the next step fits too.
-        let beside_step = readings.history.saturating_sub((pages + step).saturating_sub(limit));
+        let beside_step = used.history.saturating_sub((pages + step).saturating_sub(limit));
         let history_kept = beside_step.min(allowed - allowed / 16).max(history_min(margin));
-        let must_end_views = is_blocked && !has_relief && readings.for_views > 0;
-        let free = ceiling_with(extension).saturating_sub(pages + self.defragmentation.set_aside(readings));
+        let free = ceiling.saturating_sub(pages + self.defragmentation.set_aside(used.unused));
         let entries = if step <= free {
             Entries::Apply(free)
         } else if has_relief || must_end_views || readings.hash_running > 0 {
             Entries::Wait
-        } else if readings.history > history_kept && !readings.cannot_shed {
+        } else if used.history > history_kept && !readings.cannot_shed {
             Entries::Shed(history_kept)
-        } else if pages + step <= ceiling_with(borrowable) {
-            Entries::Apply(step.max(entry_margin(margin)).min(ceiling_with(borrowable) - pages))
+        } else if pages + step <= utmost {
+            Entries::Apply(step.max(entry_margin(margin)).min(utmost - pages))
         } else if readings.for_snapshot > 0 || self.may_await_loan(now, budgets, pages + step) {
             Entries::Wait
         } else {
             Entries::Exit
         };
+        self.awaits_loan_since.take_if(|_| entries.granted().is_some());
 
-        // Readers get the memory that neither the keys, nor the history, nor a snapshot needs.
-        let for_readers = free_for_history(&own, budgets, readings).saturating_sub(readings.history + other_states);
-        let view_bytes = for_readers.saturating_sub(readings.for_snapshot);
+        let mut readers = self.limit_readers(now, &own, budgets, readings);
+        let ends_views = must_end_views || self.defragmentation.awaits_views;
+        readers.view_bytes = if ends_views { 0 } else { readers.view_bytes };
+        readers.is_snapshot_urgent |= ends_views || is_blocked;
+        let borrowed = extension + (pages + entries.granted().unwrap_or(0)).saturating_sub(ceiling);
+        let loan = borrowed.min(budgets.lendable_max());
+        let spare = ceiling.saturating_sub(pages);
+        let delays_writes = is_short && (has_relief || used.history > allowed);
+        let is_urgent = entries.granted().is_none() || is_short && has_relief;
+        let next =
+            if is_urgent { now + Span::millis(URGENT_MS) } else { self.defragmentation.due.unwrap_or(Time::NEVER) };
+        Plan { entries, limit, own, loan, spare, is_short, delays_writes, readers, moves, next }
+    }
+
+    /// Gives readers the memory that neither the keys, nor the history, nor a snapshot needs (C-97).
+    fn limit_readers(&mut self, now: Time, own: &MemoryReport, budgets: &Budgets, readings: &Readings) -> ReaderLimits {
+        if now >= self.next_unseen.1 {
+            self.unseen = self.next_unseen.0;
+            self.next_unseen = (readings.applied.next(), now + Span::millis(DELIVERY_MS));
+        }
+        let free =
+            free_for_history(own, budgets, readings).saturating_sub(readings.store.history + readings.other_states);
+        let view_bytes = free.saturating_sub(readings.for_snapshot);
         // Neither a view nor a large write may take the last few changes from the watchers that keep up.
-        let held_bytes =
-            view_bytes.saturating_sub(readings.for_views).clamp(history_min(margin) / 2, HELD_HISTORY_BYTES_MAX);
-        let ends_views = must_end_views || self.defragmentation.awaits_views();
-
-        let mut granted = 0;
-        if let Entries::Apply(bytes) = entries {
-            granted = bytes;
-            self.awaits_loan_since = None;
-        }
-        let borrowed = extension + (pages + granted).saturating_sub(ceiling_with(extension));
-        let is_urgent = !matches!(entries, Entries::Apply(_)) || is_short && has_relief;
-        let next = if is_urgent { now + Span::millis(URGENT_MS) } else { Time::NEVER };
-        Plan {
-            entries,
-            limit,
-            usable,
-            loan: borrowed.min(budgets.lendable_max()),
-            spare: ceiling_with(extension).saturating_sub(pages),
-            is_short,
-            delays_writes: is_short && (has_relief || readings.history > allowed),
-            held_bytes,
-            view_bytes: if ends_views { 0 } else { view_bytes },
-            is_snapshot_urgent: ends_views || is_blocked || readings.for_snapshot > for_readers / 2,
-            moves,
-            next: next.min(self.defragmentation.due()),
-        }
+        let least = history_min(budgets.margin) / 2;
+        let held_bytes = view_bytes.saturating_sub(readings.for_views).clamp(least, HELD_HISTORY_BYTES_MAX);
+        let is_snapshot_urgent = readings.for_snapshot > free / 2;
+        ReaderLimits { held_bytes, unseen: self.unseen, view_bytes, is_snapshot_urgent }
     }
 
     /// Whether a store of `bytes` would fit if clients used less, and has not waited too long for that.
@@ -184,7 +186,7 @@ impl Planner {
 
 /// The memory that is left for the history within `limits`, if a snapshot and readers get none.
 pub fn free_for_history(limits: &MemoryReport, budgets: &Budgets, readings: &Readings) -> u64 {
-    let free = limits.store.saturating_sub(readings.fixed);
+    let free = limits.store.saturating_sub(readings.store.fixed());
     // However large the keys are, watchers that keep up need the last few changes (C-97).
     readings.planned_write.map_or(free.max(history_min(budgets.margin)), |bytes| free.saturating_sub(bytes))
 }

@@ -4,6 +4,7 @@ use protocol::memory::MemoryReport;
 use protocol::Index;
 
 use super::*;
+use crate::kv::StoreMemory;
 use crate::limits::memory::Budgets;
 use crate::limits::thresholds::LOAN_TIMEOUT_MS;
 use crate::time::{Span, Time};
@@ -22,13 +23,20 @@ const BUDGETS: Budgets = Budgets {
 
 /// A store beside idle clients. `other` is what neither the keys nor the history take.
 fn store(keys: u64, history: u64, other: u64) -> Readings {
-    let pages = (keys + history + other) * MIB;
-    Readings { pages, fixed: keys * MIB, history: history * MIB, lendable: 12 * MIB, ..Readings::default() }
+    let store = StoreMemory { keys: keys * MIB, history: history * MIB, held: other * MIB, ..StoreMemory::default() };
+    Readings { store, lendable: 12 * MIB, ..Readings::default() }
 }
 
 /// The same, with a step of 1 MiB that has not fitted.
 fn blocked(keys: u64, history: u64, other: u64) -> Readings {
     Readings { step: MIB, ..store(keys, history, other) }
+}
+
+/// The same, with unused space.
+fn fragmented(keys: u64, history: u64, unused: u64) -> Readings {
+    let mut readings = blocked(keys, history, 0);
+    readings.store.unused = unused * MIB;
+    readings
 }
 
 fn is_shed(plan: &Plan) -> bool {
@@ -46,17 +54,17 @@ fn each_counterexample_gets_its_remedy_c95() {
             plan.entries == Entries::Wait && plan.delays_writes && plan.next < Time::NEVER
         }),
         ("a snapshot is hurried", Readings { for_snapshot: 12 * MIB, ..blocked(60, 10, 12) }, |plan| {
-            plan.entries == Entries::Wait && plan.is_snapshot_urgent
+            plan.entries == Entries::Wait && plan.readers.is_snapshot_urgent
         }),
         ("views end before history does", Readings { for_views: 1, ..blocked(40, 10, 32) }, |plan| {
-            plan.entries == Entries::Wait && plan.view_bytes == 0
+            plan.entries == Entries::Wait && plan.readers.view_bytes == 0
         }),
         ("the trim is the next entry", blocked(60, 22, 0), |plan| is_shed(plan) && plan.loan == 0),
         ("the leader's writes wait for a trim", store(60, 21, 0), |plan| {
             plan.delays_writes && plan.entries == Entries::Apply(MIB)
         }),
         ("nothing waits without relief", store(70, 2, 9), |plan| plan.is_short && !plan.delays_writes),
-        ("only live blocks count", Readings { unused: 62 * MIB, ..blocked(10, 10, 62) }, |plan| {
+        ("only live blocks count", fragmented(10, 10, 62), |plan| {
             plan.entries == Entries::Wait && matches!(plan.moves, Moves::Begin { .. })
         }),
         ("a large entry borrows", Readings { cannot_shed: true, ..blocked(60, 30, 0) }, |plan| {
@@ -70,7 +78,7 @@ fn each_counterexample_gets_its_remedy_c95() {
             matches!(plan.entries, Entries::Apply(bytes) if bytes >= 2 * MIB) && !plan.is_short && plan.loan == 12 * MIB
         }),
         ("another state is no reason to shed", Readings { other_states: 30 * MIB, ..blocked(40, 20, 0) }, |plan| {
-            plan.entries == Entries::Wait && plan.usable > 75 * MIB
+            plan.entries == Entries::Wait && plan.own.store > 75 * MIB
         }),
         ("the history makes way for a hash", Readings { hash_wanted: 19 * MIB, ..store(40, 30, 0) }, |plan| {
             plan.spare < 19 * MIB && plan.delays_writes
@@ -81,7 +89,7 @@ fn each_counterexample_gets_its_remedy_c95() {
         ("a step waits for a running hash", Readings { hash_running: 19 * MIB, ..blocked(40, 23, 0) }, |plan| {
             plan.entries == Entries::Wait
         }),
-        ("a watcher is three events behind", store(75, 2, 0), |plan| plan.held_bytes >= MIB),
+        ("a watcher is three events behind", store(75, 2, 0), |plan| plan.readers.held_bytes >= MIB),
     ];
     for (counterexample, readings, expected) in table {
         let plan = Planner::default().plan(Time(0), &BUDGETS, &readings);
@@ -101,12 +109,12 @@ fn a_wait_for_the_memory_of_clients_ends_c99() {
 #[test]
 fn cycles_are_repeated_until_the_store_has_nothing_to_move_c96() {
     let mut planner = Planner::default();
-    let readings = Readings { unused: 30 * MIB, ..blocked(32, 20, 30) };
+    let readings = fragmented(32, 20, 30);
     for _ in 0..100 {
         let plan = planner.plan(Time(0), &BUDGETS, &readings);
         assert!(plan.entries == Entries::Wait && matches!(plan.moves, Moves::Begin { .. }), "{plan:?}");
     }
-    planner.nothing_to_move(readings.unused);
+    planner.nothing_to_move(readings.store.unused);
     assert!(is_shed(&planner.plan(Time(0), &BUDGETS, &readings)));
 }
 
@@ -114,10 +122,10 @@ fn cycles_are_repeated_until_the_store_has_nothing_to_move_c96() {
 #[test]
 fn a_cycle_that_views_have_hindered_is_repeated_without_them_c96() {
     let mut planner = Planner::default();
-    let readings = Readings { unused: 30 * MIB, ..blocked(32, 20, 30) };
+    let readings = fragmented(32, 20, 30);
     for _ in 0..100 {
         let plan = planner.plan(Time(0), &BUDGETS, &Readings { for_snapshot: 1, ..readings });
-        assert!(plan.entries == Entries::Wait && plan.is_snapshot_urgent, "{plan:?}");
+        assert!(plan.entries == Entries::Wait && plan.readers.is_snapshot_urgent, "{plan:?}");
     }
     assert!(matches!(planner.plan(Time(0), &BUDGETS, &readings).moves, Moves::Begin { .. }));
 }
@@ -137,7 +145,9 @@ fn a_write_is_judged_with_the_entries_in_flight_at_their_worst_c95() {
         let mut admission = Admission::default();
         assert!(admission.in_flight().is_some(), "a new leader knows nothing of its log");
         admission.settle(Index(0), Index(0), true);
-        admission.set_memory(20, 15, 2);
+        admission.free = 20;
+        admission.history = 15;
+        admission.small = 2;
         admission.charge(charged);
         assert_eq!(admission.fit(Need { bytes, unseen }, || false), expected, "{counterexample}");
         admission.settle(Index(1), Index(1), true);
@@ -165,6 +175,6 @@ fn only_measured_reports_are_corrected_c98() {
     ];
     for (counterexample, report, is_measured, is_connected, expected) in table {
         let members = std::iter::once(Reported { report, is_measured, is_connected });
-        assert_eq!(smallest(own, members, 20 * MIB, 20 * MIB).keys / MIB, expected, "{counterexample}");
+        assert_eq!(smallest(own, members, &store(20, 0, 0).store).keys / MIB, expected, "{counterexample}");
     }
 }

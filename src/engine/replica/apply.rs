@@ -21,7 +21,7 @@ impl Replica {
     pub(super) fn take_ready(&mut self, now: Time, effects: &mut Effects) {
         let Phase::Member(raft) = &mut self.phase else { return };
         let mut ready = std::mem::take(&mut self.ready);
-        let free = self.memory.for_entries();
+        let free = self.memory.plan.entries.granted();
         if free.is_none() {
             raft.ready_without_committed(now, &mut ready);
         } else {

@@ -142,10 +142,10 @@ impl Replica {
 
     /// Recomputes the capacity and passes it to Raft. Called once per batch of inputs.
     pub(super) fn update_capacity(&mut self, effects: &mut Effects) {
-        let (used, own) = (self.memory.used, &mut self.capacity);
+        let (used, own) = (self.memory.readings.store, &mut self.capacity);
         let was_full = own.is_state_full() || own.is_memory_full();
         own.of_state = own.of_state.at(used.keys, own.state_bytes_max).min(Fullness::Beyond);
-        own.of_own_memory = own.of_own_memory.within(used.fixed(), &self.memory.own);
+        own.of_own_memory = own.of_own_memory.within(used.fixed(), &self.memory.plan.own);
         own.of_memory = own.of_memory.within(used.fixed(), &self.memory.binding);
         let is_limit_shared = own.is_state_full() && self.is_state_limit_shared();
         let own = &mut self.capacity;
@@ -168,7 +168,7 @@ impl Replica {
     #[cold]
     fn log_fullness(&self, effects: &mut Effects) {
         let mib = |bytes: u64| format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20));
-        let (used, own) = (self.memory.used, &self.capacity);
+        let (used, own) = (self.memory.readings.store, &self.capacity);
         let limit = match (own.is_state_full(), own.is_memory_full()) {
             (true, _) => format!("state-bytes-max is {}", mib(own.state_bytes_max)),
             (false, true) => format!(
@@ -202,7 +202,7 @@ impl Replica {
     /// How full the store is, on a leader that restricts writes. A short disk counts as not full, because it leaves no
     /// margin.
     fn fullness(&self) -> Fullness {
-        let of_state = Fullness::Full.at(self.memory.used.keys, self.memory.binding.state);
+        let of_state = Fullness::Full.at(self.memory.readings.store.keys, self.memory.binding.state);
         match of_state.max(self.capacity.of_memory) {
             Fullness::Full if self.memory.binding.is_disk_short => Fullness::Below,
             fullness => fullness,

@@ -8,12 +8,12 @@ use protocol::{EntryKind, Index, NodeId, UserId};
 
 use super::effects::{Completion, Effects, ReplyTo, Request, WriteResult};
 use super::feature_level::Raised;
-use super::memory::WriteFit;
 use super::pending::Release;
 use super::reads::Reader;
 use super::relay::{Relayed, RELAY};
 use super::waiting::Waiting;
 use super::{Hold, Phase, Replica};
+use crate::memory::Fit;
 use crate::raft::{self, Proposal, ProposeError, Raft};
 use crate::time::Time;
 
@@ -229,13 +229,13 @@ impl Replica {
             return self.offer_session(now, write);
         }
         let charge = match self.write_fit(&write, of_command) {
-            WriteFit::Fits(bytes) => bytes,
-            WriteFit::Waits => {
-                self.delay(write);
+            Ok(bytes) => bytes,
+            Err(Fit::Refused) => {
+                self.not_executed(write.reply_to, Reason::RemovalTooLarge, None);
                 return None;
             }
-            WriteFit::Refused(reason) => {
-                self.not_executed(write.reply_to, reason, None);
+            Err(_) => {
+                self.delay(write);
                 return None;
             }
         };

@@ -134,7 +134,7 @@ impl Replica {
     }
 
     fn note_peak(&mut self) {
-        let mut keys = self.memory.used.keys;
+        let mut keys = self.memory.readings.store.keys;
         if self.trimming.peaks.current.is_none() {
             // The peak before a restart is unknown, but it was high enough for the history that was loaded.
             keys += self.store.history_size().bytes.saturating_sub(limits::HISTORY_YOUNG_BYTES);
@@ -170,7 +170,7 @@ impl Replica {
         };
         let young_since = LogTime(log_time.0.saturating_sub(self.trimming.min_age_ms));
         let young_max = (limits::HISTORY_YOUNG_BYTES + self.trimming.peaks.since(young_since))
-            .saturating_sub(self.memory.used.keys);
+            .saturating_sub(self.memory.readings.store.keys);
         let is_due = bytes > young_max || now >= self.trimming.next_age_check;
         let for_young = || {
             let for_size =

@@ -16,7 +16,7 @@ pub const CLIENT_BYTES: SizeLimits = SizeLimits { min: 8 << 20, default: 8 << 30
 /// A node with no more memory than this keeps no spare pages, neither for the store nor in the allocator.
 pub const SMALL_MEMORY_BYTES: u64 = 256 << 20;
 /// The store's size leaves out the last span of each of its four heaps.
-pub const LAST_SPANS_BYTES: u64 = 8 * MIB;
+pub(crate) const LAST_SPANS_BYTES: u64 = 8 * MIB;
 
 /// The three accounts, and the bounds of the holders in them. All sizes are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

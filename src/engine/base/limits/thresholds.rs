@@ -15,8 +15,6 @@ pub const MARGIN_SHARE: u64 = 64;
 pub const MARGIN_BYTES: RangeInclusive<u64> = 6 << 20..=256 << 20;
 /// The most memory that is set aside for the history, and the most that is set aside for a snapshot.
 const SET_ASIDE_BYTES_MAX: u64 = 2 << 30;
-/// Other heaps count as another state only above this size. An empty state maps up to four spans.
-pub const OTHER_STATE_BYTES_MIN: u64 = 4 * SPAN_BYTES;
 
 /// The io threads get at least this long, and at most twice as long, to pass a change on before its memory is taken
 /// back. Without that, a follower that catches up would apply a change and its trim at once.

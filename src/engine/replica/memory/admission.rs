@@ -28,53 +28,35 @@ pub(in crate::replica) struct Writes {
     pub(in crate::replica) delayed: WaitingWrites,
     pub(in crate::replica) admission: Admission,
     /// The estimate for the first delayed write, which may take several batches.
-    first: Option<Estimate>,
+    pub(super) first: Option<Estimate>,
+    /// The memory that the history must give up for that write. A write that may yet be refused gets none.
+    pub(super) planned: Option<u64>,
 }
 
 /// What a write needs, as far as that is known.
 #[derive(Debug)]
-struct Estimate {
+pub(super) struct Estimate {
     body: Bytes,
     need: Need,
     /// The removed ranges whose keys are not counted yet.
     ranges: Vec<RemovalCount>,
     /// The last entry that was in flight when the estimate began. It is made again once that entry is applied.
     again_after: Option<Index>,
-    awaits_trim: bool,
-}
-
-/// The decision about a write.
-pub(in crate::replica) enum WriteFit {
-    /// The write is to be charged this many bytes when it is logged.
-    Fits(u64),
-    Waits,
-    Refused(Reason),
-}
-
-impl Writes {
-    /// The memory that the history must give up for a write that waits. A write that may yet be refused gets none.
-    pub(super) fn planned(&self) -> Option<u64> {
-        self.first.as_ref().filter(|first| first.awaits_trim).map(|first| first.need.bytes)
-    }
 }
 
 impl Replica {
     pub(super) fn update_admission(&mut self) {
         let leading = self.raft().and_then(|raft| Some((raft.leads_from()?, raft.last().index)));
         let writes = &mut self.memory.writes;
-        if leading.is_none() || writes.delayed.is_empty() {
-            writes.first = None;
-        }
-        if leading.is_none() {
-            writes.admission = Admission::default();
+        writes.first.take_if(|_| leading.is_none() || writes.delayed.is_empty());
+        match leading {
+            Some((first, last)) => writes.admission.settle(self.store.applied(), last, self.store.applied() >= first),
+            None => writes.admission = Admission::default(),
         }
         // A node can become the leader and get a write before the next batch, so every node sets its memory.
-        let free = self.memory.binding.store.saturating_sub(self.memory.readings.fixed);
-        let small = history_min(self.settings.budgets.margin).max(SLICE_KEYS * REMOVAL_BYTES);
-        writes.admission.set_memory(free, self.memory.readings.history, small);
-        if let Some((first, last)) = leading {
-            writes.admission.settle(self.store.applied(), last, self.store.applied() >= first);
-        }
+        writes.admission.free = self.memory.binding.store.saturating_sub(self.memory.readings.store.fixed());
+        writes.admission.history = self.memory.readings.store.history;
+        writes.admission.small = history_min(self.settings.budgets.margin).max(SLICE_KEYS * REMOVAL_BYTES);
     }
 
     /// Whether the write has to wait until memory is freed, or for a write that does.
@@ -118,9 +100,10 @@ impl Replica {
         self.memory.counts.delayed_writes = count;
     }
 
-    /// Decides whether the write, whose command has this feature level, fits into every member's memory.
+    /// Decides whether the write, whose command has this feature level, fits into every member's memory. Returns its
+    /// charge if it does.
     #[inline]
-    pub(in crate::replica) fn write_fit(&mut self, write: &Waiting, level: u32) -> WriteFit {
+    pub(in crate::replica) fn write_fit(&mut self, write: &Waiting, level: u32) -> Result<u64, Fit> {
         let body = &write.proposal.body;
         // The commands of level 0 write only what they contain. Most are small, and are not worth decoding.
         let cost = if level == 0 && body.len() <= COPIED_COMMAND_BYTES_MAX {
@@ -131,15 +114,15 @@ impl Replica {
         };
         let of_ranges = if cost.removes_ranges { self.store.memory_to_remove_all() } else { 0 };
         if self.memory.writes.admission.has_space_for(cost.bytes_max + of_ranges) {
-            return WriteFit::Fits(cost.bytes);
+            return Ok(cost.bytes);
         }
         self.judge(write, cost)
     }
 
     /// Makes or continues the estimate of a write that may not fit, and judges it.
-    fn judge(&mut self, write: &Waiting, cost: Cost) -> WriteFit {
+    fn judge(&mut self, write: &Waiting, cost: Cost) -> Result<u64, Fit> {
         let Some(last) = self.raft().filter(|raft| raft.is_leader()).map(|raft| raft.last().index) else {
-            return WriteFit::Fits(0);
+            return Ok(0);
         };
         let body = &write.proposal.body;
         let writes = &mut self.memory.writes;
@@ -158,17 +141,17 @@ impl Replica {
             estimate.need.bytes += range.keys * REMOVAL_BYTES;
             estimate.ranges.pop();
         }
-        let is_counted = estimate.ranges.is_empty();
-        match is_counted.then(|| self.memory.writes.admission.fit(estimate.need, || self.may_pass(write))) {
-            Some(Fit::Fits) => WriteFit::Fits(estimate.need.bytes),
-            Some(Fit::Refused) => WriteFit::Refused(Reason::RemovalTooLarge),
-            fit => {
-                if is_first {
-                    self.memory.writes.first = Some(Estimate { awaits_trim: fit == Some(Fit::AwaitsTrim), ..estimate });
-                }
-                WriteFit::Waits
-            }
+        let fit = match estimate.ranges.is_empty() {
+            true => self.memory.writes.admission.fit(estimate.need, || self.may_pass(write)),
+            false => Fit::AwaitsEntries,
+        };
+        if fit == Fit::Fits {
+            return Ok(estimate.need.bytes);
+        } else if is_first && fit != Fit::Refused {
+            self.memory.writes.planned = (fit == Fit::AwaitsTrim).then_some(estimate.need.bytes);
+            self.memory.writes.first = Some(estimate);
         }
+        Err(fit)
     }
 }
 
@@ -186,7 +169,6 @@ impl Estimate {
             need: Need { bytes: cost.bytes, unseen },
             ranges: ranges.collect(),
             again_after: in_flight.map(|_| last),
-            awaits_trim: false,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The members' reports of their memory (C-98). Every node reports to every other, so a new leader knows them all.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use protocol::format::Member;
 use protocol::memory::{MemoryReport, MEMORY_REPORT_LEVEL};
@@ -19,16 +19,15 @@ const ACCOUNTS_LEVEL: u32 = 8;
 pub(super) struct Reports {
     /// The last report of each other node.
     received: BTreeMap<NodeId, Reported>,
-    /// This node's current report, and the connected nodes that have not received it.
+    /// This node's current last report.
     sent: MemoryReport,
-    uninformed: BTreeSet<NodeId>,
     grace_until: Time,
 }
 
 impl Reports {
     pub(super) fn new(now: Time) -> Reports {
-        let (received, sent, uninformed) = Default::default();
-        Reports { received, sent, uninformed, grace_until: now + Span::millis(REPORT_GRACE_MS) }
+        let grace_until = now + Span::millis(REPORT_GRACE_MS);
+        Reports { received: BTreeMap::new(), sent: MemoryReport::default(), grace_until }
     }
 
     /// The member with the most memory, and that memory, if it is clearly more than `memory`.
@@ -45,7 +44,7 @@ impl Replica {
             let reported = *self.memory.reports.received.get(&member.id)?;
             Some(Reported { is_connected: self.formation.is_disk_connected(member), ..reported })
         });
-        memory::smallest(self.memory.own, members, self.memory.used.keys, self.memory.readings.fixed)
+        memory::smallest(self.memory.plan.own, members, &self.memory.readings.store)
     }
 
     pub(in crate::replica) fn memory_reported(&mut self, from: NodeId, report: MemoryReport) {
@@ -61,7 +60,8 @@ impl Replica {
     /// Notes a new connection. The node may have been restarted with an older version, which reports nothing.
     pub(in crate::replica) fn report_memory_to(&mut self, node: NodeId) {
         if self.formation.supports_level(node, MEMORY_REPORT_LEVEL) {
-            self.memory.reports.uninformed.insert(node);
+            // The next batch then reports to all nodes.
+            self.memory.reports.sent = MemoryReport::default();
         } else {
             self.memory.reports.received.remove(&node);
         }
@@ -95,17 +95,12 @@ impl Replica {
         self.formation.is_disk_connected(member) && !self.formation.supports_level(member.id, MEMORY_REPORT_LEVEL)
     }
 
-    /// Sends this node's report to new connections, and to all nodes if it has changed.
+    /// Sends this node's report to all nodes if it has changed.
     pub(super) fn exchange_reports(&mut self, own: MemoryReport, effects: &mut Effects) {
-        let reports = &mut self.memory.reports;
-        if reports.sent != own {
-            reports.sent = own;
-            reports.uninformed.extend(self.formation.connected_ids());
-        }
-        while let Some(node) = reports.uninformed.pop_first() {
-            if self.formation.supports_level(node, MEMORY_REPORT_LEVEL) {
-                effects.send_control(node, Control::Memory(reports.sent));
-            }
+        if std::mem::replace(&mut self.memory.reports.sent, own) != own {
+            let readers =
+                self.formation.connected_ids().filter(|id| self.formation.supports_level(*id, MEMORY_REPORT_LEVEL));
+            readers.for_each(|node| effects.send_control(node, Control::Memory(own)));
         }
     }
 }

@@ -9,21 +9,17 @@ use protocol::command::Command;
 use protocol::memory::MemoryReport;
 use protocol::Index;
 
-pub(super) use self::admission::WriteFit;
 use self::admission::Writes;
 use self::members::Reports;
 pub use self::published::{Ledger, MemoryCounts, PublishedMemory};
 use super::{Effects, Phase, Replica, Stop};
 use crate::exit;
-use crate::kv::{ReaderLimits, StoreMemory, MOVE_RESERVE_BYTES, UNCOUNTED_BYTES};
-use crate::limits::memory::{Budgets, LAST_SPANS_BYTES};
-use crate::limits::thresholds::{usable, DELIVERY_MS, MARGIN_BYTES, OTHER_STATE_BYTES_MIN, URGENT_MS, URGENT_ROUNDS};
+use crate::kv::UNCOUNTED_BYTES;
+use crate::limits::memory::Budgets;
+use crate::limits::thresholds::{usable, URGENT_MS, URGENT_ROUNDS};
 use crate::memory::{Entries, Moves, Plan, Planner, Readings};
 use crate::raft::Raft;
 use crate::time::{Span, Time};
-
-const _: () = assert!(OTHER_STATE_BYTES_MIN == UNCOUNTED_BYTES && LAST_SPANS_BYTES == UNCOUNTED_BYTES);
-const _: () = assert!(*MARGIN_BYTES.start() / 3 * 2 >= MOVE_RESERVE_BYTES);
 
 /// What only the owner of the process knows about its memory, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -43,14 +39,11 @@ pub struct ProcessMemory {
 pub(super) struct Memory {
     planner: Planner,
     process: ProcessMemory,
-    /// The store, the readings and the plan of this batch.
-    pub(super) used: StoreMemory,
+    /// The readings and the plan of this batch.
     pub(super) readings: Readings,
-    plan: Plan,
+    pub(super) plan: Plan,
     /// The entry whose next step did not fit into its plan, and the bytes that the step needs.
     pub(super) blocked: Option<(Index, u64)>,
-    /// The capacity of this node.
-    pub(super) own: MemoryReport,
     /// The limits that this node keeps to: its own, and on a leader also those of the other members.
     pub(super) binding: MemoryReport,
     reports: Reports,
@@ -60,32 +53,24 @@ pub(super) struct Memory {
     highest_limit: u64,
     /// The time before which reclamation is not hurried again.
     next_hurry: Time,
-    /// The first revision that the io threads may not have passed on yet.
-    unseen: Index,
-    /// The next value of `unseen`, and when it takes effect.
-    next_unseen: (Index, Time),
 }
 
 impl Memory {
     pub(super) fn new(now: Time, budgets: &Budgets) -> Memory {
-        let own = report(budgets, budgets.state, false);
         let mut planner = Planner::default();
+        let plan = planner.plan(now, budgets, &Readings::default());
         Memory {
-            plan: planner.plan(now, budgets, &Readings::default()),
             planner,
             process: ProcessMemory::default(),
-            used: StoreMemory::default(),
             readings: Readings::default(),
+            plan,
             blocked: None,
-            own,
-            binding: own,
+            binding: plan.own,
             reports: Reports::new(now),
             writes: Writes::default(),
             counts: MemoryCounts::default(),
             highest_limit: budgets.memory,
             next_hurry: now,
-            unseen: Index(0),
-            next_unseen: (Index(0), now),
         }
     }
 
@@ -93,28 +78,9 @@ impl Memory {
         self.plan.next.min(self.writes.delayed.next_deadline())
     }
 
-    /// The bytes that committed entries may allocate in this batch, or `None` if they wait.
-    pub(super) fn for_entries(&self) -> Option<u64> {
-        match self.plan.entries {
-            Entries::Apply(bytes) => Some(bytes),
-            Entries::Wait | Entries::Shed(_) | Entries::Exit => None,
-        }
-    }
-
     /// The memory that a received snapshot may take beside the store.
     pub(super) fn left_for_another_state(&self) -> u64 {
-        (self.plan.limit + self.readings.other_states).saturating_sub(self.readings.pages)
-    }
-}
-
-/// The report of a node with these budgets. It does not depend on the node's load.
-fn report(budgets: &Budgets, state: u64, is_disk_short: bool) -> MemoryReport {
-    MemoryReport {
-        memory: budgets.memory,
-        state,
-        store: usable(budgets.store),
-        keys: budgets.keys_max(),
-        is_disk_short,
+        (self.plan.limit + self.readings.other_states).saturating_sub(self.readings.store.pages())
     }
 }
 
@@ -127,15 +93,13 @@ impl Replica {
         &self.settings.budgets
     }
 
-    /// Takes a new split of the memory, whose limit has changed.
+    /// Takes a new split of the memory, whose limit has changed. The bounds of the log rise only at a restart.
     pub fn set_budgets(&mut self, budgets: Budgets) {
-        let tuning = &mut self.settings.tuning;
-        if budgets.memory != self.settings.budgets.memory {
-            tuning.tail_bytes_max = budgets.tail;
-            tuning.uncommitted_bytes_max = budgets.uncommitted;
-            if let Phase::Member(raft) = &mut self.phase {
-                raft.limit_log(budgets.tail, budgets.uncommitted);
-            }
+        self.settings.tuning.tail_bytes_max = self.settings.tuning.tail_bytes_max.min(budgets.tail);
+        self.settings.tuning.uncommitted_bytes_max =
+            self.settings.tuning.uncommitted_bytes_max.min(budgets.uncommitted);
+        if let Phase::Member(raft) = &mut self.phase {
+            raft.limit_log(self.settings.tuning.tail_bytes_max, self.settings.tuning.uncommitted_bytes_max);
         }
         self.memory.highest_limit = self.memory.highest_limit.max(budgets.memory);
         self.settings.budgets = budgets;
@@ -144,7 +108,7 @@ impl Replica {
 
     /// Whether committed entries wait for memory.
     pub fn do_entries_wait(&self) -> bool {
-        self.memory.for_entries().is_none()
+        self.memory.plan.entries.granted().is_none()
     }
 
     /// Moves all keys and versions that are in sparse spans, however little that frees. For tests.
@@ -157,40 +121,37 @@ impl Replica {
 
     /// Makes and carries out the plan. Called once per batch, before writes are proposed and entries are applied.
     pub(super) fn manage_memory(&mut self, now: Time, effects: &mut Effects) {
-        if now >= self.memory.next_unseen.1 {
-            self.memory.unseen = self.memory.next_unseen.0;
-            self.memory.next_unseen = (self.store.applied().next(), now + Span::millis(DELIVERY_MS));
-        }
         if (self.memory.plan.is_short || self.memory.blocked.is_some()) && now >= self.memory.next_hurry {
             self.memory.next_hurry = now + Span::millis(URGENT_MS);
             (0..URGENT_ROUNDS).for_each(|_| self.store.reclaim());
             self.store.release_idle();
         }
         self.take_readings();
-        let mut plan = self.make_plan(now);
-        // Readers that lose what they hold are relief, which the plan must know of before it takes harder measures.
-        if matches!(plan.entries, Entries::Shed(_) | Entries::Exit) && self.store.can_free() {
-            plan.entries = Entries::Wait;
+        let mut plan = self.memory.planner.plan(now, &self.settings.budgets, &self.memory.readings);
+        self.store.limit_readers(plan.readers);
+        match plan.entries {
+            // Readers that have just lost what they held are relief.
+            Entries::Shed(_) | Entries::Exit if self.store.can_free() => plan.entries = Entries::Wait,
+            Entries::Shed(bytes) if !self.shed_history(bytes, effects) => {
+                self.memory.readings.cannot_shed = true;
+                plan = self.memory.planner.plan(now, &self.settings.budgets, &self.memory.readings);
+            }
+            _ => {}
         }
-        if matches!(plan.entries, Entries::Shed(bytes) if !self.shed_history(bytes, effects)) {
-            self.memory.readings.cannot_shed = true;
-            plan = self.make_plan(now);
-        }
-        self.carry_out(plan, effects);
         if !self.memory.writes.delayed.is_empty() {
-            self.memory.plan.next = plan.next.min(now + Span::millis(URGENT_MS));
+            plan.next = plan.next.min(now + Span::millis(URGENT_MS));
         }
-
-        let reported = report(&self.settings.budgets, self.capacity.state_bytes_max(), self.capacity.is_disk_short());
-        self.memory.own = MemoryReport { store: plan.usable, ..reported };
+        plan.own.state = self.capacity.state_bytes_max();
+        plan.own.is_disk_short = self.capacity.is_disk_short();
+        self.carry_out(plan, effects);
         let is_leader = self.raft().is_some_and(Raft::is_leader);
-        self.memory.binding = if is_leader { self.smallest_member() } else { self.memory.own };
-        self.exchange_reports(reported, effects);
+        self.memory.binding = if is_leader { self.smallest_member() } else { plan.own };
+        // A report does not depend on the node's load.
+        self.exchange_reports(MemoryReport { store: usable(self.settings.budgets.store), ..plan.own }, effects);
         self.update_admission();
     }
 
     fn take_readings(&mut self) {
-        let used = self.store.memory();
         let ProcessMemory { states, hash_wanted, hash_running, .. } = self.memory.process;
         let other_states = states.saturating_sub(self.store.mapped());
         // A snapshot may have replaced the entry.
@@ -198,38 +159,22 @@ impl Replica {
         let step = self.memory.blocked.map_or(0, |(_, bytes)| bytes);
         // The step may be large only because it would copy sessions for the snapshot.
         let to_be_held = if step > 0 && self.store.are_sessions_shared() { step } else { 0 };
-        self.memory.used = used;
         self.memory.readings = Readings {
-            pages: used.pages(),
-            fixed: used.fixed(),
-            reserve: used.reserve,
-            history: used.history,
-            unused: used.unused,
+            store: self.store.memory(),
+            applied: self.store.applied(),
             for_snapshot: self.store.snapshot_held_bytes() + to_be_held,
             for_views: self.store.client_held_bytes(),
-            other_states: if other_states > OTHER_STATE_BYTES_MIN { other_states } else { 0 },
+            // An empty state maps this much, too.
+            other_states: if other_states > UNCOUNTED_BYTES { other_states } else { 0 },
             hash_wanted,
             hash_running,
             lendable: self.published.clients.lendable(),
             step,
-            planned_write: self.memory.writes.planned(),
+            planned_write: self.memory.writes.planned.filter(|_| self.memory.writes.first.is_some()),
             can_free: self.store.can_free(),
             is_defragmenting: self.store.is_defragmenting(),
             cannot_shed: false,
         };
-    }
-
-    /// Runs the planner, and tells the readers what they may hold.
-    fn make_plan(&mut self, now: Time) -> Plan {
-        let plan = self.memory.planner.plan(now, &self.settings.budgets, &self.memory.readings);
-        let Plan { held_bytes, view_bytes, is_snapshot_urgent, .. } = plan;
-        self.store.limit_readers(ReaderLimits {
-            held_bytes,
-            unseen: self.memory.unseen,
-            view_bytes,
-            is_snapshot_urgent,
-        });
-        plan
     }
 
     fn carry_out(&mut self, plan: Plan, effects: &mut Effects) {
@@ -253,17 +198,13 @@ impl Replica {
                 }
             }
         }
-        match plan.entries {
-            Entries::Apply(_) => {}
-            Entries::Wait | Entries::Shed(_) => {
-                crate::mark!("replica: entries wait for memory");
-            }
-            Entries::Exit => {
-                // A partly applied entry may go on to remove every key.
-                let rest = if self.store.is_unfinished() { self.store.memory_to_remove_all() } else { 0 };
-                let Readings { pages, reserve, step, .. } = self.memory.readings;
-                effects.stop = Some(self.out_of_memory("its data", pages + reserve + step + rest));
-            }
+        if plan.entries == Entries::Exit {
+            // A partly applied entry may go on to remove every key.
+            let rest = if self.store.is_unfinished() { self.store.memory_to_remove_all() } else { 0 };
+            let Readings { store, step, .. } = self.memory.readings;
+            effects.stop = Some(self.out_of_memory("its data", store.pages() + store.reserve + step + rest));
+        } else if self.do_entries_wait() {
+            crate::mark!("replica: entries wait for memory");
         }
     }
 

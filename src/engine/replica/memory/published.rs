@@ -76,8 +76,7 @@ impl PublishedMemory {
         MemoryCounts { delayed_writes, defragmentations, sheds }
     }
 
-    /// The size of [`Ledger::keys`] at which this node is full: `state-bytes-max`, or less if its memory is full
-    /// sooner.
+    /// The size of [`Ledger::keys`] at which this node is full: `state-bytes-max`, or less if memory binds.
     pub fn keys_max(&self) -> u64 {
         self.limits.get()[1]
     }
@@ -131,16 +130,17 @@ impl Replica {
     pub(in crate::replica) fn publish_memory(&self) {
         let memory = &self.memory;
         let budgets = &self.settings.budgets;
-        let StoreMemory { keys, overhead, history, held, reserve, unused } = memory.used;
+        let StoreMemory { keys, overhead, history, held, reserve, unused } = memory.readings.store;
         let other_states = memory.readings.other_states;
-        let in_states = memory.readings.pages + other_states;
+        let in_states = memory.readings.store.pages() + other_states;
         let process = memory.process.states.saturating_add_signed(memory.process.outside_states);
         let measured = process.saturating_sub(in_states);
         let ledger = Ledger { keys, history, held: held + other_states, reserve, unused, buffers: measured + overhead };
         let keys_max = memory.binding.keys.saturating_sub(overhead + reserve).min(self.capacity.state_bytes_max());
         let larger = memory.reports.larger_member(self.formation.members(), budgets.memory);
         let (node, most) = larger.unwrap_or((NodeId(0), 0));
-        let is_full = memory.readings.fixed >= memory.own.keys || keys >= budgets.state.max(memory.own.state);
+        let is_full =
+            memory.readings.store.fixed() >= memory.plan.own.keys || keys >= budgets.state.max(memory.plan.own.state);
         let lowered_from = if is_full && memory.highest_limit > budgets.memory { memory.highest_limit } else { 0 };
 
         let published = &self.published.memory;

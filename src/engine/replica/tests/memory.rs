@@ -518,7 +518,7 @@ fn with_a_small_member_behind() -> Rig {
     let mut rig = cluster(&[64 * MIB, 64 * MIB, MIB]);
     rig.replicas.iter_mut().for_each(|replica| replica.set_digest_interval(4));
     rig.cut.insert(2);
-    let report = MemoryReport { memory: 72 * MIB, ..rig.replicas[1].memory.own };
+    let report = MemoryReport { memory: 72 * MIB, ..rig.replicas[1].memory.plan.own };
     rig.replicas[0].step(rig.now, Input::Control { from: NodeId(2), message: Control::Memory(report) });
     rig
 }
