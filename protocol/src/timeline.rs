@@ -1,8 +1,8 @@
 //! The timeline of the [history](crate::history): when each revision was made and by whom, what it did, and how two
 //! revisions differ.
 //!
-//! Times are seconds since 1970 by the leader's wall clock. They are recorded from [`STAMPS_LEVEL`] on. They decrease from
-//! one revision to the next only from [`CLOCK_CORRECTION_LEVEL`] on, where that clock was set back.
+//! Times are seconds since 1970 by the leader's wall clock. They are recorded from [`STAMPS_LEVEL`] on. They decrease
+//! from one revision to the next only from [`CLOCK_CORRECTION_LEVEL`] on, where that clock was set back.
 
 use crate::ids::Index;
 use crate::reply::{KeyExpiry, Versioned};

@@ -10,9 +10,9 @@
 //!
 //! Runs are kept in shared chunks, so a snapshot captures them without copying them.
 //!
-//! Times ascend until the leader's clock is set back. Such a *set-back* begins a new *period*, and a time is looked up in
-//! the last period that begins at or before it. Below [`CLOCK_CORRECTION_LEVEL`] there is only one period, whose times
-//! stand still while the clock lags.
+//! Times ascend until the leader's clock is set back. Such a *set-back* begins a new *period*, and a time is looked up
+//! in the last period that begins at or before it. Below [`CLOCK_CORRECTION_LEVEL`] there is only one period, whose
+//! times stand still while the clock lags.
 //!
 //! [`CLOCK_CORRECTION_LEVEL`]: protocol::timeline::CLOCK_CORRECTION_LEVEL
 

@@ -1,4 +1,4 @@
-//! Decodes the protobuf of an API server: an envelope with the kind, around a message whose first field is the metadata.
+//! Decodes the protobuf of an API server: an envelope with the kind, around a message that begins with the metadata.
 
 use serde_json::{Map, Value};
 

@@ -57,4 +57,6 @@ fn a_corrected_clock_raises_the_level_and_dates_the_history_without_a_write_c150
         assert!(store.last_clock_jump().is_some() && store.level() == CLOCK_CORRECTION_LEVEL);
         assert_eq!(store.digest(), cluster.nodes[0].replica.store().digest());
     }
+    let findings = cluster.nodes[0].replica.published().findings(cluster.now);
+    assert!(format!("{findings:?}").contains("ClockJumped"), "{findings:?}");
 }

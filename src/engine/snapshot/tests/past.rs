@@ -2,7 +2,7 @@
 
 use protocol::command::Operation;
 use protocol::history::HistoryAction;
-use protocol::timeline::STAMPS_LEVEL;
+use protocol::timeline::{CLOCK_CORRECTION_LEVEL, STAMPS_LEVEL};
 use protocol::transaction::{Step, TransactionBuilder, Ttl};
 use protocol::UserId;
 
@@ -81,6 +81,26 @@ fn a_node_that_loads_a_snapshot_and_replays_the_log_has_the_same_times_and_autho
             assert!(records(store) == records(&rig.store) && records(store).len() > 1_024, "C-151");
         }
     }
+}
+
+#[test]
+fn a_snapshot_keeps_times_that_have_gone_back_c151() {
+    let mut rig = dated();
+    rig.store.reach_level(rig.store.applied(), CLOCK_CORRECTION_LEVEL);
+    let log_time = position(rig.store.applied().next()).log_time;
+    let next_year = Origin { sequence: Sequence(400 * 86_400_000), log_time, ..Origin::default() };
+    append(&mut rig.store, next_year, &Command::RemoveEnded);
+    churn(&mut rig.store, 5);
+    execute(&mut rig.store, UserId::ANONYMOUS, Command::RemoveEnded);
+    churn(&mut rig.store, 5);
+    let path = backup(&mut rig).path().to_owned();
+    let mut loaded = Store::restore(load(&Disk::virtual_(rig.disk.clone()), &path).expect("intact"));
+    for store in [&mut rig.store, &mut loaded] {
+        churn(store, 1_200);
+    }
+    assert!(loaded.last_clock_jump().is_some());
+    let facts = |store: &Store| (store.digest(), store.last_clock_jump(), store.revision_at(OFFSET_MS / 1_000));
+    assert_eq!(facts(&loaded), facts(&rig.store), "C-151");
 }
 
 #[test]
