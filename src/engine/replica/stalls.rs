@@ -87,7 +87,6 @@ impl Replica {
             raft.probe_disk();
         }
         let is_stalled = is_overdue(now, raft) || self.stalls.overdue_in_a_row >= 2;
-        let is_stalled = sabotage!(StallUnnoticed, is_stalled, false);
         let own = DiskReport { is_stalled, is_short_of_space: self.capacity.is_disk_short() };
         let Stalls { condition, next_review, .. } = &self.stalls;
         let has_changed = own != condition.own;
@@ -138,7 +137,7 @@ impl Replica {
         for member in configuration.members() {
             let Some(report) = report_of(member) else { continue };
             let is_silent = raft.is_silent(now, member.id, silent_after);
-            if report.is_stalled || report.is_short_of_space || is_silent {
+            if sabotage!(StallUnnoticed, report.is_stalled, false) || report.is_short_of_space || is_silent {
                 impaired.push(member.id);
             }
             if report.is_stalled {
