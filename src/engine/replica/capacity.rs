@@ -75,10 +75,10 @@ impl Fullness {
         }
     }
 
-    /// The same for a node's memory. Keys that leave a quarter of it free can be updated, also if an earlier version
+    /// The same for a node's memory. Keys that leave a fifth of it free can be updated, also if an earlier version
     /// has admitted more of them.
     fn within(self, bytes: u64, limits: &MemoryReport) -> Fullness {
-        let most = if bytes < limits.memory / 4 * 3 { Fullness::Beyond } else { Fullness::Exhausted };
+        let most = if bytes < limits.memory / 5 * 4 { Fullness::Beyond } else { Fullness::Exhausted };
         self.at(bytes, limits.keys).min(most)
     }
 
@@ -359,6 +359,14 @@ mod tests {
                 );
             }
         }
+    }
+
+    /// Earlier versions admitted keys of three quarters of the memory, and their indexes beside that.
+    #[test]
+    fn a_store_that_an_earlier_version_has_filled_still_takes_updates_c41() {
+        let limits = MemoryReport { memory: 256, keys: 162, ..MemoryReport::default() };
+        let capacities = [200, 210].map(|bytes| Fullness::Below.within(bytes, &limits).capacity());
+        assert_eq!(capacities, [Capacity::NoGrowth, Capacity::Removals]);
     }
 
     #[test]
