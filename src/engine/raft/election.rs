@@ -33,9 +33,8 @@ pub(super) struct Timers {
     pub(super) booting: bool,
     /// Until this time the node neither votes nor campaigns in any term, except in a leadership transfer (C-14).
     pub(super) promised_until: Time,
-    /// Set from this node's vote until it knows a leader or its timer expires: until when the other voters are
-    /// probably storing their votes (C-16).
-    pub(super) votes_due: Option<Time>,
+    /// This node has voted, knows no leader yet, and its timer has not expired since (C-16).
+    pub(super) awaits_result: bool,
     pub(super) backoff: Backoff,
     pub(super) departures: Departures,
     /// When this node last repeated a reply because an AppendEntries was incomplete (C-12).
@@ -108,6 +107,7 @@ impl Raft {
             return self.pre_campaign(now);
         }
         self.timers.early = None;
+        self.timers.awaits_result = false;
         if matches!(self.role, Role::Follower(_)) {
             self.follow(now, self.hard_state.term, None); // forgets the silent leader
         }
@@ -128,7 +128,7 @@ impl Raft {
         let early = self.timers.early.take().filter(|early| now >= early.at && early.retries > 0);
         self.timers.early =
             early.map(|early| Early { at: now + self.random.span(RETRY.0, RETRY.1), retries: early.retries - 1 });
-        if self.timers.votes_due.take().is_some() {
+        if std::mem::take(&mut self.timers.awaits_result) {
             self.timers.backoff.double();
         }
         let votes = match &mut self.role {
@@ -192,7 +192,7 @@ impl Raft {
             return;
         }
         let votes_due = now + self.timers.backoff.vote_time();
-        self.timers.votes_due = Some(votes_due);
+        self.timers.awaits_result = true;
         // The random range grows too, because campaigns that begin within a round trip of each other split the vote.
         self.draw_timeout(votes_due, self.quorum_timeout());
         if let Role::Candidate(campaign) = &mut self.role {
@@ -213,8 +213,10 @@ impl Raft {
             self.send(from, Message::PreVoteReply { granted });
             return;
         }
-        // A new election would cut short the one that still waits for disks. The sender will ask again (C-16).
-        if self.is_storing_vote() || self.timers.votes_due.is_some_and(|due| now < due) {
+        // A new election would cut short the one that still waits for disks. Waiting for the own timer also gives this
+        // node its turn against a candidate of an older release, which always gives up too early (C-16).
+        let are_disks_slow = self.timers.backoff.vote_time() >= self.settings.tuning.election_timeout_min;
+        if self.is_storing_vote() || self.timers.awaits_result && are_disks_slow {
             return;
         }
         self.send_in_term(from, term, Message::PreVoteReply { granted });
@@ -300,7 +302,6 @@ impl Raft {
                 if self.count(campaign, false) >= self.majority() =>
             {
                 self.role = Role::Follower(Follower::of(None, now));
-                self.timers.votes_due = self.timers.votes_due.map(|due| due.min(now));
             }
             _ => {}
         }
@@ -310,7 +311,7 @@ impl Raft {
         assert_eq!(self.durable_hard_state, self.hard_state, "a leader's term and vote are durable");
         self.timers.early = None;
         self.timers.booting = false;
-        self.timers.votes_due = None;
+        self.timers.awaits_result = false;
         self.timers.backoff.begin_term();
         let is_transfer = matches!(&self.role, Role::Candidate(campaign) if campaign.is_transfer);
         let leader = Leader::new(now, self);
@@ -342,7 +343,7 @@ impl Raft {
         follower.contacted = now;
         self.timers.early = None;
         self.timers.booting = false;
-        self.timers.votes_due = None;
+        self.timers.awaits_result = false;
         self.draw_leader_timeout(now);
     }
 

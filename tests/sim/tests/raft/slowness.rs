@@ -1,6 +1,6 @@
 //! Slow disks and narrow links (C-12, C-13, C-16), one rule at a time. The simulator combines them.
 
-use engine::raft::Role;
+use engine::raft::{Input, Role};
 use engine::time::Span;
 use protocol::message::Message;
 use protocol::{Index, NodeId, Term};
@@ -67,6 +67,26 @@ fn an_election_outlasts_the_syncs_of_its_candidate_and_its_voter_c16() {
     net.release_disk(2);
     net.run(HB);
     assert_eq!((net.leader(), net.term(1)), (Some(1), 2), "the first election is the only one");
+}
+
+/// Node 1 behaves like release 0.4.0, which gives up before a slow vote arrives, and asks again at once.
+#[test]
+fn a_slow_voter_gets_its_turn_against_a_candidate_that_never_waits_c16() {
+    let mut net = Net::lone(3, Image::default());
+    net.node_mut(0).disk_held = true;
+    for term in 1..=2 {
+        net.send(1, 0, term, Message::RequestVote { last: id(0, 0), transfer: false });
+        net.run(HB);
+        let Some(Input::Persisted { sequence, .. }) = net.complete(0) else { panic!("the vote is being stored") };
+        net.input(0, Input::Persisted { sequence, queue_us: 0, sync_us: 1_200_000 });
+    }
+    net.settle();
+    net.mail(1);
+    while net.raft(0).campaigns() == 0 {
+        net.deliver(1, 0, 3, Message::PreVote { last: id(0, 0) });
+        assert_eq!(net.mail(1), []);
+        net.run(HB);
+    }
 }
 
 #[test]
