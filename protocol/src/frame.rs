@@ -26,7 +26,7 @@ pub const LENGTH_MIN: u32 = (HEADER_BYTES - LENGTH_BYTES) as u32;
 /// Bytes of the length field, which `length` does not count.
 const LENGTH_BYTES: usize = 4;
 /// The offset of the first byte that the checksum covers.
-const COVERED_FROM: usize = 8;
+pub(crate) const COVERED_FROM: usize = 8;
 /// The offset of the kind.
 pub(crate) const KIND_AT: usize = 12;
 /// The number of checksummed bytes in a frame without payload: the fields `covered`, kind, flags and reserved.

@@ -73,6 +73,11 @@ impl Envelope {
         let head = bytes.get(..HEADER_BYTES + APPEND_ENTRIES_HEAD_BYTES)?;
         frame::split(head, usize::MAX).ok()?;
         let kind = Kind::from_wire(head[frame::KIND_AT]).ok().filter(|kind| kind.group() == Group::Peer)?;
+        // Another frame whose kind was corrupted has a checksum that covers more, and so has not been verified yet.
+        let covered = Fields::new(&head[frame::COVERED_FROM..]).u32("covered").ok()?;
+        if kind == Kind::AppendEntries && covered as usize != head.len() - frame::COVERED_FROM {
+            return None;
+        }
         let mut fields = Fields::new(&head[HEADER_BYTES..]);
         let cluster = ClusterId(fields.u64("cluster").ok()?);
         fields.take(16, "incarnation, from and to").ok()?;

@@ -312,3 +312,42 @@ fn lengths_are_checked_before_anything_else() {
     assert_eq!(needed(&[], max), Ok(16));
     assert_eq!(needed(&[255, 255, 255], max), Ok(16));
 }
+
+#[test]
+fn only_the_verified_beginning_of_a_frame_passes_for_an_append_entries_c12() {
+    use raftkv_protocol::forward::Write;
+    use raftkv_protocol::message::{AppendEntries, Envelope, Message, APPEND_ENTRIES_HEAD_BYTES};
+    use raftkv_protocol::{ClusterId, Incarnation, Kind, NodeId, Term};
+
+    let beginning = |message| {
+        let envelope = Envelope {
+            cluster: ClusterId(7),
+            incarnation: Incarnation(1),
+            from: NodeId(1),
+            to: NodeId(0),
+            term: Term(3),
+            message,
+        };
+        let mut bytes = Vec::new();
+        envelope.encode(&mut bytes);
+        bytes.truncate(raftkv_protocol::frame::HEADER_BYTES + APPEND_ENTRIES_HEAD_BYTES);
+        bytes
+    };
+    let append = beginning(Message::AppendEntries(AppendEntries {
+        round: Default::default(),
+        lease_span_us: 0,
+        heartbeat: false,
+        previous: Default::default(),
+        previous_chain: Default::default(),
+        commit: Default::default(),
+        digest_index: Default::default(),
+        digest: 0,
+        entries: Vec::new(),
+    }));
+    assert_eq!(Envelope::peek(&append), Some((Kind::AppendEntries, ClusterId(7), Term(3))));
+    let write = Write { body: vec![0; 1000].into(), ..Write::default() };
+    let mut forward = beginning(Message::Forward { number: 1, write });
+    assert_eq!(Envelope::peek(&forward), Some((Kind::Forward, ClusterId(7), Term(3))));
+    forward[12] = Kind::AppendEntries as u8;
+    assert_eq!(Envelope::peek(&forward), None);
+}
