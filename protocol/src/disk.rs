@@ -11,6 +11,7 @@ pub const DISK_REPORT_LEVEL: u32 = 8;
 const PAYLOAD_BYTES: usize = 8;
 const STALLED: u64 = 1;
 const SHORT_OF_SPACE: u64 = 2;
+const FAILS_READS: u64 = 4;
 
 /// The condition of the sender's disk. The default holds for a connection until its first report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,6 +20,8 @@ pub struct DiskReport {
     pub is_stalled: bool,
     /// It has too little free space to accept all writes.
     pub is_short_of_space: bool,
+    /// It is stalled, and cannot serve linearizable reads until a sync completes.
+    pub fails_reads: bool,
 }
 
 impl DiskReport {
@@ -29,8 +32,9 @@ impl DiskReport {
     pub fn encode(&self, out: &mut impl Out) {
         let stalled = if self.is_stalled { STALLED } else { 0 };
         let short_of_space = if self.is_short_of_space { SHORT_OF_SPACE } else { 0 };
+        let fails_reads = if self.fails_reads { FAILS_READS } else { 0 };
         frame::write_numbered(Self::NUMBER, PAYLOAD_BYTES, PAYLOAD_BYTES, out, |out| {
-            out.put_u64_le(stalled | short_of_space);
+            out.put_u64_le(stalled | short_of_space | fails_reads);
         });
     }
 
@@ -43,6 +47,10 @@ impl DiskReport {
         let mut fields = Fields::new(frame.payload());
         let flags = fields.u64("flags")?;
         fields.end()?;
-        Ok(Self { is_stalled: flags & STALLED != 0, is_short_of_space: flags & SHORT_OF_SPACE != 0 })
+        Ok(Self {
+            is_stalled: flags & STALLED != 0,
+            is_short_of_space: flags & SHORT_OF_SPACE != 0,
+            fails_reads: flags & FAILS_READS != 0,
+        })
     }
 }

@@ -114,7 +114,7 @@ fn frames_are_encoded_as_committed() {
 #[test]
 fn the_report_of_a_disk_is_encoded_as_committed() {
     use raftkv_protocol::disk::DiskReport;
-    let report = DiskReport { is_stalled: true, is_short_of_space: false };
+    let report = DiskReport { is_stalled: true, ..DiskReport::default() };
     let mut bytes = Vec::new();
     report.encode(&mut bytes);
     let (frame, _) = split(&bytes, 100).unwrap().unwrap();

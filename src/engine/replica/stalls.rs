@@ -6,9 +6,9 @@
 //!
 //! - A member is *impaired* if it is stalled, is short of disk space, or does not answer its leader. The count of
 //!   tolerated failures never relies on such a member.
-//! - A stalled member is *sidelined* while a majority of the voters is connected and not stalled. It is then not ready,
-//!   does not become the leader by a transfer, and does not count in a change of members. If most disks are slow,
-//!   avoiding them all would only turn a slow cluster into an unavailable one.
+//! - A stalled member is *sidelined* while a majority of the voters is connected and not stalled, or while it fails
+//!   reads. It is then not ready, does not become the leader by a transfer, and does not count in a change of members.
+//!   If most disks are slow, avoiding them all would only turn a slow cluster into an unavailable one.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +43,7 @@ pub(super) struct Stalls {
 pub(crate) struct Condition {
     /// The report that the peers have.
     pub(crate) own: DiskReport,
-    /// This node is stalled, and is sidelined or cannot serve reads.
+    /// This node is sidelined.
     pub(crate) is_unready: bool,
     /// The impaired members among this node and those connected to it.
     pub(crate) impaired: Vec<NodeId>,
@@ -87,7 +87,8 @@ impl Replica {
             raft.probe_disk();
         }
         let is_stalled = is_overdue(now, raft) || self.stalls.overdue_in_a_row >= 2;
-        let own = DiskReport { is_stalled, is_short_of_space: self.capacity.is_disk_short() };
+        let fails_reads = is_stalled && !raft.reads_without_sync();
+        let own = DiskReport { is_stalled, is_short_of_space: self.capacity.is_disk_short(), fails_reads };
         let Stalls { condition, next_review, .. } = &self.stalls;
         let has_changed = own != condition.own;
         let is_review_due = has_changed || now >= *next_review || !condition.impaired.is_empty();
@@ -141,15 +142,16 @@ impl Replica {
                 impaired.push(member.id);
             }
             if report.is_stalled {
-                stalled.push(member.id);
+                stalled.push((member.id, report));
             } else if !is_silent && configuration.is_voter(member.id) {
                 timely_voters += 1;
             }
         }
         let is_majority_timely = timely_voters >= quorum::majority(configuration.voters.len());
-        raft.set_sidelined(if is_majority_timely { stalled } else { Vec::new() });
-        let is_unready = own.is_stalled && (is_majority_timely || !raft.reads_without_sync());
-        let condition = Condition { own, is_unready, impaired };
+        let is_sidelined = |report: DiskReport| report.is_stalled && (is_majority_timely || report.fails_reads);
+        let sidelined = stalled.into_iter().filter(|(_, report)| is_sidelined(*report));
+        raft.set_sidelined(sidelined.map(|(id, _)| id).collect());
+        let condition = Condition { own, is_unready: is_sidelined(own), impaired };
         self.names_changed |= condition != stalls.condition;
         stalls.condition = condition;
         stalls.next_review = now + REVIEW_INTERVAL;

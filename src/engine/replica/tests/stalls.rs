@@ -86,3 +86,21 @@ fn a_disk_that_stays_slow_is_stalled_between_its_syncs_too_c175() {
         [false, true, false]
     );
 }
+
+/// Node 1's disk has hung for long. The leader's is merely slow, so writes still complete with node 2.
+#[test]
+fn a_voter_that_fails_reads_is_not_counted_on_even_if_the_majority_is_stalled_c175() {
+    let mut rig = Rig::unformed_with(3, |settings| settings.tuning.inflight_messages_max = 2);
+    rig.lead();
+    rig.disk_held.insert(1);
+    for request in 1..=4 {
+        rig.write(0, request, Span::secs(60));
+        rig.pass_ms(100);
+    }
+    rig.disk_held.insert(0);
+    rig.write(0, 5, Span::secs(60));
+    rig.pass_ms(SYNC_OVERDUE_MS + 100);
+    assert_eq!(rig.stalled_and_ready(), [(true, true), (true, false), WELL]);
+    assert_eq!(rig.rehearse_removal(2), Err(NotChanged::NoQuorum));
+    assert_eq!(rig.rehearse_removal(1), Ok(()));
+}
