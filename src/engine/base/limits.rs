@@ -270,8 +270,8 @@ pub const STATE_BYTES: SizeLimits = SizeLimits { min: 1 << 20, default: 1 << 50,
 
 // --- logging ---
 
-/// Maximum number of lines queued for the logging thread. Further lines are dropped and counted. The slots use 4 MiB, and a queue full of
-/// the longest lines uses 32 MiB.
+/// Maximum number of lines queued for the sinks, which have equal shares. Further lines are dropped and counted. The
+/// slots use 4 MiB, and queues full of the longest lines use 32 MiB.
 pub const LOG_LINES_QUEUED_MAX: usize = 8 * 1024;
 /// Longest line that is stored inline in a queue slot, in bytes, including the thread name and other names. Longer lines allocate.
 pub const LOG_SHORT_LINE_BYTES: usize = 480;

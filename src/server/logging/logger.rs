@@ -3,21 +3,21 @@
 use std::cell::{OnceCell, RefCell};
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 
 use log::{LevelFilter, Log, Metadata, Record};
 
 use super::lock;
 use super::names::NameBuffer;
-use super::queue::Queue;
+use super::queue::Queues;
 use super::record::{self, Line};
 use super::sinks::Sinks;
 use super::{Filter, FilterError, COUNTERS};
 
 /// The path that lines take to the sinks.
 pub(super) enum Route {
-    /// Through the queue to the logging thread.
-    Queue(Arc<Queue>),
+    /// Through the queues to the writer threads.
+    Queues(Queues),
     /// Directly to the sinks, in the calling thread.
     Direct(Mutex<Sinks>),
 }
@@ -109,11 +109,11 @@ impl Front {
             .flatten()
     }
 
-    /// Logs the record. If the queue is full, the record is dropped before formatting, which keeps excessive logging cheap.
+    /// Logs the record. If all queues are full, the record is dropped before formatting, which keeps excessive logging cheap.
     fn log_with(&self, logger: &env_logger::Logger, record: &Record<'_>) {
         match &self.route {
-            Route::Queue(queue) if queue.is_full() && logger.matches(record) => queue.drop_one(),
-            Route::Queue(_) | Route::Direct(_) => logger.log(record),
+            Route::Queues(queues) if queues.are_full() && logger.matches(record) => queues.drop_one(),
+            Route::Queues(_) | Route::Direct(_) => logger.log(record),
         }
     }
 
@@ -135,7 +135,7 @@ impl Front {
 
     fn logger(&'static self, filter: &Filter) -> env_logger::Logger {
         let pipe: Box<dyn Write + Send> = match &self.route {
-            Route::Queue(queue) => Box::new(Handover(Arc::clone(queue))),
+            Route::Queues(queues) => Box::new(Handover(queues)),
             Route::Direct(sinks) => Box::new(Direct(sinks)),
         };
         let mut builder = filter.build();
@@ -163,7 +163,10 @@ impl Log for Front {
             .build();
         let logged = super::FRONT.get().and_then(|front| front.with_logger(|logger| front.log_with(logger, &record)));
         if logged.is_none() {
-            COUNTERS.dropped.fetch_add(1, Ordering::Relaxed);
+            match &self.route {
+                Route::Queues(queues) => queues.drop_one(),
+                Route::Direct(_) => _ = COUNTERS.dropped.fetch_add(1, Ordering::Relaxed),
+            }
         }
     }
 
@@ -172,8 +175,8 @@ impl Log for Front {
     }
 }
 
-/// The `env_logger` target that pushes to the queue. Each write is exactly one line.
-struct Handover(Arc<Queue>);
+/// The `env_logger` target that pushes to the queues. Each write is exactly one line.
+struct Handover(&'static Queues);
 
 impl Write for Handover {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {

@@ -1,12 +1,12 @@
 //! The server log: a backend for `log` and `env_logger` that writes to several sinks.
 //!
 //! ```text
-//!  any thread                                             the logging thread
+//!  any thread                                             the writer thread of each sink
 //!  log::info!(..) -> env_logger of this thread: its       pops, merges repeated lines, formats each line
-//!    filter, its buffer; Target::Pipe -> queue.push  ==>  for each sink (pattern or JSON), writes, rotates
+//!    filter, its buffer; Target::Pipe -> queues.push ==>  (pattern or JSON), writes, rotates
 //! ```
 //!
-//! `env_logger` filters and formats the message, and pipes it into a bounded queue. Logging never blocks: if the queue is full,
+//! `env_logger` filters and formats the message, and pipes it into bounded queues. Logging never blocks: if a queue is full,
 //! the line is dropped and counted, and the count is logged later. Each thread has its own `env_logger`, so threads do not even
 //! share the pipe's mutex. When the filter changes, each thread builds a new logger. A line of typical length needs no
 //! allocation in the calling thread.
@@ -44,7 +44,7 @@ pub use filter::{parse_level, Filter, FilterError};
 use logger::{Front, Route};
 pub use options::{Form, Options, Output, Rotation, Sink};
 pub use pattern::{Pattern, PatternError};
-use queue::Queue;
+use queue::{Queue, Queues};
 use sinks::Sinks;
 
 /// The global logger. It is never dropped, so threads can log until the process exits.
@@ -77,7 +77,7 @@ pub fn background() -> Background {
     BACKGROUND.clone()
 }
 
-/// Opens the sinks, starts the logging thread (unless the log is synchronous) and installs the global logger. Only the first
+/// Opens the sinks, starts their threads (unless the log is synchronous) and installs the global logger. Only the first
 /// call has any effect.
 pub fn start(options: Options) -> io::Result<()> {
     if FRONT.get().is_some() {
@@ -85,11 +85,13 @@ pub fn start(options: Options) -> io::Result<()> {
     }
     let Options { filter, sinks, pattern, synchronous } = options;
     let level = sinks.iter().map(|sink| sink.level).max().unwrap_or(log::LevelFilter::Off);
-    let sinks = Sinks::open(sinks, pattern, now())?;
     let route = if synchronous {
-        Route::Direct(Mutex::new(sinks))
+        Route::Direct(Mutex::new(Sinks::open(sinks, pattern, now())?))
     } else {
-        Route::Queue(writer::start(Queue::new(engine::limits::LOG_LINES_QUEUED_MAX), sinks)?)
+        let lines_each = engine::limits::LOG_LINES_QUEUED_MAX / sinks.len().max(1);
+        let start_writer =
+            |sink| writer::start(Queue::new(lines_each), Sinks::open(vec![sink], pattern.clone(), now())?);
+        Route::Queues(Queues(sinks.into_iter().map(start_writer).collect::<io::Result<_>>()?))
     };
     if FRONT.set(Front::new(route, filter, level)).is_ok() {
         let front = FRONT.get().expect("just set");
@@ -152,7 +154,7 @@ pub fn reset_filter() -> Filter {
 /// Requests that all log files be reopened, as needed after external rotation (SIGHUP).
 pub fn reopen() {
     match FRONT.get().map(Front::route) {
-        Some(Route::Queue(queue)) => queue.ask_to_reopen(),
+        Some(Route::Queues(queues)) => queues.ask_to_reopen(),
         Some(Route::Direct(sinks)) => lock(sinks).reopen(now()),
         None => {}
     }
@@ -162,7 +164,7 @@ pub fn reopen() {
 /// progress for `stall_timeout`, or if the whole wait exceeds [`engine::limits::LOG_FLUSH_MS_MAX`].
 pub fn flush(stall_timeout: Duration) -> bool {
     match FRONT.get().map(Front::route) {
-        Some(Route::Queue(queue)) => queue.flush(stall_timeout),
+        Some(Route::Queues(queues)) => queues.flush(stall_timeout),
         Some(Route::Direct(sinks)) => match sinks.try_lock() {
             Ok(mut sinks) => {
                 sinks.finish(now());

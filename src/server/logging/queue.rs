@@ -1,7 +1,8 @@
-//! The bounded, lock-free queue from the threads that log to the writer thread. Lines are dropped when it is full.
+//! The bounded, lock-free queues from the threads that log to the writer threads. Each sink has its own, so that a sink
+//! that hangs costs no other sink a line (C-176). Lines are dropped when a queue is full.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
@@ -37,8 +38,42 @@ impl Slot {
     }
 }
 
+/// The queues of all sinks.
+pub(super) struct Queues(pub(super) Vec<Arc<Queue>>);
+
+impl Queues {
+    pub(super) fn push(&self, line: &[u8]) {
+        self.0.iter().for_each(|queue| queue.push(line));
+    }
+
+    /// Returns true if a line pushed now would reach no sink.
+    pub(super) fn are_full(&self) -> bool {
+        self.0.iter().all(|queue| queue.slots.is_full())
+    }
+
+    pub(super) fn drop_one(&self) {
+        self.0.iter().for_each(|queue| queue.drop_one());
+    }
+
+    pub(super) fn ask_to_reopen(&self) {
+        self.0.iter().for_each(|queue| queue.ask_to_reopen());
+    }
+
+    /// Calls [`Queue::flush`] on each queue, with one time limit for all. Safe in a signal handler.
+    pub(super) fn flush(&self, stall_timeout: Duration) -> bool {
+        let deadline = Instant::now() + Duration::from_millis(limits::LOG_FLUSH_MS_MAX);
+        let mut is_flushed = true;
+        for queue in &self.0 {
+            is_flushed &= queue.flush(stall_timeout, deadline);
+        }
+        is_flushed
+    }
+}
+
 pub(super) struct Queue {
     slots: ArrayQueue<Slot>,
+    /// The number of dropped lines that the writer has not reported yet.
+    dropped: AtomicU64,
     /// Set once by the writer thread.
     writer: OnceLock<Writer>,
     /// Whether the writer is sleeping or about to sleep.
@@ -62,6 +97,7 @@ impl Queue {
     pub(super) fn new(lines: usize) -> Queue {
         Queue {
             slots: ArrayQueue::new(lines),
+            dropped: AtomicU64::new(0),
             writer: OnceLock::new(),
             asleep: AtomicBool::new(false),
             flush_wanted: AtomicBool::new(false),
@@ -72,31 +108,27 @@ impl Queue {
     }
 
     /// Queues a line, or drops and counts it if the queue is full. Never blocks.
-    pub(super) fn push(&self, line: &[u8]) {
+    fn push(&self, line: &[u8]) {
         if self.slots.push(Slot::new(line)).is_err() {
             self.drop_one();
         }
         self.wake();
     }
 
-    /// Returns true if a line pushed now would be dropped.
-    pub(super) fn is_full(&self) -> bool {
-        self.slots.is_full()
-    }
-
-    pub(super) fn drop_one(&self) {
+    fn drop_one(&self) {
+        self.dropped.fetch_add(1, Ordering::Relaxed);
         COUNTERS.dropped.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn ask_to_reopen(&self) {
+    fn ask_to_reopen(&self) {
         self.reopen_wanted.store(true, Ordering::SeqCst);
         self.wake();
     }
 
-    /// Waits until all lines pushed so far are written. Gives up after `stall_timeout` without progress, or after
-    /// [`limits::LOG_FLUSH_MS_MAX`]. Safe in a signal handler: it uses only atomics, the clock, a futex (`unpark`) and `poll`.
+    /// Waits until all lines pushed so far are written. Gives up after `stall_timeout` without progress, or at the
+    /// `deadline`. Safe in a signal handler: it uses only atomics, the clock, a futex (`unpark`) and `poll`.
     /// Returns false immediately when called by the writer thread.
-    pub(super) fn flush(&self, stall_timeout: Duration) -> bool {
+    fn flush(&self, stall_timeout: Duration, deadline: Instant) -> bool {
         let Some(writer) = self.writer.get() else { return false };
         if writer.number == gettid() {
             return false;
@@ -104,15 +136,15 @@ impl Queue {
         self.flush_wanted.store(true, Ordering::SeqCst);
         // The current sweep may have missed the last line pushed, but the next sweep cannot.
         let wanted = self.sweeps.load(Ordering::SeqCst) + 2;
-        let start = Instant::now();
-        let (mut moved, mut moved_at) = (self.moved.load(Ordering::Relaxed), start);
+        let mut moved = self.moved.load(Ordering::Relaxed);
+        let mut moved_at = Instant::now();
         while self.sweeps.load(Ordering::SeqCst) < wanted {
             let now = Instant::now();
             let moved_now = self.moved.load(Ordering::Relaxed);
             if moved_now != moved {
                 (moved, moved_at) = (moved_now, now);
             }
-            if now - moved_at > stall_timeout || now - start > Duration::from_millis(limits::LOG_FLUSH_MS_MAX) {
+            if now - moved_at > stall_timeout || now > deadline {
                 return false;
             }
             self.flush_wanted.store(true, Ordering::SeqCst);
@@ -148,6 +180,11 @@ impl Queue {
 
     pub(super) fn len_max(&self) -> usize {
         self.slots.capacity()
+    }
+
+    /// Returns the number of lines dropped since the last call.
+    pub(super) fn take_dropped(&self) -> u64 {
+        self.dropped.swap(0, Ordering::Relaxed)
     }
 
     pub(super) fn take_reopen(&self) -> bool {

@@ -20,6 +20,8 @@ pub(super) struct Sinks {
     repeated: Repeated,
     /// A scratch buffer for one formatted line.
     text: Vec<u8>,
+    /// The number of lines received so far.
+    lines: u64,
 }
 
 struct OpenSink {
@@ -63,13 +65,15 @@ impl Sinks {
             Ok(OpenSink { level, form, place })
         };
         let sinks = sinks.into_iter().map(open).collect::<io::Result<_>>()?;
-        Ok(Sinks { sinks, pattern, repeated: Repeated::default(), text: Vec::new() })
+        Ok(Sinks { sinks, pattern, repeated: Repeated::default(), text: Vec::new(), lines: 0 })
     }
 
     /// Buffers one line, which is written no later than the next [`Sinks::write`]. A line that repeats the previous line is
     /// counted instead of buffered.
     pub(super) fn line(&mut self, line: &Line<'_>) {
-        COUNTERS.lines.fetch_add(1, Ordering::Relaxed);
+        // Each writer thread receives the same lines, which must count only once.
+        self.lines += 1;
+        COUNTERS.lines.fetch_max(self.lines, Ordering::Relaxed);
         if self.repeated.is_repeat(line) {
             return;
         }

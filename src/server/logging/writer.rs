@@ -1,4 +1,4 @@
-//! The writer thread, which is the only thread that blocks on a terminal or log file.
+//! The writer threads, one for each sink. They are the only threads that block on a terminal or log file.
 
 use std::io;
 use std::sync::{Arc, Barrier};
@@ -12,7 +12,7 @@ use super::queue::Queue;
 use super::record::Line;
 use super::sinks::Sinks;
 
-/// Starts the writer thread and waits until it has registered with the queue, so that a flush works even if the process exits
+/// Starts a writer thread and waits until it has registered with the queue, so that a flush works even if the process exits
 /// immediately.
 pub(super) fn start(queue: Queue, sinks: Sinks) -> io::Result<Arc<Queue>> {
     let queue = Arc::new(queue);
@@ -31,7 +31,6 @@ pub(super) fn start(queue: Queue, sinks: Sinks) -> io::Result<Arc<Queue>> {
 /// Drains the queue until the process exits, batching lines into as few writes as the sinks allow.
 fn run(queue: &Queue, mut sinks: Sinks) {
     yield_to_others();
-    let mut dropped_before = super::dropped();
     loop {
         if queue.take_reopen() {
             sinks.reopen(super::now());
@@ -43,11 +42,10 @@ fn run(queue: &Queue, mut sinks: Sinks) {
                 sinks.line(&line);
             }
         }
-        let (now, dropped) = (super::now(), super::dropped());
-        if dropped > dropped_before {
-            let lost = dropped - dropped_before;
+        let now = super::now();
+        let lost = queue.take_dropped();
+        if lost > 0 {
             sinks.notice(now, Level::Warn, &format!("{lost} lines dropped: more was logged than could be written"));
-            dropped_before = dropped;
         }
         if flush {
             sinks.finish(now);

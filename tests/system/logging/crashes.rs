@@ -46,6 +46,36 @@ fn a_full_pipe_blocks_only_the_logging_thread() {
     }
 }
 
+#[test]
+fn a_sink_that_hangs_costs_no_other_sink_a_line_c176() {
+    if role().is_some() {
+        return log_beside_a_full_pipe();
+    }
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut command = logger("beside");
+    command.env("LOGGING_FILE", directory.path().join("log")).stderr(Stdio::piped());
+    let mut child = command.spawn().expect("it starts");
+    let ended = wait_for(Duration::from_secs(90), "it ends", || child.try_wait().expect("a child can be asked"));
+    assert_eq!(ended.code(), Some(9));
+}
+
+/// Logs more lines than the console's pipe and queue hold, and waits after each thousand until the file has them all.
+fn log_beside_a_full_pipe() {
+    logging::exit_on_panic();
+    let path = std::path::PathBuf::from(std::env::var_os("LOGGING_FILE").expect("a file"));
+    let sinks = vec![Sink::console(), Sink::file(path.clone())];
+    logging::start(Options { sinks, ..Options::default() }).expect("it starts");
+    for thousands in 1..=8 {
+        (0..1_000).for_each(|n| info!("line {n} beside a full pipe"));
+        wait_for(Duration::from_secs(30), "the file has all lines", || {
+            let text = std::fs::read_to_string(&path).expect("it is read");
+            (text.lines().count() == thousands * 1_000).then_some(())
+        });
+    }
+    assert!(logging::dropped() > 0, "the console hangs");
+    logging::exit_process_immediately(9)
+}
+
 /// Returns a command that reruns the current test as the logging process. `end` selects how it exits.
 fn logger(end: &str) -> Command {
     let mut command = again(end);
