@@ -2,16 +2,17 @@
 
 use serde_json::{Map, Value};
 
-use super::{text_or_hex, DEPTH_MAX};
+use super::{text_or_hex, Budget, DEPTH_MAX};
 
 /// The tag of self-described CBOR.
 pub(super) const MAGIC: &[u8] = b"\xd9\xd9\xf7";
 
-pub(super) fn decode(mut bytes: &[u8]) -> Option<Value> {
-    item(&mut bytes, 0).filter(|_| bytes.is_empty())
+pub(super) fn decode(mut bytes: &[u8], budget: &mut Budget) -> Option<Value> {
+    item(&mut bytes, 0, budget).filter(|_| bytes.is_empty())
 }
 
-fn item(bytes: &mut &[u8], depth: usize) -> Option<Value> {
+fn item(bytes: &mut &[u8], depth: usize, budget: &mut Budget) -> Option<Value> {
+    budget.spend(1)?;
     let head = *bytes.split_off_first().filter(|_| depth < DEPTH_MAX)?;
     let info = head & 0x1f;
     let argument = match info {
@@ -24,12 +25,13 @@ fn item(bytes: &mut &[u8], depth: usize) -> Option<Value> {
         (0, _) => argument.into(),
         (1, _) => (-1 - i64::try_from(argument).ok()?).into(),
         (2 | 3, _) => text_or_hex(bytes.split_off(..usize::try_from(argument).ok()?)?),
-        (4, _) => Value::Array((0..argument).map(|_| item(bytes, depth + 1)).collect::<Option<_>>()?),
+        (4, _) => Value::Array((0..argument).map(|_| item(bytes, depth + 1, budget)).collect::<Option<_>>()?),
         (5, _) => {
-            let entry = |_| Some((item(bytes, depth + 1)?.as_str()?.to_owned(), item(bytes, depth + 1)?));
+            let entry =
+                |_| Some((item(bytes, depth + 1, budget)?.as_str()?.to_owned(), item(bytes, depth + 1, budget)?));
             Value::Object((0..argument).map(entry).collect::<Option<Map<_, _>>>()?)
         }
-        (6, _) => item(bytes, depth + 1)?,
+        (6, _) => item(bytes, depth + 1, budget)?,
         (_, 20 | 21) => (info == 21).into(),
         (_, 25) => half_precision(argument as u16).into(),
         (_, 26) => f32::from_bits(argument as u32).into(),

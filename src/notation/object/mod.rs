@@ -8,8 +8,6 @@ mod protobuf;
 #[cfg(test)]
 mod tests;
 
-use std::fmt::Write as _;
-
 use serde_json::{Map, Value};
 
 const ENCRYPTED: &[u8] = b"k8s:enc:";
@@ -19,6 +17,8 @@ const SECRET_FIELDS: [&str; 2] = ["data", "stringData"];
 const FIRST_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 /// A value that nests deeper is not decoded, which bounds the stack.
 const DEPTH_MAX: usize = 64;
+/// The text of an object ends after this length. Indents and repeated names can make it far longer than the value.
+const TEXT_BYTES_MAX: usize = 4 << 20;
 
 /// An object of Kubernetes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,15 +31,33 @@ pub enum Secrets {
     Shown,
 }
 
+/// The number of fields that may still be decoded. A field of two bytes can take several hundred in the tree.
+struct Budget(usize);
+
+impl Budget {
+    fn spend(&mut self, fields: usize) -> Option<()> {
+        self.0 = self.0.checked_sub(fields)?;
+        Some(())
+    }
+}
+
 impl Object {
     /// Returns `None` if the value is no object, or is encrypted.
     pub fn decode(value: &[u8]) -> Option<Object> {
+        Object::decode_at_most(value, usize::MAX)
+    }
+
+    /// Like [`Object::decode`], but gives up after about `fields_max` fields, which bounds the memory.
+    pub fn decode_at_most(value: &[u8], fields_max: usize) -> Option<Object> {
+        let budget = &mut Budget(fields_max);
         let has_version = || value.windows(b"apiVersion".len()).any(|window| window == b"apiVersion");
         let tree = if let Some(envelope) = value.strip_prefix(protobuf::MAGIC) {
-            protobuf::object(envelope)?
+            protobuf::object(envelope, budget)?
         } else if let Some(item) = value.strip_prefix(cbor::MAGIC) {
-            cbor::decode(item)?
+            cbor::decode(item, budget)?
         } else if value.trim_ascii_start().starts_with(b"{") && has_version() {
+            // Each field follows one of these.
+            budget.spend(value.iter().filter(|byte| b"{[,".contains(byte)).count())?;
             serde_json::from_slice(value).ok()?
         } else {
             return None;
@@ -83,7 +101,9 @@ impl Object {
             hide_secrets(&mut fields);
         }
         let mut text = String::new();
-        write_fields(&mut text, &fields, 0);
+        if write_fields(&mut text, &fields, 0).is_none() {
+            text.push_str("(the rest is too long to be shown)\n");
+        }
         text
     }
 }
@@ -110,32 +130,33 @@ fn hide_secrets(fields: &mut Map<String, Value>) {
     annotations.and_then(|annotations| annotations.get_mut(LAST_APPLIED)).into_iter().for_each(hide);
 }
 
-fn write_fields(out: &mut String, fields: &Map<String, Value>, depth: usize) {
+/// Returns `None` if the text has reached its limit.
+fn write_fields(out: &mut String, fields: &Map<String, Value>, depth: usize) -> Option<()> {
     let mut sorted: Vec<(&String, &Value)> = fields.iter().collect();
     sorted.sort_by_key(|(name, _)| {
         let rank = FIRST_FIELDS.iter().position(|first| first == name).unwrap_or(FIRST_FIELDS.len());
         (rank, name.parse::<u64>().ok())
     });
-    for (name, value) in sorted {
-        write_field(out, &name.replace('\n', "\\n"), value, depth);
-    }
+    sorted.into_iter().try_for_each(|(name, value)| write_field(out, &name.replace('\n', "\\n"), value, depth))
 }
 
-fn write_field(out: &mut String, name: &str, value: &Value, depth: usize) {
+fn write_field(out: &mut String, name: &str, value: &Value, depth: usize) -> Option<()> {
     let indent = "  ".repeat(depth);
-    let mut line = |rest: &str| writeln!(out, "{indent}{name}:{rest}").expect("a string can be written");
+    let mut line = |text: &str| (out.len() < TEXT_BYTES_MAX).then(|| out.extend([&indent, text, "\n"]));
     match value {
-        Value::Array(items) if !items.is_empty() => items.iter().for_each(|item| write_field(out, name, item, depth)),
+        Value::Array(items) if !items.is_empty() => {
+            items.iter().try_for_each(|item| write_field(out, name, item, depth))
+        }
         Value::Object(fields) if !fields.is_empty() => {
-            line("");
-            write_fields(out, fields, depth + 1);
+            line(&format!("{name}:"))?;
+            write_fields(out, fields, depth + 1)
         }
         Value::String(text) if text.contains('\n') => {
-            line(" |");
-            text.split_terminator('\n').for_each(|part| out.extend([&indent, "  ", part, "\n"]));
+            line(&format!("{name}: |"))?;
+            text.split_terminator('\n').try_for_each(|part| line(&format!("  {part}")))
         }
-        Value::String(text) if !text.is_empty() => line(&format!(" {text}")),
-        other => line(&format!(" {other}")),
+        Value::String(text) if !text.is_empty() => line(&format!("{name}: {text}")),
+        other => line(&format!("{name}: {other}")),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use super::{text_or_hex, DEPTH_MAX};
+use super::{text_or_hex, Budget, DEPTH_MAX};
 
 pub(super) const MAGIC: &[u8] = b"k8s\0";
 
@@ -66,29 +66,29 @@ const MANAGER: Names = &[
 ];
 
 /// Decodes the envelope after [`MAGIC`].
-pub(super) fn object(envelope: &[u8]) -> Option<Value> {
-    let envelope = fields(envelope)?;
-    let mut object = message(bytes_of(&envelope, 1)?, TYPE, 0)?;
+pub(super) fn object(envelope: &[u8], budget: &mut Budget) -> Option<Value> {
+    let envelope = fields(envelope, budget)?;
+    let mut object = message(bytes_of(&envelope, 1)?, TYPE, 0, budget)?;
     let names = if object.get("kind")? == "Secret" { SECRET } else { OBJECT };
-    object.extend(message(bytes_of(&envelope, 2)?, names, 0)?);
+    object.extend(message(bytes_of(&envelope, 2)?, names, 0, budget)?);
     Some(object.into())
 }
 
 /// Returns the id of the key in a value that version 2 of KMS has encrypted.
 pub(super) fn kms_key_id(encrypted: &[u8]) -> Option<&str> {
-    str::from_utf8(bytes_of(&fields(encrypted)?, 2)?).ok()
+    str::from_utf8(bytes_of(&fields(encrypted, &mut Budget(usize::MAX))?, 2)?).ok()
 }
 
-fn message(bytes: &[u8], names: Names, depth: usize) -> Option<Map<String, Value>> {
+fn message(bytes: &[u8], names: Names, depth: usize, budget: &mut Budget) -> Option<Map<String, Value>> {
     let mut message = Map::new();
-    let all = fields(bytes).filter(|_| depth < DEPTH_MAX)?;
+    let all = fields(bytes, budget).filter(|_| depth < DEPTH_MAX)?;
     for repeated in all.chunk_by(|one, other| one.0 == other.0) {
         let number = repeated[0].0;
         // An API server also writes the strings and messages that are not set.
         let set = repeated.iter().map(|(_, wire)| *wire).filter(|wire| !matches!(wire, Wire::Bytes([])));
         let known = names.iter().find(|(known, ..)| *known == number).map(|(_, name, kind)| (*name, *kind));
         let kind = known.map(|(_, kind)| kind);
-        let mut values: Vec<Value> = set.map(|wire| value(wire, kind, depth + 1)).collect::<Option<_>>()?;
+        let mut values: Vec<Value> = set.map(|wire| value(wire, kind, depth + 1, budget)).collect::<Option<_>>()?;
         let value = match kind {
             _ if values.is_empty() => continue,
             Some(Type::Map) => values.iter().filter_map(Value::as_object).flat_map(Map::clone).collect(),
@@ -101,24 +101,28 @@ fn message(bytes: &[u8], names: Names, depth: usize) -> Option<Map<String, Value
     Some(message)
 }
 
-fn value(wire: Wire<'_>, kind: Option<Type>, depth: usize) -> Option<Value> {
+fn value(wire: Wire<'_>, kind: Option<Type>, depth: usize, budget: &mut Budget) -> Option<Value> {
     Some(match (wire, kind) {
         (Wire::Number(number), Some(Type::Flag)) => (number != 0).into(),
         (Wire::Number(number), _) => number.cast_signed().into(),
         (Wire::Bytes(bytes), Some(Type::Plain | Type::Flag)) => text_or_hex(bytes),
-        (Wire::Bytes(bytes), Some(Type::Time)) => match fields(bytes)?.first()? {
+        (Wire::Bytes(bytes), Some(Type::Time)) => match fields(bytes, budget)?.first()? {
             (1, Wire::Number(seconds)) => crate::rfc_3339(*seconds).into(),
             _ => return None,
         },
         (Wire::Bytes(bytes), Some(Type::Map)) => {
-            let entry = fields(bytes)?;
+            let entry = fields(bytes, budget)?;
             let name = String::from_utf8_lossy(bytes_of(&entry, 1)?);
             Value::from_iter([(name, text_or_hex(bytes_of(&entry, 2).unwrap_or_default()))])
         }
-        (Wire::Bytes(bytes), Some(Type::Message(names) | Type::List(names))) => message(bytes, names, depth)?.into(),
+        (Wire::Bytes(bytes), Some(Type::Message(names) | Type::List(names))) => {
+            message(bytes, names, depth, budget)?.into()
+        }
         (Wire::Bytes(bytes), None) => {
             // A string and a message have the same wire type. A message nearly always has a control character.
-            let nested = bytes.iter().any(u8::is_ascii_control).then(|| message(bytes, &[], depth)).flatten();
+            let nested = bytes.iter().any(u8::is_ascii_control).then(|| message(bytes, &[], depth, budget)).flatten();
+            // An empty budget ends the decoding. It does not mean that these bytes are a string.
+            budget.spend(1)?;
             nested.map_or_else(|| text_or_hex(bytes), Value::from)
         }
     })
@@ -126,7 +130,7 @@ fn value(wire: Wire<'_>, kind: Option<Type>, depth: usize) -> Option<Value> {
 
 /// Splits a message. An API server writes only two wire types, and its fields in ascending order. Insisting on both
 /// keeps text from passing for a message.
-fn fields(mut bytes: &[u8]) -> Option<Vec<(u64, Wire<'_>)>> {
+fn fields<'a>(mut bytes: &'a [u8], budget: &mut Budget) -> Option<Vec<(u64, Wire<'a>)>> {
     let mut fields: Vec<(u64, Wire<'_>)> = Vec::new();
     while !bytes.is_empty() {
         let tag = varint(&mut bytes)?;
@@ -139,6 +143,7 @@ fn fields(mut bytes: &[u8]) -> Option<Vec<(u64, Wire<'_>)>> {
         if tag >> 3 < fields.last().map_or(1, |(last, _)| *last) {
             return None;
         }
+        budget.spend(1)?;
         fields.push((tag >> 3, wire));
     }
     Some(fields)

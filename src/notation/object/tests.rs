@@ -77,6 +77,19 @@ fn deep_nesting_and_false_lengths_are_no_objects() {
     assert!(object.text(Secrets::Hidden).contains("hex:"));
 }
 
+#[test]
+fn the_fields_and_the_text_of_an_object_are_bounded_c159() {
+    let protobuf = stored("v1", "Pod", &[&field(2, &[&b"\x12\x02\x08\x01".repeat(1_000)])]);
+    let cbor = [cbor::MAGIC, b"\xa2\x4aapiVersion\x42v1\x41n\x99\x03\xe8", &[0; 1_000]].concat();
+    let json = serde_json::json!({ "apiVersion": "v1", "n".repeat(10_000): vec![0; 1_000] }).to_string();
+    for value in [&protobuf[..], &cbor, json.as_bytes()] {
+        assert_eq!(Object::decode_at_most(value, 999), None);
+        assert!(Object::decode_at_most(value, 4_000).is_some_and(|object| Some(object) == Object::decode(value)));
+    }
+    let text = Object::decode(json.as_bytes()).expect("an object").text(Secrets::Hidden);
+    assert!(text.len() < TEXT_BYTES_MAX + json.len() && text.ends_with("(the rest is too long to be shown)\n"));
+}
+
 proptest! {
     #[test]
     fn no_damage_causes_a_panic(changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4)) {

@@ -33,6 +33,8 @@ const VISITS_PER_FOLDER: u64 = 1_000;
 const VERSIONS_MAX: usize = 20;
 /// How much of a value is shown.
 const SHOWN_BYTES: usize = 16 * 1024;
+/// An object with more fields is shown as it is stored, because its tree could exhaust the node's memory.
+const OBJECT_FIELDS_MAX: usize = 8 * 1024;
 
 pub(super) struct Keys {
     process: Arc<Process>,
@@ -232,7 +234,7 @@ fn version(happened: Happened<'_>, stamp: Stamp) -> Version {
 }
 
 fn object_text(value: &[u8]) -> Option<ObjectText> {
-    let object = Object::decode(value)?;
+    let object = Object::decode_at_most(value, OBJECT_FIELDS_MAX)?;
     let text = |secrets| {
         let lines = object.text(secrets);
         let lines = lines.trim_end().as_bytes();
