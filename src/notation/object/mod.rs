@@ -11,9 +11,8 @@ mod tests;
 use serde_json::{Map, Value};
 
 const ENCRYPTED: &[u8] = b"k8s:enc:";
-/// This annotation repeats the whole object, including a Secret's data.
-const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
-const SECRET_FIELDS: [&str; 2] = ["data", "stringData"];
+/// The hidden parts of a Secret. kubectl and other tools repeat its data in annotations, each under a name of its own.
+const SECRET_PARTS: [&str; 3] = ["/data", "/stringData", "/metadata/annotations"];
 const FIRST_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 /// A value that nests deeper is not decoded, which bounds the stack.
 const DEPTH_MAX: usize = 64;
@@ -22,7 +21,7 @@ const TEXT_BYTES_MAX: usize = 4 << 20;
 
 /// An object of Kubernetes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Object(Map<String, Value>);
+pub struct Object(Value);
 
 /// Whether the text of a Secret includes its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +51,7 @@ impl Object {
         let budget = &mut Budget(fields_max);
         let has_version = || value.windows(b"apiVersion".len()).any(|window| window == b"apiVersion");
         let tree = if let Some(envelope) = value.strip_prefix(protobuf::MAGIC) {
-            protobuf::object(envelope, budget)?
+            protobuf::object(envelope, budget).or_else(|| protobuf::opaque_secret(envelope))?
         } else if let Some(item) = value.strip_prefix(cbor::MAGIC) {
             cbor::decode(item, budget)?
         } else if value.trim_ascii_start().starts_with(b"{") && has_version() {
@@ -62,8 +61,7 @@ impl Object {
         } else {
             return None;
         };
-        let Value::Object(fields) = tree else { return None };
-        fields.get("apiVersion")?.is_string().then_some(Object(fields))
+        tree.get("apiVersion")?.is_string().then_some(Object(tree))
     }
 
     /// Whether a value begins as only those of an API server do, whether or not it can be decoded.
@@ -85,23 +83,24 @@ impl Object {
 
     /// Whether this is a Secret whose hidden parts differ from those of `other`.
     pub fn has_other_secrets_than(&self, other: &Object) -> bool {
-        self.is("", "Secret") && SECRET_FIELDS.iter().any(|field| self.0.get(*field) != other.0.get(*field))
+        self.is("", "Secret") && SECRET_PARTS.iter().any(|part| self.0.pointer(part) != other.0.pointer(part))
     }
 
     /// Formats the object as an indented tree, with one line for each value. The items of a list repeat its name. The
     /// text may contain any character, so escape it for a terminal.
     pub fn text(&self, secrets: Secrets) -> String {
-        let mut fields = self.0.clone();
+        let mut tree = self.0.clone();
         // These list the name of every field once more.
-        let managers = fields.get_mut("metadata").and_then(|metadata| metadata.get_mut("managedFields"));
+        let managers = tree.pointer_mut("/metadata/managedFields");
         for manager in managers.and_then(Value::as_array_mut).into_iter().flatten().filter_map(Value::as_object_mut) {
             manager.retain(|name, _| !name.starts_with("fields"));
         }
         if secrets == Secrets::Hidden && self.is("", "Secret") {
-            hide_secrets(&mut fields);
+            hide_secrets(&mut tree);
         }
         let mut text = String::new();
-        if write_fields(&mut text, &fields, 0).is_none() {
+        let fields = tree.as_object().expect("it has a field");
+        if write_fields(&mut text, fields, 0).is_none() {
             text.push_str("(the rest is too long to be shown)\n");
         }
         text
@@ -118,16 +117,14 @@ pub fn encryption_key(value: &[u8]) -> Option<String> {
     Some(name.join(":") + &id.map_or(String::new(), |id| format!(":{id}")))
 }
 
-fn hide_secrets(fields: &mut Map<String, Value>) {
+fn hide_secrets(tree: &mut Value) {
     let hide = |value: &mut Value| *value = "(hidden)".into();
-    for field in SECRET_FIELDS {
-        match fields.get_mut(field) {
+    for part in SECRET_PARTS {
+        match tree.pointer_mut(part) {
             Some(Value::Object(entries)) => entries.values_mut().for_each(hide),
             other => other.into_iter().for_each(hide),
         }
     }
-    let annotations = fields.get_mut("metadata").and_then(|metadata| metadata.get_mut("annotations"));
-    annotations.and_then(|annotations| annotations.get_mut(LAST_APPLIED)).into_iter().for_each(hide);
 }
 
 /// Returns `None` if the text has reached its limit.

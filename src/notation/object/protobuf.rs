@@ -1,10 +1,12 @@
 //! Decodes the protobuf of an API server: an envelope with the kind, around a message that begins with the metadata.
 
-use serde_json::{Map, Value};
+use serde_json::{json, Map, Value};
 
 use super::{text_or_hex, Budget, DEPTH_MAX};
 
 pub(super) const MAGIC: &[u8] = b"k8s\0";
+/// The first field of a Secret's envelope.
+const SECRET_START: &[u8] = b"\x0a\x0c\x0a\x02v1\x12\x06Secret";
 
 /// The fields of a message that have a name. Any other field is named by its number.
 type Names = &'static [(u64, &'static str, Type)];
@@ -72,6 +74,12 @@ pub(super) fn object(envelope: &[u8], budget: &mut Budget) -> Option<Value> {
     let names = if object.get("kind")? == "Secret" { SECRET } else { OBJECT };
     object.extend(message(bytes_of(&envelope, 2)?, names, 0, budget)?);
     Some(object.into())
+}
+
+/// Treats all of a Secret that cannot be decoded as its data, so that it stays hidden.
+pub(super) fn opaque_secret(envelope: &[u8]) -> Option<Value> {
+    let rest = envelope.strip_prefix(SECRET_START)?;
+    Some(json!({ "apiVersion": "v1", "kind": "Secret", "data": text_or_hex(rest) }))
 }
 
 /// Returns the id of the key in a value that version 2 of KMS has encrypted.

@@ -49,7 +49,7 @@ fn json_in_any_order_and_cbor_give_the_same_object_c159() {
 
 #[test]
 fn the_data_of_a_secret_is_hidden_until_it_is_asked_for_c159() {
-    let metadata = field(1, &[&entry(12, LAST_APPLIED, b"canary")]);
+    let metadata = field(1, &[&entry(12, "kapp.k14s.io/original", b"canary")]);
     let protobuf = stored("v1", "Secret", &[&metadata, &entry(2, "password", b"canary")]);
     let json = br#"{"apiVersion":"v1","kind":"Secret","data":{"password":"canary"},"stringData":"canary"}"#;
     for secret in [&protobuf[..], json].map(|value| Object::decode(value).expect("an object")) {
@@ -57,6 +57,13 @@ fn the_data_of_a_secret_is_hidden_until_it_is_asked_for_c159() {
         assert!(hidden.contains("password: (hidden)") && !hidden.contains("canary"), "{hidden}");
         assert_eq!(secret.text(Secrets::Shown).matches("canary").count(), 2);
     }
+}
+
+#[test]
+fn a_secret_that_cannot_be_decoded_is_hidden_too_c159() {
+    let damaged = Object::decode(b"k8s\0\x0a\x0c\x0a\x02v1\x12\x06Secretcanary").expect("its kind is known");
+    assert_eq!(damaged.text(Secrets::Hidden), "apiVersion: v1\nkind: Secret\ndata: (hidden)\n");
+    assert!(damaged.text(Secrets::Shown).contains("canary"));
 }
 
 #[test]

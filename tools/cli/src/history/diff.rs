@@ -103,7 +103,7 @@ fn changes(values: [&[u8]; 2], secrets: Secrets) -> String {
     let shown = hunks([0, 1].map(|side| objects[side].as_ref().map_or(values[side], String::as_bytes)));
     let remark = match values.map(Object::decode) {
         [Some(old), Some(new)] if secrets == Secrets::Hidden && new.has_other_secrets_than(&old) => {
-            "the Secret's data differs; --show-secrets shows it"
+            "the Secret's hidden values differ; --show-secrets shows them"
         }
         _ if shown.is_empty() && values[0] != values[1] => "the values differ in parts that are not shown",
         _ => "",
@@ -137,7 +137,7 @@ mod tests {
             |kind, secrets| changes([stored(kind, "old").as_bytes(), stored(kind, "new").as_bytes()], secrets);
         assert!(compare("ConfigMap", Secrets::Hidden).ends_with(" data:\n-  a: old\n+  a: new\n"));
         assert!(compare("Secret", Secrets::Shown).ends_with(" data:\n-  a: old\n+  a: new\n"));
-        assert_eq!(compare("Secret", Secrets::Hidden), "the Secret's data differs; --show-secrets shows it");
+        assert_eq!(compare("Secret", Secrets::Hidden), "the Secret's hidden values differ; --show-secrets shows them");
     }
 
     #[test]
