@@ -54,6 +54,10 @@ pub(super) fn parse(
     for word in text.split_whitespace() {
         parts.add(word.trim_end_matches(',')).ok_or(FORMS)?;
     }
+    // Beside an offset, an abbreviation is not looked up. A misspelled `yesterday` must not pass for one.
+    if parts.offset.is_some() && !parts.abbreviation.is_none_or(is_abbreviation) {
+        return Err(FORMS.to_owned());
+    }
     let is_utc = parts.abbreviation.is_some_and(|name| ["UTC", "GMT", "Z"].contains(&&*name.to_uppercase()));
     let offset = parts.offset.or(is_utc.then_some(Offset::UTC));
     let zone = offset.map(TimeZone::fixed).or(parts.zone.take()).map_or_else(local, Ok)?;
@@ -86,6 +90,10 @@ impl<'a> Parts<'a> {
             // Go appends its monotonic clock.
             _ if lower.starts_with("m=") => Some(()),
             _ if is_number && word.len() == 4 => set(&mut self.year, word.parse().ok()?),
+            // A number after a whole date is an hour.
+            _ if is_number && word.len() <= 2 && self.year.is_some() && self.day.is_some() => {
+                set(&mut self.time, Time::new(word.parse().ok()?, 0, 0, 0).ok()?)
+            }
             _ if is_number && word.len() <= 2 => set(&mut self.day, word.parse().ok()?),
             _ if word.bytes().all(|byte| byte.is_ascii_alphabetic()) => set(&mut self.abbreviation, word),
             _ if word.starts_with(['+', '-']) => {
@@ -146,6 +154,11 @@ impl<'a> Parts<'a> {
         let hour = Some(time.hour()).filter(|hour| (1..=12).contains(hour))?;
         time.with().hour(hour % 12 + 12 * i8::from(is_afternoon)).build().ok()
     }
+}
+
+/// Whether a word has the shape of `CEST` or `ChST`.
+fn is_abbreviation(word: &str) -> bool {
+    word.len() <= 5 && word.ends_with(|last: char| last.is_ascii_uppercase())
 }
 
 /// Sets a part, unless an earlier word has.
