@@ -171,11 +171,16 @@ impl Stamps {
         };
         let (run, next) = search(period);
 
-        // The clock has shown the time twice if it was running through it in an earlier period too.
+        // The clock has shown the time twice if it was running through it in an earlier period too. The set-back itself
+        // may have been the fault, so that period also counts if it has the closer run, or if the clock returns to it.
         let was_shown = |earlier: &usize| {
-            let is_near =
-                |run: Run| run.time > set_backs[period - 1].to && time - u64::from(run.time) <= SHOWN_SECONDS_MAX;
-            time <= set_backs[*earlier].from.into() && search(*earlier).0.is_some_and(is_near)
+            let end = set_backs[*earlier].from;
+            let is_near = |old: Run| {
+                let is_closer = run.is_some_and(|run| old.time > run.time);
+                is_closer || old.time > set_backs[period - 1].to && time - u64::from(old.time) <= SHOWN_SECONDS_MAX
+            };
+            let has_returned = next.is_some_and(|next| next.time >= end);
+            time <= end.into() && (has_returned || search(*earlier).0.is_some_and(is_near))
         };
         // The next run has a time that was taken back later, so it may really have been before this time or after it.
         let is_next_wrong = |set_back: &SetBack| {

@@ -175,6 +175,25 @@ fn a_time_through_which_the_clock_has_run_twice_is_refused_and_later_ones_are_no
 }
 
 #[test]
+fn a_clock_that_falls_behind_by_mistake_makes_no_earlier_time_include_a_later_write_c153() {
+    const HOUR: u64 = 3_600;
+    for wrong in [1_000, START + 8 * HOUR] {
+        let mut log = Log::at_level(CLOCK_CORRECTION_LEVEL);
+        log.put(ROOT, "k", "good");
+        log.pass(10 * HOUR);
+        log.put(ROOT, "k", "mistake");
+        log.set_clock(wrong);
+        log.put(ROOT, "k", "wrong");
+        let is_refused = |log: &Log| matches!(log.revision_at(9 * HOUR), RevisionAt::Ambiguous { .. });
+        assert!(wrong > START || is_refused(&log));
+        log.set_clock(START + 11 * HOUR);
+        let corrected = log.put(ROOT, "k", "corrected");
+        assert!(is_refused(&log), "{:?}", log.revision_at(9 * HOUR));
+        assert_eq!(log.revision_at(12 * HOUR), RevisionAt::Found { revision: corrected, time: START + 11 * HOUR });
+    }
+}
+
+#[test]
 fn below_their_level_there_are_no_stamps_and_the_digest_ignores_the_clock_c150() {
     let [mut one, mut other] = [0, 1].map(|_| Log::at_level(STAMPS_LEVEL - 1));
     for (log, clock) in [(&mut one, START), (&mut other, START + 500)] {
