@@ -290,6 +290,25 @@ fn an_undo_that_has_stopped_continues_from_its_private_plan_without_the_history_
 }
 
 #[test]
+fn an_old_plan_says_that_it_misses_a_later_mistake_that_the_history_does_not_show_c158() {
+    let mut scene = Scene::new("undo-old-plan");
+    scene.write("app/first", "good");
+    scene.write("app/second", "good");
+    scene.run("snapshot save b.snap", 0);
+    scene.write("app/first", "bad");
+    let mut admin = scene.confine("other/");
+    let undo = "undo --prefix app/ --from b.snap --yes";
+    scene.interrupt(undo);
+    admin.grant("default", Rights::WRITE, b"app/").expect("granted");
+    scene.write("app/second", "bad");
+    admin.change_history(HistoryAction::Compact(protocol::history::EVERYTHING)).expect("compacted");
+
+    assert!(scene.run(&format!("{undo} --dry-run"), 0).contains("--replan covers them too"));
+    scene.run(&format!("{undo} --replan"), 0);
+    assert_eq!(scene.listing(), "app/first=good app/second=good");
+}
+
+#[test]
 fn a_continued_undo_lists_its_rest_and_reports_the_revisions_of_all_runs_c154() {
     let mut scene = Scene::new("undo-all-runs");
     // Objects get a revision each, in the order of creation, and removals come last. A round has 256 of them.
@@ -444,7 +463,11 @@ fn a_backup_gives_a_prefix_back_to_a_running_cluster_and_an_earlier_state_to_a_n
     assert_eq!(new.listing(), earlier);
 
     scene.cluster.kill(0);
-    scene.run(&format!("recover save {} good.snap --until {good}", scene.cluster.data(0).display()), 0);
+    let save = format!("recover save {} good.snap --until", scene.cluster.data(0).display());
+    let later = jiff::Timestamp::now().as_second() + 30;
+    assert!(scene.run(&format!("{save} @{later}"), 2).contains("is after the end of the data"));
+    assert!(!scene.cluster.dir.join("good.snap").exists());
+    scene.run(&format!("{save} {good}"), 0);
     assert_eq!(Scene::restored("undo-until", &scene.cluster.dir.join("good.snap"), &[]).0.listing(), earlier);
 }
 
@@ -486,4 +509,23 @@ fn a_namespace_returns_alone_with_a_revision_for_each_object_c155() {
     assert!(entries.iter().all(|entry| entry.value == b"k8s\0Active"));
     assert!(entries.is_sorted_by(|earlier, later| earlier.revision < later.revision), "{entries:?}");
     assert_eq!(scene.state()["/registry/pods/other/shop"], objects[0]);
+}
+
+#[test]
+fn an_unencrypted_object_does_not_return_among_encrypted_ones_unless_it_is_asked_for_c155() {
+    let mut scene = Scene::new("undo-unencrypted");
+    let [secret, pod] = ["/registry/secrets/shop/old", "/registry/pods/shop/web"];
+    let removals = [secret, pod].map(|key| {
+        scene.write(key, "k8s\0plain");
+        scene.client.remove(key.as_bytes()).expect("removed");
+        scene.client.history().expect("a status").revision
+    });
+    scene.write("/registry/secrets/other/new", "k8s:enc:aescbc:v1:key1:data");
+
+    let objects = scene.objects_and_exit(&format!("undo {} {} --yes", removals[0], removals[1]), 4);
+    assert_eq!(objects[0], json!({ "action": "skip", "key": secret, "why": "retired_encryption_key" }));
+    let state = scene.state();
+    assert!(state.contains_key(pod) && !state.contains_key(secret), "{state:?}");
+    scene.run(&format!("undo {} --any-encryption-key --yes", removals[0]), 0);
+    assert_eq!(scene.state()[secret], "k8s\0plain");
 }

@@ -89,6 +89,9 @@ impl<'u, 'a> Applier<'u, 'a> {
         self.later.catch_up(*cluster, selection, &self.plan.revisions)?;
         if self.later.has_gap {
             view.note(GAP);
+            if arguments.overwrites() {
+                view.note("keys that have changed since the plan stay as they are, unlisted; --replan covers them too");
+            }
         }
         // A form that overwrites is about all selected keys, and the others only about those of the plan.
         let mut overtaken = if arguments.overwrites() { self.later.keys.clone() } else { BTreeSet::new() };
