@@ -96,7 +96,7 @@ pub struct Raft {
     stalls: Stalls,
     /// The id of the latest ReadIndex request. Such an id is called a *context* (T-69).
     context: u64,
-    /// Queue time and sync time of the last completed append, in microseconds.
+    /// Queue time and sync time of the last append that stored anything, in microseconds.
     disk_us: (u32, u32),
     campaigns: u64,
 
@@ -597,10 +597,10 @@ impl Raft {
             let (_, hard_state) = self.hard_states_in_flight.pop_front().expect("looked at");
             self.durable_hard_state = hard_state;
         }
-        self.disk_us = (queue_us, sync_us);
         self.log.persisted(sequence, now);
         // An append that only carries messages needs no sync, and says nothing about the disk.
         if durable_before != (self.durable_hard_state, self.log.durable()) {
+            self.disk_us = (queue_us, sync_us);
             let duration = Span::micros(sync_us.into());
             self.timers.backoff.synced(now, duration);
             self.timers.departures.synced(now, duration, self.settings.tuning.election_timeout_min);

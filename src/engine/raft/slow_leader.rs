@@ -83,7 +83,9 @@ impl Raft {
             let is_silent = now.since(peer.contacted) >= self.quorum_timeout();
             // Old entries and snapshots come from this node's disk, so a voter that waits for them is not to blame.
             let waits_for_leader = peer.fetching || !peer.follows_closely();
-            let is_ahead = peer.matched > self.log.durable();
+            // A lead proves nothing if the voter has been waiting for its own disk ever since.
+            let keeps_up = peer.matched == self.log.last().index || now.since(peer.advanced).times(FASTER_BY) <= wait;
+            let is_ahead = peer.matched > self.log.durable() && keeps_up;
             is_silent || (is_ahead || waits_for_leader) && peer.sync_time.times(FASTER_BY) <= wait
         };
         leader.voters().filter(may_be_faster).count() >= self.majority()

@@ -84,13 +84,15 @@ impl Replica {
         if !raft.transfer(now, to) {
             return Err(NotLed::Busy);
         }
-        let until = now + raft.transfer_timeout(to).times(2);
-        Ok(Some(Transfer { to, until, asker: None }))
+        Ok(Some(Transfer::new(now, raft, to)))
     }
 
     /// Checks whether the transfer in progress has finished, and reports its result.
     pub(super) fn settle_transfer(&mut self, now: Time, effects: &mut Effects) {
-        let (Some(transfer), Phase::Member(raft)) = (self.transfer, &self.phase) else { return };
+        let Phase::Member(raft) = &self.phase else { return };
+        // Raft begins a transfer by itself if this node's disk is too slow (C-13).
+        self.transfer = self.transfer.or_else(|| Some(Transfer::new(now, raft, raft.transferring()?)));
+        let Some(transfer) = self.transfer else { return };
         let is_there = self.formation.has_member(transfer.to);
         let Some(result) = transfer.outcome(now, raft, is_there) else { return };
         if raft.has_renounced_lease() && self.uses_leases() {
@@ -113,6 +115,10 @@ impl Replica {
 }
 
 impl Transfer {
+    fn new(now: Time, raft: &Raft, to: NodeId) -> Self {
+        Self { to, until: now + raft.transfer_timeout(to).times(2), asker: None }
+    }
+
     /// The result of the transfer, or `None` while it is in progress. `is_there` is whether the target is connected.
     fn outcome(&self, now: Time, raft: &Raft, is_there: bool) -> Option<Result<NodeId, NotLed>> {
         match raft.leader() {

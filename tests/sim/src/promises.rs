@@ -33,8 +33,8 @@ pub struct Watch {
     contacted: BTreeMap<(u32, u32), Time>,
     /// For each leader, since when a majority without it has been committing with much faster disks, or been silent.
     outpaced: BTreeMap<u32, Time>,
-    /// For each host and id of a peer, the term, match index and sync time in the peer's last reply.
-    replies: BTreeMap<(u32, u32), (Term, Index, Span)>,
+    /// For each host and id of a peer, what the peer has acknowledged.
+    replies: BTreeMap<(u32, u32), Acknowledged>,
     /// For each disk, the local time until which its node has promised not to vote.
     promised: BTreeMap<(NodeId, Incarnation), Time>,
     /// For each leader, its term and the time at which it began to lead.
@@ -47,6 +47,15 @@ pub struct Watch {
     created: std::collections::BTreeMap<(u64, u64), Span>,
     /// The current millisecond and the number of its first event.
     millisecond: (u64, u64),
+}
+
+/// A follower's highest match index in a term, since when it has been that, and the sync time in its last reply.
+#[derive(Default)]
+struct Acknowledged {
+    term: Term,
+    matched: Index,
+    since: Time,
+    sync: Span,
 }
 
 impl World {
@@ -92,7 +101,14 @@ impl World {
         match &envelope.message {
             Message::AppendReply(reply) => {
                 self.watch.heard.insert(link, self.queue.now());
-                self.watch.replies.insert(link, (envelope.term, reply.matched, Span::micros(reply.sync_us.into())));
+                let known = self.watch.replies.entry(link).or_default();
+                if envelope.term >= known.term {
+                    known.sync = Span::micros(reply.sync_us.into());
+                }
+                if (envelope.term, reply.matched) > (known.term, known.matched) {
+                    *known =
+                        Acknowledged { term: envelope.term, matched: reply.matched, since: self.queue.now(), ..*known };
+                }
                 self.note_contact(id, envelope.from);
             }
             Message::Forward { .. } => self.note_contact(id, envelope.from),
@@ -156,8 +172,9 @@ impl World {
             violated("I-20: nobody leads without a quorum", id, format!("term {term}, {near} nodes heard"));
         }
         let wait = self.watch.writes.get(&id).map_or(Span::ZERO, |began| now.since(*began));
-        let is_faster = |(replied_in, matched, sync): &(Term, Index, Span)| {
-            replied_in.0 == term && *matched > raft.durable_index() && sync.times(5) < wait
+        let is_faster = |reply: &Acknowledged| {
+            let keeps_up = reply.matched == raft.last().index || now.since(reply.since).times(5) < wait;
+            reply.term == raft.term() && reply.matched > raft.durable_index() && keeps_up && reply.sync.times(5) < wait
         };
         let could_do_better = |voter: NodeId| {
             voter != own && (!is_near(voter) || self.watch.replies.get(&(id, voter.0)).is_some_and(is_faster))

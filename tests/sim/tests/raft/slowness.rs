@@ -23,6 +23,18 @@ fn a_leader_that_nobody_could_replace_leads_on_and_serves_reads_c13() {
     }
 }
 
+/// On shared storage, all disks hang together, and the followers are often an entry ahead.
+#[test]
+fn followers_that_hang_just_after_the_leader_are_not_faster_c13() {
+    let mut net = Net::led(3);
+    net.node_mut(0).disk_held = true;
+    net.replicate(0, "only on the followers");
+    (1..3).for_each(|node| net.node_mut(node).disk_held = true);
+    net.propose(0, "nowhere").expect("it leads");
+    net.run(ET.times(20));
+    assert_eq!((net.leader(), net.term(0), net.commit(0)), (Some(0), 1, 2));
+}
+
 #[test]
 fn an_outpaced_leader_hands_over_and_waits_twice_as_long_the_next_time_c13() {
     let mut net = Net::led(3);
