@@ -58,7 +58,7 @@ impl Store {
     /// amount, and the entry must wait. Later steps that do not fit pause the entry.
     #[inline]
     pub fn grant(&mut self, command: Option<&Command<'_>>, session: SessionId, free: u64) -> Result<(), u64> {
-        if free < STEP_BYTES_MAX || self.are_sessions_shared() {
+        if free < STEP_BYTES_MAX || self.copy_bytes_max(1) > 0 {
             let needed = self.next_step_bytes(command, session);
             if needed > free {
                 return Err(needed);
@@ -73,7 +73,7 @@ impl Store {
     /// Whether a snapshot shares the sessions, so that changing one copies a part of their table.
     #[inline]
     pub fn are_sessions_shared(&self) -> bool {
-        self.copy_bytes_max(1) > 0
+        self.sessions.is_captured()
     }
 
     fn next_step_bytes(&self, command: Option<&Command<'_>>, session: SessionId) -> u64 {

@@ -361,7 +361,8 @@ impl Store {
 
     /// Bytes of old versions that are retained only for open snapshot views.
     pub fn snapshot_held_bytes(&self) -> u64 {
-        self.list.snapshot_held_bytes()
+        let of_sessions = if self.are_sessions_shared() { self.memory_of_tables().held } else { 0 };
+        self.list.snapshot_held_bytes() + of_sessions
     }
 
     /// Bytes of old versions that are retained for all other views.

@@ -48,7 +48,7 @@ impl Defragmentation {
     pub(super) fn plan(&mut self, now: Time, split: &Budgets, readings: &Readings, free: u64, is_short: bool) -> Moves {
         let unused = readings.store.unused;
         let used = readings.store.pages() - unused;
-        let has_views = readings.for_snapshot + readings.for_views > 0;
+        let has_views = readings.for_snapshot + readings.for_views > 0 || readings.shares_sessions;
         if readings.is_defragmenting {
             let cycle = self.cycle.get_or_insert(Cycle { unused, set_aside: 0, has_met_views: false });
             cycle.has_met_views |= has_views;

@@ -27,6 +27,8 @@ pub struct Readings {
     /// The old versions that snapshots hold, and those that the views of clients hold.
     pub for_snapshot: u64,
     pub for_views: u64,
+    /// A snapshot shares the sessions. Their table cannot be moved then, and a step that changes one copies a part of it.
+    pub shares_sessions: bool,
     /// A state that is being received or freed.
     pub other_states: u64,
     /// The memory that a password's hash wants, and the memory that one is using.
@@ -105,8 +107,8 @@ impl Planner {
         let borrowable = readings.lendable.min(budgets.lendable_max()) + budgets.idle_fixed();
         let for_hash = readings.hash_wanted.saturating_sub(entry_margin(margin));
         // Keys beyond the account, as after an upgrade or under a lowered limit, extend it for as long as they exist.
-        let least = used.fixed() + history_min(margin) + tolerated_unused(store) + for_hash;
-        let extension = least.saturating_sub(store).min(borrowable);
+        let for_keys = used.fixed() + history_min(margin) + tolerated_unused(store);
+        let extension = (for_keys + for_hash).saturating_sub(store).min(borrowable);
         let lasting = (store + extension).saturating_sub(for_hash);
         let own =
             MemoryReport { memory, state, store: usable(lasting), keys: budgets.keys_max(), is_disk_short: false };
@@ -119,8 +121,8 @@ impl Planner {
         let is_short = is_blocked || pages + used.reserve > limit;
         let moves = self.defragmentation.plan(now, budgets, readings, limit.saturating_sub(pages), is_short);
         let is_moving = self.defragmentation.cycle.is_some() || self.defragmentation.awaits_views;
-        let has_relief =
-            readings.can_free || is_moving || other_states > 0 || readings.for_snapshot > significant(store);
+        let for_snapshot = readings.for_snapshot + if readings.shares_sessions { step } else { 0 };
+        let has_relief = readings.can_free || is_moving || other_states > 0 || for_snapshot > significant(store);
         let must_end_views = is_blocked && !has_relief && readings.for_views > 0;
         let allowed = allowed_history(&own, budgets, readings);
         // The history makes way for the step, and leaves a little more so that the next step fits too.
@@ -135,7 +137,7 @@ impl Planner {
             Entries::Shed(history_kept)
         } else if pages + step <= utmost {
             Entries::Apply(step.max(entry_margin(margin)).min(utmost - pages))
-        } else if readings.for_snapshot > 0 || self.may_await_loan(now, budgets, pages + step) {
+        } else if for_snapshot > 0 || self.may_await_loan(now, budgets, pages + step) {
             Entries::Wait
         } else {
             Entries::Exit
@@ -146,8 +148,9 @@ impl Planner {
         let ends_views = must_end_views || self.defragmentation.awaits_views;
         readers.view_bytes = if ends_views { 0 } else { readers.view_bytes };
         readers.is_snapshot_urgent |= ends_views || is_blocked;
-        let borrowed = extension + (pages + entries.granted().unwrap_or(0)).saturating_sub(ceiling);
-        let loan = borrowed.min(budgets.lendable_max());
+        // Clients lend only what is about to be used. Keys that stay take from *Fixed* first, so that clients still fit.
+        let in_use = pages + entries.granted().unwrap_or(0).min(step.max(entry_margin(margin))) + readings.hash_wanted;
+        let loan = in_use.saturating_sub(for_keys.clamp(store, store + budgets.idle_fixed()) + entry_margin(margin));
         let spare = ceiling.saturating_sub(pages);
         let delays_writes = is_short && (has_relief || used.history > allowed);
         let is_urgent = entries.granted().is_none() || is_short && has_relief;

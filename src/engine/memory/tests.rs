@@ -46,7 +46,7 @@ fn is_shed(plan: &Plan) -> bool {
 #[test]
 fn each_counterexample_gets_its_remedy_c95() {
     type Expected = fn(&Plan) -> bool;
-    let table: [(&str, Readings, Expected); 17] = [
+    let table: [(&str, Readings, Expected); 19] = [
         ("a burst of appends gets only what is free", store(60, 10, 0), |plan| {
             plan.entries == Entries::Apply(12 * MIB)
         }),
@@ -73,9 +73,13 @@ fn each_counterexample_gets_its_remedy_c95() {
         ("clients use what it needs", Readings { lendable: 0, ..blocked(60, 2, 38) }, |plan| {
             plan.entries == Entries::Wait
         }),
+        ("renewals copy the leases for a snapshot", Readings { shares_sessions: true, ..blocked(60, 22, 0) }, |plan| {
+            plan.entries == Entries::Wait && plan.readers.is_snapshot_urgent
+        }),
+        ("clients lend only what the keys use", store(100, 2, 0), |plan| plan.loan == 9 * MIB),
         ("the keys do not fit", blocked(105, 2, 0), |plan| plan.entries == Entries::Exit),
         ("an earlier version has admitted more keys", store(90, 2, 0), |plan| {
-            matches!(plan.entries, Entries::Apply(bytes) if bytes >= 2 * MIB) && !plan.is_short && plan.loan == 12 * MIB
+            matches!(plan.entries, Entries::Apply(bytes) if bytes >= 2 * MIB) && !plan.is_short && plan.loan == 0
         }),
         ("another state is no reason to shed", Readings { other_states: 30 * MIB, ..blocked(40, 20, 0) }, |plan| {
             plan.entries == Entries::Wait && plan.own.store > 75 * MIB
@@ -127,6 +131,12 @@ fn a_cycle_that_views_have_hindered_is_repeated_without_them_c96() {
         let plan = planner.plan(Time(0), &BUDGETS, &Readings { for_snapshot: 1, ..readings });
         assert!(plan.entries == Entries::Wait && plan.readers.is_snapshot_urgent, "{plan:?}");
     }
+    assert!(matches!(planner.plan(Time(0), &BUDGETS, &readings).moves, Moves::Begin { .. }));
+
+    // A snapshot of a quiet store holds no bytes, but it keeps the tables from being moved.
+    let mut planner = Planner::default();
+    planner.plan(Time(0), &BUDGETS, &Readings { shares_sessions: true, ..readings });
+    planner.nothing_to_move(readings.store.unused);
     assert!(matches!(planner.plan(Time(0), &BUDGETS, &readings).moves, Moves::Begin { .. }));
 }
 

@@ -104,7 +104,8 @@ impl Memory {
 
     fn check_wait(&mut self, id: u32, now: Time, replica: &Replica) {
         let gap = now.since(std::mem::replace(&mut self.last_batch, now)).min(BATCH_GAP_MAX);
-        let is_waiting = replica.do_entries_wait() && replica.store().snapshot_held_bytes() == 0;
+        let awaits_snapshot = replica.store().snapshot_held_bytes() > 0 || replica.store().are_sessions_shared();
+        let is_waiting = replica.do_entries_wait() && !awaits_snapshot;
         self.waited = if is_waiting { Span(self.waited.0 + gap.0) } else { Span(0) };
         if self.waited > WAIT_MAX {
             violated("C-95: every wait for memory ends", id, format!("{:?}", replica.store().memory()));

@@ -154,22 +154,22 @@ impl Replica {
     fn take_readings(&mut self) {
         let ProcessMemory { states, hash_wanted, hash_running, .. } = self.memory.process;
         let other_states = states.saturating_sub(self.store.mapped());
-        // A snapshot may have replaced the entry.
-        self.memory.blocked.take_if(|(index, _)| *index != self.store.applied().next());
-        let step = self.memory.blocked.map_or(0, |(_, bytes)| bytes);
-        // The step may be large only because it would copy sessions for the snapshot.
-        let to_be_held = if step > 0 && self.store.are_sessions_shared() { step } else { 0 };
+        let shares_sessions = self.store.are_sessions_shared();
+        // A step is measured again once it copies no sessions, or a snapshot has replaced its entry.
+        let has_changed = shares_sessions != self.memory.readings.shares_sessions;
+        self.memory.blocked.take_if(|(index, _)| has_changed || *index != self.store.applied().next());
         self.memory.readings = Readings {
             store: self.store.memory(),
             applied: self.store.applied(),
-            for_snapshot: self.store.snapshot_held_bytes() + to_be_held,
+            for_snapshot: self.store.snapshot_held_bytes(),
+            shares_sessions,
             for_views: self.store.client_held_bytes(),
             // An empty state maps this much, too.
             other_states: if other_states > UNCOUNTED_BYTES { other_states } else { 0 },
             hash_wanted,
             hash_running,
             lendable: self.published.clients.lendable(),
-            step,
+            step: self.memory.blocked.map_or(0, |(_, bytes)| bytes),
             planned_write: self.memory.writes.planned.filter(|_| self.memory.writes.first.is_some()),
             can_free: self.store.can_free(),
             is_defragmenting: self.store.is_defragmenting(),

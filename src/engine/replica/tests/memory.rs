@@ -695,3 +695,34 @@ fn only_a_limit_that_was_set_by_hand_is_named_as_the_reason_c41() {
         assert_eq!(published.memory.keys_max(), limit);
     }
 }
+
+/// While the snapshot is open, a renewal may copy much of the table of leases. Afterwards it needs next to nothing.
+#[test]
+fn a_step_that_has_waited_for_a_snapshot_is_measured_again_c95() {
+    let mut rig = cluster(&[MIB; 3]);
+    let open = |name| {
+        let WriteResult::Done(_, Index(id)) = rig.execute(&Command::OpenNamedLease { name, ttl_ms: 60_000 }) else {
+            panic!("a lease")
+        };
+        SessionId(id)
+    };
+    let leases: Vec<_> = (1..=500).map(open).collect();
+    rig.fill(5_000);
+    rig.run_for(100);
+    let file = rig.begin_snapshot(1);
+    let captured = rig.replicas[1].store.capture_sessions();
+    let before = *rig.replicas[1].budgets();
+    let store = rig.replicas[1].store.memory().pages();
+    rig.replicas[1].set_budgets(Budgets { store, margin: 30_000, ..before });
+    let mut renewal = Vec::new();
+    Command::encode_keep_leases(&leases, &mut renewal);
+    assert!(is_done(rig.execute(&Command::decode(&renewal).unwrap())));
+    rig.run_for(100);
+    assert!(rig.replicas[1].do_entries_wait());
+
+    drop(captured);
+    rig.replicas[1].step(rig.now, Input::SnapshotTaken(Ok(file)));
+    rig.run_for(500);
+    assert_eq!(rig.replicas[1].store.applied(), rig.replicas[0].store.applied());
+    assert_eq!(rig.replicas[1].published.memory.counts().sheds, 0, "C-95");
+}
