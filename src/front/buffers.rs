@@ -25,6 +25,8 @@ pub struct Output {
     accepted: u64,
     /// The bytes that the transport held when it was last measured, and those that it has accepted since.
     in_transport: usize,
+    /// The capacity of `bytes` at [`Output::begin_surplus`], until everything is sent.
+    surplus_from: Option<usize>,
 }
 
 impl Input {
@@ -117,6 +119,22 @@ impl Output {
         self.bytes.capacity() + self.in_transport
     }
 
+    /// The bytes that can be appended without an allocation.
+    pub fn spare_capacity(&self) -> usize {
+        self.bytes.capacity() - self.bytes.len()
+    }
+
+    /// Declares that the buffer's further growth is for a client that cannot read before it has sent more.
+    pub fn begin_surplus(&mut self) {
+        self.surplus_from.get_or_insert(self.bytes.capacity());
+    }
+
+    /// The part of [`Output::held`] by which the buffer has grown since [`Output::begin_surplus`].
+    #[inline]
+    pub fn surplus(&self) -> usize {
+        self.surplus_from.map_or(0, |from| self.bytes.capacity().saturating_sub(from))
+    }
+
     /// Reports that the transport has accepted `bytes` more.
     #[inline]
     pub fn note_accepted(&mut self, bytes: usize) {
@@ -139,7 +157,7 @@ impl Output {
 
     /// Sends as much as the socket accepts. Returns whether that was everything.
     pub fn flush(&mut self, mut write: impl FnMut(&[u8]) -> io::Result<usize>) -> io::Result<bool> {
-        let Output { bytes, sent, .. } = self;
+        let Output { bytes, sent, surplus_from, .. } = self;
         while *sent < bytes.len() {
             match write(&bytes[*sent..]) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
@@ -161,7 +179,7 @@ impl Output {
             // Shrinking in place would leave a hole in the heap that is just too small for the next response of this size.
             *bytes = Vec::new();
         }
-        *sent = 0;
+        (*sent, *surplus_from) = (0, None);
         Ok(true)
     }
 }

@@ -53,7 +53,8 @@ pub enum Share {
     /// Replies until the client has received them, with their sorts and conversions.
     Replies,
     /// Input that the protocols let a client send without asking: a socket's receive queue, and the first window of an
-    /// HTTP/2 stream. It cannot wait, so it takes what the other shares leave, and is the first to be given up.
+    /// HTTP/2 stream. The replies to a pipeline that is still being sent count too. None of that can wait, so it takes
+    /// what the other shares leave, and is the first to be given up.
     Unasked,
 }
 
@@ -65,6 +66,8 @@ pub struct Account {
     limit: AtomicUsize,
     /// The part of the limit that the state has borrowed.
     lent: AtomicUsize,
+    /// See [`Account::set_tolerance`].
+    tolerance: AtomicUsize,
     used: [AtomicUsize; SHARES],
     last_ticket: AtomicU64,
     /// `waiters` is not empty. The lock is taken only then.
@@ -136,6 +139,7 @@ impl Default for Account {
         Account {
             limit: AtomicUsize::new(UNLIMITED_BYTES),
             lent: AtomicUsize::new(0),
+            tolerance: AtomicUsize::new(0),
             used: Default::default(),
             last_ticket: AtomicU64::new(0),
             has_waiters: AtomicBool::new(false),
@@ -149,6 +153,11 @@ impl Account {
     /// Sets the size of the account. The io threads see it in their next iteration.
     pub fn set_limit(&self, bytes: u64) {
         self.limit.store(bytes.min(UNLIMITED_BYTES as u64) as usize, Ordering::Relaxed);
+    }
+
+    /// Sets the bytes by which [`Share::Unasked`] may overdraw the account, because the process has them to spare.
+    pub fn set_tolerance(&self, bytes: u64) {
+        self.tolerance.store(bytes.min(UNLIMITED_BYTES as u64) as usize, Ordering::Relaxed);
     }
 
     pub fn limit(&self) -> u64 {

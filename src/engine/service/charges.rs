@@ -84,7 +84,7 @@ impl Service {
         if bytes <= REPLY_OVERHEAD_BYTES {
             return Some(0);
         }
-        let bytes = bytes.min(RESULTS_BYTES_MAX).min(self.ledger.largest(Share::Replies));
+        let bytes = bytes.min(RESULTS_BYTES_MAX);
         let held = connection.holdings.of(Share::Replies);
         self.holder(connection).admits(Share::Replies, held, bytes).then_some(bytes)
     }

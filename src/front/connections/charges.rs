@@ -26,6 +26,7 @@ pub(super) struct Charges {
     /// The input that waits outside a read buffer, here and in the transport.
     unasked: usize,
     output: usize,
+    surplus: usize,
     /// The input that the transport held when it was last measured.
     in_transport: usize,
     /// The connection is listed in [`Unmeasured`] while this is not 0.
@@ -188,8 +189,11 @@ impl Client {
 
     #[inline]
     pub(super) fn count_output(&mut self, service: &mut Service) {
-        let held = self.output.held().saturating_sub(PREPAID_BYTES);
-        service.holder(&mut self.connection).count(Share::Replies, &mut self.charges.output, held);
+        let surplus = self.output.surplus();
+        let held = (self.output.held() - surplus).saturating_sub(PREPAID_BYTES);
+        let mut holder = service.holder(&mut self.connection);
+        holder.count(Share::Replies, &mut self.charges.output, held);
+        holder.count(Share::Unasked, &mut self.charges.surplus, surplus);
     }
 
     /// Replaces the estimates of what the transport holds by its own figures.
@@ -210,8 +214,7 @@ impl Client {
             self.use_buffer(service, BufferUse::Borrowed);
             return Some(());
         }
-        // While the state borrows from the account, the largest buffer may exceed the share. It then has that alone.
-        let bytes = Buffers::capacity_for(needed).min(service.ledger.largest(Share::Requests));
+        let bytes = Buffers::capacity_for(needed);
         service.holder(&mut self.connection).admits(Share::Requests, 0, bytes).then_some(())?;
         self.use_buffer(service, BufferUse::Request);
         service.holder(&mut self.connection).count(Share::Requests, &mut self.charges.buffer, bytes);

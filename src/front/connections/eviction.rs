@@ -66,7 +66,7 @@ impl Connections {
         for (number, share) in CONTESTED.into_iter().enumerate() {
             slow.sort_by_key(|holder| Reverse(holder.bytes[number]));
             // A call releases its memory only when it runs again, so the ledger cannot be asked after each one.
-            let mut lacking = self.service.ledger.lacking(share);
+            let mut lacking = if self.is_wanted(share) { self.service.ledger.lacking(share) } else { 0 };
             while lacking > 0 && slow.first().is_some_and(|holder| holder.bytes[number] > 0) {
                 let holder = slow.remove(0);
                 lacking = lacking.saturating_sub(holder.bytes[number]);
@@ -75,6 +75,15 @@ impl Connections {
         }
         if self.service.ledger.overdraft() > 0 {
             self.relieve_overdraft(&slow, host);
+        }
+    }
+
+    /// Whether other clients wait or are refused if the share is short.
+    fn is_wanted(&self, share: Share) -> bool {
+        match share {
+            Share::Requests | Share::Replies => self.service.ledger.is_contended(share),
+            Share::Unasked => self.service.ledger.unused() == 0,
+            Share::Connections | Share::Calls => true,
         }
     }
 
@@ -115,17 +124,19 @@ impl Connections {
         slow
     }
 
-    /// Closes the slow connections, and then the others, each from the largest down, until the account is covered.
+    /// Closes connections until the account is covered: the slow ones first, and those whose request is under way last.
+    /// Within each group, the largest goes first.
     fn relieve_overdraft(&mut self, slow: &[SlowHolder], host: &mut dyn Host) {
         let mut slow: Vec<u32> = slow.iter().filter(|one| one.stream.is_none()).map(|one| one.id.slot).collect();
         slow.sort_unstable();
         let rank = |client: &mut Client| {
             let bytes: usize = CONTESTED.into_iter().map(|share| client.connection.holdings.of(share)).sum();
-            (slow.binary_search(&client.id().slot).is_ok(), bytes, client.id())
+            let is_idle = client.connection.in_flight() == 0 && client.connection.holdings.of(Share::Requests) == 0;
+            ((slow.binary_search(&client.id().slot).is_ok(), is_idle), bytes, client.id())
         };
         let mut holders: Vec<_> =
             self.clients.iter_mut().map(rank).filter(|(_, bytes, _)| *bytes > TRIFLING_BYTES).collect();
-        holders.sort_by_key(|(is_slow, bytes, _)| Reverse((*is_slow, *bytes)));
+        holders.sort_by_key(|(group, bytes, _)| Reverse((*group, *bytes)));
         for (_, _, id) in holders {
             self.service.ledger.exchange();
             if self.service.ledger.overdraft() == 0 {

@@ -304,6 +304,7 @@ impl FrontEnd {
             stream: 0,
             timeout: Span(0),
             reservation: Reservation::default(),
+            is_json: false,
             piece_bytes: 0,
         };
         for mut call in client.calls.reset.drain(..) {
@@ -364,6 +365,7 @@ fn run_call(
     counts: &Counts,
 ) -> Result<(), Halt> {
     context.reservation = call.reservation;
+    context.is_json = !call.headers.is_grpc;
     let result = call.admit(context, recognised).and_then(|login| {
         context.connection.caller.set_login(login);
         let result = if gate.is_on() { call.run_limited(gate, context, line) } else { call.run(context, line) };

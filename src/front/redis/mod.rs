@@ -50,7 +50,7 @@ use crate::resp::{self, Parsed, Parser, Skipper, Version, Writer};
 use crate::sampler::Sampler;
 use crate::{Protocol, RequestKind};
 use call::Call;
-use engine::account::{Reservation, Share, PREPAID_BYTES};
+use engine::account::{Reservation, Share, LIGHT_BYTES, PREPAID_BYTES};
 use engine::kv::Pinned;
 use engine::limits::CLIENT_OUT_BYTES_MAX;
 use engine::random::SplitMix64;
@@ -267,10 +267,13 @@ impl FrontEnd {
         if turn.input.untaken().is_empty() {
             return Step::Needs(1);
         }
-        // Many clients send a whole pipeline before they read. They get the high limit while memory is ample.
-        let is_ample = turn.service.ledger.is_ample(Share::Replies, 0);
-        let unsent_max = if is_ample { turn.affordable_bytes.min(limits::OUT_BYTES_MAX) } else { turn.unsent_max };
         let unsent = turn.output.unsent().len();
+        let (affordable_bytes, unsent_max) = if unsent < CLIENT_OUT_BYTES_MAX {
+            (turn.affordable_bytes, turn.affordable_bytes)
+        } else {
+            let affordable_bytes = unsent + pipeline_allowance(turn);
+            (affordable_bytes, affordable_bytes.min(limits::OUT_BYTES_MAX))
+        };
         if unsent >= unsent_max {
             client.timer_since(turn.connection.received).enter(Phase::Send, turn.service.now());
             return Step::Paused;
@@ -282,7 +285,7 @@ impl FrontEnd {
         }
         let (pending, has_unread) = (turn.output.pending(), turn.has_unread);
         let out = turn.output.out();
-        let affordable_len = out.len() + turn.affordable_bytes - unsent;
+        let affordable_len = out.len() + affordable_bytes - unsent;
         let out_max = affordable_len.min(out.len() + CLIENT_OUT_BYTES_MAX);
         let mut context = Context {
             service: turn.service,
@@ -492,6 +495,19 @@ impl Client {
             (0..commands).for_each(|_| shape.write_result(result, is_alone, &mut out));
         }
     }
+}
+
+/// The further output of a connection that has reached the usual limit. Many clients send a whole pipeline before they
+/// read, and would wait for ever, so they get the memory that nobody else uses.
+#[cold]
+fn pipeline_allowance(turn: &mut Turn<'_>) -> usize {
+    let ledger = &turn.service.ledger;
+    if ledger.is_contended(Share::Replies) {
+        return 0;
+    }
+    turn.output.begin_surplus();
+    // Beyond its capacity, the buffer doubles.
+    turn.output.spare_capacity().saturating_sub(LIGHT_BYTES) + ledger.unused().saturating_sub(turn.output.held())
 }
 
 /// Locks `mutex` and ignores poisoning. A panic terminates the process, so inconsistent state is never observed.

@@ -66,6 +66,8 @@ pub(super) fn spawn(budgets: Budgets) -> io::Result<()> {
         if let Some((published, raft)) = REPLICA.get() {
             watcher.read_limit(published, raft);
             watcher.check_excess(published);
+            // Clients that wait for the node are not closed for their unread input while the process has memory to spare.
+            published.clients.set_tolerance((published.memory.spare() + slack(published.memory.limit())) / 2);
         }
         match LIMIT.load(Ordering::Relaxed) > SMALL_MEMORY_BYTES {
             true => prefault_for(MEASURE_INTERVAL),

@@ -246,6 +246,8 @@ fn large_reads() -> Vec<(&'static str, Protocol, Vec<u8>, usize)> {
         ("sorted Range", etcd, grpc_range(&by_value), all),
         ("sorted Txn", etcd, grpc::call(1, "/etcdserverpb.KV/Txn", &in_transaction), all),
         ("JSON", GATEWAY, post("/v3/kv/range", r#"{"key":"di8x"}"#), VALUE_BYTES),
+        ("JSON of short keys", GATEWAY, post("/v3/kv/range", r#"{"key":"ay8w","range_end":"ay8x"}"#), 200_000),
+        ("sorted JSON", GATEWAY, post("/v3/kv/range", r#"{"key":"ay8w","range_end":"ay8x","sort_order":2}"#), 200_000),
     ]
 }
 
@@ -364,6 +366,34 @@ fn what_a_socket_holds_is_charged_and_an_overdraft_closes_the_largest_c181() {
     assert!(node.account.used_of(Share::Unasked) > 2 << 20);
     node.check_steady();
     node.finish(&sockets);
+}
+
+#[test]
+fn an_overdraft_closes_nobody_while_the_process_has_the_memory_c181() {
+    let mut node = Node::new();
+    node.account.set_tolerance(2 << 20);
+    let socket = node.ask(REDIS, b"PING\r\n", false);
+    node.cluster.socket(socket).queued = Queued { input: 9 << 20, output: 0 };
+    node.cluster.pass(Span::secs(2));
+    assert!(!node.cluster.socket(socket).is_closed);
+    node.account.set_tolerance(0);
+    node.cluster.pass(Span::millis(100));
+    assert!(node.cluster.socket(socket).is_closed);
+    node.finish(&[socket]);
+}
+
+#[test]
+fn a_pipeline_that_is_sent_before_it_is_read_gets_unused_memory_c180() {
+    let mut node = Node::new();
+    node.account.set_tolerance(16 << 20);
+    let pipeline = [b"GET v/1\r\n".repeat(20), b"SET last 1\r\n".to_vec()].concat();
+    let (socket, keys) = (node.ask(REDIS, &pipeline, true), node.cluster.nodes[0].replica.published().keys());
+    node.cluster.pass(Span::secs(2));
+    assert_eq!(node.cluster.nodes[0].replica.published().keys(), keys + 1, "the last command is taken");
+    let reader = node.ask(REDIS, b"GET v/1\r\n", false);
+    node.cluster.pass(TICK);
+    assert!(node.cluster.receive(reader).len() > VALUE_BYTES && !node.cluster.socket(socket).is_closed);
+    node.finish(&[socket, reader]);
 }
 
 #[test]

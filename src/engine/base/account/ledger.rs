@@ -174,16 +174,34 @@ impl Ledger {
         (balance.first.bytes.max(LIGHT_BYTES).cast_signed() - balance.free).max(0).cast_unsigned()
     }
 
-    /// The bytes by which all charges together exceed the account.
+    /// Whether a charge waits for the share, or half of its reserve is gone.
+    pub fn is_contended(&self, share: Share) -> bool {
+        let balance = &self.balances[share as usize];
+        balance.first != Waiter::NONE || balance.free < -balance.reserve / 2
+    }
+
+    /// The bytes by which all charges together exceed the account and its tolerance.
     #[inline]
     pub fn overdraft(&self) -> usize {
-        let used: isize = self.balances.iter().map(|balance| balance.ceiling - balance.free).sum();
-        used.cast_unsigned().saturating_sub(self.limit)
+        match self.used().saturating_sub(self.limit) {
+            0 => 0,
+            excess => excess.saturating_sub(self.account.tolerance.load(Ordering::Relaxed)),
+        }
+    }
+
+    /// The bytes that [`Share::Unasked`] may still take by choice. They stay well short of an overdraft.
+    pub fn unused(&self) -> usize {
+        (self.limit / 4 * 3 + self.account.tolerance.load(Ordering::Relaxed) / 2).saturating_sub(self.used())
     }
 
     /// The largest charge that can ever be admitted.
     pub fn largest(&self, share: Share) -> usize {
         share.largest(self.limit)
+    }
+
+    #[inline]
+    fn used(&self) -> usize {
+        self.balances.iter().map(|balance| balance.ceiling - balance.free).sum::<isize>().cast_unsigned()
     }
 
     fn light_allowance(&self, share: Share, held: usize) -> usize {
@@ -265,7 +283,7 @@ impl Holder<'_> {
     }
 
     /// Whether a holder of `held` bytes may take `bytes` more now. If not, the connection has a place in the queue, and
-    /// must ask again in the next iteration. The bytes must not exceed [`Ledger::largest`].
+    /// must ask again in the next iteration. A charge above [`Ledger::largest`] is admitted once it has the share alone.
     #[inline]
     pub fn admits(&mut self, share: Share, held: usize, bytes: usize) -> bool {
         let is_small = bytes <= UNREPORTED_BYTES_MAX;
@@ -274,6 +292,7 @@ impl Holder<'_> {
 
     #[cold]
     fn admits_in_order(&mut self, share: Share, bytes: usize) -> bool {
+        let bytes = bytes.min(self.ledger.largest(share));
         self.ledger.exchange_share(share);
         let balance = &mut self.ledger.balances[share as usize];
         let place = &mut self.holdings.places[share as usize];

@@ -121,9 +121,8 @@ fn every_wait_ends_and_the_share_is_never_exceeded_c180() {
 fn a_loan_leaves_each_share_its_charges() {
     let (account, [mut client]) = clients();
     assert_eq!(account.lend(u64::MAX), account.limit() - account.limit() / 4);
-    assert!(!client.ask(6 * MIB));
+    assert!(client.ask(6 * MIB) && !client.ask(MIB), "a charge that exceeds the shrunken share has it alone");
     assert_eq!(account.lend(0), 0);
-    assert!(client.ask(6 * MIB));
     let kept = account.limit() - account.lend(u64::MAX);
     assert!((16..18).contains(&(kept >> 20)), "{kept}");
     client.ledger.end_turn();

@@ -72,7 +72,7 @@ pub fn exhausted(limit: &str) -> Status {
 fn fits_unasked(holder: &Holder<'_>, bytes: usize) -> bool {
     let held = holder.holdings.of(Share::Unasked) + bytes;
     let fits_share = held <= LIGHT_BYTES || bytes <= holder.ledger.free(Share::Unasked);
-    held <= PREPAID_BYTES || fits_share && holder.ledger.overdraft() == 0
+    held <= PREPAID_BYTES || fits_share && holder.ledger.overdraft() == 0 || bytes <= holder.ledger.unused()
 }
 
 impl Call {

@@ -97,6 +97,8 @@ pub struct Context<'a> {
     pub timeout: Span,
     /// The running call's memory for a reply that it collects.
     pub reservation: Reservation,
+    /// The running call's reply is converted to JSON.
+    pub is_json: bool,
     /// See [`Context::piece_bytes`].
     pub piece_bytes: usize,
 }
@@ -200,7 +202,7 @@ impl<'a> Context<'a> {
     #[inline]
     pub fn fit_pieces(&mut self) {
         let allowance = self.service.ledger.allowance(Share::Replies, self.connection.holdings.of(Share::Replies));
-        self.piece_bytes = (allowance.max(PREPAID_BYTES) / 4).min(self.shared.settings.piece_bytes);
+        self.piece_bytes = (allowance.max(PREPAID_BYTES) / 8).min(self.shared.settings.piece_bytes);
     }
 
     #[inline]
@@ -212,8 +214,6 @@ impl<'a> Context<'a> {
     pub fn admit_piece(&mut self, bytes: usize) -> Result<(), Halt> {
         let is_included = self.reservation.bytes() > 0 || bytes <= PREPAID_BYTES / 2;
         let held = self.connection.holdings.of(Share::Replies);
-        // An event with two of the longest values exceeds the smallest share, and then has that alone.
-        let bytes = bytes.min(self.service.ledger.largest(Share::Replies));
         (is_included || self.holder().admits(Share::Replies, held, bytes)).then_some(()).ok_or(Halt::Paused)
     }
 

@@ -11,7 +11,7 @@ pub mod reply;
 mod timing;
 pub mod work;
 
-use engine::account::{Reservation, Shortage, LIGHT_BYTES};
+use engine::account::{Reservation, Share, Shortage, LIGHT_BYTES};
 use engine::service::Identity;
 use engine::slow::{Ending, Timer};
 use engine::time::Time;
@@ -284,12 +284,12 @@ impl Call {
 
     /// Collects the reply, and replaces it with its JSON.
     fn convert(&mut self, context: &mut Context<'_>, method: &Method) -> Result<(), Halt> {
-        // The claim is for the protobuf and for JSON that is mostly base64. Many short keys need more.
-        let estimate = |length: usize| length / 2 * 5;
         let collected = self.collected.get_or_insert_default();
         if collected.capacity() == 0 {
+            // The estimate is high, so only the exact size below may find the reply too large.
+            let largest = context.service.ledger.largest(Share::Replies);
             let length = self.reply.len();
-            claim_for_json(context, estimate(length), length)?;
+            claim_for_json(context, self.reply.conversion_bytes(context).min(largest).max(length), length)?;
             collected.reserve_exact(length);
         }
         while !self.reply.is_empty() {
@@ -301,9 +301,9 @@ impl Call {
         self.reply.clear();
         let (before, after) = if method.is_stream() { (r#"{"result":"#, "}\n") } else { ("", "\n") };
         let json_bytes = before.len() + json::encoded_len_max(collected, (method.reply)()) + after.len();
-        let missing = (collected.len() + json_bytes).saturating_sub(estimate(collected.len()));
-        if missing > LIGHT_BYTES {
-            claim_for_json(context, missing, collected.len())?;
+        let needed = collected.len() + json_bytes;
+        if needed > context.reservation.bytes() + LIGHT_BYTES {
+            claim_for_json(context, needed, collected.len())?;
         }
         self.reply.bytes.reserve_exact(json_bytes);
         self.reply.bytes.extend(before.bytes());
@@ -374,9 +374,9 @@ impl Call {
     }
 }
 
-/// Adds `bytes` to the call's reservation, for the conversion of a reply of `length` bytes.
+/// Claims `bytes` in all for the conversion of a reply of `length` bytes.
 fn claim_for_json(context: &mut Context<'_>, bytes: usize, length: usize) -> Result<(), Halt> {
-    context.claim(context.reservation.claimed() + bytes).map_err(|shortage| match shortage {
+    context.claim(bytes).map_err(|shortage| match shortage {
         Shortage::Waits => Halt::Paused,
         Shortage::Lost => Status::REPLY_NOT_HELD.into(),
         Shortage::TooLarge(bytes_max) => Status::reply_too_large(length, bytes_max).into(),

@@ -10,6 +10,7 @@ use protocol::Index;
 use super::context::{Context, Halt};
 use crate::etcd::kv::listing::Listing;
 use crate::etcd::watch::events::Events;
+use crate::etcd::wire::json;
 
 /// The largest buffer that is kept for the next reply.
 const KEPT_BYTES: usize = 8 * 1024;
@@ -54,6 +55,17 @@ impl Reply {
     #[inline]
     pub fn held(&self) -> usize {
         self.bytes.capacity() + self.piece.capacity() + self.gaps.iter().map(|(_, list)| list.held()).sum::<usize>()
+    }
+
+    /// The most memory for the conversion of the reply to JSON, before any of it is taken.
+    pub fn conversion_bytes(&self, context: &Context<'_>) -> usize {
+        let of_list = |(_, list): &(usize, List)| match list {
+            List::Keys(listing) => listing.conversion_bytes(),
+            List::Events(events) => json::conversion_bytes(events.bytes, 2 * events.count),
+        };
+        // Short keys take seven times their size, and at most a piece of them is outside the lists.
+        let direct = json::conversion_bytes(self.bytes.len(), 0) + 5 * self.bytes.len().min(context.piece_bytes());
+        direct + self.gaps.iter().map(of_list).sum::<usize>()
     }
 
     /// The oldest revision at which the reply has yet to read keys.

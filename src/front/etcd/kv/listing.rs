@@ -13,7 +13,7 @@ use crate::etcd::limits::VISITS_PER_STEP;
 use crate::etcd::messages::{DeleteRangeResponse, PutResponse, RangeRequest, RangeResponse, SortOrder, SortTarget};
 use crate::etcd::status::Status;
 use crate::etcd::wire::table::View;
-use crate::etcd::wire::Sink;
+use crate::etcd::wire::{json, Sink};
 
 /// A sort claims its memory in steps of this size, and needs no claim below it.
 const CLAIM_STEP_BYTES: usize = 16 * 1024;
@@ -204,6 +204,11 @@ impl Listing {
         self.bytes.min(context.piece_bytes() + self.largest)
     }
 
+    /// The most memory for the conversion of the measured keys to JSON.
+    pub fn conversion_bytes(&self) -> usize {
+        json::conversion_bytes(self.bytes, self.matches.min(self.options.limit) as usize)
+    }
+
     /// Drops what a sort has collected, so that it holds nothing while it waits for memory.
     pub fn restart_sort(&mut self) {
         if self.options.order.is_some() {
@@ -273,15 +278,18 @@ impl Listing {
         true
     }
 
-    /// Claims the memory for one more sorted key. The claim includes a piece of the reply, because the call may not wait
-    /// for that while it holds the keys.
+    /// Claims the memory for one more sorted key. The claim includes a piece of the reply and its conversion, because the
+    /// call may not wait for those while it holds the keys.
     fn claim(&mut self, context: &mut Context<'_>, key_bytes: usize, value_bytes: usize) -> Result<(), Halt> {
         let keys_bytes = self.sorted.held() + key_bytes;
         if keys_bytes <= CLAIM_STEP_BYTES {
             return Ok(());
         }
         let largest = self.largest.max(if self.options.keys_only { 0 } else { value_bytes });
-        let needed = keys_bytes + self.bytes.min(context.shared.settings.piece_bytes) + largest;
+        let mut needed = keys_bytes + self.bytes.min(context.shared.settings.piece_bytes) + largest;
+        if context.is_json {
+            needed += self.conversion_bytes() + json::conversion_bytes(largest, 1);
+        }
         if needed <= self.claimed {
             return Ok(());
         }

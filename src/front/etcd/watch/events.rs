@@ -44,6 +44,8 @@ pub struct Events {
     pub bytes: usize,
     /// The size of the largest event.
     pub largest: usize,
+    /// The number of measured events.
+    pub count: usize,
 }
 
 struct Event<'a> {
@@ -56,7 +58,7 @@ struct Removed<'a>(LoggedChange<'a>);
 
 impl Events {
     pub fn after(start: Cursor, filter: Arc<Filter>, is_live: bool) -> Events {
-        Events { filter, is_live, next: start, end: start, last: Index(0), bytes: 0, largest: 0 }
+        Events { filter, is_live, next: start, end: start, last: Index(0), bytes: 0, largest: 0, count: 0 }
     }
 
     /// Adds the changes up to `up_to`, or fewer if they fill a reply. Yields if a revision has very many changes.
@@ -75,7 +77,7 @@ impl Events {
         let visits_max = if is_scan { context.allowance()? } else { VISITS_PER_STEP };
         // No further revision is added to a reply of this size.
         let full_bytes = if self.is_live { 1 } else { context.piece_bytes() / 2 };
-        let Events { filter, next, end, last, bytes, largest, .. } = self;
+        let Events { filter, next, end, last, bytes, largest, count, .. } = self;
         let mut visited = 0;
         let mut is_complete = true;
         visit(context.history()?, filter, end, up_to, |change, before| {
@@ -96,6 +98,7 @@ impl Events {
                 return false;
             }
             *largest = (with_event - *bytes).max(*largest);
+            *count += 1;
             *bytes = with_event;
             *last = change.revision;
             true

@@ -227,6 +227,13 @@ pub fn encode(message: &[u8], schema: &Schema, out: &mut Vec<u8>) {
     out.push(b'}');
 }
 
+/// The most memory for the conversion of `count` keys that have `bytes` as protobuf, which is held beside the JSON.
+pub fn conversion_bytes(bytes: usize, count: usize) -> usize {
+    /// The names, the punctuation and the decimal numbers of one key.
+    const KEY_BYTES: usize = 144;
+    bytes + bytes / 3 * 4 + count * KEY_BYTES
+}
+
 /// A close upper bound of the bytes that [`encode`] appends.
 pub fn encoded_len_max(message: &[u8], schema: &Schema) -> usize {
     let of_field = |&Field { number, name, kind }: &Field| {
