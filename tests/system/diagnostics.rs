@@ -88,7 +88,7 @@ fn keys_are_listed_by_folder_and_without_values_c93() {
 fn a_node_does_not_decode_an_object_with_very_many_fields_c159() {
     let cluster = Cluster::start("many-fields", 1);
     let object = |fields| json!({ "apiVersion": "v1", "list": vec![0; fields] }).to_string();
-    cluster.import([("few".to_owned(), object(1)), ("many".to_owned(), object(100_000))]);
+    cluster.import([("few".to_owned(), object(1)), ("many".to_owned(), object(100_000))].into_iter());
     assert_eq!(report(&cluster, 0, "key?key=few")["object"]["value"], "apiVersion: v1\nlist: 0");
     let many = report(&cluster, 0, "key?key=many");
     assert!(many["object"].is_null() && many["value"].is_string());
