@@ -463,12 +463,23 @@ fn a_backup_gives_a_prefix_back_to_a_running_cluster_and_an_earlier_state_to_a_n
     assert_eq!(new.listing(), earlier);
 
     scene.cluster.kill(0);
-    let save = format!("recover save {} good.snap --until", scene.cluster.data(0).display());
+    scene.run(&format!("recover save {} good.snap --until {good}", scene.cluster.data(0).display()), 0);
+    assert_eq!(Scene::restored("undo-until", &scene.cluster.dir.join("good.snap"), &[]).0.listing(), earlier);
+}
+
+#[test]
+fn a_stopped_node_is_saved_up_to_the_last_time_in_its_log_but_no_later_one_c153() {
+    let mut scene = Scene::new("undo-log-end");
+    let last = wait_for(LONG, "a revision with a time", || {
+        scene.write("app/key", "v");
+        scene.objects("history log --limit 1")[0]["time"].as_str().map(str::to_owned)
+    });
+    scene.cluster.kill(0);
+    let save = format!("recover save {} saved.snap --until", scene.cluster.data(0).display());
     let later = jiff::Timestamp::now().as_second() + 30;
     assert!(scene.run(&format!("{save} @{later}"), 2).contains("is after the end of the data"));
-    assert!(!scene.cluster.dir.join("good.snap").exists());
-    scene.run(&format!("{save} {good}"), 0);
-    assert_eq!(Scene::restored("undo-until", &scene.cluster.dir.join("good.snap"), &[]).0.listing(), earlier);
+    assert!(!scene.cluster.dir.join("saved.snap").exists());
+    assert!(scene.run(&format!("{save} {last}"), 0).contains("saved 1 key"));
 }
 
 /// In the file, revision N + 1 has written N to the key N modulo 45, and revision 30 is the oldest.
