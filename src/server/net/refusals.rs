@@ -89,8 +89,8 @@ impl Cause {
     fn explanation(self, port: Port) -> &'static str {
         match (self, port) {
             (Cause::Limit, _) => {
-                "too many connections are open; raise the limit of open files (`ulimit -n`, LimitNOFILE= in a systemd unit), give \
-                 the node more memory or I/O threads, or look for clients that leak connections"
+                "too many connections are open; raise the limit of open files (`ulimit -n`, LimitNOFILE= in a systemd unit) or \
+                 `client-bytes`, whichever is reached, or look for clients that leak connections"
             }
             (Cause::Address, _) => "its address has reached the connection limit; check that host, or raise `clients-per-address`",
             (Cause::Http, _) => {

@@ -405,7 +405,7 @@ fn what_can_never_fit_is_refused_with_the_setting_c180() {
     let sockets = [
         node.ask(REDIS, format!("MGET{}\r\n", " v/1".repeat(9)).as_bytes(), false),
         node.ask(Protocol::Etcd, &grpc::call(1, "/etcdserverpb.KV/Txn", &thrice), false),
-        node.ask(GATEWAY, &post("/v3/kv/range", r#"{"key":"di8=","range_end":"djA="}"#), false),
+        node.ask(GATEWAY, &post("/v3/kv/range", r#"{"key":"ay8=","range_end":"djA="}"#), false),
         node.ask(GATEWAY, &post("/v3/kv/put", &" ".repeat(STORED_VALUE_BYTES_MAX)), false),
     ];
     node.cluster.pass(Span::millis(100));
