@@ -70,6 +70,12 @@ impl Store {
         Ok(())
     }
 
+    /// The memory of the sessions that are not leases, with their results.
+    pub fn result_bytes(&self) -> u64 {
+        let all = self.sessions.memory().rows + self.sessions.memory_of_singles().rows;
+        (all as u64).saturating_sub(self.sessions.counts().leases * SESSION_BYTES)
+    }
+
     /// Whether a snapshot shares the sessions, so that changing one copies a part of their table.
     #[inline]
     pub fn are_sessions_shared(&self) -> bool {

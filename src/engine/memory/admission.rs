@@ -84,8 +84,8 @@ impl Admission {
         let worst = need.bytes + need.unseen.unwrap_or(0);
         let is_small = worst <= self.small;
         let charged = self.charged - self.settled;
-        // The margin takes small writes, but the keys must not grow into it.
-        let is_within_margin = charged == 0 || charged + need.bytes <= self.small.min(self.free);
+        // The margin takes small writes. The keys must not grow far into it, but a full store must still batch them.
+        let is_within_margin = charged == 0 || charged + need.bytes <= self.free.clamp(self.small / 4, self.small);
         if self.has_space_for(worst) || is_small && (is_within_margin || only_frees()) {
             Fit::Fits
         } else if is_small || need.unseen.is_some() {

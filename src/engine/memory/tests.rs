@@ -165,6 +165,21 @@ fn a_write_is_judged_with_the_entries_in_flight_at_their_worst_c95() {
     }
 }
 
+/// Otherwise each update would wait for the one before it, and a burst would keep all clients waiting.
+#[test]
+fn a_store_without_free_memory_still_batches_small_writes_c95() {
+    let mut admission = Admission::default();
+    admission.settle(Index(0), Index(0), true);
+    admission.small = 2 * MIB;
+    let need = Need { bytes: 1_024, unseen: Some(0) };
+    let is_logged = |_: &u32| {
+        let fits = admission.fit(need, || false) == Fit::Fits;
+        admission.charge(need.bytes);
+        fits
+    };
+    assert_eq!((0..10_000).take_while(is_logged).count(), 512);
+}
+
 #[test]
 fn only_measured_reports_are_corrected_c98() {
     let report = |memory: u64, state: u64, keys: u64| MemoryReport {

@@ -3,16 +3,18 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
 use protocol::memory::{MemoryReport, MEMORY_REPORT_LEVEL};
 use protocol::message::Capacity;
 use protocol::program::Op;
 use protocol::transaction::{Expiry, Ttl};
+use protocol::SessionId;
 
 use super::{Effects, Phase, Replica};
 use crate::kv::Store;
+use crate::limits::thresholds::RESULTS_SHARE;
+use crate::raft::Proposal;
 
 /// A store that has just become full still accepts updates that enlarge a value by this many bytes, such as the
 /// heartbeats of Kubernetes.
@@ -169,7 +171,7 @@ impl Replica {
     fn log_fullness(&self, effects: &mut Effects) {
         let mib = |bytes: u64| format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20));
         let (used, own) = (self.memory.readings.store, &self.capacity);
-        let limit = match (own.is_state_full(), own.is_memory_full()) {
+        let limit = match (self.is_setting_reached(), own.is_state_full() || own.is_memory_full()) {
             (true, _) => format!("state-bytes-max is {}", mib(own.state_bytes_max)),
             (false, true) => format!(
                 "{} more are needed for their expiry and their search, in a member with {} of memory",
@@ -188,13 +190,20 @@ impl Replica {
 
     /// Whether there is capacity for this command. Costs two comparisons while writes are unrestricted.
     #[inline]
-    pub(super) fn has_capacity_for(&mut self, body: &Bytes) -> bool {
+    pub(super) fn has_capacity_for(&mut self, proposal: &Proposal) -> bool {
         let Phase::Member(raft) = &self.phase else { return true };
         let capacity = self.capacity.for_writes(raft.capacity());
         if capacity == Capacity::Enough || !raft.is_leader() {
             return true;
         }
-        let fits = Command::decode(body).is_ok_and(|command| fits(capacity, self.fullness(), &command, &self.store));
+        // A full store takes removals and reads. Their results in sessions must not fill what is left of its memory.
+        let has_many_results = self.capacity.of_memory >= Fullness::Beyond
+            && self.store.result_bytes() > self.memory.binding.memory / RESULTS_SHARE;
+        let fits = Command::decode(&proposal.body).is_ok_and(|command| {
+            let opens_session = matches!(command, Command::OpenSession | Command::OfferSession);
+            let adds_result = opens_session || proposal.session != SessionId(0) && command.accesses().next().is_some();
+            !(has_many_results && adds_result) && fits(capacity, self.fullness(), &command, &self.store)
+        });
         self.capacity.refused += u64::from(!fits);
         fits
     }

@@ -217,7 +217,7 @@ impl Replica {
             self.answer_write(write.reply_to, result);
             return None;
         }
-        if !self.has_capacity_for(&write.proposal.body) {
+        if !self.has_capacity_for(&write.proposal) {
             self.not_executed(write.reply_to, Reason::NoSpace, None);
             return None;
         }

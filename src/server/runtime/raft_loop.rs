@@ -369,6 +369,10 @@ impl RaftLoop {
             if !has_more {
                 return false;
             }
+            // The peers get their turn after each slice of a large entry (C-85).
+            if self.replica.store().is_unfinished() {
+                break;
+            }
         }
         true
     }

@@ -32,6 +32,9 @@ pub const DEFRAGMENT_IDLE_MS: u64 = 5_000;
 pub const BACKGROUND_PACE: (usize, u64) = (1024, 2);
 pub const URGENT_PACE: (usize, u64) = (16 * 1024, 1);
 
+/// Once the memory is full, sessions and their results may take this fraction of it. They expire by themselves.
+pub const RESULTS_SHARE: u64 = 16;
+
 /// After its start, a node waits this long for the members' reports before it assumes that a silent member is small.
 pub const REPORT_GRACE_MS: u64 = 10_000;
 

@@ -726,3 +726,13 @@ fn a_step_that_has_waited_for_a_snapshot_is_measured_again_c95() {
     assert_eq!(rig.replicas[1].store.applied(), rig.replicas[0].store.applied());
     assert_eq!(rig.replicas[1].published.memory.counts().sheds, 0, "C-95");
 }
+
+#[test]
+fn sessions_do_not_take_a_full_store_over_its_memory_c41() {
+    let mut rig = cluster(&[MIB]);
+    rig.fill(5_000);
+    let opened = (0..5_000).take_while(|_| is_done(rig.execute(&Command::OpenSession))).count();
+    assert!((100..5_000).contains(&opened) && rig.peaks[&0] <= MIB + MIB / 24, "{opened}: {}", rig.peaks[&0]);
+    assert_eq!(rig.execute(&Command::OpenSession), NO_SPACE);
+    assert!(is_done(rig.remove_range(0, 50)) && is_done(rig.execute(&Command::OpenSession)));
+}
