@@ -186,6 +186,15 @@ impl Stamps {
         let is_next_wrong = |set_back: &SetBack| {
             run.zip(next).is_some_and(|(run, next)| u64::from(run.time) < time && next.time > set_back.to)
         };
+        // The run is from a clock that had not made up for a set-back. If that clock was slow, the run may really be
+        // later than this time. The leader's own entry at the set-back has changed no key.
+        let is_unrecovered = |set_back: &SetBack| {
+            let is_behind = |run: Run| {
+                let is_only_mark = run.revision == set_back.revision && run.author == LEADER;
+                run.time - run.lag < set_back.from && !is_only_mark
+            };
+            time > set_back.from.into() && run.is_some_and(is_behind)
+        };
         let mut lags = self
             .chunks
             .iter()
@@ -193,6 +202,8 @@ impl Stamps {
             .filter_map(|chunk| chunk.get(0)?.lagging());
         let doubt = (0..period).rfind(was_shown).map(|earlier| set_backs[earlier]);
         let doubt = doubt.or(set_backs.get(period).copied().filter(is_next_wrong));
+        let doubt =
+            doubt.or(set_backs[..period].iter().copied().chain(run.and_then(Run::lagging)).rfind(is_unrecovered));
         if let Some(SetBack { revision, from, to }) =
             doubt.or_else(|| lags.find(|lag| (lag.to.into()..lag.from.into()).contains(&time)))
         {

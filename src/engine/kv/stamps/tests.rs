@@ -194,6 +194,25 @@ fn a_clock_that_falls_behind_by_mistake_makes_no_earlier_time_include_a_later_wr
 }
 
 #[test]
+fn a_time_before_a_slow_clock_was_corrected_includes_no_write_under_that_clock_c153() {
+    for level in [STAMPS_LEVEL, CLOCK_CORRECTION_LEVEL] {
+        let mut log = Log::at_level(level);
+        log.pass(1_000);
+        log.put(ROOT, "k", "good");
+        log.pass(100);
+        log.set_clock(START + 200);
+        assert!(matches!(log.revision_at(1_050), RevisionAt::Found { .. }), "nothing was written under that clock");
+        log.put(ROOT, "k", "mistake");
+        assert!(matches!(log.revision_at(1_050), RevisionAt::Ambiguous { .. }));
+        log.pass(100);
+        log.set_clock(START + 1_200);
+        let corrected = log.put(ROOT, "k", "corrected");
+        assert!(matches!(log.revision_at(1_050), RevisionAt::Ambiguous { .. }));
+        assert_eq!(log.revision_at(1_250), RevisionAt::Found { revision: corrected, time: START + 1_200 });
+    }
+}
+
+#[test]
 fn below_their_level_there_are_no_stamps_and_the_digest_ignores_the_clock_c150() {
     let [mut one, mut other] = [0, 1].map(|_| Log::at_level(STAMPS_LEVEL - 1));
     for (log, clock) in [(&mut one, START), (&mut other, START + 500)] {
@@ -285,8 +304,10 @@ fn a_time_stands_for_the_last_revision_of_its_second_unless_the_clock_has_shown_
         assert_eq!(log.revision_at(seconds), RevisionAt::Found { revision: early, time: START + 10 });
     }
     let ambiguous = RevisionAt::Ambiguous { revision: repeated, time: START + 100, set_back_to: START + 40 };
-    assert_eq!([40, 99].map(|seconds| log.revision_at(seconds)), [ambiguous; 2], "C-153");
-    assert_eq!(log.revision_at(500), RevisionAt::Found { revision: repeated, time: START + 100 });
+    assert_eq!([40, 99, 500].map(|seconds| log.revision_at(seconds)), [ambiguous; 3], "C-153");
+    log.pass(70);
+    let later = log.put(ROOT, "k", "4");
+    assert_eq!(log.revision_at(500), RevisionAt::Found { revision: later, time: START + 110 });
 }
 
 #[test]
