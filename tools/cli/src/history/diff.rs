@@ -10,7 +10,7 @@ use notation::{Object, Point, Secrets};
 use serde_json::{json, Value};
 use similar::TextDiff;
 
-use super::readable::{self, printable_lines};
+use super::readable::{self, printable_lines, SecretWarning};
 use crate::args::{Globals, Output};
 use crate::progress::Progress;
 use crate::report::Report;
@@ -59,10 +59,14 @@ pub(super) fn run(client: &mut Client, globals: &Globals, arguments: &DiffArgs) 
     progress.clear();
     differences.sort_unstable_by(|one, other| one.key.cmp(&other.key));
     let mut out = BufWriter::new(std::io::stdout().lock());
+    let secrets = super::secrets(arguments.show_secrets);
+    let mut warning = SecretWarning::new(globals, secrets);
     for difference in &differences {
+        let sides = [&difference.before, &difference.after];
+        sides.into_iter().filter_map(contents).for_each(|(value, _)| warning.check(value));
         let shown = match globals.output {
             Output::Json => object(difference).to_string(),
-            Output::Text => unified(difference, [after, up_to], super::secrets(arguments.show_secrets)),
+            Output::Text => unified(difference, [after, up_to], secrets),
         };
         output::check(output::write_line(&mut out, &shown))?;
     }

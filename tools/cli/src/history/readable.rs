@@ -2,7 +2,28 @@
 
 use notation::{encryption_key, Object, Secrets};
 
-use crate::text;
+use crate::args::{Globals, Output};
+use crate::{output, text};
+
+/// Warns once of JSON that has a Secret's data. Scripts write `value` back, so it must remain the stored bytes.
+pub(super) struct SecretWarning<'a> {
+    globals: &'a Globals,
+    is_wanted: bool,
+}
+
+impl SecretWarning<'_> {
+    pub(super) fn new(globals: &Globals, secrets: Secrets) -> SecretWarning<'_> {
+        SecretWarning { globals, is_wanted: globals.output == Output::Json && secrets == Secrets::Hidden }
+    }
+
+    /// Call this for each value that is printed.
+    pub(super) fn check(&mut self, value: &[u8]) {
+        if self.is_wanted && Object::decode(value).is_some_and(|object| object.is("", "Secret")) {
+            self.is_wanted = false;
+            output::note(self.globals, "this JSON has the data of a Secret; leave out `-o json` to hide it");
+        }
+    }
+}
 
 /// Returns the lines of an object of Kubernetes, or one line for an encrypted one. Other values have none.
 pub(super) fn object(value: &[u8], secrets: Secrets) -> Option<String> {

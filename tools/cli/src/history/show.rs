@@ -7,7 +7,7 @@ use notation::Secrets;
 use serde_json::{json, Value};
 
 use super::listing::Listing;
-use super::readable;
+use super::readable::{self, SecretWarning};
 use crate::args::{Globals, Output};
 use crate::report::Report;
 use crate::{exit, json, output, text, watch};
@@ -24,12 +24,16 @@ pub(super) fn run(
     let mut versions = client.versions(&key).with_stamps();
     let mut listing = Listing::new(["", "change"]);
     let mut oldest = None;
+    let mut warning = SecretWarning::new(globals, secrets);
     for _ in 0..limit {
         let version = match versions.next() {
             None => break,
             Some(Ok(version)) => version,
             Some(Err(error)) => return listing.finish().and(Err(Report::of(&error, &text::name(&key)))),
         };
+        if let Version::Written(entry) = &version {
+            warning.check(&entry.value);
+        }
         match globals.output {
             Output::Json => listing.line(&object(&key, &version, versions.last_stamp()).to_string())?,
             Output::Text => {
