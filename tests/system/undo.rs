@@ -303,9 +303,47 @@ fn an_old_plan_says_that_it_misses_a_later_mistake_that_the_history_does_not_sho
     scene.write("app/second", "bad");
     admin.change_history(HistoryAction::Compact(protocol::history::EVERYTHING)).expect("compacted");
 
-    assert!(scene.run(&format!("{undo} --dry-run"), 0).contains("--replan covers them too"));
-    scene.run(&format!("{undo} --replan"), 0);
+    assert!(scene.run(&format!("{undo} --dry-run"), 0).contains("a new undo with --from finds them"));
+    assert!(scene.run(undo, 4).contains("other selected keys may not be back"));
+    assert_eq!(scene.listing(), "app/first=good app/second=bad");
+    scene.run(undo, 0);
     assert_eq!(scene.listing(), "app/first=good app/second=good");
+}
+
+#[test]
+fn a_mistake_that_goes_on_during_the_question_is_no_success_c154() {
+    let mut scene = Scene::new("undo-goes-on");
+    scene.write("app/first", "good");
+    scene.write("app/second", "good");
+    let good = scene.client.history().expect("a status").revision;
+    scene.write("app/first", "bad");
+    let mut command = scene.command(&format!("undo --prefix app/ --to {good}"));
+    let mut undo = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it runs");
+    let mut lines = BufReader::new(undo.stdout.take().expect("a pipe")).lines().map(|line| line.expect("a line"));
+    assert!(lines.any(|line| line.starts_with("would revert 1")));
+    scene.client.remove(b"app/second").expect("removed");
+    undo.stdin.take().expect("a pipe").write_all(b"y\n").expect("answered");
+
+    let said: Vec<String> = lines.collect();
+    assert!(said[0].contains("app/second  (changed after the plan was made)"), "{said:?}");
+    assert_eq!(undo.wait().expect("it ends").code(), Some(4));
+    assert_eq!(scene.listing(), "app/first=good");
+}
+
+#[test]
+fn json_has_the_stored_value_of_a_secret_and_says_so_c159() {
+    let mut scene = Scene::new("history-secret");
+    scene.write("/plain", "text");
+    let before = scene.client.history().expect("a status").revision;
+    scene.write("/login", r#"{"apiVersion":"v1","kind":"Secret","data":{"password":"c2VzYW1l"}}"#);
+    let warning = "has the data of a Secret";
+    for command in ["history show /login".to_owned(), format!("history diff --from {before}")] {
+        assert!(!scene.run(&command, 0).contains("c2VzYW1l"));
+        let said = scene.run(&format!("{command} -o json"), 0);
+        assert!(said.contains("c2VzYW1l") && said.contains(warning), "{said}");
+        assert!(!scene.run(&format!("{command} -o json --show-secrets"), 0).contains(warning));
+    }
+    assert!(!scene.run("history show /plain -o json", 0).contains(warning));
 }
 
 #[test]

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use client::{Action, Condition, Effect, Error, Index, More, Operation, Reason, Status, Step, TransactionBuilder, Ttl};
 
+use super::cluster::Cluster;
 use super::kubernetes::EncryptionKeys;
 use super::later::LaterChanges;
 use super::plan::{Lifetime, SavedPlan, Write};
@@ -28,6 +29,8 @@ const ROUND_BYTES_MAX: usize = 4 * TRANSACTION_BYTES_MAX;
 const ROUND_WRITES_MAX: usize = 8 * STEPS_MAX;
 const GAP: &str =
     "the history does not reach back to the plan, so a key that was removed on purpose since then may return";
+const UNCERTAIN: &str =
+    "other selected keys may have changed since the plan, and stay as they are; a new undo with --from finds them";
 
 /// Divides writes into transactions.
 #[derive(Debug, Default)]
@@ -43,6 +46,8 @@ pub(super) struct Applied {
     pub(super) not_written: u64,
     /// The keys that are not back, apart from those that the plan has skipped.
     pub(super) conflicts: u64,
+    /// Selected keys outside the plan may have changed unnoticed.
+    pub(super) is_uncertain: bool,
     /// The revisions of the writes, in ascending order.
     pub(super) revisions: Vec<Index>,
 }
@@ -56,8 +61,10 @@ pub(super) struct Applier<'u, 'a> {
     later: LaterChanges,
     /// The keys of a continued plan whose encryption key has been retired since.
     unreadable: BTreeSet<Vec<u8>>,
-    /// The number of keys that the rest of a continued plan does not cover, but that others have changed since.
-    overtaken: u64,
+    /// The selected keys that the rest of the plan does not cover, but that others have changed since.
+    overtaken: BTreeSet<Vec<u8>>,
+    /// There may be more such keys, which the history no longer shows.
+    is_uncertain: bool,
     /// The revisions of the current round.
     revisions: BTreeSet<Index>,
 }
@@ -79,39 +86,28 @@ impl Packing {
 impl<'u, 'a> Applier<'u, 'a> {
     pub(super) fn new(undo: &'u mut Undo<'a>, plan: SavedPlan) -> Self {
         let later = LaterChanges::after(Index(plan.tally.revision));
-        Self { undo, plan, later, unreadable: BTreeSet::new(), overtaken: 0, revisions: BTreeSet::new() }
+        let [unreadable, overtaken] = Default::default();
+        Self { undo, plan, later, unreadable, overtaken, is_uncertain: false, revisions: BTreeSet::new() }
     }
 
     /// Shows the rest of an earlier run's plan, and what has happened to its keys since.
     pub(super) fn preview(&mut self) -> Result<(), Report> {
-        let Undo { cluster, view, arguments, selection } = self.undo;
-        view.note(&format!("continuing the plan of {}; --replan drops it", notation::full_time(self.plan.tally.time)));
-        self.later.catch_up(*cluster, selection, &self.plan.revisions)?;
-        if self.later.has_gap {
-            view.note(GAP);
-            if arguments.overwrites() {
-                view.note("keys that have changed since the plan stay as they are, unlisted; --replan covers them too");
-            }
-        }
-        // A form that overwrites is about all selected keys, and the others only about those of the plan.
-        let mut overtaken = if arguments.overwrites() { self.later.keys.clone() } else { BTreeSet::new() };
+        let made = notation::full_time(self.plan.tally.time);
+        self.undo.view.note(&format!("continuing the plan of {made}; --replan drops it"));
+        let overtaken = self.find_overtaken()?;
+        let Undo { cluster, view, arguments, .. } = self.undo;
         let mut encryption_keys = EncryptionKeys::default();
         self.plan.preview(|write, is_done| {
             if is_done {
-                overtaken.extend(self.later.keys.get(&write.key).cloned());
                 return Ok(());
             }
-            overtaken.remove(&write.key);
             let checked = write.value.as_ref().filter(|_| !arguments.any_encryption_key);
             if !checked.map_or(Ok(true), |value| encryption_keys.can_read(*cluster, &write.key, value))? {
                 self.unreadable.insert(write.key.clone());
             }
             view.planned_write(write)
         })?;
-        for key in overtaken.iter().filter(|key| !selection.can_spare(key)) {
-            self.overtaken += 1;
-            view.skipped(key, Skip::ChangedMeanwhile)?;
-        }
+        overtaken.iter().try_for_each(|key| view.skipped(key, Skip::ChangedMeanwhile))?;
         view.planned(&self.plan.tally)?;
         // Progress is saved once per round.
         view.heading(&match self.plan.done.written + self.plan.done.not_written {
@@ -123,7 +119,7 @@ impl<'u, 'a> Applier<'u, 'a> {
     /// Makes the writes that are not done yet, and returns the exit code. After an error, the plan stays.
     pub(super) fn run(mut self) -> Result<u8, Report> {
         let result = self.all_rounds();
-        let Applier { undo, plan, overtaken, .. } = self;
+        let Applier { undo, plan, overtaken, is_uncertain, .. } = self;
         undo.view.clear_progress();
         let done = plan.done;
         if let Err(report) = result {
@@ -139,7 +135,8 @@ impl<'u, 'a> Applier<'u, 'a> {
         let applied = Applied {
             written: done.written,
             not_written: done.not_written,
-            conflicts: done.conflicts + overtaken,
+            conflicts: done.conflicts + overtaken.len() as u64,
+            is_uncertain,
             revisions: plan.revisions.iter().copied().collect(),
         };
         let tally = plan.tally.clone();
@@ -148,6 +145,10 @@ impl<'u, 'a> Applier<'u, 'a> {
     }
 
     fn all_rounds(&mut self) -> Result<(), Report> {
+        // The mistake may have gone on while the user was reading the preview.
+        for key in self.find_overtaken()? {
+            self.undo.view.not_written(&key, Skip::ChangedMeanwhile)?;
+        }
         self.undo.view.begin_writing();
         loop {
             let mut batches = self.next_round()?;
@@ -165,6 +166,56 @@ impl<'u, 'a> Applier<'u, 'a> {
             self.plan.mark_done(&Vec::from_iter(std::mem::take(&mut self.revisions)))?;
             self.undo.view.wrote(self.plan.done.written + self.plan.done.not_written, self.plan.tally.writes());
         }
+    }
+
+    /// Reads the changes that others have made since the plan, and says so once if some are lost.
+    fn catch_up(&mut self) -> Result<(), Report> {
+        let had_gap = self.later.has_gap;
+        self.later.catch_up(self.undo.cluster, self.undo.selection, &self.plan.revisions)?;
+        // Without any history, there is nothing that the user could expect of it during one run.
+        let is_expected = self.plan.tally.revision > 0 || self.plan.is_resumed;
+        if self.later.has_gap && !had_gap && is_expected {
+            self.undo.view.note(GAP);
+        }
+        Ok(())
+    }
+
+    /// Returns the keys that have been overtaken since the last call. No condition of a remaining write notices them.
+    fn find_overtaken(&mut self) -> Result<Vec<Vec<u8>>, Report> {
+        // A form that overwrites is about all selected keys, and the others only about those of the plan.
+        let overwrites = self.undo.arguments.overwrites();
+        if !overwrites && !self.plan.is_resumed {
+            return Ok(Vec::new());
+        }
+        self.catch_up()?;
+        let LaterChanges { keys: changed, has_gap, .. } = &self.later;
+        let Undo { cluster, view, selection, .. } = self.undo;
+        // A new plan without any history has only its conditions.
+        let lacks_history = *has_gap && (self.plan.is_resumed || self.plan.tally.revision > 0);
+        if overwrites && lacks_history && !self.is_uncertain {
+            self.is_uncertain = true;
+            view.note(UNCERTAIN);
+        }
+        if changed.is_empty() && !lacks_history {
+            return Ok(Vec::new());
+        }
+        let mut found = if overwrites { changed.clone() } else { BTreeSet::new() };
+        let mut unchecked = Vec::new();
+        self.plan.preview(|write, is_done| {
+            if !is_done {
+                found.remove(&write.key);
+            } else if changed.contains(&write.key) {
+                found.insert(write.key.clone());
+            } else if lacks_history {
+                unchecked.push(write.clone());
+            }
+            if unchecked.len() == ROUND_REQUESTS_MAX {
+                found.extend(not_as_written(*cluster, std::mem::take(&mut unchecked))?);
+            }
+            Ok(())
+        })?;
+        found.extend(not_as_written(*cluster, unchecked)?);
+        Ok(found.into_iter().filter(|key| !selection.can_spare(key) && self.overtaken.insert(key.clone())).collect())
     }
 
     fn next_round(&mut self) -> Result<Vec<Batch>, Report> {
@@ -188,12 +239,7 @@ impl<'u, 'a> Applier<'u, 'a> {
     /// Sends one transaction for each batch, and returns the writes that have to be sent again.
     fn send(&mut self, batches: Vec<Batch>) -> Result<Vec<Batch>, Report> {
         if batches.iter().flatten().any(|write| write.expected == Index(0)) {
-            let had_gap = self.later.has_gap;
-            self.later.catch_up(self.undo.cluster, self.undo.selection, &self.plan.revisions)?;
-            // Without any history, there is nothing that the user could expect of it.
-            if self.later.has_gap && !had_gap && self.plan.tally.revision > 0 {
-                self.undo.view.note(GAP);
-            }
+            self.catch_up()?;
         }
         let now_ms = self.undo.cluster.now_ms();
         let mut sent = Vec::new();
@@ -312,6 +358,20 @@ impl<'u, 'a> Applier<'u, 'a> {
         self.plan.done.conflicts += u64::from(!self.undo.selection.can_spare(&write.key));
         self.undo.view.not_written(&write.key, skip)
     }
+}
+
+/// Reads the keys of writes that are done, and returns those that have another value now.
+fn not_as_written(cluster: &mut dyn Cluster, writes: Vec<Write>) -> Result<Vec<Vec<u8>>, Report> {
+    let keys: Vec<&[u8]> = writes.iter().map(|write| &*write.key).collect();
+    let entries = cluster.get_all(&keys);
+    let mut differing = Vec::new();
+    for (write, entry) in writes.into_iter().zip(entries) {
+        let entry = entry.map_err(|error| Report::of(&error, &text::name(&write.key)))?;
+        if entry.map(|entry| entry.value) != write.value {
+            differing.push(write.key);
+        }
+    }
+    Ok(differing)
 }
 
 /// A removal names its key twice, in a condition and in a step.

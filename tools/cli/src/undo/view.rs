@@ -116,7 +116,8 @@ impl<'g> View<'g> {
 
     /// Prints the result. The exit code is 0 only if every selected key is back.
     pub(super) fn done(&mut self, tally: &Tally, applied: &Applied) -> Result<u8, Report> {
-        let is_complete = tally.skipped == tally.spared && !tally.has_hidden && applied.conflicts == 0;
+        let is_all_known = !tally.has_hidden && !applied.is_uncertain;
+        let is_complete = is_all_known && tally.skipped == tally.spared && applied.conflicts == 0;
         let runs = runs(&applied.revisions);
         let skipped = tally.skipped + applied.not_written;
         let mut object = object(tally, if applied.written == 0 { "nothing" } else { "undone" });
@@ -128,7 +129,8 @@ impl<'g> View<'g> {
             nothing(tally)
         } else {
             let skipped = if skipped > 0 { format!(", skipped {skipped}") } else { String::new() };
-            format!("wrote {}{}{skipped}", text::counted(applied.written, "key"), revisions(applied, &runs))
+            let doubt = if applied.is_uncertain { "; other selected keys may not be back" } else { "" };
+            format!("wrote {}{}{skipped}{doubt}", text::counted(applied.written, "key"), revisions(applied, &runs))
         };
         let line = self.result(text, &object);
         match self.console.line(&line) {

@@ -353,8 +353,7 @@ impl Model<'_> {
     }
 
     fn check_success(&mut self, run: &Run) {
-        // The undo has said that it cannot know what has happened since its plan.
-        if run.exit != Some(0) || run.said.contains("does not reach back") {
+        if run.exit != Some(0) {
             return;
         }
         self.findings.reached.insert(if run.was_continued { "a continued success" } else { "a success" });
