@@ -14,8 +14,7 @@ use super::source::MergedSettings;
 use super::{absent, paths, refuse, ConfigError, Settings};
 use raftkv::net::port::Port;
 use raftkv::net::tls::{
-    is_loopback, Contents, Credentials, FileError, Files, KeyPair, Material, Mode, NodeRule, Policy, UserNames,
-    DIALLING_FLAGS,
+    Contents, Credentials, FileError, Files, KeyPair, Material, Mode, NodeRule, Policy, UserNames, DIALLING_FLAGS,
 };
 use raftkv::runtime::{CertifiedHosts, TlsConfig, Url};
 
@@ -136,7 +135,7 @@ fn material(
 fn policy(typed: &MergedSettings) -> Result<Policy, ConfigError> {
     let settings = &typed.settings;
     let nodes = match &typed.etcd {
-        Some(etcd) => NodeRule::Host { allows_loopback: is_loopback(Url::first(&etcd.member.peer_urls).host()) },
+        Some(etcd) => NodeRule::Host { own: Url::first(&etcd.member.peer_urls).host().to_owned() },
         None => NodeRule::ClusterName(cluster_name(typed)?),
     };
     Ok(Policy {

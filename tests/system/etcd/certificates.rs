@@ -62,6 +62,21 @@ fn a_server_certificate_is_enough_only_for_a_recorded_member_c122() {
 }
 
 #[test]
+fn members_leave_out_a_certificate_for_dialling_that_the_others_would_refuse_c122() {
+    let (mut deployed, ca) = (Deployed::prepare("unfit-dialling", 2), Identity::ca());
+    let dir = deployed.cluster.dir.clone();
+    issue(&ca, &["127.0.0.1"], &[ServerAuth, ClientAuth]).install(&dir, "peer", &ca.pem);
+    let expired = ca.issue(pki::params("peer", &[]), |params| params.not_after = rcgen::date_time_ymd(2020, 1, 1));
+    for unfit in [expired, issue(&ca, &["client.example"], &[ClientAuth])] {
+        unfit.install(&dir, "dialling", "");
+        start(&mut deployed, [DIALLING; 2]);
+        (0..2).for_each(|node| deployed.wait_until_ready(node));
+        deployed.wait_for_line(0, "This node dials with --peer-cert-file instead");
+        deployed.cluster.kill_all();
+    }
+}
+
+#[test]
 fn a_revocation_list_of_no_trusted_ca_is_reported_c126() {
     let ca = Identity::ca();
     let warnings = |issuer: &Identity| ca.node().material(&ca, Some(&issuer.revoke(&[7]))).warnings;

@@ -69,6 +69,11 @@ pub fn covers(der: &CertificateDer<'_>, host: &str) -> bool {
     rustls::client::verify_server_name(&certificate, &name).is_ok()
 }
 
+/// Returns true if the certificate covers `host`, or names no host at all.
+pub fn may_claim(der: &CertificateDer<'_>, host: &str) -> bool {
+    !has_host(der, true) || covers(der, host)
+}
+
 /// Returns true if the certificate names a host. Loopback counts only if `allows_loopback`.
 pub fn has_host(der: &[u8], allows_loopback: bool) -> bool {
     let host = |name: &GeneralName<'_>| match name {

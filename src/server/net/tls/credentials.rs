@@ -127,13 +127,12 @@ impl Credentials {
 
     /// Returns true if the other side of `stream` may be the node at `host` (C-122).
     pub fn admits_host(&self, stream: &Stream, host: &str) -> bool {
-        let (NodeRule::Host { allows_loopback }, Some(session)) = (&self.policy.nodes, stream.tls()) else {
+        let (NodeRule::Host { own }, Some(session)) = (&self.policy.nodes, stream.tls()) else {
             return true;
         };
-        let counts = *allows_loopback || !certificate::is_loopback(host);
+        let counts = certificate::is_loopback(own) || !certificate::is_loopback(host);
         // Only a certificate for dialling passes the handshake without naming a host.
-        let admits = |own: &CertificateDer<'_>| !certificate::has_host(own, true) || certificate::covers(own, host);
-        counts && session.chain().first().is_some_and(admits)
+        counts && session.chain().first().is_some_and(|theirs| certificate::may_claim(theirs, host))
     }
 
     /// Checks the caller of an accepted peer connection. The handshake also lets a caller pass that has only a server

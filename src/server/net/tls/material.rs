@@ -107,26 +107,37 @@ impl Contents {
         Ok(Material { contents: self, validity, warnings, identity, server, trust, client_ca_certs })
     }
 
-    /// Gives `identity` its certificate for dialling, if it has one. Returns a warning if other nodes would not accept
-    /// the certificate with which this node dials (C-122).
+    /// Gives `identity` its certificate for dialling, unless other nodes would refuse that. Version 0.4.0 has ignored
+    /// the file, so its faults must not cost an upgraded cluster its majority (C-122). Returns the warnings.
     fn add_dialling(
         &self,
         identity: &mut Identity,
         trust: &Trust,
         rule: &NodeRule,
-    ) -> Result<Option<FileError>, FileError> {
-        let mut verifier = NodeVerifier::new(trust.clone(), rule.clone(), AllowedNames::default());
+    ) -> Result<Vec<FileError>, FileError> {
+        let (Some((of_node, _)), NodeRule::Host { own: host }) = (&self.node, rule) else { return Ok(Vec::new()) };
+        let now = UnixTime::now();
+        let verifier = || NodeVerifier::new(trust.clone(), rule.clone(), AllowedNames::default());
+        let fault_of = |verifier: NodeVerifier, chain: &[CertificateDer<'_>]| {
+            let error = verifier.verify_caller(&chain[0], &chain[1..], now).err()?;
+            // A certificate that is not valid yet becomes so without a reload.
+            let is_early = errors::valid_at(&error).is_some_and(|begins| begins > now);
+            (!is_early).then(|| explain_invalid_node_cert(&error, &chain[0], rule))
+        };
+        let mut warnings = Vec::new();
         if let Some(pair) = &self.dialling {
-            identity.dialling = Some(Arc::new(pair.certified_key(rule)?));
-            verifier = verifier.with_dialling_certificates();
+            let key = pair.certified_key(rule)?;
+            let of_host = (!certificate::may_claim(&key.cert[0], host))
+                .then(|| format!("the certificate names hosts, but not {host}, the host of the peer URL"));
+            let Some(why) = fault_of(verifier().with_dialling_certificates(), &key.cert).or(of_host) else {
+                identity.dialling = Some(Arc::new(key));
+                return Ok(warnings);
+            };
+            warnings.push(pair.cert.error(format!("{why}. This node dials with --peer-cert-file instead")));
         }
-        let chain = &identity.dialling.as_ref().unwrap_or(&identity.key).cert;
-        let error = verifier.verify_caller(&chain[0], &chain[1..], UnixTime::now()).err();
-        let pair = self.dialling.as_ref().or(self.node.as_ref().map(|(own, _)| own));
-        Ok(error.zip(pair).map(|(error, pair)| {
-            let why = explain_invalid_node_cert(&error, &chain[0], rule);
-            pair.cert.error(format!("{why}. Members may refuse this node when it dials them"))
-        }))
+        let warning = |why| of_node.cert.error(format!("{why}. Members may refuse this node when it dials them"));
+        warnings.extend(fault_of(verifier(), &identity.key.cert).map(warning));
+        Ok(warnings)
     }
 }
 

@@ -22,7 +22,7 @@ use std::path::PathBuf;
 use rustls::pki_types::DnsName;
 use rustls::CipherSuite;
 
-pub use certificate::{is_loopback, user_names, UserNames, Validity};
+pub use certificate::{user_names, UserNames, Validity};
 pub use credentials::Credentials;
 pub use errors::explain;
 pub use material::{Contents, Material};
@@ -71,8 +71,8 @@ pub enum NodeRule {
     ClusterName(DnsName<'static>),
     /// The certificate covers the host of the node's peer URL (C-122).
     Host {
-        /// Whether this node's own peer URL is on loopback. Only then does a loopback host count.
-        allows_loopback: bool,
+        /// The host of this node's own peer URL. A loopback host counts only if this is one too.
+        own: String,
     },
 }
 

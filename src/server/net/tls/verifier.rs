@@ -103,7 +103,7 @@ impl NodeRule {
     fn check(&self, own: &CertificateDer<'_>) -> Result<(), Error> {
         let error = match self {
             NodeRule::ClusterName(name) if certificate::has_dns_name(own, name.as_ref()) => return Ok(()),
-            NodeRule::Host { allows_loopback } if certificate::has_host(own, *allows_loopback) => return Ok(()),
+            NodeRule::Host { own: host } if certificate::has_host(own, certificate::is_loopback(host)) => return Ok(()),
             NodeRule::ClusterName(_) => CertificateError::NotValidForName,
             NodeRule::Host { .. } => CertificateError::NotValidForNameContext {
                 expected: ServerName::IpAddress(std::net::Ipv4Addr::UNSPECIFIED.into()),

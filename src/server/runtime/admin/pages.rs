@@ -124,7 +124,7 @@ mod tests {
             (Mode::Require, false, [false, true, true]),
             (Mode::Require, true, [false, false, true]),
         ] {
-            let nodes = crate::net::tls::NodeRule::Host { allows_loopback: true };
+            let nodes = crate::net::tls::NodeRule::Host { own: "localhost".to_owned() };
             let policy = Policy { requires_client_certs, ..Policy::new(mode, nodes) };
             let answered = |path, port| origins.map(|origin| refusal(path, port, origin, Some(&policy)).is_none());
             for path in ["/metrics", "/status", "/", "/api/keys"] {
