@@ -11,6 +11,9 @@ use super::{go, yaml};
 use crate::{refuse, ConfigError};
 
 const PREFIX: &str = "ETCD_";
+/// etcd's file also takes these names of Go fields as keys. They can restrict access, so they must not be ignored.
+const FIELDS: [&str; 6] =
+    ["clienttlsinfo", "peertlsinfo", "hostwhitelist", "listenclienturls", "listenclienthttpurls", "listenpeerurls"];
 
 /// The command line and the environment of a program that was started as etcd.
 #[derive(Clone, Debug, Default)]
@@ -158,6 +161,10 @@ impl Given {
             match self.values.get(&name) {
                 // The sample files of old versions list keys that are gone, without values.
                 _ if value.text.is_empty() => {}
+                _ if FIELDS.contains(&name.as_str()) => {
+                    let remedy = "use the keys that are named after etcd's flags, such as `crl-file` in a section";
+                    return refuse(format!("{} cannot be honoured: {remedy}", value.source));
+                }
                 _ if Rule::of(&name).is_none() => self.warnings.push(unknown_key(&name, &value)),
                 Some(other) if other.text != value.text => {
                     return refuse(format!("{} repeats {}: remove one of them", value.source, other.source));

@@ -139,6 +139,7 @@ pub(super) const TABLE: &[Row] = &[
 const REFUSED_VALUES: &[(&str, &str)] = &[
     ("a `unix` URL", "use `http` or `https`"),
     ("`http` and `https` at one address", "give each its own port"),
+    ("`ClientTLSInfo` and other Go fields in the file", "use the keys that are named after the flags"),
     ("`wal-dir` outside the data directory", "put the data directory on the fast disk"),
     (
         "`auto-tls`, `peer-auto-tls` without certificate files",

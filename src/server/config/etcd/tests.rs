@@ -182,6 +182,8 @@ fn a_file_that_cannot_be_read_is_refused_with_its_line() {
             "auto-tls (f:4) cannot be honoured",
         ),
         ("discovery-config:\n  endpoints: [a]", "endpoints (f:2) cannot be honoured"),
+        ("ClientTLSInfo:\n  CRLFile: list.der", "clienttlsinfo (f:1) cannot be honoured"),
+        ("HostWhitelist: {db.example: {}}", "hostwhitelist (f:1) cannot be honoured"),
         ("name: &a [*a]", "f:1:"),
         (&"[".repeat(100), "nested deeper"),
         (&format!("k0: &a0 ha\n{laughs}"), "more values than etcd has settings"),
