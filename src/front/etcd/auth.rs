@@ -46,6 +46,8 @@ pub struct Issued(Mutex<BTreeMap<UserId, IssuedToken>>);
 struct IssuedToken {
     token: String,
     hash: [u8; 32],
+    /// The lifetime that the token has got, which the older entry limits to an hour.
+    ttl_ms: u64,
     /// Until this time, the entry that stores the token may still be on its way.
     pending_until: Time,
 }
@@ -169,9 +171,9 @@ impl Login {
                 return Ok(token);
             }
             let ttl_ms = shared.settings.access.token_ttl_ms.unwrap_or(TOKEN_MS);
-            let action = match self.uses_older_entry {
-                true => UserAction::AddToken(&self.hash),
-                false => UserAction::AddTokenWithTtl(&self.hash, ttl_ms),
+            let (action, ttl_ms) = match self.uses_older_entry {
+                true => (UserAction::AddToken(&self.hash), ttl_ms.min(TOKEN_MS)),
+                false => (UserAction::AddTokenWithTtl(&self.hash, ttl_ms), ttl_ms),
             };
             context.encode(&Command::ChangeUsers(UserChange { name, action }));
             context.submit(0, Route::ForwardAndApply, Some(UserId::LOCAL))?;
@@ -179,7 +181,7 @@ impl Login {
             issued.retain(|user, _| context.pinned.users().account(*user).is_some());
             issued.insert(
                 user,
-                IssuedToken { token: self.token.clone(), hash: self.hash, pending_until: context.deadline() },
+                IssuedToken { token: self.token.clone(), hash: self.hash, ttl_ms, pending_until: context.deadline() },
             );
         }
         let failure = match operation.result(|| Ok(())) {
@@ -214,8 +216,8 @@ impl Login {
             |earlier: &&IssuedToken| hash(context, account, earlier.token.as_bytes()) == earlier.hash;
         let Some(earlier) = earlier.filter(is_for_this_password) else { return Ok(None) };
         // Clients count on most of a lifetime that their operator has chosen.
-        let left_ms_min =
-            context.shared.settings.access.token_ttl_ms.map_or(TOKEN_MS / 2, |ttl_ms| ttl_ms - ttl_ms / 8);
+        let is_chosen = context.shared.settings.access.token_ttl_ms.is_some();
+        let left_ms_min = earlier.ttl_ms - earlier.ttl_ms / if is_chosen { 8 } else { 2 };
         match check(context, earlier.token.as_bytes()) {
             Some((_, expiry)) => {
                 let is_young = expiry.0.saturating_sub(log_time(context).0) > left_ms_min;

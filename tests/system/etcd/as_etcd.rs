@@ -355,6 +355,13 @@ fn a_token_has_its_lifetime_at_any_level_and_a_login_keeps_the_auth_revision_fro
     let refusal = wait_for(LONG, "the token expires", || root.try_call("kv/range", json!({ "key": b64("k") })).err());
     assert!(refusal == "etcdserver: invalid auth token" && is_at_level(&deployed, 7), "{refusal}");
 
+    // Frequent logins share a token, even if it gets a shorter lifetime than the flag asks for.
+    deployed.cluster.kill(0);
+    deployed.start_plain("--auth-token-ttl=86400 RAFTKV_CLUSTER_LEVEL=hold");
+    let mut gateway = Gateway::connect(&deployed.cluster, 0);
+    let mut token = || gateway.call("auth/authenticate", json!({ "name": "app", "password": "p" }))["token"].clone();
+    assert_eq!(token(), token());
+
     deployed.cluster.kill(0);
     deployed.start_plain("");
     let revision_as = |name| {
