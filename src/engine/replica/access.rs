@@ -79,6 +79,9 @@ impl Replica {
     #[inline]
     pub(super) fn screen(&self, proposal: &Proposal) -> Option<WriteResult> {
         let Proposal { user, session, sequence, .. } = *proposal;
+        if self.store.users().is_restricted() && self.would_renew_foreign_lease(user, session) {
+            return Some(WriteResult::Done(Outcome::SessionExpired, Index(0)));
+        }
         if self.store.users().may_somewhere(user, Rights::ALL) || !self.has_applied_its_term() {
             return None;
         }
@@ -91,6 +94,14 @@ impl Replica {
             _ => Some(Outcome::Denied),
         };
         outcome.map(|outcome| WriteResult::Done(outcome, Index(0)))
+    }
+
+    /// Whether a command in this session would renew a named lease whose keys the user may not write (C-87). Only a
+    /// client without a login can use such a lease as its session.
+    fn would_renew_foreign_lease(&self, user: UserId, session: SessionId) -> bool {
+        user == UserId::ANONYMOUS
+            && self.has_applied_its_term()
+            && !self.store.has_right_on_keys(user, Rights::WRITE, session)
     }
 
     /// Whether the user may renew these leases. One renewal entry carries the requests of many users, so the leader checks each request before

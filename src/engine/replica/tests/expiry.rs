@@ -2,7 +2,7 @@
 
 use protocol::command::{Leases, Operation, KEEP_LEASES_LEVEL};
 use protocol::transaction::{Step, TransactionBuilder, Ttl};
-use protocol::users::{UserAction, UserChange};
+use protocol::users::{Rights, UserAction, UserChange};
 use protocol::UserId;
 
 use super::*;
@@ -62,6 +62,47 @@ fn commands_that_an_older_member_does_not_know_are_kept_out_of_the_log_c49() {
     assert_eq!(lease.0, before.0 + 2, "behind the entry that says what members must know");
     rig.wait(Span::millis(200));
     assert!(rig.replicas.iter().all(|replica| replica.raft().expect("formed").configuration().level == 3));
+}
+
+#[test]
+fn a_named_lease_is_renewed_only_by_clients_that_may_write_its_keys_c87() {
+    for (key, is_renewed) in [(b"open/1", true), (b"lock/1", false)] {
+        let mut rig = Rig::led(1);
+        rig.command(0, 1, &Command::OpenNamedLease { name: 7, ttl_ms: 60_000 });
+        let lease = SessionId(rig.applied().0);
+        let mut builder = TransactionBuilder::default();
+        assert!(builder.then(Step::change(Operation::Update { key, value: b"v" }).with_ttl(Ttl::Named(7))));
+        rig.command(0, 2, &Command::Transaction(builder.transaction()));
+        for (user, name, action) in [
+            (UserId::ANONYMOUS, "root", UserAction::Add(None)),
+            (UserId::ANONYMOUS, "root", UserAction::Grant(Rights::ADMIN, b"")),
+            (UserId::LOCAL, "default", UserAction::Revoke(Rights::WRITE, b"")),
+            (UserId::LOCAL, "default", UserAction::Grant(Rights::WRITE, b"open/")),
+        ] {
+            rig.user = user;
+            rig.command(0, 3, &Command::ChangeUsers(UserChange { name, action }));
+        }
+        let id = lease.0.to_le_bytes();
+        for (session, command) in [(SessionId(0), Command::KeepLeases(Leases::one(&id))), (lease, Command::KeepAlive)] {
+            let mut body = Vec::new();
+            command.encode(&mut body);
+            let request = Request::Propose {
+                user: UserId::ANONYMOUS,
+                reply_to: reply_to(4),
+                body_checksum: Entry::checksum(&body),
+                body: body.into(),
+                session,
+                sequence: Sequence(0),
+                deadline: rig.now + TIMEOUT,
+            };
+            rig.ask(0, request);
+            let done = rig.take_done();
+            let [Completion::Write { result: WriteResult::Done(outcome, _), .. }] = &done[..] else {
+                panic!("{done:?}")
+            };
+            assert_eq!(*outcome == Outcome::SessionKept, is_renewed, "{command:?}: {outcome:?}");
+        }
+    }
 }
 
 #[test]
