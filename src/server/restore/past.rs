@@ -132,6 +132,8 @@ impl Temporary {
     fn create(parent: &Path) -> Result<Temporary, RestoreError> {
         use std::os::unix::fs::DirBuilderExt as _;
         let dir = parent.join(format!("raftkv-backup-{}", std::process::id()));
+        // In a container, an interrupted run may have had the same process id.
+        let _ = std::fs::remove_dir_all(&dir);
         std::fs::DirBuilder::new().mode(0o700).create(&dir).map_err(RestoreError::io("create", &dir))?;
         Ok(Temporary(dir))
     }
@@ -166,4 +168,18 @@ pub fn describe(Rewound { ended_keys, .. }: Rewound, last: Index) -> String {
 /// Like [`describe`], for scripts.
 pub fn json(Rewound { ended_keys, .. }: Rewound, last: Index) -> Value {
     json!({ "from_revision": last.0, "ended_keys": ended_keys })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_files_of_a_killed_run_with_the_same_process_id_are_replaced() {
+        let parent = tempfile::tempdir().expect("a directory");
+        let killed = Temporary::create(parent.path()).expect("it is created");
+        std::fs::write(killed.0.join("converted"), "old").expect("written");
+        let next = Temporary::create(parent.path()).expect("it is created again");
+        assert!(!next.0.join("converted").exists());
+    }
 }
