@@ -286,6 +286,7 @@ fn an_undo_that_has_stopped_continues_from_its_private_plan_without_the_history_
     let said = scene.run(&undo, 4);
     assert!(said.contains("does not reach back to the plan"), "{said}");
     assert!(said.contains("continuing the plan") && said.contains("wrote 4105 keys"), "{said}");
+    assert!(said.contains("app/a00007  (changed after the plan was made)"), "{said}");
     assert!(scene.state() == expected && scene.plans().is_empty());
 }
 
