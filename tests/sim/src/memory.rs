@@ -8,6 +8,7 @@ use engine::kv::Store;
 use engine::limits::memory::Budgets;
 use engine::replica::Replica;
 use engine::time::{Span, Time};
+use protocol::Index;
 
 use crate::oracle::violated;
 use crate::profile::Profile;
@@ -32,8 +33,9 @@ pub struct Memory {
     limit: Option<u64>,
     /// The last split has imposed the limit.
     is_short: bool,
-    /// How long the entries have waited so far, as of the last batch.
+    /// How long the entry after `applied` has waited so far, as of the last batch.
     waited: Span,
+    applied: Index,
     last_batch: Time,
     next_change: Time,
     next_cycle: Time,
@@ -71,6 +73,7 @@ impl Memory {
             limit: None,
             is_short: false,
             waited: Span(0),
+            applied: Index(0),
             last_batch: Time(0),
             next_change: never_unless(profile.scarce_memory),
             next_cycle: never_unless(profile.defragments),
@@ -105,7 +108,10 @@ impl Memory {
     fn check_wait(&mut self, id: u32, now: Time, replica: &Replica) {
         let gap = now.since(std::mem::replace(&mut self.last_batch, now)).min(BATCH_GAP_MAX);
         let awaits_snapshot = replica.store().snapshot_held_bytes() > 0 || replica.store().are_sessions_shared();
-        let is_waiting = replica.do_entries_wait() && !awaits_snapshot;
+        // One wait can end, and that of a later entry begin, within one batch.
+        let applied = replica.store().applied();
+        let is_same_entry = std::mem::replace(&mut self.applied, applied) == applied;
+        let is_waiting = replica.do_entries_wait() && is_same_entry && !awaits_snapshot;
         self.waited = if is_waiting { Span(self.waited.0 + gap.0) } else { Span(0) };
         if self.waited > WAIT_MAX {
             violated("C-95: every wait for memory ends", id, format!("{:?}", replica.store().memory()));
