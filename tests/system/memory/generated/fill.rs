@@ -53,7 +53,8 @@ pub fn remove_everything(client: &mut Client) {
     let pipeline = client.pipeline();
     for leases in leases.chunks(1_000) {
         for lease in leases {
-            pipeline.submit(Submission::new(Token(0), Request::Write(Command::CloseLease { lease: lease.id })));
+            pipeline
+                .submit(Submission::new(Token(lease.id.0), Request::Write(Command::CloseLease { lease: lease.id })));
         }
         while pipeline.pending() > 0 {
             // A lease may have expired meanwhile.
