@@ -31,7 +31,7 @@ pub enum Fit {
 /// The charges of a leader's entries in flight.
 #[derive(Debug, Default)]
 pub struct Admission {
-    /// The smallest member's memory beside the keys, and the part of it that the history takes.
+    /// The smallest member's memory beside the keys, and the part of it that the history and snapshots hold.
     pub free: u64,
     pub history: u64,
     /// A write of this size fits into the margin, so that keys can be changed and removed however full the store is.

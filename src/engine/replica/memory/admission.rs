@@ -55,7 +55,7 @@ impl Replica {
         }
         // A node can become the leader and get a write before the next batch, so every node sets its memory.
         writes.admission.free = self.memory.binding.store.saturating_sub(self.memory.readings.store.fixed());
-        writes.admission.history = self.memory.readings.store.history;
+        writes.admission.history = self.memory.readings.store.history + self.memory.readings.for_snapshot;
         writes.admission.small = history_min(self.settings.budgets.margin).max(SLICE_KEYS * REMOVAL_BYTES);
     }
 
