@@ -291,6 +291,17 @@ fn an_undo_that_has_stopped_continues_from_its_private_plan_without_the_history_
 }
 
 #[test]
+fn the_partial_plan_of_a_killed_run_is_removed_by_the_next_c154() {
+    let mut scene = Scene::new("undo-partial");
+    let bad = scene.write("app/key", "bad");
+    let files = ["my.plan.4711.partial", "my.plan.mine.partial", "other.plan.4711.partial"];
+    let files = files.map(|name| scene.cluster.dir.join(name));
+    files.iter().for_each(|file| std::fs::write(file, "old values").expect("written"));
+    scene.run(&format!("undo {bad} --plan my.plan --yes"), 0);
+    assert_eq!(files.map(|file| file.exists()), [false, true, true]);
+}
+
+#[test]
 fn an_old_plan_says_that_it_misses_a_later_mistake_that_the_history_does_not_show_c158() {
     let mut scene = Scene::new("undo-old-plan");
     scene.write("app/first", "good");

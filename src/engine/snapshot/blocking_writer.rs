@@ -21,9 +21,12 @@ pub(super) struct BlockingWriter<'a> {
 
 impl<'a> BlockingWriter<'a> {
     pub(super) fn create(disk: &Disk, path: &Path, header: &'a Header) -> Result<Self, SnapshotError> {
-        let mut output = Output::create(disk, path)?;
+        Ok(Self::over(Output::create(disk, path)?, header))
+    }
+
+    pub(super) fn over(mut output: Output, header: &'a Header) -> Self {
         let encoder = Encoder::begin(header, &mut output.next);
-        Ok(Self { output, header, encoder })
+        Self { output, header, encoder }
     }
 
     /// Writes times and authors. Must be called before any changes are written.

@@ -9,6 +9,7 @@ use crate::kv::snapshot::Header;
 use crate::kv::{Restored, Store};
 
 use super::blocking_writer::BlockingWriter;
+use super::output::Output;
 use super::{Backup, SnapshotError, SnapshotLoader, Summary, PREFIX};
 
 /// The result of searching a directory for its newest intact snapshot.
@@ -54,8 +55,12 @@ pub fn load(disk: &Disk, path: &Path) -> Result<Restored, SnapshotError> {
 /// Writes all of `store`, including sessions, to a new file. The store must not be modified meanwhile. The contents are durable when this
 /// returns, but the caller must sync the directory.
 pub fn write(disk: &Disk, path: &Path, header: &Header, store: &Store) -> Result<Summary, SnapshotError> {
+    write_to(Output::create(disk, path)?, header, store)
+}
+
+pub(super) fn write_to(output: Output, header: &Header, store: &Store) -> Result<Summary, SnapshotError> {
     assert_eq!(store.applied(), header.position.id.index, "the position is the state's");
-    let mut blocking_writer = BlockingWriter::create(disk, path, header)?;
+    let mut blocking_writer = BlockingWriter::over(output, header);
     let mut reader = store.reader();
     let pinned = reader.pin();
     blocking_writer.stamps(store.capture_stamps().into_records())?;

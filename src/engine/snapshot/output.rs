@@ -20,7 +20,12 @@ pub(super) struct Output {
 impl Output {
     pub(super) fn create(disk: &Disk, path: &Path) -> Result<Output, SnapshotError> {
         let file = disk.create(path).map_err(SnapshotError::io("create", path))?;
-        Ok(Output { path: path.to_owned(), file, next: Vec::new(), written: 0, unsynced: 0 })
+        Ok(Output::over(file, path))
+    }
+
+    /// Starts writing the empty `file`. Errors name `path`.
+    pub(super) fn over(file: File, path: &Path) -> Output {
+        Output { path: path.to_owned(), file, next: Vec::new(), written: 0, unsynced: 0 }
     }
 
     /// Bytes written so far.

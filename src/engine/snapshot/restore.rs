@@ -19,6 +19,7 @@ use crate::limits;
 use super::backup_file::{self, Part, Verified};
 use super::blocking_writer::BlockingWriter;
 use super::loader::PartialState;
+use super::output::Output;
 use super::reader::SnapshotReader;
 use super::{offline, LogTail, Past, SnapshotError, Summary, Taker, PREFIX};
 
@@ -86,6 +87,19 @@ impl Backup {
     ) -> Result<Backup, SnapshotError> {
         let (header, store) = self.load(apply, &mut |_| {})?;
         offline::write(&self.disk, path, &header, &store)?;
+        Backup::open(&self.disk, path)
+    }
+
+    /// Like [`Backup::apply_log`], but fills the empty file at `path`. Errors of writing call that file `name`.
+    pub fn apply_log_into(
+        &self,
+        path: &Path,
+        name: &Path,
+        apply: fn(&mut Store, &[Entry]) -> Result<(), String>,
+    ) -> Result<Backup, SnapshotError> {
+        let file = self.disk.open(path).map_err(SnapshotError::io("open", path))?;
+        let (header, store) = self.load(apply, &mut |_| {})?;
+        offline::write_to(Output::over(file, name), &header, &store)?;
         Backup::open(&self.disk, path)
     }
 

@@ -1,5 +1,8 @@
 //! Chooses a revision in the history of a backup, and reads the keys that the backup had then (C-156).
 
+use std::fs::{File, OpenOptions};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use engine::disk::Disk;
@@ -34,8 +37,12 @@ enum Contents {
     Etcd(ForeignState),
 }
 
-/// A private directory that is removed with its files.
-struct Temporary(PathBuf);
+/// A private file without a name, so that not even a killed process leaves its contents behind.
+struct Temporary {
+    file: File,
+    /// The name under which it was created, for error messages.
+    former_name: PathBuf,
+}
 
 impl Chosen {
     /// Finds a point in a backup's history. Without a point, chooses the last revision.
@@ -67,8 +74,8 @@ impl PastKeys {
         }
         let mut backup = Backup::open(&disk, path)?;
         let converted = backup.log().map(|_| Temporary::create(scratch)).transpose()?;
-        if let Some(Temporary(dir)) = &converted {
-            backup = backup.apply_log(&dir.join("converted"), replica::replay)?;
+        if let Some(converted) = &converted {
+            backup = backup.apply_log_into(&converted.path(), &converted.former_name, replica::replay)?;
         }
         let chosen = Chosen::of(backup.past(), point)?;
         Ok(PastKeys { chosen, contents: Contents::Backup(backup), _converted: converted })
@@ -129,19 +136,19 @@ impl PastKeys {
 }
 
 impl Temporary {
-    fn create(parent: &Path) -> Result<Temporary, RestoreError> {
-        use std::os::unix::fs::DirBuilderExt as _;
-        let dir = parent.join(format!("raftkv-backup-{}", std::process::id()));
+    fn create(dir: &Path) -> Result<Temporary, RestoreError> {
+        let name = dir.join(format!("raftkv-backup-{}.partial", std::process::id()));
         // In a container, an interrupted run may have had the same process id.
-        let _ = std::fs::remove_dir_all(&dir);
-        std::fs::DirBuilder::new().mode(0o700).create(&dir).map_err(RestoreError::io("create", &dir))?;
-        Ok(Temporary(dir))
+        let _ = std::fs::remove_file(&name);
+        let created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&name);
+        let file = created.map_err(RestoreError::io("create", &name))?;
+        std::fs::remove_file(&name).map_err(RestoreError::io("remove", &name))?;
+        Ok(Temporary { file, former_name: name })
     }
-}
 
-impl Drop for Temporary {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
+    /// The path at which this process can open the file again.
+    fn path(&self) -> PathBuf {
+        format!("/proc/self/fd/{}", self.file.as_raw_fd()).into()
     }
 }
 
@@ -175,11 +182,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_files_of_a_killed_run_with_the_same_process_id_are_replaced() {
-        let parent = tempfile::tempdir().expect("a directory");
-        let killed = Temporary::create(parent.path()).expect("it is created");
-        std::fs::write(killed.0.join("converted"), "old").expect("written");
-        let next = Temporary::create(parent.path()).expect("it is created again");
-        assert!(!next.0.join("converted").exists());
+    fn a_temporary_file_has_no_name_that_a_kill_could_leave_behind() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let temporary = Temporary::create(dir.path()).expect("it is created");
+        std::fs::write(temporary.path(), "private").expect("written");
+        assert_eq!(std::fs::read(temporary.path()).expect("read"), b"private");
+        assert_eq!(std::fs::read_dir(dir.path()).expect("listed").count(), 0);
     }
 }

@@ -13,8 +13,10 @@
 //! lease), the key's length (4), the key and the value.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, BufWriter, ErrorKind, Read, Seek as _, SeekFrom, Write as _};
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
@@ -192,8 +194,7 @@ impl Place {
         let mut name = self.path()?.as_os_str().to_owned();
         name.push(format!(".{}.partial", std::process::id()));
         let path = PathBuf::from(name);
-        // In a container, an interrupted run may have had the same process id.
-        let _ = std::fs::remove_file(&path);
+        remove_partial_files(self.path()?);
         let created = DirBuilder::new().recursive(true).mode(0o700).create(directory_of(&path));
         let file =
             created.and_then(|()| OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path));
@@ -378,6 +379,21 @@ impl SavedPlan {
             round_bytes: 0,
             round_writes: 0,
         })
+    }
+}
+
+/// Removes the files of runs that were killed while they saved this plan, because those hold old values. A run that is
+/// still saving the same plan then fails before its first write.
+fn remove_partial_files(plan: &Path) {
+    let is_partial = |name: &OsStr| {
+        let rest = name.as_bytes().strip_prefix(plan.file_name()?.as_bytes())?;
+        let process_id = rest.strip_prefix(b".")?.strip_suffix(b".partial")?;
+        Some(!process_id.is_empty() && process_id.iter().all(u8::is_ascii_digit))
+    };
+    for entry in std::fs::read_dir(directory_of(plan)).into_iter().flatten().flatten() {
+        if is_partial(&entry.file_name()) == Some(true) {
+            let _ = std::fs::remove_file(entry.path());
+        }
     }
 }
 
