@@ -158,6 +158,26 @@ fn a_removed_prefix_is_found_in_the_log_and_returns_and_that_can_be_undone_too_c
 }
 
 #[test]
+fn a_repeated_undo_succeeds_as_long_as_every_key_is_back_c154() {
+    let mut scene = Scene::new("undo-repeated");
+    scene.write_all(&keys("app/", 300), "v", Ttl::Forever);
+    scene.write_all(&["app/cached".to_owned()], "v", Ttl::For(3_600_000));
+    scene.write("/claim", r#"{"apiVersion":"v1","metadata":{}}"#);
+    let marked = scene.write("/claim", r#"{"apiVersion":"v1","metadata":{"deletionTimestamp":"now"}}"#);
+    scene.client.remove(b"/claim").expect("removed");
+    let removal = scene.remove_app();
+
+    let undo = format!("undo {}..{removal} --yes", marked.next());
+    scene.run(&undo, 0);
+    for repeated in [&undo, &format!("undo --all --to {marked} --yes")] {
+        assert!(scene.run(repeated, 0).contains("nothing to undo: no key differs"));
+    }
+    scene.write("app/00001", "later");
+    scene.write_all(&["app/00299".to_owned(), "app/cached".to_owned()], "v", Ttl::For(600_000));
+    assert_eq!(scene.run(&undo, 4).matches("changed since").count(), 3);
+}
+
+#[test]
 fn a_prefix_becomes_what_it_was_at_a_time_in_one_revision_c153() {
     let mut scene = Scene::new("undo-time");
     scene.write("app/changed", "good");

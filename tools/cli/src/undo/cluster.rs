@@ -46,6 +46,7 @@ pub(super) trait Cluster {
     /// Returns the leases that have a name, by that name.
     fn named_leases(&mut self) -> Result<BTreeMap<u64, SessionId>, Report>;
     fn get_all(&mut self, keys: &[&[u8]]) -> Vec<Result<Option<Entry>, Error>>;
+    fn expiries(&mut self, keys: &[&[u8]]) -> Vec<Result<Option<KeyExpiry>, Error>>;
     /// Executes transactions in order. Each result is the revision, or `None` if the conditions have not held.
     fn transact_all(&mut self, transactions: &mut [TransactionBuilder]) -> Vec<Result<Option<Index>, Error>>;
 }
@@ -215,8 +216,16 @@ impl Cluster for Remote<'_> {
             ReplyBody::Value(found) => Some(Some(owned(found))),
             _ => None,
         };
-        let or_missing = |error: Error| if error.status == Status::NotFound { Ok(None) } else { Err(error) };
         let results = self.call_all(keys.iter().map(|key| Request::Get { key }), take);
+        results.into_iter().map(|result| result.or_else(or_missing)).collect()
+    }
+
+    fn expiries(&mut self, keys: &[&[u8]]) -> Vec<Result<Option<KeyExpiry>, Error>> {
+        let take = |reply: &Reply<'_>| match reply.body {
+            ReplyBody::KeyEnd(expiry) => Some(Some(expiry)),
+            _ => None,
+        };
+        let results = self.call_all(keys.iter().map(|key| Request::GetEnd { key }), take);
         results.into_iter().map(|result| result.or_else(or_missing)).collect()
     }
 
@@ -227,6 +236,10 @@ impl Cluster for Remote<'_> {
             _ => None,
         })
     }
+}
+
+fn or_missing<T>(error: Error) -> Result<Option<T>, Error> {
+    (error.status == Status::NotFound).then_some(None).ok_or(error)
 }
 
 pub(super) fn owned(versioned: &Versioned<'_>) -> Entry {

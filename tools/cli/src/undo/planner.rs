@@ -9,11 +9,14 @@ use client::{Expiry, Index, Span};
 use super::backup::{BackupError, OpenBackup};
 use super::cluster::{Change, Stored};
 use super::plan::Spool;
-use super::rules::{Rules, Skip, Wanted};
+use super::rules::{self, Rules, Skip, Wanted};
 use super::target::{Form, Run, Target};
 use super::{failed, kubernetes, Undo};
 use crate::report::Report;
 use crate::{exit, history, text};
+
+/// The most keys whose current state is read at once.
+const READS_MAX: usize = 256;
 
 pub(super) struct Planner<'u, 'a> {
     undo: &'u mut Undo<'a>,
@@ -103,6 +106,7 @@ impl<'u, 'a> Planner<'u, 'a> {
                 let page = self.undo.cluster.changes(span).map_err(failed)?;
                 next = (page.skip > 0).then_some(Span { skip: page.skip, ..span });
                 self.spool.totals.has_hidden |= page.has_hidden;
+                let mut complete = Vec::new();
                 for change in page.changes.into_iter().filter(|change| selection.includes(&change.key)) {
                     let changed = match open.remove(&change.key) {
                         Some(earlier) => earlier.followed_by(change),
@@ -113,16 +117,41 @@ impl<'u, 'a> Planner<'u, 'a> {
                     if changed.change.latest > up_to && position + 1 < runs.len() {
                         open.insert(changed.change.key.clone(), changed);
                     } else {
-                        self.revert_key(changed)?;
+                        complete.push(changed);
                     }
                 }
+                self.revert_keys(complete)?;
             }
         }
-        open.into_values().try_for_each(|changed| self.revert_key(changed))
+        self.revert_keys(open.into_values().collect())
     }
 
-    fn revert_key(&mut self, Changed { change, interrupted_at }: Changed) -> Result<(), Report> {
-        let Change { key, before, after, latest } = change;
+    /// Reads the keys that have changed after their run, because an earlier undo may have brought them back.
+    fn revert_keys(&mut self, all: Vec<Changed>) -> Result<(), Report> {
+        let mut all = all.into_iter().peekable();
+        while all.peek().is_some() {
+            let part: Vec<Changed> = all.by_ref().take(READS_MAX).collect();
+            let superseded = part.iter().filter(|changed| changed.is_superseded());
+            let keys: Vec<&[u8]> = superseded.map(|changed| &*changed.change.key).collect();
+            let entries = self.undo.cluster.get_all(&keys);
+            let mut reads = entries.into_iter().zip(self.undo.cluster.expiries(&keys));
+            for changed in part {
+                let mut current = None;
+                if changed.is_superseded() {
+                    let (entry, expiry) = reads.next().expect("each such key was read");
+                    let found = entry.map_err(failed)?.zip(expiry.map_err(failed)?);
+                    current = found.map(|(entry, expiry)| Stored { entry, expiry });
+                }
+                self.revert_key(changed, current)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// `current` is the state of a key that is [superseded](Changed::is_superseded).
+    fn revert_key(&mut self, changed: Changed, current: Option<Stored>) -> Result<(), Report> {
+        let is_superseded = changed.is_superseded();
+        let Changed { change: Change { key, before, after, latest }, interrupted_at } = changed;
         let now_ms = self.undo.cluster.now_ms();
         let wanted = before.stored.map(|Stored { entry, expiry }| Wanted {
             value: entry.value,
@@ -131,7 +160,11 @@ impl<'u, 'a> Planner<'u, 'a> {
             expiry: expiry.ends,
             deadline_ms: if expiry.left_ms == 0 { 0 } else { now_ms.saturating_add(expiry.left_ms) },
         });
-        let changed_at = Some(latest).filter(|latest| *latest > after.since).or(interrupted_at);
+        if is_superseded && rules::is_back(self.undo.cluster, &key, wanted.as_ref(), current.as_ref())? {
+            self.undo.view.looked_at();
+            return Ok(());
+        }
+        let changed_at = is_superseded.then_some(latest).or(interrupted_at);
         self.decide(&key, wanted, after.stored, changed_at)
     }
 
@@ -217,12 +250,12 @@ impl<'u, 'a> Planner<'u, 'a> {
     ) -> Result<(), Report> {
         let Undo { cluster, view, selection, .. } = self.undo;
         view.looked_at();
-        let old = wanted.as_ref().map(|wanted| (&wanted.value, wanted.expiry));
-        let new = present.as_ref().map(|present| (&present.entry.value, present.expiry.ends));
-        if old == new || !selection.includes(key) {
+        if !selection.includes(key) || rules::is_back(*cluster, key, wanted.as_ref(), present.as_ref())? {
             return Ok(());
         }
-        let is_object = old.into_iter().chain(new).any(|(value, _)| kubernetes::is_object(key, value));
+        let old = wanted.as_ref().map(|wanted| &wanted.value);
+        let new = present.as_ref().map(|present| &present.entry.value);
+        let is_object = old.into_iter().chain(new).any(|value| kubernetes::is_object(key, value));
         let write = match changed_at {
             Some(revision) => Err(Skip::ChangedSince(revision)),
             None => self.rules.write(*cluster, key, wanted, present.as_ref())?,
@@ -246,6 +279,11 @@ impl<'u, 'a> Planner<'u, 'a> {
 }
 
 impl Changed {
+    /// Whether the key has changed again after the undone revisions.
+    fn is_superseded(&self) -> bool {
+        self.change.latest > self.change.after.since
+    }
+
     /// An object that the deletion of its namespace has neither removed nor marked was changed by someone else.
     fn during_deletion(change: Change) -> Changed {
         let after = change.after.stored.as_ref();

@@ -11,6 +11,9 @@ use super::plan::{Lifetime, Write};
 use super::{failed, UndoArgs};
 use crate::report::Report;
 
+/// A key returns with the rest of its TTL, which moves its deadline by the duration of a few requests.
+const DEADLINE_TOLERANCE_MS: u64 = 2_000;
+
 /// The reason why an undo leaves a key as it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Skip {
@@ -168,4 +171,29 @@ impl Skip {
         };
         (name, words.to_owned())
     }
+}
+
+/// Whether a key is already as an undo would leave it.
+pub(super) fn is_back(
+    cluster: &mut dyn Cluster,
+    key: &[u8],
+    wanted: Option<&Wanted>,
+    present: Option<&Stored>,
+) -> Result<bool, Report> {
+    let (Some(wanted), Some(Stored { entry, expiry })) = (wanted, present) else {
+        return Ok(wanted.is_none() && present.is_none());
+    };
+    let expires_alike = match (wanted.expiry, expiry.ends) {
+        (old, new) if old == new => true,
+        (Expiry::At(_), Expiry::At(_)) => {
+            let deadline_ms = cluster.now_ms().saturating_add(expiry.left_ms);
+            deadline_ms.abs_diff(wanted.deadline_ms) <= DEADLINE_TOLERANCE_MS
+        }
+        (old, new) => old.lease().is_some() && old.lease() == new.lease(),
+    };
+    if !expires_alike || wanted.value == entry.value {
+        return Ok(expires_alike);
+    }
+    let returns_unmarked = kubernetes::is_marked(key, &wanted.value);
+    Ok(returns_unmarked && kubernetes::before_mark(cluster, key, wanted.revision)?.as_ref() == Some(&entry.value))
 }

@@ -374,7 +374,7 @@ impl Model<'_> {
         if first.exit.is_none() || first.was_continued || !was_alone {
             return;
         }
-        self.world.writers_percent = 0;
+        let had_writers = std::mem::take(&mut self.world.writers_percent) > 0;
         self.world.requests_left = u64::MAX;
         // An undo that removes a namespace is itself the last deletion, and one that takes time moves a relative time.
         let is_same =
@@ -383,6 +383,10 @@ impl Model<'_> {
         self.findings.reached.insert("a repetition");
         if is_same && self.world.moments.len() > second.first_moment {
             self.report("a repeated undo changes nothing", "", &second);
+        }
+        // Writers may have compacted the history or let time pass, which changes no key.
+        if is_same && !had_writers && first.exit == Some(0) && second.exit != Some(0) {
+            self.report("a repeated success is a success", "", &second);
         }
     }
 

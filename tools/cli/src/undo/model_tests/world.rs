@@ -374,6 +374,14 @@ impl Cluster for World {
         keys.iter().map(|key| self.request(key).map(|()| self.store.get(key).as_ref().map(owned))).collect()
     }
 
+    fn expiries(&mut self, keys: &[&[u8]]) -> Vec<Result<Option<client::KeyExpiry>, Error>> {
+        let expiry = |key: &&[u8]| {
+            self.request(key)?;
+            Ok(self.range(key, &[*key, &[0]].concat()).pop().map(|(_, stored)| stored.expiry))
+        };
+        keys.iter().map(expiry).collect()
+    }
+
     fn transact_all(&mut self, transactions: &mut [TransactionBuilder]) -> Vec<Result<Option<Index>, Error>> {
         let transact = |builder: &mut TransactionBuilder| {
             self.request(b"")?;
