@@ -593,6 +593,20 @@ fn a_namespace_returns_alone_with_a_revision_for_each_object_c155() {
 }
 
 #[test]
+fn the_preview_names_what_a_revert_or_a_removal_of_an_object_leaves_undone_c155() {
+    let mut scene = Scene::new("undo-caveats");
+    let service = |kind: &str, finalizers: &str| {
+        format!(r#"{{"apiVersion":"v1","kind":"Service","metadata":{{{finalizers}}},"spec":{{"type":"{kind}"}}}}"#)
+    };
+    let key = "/registry/services/specs/shop/web";
+    let created = scene.write(key, &service("LoadBalancer", r#""finalizers":["cleanup"]"#));
+    assert!(scene.run(&format!("undo {created} --dry-run"), 0).contains("without running its finalizers"));
+    let changed = scene.write(key, &service("ClusterIP", ""));
+    assert!(scene.run(&format!("undo {changed} --dry-run"), 0).contains("has given up a node port"));
+    assert!(!scene.run(&format!("undo {created}..{changed} --dry-run"), 0).contains("finalizers"));
+}
+
+#[test]
 fn an_unencrypted_object_does_not_return_among_encrypted_ones_unless_it_is_asked_for_c155() {
     let mut scene = Scene::new("undo-unencrypted");
     let [secret, pod] = ["/registry/secrets/shop/old", "/registry/pods/shop/web"];

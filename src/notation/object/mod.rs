@@ -81,6 +81,12 @@ impl Object {
         self.0.get("metadata").and_then(|metadata| metadata.get(field)).is_some_and(|value| !value.is_null())
     }
 
+    /// The `status.phase` of an object that is a Namespace.
+    pub fn namespace_phase(&self) -> Option<&str> {
+        // Protobuf has the numbers of those fields.
+        ["/status/phase", "/3/1"].into_iter().find_map(|path| self.0.pointer(path)?.as_str())
+    }
+
     /// Whether this is a Secret whose hidden parts differ from those of `other`.
     pub fn has_other_secrets_than(&self, other: &Object) -> bool {
         self.is("", "Secret") && SECRET_PARTS.iter().any(|part| self.0.pointer(part) != other.0.pointer(part))

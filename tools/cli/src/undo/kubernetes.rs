@@ -16,11 +16,16 @@ use crate::{exit, text};
 
 /// The default of the API server's `--etcd-prefix`.
 const ROOT: &[u8] = b"/registry/";
-/// A namespace's `status.phase` while it is being deleted, in protobuf and in JSON.
+/// A namespace's `status.phase` while it is being deleted, in protobuf and in JSON. This is searched for only in a
+/// value that cannot be decoded, because an annotation may have the same bytes.
 const TERMINATING: [&[u8]; 2] = [b"\x0a\x0bTerminating", b"\"phase\":\"Terminating\""];
 
 pub(super) const UNDER_WAY: &str =
     "the namespace is still being deleted; objects that go missing after this undo need --to";
+const REVERTED_SERVICE: &str =
+    "if a Service has given up a node port or a load balancer, that port may be taken, and that load balancer stays deleted";
+const NO_FINALIZERS: &str =
+    "an object is removed without running its finalizers, so its contents, volume or load balancer may stay behind";
 /// The things outside its record that an object of an API group and a kind depends on.
 const CAVEATS: [(&str, &str, &str); 5] = [
     ("", "Service", "a Service's node port and cluster IP were released, and another Service may have them now; its load balancer stays deleted"),
@@ -143,8 +148,12 @@ pub(super) fn is_lease(key: &[u8], value: &[u8]) -> bool {
 pub(super) fn is_marked(key: &[u8], value: &[u8]) -> bool {
     let is_namespace = key.starts_with(b"/") && key.rsplit(|byte| *byte == b'/').nth(1) == Some(b"namespaces");
     let has = |mark: &&[u8]| value.windows(mark.len()).any(|window| window == *mark);
-    is_namespace && TERMINATING.iter().any(has)
-        || decode(key, value).is_some_and(|object| object.has_metadata("deletionTimestamp"))
+    match decode(key, value) {
+        Some(object) => {
+            object.has_metadata("deletionTimestamp") || is_namespace && object.namespace_phase() == Some("Terminating")
+        }
+        None => is_namespace && TERMINATING.iter().any(has),
+    }
 }
 
 /// Returns the last value without a mark of the object that is marked at `revision`, if the history has it.
@@ -182,6 +191,16 @@ pub(super) fn caveats(value: &[u8], is_namespace: bool) -> Vec<&'static str> {
     of_kind
         .chain(alone.into_iter().filter(|(applies, _)| *applies && !is_namespace).map(|(_, caveat)| caveat))
         .collect()
+}
+
+/// Names what is left undone when an existing object is removed, or else reverted, without the API server.
+pub(super) fn caveat_of_existing(value: &[u8], is_removed: bool) -> Option<&'static str> {
+    let object = Object::decode(value)?;
+    if !is_removed {
+        return object.is("", "Service").then_some(REVERTED_SERVICE);
+    }
+    let has_contents = object.is("", "Namespace") || object.is("apiextensions.k8s.io", "CustomResourceDefinition");
+    (has_contents || object.has_metadata("finalizers")).then_some(NO_FINALIZERS)
 }
 
 /// An API server's keys begin with a slash. Other clients may store manifests too, but no controller acts on those.
@@ -267,6 +286,18 @@ mod tests {
             assert_eq!(root(Some(prefix.as_bytes())), b"/a/b/", "{prefix}");
         }
         assert_eq!([root(None), root(Some(b"/"))], [ROOT, b"/"]);
+    }
+
+    #[test]
+    fn an_annotation_does_not_make_a_namespace_terminating_c155() {
+        let field = |number: u8, bytes: &[u8]| [&[number << 3 | 2, bytes.len() as u8], bytes].concat();
+        let annotation = [field(1, b"applied"), field(2, br#"{"status":{"phase":"Terminating"}}"#)].concat();
+        let kind = field(1, &[field(1, b"v1"), field(2, b"Namespace")].concat());
+        for (phase, is_terminating) in [("Active", false), ("Terminating", true)] {
+            let object = [field(1, &field(12, &annotation)), field(3, &field(1, phase.as_bytes()))].concat();
+            let value = [&b"k8s\0"[..], &kind, &field(2, &object)].concat();
+            assert_eq!(is_marked(b"/registry/namespaces/shop", &value), is_terminating, "{phase}");
+        }
     }
 
     #[test]

@@ -268,8 +268,14 @@ impl<'u, 'a> Planner<'u, 'a> {
             }
             Ok(write) => {
                 self.spool.totals.is_one_by_one |= is_object;
-                if let Some(value) = write.value.as_ref().filter(|_| is_object && present.is_none()) {
-                    self.caveats.extend(kubernetes::caveats(value, selection.namespace.is_some()));
+                match (&present, &write.value) {
+                    (None, Some(value)) if is_object => {
+                        self.caveats.extend(kubernetes::caveats(value, selection.namespace.is_some()));
+                    }
+                    (Some(Stored { entry, .. }), value) if is_object => {
+                        self.caveats.extend(kubernetes::caveat_of_existing(&entry.value, value.is_none()));
+                    }
+                    _ => {}
                 }
                 view.planned_write(&write)?;
                 self.spool.push(&write)
