@@ -127,6 +127,23 @@ impl Signals {
     /// Blocks SIGTERM, SIGINT and SIGHUP for this thread and those that it starts, and ignores SIGPIPE. Call before any thread
     /// is started.
     pub fn block() -> Signals {
+        let signals = Signals::new();
+        change_mask(libc::SIG_BLOCK, &signals.set);
+        // SAFETY: the call takes no pointers, and no handler is installed for this signal.
+        unsafe { libc::signal(libc::SIGPIPE, libc::SIG_IGN) };
+        signals
+    }
+
+    /// Starts a thread that never receives these signals. A thread that starts before [`Signals::block`] and may outlive
+    /// that call needs this, because it would otherwise run the handlers of [`exit_on_signals`] for a running server.
+    pub fn spawn_blocked(run: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
+        let before = change_mask(libc::SIG_BLOCK, &Signals::new().set);
+        let started = std::thread::Builder::new().spawn(run);
+        change_mask(libc::SIG_SETMASK, &before);
+        started.map(drop)
+    }
+
+    fn new() -> Signals {
         let mut set = MaybeUninit::<libc::sigset_t>::uninit();
         // SAFETY: `sigemptyset` initialises the set before anything reads it; all pointers are valid for their calls.
         let set = unsafe {
@@ -134,8 +151,6 @@ impl Signals {
             libc::sigaddset(set.as_mut_ptr(), libc::SIGTERM);
             libc::sigaddset(set.as_mut_ptr(), libc::SIGINT);
             libc::sigaddset(set.as_mut_ptr(), libc::SIGHUP);
-            libc::pthread_sigmask(libc::SIG_BLOCK, set.as_ptr(), std::ptr::null_mut());
-            libc::signal(libc::SIGPIPE, libc::SIG_IGN);
             set.assume_init()
         };
         Signals { set }
@@ -158,6 +173,14 @@ impl Signals {
         assert_eq!(error, 0, "sigwait fails only for an invalid set");
         signal
     }
+}
+
+/// Changes this thread's signal mask, and returns the previous one.
+fn change_mask(how: libc::c_int, set: &libc::sigset_t) -> libc::sigset_t {
+    let mut before = *set;
+    // SAFETY: both sets are initialised, and valid for the call.
+    unsafe { libc::pthread_sigmask(how, set, &mut before) };
+    before
 }
 
 /// Makes [`Signals::wait_for_shutdown`] return. Any thread may call this.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use client::Address;
 use protocol::format::Member;
+use raftkv::system::Signals;
 
 use super::{missing, ConfigError};
 
@@ -77,7 +78,7 @@ fn ask_each<'a, T: Send + 'static>(
     for (position, address) in addresses.enumerate() {
         let (sender, ask, address) = (sender.clone(), ask.clone(), address.to_owned());
         let answer = move || drop(sender.send((position, ask(&address))));
-        if std::thread::Builder::new().spawn(answer.clone()).is_err() {
+        if Signals::spawn_blocked(answer.clone()).is_err() {
             answer();
         }
     }
@@ -166,5 +167,21 @@ mod tests {
         };
         let answers = ask_each(["dead:1", "own:1"].into_iter(), ask, |is_own| *is_own);
         assert_eq!(answers, BTreeMap::from([(1, true)]));
+    }
+
+    #[test]
+    fn a_lookup_that_outlives_the_start_takes_no_signal_from_the_server() {
+        use rustix::process::Signal;
+
+        fn blocked() -> u64 {
+            let status = std::fs::read_to_string("/proc/thread-self/status").expect("the thread's status");
+            let mask = status.lines().find_map(|line| line.strip_prefix("SigBlk:")).expect("the mask");
+            u64::from_str_radix(mask.trim(), 16).expect("a hexadecimal number")
+        }
+        let before = blocked();
+        let bits = [Signal::HUP, Signal::INT, Signal::TERM].map(|signal| 1_u64 << (signal.as_raw() - 1));
+        let answers = ask_each(["dead:1"].into_iter(), |_| blocked(), |_| true);
+        assert_eq!(answers[&0], before | bits.iter().sum::<u64>());
+        assert_eq!(blocked(), before, "a node that waits for a name can still be stopped");
     }
 }
