@@ -230,7 +230,9 @@ impl Replica {
     /// Hands the leadership over, because the successor must remove this node (C-35). Returns why it is not removed
     /// now.
     fn step_aside(&mut self, now: Time) -> NotChanged {
-        self.hand_over(now);
+        if self.would_leave_quorum(now) {
+            self.hand_over(now);
+        }
         match self.raft() {
             Some(raft) if raft.configuration().voters.len() == 1 => NotChanged::LeadsAlone,
             Some(raft) if self.is_handing_over() || raft.awaits_first_replies(now) => NotChanged::Busy,

@@ -38,6 +38,7 @@ impl Replica {
             MemberChange::Remove { node, incarnation } if self.leads_as(node, incarnation) => {
                 let can_go = self.raft().is_some_and(|raft| raft.successors(now).next().is_some());
                 match change.is_rehearsal {
+                    _ if can_go && !self.would_leave_quorum(now) => Err(self.lack_of_quorum(now)),
                     _ if !can_go && self.raft().is_some_and(|raft| raft.awaits_first_replies(now)) => {
                         Err(NotChanged::Busy)
                     }
@@ -238,7 +239,7 @@ impl Replica {
         }
         self.check_membership(&next)?;
         if !raft.would_have_quorum(now, &next) {
-            return Err(if raft.awaits_first_replies(now) { NotChanged::Busy } else { NotChanged::NoQuorum });
+            return Err(self.lack_of_quorum(now));
         }
         if change.is_rehearsal {
             return Ok(None);
@@ -281,6 +282,24 @@ impl Replica {
 
     fn leads_as(&self, node: NodeId, incarnation: Incarnation) -> bool {
         (node, incarnation) == (self.settings.id, self.settings.incarnation) && self.raft().is_some_and(Raft::is_leader)
+    }
+
+    /// Leader: whether the other voters would have a quorum after its removal. Its successor would otherwise refuse the
+    /// removal, so the transfer would be in vain.
+    pub(super) fn would_leave_quorum(&self, now: Time) -> bool {
+        self.raft().is_some_and(|raft| {
+            let mut next = Membership::clone(raft.configuration());
+            remove_member(&mut next, self.settings.id, true);
+            raft.would_have_quorum(now, &next)
+        })
+    }
+
+    /// Why a change without a quorum is refused. A new leader may merely not have heard from all voters yet.
+    fn lack_of_quorum(&self, now: Time) -> NotChanged {
+        match self.raft().is_some_and(|raft| raft.awaits_first_replies(now)) {
+            true => NotChanged::Busy,
+            false => NotChanged::NoQuorum,
+        }
     }
 
     /// Starts the removal of this node, the leader, by transferring leadership. The new leader removes it when the client retries.

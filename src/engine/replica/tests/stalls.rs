@@ -59,6 +59,19 @@ fn an_idle_cluster_finds_a_hung_disk_and_does_not_rely_on_it_c175() {
 }
 
 #[test]
+fn a_leader_that_is_needed_beside_a_hung_disk_refuses_its_own_removal_c175() {
+    let mut rig = Rig::led(3);
+    rig.disk_held.insert(1);
+    rig.pass_ms(DISK_PROBE_MS + SYNC_OVERDUE_MS + 100);
+    for is_rehearsal in [true, false] {
+        let change = MemberChange::Remove { node: NodeId(0), incarnation: Incarnation(100) };
+        rig.ask(0, Request::Change { reply_to: reply_to(1), change: Change { change, is_rehearsal } });
+        assert_eq!(rig.take_done(), [Completion::Changed { reply_to: reply_to(1), result: Err(NotChanged::NoQuorum) }]);
+        assert!(!rig.replicas[0].is_handing_over());
+    }
+}
+
+#[test]
 fn a_stall_of_the_majority_is_reported_but_held_against_nobody_c175() {
     let mut rig = Rig::led(3);
     rig.disk_held.extend([1, 2]);
