@@ -640,6 +640,10 @@ impl Machine {
         self.last_request.0 += 1;
         let request = self.last_request;
         let connection = self.endpoints.connection(target);
+        operation.forget_redirect_to(target);
+        if operation.origin == Origin::Own(Own::OpenSession) {
+            self.unnumbered.iter_mut().for_each(|waiting| waiting.forget_redirect_to(target));
+        }
         operation.attempts += 1;
         operation.endpoint = Some(target);
         operation.attempt = Some((connection, now));

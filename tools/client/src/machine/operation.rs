@@ -71,6 +71,13 @@ impl Operation {
         }
     }
 
+    /// Forgets a redirect that is being followed. If the leader is too slow, the error must not say that it does not lead.
+    pub(super) fn forget_redirect_to(&mut self, target: EndpointId) {
+        if self.reason == Reason::NotLeader && self.leader == Some(target) {
+            (self.reason, self.cause, self.endpoint) = (Reason::None, Cause::Deadline, Some(target));
+        }
+    }
+
     /// Returns whether the operation is safe to retry even if an earlier attempt was executed.
     pub(super) fn may_repeat(&self) -> bool {
         self.kind != Kind::Write || self.number.is_some()

@@ -136,6 +136,16 @@ fn a_leader_that_cannot_be_reached_is_named_in_the_end() {
 }
 
 #[test]
+fn a_slow_leader_is_not_blamed_for_the_redirect_that_led_to_it() {
+    let mut rig = Rig::new();
+    let sent = rig.sent(Kind::Write);
+    let leader = connect(&rig.redirect(sent, "b:1"));
+    send(&rig.step(Input::Connected(leader)));
+    let end = failure(&rig.wait());
+    assert_eq!((end.status, end.reason, end.endpoint), (Status::Unknown, Reason::None, Some(leader.endpoint)));
+}
+
+#[test]
 fn nodes_that_point_at_each_other_are_asked_ever_more_slowly_until_the_deadline() {
     let mut rig = Rig::new();
     let mut redirects = 0;
