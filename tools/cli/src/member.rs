@@ -7,7 +7,7 @@ use client::{Address, Client};
 use health::{Kind, Voters};
 use protocol::format::Member;
 use protocol::members::{MemberAction, MemberChange, MemberState, Members, Vote, WaitingNode};
-use protocol::reply::Role;
+use protocol::reply::{Effect, Role};
 use protocol::NodeId;
 use serde_json::{json, Value};
 
@@ -35,7 +35,7 @@ pub(crate) fn run(
         MemberVerb::Check { ids_below } => return check(client, globals, *ids_below),
         MemberVerb::Lead { node } => {
             let subject = node.map_or_else(|| "lead".to_owned(), |node| format!("node {node}"));
-            let leader = client.lead(node.map(NodeId)).map_err(|error| Report::of(&error, &subject))?;
+            let leader = client.lead(node.map(NodeId)).map_err(|error| failed(&error, &subject))?;
             output::applied(&match globals.output {
                 Output::Json => json!({ "leader": leader.0 }).to_string(),
                 Output::Text => format!("node {leader} leads"),
@@ -55,6 +55,15 @@ pub(crate) fn run(
         }
     }
     Ok(ExitCode::from(exit::DONE))
+}
+
+/// Reports a failed change of the members or the leader. No key shows whether such a change was made.
+fn failed(error: &client::Error, subject: &str) -> Report {
+    let report = Report::of(error, subject);
+    if report.effect != Effect::Unknown {
+        return report;
+    }
+    report.with_hint("`raftkv member list` shows whether the change was made; slow disks need a longer --timeout")
 }
 
 /// Fails if a member's id is `ids_below` or higher.
@@ -282,7 +291,7 @@ fn admit(
     let (client_address, peer_address) = (&*member.client_address, &*member.peer_address);
     let action = MemberAction::Admit { is_to_vote, client_address, peer_address };
     let change = MemberChange { action, is_rehearsal, node: member.id, incarnation: member.incarnation };
-    client.change_members(change).map_err(|error| Report::of(&error, &format!("node {id}")))?;
+    client.change_members(change).map_err(|error| failed(&error, &format!("node {id}")))?;
     if is_rehearsal {
         return print_dry_run(globals, id, "can be admitted", &cluster, Some(is_to_vote));
     }
@@ -354,7 +363,7 @@ fn change(
         check_reachable(&cluster.members, id, [client_address, peer_address])?;
     }
     let change = MemberChange { action, is_rehearsal, node: state.member.id, incarnation: state.member.incarnation };
-    client.change_members(change).map_err(|error| Report::of(&error, &format!("node {id}")))?;
+    client.change_members(change).map_err(|error| failed(&error, &format!("node {id}")))?;
     if is_rehearsal {
         let (what, votes) = match change.action {
             MemberAction::Remove => ("can be removed", Some(false)),
@@ -444,6 +453,22 @@ mod tests {
     #[test]
     fn only_voters_connected_to_the_leader_count() {
         assert_eq!([3, 2, 1].map(|heard| cluster("db", heard).tolerated()), [Some(1), Some(0), None]);
+    }
+
+    #[test]
+    fn an_unknown_outcome_is_looked_up_in_the_member_list() {
+        let error = client::Error {
+            status: protocol::reply::Status::Unknown,
+            reason: protocol::reply::Reason::None,
+            effect: Effect::Unknown,
+            cause: client::Cause::Deadline,
+            leader: None,
+            endpoint: None,
+            message: String::new(),
+            attempts: 1,
+            more: client::More::Nothing,
+        };
+        assert!(failed(&error, "node 1").hint.starts_with("`raftkv member list`"));
     }
 
     #[test]
