@@ -380,7 +380,7 @@ impl FrontEnd {
             return Err(Step::Limited);
         }
         match parsed {
-            Ok(Parsed::Needs(len)) => return Err(Step::Needs(len)),
+            Ok(Parsed::Needs(len)) => Err(Step::Needs(len)),
             Ok(Parsed::Command(arguments, len)) => {
                 call.following = &bytes[len..];
                 call.run(arguments, len)

@@ -178,6 +178,7 @@ pub fn json(Rewound { ended_keys, .. }: Rewound, last: Index) -> Value {
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "the test looks at real files")]
 mod tests {
     use super::*;
 

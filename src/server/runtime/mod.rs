@@ -252,7 +252,7 @@ fn listen_clients(config: &Config) -> Result<Listeners, StartError> {
 
 /// Binds the sockets that the admin thread serves, if any.
 fn listen_http(config: &Config) -> Result<Option<Listeners>, StartError> {
-    let probes = config.listen_probes.as_ref().map(|at| listen(at)).transpose()?;
+    let probes = config.listen_probes.as_ref().map(listen).transpose()?;
     let mut listeners = listen_admin(config)?;
     if let Some(probes) = probes {
         listeners.get_or_insert_default().extend(probes);

@@ -49,7 +49,7 @@ impl Filled {
     /// Adds an item, which expires after [`SESSION_TTL_MS`], or one millisecond later if it survives. Returns the most
     /// memory that the store promises to take for it.
     fn add(&mut self, number: u64) -> u64 {
-        let is_survivor = number % SURVIVES == 0;
+        let is_survivor = number.is_multiple_of(SURVIVES);
         let outside = Origin { log_time: LogTime(is_survivor.into()), ..Origin::default() };
         let mut key = [0; BYTES];
         key[..8].copy_from_slice(&number.wrapping_mul(0x9E37_79B9_7F4A_7C15).to_be_bytes());

@@ -35,8 +35,9 @@ pub struct Charges {
 /// frames might have to be refused.
 #[inline]
 pub fn is_crowded(holder: &Holder<'_>) -> bool {
-    let is_roomy = holder.ledger.free(Share::Calls) >= CALL_BYTES && holder.ledger.free(Share::Unasked) >= LIGHT_BYTES;
-    !is_roomy && !(holder.fits(Share::Calls, CALL_BYTES) && fits_unasked(holder, LIGHT_BYTES / 4))
+    let has_plenty =
+        holder.ledger.free(Share::Calls) >= CALL_BYTES && holder.ledger.free(Share::Unasked) >= LIGHT_BYTES;
+    !(has_plenty || holder.fits(Share::Calls, CALL_BYTES) && fits_unasked(holder, LIGHT_BYTES / 4))
 }
 
 /// Refuses a new call that does not fit. Renewals and probes may use the reserve.
