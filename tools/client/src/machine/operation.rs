@@ -6,7 +6,7 @@ use super::contract::{ConnectionId, EndpointId, Kind, Own, Span, Time, Token};
 use super::numbering::Number;
 use crate::error::Cause;
 
-/// The maximum timeout for one attempt.
+/// The maximum timeout for one attempt, except for a write that keeps timing out.
 const ATTEMPT_MAX: Span = Span(16_000_000_000);
 /// How often a read is repeated with its first timeout. One silent node should not make the next attempts slow.
 const QUICK_READ_RETRIES: u32 = 2;
@@ -96,7 +96,12 @@ impl Operation {
             (Kind::Repeatable | Kind::Write, None) if !self.is_urgent => Time(u64::MAX),
             // Count only timeouts here, so that repeated redirects to a hung leader do not lengthen an urgent operation's timeout.
             _ if self.is_urgent => since.plus(Span(doubled(timeout, self.timeouts, ATTEMPT_MAX))),
-            _ => since.plus(Span(doubled(timeout, self.attempts - 1, ATTEMPT_MAX))),
+            // Each retry of a write joins the leader's queue. Timeouts therefore double without a limit, or the retries
+            // would keep that queue longer than any attempt.
+            _ => {
+                let after_timeouts = doubled(timeout, self.timeouts, Span(u64::MAX));
+                since.plus(Span(doubled(timeout, self.attempts - 1, ATTEMPT_MAX).max(after_timeouts)))
+            }
         }
     }
 }
