@@ -66,6 +66,8 @@ pub struct Node {
     pub disk_hangs_until: Time,
     /// The longest time of one sync during lasting slowness, or 0.
     pub slow_disk: Span,
+    /// The value of `slow_disk` when the latest group began. Its sync may outlast a burst.
+    slow_group: Span,
     pub disk_is_full: bool,
     /// The free-space level that the server would report for this disk.
     pub capacity: Capacity,
@@ -122,6 +124,7 @@ impl Node {
             power_goes_in_sync: None,
             disk_hangs_until: Time(0),
             slow_disk: Span::ZERO,
+            slow_group: Span::ZERO,
             disk_is_full: false,
             capacity: Capacity::Enough,
             clock: Clock::new(profile, id),
@@ -330,6 +333,7 @@ impl Node {
 
     /// Draws how much longer the current group takes during lasting slowness. A hard state is synced in two files.
     pub fn slow_group_time(&mut self) -> Span {
+        self.slow_group = self.slow_disk;
         if self.slow_disk == Span::ZERO {
             return Span::ZERO;
         }
@@ -340,6 +344,11 @@ impl Node {
         };
         let syncs = 2 * u64::from(has_hard_state) + u64::from(group.iter().any(is_for_log));
         Span(self.random.between(self.slow_disk.0 / 10 * 8, self.slow_disk.0)).times(syncs)
+    }
+
+    /// The longest time of the next sync of a running node, or of the one in progress, during lasting slowness.
+    pub fn current_slowness(&self) -> Span {
+        self.slow_disk.max(if self.running().group.is_empty() { Span::ZERO } else { self.slow_group })
     }
 
     pub fn wal_options(&mut self, profile: &Profile) -> Options {

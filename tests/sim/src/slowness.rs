@@ -7,6 +7,7 @@
 use engine::time::{Span, Time};
 
 use crate::network::SlowLink;
+use crate::node::Node;
 use crate::oracle::violated;
 use crate::profile::Profile;
 use crate::random::Random;
@@ -197,7 +198,7 @@ impl World {
     fn check_progress(&mut self) {
         let now = self.queue.now();
         let running = self.nodes.iter().filter(|node| node.process.is_some());
-        let mut syncs: Vec<Span> = running.map(|node| node.slow_disk).collect();
+        let mut syncs: Vec<Span> = running.map(Node::current_slowness).collect();
         syncs.sort_unstable();
         self.slowness.majority_sync = self.slowness.majority_sync.max(syncs[self.nodes.len() / 2]);
 
