@@ -89,6 +89,12 @@ fn a_restarted_survivor_without_a_snapshot_sends_the_writes_that_it_has_not_appl
     let mut cluster = restored("etcd-survivor-restarted-new", &file);
     assert_eq!(pairs(&all_keys(&cluster, 2)), "k=acknowledged");
 
+    // An undo also reads the log of the file.
+    Gateway::connect(&cluster, 0).put("k", "spoilt");
+    let dir = cluster.dir.display();
+    cluster.succeed(&format!("undo --key k --from {dir}/last.db --plan {dir}/undo.plan --yes"));
+    assert_eq!(pairs(&all_keys(&cluster, 2)), "k=acknowledged");
+
     // The only snapshot of the new cluster is the one that the restore wrote, whose position is provisional.
     Gateway::connect(&cluster, 0).put("l", "too");
     cluster.wait_caught_up();
