@@ -28,6 +28,7 @@ impl Replica {
             effects.more |= raft.ready_append_first(now, &mut ready);
         }
         self.vote_replies.handed_out(ready.append.as_ref());
+        self.stalls.handed_out(ready.append.as_ref());
         effects.warnings.extend(raft.take_warnings());
         let mark = raft.diverged_index().map(|_| Mark::Diverged);
         assert!(effects.append.is_none() || ready.append.is_none(), "one append at a time");

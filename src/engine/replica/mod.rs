@@ -342,7 +342,7 @@ impl Replica {
             Input::Persisted { sequence, queue_us, sync_us } => match &mut self.phase {
                 Phase::Member(raft) => {
                     self.vote_replies.persisted(sequence);
-                    self.stalls.persisted(now, raft);
+                    self.stalls.persisted(now, sequence, raft);
                     raft.step(now, raft::Input::Persisted { sequence, queue_us, sync_us });
                 }
                 Phase::Forming => self.identity_stored(now),

@@ -10,7 +10,7 @@
 //!   reads. It is then not ready, does not become the leader by a transfer, and does not count in a change of members.
 //!   If most disks are slow, avoiding them all would only turn a slow cluster into an unavailable one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use protocol::disk::{DiskReport, DISK_REPORT_LEVEL};
 use protocol::format::Member;
@@ -18,7 +18,7 @@ use protocol::NodeId;
 
 use super::{Control, Effects, Phase, Replica};
 use crate::limits;
-use crate::raft::{quorum, Raft};
+use crate::raft::{quorum, Append, AppendSequence, Raft};
 use crate::time::{Span, Time};
 
 const OVERDUE: Span = Span::millis(limits::SYNC_OVERDUE_MS);
@@ -32,6 +32,8 @@ pub(super) struct Stalls {
     completed: Time,
     /// How many of the latest syncs were overdue. A single one ends its stall when it completes.
     overdue_in_a_row: u32,
+    /// The appends in flight that only carry messages or a compaction, and therefore need no sync.
+    without_sync: VecDeque<AppendSequence>,
     /// The reports of the connected nodes.
     received: BTreeMap<NodeId, DiskReport>,
     next_review: Time,
@@ -51,12 +53,37 @@ pub(crate) struct Condition {
 
 impl Stalls {
     pub(super) fn new(now: Time) -> Stalls {
-        let received = BTreeMap::new();
-        Stalls { completed: now, overdue_in_a_row: 0, received, next_review: now, condition: Condition::default() }
+        let (without_sync, received) = (VecDeque::new(), BTreeMap::new());
+        Stalls {
+            completed: now,
+            overdue_in_a_row: 0,
+            without_sync,
+            received,
+            next_review: now,
+            condition: Condition::default(),
+        }
+    }
+
+    /// Call this for each append that Raft hands out.
+    pub(super) fn handed_out(&mut self, append: Option<&Append>) {
+        let needs_no_sync = |append: &&Append| {
+            append.entries.is_empty() && append.hard_state.is_none() && append.base.is_none() && !append.is_probe()
+        };
+        if let Some(append) = append.filter(needs_no_sync) {
+            self.without_sync.push_back(append.sequence);
+        }
     }
 
     /// Notes that an append has completed. Call this before `raft` learns of it.
-    pub(super) fn persisted(&mut self, now: Time, raft: &Raft) {
+    pub(super) fn persisted(&mut self, now: Time, sequence: AppendSequence, raft: &Raft) {
+        let mut has_synced = true;
+        while self.without_sync.front().is_some_and(|first| *first <= sequence) {
+            has_synced = self.without_sync.pop_front() != Some(sequence);
+        }
+        // An append without a sync completes at once even on a slow disk, so it must not end a stall.
+        if !has_synced && !is_overdue(now, raft) {
+            return;
+        }
         // The appends that shared a sync complete together, and only the first of them shows how long it took.
         if now > self.completed {
             self.overdue_in_a_row = if is_overdue(now, raft) { self.overdue_in_a_row.saturating_add(1) } else { 0 };

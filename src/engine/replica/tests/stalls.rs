@@ -100,6 +100,33 @@ fn a_disk_that_stays_slow_is_stalled_between_its_syncs_too_c175() {
     );
 }
 
+/// A candidate repeats its request while node 1 stores its vote. The repeated replies are appends without a sync.
+#[test]
+fn an_election_does_not_end_the_stall_of_a_slow_disk_c175() {
+    let mut rig = Rig::led(3);
+    for request in [1, 2] {
+        rig.sync(1);
+        rig.disk_held.insert(1);
+        rig.write(0, request, Span::secs(60));
+        rig.pass_ms(SYNC_OVERDUE_MS + 300);
+        rig.disk_held.clear();
+    }
+    rig.disk_held.insert(1);
+    rig.cut.insert(0);
+    rig.pass_ms(4_000);
+    let mut appends: Vec<_> = rig.unwritten.extract_if(.., |(node, _)| *node == 1).map(|(_, append)| append).collect();
+    let vote = appends.iter().rposition(|append| append.hard_state.is_some()).expect("a vote");
+    let replies = appends.split_off(vote + 1);
+    assert!(!replies.is_empty());
+    for group in [appends, replies] {
+        for append in group {
+            rig.replicas[1].step(rig.now, Input::Persisted { sequence: append.sequence, queue_us: 0, sync_us: 0 });
+        }
+        rig.pass_ms(20);
+        assert!(rig.stalled_and_ready()[1].0);
+    }
+}
+
 /// Node 1's disk has hung for long. The leader's is merely slow, so writes still complete with node 2.
 #[test]
 fn a_voter_that_fails_reads_is_not_counted_on_even_if_the_majority_is_stalled_c175() {
