@@ -30,16 +30,16 @@ fn sabotage_of_deployments_is_found() {
     use engine::sabotage::Bug;
     // Each search begins at a seed that finds its bug. If a change moves that seed, the search only takes longer.
     for (bug, invariant, first_seed) in [
-        (Bug::IdReused, "C-130", 0),
-        (Bug::RankTakenForId, "C-130: a member is the node at its peer URL", 7),
+        (Bug::IdReused, "C-130", 1),
+        (Bug::RankTakenForId, "C-130: a member is the node at its peer URL", 35),
         (Bug::LearnerGetsVote, "C-131", 0),
         (Bug::FlagsOutrankDirectory, "C-134: the data directory outranks the flags", 19),
-        (Bug::MemberListNotKept, "C-134: a node starts", 2),
-        (Bug::SoleFounderFormsAtOnce, "C-135: a sole founder listens", 1),
-        (Bug::FindingForgotten, "C-135: a second cluster serves no more", 23),
+        (Bug::MemberListNotKept, "C-134: a node starts", 3),
+        (Bug::SoleFounderFormsAtOnce, "C-135: a sole founder listens", 2),
+        (Bug::FindingForgotten, "C-135: a second cluster serves no more", 35),
         (Bug::StaleDirectoryStays, "C-136", 1),
-        (Bug::ForcedAgain, "C-137", 2),
-        (Bug::ForcedClusterYields, "C-137: the deployer's own cluster", 2),
+        (Bug::ForcedAgain, "C-137", 4),
+        (Bug::ForcedClusterYields, "C-137: the deployer's own cluster", 4),
         (Bug::IncarnationIgnored, "the cluster becomes what the deployer wants", 0),
     ] {
         let run = |seed| raftkv_sim::hunt::with(bug, || runs::run(Profile::deployment(seed))).err();

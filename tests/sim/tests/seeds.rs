@@ -166,8 +166,8 @@ mod sabotage {
     fn sabotage_of_redis_clients_is_found() {
         // Each search begins at a seed that finds its bug. If a change moves that seed, the search only takes longer.
         let seeds = |first| (first..500).map(Profile::short).filter(|profile| profile.redis);
-        assert_found(Bug::ForwardedTwice, "C-69", seeds(33));
-        assert_found(Bug::UnknownIsLoading, "C-23", seeds(7));
+        assert_found(Bug::ForwardedTwice, "C-69", seeds(46));
+        assert_found(Bug::UnknownIsLoading, "C-23", seeds(46));
     }
 
     #[test]
