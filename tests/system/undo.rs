@@ -593,6 +593,39 @@ fn a_namespace_returns_alone_with_a_revision_for_each_object_c155() {
 }
 
 #[test]
+fn a_namespace_has_no_keys_of_a_cluster_with_a_longer_prefix_c155() {
+    let mut scene = Scene::new("undo-nested");
+    scene.write("/registry/namespaces/shop", "k8s\0Active");
+    let before = scene.write("/registry/b.example/namespaces/kube-system", "k8s\0Active");
+    let others = ["/registry/other/pods/shop/web", "/registry/b.example/pods/shop/web"];
+    let own = "/registry/a.example/carts/shop/one";
+    for key in others.into_iter().chain([own]) {
+        scene.write(key, "k8s\0new");
+    }
+    scene.run(&format!("undo --namespace shop --to {before} --yes"), 0);
+    let state = scene.state();
+    assert!(others.iter().all(|key| state.contains_key(*key)) && !state.contains_key(own), "{state:?}");
+}
+
+#[test]
+fn an_adopted_object_returns_after_its_owners_c155() {
+    let mut scene = Scene::new("undo-adopted");
+    let key = |name: &str| format!("/registry/a.example/carts/shop/{name}");
+    for (name, owner) in [("pod", "set"), ("loop", "loop"), ("set", "top"), ("top", "absent"), ("last", "top")] {
+        let metadata = json!({ "uid": name, "ownerReferences": [{ "uid": owner }] });
+        scene.write(&key(name), &json!({ "apiVersion": "a.example/v1", "metadata": metadata }).to_string());
+    }
+    let before = scene.client.history().expect("a status").revision;
+    let keys = ["top", "set", "pod", "last", "loop"].map(key);
+    for key in &keys {
+        scene.client.remove(key.as_bytes()).expect("removed");
+    }
+    scene.run(&format!("undo --prefix /registry/ --to {before} --yes"), 0);
+    let revisions = keys.map(|key| scene.client.get(key.as_bytes()).expect("read").expect("it has returned").revision);
+    assert!(revisions.is_sorted(), "{revisions:?}");
+}
+
+#[test]
 fn the_preview_names_what_a_revert_or_a_removal_of_an_object_leaves_undone_c155() {
     let mut scene = Scene::new("undo-caveats");
     let service = |kind: &str, finalizers: &str| {

@@ -81,6 +81,15 @@ impl Object {
         self.0.get("metadata").and_then(|metadata| metadata.get(field)).is_some_and(|value| !value.is_null())
     }
 
+    pub fn uid(&self) -> Option<&str> {
+        self.0.pointer("/metadata/uid")?.as_str()
+    }
+
+    pub fn owner_uids(&self) -> impl Iterator<Item = &str> {
+        let owners = self.0.pointer("/metadata/ownerReferences").and_then(Value::as_array);
+        owners.into_iter().flatten().filter_map(|owner| owner.get("uid")?.as_str())
+    }
+
     /// The `status.phase` of an object that is a Namespace.
     pub fn namespace_phase(&self) -> Option<&str> {
         // Protobuf has the numbers of those fields.

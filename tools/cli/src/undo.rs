@@ -16,6 +16,7 @@ mod kubernetes;
 mod later;
 #[cfg(test)]
 mod model_tests;
+mod order;
 mod origin;
 mod plan;
 mod planner;

@@ -98,6 +98,33 @@ impl EncryptionKeys {
     }
 }
 
+/// For each directory below the root that was looked at, whether it is the root of another cluster.
+#[derive(Default)]
+pub(super) struct OtherClusters(BTreeMap<Vec<u8>, bool>);
+
+impl OtherClusters {
+    /// Whether a key below `root` is that of an API server with a longer prefix. Its path can have the shape of any
+    /// other, so that server is recognised by the namespace `kube-system`, which cannot be deleted.
+    pub(super) fn have(&mut self, cluster: &mut dyn Cluster, root: &[u8], key: &[u8]) -> Result<bool, Report> {
+        let Some(slash) = key[root.len()..].iter().position(|byte| *byte == b'/') else { return Ok(false) };
+        let directory = &key[..=root.len() + slash];
+        if let Some(is_other) = self.0.get(directory) {
+            return Ok(*is_other);
+        }
+        let mark = [directory, b"namespaces/kube-system"].concat();
+        let entry = match cluster.get_all(&[&mark[..]]).remove(0) {
+            Err(error) if error.reason == Reason::Denied => None,
+            entry => entry.map_err(failed)?,
+        };
+        let is_other = entry.is_some_and(|entry| match Object::decode(&entry.value) {
+            Some(object) => object.is("", "Namespace"),
+            None => Object::has_magic(&entry.value),
+        });
+        self.0.insert(directory.to_vec(), is_other);
+        Ok(is_other)
+    }
+}
+
 pub(super) fn parse_name(name: &str) -> Result<String, &'static str> {
     let is_valid = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     let is_name = !name.is_empty() && name.bytes().all(is_valid);
@@ -124,7 +151,8 @@ pub(super) fn is_in(namespace: &str, path: &[u8]) -> bool {
         [b"namespaces", name] => name,
         // A resource of a group, such as `example.com/backups/NAME`, has a namespace only with a fourth segment.
         [resource, namespace, _] if !resource.contains(&b'.') => namespace,
-        [_, _, namespace, _] => namespace,
+        [b"services", _, namespace, _] => namespace,
+        [group, _, namespace, _] if group.contains(&b'.') => namespace,
         _ => return false,
     };
     own == namespace.as_bytes()
@@ -204,7 +232,7 @@ pub(super) fn caveat_of_existing(value: &[u8], is_removed: bool) -> Option<&'sta
 }
 
 /// An API server's keys begin with a slash. Other clients may store manifests too, but no controller acts on those.
-fn decode(key: &[u8], value: &[u8]) -> Option<Object> {
+pub(super) fn decode(key: &[u8], value: &[u8]) -> Option<Object> {
     key.starts_with(b"/").then(|| Object::decode(value)).flatten()
 }
 
@@ -313,6 +341,7 @@ mod tests {
             "clusterroles/shop",
             "example.com/shop/one",
             "example.com/shop/other/one",
+            "other/pods/shop/web",
         ] {
             assert!(!is_in("shop", path.as_bytes()), "{path}");
         }

@@ -26,6 +26,7 @@ use rustix::fs::{flock, FlockOperation};
 use serde::{Deserialize, Serialize};
 
 use super::apply::Packing;
+use super::order;
 use super::origin::{Origin, SavedOrigin};
 use crate::exit;
 use crate::report::Report;
@@ -73,7 +74,7 @@ pub(super) struct Tally {
     /// The revisions have also changed keys that the user may not read.
     pub(super) has_hidden: bool,
     pub(super) transactions: u64,
-    /// Each key gets a revision of its own, in the order in which the keys were created (C-155).
+    /// Each key gets a revision of its own, in the [`order`] of their creation and ownership (C-155).
     pub(super) is_one_by_one: bool,
     /// The store revision and the time in seconds at which the plan was made.
     pub(super) revision: u64,
@@ -254,7 +255,7 @@ impl Spool {
         out.seek_relative((REVISION_BYTES * tally.writes()).cast_signed())?;
         spool.rewind()?;
         if tally.is_one_by_one {
-            for (_, offset) in in_order_of_creation(&mut spool)? {
+            for offset in in_order(&mut spool)? {
                 spool.seek(SeekFrom::Start(offset))?;
                 put_record(&mut out, &read_record(&mut spool)?.ok_or(ErrorKind::UnexpectedEof)?)?;
             }
@@ -397,16 +398,15 @@ fn remove_partial_files(plan: &Path) {
     }
 }
 
-/// Returns the old create revision and the offset of each write, in ascending order.
-fn in_order_of_creation(spool: &mut BufReader<File>) -> io::Result<Vec<(Index, u64)>> {
-    let mut order = Vec::new();
+/// Returns the offsets of the writes, in the order in which they are made.
+fn in_order(spool: &mut BufReader<File>) -> io::Result<Vec<u64>> {
+    let mut items = Vec::new();
     let mut offset = 0;
     while let Some(record) = read_record(spool)? {
-        order.push((Write::decode(&record).ok_or_else(damaged)?.created, offset));
+        items.push(order::Item::of(&Write::decode(&record).ok_or_else(damaged)?, offset));
         offset += (RECORD_HEAD_BYTES + record.len()) as u64;
     }
-    order.sort_unstable();
-    Ok(order)
+    Ok(order::offsets(items))
 }
 
 fn put_record(out: &mut BufWriter<File>, record: &[u8]) -> io::Result<()> {

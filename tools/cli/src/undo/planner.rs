@@ -22,6 +22,7 @@ pub(super) struct Planner<'u, 'a> {
     undo: &'u mut Undo<'a>,
     rules: Rules<'a>,
     spool: Spool,
+    other_clusters: kubernetes::OtherClusters,
     /// The things that writing the planned objects cannot bring back.
     caveats: BTreeSet<&'static str>,
 }
@@ -43,7 +44,18 @@ struct Current {
 impl<'u, 'a> Planner<'u, 'a> {
     pub(super) fn new(undo: &'u mut Undo<'a>, mut spool: Spool) -> Result<Self, Report> {
         spool.totals.is_one_by_one = undo.selection.namespace.is_some();
-        Ok(Self { rules: Rules::new(undo.cluster, undo.arguments)?, undo, spool, caveats: BTreeSet::new() })
+        let rules = Rules::new(undo.cluster, undo.arguments)?;
+        Ok(Self { rules, undo, spool, other_clusters: kubernetes::OtherClusters::default(), caveats: BTreeSet::new() })
+    }
+
+    /// Whether a key in the range is selected. A namespace has no keys of another cluster.
+    fn selects(&mut self, key: &[u8]) -> Result<bool, Report> {
+        let selection = self.undo.selection;
+        let is_included = selection.includes(key);
+        if !is_included || selection.namespace.is_none() {
+            return Ok(is_included);
+        }
+        Ok(!self.other_clusters.have(self.undo.cluster, &selection.from, key)?)
     }
 
     /// Returns the plan. `scratch` is a directory for temporary files.
@@ -191,9 +203,11 @@ impl<'u, 'a> Planner<'u, 'a> {
         let mut result = Ok(());
         let mut has_keys = false;
         (backup.read)(&selection.from, &selection.to, &mut |item, expiry| {
-            if !selection.includes(item.key) {
+            let selected = self.selects(item.key);
+            if !matches!(selected, Ok(true)) {
                 self.undo.view.looked_at();
-                return true;
+                result = selected.map(drop);
+                return result.is_ok();
             }
             has_keys = true;
             let wanted = Wanted {
@@ -213,13 +227,14 @@ impl<'u, 'a> Planner<'u, 'a> {
             result.is_ok()
         })
         .map_err(unreadable)?;
+        result?;
         // The wrong file is far more likely than the wish to remove everything.
         if !has_keys {
             let what = format!("{} has none of those keys at revision {}", file.display(), backup.revision);
             let hint = "check the name and the file; --to chooses an earlier point in the file's history";
             return Err(Report::new("NOT_FOUND", exit::NOT_FOUND, what, hint));
         }
-        result.and_then(|()| self.remove_before(None, &mut current))?;
+        self.remove_before(None, &mut current)?;
         Ok(format!("the backup's {}", revision_and_time(backup.revision, backup.time)))
     }
 
@@ -248,9 +263,10 @@ impl<'u, 'a> Planner<'u, 'a> {
         present: Option<Stored>,
         changed_at: Option<Index>,
     ) -> Result<(), Report> {
+        let is_selected = self.selects(key)?;
         let Undo { cluster, view, selection, .. } = self.undo;
         view.looked_at();
-        if !selection.includes(key) || rules::is_back(*cluster, key, wanted.as_ref(), present.as_ref())? {
+        if !is_selected || rules::is_back(*cluster, key, wanted.as_ref(), present.as_ref())? {
             return Ok(());
         }
         let old = wanted.as_ref().map(|wanted| &wanted.value);
