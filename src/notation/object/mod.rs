@@ -69,6 +69,13 @@ impl Object {
         value.starts_with(protobuf::MAGIC) || value.starts_with(ENCRYPTED)
     }
 
+    /// Whether JSON or CBOR that was not decoded may be a Secret. It may also only refer to one.
+    pub fn may_be_secret(value: &[u8]) -> bool {
+        let has = |word: &[u8]| value.windows(word.len()).any(|window| window == word);
+        let is_json = value.trim_ascii_start().starts_with(b"{");
+        has(b"apiVersion") && (is_json && has(b"\"Secret\"") || value.starts_with(cbor::MAGIC) && has(b"Secret"))
+    }
+
     /// Whether the object is of this kind in this API group. The core group has an empty name.
     pub fn is(&self, group: &str, kind: &str) -> bool {
         let text = |name| self.0.get(name).and_then(Value::as_str).unwrap_or_default();

@@ -234,12 +234,37 @@ fn version(happened: Happened<'_>, stamp: Stamp) -> Version {
 }
 
 fn object_text(value: &[u8]) -> Option<ObjectText> {
-    let object = Object::decode_at_most(value, OBJECT_FIELDS_MAX)?;
-    let text = |secrets| {
-        let lines = object.text(secrets);
-        let lines = lines.trim_end().as_bytes();
-        ObjectText { value: Text::start_of(lines, SHOWN_BYTES), value_bytes: lines.len(), revealed: None }
+    let shown = |bytes: &[u8]| ObjectText {
+        value: Text::start_of(bytes, SHOWN_BYTES),
+        value_bytes: bytes.len(),
+        revealed: None,
     };
+    let Some(object) = Object::decode_at_most(value, OBJECT_FIELDS_MAX) else {
+        let hidden = b"(hidden: this may be a Secret, and is too large or too damaged to be decoded here)";
+        return Object::may_be_secret(value)
+            .then(|| ObjectText { revealed: Some(Box::new(shown(value))), ..shown(hidden) });
+    };
+    let text = |secrets| shown(object.text(secrets).trim_end().as_bytes());
     let revealed = object.is("", "Secret").then(|| Box::new(text(Secrets::Shown)));
     Some(ObjectText { revealed, ..text(Secrets::Hidden) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_with_too_many_fields_stays_hidden_c159() {
+        let json = |kind: &str| {
+            format!(r#"{{"apiVersion":"v1","data":[{}0],"kind": "{kind}"}}"#, "0,".repeat(OBJECT_FIELDS_MAX))
+                .into_bytes()
+        };
+        let start = b"\xd9\xd9\xf7\xa3\x4aapiVersion\x42v1\x44kind\x46Secret\x44data\x99\xff\xff";
+        for secret in [json("Secret"), [&start[..], &vec![0; 0xffff]].concat()] {
+            let text = object_text(&secret).expect("it replaces the stored bytes");
+            assert!(text.value_bytes < 100);
+            assert_eq!(text.revealed.map(|revealed| revealed.value_bytes), Some(secret.len()));
+        }
+        assert!(object_text(&json("Cart")).is_none());
+    }
 }
