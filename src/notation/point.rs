@@ -52,6 +52,12 @@ pub struct Undated {
 }
 
 impl Point {
+    /// Whether the run from this point to `last` has two readings, as `yesterday 14:05..14:10` has.
+    pub fn begins_ambiguous_run(&self, last: &Point) -> bool {
+        let (Point::Time { typed: first, .. }, Point::Time { typed: last, .. }) = (self, last) else { return false };
+        calendar::is_ambiguous_run(first, last, Timestamp::now(), local_zone)
+    }
+
     /// Parses a point as of `now`. `zone` returns the local time zone, if a time needs it.
     fn parse(text: &str, now: Timestamp, zone: impl FnOnce() -> Result<TimeZone, String>) -> Result<Point, String> {
         let typed = plain(text).into_owned();
@@ -217,6 +223,8 @@ mod tests {
             ("20261025", "20261025"),
             ("11:05", "2026-10-26T10:05:00Z"),
             ("9:05:07", "2026-10-26T08:05:07Z"),
+            ("2026-07-01 09:00:00-10:00", "2026-07-01T19:00:00Z"),
+            ("2026-07-01 14:05-07:00", "2026-07-01T21:05:00Z"),
             ("10:05Z", "2026-10-26T10:05:00Z"),
             ("10:05 UTC", "2026-10-26T10:05:00Z"),
             ("yesterday 23:00", "2026-10-25T22:00:00Z"),
@@ -259,6 +267,25 @@ mod tests {
     }
 
     #[test]
+    fn a_run_is_ambiguous_if_a_part_of_one_end_may_be_meant_for_both_c153() {
+        let now = "2026-10-28T20:00:00Z".parse().expect("a time");
+        let zone = || Ok(TimeZone::fixed(jiff::tz::offset(1)));
+        for (first, last, is_ambiguous) in [
+            ("yesterday 14:05", "14:10", true),
+            ("2026-10-20 14:05", "14:10", true),
+            ("2:05", "2:10 PM", true),
+            ("14:05", "14:10 UTC", true),
+            ("yesterday 14:05", "today 14:10", false),
+            ("yesterday 23:50", "00:10", false),
+            ("2026-10-28 14:05", "14:10 +01:00", false),
+            ("11:00", "2 PM", false),
+            ("yesterday 14:05", "10m ago", false),
+        ] {
+            assert_eq!(calendar::is_ambiguous_run(first, last, now, zone), is_ambiguous, "{first}..{last}");
+        }
+    }
+
+    #[test]
     fn a_time_in_the_future_has_no_revision_c153() {
         let asked = Timestamp::now().as_second().unsigned_abs() + 86_400;
         let refusal = Dated::of(asked, RevisionAt::Found { revision: Index(7), time: 0 }).expect_err("it is tomorrow");
@@ -276,6 +303,8 @@ mod tests {
             ("Tue 11:05", "2026-10-26 is a Monday"),
             ("14:05 PM", "write a revision"),
             ("11:05 11:06", "write a revision"),
+            ("09:00-09:30", "two times"),
+            ("yesterday 23:50-00:10", "two times"),
             ("01/07/2026", "write a revision"),
             ("yesterdy 10:05Z", "write a revision"),
             ("last Mon 11:05 +01:00", "write a revision"),

@@ -50,10 +50,39 @@ pub(super) fn parse(
     now: Timestamp,
     local: impl FnOnce() -> Result<TimeZone, String>,
 ) -> Result<Timestamp, String> {
-    let mut parts = Parts::default();
-    for word in text.split_whitespace() {
-        parts.add(word.trim_end_matches(',')).ok_or(FORMS)?;
+    if text.split_whitespace().any(is_range) {
+        return Err("this looks like two times; write a run with `..`, or an offset after a space".to_owned());
     }
+    resolve(Parts::of(text).ok_or(FORMS)?, now, local)
+}
+
+/// Whether a run is another one if the date, zone or half of the day that only one end has applies to both.
+pub(super) fn is_ambiguous_run(
+    first: &str,
+    last: &str,
+    now: Timestamp,
+    local: impl Fn() -> Result<TimeZone, String>,
+) -> bool {
+    let Some((first, last)) = Parts::of(first).zip(Parts::of(last)) else { return false };
+    let run = |first, last| resolve(first, now, &local).ok().zip(resolve(last, now, &local).ok());
+    let shared = run(first.completed_by(&last), last.completed_by(&first));
+    shared.is_some_and(|(start, end)| start <= end) && shared != run(first, last)
+}
+
+/// Whether a word is like `09:00-09:30`, which ISO 8601 reads as one time with an offset.
+fn is_range(word: &str) -> bool {
+    let time = |text: &str| format!("{text:0>5}").parse::<Time>().ok().filter(|_| text.contains(':'));
+    let Some((start, end)) = word.split_once('-') else { return false };
+    let have_same_shape = start.matches(':').count() == end.matches(':').count();
+    let is_no_offset = |end: Time| end.hour() > 12 || end.minute() % 30 != 0;
+    have_same_shape && time(start).zip(time(end)).is_some_and(|(start, end)| start < end || is_no_offset(end))
+}
+
+fn resolve(
+    mut parts: Parts<'_>,
+    now: Timestamp,
+    local: impl FnOnce() -> Result<TimeZone, String>,
+) -> Result<Timestamp, String> {
     // Beside an offset, an abbreviation is not looked up. A misspelled `yesterday` must not pass for one.
     if parts.offset.is_some() && !parts.abbreviation.is_none_or(is_abbreviation) {
         return Err(FORMS.to_owned());
@@ -71,6 +100,32 @@ pub(super) fn parse(
 }
 
 impl<'a> Parts<'a> {
+    fn of(text: &'a str) -> Option<Parts<'a>> {
+        let mut parts = Parts::default();
+        text.split_whitespace().try_for_each(|word| parts.add(word.trim_end_matches(',')))?;
+        // In `2 PM`, the number is an hour.
+        if parts.is_afternoon.is_some() && parts.time.is_none() && parts.month.is_none() {
+            parts.time = Some(Time::new(parts.day.take()?, 0, 0, 0).ok()?);
+        }
+        Some(parts)
+    }
+
+    /// Takes the date, the zone and the half of the day from `other`, where these parts have none.
+    fn completed_by(&self, other: &Parts<'a>) -> Parts<'a> {
+        let dated = if self.day.is_some() || self.days_ago.is_some() { self } else { other };
+        let has_zone = self.offset.is_some() || self.zone.is_some() || self.abbreviation.is_some();
+        let zoned = if has_zone { self } else { other };
+        let fits_both_halves = self.time.is_some_and(|time| (1..=12).contains(&time.hour()));
+        Parts {
+            time: self.time,
+            is_afternoon: self.is_afternoon.or(other.is_afternoon.filter(|_| fits_both_halves)),
+            offset: zoned.offset,
+            zone: zoned.zone.clone(),
+            abbreviation: zoned.abbreviation,
+            ..*dated
+        }
+    }
+
     fn add(&mut self, word: &'a str) -> Option<()> {
         let lower = word.to_ascii_lowercase();
         let position_in = |names: &[&str]| names.iter().position(|name| lower.len() >= 3 && name.starts_with(&lower));
@@ -131,11 +186,7 @@ impl<'a> Parts<'a> {
         }
     }
 
-    fn date(&mut self, today: Date) -> Option<Date> {
-        // In `2 PM`, the number is an hour.
-        if self.is_afternoon.is_some() && self.time.is_none() && self.month.is_none() {
-            self.time = Some(Time::new(self.day.take()?, 0, 0, 0).ok()?);
-        }
+    fn date(&self, today: Date) -> Option<Date> {
         match (self.year, self.month, self.day, self.days_ago) {
             (Some(year), Some(month), Some(day), None) => Date::new(year, month, day).ok(),
             // The journal prints no year, and its lines are from the past.

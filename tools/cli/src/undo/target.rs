@@ -81,6 +81,10 @@ impl Resolver<'_> {
                 Report::usage("times are recorded in whole seconds, so a run cannot have a fraction").with_hint(hint)
             );
         }
+        if first.begins_ambiguous_run(last) {
+            let what = format!("in {first}..{last}, only one end has a date, a zone, or AM or PM");
+            return Err(Report::usage(what).with_hint("write it at both ends, because each is read by itself"));
+        }
         let up_to = self.last_of(last)?;
         let after = match first {
             Point::Revision(revision) => Index(revision.0.saturating_sub(1)),
