@@ -123,7 +123,7 @@ function readableValue(stored, object) {
 /** @type {(before: ObjectText, after: ObjectText) => unknown} */
 function objectChange(before, after) {
   /** @type {(one: Value, other: Value) => unknown} */
-  const compared = (one, other) => [
+  const compared = (one, other) => typeof one.value !== "string" || typeof other.value !== "string" ? valueChange(one, other) : [
     one.value === other.value ? note("No field that is shown has changed.") : diff(String(one.value), String(other.value)),
     [one, other].some(({ value, value_bytes: bytes }) => bytesOf(value).length < bytes) && note("Only the start of these objects is compared."),
   ];
