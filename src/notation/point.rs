@@ -129,7 +129,14 @@ impl Dated {
     }
 
     /// Refuses a time after `end`, the time of the last entry in a backup or in a node's log.
-    pub fn not_after(self, end: Option<u64>) -> Result<Dated, Undated> {
+    ///
+    /// An end in the future is from a wrong clock. The last time before the present, from `look_up`, replaces it.
+    pub fn not_after(self, end: Option<u64>, look_up: impl FnOnce(u64) -> RevisionAt) -> Result<Dated, Undated> {
+        let present = (Timestamp::now().as_second() + AHEAD_SECONDS_MAX).unsigned_abs();
+        let end = match end.filter(|end| *end > present).map(|_| look_up(present)) {
+            Some(RevisionAt::Found { time, .. }) => Some(time),
+            _ => end,
+        };
         let Some(end) = end.filter(|end| *end < self.asked) else { return Ok(self) };
         let what = format!("{} is after the end of the data, at {}", full_time(self.asked), full_time(end));
         let hint = format!("any later change is missing; name revision {} to take the last state", self.revision);
@@ -283,6 +290,15 @@ mod tests {
         ] {
             assert_eq!(calendar::is_ambiguous_run(first, last, now, zone), is_ambiguous, "{first}..{last}");
         }
+    }
+
+    #[test]
+    fn an_end_from_a_fast_clock_does_not_extend_a_backup_c153() {
+        let last_right = |_| RevisionAt::Found { revision: Index(7), time: 100 };
+        let check =
+            |asked, end| Dated { asked, revision: Index(7), time: 100 }.not_after(Some(end), last_right).is_ok();
+        let far_ahead = u64::from(u32::MAX);
+        assert_eq!([check(100, far_ahead), check(101, far_ahead), check(101, 200)], [true, false, true]);
     }
 
     #[test]

@@ -53,9 +53,8 @@ impl Chosen {
                 return Ok(Chosen { revision, dated: None })
             }
             Some(Point::Revision(revision)) => return Err(not_in_file(*revision, past.first, past.last)),
-            Some(&Point::Time { seconds, .. }) => {
-                Dated::of(seconds, past.revision_at(seconds)).and_then(|dated| dated.not_after(past.end))
-            }
+            Some(&Point::Time { seconds, .. }) => Dated::of(seconds, past.revision_at(seconds))
+                .and_then(|dated| dated.not_after(past.end, |time| past.revision_at(time))),
         };
         dated.map(|dated| Chosen { revision: dated.revision, dated: Some(dated) }).map_err(RestoreError::Point)
     }
