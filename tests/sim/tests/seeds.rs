@@ -55,7 +55,7 @@ fn a_node_without_memory_for_two_states_restarts_and_catches_up_c05() {
         summary.marks.contains_key("simulation: restarted to load a snapshot")
     };
     // The search begins at a seed that is known to have such a restart.
-    println!("seed {} has one", (110..300).find(restarts).expect("a seed has such a restart"));
+    println!("seed {} has one", (139..300).find(restarts).expect("a seed has such a restart"));
 }
 
 /// Each counter equals the sum of its increments, although requests are duplicated, misrouted, abandoned and queried.

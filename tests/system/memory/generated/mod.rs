@@ -174,7 +174,9 @@ fn open_session(address: &str) -> SessionId {
 impl Nodes {
     fn start(memory: u64, io_threads: u64, ca: &Identity) -> Option<Nodes> {
         // The election timeout allows for a machine that the load keeps busy. Any election fails the steady clients.
-        let cluster = crate::tls::prepare("generated", 3, ca, &["--tls=accept", "--election-timeout=5s"]);
+        // A Redis read may wait as long as the other steady clients.
+        let redis_wait = format!("--redis-leader-wait={}s", steady::DELAY_MAX.as_secs());
+        let cluster = crate::tls::prepare("generated", 3, ca, &["--tls=accept", "--election-timeout=5s", &redis_wait]);
         let create = |node| Cgroup::create(&format!("{}-{node}", cluster.ports.base), memory);
         let groups = (0..3).map(create).collect::<Result<_, _>>();
         let groups = groups.map_err(|error| support::skip("memory cgroups", &error.to_string())).ok()?;

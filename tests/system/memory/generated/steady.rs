@@ -20,7 +20,7 @@ use crate::harness::raw::{connect, encoded, greeted, parsed, read_frame};
 
 const KEY: &str = "steady";
 /// The longest that the steady clients may take for one number, all together. It allows for a busy machine.
-const DELAY_MAX: Duration = Duration::from_secs(10);
+pub const DELAY_MAX: Duration = Duration::from_secs(10);
 const LEASE_TTL: Duration = Duration::from_secs(15);
 
 pub struct Steady {
