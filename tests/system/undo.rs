@@ -431,6 +431,24 @@ fn a_plan_is_not_continued_for_another_backup_or_another_deletion_c158() {
 }
 
 #[test]
+fn a_damaged_secret_is_hidden_until_it_is_asked_for_c159() {
+    let mut scene = Scene::new("history-damaged");
+    let before = scene.write("/login", "text");
+    let json = br#"{"apiVersion": "v1", "kind": "Secret", "data": {"p": "sesame""#;
+    let cbor = b"\xd9\xd9\xf7\xa3\x44data\xa1\x41p\x46sesame\x44kind\x46Secret\x4aapi";
+    for (value, data) in [(&json[..], "sesame"), (&cbor[..], "736573616d65")] {
+        scene.client.update(b"/login", value).expect("written");
+        let show = "history show /login --limit 1";
+        for command in [show, &format!("history diff --from {before}")] {
+            let said = scene.run(command, 0);
+            assert!(said.contains("may be a damaged Secret") && !said.contains(data), "{said}");
+            assert!(scene.run(&format!("{command} -o json"), 0).contains("has the data of a Secret"));
+        }
+        assert!(scene.run(&format!("{show} --show-secrets"), 0).contains(data));
+    }
+}
+
+#[test]
 fn a_plan_of_version_0_4_is_found_and_continued_on_request_c158() {
     let mut scene = Scene::new("undo-old-plan");
     let revision = scene.write("other", "kept");
