@@ -1,6 +1,6 @@
 //! Turns a time into a revision, for every command that accepts either (C-153).
 
-use client::{Client, Index, RevisionAt};
+use client::{Client, Error, Index, RevisionAt, RevisionSummary, Span};
 use notation::{Dated, Point, Undated};
 
 use crate::args::Globals;
@@ -43,7 +43,24 @@ pub(crate) fn expected(client: &mut Client, globals: &Globals, key: &[u8], point
 }
 
 fn look_up(client: &mut Client, seconds: u64) -> Result<Dated, Report> {
-    dated(seconds, client.revision_at(seconds).map_err(|error| Report::of(&error, "history"))?)
+    dated(seconds, revision_at(client, seconds).map_err(|error| Report::of(&error, "history"))?)
+}
+
+/// Looks up a time, for a note that also names the time of its revision.
+pub(crate) fn revision_at(client: &mut Client, seconds: u64) -> Result<RevisionAt, Error> {
+    let found = client.revision_at(seconds)?;
+    with_own_time(found, |span| client.revisions(span).next().transpose())
+}
+
+/// Gives a revision the time that `history log` shows, if the user may see it there. A node answers with the time since
+/// which the state has been current, and that is the time of a set-back of the clock if no write has followed it.
+pub(crate) fn with_own_time(
+    found: RevisionAt,
+    summary: impl FnOnce(Span<'static>) -> Result<Option<RevisionSummary>, Error>,
+) -> Result<RevisionAt, Error> {
+    let RevisionAt::Found { revision, time } = found else { return Ok(found) };
+    let own = summary(Span { after: revision.previous(), up_to: revision, ..Span::default() })?;
+    Ok(RevisionAt::Found { revision, time: own.and_then(|own| own.stamp.time).unwrap_or(time) })
 }
 
 /// Interprets the result of looking up a time.

@@ -13,8 +13,8 @@ use protocol::reply::Versioned;
 use protocol::timeline::{DifferencePage, KeyState};
 
 use crate::args::Globals;
-use crate::lease;
 use crate::report::Report;
+use crate::{lease, point};
 
 /// The default timeout per write, long enough to survive elections.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -157,7 +157,7 @@ impl Cluster for Remote<'_> {
     }
 
     fn revision_at(&mut self, seconds: u64) -> Result<RevisionAt, Error> {
-        self.client.revision_at(seconds)
+        point::revision_at(self.client, seconds)
     }
 
     fn summary(&mut self, span: Span<'_>) -> Result<Option<RevisionSummary>, Error> {

@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
-use client::{ClusterId, Expiry, Index, SessionId};
+use client::{ClusterId, Expiry, Index, RevisionAt, SessionId};
 use notation::Point;
 use protocol::reply::{Item, Versioned};
 use protocol::LogTime;
@@ -471,6 +471,18 @@ fn open_backup(file: &Path, _: Option<&Point>, _: &Path) -> Result<BackupKeys, B
         offset_ms,
         read: Box::new(read),
     })
+}
+
+#[test]
+fn a_revision_keeps_its_own_time_after_the_clock_was_set_back_c153() {
+    let mut world = World::new(1);
+    let written = START_MS / 1_000;
+    let set_back = written - 3_600;
+    world.log_clock(set_back * 1_000);
+    let revision = world.revision();
+    let found = world.revision_at(set_back + 5).expect("an answer");
+    let own = crate::point::with_own_time(found, |span| world.summary(span)).expect("an answer");
+    assert_eq!(own, RevisionAt::Found { revision, time: written });
 }
 
 #[test]

@@ -162,7 +162,11 @@ impl World {
     /// Lets time pass, and logs it as a leader does.
     pub fn pass(&mut self, millis: u64) {
         self.log_time.0 += millis;
-        let origin = Origin { sequence: Sequence(self.now_ms()), log_time: self.log_time, ..Origin::default() };
+        self.log_clock(self.now_ms());
+    }
+
+    pub fn log_clock(&mut self, unix_ms: u64) {
+        let origin = Origin { sequence: Sequence(unix_ms), log_time: self.log_time, ..Origin::default() };
         self.append(origin, &Command::RemoveEnded, false);
     }
 
