@@ -449,6 +449,16 @@ fn a_damaged_secret_is_hidden_until_it_is_asked_for_c159() {
 }
 
 #[test]
+fn a_log_says_that_it_begins_after_the_revision_that_was_asked_for_c153() {
+    let mut scene = Scene::new("history-since");
+    let [first, second] = ["a", "b"].map(|key| scene.write(key, "v"));
+    scene.run(&format!("history compact {second}"), 0);
+    let note = format!("reaches back only to revision {second}");
+    assert!(scene.run(&format!("history log --since {first}"), 0).contains(&note));
+    assert!(!scene.run(&format!("history log --since {second}"), 0).contains(&note));
+}
+
+#[test]
 fn a_plan_of_version_0_4_is_found_and_continued_on_request_c158() {
     let mut scene = Scene::new("undo-old-plan");
     let revision = scene.write("other", "kept");

@@ -76,7 +76,13 @@ pub(super) fn run(client: &mut Client, globals: &Globals, arguments: &LogArgs) -
 /// Returns the revision before `since`. If the history begins later, all of it is listed after a note.
 fn before(client: &mut Client, globals: &Globals, since: &Point) -> Result<Index, Report> {
     let (seconds, has_fraction) = match *since {
-        Point::Revision(revision) => return Ok(Index(revision.0.saturating_sub(1))),
+        Point::Revision(revision) => {
+            let oldest = client.history().map_err(|error| Report::of(&error, "history"))?.compacted;
+            if revision < oldest {
+                output::note(globals, &format!("the history reaches back only to revision {oldest}"));
+            }
+            return Ok(revision.previous());
+        }
         Point::Time { seconds, has_fraction, .. } => (seconds, has_fraction),
     };
     let mut look_up = |seconds| client.revision_at(seconds).map_err(|error| Report::of(&error, "history"));
