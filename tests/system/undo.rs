@@ -459,6 +459,27 @@ fn a_log_says_that_it_begins_after_the_revision_that_was_asked_for_c153() {
 }
 
 #[test]
+fn a_plan_is_not_continued_if_a_gap_may_hide_another_deletion_c158() {
+    let mut scene = Scene::new("undo-hidden-deletion");
+    let keys = ["/registry/namespaces/shop", "/registry/secrets/shop/login"].map(str::to_owned);
+    scene.write_all(&keys, "k8s\0first", Ttl::Forever);
+    scene.run("remove --prefix /registry/", 0);
+    let mut admin = scene.confine("other/");
+    let undo = "undo --namespace shop --yes";
+    scene.interrupt(undo);
+    admin.grant("default", Rights::WRITE, b"").expect("granted");
+
+    scene.write_all(&keys, "k8s\0second", Ttl::Forever);
+    scene.run("remove --prefix /registry/", 0);
+    let last = scene.write("other/key", "v");
+    admin.change_history(HistoryAction::Compact(last)).expect("compacted");
+    assert!(scene.run(undo, 4).contains("no longer shows whether `shop` was deleted again"));
+    assert_eq!(scene.listing(), "other/key=v");
+    scene.run(&format!("{undo} --continue"), 0);
+    assert_eq!(scene.state()[&keys[1]], "k8s\0first");
+}
+
+#[test]
 fn a_plan_of_version_0_4_is_found_and_continued_on_request_c158() {
     let mut scene = Scene::new("undo-old-plan");
     let revision = scene.write("other", "kept");

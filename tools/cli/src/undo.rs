@@ -240,7 +240,7 @@ impl Undo<'_> {
     fn continue_plan(&mut self, plan: SavedPlan, origin: &Origin, history: &HistoryStatus) -> Result<u8, Report> {
         origin.check_same_command(&plan)?;
         if !self.arguments.continues {
-            origin.check_fits(&plan, || Target::of(self.cluster, self.arguments, self.selection, history))?;
+            origin.check_fits(&plan, history, || Target::of(self.cluster, self.arguments, self.selection, history))?;
         }
         let tally = plan.tally.clone();
         let mut applier = Applier::new(self, plan);

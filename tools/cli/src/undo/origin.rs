@@ -3,6 +3,7 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use client::HistoryStatus;
 use notation::Point;
 use protocol::Entry;
 use serde::{Deserialize, Serialize};
@@ -109,10 +110,12 @@ impl Origin {
     pub(super) fn check_fits(
         &self,
         plan: &SavedPlan,
+        history: &HistoryStatus,
         resolve: impl FnOnce() -> Result<Target, Report>,
     ) -> Result<(), Report> {
+        let has_gap = !history.is_on || history.compacted.0 > plan.tally.revision;
         let difference = match &plan.origin {
-            SavedOrigin::Fields(saved) => self.difference(saved, resolve)?,
+            SavedOrigin::Fields(saved) => self.difference(saved, has_gap, resolve)?,
             SavedOrigin::Text(_) => {
                 Some("its user and its revisions are unknown, because an earlier version made it".into())
             }
@@ -127,10 +130,12 @@ impl Origin {
         Err(Report::new("PLAN_OUTDATED", exit::CONFLICT, what, &hint))
     }
 
-    /// A plan has its values, so it still fits if its backup or its part of the history is gone.
+    /// A plan has its values, so it still fits if its backup or its part of the history is gone. `has_gap` says
+    /// that the history also lacks revisions after the plan.
     fn difference(
         &self,
         saved: &Origin,
+        has_gap: bool,
         resolve: impl FnOnce() -> Result<Target, Report>,
     ) -> Result<Option<String>, Report> {
         if saved.user != self.user {
@@ -145,16 +150,22 @@ impl Origin {
         if moved.is_none() && !is_deletion {
             return Ok(None);
         }
+        let namespace = self.words.namespace.as_deref().unwrap_or_default();
         let is_same = match resolve().map(|target| target.revisions()) {
             Ok(revisions) => !revisions.is_empty() && revisions == saved.revisions,
-            Err(report) if ["NOT_FOUND", "COMPACTED", "HISTORY_OFF"].contains(&&*report.name) => is_deletion,
+            Err(report) if ["NOT_FOUND", "COMPACTED", "HISTORY_OFF"].contains(&&*report.name) => {
+                if is_deletion && has_gap {
+                    return Ok(Some(format!("the history no longer shows whether `{namespace}` was deleted again")));
+                }
+                is_deletion
+            }
             Err(report) => return Err(report),
         };
         Ok((!is_same).then(|| match moved {
             Some((then, now)) => {
                 format!("its time meant {}, and now means {}", notation::full_time(*then), notation::full_time(*now))
             }
-            None => format!("`{}` was deleted again", self.words.namespace.as_deref().unwrap_or_default()),
+            None => format!("`{namespace}` was deleted again"),
         }))
     }
 
