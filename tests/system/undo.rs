@@ -480,6 +480,18 @@ fn a_plan_is_not_continued_if_a_gap_may_hide_another_deletion_c158() {
 }
 
 #[test]
+fn the_preview_names_an_object_that_was_updated_during_the_deletion_c154() {
+    let mut scene = Scene::new("undo-updated");
+    let keys = ["namespaces/shop", "secrets/shop/login", "secrets/shop/same"].map(|path| format!("/registry/{path}"));
+    scene.write_all(&keys, "k8s\0old", Ttl::Forever);
+    scene.write(&keys[0], "k8s\0\x0a\x0bTerminating");
+    scene.write(&keys[1], "k8s\0rotated");
+    scene.run("remove --prefix /registry/", 0);
+    let said = scene.run("undo --namespace shop", 1);
+    assert!(said.contains("got during the deletion: /registry/secrets/shop/login; "), "{said}");
+}
+
+#[test]
 fn a_plan_of_version_0_4_is_found_and_continued_on_request_c158() {
     let mut scene = Scene::new("undo-old-plan");
     let revision = scene.write("other", "kept");

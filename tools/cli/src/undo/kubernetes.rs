@@ -202,6 +202,17 @@ pub(super) fn before_mark(cluster: &mut dyn Cluster, key: &[u8], revision: Index
     }
 }
 
+/// Whether an object has had a value without a mark after `revision`. Its deletion writes no such value.
+pub(super) fn was_updated(cluster: &mut dyn Cluster, key: &[u8], revision: Index) -> Result<bool, Report> {
+    let mut was_updated = false;
+    let mut visit = |written: Index, entry: Option<client::Entry>| {
+        was_updated = written > revision && entry.is_some_and(|entry| !is_marked(key, &entry.value));
+        written > revision && !was_updated
+    };
+    cluster.versions(key, &mut visit).map_err(failed)?;
+    Ok(was_updated)
+}
+
 /// Names the things that do not return with an object. `is_namespace` says that its whole namespace returns.
 pub(super) fn caveats(value: &[u8], is_namespace: bool) -> Vec<&'static str> {
     let object = Object::decode(value);

@@ -17,6 +17,8 @@ use crate::{exit, history, text};
 
 /// The most keys whose current state is read at once.
 const READS_MAX: usize = 256;
+/// The most keys that a warning names, except in a dry run.
+const NAMED_MAX: usize = 10;
 
 pub(super) struct Planner<'u, 'a> {
     undo: &'u mut Undo<'a>,
@@ -25,6 +27,8 @@ pub(super) struct Planner<'u, 'a> {
     other_clusters: kubernetes::OtherClusters,
     /// The things that writing the planned objects cannot bring back.
     caveats: BTreeSet<&'static str>,
+    /// In the undo of a deletion: the planned objects that someone has updated while it went on.
+    updated: Option<Vec<Vec<u8>>>,
 }
 
 /// A key that the undone revisions have changed.
@@ -45,7 +49,14 @@ impl<'u, 'a> Planner<'u, 'a> {
     pub(super) fn new(undo: &'u mut Undo<'a>, mut spool: Spool) -> Result<Self, Report> {
         spool.totals.is_one_by_one = undo.selection.namespace.is_some();
         let rules = Rules::new(undo.cluster, undo.arguments)?;
-        Ok(Self { rules, undo, spool, other_clusters: kubernetes::OtherClusters::default(), caveats: BTreeSet::new() })
+        Ok(Self {
+            rules,
+            undo,
+            spool,
+            other_clusters: kubernetes::OtherClusters::default(),
+            caveats: BTreeSet::new(),
+            updated: None,
+        })
     }
 
     /// Whether a key in the range is selected. A namespace has no keys of another cluster.
@@ -72,6 +83,7 @@ impl<'u, 'a> Planner<'u, 'a> {
             }
             Form::Deletion(deletion) => {
                 self.describe("the deletion began at revision", deletion.first)?;
+                self.updated = Some(Vec::new());
                 if deletion.is_under_way {
                     self.caveats.insert(kubernetes::UNDER_WAY);
                 }
@@ -86,13 +98,25 @@ impl<'u, 'a> Planner<'u, 'a> {
             }
             Form::Backup(file) => Some(self.compare_with_backup(file, open_backup, scratch)?),
         };
+        let lost_updates = self.lost_updates();
         let totals = &mut self.spool.totals;
         let keys = text::counted(totals.writes(), "key");
         let overwrites = overwritten_since.map(|since| format!("this overwrites all work on {keys} since {since}"));
         let two_holders = "--leased changes keys that may be locks, so a lock can get two holders";
         self.caveats.extend(self.rules.risks_two_holders.then_some(two_holders));
-        totals.warnings = overwrites.into_iter().chain(self.caveats.into_iter().map(str::to_owned)).collect();
+        totals.warnings =
+            overwrites.into_iter().chain(lost_updates).chain(self.caveats.into_iter().map(str::to_owned)).collect();
         Ok(self.spool)
+    }
+
+    /// Warns of updates that do not return. They may be a user's, or a controller's reaction to the deletion.
+    fn lost_updates(&self) -> Option<String> {
+        let keys = self.updated.as_ref().filter(|keys| !keys.is_empty())?;
+        let named_max = if self.undo.arguments.dry_run { usize::MAX } else { NAMED_MAX };
+        let names: Vec<String> = keys.iter().take(named_max).map(|key| text::show(key)).collect();
+        let rest = if keys.len() > named_max { " and more, which --dry-run lists" } else { "" };
+        let what = "these objects return without the updates that they got during the deletion";
+        Some(format!("{what}: {}{rest}; `raftkv history KEY` shows those", names.join(", ")))
     }
 
     /// Shows when a revision was made and by whom, so that the user can see whether it is the right one.
@@ -177,7 +201,16 @@ impl<'u, 'a> Planner<'u, 'a> {
             return Ok(());
         }
         let changed_at = is_superseded.then_some(latest).or(interrupted_at);
-        self.decide(&key, wanted, after.stored, changed_at)
+        let revision = wanted.as_ref().map(|wanted| wanted.revision);
+        let writes = self.spool.totals.writes();
+        self.decide(&key, wanted, after.stored, changed_at)?;
+        let is_planned = self.spool.totals.writes() > writes;
+        if let (Some(updated), Some(revision)) = (&mut self.updated, revision) {
+            if is_planned && kubernetes::was_updated(self.undo.cluster, &key, revision)? {
+                updated.push(key);
+            }
+        }
+        Ok(())
     }
 
     /// Walks over the keys of a backup and the current keys side by side. Returns the words for the backup's state.
