@@ -138,6 +138,7 @@ const MODULES: &[(&str, &[&str])] = &[
         "config",
         &[
             "account",
+            "system",
             "protocol",
             "limits",
             "time",

@@ -284,6 +284,8 @@ fn a_new_connection_carries_the_memory_report_before_any_envelope_c98() {
     rig.replicas[1].step(rig.now, Input::Peer(forward));
     let mut effects = Effects::default();
     rig.replicas[1].effects(rig.now, &mut effects);
+    // The other peer gets the report too.
+    effects.messages.retain(|message| !matches!(message, PeerMessage::Control { to: NodeId(2), .. }));
     let [PeerMessage::Control { to, message: Control::Memory(_) }, PeerMessage::Envelope(_), ..] =
         &effects.messages[..]
     else {
