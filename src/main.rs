@@ -490,7 +490,7 @@ fn recover(verb: &RecoverVerb, globals: &cli::Globals) -> ExitCode {
 
 fn serve(args: ServeArgs, as_json: bool) -> ExitCode {
     system::exit_on_signals();
-    let wait = |why: &str| logging::write_stderr(format_args!("{why}; waiting until the name resolves"));
+    let wait = |why: &str| logging::write_stderr(format_args!("{why}; the node starts once that has changed"));
     let config = match config::load_when_names_are_known(&args, wait) {
         Ok(config) => config,
         Err(error) => return refuse(error.exit_code(), "CONFIG", &error.to_string(), as_json),

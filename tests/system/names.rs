@@ -43,7 +43,7 @@ fn a_node_starts_once_its_own_name_resolves() {
     learn(&folder, "127.0.0.1 kv-0\n");
     let not_found = || run(&folder, "--endpoints kv-0:7400 get x").status.code() == Some(3);
     wait_until(LONG, "an answer", not_found);
-    assert_eq!(said().matches("waiting until the name resolves").count(), 1, "{}", said());
+    assert_eq!(said().matches("the node starts once that has changed").count(), 1, "{}", said());
 }
 
 /// Debian writes the machine's name into `/etc/hosts` with the address 127.0.1.1.
