@@ -1,4 +1,5 @@
 //! Chooses a revision in the history of a backup, and reads the keys that the backup had then (C-156).
+#![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a `Disk` has no files without a name")]
 
 use std::fs::{File, OpenOptions};
 use std::os::fd::AsRawFd as _;
@@ -177,7 +178,6 @@ pub fn json(Rewound { ended_keys, .. }: Rewound, last: Index) -> Value {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "the test looks at real files")]
 mod tests {
     use super::*;
 
