@@ -53,7 +53,7 @@ extraEnv: []
 # The user and group id of all pods. Choose it before the installation. `platform` leaves it to the platform, as OpenShift requires.
 userId: 65532
 
-# A node derives the capacity of the store from its memory limit: 1Gi holds 768 MiB. A CPU limit would delay heartbeats, so there is none.
+# A node derives the capacity of the store from its memory limit: 1Gi holds 700 MiB. A CPU limit would delay heartbeats, so there is none.
 resources:
   requests: {cpu: 500m, memory: 1Gi}
   limits: {memory: 1Gi}
