@@ -44,7 +44,7 @@ const UNLIMITED_BYTES: usize = usize::MAX >> 10;
 /// A part of the account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Share {
-    /// What may stay for any time: connections, watches, streams, waiting locks and cursors.
+    /// Memory that may stay for any time: connections, watches, streams, waiting locks and cursors.
     Connections,
     /// Open calls and transactions, reads in flight, and input that is read ahead.
     Calls,
@@ -83,7 +83,7 @@ struct Waiter {
     bytes: usize,
 }
 
-/// What always fits into an account.
+/// The connections, watches, requests and replies that always fit into an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capacity {
     /// These connections with TLS and these watches fit at the same time. More of one fit with fewer of the other.
