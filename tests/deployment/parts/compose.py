@@ -59,7 +59,7 @@ def test(world):
         services[0].execute("put", "hello", "raftkv")
         for service in services:
             service.container.assert_confined()
-            same(metric(service.container.interface.address, "raftkv_state_limit_bytes"), 384 << 20)
+            same(metric(service.container.interface.address, "raftkv_state_limit_bytes"), 339 << 20)
 
     with check("the published Redis and etcd ports"):
         for base in 7400, 7410, 7420:

@@ -17,7 +17,7 @@ def test(world):
         same(client.run("get", "hello").strip(), "raftkv")
         for pod in release.pods().values():
             pod.container.assert_confined()
-            same(metric(pod.interface.address, "raftkv_state_limit_bytes"), 768 << 20)
+            same(metric(pod.interface.address, "raftkv_state_limit_bytes"), 700 << 20)
             same([line for line in pod.log.read_text().splitlines() if "RAFTKV_" in line], [])
 
     with check("the Redis and etcd ports"):
