@@ -12,9 +12,11 @@ const PAYLOAD_BYTES: usize = 8;
 const STALLED: u64 = 1;
 const SHORT_OF_SPACE: u64 = 2;
 const FAILS_READS: u64 = 4;
+const HUNG: u64 = 8;
 
 /// The condition of the sender's disk. The default holds for a connection until its first report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::struct_excessive_bools, reason = "each is a flag on the wire")]
 pub struct DiskReport {
     /// The syncs of its log are overdue.
     pub is_stalled: bool,
@@ -22,6 +24,8 @@ pub struct DiskReport {
     pub is_short_of_space: bool,
     /// It is stalled, and cannot serve linearizable reads until a sync completes.
     pub fails_reads: bool,
+    /// It is stalled, and has waited for one sync longer than clients wait for a write.
+    pub is_hung: bool,
 }
 
 impl DiskReport {
@@ -33,8 +37,9 @@ impl DiskReport {
         let stalled = if self.is_stalled { STALLED } else { 0 };
         let short_of_space = if self.is_short_of_space { SHORT_OF_SPACE } else { 0 };
         let fails_reads = if self.fails_reads { FAILS_READS } else { 0 };
+        let hung = if self.is_hung { HUNG } else { 0 };
         frame::write_numbered(Self::NUMBER, PAYLOAD_BYTES, PAYLOAD_BYTES, out, |out| {
-            out.put_u64_le(stalled | short_of_space | fails_reads);
+            out.put_u64_le(stalled | short_of_space | fails_reads | hung);
         });
     }
 
@@ -51,6 +56,7 @@ impl DiskReport {
             is_stalled: flags & STALLED != 0,
             is_short_of_space: flags & SHORT_OF_SPACE != 0,
             fails_reads: flags & FAILS_READS != 0,
+            is_hung: flags & HUNG != 0,
         })
     }
 }

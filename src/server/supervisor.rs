@@ -16,6 +16,7 @@ use log::warn;
 const LOADING_CHECK: Duration = Duration::from_secs(5);
 /// The CPU time that the process must use between two checks to count as making progress. A process blocked on a hung disk uses less.
 const LOADING_PROGRESS: Span = Span::millis(5);
+const EXTEND: &str = "EXTEND_TIMEOUT_USEC=90000000";
 
 /// The connection to the supervisor, if there is one.
 pub struct Supervisor {
@@ -71,11 +72,27 @@ impl Supervisor {
     /// Extends the start timeout if loading has progressed. Also pings the watchdog, because after a re-exec the watchdog is active during loading.
     fn extend_start(&self, used: &mut Span, now_used: Span) {
         if now_used.0.saturating_sub(std::mem::replace(used, now_used).0) >= LOADING_PROGRESS.0 {
-            notify(self.socket.as_ref(), "EXTEND_TIMEOUT_USEC=90000000\nWATCHDOG=1");
+            notify(self.socket.as_ref(), &format!("{EXTEND}\nWATCHDOG=1"));
         }
     }
 
-    /// Reports that the node serves clients, or will as soon as the cluster has a leader.
+    /// Whether anybody receives the notifications.
+    pub fn is_present(&self) -> bool {
+        self.socket.is_some()
+    }
+
+    /// Gives the start another 90 s.
+    pub fn extend(&self) {
+        notify(self.socket.as_ref(), EXTEND);
+    }
+
+    /// Sets the line that `systemctl status` shows. The text may quote a peer, and a line break in it would begin another
+    /// notification.
+    pub fn describe(&self, text: &str) {
+        notify(self.socket.as_ref(), &format!("STATUS={}", text.replace(char::is_control, " ")));
+    }
+
+    /// Reports that the start is complete.
     pub fn ready(&self) {
         notify(self.socket.as_ref(), "READY=1");
     }

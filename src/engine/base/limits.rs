@@ -580,6 +580,10 @@ pub const ADMIN_IDLE_MS: u64 = 65_000;
 pub const ADMIN_DRAIN_MS: u64 = 1_000;
 /// A node is ready if it is at most this many entries behind the leader's commit index. Under load, that is a fraction of a second.
 pub const READY_BEHIND_ENTRIES_MAX: u64 = 10_000;
+/// A leader calls a member that has begun to listen within this many milliseconds, which allows for several attempts.
+pub const LEADER_CALLS_WITHIN_MS: u64 = 5 * PEER_RETRY_MS_MAX;
+/// How long a node that a leader has called expects its admission, beyond `replace-lost-disk`, in milliseconds.
+pub const ADMISSION_MS: u64 = 60_000;
 /// Number of skip list searches that are interleaved: enough to hide memory latency, and few enough that their nodes fit in the L1 cache.
 pub const WARM_KEYS: usize = 16;
 /// Number of nodes that a reader keeps from its interleaved searches, for the lookups that follow.
@@ -595,6 +599,8 @@ pub const RAFT_SLEEP_MS_MAX: u64 = 10_000;
 pub const RAFT_SILENT_MS: u64 = 3 * RAFT_SLEEP_MS_MAX;
 /// A sync of the log is overdue after this many milliseconds (C-175). etcd warns of a sync after the same time.
 pub const SYNC_OVERDUE_MS: u64 = 1_000;
+/// A sync hangs after this many milliseconds. A write that needs it has then outlasted the timeout of `etcdctl`.
+pub const SYNC_HUNG_MS: u64 = 5_000;
 /// A node that has appended nothing for this many milliseconds probes its disk with a write and a sync (C-175).
 pub const DISK_PROBE_MS: u64 = 5_000;
 

@@ -99,11 +99,18 @@ impl Raft {
         self.membership.committed(self.applied)
     }
 
-    /// Leader: whether this member has kept up for a whole election timeout, with its log at most about a second behind the leader's.
+    /// Leader: whether this learner's log is at most about a second behind the leader's.
+    pub fn is_in_sync(&self, member: NodeId) -> bool {
+        self.in_sync_since(member).is_some()
+    }
+
+    /// Leader: whether this learner has been in sync for a whole election timeout.
     pub fn has_caught_up(&self, now: Time, member: NodeId) -> bool {
-        let near_since =
-            self.progress_of(member).filter(|_| !self.is_sidelined(member)).and_then(|peer| peer.near_since);
-        near_since.is_some_and(|since| now.since(since) >= self.settings.tuning.election_timeout_min)
+        self.in_sync_since(member).is_some_and(|since| now.since(since) >= self.settings.tuning.election_timeout_min)
+    }
+
+    fn in_sync_since(&self, member: NodeId) -> Option<Time> {
+        self.progress_of(member).filter(|peer| peer.follows_closely() && !self.is_sidelined(member))?.near_since
     }
 
     /// Leader: whether this member has not replied within the given timeout.
@@ -162,7 +169,7 @@ impl Raft {
         if now.since(leader.pace.at) >= PACE {
             leader.pace = Pace { at: now, last, before: leader.pace.last };
         }
-        // A new leader has no older sample yet, and uses the start of its term.
+        // A new leader's first sample precedes the start of its term.
         let near = leader.pace.before.max(leader.term_start).min(commit);
         for peer in leader.peers.iter_mut().filter(|peer| !peer.votes) {
             peer.near_since = (peer.matched >= near && peer.follows_closely()).then(|| peer.near_since.unwrap_or(now));
@@ -269,6 +276,10 @@ impl Raft {
         let (configuration, last) = (self.configuration().clone(), self.log.last().index);
         let own = self.settings.id;
         let Role::Leader(leader) = &mut self.role else { return };
+        if leader.peers.iter().all(|peer| peer.votes) {
+            // No samples are taken without a learner, and old ones would let a new learner pass that is far behind.
+            leader.pace = Pace { at: now, last, before: last };
+        }
         let mut known = std::mem::take(&mut leader.peers);
         for member in configuration.members().filter(|member| member.id != own) {
             let is_same = |peer: &Progress| (peer.id, peer.incarnation) == (member.id, member.incarnation);

@@ -156,7 +156,12 @@ impl Replica {
     /// replacing a node's lost data directory with its current one, binding a reservation, or admitting a new node.
     fn change_due(&self, now: Time, raft: &Raft) -> Option<MemberChange> {
         let configuration = raft.configuration();
-        let is_due = |learner: &&Learner| learner.is_to_vote && raft.has_caught_up(now, learner.member.id);
+        // A member that is listed as a voter serves nothing without its vote, so it gets no period of probation.
+        let is_fit = |node| match roster::is_listed_as_learner(configuration, node) {
+            true => raft.has_caught_up(now, node),
+            false => raft.is_in_sync(node),
+        };
+        let is_due = |learner: &&Learner| learner.is_to_vote && is_fit(learner.member.id);
         if let Some(Learner { member, .. }) = configuration.learners.iter().find(is_due) {
             return Some(MemberChange::Promote { node: member.id, incarnation: member.incarnation });
         }
@@ -229,7 +234,7 @@ impl Replica {
             }
         }
         if let MemberChange::Promote { node, .. } = change.change {
-            if !raft.has_caught_up(now, node) {
+            if !raft.is_in_sync(node) {
                 return Err(NotChanged::Behind);
             }
         }
@@ -278,6 +283,14 @@ impl Replica {
         let is_committed = is_there && raft.commit_index() >= id.index;
         let is_open = is_there && !is_committed && raft.is_leader();
         (!is_open).then_some(is_committed)
+    }
+
+    /// Whether the member list shows this node as a voter before it is one. It then gets no read permit, because scripts
+    /// take a linearizable read as proof that they may stop another member (C-177).
+    pub(super) fn is_voter_only_by_list(&self) -> bool {
+        self.raft().is_some_and(|raft| {
+            raft.awaits_vote() && !roster::is_listed_as_learner(raft.committed_configuration(), self.settings.id)
+        })
     }
 
     fn leads_as(&self, node: NodeId, incarnation: Incarnation) -> bool {

@@ -40,6 +40,7 @@ mod planted_bugs;
 mod published;
 mod published_history;
 mod read_lease;
+pub mod readiness;
 mod reads;
 mod recent_changes;
 mod reclaim;
@@ -84,7 +85,7 @@ pub use published::{Published, Standing, StateSize};
 pub use read_lease::{ReadLease, ReadsBy};
 pub use recent_changes::RecentChanges;
 pub use refusal::Refusal;
-pub use roster::{awaits_promotion, peer_addresses};
+pub use roster::{awaits_promotion, is_listed_as_learner, peer_addresses};
 pub use stale_disks::REMOVED_FOR_DEPLOYERS;
 pub use waits::{Wait, Waits};
 
@@ -139,6 +140,7 @@ pub struct Replica {
     capacity: OwnCapacity,
     memory: Memory,
     stalls: stalls::Stalls,
+    replay: readiness::Replay,
     transfer: Option<Transfer>,
     membership_changes: MembershipChanges,
     member_calls: MemberCalls,
@@ -216,6 +218,7 @@ impl Replica {
             capacity: OwnCapacity::default(),
             memory: Memory::new(now, &settings.budgets),
             stalls: stalls::Stalls::new(now),
+            replay: readiness::Replay::default(),
             transfer: None,
             membership_changes: MembershipChanges::default(),
             member_calls: MemberCalls::new(settings.boot),
@@ -679,6 +682,10 @@ impl Replica {
                 needs_snapshot: raft.needs_snapshot(),
                 is_second_cluster: self.formation.is_shadow(),
                 awaits_vote: raft.awaits_vote(),
+                replayed_at: self.replay.advance(raft, self.store.applied()),
+                lacks_history: self.settings.enrolment.is_some() && self.awaits_history(),
+                last_index: raft.last().index,
+                last_term: raft.last().term,
                 commit: raft.commit_index(),
                 applied: self.store.applied(),
                 durable: raft.durable_index(),

@@ -22,6 +22,7 @@ use super::members::countdown;
 use super::memory::PublishedMemory;
 use super::published_history::PublishedHistory;
 use super::read_lease::ReadLease;
+use super::readiness::{self, Facts, Lag};
 use super::stalls::Condition;
 use super::waits::Waits;
 use crate::account::Account;
@@ -131,6 +132,13 @@ numbers! {
     is_second_cluster: bool,
     /// Whether the leader has compacted entries that this node lacks, so that it must fetch a snapshot.
     needs_snapshot: bool,
+    /// The applied index from which on the state is at least as new as any that the node has shown before its start.
+    replayed_at: Option<Index>,
+    /// See [`Facts::lacks_history`].
+    lacks_history: bool,
+    /// The index and the term of the last entry in the log.
+    last_index: Index,
+    last_term: Term,
     commit: Index,
     /// The index of the last applied entry.
     applied: Index,
@@ -271,44 +279,63 @@ impl Published {
         self.refused_messages.load(Ordering::Relaxed)
     }
 
-    /// Checks that the node is ready, so that a rolling restart may stop the next node. A ready node has caught up, is a voter if it is
-    /// meant to become one, and has no stall that counts against it (C-175).
+    /// Checks that the node is ready, so that a rolling restart may stop the next node (C-177).
     pub fn ready(&self) -> Result<(), Finding> {
-        if self.is_second_cluster() {
-            return Err(Finding::new(Kind::Refused, self.why_not_formed()));
-        }
-        if self.names().condition.is_unready {
-            return Err(Finding::new(Kind::Stalled, health::STALLED));
-        }
-        self.caught_up()?;
-        match self.awaits_vote() {
-            true => Err(Finding::new(Kind::CatchingUp, "catching up: this node's vote is not committed yet")),
-            false if self.names().is_unpublished => Err(Finding::new(
-                Kind::CatchingUp,
-                "catching up: this node's name and client URLs are not committed yet",
-            )),
-            false => Ok(()),
-        }
+        let names = self.names();
+        let outside = match self.cluster() {
+            _ if self.is_second_cluster() => Some(Kind::Refused),
+            ClusterId(0) => Some(Kind::NotFormed),
+            _ => None,
+        };
+        readiness::judge(Facts {
+            outside: outside.map(|kind| Finding::new(kind, self.why_not_formed())),
+            is_sidelined: names.condition.is_unready,
+            has_leader: self.leader().is_some(),
+            lag: self.lag(),
+            awaits_vote: self.awaits_vote(),
+            is_unpublished: names.is_unpublished,
+            lacks_history: self.lacks_history(),
+        })
     }
 
-    /// Checks that a leader is known, and that this node has applied nearly all entries that the leader has committed.
-    fn caught_up(&self) -> Result<(), Finding> {
-        let catching_up = |why: &str| Err(Finding::new(Kind::CatchingUp, format!("catching up: {why}")));
+    fn lag(&self) -> Option<Lag> {
         match self.behind() {
-            _ if self.cluster().0 == 0 => Err(Finding::new(Kind::NotFormed, self.why_not_formed())),
-            _ if self.leader().is_none() => Err(Finding::new(Kind::NoLeader, "no leader is known")),
-            _ if self.needs_snapshot() => catching_up("this node needs a snapshot from the leader"),
-            _ if self.leader_commit().is_none() => catching_up("the leader's commit index is not known yet"),
-            behind if behind > limits::READY_BEHIND_ENTRIES_MAX => {
-                catching_up(&format!("{behind} entries behind the leader"))
-            }
-            _ => Ok(()),
+            _ if self.needs_snapshot() => Some(Lag::NeedsSnapshot),
+            _ if self.leader_commit().is_none() => Some(Lag::Unknown),
+            behind if behind > limits::READY_BEHIND_ENTRIES_MAX => Some(Lag::Entries(behind)),
+            _ => self.replayed_at().is_none().then_some(Lag::Replays),
         }
     }
 
     /// Whether the node is a learner that is still catching up. Its state may then be arbitrarily old.
     pub fn is_joining(&self) -> bool {
-        self.role() == Role::Learner && self.leader().is_some() && self.caught_up().is_err()
+        self.role() == Role::Learner && self.leader().is_some() && self.lag().is_some()
+    }
+
+    /// Whether the node has nothing to offer to clients yet, or any more. A member that has restarted without a leader
+    /// has its status and its backup to offer.
+    pub fn is_outsider(&self) -> bool {
+        let gets_data = self.leader().is_some() || self.last_index() == Index(0);
+        let is_new = self.role() == Role::Learner && self.replayed_at().is_none() && gets_data;
+        self.cluster() == ClusterId(0) || self.is_second_cluster() || is_new
+    }
+
+    /// Whether the node is no voter, by the newest configuration in its log.
+    pub fn lacks_vote(&self) -> bool {
+        self.cluster() == ClusterId(0) || self.role() == Role::Learner
+    }
+
+    /// Whether the member list shows node `own`, which is this node, as a learner. It does so until a promotion is
+    /// committed.
+    #[inline]
+    pub fn is_listed_as_learner(&self, own: NodeId) -> bool {
+        let may_be = self.role() == Role::Learner || self.awaits_vote();
+        may_be && super::is_listed_as_learner(&self.listed(), own)
+    }
+
+    /// Whether hung disks leave no majority that could commit a write (C-175).
+    pub fn cannot_commit(&self) -> bool {
+        self.names().condition.cannot_commit
     }
 
     /// The number of entries that the leader has committed and this node has not applied, or 0 if unknown.
@@ -572,6 +599,7 @@ mod tests {
             leader: Some(NodeId(1)),
             leader_commit: Some(Index(most + 7)),
             applied: Index(7),
+            replayed_at: Some(Index(7)),
             ..Numbers::default()
         };
         assert_eq!(said(&good), Ok(()));

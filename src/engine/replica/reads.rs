@@ -96,6 +96,11 @@ impl Reads {
         self.granted += usize::from(index.is_some());
     }
 
+    /// Whether a request waits only for its read index to be applied.
+    pub(super) fn has_granted(&self) -> bool {
+        self.granted > 0
+    }
+
     /// Removes and collects the granted requests whose read index is at most `applied`. The state at `applied` must already be published.
     pub(super) fn take_ready(&mut self, applied: Index, ready: &mut Vec<(Reader, Index)>) {
         if self.granted == 0 {

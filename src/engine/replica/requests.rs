@@ -173,7 +173,9 @@ impl Replica {
     pub(super) fn answer_reads(&mut self, effects: &mut Effects) {
         let mut granted = std::mem::take(&mut self.scratch.granted);
         let applied = sabotage!(ReadBeforeApplied, self.store.applied(), protocol::Index(u64::MAX));
-        self.reads.take_ready(applied, &mut granted);
+        if !(self.reads.has_granted() && self.is_voter_only_by_list()) {
+            self.reads.take_ready(applied, &mut granted);
+        }
         for (reader, index) in granted.drain(..) {
             effects.completions.push((reader.io_loop, Completion::Read { token: reader.token, result: Ok(index) }));
         }

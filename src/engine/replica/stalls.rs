@@ -9,6 +9,8 @@
 //! - A stalled member is *sidelined* while a majority of the voters is connected and not stalled, or while it fails
 //!   reads. It is then not ready, does not become the leader by a transfer, and does not count in a change of members.
 //!   If most disks are slow, avoiding them all would only turn a slow cluster into an unavailable one.
+//!
+//! A stalled node whose sync outlasts the clients' timeouts is *hung*. If that leaves no majority, `/health` fails.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -22,6 +24,7 @@ use crate::raft::{quorum, Append, AppendSequence, Raft};
 use crate::time::{Span, Time};
 
 const OVERDUE: Span = Span::millis(limits::SYNC_OVERDUE_MS);
+const HUNG: Span = Span::millis(limits::SYNC_HUNG_MS);
 const PROBE_AFTER: Span = Span::millis(limits::DISK_PROBE_MS);
 /// How often a busy node looks for silent members while none is impaired.
 const REVIEW_INTERVAL: Span = Span::millis(100);
@@ -47,6 +50,8 @@ pub(crate) struct Condition {
     pub(crate) own: DiskReport,
     /// This node is sidelined.
     pub(crate) is_unready: bool,
+    /// Some voters are hung, and the other connected ones are no majority.
+    pub(crate) cannot_commit: bool,
     /// The impaired members among this node and those connected to it.
     pub(crate) impaired: Vec<NodeId>,
 }
@@ -96,11 +101,12 @@ impl Stalls {
         self.next_review = Time(0);
     }
 
-    /// When the disk must be probed, or the sync in flight becomes overdue.
+    /// When the disk must be probed, or the sync in flight becomes overdue or hung.
     pub(super) fn next_deadline(&self, raft: &Raft) -> Time {
         match raft.waiting_since() {
             None => self.completed + PROBE_AFTER,
-            Some(_) if self.condition.own.is_stalled => Time::NEVER,
+            Some(_) if self.condition.own.is_hung => Time::NEVER,
+            Some(since) if self.condition.own.is_stalled => since + HUNG,
             Some(since) => since + OVERDUE,
         }
     }
@@ -115,7 +121,8 @@ impl Replica {
         }
         let is_stalled = is_overdue(now, raft) || self.stalls.overdue_in_a_row >= 2;
         let fails_reads = is_stalled && !raft.reads_without_sync();
-        let own = DiskReport { is_stalled, is_short_of_space: self.capacity.is_disk_short(), fails_reads };
+        let is_hung = raft.waiting_since().is_some_and(|since| now.since(since) >= HUNG);
+        let own = DiskReport { is_stalled, is_short_of_space: self.capacity.is_disk_short(), fails_reads, is_hung };
         let Stalls { condition, next_review, .. } = &self.stalls;
         let has_changed = own != condition.own;
         let is_review_due = has_changed || now >= *next_review || !condition.impaired.is_empty();
@@ -175,10 +182,14 @@ impl Replica {
             }
         }
         let is_majority_timely = timely_voters >= quorum::majority(configuration.voters.len());
+        let reports = || configuration.voters.iter().filter_map(report_of);
+        let syncing_voters = reports().filter(|report| !report.is_hung).count();
+        let cannot_commit =
+            reports().any(|report| report.is_hung) && syncing_voters < quorum::majority(configuration.voters.len());
         let is_sidelined = |report: DiskReport| report.is_stalled && (is_majority_timely || report.fails_reads);
         let sidelined = stalled.into_iter().filter(|(_, report)| is_sidelined(*report));
         raft.set_sidelined(sidelined.map(|(id, _)| id).collect());
-        let condition = Condition { own, is_unready: is_sidelined(own), impaired };
+        let condition = Condition { own, is_unready: is_sidelined(own), cannot_commit, impaired };
         self.names_changed |= condition != stalls.condition;
         stalls.condition = condition;
         stalls.next_review = now + REVIEW_INTERVAL;

@@ -103,10 +103,15 @@ impl Replica {
         self.want_newest_level();
     }
 
+    /// Whether one of this node's ports needs history, and it is off.
+    pub(super) fn awaits_history(&self) -> bool {
+        self.trimming.is_wanted && self.store.history_bounds().is_none()
+    }
+
     /// Proposes a compaction if the history is too large.
     pub(super) fn trim_history_if_due(&mut self, now: Time, effects: &mut Effects) {
         self.trimming.next = Time::NEVER;
-        if self.trimming.is_wanted && self.store.history_bounds().is_none() {
+        if self.awaits_history() {
             return self.ask_for_history(now, effects);
         }
         self.note_peak();

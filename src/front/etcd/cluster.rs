@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use engine::replica::{awaits_promotion, Called};
+use engine::replica::Called;
 use protocol::configuration::Configuration;
 use protocol::member_calls::{CallError, MemberCall};
-use protocol::reply::Role;
 use protocol::roster::{address, Description, Membership};
 use protocol::{ClusterId, Index, NodeId, Term};
 
@@ -95,8 +94,7 @@ pub fn promote(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply
 /// Whether the member list shows this node as a learner.
 #[inline]
 pub fn is_listed_as_learner(context: &Context<'_>) -> bool {
-    let published = context.service.published();
-    published.role() == Role::Learner && is_learner(&published.listed(), context.shared.settings.node)
+    context.service.published().is_listed_as_learner(context.shared.settings.node)
 }
 
 /// Refuses a call that a learner of etcd does not serve (C-131).
@@ -166,7 +164,7 @@ fn status(error: CallError) -> Status {
 
 /// Writes a reply that lists all members but `removed`.
 fn list(context: &mut Context<'_>, membership: &Membership, removed: Option<NodeId>, reply: &mut Reply) {
-    let mut response = MemberListResponse::write(&mut reply.bytes).header(&context.header());
+    let mut response = MemberListResponse::write(&mut reply.bytes).header(&context.header_of_node());
     for id in ids(membership).into_iter().filter(|id| Some(*id) != removed) {
         response = response.members(&member(membership, id, &context.shared.settings));
     }
@@ -178,13 +176,6 @@ fn ids(membership: &Membership) -> Vec<NodeId> {
     let mut ids: Vec<NodeId> = membership.members().map(|member| member.id).chain(reserved).collect();
     ids.sort();
     ids
-}
-
-/// A member that was added as a voter is listed as one while it catches up. Only raftkv's own commands show a new voter
-/// as a learner.
-fn is_learner(membership: &Membership, id: NodeId) -> bool {
-    let has_urls = membership.listing(id).is_some_and(|listing| !listing.description.peer_urls.is_empty());
-    awaits_promotion(membership, id) || !has_urls && !membership.is_voter(id)
 }
 
 /// Describes a member. What a node with raftkv's own settings has not published is derived from its id and addresses.
@@ -207,7 +198,7 @@ fn member(membership: &Membership, id: NodeId, settings: &Settings) -> Built<Mem
             }));
         }
     }
-    describe(id, &description, is_learner(membership, id))
+    describe(id, &description, engine::replica::is_listed_as_learner(membership, id))
 }
 
 fn describe(id: NodeId, description: &Description, is_learner: bool) -> Built<Member> {

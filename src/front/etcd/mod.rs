@@ -27,7 +27,6 @@ mod status;
 mod watch;
 pub mod wire;
 
-use std::sync::atomic::AtomicBool;
 use std::sync::Arc;
 
 use engine::account::{Reservation, Share, PREPAID_BYTES};
@@ -110,8 +109,6 @@ pub struct Shared {
     settings: Settings,
     issued: auth::Issued,
     metrics: metrics::CallMetrics,
-    /// The node has caught up with its cluster since it was started.
-    has_caught_up: AtomicBool,
 }
 
 pub(crate) struct FrontEnd {
@@ -130,16 +127,13 @@ pub(crate) struct Client {
     last_login: Identity,
     /// The bytes that are charged for the transport.
     charged: usize,
+    /// The client waits for this node's half of the HTTP/2 handshake. See [`FrontEnd::withholds_greeting`].
+    is_ungreeted: bool,
 }
 
 impl Shared {
     pub fn new(settings: Settings) -> Shared {
-        Shared {
-            settings,
-            issued: auth::Issued::default(),
-            metrics: Default::default(),
-            has_caught_up: AtomicBool::new(false),
-        }
+        Shared { settings, issued: auth::Issued::default(), metrics: Default::default() }
     }
 
     fn gives_up_on_leader_at(&self, published: &Published) -> Option<Time> {
@@ -212,6 +206,9 @@ impl FrontEnd {
 
     /// Fails the calls that have waited too long, and wakes those that have something to do from time to time.
     pub(crate) fn sweep(&self, client: &mut Client, service: &Service) -> After {
+        if client.is_ungreeted && !service.published().is_outsider() {
+            return After::Read;
+        }
         let (now, calls) = (service.now(), &mut client.calls);
         let has_given_up_on_leader = self.shared.gives_up_on_leader_at(service.published()).is_some_and(|at| at <= now);
         if now < calls.next_sweep && !has_given_up_on_leader {
@@ -238,7 +235,21 @@ impl FrontEnd {
         (self.scratch.transaction, self.scratch.command) = Default::default();
     }
 
+    /// Whether a new connection stays without an answer, as it does at an etcd that has not joined its cluster (C-177).
+    /// A gRPC client sends no call before the server's settings, so its balancer uses the other members. A probe sends
+    /// its request at once, and is answered.
+    #[cold]
+    fn withholds_greeting(&self, turn: &Turn<'_>) -> bool {
+        self.shared.settings.is_under_etcd_flags
+            && turn.service.published().is_outsider()
+            && crate::http::is_bare_greeting(turn.input.untaken())
+    }
+
     fn take_input(&mut self, client: &mut Client, turn: &mut Turn<'_>) -> Step {
+        client.is_ungreeted = matches!(client.transport, Transport::Unknown) && self.withholds_greeting(turn);
+        if client.is_ungreeted {
+            return Step::Needs(turn.input.untaken().len() + 1);
+        }
         let refusal = match turn.is_barred {
             true => Some(Status::new(Code::PermissionDenied, format!("raftkv: {BARRED}"))),
             false => self.is_stopping.then_some(Status::STOPPED),
@@ -406,6 +417,7 @@ impl Client {
             recognised: Default::default(),
             last_login: Identity::NONE,
             charged: 0,
+            is_ungreeted: false,
         }
     }
 

@@ -107,6 +107,22 @@ struct HeaderCheck {
     is_malformed: bool,
 }
 
+/// Whether `input` is the start of an HTTP/2 connection on which no request has begun.
+pub(crate) fn is_bare_greeting(input: &[u8]) -> bool {
+    /// Settings, a window and a few priorities take far less.
+    const GREETING_BYTES_MAX: usize = 1024;
+
+    let Some(mut frames) = input.strip_prefix(PREFACE) else { return false };
+    while let [high, middle, low, frame_kind, ..] = *frames {
+        if frame_kind == kind::HEADERS {
+            return false;
+        }
+        let length = u32::from_be_bytes([0, high, middle, low]) as usize;
+        frames = frames.get(FRAME_HEAD_BYTES + length..).unwrap_or_default();
+    }
+    input.len() <= GREETING_BYTES_MAX
+}
+
 impl Connection {
     pub(super) fn new(out: &mut Vec<u8>) -> Connection {
         let settings = [(INITIAL_WINDOW_SIZE, INITIAL_WINDOW as u32), (MAX_HEADER_LIST_SIZE, HEAD_BYTES_MAX as u32)];

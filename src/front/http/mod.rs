@@ -12,7 +12,7 @@ mod streams;
 mod tests;
 
 pub(crate) use http1::reason;
-pub(crate) use http2::ErrorCode;
+pub(crate) use http2::{is_bare_greeting, ErrorCode};
 pub(crate) use request::host_of;
 pub use request::{BadHead, Framing, NamedHost, RequestHead, HEADERS_MAX};
 pub(crate) use streams::Streams;

@@ -11,5 +11,5 @@ mod voters;
 pub use cluster::{committed, judge, Node, LIMITED_COUNTER, OPEN_COUNTER};
 pub use finding::{named, Finding, Kind, STALLED};
 pub use peers::{peers_difference, Peer};
-pub use probe::{Probe, Question, Vitals, HEALTHY, NO_LEADER, NO_SPACE};
+pub use probe::{Probe, Question, Vitals, CANNOT_COMMIT, HEALTHY, NO_LEADER, NO_SPACE};
 pub use voters::{impaired_counter, Voters};

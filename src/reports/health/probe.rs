@@ -6,6 +6,7 @@ use crate::{Finding, Kind};
 pub const HEALTHY: &str = r#"{"health":"true","reason":""}"#;
 pub const NO_LEADER: &str = "RAFT NO LEADER";
 pub const NO_SPACE: &str = "ALARM NOSPACE";
+pub const CANNOT_COMMIT: &str = "no write can be committed, because disks hang; `raftkv status` names the nodes";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Probe {
@@ -35,6 +36,9 @@ pub struct Vitals {
     pub is_stopping: bool,
     /// The node refuses writes for lack of memory or disk space.
     pub is_full: bool,
+    /// Hung disks leave no majority for writes. Reads may still succeed.
+    pub cannot_commit: bool,
+    /// The node is a learner, or has no cluster.
     pub is_learner: bool,
     /// Whether the replica knows a leader, has caught up, and has its vote.
     pub replica: Result<(), Finding>,
@@ -80,13 +84,17 @@ impl Question {
 
 impl Vitals {
     pub fn answer_question(self, question: Question) -> Result<(), Finding> {
-        let Vitals { is_full, is_learner, .. } = self;
+        let Vitals { is_full, cannot_commit, is_learner, .. } = self;
         self.answer(question.probe)?;
         if question.needs_space && is_full {
             return Err(Finding::new(Kind::WritesRefused, "writes are refused for lack of memory or disk space"));
         }
+        // Only `/health` speaks for writes. `/readyz` would take all nodes from a balancer, although they serve reads.
+        if question.is_json && question.probe == Probe::Ready && cannot_commit {
+            return Err(Finding::new(Kind::Stalled, CANNOT_COMMIT));
+        }
         if question.needs_vote && is_learner {
-            return Err(Finding::new(Kind::CatchingUp, "this node is a learner"));
+            return Err(Finding::new(Kind::CatchingUp, "this node is a learner, or not a member yet"));
         }
         Ok(())
     }
@@ -114,7 +122,14 @@ mod tests {
     #[test]
     fn a_hang_fails_both_probes_and_other_problems_only_readiness() {
         let passes = |vitals: Vitals| [Probe::Live, Probe::Ready].map(|probe| vitals.clone().answer(probe).is_ok());
-        let well = Vitals { hung_for: None, is_stopping: false, is_full: false, is_learner: false, replica: Ok(()) };
+        let well = Vitals {
+            hung_for: None,
+            is_stopping: false,
+            is_full: false,
+            cannot_commit: false,
+            is_learner: false,
+            replica: Ok(()),
+        };
         assert_eq!(passes(well.clone()), [true, true]);
         assert_eq!(passes(Vitals { hung_for: Some(30), ..well.clone() }), [false, false]);
         assert_eq!(passes(Vitals { is_stopping: true, ..well.clone() }), [true, false]);
@@ -123,7 +138,14 @@ mod tests {
 
     #[test]
     fn the_parameters_of_etcd_narrow_a_probe_c63() {
-        let well = Vitals { hung_for: None, is_stopping: false, is_full: false, is_learner: false, replica: Ok(()) };
+        let well = Vitals {
+            hung_for: None,
+            is_stopping: false,
+            is_full: false,
+            cannot_commit: false,
+            is_learner: false,
+            replica: Ok(()),
+        };
         let full = Vitals { is_full: true, ..well.clone() };
         let learner = Vitals { is_learner: true, ..well.clone() };
         let alone = Vitals { replica: Err(Finding::new(Kind::NoLeader, "")), ..well };

@@ -46,6 +46,7 @@ mod running;
 mod settings;
 mod slow_disk;
 mod start;
+mod start_signal;
 mod stop;
 mod threads;
 mod wal_loop;
@@ -58,6 +59,7 @@ pub use engine::exit::StartError;
 use engine::limits;
 use engine::node::snapshot_worker::{SnapshotOptions, SnapshotWorker};
 use engine::node::startup::Storage;
+use engine::replica::readiness::Outset;
 pub use engine::replica::ReadsBy;
 use engine::replica::Replica;
 use engine::snapshot::Taker;
@@ -102,7 +104,6 @@ pub fn serve(config: Config, mut hooks: Hooks) -> Result<(), StartError> {
     let signals = system::Signals::block();
     system::exit_on_unreadable_map();
     let started = start(config, &hooks).and_then(|mut server| {
-        server.supervisor.ready();
         let signal = signals.wait_for_shutdown(|| {
             logging::reopen();
             server.reload((hooks.reload)());
@@ -129,7 +130,7 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     #[cfg(debug_assertions)]
     arm_sabotage();
     memory::spawn(config.budgets).map_err(cannot_start)?;
-    let supervisor = Supervisor::from_environment();
+    let supervisor = Arc::new(Supervisor::from_environment());
     let cpu_time = || Span(system::cpu_time().iter().map(|time| time.0).sum());
     let start::Opened { disk, storage, space, formation, former, place } =
         supervisor.while_loading(cpu_time, || start::open(&mut config))?;
@@ -155,6 +156,7 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     let diagnostics_readers = [store.reader(), store.reader()];
     let settings =
         config.of_replica(incarnation, &starts, formation, former, place, system::random).map_err(cannot_start)?;
+    let outset = Outset::of(&settings);
     let mut replica = Replica::new(now, settings, recovered, store);
     if config.listen_etcd.is_some() {
         replica.serve_etcd();
@@ -216,6 +218,7 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
         Ok(threads)
     };
     let threads = spawn().map_err(cannot_start)?;
+    start_signal::send(outset, &supervisor, &process).map_err(cannot_start)?;
     Ok(Server { threads, loaded: process.config.clone(), process, supervisor, handed_over })
 }
 

@@ -206,7 +206,8 @@ impl Process {
             hung_for: self.gauges.raft_hung_for(now),
             is_stopping: self.gauges.is_stopping(),
             is_full: self.published.capacity() != protocol::message::Capacity::Enough,
-            is_learner: self.published.role() == protocol::reply::Role::Learner,
+            cannot_commit: self.published.cannot_commit(),
+            is_learner: self.published.lacks_vote(),
             replica: self.published.ready(),
         }
     }

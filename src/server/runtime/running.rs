@@ -19,7 +19,7 @@ pub(super) struct Server {
     /// The most recently loaded settings.
     pub(super) loaded: Config,
     pub(super) process: Arc<Process>,
-    pub(super) supervisor: Supervisor,
+    pub(super) supervisor: Arc<Supervisor>,
     /// The raft thread signals here when the leadership transfer at shutdown is finished or unnecessary.
     pub(super) handed_over: mpsc::Receiver<()>,
 }

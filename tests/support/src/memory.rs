@@ -162,7 +162,15 @@ impl Host for MemoryHost {
 
     fn vitals(&self) -> Vitals {
         let replica = self.published.as_ref().map_or(Ok(()), |published| published.ready());
-        Vitals { hung_for: self.hung_for, is_stopping: false, is_full: false, is_learner: false, replica }
+        let cannot_commit = self.published.as_ref().is_some_and(|published| published.cannot_commit());
+        Vitals {
+            hung_for: self.hung_for,
+            is_stopping: false,
+            is_full: false,
+            cannot_commit,
+            is_learner: false,
+            replica,
+        }
     }
 
     fn state_bytes_max(&self) -> u64 {

@@ -129,6 +129,8 @@ fn autobase_adds_the_member_before_it_starts_the_host() {
     let mut managed = Managed::found("autobase", AUTOBASE);
     managed.add_fourth();
     managed.start_fourth();
+    let page = managed.deployed.page(3, "/readyz").expect("a page");
+    assert!(page.starts_with("HTTP/1.1 200"), "C-177: READY=1 came before the member counted: {page}");
     managed.replace_second();
 }
 

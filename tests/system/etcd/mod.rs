@@ -13,6 +13,7 @@ mod faults;
 mod keys;
 mod leases;
 mod migration;
+mod readiness;
 mod roles;
 mod streams;
 mod survivor;

@@ -1,6 +1,7 @@
 //! Membership changes, from the request to the promotion.
 
 use protocol::configuration::RemovedDisk;
+use protocol::member_calls::MemberCall;
 
 use super::*;
 use crate::replica::{Change, MemberChange, NotChanged, NotLed};
@@ -268,6 +269,37 @@ fn a_node_that_is_due_to_vote_is_ready_only_with_its_vote_c32() {
         }
         assert_eq!(rig.replicas[3].published().ready(), Ok(()));
     }
+}
+
+#[test]
+fn a_member_that_is_listed_as_a_voter_gets_its_vote_at_once_and_no_read_permit_before_c177() {
+    let mut rig = Rig::led(3);
+    let call = MemberCall::Add { peer_urls: vec!["http://node-3:7401".to_owned()], is_learner: false };
+    rig.replicas[0].make_call(rig.now, Some(reply_to(1)), call, Time::NEVER);
+    rig.settle();
+    rig.waiting(3, 103);
+    rig.change(0, MemberChange::Admit { member: member(3, 103), is_to_vote: true });
+    rig.connect(0, 3).expect("it is a member");
+    rig.ask(3, Request::Read { io_loop: 0, token: 9, deadline: Time::NEVER, is_for_watches: false });
+    let began = rig.now;
+    while rig.take_done().is_empty() {
+        assert!(rig.now.since(began) < Tuning::default().election_timeout_min, "the vote is overdue");
+        rig.pass(Span::millis(10));
+    }
+    assert!(rig.replicas[3].is_committed_voter());
+}
+
+#[test]
+fn a_learner_is_promoted_on_request_as_soon_as_it_is_in_sync_c177() {
+    let mut rig = Rig::led(3);
+    rig.waiting(3, 103);
+    rig.change(0, MemberChange::Admit { member: member(3, 103), is_to_vote: false });
+    let promote = MemberChange::Promote { node: NodeId(3), incarnation: Incarnation(103) };
+    rig.pass(Span::millis(10));
+    assert_eq!(rig.change(0, promote.clone()), done(Err(NotChanged::Behind)));
+    rig.connect(0, 3).expect("it is a member");
+    rig.pass(Span::millis(10));
+    assert_eq!(rig.change(0, promote), done(Ok(())));
 }
 
 /// A HELLO from node 5 to node 0. Node 5 belongs to an older cluster, which still lists the nodes in `claimed` (out of 0 to 2) as members.

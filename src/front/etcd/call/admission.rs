@@ -1,8 +1,6 @@
 //! The conditions under which a call may begin and continue: its deadline, a leader, a login, and memory for its
 //! request.
 
-use std::sync::atomic::Ordering;
-
 use engine::account::{Share, LIGHT_BYTES};
 use engine::service::{Call as ServiceCall, Identity};
 use engine::time::{Span, Time};
@@ -47,9 +45,8 @@ impl Call {
             Err(status) if !self.method.is_some_and(Method::serves_learners) => return Err(status.into()),
             _ => {}
         }
-        // A call that has asked for a permit must take it, even if another call has seen the node catch up since.
-        let may_begin =
-            context.shared.has_caught_up.load(Ordering::Acquire) && matches!(self.work.operation, Operation::None);
+        // A call that has asked for a permit must take it, even if the node has caught up since.
+        let may_begin = self.is_served_at_once(context) && matches!(self.work.operation, Operation::None);
         if !may_begin && self.method.is_some_and(Method::needs_state) {
             self.wait_for_start(context)?;
         }
@@ -153,7 +150,16 @@ impl Call {
         Ok(())
     }
 
-    /// Waits until a node that has just started has applied its log and has history. A watch would otherwise begin at an old revision.
+    /// Whether the node's start is over, as far as this call is concerned (C-177). This needs no leader.
+    #[inline]
+    fn is_served_at_once(&self, context: &Context<'_>) -> bool {
+        let awaits_vote = context.service.published().awaits_vote();
+        let may_serve = !awaits_vote || self.method.is_some_and(Method::serves_learners);
+        may_serve && context.has_replayed() && context.history.is_some()
+    }
+
+    /// Waits until a node that has just started has history and gets a read permit, which shows that it has applied its
+    /// log and has the vote that the member list promises. A watch would otherwise begin at an old revision.
     #[cold]
     fn wait_for_start(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
         let now = context.service.now();
@@ -162,9 +168,7 @@ impl Call {
         }
         self.stalled_since = None;
         context.history()?;
-        self.work.confirm(context)?;
-        context.shared.has_caught_up.store(true, Ordering::Release);
-        Ok(())
+        self.work.confirm(context)
     }
 
     #[inline]

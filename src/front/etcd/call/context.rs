@@ -245,10 +245,24 @@ impl<'a> Context<'a> {
         *self.revision.get_or_insert_with(|| self.history.map_or(Index(1), |history| history.store_revision()))
     }
 
+    /// Whether the pinned state is at least as new as any that this node has shown before its start (C-177).
+    #[inline]
+    pub fn has_replayed(&self) -> bool {
+        self.service.published().replayed_at().is_some_and(|index| index <= self.pinned.applied())
+    }
+
     /// The header of a reply that shows the current state.
     #[inline]
     pub fn header(&mut self) -> Header {
         let revision = self.revision();
+        self.header_at(revision)
+    }
+
+    /// The header of a reply that does not wait for the replay of the log. The store revision says nothing about the
+    /// node's data until then. The log's last index does, because every revision is an index.
+    pub fn header_of_node(&mut self) -> Header {
+        let unreplayed = if self.has_replayed() { Index(0) } else { self.service.published().last_index() };
+        let revision = self.revision().max(unreplayed);
         self.header_at(revision)
     }
 

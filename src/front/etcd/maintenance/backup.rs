@@ -45,7 +45,7 @@ pub fn save(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Re
         work.task = Task::Finished;
     }
     SnapshotResponse::write(&mut reply.bytes)
-        .header(&context.header())
+        .header(&context.header_of_node())
         .remaining_bytes(remaining_bytes)
         .blob(&bytes)
         .version(super::API_VERSION);

@@ -4,6 +4,7 @@ pub mod backup;
 
 use engine::replica::NotLed;
 use engine::service::ranges::walk;
+use health::Kind;
 use protocol::message::Capacity;
 
 use crate::etcd::call::context::{Context, Halt, Operation};
@@ -24,18 +25,30 @@ pub fn status(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Rep
     context.service.check_logged_in(context.connection)?;
     check_has_id(context)?;
     let is_learner = is_listed_as_learner(context);
-    let header = context.header();
+    let header = context.header_of_node();
     let published = context.service.published();
+    // Without a leader, an operator chooses the survivor by these two numbers. The commit index may be far from the end
+    // of the log then, and the current term rises with elections that have added nothing to it.
+    let (index, term) = match published.leader() {
+        Some(_) => (published.commit(), published.term()),
+        None => (published.last_index(), published.last_term()),
+    };
     let mut response = StatusResponse::write(&mut reply.bytes)
         .header(&header)
         .version(API_VERSION)
         .db_size(published.memory.ledger().keys)
         .leader(published.leader().map_or(0, member_id))
-        .raft_index(published.commit().0)
-        .raft_term(published.term().0)
+        .raft_index(index.0)
+        .raft_term(term.0)
         .raft_applied_index(published.applied().0);
     if published.leader().is_none() {
         response = response.errors(&Status::NO_LEADER.text);
+    }
+    if let Some(finding) = published.ready().err().filter(|finding| finding.kind != Kind::NoLeader) {
+        response = response.errors(&format!("raftkv: {}", finding.text));
+    }
+    if published.cannot_commit() {
+        response = response.errors(&format!("raftkv: {}", health::CANNOT_COMMIT));
     }
     if published.capacity() != Capacity::Enough {
         response = response.errors(&format!("memberID:{} alarm:NOSPACE", member_id(header.node)));
@@ -59,6 +72,10 @@ pub fn alarm(context: &mut Context<'_>, request: &[u8], _: &mut Work, reply: &mu
     if action == Some(AlarmAction::Activate) {
         let why = "raftkv: an alarm cannot be raised by hand; it shows while writes are refused";
         return Err(Status::new(Code::Unimplemented, why).into());
+    }
+    // In etcd this call is a proposal, and `etcdctl endpoint health` relies on that to test writes.
+    if context.service.published().cannot_commit() {
+        return Err(Status::new(Code::Unavailable, format!("raftkv: {}", health::CANNOT_COMMIT)).into());
     }
     let header = context.header();
     let response = AlarmResponse::write(&mut reply.bytes).header(&header);

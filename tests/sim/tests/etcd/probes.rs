@@ -1,5 +1,6 @@
 //! The probes of the etcd port, in states that no transcript can reach.
 
+use engine::limits::{DISK_PROBE_MS, SYNC_HUNG_MS};
 use engine::service::Caller;
 use engine::time::Span;
 use front::Protocol;
@@ -30,6 +31,45 @@ fn a_node_is_live_unless_it_hangs_and_ready_only_with_a_leader_c63() {
     cluster.nodes[2].is_cut_off = true;
     cluster.pass(Span::secs(3));
     assert_eq!(probes(&mut cluster, 2), [200, 503, 503]);
+}
+
+/// Returns the response of a node to a call at the gateway.
+fn post(cluster: &mut MemoryCluster, node: usize, path: &str, body: &str) -> String {
+    let socket = cluster.connect(node, Protocol::Etcd);
+    let request = format!("POST /v3/{path} HTTP/1.1\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    cluster.send(socket, request.as_bytes());
+    cluster.pass(Span::millis(200));
+    String::from_utf8(cluster.receive(socket)).expect("text")
+}
+
+#[test]
+fn health_fails_everywhere_while_hung_disks_leave_no_majority_c175() {
+    let mut cluster = MemoryCluster::new(3);
+    let hangs_after = Span::millis(DISK_PROBE_MS + SYNC_HUNG_MS + 200);
+    cluster.nodes[1].is_disk_stalled = true;
+    cluster.pass(hangs_after);
+    assert_eq!([0, 2].map(|node| probes(&mut cluster, node)), [[200; 3]; 2]);
+
+    cluster.nodes[2].is_disk_stalled = true;
+    cluster.pass(hangs_after);
+    assert_eq!([0, 1, 2].map(|node| probes(&mut cluster, node)), [[200, 200, 503]; 3]);
+    for call in ["maintenance/status", "maintenance/alarm"] {
+        assert!(post(&mut cluster, 0, call, "{}").contains("no write can be committed"), "{call}");
+    }
+
+    cluster.nodes[2].is_disk_stalled = false;
+    cluster.pass(Span::millis(200));
+    assert_eq!(probes(&mut cluster, 0), [200; 3]);
+}
+
+#[test]
+fn a_survivor_serves_a_serializable_read_as_its_first_call_c177() {
+    let mut cluster = MemoryCluster::new(3);
+    post(&mut cluster, 0, "kv/put", r#"{"key":"YQ==","value":"Yg=="}"#);
+    cluster.nodes[2].is_cut_off = true;
+    cluster.pass(Span::secs(3));
+    let response = post(&mut cluster, 2, "kv/range", r#"{"key":"YQ==","serializable":true}"#);
+    assert!(response.contains(r#""value":"Yg==""#), "{response}");
 }
 
 /// `etcdctl endpoint health` reads a key, and counts "permission denied" as healthy.

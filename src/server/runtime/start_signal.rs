@@ -1,0 +1,51 @@
+//! Reports the end of the start to a service manager. Under etcd's flags, a thread waits for that moment (C-177).
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine::replica::readiness::{Outset, StartSignal};
+use engine::time::Span;
+
+use super::process::Process;
+use crate::supervisor::Supervisor;
+use crate::system;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// How often the service manager hears what the node waits for.
+const REPORT_INTERVAL: Span = Span::secs(5);
+
+/// Sends `READY=1`, now or later. Call this once the node listens.
+pub(super) fn send(outset: Option<Outset>, supervisor: &Arc<Supervisor>, process: &Arc<Process>) -> io::Result<()> {
+    let Some(outset) = outset.filter(|_| supervisor.is_present()) else {
+        supervisor.ready();
+        return Ok(());
+    };
+    let supervisor = supervisor.clone();
+    let process = process.clone();
+    std::thread::Builder::new().name("starting".to_owned()).spawn(move || wait(outset, &supervisor, &process)).map(drop)
+}
+
+fn wait(outset: Outset, supervisor: &Supervisor, process: &Process) {
+    let listening_since = system::now();
+    let mut reported = StartSignal::Wait;
+    let mut report_due = listening_since + REPORT_INTERVAL;
+    while !process.gauges.is_stopping() {
+        let now = system::now();
+        let unready = process.ready(now).err();
+        let signal = outset.signal(unready.as_ref().map(|finding| finding.kind), now.since(listening_since));
+        let Some(finding) = unready.filter(|_| signal != StartSignal::Ready) else {
+            supervisor.ready();
+            return supervisor.describe("");
+        };
+        if signal != reported || now >= report_due {
+            if signal == StartSignal::Extend {
+                supervisor.extend();
+            }
+            supervisor.describe(&finding.text);
+            reported = signal;
+            report_due = now + REPORT_INTERVAL;
+        }
+        std::thread::sleep(CHECK_INTERVAL);
+    }
+}

@@ -1,0 +1,50 @@
+//! What a member under etcd's flags shows before it counts (C-177).
+
+use std::io::{ErrorKind, Read as _, Write as _};
+
+use serde_json::json;
+use support::wait_for;
+
+use super::deployed::{plain, Deployed};
+use super::{int, Gateway, LONG};
+
+/// The preface and the empty settings with which a gRPC client begins.
+const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+/// A HEADERS frame with a whole request for `/livez`.
+const PROBE: &[u8] = b"\0\0\x0a\x01\x05\0\0\0\x01\x82\x86\x04\x06/livez";
+
+#[test]
+fn a_founder_greets_no_grpc_client_before_its_cluster_and_shows_its_log_after_a_restart_c177() {
+    let mut deployed = Deployed::prepare("as-etcd-readiness", 2);
+    let start = |deployed: &mut Deployed, node| deployed.start(node, &deployed.flags(node, ["http"; 2]));
+    start(&mut deployed, 0);
+    let address = deployed.cluster.ports.etcd(0);
+    let connect = |bytes: &[u8]| {
+        let mut socket = wait_for(LONG, "the port is open", || plain(&address).ok());
+        socket.write_all(bytes).expect("it is connected");
+        socket
+    };
+    let mut client = connect(GREETING);
+    connect(&[GREETING, PROBE].concat()).read_exact(&mut [0; 9]).expect("a probe is answered");
+    assert!(deployed.page(0, "/readyz/non_learner").expect("a page").starts_with("HTTP/1.1 503"));
+    client.set_nonblocking(true).expect("a socket");
+    assert_eq!(client.read(&mut [0; 9]).map_err(|error| error.kind()), Err(ErrorKind::WouldBlock));
+
+    start(&mut deployed, 1);
+    client.set_nonblocking(false).expect("a socket");
+    client.read_exact(&mut [0; 9]).expect("the same connection gets its settings");
+
+    deployed.wait_until_ready(0);
+    let mut etcd = Gateway::connect(&deployed.cluster, 0);
+    etcd.put("k", "v");
+    let before = etcd.call("maintenance/status", json!({}));
+    deployed.cluster.stop(1, LONG);
+    deployed.cluster.stop(0, LONG);
+    start(&mut deployed, 0);
+    let status = || Gateway::try_connect(&deployed.cluster, 0)?.try_call("maintenance/status", json!({})).ok();
+    let after = wait_for(LONG, "the member answers", status);
+    assert!(int(&after["header"]["revision"]) >= int(&before["header"]["revision"]), "{before} {after}");
+    for field in ["raftIndex", "raftTerm"] {
+        assert!(int(&after[field]) >= int(&before[field]), "{before} {after}");
+    }
+}
