@@ -493,7 +493,10 @@ fn serve(args: ServeArgs, as_json: bool) -> ExitCode {
     let wait = |why: &str| logging::write_stderr(format_args!("{why}; the node starts once that has changed"));
     let config = match config::load_when_names_are_known(&args, wait) {
         Ok(config) => config,
-        Err(error) => return refuse(error.exit_code(), "CONFIG", &error.to_string(), as_json),
+        Err(error) => {
+            let name = if matches!(error, config::ConfigError::PortTaken(_)) { "START" } else { "CONFIG" };
+            return refuse(error.exit_code(), name, &error.to_string(), as_json);
+        }
     };
     // A reload reads the file again; flags and variables keep their values from startup.
     let reload = Box::new(move || config::load(args.clone()).map_err(|error| error.to_string()));

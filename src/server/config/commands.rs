@@ -69,7 +69,7 @@ pub fn run(
             args.note_variables(matches, empty);
             let typed = MergedSettings::read(*args)?;
             let mut config = check(&typed)?;
-            preflight::check_ports(&config, &typed)?;
+            preflight::check_ports(&config, &typed).map_err(ConfigError::Refused)?;
             config.warnings.extend(preflight::unreadable_key(&config));
             Ok(if as_json {
                 summary_as_json(&config).to_string()
@@ -87,7 +87,7 @@ pub fn run(
         ConfigCommand::Etcd { flags } => {
             let typed = MergedSettings::read(ServeArgs::of_etcd(EtcdArgs::new(flags), empty)?)?;
             let config = check(&typed)?;
-            preflight::check_ports(&config, &typed)?;
+            preflight::check_ports(&config, &typed).map_err(ConfigError::Refused)?;
             let effective = effective(&typed, &config);
             let warnings = config.warnings.iter().map(|warning| format!("# warning: {warning}\n"));
             Ok(match as_json {

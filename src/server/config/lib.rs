@@ -50,6 +50,8 @@ pub enum ConfigError {
     Refused(String),
     /// A host name needed to identify this node does not resolve yet, or its certificate is not valid yet. Exit code 75 (try again).
     NotYet(String),
+    /// Two listeners have one port. Exit code 73, as for any port that is taken.
+    PortTaken(String),
 }
 
 impl ConfigError {
@@ -58,15 +60,15 @@ impl ConfigError {
             ConfigError::Usage(_) => exit::USAGE,
             ConfigError::Refused(_) => exit::REFUSED,
             ConfigError::NotYet(_) => exit::TRY_AGAIN,
+            ConfigError::PortTaken(_) => exit::BUSY,
         }
     }
 }
 
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ConfigError::Usage(text) | ConfigError::Refused(text) | ConfigError::NotYet(text) => f.write_str(text),
-        }
+        let (Self::Usage(text) | Self::Refused(text) | Self::NotYet(text) | Self::PortTaken(text)) = self;
+        f.write_str(text)
     }
 }
 
@@ -76,7 +78,7 @@ impl std::error::Error for ConfigError {}
 pub fn load(args: ServeArgs) -> Result<Config, ConfigError> {
     let typed = MergedSettings::read(args)?;
     let config = check(&typed)?;
-    preflight::check_ports(&config, &typed)?;
+    preflight::check_ports(&config, &typed).map_err(ConfigError::PortTaken)?;
     Ok(config)
 }
 

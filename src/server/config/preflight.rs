@@ -4,13 +4,13 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use super::etcd;
 use super::source::MergedSettings;
-use super::{etcd, refuse, ConfigError};
 use raftkv::net::port::Port;
 use raftkv::runtime::Config;
 
 /// Rejects two listeners on the same port. The system would report that as if another process had the port.
-pub(super) fn check_ports(config: &Config, typed: &MergedSettings) -> Result<(), ConfigError> {
+pub(super) fn check_ports(config: &Config, typed: &MergedSettings) -> Result<(), String> {
     // The node starts without a default admin port that is taken.
     let is_optional =
         |key| key == "listen-admin" && config.listen_admin.as_ref().is_some_and(|admin| !admin.is_asked_for);
@@ -22,7 +22,7 @@ pub(super) fn check_ports(config: &Config, typed: &MergedSettings) -> Result<(),
             let name = format!("{setting} {}", endpoint.name);
             for address in endpoint.addresses.iter().flatten() {
                 if let Some((other, _)) = taken.iter().find(|(_, known)| overlap(*known, *address)) {
-                    return refuse(format!("{other} and {name} both use port {}: give each its own", address.port()));
+                    return Err(format!("{other} and {name} both use port {}: give each its own", address.port()));
                 }
                 taken.push((name.clone(), *address));
             }

@@ -168,6 +168,12 @@ fn what_cannot_be_honoured_is_refused_by_name_with_a_remedy_c120() {
 }
 
 #[test]
+fn two_listeners_on_one_port_exit_like_any_port_that_is_taken() {
+    let error = load_with("--listen-metrics-urls http://localhost:2380", Settings::default()).expect_err("a conflict");
+    assert_eq!(error.exit_code(), 73, "{error}");
+}
+
+#[test]
 fn a_file_that_cannot_be_read_is_refused_with_its_line() {
     let laughs: String = (1..30).map(|level| format!("k{level}: &a{level} [*a{0}, *a{0}]\n", level - 1)).collect();
     for (text, why) in [
