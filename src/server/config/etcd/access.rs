@@ -19,14 +19,16 @@ impl Translation<'_> {
     /// Sets the restrictions. The listeners must be translated first.
     pub(super) fn access(&mut self) -> Result<(), ConfigError> {
         let given = self.given;
-        let hosts = given.get("host-whitelist").map(|hosts| go::words(&hosts.text)).filter(|hosts| !hosts.is_empty());
+        // As in etcd, an empty flag allows no host, but an empty key of the file restricts nothing.
+        let hosts = given.get("host-whitelist").filter(|hosts| !given.has_file || !hosts.text.is_empty());
+        let hosts = hosts.map(|hosts| go::words(&hosts.text));
         self.own.access = Access {
             is_gateway_off: given.parsed("enable-grpc-gateway", go::boolean)? == Some(false),
             is_http_separate: self.own.http_urls.is_some(),
             allows_only_listed_hosts: hosts.is_some(),
             token_ttl_ms: self.token_ttl_ms()?,
         };
-        self.settings.etcd_allowed_hosts = hosts.map(Names);
+        self.settings.etcd_allowed_hosts = hosts.filter(|hosts| !hosts.is_empty()).map(Names);
         self.note("etcd-allowed-hosts", "host-whitelist");
         Ok(())
     }
@@ -49,9 +51,13 @@ impl Translation<'_> {
 fn tokens(text: &str) -> Result<Tokens, String> {
     let words = go::phrases(text);
     let option = |name| {
-        words.iter().find_map(|word| word.split_once('=').filter(|(own, _)| *own == name)).map(|(_, value)| value)
+        let found = words.iter().find_map(|word| word.split_once('=').filter(|(own, _)| *own == name));
+        found.map(|(_, value)| value).filter(|value| !value.is_empty())
     };
     match words.first().map(String::as_str) {
+        None => {
+            Err("with an empty value, etcd issues no tokens; remove it, and give the users no passwords".to_owned())
+        }
         Some("simple") => Ok(Tokens::Simple),
         // With only a public key, etcd refuses all logins, and accepts the tokens of another issuer.
         Some("jwt") if option("priv-key").is_none() => {

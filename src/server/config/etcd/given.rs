@@ -6,7 +6,7 @@ use std::path::Path;
 
 use notation::{existing_or_intended, unquoted};
 
-use super::table::{nearest, Rule, Takes};
+use super::table::{nearest, Rule, Takes, RESTRICT_IF_EMPTY};
 use super::{go, yaml};
 use crate::{refuse, ConfigError};
 
@@ -113,12 +113,6 @@ impl Given {
             given.ignored.extend(replaced.map(|(_, value)| value.source));
             return given.read_file(&file).map(|()| given);
         }
-        // An empty flag is otherwise the same as none, but with this one etcd issues no tokens.
-        if flags.get("auth-token").is_some_and(|value| value.text.is_empty()) {
-            return refuse(
-                "an empty --auth-token cannot be honoured: remove it, and give the users no passwords".to_owned(),
-            );
-        }
         for (name, value) in variables {
             let is_honoured = Rule::of(&name).is_some_and(|rule| rule.takes().is_some());
             match flags.get(&name) {
@@ -160,7 +154,7 @@ impl Given {
         for (name, value) in yaml::read(&path).map_err(ConfigError::Refused)? {
             match self.values.get(&name) {
                 // The sample files of old versions list keys that are gone, without values.
-                _ if value.text.is_empty() => {}
+                _ if value.counts_as_none(&name) => {}
                 _ if FIELDS.contains(&name.as_str()) => {
                     let remedy = "use the keys that are named after etcd's flags, such as `crl-file` in a section";
                     return refuse(format!("{} cannot be honoured: {remedy}", value.source));
@@ -177,7 +171,7 @@ impl Given {
 
     fn add(&mut self, name: &str, value: Value) -> Result<(), ConfigError> {
         match Rule::of(name) {
-            _ if value.text.is_empty() => {}
+            _ if value.counts_as_none(name) => {}
             Some(Rule::Honoured(..)) => {
                 self.warnings.extend(value.comment().map(|comment| format!("{} {comment}", value.source)));
                 self.values.insert(name.to_owned(), value);
@@ -203,6 +197,10 @@ impl Value {
                 comment.map(|text| format!("; it {text}")).unwrap_or_default()
             ))
         })
+    }
+
+    fn counts_as_none(&self, name: &str) -> bool {
+        self.text.is_empty() && !RESTRICT_IF_EMPTY.contains(&name)
     }
 
     /// Describes a comment that an environment file has left in a variable.

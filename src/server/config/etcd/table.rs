@@ -147,7 +147,19 @@ const REFUSED_VALUES: &[(&str, &str)] = &[
     ),
     ("`client-cert-auth` or peer TLS without a CA file", "name the CA; the system's CAs are never trusted"),
     ("`cipher-suites` with only CBC, RC4 or RSA key exchange", "add a suite with ECDHE and AES-GCM or ChaCha20"),
+    ("an empty list of allowed names", "name some, or remove the flag"),
     ("`auth-token` that is empty, or `jwt` without `priv-key`", "raftkv accepts only the tokens that it has issued"),
+];
+
+/// The flags with which etcd admits fewer clients if they are empty than if they are absent. For any other flag, an
+/// empty value counts as none.
+pub(super) const RESTRICT_IF_EMPTY: [&str; 6] = [
+    "auth-token",
+    "host-whitelist",
+    "client-cert-allowed-cn",
+    "client-cert-allowed-hostname",
+    "peer-cert-allowed-cn",
+    "peer-cert-allowed-hostname",
 ];
 
 impl Row {

@@ -7,6 +7,9 @@ use super::*;
 use crate::{load, ServeArgs};
 use raftkv::runtime::Config;
 
+const PEER_URLS: &str =
+    "--initial-advertise-peer-urls=https://localhost:2380 --listen-peer-urls=https://localhost:2380";
+
 /// Loads a command line. Words such as `ETCD_NAME=a` are variables.
 fn load_with(line: &str, settings: Settings) -> Result<Config, ConfigError> {
     let (variables, words): (Vec<&str>, Vec<&str>) =
@@ -132,7 +135,6 @@ fn what_cannot_be_honoured_is_refused_by_name_with_a_remedy_c120() {
         (&format!("{https} --auto-tls"), "--auto-tls cannot be honoured"),
         ("--auth-token=jwt,pub-key=secret", "cannot verify the JWTs of another issuer"),
         ("--auth-token=secret", "--auth-token: it must begin with `simple` or `jwt`"),
-        ("--auth-token=", "an empty --auth-token cannot be honoured"),
         ("--experimental-enable-v2v3=/v2", "only the v3 API"),
         ("--proxy=readonly", "--proxy cannot be honoured"),
         ("--tls-max-version=TLS1.2", "--tls-max-version cannot be honoured"),
@@ -218,6 +220,28 @@ fn a_comment_after_a_variable_names_no_directory() {
         args.etcd = Some(EtcdArgs { words: Vec::new(), variables: vec![(variable.into(), "5 # fast".into())] });
         let said = load(args).expect_err(variable).to_string();
         assert!(said.starts_with(variable) && said.contains("seems to end with a comment"), "{said}");
+    }
+}
+
+#[test]
+fn an_empty_value_restricts_where_it_does_in_etcd_c125() {
+    let for_peers = format!("{PEER_URLS} --peer-cert-file=c --peer-key-file=k --peer-trusted-ca-file=a");
+    let for_clients = "--listen-client-urls=https://localhost:1 --advertise-client-urls=https://localhost:1 \
+                       --cert-file=c --key-file=k --trusted-ca-file=a";
+    for (line, why) in [
+        ("--auth-token=", "--auth-token: with an empty value"),
+        ("--auth-token=jwt,pub-key=k,priv-key=", "the JWTs of another issuer"),
+        (&format!("{for_peers} --peer-cert-allowed-cn="), "--peer-cert-allowed-cn: with an empty list"),
+        (&format!("{for_peers} ETCD_PEER_CERT_ALLOWED_HOSTNAME=,"), "with an empty list"),
+        (&format!("{for_clients} --client-cert-allowed-hostname="), "with an empty list"),
+    ] {
+        assert!(refused(line).contains(why), "{line}: {}", refused(line));
+    }
+    loaded("ETCD_AUTH_TOKEN= --peer-cert-allowed-cn= --cipher-suites= --trusted-ca-file=");
+    assert!(in_file("auth-token: ''", "").is_err_and(|why| why.starts_with("auth-token (f:1): with an empty value")));
+    for file in ["auth-token:", "auth-token: ~", "host-whitelist: ''", "peer-transport-security: {allowed-cn: []}"] {
+        let config = in_file(file, "").expect(file);
+        assert_eq!((config.etcd_access, config.warnings), (Access::default(), Vec::new()), "{file}");
     }
 }
 

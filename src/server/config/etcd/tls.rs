@@ -127,9 +127,11 @@ impl Translation<'_> {
         let version = |text: &str| TlsVersion::read(text).map_err(|_| "it must be TLS1.2 or TLS1.3".to_owned());
         self.settings.tls_version_min = given.parsed("tls-min-version", version)?;
         self.note("tls-version-min", "tls-min-version");
+        let of_clients = allowed(given, "client-cert-allowed-cn", "client-cert-allowed-hostname");
+        let of_peers = allowed(given, "peer-cert-allowed-cn", "peer-cert-allowed-hostname");
         self.own.restrictions = Restrictions {
-            clients: allowed(given, "client-cert-allowed-cn", "client-cert-allowed-hostname"),
-            peers: allowed(given, "peer-cert-allowed-cn", "peer-cert-allowed-hostname"),
+            clients: if self.settings.tls_server_cert.is_some() { of_clients? } else { AllowedNames::default() },
+            peers: if self.settings.tls_cert.is_some() { of_peers? } else { AllowedNames::default() },
             tls12_suites: given.parsed("cipher-suites", suites)?,
         };
         Ok(())
@@ -154,9 +156,15 @@ impl Translation<'_> {
     }
 }
 
-fn allowed(given: &Given, common_names: &str, hosts: &str) -> AllowedNames {
-    let list = |flag| given.get(flag).map(|value| go::phrases(&value.text)).unwrap_or_default();
-    AllowedNames { common_names: list(common_names), hosts: list(hosts) }
+fn allowed(given: &Given, common_names: &str, hosts: &str) -> Result<AllowedNames, ConfigError> {
+    let names = |text: &str| match go::phrases(text) {
+        names if names.is_empty() => {
+            Err("with an empty list, etcd 3.6 refuses every name; name some, or remove it".to_owned())
+        }
+        names => Ok(names),
+    };
+    let list = |flag| given.parsed(flag, names).map(Option::unwrap_or_default);
+    Ok(AllowedNames { common_names: list(common_names)?, hosts: list(hosts)? })
 }
 
 /// Returns those of the listed suites that raftkv has. As in Go, the list does not apply to TLS 1.3.

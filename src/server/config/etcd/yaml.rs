@@ -20,7 +20,9 @@ const EXPANDED_BYTES_MAX: usize = 2 << 20;
 type Failure = (usize, String);
 
 enum Node {
-    /// A scalar, or the items of a list joined by commas. Null is empty.
+    /// Null, or a list without items. Unlike an empty string, it leaves a setting at its default.
+    Nothing,
+    /// A scalar, or the items of a list joined by commas.
     Text(String),
     Map(Vec<Entry>),
 }
@@ -59,6 +61,7 @@ fn parse(text: &str, path: &Path) -> Result<Vec<(String, Value)>, Failure> {
             _ => {}
         }
         match &*reader.node(event, line, 0)? {
+            Node::Nothing => {}
             Node::Text(text) if text.is_empty() => {}
             Node::Text(_) => return Err((line, "etcd's file has lines such as `name: default`".to_owned())),
             Node::Map(_) if !flags.is_empty() => return Err((line, "the file has a second document".to_owned())),
@@ -82,8 +85,8 @@ impl<'a> Reader<'a> {
                 return self.anchors.get(&anchor).cloned().ok_or((line, "this alias refers to itself".to_owned()));
             }
             Event::Scalar(text, style, anchor, _) => {
-                let is_null = style == ScalarStyle::Plain && matches!(&*text, "~" | "null" | "Null" | "NULL");
-                (anchor, Node::Text(if is_null { String::new() } else { text.trim().to_owned() }))
+                let is_null = style == ScalarStyle::Plain && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
+                (anchor, if is_null { Node::Nothing } else { Node::Text(text.trim().to_owned()) })
             }
             Event::SequenceStart(anchor, _) => (anchor, self.list(depth)?),
             Event::MappingStart(anchor, _) => (anchor, self.map(depth)?),
@@ -96,6 +99,7 @@ impl<'a> Reader<'a> {
 
     fn text(&mut self, event: Event<'a>, line: usize, depth: usize) -> Result<String, Failure> {
         match &*self.node(event, line, depth)? {
+            Node::Nothing => self.expand("", line),
             Node::Text(text) => self.expand(text, line),
             Node::Map(_) => Err((line, "a section is not allowed here".to_owned())),
         }
@@ -105,6 +109,7 @@ impl<'a> Reader<'a> {
         let mut items = Vec::new();
         loop {
             match self.next()? {
+                (Event::SequenceEnd, _) if items.is_empty() => return Ok(Node::Nothing),
                 (Event::SequenceEnd, _) => return Ok(Node::Text(items.join(","))),
                 (event, line) => items.push(self.text(event, line, depth + 1)?),
             }
@@ -143,7 +148,7 @@ impl<'a> Reader<'a> {
     ) -> Result<(), Failure> {
         let merged = entries.iter().filter(|entry| entry.key == "<<").flat_map(|entry| match &*entry.value {
             Node::Map(merged) => &merged[..],
-            Node::Text(_) => std::slice::from_ref(entry),
+            Node::Nothing | Node::Text(_) => std::slice::from_ref(entry),
         });
         let own: BTreeMap<&str, ()> = entries.iter().map(|entry| (entry.key.as_str(), ())).collect();
         let inherited = merged.filter(|entry| entry.key == "<<" || !own.contains_key(entry.key.as_str()));
@@ -155,6 +160,7 @@ impl<'a> Reader<'a> {
                     self.flatten(inner, &key, path, flags)?;
                     continue;
                 }
+                Node::Nothing => continue,
                 Node::Map(inner) if inner.is_empty() => continue,
                 Node::Map(_) if Rule::of(&flag).and_then(Rule::takes).is_some() => {
                     return Err((*line, format!("`{}` is not a section of etcd's file", key.escape_debug())))

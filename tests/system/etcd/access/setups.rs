@@ -42,6 +42,7 @@ pub const RECORDED: &[Setup] = &[
     setup("plain", Subject::Listeners, ""),
     setup("no-gateway", Subject::Listeners, "--enable-grpc-gateway=false"),
     setup("whitelist", Subject::Listeners, "--host-whitelist=db.example"),
+    setup("empty-whitelist", Subject::Listeners, "--host-whitelist="),
     setup("no-ca", Subject::Listeners, "CERT --host-whitelist=other.example"),
     setup("ca", Subject::Listeners, "CERT CA PEER --listen-metrics-urls=https://OTHER"),
     setup(
