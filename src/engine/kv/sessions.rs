@@ -176,6 +176,10 @@ impl Sessions {
         self.owner(id, sequence).is_none_or(|owner| is_shared(owner, user))
     }
 
+    pub fn is_named_lease(&self, id: SessionId) -> bool {
+        self.session(id).is_some_and(|session| session.id == id && session.lease_name() != 0)
+    }
+
     /// Whether the request uses another user's session.
     pub(super) fn is_foreign(&self, origin: Origin) -> bool {
         origin.user != UserId::LOCAL

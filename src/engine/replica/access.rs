@@ -108,13 +108,27 @@ impl Replica {
     /// appending the entry. The early check is safe because a lease's user never changes.
     pub(super) fn may_renew_leases(&self, user: UserId, mut leases: Leases<'_>) -> bool {
         let (users, sessions) = (self.store.users(), self.store.sessions());
-        let may_write = users.may_somewhere(user, Rights::WRITE) || !self.has_applied_its_term();
         let may_renew = |lease| {
-            // A new leader may not have applied the entry that gives the user its permissions.
-            let has_keys = !self.has_applied_its_term() || self.store.has_right_on_keys(user, Rights::WRITE, lease);
-            has_keys && sessions.is_open_to(user, lease, Sequence(0))
+            self.store.has_right_on_keys(user, Rights::WRITE, lease) && sessions.is_open_to(user, lease, Sequence(0))
         };
-        users.are_initial() || may_write && leases.all(may_renew)
+        users.are_initial() || users.may_somewhere(user, Rights::WRITE) && leases.all(may_renew)
+    }
+
+    /// Whether the write must wait because it renews a lease. Only the leader checks the permission for that, so it
+    /// must first know the users and keys that earlier leaders have committed (C-87).
+    #[inline]
+    pub(super) fn must_wait_for_permissions(&self, proposal: &Proposal) -> bool {
+        let Proposal { user, session, .. } = *proposal;
+        if Command::keeps_leases(&proposal.body) {
+            return self.is_new_leader();
+        }
+        let may_be_foreign = || self.known_users.users.is_restricted() || self.store.sessions().is_named_lease(session);
+        session != SessionId(0) && user == UserId::ANONYMOUS && self.is_new_leader() && may_be_foreign()
+    }
+
+    /// Whether this node is the leader, but has not yet applied everything that earlier leaders committed.
+    pub(super) fn is_new_leader(&self) -> bool {
+        self.raft().and_then(|raft| raft.leads_from()).is_some_and(|first| self.store.applied() < first)
     }
 
     /// Whether this node is the leader and has applied everything that earlier leaders committed.

@@ -20,10 +20,10 @@ use crate::time::Time;
 impl Replica {
     pub(super) fn request(&mut self, now: Time, request: Request) {
         match request {
-            Request::Propose { reply_to, body, user, deadline, .. } if Command::keeps_leases(&body) => {
-                if let Ok(Command::KeepLeases(leases)) = Command::decode(&body) {
-                    self.request_renewal(now, reply_to, user, deadline, leases);
-                }
+            Request::Propose { reply_to, body, user, deadline, .. }
+                if Command::keeps_leases(&body) && !self.is_new_leader() =>
+            {
+                self.renew(now, reply_to, user, deadline, &body);
             }
             Request::Propose { reply_to, body, body_checksum, session, sequence, user, deadline } => {
                 let proposal = Proposal { kind: EntryKind::Command, session, sequence, user, body, body_checksum };
@@ -198,6 +198,12 @@ impl Replica {
         }
     }
 
+    fn renew(&mut self, now: Time, reply_to: ReplyTo, user: UserId, deadline: Time, body: &[u8]) {
+        if let Ok(Command::KeepLeases(leases)) = Command::decode(body) {
+            self.request_renewal(now, reply_to, user, deadline, leases);
+        }
+    }
+
     fn leading(&self) -> Option<&Raft> {
         self.raft().filter(|raft| raft.is_leader())
     }
@@ -206,6 +212,13 @@ impl Replica {
     pub(super) fn propose(&mut self, now: Time, write: Waiting) -> Option<Waiting> {
         if write.reply_to.io_loop == RELAY && !self.leads_term_of(write.reply_to) {
             self.not_executed(write.reply_to, Reason::NotLeader, None);
+            return None;
+        }
+        if self.must_wait_for_permissions(&write.proposal) {
+            return Some(write);
+        }
+        if Command::keeps_leases(&write.proposal.body) {
+            self.renew(now, write.reply_to, write.proposal.user, write.deadline, &write.proposal.body);
             return None;
         }
         if self.must_delay(&write) {

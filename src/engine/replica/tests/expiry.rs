@@ -40,6 +40,25 @@ impl Rig {
         assert!(matches!(done[..], [Completion::TransactionResult { .. }]), "{done:?}");
     }
 
+    /// Cuts node 0 off, and returns its successor. That cannot commit its first entry until the disks are released.
+    fn elect_without_commit(&mut self) -> usize {
+        self.cut.insert(0);
+        let mut effects = Effects::default();
+        loop {
+            self.now += Span::millis(1);
+            for node in [1, 2] {
+                self.replicas[node].step(self.now, Input::Tick);
+                if self.leads(node) {
+                    self.disk_held.extend([1, 2]);
+                    return node;
+                }
+                self.replicas[node].effects(self.now, &mut effects);
+                effects.deliver(|effect| self.handle(node, effect));
+                self.sync(node);
+            }
+        }
+    }
+
     fn applied(&self) -> Index {
         self.replicas[0].store().applied()
     }
@@ -66,8 +85,9 @@ fn commands_that_an_older_member_does_not_know_are_kept_out_of_the_log_c49() {
 
 #[test]
 fn a_named_lease_is_renewed_only_by_clients_that_may_write_its_keys_c87() {
-    for (key, is_renewed) in [(b"open/1", true), (b"lock/1", false)] {
-        let mut rig = Rig::led(1);
+    let keys = [(b"open/1", true), (b"lock/1", false)];
+    for ((key, is_renewed), is_leader_new) in keys.into_iter().flat_map(|key| [(key, false), (key, true)]) {
+        let mut rig = Rig::led(3);
         rig.command(0, 1, &Command::OpenNamedLease { name: 7, ttl_ms: 60_000 });
         let lease = SessionId(rig.applied().0);
         let mut builder = TransactionBuilder::default();
@@ -82,6 +102,7 @@ fn a_named_lease_is_renewed_only_by_clients_that_may_write_its_keys_c87() {
             rig.user = user;
             rig.command(0, 3, &Command::ChangeUsers(UserChange { name, action }));
         }
+        let leader = if is_leader_new { rig.elect_without_commit() } else { 0 };
         let id = lease.0.to_le_bytes();
         for (session, command) in [(SessionId(0), Command::KeepLeases(Leases::one(&id))), (lease, Command::KeepAlive)] {
             let mut body = Vec::new();
@@ -95,13 +116,17 @@ fn a_named_lease_is_renewed_only_by_clients_that_may_write_its_keys_c87() {
                 sequence: Sequence(0),
                 deadline: rig.now + TIMEOUT,
             };
-            rig.ask(0, request);
-            let done = rig.take_done();
-            let [Completion::Write { result: WriteResult::Done(outcome, _), .. }] = &done[..] else {
-                panic!("{done:?}")
-            };
-            assert_eq!(*outcome == Outcome::SessionKept, is_renewed, "{command:?}: {outcome:?}");
+            rig.ask(leader, request);
         }
+        rig.disk_held.clear();
+        rig.wait(Span::millis(200));
+        let outcome = |done| match done {
+            Completion::Write { result: WriteResult::Done(outcome, _), .. } => outcome,
+            other => panic!("{other:?}"),
+        };
+        let outcomes: Vec<Outcome> = rig.take_done().into_iter().map(outcome).collect();
+        let refused = [Outcome::Denied, Outcome::SessionExpired];
+        assert_eq!(outcomes, if is_renewed { [Outcome::SessionKept; 2] } else { refused }, "new: {is_leader_new}");
     }
 }
 
