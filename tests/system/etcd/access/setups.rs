@@ -1,7 +1,6 @@
 //! The combinations of flags, and the attempts that are made with each.
 
 use std::process::Command;
-use std::time::Duration;
 
 use support::grpc::Message;
 
@@ -128,10 +127,15 @@ impl<'a> Trial<'a> {
             Subject::Calls => self.try_calls(caller),
             Subject::OldToken => {
                 let [_, token] = add_users(caller);
-                // Any use would extend the token in etcd, which also looks at its tokens only once a second.
-                std::thread::sleep(Duration::from_secs(if self.program == Program::Etcd { 4 } else { 1 }));
-                let reply = Caller { token: &token, ..caller }.call("KV/Range", &key("app"));
-                self.note(["client", "old-token", "Range"], reply.is_some());
+                let is_admitted = || Caller { token: &token, ..caller }.call("KV/Range", &key("app")).is_some();
+                if self.program == Program::Etcd && !self.has("jwt") {
+                    // Any use would extend a simple token of etcd, which logs when it drops one.
+                    self.deployed.wait_for_line(0, "for user app");
+                } else {
+                    wait_until(LONG, "the token expires", || !is_admitted());
+                }
+                let is_admitted = is_admitted();
+                self.note(["client", "old-token", "Range"], is_admitted);
             }
         }
         self.results
