@@ -1,9 +1,10 @@
 //! Kernel services for the server's threads: clocks, entropy and signals. The deterministic code in `engine` takes these values as arguments.
 #![allow(clippy::disallowed_types, reason = "this is where clocks are")]
 
-use std::ffi::OsStr;
+use std::ffi::{CStr, OsStr};
 use std::io;
 use std::mem::MaybeUninit;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsRawFd as _, BorrowedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
@@ -34,6 +35,27 @@ pub fn socket_memory(socket: BorrowedFd<'_>) -> io::Result<[usize; 2]> {
     // TCP counts its queue in the first figure, and a Unix socket in the second.
     let output = number(libc::SK_MEMINFO_WMEM_QUEUED).max(number(libc::SK_MEMINFO_WMEM_ALLOC));
     Ok([number(libc::SK_MEMINFO_RMEM_ALLOC), output])
+}
+
+/// Returns the name that the system resolver has for an address. This blocks while a name server does not respond.
+pub fn name_of(address: IpAddr) -> Option<String> {
+    let address = socket2::SockAddr::from(SocketAddr::new(address, 0));
+    let mut name = [0_u8; 256];
+    // SAFETY: `address` is valid for its length, and the call writes at most `name.len()` bytes into `name`. A null
+    // pointer with the length 0 asks for no service name.
+    let result = unsafe {
+        libc::getnameinfo(
+            address.as_ptr().cast(),
+            address.len(),
+            name.as_mut_ptr().cast(),
+            name.len() as libc::socklen_t,
+            std::ptr::null_mut(),
+            0,
+            libc::NI_NAMEREQD,
+        )
+    };
+    let name = CStr::from_bytes_until_nul(&name).ok().filter(|_| result == 0)?;
+    name.to_str().ok().map(str::to_owned)
 }
 
 /// Re-executes the program with the same name, command line and pid. Returns only on failure.

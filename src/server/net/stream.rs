@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
-use std::net::{Shutdown, SocketAddr};
+use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use engine::limits;
 pub use front::Received;
 use mio::event::Source;
 use mio::net::{TcpStream, UnixStream};
-use socket2::SockRef;
+use socket2::{Domain, SockRef, Socket, Type};
 
 use super::hosts::{HostGuard, Hosts};
 use super::port::Port;
@@ -74,6 +74,16 @@ impl Stream {
     /// Starts connecting to another node; see [`Stream::establish`].
     pub fn dial(address: SocketAddr) -> io::Result<Stream> {
         Ok(Stream::plain(TcpStream::connect(address)?, Port::Peers, address))
+    }
+
+    /// Like [`Stream::dial`], from the address `source` of this machine.
+    pub fn dial_from(source: IpAddr, address: SocketAddr) -> io::Result<Stream> {
+        let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
+        socket.bind(&SocketAddr::new(source, 0).into())?;
+        match socket.connect(&address.into()) {
+            Err(error) if error.raw_os_error() != Some(libc::EINPROGRESS) => Err(error),
+            _ => Ok(Stream::plain(TcpStream::from_std(socket.into()), Port::Peers, address)),
+        }
     }
 
     /// Upgrades an unused plain stream to TLS; see [`Stream::establish`].
@@ -268,6 +278,14 @@ mod tests {
     /// Writes until the socket would block, and returns the number of bytes.
     fn fill(mut socket: impl Write) -> usize {
         std::iter::from_fn(|| socket.write(&[0; 16 * 1024]).ok()).sum()
+    }
+
+    #[test]
+    fn a_node_can_choose_the_address_that_it_dials_from_c127() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let source = IpAddr::from([127, 0, 0, 9]);
+        let _stream = Stream::dial_from(source, listener.local_addr().expect("bound")).expect("it connects");
+        assert_eq!(listener.accept().expect("it connects").1.ip(), source);
     }
 
     #[test]

@@ -13,10 +13,12 @@ use protocol::{ClusterId, NodeId};
 
 use super::process::Process;
 use super::settings::{CertifiedHosts, TlsConfig};
+use super::sources::Source;
 use crate::logging::lock;
 use crate::logging::throttle::LogThrottle;
 use crate::net::blocking::Blocking;
-use crate::net::stream::Stream;
+use crate::net::port::Port;
+use crate::net::stream::{Remote, Stream};
 use crate::net::tls::{self, Contents, Credentials, FileError, Files};
 use crate::system;
 
@@ -82,7 +84,11 @@ impl Certificates {
 
     /// Starts connecting to another node, with TLS if the mode is `prefer` or `require`.
     pub(super) fn dial(&self, address: SocketAddr) -> io::Result<Stream> {
-        let (stream, credentials) = (Stream::dial(address)?, self.credentials());
+        let credentials = self.credentials();
+        let stream = match credentials.policy.restrictions.own_source {
+            Some(source) if source.is_ipv4() == address.is_ipv4() => Stream::dial_from(source, address)?,
+            _ => Stream::dial(address)?,
+        };
         if !credentials.dials_with_tls() {
             return Ok(stream);
         }
@@ -92,22 +98,50 @@ impl Certificates {
     /// Refuses a caller at the peer port whose certificate is only a server's, unless it covers the host of a recorded
     /// member. Version 0.4.0 has admitted such members, so an upgrade would otherwise lose its majority (C-122).
     pub(super) fn check_caller(&self, stream: &Stream, process: &Process) -> io::Result<()> {
-        let credentials = self.credentials();
-        let Err(error) = credentials.check_caller(stream) else { return Ok(()) };
+        let Err(error) = self.credentials().check_caller(stream) else { return Ok(()) };
         let error = io::Error::other(error);
+        let Some(member) = self.recorded_member(stream, process) else { return Err(error) };
+        let why = tls::explain(&error);
+        self.warn(format!(
+            "node {member} is admitted only because it is a member already: {why}. Replace its certificate"
+        ));
+        Ok(())
+    }
+
+    /// Returns the address and the certified hosts of an accepted caller, if its port compares the two (C-127).
+    pub(super) fn source(&self, stream: &Stream, process: &Process) -> Option<Source> {
+        let credentials = self.credentials();
+        let is_checked = credentials.policy.restrictions.checked_sources.contains(&stream.port());
+        let certificate = stream.tls().filter(|_| is_checked)?.chain().first()?;
+        let Remote::At(remote) = stream.remote() else { return None };
+        let mut hosts = tls::hosts(certificate);
+        if stream.port() == Port::Peers && hosts.iter().any(|host| host.starts_with("*.")) {
+            // Go gets all names of an address, but the system resolver only one, which for a pod may be that of another
+            // service. The members' hosts that a wildcard covers stand in for the other names.
+            let recorded = process.published.members();
+            let listed = process.config.etcd.iter().flat_map(|own| &own.initial_cluster);
+            let listed = listed.flat_map(|member| &member.peer_urls).map(|url| &url.address);
+            let addresses = recorded.iter().map(|member| &member.peer_address).chain(listed);
+            let of_members = addresses.filter_map(|address| Address::parse(address).ok()).map(|address| address.host);
+            hosts.extend(of_members.filter(|host| credentials.admits_host(stream, host)).map(str::to_owned));
+        }
+        Some(Source { address: remote.ip(), hosts })
+    }
+
+    /// Logs a warning about a caller. Repeats are throttled.
+    pub(super) fn warn(&self, text: String) {
+        lock(&self.throttle).warn(system::now(), text);
+    }
+
+    /// Returns another member of this node's cluster whose host the caller's certificate covers.
+    pub(super) fn recorded_member(&self, stream: &Stream, process: &Process) -> Option<NodeId> {
+        let credentials = self.credentials();
         let has_cluster = process.published.cluster() != ClusterId(0);
         let is_covered =
             |address: &str| Address::parse(address).is_ok_and(|at| credentials.admits_host(stream, at.host));
         let members = process.published.members();
         let mut recorded = members.iter().filter(|member| has_cluster && member.id != process.config.id);
-        let Some(member) = recorded.find(|member| is_covered(&member.peer_address)) else { return Err(error) };
-        let warning = format!(
-            "node {} is admitted only because it is a member already: {}. Replace its certificate",
-            member.id,
-            tls::explain(&error)
-        );
-        lock(&self.throttle).warn(system::now(), warning);
-        Ok(())
+        recorded.find(|member| is_covered(&member.peer_address)).map(|member| member.id)
     }
 
     /// Returns warnings for the operator, which appear in the status and the server log.

@@ -20,6 +20,7 @@ use protocol::reply::Reason;
 
 use super::certificates::Certificates;
 use super::process::Process;
+use super::sources::{self, Source, Sources};
 use super::threads::{spawn, Place};
 use crate::net::accept::{InTransit, Listeners, TransitGuard};
 use crate::net::keepalive::Keepalive;
@@ -30,6 +31,9 @@ use crate::net::stream::{read_once, Received, Remote, Stream};
 use crate::net::timeout::timeout;
 use crate::net::tls::{self, Mode};
 use crate::system;
+
+/// The reason for refusing a caller whose certificate has other hosts than its own (C-127).
+const UNCOVERED: &str = "its certificate does not cover the address that it calls from";
 
 /// A node to connect to.
 type Call = (Target, SocketAddr);
@@ -54,6 +58,11 @@ struct HandshakeLoop {
     calls: Receiver<Vec<Call>>,
     called: Sender<Vec<Called>>,
     certificates: Arc<Certificates>,
+    sources: Sources,
+    /// The data directory is from version 0.4.0, so members and metrics clients are admitted from any address.
+    tolerates_sources: bool,
+    /// The tolerated callers for which a lookup still has to show whether they need a warning.
+    tolerated: Vec<(Port, Source)>,
     process: Arc<Process>,
     recorder: Recorder,
 }
@@ -72,6 +81,8 @@ enum Stage {
     Silent,
     /// Accepted, and in the handshake.
     Accepting,
+    /// Accepted and authenticated, but its certificate's names are still being resolved.
+    Resolving,
     /// Dialled by this node, and in the handshake.
     Dialling(Target),
     /// Refused, and the reason was sent. Input is discarded until the other side closes.
@@ -95,6 +106,9 @@ pub(super) fn spawn_for(
     let pending = Sockets::new(place.wait.registry().try_clone()?, listeners.divert(opened_in))?;
     let (seats, recorder, process) = (InTransit::default(), process.recorder(), process.clone());
     let thread = HandshakeLoop {
+        sources: Sources::new(place.parking.clone()),
+        tolerates_sources: !sources::is_enforced(&process.config.data),
+        tolerated: Vec::new(),
         port,
         place,
         pending,
@@ -128,6 +142,9 @@ impl HandshakeLoop {
                 }
             }
             let now = system::now();
+            if self.sources.receive(now) {
+                self.check_sources_again();
+            }
             self.expire_late(now);
             self.dial(now);
             self.accept(now);
@@ -142,7 +159,8 @@ impl HandshakeLoop {
         let capacity = if self.capacity() == 0 { now + Span::millis(bounds::CAPACITY_POLL_MS) } else { now };
         let accepts = self.pending.listeners.due().max(capacity);
         let next = self.pending.iter().map(|(_, pending)| pending.deadline).fold(accepts, Time::min);
-        let is_idle = || self.calls.is_empty() && !self.opened.can_flush() && !self.called.can_flush();
+        let has_output = || self.opened.can_flush() || self.called.can_flush();
+        let is_idle = || self.calls.is_empty() && !self.sources.has_answers() && !has_output();
         let timeout = match next {
             _ if !self.place.parking.may_sleep(is_idle) => Some(Duration::ZERO),
             Time::NEVER => None,
@@ -265,12 +283,58 @@ impl HandshakeLoop {
                             return self.fail(key, error);
                         }
                     }
-                    self.recorder.count(Counter::TlsHandshakes);
-                    self.hand_over(key);
+                    self.check_source(key);
                 }
                 Err(error) => self.fail(key, error),
             },
+            Stage::Resolving => {}
             Stage::Refused => self.discard_input(key),
+        }
+    }
+
+    /// Hands an authenticated connection over, once its certificate is known to cover the caller's address (C-127).
+    fn check_source(&mut self, key: Key) {
+        let Pending { stream, stage, .. } = &self.pending[key];
+        let port = stream.port();
+        let is_accepted = !matches!(stage, Stage::Dialling(_));
+        if let Some(source) = is_accepted.then(|| self.certificates.source(stream, &self.process)).flatten() {
+            let is_member = || self.certificates.recorded_member(stream, &self.process).is_some();
+            if self.tolerates_sources && (port != Port::Peers || is_member()) {
+                self.tolerate(port, source);
+            } else if let Some(is_covered) = self.sources.is_covered(system::now(), &source) {
+                if !is_covered {
+                    return self.fail(key, io::Error::other(format!("{UNCOVERED}; {}", remedy(port))));
+                }
+            } else {
+                self.pending[key].stage = Stage::Resolving;
+                return;
+            }
+        }
+        self.recorder.count(Counter::TlsHandshakes);
+        self.hand_over(key);
+    }
+
+    /// Warns if the caller would have been refused. Its connection does not wait for the lookups.
+    fn tolerate(&mut self, port: Port, source: Source) {
+        match self.sources.is_covered(system::now(), &source) {
+            Some(true) => {}
+            Some(false) => self.certificates.warn(format!(
+                "{} is admitted only because the data directory is from an earlier version: {UNCOVERED}; {}",
+                source.address,
+                remedy(port)
+            )),
+            None if self.tolerated.len() < bounds::SOURCE_LOOKUPS_MAX => self.tolerated.push((port, source)),
+            None => {}
+        }
+    }
+
+    fn check_sources_again(&mut self) {
+        let resolving = self.pending.iter().filter(|(_, pending)| pending.stage == Stage::Resolving);
+        for key in resolving.map(|(key, _)| key).collect::<Vec<_>>() {
+            self.check_source(key);
+        }
+        for (port, source) in std::mem::take(&mut self.tolerated) {
+            self.tolerate(port, source);
         }
     }
 
@@ -349,6 +413,9 @@ impl HandshakeLoop {
                 // A plaintext client may connect long before it sends anything.
                 Stage::Silent if self.process.config.tls_mode() < Mode::Require => self.hand_over(key),
                 Stage::Refused => self.close(key),
+                Stage::Resolving => {
+                    self.fail(key, io::Error::other("the names in its certificate did not resolve in time"))
+                }
                 _ => self.fail(key, io::Error::new(ErrorKind::TimedOut, "the handshake timed out")),
             }
         }
@@ -356,6 +423,14 @@ impl HandshakeLoop {
 
     fn close(&mut self, key: Key) {
         drop(self.pending.take(key));
+    }
+}
+
+/// Returns the cure for [`UNCOVERED`] at a port.
+fn remedy(port: Port) -> &'static str {
+    match port {
+        Port::Peers => "add that address to it, or set --peer-skip-client-san-verification",
+        _ => "add that address to it, or use a certificate without hosts",
     }
 }
 

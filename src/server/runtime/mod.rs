@@ -45,6 +45,7 @@ mod raft_loop;
 mod running;
 mod settings;
 mod slow_disk;
+mod sources;
 mod start;
 mod start_signal;
 mod stop;

@@ -12,7 +12,7 @@ use protocol::Incarnation;
 
 use super::process::Process;
 use super::settings::Config;
-use super::StartError;
+use super::{sources, StartError};
 use crate::data_directory::{is_log_or_meta, DataDirectory, FormerIdentity};
 use crate::enrol::{self, Place};
 use crate::layout;
@@ -86,6 +86,11 @@ pub(super) fn open(config: &mut Config) -> Result<Opened, StartError> {
         open().map_err(unopened)
     })?;
     let beginning = storage.beginning.as_ref();
+    // A node that had no cluster cannot depend on a caller that an earlier version has admitted (C-127).
+    let is_new = former.is_none() && (storage.recovered.identity.is_none() || beginning.is_some());
+    if place.is_some() && is_new {
+        sources::enforce(&disk, dir)?;
+    }
     // The restore has named the founders, so the flags need not.
     if let Some(beginning) = beginning.filter(|beginning| place.is_some() && beginning.members.len() > 1) {
         let unmarked = |member: &Member| Member { incarnation: Incarnation(0), ..member.clone() };

@@ -204,7 +204,8 @@ fn a_peer_needs_a_server_certificate_for_the_host_that_it_claims_c122() {
     let (mut deployed, ca) = (Deployed::prepare("as-etcd-peers", 2), Identity::ca());
     let (dir, port) = (deployed.cluster.dir.clone(), deployed.cluster.ports.peer(0));
     issue(&ca, "peer", &["127.0.0.1"]).install(&dir, "peer", &ca.pem);
-    let flags = format!("{} {PEER_TLS} --peer-cert-allowed-cn=peer", deployed.flags(0, ["http", "https"]));
+    let more = "--peer-cert-allowed-cn=peer --peer-skip-client-san-verification";
+    let flags = format!("{} {PEER_TLS} {more}", deployed.flags(0, ["http", "https"]));
     deployed.start(0, &flags);
     deployed.wait_for_line(0, "listens for clients");
     let is_answered = |own: &Identity, host: &str| {

@@ -1,10 +1,10 @@
-//! Clusters under etcd's flags whose members have the certificates that deployers commonly make (C-122, C-126).
+//! Clusters under etcd's flags whose members have the certificates that deployers commonly make (C-122, C-126, C-127).
 
 use std::process::Command;
 
 use rcgen::ExtendedKeyUsagePurpose::{self, ClientAuth, ServerAuth};
 
-use super::deployed::Deployed;
+use super::deployed::{request, secure, Deployed};
 use crate::tls::pki::{self, Identity};
 
 const PEER_TLS: &str = "--peer-cert-file=peer.cert --peer-key-file=peer.key --peer-trusted-ca-file=peer.ca";
@@ -74,6 +74,52 @@ fn members_leave_out_a_certificate_for_dialling_that_the_others_would_refuse_c12
         deployed.wait_for_line(0, "This node dials with --peer-cert-file instead");
         deployed.cluster.kill_all();
     }
+}
+
+#[test]
+fn only_a_directory_of_an_earlier_version_admits_a_member_from_an_uncovered_address_c127() {
+    let (mut deployed, ca) = (Deployed::prepare("sources", 2), Identity::ca());
+    let dir = deployed.cluster.dir.clone();
+    // The members are at 127.0.0.9, but dial from 127.0.0.1, as if a router translated their addresses.
+    issue(&ca, &["127.0.0.9"], &[ServerAuth, ClientAuth]).install(&dir, "peer", &ca.pem);
+    let restart = |deployed: &mut Deployed, more: &str| {
+        deployed.cluster.kill_all();
+        for node in 0..2 {
+            let flags = deployed.flags(node, ["http", "https"]).replace("https://127.0.0.1", "https://127.0.0.9");
+            deployed.start(node, &format!("{flags} {PEER_TLS} {more}"));
+        }
+    };
+    let wait_for_line = |deployed: &Deployed, words| {
+        crate::harness::wait_until(super::LONG, words, || (0..2).any(|node| deployed.log(node).contains(words)));
+    };
+    restart(&mut deployed, "--peer-skip-client-san-verification");
+    (0..2).for_each(|node| deployed.wait_until_ready(node));
+
+    restart(&mut deployed, "");
+    wait_for_line(&deployed, "(its certificate does not cover the address that it calls from");
+
+    for node in 0..2 {
+        std::fs::remove_file(dir.join(format!("node-{node}/member/raftkv/checks-sources"))).expect("a marker");
+    }
+    restart(&mut deployed, "");
+    (0..2).for_each(|node| deployed.wait_until_ready(node));
+    wait_for_line(&deployed, "127.0.0.1 is admitted only because the data directory is from an earlier version");
+}
+
+/// The hosts file answers all lookups of this test.
+#[test]
+fn a_name_in_a_certificate_is_resolved_to_compare_it_with_the_caller_c127() {
+    let (mut deployed, ca) = (Deployed::prepare("source-names", 1), Identity::ca());
+    issue(&ca, &["127.0.0.1"], &[ServerAuth]).install(&deployed.cluster.dir, "own", &ca.pem);
+    let address = deployed.cluster.ports.client(0);
+    let flags = deployed.flags(0, ["http"; 2]).replace("metrics-urls=", &format!("metrics-urls=https://{address},"));
+    deployed.start(0, &format!("{flags} --cert-file=own.cert --key-file=own.key --trusted-ca-file=own.ca"));
+    deployed.wait_until_ready(0);
+    let is_admitted = |host: &str| {
+        let own = issue(&ca, &[host], &[ClientAuth]);
+        request(secure(&address, &ca, Some(&own)), "GET /health", "").is_ok_and(|page| page.starts_with("HTTP/1.1 200"))
+    };
+    assert!(is_admitted("localhost") && !is_admitted("*.pods.example"));
 }
 
 #[test]

@@ -145,7 +145,7 @@ fn translate(given: &Given) -> Result<Translation<'_>, ConfigError> {
     translation.listeners()?;
     translation.access()?;
     translation.peer_tls(&member)?;
-    translation.tls_restrictions()?;
+    translation.tls_restrictions(&member)?;
     translation.limits()?;
     translation.compaction()?;
     translation.logging()?;

@@ -91,6 +91,12 @@ pub(super) const TABLE: &[Row] = &[
         "client-cert-allowed-cn client-cert-allowed-hostname peer-cert-allowed-cn peer-cert-allowed-hostname",
         Honoured(Value, "as in etcd"),
     ),
+    row(
+        "peer-skip-client-san-verification experimental-peer-skip-client-san-verification \
+         client-skip-client-san-verification",
+        Honoured(Switch, "as in etcd"),
+    ),
+    row("feature-gates", Honoured(Value, "only `SetMemberLocalAddr` is used")),
     row("bcrypt-cost", Honoured(Value, "`bcrypt-cost`, up to 14")),
     row("tls-min-version", Honoured(Value, "`tls-version-min`")),
     row("cipher-suites", Honoured(Value, "restricts TLS 1.2, which has only ECDHE with AES-GCM or ChaCha20")),
@@ -123,16 +129,13 @@ pub(super) const TABLE: &[Row] = &[
     ),
     row("enable-v2", Ignored("the v2 API, which raftkv lacks")),
     row("cors", Ignored("web pages, which are always refused")),
-    row(
-        "client-cert-file client-key-file self-signed-cert-validity peer-skip-client-san-verification",
-        Ignored("certificates"),
-    ),
+    row("client-cert-file client-key-file self-signed-cert-validity", Ignored("certificates")),
     row(
         "logger log-output log-package-levels disable-log-sampling warning-* metrics enable-pprof \
          enable-distributed-tracing distributed-tracing-*",
         Ignored("diagnostics"),
     ),
-    row("feature-gates experimental-*", Ignored("features")),
+    row("experimental-*", Ignored("features")),
 ];
 
 /// The values that are refused although their flags are honoured, with the remedies.

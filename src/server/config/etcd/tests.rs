@@ -5,6 +5,7 @@ use engine::time::Span;
 use super::table::{rows, Rule, TABLE, TITLES};
 use super::*;
 use crate::{load, ServeArgs};
+use raftkv::net::port::Port;
 use raftkv::runtime::Config;
 
 const PEER_URLS: &str =
@@ -95,7 +96,7 @@ fn what_is_ignored_is_named_once_and_without_its_value_c120() {
         loaded("ETCD_ROOT_PASSWORD=secret --feature-gates=A=true --experimental-new 7 --discovery-password secret");
     assert_eq!(
         config.warnings,
-        ["raftkv ignores --discovery-password, --experimental-new, --feature-gates, ETCD_ROOT_PASSWORD"]
+        ["raftkv ignores --discovery-password, --experimental-new, ETCD_ROOT_PASSWORD, --feature-gates"]
     );
     assert_eq!(loaded("--initial-cluster a=http://localhost:1,b=http://localhost:2380").warnings, [""; 0]);
     let config = in_file("name: a", "--name b ETCD_DATA_DIR=d").expect("valid");
@@ -243,6 +244,31 @@ fn an_empty_value_restricts_where_it_does_in_etcd_c125() {
         let config = in_file(file, "").expect(file);
         assert_eq!((config.etcd_access, config.warnings), (Access::default(), Vec::new()), "{file}");
     }
+}
+
+#[test]
+fn only_etcds_own_spellings_turn_the_check_of_a_source_off_c127() {
+    let restrictions = |line: &str| {
+        let args = EtcdArgs::without_variables(line.split_whitespace().map(Into::into).collect());
+        let given = Given::read(&args).expect(line);
+        let translation = translate(&given).expect(line);
+        translation.own.restrictions
+    };
+    assert_eq!(restrictions("--peer-skip-client-san-verification").checked_sources, [Port::Metrics]);
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("f");
+    for (text, checked) in [
+        ("peer-transport-security: {skip-client-san-verification: true}", &[Port::Metrics][..]),
+        ("experimental-peer-skip-client-san-verification: true", &[Port::Metrics][..]),
+        ("client-transport-security: {skip-client-san-verification: true}", &[Port::Peers][..]),
+        ("peer-skip-client-san-verification: true", &[Port::Peers, Port::Metrics][..]),
+    ] {
+        std::fs::write(&file, text).expect("a file");
+        assert_eq!(restrictions(&format!("--config-file {}", file.display())).checked_sources, checked, "{text}");
+    }
+    let urls = "--initial-advertise-peer-urls=http://127.0.0.1:1,http://192.0.2.1:1";
+    let gated = restrictions(&format!("{urls} --feature-gates=A=false,SetMemberLocalAddr=true"));
+    assert_eq!((restrictions(urls).own_source, gated.own_source), (None, Some([192, 0, 2, 1].into())));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Translates etcd's TLS flags (C-121).
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use notation::Notation as _;
@@ -9,6 +10,7 @@ use super::given::Given;
 use super::{go, member, Translation};
 use crate::tls::{ClientCerts, TlsUserNames, TlsVersion};
 use crate::{refuse, ConfigError};
+use raftkv::net::port::Port;
 use raftkv::net::tls::{AllowedNames, KeyPair, Restrictions, UserNames, DIALLING_FLAGS};
 use raftkv::runtime::{EtcdMember, Url};
 
@@ -122,19 +124,42 @@ impl Translation<'_> {
         Ok(())
     }
 
-    pub(super) fn tls_restrictions(&mut self) -> Result<(), ConfigError> {
+    pub(super) fn tls_restrictions(&mut self, member: &EtcdMember) -> Result<(), ConfigError> {
         let given = self.given;
         let version = |text: &str| TlsVersion::read(text).map_err(|_| "it must be TLS1.2 or TLS1.3".to_owned());
         self.settings.tls_version_min = given.parsed("tls-min-version", version)?;
         self.note("tls-version-min", "tls-min-version");
         let of_clients = allowed(given, "client-cert-allowed-cn", "client-cert-allowed-hostname");
         let of_peers = allowed(given, "peer-cert-allowed-cn", "peer-cert-allowed-hostname");
+        let skips_peers = given.is_on("peer-skip-client-san-verification")?
+            || given.is_on("experimental-peer-skip-client-san-verification")?;
+        let skips = [(Port::Peers, skips_peers), (Port::Metrics, given.is_on("client-skip-client-san-verification")?)];
         self.own.restrictions = Restrictions {
+            checked_sources: skips.into_iter().filter_map(|(port, is_skipped)| (!is_skipped).then_some(port)).collect(),
+            own_source: self.own_source(member),
             clients: if self.settings.tls_server_cert.is_some() { of_clients? } else { AllowedNames::default() },
             peers: if self.settings.tls_cert.is_some() { of_peers? } else { AllowedNames::default() },
             tls12_suites: given.parsed("cipher-suites", suites)?,
         };
         Ok(())
+    }
+
+    /// Returns the address that the gate `SetMemberLocalAddr` makes the member dial from, so that its certificate covers
+    /// it on a machine with several. That is the first IP address of its peer URLs beyond loopback.
+    fn own_source(&mut self, member: &EtcdMember) -> Option<IpAddr> {
+        let gates = self.given.get("feature-gates")?;
+        let is_on = |gate: &String| {
+            let pair = gate.split_once('=');
+            pair.is_some_and(|(name, value)| {
+                name.trim() == "SetMemberLocalAddr" && go::boolean(value.trim()) == Ok(true)
+            })
+        };
+        if !go::phrases(&gates.text).iter().any(is_on) {
+            self.ignored.push(gates.source.clone());
+            return None;
+        }
+        let mut addresses = member.peer_urls.iter().filter_map(|url| url.host().parse::<IpAddr>().ok());
+        addresses.find(|address| !address.is_loopback() && !address.is_unspecified())
     }
 
     fn path(&mut self, key: &'static str, flag: &str) -> Option<PathBuf> {

@@ -184,8 +184,9 @@ fn flag_of(section: &str, key: &str) -> String {
     let key = plain(key);
     let prefix = match (section, &*key) {
         ("client-transport-security", "allowed-cn" | "allowed-hostname") => "client-cert-",
-        ("client-transport-security", "crl-file") => "client-",
-        ("client-transport-security", "skip-client-san-verification") => "peer-",
+        ("client-transport-security", "crl-file" | "skip-client-san-verification") => "client-",
+        // etcd's file has these only in its sections, so elsewhere they must not turn a check off.
+        (_, "peer-skip-client-san-verification" | "client-skip-client-san-verification") => "misplaced-",
         ("peer-transport-security", "allowed-cn" | "allowed-hostname") => "peer-cert-",
         ("peer-transport-security", _) => "peer-",
         ("socket-options", _) => "socket-",

@@ -76,6 +76,11 @@ pub fn may_claim(der: &CertificateDer<'_>, host: &str) -> bool {
 
 /// Returns true if the certificate names a host. Loopback counts only if `allows_loopback`.
 pub fn has_host(der: &[u8], allows_loopback: bool) -> bool {
+    hosts(der).iter().any(|host| allows_loopback || !is_loopback(host))
+}
+
+/// Returns the DNS names and IP addresses among the alternative names.
+pub fn hosts(der: &[u8]) -> Vec<String> {
     let host = |name: &GeneralName<'_>| match name {
         GeneralName::DNSName(name) => Some((*name).to_owned()),
         GeneralName::IPAddress(bytes) => {
@@ -86,8 +91,7 @@ pub fn has_host(der: &[u8], allows_loopback: bool) -> bool {
         }
         _ => None,
     };
-    let counts = |host: String| allows_loopback || !is_loopback(&host);
-    parse(der).is_some_and(|certificate| alternative_names(&certificate).iter().filter_map(host).any(counts))
+    parse(der).map_or_else(Vec::new, |certificate| alternative_names(&certificate).iter().filter_map(host).collect())
 }
 
 /// Returns true for a host that names no particular machine, because every machine is that host to itself.

@@ -17,19 +17,20 @@ mod session;
 mod signature;
 mod verifier;
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use rustls::pki_types::DnsName;
 use rustls::CipherSuite;
 
-pub use certificate::{user_names, UserNames, Validity};
+pub use certificate::{hosts, user_names, UserNames, Validity};
 pub use credentials::Credentials;
 pub use errors::explain;
 pub use material::{Contents, Material};
 pub use pem::FileError;
 pub use session::Session;
 
-use super::port::PortProtocol;
+use super::port::{Port, PortProtocol};
 
 /// The flags that name the certificate and the key of [`Files::dialling`].
 pub const DIALLING_FLAGS: [&str; 2] = ["peer-client-cert-file", "peer-client-key-file"];
@@ -83,6 +84,10 @@ pub struct Restrictions {
     pub peers: AllowedNames,
     /// The suites that TLS 1.2 may use. `None` allows all.
     pub tls12_suites: Option<Vec<CipherSuite>>,
+    /// The ports at which a certificate must cover the address that it is presented from (C-127).
+    pub checked_sources: Vec<Port>,
+    /// The address from which this node dials others. `None` leaves the choice to the system.
+    pub own_source: Option<IpAddr>,
 }
 
 /// The names of which a certificate must have one. An empty list restricts nothing.

@@ -29,13 +29,9 @@ const DIFFERENCES: &[(bool, &str)] = &[
     // etcd's gateway makes this call as the user in the member's own certificate.
     (REFUSES, "certified-users * nameless gateway"),
     // A port on loopback refuses a host name, unless the flags list it.
-    (REFUSES, "plain,no-gateway,names,http-urls,dialling * * gateway-by-name"),
+    (REFUSES, "plain,no-gateway,names,any-source,http-urls,dialling * * gateway-by-name"),
     // A node's certificate must name a host and allow `serverAuth`, unless the members dial with separate ones.
-    (REFUSES, "ca,lists,hosts,names peer client-only,hostless,version-1,version-1-revoked peer"),
-    // etcd compares a certificate with the address that it is presented from. raftkv compares it with the host that a
-    // node claims.
-    (ADMITS, "ca,lists,names,dialling peer elsewhere peer"),
-    (ADMITS, "ca tls-metrics elsewhere health,tls-1.2"),
+    (REFUSES, "ca,lists,hosts,names,any-source peer client-only,hostless,version-1,version-1-revoked peer"),
     // With allowed names, etcd's gateway fails to connect to its own member. These clients are admitted to gRPC.
     (ADMITS, "hosts client valid,revoked gateway,gateway-by-name"),
 ];

@@ -55,6 +55,7 @@ pub const RECORDED: &[Setup] = &[
         "CERT CA PEER --client-cert-allowed-hostname=app.example --peer-cert-allowed-hostname=app.example",
     ),
     setup("names", Subject::Listeners, "PEER --peer-client-cert-auth --peer-cert-allowed-cn=app"),
+    setup("any-source", Subject::Listeners, "PEER --experimental-peer-skip-client-san-verification"),
     setup("users", Subject::Calls, ""),
     setup("certified-users", Subject::Calls, "CERT CA --client-cert-auth"),
     setup("token-ttl", Subject::OldToken, "--auth-token-ttl=1"),
