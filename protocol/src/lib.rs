@@ -60,6 +60,8 @@ mod text;
 pub mod timeline;
 pub mod transaction;
 pub mod users;
+#[doc(hidden)]
+pub mod varint;
 pub mod watch;
 mod wire;
 

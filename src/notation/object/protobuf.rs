@@ -1,5 +1,6 @@
 //! Decodes the protobuf of an API server: an envelope with the kind, around a message that begins with the metadata.
 
+use protocol::varint::varint;
 use serde_json::{json, Map, Value};
 
 use super::{text_or_hex, Budget, DEPTH_MAX};
@@ -162,16 +163,4 @@ fn bytes_of<'a>(fields: &[(u64, Wire<'a>)], number: u64) -> Option<&'a [u8]> {
         (own, Wire::Bytes(bytes)) if own == number => Some(bytes),
         _ => None,
     })
-}
-
-fn varint(bytes: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = *bytes.split_off_first()?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(number);
-        }
-    }
-    None
 }

@@ -6,6 +6,8 @@
 pub mod json;
 pub mod table;
 
+use protocol::varint::varint;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Value<'a> {
     Number(u64),
@@ -65,19 +67,6 @@ impl<'a> Iterator for Fields<'a> {
 #[inline]
 fn values(message: &[u8], number: u32) -> impl Iterator<Item = Value<'_>> + Clone {
     Fields(message).filter(move |(own, _)| *own == number).map(|(_, value)| value)
-}
-
-#[inline]
-fn varint(bytes: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = *bytes.split_off_first()?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(number);
-        }
-    }
-    None
 }
 
 /// A destination for fields: a buffer, or a `usize` that counts their bytes. The same code therefore measures and writes
