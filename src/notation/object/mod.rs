@@ -13,6 +13,8 @@ use serde_json::{Map, Value};
 const ENCRYPTED: &[u8] = b"k8s:enc:";
 /// The hidden parts of a Secret. kubectl and other tools repeat its data in annotations, each under a name of its own.
 const SECRET_PARTS: [&str; 3] = ["/data", "/stringData", "/metadata/annotations"];
+/// The kind of a Secret in protobuf, and in CBOR with either type of string.
+const SECRET_KINDS: [&[u8]; 3] = [b"v1\x12\x06Secret", b"kind\x46Secret", b"kind\x66Secret"];
 const FIRST_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 /// A value that nests deeper is not decoded, which bounds the stack.
 const DEPTH_MAX: usize = 64;
@@ -69,11 +71,13 @@ impl Object {
         value.starts_with(protobuf::MAGIC) || value.starts_with(ENCRYPTED)
     }
 
-    /// Whether JSON or CBOR that was not decoded may be a Secret. It may also only refer to one.
+    /// Whether a value that was not decoded may be a Secret. It may also only refer to one. Damage can be anywhere, so
+    /// either the kind's field or the sign of the format is enough beside the name.
     pub fn may_be_secret(value: &[u8]) -> bool {
         let has = |word: &[u8]| value.windows(word.len()).any(|window| window == word);
-        let is_json = value.trim_ascii_start().starts_with(b"{");
-        has(b"apiVersion") && (is_json && has(b"\"Secret\"") || value.starts_with(cbor::MAGIC) && has(b"Secret"))
+        let is_in_json = has(br#""Secret""#) && (has(br#""kind""#) || has(b"apiVersion"));
+        let is_in_cbor = value.starts_with(cbor::MAGIC) && has(b"Secret");
+        is_in_json || is_in_cbor || SECRET_KINDS.into_iter().any(has)
     }
 
     /// Whether the object is of this kind in this API group. The core group has an empty name.

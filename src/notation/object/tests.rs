@@ -64,6 +64,12 @@ fn a_secret_that_cannot_be_decoded_is_hidden_too_c159() {
     let damaged = Object::decode(b"k8s\0\x0a\x0c\x0a\x02v1\x12\x06Secretcanary").expect("its kind is known");
     assert_eq!(damaged.text(Secrets::Hidden), "apiVersion: v1\nkind: Secret\ndata: (hidden)\n");
     assert!(damaged.text(Secrets::Shown).contains("canary"));
+    let without_version = br#"{"data": {"password": "canary"}, "kind": "Secret", "api"#;
+    let without_magic = b"k8s!\x0a\x0c\x0a\x02v1\x12\x06Secretcanary";
+    for value in [&without_version[..], without_magic, b"\xa3\x44kind\x46Secret"] {
+        assert!(Object::decode(value).is_none() && Object::may_be_secret(value));
+    }
+    assert!(!Object::may_be_secret(br#"{"name": "Secret"}"#));
 }
 
 #[test]

@@ -29,7 +29,7 @@ pub struct HistoryArgs {
     /// With KEY: maximum number of versions
     #[arg(long, value_name = "N", requires = "key")]
     limit: Option<usize>,
-    /// With KEY: show the data of a Kubernetes Secret
+    /// With KEY: show the data of a Kubernetes Secret, which `-o json` always has
     #[arg(long, requires = "key")]
     show_secrets: bool,
     #[command(subcommand)]
@@ -47,7 +47,7 @@ pub enum HistoryVerb {
         /// Maximum number of versions
         #[arg(long, value_name = "N")]
         limit: Option<usize>,
-        /// Show the data of a Kubernetes Secret
+        /// Show the data of a Kubernetes Secret, which `-o json` always has
         #[arg(long)]
         show_secrets: bool,
     },

@@ -30,7 +30,7 @@ pub struct DiffArgs {
     /// The later revision or time [default: now]
     #[arg(long, value_name = "WHEN")]
     to: Option<Point>,
-    /// Show the data of Kubernetes Secrets
+    /// Show the data of Kubernetes Secrets, which `-o json` always has
     #[arg(long)]
     show_secrets: bool,
 }

@@ -5,9 +5,6 @@ use notation::{encryption_key, Object, Secrets};
 use crate::args::{Globals, Output};
 use crate::{output, text};
 
-/// The kind of a Secret in JSON, and in CBOR with either type of string. Damage may have spared nothing else.
-const SECRET_KINDS: [&[u8]; 3] = [br#""kind":"Secret""#, b"kind\x46Secret", b"kind\x66Secret"];
-
 /// Warns once of JSON that has a Secret's data. Scripts write `value` back, so it must remain the stored bytes.
 pub(super) struct SecretWarning<'a> {
     globals: &'a Globals,
@@ -22,7 +19,7 @@ impl SecretWarning<'_> {
     /// Call this for each value that is printed.
     pub(super) fn check(&mut self, value: &[u8]) {
         if self.is_wanted
-            && Object::decode(value).map_or_else(|| may_be_secret(value), |object| object.is("", "Secret"))
+            && Object::decode(value).map_or_else(|| Object::may_be_secret(value), |object| object.is("", "Secret"))
         {
             self.is_wanted = false;
             output::note(self.globals, "this JSON has the data of a Secret; leave out `-o json` to hide it");
@@ -38,17 +35,11 @@ pub(super) fn object(value: &[u8], secrets: Secrets) -> Option<String> {
     }
     match Object::decode(value) {
         Some(object) => Some(object.text(secrets)),
-        None if secrets == Secrets::Hidden && may_be_secret(value) => {
+        None if secrets == Secrets::Hidden && Object::may_be_secret(value) => {
             Some(format!("{} bytes that may be a damaged Secret; --show-secrets shows them\n", value.len()))
         }
         None => None,
     }
-}
-
-/// Whether a value that cannot be decoded may be a Secret.
-fn may_be_secret(value: &[u8]) -> bool {
-    let has = |kind: &&[u8]| value.windows(kind.len()).any(|window| window == *kind);
-    Object::may_be_secret(value) || SECRET_KINDS.iter().any(has)
 }
 
 /// Escapes everything that could steer a terminal or forge a line, but keeps line ends and tabs.
