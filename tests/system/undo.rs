@@ -480,15 +480,28 @@ fn a_plan_is_not_continued_if_a_gap_may_hide_another_deletion_c158() {
 }
 
 #[test]
-fn the_preview_names_an_object_that_was_updated_during_the_deletion_c154() {
+fn the_undo_of_a_deletion_loses_no_update_that_was_made_during_it_c154() {
     let mut scene = Scene::new("undo-updated");
-    let keys = ["namespaces/shop", "secrets/shop/login", "secrets/shop/same"].map(|path| format!("/registry/{path}"));
-    scene.write_all(&keys, "k8s\0old", Ttl::Forever);
-    scene.write(&keys[0], "k8s\0\x0a\x0bTerminating");
-    scene.write(&keys[1], "k8s\0rotated");
+    let key = |name: &str| format!("/registry/secrets/shop/{name}");
+    let object = |metadata: &str, data: &str, status: &str| {
+        format!(r#"{{"apiVersion":"v1","metadata":{{{metadata}}},"data":"{data}","status":"{status}"}}"#)
+    };
+    let mark = r#""deletionTimestamp":"2027-01-31T14:05:12Z""#;
+    scene.write("/registry/namespaces/shop", "k8s\0Active");
+    scene.write_all(&["rotated", "stopped", "late", "encrypted"].map(key), &object("", "old", "up"), Ttl::Forever);
+    scene.write("/registry/namespaces/shop", "k8s\0\x0a\x0bTerminating");
+    scene.write(&key("rotated"), &object("", "new", "up"));
+    scene.write(&key("stopped"), &object(mark, "old", "down"));
+    scene.write(&key("late"), &object(mark, "new", "up"));
+    scene.write(&key("encrypted"), "k8s:enc:aescbc:v1:key1:new");
     scene.run("remove --prefix /registry/", 0);
-    let said = scene.run("undo --namespace shop", 1);
-    assert!(said.contains("got during the deletion: /registry/secrets/shop/login; "), "{said}");
+
+    let said = scene.run("undo --namespace shop --yes", 4);
+    assert_eq!(said.matches("updated while being deleted").count(), 2, "{said}");
+    let state = scene.state();
+    assert_eq!(state[&key("rotated")], object("", "new", "up"));
+    assert_eq!(state[&key("stopped")], object("", "old", "up"));
+    assert!(!state.contains_key(&key("late")) && !state.contains_key(&key("encrypted")), "{state:?}");
 }
 
 #[test]

@@ -107,6 +107,15 @@ impl Object {
         ["/status/phase", "/3/1"].into_iter().find_map(|path| self.0.pointer(path)?.as_str())
     }
 
+    /// Whether the spec or the data differ from those of `other`. The metadata and the status do not count.
+    pub fn has_other_contents_than(&self, other: &Object) -> bool {
+        // In protobuf, the status is the third field. A ConfigMap has none, and keeps its binary data there.
+        let status = if self.is("", "ConfigMap") { "status" } else { "3" };
+        let names = [self, other].into_iter().filter_map(|object| object.0.as_object()).flat_map(Map::keys);
+        let mut contents = names.filter(|name| !["apiVersion", "metadata", "status", status].contains(&name.as_str()));
+        contents.any(|name| self.0.get(name) != other.0.get(name))
+    }
+
     /// Whether this is a Secret whose hidden parts differ from those of `other`.
     pub fn has_other_secrets_than(&self, other: &Object) -> bool {
         self.is("", "Secret") && SECRET_PARTS.iter().any(|part| self.0.pointer(part) != other.0.pointer(part))

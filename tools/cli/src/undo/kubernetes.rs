@@ -10,6 +10,7 @@ use notation::{encryption_key, Object};
 use protocol::keys::prefix_end;
 
 use super::cluster::Cluster;
+use super::target::Run;
 use super::{failed, Selection};
 use crate::report::Report;
 use crate::{exit, text};
@@ -22,6 +23,8 @@ const TERMINATING: [&[u8]; 2] = [b"\x0a\x0bTerminating", b"\"phase\":\"Terminati
 
 pub(super) const UNDER_WAY: &str =
     "the namespace is still being deleted; objects that go missing after this undo need --to";
+pub(super) const UPDATED: &str =
+    "some objects return with updates that they got during the deletion, also from controllers; --to takes an earlier state";
 const REVERTED_SERVICE: &str =
     "if a Service has given up a node port or a load balancer, that port may be taken, and that load balancer stays deleted";
 const NO_FINALIZERS: &str =
@@ -41,6 +44,16 @@ pub(super) struct Deletion {
     pub(super) first: Index,
     pub(super) last: Index,
     pub(super) is_under_way: bool,
+}
+
+/// The consecutive versions of a key by which a deletion has marked or removed it.
+pub(super) struct End {
+    pub(super) first: Index,
+    pub(super) last: Index,
+    /// The last of those versions that is no removal. It is marked, or encrypted.
+    pub(super) last_value: Option<client::Entry>,
+    /// Someone else has written the key during the deletion, before the first of those versions.
+    pub(super) is_after_update: bool,
 }
 
 /// The encryption keys that current objects have, as far as they were needed. `None` stands for no encryption.
@@ -202,15 +215,34 @@ pub(super) fn before_mark(cluster: &mut dyn Cluster, key: &[u8], revision: Index
     }
 }
 
-/// Whether an object has had a value without a mark after `revision`. Its deletion writes no such value.
-pub(super) fn was_updated(cluster: &mut dyn Cluster, key: &[u8], revision: Index) -> Result<bool, Report> {
-    let mut was_updated = false;
-    let mut visit = |written: Index, entry: Option<client::Entry>| {
-        was_updated = written > revision && entry.is_some_and(|entry| !is_marked(key, &entry.value));
-        written > revision && !was_updated
+/// Whether someone has changed an object after its mark, so that its value from before the mark would lose that change.
+/// Controllers change the metadata and the status of a marked object, and the spec of a namespace has only finalizers.
+pub(super) fn is_updated_after_mark(key: &[u8], unmarked: &[u8], marked: &[u8]) -> bool {
+    let objects = decode(key, unmarked).zip(decode(key, marked));
+    objects.is_some_and(|(old, new)| !new.is("", "Namespace") && new.has_other_contents_than(&old))
+}
+
+/// Finds the last marks and removal of a key in the revisions of a namespace's deletion. They are all that the deletion
+/// does to an object, and any other write is someone else's work.
+pub(super) fn end_of(cluster: &mut dyn Cluster, key: &[u8], (after, up_to): Run) -> Result<Option<End>, Report> {
+    let mut end: Option<End> = None;
+    let mut visit = |revision: Index, entry: Option<client::Entry>| {
+        if revision <= after || revision > up_to {
+            return revision > after;
+        }
+        // A controller would delete an encrypted value that is a mark, and an earlier value would lose an update.
+        let may_be_mark = |entry: &client::Entry| entry.version > 1 && encryption_key(&entry.value).is_some();
+        if entry.as_ref().is_some_and(|entry| !is_marked(key, &entry.value) && !may_be_mark(entry)) {
+            end.iter_mut().for_each(|end| end.is_after_update = true);
+            return end.is_none();
+        }
+        let end = end.get_or_insert(End { first: revision, last: revision, last_value: None, is_after_update: false });
+        end.first = revision;
+        end.last_value = end.last_value.take().or(entry);
+        true
     };
     cluster.versions(key, &mut visit).map_err(failed)?;
-    Ok(was_updated)
+    Ok(end)
 }
 
 /// Names the things that do not return with an object. `is_namespace` says that its whole namespace returns.

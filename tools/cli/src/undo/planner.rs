@@ -7,7 +7,7 @@ use std::path::Path;
 use client::{Expiry, Index, Span};
 
 use super::backup::{BackupError, OpenBackup};
-use super::cluster::{Change, Stored};
+use super::cluster::{local_error, Change, State, Stored};
 use super::plan::Spool;
 use super::rules::{self, Rules, Skip, Wanted};
 use super::target::{Form, Run, Target};
@@ -17,8 +17,6 @@ use crate::{exit, history, text};
 
 /// The most keys whose current state is read at once.
 const READS_MAX: usize = 256;
-/// The most keys that a warning names, except in a dry run.
-const NAMED_MAX: usize = 10;
 
 pub(super) struct Planner<'u, 'a> {
     undo: &'u mut Undo<'a>,
@@ -27,8 +25,6 @@ pub(super) struct Planner<'u, 'a> {
     other_clusters: kubernetes::OtherClusters,
     /// The things that writing the planned objects cannot bring back.
     caveats: BTreeSet<&'static str>,
-    /// In the undo of a deletion: the planned objects that someone has updated while it went on.
-    updated: Option<Vec<Vec<u8>>>,
 }
 
 /// A key that the undone revisions have changed.
@@ -49,14 +45,7 @@ impl<'u, 'a> Planner<'u, 'a> {
     pub(super) fn new(undo: &'u mut Undo<'a>, mut spool: Spool) -> Result<Self, Report> {
         spool.totals.is_one_by_one = undo.selection.namespace.is_some();
         let rules = Rules::new(undo.cluster, undo.arguments)?;
-        Ok(Self {
-            rules,
-            undo,
-            spool,
-            other_clusters: kubernetes::OtherClusters::default(),
-            caveats: BTreeSet::new(),
-            updated: None,
-        })
+        Ok(Self { rules, undo, spool, other_clusters: kubernetes::OtherClusters::default(), caveats: BTreeSet::new() })
     }
 
     /// Whether a key in the range is selected. A namespace has no keys of another cluster.
@@ -79,18 +68,17 @@ impl<'u, 'a> Planner<'u, 'a> {
                         self.describe("revision", up_to)?;
                     }
                 }
-                self.revert(runs, false).map(|()| None)?
+                self.revert(runs).map(|()| None)?
             }
             Form::Deletion(deletion) => {
                 self.describe("the deletion began at revision", deletion.first)?;
-                self.updated = Some(Vec::new());
                 if deletion.is_under_way {
                     self.caveats.insert(kubernetes::UNDER_WAY);
                 }
-                self.revert(&[(deletion.first.previous(), deletion.last)], true).map(|()| None)?
+                self.revert_deletion((deletion.first.previous(), deletion.last)).map(|()| None)?
             }
             Form::Past(run) => {
-                self.revert(&[*run], false)?;
+                self.revert(&[*run])?;
                 // The revision need not have changed a selected key, or any key.
                 let summary = self.undo.cluster.summary(Span { up_to: run.0, ..Span::default() }).map_err(failed)?;
                 let time = summary.and_then(|summary| summary.stamp.time);
@@ -98,25 +86,13 @@ impl<'u, 'a> Planner<'u, 'a> {
             }
             Form::Backup(file) => Some(self.compare_with_backup(file, open_backup, scratch)?),
         };
-        let lost_updates = self.lost_updates();
         let totals = &mut self.spool.totals;
         let keys = text::counted(totals.writes(), "key");
         let overwrites = overwritten_since.map(|since| format!("this overwrites all work on {keys} since {since}"));
         let two_holders = "--leased changes keys that may be locks, so a lock can get two holders";
         self.caveats.extend(self.rules.risks_two_holders.then_some(two_holders));
-        totals.warnings =
-            overwrites.into_iter().chain(lost_updates).chain(self.caveats.into_iter().map(str::to_owned)).collect();
+        totals.warnings = overwrites.into_iter().chain(self.caveats.into_iter().map(str::to_owned)).collect();
         Ok(self.spool)
-    }
-
-    /// Warns of updates that do not return. They may be a user's, or a controller's reaction to the deletion.
-    fn lost_updates(&self) -> Option<String> {
-        let keys = self.updated.as_ref().filter(|keys| !keys.is_empty())?;
-        let named_max = if self.undo.arguments.dry_run { usize::MAX } else { NAMED_MAX };
-        let names: Vec<String> = keys.iter().take(named_max).map(|key| text::show(key)).collect();
-        let rest = if keys.len() > named_max { " and more, which --dry-run lists" } else { "" };
-        let what = "these objects return without the updates that they got during the deletion";
-        Some(format!("{what}: {}{rest}; `raftkv history KEY` shows those", names.join(", ")))
     }
 
     /// Shows when a revision was made and by whom, so that the user can see whether it is the right one.
@@ -131,23 +107,33 @@ impl<'u, 'a> Planner<'u, 'a> {
         self.undo.view.heading(&format!("{name} {revision}{stamp}{counts}"))
     }
 
-    /// `is_deletion` says that the run is that of a namespace's deletion, in which other work may have gone on.
-    fn revert(&mut self, runs: &[Run], is_deletion: bool) -> Result<(), Report> {
+    /// Passes the selected keys that a run has changed to `visit`, a page at a time.
+    fn for_each_page(
+        &mut self,
+        (after, up_to): Run,
+        mut visit: impl FnMut(&mut Self, Vec<Change>) -> Result<(), Report>,
+    ) -> Result<(), Report> {
         let selection = self.undo.selection;
+        let mut next = Some(selection.span(after, up_to));
+        while let Some(span) = next {
+            let mut page = self.undo.cluster.changes(span).map_err(failed)?;
+            next = (page.skip > 0).then_some(Span { skip: page.skip, ..span });
+            self.spool.totals.has_hidden |= page.has_hidden;
+            page.changes.retain(|change| selection.includes(&change.key));
+            visit(self, page.changes)?;
+        }
+        Ok(())
+    }
+
+    fn revert(&mut self, runs: &[Run]) -> Result<(), Report> {
         // These keys have changed after their run, possibly only by later runs.
         let mut open: BTreeMap<Vec<u8>, Changed> = BTreeMap::new();
         for (position, &(after, up_to)) in runs.iter().enumerate() {
-            let mut next = Some(selection.span(after, up_to));
-            while let Some(span) = next {
-                let page = self.undo.cluster.changes(span).map_err(failed)?;
-                next = (page.skip > 0).then_some(Span { skip: page.skip, ..span });
-                self.spool.totals.has_hidden |= page.has_hidden;
+            self.for_each_page((after, up_to), |planner, changes| {
                 let mut complete = Vec::new();
-                for change in page.changes.into_iter().filter(|change| selection.includes(&change.key)) {
+                for change in changes {
                     let changed = match open.remove(&change.key) {
                         Some(earlier) => earlier.followed_by(change),
-                        None if is_deletion && change.before.stored.is_none() => continue,
-                        None if is_deletion => Changed::during_deletion(change),
                         None => Changed { change, interrupted_at: None },
                     };
                     if changed.change.latest > up_to && position + 1 < runs.len() {
@@ -156,10 +142,59 @@ impl<'u, 'a> Planner<'u, 'a> {
                         complete.push(changed);
                     }
                 }
-                self.revert_keys(complete)?;
-            }
+                planner.revert_keys(complete)
+            })?;
         }
         self.revert_keys(open.into_values().collect())
+    }
+
+    /// Reverts the marks and removals in the run of a namespace's deletion, and none of the work beside them.
+    fn revert_deletion(&mut self, run: Run) -> Result<(), Report> {
+        self.for_each_page(run, |planner, changes| {
+            let mut deleted = Vec::new();
+            for change in changes {
+                deleted.extend(planner.narrow_to_deletion(change, run)?);
+            }
+            planner.revert_keys(deleted)
+        })
+    }
+
+    /// Narrows the change of a whole run to the part that the deletion has made. Returns `None` if there is no such
+    /// part, or if the key is skipped because that part cannot be separated from an update.
+    fn narrow_to_deletion(&mut self, mut change: Change, run: Run) -> Result<Option<Changed>, Report> {
+        if !self.selects(&change.key)? {
+            return Ok(None);
+        }
+        let Some(end) = kubernetes::end_of(self.undo.cluster, &change.key, run)? else { return Ok(None) };
+        if end.is_after_update {
+            change.before = self.state_before(&change.key, end.first)?;
+            self.caveats.insert(kubernetes::UPDATED);
+        }
+        if let Some(last) = &end.last_value {
+            let is_updated =
+                |old: &Stored| kubernetes::is_updated_after_mark(&change.key, &old.entry.value, &last.value);
+            if !kubernetes::is_marked(&change.key, &last.value) || change.before.stored.as_ref().is_some_and(is_updated)
+            {
+                return self.skip(&change.key, Skip::UpdatedInDeletion(last.revision)).map(|()| None);
+            }
+        }
+        // A key that was written after its end is superseded, so its current state replaces this one.
+        change.after.since = end.last;
+        Ok(Some(Changed { change, interrupted_at: None }))
+    }
+
+    /// Returns the state that a revision has replaced, which must have changed the key.
+    fn state_before(&mut self, key: &[u8], revision: Index) -> Result<State, Report> {
+        let to = [key, &[0]].concat();
+        let mut span = Span { from: key, to: &to, after: revision.previous(), up_to: revision, skip: 0 };
+        loop {
+            let mut page = self.undo.cluster.changes(span).map_err(failed)?;
+            match page.changes.pop() {
+                Some(change) => return Ok(change.before),
+                None if page.skip > 0 => span.skip = page.skip,
+                None => return Err(failed(local_error(format!("revision {revision} lacks one of its changes")))),
+            }
+        }
     }
 
     /// Reads the keys that have changed after their run, because an earlier undo may have brought them back.
@@ -201,16 +236,7 @@ impl<'u, 'a> Planner<'u, 'a> {
             return Ok(());
         }
         let changed_at = is_superseded.then_some(latest).or(interrupted_at);
-        let revision = wanted.as_ref().map(|wanted| wanted.revision);
-        let writes = self.spool.totals.writes();
-        self.decide(&key, wanted, after.stored, changed_at)?;
-        let is_planned = self.spool.totals.writes() > writes;
-        if let (Some(updated), Some(revision)) = (&mut self.updated, revision) {
-            if is_planned && kubernetes::was_updated(self.undo.cluster, &key, revision)? {
-                updated.push(key);
-            }
-        }
-        Ok(())
+        self.decide(&key, wanted, after.stored, changed_at)
     }
 
     /// Walks over the keys of a backup and the current keys side by side. Returns the words for the backup's state.
@@ -310,11 +336,7 @@ impl<'u, 'a> Planner<'u, 'a> {
             None => self.rules.write(*cluster, key, wanted, present.as_ref())?,
         };
         match write {
-            Err(skip) => {
-                self.spool.totals.skipped += 1;
-                self.spool.totals.spared += u64::from(selection.can_spare(key));
-                view.skipped(key, skip)
-            }
+            Err(skip) => self.skip(key, skip),
             Ok(write) => {
                 self.spool.totals.is_one_by_one |= is_object;
                 match (&present, &write.value) {
@@ -331,19 +353,18 @@ impl<'u, 'a> Planner<'u, 'a> {
             }
         }
     }
+
+    fn skip(&mut self, key: &[u8], skip: Skip) -> Result<(), Report> {
+        self.spool.totals.skipped += 1;
+        self.spool.totals.spared += u64::from(self.undo.selection.can_spare(key));
+        self.undo.view.skipped(key, skip)
+    }
 }
 
 impl Changed {
     /// Whether the key has changed again after the undone revisions.
     fn is_superseded(&self) -> bool {
         self.change.latest > self.change.after.since
-    }
-
-    /// An object that the deletion of its namespace has neither removed nor marked was changed by someone else.
-    fn during_deletion(change: Change) -> Changed {
-        let after = change.after.stored.as_ref();
-        let is_deleted = after.is_none_or(|stored| kubernetes::is_marked(&change.key, &stored.entry.value));
-        Changed { interrupted_at: (!is_deleted).then_some(change.after.since), change }
     }
 
     /// Joins the changes of a later run.

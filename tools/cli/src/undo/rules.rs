@@ -33,6 +33,8 @@ pub(super) enum Skip {
     Expired,
     /// The object was marked for deletion, and cannot return as it was before.
     Marked,
+    /// This revision has updated an object that was marked for deletion, or encryption hides whether it was.
+    UpdatedInDeletion(Index),
     RetiredEncryptionKey,
     OverLimit,
 }
@@ -93,6 +95,9 @@ impl<'a> Rules<'a> {
             let unmarked =
                 if present.is_none() { kubernetes::before_mark(cluster, key, wanted.revision)? } else { None };
             let Some(unmarked) = unmarked else { return Ok(Err(Skip::Marked)) };
+            if kubernetes::is_updated_after_mark(key, &unmarked, &wanted.value) {
+                return Ok(Err(Skip::UpdatedInDeletion(wanted.revision)));
+            }
             wanted.value = unmarked;
         }
         if !self.arguments.any_encryption_key && !self.encryption_keys.can_read(cluster, key, &wanted.value)? {
@@ -156,6 +161,10 @@ impl Skip {
     pub(super) fn describe(self) -> (&'static str, String) {
         let (name, words) = match self {
             Skip::ChangedSince(revision) => return ("changed_since", format!("changed since, at revision {revision}")),
+            Skip::UpdatedInDeletion(revision) => {
+                let words = format!("updated while being deleted, at revision {revision}; see `raftkv history KEY`");
+                return ("updated_in_deletion", words);
+            }
             Skip::ChangedMeanwhile => ("changed_meanwhile", "changed after the plan was made"),
             Skip::Leased => ("leased", "it had a lease; see --leased"),
             Skip::Held => ("held", "a lease holds it now"),
@@ -194,6 +203,7 @@ pub(super) fn is_back(
     if !expires_alike || wanted.value == entry.value {
         return Ok(expires_alike);
     }
-    let returns_unmarked = kubernetes::is_marked(key, &wanted.value);
+    let returns_unmarked = kubernetes::is_marked(key, &wanted.value)
+        && !kubernetes::is_updated_after_mark(key, &entry.value, &wanted.value);
     Ok(returns_unmarked && kubernetes::before_mark(cluster, key, wanted.revision)?.as_ref() == Some(&entry.value))
 }

@@ -60,6 +60,7 @@ enum Scope {
 /// The meaning of a command at the moment at which it is typed.
 #[derive(Clone, Debug, PartialEq)]
 enum Meaning {
+    /// For a deletion, these are only its marks and removals.
     Revert(Vec<RangeInclusive<Index>>),
     ReturnTo(Index),
 }
@@ -298,8 +299,15 @@ impl Model<'_> {
                     moments[*at].revision <= now && is_active(&moments[at - 1].keys) && !is_active(&moments[*at].keys)
                 };
                 let Some(first) = (1..moments.len()).rfind(begins) else { return Meaning::Revert(Vec::new()) };
-                let last = moments[first..].iter().find(|moment| !moment.keys.contains_key(NAMESPACE));
-                Meaning::Revert(vec![moments[first].revision..=last.expect("it is deleted at once").revision])
+                let last = (first..moments.len()).find(|at| !moments[*at].keys.contains_key(NAMESPACE));
+                let deletes = |at: &usize| {
+                    moments[at - 1].keys.iter().any(|(key, old)| {
+                        let new = moments[*at].keys.get(key);
+                        new.is_none_or(|new| new.text.contains(MARK) && !old.text.contains(MARK))
+                    })
+                };
+                let own = (first..=last.expect("it is deleted at once")).filter(deletes);
+                Meaning::Revert(own.map(|at| moments[at].revision..=moments[at].revision).collect())
             }
         }
     }

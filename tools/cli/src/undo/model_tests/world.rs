@@ -185,6 +185,11 @@ impl World {
     fn delete_namespace(&mut self) {
         let Some(namespace) = self.keys().get(NAMESPACE) else { return };
         self.put(NAMESPACE, &marked(&namespace.text).replace("Active", "Terminating"), Ttl::Forever);
+        // A terminating namespace accepts updates of its objects.
+        if self.keys().contains_key(SECRETS[0]) && self.below(4) == 0 {
+            self.put_secret(SECRETS[0]);
+        }
+        self.update_sometimes(CLAIM);
         self.delete_object(CLAIM);
         for key in [SECRETS[0], SECRETS[1], LEASE_OBJECT, EVENT, NAMESPACE] {
             self.remove(key);
@@ -195,7 +200,15 @@ impl World {
     fn delete_object(&mut self, key: &str) {
         let Some(object) = self.keys().get(key) else { return };
         self.put(key, &marked(&object.text), Ttl::Forever);
+        self.update_sometimes(key);
         self.remove(key);
+    }
+
+    /// May change the spec of an object. Its mark stays.
+    fn update_sometimes(&mut self, key: &str) {
+        if let Some(object) = self.keys().get(key).cloned().filter(|_| self.below(4) == 0) {
+            self.put(key, &object.text.replace(r#""spec":""#, r#""spec":"+"#), Ttl::Forever);
+        }
     }
 
     fn put_object(&mut self, key: &str, kind: &str) {
@@ -411,7 +424,7 @@ fn refused(status: Status, reason: Reason) -> Error {
 
 fn object(kind: &str, unique: Index) -> String {
     let version = if kind == "Lease" { "coordination.k8s.io/v1" } else { "v1" };
-    let rest = format!(r#""metadata":{{"uid":"{unique}"}},"status":{{"phase":"Active"}}"#);
+    let rest = format!(r#""metadata":{{"uid":"{unique}"}},"spec":"","status":{{"phase":"Active"}}"#);
     format!(r#"{{"apiVersion":"{version}","kind":"{kind}",{rest}}}"#)
 }
 
