@@ -114,7 +114,7 @@ impl Store {
                 self.sessions.close(origin.session)
             }
             Command::RemoveEnded => {
-                self.set_clock(origin);
+                self.set_clock(revision, origin);
                 self.remove_expired(revision, origin.log_time)
             }
             Command::KeepLeases(leases) => {

@@ -96,7 +96,7 @@ pub use skiplist::{
     write_bytes_max, Builder, Built, History, LoggedChange, OutOfOrder, Pinned, Range, Reader, ReplacedList as Retired,
     ViewPinned, WithExpiry,
 };
-pub use stamps::{Run, SetBack, StampRecord, StampRecords, Stamps};
+pub use stamps::{Jump, Run, StampRecord, StampRecords, Stamps};
 pub use timeline::{expiry_at, Timeline};
 pub use transaction::{read, upper_bound, Paused, RangeCounts, Walks};
 pub use users::{Users, UsersRefusal};

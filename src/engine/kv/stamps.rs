@@ -10,12 +10,12 @@
 //!
 //! Runs are kept in shared chunks, so a snapshot captures them without copying them.
 //!
-//! Times ascend until the leader's clock is set back. Such a *set-back* begins a new *period*, and a time is looked up
-//! in the last period that begins at or before it. Below [`CLOCK_CORRECTION_LEVEL`] there is only one period, whose
-//! times stand still while the clock lags.
+//! A [`Jump`] of the leader's clock begins a new *period*, within which times ascend. Below [`CLOCK_CORRECTION_LEVEL`]
+//! there is only one period, whose times stand still while the clock lags.
 //!
 //! [`CLOCK_CORRECTION_LEVEL`]: protocol::timeline::CLOCK_CORRECTION_LEVEL
 
+mod lookup;
 mod recorder;
 #[cfg(all(test, not(loom)))]
 mod tests;
@@ -23,7 +23,6 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use protocol::timeline::RevisionAt;
 use protocol::{Index, LogTime, UserId};
 
 use super::digest;
@@ -35,23 +34,22 @@ pub const LEADER: UserId = UserId(u32::MAX - 1);
 const CHUNK_RUNS_MAX: usize = 1024;
 /// A clock that is this many seconds behind has been set back. Less can come from rounding at a change of leader.
 const SET_BACK_SECONDS_MIN: u32 = 2;
-/// A clock is taken to have shown every time up to this long after a run. A longer gap may be a jump.
-const SHOWN_SECONDS_MAX: u64 = 3_600;
 
 /// The time and the author of all changes from `revision` up to the next run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
     pub revision: Index,
-    /// Seconds since 1970. It is lower than that of the run before only after a [`SetBack`].
+    /// Seconds since 1970. It is lower than that of the run before only after a [`Jump`].
     pub time: u32,
     /// The most seconds by which the leader's clock has been behind `time` so far.
     pub lag: u32,
     pub author: UserId,
 }
 
-/// The leader's clock went back from one time to another, before `revision`.
+/// The leader's clock went from one time to another before `revision`, while no log time passed. It was set, or another
+/// node's clock took over. An outage is a jump forward too, because log time stands still without a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SetBack {
+pub struct Jump {
     pub revision: Index,
     pub from: u32,
     pub to: u32,
@@ -64,12 +62,12 @@ pub struct Stamps {
     offset: Option<i64>,
     /// No chunk is empty.
     chunks: VecDeque<Arc<Chunk>>,
-    /// The places at which the times of the runs decrease, in ascending order.
-    set_backs: Vec<SetBack>,
+    /// The jumps after the first run, in ascending order.
+    jumps: VecDeque<Jump>,
     /// The names of the runs' authors. They are kept here, because a user may have been removed since.
     names: BTreeMap<UserId, Name>,
     runs: u64,
-    /// The sum of the hashes of the runs.
+    /// The sum of the hashes of the runs and the jumps.
     hash: u64,
 }
 
@@ -97,12 +95,13 @@ struct Name {
     last: Index,
 }
 
-/// One record of a snapshot. The offset comes first, then the names, and then the runs in ascending order.
+/// One record of a snapshot. The offset comes first, then the names, the runs, and the jumps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StampRecord {
     Offset(i64),
     Name(UserId, Arc<str>),
     Run(Run),
+    Jump(Jump),
 }
 
 /// An iterator over the records of [`Stamps`].
@@ -115,13 +114,24 @@ pub struct StampRecords {
 
 impl Run {
     /// The set-back for which the time of this run stands still, if any.
-    fn lagging(self) -> Option<SetBack> {
-        let set_back = SetBack { revision: self.revision, from: self.time, to: self.time - self.lag };
+    fn lagging(self) -> Option<Jump> {
+        let set_back = Jump { revision: self.revision, from: self.time, to: self.time - self.lag };
         (self.lag >= SET_BACK_SECONDS_MIN).then_some(set_back)
     }
 
     fn hash(self) -> u64 {
         digest::hash([self.revision.0, self.time.into(), self.lag.into(), self.author.0.into()])
+    }
+}
+
+impl Jump {
+    /// The seconds by which the clock went back, which are negative if it went forward.
+    fn set_back(self) -> i64 {
+        i64::from(self.from) - i64::from(self.to)
+    }
+
+    fn hash(self) -> u64 {
+        digest::hash([self.revision.0, self.from.into(), self.to.into(), u64::MAX])
     }
 }
 
@@ -151,82 +161,14 @@ impl Stamps {
     /// The time of an entry with this log time, if no later entry has changed the offset.
     pub fn time_at(&self, log_time: LogTime) -> Option<u64> {
         let clock = log_time.0.saturating_add_signed(self.offset?) / 1_000;
-        Some(clock.max(self.last()?.time.into()))
+        Some(clock.max(reading(self.last()?, self.jumps.back().copied()).into()))
     }
 
-    /// Looks up the last revision up to `last` whose time is at most `time`. That revision need not have changed a key.
-    pub fn revision_at(&self, time: u64, last: Index) -> RevisionAt {
-        let set_backs = &self.set_backs[..self.set_backs.partition_point(|set_back| set_back.revision <= last)];
-        let period = set_backs.iter().rposition(|set_back| u64::from(set_back.to) <= time).map_or(0, |at| at + 1);
-        // The first revision of a period, and the first after it.
-        let bounds = |period: usize| {
-            let start = period.checked_sub(1).map_or(Index(0), |before| set_backs[before].revision);
-            start..set_backs.get(period).map_or(last.next(), |set_back| set_back.revision)
-        };
-        let search = |period: usize| {
-            let bounds = bounds(period);
-            let (run, next) = self
-                .split(|run| run.revision < bounds.start || run.revision < bounds.end && u64::from(run.time) <= time);
-            (run.filter(|run| bounds.contains(&run.revision)), next.filter(|next| bounds.contains(&next.revision)))
-        };
-        let (run, next) = search(period);
-
-        // The clock has shown the time twice if it was running through it in an earlier period too. The set-back itself
-        // may have been the fault, so that period also counts if it has the closer run, or if the clock returns to it.
-        let was_shown = |earlier: &usize| {
-            let end = set_backs[*earlier].from;
-            let is_near = |old: Run| {
-                let is_closer = run.is_some_and(|run| old.time > run.time);
-                is_closer || old.time > set_backs[period - 1].to && time - u64::from(old.time) <= SHOWN_SECONDS_MAX
-            };
-            let has_returned = next.is_some_and(|next| next.time >= end);
-            time <= end.into() && (has_returned || search(*earlier).0.is_some_and(is_near))
-        };
-        // The next run has a time that was taken back later, so it may really have been before this time or after it.
-        let is_next_wrong = |set_back: &SetBack| {
-            run.zip(next).is_some_and(|(run, next)| u64::from(run.time) < time && next.time > set_back.to)
-        };
-        // The run is from a clock that had not made up for a set-back. If that clock was slow, the run may really be
-        // later than this time. The leader's own entry at the set-back has changed no key.
-        let is_unrecovered = |set_back: &SetBack| {
-            let is_behind = |run: Run| {
-                let is_only_mark = run.revision == set_back.revision && run.author == LEADER;
-                run.time - run.lag < set_back.from && !is_only_mark
-            };
-            time > set_back.from.into() && run.is_some_and(is_behind)
-        };
-        let mut lags = self
-            .chunks
-            .iter()
-            .filter(|chunk| bounds(period).contains(&chunk.revision))
-            .filter_map(|chunk| chunk.get(0)?.lagging());
-        let doubt = (0..period).rfind(was_shown).map(|earlier| set_backs[earlier]);
-        let doubt = doubt.or(set_backs.get(period).copied().filter(is_next_wrong));
-        let doubt =
-            doubt.or(set_backs[..period].iter().copied().chain(run.and_then(Run::lagging)).rfind(is_unrecovered));
-        if let Some(SetBack { revision, from, to }) =
-            doubt.or_else(|| lags.find(|lag| (lag.to.into()..lag.from.into()).contains(&time)))
-        {
-            return RevisionAt::Ambiguous { revision, time: from.into(), set_back_to: to.into() };
-        }
-
-        match (run, next) {
-            (Some(run), next) => {
-                let end = next.map_or(bounds(period).end, |next| next.revision);
-                RevisionAt::Found { revision: end.previous(), time: run.time.into() }
-            }
-            (None, Some(first)) => {
-                let earliest = set_backs.iter().map(|set_back| set_back.to).fold(first.time, u32::min);
-                RevisionAt::TooEarly { revision: first.revision, time: earliest.into() }
-            }
-            (None, None) => RevisionAt::Unrecorded,
-        }
-    }
-
-    /// Returns the last large set-back that has left wrong times in the history.
-    fn last_jump(&self) -> Option<SetBack> {
-        let mut all = self.set_backs.iter().copied().chain(self.last().and_then(Run::lagging));
-        all.rfind(|set_back| set_back.from - set_back.to >= CLOCK_JUMP_SECONDS_MIN)
+    /// Returns the last large set-back that has left wrong times in a history that begins at `first`.
+    fn last_large_set_back(&self, first: Index) -> Option<Jump> {
+        let jumps = self.jumps.iter().copied().filter(|jump| jump.revision > first);
+        let lagging = self.last().filter(|_| self.jumps.is_empty()).and_then(Run::lagging);
+        jumps.chain(lagging).rfind(|jump| jump.set_back() >= CLOCK_JUMP_SECONDS_MIN.into())
     }
 
     /// Adds the next record of a snapshot.
@@ -235,6 +177,7 @@ impl Stamps {
             StampRecord::Offset(offset) => self.offset = Some(offset),
             StampRecord::Name(author, text) => drop(self.names.insert(author, Name { text, last: Index(0) })),
             StampRecord::Run(run) => self.push(run, ""),
+            StampRecord::Jump(jump) => self.push_jump(jump),
         }
     }
 
@@ -245,15 +188,12 @@ impl Stamps {
     fn bytes(&self) -> u64 {
         let chunks = self.chunks.len() * (size_of::<Chunk>() + 4 * size_of::<usize>());
         let names = self.names.len() * 2 * size_of::<(UserId, Name)>();
-        self.runs * size_of::<PackedRun>() as u64 + (chunks + names + size_of_val(&self.set_backs[..])) as u64
+        self.runs * size_of::<PackedRun>() as u64 + (chunks + names + self.jumps.len() * size_of::<Jump>()) as u64
     }
 
     /// Appends a run. `name` is used if this is the first run of its author.
     fn push(&mut self, run: Run, name: &str) {
         assert!(self.last().is_none_or(|last| last.revision < run.revision), "runs are appended in order");
-        if let Some(last) = self.last().filter(|last| run.time < last.time) {
-            self.set_backs.push(SetBack { revision: run.revision, from: last.time, to: run.time });
-        }
         if self.chunks.back().is_none_or(|chunk| chunk.pack(run).is_none()) {
             if let Some(full) = self.chunks.back_mut().and_then(Arc::get_mut) {
                 full.runs.shrink_to_fit();
@@ -267,6 +207,11 @@ impl Stamps {
         self.hash = self.hash.wrapping_add(run.hash());
         self.runs += 1;
         self.names.entry(run.author).or_insert_with(|| Name { text: name.into(), last: Index(0) }).last = run.revision;
+    }
+
+    fn push_jump(&mut self, jump: Jump) {
+        self.jumps.push_back(jump);
+        self.hash = self.hash.wrapping_add(jump.hash());
     }
 
     /// Drops the runs before the one that `first` belongs to. That one stays, because it says since when the oldest
@@ -286,7 +231,8 @@ impl Stamps {
         chunk.hash = chunk.hash.wrapping_sub(hash);
         self.hash = self.hash.wrapping_sub(hash);
         self.runs -= count as u64;
-        self.set_backs.retain(|set_back| set_back.revision > kept);
+        let passed = self.jumps.partition_point(|jump| jump.revision <= kept);
+        self.hash = self.jumps.drain(..passed).fold(self.hash, |sum, jump| sum.wrapping_sub(jump.hash()));
         self.names.retain(|_, name| name.last >= kept);
     }
 
@@ -329,12 +275,18 @@ impl Iterator for StampRecords {
         if let Some((author, name)) = self.rest.names.pop_first() {
             return Some(StampRecord::Name(author, name.text));
         }
-        if self.position == self.rest.chunks.front()?.runs.len() {
+        if self.rest.chunks.front().is_some_and(|chunk| chunk.runs.len() == self.position) {
             self.rest.chunks.pop_front();
             self.position = 0;
         }
-        let run = self.rest.chunks.front()?.get(self.position)?;
+        let Some(chunk) = self.rest.chunks.front() else { return self.rest.jumps.pop_front().map(StampRecord::Jump) };
+        let run = chunk.get(self.position)?;
         self.position += 1;
         Some(StampRecord::Run(run))
     }
+}
+
+/// The last time that was recorded, by the last run or by a later jump. Only another jump leads to a lower one.
+fn reading(last: Run, last_jump: Option<Jump>) -> u32 {
+    last_jump.filter(|jump| jump.revision > last.revision).map_or(last.time, |jump| jump.to)
 }

@@ -42,10 +42,10 @@ impl<'a> Timeline<'a> {
         Self { pinned, history, user, visited: 0 }
     }
 
-    /// Looks up the last revision whose time is at most `time`.
-    pub fn revision_at(&self, time: u64) -> RevisionAt {
+    /// Looks up the last revision whose time is at most `time`. The present is `log_time`.
+    pub fn revision_at(&self, time: u64, log_time: LogTime) -> RevisionAt {
         let stamps = self.pinned.stamps();
-        let found = stamps.revision_at(time, self.pinned.applied());
+        let found = stamps.live_revision_at(time, self.pinned.applied(), log_time);
         let dated_from = stamps.first().map_or(Index(0), |run| run.revision).max(self.history.bounds().first());
         drop(stamps);
         match found {

@@ -11,7 +11,6 @@ use protocol::command::Command;
 use protocol::timeline::{CLOCK_CORRECTION_LEVEL, STAMPS_LEVEL};
 use protocol::{Entry, EntryHeader, LogTime, Sequence, Term};
 
-use super::feature_level::Raised;
 use super::waiting::Waiting;
 use super::{Phase, Replica};
 use crate::limits::{CLOCK_JUMP_SECONDS_MIN, CLOCK_OFFSET_ERROR_MS_MAX};
@@ -107,22 +106,34 @@ impl Replica {
     /// Leader only: logs the time without waiting for a write, if the history has no time yet, or one that is far ahead
     /// of the clock. Returns whether it has appended an entry.
     pub(super) fn date_history_if_due(&mut self, now: Time) -> bool {
-        let jump_ms = u64::from(CLOCK_JUMP_SECONDS_MIN) * 1_000;
-        let is_ahead = self.store.last_time().is_some_and(|time| time * 1_000 >= self.clock.wall(now).0 + jump_ms);
-        if !is_ahead && !self.store.lacks_time() {
+        if !self.is_history_ahead(now) && !self.store.lacks_time() {
             return false;
         }
         let Some(raft) = self.raft().filter(|raft| raft.is_leader()) else { return false };
         let last = raft.last();
-        let lacks_level = raft.configuration().level < CLOCK_CORRECTION_LEVEL;
-        if is_ahead && lacks_level && self.all_support(CLOCK_CORRECTION_LEVEL) {
-            // A level that is held is refused. Otherwise, the new period begins with the entry after the raise.
-            if self.raise_level(now, CLOCK_CORRECTION_LEVEL) == Ok(Raised::Recorded) {
-                self.clock.adopted_in = None;
-            }
+        if raft.configuration().level < self.level_for_time(now) {
+            // The time may have been logged while the level could not be raised.
+            self.clock.adopted_in = None;
         }
         self.log_time_if_wrong(now);
         self.raft().is_some_and(|raft| raft.last() != last)
+    }
+
+    /// Leader only: the level that an entry with the time should have, so that a large set-back is recorded. Logging
+    /// the time must not fail for it, so it is 0 if the level is held or a member may be older.
+    pub(super) fn level_for_time(&self, now: Time) -> u32 {
+        let is_wanted = self.is_history_ahead(now) && !self.is_level_held && self.all_support(CLOCK_CORRECTION_LEVEL);
+        if is_wanted {
+            CLOCK_CORRECTION_LEVEL
+        } else {
+            0
+        }
+    }
+
+    /// Whether this node leads, and its wall clock is far behind the clock of the history.
+    fn is_history_ahead(&self, now: Time) -> bool {
+        let time = self.raft().and_then(|raft| self.store.time_at(raft.log_time(now)?));
+        time.is_some_and(|time| time >= self.clock.wall(now).0 / 1_000 + u64::from(CLOCK_JUMP_SECONDS_MIN))
     }
 
     /// Like [`Replica::propose`], for a [`Command::DatedProgram`]. A write that has to wait is returned with its Unix times unconverted.

@@ -67,7 +67,8 @@ impl Replica {
     /// Leader only: appends an entry that logs the time and removes expired keys and leases. Returns false if that is not possible now.
     pub(super) fn append_time_entry(&mut self, now: Time) -> bool {
         let command = Command::RemoveEnded;
-        if !matches!(self.raise_level(now, command.level()), Ok(Raised::Recorded)) {
+        let level = command.level().max(self.level_for_time(now));
+        if !matches!(self.raise_level(now, level), Ok(Raised::Recorded)) {
             return false;
         }
         let mut body = Vec::with_capacity(command.encoded_len());

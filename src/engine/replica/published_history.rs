@@ -5,7 +5,7 @@ use protocol::history::HistoryStatus;
 use protocol::{Index, LogTime};
 
 use super::published::Words;
-use crate::kv::{Bounds, SetBack, Store};
+use crate::kv::{Bounds, Jump, Store};
 use crate::limits;
 
 /// Two of these numbers may be from different moments.
@@ -16,7 +16,7 @@ impl PublishedHistory {
     pub(super) fn set(&self, store: &Store, bytes_max: u64) {
         let HistoryStatus { is_on, compacted, revision, changes, bytes, .. } = store.history_status();
         let Bounds { since, is_trimmed, .. } = store.history_bounds().unwrap_or_default();
-        let jump = store.last_clock_jump().map(|SetBack { revision, from, to }| [revision.0, (from - to).into()]);
+        let jump = store.last_clock_jump().map(|Jump { revision, from, to }| [revision.0, (from - to).into()]);
         let [jump_revision, jump_seconds] = jump.unwrap_or_default();
         let numbers = [
             is_on.into(),

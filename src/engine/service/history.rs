@@ -127,7 +127,9 @@ impl Service {
                     timeline.visited += versions.changes.len() as u64;
                     Response::Versions { versions, stamps, revision }
                 }
-                PastQuery::RevisionAt(time) => Response::RevisionAt { found: timeline.revision_at(time), revision },
+                PastQuery::RevisionAt(time) => {
+                    Response::RevisionAt { found: timeline.revision_at(time, log_time), revision }
+                }
                 PastQuery::Revisions(span) => Response::Revisions { page: timeline.revisions(&span)?, revision },
                 PastQuery::Differences(span) => {
                     Response::Differences { page: timeline.differences(&span, log_time)?, revision }

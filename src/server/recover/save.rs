@@ -137,7 +137,7 @@ fn date(disk: &Disk, survivor: &Survivor, seconds: u64) -> Result<Dated, Recover
         ambiguous @ RevisionAt::Ambiguous { .. } => ambiguous,
         at_end => found.unwrap_or(at_end),
     };
-    let end = store.capture_stamps().time_at(survivor.log.last.log_time);
+    let end = store.time_at(survivor.log.last.log_time);
     Dated::of(seconds, found)
         .and_then(|dated| dated.not_after(end, |time| store.revision_at(time)))
         .map_err(RecoverError::Undated)

@@ -1,6 +1,8 @@
 //! Turns a time into a revision, for every command that accepts either (C-153).
 
-use client::{Client, Error, Index, RevisionAt, RevisionSummary, Span};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use client::{Client, Error, Index, RevisionAt};
 use notation::{Dated, Point, Undated};
 
 use crate::args::Globals;
@@ -46,21 +48,14 @@ fn look_up(client: &mut Client, seconds: u64) -> Result<Dated, Report> {
     dated(seconds, revision_at(client, seconds).map_err(|error| Report::of(&error, "history"))?)
 }
 
-/// Looks up a time, for a note that also names the time of its revision.
+/// Looks up a time. A leader's clock that was set back by mistake gives later writes earlier times, and the cluster
+/// learns of that only from a clock that is right. So a time after the set-back is refused if this machine's time is.
 pub(crate) fn revision_at(client: &mut Client, seconds: u64) -> Result<RevisionAt, Error> {
-    let found = client.revision_at(seconds)?;
-    with_own_time(found, |span| client.revisions(span).next().transpose())
-}
-
-/// Gives a revision the time that `history log` shows, if the user may see it there. A node answers with the time since
-/// which the state has been current, and that is the time of a set-back of the clock if no write has followed it.
-pub(crate) fn with_own_time(
-    found: RevisionAt,
-    summary: impl FnOnce(Span<'static>) -> Result<Option<RevisionSummary>, Error>,
-) -> Result<RevisionAt, Error> {
-    let RevisionAt::Found { revision, time } = found else { return Ok(found) };
-    let own = summary(Span { after: revision.previous(), up_to: revision, ..Span::default() })?;
-    Ok(RevisionAt::Found { revision, time: own.and_then(|own| own.stamp.time).unwrap_or(time) })
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+    match client.revision_at(now)? {
+        doubt @ RevisionAt::Ambiguous { time, set_back_to, .. } if time < now && set_back_to <= seconds => Ok(doubt),
+        _ => client.revision_at(seconds),
+    }
 }
 
 /// Interprets the result of looking up a time.

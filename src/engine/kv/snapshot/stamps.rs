@@ -5,23 +5,27 @@
 //! | 1 | 8 | offset: the leader's wall clock minus log time in ms, signed; it is the first record |
 //! | 2 | 5 + n | name: user id (4), length (1), name |
 //! | 3 | 20 | run, in ascending order: revision (8), time in seconds since 1970 (4), lag in seconds (4), user id (4) |
+//! | 4 | 16 | jump of the clock, from level 8, in ascending order after the runs: revision (8), time before (4), time after (4) |
 
 use bytes::{Buf, BufMut};
 use protocol::timeline::CLOCK_CORRECTION_LEVEL;
 use protocol::{Index, UserId};
 
 use super::Reason;
-use crate::kv::{Run, StampRecord};
+use crate::kv::{Jump, Run, StampRecord};
 
 const OFFSET: u8 = 1;
 const NAME: u8 = 2;
 const RUN: u8 = 3;
+const JUMP: u8 = 4;
 
 /// Decodes and validates the blocks of one file.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct StampDecoder {
     has_offset: bool,
     last: Option<Run>,
+    /// The revision of the last jump, or 0 before the first.
+    last_jump: Index,
 }
 
 pub(super) fn put_stamp(record: StampRecord, out: &mut Vec<u8>) {
@@ -40,6 +44,12 @@ pub(super) fn put_stamp(record: StampRecord, out: &mut Vec<u8>) {
             out.put_u8(RUN);
             out.put_u64_le(revision.0);
             [time, lag, author.0].into_iter().for_each(|number| out.put_u32_le(number));
+        }
+        StampRecord::Jump(Jump { revision, from, to }) => {
+            out.put_u8(JUMP);
+            out.put_u64_le(revision.0);
+            out.put_u32_le(from);
+            out.put_u32_le(to);
         }
     }
 }
@@ -74,7 +84,11 @@ impl StampDecoder {
                 let may_go_back = level >= CLOCK_CORRECTION_LEVEL;
                 let is_after = |before: Run| before.revision < run.revision && (may_go_back || before.time <= run.time);
                 let is_valid = (Index(1)..=last).contains(&run.revision) && run.lag <= run.time;
-                self.last.replace(run).is_none_or(is_after) && is_valid && self.has_offset
+                self.last.replace(run).is_none_or(is_after) && is_valid && self.has_offset && self.last_jump == Index(0)
+            }
+            StampRecord::Jump(Jump { revision, .. }) => {
+                let is_after = std::mem::replace(&mut self.last_jump, revision) < revision;
+                is_after && revision <= last && self.last.is_some() && level >= CLOCK_CORRECTION_LEVEL
             }
         }
     }
@@ -93,6 +107,11 @@ fn read_stamp(bytes: &mut &[u8]) -> Option<StampRecord> {
             time: bytes.try_get_u32_le().ok()?,
             lag: bytes.try_get_u32_le().ok()?,
             author: UserId(bytes.try_get_u32_le().ok()?),
+        }),
+        JUMP => StampRecord::Jump(Jump {
+            revision: Index(bytes.try_get_u64_le().ok()?),
+            from: bytes.try_get_u32_le().ok()?,
+            to: bytes.try_get_u32_le().ok()?,
         }),
         _ => return None,
     })

@@ -7,9 +7,10 @@ use protocol::command::Command;
 use protocol::timeline::{RevisionAt, CLOCK_CORRECTION_LEVEL, STAMPS_LEVEL};
 use protocol::{Index, LogTime, Sequence, UserId};
 
-use super::{Run, SetBack, Stamps, LEADER, SET_BACK_SECONDS_MIN};
+use super::{reading, Jump, Run, Stamps, LEADER, SET_BACK_SECONDS_MIN};
 use crate::kv::sessions::Origin;
 use crate::kv::{digest, Store};
+use crate::limits::CLOCK_JUMP_SECONDS_MIN;
 
 /// The stamps that readers see. They include those of every published revision.
 #[derive(Default)]
@@ -29,7 +30,8 @@ pub(in crate::kv) struct Recorder {
     /// The sum of the hashes of all runs, including the pending ones.
     hash: u64,
     bytes: u64,
-    last_jump: Option<SetBack>,
+    last_jump: Option<Jump>,
+    last_large_set_back: Option<Jump>,
 }
 
 impl SharedStamps {
@@ -67,20 +69,20 @@ impl Recorder {
         u32::try_from(log_time.0.saturating_add_signed(offset) / 1_000).unwrap_or(u32::MAX)
     }
 
-    fn is_set_back(&self, log_time: LogTime) -> bool {
-        self.last.is_some_and(|last| last.time.saturating_sub(self.clock(log_time)) >= SET_BACK_SECONDS_MIN)
+    fn reading(&self) -> Option<u32> {
+        self.last.map(|last| reading(last, self.last_jump))
     }
 
-    /// `begins_period` says that the run takes the clock's time although that is lower than the last one.
-    fn record(&mut self, revision: Index, log_time: LogTime, author: UserId, begins_period: bool) {
+    fn record(&mut self, revision: Index, log_time: LogTime, author: UserId) {
         let offset = self.offset.expect("the recorder is on");
         let clock = self.clock(log_time);
-        let (time, lag) = match self.last {
-            Some(last) if clock <= last.time && !begins_period => (last.time, last.lag.max(last.time - clock)),
+        let last = self.last.filter(|last| self.last_jump.is_none_or(|jump| jump.revision <= last.revision));
+        let (time, lag) = match last {
+            Some(last) if clock <= last.time => (last.time, last.lag.max(last.time - clock)),
             _ => (clock, 0),
         };
         let run = Run { revision, time, lag, author };
-        if self.last.is_none_or(|last| Run { revision, ..last } != run) {
+        if last.is_none_or(|last| Run { revision, ..last } != run) {
             self.pending.push(run);
             self.hash = self.hash.wrapping_add(run.hash());
             self.last = Some(run);
@@ -96,14 +98,19 @@ impl Store {
         !self.stamps.is_on && self.level >= STAMPS_LEVEL && self.history_bounds().is_some()
     }
 
-    /// The time of the history's last revision, in seconds since 1970.
+    /// The last time that the history has recorded, in seconds since 1970.
     pub fn last_time(&self) -> Option<u64> {
-        self.stamps.last.map(|run| run.time.into())
+        self.stamps.reading().map(u64::from)
+    }
+
+    /// The time that the history's clock shows at a log time, in seconds since 1970.
+    pub fn time_at(&self, log_time: LogTime) -> Option<u64> {
+        self.stamps.reading().map(|reading| reading.max(self.stamps.clock(log_time)).into())
     }
 
     /// The last large set-back of a leader's clock, for as long as the history has the times that it has left wrong.
-    pub fn last_clock_jump(&self) -> Option<SetBack> {
-        self.stamps.last_jump
+    pub fn last_clock_jump(&self) -> Option<Jump> {
+        self.stamps.last_large_set_back
     }
 
     /// Looks up the last published revision whose time is at most `time`.
@@ -118,18 +125,19 @@ impl Store {
     }
 
     /// Records the time and the author of the entry that has just been executed. An entry that has changed no key needs
-    /// none, except for the first of a period, which marks the time from which on the history is dated.
+    /// none, except for the first, which marks the time from which on the history is dated.
     #[inline(never)]
     pub(in crate::kv) fn stamp(&mut self, revision: Index, origin: Origin, command: &Command<'_>) {
-        let begins_period = self.level >= CLOCK_CORRECTION_LEVEL && self.stamps.is_set_back(origin.log_time);
-        if begins_period || self.stamps.last.is_none() || self.list.log().last_revision() == Some(revision) {
+        // The clock may have been set back before the level was raised.
+        self.note_jump(revision, self.time_at(origin.log_time), origin.log_time);
+        if self.stamps.last.is_none() || self.list.log().last_revision() == Some(revision) {
             let author = if matches!(command, Command::RemoveEnded) { LEADER } else { origin.user };
-            self.stamps.record(revision, origin.log_time, author, begins_period);
+            self.stamps.record(revision, origin.log_time, author);
         }
     }
 
     /// Adopts the leader's wall clock from an entry that logs the time.
-    pub(in crate::kv) fn set_clock(&mut self, Origin { sequence: unix_ms, log_time, .. }: Origin) {
+    pub(in crate::kv) fn set_clock(&mut self, revision: Index, Origin { sequence: unix_ms, log_time, .. }: Origin) {
         if self.level < STAMPS_LEVEL || unix_ms == Sequence(0) {
             return;
         }
@@ -137,9 +145,23 @@ impl Store {
         self.stamps.end_run();
         let offset = Some(unix_ms.0.wrapping_sub(log_time.0).cast_signed());
         if offset != self.stamps.offset {
+            let before = self.time_at(log_time);
             self.list.stamps().lock().offset = offset;
             self.stamps.offset = offset;
             self.stamps.is_on = self.history_bounds().is_some();
+            self.note_jump(revision, before, log_time);
+        }
+    }
+
+    /// Begins a new period if the clock is far enough from the time `before`, which it has had until this entry.
+    fn note_jump(&mut self, revision: Index, before: Option<u64>, log_time: LogTime) {
+        let Some(from) = before.filter(|_| self.level >= CLOCK_CORRECTION_LEVEL) else { return };
+        let jump = Jump { revision, from: from.try_into().unwrap_or(u32::MAX), to: self.stamps.clock(log_time) };
+        let is_set_back = jump.set_back() >= SET_BACK_SECONDS_MIN.into();
+        if is_set_back || -jump.set_back() >= CLOCK_JUMP_SECONDS_MIN.into() {
+            self.share_stamps();
+            self.list.stamps().lock().push_jump(jump);
+            self.reload_stamps();
         }
     }
 
@@ -149,12 +171,13 @@ impl Store {
         if self.stamps.pending.is_empty() {
             return;
         }
+        let first = self.history_bounds().unwrap_or_default().first();
         let mut shared = self.list.stamps().lock();
         for run in self.stamps.pending.drain(..) {
             shared.push(run, if run.author == LEADER { "" } else { self.users.name_of(run.author) });
         }
         self.stamps.bytes = shared.bytes();
-        self.stamps.last_jump = shared.last_jump();
+        self.stamps.last_large_set_back = shared.last_large_set_back(first);
     }
 
     /// Drops the runs that have left the history. Call this whenever its bounds have changed.
@@ -166,13 +189,22 @@ impl Store {
             Some(bounds) => shared.trim(bounds.first()),
             None => *shared = Stamps { offset: shared.offset, ..Stamps::default() },
         }
+        drop(shared);
+        self.reload_stamps();
+    }
+
+    /// Derives the writer's state from the shared stamps, which must have all runs.
+    fn reload_stamps(&mut self) {
+        let bounds = self.history_bounds();
+        let shared = self.list.stamps().lock();
         self.stamps = Recorder {
             is_on: bounds.is_some() && shared.offset.is_some(),
             offset: shared.offset,
             last: shared.last(),
             hash: shared.hash,
             bytes: shared.bytes(),
-            last_jump: shared.last_jump(),
+            last_jump: shared.jumps.back().copied(),
+            last_large_set_back: shared.last_large_set_back(bounds.unwrap_or_default().first()),
             ..Recorder::default()
         };
     }

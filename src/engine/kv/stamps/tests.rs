@@ -11,6 +11,7 @@ use crate::kv::for_tests::append;
 use crate::kv::sessions::Origin;
 use crate::kv::{Refusal, Store, Timeline};
 use crate::limits::PAGE_VISITED_KEYS_MAX;
+use crate::random::SplitMix64;
 
 const ROOT: UserId = UserId(2);
 const ANN: UserId = UserId(3);
@@ -97,7 +98,7 @@ impl Log {
     }
 
     fn revision_at(&self, seconds: u64) -> RevisionAt {
-        self.read(ROOT, |timeline| timeline.revision_at(START + seconds))
+        self.read(ROOT, |timeline| timeline.revision_at(START + seconds, self.log_time))
     }
 }
 
@@ -210,6 +211,64 @@ fn a_time_before_a_slow_clock_was_corrected_includes_no_write_under_that_clock_c
         assert!(matches!(log.revision_at(1_050), RevisionAt::Ambiguous { .. }));
         assert_eq!(log.revision_at(1_250), RevisionAt::Found { revision: corrected, time: START + 1_200 });
     }
+}
+
+#[test]
+fn a_slow_clock_is_noticed_after_it_has_passed_its_earlier_reading_c153() {
+    let mut log = Log::at_level(CLOCK_CORRECTION_LEVEL);
+    log.put(ROOT, "k", "good");
+    log.pass(1_000);
+    log.set_clock(START + 100);
+    log.pass(1_000);
+    log.put(ROOT, "k", "mistake");
+    assert!(matches!(log.revision_at(1_500), RevisionAt::Ambiguous { .. }), "the leader's clock is at 1,100");
+    log.set_clock(START + 2_000);
+    assert!(matches!(log.revision_at(1_500), RevisionAt::Ambiguous { .. }));
+    assert!(matches!(log.revision_at(2_000), RevisionAt::Found { .. }));
+}
+
+/// The clock is wrong several times, in either direction, and is right in the end.
+#[test]
+fn under_random_clocks_no_time_includes_a_later_write_and_a_time_that_only_a_right_clock_has_shown_is_found_c153() {
+    let mut found = 0;
+    for seed in 0..60 {
+        let mut random = SplitMix64::new(seed);
+        let mut log = Log::at_level(CLOCK_CORRECTION_LEVEL);
+        let mut writes = Vec::new();
+        let mut shown_wrongly = Vec::new();
+        let mut corrected = 0;
+        let mut now = 0;
+        for turn in 0..7 {
+            let errors = [-86_400, -3_600, -900, 900, 3_600, 86_400];
+            let error: i64 = if turn % 2 == 0 { 0 } else { errors[random.below(6) as usize] };
+            let start = now;
+            log.set_clock((START + now).saturating_add_signed(error));
+            for _ in 0..random.below(if turn == 6 { 12 } else { 4 }) {
+                let seconds = 1 + random.below(1_000);
+                log.pass(seconds);
+                now += seconds;
+                writes.push((now, log.put(ROOT, "k", "v")));
+            }
+            if error != 0 {
+                shown_wrongly.push(start.saturating_add_signed(error)..=now.saturating_add_signed(error));
+                corrected = now;
+            }
+        }
+        for time in (0..=now).step_by(97) {
+            let is_clear = time >= corrected && !shown_wrongly.iter().any(|shown| shown.contains(&time));
+            let RevisionAt::Found { revision, .. } = log.revision_at(time) else {
+                assert!(!is_clear, "seed {seed}: {time} is refused");
+                continue;
+            };
+            for (written, write) in &writes {
+                let is_included = *write <= revision;
+                assert!(!is_included || *written <= time, "seed {seed}: {time} includes a write at {written}");
+                assert!(is_included || *written > time || !is_clear, "seed {seed}: {time} misses a write at {written}");
+            }
+            found += u64::from(is_clear);
+        }
+    }
+    assert!(found > 500, "{found}");
 }
 
 #[test]

@@ -489,8 +489,7 @@ fn a_revision_keeps_its_own_time_after_the_clock_was_set_back_c153() {
     world.log_clock(set_back * 1_000);
     let revision = world.revision();
     let found = world.revision_at(set_back + 5).expect("an answer");
-    let own = crate::point::with_own_time(found, |span| world.summary(span)).expect("an answer");
-    assert_eq!(own, RevisionAt::Found { revision, time: written });
+    assert_eq!(found, RevisionAt::Found { revision, time: written });
 }
 
 #[test]

@@ -339,7 +339,7 @@ impl Cluster for World {
 
     fn revision_at(&mut self, seconds: u64) -> Result<RevisionAt, Error> {
         self.request(b"")?;
-        self.read(|timeline| Ok(timeline.revision_at(seconds)))
+        self.read(|timeline| Ok(timeline.revision_at(seconds, self.log_time)))
     }
 
     fn summary(&mut self, span: Span<'_>) -> Result<Option<RevisionSummary>, Error> {
