@@ -85,8 +85,7 @@ fn before(client: &mut Client, globals: &Globals, since: &Point) -> Result<Index
         }
         Point::Time { seconds, has_fraction, .. } => (seconds, has_fraction),
     };
-    let mut look_up =
-        |seconds| crate::point::revision_at(client, seconds).map_err(|error| Report::of(&error, "history"));
+    let mut look_up = |seconds| point::revision_at(client, seconds).map_err(|error| Report::of(&error, "history"));
     // A time with a fraction already stands for the second before its own.
     let start = seconds + u64::from(has_fraction);
     let previous = start.saturating_sub(1);
