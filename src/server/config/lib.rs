@@ -48,6 +48,8 @@ pub enum ConfigError {
     Usage(String),
     /// A setting is invalid. Exit code 78.
     Refused(String),
+    /// The TLS files are invalid, which they also are while they are being replaced one by one. Exit code 78.
+    TlsFiles(String),
     /// A host name needed to identify this node does not resolve yet, or its certificate is not valid yet. Exit code 75 (try again).
     NotYet(String),
     /// Two listeners have one port. Exit code 73, as for any port that is taken.
@@ -58,7 +60,7 @@ impl ConfigError {
     pub fn exit_code(&self) -> i32 {
         match self {
             ConfigError::Usage(_) => exit::USAGE,
-            ConfigError::Refused(_) => exit::REFUSED,
+            ConfigError::Refused(_) | ConfigError::TlsFiles(_) => exit::REFUSED,
             ConfigError::NotYet(_) => exit::TRY_AGAIN,
             ConfigError::PortTaken(_) => exit::BUSY,
         }
@@ -67,7 +69,7 @@ impl ConfigError {
 
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::Usage(text) | Self::Refused(text) | Self::NotYet(text) | Self::PortTaken(text)) = self;
+        let (Self::Usage(text) | Self::Refused(text) | Self::TlsFiles(text) | Self::NotYet(text) | Self::PortTaken(text)) = self;
         f.write_str(text)
     }
 }
@@ -102,6 +104,8 @@ fn when_names_are_known(
     loop {
         let why = match load() {
             Err(ConfigError::NotYet(why)) => why,
+            // A waiting node reads the files again and again, so it sees each step of their replacement.
+            Err(ConfigError::TlsFiles(why)) if !reported.is_empty() => why,
             Err(error) => return Err(error),
             Ok(mut config) => match config.unknown_name() {
                 Some(why) => why.to_owned(),

@@ -27,7 +27,7 @@ fn three(flags: &[&str]) -> Result<Config, ConfigError> {
 
 fn refused(result: Result<Config, ConfigError>) -> String {
     match result.expect_err("refused") {
-        ConfigError::Refused(text) => text,
+        ConfigError::Refused(text) | ConfigError::TlsFiles(text) => text,
         other => panic!("not refused: {other}"),
     }
 }
@@ -403,6 +403,19 @@ fn a_node_waits_until_its_own_name_has_an_address() {
         when_names_are_known(|| Err(ConfigError::Refused("no".to_owned())), |_| {}, || panic!("it does not wait"));
     assert_eq!(refused.expect_err("at once").exit_code(), exit::REFUSED);
     assert_eq!(ConfigError::NotYet(String::new()).exit_code(), 75);
+}
+
+#[test]
+fn a_waiting_node_outlasts_the_replacement_of_its_tls_files() {
+    let mismatch = || Err(ConfigError::TlsFiles("not the key".to_owned()));
+    let known = three(&[]).expect("valid");
+    let mut loads = [Err(ConfigError::NotYet("not valid yet".to_owned())), mismatch(), Ok(known)].into_iter();
+    let mut reported = Vec::new();
+    when_names_are_known(|| loads.next().expect("valid now"), |why| reported.push(why.to_owned()), || {})
+        .expect("it starts");
+    assert_eq!(reported, ["not valid yet", "not the key"]);
+    let refused = when_names_are_known(mismatch, |_| {}, || panic!("it does not begin to wait for such files"));
+    assert_eq!(refused.expect_err("at once").exit_code(), exit::REFUSED);
 }
 
 /// Returns the table in docs/reference/settings.md.

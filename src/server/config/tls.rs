@@ -127,8 +127,8 @@ fn material(
         // A machine may boot with a clock that is behind.
         Some(begins) if begins > now => Err(ConfigError::NotYet(text)),
         // The material's validity then causes a warning.
-        Some(expired) if !is_used => check_at(expired).map_err(|_| ConfigError::Refused(text)),
-        _ => Err(ConfigError::Refused(text)),
+        Some(expired) if !is_used => check_at(expired).map_err(|_| ConfigError::TlsFiles(text)),
+        _ => Err(ConfigError::TlsFiles(text)),
     }
 }
 

@@ -16,7 +16,7 @@ use rustls::{CertificateError, Error, RootCertStore};
 use x509_parser::prelude::{X509Certificate, X509Version};
 
 use super::verifier::PROVIDER;
-use super::{certificate, signature, NodeRule};
+use super::{certificate, errors, signature, NodeRule};
 
 /// A trusted root or intermediate CA. Two CAs are equal if they have the same name and key, even if their dates differ.
 #[derive(Clone, Debug)]
@@ -47,15 +47,19 @@ impl TrustedCa {
         self.anchor.name_constraints.is_some().then(|| self.certificate.clone())
     }
 
-    /// Whether the CA counts as an issuer. That of a server certificate always does, so that a CA's expiry does not cut
-    /// the members of a running cluster off from each other.
-    fn may_issue(&self, usage: Usage, now: UnixTime) -> bool {
-        let is_fit = |ca: X509Certificate<'_>| {
+    /// Checks that the CA counts as an issuer. That of a server certificate always does, so that a CA's expiry does not
+    /// cut the members of a running cluster off from each other.
+    fn check_as_issuer(&self, usage: Usage, now: UnixTime) -> Result<(), CertificateError> {
+        if !self.follows_go || usage == Usage::Server {
+            return Ok(());
+        }
+        let is_issuer = |ca: &X509Certificate<'_>| {
             let signs_certificates =
                 ca.key_usage().is_ok_and(|uses| uses.is_none_or(|uses| uses.value.key_cert_sign()));
-            (ca.is_ca() || is_version_1(&ca)) && signs_certificates && check_alone(&ca, usage, now).is_ok()
+            (ca.is_ca() || is_version_1(ca)) && signs_certificates
         };
-        !self.follows_go || usage == Usage::Server || certificate::parse(&self.certificate).is_some_and(is_fit)
+        let ca = certificate::parse(&self.certificate).filter(is_issuer).ok_or(CertificateError::UnknownIssuer)?;
+        check_alone(&ca, usage, now)
     }
 
     fn has_signed(&self, own: &X509Certificate<'_>) -> bool {
@@ -79,7 +83,27 @@ pub fn verify_issued(
     intermediates: &[CertificateDer<'_>],
     now: UnixTime,
 ) -> Result<(), Error> {
-    let mut issuers = ca_certs.iter().filter(|ca| ca.may_issue(usage, now));
+    let issuers = ca_certs.iter().filter(|ca| ca.check_as_issuer(usage, now).is_ok());
+    verify_under(ca_certs, issuers, usage, own, intermediates, now).map_err(|error| {
+        // If only the dates of its CA stand in the way, the operator must look at those, not at the trusted file.
+        let of_dates = ca_certs.iter().find_map(|ca| {
+            let fault = Error::from(ca.check_as_issuer(usage, now).err()?);
+            errors::valid_at(&fault)?;
+            verify_under(ca_certs, std::iter::once(ca), usage, own, intermediates, now).is_ok().then_some(fault)
+        });
+        of_dates.unwrap_or(error)
+    })
+}
+
+/// Like [`verify_issued`], but only `issuers` count as issuers.
+fn verify_under<'a>(
+    ca_certs: &[TrustedCa],
+    mut issuers: impl Iterator<Item = &'a TrustedCa>,
+    usage: Usage,
+    own: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
+    now: UnixTime,
+) -> Result<(), Error> {
     if ca_certs.iter().any(|ca| ca.follows_go) {
         let parsed = certificate::parse(own).ok_or(CertificateError::BadEncoding)?;
         let is_trusted_itself = ca_certs.iter().any(|ca| ca.certificate == *own);

@@ -38,7 +38,7 @@ pub fn describe_certificate_error(error: &CertificateError) -> String {
     match error {
         ExpiredContext { not_after, .. } => format!("or its issuer expired on {}", date(not_after.as_secs() as i64)),
         NotValidYetContext { not_before, .. } => {
-            format!("is not valid before {}; check the clocks", date(not_before.as_secs() as i64))
+            format!("or its issuer is not valid before {}; check the clocks", date(not_before.as_secs() as i64))
         }
         Revoked => "is revoked (tls-crl)".to_owned(),
         UnknownIssuer => "is not from a trusted CA, or its intermediates are missing".to_owned(),
