@@ -23,6 +23,9 @@ pub struct Top {
     #[serde(default)]
     pub costliest: Vec<BusyClient>,
     pub missing: Vec<Missing>,
+    /// The nodes' own problems, which their rates do not show: a sync that never ends has no latency.
+    #[serde(default)]
+    pub problems: Vec<String>,
 }
 
 /// The requests to one node.

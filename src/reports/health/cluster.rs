@@ -69,7 +69,8 @@ pub fn judge(nodes: &[Node]) -> Vec<Finding> {
     let mut reported: Vec<Finding> = Vec::new();
     for status in &statuses {
         for own in Finding::reported(status).into_iter().filter(|own| !is_explained(own, status, nodes, &findings)) {
-            match reported.iter_mut().find(|other| other.text == own.text) {
+            let own = if status.role == Role::Learner { own.of_learner() } else { own };
+            match reported.iter_mut().find(|other| (&other.text, other.remedy) == (&own.text, own.remedy)) {
                 Some(other) => other.nodes.push(status.id.0),
                 None => reported.push(own),
             }

@@ -183,6 +183,12 @@ impl Finding {
         Finding { nodes: vec![node.0], ..self }
     }
 
+    /// Adapts the remedy to a node that no majority relies on.
+    pub(crate) fn of_learner(self) -> Finding {
+        let remedy = "check its disk; it is a learner, so writes do not wait for it, but it cannot become a voter";
+        Finding { remedy: if self.kind == Kind::Stalled { Some(remedy) } else { self.remedy }, ..self }
+    }
+
     pub fn with_remedy(&self) -> String {
         self.remedy.map_or_else(|| self.to_string(), |remedy| format!("{self}; {remedy}"))
     }
@@ -235,6 +241,20 @@ pub fn named(nodes: &[impl ToString]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stalled_learner_is_no_reason_to_keep_other_nodes_running() {
+        use protocol::reply::Role;
+        let node = |(id, role)| {
+            let cluster = protocol::ClusterId(7);
+            let mut status = NodeStatus { id: NodeId(id), role, cluster, ..NodeStatus::default() };
+            Finding::report(vec![Finding::new(Kind::Stalled, STALLED)], &mut status);
+            crate::Node { id: Some(id), address: String::new(), status: Some(status), denied: None }
+        };
+        let findings = crate::judge(&[(0, Role::Leader), (1, Role::Follower), (2, Role::Learner)].map(node));
+        let advice = |finding: &Finding| (finding.nodes.clone(), finding.with_remedy().contains("stop no other node"));
+        assert_eq!(findings.iter().map(advice).collect::<Vec<_>>(), [(vec![0, 1], true), (vec![2], false)]);
+    }
 
     #[test]
     fn a_status_carries_kinds_and_notes_without_one_are_of_another_version() {

@@ -68,7 +68,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &TopArgs) -
     loop {
         let lines = rustix::termios::tcgetwinsize(std::io::stdout()).map_or(0, |size| usize::from(size.ws_row));
         let text = next.as_ref().map_or_else(Report::text, |top| {
-            let left = lines.saturating_sub(top.nodes.len() + 2 * top.missing.len() + 9);
+            let left = lines.saturating_sub(top.nodes.len() + 2 * (top.missing.len() + top.problems.len()) + 9);
             text_of(&mut source, top, if lines == 0 { ROWS } else { (left / 2).max(1) })
         });
         output::check(screen.draw(&text))?;
@@ -116,9 +116,10 @@ fn view(top: &Top, ranking: Ranking, rows: usize) -> String {
     };
     let heading = ["node", "reads/s", "writes/s", "other/s", "errors/s", "read p99", "write p99", "sync p99"];
     let mut parts = vec![table::fitted(&heading, &[0, 1, 2, 3, 4, 5, 6, 7], top.nodes.iter().map(node).collect())];
-    top.missing
-        .iter()
-        .for_each(|missing| parts[0] += &format!("\n{}", text::wrap(&reports::describe(missing), table::COLUMNS)));
+    let problems = top.problems.iter().map(|problem| text::printable(problem));
+    for note in top.missing.iter().map(reports::describe).chain(problems) {
+        parts[0] += &format!("\n{}", text::wrap(&note, table::COLUMNS));
+    }
     let keys = top
         .keys
         .iter()

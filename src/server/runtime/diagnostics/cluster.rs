@@ -55,10 +55,7 @@ impl Survey {
                 let (nodes, missing) = self.gather(&Query::NodeOrder { order: order.clone(), giver });
                 Ordered { nodes: nodes.into_iter().collect(), missing }.to_json()
             }
-            Query::Top => asker
-                .check_admin()
-                .map(|()| self.gather(&Query::NodeActivity))
-                .map(|(nodes, missing)| Top::of(nodes, missing).to_json())?,
+            Query::Top => asker.check_admin().map(|()| self.top().to_json())?,
             Query::Fitness => asker.check_admin().map(|()| self.fitness().to_json())?,
             Query::Leases { after } => {
                 let mut page = leases::page(&self.process, &mut self.reader, &mut asker, *after)?;
@@ -86,8 +83,18 @@ impl Survey {
 
     /// Returns the reports of the members that answer, and the names of the others.
     fn gather<T: FromJson>(&mut self, query: &Query) -> (Vec<(u32, T)>, Vec<Missing>) {
+        self.gather_with(query, |_| {})
+    }
+
+    /// Like [`Survey::gather`], and shows `inspect` the status of each member that answers.
+    fn gather_with<T: FromJson>(
+        &mut self,
+        query: &Query,
+        mut inspect: impl FnMut(&protocol::reply::NodeStatus),
+    ) -> (Vec<(u32, T)>, Vec<Missing>) {
         let (mut reports, mut missing) = (Vec::new(), Vec::new());
         for (node, answer) in self.peers.ask_all(&self.process, query) {
+            let answer = answer.inspect(|answer| inspect(&answer.status));
             let json = answer.map(|answer| answer.json).map_err(|(NoAnswer::Silent(why) | NoAnswer::Refused(why))| why);
             match json
                 .and_then(|json| T::from_json(&json).map_err(|error| format!("its report cannot be read: {error}")))
@@ -97,6 +104,15 @@ impl Survey {
             }
         }
         (reports, missing)
+    }
+
+    fn top(&mut self) -> Top {
+        let mut problems = Vec::new();
+        let (nodes, missing) = self.gather_with(&Query::NodeActivity, |status| {
+            let findings = health::Finding::reported(status).into_iter();
+            problems.extend(findings.filter(|finding| !finding.kind.is_warning()).map(|finding| finding.to_string()));
+        });
+        Top { problems, ..Top::of(nodes, missing) }
     }
 
     fn clients(&mut self, each: bool) -> Clients {
