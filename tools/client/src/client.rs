@@ -383,6 +383,20 @@ impl Client {
         })
     }
 
+    /// Returns a lease as the node at `address` lists it.
+    pub(crate) fn lease_at(
+        &mut self,
+        address: &str,
+        lease: protocol::SessionId,
+    ) -> Result<Option<protocol::reply::OpenLease>, Error> {
+        let call = Call { only: self.pipeline.endpoint(address), ..Call::default() };
+        let after = protocol::SessionId(lease.0.saturating_sub(1));
+        self.call(Request::Leases { after }, call, |reply| match &reply.body {
+            ReplyBody::Leases(page) => page.first().copied().filter(|first| first.id == lease),
+            _ => None,
+        })
+    }
+
     /// Makes a node take a snapshot and waits until the snapshot is durable. Without an `address`, the request goes to the node that
     /// this client believes to be the leader.
     pub fn take_snapshot(&mut self, address: Option<&str>) -> Result<TakenSnapshot, Error> {

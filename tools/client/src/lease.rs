@@ -1,6 +1,8 @@
 //! A lease that a background thread renews. Locks, elections and queues are built on it.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this is where threads and clocks are")]
 
+mod pauses;
+
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -37,6 +39,8 @@ struct Shared {
 struct State {
     /// The [`uptime`] until which the lease is guaranteed to exist.
     until: Duration,
+    /// The address of the node that last opened or renewed the lease.
+    leader: String,
     is_lost: bool,
     /// Whether the handle was dropped, so that the thread should close the lease.
     is_closing: bool,
@@ -70,11 +74,13 @@ impl Lease {
 
     /// Like [`Lease::open`], but with TLS or a login. The lease belongs to the authenticated user.
     pub fn open_with(settings: Settings, access: Access, ttl: Duration) -> Result<Self, Error> {
-        let mut client = Client::with_access(settings, access.clone()).map_err(|error| Error::cannot_wait(&error))?;
+        let mut client =
+            Client::with_access(settings.clone(), access.clone()).map_err(|error| Error::cannot_wait(&error))?;
         let sent = uptime();
         let id = client.open_lease(ttl)?.id;
         let state = Mutex::new(State {
             until: sent + safe_ttl(ttl),
+            leader: last_answered(&mut client),
             is_lost: false,
             is_closing: false,
             left: Vec::new(),
@@ -86,7 +92,10 @@ impl Lease {
             .name("session".to_owned())
             .spawn(move || renew_until_closed(&own, client, id, ttl));
         let thread = Some(keeper.map_err(|error| Error::cannot_wait(&error))?);
-        Ok(Self { id, access, shared, thread })
+        let lease = Self { id, access: access.clone(), shared: Arc::clone(&shared), thread };
+        let bridge = move || pauses::bridge(&shared, &settings, &access, id, ttl);
+        let bridging = std::thread::Builder::new().name("lease-pauses".to_owned()).spawn(bridge);
+        bridging.map(|_| lease).map_err(|error| Error::cannot_wait(&error))
     }
 
     /// Returns the lease's id, which is used to attach keys to the lease.
@@ -204,7 +213,10 @@ fn renew_until_closed(shared: &Shared, mut client: Client, id: SessionId, ttl: D
         let kept = client.keep_lease(id);
         let mut state = shared.lock();
         match &kept {
-            Ok(()) => state.until = sent + safe_ttl(ttl),
+            Ok(()) => {
+                state.until = state.until.max(sent + safe_ttl(ttl));
+                state.leader = last_answered(&mut client);
+            }
             Err(error) => {
                 state.is_lost = error.reason == Reason::SessionExpired || uptime() >= state.until;
                 pause = Duration::from_millis(200).min(ttl / 10);
@@ -224,6 +236,11 @@ fn renew_until_closed(shared: &Shared, mut client: Client, id: SessionId, ttl: D
             pause = (sent + ttl / 3).saturating_sub(uptime());
         }
     }
+}
+
+fn last_answered(client: &mut Client) -> String {
+    let pipeline = client.pipeline();
+    pipeline.address(pipeline.last_answered()).to_owned()
 }
 
 /// Removes a key, unless it is already gone or was recreated.
