@@ -10,13 +10,20 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use engine::time::{Span, Time};
-use log::warn;
+use log::{info, warn};
 
 /// The interval between progress checks while the node loads its data.
 const LOADING_CHECK: Duration = Duration::from_secs(5);
 /// The CPU time that the process must use between two checks to count as making progress. A process blocked on a hung disk uses less.
 const LOADING_PROGRESS: Span = Span::millis(5);
 const EXTEND: &str = "EXTEND_TIMEOUT_USEC=90000000";
+
+/// The work that the process has done so far.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Work {
+    pub cpu_time: Span,
+    pub syncs: u64,
+}
 
 /// The connection to the supervisor, if there is one.
 pub struct Supervisor {
@@ -47,21 +54,18 @@ impl Supervisor {
         Supervisor { socket, watchdog }
     }
 
-    /// Runs `load`, which may be slow, and extends the supervisor's start timeout while `cpu_time` shows progress.
-    pub fn while_loading<T>(&self, cpu_time: fn() -> Span, load: impl FnOnce() -> T) -> T {
-        if self.socket.is_none() {
-            return load();
-        }
+    /// Runs `load`, which may be slow, and reports its progress to the server log and the supervisor meanwhile.
+    pub fn while_loading<T>(&self, work: fn() -> Work, load: impl FnOnce() -> T) -> T {
         let (loading, loaded) = mpsc::channel::<()>();
         std::thread::scope(|scope| {
             let extend = move || {
-                let mut used = cpu_time();
+                let mut done = work();
                 while loaded.recv_timeout(LOADING_CHECK) == Err(RecvTimeoutError::Timeout) {
-                    self.extend_start(&mut used, cpu_time());
+                    self.report_progress(&mut done, work());
                 }
             };
             if let Err(error) = std::thread::Builder::new().name("loading".to_owned()).spawn_scoped(scope, extend) {
-                warn!("cannot extend the supervisor's start timeout: {error}");
+                warn!("cannot report the progress of the start: {error}");
             }
             let result = load();
             drop(loading);
@@ -70,10 +74,15 @@ impl Supervisor {
     }
 
     /// Extends the start timeout if loading has progressed. Also pings the watchdog, because after a re-exec the watchdog is active during loading.
-    fn extend_start(&self, used: &mut Span, now_used: Span) {
-        if now_used.0.saturating_sub(std::mem::replace(used, now_used).0) >= LOADING_PROGRESS.0 {
-            notify(self.socket.as_ref(), &format!("{EXTEND}\nWATCHDOG=1"));
+    fn report_progress(&self, done: &mut Work, latest: Work) {
+        let before = std::mem::replace(done, latest);
+        let has_computed = latest.cpu_time.0.saturating_sub(before.cpu_time.0) >= LOADING_PROGRESS.0;
+        let seconds = LOADING_CHECK.as_secs();
+        if !has_computed && latest.syncs == before.syncs {
+            return warn!("still starting, without progress in the last {seconds} s: the disk is very slow, or hangs");
         }
+        info!("still starting: the data directory is being opened, and {} of its syncs have completed", latest.syncs);
+        notify(self.socket.as_ref(), &format!("{EXTEND}\nWATCHDOG=1"));
     }
 
     /// Whether anybody receives the notifications.
@@ -192,12 +201,14 @@ mod tests {
     fn a_start_gets_more_time_only_while_it_makes_progress() {
         let (socket, manager) = UnixDatagram::pair().expect("a pair");
         manager.set_nonblocking(true).expect("set");
-        let (supervisor, mut used) = (Supervisor { socket: Some(socket), watchdog: None }, Span::ZERO);
-        for (ms, is_extended) in [(900, true), (901, false), (1_000, true)] {
-            supervisor.extend_start(&mut used, Span::millis(ms));
+        let supervisor = Supervisor { socket: Some(socket), watchdog: None };
+        let mut done = Work::default();
+        // A slow disk completes syncs, and uses no CPU time.
+        for (ms, syncs, is_extended) in [(900, 0, true), (901, 0, false), (1_000, 0, true), (1_000, 1, true)] {
+            supervisor.report_progress(&mut done, Work { cpu_time: Span::millis(ms), syncs });
             assert_eq!(received(&manager).is_some_and(|said| said.starts_with("EXTEND_TIMEOUT_USEC=")), is_extended);
         }
-        assert_eq!(supervisor.while_loading(|| Span::ZERO, || 7), 7);
+        assert_eq!(supervisor.while_loading(Work::default, || 7), 7);
     }
 
     #[test]

@@ -43,6 +43,7 @@ mod restarts;
 mod service;
 mod settings;
 mod snapshots;
+mod stalls;
 mod stored;
 mod tls;
 mod transcripts;

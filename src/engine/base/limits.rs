@@ -159,6 +159,9 @@ pub const LOG_TIME_SILENCE_MS: std::ops::RangeInclusive<u64> = 1_000..=60_000;
 
 /// How long a leader collects lease keep-alives for one entry, in milliseconds (C-44). Short compared with the shortest TTL.
 pub const LEASES_GATHERED_MS: u64 = 100;
+/// A renewal that has waited this many milliseconds for its entry is answered without it, if that is safe (C-179). With
+/// the shortest TTL, etcd's Go client can wait for 0.8 s.
+pub const RENEWAL_LATE_MS: u64 = 400;
 /// Maximum number of leases whose keep-alives are held back while the log accepts no entries. They use half a megabyte.
 pub const LEASES_GATHERED_MAX: usize = 64 * 1024;
 
@@ -625,6 +628,8 @@ pub const CLIENT_ACCEPTS_PER_TURN: usize = 256;
 pub const OPEN_FILES_KEPT: usize = 128 + ADMIN_CONNECTIONS_MAX;
 /// How long a stopping leader waits for another node to take over, in milliseconds. A handover usually takes a few round trips.
 pub const HANDOVER_MS_MAX: u64 = 2_000;
+/// The process exits this many milliseconds after SIGTERM, whatever it waits for. Docker kills it after 10 s.
+pub const STOP_MS_MAX: u64 = 7_000;
 /// The open file limit that is assumed if the system does not report one.
 pub const OPEN_FILES_ASSUMED: usize = 1024;
 /// Timeout for a client to send HELLO or to complete a frame that it has started, in milliseconds. The connection is then closed.

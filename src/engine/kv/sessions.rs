@@ -28,6 +28,7 @@ use crate::pool::{CountedHeap, CowVec};
 
 pub use captured::CapturedSessions;
 pub(super) use leases::Lease;
+pub use leases::LeaseTimes;
 pub use record::SessionError;
 use singles::Singles;
 use step_results::StepResults;

@@ -179,13 +179,14 @@ impl Replica {
                 mib(self.memory.binding.memory)
             ),
             (false, false) => {
-                return effects.notices.push(format!("the store is no longer full: the keys take {}", mib(used.keys)));
+                let text = format!("the store is no longer full: the keys take {}", mib(used.keys));
+                return effects.conditions.push(super::ConditionChange::Ended(text));
             }
         };
-        effects.warnings.push(format!(
+        effects.conditions.push(super::ConditionChange::Begun(format!(
             "the store is full: the keys take {}, and {limit}. Writes that enlarge it are refused until keys are removed",
             mib(used.keys)
-        ));
+        )));
     }
 
     /// Whether there is capacity for this command. Costs two comparisons while writes are unrestricted.

@@ -391,10 +391,20 @@ pub struct Effects {
     pub warnings: Vec<String>,
     /// Notices for the server log, about changes that the cluster makes automatically.
     pub notices: Vec<String>,
+    /// The beginnings and the ends of lasting conditions, for the server log. They keep
+    /// their order and are never throttled, so that the last line about a condition is true.
+    pub conditions: Vec<ConditionChange>,
     /// A fatal condition: the caller must report it and exit.
     pub stop: Option<Stop>,
     /// More work is possible without further input. Call again after handling these effects.
     pub more: bool,
+}
+
+/// A line for the server log about a lasting condition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConditionChange {
+    Begun(String),
+    Ended(String),
 }
 
 /// One part of [`Effects`], whose fields say what to do with it. Match it without a wildcard, so that a new effect does
@@ -404,6 +414,7 @@ pub enum Effect<'a> {
     Stop(Stop, Option<&'a Enrolment>),
     Notice(String),
     Warning(String),
+    Condition(ConditionChange),
     Append(raft::Append),
     Messages(Drain<'a, PeerMessage>),
     Completions(Drain<'a, (u16, Completion)>),
@@ -614,6 +625,7 @@ impl Effects {
         let Effects {
             stop,
             notices,
+            conditions,
             warnings,
             append,
             messages,
@@ -632,6 +644,7 @@ impl Effects {
         take(stop, |stop| Effect::Stop(stop, enrolment.as_ref()), &mut handle);
         notices.drain(..).map(Effect::Notice).for_each(&mut handle);
         warnings.drain(..).map(Effect::Warning).for_each(&mut handle);
+        conditions.drain(..).map(Effect::Condition).for_each(&mut handle);
         take(append, Effect::Append, &mut handle);
         handle(Effect::Messages(messages.drain(..)));
         handle(Effect::Completions(completions.drain(..)));

@@ -1,13 +1,15 @@
 //! Batches lease renewals (C-44). A request is proposed at once if the last renewal entry is a tenth of a second old. Otherwise it waits until
 //! then and shares an entry, so that thousands of leases cost at most ten syncs a second.
-//! Each request gets the result for its own leases.
+//! Each request gets the result for its own leases, from the entry or, if that is [`late`], before it.
+
+mod late;
 
 use std::collections::VecDeque;
 
 use protocol::command::{Command, Leases, LEASES_KEPT_MAX};
 use protocol::message::Capacity;
 use protocol::reply::Reason;
-use protocol::{EntryId, EntryKind, Index, SessionId, Term, UserId};
+use protocol::{EntryId, EntryKind, Index, LogTime, SessionId, Term, UserId};
 
 use super::effects::{ReplyTo, WriteResult};
 use super::{Phase, Replica};
@@ -24,16 +26,30 @@ pub(super) struct LeaseRenewals {
     /// The leases of those requests.
     leases: Vec<SessionId>,
     /// When the collected requests must be proposed.
-    pub(super) due: Time,
+    due: Time,
     /// The earliest time for the next entry that is not full.
     not_before: Time,
-    /// The entries that are in the log but not applied, in log order, each with its requests.
-    in_flight: VecDeque<(EntryId, Vec<RenewalRequest>)>,
+    /// The entries that are in the log but not applied, in log order.
+    in_flight: VecDeque<InFlight>,
+    /// The number of the next request.
+    next_number: u64,
+    late: late::Late,
+}
+
+#[derive(Debug)]
+struct InFlight {
+    id: EntryId,
+    log_time: LogTime,
+    requests: Vec<RenewalRequest>,
+    leases: Vec<SessionId>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct RenewalRequest {
-    reply_to: ReplyTo,
+    /// `None` once the request has been answered ahead of its entry.
+    reply_to: Option<ReplyTo>,
+    number: u64,
+    arrived: Time,
     deadline: Time,
     /// The number of the entry's leases that belong to this request. The entry lists leases in request order.
     leases: usize,
@@ -47,11 +63,17 @@ impl Default for LeaseRenewals {
             due: Time::NEVER,
             not_before: Time(0),
             in_flight: VecDeque::new(),
+            next_number: 0,
+            late: late::Late::default(),
         }
     }
 }
 
 impl LeaseRenewals {
+    pub(super) fn next_deadline(&self) -> Time {
+        self.due.min(self.late_at())
+    }
+
     /// The number of leading requests that fit into the next entry, and the number of their leases. A single request always fits.
     fn next_entry(&self) -> (usize, usize) {
         let (mut askers, mut leases) = (0, 0);
@@ -95,12 +117,22 @@ impl Replica {
         }
         self.lease_renewals.leases.extend(leases);
         let leases = self.lease_renewals.leases.len() - before;
-        self.lease_renewals.gathered.push(RenewalRequest { reply_to, deadline, leases });
+        let number = self.lease_renewals.next_number;
+        self.lease_renewals.next_number += 1;
+        let request = RenewalRequest { reply_to: Some(reply_to), number, arrived: now, deadline, leases };
+        self.lease_renewals.gathered.push(request);
     }
 
     /// Proposes the collected renewals if they are due, or refuses them if this node cannot renew leases.
     pub(super) fn propose_renewals(&mut self, now: Time) {
         while self.propose_renewal_entry(now) {}
+        self.confirm_late_renewals(now);
+    }
+
+    fn answer_renewal(&mut self, request: &RenewalRequest, result: WriteResult) {
+        if let Some(reply_to) = request.reply_to {
+            self.answer_write(reply_to, result);
+        }
     }
 
     /// The refusal to send if this node cannot renew leases now.
@@ -145,11 +177,12 @@ impl Replica {
             self.postpone_renewals(now);
             return false;
         };
-        let askers = self.lease_renewals.gathered.drain(..askers).collect();
-        self.lease_renewals.leases.drain(..leases);
+        let log_time = raft.last_log_time();
+        let requests = self.lease_renewals.gathered.drain(..askers).collect();
+        let leases = self.lease_renewals.leases.drain(..leases).collect();
         self.lease_renewals.due = if self.lease_renewals.gathered.is_empty() { Time::NEVER } else { now };
         self.lease_renewals.not_before = now + Span::millis(limits::LEASES_GATHERED_MS);
-        self.lease_renewals.in_flight.push_back((id, askers));
+        self.lease_renewals.in_flight.push_back(InFlight { id, log_time, requests, leases });
         true
     }
 
@@ -161,7 +194,7 @@ impl Replica {
             let own = leases.by_ref().take(asker.leases);
             if asker.deadline <= now {
                 own.for_each(drop);
-                self.answer_write(asker.reply_to, WriteResult::NotExecuted { reason: Reason::Overload, leader: None });
+                self.answer_renewal(&asker, WriteResult::NotExecuted { reason: Reason::Overload, leader: None });
             } else {
                 self.lease_renewals.leases.extend(own);
                 self.lease_renewals.gathered.push(asker);
@@ -177,17 +210,18 @@ impl Replica {
         let askers = std::mem::take(&mut self.lease_renewals.gathered);
         self.lease_renewals.leases.clear();
         self.lease_renewals.due = Time::NEVER;
-        askers.iter().for_each(|asker| self.answer_write(asker.reply_to, result));
+        askers.iter().for_each(|asker| self.answer_renewal(asker, result));
     }
 
     /// Answers the renewals that waited for the applied entry `id`. For a renewal entry, `kept` has one byte per lease, 0 if the lease is gone.
     pub(super) fn kept(&mut self, id: EntryId, kept: Option<&[u8]>) {
-        if self.lease_renewals.in_flight.front().is_none_or(|(entry, _)| entry.index > id.index) {
+        if self.lease_renewals.in_flight.front().is_none_or(|entry| entry.id.index > id.index) {
             return;
         }
-        let (entry, askers) = self.lease_renewals.in_flight.pop_front().expect("looked at");
-        let mut kept = kept.filter(|_| entry == id).unwrap_or_default();
-        for asker in &askers {
+        let entry = self.lease_renewals.in_flight.pop_front().expect("looked at");
+        self.lease_renewals.late.forget(&entry);
+        let mut kept = kept.filter(|_| entry.id == id).unwrap_or_default();
+        for asker in &entry.requests {
             let result = match kept.split_at_checked(asker.leases) {
                 Some((own, others)) => {
                     kept = others;
@@ -196,7 +230,7 @@ impl Replica {
                 }
                 None => WriteResult::NotExecuted { reason: Reason::Replaced, leader: None },
             };
-            self.answer_write(asker.reply_to, result);
+            self.answer_renewal(asker, result);
         }
     }
 
@@ -205,10 +239,11 @@ impl Replica {
     pub(super) fn abandon_renewals(&mut self, leads: Option<Term>, commit: Index, covered: Index) {
         let is_lost =
             |id: &EntryId| id.index <= covered || id.index > commit && leads.is_none_or(|term| term != id.term);
-        while let Some(place) = self.lease_renewals.in_flight.iter().position(|(id, _)| is_lost(id)) {
-            let (_, askers) = self.lease_renewals.in_flight.remove(place).expect("just found");
+        while let Some(place) = self.lease_renewals.in_flight.iter().position(|entry| is_lost(&entry.id)) {
+            let entry = self.lease_renewals.in_flight.remove(place).expect("just found");
+            self.lease_renewals.late.forget(&entry);
             let result = WriteResult::Unknown { reason: Reason::LeaderChanged };
-            askers.iter().for_each(|asker| self.answer_write(asker.reply_to, result));
+            entry.requests.iter().for_each(|asker| self.answer_renewal(asker, result));
         }
     }
 }

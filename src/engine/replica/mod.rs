@@ -73,8 +73,9 @@ pub use apply::replay;
 pub use clock::as_of;
 pub use digests::PublishedDigests;
 pub use effects::{
-    Called, Change, Completion, ConnectionId, Effect, Effects, FetchSnapshot, Input, Mark, MemberChange, NotChanged,
-    NotLed, NotTaken, Recovered, ReplyTo, Request, Seen, Settings, SnapshotFile, Stop, TakeSnapshot, WriteResult,
+    Called, Change, Completion, ConditionChange, ConnectionId, Effect, Effects, FetchSnapshot, Input, Mark,
+    MemberChange, NotChanged, NotLed, NotTaken, Recovered, ReplyTo, Request, Seen, Settings, SnapshotFile, Stop,
+    TakeSnapshot, WriteResult,
 };
 pub use enrolment::{Enrolment, Intent};
 pub use formation::Waiting as WaitingNode;
@@ -419,7 +420,7 @@ impl Replica {
             effects.more |= self.raise_level_if_due(now);
             effects.more |= self.date_history_if_due(now);
             self.trim_history_if_due(now, effects);
-            self.answer_reads(effects);
+            self.answer_reads(now, effects);
             self.announce_watches(effects);
         }
         self.answer_relayed(now, effects);
@@ -468,7 +469,7 @@ impl Replica {
             self.reclaim.next_deadline(),
             self.expiry.next,
             self.trimming.next,
-            self.lease_renewals.due,
+            self.lease_renewals.next_deadline(),
             self.transfer.map_or(Time::NEVER, |transfer| transfer.until),
         ];
         others.into_iter().fold(raft, Time::min)

@@ -13,7 +13,7 @@ use crate::time::{Span, Time};
 /// An entry that takes this long to apply can be the reason why a permit is late.
 const LARGE_ENTRY: Span = Span::secs(1);
 
-/// Identifies an io loop's request for a read permit.
+/// Identifies an io loop's request for a read permit. The pseudo io loop `RELAY` asks for late lease renewals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Reader {
     pub(super) io_loop: u16,

@@ -200,6 +200,11 @@ impl Replica {
     }
 }
 
+/// The node that has forwarded the request, which may be this one. `None` for a request of an io loop.
+pub(super) fn forwarding_node(reply_to: ReplyTo) -> Option<NodeId> {
+    (reply_to.io_loop == RELAY).then_some(NodeId(reply_to.connection.slot))
+}
+
 /// Whether the command may be forwarded.
 fn may_be_forwarded(command: &Command<'_>) -> bool {
     use Command::*;

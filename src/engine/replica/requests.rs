@@ -170,13 +170,17 @@ impl Replica {
     }
 
     /// Delivers the read permits that Raft has granted and whose read index is applied.
-    pub(super) fn answer_reads(&mut self, effects: &mut Effects) {
+    pub(super) fn answer_reads(&mut self, now: Time, effects: &mut Effects) {
         let mut granted = std::mem::take(&mut self.scratch.granted);
         let applied = sabotage!(ReadBeforeApplied, self.store.applied(), protocol::Index(u64::MAX));
         if !(self.reads.has_granted() && self.is_voter_only_by_list()) {
             self.reads.take_ready(applied, &mut granted);
         }
         for (reader, index) in granted.drain(..) {
+            if reader.io_loop == RELAY {
+                self.answer_late_renewals(now, reader.token);
+                continue;
+            }
             effects.completions.push((reader.io_loop, Completion::Read { token: reader.token, result: Ok(index) }));
         }
         self.scratch.granted = granted;
@@ -354,7 +358,8 @@ impl Replica {
         let mut refused = std::mem::take(&mut self.scratch.refused);
         self.reads.excuse_watches(now, self.store.is_unfinished().then(|| self.store.applied().next()));
         self.reads.expire(now, self.leader, &mut refused);
-        for refusal in refused.drain(..) {
+        // Late renewals that get no permit go on waiting for their entry.
+        for refusal in refused.drain(..).filter(|refusal| refusal.reader.io_loop != RELAY) {
             self.refuse(refusal.reader, refusal.reason, refusal.leader);
         }
         self.scratch.refused = refused;

@@ -18,7 +18,7 @@ use protocol::disk::{DiskReport, DISK_REPORT_LEVEL};
 use protocol::format::Member;
 use protocol::NodeId;
 
-use super::{Control, Effects, Phase, Replica};
+use super::{ConditionChange, Control, Effects, Phase, Replica};
 use crate::limits;
 use crate::raft::{quorum, Append, AppendSequence, Raft};
 use crate::time::{Span, Time};
@@ -201,9 +201,9 @@ fn is_overdue(now: Time, raft: &Raft) -> bool {
 }
 
 fn log_change(node: NodeId, before: DiskReport, after: DiskReport, effects: &mut Effects) {
-    match (before.is_stalled, after.is_stalled) {
-        (false, true) => effects.warnings.push(format!("node {node} is {}", health::STALLED)),
-        (true, false) => effects.notices.push(format!("node {node} is no longer stalled")),
-        _ => {}
-    }
+    effects.conditions.push(match (before.is_stalled, after.is_stalled) {
+        (false, true) => ConditionChange::Begun(format!("node {node} is {}", health::STALLED)),
+        (true, false) => ConditionChange::Ended(format!("node {node} is no longer stalled")),
+        _ => return,
+    });
 }

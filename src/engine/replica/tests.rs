@@ -17,6 +17,7 @@ use crate::time::Span;
 
 mod changes;
 mod expiry;
+mod late_renewals;
 mod members;
 mod memory;
 mod read_lease;
@@ -169,8 +170,8 @@ impl Rig {
             Effect::Stop(stop, _) => {
                 panic!("no node stops, also not for lack of memory (C-21, C-94, C-95, C-96, C-97): {stop:?}")
             }
-            Effect::Notice(text) => self.notices.push(text),
-            Effect::Warning(text) => self.warnings.push(text),
+            Effect::Notice(text) | Effect::Condition(ConditionChange::Ended(text)) => self.notices.push(text),
+            Effect::Warning(text) | Effect::Condition(ConditionChange::Begun(text)) => self.warnings.push(text),
             Effect::Append(append) => self.unwritten.push((node, append)),
             Effect::Messages(messages) => messages.for_each(|message| self.transmit(node, message)),
             Effect::Completions(completions) => self.done.extend(completions.map(|(_, completion)| completion)),

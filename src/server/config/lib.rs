@@ -69,7 +69,11 @@ impl ConfigError {
 
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::Usage(text) | Self::Refused(text) | Self::TlsFiles(text) | Self::NotYet(text) | Self::PortTaken(text)) = self;
+        let (Self::Usage(text)
+        | Self::Refused(text)
+        | Self::TlsFiles(text)
+        | Self::NotYet(text)
+        | Self::PortTaken(text)) = self;
         f.write_str(text)
     }
 }

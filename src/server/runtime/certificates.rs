@@ -54,9 +54,15 @@ pub(super) fn spawn(process: Arc<Process>) -> io::Result<()> {
     };
     std::thread::Builder::new().name("former-cas".to_owned()).spawn::<_, ()>(retire)?;
     let mut throttle = LogThrottle::default();
+    let mut reloads = 0;
     let run = move || loop {
         std::thread::sleep(Duration::from_millis(limits::tls::FILES_POLL_MS));
         certificates.reload(None);
+        // The line about a reload reads as an all-clear, so a warning after it is news again.
+        let latest = lock(&certificates.state).reloads;
+        if std::mem::replace(&mut reloads, latest) != latest {
+            throttle = LogThrottle::default();
+        }
         certificates.notes().into_iter().for_each(|note| throttle.warn(system::now(), note));
     };
     std::thread::Builder::new().name("certificates".to_owned()).spawn::<_, ()>(run).map(drop)

@@ -13,7 +13,8 @@
 //! inspect, survey  diagnostics   reports for operators             read keys, and wait for other nodes
 //! tls-*            handshakes    connections in the handshake      signs and verifies
 //! certificates     certificates  the TLS files                     reloads them
-//! main             this file     waits for a signal
+//! signals          signals       the deadline of a stop
+//! main             this file     reloads and stops on a signal
 //! ```
 //!
 //! Threads communicate over one link in each direction ([`engine::mailbox`]). Apart from that they share only published values,
@@ -44,6 +45,7 @@ mod process;
 mod raft_loop;
 mod running;
 mod settings;
+mod signals;
 mod slow_disk;
 mod sources;
 mod start;
@@ -74,7 +76,7 @@ use crate::net::accept::Listeners;
 use crate::net::listen::{joined, listen};
 use crate::net::local::{self, LocalListener};
 use crate::net::port::Port;
-use crate::supervisor::Supervisor;
+use crate::supervisor::{Supervisor, Work};
 use crate::system;
 pub use build::build;
 use bulk_worker::BulkWorker;
@@ -102,7 +104,7 @@ pub struct Hooks {
 /// Runs a server until a signal stops it. Call this on the main thread before any other thread starts, because it blocks signals.
 /// An error means that the server did not start, or was removed from its cluster; the caller must report it.
 pub fn serve(config: Config, mut hooks: Hooks) -> Result<(), StartError> {
-    let signals = system::Signals::block();
+    let signals = signals::Signals::watch().map_err(cannot_start)?;
     system::exit_on_unreadable_map();
     let started = start(config, &hooks).and_then(|mut server| {
         let signal = signals.wait_for_shutdown(|| {
@@ -132,15 +134,15 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     arm_sabotage();
     memory::spawn(config.budgets).map_err(cannot_start)?;
     let supervisor = Arc::new(Supervisor::from_environment());
-    let cpu_time = || Span(system::cpu_time().iter().map(|time| time.0).sum());
     let start::Opened { disk, storage, space, formation, former, place } =
-        supervisor.while_loading(cpu_time, || start::open(&mut config))?;
+        supervisor.while_loading(work_done, || start::open(&mut config))?;
     let Storage { wal, snapshots, store, recovered, incarnation, mut starts, is_torn, .. } = storage;
     let for_clients = listen_clients(&config)?;
     let for_peers = listen(&config.listen_peer)?;
     let for_admin = listen_http(&config)?;
     // Record this run after binding. A node that cannot listen is restarted repeatedly, and those attempts should not be recorded.
-    starts.begin(system::random().map_err(cannot_start)?, system::wall_clock_ms() / 1000).map_err(|failed| {
+    let run = system::random().map_err(cannot_start)?;
+    supervisor.while_loading(work_done, || starts.begin(run, system::wall_clock_ms() / 1000)).map_err(|failed| {
         StartError { exit_code: exit::IO, text: format!("cannot record this start in the data directory: {failed}") }
     })?;
     let now = system::now();
@@ -221,6 +223,11 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     let threads = spawn().map_err(cannot_start)?;
     start_signal::send(outset, &supervisor, &process).map_err(cannot_start)?;
     Ok(Server { threads, loaded: process.config.clone(), process, supervisor, handed_over })
+}
+
+fn work_done() -> Work {
+    let cpu_time = Span(system::cpu_time().iter().map(|time| time.0).sum());
+    Work { cpu_time, syncs: engine::disk::syncs_completed() }
 }
 
 fn start_logging(config: &Config) -> Result<(), StartError> {

@@ -15,10 +15,11 @@ use engine::metrics::{Counter, Measure, Recorder};
 use engine::node::receipt::{Explained, OpenReceipt, Trace, What};
 use engine::raft::{Append, Raft};
 use engine::replica::{
-    Completion, Effect, Effects, Enrolment, Input, Mark, PeerMessage, Published, Replica, Request, Stop,
+    Completion, ConditionChange, Effect, Effects, Enrolment, Input, Mark, PeerMessage, Published, Replica, Request,
+    Stop,
 };
 use engine::time::Time;
-use log::{error, info};
+use log::{error, info, warn};
 use mio::{Events, Poll};
 use protocol::format::Member;
 use protocol::message::Message;
@@ -381,7 +382,8 @@ impl RaftLoop {
         match effect {
             Effect::Stop(stop @ Stop { mark: Some(Mark::Removed), .. }, _) => self.retire(stop),
             Effect::Stop(stop, record) => self.stop(stop, record),
-            Effect::Notice(text) => info!("{text}"),
+            Effect::Notice(text) | Effect::Condition(ConditionChange::Ended(text)) => info!("{text}"),
+            Effect::Condition(ConditionChange::Begun(text)) => warn!("{text}"),
             Effect::Warning(text) => self.peers.complain(now, text),
             Effect::Append(append) => {
                 seen.observe_append(&append);

@@ -97,6 +97,7 @@ impl World {
         match effect {
             Effect::Stop(stop, record) => self.exit(id, &stop, record),
             Effect::Notice(text) | Effect::Warning(text) => self.log(|| format!("node {id} logs: {text}")),
+            Effect::Condition(change) => self.log(|| format!("node {id} logs: {change:?}")),
             Effect::Append(append) => {
                 self.process(id).appends.push_back(append);
                 self.start_sync(id);

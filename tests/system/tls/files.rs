@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
-use raftkv::net::tls::{user_names, UserNames, Validity};
+use raftkv::net::tls::{user_names, Contents, Files, KeyPair, NodeRule, UserNames, Validity};
 use rcgen::{date_time_ymd, GeneralSubtree, NameConstraints};
 
 use super::pki::{ca_params, load, load_as, node_params, params, Identity};
@@ -111,6 +111,28 @@ fn dates_refuse_a_certificate_only_if_it_is_used_and_time_cannot_help() {
         node.install(&cluster.dir, 0, &ca.pem);
         let said = check(&cluster, flags);
         assert!(said.0 == code && said.1.contains(words), "{years:?} {flags}: {said:?}");
+    }
+}
+
+/// Under etcd's flags, a CA issues certificates for dialling only within its dates.
+#[test]
+fn a_ca_outside_its_dates_is_not_called_untrusted() {
+    for (years, words) in [([4000, 4001], None), ([2001, 2002], Some("or its issuer expired on 2002-01-01"))] {
+        let mut of_ca = ca_params("authority");
+        [of_ca.not_before, of_ca.not_after] = years.map(|year| date_time_ymd(year, 1, 1));
+        let ca = Identity::self_signed(of_ca);
+        let node = ca.node();
+        let dir = tempfile::tempdir().expect("a directory");
+        let [cert, key, ca] = [("cert", &node.pem), ("key", &node.key), ("ca", &ca.pem)].map(|(name, text)| {
+            std::fs::write(dir.path().join(name), text).expect("a file");
+            dir.path().join(name)
+        });
+        let files = Files { node: Some((KeyPair { cert, key }, ca)), ..Files::default() };
+        let rule = NodeRule::Host { own: "127.0.0.1".to_owned() };
+        let material = Contents::read(&files).and_then(|contents| contents.check(&rule)).expect("usable files");
+        let warning = material.warnings.first().map(|warning| &warning.why);
+        assert_eq!(warning.is_some(), words.is_some(), "{warning:?}");
+        assert!(warning.zip(words).is_none_or(|(warning, words)| warning.contains(words)), "{warning:?}");
     }
 }
 

@@ -28,7 +28,7 @@ mod virtual_disk;
 #[cfg(test)]
 pub(crate) use direct::tests::expects_direct;
 pub use pages::Pages;
-pub use real::thread_bytes_written;
+pub use real::{syncs_completed, thread_bytes_written};
 pub use reserve::{is_full, is_unreadable, Reserve};
 pub use virtual_disk::VirtualDisk;
 
@@ -282,7 +282,7 @@ impl Disk {
     pub fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.counts.syncs.fetch_add(1, Relaxed);
         match &self.inner {
-            Inner::Real(files) => files.open_to_read(dir)?.sync_all(),
+            Inner::Real(files) => real::count_sync(files.open_to_read(dir)?.sync_all()),
             Inner::Virtual(disk) => disk.sync_dir(dir),
         }
     }
@@ -445,7 +445,7 @@ impl File {
     pub fn sync(&self) -> io::Result<()> {
         self.counts.syncs.fetch_add(1, Relaxed);
         match &self.inner {
-            FileInner::Real(file) => file.sync_data(),
+            FileInner::Real(file) => real::count_sync(file.sync_data()),
             FileInner::Virtual(handle) => handle.sync(),
         }
     }

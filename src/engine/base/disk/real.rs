@@ -7,6 +7,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
 
 use rustix::fs::{flock, fstatvfs, mkdirat, openat, renameat, statat, unlinkat};
@@ -65,7 +66,19 @@ fn cannot_be_ours(error: io::ErrorKind) -> bool {
 
 fn sync_dir(dir: &Path) -> Result<(), Failed> {
     let opened = fs::File::open(dir).map_err(Failed::to("open", dir))?;
-    opened.sync_all().map_err(Failed::to("sync", dir))
+    count_sync(opened.sync_all()).map_err(Failed::to("sync", dir))
+}
+
+static SYNCS_COMPLETED: AtomicU64 = AtomicU64::new(0);
+
+/// The number of syncs that have returned in this process. It tells a slow disk from one that hangs.
+pub fn syncs_completed() -> u64 {
+    SYNCS_COMPLETED.load(Ordering::Relaxed)
+}
+
+pub(super) fn count_sync<T>(result: T) -> T {
+    SYNCS_COMPLETED.fetch_add(1, Ordering::Relaxed);
+    result
 }
 
 /// Path operations on the operating system's files. Paths in an anchored directory are resolved from its descriptor.
@@ -91,7 +104,7 @@ impl Files {
         match mkdirat(anchor, name, Mode::from_raw_mode(DIR_MODE)) {
             Ok(()) | Err(Errno::EXIST) if name == Path::new(".") => Ok(()),
             Ok(()) | Err(Errno::EXIST) => {
-                rustix::fs::fsync(anchor).map_err(|error| Failed::to("sync", dir)(error.into()))
+                count_sync(rustix::fs::fsync(anchor)).map_err(|error| Failed::to("sync", dir)(error.into()))
             }
             Err(error) => Err(Failed::to("create", dir)(error.into())),
         }

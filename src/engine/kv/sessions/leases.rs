@@ -20,6 +20,15 @@ pub(in crate::kv) struct Lease {
     pub(super) is_extended: bool,
 }
 
+/// How long a lease lasts.
+#[derive(Clone, Copy, Debug)]
+pub struct LeaseTimes {
+    pub expiry: LogTime,
+    pub ttl_ms: u64,
+    /// The time that the next election leaves the lease at least, from the level that extends leases.
+    pub extension_ms: u64,
+}
+
 impl Lease {
     /// Creates a lease. The time to live is clamped to the allowed range.
     pub(in crate::kv) fn new(ttl_ms: u64, name: u64) -> Lease {
@@ -29,6 +38,15 @@ impl Lease {
 
     pub(super) fn ttl_ms(self) -> u64 {
         self.ttl_ms
+    }
+
+    /// The time to which an election extends the lease, or 0. A lease is extended only once between two renewals.
+    /// Otherwise frequent elections would keep a dead one for ever.
+    fn extension_ms(self) -> u64 {
+        if self.name == 0 || self.is_extended {
+            return 0;
+        }
+        self.ttl_ms.min(limits::LEASE_EXTENSION_MS_MAX)
     }
 
     /// The TTL and [`Lease::is_extended`] in one word, as they are stored and hashed.
@@ -45,6 +63,12 @@ impl Lease {
 }
 
 impl Sessions {
+    pub fn lease_times(&self, id: SessionId) -> Option<LeaseTimes> {
+        let session = self.session(id)?;
+        let lease = session.lease?;
+        Some(LeaseTimes { expiry: session.expiry(), ttl_ms: lease.ttl_ms, extension_ms: lease.extension_ms() })
+    }
+
     /// The lease that has been overdue for longest.
     pub(in crate::kv) fn overdue_lease(&self, log_time: LogTime) -> Option<SessionId> {
         self.leases.first().filter(|(expiry, _)| *expiry < log_time).map(|(_, id)| *id)
@@ -94,11 +118,10 @@ impl Sessions {
         }
     }
 
-    /// A lease is extended only once between two renewals. Otherwise frequent elections would keep a dead one for ever.
     fn extend_lease(&mut self, id: SessionId, log_time: LogTime) {
         let session = self.session(id).expect("a lease is an open session");
-        let Some(lease) = session.lease.filter(|lease| lease.name != 0 && !lease.is_extended) else { return };
-        let expiry = LogTime(log_time.0.saturating_add(lease.ttl_ms.min(limits::LEASE_EXTENSION_MS_MAX)));
+        let Some(lease) = session.lease.filter(|lease| lease.extension_ms() > 0) else { return };
+        let expiry = LogTime(log_time.0.saturating_add(lease.extension_ms()));
         if expiry <= session.expiry() {
             return;
         }

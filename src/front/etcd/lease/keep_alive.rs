@@ -8,6 +8,7 @@ use engine::time::Time;
 use protocol::command::Command;
 use protocol::forward::ForwardResult;
 use protocol::reply::{OpenLease, Reason};
+use protocol::transaction::StepResult;
 
 use crate::etcd::call::context::{Context, Halt, Operation};
 use crate::etcd::call::reply::Reply;
@@ -88,7 +89,7 @@ impl Renewal {
             let query = NamedLeaseQuery::Lease { name: self.name, keys_from: None };
             self.lease = context.leases(&mut self.operation, number, &query)?.lease;
         }
-        while let Some(lease) = &self.lease {
+        while let Some(lease) = &mut self.lease {
             context.connection.note_lease(lease.id);
             let start = || {
                 context.scratch.command.clear();
@@ -100,6 +101,11 @@ impl Renewal {
                 // A renewal can be repeated without harm.
                 Operation::Forwarded(ForwardResult::Unknown(_)) if context.service.now() < self.deadline => {}
                 Operation::Forwarded(ForwardResult::ResultsGone) => break,
+                // The renewal's entry is late, and the leader vouches only for this many milliseconds (C-179).
+                Operation::Forwarded(ForwardResult::One(StepResult::Number { sum, .. })) => {
+                    lease.ttl_ms = lease.ttl_ms.min(sum.cast_unsigned());
+                    break;
+                }
                 other => return Err(other.failure()),
             }
         }

@@ -1,0 +1,158 @@
+//! Renewals of leases while the disks pause (C-179).
+
+use protocol::command::Leases;
+use protocol::configuration::RECORDED_LEVEL;
+use protocol::forward::{ForwardResult, Write};
+use protocol::transaction::StepResult;
+
+use super::*;
+use crate::limits::RENEWAL_LATE_MS;
+
+const STEP: Span = Span::millis(50);
+
+/// A cluster with one named lease, whose holder is connected to the last node.
+struct Holder {
+    rig: Rig,
+    lease: SessionId,
+    ttl: Span,
+    /// The lease must exist until this time.
+    promised: Time,
+}
+
+impl Holder {
+    fn new(nodes: u32, ttl: Span) -> Holder {
+        let mut rig = Rig::unformed_with(nodes, |settings| settings.tuning.inflight_messages_max = 2);
+        rig.lead();
+        rig.replicas[0].raise_level(rig.now, RECORDED_LEVEL).expect("all nodes know the level");
+        rig.settle();
+        let done = rig.command(0, 1, &Command::OpenNamedLease { name: 7, ttl_ms: ttl.as_millis() });
+        let [Completion::Write { result: WriteResult::Done(_, index), .. }] = done[..] else { panic!("{done:?}") };
+        Holder { lease: SessionId(index.0), ttl, promised: rig.now + ttl, rig }
+    }
+
+    fn pause_disks(&mut self) {
+        self.rig.disk_held.extend(0..self.rig.replicas.len());
+    }
+
+    /// The last node's view, which is as new as any once the cluster has settled.
+    fn exists(&self) -> bool {
+        self.rig.replicas.last().expect("a node").store.sessions().lease_times(self.lease).is_some()
+    }
+
+    fn pass(&mut self, span: Span) {
+        let until = self.rig.now + span;
+        while self.rig.now < until {
+            self.rig.pass(STEP);
+            assert!(self.exists() || self.rig.now >= self.promised, "the lease has expired before its time");
+        }
+    }
+
+    /// Renews the lease as the etcd port does. Returns the TTL that is promised, if any is in time for etcd's client.
+    fn renew(&mut self) -> Option<Span> {
+        let mut body = Vec::new();
+        Command::encode_keep_leases(&[self.lease], &mut body);
+        let sent = self.rig.now;
+        let request = Request::Relay {
+            reply_to: reply_to(2),
+            body_checksum: Entry::checksum(&body),
+            write: Write { body: body.into(), ..Write::default() },
+            deadline: sent + Span::secs(5),
+            waits_for_apply: false,
+        };
+        self.rig.ask(self.rig.replicas.len() - 1, request);
+        self.pass(Span::millis(RENEWAL_LATE_MS) + STEP);
+        let ttl = match self.rig.take_done().pop()? {
+            Completion::Relayed { result: ForwardResult::ResultsGone, .. } => self.ttl,
+            Completion::Relayed { result: ForwardResult::One(StepResult::Number { sum, .. }), .. } => {
+                Span::millis(sum.cast_unsigned())
+            }
+            _ => return None,
+        };
+        self.promised = self.promised.max(sent + ttl);
+        Some(ttl)
+    }
+
+    /// Loses the leader with all entries that were not written, and lets the other disks go on.
+    fn lose_leader(&mut self) {
+        self.rig.cut.insert(0);
+        self.rig.disk_held = [0].into();
+        while !(1..self.rig.replicas.len()).any(|node| self.rig.leads(node)) {
+            self.pass(STEP);
+        }
+    }
+
+    /// Checks that the lease keeps its promise, and expires soon after it.
+    fn abandon(&mut self) {
+        self.pass(self.ttl + Span::secs(2));
+        assert!(!self.exists());
+    }
+}
+
+#[test]
+fn a_pause_of_all_disks_costs_no_live_client_its_lease_c179() {
+    for (nodes, seconds) in [(1, 2), (1, 5), (3, 2), (3, 5)] {
+        let mut holder = Holder::new(nodes, Span::secs(seconds));
+        holder.pause_disks();
+        for _ in 0..8 {
+            holder.pass(Span::millis(seconds * 1_000 / 3));
+            assert_eq!(holder.renew(), Some(holder.ttl), "{nodes} nodes, a TTL of {seconds} s");
+        }
+        holder.rig.disk_held.clear();
+        holder.abandon();
+    }
+}
+
+/// The leader's window is full, so the renewals are in no other log, and are lost with the leader.
+#[test]
+fn an_early_answer_holds_if_its_entry_is_lost_c179() {
+    for seconds in [5, 90] {
+        let mut holder = Holder::new(3, Span::secs(seconds));
+        holder.pass(Span::secs(seconds / 2));
+        holder.pause_disks();
+        for request in 3..7 {
+            holder.rig.write(0, request, Span::secs(1_000));
+            holder.pass(STEP);
+        }
+        assert_eq!(holder.renew(), Some(Span::secs(seconds.min(60))), "as much as an election extends it");
+        let lasts = [0, 1, 2].map(|node| holder.rig.replicas[node].raft().expect("formed").last().index);
+        assert!(lasts[0] > lasts[1].max(lasts[2]), "only the leader has the renewal");
+        holder.lose_leader();
+        holder.abandon();
+    }
+}
+
+#[test]
+fn a_lease_that_no_election_would_extend_is_promised_only_the_time_it_has_left_c179() {
+    let mut holder = Holder::new(5, Span::secs(10));
+    holder.pass(Span::secs(1));
+    holder.lose_leader();
+    holder.pass(Span::secs(3));
+    holder.pause_disks();
+    let left = holder.renew().expect("an answer");
+    assert!((Span::secs(6)..=Span::secs(7)).contains(&left), "{left:?}");
+}
+
+#[test]
+fn no_early_answer_revives_an_overdue_lease_c179() {
+    let mut holder = Holder::new(1, Span::secs(2));
+    holder.pass(Span::millis(1_900));
+    holder.pause_disks();
+    holder.pass(Span::millis(300));
+    assert!(holder.exists(), "its removal waits for the disk");
+    assert_eq!(holder.renew(), None);
+}
+
+#[test]
+fn a_leader_without_a_majority_gives_no_early_answer_c179() {
+    for is_cut_off in [false, true] {
+        let Holder { mut rig, lease, .. } = Holder::new(3, Span::secs(5));
+        rig.disk_held.extend(0..3);
+        rig.cut.extend(is_cut_off.then_some(0));
+        assert_eq!(rig.command(0, 2, &Command::KeepLeases(Leases::one(&lease.0.to_le_bytes()))), []);
+        (0..10).for_each(|_| rig.pass(STEP));
+        let is_kept = |done: &Completion| {
+            matches!(done, Completion::Write { result: WriteResult::Done(Outcome::SessionKept, _), .. })
+        };
+        assert_eq!(rig.take_done().iter().any(is_kept), !is_cut_off);
+    }
+}

@@ -1,0 +1,62 @@
+//! The `signals` thread. It passes signals on to the main thread, and bounds the time that a stop takes. The main
+//! thread cannot do that itself, because it waits for the disk while it starts the node, reloads the settings or joins
+//! the wal thread.
+
+use std::io;
+use std::sync::mpsc::{self, Receiver};
+use std::time::Duration;
+
+use engine::{exit, limits};
+use log::warn;
+
+use crate::{logging, system};
+
+/// The time for the last line of the server log, which may be on the disk that hangs.
+const LAST_LINE: Duration = Duration::from_secs(1);
+
+pub(super) struct Signals {
+    /// `None` stands for SIGHUP.
+    received: Receiver<Option<i32>>,
+}
+
+impl Signals {
+    /// Takes over SIGTERM, SIGINT and SIGHUP. Call this before any other thread starts.
+    pub(super) fn watch() -> io::Result<Signals> {
+        let blocked = system::Signals::block();
+        let (sender, received) = mpsc::channel();
+        let run = move || {
+            // A failed start has dropped the receiver, and is about to exit.
+            let signal = blocked.wait_for_shutdown(|| _ = sender.send(None));
+            let _ = sender.send(Some(signal));
+            std::thread::sleep(Duration::from_millis(limits::STOP_MS_MAX));
+            exit_without_waiting();
+        };
+        std::thread::Builder::new().name("signals".to_owned()).spawn::<_, ()>(run)?;
+        Ok(Signals { received })
+    }
+
+    /// Blocks until SIGTERM or SIGINT arrives, and returns that signal. Calls `on_hangup` for each SIGHUP until then.
+    pub(super) fn wait_for_shutdown(&self, mut on_hangup: impl FnMut()) -> i32 {
+        loop {
+            match self.received.recv().expect("the thread runs until the process exits") {
+                Some(signal) => return signal,
+                None => on_hangup(),
+            }
+        }
+    }
+}
+
+/// Exits as in a crash, which loses no acknowledged write (C-6).
+fn exit_without_waiting() -> ! {
+    let explain = || {
+        warn!(
+            "still not stopped after {} s, perhaps because the disk hangs; exiting now, which loses no acknowledged write",
+            limits::STOP_MS_MAX / 1_000
+        );
+        logging::exit_process(exit::OK)
+    };
+    if std::thread::Builder::new().spawn::<_, ()>(explain).is_ok() {
+        std::thread::sleep(LAST_LINE);
+    }
+    logging::exit_process_immediately(exit::OK)
+}

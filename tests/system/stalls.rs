@@ -1,0 +1,70 @@
+//! What operators and clients see of a disk that pauses. `strace` delays the syncs of a real process.
+
+use std::fs;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use client::{Lease, Settings};
+
+use crate::harness::{wait_until, Cluster, Killed};
+
+const LONG: Duration = Duration::from_secs(30);
+
+fn have_strace() -> bool {
+    support::is_installed_for("pauses of the disk", "strace")
+}
+
+/// Holds up each sync of node 0 for a minute, or until the result is dropped.
+fn pause_disk(cluster: &Cluster) -> Killed {
+    let said = cluster.dir.join("strace.err");
+    let mut strace = Command::new("strace");
+    strace.args(["-f", "-o", "/dev/null", "-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_enter=60s"]);
+    strace.args(["-p", &cluster.pid(0).to_string()]).stdin(Stdio::null());
+    let tracer = Killed(strace.stderr(fs::File::create(&said).expect("a file")).spawn().expect("strace starts"));
+    wait_until(LONG, "strace attaches", || fs::read_to_string(&said).unwrap_or_default().contains("attached"));
+    tracer
+}
+
+#[test]
+fn a_lease_outlasts_apause_that_is_longer_than_its_ttl_c179() {
+    if !have_strace() {
+        return;
+    }
+    let cluster = Cluster::start("paused-lease", 1);
+    cluster.wait_for_leader();
+    let ttl = Duration::from_secs(6);
+    let lease = Lease::open(Settings::new(vec![cluster.endpoints()]), ttl).expect("a lease");
+    let pause = pause_disk(&cluster);
+    assert!(!lease.wait_lost(ttl * 3 / 2));
+    drop(pause);
+    cluster.client(LONG).keep_lease(lease.id()).expect("the lease exists");
+}
+
+#[test]
+fn a_second_stall_is_logged_and_shown_and_does_not_keep_the_node_from_stopping_c175() {
+    if !have_strace() {
+        return;
+    }
+    let mut cluster = Cluster::start("hung-stop", 1);
+    cluster.wait_for_leader();
+    let is_logged_as_stalled = |cluster: &Cluster| {
+        let log = cluster.log(0);
+        log.lines().rfind(|line| line.contains("stalled")).is_some_and(|line| line.contains("node 0 is stalled"))
+    };
+    let pause = pause_disk(&cluster);
+    wait_until(LONG, "the stall is logged", || is_logged_as_stalled(&cluster));
+    drop(pause);
+    wait_until(LONG, "its end is logged", || !is_logged_as_stalled(&cluster));
+    let pause = pause_disk(&cluster);
+    wait_until(LONG, "the second stall is logged", || is_logged_as_stalled(&cluster));
+    let top = cluster.ok(&["top", "--once"]);
+    assert!(top.contains("node 0: stalled"), "{top}");
+    cluster.signal(0, libc::SIGTERM);
+    cluster.wait_for_log(0, LONG, "exiting now");
+    // The kernel ends the other threads at once, but keeps the process until its sync returns.
+    wait_until(LONG, "the threads end", || {
+        fs::read_dir(format!("/proc/{}/task", cluster.pid(0))).map_or(0, Iterator::count) <= 2
+    });
+    drop(pause);
+    assert_eq!(cluster.wait_exit(0, LONG), Some(0));
+}
