@@ -31,8 +31,12 @@ use crate::data_directory::{DataDirectory, State};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flags {
     pub own: String,
+    /// `--initial-advertise-peer-urls`, if it is given. It differs from `own` if the directory outranks it.
+    pub advertised: Option<String>,
     /// `--initial-cluster`, which need not have this node.
     pub initial_cluster: Vec<String>,
+    /// `--initial-cluster-token`.
+    pub token: String,
     pub is_existing: bool,
     pub forces_new_cluster: bool,
 }

@@ -18,8 +18,7 @@ use notation::Undated;
 use protocol::{ClusterId, Index};
 
 pub use plan::{plan, Plan};
-pub(crate) use save::save_on;
-pub use save::{save, Saved};
+pub use save::{save, save_on, Saved};
 
 /// An error from reading a data directory or writing the snapshot file.
 #[derive(Debug)]

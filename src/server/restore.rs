@@ -92,7 +92,7 @@ pub fn restore(
 }
 
 /// Restores on `disk`. `set_owner` is called on the directory just before the marker is removed, to set the files' owner.
-pub(crate) fn restore_on(
+pub fn restore_on(
     disk: &Disk,
     source: Source,
     node: &NewNode,

@@ -41,13 +41,7 @@ pub fn save(dir: &Path, file: &Path, until: Option<&Point>, boot: u64) -> Result
     save_on(&Disk::real(), dir, file, until, boot)
 }
 
-pub(crate) fn save_on(
-    disk: &Disk,
-    dir: &Path,
-    file: &Path,
-    until: Option<&Point>,
-    boot: u64,
-) -> Result<Saved, RecoverError> {
+pub fn save_on(disk: &Disk, dir: &Path, file: &Path, until: Option<&Point>, boot: u64) -> Result<Saved, RecoverError> {
     let (folder, name) = (file.parent().filter(|folder| *folder != Path::new("")), file.file_name());
     let (folder, name) = (folder.unwrap_or(Path::new(".")), Path::new(name.unwrap_or_default()));
     let names = disk.list(folder).map_err(RecoverError::io("list", folder))?;

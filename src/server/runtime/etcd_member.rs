@@ -13,9 +13,13 @@ pub struct EtcdMember {
     /// `--data-dir`. The node's own files are in [`Config::data`](super::Config::data).
     pub data_dir: PathBuf,
     pub peer_urls: Vec<Url>,
+    /// The address in `--initial-advertise-peer-urls`, if that is given. The data directory may outrank it (C-134).
+    pub advertised: Option<String>,
     pub client_urls: Vec<Url>,
     /// Sorted by [`Url::first`]. The list need not have this member.
     pub initial_cluster: Vec<InitialMember>,
+    /// `--initial-cluster-token`.
+    pub token: String,
     /// Whether `--initial-cluster-state` is `existing`.
     pub is_existing: bool,
     pub forces_new_cluster: bool,
@@ -43,6 +47,8 @@ impl EtcdMember {
         Flags {
             own: address(&self.peer_urls),
             initial_cluster: self.initial_cluster.iter().map(|member| address(&member.peer_urls)).collect(),
+            advertised: self.advertised.clone(),
+            token: self.token.clone(),
             is_existing: self.is_existing,
             forces_new_cluster: self.forces_new_cluster,
         }

@@ -19,6 +19,7 @@ use raftkv::runtime::{EtcdMember, InitialMember, Url};
 
 pub(super) const CLIENT_URL: &str = "http://localhost:2379";
 pub(super) const PEER_URL: &str = "http://localhost:2380";
+const TOKEN: &str = "etcd-cluster";
 
 pub(super) fn name(given: &Given) -> &str {
     given.get("name").map_or("default", |name| &name.text)
@@ -43,8 +44,10 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
     let mut member = EtcdMember {
         data_dir: given.get("data-dir").map_or_else(|| format!("{name}.etcd").into(), |dir| PathBuf::from(&dir.text)),
         client_urls: advertised(given, "advertise-client-urls", CLIENT_URL)?,
+        advertised: given.get("initial-advertise-peer-urls").map(|_| Url::first(&peer_urls).address.clone()),
         peer_urls,
         initial_cluster,
+        token: given.get("initial-cluster-token").map_or(TOKEN, |token| &token.text).to_owned(),
         is_existing: is_existing == Some(true),
         forces_new_cluster: given.is_on("force-new-cluster")?,
         learners_max: usize::try_from(learners_max).unwrap_or(usize::MAX),

@@ -43,6 +43,10 @@ pub(super) const TABLE: &[Row] = &[
         "initial-advertise-peer-urls advertise-client-urls initial-cluster initial-cluster-state max-learners",
         Honoured(Value, "as in etcd; all peer URLs must have the same scheme"),
     ),
+    row(
+        "initial-cluster-token",
+        Honoured(Value, "with the state `new`, a node joins no cluster that has another token"),
+    ),
     row("force-new-cluster", Honoured(Switch, "a recovery in place, as a cluster of one")),
     row("listen-client-urls", Honoured(Value, "`listen-etcd`")),
     row(
@@ -119,7 +123,7 @@ pub(super) const TABLE: &[Row] = &[
         Ignored("storage"),
     ),
     row(
-        "initial-cluster-token initial-election-tick-advance pre-vote strict-reconfig-check downgrade-check-time \
+        "initial-election-tick-advance pre-vote strict-reconfig-check downgrade-check-time \
          discovery-* proxy-* v2-deprecation",
         Ignored("cluster"),
     ),

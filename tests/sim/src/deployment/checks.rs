@@ -20,7 +20,7 @@ use crate::world::World;
 pub struct Observed {
     /// The cluster that the deployer manages.
     pub(super) cluster: Option<ClusterId>,
-    /// The clusters that `--force-new-cluster` has replaced.
+    /// The clusters that the deployer has replaced.
     retired: BTreeSet<ClusterId>,
     /// The clusters that sole founders have formed because no member could reach them.
     pub(super) accidents: BTreeSet<ClusterId>,
@@ -51,7 +51,19 @@ pub struct DiskHistory {
     pub(super) has_left: bool,
 }
 
+impl Observed {
+    /// Notes that the deployer gives its cluster up. The next one that is formed takes its place.
+    pub(super) fn retire_cluster(&mut self) {
+        self.retired.extend(self.cluster.take());
+    }
+}
+
 impl Node {
+    /// Whether the node tells its deployer that the next member may be stopped.
+    pub(super) fn reports_ready(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| process.replica.published().ready().is_ok())
+    }
+
     /// The cluster of the running process, once that is durable.
     pub(super) fn cluster(&self) -> Option<ClusterId> {
         self.raft().map(|_| self.running().replica.published().cluster())
@@ -119,6 +131,10 @@ impl World {
         {
             self.check_new_cluster(host, cluster, &committed);
         }
+        if self.observed.retired.contains(&cluster) && !self.deployer.strangers.has(host) {
+            violated("C-138: a node joins only the cluster that its flags name", host, "it is in a retired one");
+        }
+        self.check_vote(host, &committed);
         self.nodes[host as usize].history.has_intent = true;
         let readiness = self.process(host).replica.published().ready();
         let has_given_way = readiness.is_err_and(|finding| finding.text.contains("second cluster"));
@@ -160,8 +176,30 @@ impl World {
         }
     }
 
+    /// Checks that a node that is meant to vote reports ready only once its vote is committed.
+    fn check_vote(&self, host: u32, committed: &Membership) {
+        let node = &self.nodes[host as usize];
+        let is_own = |member: &Member| Some(member.incarnation) == node.incarnation();
+        let stays_learner = committed.members().any(|member| is_own(member) && awaits_promotion(committed, member.id));
+        let is_wanted = node.cluster() == self.observed.cluster && self.deployer.wanted.contains_key(&host);
+        if is_wanted && !stays_learner && !committed.voters.iter().any(is_own) && node.reports_ready() {
+            violated("C-32: a member that reports ready votes", host, format!("{committed:?}"));
+        }
+    }
+
     /// Checks that the host was entitled to form this cluster.
     fn check_new_cluster(&mut self, host: u32, cluster: ClusterId, founders: &Membership) {
+        if self.is_skipped_by_restore(host) {
+            if let Some(founder) = self.deployer.wanted.keys().find(|it| **it != host && self.could_reach(**it, host)) {
+                violated(
+                    "C-135: a sole founder leaves restored ones their cluster",
+                    host,
+                    format!("h{founder} dials it"),
+                );
+            }
+            self.observed.accidents.insert(cluster);
+            return;
+        }
         let forces = self.nodes[host as usize].flags.as_ref().is_some_and(|flags| flags.forces_new_cluster);
         if self.observed.cluster.is_none() || self.is_being_forced(host) {
             self.observed.retired.extend(self.observed.cluster.replace(cluster));
@@ -179,16 +217,20 @@ impl World {
         self.observed.accidents.insert(cluster);
     }
 
-    /// Whether `member` has been running and able to reach `host` for as long as a sole founder listens.
+    /// Whether `member` lists `host` in the deployer's cluster, and could reach it.
     fn could_have_claimed(&self, member: u32, host: u32) -> bool {
-        let since = Time(self.queue.now().0 - Span::millis(SOLE_FOUNDER_LISTENS_MS + 500).0);
-        let node = &self.nodes[member as usize];
-        let has_run = node.process.as_ref().is_some_and(|process| process.started.max(node.paused_until) < since);
         let lists_host = |members: &Arc<Membership>| members.members().any(|it| it.peer_address == peer_address(host));
-        has_run
-            && self.network.is_clear_since(member, host, since)
+        self.could_reach(member, host)
             && self.observed.checked.get(&member).is_some_and(lists_host)
-            && node.cluster() == self.observed.cluster
+            && self.nodes[member as usize].cluster() == self.observed.cluster
+    }
+
+    /// Whether `caller` has been running and able to reach `host` for as long as a sole founder listens.
+    fn could_reach(&self, caller: u32, host: u32) -> bool {
+        let since = Time(self.queue.now().0 - Span::millis(SOLE_FOUNDER_LISTENS_MS + 500).0);
+        let node = &self.nodes[caller as usize];
+        let has_run = node.process.as_ref().is_some_and(|process| process.started.max(node.paused_until) < since);
+        has_run && self.network.is_clear_since(caller, host, since)
     }
 
     fn check_members(&mut self, host: u32, cluster: ClusterId, committed: &Membership) {

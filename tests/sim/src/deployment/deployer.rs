@@ -13,6 +13,7 @@ use raftkv::data_directory::ASIDE;
 use raftkv::enrol::Flags;
 
 use super::startup::dir;
+use super::strangers::Strangers;
 use super::{host_at, peer_address, peer_url, DiskHistory};
 use crate::nemesis::links_of;
 use crate::node::Node;
@@ -30,14 +31,15 @@ const POLL_INTERVAL: Span = Span::millis(200);
 pub struct Deployer {
     steps: u32,
     step: Option<Step>,
-    faults_until: Time,
+    pub(super) faults_until: Time,
+    pub(super) strangers: Strangers,
     /// The links that hide a host with a new disk from its cluster, whatever other partitions come and go.
     pub cut: BTreeSet<(u32, u32)>,
     cut_until: Option<Time>,
     /// The times at which that host is restarted with misleading flags.
     restarts: BTreeMap<Time, u32>,
     /// The hosts that are to be members, each with whether it is a learner.
-    wanted: BTreeMap<u32, bool>,
+    pub(super) wanted: BTreeMap<u32, bool>,
     /// The call that is repeated until it has an answer, and its request while that is open.
     call: Option<MemberCall>,
     asked: Option<(RequestId, u32, u32)>,
@@ -46,11 +48,11 @@ pub struct Deployer {
     requests: u64,
     /// The writes that the cluster has acknowledged, and the number of those that a forced cluster must keep.
     acknowledged: Vec<RequestId>,
-    kept: usize,
+    pub(super) kept: usize,
     has_written_since_faults: bool,
 }
 
-enum Step {
+pub(super) enum Step {
     /// Only waits until the cluster is as wanted.
     Settle,
     /// The host is started as soon as it is added, unless it was started before.
@@ -66,7 +68,19 @@ enum Step {
         member: u32,
         flags: Option<Flags>,
     },
-    /// The host is the only member of a new cluster. The old members run until the step ends.
+    /// A member stays stopped until the others have acknowledged a write.
+    Outage(u32, Flags),
+    /// One of two voters was rolled back. The deployer waits until the other one, `best`, names the way out.
+    Stuck {
+        best: u32,
+        rolled_back: u32,
+    },
+    /// The backup is restored on the last host too, once the faults are over.
+    Restore {
+        skipped: u32,
+        backup: Vec<u8>,
+    },
+    /// The host is the only member of a new cluster. The old members become strangers.
     Force {
         host: u32,
         is_formed: bool,
@@ -85,6 +99,7 @@ impl World {
             let host = due.remove();
             self.restart_misled(host);
         }
+        self.install_if_due();
         if self.phase == Phase::Safety && !self.are_faults_on() {
             self.heal_all();
         }
@@ -101,16 +116,13 @@ impl World {
     fn advance_step(&mut self) {
         self.write();
         self.repeat_call();
-        let Some(step) = &self.deployer.step else { return self.begin_step() };
+        if self.deployer.step.is_none() {
+            return self.begin_step();
+        }
         if self.are_faults_on() {
             return;
         }
-        if let Step::Stray { stray, member, flags } = step {
-            let (stray, member, flags) = (*stray, *member, flags.clone());
-            self.clear_host(stray);
-            self.install(member, flags.expect("a member has flags"));
-            self.deployer.step = Some(Step::Settle);
-        }
+        self.deployer.step = self.deployer.step.take().map(|step| self.continue_step(step));
         self.rejoin_second_clusters();
         match self.unsettled() {
             Some(why) if self.queue.now() < self.deployer.faults_until + SETTLING => {
@@ -119,6 +131,51 @@ impl World {
             Some(why) => violated("the cluster becomes what the deployer wants", u32::MAX, why),
             None => self.end_step(),
         }
+    }
+
+    /// Takes the next action of a step whose faults are over, if it is due.
+    fn continue_step(&mut self, step: Step) -> Step {
+        match step {
+            Step::Stray { stray, member, flags } => {
+                self.clear_host(stray);
+                self.install(member, flags.expect("a member has flags"));
+            }
+            Step::Restore { skipped, backup } => self.restore(skipped, &backup),
+            Step::Add(host) if self.is_ready_voter_of_three(host) => return self.stop_other_than(host),
+            Step::Outage(member, flags) if self.deployer.has_written_since_faults => self.install(member, flags),
+            Step::Stuck { best, rolled_back } if self.advises_force(best) => {
+                engine::mark!("deployment: a rollback cost the majority");
+                self.deployer.kept = self.deployer.acknowledged.len();
+                self.deployer.has_written_since_faults = false;
+                let step = self.force(best);
+                self.clear_host(rolled_back);
+                return step;
+            }
+            unchanged => return unchanged,
+        }
+        Step::Settle
+    }
+
+    fn is_ready_voter_of_three(&self, host: u32) -> bool {
+        let wanted = &self.deployer.wanted;
+        let is_third = wanted.values().filter(|is_learner| !**is_learner).count() == 3 && !wanted[&host];
+        is_third && self.nodes[host as usize].reports_ready()
+    }
+
+    /// Does what a rolling replacement does as soon as the new member reports ready.
+    fn stop_other_than(&mut self, host: u32) -> Step {
+        engine::mark!("deployment: a member stopped once another was ready");
+        let others = Vec::from_iter(self.deployer.wanted.keys().copied().filter(|other| *other != host));
+        let member = self.random.pick(&others);
+        self.deployer.has_written_since_faults = false;
+        Step::Outage(member, self.uninstall(member).expect("a member has flags"))
+    }
+
+    fn advises_force(&self, host: u32) -> bool {
+        let node = &self.nodes[host as usize];
+        let now = node.local(self.queue.now());
+        let mut findings = node.process.iter().flat_map(|process| process.replica.published().findings(now));
+        findings.any(|finding| finding.text.contains("--force-new-cluster"))
     }
 
     fn are_faults_on(&self) -> bool {
@@ -133,6 +190,10 @@ impl World {
         matches!(self.deployer.step, Some(Step::Force { host: forced, is_formed: false }) if forced == host)
     }
 
+    pub(super) fn is_skipped_by_restore(&self, host: u32) -> bool {
+        matches!(self.deployer.step, Some(Step::Restore { skipped, .. }) if skipped == host)
+    }
+
     /// Notes that the deployer manages a new cluster from now on.
     pub(super) fn adopt_cluster(&mut self) {
         let deployer = &mut self.deployer;
@@ -144,10 +205,12 @@ impl World {
     }
 
     /// Restarts a running member with misleading flags. Founders are spared, because they would never form a cluster if
-    /// their flags differed.
+    /// their flags differed. So is an empty node while there are strangers, since only its flags name its cluster.
     pub fn restart_misled(&mut self, host: u32) {
         let is_member = self.observed.cluster.is_some() && self.deployer.wanted.contains_key(&host);
-        if is_member && self.nodes[host as usize].process.is_some() {
+        let node = &self.nodes[host as usize];
+        let needs_its_flags = !node.has_cluster() && !self.deployer.strangers.is_empty();
+        if is_member && node.process.is_some() && !needs_its_flags {
             self.mislead(host);
             self.restart(host);
         }
@@ -176,6 +239,9 @@ impl World {
         self.deployer.faults_until = self.queue.now() + Span::secs(seconds);
         self.deployer.kept = self.deployer.acknowledged.len();
         self.deployer.has_written_since_faults = false;
+        if let Some(membership) = self.membership() {
+            self.run_strangers(&membership);
+        }
         let step = loop {
             if let Some(step) = self.try_step() {
                 break step;
@@ -197,7 +263,8 @@ impl World {
         let has_aside =
             self.nodes[member as usize].files().list(&dir().join(ASIDE)).is_ok_and(|names| !names.is_empty());
         let can_lose_data = (is_learner || membership.voters.len() >= 3) && !has_aside;
-        let choice = self.random.below(15);
+        let is_pair = membership.voters.len() == 2 && members.len() == 2;
+        let choice = self.random.below(if self.profile.seed < 1_000_000 { 15 } else { 19 });
         self.log(|| format!("considering step {choice} with member h{member} and h{other}"));
         Some(match choice {
             0..=4 if free.len() > 1 => self.add(other, &membership),
@@ -214,13 +281,9 @@ impl World {
             }
             7 | 8 if can_lose_data => self.lose_disk(member),
             9 if can_lose_data => self.damage(member),
-            10 if can_lose_data => {
-                let copy = self.nodes[member as usize].disk.duplicate();
-                self.restart(member);
-                Step::RollBack(member, copy)
-            }
+            10 if can_lose_data => self.copy_disk(member),
             11 if membership.voters.len() >= 3 => self.start_stray(other, &membership)?,
-            12 => self.force(member)?,
+            12 if self.has_all_writes(member) && !self.has_force_flag(member) => self.force(member),
             13 => {
                 self.deployer.call = Some(MemberCall::Add { peer_urls: vec![peer_url(other)], is_learner: false });
                 Step::Abandon
@@ -230,6 +293,11 @@ impl World {
                 engine::mark!("deployment: a removal was retried late");
                 Step::Settle
             }
+            15 | 16 if members.len() > 1 => self.rebuild(&members),
+            17 if members.len() > 1 && self.has_all_writes(member) => self.restore_some(member, &members),
+            18 if is_pair && !has_aside && !members.iter().any(|host| self.has_force_flag(*host)) => {
+                self.copy_disk(member)
+            }
             _ => return None,
         })
     }
@@ -237,7 +305,7 @@ impl World {
     fn end_step(&mut self) {
         match self.deployer.step.take() {
             Some(Step::Remove(host)) => self.clear_host(host),
-            Some(Step::Force { host, .. }) => {
+            Some(Step::Force { host, .. }) if self.profile.seed < 1_000_000 => {
                 (0..self.profile.nodes).filter(|old| *old != host).for_each(|old| self.clear_host(old))
             }
             Some(Step::RollBack(host, copy)) => {
@@ -245,7 +313,10 @@ impl World {
                 self.nodes[host as usize].disk = copy;
                 self.nodes[host as usize].history.rolled_back = self.former(host).map(|(_, incarnation)| incarnation);
                 self.deployer.faults_until = self.queue.now() + Span::secs(self.random.pick(&[1, 5]));
-                self.deployer.step = Some(Step::Settle);
+                let wanted = &self.deployer.wanted;
+                let is_pair = wanted.len() == 2 && wanted.values().all(|is_learner| !is_learner);
+                let best = wanted.keys().copied().find(|other| is_pair && *other != host);
+                self.deployer.step = Some(best.map_or(Step::Settle, |best| Step::Stuck { best, rolled_back: host }));
             }
             _ => {}
         }
@@ -258,20 +329,29 @@ impl World {
         for host in self.deployer.wanted.clone().into_keys() {
             self.install(host, self.flags(host));
         }
+        self.deployer.strangers.note_founders(self.deployer.wanted.keys().copied().collect());
         Step::Settle
     }
 
     fn add(&mut self, host: u32, membership: &Membership) -> Step {
         let is_learner = membership.learners.is_empty() && self.random.chance(400);
+        self.clear_host(host);
         self.deployer.wanted.insert(host, is_learner);
         self.deployer.call = Some(MemberCall::Add { peer_urls: vec![peer_url(host)], is_learner });
         if self.random.chance(400) {
-            self.install(host, Flags { is_existing: true, ..self.flags(host) });
+            self.install(host, self.joiner_flags(host));
         }
         Step::Add(host)
     }
 
+    fn copy_disk(&mut self, host: u32) -> Step {
+        let copy = self.nodes[host as usize].disk.duplicate();
+        self.restart(host);
+        Step::RollBack(host, copy)
+    }
+
     fn lose_disk(&mut self, host: u32) -> Step {
+        self.stop_strangers();
         self.replace_directory(host);
         self.mislead(host);
         if self.random.chance(600) {
@@ -307,38 +387,56 @@ impl World {
         let rank = flags.initial_cluster.iter().filter(|address| **address < flags.own).count();
         let member = host_at(&membership.member(NodeId(rank as u32))?.peer_address);
         engine::mark!("deployment: a stray had a member's rank");
+        self.stop_strangers();
+        self.clear_host(stray);
         self.install(stray, flags);
-        self.restart(member);
         self.deployer.faults_until = self.queue.now() + Span::secs(15);
-        Some(Step::Stray { stray, member, flags: self.nodes[member as usize].flags.take() })
+        Some(Step::Stray { stray, member, flags: self.uninstall(member) })
+    }
+
+    /// Whether a member has stored all acknowledged writes. A follower may lag behind the last ones.
+    fn has_all_writes(&self, host: u32) -> bool {
+        let node = &self.nodes[host as usize];
+        let is_durable =
+            node.raft().is_some_and(|raft| raft.durable_index() >= node.running().replica.store().applied());
+        is_durable && node.has_applied(&self.deployer.acknowledged)
+    }
+
+    fn has_force_flag(&self, host: u32) -> bool {
+        self.nodes[host as usize].flags.as_ref().is_some_and(|flags| flags.forces_new_cluster)
     }
 
     /// The flag stays, as it does in a manifest that nobody edits again.
-    fn force(&mut self, host: u32) -> Option<Step> {
-        // A forced cluster has only what its one member had stored, and a follower may lag behind the last writes.
-        let node = &self.nodes[host as usize];
-        let is_durable = node.raft()?.durable_index() >= node.running().replica.store().applied();
-        if !is_durable || !node.has_applied(&self.deployer.acknowledged) {
-            return None;
-        }
-        self.nodes[host as usize].flags.as_mut().filter(|flags| !flags.forces_new_cluster)?.forces_new_cluster = true;
-        self.deployer.wanted = BTreeMap::from([(host, false)]);
+    fn force(&mut self, host: u32) -> Step {
+        self.retire_members(&[host]);
+        self.deployer.strangers.forget(host);
+        self.nodes[host as usize].flags.as_mut().expect("a member has flags").forces_new_cluster = true;
         self.deployer.faults_until = self.deployer.faults_until.max(self.queue.now() + Span::secs(4));
         self.restart(host);
-        Some(Step::Force { host, is_formed: false })
+        Step::Force { host, is_formed: false }
     }
 
     /// The flags of a founder among the wanted members.
-    fn flags(&self, host: u32) -> Flags {
-        let initial_cluster = self.deployer.wanted.keys().copied().map(peer_address).collect();
-        Flags { own: peer_address(host), initial_cluster, is_existing: false, forces_new_cluster: false }
+    pub(super) fn flags(&self, host: u32) -> Flags {
+        Flags {
+            own: peer_address(host),
+            advertised: Some(peer_address(host)),
+            initial_cluster: self.deployer.wanted.keys().copied().map(peer_address).collect(),
+            token: self.deployer.strangers.token.to_string(),
+            is_existing: false,
+            forces_new_cluster: false,
+        }
+    }
+
+    /// The flags that `etcdctl member add` prints, which have no token.
+    fn joiner_flags(&self, host: u32) -> Flags {
+        Flags { token: "etcd-cluster".to_owned(), is_existing: true, ..self.flags(host) }
     }
 
     /// Gives a host flags that a deployer might pass to a member, whatever that member's state is.
     fn mislead(&mut self, host: u32) {
         let mut flags = self.flags(host);
-        flags.forces_new_cluster =
-            self.nodes[host as usize].flags.as_ref().is_some_and(|flags| flags.forces_new_cluster);
+        flags.forces_new_cluster = self.has_force_flag(host);
         match self.random.below(4) {
             0 => flags.is_existing = true,
             1 => {}
@@ -347,7 +445,13 @@ impl World {
         self.nodes[host as usize].flags = Some(flags);
     }
 
-    fn install(&mut self, host: u32, flags: Flags) {
+    /// Stops the host's program until it is installed again. Returns its flags.
+    pub(super) fn uninstall(&mut self, host: u32) -> Option<Flags> {
+        self.restart(host);
+        self.nodes[host as usize].flags.take()
+    }
+
+    pub(super) fn install(&mut self, host: u32, flags: Flags) {
         self.nodes[host as usize].flags = Some(flags);
         let delay = Span::millis(self.random.between(1, 1_000));
         self.queue.after(delay, Event::Boot { node: host });
@@ -359,10 +463,10 @@ impl World {
     }
 
     /// Stops the host's program for good, and gives the host an empty disk.
-    fn clear_host(&mut self, host: u32) {
-        self.restart(host);
+    pub(super) fn clear_host(&mut self, host: u32) {
+        self.uninstall(host);
+        self.deployer.strangers.forget(host);
         let node = &mut self.nodes[host as usize];
-        node.flags = None;
         node.disk = VirtualDisk::new();
         node.history = DiskHistory::default();
         node.empty_disk();
@@ -460,7 +564,7 @@ impl World {
     fn after_addition(&mut self, call: MemberCall, peer_urls: &[String]) {
         match self.deployer.step {
             Some(Step::Add(host)) if self.nodes[host as usize].flags.is_none() => {
-                self.install(host, Flags { is_existing: true, ..self.flags(host) });
+                self.install(host, self.joiner_flags(host));
             }
             Some(Step::Abandon) => {
                 let listings = self.membership().map(|membership| membership.roster.listings).unwrap_or_default();
@@ -481,6 +585,11 @@ impl World {
     /// The first thing that is not yet as the deployer wants it.
     fn unsettled(&self) -> Option<String> {
         let Deployer { step, call, wanted, acknowledged, kept, .. } = &self.deployer;
+        match step {
+            Some(Step::Outage(member, _)) => return Some(format!("no write is acknowledged without h{member}")),
+            Some(Step::Stuck { best, .. }) => return Some(format!("h{best} names no way out of a rollback")),
+            _ => {}
+        }
         let Some(membership) = self.membership() else { return Some("there is no leader".to_owned()) };
         let has_stayed = |host: &u32| self.is_being_removed(*host) && !self.nodes[*host as usize].history.has_left;
         let reason = match step {

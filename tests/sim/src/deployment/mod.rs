@@ -5,11 +5,13 @@
 //! clusters may exist at once. Each host runs the server's own [`startup`], `--force-new-cluster` included.
 //!
 //! The [`deployer`] takes one step at a time. Faults strike during the first part of each step. After them, the cluster
-//! must reach the state that the deployer wants, with every acknowledged write. [`checks`] has the other invariants.
+//! must reach the state that the deployer wants, with every acknowledged write, whatever the [`strangers`] do.
+//! [`checks`] has the other invariants.
 
 mod checks;
 mod deployer;
 mod startup;
+mod strangers;
 
 pub use checks::{DiskHistory, Observed};
 pub use deployer::Deployer;
@@ -19,14 +21,19 @@ use crate::node::member;
 /// The rare paths that a run of many seeds must take.
 pub const MARKS: &[&str] = &[
     "deployment: a call had an unknown outcome",
+    "deployment: a cluster was rebuilt host by host",
     "deployment: a damaged node rejoined",
     "deployment: a forced swap was interrupted",
     "deployment: a member call met scarce memory",
+    "deployment: a member stopped once another was ready",
     "deployment: a node was told its id",
     "deployment: a node removed itself",
     "deployment: a removal was retried late",
+    "deployment: a restore was skipped",
+    "deployment: a rollback cost the majority",
     "deployment: a second cluster stopped serving",
     "deployment: a stale directory was set aside",
+    "deployment: a stranger ran",
     "deployment: a stray had a member's rank",
     "node: snapshot fetched",
 ];

@@ -46,9 +46,10 @@ impl Node {
         opened.map_err(unopened)
     }
 
-    /// Adapts the settings to the node's place. `beginning` is the provisional identity of a forced cluster.
+    /// Adapts the settings to the node's place. `beginning` is the provisional identity of a forced or restored cluster.
     pub fn enrolled_settings(&self, settings: Settings, place: &Place, beginning: Option<ClusterIdentity>) -> Settings {
         let formation = match beginning {
+            Some(beginning) if beginning.members.len() > 1 => beginning,
             Some(beginning) => raftkv::restore::formation(dir(), &place.members, &beginning).expect("it is alone"),
             None => ClusterIdentity { cluster: settings.cluster_if_formed, members: place.members.clone() },
         };
