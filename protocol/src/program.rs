@@ -207,6 +207,12 @@ impl ProgramBuilder {
         self.is_dated
     }
 
+    /// Returns the number of bytes that the builder has allocated.
+    #[inline]
+    pub fn capacity(&self) -> usize {
+        self.encoded.capacity()
+    }
+
     /// Returns the number of instructions.
     pub fn count(&self) -> usize {
         self.count

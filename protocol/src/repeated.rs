@@ -31,6 +31,12 @@ impl RepeatedEvents {
         self.frame.is_empty()
     }
 
+    /// Returns the number of bytes that are allocated for the frame.
+    #[inline]
+    pub fn capacity(&self) -> usize {
+        self.frame.capacity()
+    }
+
     /// Discards the frame and keeps at most `capacity` bytes of the buffer.
     pub fn clear(&mut self, capacity: usize) {
         self.frame.clear();

@@ -470,6 +470,12 @@ impl<'a> Transaction<'a> {
 }
 
 impl TransactionBuilder {
+    /// Returns the number of bytes that the builder has allocated.
+    #[inline]
+    pub fn capacity(&self) -> usize {
+        self.conditions.capacity() + self.then.capacity() + self.otherwise.capacity() + self.encoded.capacity()
+    }
+
     /// Adds a condition. Returns `false` and changes nothing if there are already [`STEPS_MAX`] conditions.
     pub fn condition(&mut self, condition: Condition<'_>) -> bool {
         let Some(totals) = self.totals.with_condition(&condition) else { return false };

@@ -308,9 +308,16 @@ impl FrontEnds {
         })
     }
 
-    pub(crate) fn release_memory(&mut self) {
-        self.native.release_memory();
-        self.etcd.release_memory();
+    /// The memory that the front ends keep for later requests.
+    #[inline]
+    pub(crate) fn buffer_bytes(&self) -> usize {
+        self.native.buffer_bytes() + self.redis.buffer_bytes() + self.etcd.buffer_bytes()
+    }
+
+    pub(crate) fn release_buffers(&mut self) {
+        self.native.release_buffers();
+        self.redis.release_buffers();
+        self.etcd.release_buffers();
     }
 }
 

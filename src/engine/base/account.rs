@@ -22,7 +22,7 @@ pub use ledger::{Holder, Holdings, Ledger, Reservation, Shortage};
 /// The smallest account in which the longest value can be written and read, other than as JSON.
 pub const BYTES_MIN: u64 = 8 << 20;
 /// The memory of an io thread that is not charged, because it does not grow with the clients: the reply or the command
-/// that is being built.
+/// that is being built, and the first bytes of its queues and scratch buffers.
 pub const THREAD_BYTES: u64 = 2 << 20;
 
 /// A holder with at most this many bytes of a share never waits for it. [`CONNECTION_BYTES`] includes them.
@@ -54,7 +54,8 @@ pub enum Share {
     Replies,
     /// Input that the protocols let a client send without asking: a socket's receive queue, and the first window of an
     /// HTTP/2 stream. The replies to a pipeline that is still being sent count too. None of that can wait, so it takes
-    /// what the other shares leave, and is the first to be given up.
+    /// what the other shares leave, and is the first to be given up. So do the queues of requests in flight, and an io
+    /// thread's scratch buffers.
     Unasked,
 }
 

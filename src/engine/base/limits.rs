@@ -193,8 +193,6 @@ pub const WATCH_WRITE_BYTES_MIN: usize = 2 * 1024;
 /// For each byte of changes that an io thread receives in an iteration, it may send this many additional bytes of events. A few watches on
 /// all keys can therefore keep up with any write rate.
 pub const WATCH_COPIES_PER_TURN: usize = 8;
-/// Capacity that each of an io thread's two event buffers keeps between uses, in bytes.
-pub const WATCH_BUFFER_BYTES_KEPT: usize = 2 * CLIENT_OUT_BYTES_MAX;
 /// A watch that is more revisions behind than this no longer counts as keeping up.
 pub const FAR_BEHIND_REVISIONS: u64 = 10_000;
 /// Interval between progress notifications for a watch, in milliseconds.
@@ -687,11 +685,8 @@ pub const SCANNED_KEYS_PER_TURN: u64 = 64 * 1024;
 pub const SCANNED_KEYS_PER_ROUND: u64 = 8 * 1024;
 /// Size of an arena block for small commands, in bytes. A block holds a few hundred commands.
 pub const ARENA_BYTES: usize = 64 * 1024;
-/// Maximum number of blocks that an arena tracks for reuse. This is enough for Raft's in-memory entries, uncommitted entries and batches in
-/// flight, even if all commands are small. At the limit, the arena stops tracking its oldest blocks, and each of those is freed when its
-/// last reference is dropped.
-pub const ARENA_BLOCKS_MAX: usize =
-    (RAFT_TAIL_BYTES_MAX + RAFT_UNCOMMITTED_BYTES_MAX + 4 * IO_BATCH_BYTES_MAX) / ARENA_BYTES;
+/// The blocks in which an io thread keeps the keys of its reads in flight, in bytes.
+pub const ARENA_KEYS_BYTES_MAX: usize = 4 * ARENA_BYTES;
 /// Pre-faulted memory that is kept ready for growing heaps, in bytes: two spans of 2 MiB. At 100,000 new keys of 256 B per second, a span
 /// is used up in 50 ms.
 pub const PREFAULTED_BYTES_MAX: usize = 4 * 1024 * 1024;

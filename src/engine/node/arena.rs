@@ -4,15 +4,19 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::limits::{ARENA_BLOCKS_MAX, ARENA_BYTES, COPIED_COMMAND_BYTES_MAX};
+use crate::limits::{ARENA_BYTES, COPIED_COMMAND_BYTES_MAX};
 
 /// The number of oldest blocks checked for reuse before a new one is allocated. The oldest blocks usually become free first.
 const REUSE_CANDIDATES: usize = 4;
 
 /// A per-thread arena that stores bodies consecutively in blocks of [`ARENA_BYTES`]. A block is reused once all its contents have been
 /// dropped, on any thread.
-#[derive(Debug, Default)]
+///
+/// One short body keeps a whole block, so the number of blocks is bounded. While all are in use, each body gets an
+/// allocation of its own (C-27).
+#[derive(Debug)]
 pub struct Arena {
+    blocks_max: usize,
     /// The block being filled.
     block: Option<BytesMut>,
     /// The full blocks, oldest first. Each block's reference count shows whether it is still in use.
@@ -22,6 +26,11 @@ pub struct Arena {
 }
 
 impl Arena {
+    /// Creates an arena whose blocks take at most about `bytes_max`.
+    pub fn new(bytes_max: usize) -> Arena {
+        Arena { blocks_max: bytes_max.div_ceil(ARENA_BYTES), block: None, filled: VecDeque::new(), begun: 0 }
+    }
+
     /// Copies bytes out of a read buffer. Small bodies go into a block, so that they neither pin the buffer nor need their own
     /// allocation (C-27).
     pub fn keep(&mut self, bytes: &[u8]) -> Bytes {
@@ -30,7 +39,10 @@ impl Arena {
         }
         let mut block = match self.block.take() {
             Some(block) if block.capacity() >= bytes.len() => block,
-            full => self.next(full),
+            full => match self.next(full) {
+                Some(block) => block,
+                None => return Bytes::copy_from_slice(bytes),
+            },
         };
         block.extend_from_slice(bytes);
         let kept = block.split().freeze();
@@ -49,22 +61,26 @@ impl Arena {
         });
     }
 
-    /// Gives up all blocks. Each block is freed when its last body is dropped.
+    /// Frees the blocks that are not in use. The others still count towards the bound.
     pub fn release(&mut self) {
-        *self = Arena::default();
+        self.block.take_if(is_free);
+        self.filled.retain_mut(|block| !is_free(block));
     }
 
-    /// Replaces the full block with a reused or newly allocated one.
+    /// Replaces the full block with a reused or newly allocated one, unless all that the arena may have are in use.
     #[cold]
-    fn next(&mut self, full: Option<BytesMut>) -> BytesMut {
-        self.begun += 1;
+    fn next(&mut self, full: Option<BytesMut>) -> Option<BytesMut> {
+        self.begun += usize::from(full.is_some());
         self.filled.extend(full);
-        if self.filled.len() > ARENA_BLOCKS_MAX {
-            self.filled.pop_front();
+        if let Some(place) = self.filled.iter_mut().take(REUSE_CANDIDATES).position(is_free) {
+            return self.filled.remove(place);
         }
-        let free = self.filled.iter_mut().take(REUSE_CANDIDATES).position(is_free);
-        let block = free.and_then(|place| self.filled.remove(place));
-        block.unwrap_or_else(|| BytesMut::with_capacity(ARENA_BYTES))
+        if self.filled.len() < self.blocks_max {
+            return Some(BytesMut::with_capacity(ARENA_BYTES));
+        }
+        // Later blocks may be free, so the next search continues with them.
+        self.filled.rotate_left(REUSE_CANDIDATES.min(self.filled.len()));
+        None
     }
 }
 
@@ -86,7 +102,7 @@ mod tests {
 
     #[test]
     fn small_bodies_share_a_block_and_large_ones_do_not() {
-        let mut arena = Arena::default();
+        let mut arena = Arena::new(64 * ARENA_BYTES);
         let small: Vec<Bytes> = (0..20).map(|n| arena.keep(&[n; COPIED_COMMAND_BYTES_MAX])).collect();
         for (n, bytes) in (0..).zip(&small) {
             assert_eq!(bytes[..], [n; COPIED_COMMAND_BYTES_MAX]);
@@ -101,7 +117,7 @@ mod tests {
 
     #[test]
     fn a_block_is_filled_again_when_nothing_in_it_is_held() {
-        let mut arena = Arena::default();
+        let mut arena = Arena::new(64 * ARENA_BYTES);
         let mut first = fill(&mut arena);
         let second = fill(&mut arena);
         let place = first[0].as_ptr();
@@ -116,7 +132,7 @@ mod tests {
 
     #[test]
     fn a_pinned_block_does_not_prevent_reuse_of_others() {
-        let mut arena = Arena::default();
+        let mut arena = Arena::new(64 * ARENA_BYTES);
         let held = fill(&mut arena);
         let places: Vec<_> = (0..100).map(|_| fill(&mut arena)[0].as_ptr()).collect();
         assert!(places[2..].iter().all(|place| places[..2].contains(place)));
@@ -125,7 +141,7 @@ mod tests {
 
     #[test]
     fn blocks_are_released_after_a_burst() {
-        let mut arena = Arena::default();
+        let mut arena = Arena::new(64 * ARENA_BYTES);
         let held: Vec<_> = (0..50).map(|_| fill(&mut arena)).collect();
         arena.settle();
         assert_eq!(arena.filled.len(), 49, "nothing is free");
@@ -135,12 +151,23 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_tracked_blocks_is_bounded() {
-        let mut arena = Arena::default();
-        let held: Vec<_> = (0..ARENA_BLOCKS_MAX + 10).map(|_| fill(&mut arena)).collect();
-        assert_eq!(arena.filled.len(), ARENA_BLOCKS_MAX);
-        assert!(held.iter().flatten().all(|bytes| bytes[..] == PART));
+    fn short_bodies_keep_a_bounded_number_of_blocks_c27() {
+        let mut arena = Arena::new(8 * ARENA_BYTES);
+        let mut held: Vec<Bytes> = (0..20).map(|_| fill(&mut arena).swap_remove(0)).collect();
+        assert_eq!(held.iter().filter(|bytes| !bytes.is_unique()).count(), 8, "the others share no block");
+        assert!(held.iter().all(|bytes| bytes[..] == PART));
+        let place = held.remove(6).as_ptr();
+        assert!(fill(&mut arena).iter().any(|bytes| bytes.as_ptr() == place), "a free block is found anywhere");
+    }
+
+    #[test]
+    fn a_release_keeps_filling_a_block_that_is_in_use_c27() {
+        let mut arena = Arena::new(8 * ARENA_BYTES);
+        let first = arena.keep(&[1]);
         arena.release();
-        assert!(held.iter().flatten().all(|bytes| bytes[..] == PART));
+        assert_eq!(arena.keep(&[2]).as_ptr(), first.as_ptr().wrapping_add(1));
+        drop(first);
+        arena.release();
+        assert!(arena.block.is_none() && arena.filled.is_empty());
     }
 }

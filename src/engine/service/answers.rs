@@ -140,7 +140,7 @@ impl Service {
         match answer.0 {
             Due::Finished(reply_to, finished) => {
                 connection.in_flight -= 1;
-                if let Finished::Written(_) | Finished::Transaction { .. } | Finished::Forwarded(_) = finished {
+                if finished.is_of_write() {
                     self.finish_write(connection, reply_to.request, &finished);
                 }
                 if let Finished::Written(WriteResult::Done(Outcome::LeaseOpened { .. }, revision)) = finished {
@@ -221,6 +221,7 @@ impl Service {
     /// Releases the credit and the view of an answer whose connection is closed.
     pub fn discard(&mut self, answer: Answer) {
         match answer.0 {
+            Due::Finished(reply_to, finished) if finished.is_of_write() => self.end_orphan(reply_to.connection),
             Due::Finished(..) | Due::Watch(_) | Due::Progress(_) | Due::Unwatched(..) => {}
             Due::Read(mut read, _) | Due::Refused(mut read, ..) => {
                 self.credits += 1;
@@ -397,6 +398,13 @@ impl Service {
     #[inline]
     fn receipt_of(&mut self, reply_to: ReplyTo) -> Vec<u8> {
         self.receipt.take_if(|(to, _)| *to == reply_to).map_or_else(Vec::new, |(_, receipt)| receipt)
+    }
+}
+
+impl Finished {
+    #[inline]
+    fn is_of_write(&self) -> bool {
+        matches!(self, Finished::Written(_) | Finished::Transaction { .. } | Finished::Forwarded(_))
     }
 }
 

@@ -6,14 +6,18 @@ use protocol::program::{Instruction, Op, Property};
 use protocol::transaction::{Action, Step, Transaction, RESULTS_BYTES_MAX};
 
 use super::answers::Due;
+use super::logs::Submitted;
 use super::reads::{Read, ReadKind};
 use super::{Answer, Connection, Service};
 use crate::account::{Holder, Share, LIGHT_BYTES, PREPAID_BYTES};
 use crate::kv::Pinned;
 use crate::limits;
+use crate::replica::ConnectionId;
 
-/// A read whose request has at most this many bytes is not charged. The credits bound the memory of such reads.
+/// A read whose request has at most this many bytes is charged only with the queue that it is in.
 pub const SHORT_READ_BYTES: usize = 128;
+/// A place in a queue of reads.
+pub(super) const QUEUED_READ_BYTES: usize = size_of::<Answer>() + SHORT_READ_BYTES;
 /// A reply without its keys and values.
 const REPLY_OVERHEAD_BYTES: usize = 256;
 /// The charge for a reply whose size is known only once it is built. A thread builds one reply at a time, and then
@@ -21,6 +25,13 @@ const REPLY_OVERHEAD_BYTES: usize = 256;
 const UNKNOWN_REPLY_BYTES: usize = limits::PAGE_BYTES_MAX;
 /// The number of a connection's writes in flight that count towards the size of the values that its next one returns.
 const RECENT_WRITES_MAX: usize = 32;
+
+/// The writes in flight of a closed connection. They are still executed, and their results are still built.
+#[derive(Debug)]
+pub(super) struct Orphans {
+    count: usize,
+    charged: usize,
+}
 
 impl Service {
     #[inline]
@@ -56,16 +67,14 @@ impl Service {
             || self.admits_bytes(self.reply_bytes(answer, pinned), connection, pending)
     }
 
-    /// Finds memory for the values that `command` will return, because a result cannot wait once its write is executed.
-    /// Returns the bytes for [`Service::charge_result`], or `None` if the write has to wait. `value_len` looks a key up.
+    /// The size of the values that `command` will return. `value_len` looks a key up.
     ///
     /// The size is that of the current values. Other connections may enlarge them before the write is applied (C-181).
-    pub fn admit_result(
-        &mut self,
-        connection: &mut Connection,
+    pub fn returned_bytes(
+        connection: &Connection,
         command: &Command<'_>,
         mut value_len: impl FnMut(&[u8]) -> usize,
-    ) -> Option<usize> {
+    ) -> usize {
         // Any of the connection's latest writes may have given a key its value by then.
         let latest = connection.writes.iter().rev().take(RECENT_WRITES_MAX);
         let mut written = None;
@@ -82,14 +91,20 @@ impl Service {
             _ => 0,
         };
         if bytes <= REPLY_OVERHEAD_BYTES {
-            return Some(0);
+            0
+        } else {
+            bytes.min(RESULTS_BYTES_MAX)
         }
-        let bytes = bytes.min(RESULTS_BYTES_MAX);
-        let held = connection.holdings.of(Share::Replies);
-        self.holder(connection).admits(Share::Replies, held, bytes).then_some(bytes)
     }
 
-    /// Charges the bytes from [`Service::admit_result`] until the write that was just submitted has its result.
+    /// Whether a write whose result takes `bytes` may be submitted now. A result cannot wait once its write is executed.
+    #[inline]
+    pub fn admits_result(&mut self, connection: &mut Connection, bytes: usize) -> bool {
+        let held = connection.holdings.of(Share::Replies);
+        bytes == 0 || self.holder(connection).admits(Share::Replies, held, bytes)
+    }
+
+    /// Charges the bytes from [`Service::admits_result`] until the write that was just submitted has its result.
     #[inline]
     pub fn charge_result(&mut self, connection: &mut Connection, bytes: usize) {
         if let Some(write) = connection.writes.back_mut().filter(|_| bytes > 0) {
@@ -110,6 +125,34 @@ impl Service {
     pub(super) fn release_read(&mut self, read: &mut Read) {
         if read.charged > 0 {
             self.ledger.count(Share::Calls, &mut read.charged, 0);
+        }
+    }
+
+    /// Charges the queues of a connection's writes and postponed answers. The credits bound their length.
+    #[inline]
+    pub fn count_queues(&mut self, connection: &mut Connection) {
+        let Connection { holdings, writes, postponed, queues_charged, .. } = connection;
+        let bytes = writes.capacity() * size_of::<Submitted>() + postponed.capacity() * QUEUED_READ_BYTES;
+        let mut holder = Holder { ledger: &mut self.ledger, holdings };
+        holder.count(Share::Unasked, queues_charged, bytes.saturating_sub(PREPAID_BYTES));
+    }
+
+    /// Keeps the results of a closed connection's writes charged until the last of them has arrived.
+    pub(super) fn charge_orphans(&mut self, connection: &Connection) {
+        let bytes = connection.writes.iter().map(|write| write.charged).sum();
+        if bytes > 0 {
+            let mut orphans = Orphans { count: connection.writes.len(), charged: 0 };
+            self.ledger.count(Share::Replies, &mut orphans.charged, bytes);
+            self.orphans.insert(connection.id, orphans);
+        }
+    }
+
+    pub(super) fn end_orphan(&mut self, connection: ConnectionId) {
+        let Some(orphans) = self.orphans.get_mut(&connection) else { return };
+        orphans.count -= 1;
+        if orphans.count == 0 {
+            self.ledger.count(Share::Replies, &mut orphans.charged, 0);
+            self.orphans.remove(&connection);
         }
     }
 

@@ -313,6 +313,9 @@ impl Connection {
         if self.writes.capacity() > 2 * kept {
             self.writes.shrink_to(kept);
         }
+        if self.postponed.is_empty() {
+            self.postponed.shrink_to_fit();
+        }
     }
 }
 

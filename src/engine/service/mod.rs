@@ -17,6 +17,7 @@
 mod access;
 mod admin;
 mod answers;
+mod buffers;
 mod caller;
 mod charges;
 mod checks;
@@ -94,6 +95,8 @@ pub struct Connection {
     pub holdings: Holdings,
     /// The writes without a response, oldest first.
     writes: VecDeque<logs::Submitted>,
+    /// The bytes that are charged for `writes` and `postponed`.
+    queues_charged: usize,
     /// The most writes that there were since [`Connection::settle`].
     writes_peak: usize,
     slow_reports: Bucket,
@@ -129,6 +132,9 @@ pub struct Service {
     counts: RangeCounts,
     watches: watches::Watches,
     watches_charged: usize,
+    buffers: buffers::Charge,
+    /// The writes of closed connections whose results are still charged.
+    orphans: BTreeMap<ConnectionId, charges::Orphans>,
     progress: watches::Progress,
     last_token: u64,
     /// The encoded receipt of an answer that is due.
@@ -157,6 +163,7 @@ struct Batch {
 impl Service {
     /// Creates the service of io thread `io_loop`.
     pub fn new(io_loop: u16, published: Arc<Published>, credits: u32, budgets: &Budgets) -> Service {
+        let logged_bytes = budgets.tail + budgets.uncommitted;
         Service {
             ledger: Ledger::new(published.clients.clone()),
             io_loop,
@@ -166,14 +173,16 @@ impl Service {
             credits,
             batch: Batch { bytes_max: budgets.batch, ..Batch::default() },
             due: Vec::new(),
-            commands: Arena::default(),
-            keys: Arena::default(),
+            commands: Arena::new(logged_bytes / usize::from(budgets.shape.io_threads.max(1)) + 2 * budgets.batch),
+            keys: Arena::new(limits::ARENA_KEYS_BYTES_MAX),
             reads: reads::Reads::default(),
             overdue: overdue::Overdue::default(),
             scans: scans::Scans::default(),
             counts: RangeCounts::default(),
             watches: watches::Watches::default(),
             watches_charged: 0,
+            buffers: buffers::Charge::default(),
+            orphans: BTreeMap::new(),
             progress: watches::Progress::default(),
             last_token: 0,
             receipt: None,
@@ -210,10 +219,14 @@ impl Service {
         &self.published
     }
 
-    /// The number of further requests that may be in flight.
+    /// The number of further requests that may be in flight. It is 0 while there is no memory for more waiting reads.
     #[inline]
     pub fn credits(&self) -> u32 {
-        self.credits
+        if self.buffers.is_exhausted {
+            0
+        } else {
+            self.credits
+        }
     }
 
     /// Whether the batch for the replica must be sent before more is added to it.
@@ -268,6 +281,7 @@ impl Service {
             self.end_watch(id);
         }
         self.ledger.release(&mut connection.holdings);
+        self.charge_orphans(connection);
     }
 
     /// The number of the connection's open watches.
@@ -282,7 +296,7 @@ impl Service {
         self.logs.flush(self.now);
     }
 
-    /// Frees all memory that is kept for future requests.
+    /// Frees the arenas' blocks that are kept for future requests.
     pub fn release_memory(&mut self) {
         self.commands.release();
         self.keys.release();
@@ -344,6 +358,7 @@ impl Connection {
             visited: 0,
             holdings: Holdings::default(),
             writes: VecDeque::new(),
+            queues_charged: 0,
             writes_peak: 0,
             slow_reports: Bucket::of_events(SLOW_BURST_PER_CONNECTION, Span::millis(SLOW_INTERVAL_PER_CONNECTION_MS)),
             in_flight: 0,

@@ -36,6 +36,13 @@ impl Overdue {
         self.waiting.values_mut().chain([&mut self.gathered])
     }
 
+    /// The number of reads for which the queues have memory.
+    #[inline]
+    pub(super) fn capacity(&self) -> usize {
+        self.gathered.capacity()
+            + if self.waiting.is_empty() { 0 } else { self.waiting.values().map(Vec::capacity).sum() }
+    }
+
     pub(super) fn has_keys(&self) -> bool {
         !self.keys.is_empty()
     }

@@ -12,6 +12,8 @@ use protocol::watch::{Start, Watch};
 use protocol::{ClusterId, Index, NodeId, SessionId, UserId};
 
 use super::answers::Due;
+use super::buffers::free_if_empty;
+use super::charges::QUEUED_READ_BYTES;
 use super::history::{PastQuery, PastRead};
 use super::ranges::PendingScan;
 use super::transactions::PendingTransaction;
@@ -107,6 +109,8 @@ pub(super) struct Reads {
     /// Reads that wait for a permit, by its token.
     waiting: BTreeMap<u64, Vec<Read>>,
     spare: Vec<Vec<Read>>,
+    /// The total capacity of the vectors in `waiting` and `spare`.
+    parked_capacity: usize,
     /// Permitted scans that wait for a view, by its token.
     pub(super) views: BTreeMap<u64, Read>,
     /// The number of pages of leases that the replica is preparing.
@@ -221,6 +225,8 @@ impl Service {
         let Some(deadline) = self.reads.collected.iter().map(|read| read.deadline).max() else { return };
         let token = self.next_token();
         let collected = std::mem::replace(&mut self.reads.collected, self.reads.spare.pop().unwrap_or_default());
+        self.reads.parked_capacity += collected.capacity();
+        self.reads.parked_capacity -= self.reads.collected.capacity();
         self.reads.waiting.insert(token, collected);
         self.batch.requests.push(Request::Read { io_loop: self.io_loop, token, deadline, is_for_watches: false });
         if let Some((reply_to, arrived)) = self.reads.explained.take() {
@@ -307,6 +313,16 @@ impl Reads {
         self.collected.push(read);
     }
 
+    #[inline]
+    pub(super) fn buffer_bytes(&self) -> usize {
+        (self.collected.capacity() + self.parked_capacity + self.views.len()) * QUEUED_READ_BYTES
+    }
+
+    pub(super) fn release_buffers(&mut self) {
+        self.parked_capacity -= self.spare.drain(..).map(|reads| reads.capacity()).sum::<usize>();
+        free_if_empty(&mut self.collected);
+    }
+
     pub(super) fn has_collected(&self) -> bool {
         !self.collected.is_empty()
     }
@@ -328,6 +344,8 @@ impl Reads {
         }));
         if self.spare.len() < SPARE_MAX {
             self.spare.push(reads);
+        } else {
+            self.parked_capacity -= reads.capacity();
         }
     }
 }
@@ -338,6 +356,7 @@ impl Default for Reads {
             collected: Vec::new(),
             waiting: BTreeMap::new(),
             spare: Vec::new(),
+            parked_capacity: 0,
             views: BTreeMap::new(),
             lease_pages: 0,
             next_deadline: Time::NEVER,

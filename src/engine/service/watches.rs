@@ -172,6 +172,16 @@ impl Watches {
         self.watches.len() * WATCH_BYTES + 2 * self.key_bytes
     }
 
+    /// The memory of the last batch of changes, which is kept for other watches.
+    #[inline]
+    pub(super) fn buffer_bytes(&self) -> usize {
+        self.shared.capacity()
+    }
+
+    pub(super) fn release_buffers(&mut self) {
+        self.shared.reset();
+    }
+
     /// Refuses a watch of this range if it would exceed a limit, or if `free_bytes` are too few for it.
     pub(super) fn check_capacity(&self, id: WatchId, range: &WatchedRange, free_bytes: usize) -> Result<(), Refusal> {
         let connection = id.connection;

@@ -49,9 +49,17 @@ impl Backlog {
         }
     }
 
-    pub(super) fn release_memory(&mut self) {
-        if self.is_empty() {
-            *self = Backlog::default();
+    /// The memory that is kept for later. The charges of the watches cover their queue while they are in it.
+    #[inline]
+    pub(super) fn buffer_bytes(&self) -> usize {
+        let unused_places = if self.watches.is_empty() { self.watches.capacity() } else { 0 };
+        self.staged.capacity() + unused_places * size_of::<Answer>()
+    }
+
+    pub(super) fn release_buffers(&mut self) {
+        self.staged.shrink_to_fit();
+        if self.watches.is_empty() {
+            self.watches = VecDeque::new();
         }
     }
 }
@@ -143,8 +151,8 @@ impl Connections {
         client.output.out().extend_from_slice(&staged[sent..]);
         let cost = staged.len().max(limits::WATCH_WRITE_BYTES_MIN);
         staged.clear();
-        staged.shrink_to(limits::WATCH_BUFFER_BYTES_KEPT);
         self.flush_client(id, host);
+        self.settle_buffers();
         cost
     }
 }

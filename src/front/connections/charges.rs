@@ -7,7 +7,7 @@ use engine::account::{Ledger, Share, CONNECTION_BYTES, LIGHT_BYTES, PREPAID_BYTE
 use engine::limits;
 use engine::pool::Buffers;
 use engine::replica::ConnectionId;
-use engine::service::Service;
+use engine::service::{Answer, Service};
 use engine::time::{Span, Time};
 
 use super::{Accepted, Client, Connections};
@@ -109,6 +109,32 @@ impl Connections {
         (self.unmeasured.sent, self.unmeasured.unread) = (0, 0);
     }
 
+    /// Charges the thread's queues and scratch buffers, or frees them if memory is not ample.
+    #[inline]
+    pub(super) fn settle_buffers(&mut self) {
+        let bytes = self.buffer_bytes();
+        if self.service.may_keep_buffers(bytes) {
+            self.service.count_buffers(bytes);
+        } else {
+            self.release_buffers();
+        }
+    }
+
+    #[cold]
+    pub(super) fn release_buffers(&mut self) {
+        self.service.release_buffers();
+        self.front_ends.release_buffers();
+        self.backlog.release_buffers();
+        self.due = Vec::new();
+        self.service.count_buffers(self.buffer_bytes());
+    }
+
+    #[inline]
+    fn buffer_bytes(&self) -> usize {
+        let answers = self.due.capacity() * size_of::<Answer>();
+        answers + self.service.buffer_bytes() + self.front_ends.buffer_bytes() + self.backlog.buffer_bytes()
+    }
+
     /// Charges the input that a connection keeps after its turn.
     #[inline]
     pub(super) fn settle_input(&mut self, id: ConnectionId) {
@@ -118,6 +144,7 @@ impl Connections {
             client.input.park(&mut self.buffers);
         }
         client.count_input(&mut self.service);
+        self.service.count_queues(&mut client.connection);
         if !client.is_drained || client.has_partial_input || client.charges.in_transport > 0 {
             self.unmeasured.unread += if self.unmeasured.note(client) { LIGHT_BYTES } else { 0 };
         }

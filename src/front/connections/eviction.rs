@@ -92,7 +92,7 @@ impl Connections {
         let is_scarce = |share| !self.service.ledger.is_ample(share, 0);
         if CONTESTED.into_iter().any(is_scarce) {
             self.buffers.trim();
-            self.front_ends.release_memory();
+            self.release_buffers();
         }
         let lacks_replies = is_scarce(Share::Replies);
         let mut finished = Vec::new();

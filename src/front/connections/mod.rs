@@ -269,6 +269,7 @@ impl Connections {
         self.send_backlog(host);
         self.sweep(host);
         self.release_history();
+        self.settle_buffers();
         self.service.ledger.end_turn();
     }
 
@@ -306,9 +307,9 @@ impl Connections {
         }
         self.buffers.trim();
         self.service.release_memory();
-        self.front_ends.release_memory();
-        self.backlog.release_memory();
         self.clients.release_memory();
+        self.release_buffers();
+        self.service.ledger.exchange();
     }
 
     /// Tells the clients that the server is stopping, and ends their endless streams.

@@ -62,6 +62,7 @@ impl Connections {
     fn read_client(&mut self, id: ConnectionId, host: &mut dyn Host) -> Option<Counter> {
         let counter = self.read_and_decode(id, host);
         self.settle_input(id);
+        self.settle_buffers();
         counter
     }
 

@@ -29,6 +29,7 @@ impl Connections {
             client.apply(after, &mut self.readable);
             client.state.report_unfinished(&mut self.service, &mut client.connection, Ending::Pending);
             client.connection.settle();
+            self.service.count_queues(&mut client.connection);
             let waits_for_us = client.is_paused && !client.is_starved;
             let is_barred = client.needs_restricted_default && !is_restricted && !client.state.is_greeting();
             if is_barred {
@@ -55,6 +56,9 @@ impl Connections {
         }
         self.buffers.settle();
         self.service.settle();
+        if self.service.has_charged_buffers() {
+            self.release_buffers();
+        }
         self.limiter.settle(now);
     }
 }

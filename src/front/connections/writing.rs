@@ -94,6 +94,9 @@ impl Connections {
                 client.count_output(service);
                 unsent.note(client);
             }
+            if client.connection.has_postponed() {
+                service.count_queues(&mut client.connection);
+            }
         }
         self.may_resume = true; // Credits have come back.
     }
@@ -121,6 +124,7 @@ impl Connections {
             client.output.release();
         }
         client.count_output(&mut self.service);
+        self.service.count_queues(&mut client.connection);
         match flushed {
             Ok(true) => client.output_deadline = Time::NEVER,
             Ok(false) => {

@@ -164,7 +164,8 @@ impl FrontEnd {
     pub(crate) fn take(&mut self, client: &mut Client, turn: &mut Turn<'_>) -> Step {
         let (untaken, unsent) = (turn.input.untaken().len(), turn.output.unsent().len());
         let step = self.serve(client, turn);
-        let held = (client.transport.held() + client.calls.open.held()).saturating_sub(PREPAID_BYTES);
+        client.calls.settle();
+        let held = (client.transport.held() + client.calls.held()).saturating_sub(PREPAID_BYTES);
         turn.service.holder(turn.connection).count(Share::Unasked, &mut client.charged, held);
         if client.calls.entrance.listener != Listener::Metrics {
             self.pool.counts.transferred(untaken - turn.input.untaken().len(), turn.output.unsent().len() - unsent);
@@ -230,8 +231,13 @@ impl FrontEnd {
         self.pool.is_busy(service)
     }
 
-    pub(crate) fn release_memory(&mut self) {
-        self.pool.release_memory();
+    #[inline]
+    pub(crate) fn buffer_bytes(&self) -> usize {
+        self.pool.spare_bytes() + self.scratch.transaction.capacity() + self.scratch.command.capacity()
+    }
+
+    pub(crate) fn release_buffers(&mut self) {
+        self.pool.release_spare();
         (self.scratch.transaction, self.scratch.command) = Default::default();
     }
 

@@ -114,6 +114,7 @@ statuses! {
     URLS_TOO_LONG = InvalidArgument, "raftkv: a member's name and URLs may have 1 KiB together; the members were not changed";
     MEMBERS_NEED_LEVEL = FailedPrecondition, "raftkv: the members were not changed; that needs all members upgraded, and cluster-level = auto";
     SORT_TOO_LARGE = ResourceExhausted, "raftkv: too many keys to sort, but any write was executed: give a limit or a smaller range, or raise client-bytes";
+    REPLY_ABOVE_MEMORY = ResourceExhausted, "raftkv: the transaction reads too many ranges for one reply, but any write was executed: split it, or raise client-bytes";
     TOO_MANY_LEASE_KEYS = ResourceExhausted, "raftkv: the lease has too many keys to list: ask without its keys, or raise client-bytes";
     REPLY_ABOVE_2_GIB = ResourceExhausted, "raftkv: the reply is larger than gRPC allows, but any write was executed: give a limit";
     REPLY_COMPACTED = Unavailable, "raftkv: the revision was compacted before the reply was read, but any write was executed";

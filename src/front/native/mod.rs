@@ -115,7 +115,12 @@ impl FrontEnd {
         after
     }
 
-    pub(crate) fn release_memory(&mut self) {
+    #[inline]
+    pub(crate) fn buffer_bytes(&self) -> usize {
+        self.shared_events.1.capacity()
+    }
+
+    pub(crate) fn release_buffers(&mut self) {
         self.shared_events = Default::default();
     }
 

@@ -83,7 +83,8 @@ impl Context<'_> {
     fn admit_result(&mut self, command: &Command<'_>) -> Option<usize> {
         let reader = &mut *self.reader;
         let value_len = |key: &[u8]| reader.pin().get(key).map_or(0, |found| found.value.len());
-        self.service.admit_result(self.connection, command, value_len)
+        let bytes = Service::returned_bytes(self.connection, command, value_len);
+        self.service.admits_result(self.connection, bytes).then_some(bytes)
     }
 
     #[inline]

@@ -225,31 +225,35 @@ impl Call<'_, '_> {
             self.after_writes()?;
         }
         let copies = |one: Instruction<'_>| matches!(one.op, Op::Append(..) | Op::Rename(_));
-        let result_bytes = if matches!(shape, Shape::Ok | Shape::Integer) { 0 } else { self.admit_result()? };
+        let value_bytes = if matches!(shape, Shape::Ok | Shape::Integer) { 0 } else { self.returned_bytes() };
         self.client.has_large_write |= matches!(shape, Shape::Appended | Shape::Renamed | Shape::List(_))
             && self.scratch.program.instructions().any(copies);
-        self.propose_now(shape, numbered)?;
-        self.turn.service.charge_result(self.turn.connection, result_bytes);
-        Ok(())
+        self.propose_now(shape, numbered, value_bytes)
     }
 
-    /// Suspends the compiled write until there is memory for the values that it returns. Returns their size.
-    fn admit_result(&mut self) -> Done<usize> {
-        let Context { service, connection, pinned, .. } = self.turn;
-        let Some(program) = self.scratch.program.program() else { return Ok(0) };
-        let value_len = |key: &[u8]| pinned.get(key).map_or(0, |found| found.value.len());
-        service.admit_result(connection, &Command::Program(program), value_len).ok_or(Halt::Step(Step::Paused))
+    /// The size of the values that the compiled write returns.
+    fn returned_bytes(&self) -> usize {
+        let Some(program) = self.scratch.program.program() else { return 0 };
+        let value_len = |key: &[u8]| self.turn.pinned.get(key).map_or(0, |found| found.value.len());
+        service::Service::returned_bytes(self.turn.connection, &Command::Program(program), value_len)
     }
 
-    /// Like [`Call::propose_program`], but ignores the limit on value-returning writes in flight.
-    pub(super) fn propose_now(&mut self, shape: &mut Shape, numbered: Numbered) -> Done {
+    /// Like [`Call::propose_program`], but ignores the limit on value-returning writes in flight. Suspends the write
+    /// until there is memory for its shape, its reply, and `value_bytes` of values.
+    pub(super) fn propose_now(&mut self, shape: &mut Shape, numbered: Numbered, value_bytes: usize) -> Done {
         self.check_size(self.scratch.program.count(), self.scratch.program.bytes())?;
+        let result_bytes = value_bytes + shape.compound_bytes();
+        if !self.turn.service.admits_result(self.turn.connection, result_bytes) {
+            return Err(Halt::Step(Step::Paused));
+        }
         let Scratch { program, bytes, .. } = self.scratch;
         let command = if program.is_dated() { Command::DatedProgram } else { Command::Program };
         bytes.clear();
         command(program.program().expect("a command names a key")).encode(bytes);
         self.client.has_large_write |= bytes.len() > redis::SERIES_BYTES_MAX;
-        self.propose(shape, numbered)
+        self.propose(shape, numbered)?;
+        self.turn.service.charge_result(self.turn.connection, result_bytes);
+        Ok(())
     }
 
     /// Proposes the encoded command in the scratch buffer.
@@ -344,7 +348,13 @@ impl Call<'_, '_> {
             Run::Local(run) if is_queued => self.queue_reply(|call| run(call, arguments)),
             Run::Alone(_) | Run::Pipelined(_) if is_queued => Err(errors::IN_TRANSACTION),
             Run::Pipelined(run) => run(self, arguments),
-            Run::Local(run) | Run::Alone(run) | Run::Control(run) => {
+            Run::Local(run) | Run::Alone(run) => {
+                self.after_writes()?;
+                // Such a reply may repeat each argument, as those of ECHO and UNSUBSCRIBE do.
+                self.admit_reply(arguments.clone().map(|one| one.len() + 2 * redis::VALUE_FRAMING_BYTES).sum())?;
+                run(self, arguments)
+            }
+            Run::Control(run) => {
                 self.after_writes()?;
                 run(self, arguments)
             }

@@ -112,6 +112,7 @@ fn list(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
     let is_shown = |id: u64| (sees_all || id == own) && ids.as_ref().is_none_or(|ids| ids.contains(&id.cast_signed()));
     let line = |(id, info): (&u64, &ClientInfo)| is_shown(*id).then(|| info.line(*id, now));
     let lines: String = locked(&call.shared.client_list).open.iter().filter_map(line).collect();
+    call.admit_reply(lines.len())?;
     call.out().text(&lines);
     Ok(())
 }

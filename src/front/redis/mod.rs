@@ -263,6 +263,19 @@ impl FrontEnd {
         locked(&self.shared.client_list).remove(client.id);
     }
 
+    #[inline]
+    pub(crate) fn buffer_bytes(&self) -> usize {
+        let Scratch { program, series, bytes, .. } = &self.scratch;
+        self.line.capacity() + program.capacity() + series.capacity() + bytes.capacity()
+    }
+
+    pub(crate) fn release_buffers(&mut self) {
+        self.line = Vec::new();
+        self.scratch.program = ProgramBuilder::default();
+        self.scratch.series = series::Series::default();
+        self.scratch.bytes = Vec::new();
+    }
+
     pub(crate) fn take(&mut self, client: &mut Client, turn: &mut Turn<'_>) -> Step {
         if turn.input.untaken().is_empty() {
             return Step::Needs(1);

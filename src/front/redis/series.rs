@@ -32,6 +32,12 @@ pub(super) struct Series {
 }
 
 impl Series {
+    /// The memory of the program, which may be the buffer of any earlier command.
+    #[inline]
+    pub(super) fn capacity(&self) -> usize {
+        self.program.capacity()
+    }
+
     fn clear(&mut self) {
         self.program.clear();
         self.parts.clear();
@@ -70,7 +76,7 @@ impl Call<'_, '_> {
         }
         match reads_stored {
             true => self.propose_program(&mut shape, Numbered::default())?,
-            false => self.propose_now(&mut shape, Numbered::default())?,
+            false => self.propose_now(&mut shape, Numbered::default(), 0)?,
         }
         self.client.writes.back_mut().expect("it was just proposed").commands = repeats;
         (self.following, self.commands, self.reads) = (&self.following[taken..], commands, self.scratch.series.reads);

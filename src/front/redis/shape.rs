@@ -5,6 +5,7 @@ use protocol::reply::Reason;
 use protocol::transaction::{Expiry, Results, StepResult};
 
 use super::errors::{self, Halt};
+use crate::redis::limits::VALUE_FRAMING_BYTES;
 use crate::resp::Writer;
 
 /// The form of a reply. Each variant consumes one result, unless noted otherwise.
@@ -59,6 +60,21 @@ pub(super) struct Part {
 }
 
 impl Shape {
+    /// The memory of a shape of several commands and of the reply to them, without the values that they return.
+    #[inline]
+    pub(super) fn compound_bytes(&self) -> usize {
+        let of_command = |shape: &Shape| match shape {
+            Self::Literal(reply) => 2 * reply.len() + VALUE_FRAMING_BYTES,
+            Self::Values(count) => count * b"$-1\r\n".len() + VALUE_FRAMING_BYTES,
+            _ => VALUE_FRAMING_BYTES,
+        };
+        match self {
+            Self::List(shapes) => shapes.capacity() * size_of::<Shape>() + shapes.iter().map(of_command).sum::<usize>(),
+            Self::Series(parts) => parts.capacity() * size_of::<Part>() + parts.len() * VALUE_FRAMING_BYTES,
+            _ => 0,
+        }
+    }
+
     pub(super) fn write_result(&self, result: &ForwardResult, is_alone: bool, out: &mut Writer<'_>) {
         if let (Self::Series(parts), ForwardResult::NotExecuted(_) | ForwardResult::Unknown(_)) = (self, result) {
             // A read has no effect, so it is safe to retry. So is a series whose results were too large: it was not executed, and

@@ -100,7 +100,9 @@ pub(super) fn exec(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Done {
     call.scratch.program.clear();
     call.scratch.program.extend(&open.program);
     let mut shape = Shape::List(open.shapes);
-    let done = call.execute(&mut shape);
+    // A write is admitted when it is proposed.
+    let admitted = if call.only_reads() { call.admit_reply(shape.compound_bytes()) } else { Ok(()) };
+    let done = admitted.and_then(|()| call.execute(&mut shape));
     match (&done, shape, open.selects) {
         (Err(Halt::Step(_)), Shape::List(shapes), _) => call.client.transaction = Some(Transaction { shapes, ..open }),
         (Ok(()), _, Some(database)) => match call.client.writes.back_mut() {

@@ -108,6 +108,7 @@ impl Peers {
         process: Arc<Process>,
     ) -> io::Result<Peers> {
         let own = process.config.id;
+        let budgets = process.config.budgets;
         let dialler = handshakes::spawn_for(place, Port::Peers, &mut listeners, &process)?;
         let initial_members = process.config.etcd.iter().flat_map(|member| &member.initial_cluster);
         let peer_urls: Vec<Vec<String>> =
@@ -122,7 +123,7 @@ impl Peers {
             readable: Vec::new(),
             unsent: Vec::new(),
             spare: Vec::new(),
-            arena: Arena::default(),
+            arena: Arena::new(budgets.tail + budgets.uncommitted + budgets.batch),
             settles: Time(0),
             next_silence_check: Time(0),
             fetchers: Vec::new(),

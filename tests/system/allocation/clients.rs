@@ -26,6 +26,8 @@ const GATEWAY: Protocol = Protocol::EtcdHttp;
 const VALUE_BYTES: usize = 300_000;
 /// The part of a connection's charge that is for the kernel and for the server's own table of sockets.
 const SOCKET_BYTES: isize = 4 * 1024;
+/// The queues and scratch buffers that an io thread keeps without a charge, and a few blocks of its arenas.
+const KEPT_BYTES: isize = 768 * 1024;
 const TICK: Span = Span::millis(10);
 
 struct Node {
@@ -412,6 +414,138 @@ fn what_can_never_fit_is_refused_with_the_setting_c180() {
     for socket in sockets {
         let reply = node.cluster.receive(socket);
         assert!(says(&reply, "raise client-bytes"), "{}", reply[..reply.len().min(300)].escape_ascii());
+    }
+    node.finish(&sockets);
+}
+
+/// A Redis command in array form.
+fn resp(words: &[&str]) -> Vec<u8> {
+    let arguments: String =
+        words.iter().flat_map(|word| ["$", &word.len().to_string(), "\r\n", word, "\r\n"].map(String::from)).collect();
+    format!("*{}\r\n{arguments}", words.len()).into_bytes()
+}
+
+/// A gRPC call on stream 1, whose request takes several frames.
+fn long_call(path: &str, request: &Message) -> Vec<Vec<u8>> {
+    let data = [&[0][..], &(request.0.len() as u32).to_be_bytes(), &request.0].concat();
+    let frames = data.chunks(16 * 1024).map(|chunk| grpc::frame(grpc::DATA, 0, 1, chunk));
+    [open_stream(path)].into_iter().chain(frames).chain([grpc::frame(grpc::DATA, 1, 1, &[])]).collect()
+}
+
+#[test]
+fn the_scratch_buffers_of_large_requests_are_charged_or_freed_c180() {
+    let mut node = Node::new();
+    let value = "dmFs".repeat(VALUE_BYTES / 2);
+    // None of these is logged, so the store does not grow.
+    let comparison = format!(r#"{{"compare":[{{"key":"dw==","target":"VALUE","value":"{value}"}}]}}"#);
+    let requests = [
+        (REDIS, [resp(&["MULTI"]), resp(&["SET", "w", &value]), resp(&["DISCARD"])].concat()),
+        (REDIS, resp(&["GET", &value])),
+        (GATEWAY, post("/v3/kv/txn", &comparison)),
+    ];
+    node.before = (live_bytes(), node.account.used());
+    let mut sockets = Vec::new();
+    for (protocol, request) in &requests {
+        let socket = node.ask(*protocol, request, false);
+        node.cluster.pass(TICK);
+        assert!(!node.cluster.receive(socket).is_empty());
+        node.check_charged(protocol.name(), KEPT_BYTES);
+        sockets.push(socket);
+    }
+    node.cluster.pass(Span::secs(2));
+    assert_eq!(node.account.used_of(Share::Unasked), 0, "an idle thread keeps nothing");
+    node.finish(&sockets);
+}
+
+#[test]
+fn the_queues_of_deep_pipelines_are_charged_c180() {
+    let mut node = Node::new();
+    let pipeline = native(Request::Get { key: b"v/1" }, 1).repeat(500);
+    node.before = (live_bytes(), node.account.used());
+    let sockets: Vec<Socket> = (0..24).map(|_| node.ask(Protocol::Native, &pipeline, true)).collect();
+    node.cluster.pass(TICK);
+    node.check_charged("postponed reads", KEPT_BYTES);
+    node.check_steady();
+    node.finish(&sockets);
+}
+
+#[test]
+fn replies_that_repeat_their_requests_wait_for_memory_c180() {
+    let text = "x".repeat(VALUE_BYTES);
+    let echo = resp(&["ECHO", &text]);
+    let in_transaction = [resp(&["MULTI"]), echo.clone(), resp(&["SET", "w", "1"]), resp(&["EXEC"])].concat();
+    for (what, request, connections) in [("ECHO", echo, 12), ("EXEC", in_transaction.repeat(20), 1)] {
+        let mut node = Node::new();
+        node.cluster.nodes[0].is_disk_stalled = true;
+        let sockets: Vec<Socket> = (0..connections).map(|_| node.ask(REDIS, &request, true)).collect();
+        node.cluster.pass(Span::millis(100));
+        node.check_charged(what, KEPT_BYTES);
+        assert!(node.account.used_of(Share::Replies) as u64 <= BYTES_MIN / 8 * 3, "{what}: the share holds");
+        node.cluster.nodes[0].is_disk_stalled = false;
+        node.finish(&sockets);
+    }
+}
+
+#[test]
+fn a_result_stays_charged_after_its_connection_has_closed_c180() {
+    let mut node = Node::new();
+    node.cluster.nodes[0].is_disk_stalled = true;
+    let socket = node.ask(REDIS, b"MULTI\r\nGET v/1\r\nSET w 1\r\nEXEC\r\n", false);
+    node.cluster.pass(TICK);
+    let server = &mut node.cluster.nodes[0];
+    server.front.dismiss(socket.id, "the test closes it", &mut server.host);
+    node.cluster.pass(TICK);
+    assert!(node.account.used_of(Share::Replies) >= VALUE_BYTES);
+    node.cluster.nodes[0].is_disk_stalled = false;
+    node.cluster.pass(TICK);
+    assert!(node.account.used_of(Share::Replies) < VALUE_BYTES);
+    node.finish(&[]);
+}
+
+/// A transaction with `lists` nested lists of 32 ranges each.
+fn nested_ranges(lists: usize) -> Message {
+    let repeated =
+        |operation: Message, times| (0..times).fold(Message::default(), |txn, _| txn.with_bytes(2, &operation));
+    let nested = |transaction: Message| Message::default().with_bytes(4, transaction);
+    let list = repeated(Message::default().with_bytes(1, Message::default().with_bytes(1, "none")), 32);
+    repeated(nested(repeated(nested(list), 8)), lists / 8)
+}
+
+#[test]
+fn the_tree_of_a_reply_is_measured_before_it_is_built_c180() {
+    let mut node = Node::new();
+    let mut ask = |lists| {
+        let socket = connect(&mut node.cluster, Protocol::Etcd);
+        for frame in long_call("/etcdserverpb.KV/Txn", &nested_ranges(lists)) {
+            node.cluster.send(socket, &frame);
+            node.cluster.settle();
+        }
+        socket
+    };
+    let sockets = [ask(32), ask(400)];
+    node.cluster.pass(Span::millis(100));
+    assert!(node.cluster.receive(sockets[0]).ends_with(b"grpc-status\x010"));
+    assert!(says(&node.cluster.receive(sockets[1]), "too many ranges for one reply"));
+    node.finish(&sockets);
+}
+
+#[test]
+fn renewals_wait_in_their_stream_while_its_queue_does_not_fit_c180() {
+    let mut node = Node::new();
+    let sockets: Vec<Socket> =
+        (0..40).map(|_| node.ask(Protocol::Etcd, &open_stream("/etcdserverpb.Lease/LeaseKeepAlive"), false)).collect();
+    node.cluster.settle();
+    let renewals = grpc::frame(grpc::DATA, 0, 1, &[0, 0, 0, 0, 2, 8, 1].repeat(1_000));
+    sockets.iter().for_each(|socket| node.cluster.send(*socket, &renewals));
+    while node.cluster.run_once() {
+        assert!(node.account.used_of(Share::Connections) as u64 <= BYTES_MIN / 4, "the share holds");
+    }
+    node.cluster.pass(Span::millis(100));
+    for socket in &sockets {
+        let output = node.cluster.receive(*socket);
+        let mut output = &output[..];
+        let replies = std::iter::from_fn(|| grpc::Frame::read(&mut output)).filter(|frame| frame.kind == grpc::DATA);
+        assert_eq!(replies.count(), 1_000);
     }
     node.finish(&sockets);
 }

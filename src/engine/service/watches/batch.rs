@@ -82,6 +82,11 @@ impl SharedBatch {
         }
     }
 
+    #[inline]
+    pub(super) fn capacity(&self) -> usize {
+        self.batch.encoded.capacity()
+    }
+
     /// Forgets the batch and frees its memory. Serial numbers are never used twice.
     pub(super) fn reset(&mut self) {
         *self = SharedBatch { serial: self.serial, ..SharedBatch::default() };
@@ -220,7 +225,6 @@ impl EventBatch {
     fn clear(&mut self) {
         (self.count, self.visited, self.changed) = (0, 0, None);
         self.encoded.clear();
-        self.encoded.shrink_to(limits::WATCH_BUFFER_BYTES_KEPT);
     }
 
     fn push(&mut self, key: &[u8], what: Happened<'_>) {

@@ -21,7 +21,9 @@ use crate::pace::Pace;
 const CALL_BYTES: usize = PREPAID_BYTES;
 /// A call whose request and reply have no more bytes than this needs no further charge.
 const INCLUDED_BYTES: usize = 768;
-const _: () = assert!(size_of::<Call>() + INCLUDED_BYTES + 256 <= CALL_BYTES);
+/// A call with its headers.
+pub const BARE_CALL_BYTES: usize = size_of::<Call>() + 256;
+const _: () = assert!(BARE_CALL_BYTES + INCLUDED_BYTES <= CALL_BYTES);
 
 /// The bytes that a call has of each share, apart from its reservation.
 #[derive(Clone, Copy, Debug, Default)]
@@ -95,11 +97,19 @@ impl Call {
         Err(exhausted("unfinished calls hold too much memory: make fewer large calls at once, or raise client-bytes"))
     }
 
+    /// The memory of the buffers that the call passes on to the next one.
+    #[inline]
+    pub fn buffer_bytes(&self) -> usize {
+        self.inbox.capacity() + self.reply.bytes.capacity()
+    }
+
     /// Brings the charges up to date.
     #[inline]
     pub fn count(&mut self, holder: &mut Holder<'_>) {
         let is_small = self.inbox.len() + self.reply.bytes.len() <= INCLUDED_BYTES && !self.has_output();
-        if self.charges.are_detailed || !is_small || !matches!(self.work.task, Task::New) {
+        // The buffers may be those of an earlier, larger call.
+        let has_large_buffers = self.buffer_bytes() > 2 * INCLUDED_BYTES;
+        if self.charges.are_detailed || !is_small || has_large_buffers || !matches!(self.work.task, Task::New) {
             self.count_in_detail(holder);
         }
     }

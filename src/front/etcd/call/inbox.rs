@@ -45,6 +45,11 @@ impl Inbox {
         self.body.len() - self.taken
     }
 
+    #[inline]
+    pub fn capacity(&self) -> usize {
+        self.body.capacity()
+    }
+
     /// The memory that the request holds or has reserved.
     pub fn held(&self) -> usize {
         self.reserved.max(self.body.capacity() + self.converted.as_ref().map_or(0, |(message, _)| message.len()))

@@ -268,7 +268,9 @@ impl Call {
                 watches.request(context, request, reply)?
             }
             (Task::Watching(watches), _) => return watches.next(context, reply),
-            (Task::Renewing(renewals), Some(request)) if !renewals.is_full() => renewals.request(context, request)?,
+            (Task::Renewing(renewals), Some(request)) if renewals.has_capacity(&context.service.ledger) => {
+                renewals.request(context, request)?
+            }
             (Task::Renewing(renewals), None) if renewals.is_empty() && is_ended => self.is_answered = true,
             (Task::Renewing(renewals), _) => return renewals.next(context, reply),
             _ => unreachable!("the task was set above"),

@@ -21,6 +21,9 @@ use crate::http::{Event, Requests, StreamId, Streams, STREAMS_MAX};
 use crate::protocols::NO_MEMORY;
 use crate::requests::Counts;
 
+/// The capacity that the queues of an idle connection keep.
+const QUEUED_CALLS_KEPT: usize = 64;
+
 #[derive(Default)]
 pub struct Calls {
     pub open: Streams<Box<Call>>,
@@ -56,6 +59,21 @@ pub struct Intake<'a> {
 }
 
 impl Calls {
+    /// The memory of the queues, without the calls in them.
+    #[inline]
+    pub fn held(&self) -> usize {
+        self.open.held() + self.ready.capacity() * size_of::<StreamId>() + self.reset.capacity() * size_of::<usize>()
+    }
+
+    /// Frees the queues that a burst of calls has left behind.
+    #[inline]
+    pub fn settle(&mut self) {
+        if self.ready.capacity() + self.reset.capacity() > QUEUED_CALLS_KEPT.max(16 * self.open.len()) {
+            self.ready.shrink_to_fit();
+            self.reset.shrink_to_fit();
+        }
+    }
+
     /// Passes a response to its call. Returns whether a call can continue.
     #[inline]
     pub fn respond(&mut self, tag: Tag, response: Response<'_>) -> bool {

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use engine::account::Share;
 use engine::replica::ConnectionId;
 use engine::service::{Call as ServiceCall, Caller, Connection, Route, Service, Tag, Write};
 use engine::time::{Span, Time};
 use protocol::{Entry, UserId};
 
+use super::charges::BARE_CALL_BYTES;
 use super::context::Context;
 use super::work::Task;
 use super::Call;
@@ -18,12 +18,12 @@ use crate::etcd::metrics::{Cells, CANCELED};
 const WITHDRAWALS: ConnectionId = ConnectionId { slot: u32::MAX, generation: 2 };
 /// The number of ended calls that an io thread keeps for their memory.
 const SPARE_MAX: usize = 1024;
-/// It keeps at most one for this many bytes of the reserve for calls, because it is not charged for them.
-const RESERVE_BYTES_PER_SPARE: usize = 4 * 1024;
 
 pub struct Pool {
     #[allow(clippy::vec_box, reason = "calls move between collections, and are large")]
     spare: Vec<Box<Call>>,
+    /// The sum of [`Call::buffer_bytes`] of the spare calls.
+    buffer_bytes: usize,
     pub counts: Arc<Cells>,
     /// The last time at which a call ended by itself.
     now: Time,
@@ -33,13 +33,13 @@ pub struct Pool {
 
 impl Pool {
     pub fn new(counts: Arc<Cells>) -> Pool {
-        Pool { spare: Vec::new(), counts, now: Time(0), withdrawals: Vec::new() }
+        Pool { spare: Vec::new(), buffer_bytes: 0, counts, now: Time(0), withdrawals: Vec::new() }
     }
 
     /// Returns a new call, which must later be passed to [`Pool::end`] or [`Pool::forget`].
     #[inline]
     pub fn begin(&mut self) -> Box<Call> {
-        self.spare.pop().unwrap_or_default()
+        self.spare.pop().inspect(|call| self.buffer_bytes -= call.buffer_bytes()).unwrap_or_default()
     }
 
     /// Whether the next iteration has work to do even if nothing arrives.
@@ -65,8 +65,9 @@ impl Pool {
         self.forget(&call);
         call.work.end(call.stream, context);
         call.release(&mut context.holder());
-        if self.spare.len() < SPARE_MAX.min(context.service.ledger.reserve(Share::Calls) / RESERVE_BYTES_PER_SPARE) {
+        if self.spare.len() < SPARE_MAX {
             call.clear();
+            self.buffer_bytes += call.buffer_bytes();
             self.spare.push(call);
         }
     }
@@ -82,7 +83,13 @@ impl Pool {
         }
     }
 
-    pub fn release_memory(&mut self) {
+    #[inline]
+    pub fn spare_bytes(&self) -> usize {
+        self.spare.len() * BARE_CALL_BYTES + self.buffer_bytes
+    }
+
+    pub fn release_spare(&mut self) {
         self.spare = Vec::new();
+        self.buffer_bytes = 0;
     }
 }

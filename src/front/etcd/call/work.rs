@@ -5,7 +5,7 @@ use engine::time::Time;
 use protocol::password::PasswordHash;
 use protocol::Index;
 
-use super::context::{Context, Halt, Operation};
+use super::context::{Context, Executed, Halt, Operation};
 use super::reply::Reply;
 use crate::etcd::cluster::Header;
 use crate::etcd::election::Waiter;
@@ -36,6 +36,8 @@ pub enum Task {
     Listing(Box<Listing>, Header),
     /// A measured listing is being sent in several messages.
     Streaming(Box<Listing>, Header),
+    /// A transaction is executed, and waits for this many bytes for the tree of its reply.
+    Executed(Box<Executed>, usize),
     Replying(Box<Node>),
     /// The name or the id of the lease that is being granted or revoked.
     Lease(u64),
@@ -109,7 +111,7 @@ impl Work {
         matches!(&self.task, Task::Waiting(waiter) if waiter.has_waited)
     }
 
-    /// Whether a stream takes no further renewal until an earlier one is answered.
+    /// Whether a stream may be unable to take a further renewal until an earlier one is answered.
     pub fn is_renewing_many(&self) -> bool {
         matches!(&self.task, Task::Renewing(renewals) if renewals.is_full())
     }

@@ -196,7 +196,10 @@ impl Listing {
 
     pub fn held(&self) -> usize {
         let of_part = |(span, _): &(Span, Index)| size_of::<(Span, Index)>() + span.from.len() + span.to.len();
-        size_of::<Listing>() + self.parts.iter().map(of_part).sum::<usize>() + self.sorted.held()
+        size_of::<Listing>()
+            + self.position.1.len()
+            + self.parts.iter().map(of_part).sum::<usize>()
+            + self.sorted.held()
     }
 
     /// The most bytes of the next piece, which ends after the key that fills it.

@@ -8,7 +8,7 @@ use protocol::Index;
 
 use super::keys::{KeyRange, Span};
 use super::listing::{Listed, Listing, Options};
-use super::transaction::Request;
+use super::transaction::{Request, Transaction};
 use crate::etcd::call::context::{Context, Executed, Halt};
 use crate::etcd::call::reply::{List, Reply};
 use crate::etcd::cluster::Header;
@@ -16,6 +16,9 @@ use crate::etcd::messages::{DeleteRangeResponse, PutResponse, RangeResponse, Res
 use crate::etcd::status::Status;
 use crate::etcd::wire::table::Begin;
 use crate::etcd::wire::Sink;
+
+/// A node with its place in a vector that grows by doubling, and its fields in the reply.
+const NODE_BYTES: usize = 2 * size_of::<Node>() + 128;
 
 /// The reply to one operation.
 pub struct Node {
@@ -25,6 +28,13 @@ pub struct Node {
     body: Body,
     /// The keys that were read, or the previous values.
     listing: Option<Box<Listing>>,
+}
+
+/// The result of [`Node::of`].
+pub enum Tree {
+    Built(Node),
+    /// The tree takes this many bytes, which are more than it was allowed.
+    Needs(usize),
 }
 
 enum Body {
@@ -44,16 +54,39 @@ struct Builder<'a, 'c, 'x> {
     /// The number of writes before the current operation, and whether they changed a key.
     position: usize,
     has_changed: bool,
+    /// The memory of all nodes so far. Beyond `bytes_max`, nodes are only measured.
+    bytes: usize,
+    bytes_max: usize,
 }
 
 impl Node {
+    /// Builds the tree of a reply, unless it takes more than `bytes_max`. A range of a few bytes in the request takes
+    /// several hundred here (C-180).
     #[inline]
-    pub fn of(context: &mut Context<'_>, root: Request<'_>, executed: &Executed) -> Result<Node, Status> {
+    pub fn of(
+        context: &mut Context<'_>,
+        root: Request<'_>,
+        executed: &Executed,
+        bytes_max: usize,
+    ) -> Result<Tree, Status> {
         let results = executed.results.decode();
-        let mut builder = Builder { context, root, executed, results, writes: None, position: 0, has_changed: false };
+        let mut builder = Builder {
+            context,
+            root,
+            executed,
+            results,
+            writes: None,
+            position: 0,
+            has_changed: false,
+            bytes: 0,
+            bytes_max,
+        };
         let mut node = builder.node(root, Some(executed.held))?;
+        if builder.bytes > bytes_max {
+            return Ok(Tree::Needs(builder.bytes));
+        }
         node.set_headers(context, executed.revision, node.has_changed)?;
-        Ok(node)
+        Ok(Tree::Built(node))
     }
 
     pub fn has_changed(&self) -> bool {
@@ -170,11 +203,25 @@ impl<'a> Builder<'a, '_, '_> {
                 self.write(range, (wants_previous && count > 0).then_some(Listed::Deleted), count > 0)?,
             ),
             (Request::Transaction(transaction), held) => {
-                let nodes = Request::branch(transaction, held == 1).map(|request| self.node(request?, None));
-                (Body::Transaction { held: held == 1, nodes: nodes.collect::<Result<_, _>>()? }, None)
+                (Body::Transaction { held: held == 1, nodes: self.branch(transaction, held == 1)? }, None)
             }
         };
+        self.bytes += NODE_BYTES + listing.as_ref().map_or(0, |listing| listing.held());
         Ok(Node { header: self.context.header_at(Index(0)), has_changed: self.has_changed, body, listing })
+    }
+
+    fn branch(&mut self, transaction: Transaction<'a>, is_success: bool) -> Result<Vec<Node>, Status> {
+        // The pieces of the reply need the rest of the share.
+        let largest = self.context.service.ledger.largest(Share::Replies) / 2;
+        let mut nodes = Vec::new();
+        for request in Request::branch(transaction, is_success) {
+            let node = self.node(request?, None)?;
+            if self.bytes > largest {
+                return Err(Status::REPLY_ABOVE_MEMORY);
+            }
+            nodes.extend((self.bytes <= self.bytes_max).then_some(node));
+        }
+        Ok(nodes)
     }
 
     /// Passes a write. Returns its previous values if the reply lists them.

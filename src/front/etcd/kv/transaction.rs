@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use engine::account::{Share, PREPAID_BYTES};
 use engine::limits::KEY_BYTES_MAX;
 use engine::service::{Query, Route};
 use protocol::command::{Command, Operation as Change};
@@ -14,7 +15,7 @@ use protocol::Index;
 
 use super::keys::KeyRange;
 use super::listing::RangeQuery;
-use super::outcome::Node;
+use super::outcome::{Node, Tree};
 use crate::etcd::call::context::{Context, Executed, Halt, Operation};
 use crate::etcd::call::reply::Reply;
 use crate::etcd::call::work::{Task, Work};
@@ -86,6 +87,7 @@ fn execute(
 ) -> Result<(), Halt> {
     let mut node = match std::mem::take(&mut work.task) {
         Task::Replying(node) => *node,
+        Task::Executed(executed, tree_bytes) => large_tree(context, request, work, executed, tree_bytes)?,
         _ => {
             // A transaction that only reads is copied, and the copy outlives a call that is cancelled.
             let is_new_transaction = matches!((request, &work.operation), (Request::Transaction(_), Operation::None));
@@ -104,7 +106,12 @@ fn execute(
                     ReadMode::Local
                 }))
             })?;
-            Node::of(context, request, &executed)?
+            let held = context.connection.holdings.of(Share::Replies);
+            let bytes_max = context.service.ledger.allowance(Share::Replies, held).max(PREPAID_BYTES);
+            match Node::of(context, request, &executed, bytes_max)? {
+                Tree::Built(node) => node,
+                Tree::Needs(tree_bytes) => large_tree(context, request, work, Box::new(executed), tree_bytes)?,
+            }
         }
     };
     match node.measure(context) {
@@ -122,6 +129,26 @@ fn execute(
             Err(Halt::Yield)
         }
         Err(other) => Err(other.while_replying()),
+    }
+}
+
+/// Builds the tree of a reply once there is memory for its `bytes`.
+#[cold]
+fn large_tree(
+    context: &mut Context<'_>,
+    request: Request<'_>,
+    work: &mut Work,
+    executed: Box<Executed>,
+    bytes: usize,
+) -> Result<Node, Halt> {
+    let held = context.connection.holdings.of(Share::Replies);
+    if !context.holder().admits(Share::Replies, held, bytes) {
+        work.task = Task::Executed(executed, bytes);
+        return Err(Halt::Paused);
+    }
+    match Node::of(context, request, &executed, usize::MAX)? {
+        Tree::Built(node) => Ok(node),
+        Tree::Needs(_) => unreachable!("the tree has no limit"),
     }
 }
 

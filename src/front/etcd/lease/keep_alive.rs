@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use engine::account::{Ledger, Share};
 use engine::kv::NamedLeaseQuery;
 use engine::service::{Response, Route};
 use engine::time::Time;
@@ -15,6 +16,9 @@ use crate::etcd::call::reply::Reply;
 use crate::etcd::limits::RENEWALS_PER_STREAM_MAX;
 use crate::etcd::messages::{LeaseId, LeaseResponse};
 use crate::etcd::status::Status;
+
+/// The capacity that the queues of an idle stream keep.
+const RENEWALS_KEPT: usize = 4;
 
 #[derive(Default)]
 pub struct Renewals {
@@ -40,11 +44,19 @@ impl Renewals {
     }
 
     pub fn held(&self) -> usize {
-        self.renewals.capacity() * size_of::<Renewal>()
+        self.renewals.capacity() * size_of::<Renewal>() + self.due.capacity() * size_of::<u32>()
     }
 
+    /// Whether a further renewal needs a larger queue.
     pub fn is_full(&self) -> bool {
-        self.renewals.len() >= RENEWALS_PER_STREAM_MAX
+        self.renewals.len() >= self.renewals.capacity().clamp(1, RENEWALS_PER_STREAM_MAX)
+    }
+
+    /// Whether the stream takes a further renewal now. Its queue doubles only into the part of the reserve that is for
+    /// renewals, and otherwise the client's messages wait for the earlier ones.
+    pub fn has_capacity(&self, ledger: &Ledger) -> bool {
+        let fits = ledger.fits_reserve(Share::Connections, self.held() + ledger.reserve(Share::Connections) / 2);
+        self.is_empty() || !self.is_full() || fits && self.renewals.len() < RENEWALS_PER_STREAM_MAX
     }
 
     pub fn request(&mut self, context: &Context<'_>, request: &[u8]) -> Result<(), Halt> {
@@ -78,6 +90,10 @@ impl Renewals {
         let Some(&Renewal { name, seconds: Some(seconds), .. }) = self.renewals.front() else { return Err(Halt::Wait) };
         self.renewals.pop_front();
         self.answered += 1;
+        if self.is_empty() {
+            self.renewals.shrink_to(RENEWALS_KEPT);
+            self.due.shrink_to(RENEWALS_KEPT);
+        }
         LeaseResponse::write(&mut reply.bytes).header(&context.header()).id(name).ttl(seconds);
         Ok(())
     }
