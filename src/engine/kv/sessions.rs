@@ -192,7 +192,15 @@ impl Sessions {
     }
 
     /// Removes sessions that have been idle for longer than [`limits::SESSION_TTL_MS`]. Called before each entry is applied.
+    #[inline]
     pub(super) fn expire(&mut self, log_time: LogTime) {
+        if self.singles.has_expired(log_time) || self.due.first().is_some_and(|(due, _)| *due < log_time) {
+            self.remove_expired(log_time);
+        }
+    }
+
+    #[inline(never)]
+    fn remove_expired(&mut self, log_time: LogTime) {
         self.singles.expire(log_time);
         while let Some(&(_, id)) = self.due.first().filter(|(due, _)| *due < log_time) {
             let expiry = self.session(id).expect("a queued session is open").expiry();
@@ -443,12 +451,11 @@ impl Session {
     }
 
     /// Stores the result of a sequence number within or above the window.
+    #[inline(always)]
     fn keep(&mut self, heap: &CountedHeap, sequence: Sequence, executed: Executed) {
         let place = place(sequence);
         if self.results.len() <= place {
-            // Grow in powers of two, so that a session that is used once stays small.
-            self.results.set_capacity(heap, (place + 1).next_power_of_two());
-            (self.results.len()..self.results.capacity()).for_each(|_| self.results.push(Kept::EMPTY));
+            self.grow(heap, place);
         }
         self.forget_up_to(sequence.0.saturating_sub(WINDOW));
         let kept = Kept { sequence, executed };
@@ -460,10 +467,19 @@ impl Session {
         self.highest = self.highest.max(sequence);
     }
 
+    /// Extends the ring to `place`. It grows in powers of two, so that a session that is used once stays small.
+    #[cold]
+    fn grow(&mut self, heap: &CountedHeap, place: usize) {
+        self.results.set_capacity(heap, (place + 1).next_power_of_two());
+        (self.results.len()..self.results.capacity()).for_each(|_| self.results.push(Kept::EMPTY));
+    }
+
     /// Removes the results up to sequence number `last` from the digest, as they leave the window. Usually there is at most one.
+    #[inline(always)]
     fn forget_up_to(&mut self, last: u64) {
         let first = self.highest.0.saturating_sub(WINDOW) + 1;
-        for sequence in first..=last.min(self.highest.0) {
+        let end = last.min(self.highest.0) + 1;
+        for sequence in first..end {
             if let Some(kept) = self.results.get(place(Sequence(sequence))).filter(|kept| kept.sequence.0 == sequence) {
                 self.digest = self.digest.wrapping_sub(kept.hash());
             }

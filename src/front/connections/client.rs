@@ -126,7 +126,7 @@ impl Client {
 
     /// Whether `answer` may be encoded now, if the connection may have `unsent_max` bytes of unsent output. `staged` counts bytes that were
     /// produced but are not in its buffer yet.
-    #[inline]
+    #[inline(always)]
     pub(super) fn has_capacity(
         &mut self,
         answer: &Answer,

@@ -155,6 +155,7 @@ pub(super) fn put_no_table(out: &mut Vec<u8>) {
     out.push(0x20);
 }
 
+#[inline(always)]
 fn put_string(out: &mut Vec<u8>, string: &[u8]) {
     put_integer(out, 0, 7, string.len());
     out.extend_from_slice(string);

@@ -4,6 +4,9 @@ use std::collections::VecDeque;
 
 use super::StreamId;
 
+/// A queue of up to this capacity never shrinks.
+const CAPACITY_KEPT: usize = 64;
+
 /// Streams are opened in ascending order and mostly end in that order, so a sorted queue usually finds one at either end.
 pub(crate) struct Streams<T>(VecDeque<(StreamId, T)>);
 
@@ -41,14 +44,22 @@ impl<T> Streams<T> {
         self.position(id).map(|position| &mut self.0[position].1)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn remove(&mut self, id: StreamId) -> Option<T> {
+        if self.0.front()?.0 == id && self.0.capacity() <= CAPACITY_KEPT {
+            return self.0.pop_front().map(|(_, state)| state);
+        }
+        self.remove_any(id)
+    }
+
+    #[inline(never)]
+    fn remove_any(&mut self, id: StreamId) -> Option<T> {
         let removed = match self.position(id)? {
             0 => self.0.pop_front(),
             position => self.0.remove(position),
         };
         // A connection does not keep the memory of a burst.
-        if self.0.capacity() > 64 && self.0.len() <= self.0.capacity() / 16 {
+        if self.0.capacity() > CAPACITY_KEPT && self.0.len() <= self.0.capacity() / 16 {
             self.0.shrink_to_fit();
         }
         removed.map(|(_, state)| state)

@@ -184,6 +184,7 @@ impl Kept {
     }
 
     /// The encoded outcome: the four code bytes (outcome, flag, position, why), the number, and the revision found.
+    #[inline(always)]
     fn outcome(&self) -> ([u8; 4], u64, u64) {
         let refused = |outcome, position, refusal| match refusal {
             Refusal::OwnerEnded => ([outcome, 0, position, 6], 0, 0),

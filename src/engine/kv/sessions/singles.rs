@@ -81,11 +81,16 @@ impl Singles {
     #[inline]
     pub(super) fn expire(&mut self, log_time: LogTime) {
         for _ in 0..limits::SINGLES_EXPIRED_PER_ENTRY {
-            if self.first_expiry.is_none_or(|expiry| expiry >= log_time) {
+            if !self.has_expired(log_time) {
                 return;
             }
             self.evict_oldest();
         }
+    }
+
+    #[inline]
+    pub(super) fn has_expired(&self, log_time: LogTime) -> bool {
+        self.first_expiry.is_some_and(|expiry| expiry < log_time)
     }
 
     /// The user of an executed write. A "never executed" mark has no owner, because it applies to every user.

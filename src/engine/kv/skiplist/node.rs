@@ -597,8 +597,9 @@ pub(super) fn prefetch_version(version: *const Version) {
 /// Computes `a < b` for keys with equal prefixes. Most such keys differ in the next eight bytes, which avoids a call to `memcmp`.
 #[inline]
 fn is_less(a: &[u8], b: &[u8]) -> bool {
-    match (a.first_chunk(), b.first_chunk()) {
-        (Some(a), Some(b)) if a != b => u128::from_be_bytes(*a) < u128::from_be_bytes(*b),
+    let second_word = |key: &[u8]| key.first_chunk::<16>()?.last_chunk().copied().map(u64::from_be_bytes);
+    match (second_word(a), second_word(b)) {
+        (Some(a), Some(b)) if a != b => a < b,
         _ => a < b,
     }
 }

@@ -125,11 +125,20 @@ impl Reply {
     #[inline]
     pub fn clear(&mut self) {
         self.bytes.clear();
+        self.taken = [0; 2];
+        if self.bytes.capacity() > KEPT_BYTES || self.piece.capacity() > 0 || !self.gaps.is_empty() {
+            self.free();
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn free(&mut self) {
         if self.bytes.capacity() > KEPT_BYTES {
             self.bytes = Vec::new();
         }
-        self.gaps.clear();
-        (self.piece, self.taken) = Default::default();
+        self.gaps = VecDeque::new();
+        self.piece = Vec::new();
     }
 }
 
