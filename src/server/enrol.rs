@@ -18,7 +18,7 @@ use engine::disk::Disk;
 use engine::exit::{self, StartError};
 use engine::limits::MEMBERS_MAX;
 use engine::node::enrolment;
-use engine::replica::{Enrolment, Intent, REMOVED_FOR_DEPLOYERS};
+use engine::replica::{Enrolment, InitialFlags, Intent, Token, REMOVED_FOR_DEPLOYERS};
 use engine::sabotage;
 use engine::wal::{Meta, OfflineDirectory};
 use log::warn;
@@ -56,6 +56,7 @@ pub struct Place {
     pub has_others: bool,
     /// The record, which is durable.
     pub record: Enrolment,
+    pub flags: InitialFlags,
 }
 
 /// Stores the intent of a node's first start in `dir`, which is to become its directory.
@@ -84,14 +85,17 @@ pub fn prepare(
     let read = || enrolment::read(disk, dir);
     let has_acted = sabotage!(ForcedAgain, read()?.is_some_and(|record| record.is_forced), false);
     let is_force_due = flags.forces_new_cluster && !has_acted;
-    if directory.state()? == State::Removed && !is_force_due {
+    let is_removed = directory.state()? == State::Removed;
+    if !is_removed {
+        directory.check_usable()?;
+        directory.finish_setting_aside()?;
+    }
+    let is_forced = is_force_due && force::new_cluster(&directory, &flags.own, random)?;
+    if is_removed && !is_forced {
         let text =
             format!("{REMOVED_FOR_DEPLOYERS}. To add it again, remove {}, and run `etcdctl member add`", dir.display());
         return Err(StartError { exit_code: exit::OK, text });
     }
-    directory.check_usable()?;
-    directory.finish_setting_aside()?;
-    let is_forced = is_force_due && force::new_cluster(&directory, &flags.own, random)?;
     if flags.forces_new_cluster && !is_forced {
         warn!(
             "--force-new-cluster is ignored: it acts once, on a directory with data. Remove the flag; it acts again only \
@@ -136,7 +140,10 @@ fn decide(flags: &Flags, stored: Option<Enrolment>, found: &Found, is_set_aside:
             }
             record.place = Some((identity.cluster, *node));
         }
-        Some(meta) if meta.is_restored() => record = Enrolment { intent: Intent::Restored, ..Enrolment::default() },
+        Some(meta) if meta.is_restored() => {
+            let token = record.token.filter(|_| record.intent == Intent::Restored).or(flags.token());
+            record = Enrolment { intent: Intent::Restored, token, ..Enrolment::default() };
+        }
         _ if has_had_data => {}
         _ => match record.place {
             Some((cluster, _)) if record.members.len() == 1 => {
@@ -153,6 +160,8 @@ fn decide(flags: &Flags, stored: Option<Enrolment>, found: &Found, is_set_aside:
         },
     }
     record.is_forced = flags.forces_new_cluster;
+    // Version 0.4.0 also stopped members of larger clusters for good, which have no safe way out (C-135).
+    record.second_cluster.take_if(|_| record.members.len() > 1);
     let rank = founding.iter().flatten().find(|founder| founder.peer_address == flags.own).map(|founder| founder.id);
     // A node without an id keeps that of its meta files, so that it keeps its disk id if it is told the same one.
     let id = rank.or(record.place.map(|(_, id)| id)).or(meta.map(|meta| meta.node)).unwrap_or_default();
@@ -169,12 +178,13 @@ fn decide(flags: &Flags, stored: Option<Enrolment>, found: &Found, is_set_aside:
             0 => flags.is_existing || !others.is_empty(),
             members => members > 1,
         },
-        dials: if asks_others { others } else { Vec::new() },
+        dials: if asks_others { others.clone() } else { Vec::new() },
         record,
+        flags: InitialFlags { advertised: flags.advertised.clone(), others, token: flags.token() },
     })
 }
 
-/// Ranks the founders, and keeps their addresses in the record. Flags may correct those, but a list with only this node
+/// Ranks the founders, and keeps their addresses and the token in the record. Flags may correct those, but a list with only this node
 /// does not replace them: deployers pass such a list to a member that they believe to have its data.
 fn founders(flags: &Flags, record: &mut Enrolment) -> Result<Vec<Member>, StartError> {
     let stored: Vec<String> = record.members.iter().map(|(_, address)| address.clone()).collect();
@@ -192,6 +202,7 @@ fn founders(flags: &Flags, record: &mut Enrolment) -> Result<Vec<Member>, StartE
             founders.len()
         )));
     }
+    record.token = flags.token();
     if founders.len() > 1 {
         record.members = founders.iter().map(|founder| (founder.id, founder.peer_address.clone())).collect();
     }
@@ -199,6 +210,10 @@ fn founders(flags: &Flags, record: &mut Enrolment) -> Result<Vec<Member>, StartE
 }
 
 impl Flags {
+    fn token(&self) -> Option<Token> {
+        (!self.is_existing).then(|| Token::of(&self.token))
+    }
+
     fn first_record(&self) -> Enrolment {
         Enrolment { intent: if self.is_existing { Intent::Joins } else { Intent::Founds }, ..Enrolment::default() }
     }

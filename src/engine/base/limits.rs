@@ -337,6 +337,8 @@ pub const MEMBER_CALL_MS: u64 = 5_000;
 pub const PUBLISH_RETRY_MS: u64 = 500;
 /// How long a sole founder listens for the members of an existing cluster before it forms a new one, in milliseconds (C-135).
 pub const SOLE_FOUNDER_LISTENS_MS: u64 = 5_000;
+/// How many callers from other clusters a node compares with its flags. That is enough for three whole clusters (C-138).
+pub const CALLERS_KEPT: usize = 3 * MEMBERS_MAX;
 /// Interval between the log lines that say what a node without a cluster is waiting for, in milliseconds.
 pub const FORMATION_REPORT_MS: u64 = 10_000;
 /// Longest `host:port` of a member, in bytes. A host name has at most 253 bytes.

@@ -154,6 +154,9 @@ mod switch {
         StaleDirectoryStays, "stale-directory-stays", "a data directory that was rolled back is never fetched anew (C-136)";
         ForcedAgain, "forced-again", "--force-new-cluster acts at every start (C-137)";
         ForcedClusterYields, "forced-cluster-yields", "a forced cluster stops serving when an old member dials it (C-137)";
+        GrownClusterYields, "grown-cluster-yields", "a retired member stops a founder whose cluster has grown (C-135)";
+        TokenIgnored, "token-ignored", "a node joins or gives way to a cluster that has another token (C-138)";
+        FirstCallerIsJoined, "first-caller-is-joined", "a node joins whichever cluster calls first (C-138)";
         // the log on the disk
         DroppedSync, "drop-sync", "the log reports success without a sync (C-6)";
         EntriesBeforeMeta, "entries-before-meta", "entries are written to the log before their term is stored on disk (C-7)";

@@ -512,8 +512,7 @@ impl<K: Copy + Ord> Links<K> {
         let (node, target) = (hello.node, Target::Node(hello.node));
         if self.route(target).is_none() {
             // The peer belongs to the cluster, and this node's configuration is behind (C-30). Use the address that the peer advertises.
-            let address = hello.initial_members.iter().find(|member| member.id == node);
-            let address = address.map(|member| member.peer_address.clone()).unwrap_or_default();
+            let address = advertised(&hello).map(|member| member.peer_address.clone()).unwrap_or_default();
             self.add_route(target, &address, now);
         }
         let route = self.route(target).expect("it was added");

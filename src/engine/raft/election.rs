@@ -35,6 +35,8 @@ pub(super) struct Timers {
     pub(super) promised_until: Time,
     /// This node has voted, knows no leader yet, and its timer has not expired since (C-16).
     pub(super) awaits_result: bool,
+    /// This node campaigns no more: see [`Raft::withdraw`].
+    pub(super) is_withdrawn: bool,
     pub(super) backoff: Backoff,
     pub(super) departures: Departures,
     /// When this node last repeated a reply because an AppendEntries was incomplete (C-12).
@@ -55,6 +57,19 @@ impl Timers {
 }
 
 impl Raft {
+    /// Gives up the leadership and all campaigns for the life of this process. The node still follows and votes.
+    pub fn withdraw(&mut self, now: Time) {
+        self.timers.is_withdrawn = true;
+        if !matches!(self.role, Role::Follower(_)) {
+            self.follow(now, self.hard_state.term, None);
+        }
+    }
+
+    /// Whether this node may begin a campaign, by its timer or at a leader's request.
+    pub(super) fn may_campaign(&self, now: Time) -> bool {
+        self.is_voter() && !self.timers.is_withdrawn && !self.is_sync_overdue(now)
+    }
+
     /// The next timer deadline of a follower or candidate.
     pub(super) fn election_deadline(&self) -> Time {
         match &self.role {
@@ -102,8 +117,7 @@ impl Raft {
             return;
         }
         // The wait for this node's own sync does not count: the timer starts anew when the vote is durable (C-16).
-        let can_campaign = self.is_voter() && !self.is_storing_vote() && !self.is_sync_overdue(now);
-        if can_campaign {
+        if self.may_campaign(now) && !self.is_storing_vote() {
             return self.pre_campaign(now);
         }
         self.timers.early = None;

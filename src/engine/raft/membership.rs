@@ -130,15 +130,6 @@ impl Raft {
         counted.count() >= quorum::majority(next.voters.len())
     }
 
-    /// Leader: whether a majority of the voters has replied recently, not counting `member`.
-    pub fn has_majority_without(&self, now: Time, member: NodeId) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
-        let timeout = self.settings.tuning.election_timeout_min;
-        let follows =
-            |peer: &&Progress| peer.id != member && peer.matched > Index(0) && now.since(peer.contacted) < timeout;
-        1 + leader.voters().filter(follows).count() >= self.majority()
-    }
-
     /// Leader: whether a connected voter has neither acknowledged anything in this term nor timed out. If so, the leader will soon know
     /// whether that voter is up to date.
     pub fn awaits_first_replies(&self, now: Time) -> bool {

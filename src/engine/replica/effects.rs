@@ -19,7 +19,7 @@ use protocol::{
 use crate::kv::{Changes, Contents, Fate, NamedLeaseQuery, NamedLeases, Outcome, Restored, Retired};
 use crate::limits::memory::Budgets;
 use crate::raft::{self, Tuning};
-use crate::replica::enrolment::Enrolment;
+use crate::replica::enrolment::{Enrolment, InitialFlags};
 use crate::replica::messages::{Control, PeerMessage};
 use crate::replica::recent_changes::RecentChanges;
 use crate::time::{Span, Time};
@@ -55,6 +55,8 @@ pub struct Settings {
     pub description: Description,
     /// The node's record, if it runs under etcd's flags. Its `id` is then only a rank or a placeholder until it has a place (C-130).
     pub enrolment: Option<Enrolment>,
+    /// Used only with an `enrolment`.
+    pub initial_flags: InitialFlags,
     /// A random number, new for every process. View ids include it, so a restarted node rejects the views of its earlier process (C-21).
     pub boot: u64,
     pub seed: u64,

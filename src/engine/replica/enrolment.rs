@@ -3,7 +3,7 @@
 
 use protocol::{ClusterId, NodeId};
 
-/// The contents of the file `members`.
+/// The contents of the files `members` and `initial`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Enrolment {
     pub intent: Intent,
@@ -16,6 +16,48 @@ pub struct Enrolment {
     pub is_forced: bool,
     /// The message for the operator, once the node has found that it has formed a second cluster (C-135).
     pub second_cluster: Option<String>,
+    /// The token of the node's cluster, or of the one that it is forming (C-138).
+    pub token: Option<Token>,
+    /// The address in `--initial-advertise-peer-urls` when the cluster's record last agreed with that flag.
+    pub advertised: Option<String>,
+}
+
+impl Enrolment {
+    /// Whether the recorded address outranks this one of `--initial-advertise-peer-urls`, because the flag is absent or
+    /// has not changed. A changed flag moves the member (C-37).
+    pub fn outranks(&self, advertised: Option<&str>) -> bool {
+        self.own_address().is_some() && (advertised.is_none() || advertised == self.advertised.as_deref())
+    }
+
+    /// The node's peer address, as last committed.
+    pub fn own_address(&self) -> Option<&str> {
+        let (_, id) = self.place?;
+        self.members.iter().find(|(member, _)| *member == id).map(|(_, address)| address.as_str())
+    }
+}
+
+/// What the `--initial-*` flags of this start say about the node and its cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct InitialFlags {
+    /// The address in `--initial-advertise-peer-urls`, if that is given.
+    pub advertised: Option<String>,
+    /// The peer addresses of the other members in `--initial-cluster`.
+    pub others: Vec<String>,
+    /// `None` with the state `existing`, with which etcd ignores the token too.
+    pub token: Option<Token>,
+}
+
+/// The checksum of `--initial-cluster-token`. It tells clusters apart, and is no secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Token(pub u32);
+
+impl Token {
+    /// The flag's default in etcd.
+    pub const DEFAULT: &str = "etcd-cluster";
+
+    pub fn of(text: &str) -> Token {
+        Token(crc32c::crc32c(text.as_bytes()))
+    }
 }
 
 /// How a node came, or is to come, into its cluster.

@@ -3,14 +3,18 @@
 //! The node with the lowest id creates the cluster identity once all initial members are connected, uninitialised, and agree on the member
 //! list. A node that has the identity resends it to each uninitialised member until that member is seen to have it. A node reports its
 //! cluster in HELLO even before the identity is durable. Otherwise a peer could count it as an initial member of a second cluster.
+//!
+//! [`claims`] decides what a node does when another cluster lists it.
 
+mod callers;
 mod claims;
+mod enrolled;
 mod findings;
-mod rivals;
+mod hello;
 mod starts;
 mod waiting;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use health::{peers_difference, Peer};
@@ -27,9 +31,10 @@ use super::start_records::StartRecords;
 use crate::kv::provisional;
 use crate::limits::IDENTITY_RESEND_MS;
 use crate::time::{Span, Time};
-pub(super) use claims::ClaimResult;
-use claims::Enrolled;
-use rivals::Rivals;
+use callers::Callers;
+use enrolled::Enrolled;
+pub(crate) use hello::{advertised, is_known_by_url};
+use hello::{mark, Caller};
 pub use waiting::Waiting;
 
 /// This node's formation state, and its knowledge of its peers' state.
@@ -61,9 +66,9 @@ pub(super) struct Formation {
     refusals: BTreeMap<NodeId, (Time, String)>,
     /// The refusal message from each peer that refuses this node.
     turned_away: BTreeMap<Option<NodeId>, String>,
-    /// The message for the operator if this node has formed a second cluster by mistake, while the original cluster still lists it (C-40).
-    shadowed_by: Option<String>,
-    rivals: Rivals,
+    callers: Callers,
+    /// The voters' disks that were found rolled back or set aside, and have not connected since.
+    outdated: BTreeSet<Incarnation>,
     /// Members that were reached at addresses other than those in the configuration.
     moved: Vec<Member>,
     /// Refused nodes that could be admitted, the most recent last.
@@ -108,7 +113,8 @@ impl Formation {
         initial_members.sort();
         let joins = settings.joins || settings.life.former != NEW;
         let record = settings.enrolment.as_ref();
-        let enrolled = record.map(|record| Enrolled::new(now, record.clone(), joins, initial_members.len()));
+        let flags = settings.initial_flags.clone();
+        let enrolled = record.map(|record| Enrolled::new(now, record.clone(), flags, joins, initial_members.len()));
         let mut formation = Self {
             id: settings.id,
             incarnation: settings.incarnation,
@@ -126,11 +132,12 @@ impl Formation {
             links: BTreeMap::new(),
             refusals: BTreeMap::new(),
             turned_away: BTreeMap::new(),
-            shadowed_by: record.and_then(|record| record.second_cluster.clone()),
-            rivals: Rivals::default(),
+            callers: Callers::default(),
+            outdated: BTreeSet::new(),
             moved: Vec::new(),
             waiting: Vec::new(),
         };
+        formation.callers.stopped = record.and_then(|record| record.second_cluster.clone());
         if let Some(identity) = identity {
             formation.decide(FormationStage::Initialised(identity));
         }
@@ -140,7 +147,7 @@ impl Formation {
     /// Adopts a cluster identity.
     fn decide(&mut self, stage: FormationStage) {
         self.stage = stage;
-        self.rivals = Rivals::default();
+        self.callers.blocked = None;
         let first = Arc::new(self.identity().map(Membership::of).unwrap_or_default());
         self.use_configuration(&first, &first);
         self.listed = first;
@@ -185,7 +192,8 @@ impl Formation {
 
     /// Records that a connected node was reached at the address that it advertises.
     pub(super) fn reached(&mut self, hello: &Hello) {
-        let moved = self.sender_of(hello);
+        let asks_to_move = Caller::of(hello).is_some_and(|caller| !caller.keeps_address);
+        let moved = self.sender_of(hello).filter(|_| asks_to_move);
         self.moved.retain(|moved| moved.id != hello.node);
         self.moved.extend(moved.filter(|moved| self.members.iter().any(|known| is_elsewhere(known, moved))));
     }
@@ -197,7 +205,7 @@ impl Formation {
 
     /// Whether this node's own addresses in its settings differ from those in the configuration.
     pub(super) fn has_moved(&self) -> bool {
-        let own = self.own().map(|own| self.completed(own, self.incarnation));
+        let own = self.own().filter(|_| !self.keeps_address()).map(|own| self.completed(own, self.incarnation));
         own.zip(self.configuration.member(self.id)).is_some_and(|(own, known)| is_elsewhere(known, &own))
     }
 
@@ -259,6 +267,7 @@ impl Formation {
     }
 
     pub(super) fn hello(&self) -> Hello {
+        let token = self.enrolled.as_ref().and_then(|enrolled| enrolled.record.token);
         Hello {
             version_min: protocol::VERSION_MIN,
             version_max: protocol::VERSION_MAX,
@@ -269,10 +278,17 @@ impl Formation {
             incarnation: self.incarnation,
             // A member advertises its own addresses. Older versions ignore them.
             initial_members: match self.identity() {
-                Some(_) => self.initial_members.iter().filter(|member| member.id == self.id).cloned().collect(),
+                Some(_) => Vec::from_iter(self.own().map(|own| hello::own_entry(own, token, self.keeps_address()))),
                 None => self.initial_members.clone(),
             },
             life: self.start_records.own.clone(),
+        }
+    }
+
+    /// Completes the HELLO with which a member dials `to`.
+    pub(super) fn address(&self, hello: &mut Hello, to: NodeId, leader: Option<NodeId>) {
+        if self.identity().is_some() {
+            hello.initial_members.extend(hello::further_entries(&self.places(), self.id, to, leader));
         }
     }
 
@@ -303,14 +319,10 @@ impl Formation {
             }
             _ if is_removed => {
                 // A retired machine whose node id now belongs to another machine must keep its data and stay out.
-                let is_disk_connected = |member: &&Member| {
-                    hello
-                        .initial_members
-                        .iter()
-                        .any(|said| (said.id, &said.peer_address) == (node, &member.peer_address))
-                };
+                let is_at_its_address =
+                    |member: &&Member| advertised(hello).is_some_and(|said| said.peer_address == member.peer_address);
                 let successor = member
-                    .filter(is_disk_connected)
+                    .filter(is_at_its_address)
                     .filter(|_| !is_member && hello.feature_level >= START_REPORT_LEVEL);
                 return Err(
                     successor.map_or(Refusal::Removed(node), |by| Refusal::Replaced { node, by: by.incarnation })
@@ -354,6 +366,7 @@ impl Formation {
         self.refusals.remove(&hello.node);
         self.turned_away.remove(&Some(hello.node));
         self.turned_away.remove(&None);
+        self.outdated.remove(&hello.incarnation);
         if self.identity().is_some() && !self.configuration.names(hello.node, hello.incarnation) {
             // The peer may be a member that this node does not know yet, or its disk may have been replaced while it was down.
             self.note_waiting(now, hello);
@@ -380,9 +393,6 @@ impl Formation {
     /// Records a refusal, and whether the node could be admitted. Returns whether the published state has changed.
     pub(super) fn refused(&mut self, now: Time, hello: &Hello, text: String) -> bool {
         let node = hello.node;
-        if self.detect_second_cluster(hello) {
-            return true;
-        }
         let may_join =
             self.identity().is_some_and(|identity| [ClusterId(0), identity.cluster].contains(&hello.cluster))
                 && node != self.id
@@ -404,31 +414,27 @@ impl Formation {
 
     /// The newest refusal of each node that has no connection, and when that was.
     pub(super) fn refusals(&self) -> Vec<(Time, String)> {
-        self.refusals.values().chain(&self.rivals.late_claim).cloned().collect()
-    }
-
-    /// Detects that this node has lost its data directory and then formed a one-node cluster, because its settings name no other member. The
-    /// evidence is a HELLO from another cluster that lists this node's id with a different disk id.
-    fn detect_second_cluster(&mut self, hello: &Hello) -> bool {
-        let is_alone = self.identity().is_some() && self.configuration.members().count() == 1;
-        let is_meant = |member: &Member| member.id == self.id && ![NEW, self.incarnation].contains(&member.incarnation);
-        let called = hello.initial_members.iter().find(|member| member.id != hello.node);
-        let is_other = ![ClusterId(0), self.cluster()].contains(&hello.cluster);
-        let is_shadow = self.enrolled.is_none() && is_alone && is_other && called.is_some_and(is_meant);
-        if is_shadow {
-            self.shadowed_by = Some(format!(
-                "this node is alone in a cluster of its own, and cluster {:016x} lists it as a member with another data directory. \
-                 That directory was lost, and the settings name no other node. This node serves no clients. Stop it, remove its \
-                 data directory, start it with --join and the address of node {}, and admit it with `raftkv member replace {}`",
-                hello.cluster.0, hello.node, self.id
-            ));
-        }
-        is_shadow
+        self.refusals.values().chain(&self.callers.reported).cloned().collect()
     }
 
     /// Whether this node has formed a second cluster by mistake, and therefore serves no clients.
     pub(super) fn is_shadow(&self) -> bool {
-        self.shadowed_by.is_some()
+        self.callers.stopped.is_some()
+    }
+
+    /// The reason why another cluster keeps this node from forming one, or from serving.
+    fn blocker(&self) -> Option<&String> {
+        self.callers.stopped.as_ref().or(self.callers.blocked.as_ref().map(|(_, why)| why))
+    }
+
+    /// Unblocks formation once the other cluster has stopped calling. Returns whether formation was unblocked.
+    pub(super) fn unblock_if_due(&mut self, now: Time) -> bool {
+        self.callers.blocked.take_if(|(until, _)| *until <= now).is_some()
+    }
+
+    /// Records the time at which this process received its cluster identity.
+    pub(super) fn note_founded(&mut self, now: Time) {
+        self.callers.founded = Some(now);
     }
 
     /// Records that a peer refuses this node. Returns whether the refusal is new.
@@ -437,10 +443,10 @@ impl Formation {
         is_known && self.turned_away.insert(by, text.clone()) != Some(text)
     }
 
-    /// The reason why this node cannot become a working member: a second cluster, a rival cluster, or a peer's refusal.
+    /// The reason why this node cannot become a working member: another cluster, or a peer's refusal.
     pub(super) fn obstacle(&self) -> Option<&String> {
         let refused = self.turned_away.values().next().filter(|_| self.identity().is_none());
-        self.shadowed_by.as_ref().or(self.rivals.reason()).or(refused)
+        self.blocker().or(refused)
     }
 
     /// A node's peer address, from the configuration or, for a node that is not listed there yet, from its HELLO (C-31).
@@ -449,7 +455,7 @@ impl Formation {
         let is_its =
             |member: &&Member| member.id == id && link.is_none_or(|link| link.hello.incarnation == member.incarnation);
         let known = self.members.iter().find(is_its);
-        let said = || link.and_then(|link| link.hello.initial_members.iter().find(|member| member.id == id));
+        let said = || link.and_then(|link| advertised(&link.hello));
         known.or_else(said).map(|member| &member.peer_address)
     }
 
@@ -553,7 +559,7 @@ impl Formation {
         {
             return None;
         }
-        if self.rivals.reason().is_some() || self.enrolled.as_ref().is_some_and(Enrolled::is_listening) {
+        if self.blocker().is_some() || self.enrolled.as_ref().is_some_and(|enrolled| enrolled.is_listening) {
             return None;
         }
         let members = self.initial_members.iter().map(|member| {
@@ -608,7 +614,8 @@ impl Formation {
     pub(super) fn next_deadline(&self) -> Time {
         let durable = matches!(self.stage, FormationStage::Initialised(_));
         if !durable {
-            return self.rivals.deadline().min(self.enrolled.as_ref().map_or(Time::NEVER, Enrolled::deadline));
+            let unblocked = self.callers.blocked.as_ref().map_or(Time::NEVER, |(until, _)| *until);
+            return unblocked.min(self.enrolled.as_ref().map_or(Time::NEVER, Enrolled::deadline));
         }
         let uninitialised = self.links.values().filter(|link| self.awaits_identity(link));
         uninitialised.map(|link| link.identity_due).min().unwrap_or(Time::NEVER)
@@ -670,22 +677,6 @@ impl Formation {
 
 /// The incarnation in the initial member list of nodes that were not restored from a backup.
 pub(super) const NEW: Incarnation = Incarnation(0);
-
-/// The entry of a HELLO's sender in its own member list.
-pub(crate) fn advertised(hello: &Hello) -> Option<&Member> {
-    hello.initial_members.iter().find(|member| member.id == hello.node)
-}
-
-/// Whether the sender runs under etcd's flags. Such a node advertises no client address in HELLO, because it publishes its
-/// client URLs through the log.
-pub(crate) fn is_known_by_url(hello: &Hello) -> bool {
-    advertised(hello).is_some_and(|said| said.client_address.is_empty())
-}
-
-/// The mark that identifies the backup from which a node was restored. An initial member list holds the mark in its `incarnation` fields.
-fn mark(initial_members: &[Member]) -> Incarnation {
-    initial_members.first().map_or(NEW, |member| member.incarnation)
-}
 
 fn peers(members: &[Member]) -> Vec<Peer<'_>> {
     members.iter().map(|member| (member.id, &*member.client_address, &*member.peer_address)).collect()

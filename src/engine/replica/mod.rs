@@ -77,7 +77,7 @@ pub use effects::{
     MemberChange, NotChanged, NotLed, NotTaken, Recovered, ReplyTo, Request, Seen, Settings, SnapshotFile, Stop,
     TakeSnapshot, WriteResult,
 };
-pub use enrolment::{Enrolment, Intent};
+pub use enrolment::{Enrolment, InitialFlags, Intent, Token};
 pub use formation::Waiting as WaitingNode;
 pub use members::changed;
 pub use memory::{Ledger, MemoryCounts, ProcessMemory};
@@ -98,7 +98,7 @@ use capacity::OwnCapacity;
 use clock::Clock;
 use expiry::ExpirySchedule;
 pub(crate) use formation::{advertised, is_known_by_url};
-use formation::{ClaimResult, Formation, Sender};
+use formation::{Formation, Sender};
 pub use group_commit::Hold;
 use lease_renewals::LeaseRenewals;
 use member_calls::MemberCalls;
@@ -279,19 +279,14 @@ impl Replica {
 
     /// Records the HELLO of a node that has dialled this node, whether or not the caller is admitted.
     pub fn called(&mut self, now: Time, hello: &Hello) {
-        match self.formation.note_claim(now, hello) {
-            Some(ClaimResult::Restart(text)) => {
-                self.outbox.stop = Some(Stop { exit_code: crate::exit::TRY_AGAIN, text, mark: Some(Mark::Enrolled) });
-            }
-            Some(ClaimResult::Warn(text)) => {
-                self.outbox.warnings.push(text);
-                self.names_changed = true;
-            }
-            None => {}
-        }
-        if let Some(warning) = self.formation.note_caller(now, hello) {
-            self.outbox.warnings.push(warning);
-            self.names_changed = true;
+        self.names_changed |= self.formation.called(now, hello, &mut self.outbox);
+        self.withdraw_if_stopped(now);
+    }
+
+    /// A node that serves no clients must not lead, or it would keep the others from serving (C-135).
+    fn withdraw_if_stopped(&mut self, now: Time) {
+        if let (Phase::Member(raft), true) = (&mut self.phase, self.formation.is_shadow()) {
+            raft.withdraw(now);
         }
     }
 
@@ -339,6 +334,7 @@ impl Replica {
                 self.stop_if_unfit(reason, &text);
                 self.names_changed |= self.formation.turned_away(by, text.clone());
                 self.outbox.warnings.push(text);
+                self.outbox.warnings.extend(self.formation.replaced_cluster());
             }
             Input::Reached(hello) => self.formation.reached(&hello),
             Input::Answered(hello) => self.names_changed |= self.formation.answered(now, &hello),
@@ -396,7 +392,7 @@ impl Replica {
         self.send_relayed(now);
         std::mem::swap(effects, &mut self.outbox);
         if matches!(self.phase, Phase::Forming) {
-            self.names_changed |= self.formation.forget_rival(now);
+            self.names_changed |= self.formation.unblock_if_due(now);
             effects.notices.extend(self.formation.report_if_due(now));
             self.try_to_form(now, effects);
             self.advance_calls(now);
@@ -571,7 +567,10 @@ impl Replica {
         }
     }
 
-    fn refused(&mut self, now: Time, hello: &Hello, text: String) {
+    fn refused(&mut self, now: Time, hello: &Hello, mut text: String) {
+        if let Some(way_out) = self.formation.note_outdated(hello) {
+            text = format!("{text}. {way_out}");
+        }
         self.names_changed |= self.formation.refused(now, hello, text.clone());
         self.outbox.warnings.push(text);
         self.report_refused(hello);
@@ -662,6 +661,7 @@ impl Replica {
         }
         self.snapshots = Snapshots::new(applied, newest);
         self.phase = Phase::Member(Box::new(raft));
+        self.withdraw_if_stopped(now);
         self.member_calls.publish_due = now;
         self.take_digest_if_due(applied.id.index);
         self.names_changed = true;

@@ -22,6 +22,8 @@ pub enum Refusal {
     Reserved(NodeId),
     /// This node has no id yet, and `address` is its own peer address (C-130).
     NoId { node: NodeId, address: String },
+    /// This node, at `address`, has no cluster, and takes no place in the peer's (C-138).
+    NotNamed { node: NodeId, address: String },
     /// The peer runs under etcd's flags and has no data, and the member with its id has another peer address (C-130).
     NoPlace { node: NodeId, address: String },
     /// Both nodes are founders under etcd's flags, with different lists. Each list has the founder's own address first.
@@ -99,6 +101,14 @@ impl Refusal {
         }
     }
 
+    /// The cluster of the node that has sent this text of [`Refusal::OtherCluster`]. A refusal has no field for it.
+    pub(super) fn cluster_of_sender(text: &str) -> Option<ClusterId> {
+        let (_, clusters) = text.split_once("it belongs to cluster ")?;
+        let (clusters, _) = clusters.split_once("; check `peers`")?;
+        let (_, senders) = clusters.rsplit_once(' ')?;
+        u64::from_str_radix(senders, 16).ok().map(ClusterId)
+    }
+
     pub fn node(&self) -> NodeId {
         match *self {
             Refusal::OwnNumber(node)
@@ -106,6 +116,7 @@ impl Refusal {
             | Refusal::Waits(node)
             | Refusal::Reserved(node)
             | Refusal::NoId { node, .. }
+            | Refusal::NotNamed { node, .. }
             | Refusal::NoPlace { node, .. }
             | Refusal::OtherFounders { node, .. }
             | Refusal::Outdated(node)
@@ -149,6 +160,10 @@ impl fmt::Display for Refusal {
                 f,
                 "refused node {node}: the node here has no id yet. It takes one from a leader that has a member at {address}, \
                  the address of its --initial-advertise-peer-urls"
+            ),
+            Refusal::NotNamed { node, address } => write!(
+                f,
+                "refused node {node}: the node at {address} has no data, and is meant for another cluster; its log says why"
             ),
             Refusal::NoPlace { address, .. } => write!(
                 f,

@@ -35,18 +35,16 @@ impl Replica {
         }
     }
 
-    /// Leader only: the refusal by which a stale node under etcd's flags gets a new copy of the data, or waits until this node
-    /// can decide that (C-136). Returns `None` if the node must exit like any other.
+    /// Leader only: the refusal by which a stale node under etcd's flags gets a new copy of the data, or waits until the
+    /// other process with its disk id is gone (C-136). Returns `None` if the node must exit like any other.
     fn renewal(&self, hello: &Hello) -> Option<Refusal> {
         let raft = self.raft().filter(|_| sabotage!(StaleDirectoryStays, is_known_by_url(hello), false))?;
         let member = raft.configuration().member(hello.node)?;
         if advertised(hello)?.peer_address != member.peer_address {
             return None;
         }
-        if self.formation.is_disk_connected(member) || raft.awaits_first_replies(self.last_turn) {
-            return Some(Refusal::MissingStart(hello.node));
-        }
-        raft.has_majority_without(self.last_turn, hello.node).then_some(Refusal::Outdated(hello.node))
+        let is_connected = self.formation.is_disk_connected(member);
+        Some(if is_connected { Refusal::MissingStart(hello.node) } else { Refusal::Outdated(hello.node) })
     }
 
     /// Whether a leader has accepted the process that sent this HELLO, as far as this node knows.

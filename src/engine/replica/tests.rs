@@ -647,6 +647,7 @@ impl Settings {
             learners_max: 1,
             description: Default::default(),
             enrolment: None,
+            initial_flags: Default::default(),
             boot: 1,
             seed: 1,
             tuning: Tuning {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use protocol::reply::{MemberStatus, NodeStatus, Role};
 
 use crate::finding::named;
-use crate::{peers_difference, Finding, Kind, Peer};
+use crate::{peers_difference, Finding, Kind, Peer, NO_CURRENT_MAJORITY};
 
 /// The number of entries that a healthy node may lag. Some lag is normal, because the nodes are not polled at the same moment.
 const BEHIND_MAX: u64 = 10_000;
@@ -15,6 +15,8 @@ const BEHIND_MAX: u64 = 10_000;
 pub const OPEN_COUNTER: &str = "open_to_everyone";
 /// The same for a node whose rate limits have recently delayed a request.
 pub const LIMITED_COUNTER: &str = "rate_limited";
+/// The status counter with the term of the last entry in the log. Only a node without a leader has it.
+pub const LAST_TERM_COUNTER: &str = "last_log_term";
 
 /// A node as a client sees it.
 #[derive(Clone, Debug)]
@@ -58,6 +60,7 @@ pub fn judge(nodes: &[Node]) -> Vec<Finding> {
     let statuses: Vec<&NodeStatus> = nodes.iter().filter_map(|node| node.status.as_ref()).collect();
     let mut findings: Vec<Finding> = leaderless(nodes, &statuses).into_iter().chain(lost_majority(&statuses)).collect();
     findings.extend(silent(nodes, &statuses).into_iter().chain(differing_peers(&statuses)));
+    findings.extend(best_log(&statuses));
     let committed = committed(nodes);
     for status in &statuses {
         let behind = committed.saturating_sub(status.applied_index.0);
@@ -181,6 +184,19 @@ fn lost_majority(statuses: &[&NodeStatus]) -> Option<Finding> {
         );
         Finding::new(Kind::MajorityLost, text)
     })
+}
+
+/// Names the node to recover from, if outdated voters leave the cluster without a leader (C-136).
+fn best_log(statuses: &[&NodeStatus]) -> Option<Finding> {
+    let is_stuck = |status: &&&NodeStatus| status.notes.iter().any(|note| note.contains(NO_CURRENT_MAJORITY));
+    let stuck = statuses.iter().find(is_stuck)?;
+    let end_of_log = |status: &&NodeStatus| {
+        let (_, term) = status.counters.iter().find(|(name, _)| name == LAST_TERM_COUNTER)?;
+        (status.cluster == stuck.cluster).then_some((*term, status.durable_index, status.id))
+    };
+    let (term, index, node) = statuses.iter().filter_map(end_of_log).max()?;
+    let text = format!("node {node} has the best log of the nodes that answer, up to index {index} of term {term}");
+    statuses.iter().all(|status| status.role != Role::Leader).then(|| Finding::new(Kind::NoLeader, text))
 }
 
 fn is_formed(status: &NodeStatus) -> bool {

@@ -70,5 +70,6 @@ impl DataDirectory {
 }
 
 fn is_swapped(name: &Path) -> bool {
-    belongs_to_disk_id(name) || name == Path::new(State::Rejoins.marker()) || name == Path::new(enrolment::NAME)
+    let records = [State::Rejoins.marker(), State::Removed.marker(), enrolment::NAME, enrolment::INITIAL_NAME];
+    belongs_to_disk_id(name) || records.iter().any(|record| name == Path::new(record))
 }

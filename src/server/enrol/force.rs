@@ -45,7 +45,9 @@ pub(super) fn new_cluster(
     let restored =
         restore::restore_on(disk, Source::File(file), &node, RestoreArgs::default(), None, random, &|_| Ok(()));
     let restored = restored.map_err(|error| not_forced(&error, &error.hint(), error.code().0))?;
-    let record = Enrolment { intent: Intent::Restored, is_forced: true, ..Enrolment::default() };
+    // The other hosts keep their flags, so the new cluster keeps the token.
+    let token = enrolment::read(disk, directory.path())?.and_then(|record| record.token);
+    let record = Enrolment { intent: Intent::Restored, is_forced: true, token, ..Enrolment::default() };
     enrolment::write(disk, staging.path(), &record)?;
     let kept = directory.swap(cluster)?;
     warn!("--force-new-cluster: {restored}. This node is its only member. The old files are in {}", kept.display());

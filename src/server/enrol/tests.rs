@@ -110,6 +110,24 @@ fn a_removed_member_exits_with_0_at_every_start_c133() {
     }
 }
 
+#[test]
+fn a_removed_members_keys_can_be_forced_into_a_new_cluster_that_keeps_the_token_c137() {
+    let files = member();
+    DataDirectory::new(&Disk::virtual_(files.clone()), dir()).mark_unusable(State::Removed, "");
+    let forcing = Flags { forces_new_cluster: true, is_existing: true, ..flags("b") };
+    assert_eq!(start(&files, &forcing).expect("it starts").record.token, Some(Token::of("first")));
+    assert_eq!((restored_keys(&files), outcome(&files, &flags("b"))), (1, (1, Some(1))));
+}
+
+#[test]
+fn a_stop_that_an_earlier_version_stored_in_a_cluster_of_several_is_lifted_c135() {
+    let files = member();
+    let record = start(&files, &flags("a,b,c")).expect("it starts").record;
+    let stopped = Enrolment { second_cluster: Some("it serves no clients".to_owned()), ..record.clone() };
+    enrolment::write(&Disk::virtual_(files.clone()), dir(), &stopped).expect("stored");
+    assert_eq!(start(&files, &flags("a,b,c")).expect("it starts").record, record);
+}
+
 /// The number of keys in the snapshot of a restored node.
 fn restored_keys(files: &VirtualDisk) -> u64 {
     let disk = Disk::virtual_(files.clone());

@@ -11,7 +11,7 @@ use protocol::roster::Membership;
 use protocol::{Entry, Position};
 
 use super::RecoverError;
-use crate::data_directory::{DataDirectory, ASIDE};
+use crate::data_directory::{DataDirectory, State, ASIDE};
 use crate::layout::{self, Layout};
 
 /// A stopped node's data directory, locked and opened read-only.
@@ -43,7 +43,11 @@ impl Survivor {
 
     fn open_at(disk: &Disk, dir: &Path) -> Result<Survivor, RecoverError> {
         let frozen = OfflineDirectory::open(disk, dir)?.ok_or_else(|| RecoverError::NoNode(dir.to_owned()))?;
-        DataDirectory::new(disk, dir).check_usable().map_err(|error| RecoverError::Unfit(error.to_string()))?;
+        let directory = DataDirectory::new(disk, dir);
+        // A removed node must not vote again, but its log is as good as that of a node that was stopped at the time.
+        if directory.state().map_err(RecoverError::Disk)? != State::Removed {
+            directory.check_usable().map_err(|error| RecoverError::Unfit(error.to_string()))?;
+        }
         let empty = || RecoverError::Empty(dir.to_owned());
         let identity = frozen.meta().identity.clone().ok_or_else(empty)?;
         let newest = Newest::find(disk, dir, identity.cluster)?;

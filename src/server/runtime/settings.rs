@@ -214,6 +214,7 @@ impl Config {
             admits_new_nodes: self.admits_new_nodes,
             learners_max: self.etcd.as_ref().map_or(1, |member| member.learners_max),
             description: self.description(),
+            initial_flags: place.as_ref().map(|place| place.flags.clone()).unwrap_or_default(),
             enrolment: place.map(|place| place.record),
             boot: random()?,
             seed: random()?,

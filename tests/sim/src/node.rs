@@ -389,6 +389,7 @@ impl Node {
             learners_max: 1,
             description: Default::default(),
             enrolment: None,
+            initial_flags: Default::default(),
             boot: self.random.next(),
             seed: self.random.next(),
             tuning: Tuning {

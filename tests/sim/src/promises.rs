@@ -27,9 +27,7 @@ const EVENTS_MAX: u64 = 200_000;
 /// The observations that the checks in this module need.
 #[derive(Default)]
 pub struct Watch {
-    /// For each host and id of a peer, the time at which the node last received an `AppendReply` from the peer.
-    heard: BTreeMap<(u32, u32), Time>,
-    /// The same for any bytes that a follower sends to its leader.
+    /// For each host and id of a peer, the time at which the node last received bytes that a follower sends to its leader.
     contacted: BTreeMap<(u32, u32), Time>,
     /// For each leader, since when a majority without it has been committing with much faster disks, or been silent.
     outpaced: BTreeMap<u32, Time>,
@@ -100,7 +98,6 @@ impl World {
         let link = (id, envelope.from.0);
         match &envelope.message {
             Message::AppendReply(reply) => {
-                self.watch.heard.insert(link, self.queue.now());
                 let known = self.watch.replies.entry(link).or_default();
                 if envelope.term >= known.term {
                     known.sync = Span::micros(reply.sync_us.into());
@@ -118,11 +115,6 @@ impl World {
 
     pub fn note_contact(&mut self, id: u32, peer: NodeId) {
         self.watch.contacted.insert((id, peer.0), self.queue.now());
-    }
-
-    /// Whether node `id` has received an `AppendReply` from `peer` since this time.
-    pub fn has_heard(&self, id: u32, peer: NodeId, since: Time) -> bool {
-        self.watch.heard.get(&(id, peer.0)).is_some_and(|heard| *heard >= since)
     }
 
     /// Checks that node `id` has not accepted a peer with a stale disk: the peer must remember its latest restart known to `id` (C-38).

@@ -50,9 +50,6 @@ impl World {
         if refusal.reason == Reason::Outrun && raft.is_some_and(|raft| !raft.is_leader()) {
             violated("C-38: only a leader declares a disk stale", id, &refusal.text);
         }
-        if self.profile.deploys && matches!(refusal.reason, Reason::Outrun | Reason::ShortLog) {
-            self.note_stale_refusal(id, peer);
-        }
     }
 
     /// Checks that a leader stops replicating to a follower that has lost entries which it acknowledged in this term (C-78).

@@ -262,6 +262,7 @@ fn replica_settings(id: u32, size: u32) -> replica::Settings {
         learners_max: 1,
         description: Default::default(),
         enrolment: None,
+        initial_flags: Default::default(),
         boot: u64::from(id) + 1,
         seed: u64::from(id),
         tuning: Tuning::default(),

@@ -8,6 +8,7 @@ mod clients;
 mod commands;
 mod deployed;
 mod deployers;
+mod enrolment;
 mod etcdctl;
 mod faults;
 mod keys;

@@ -59,7 +59,7 @@ impl Formation {
                 "its data was damaged or outdated, and is set aside: the cluster's leader will send it a new copy",
             );
         }
-        let refusals = self.shadowed_by.as_ref().or(self.rivals.reason()).into_iter().chain(self.turned_away.values());
+        let refusals = self.blocker().into_iter().chain(self.turned_away.values());
         refusals.for_each(|text| find(Kind::Refused, text));
         findings
     }

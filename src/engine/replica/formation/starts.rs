@@ -1,5 +1,6 @@
 //! Decides which runs (process starts) of connected peers are recorded in the start history, and which are reported to other nodes (C-38).
 
+use health::NO_CURRENT_MAJORITY;
 use protocol::format::Hello;
 use protocol::starts::{StartReport, START_REPORT_LEVEL};
 use protocol::NodeId;
@@ -17,6 +18,25 @@ impl Formation {
     /// Whether the peer's current run is the one recorded for its disk id.
     pub(in crate::replica) fn is_recorded(&self, hello: &Hello) -> bool {
         self.start_records.is_recorded(hello)
+    }
+
+    /// Notes a refused voter whose data was rolled back or set aside. Returns the way out if no leader can be elected
+    /// without such voters. They never vote, because the cluster may have grown since their data was current (C-136).
+    pub(in crate::replica) fn note_outdated(&mut self, hello: &Hello) -> Option<String> {
+        let voters = &self.configuration.voters;
+        let voter = voters.iter().find(|voter| voter.id == hello.node && !self.is_disk_connected(voter))?;
+        if self.start_records.missing_start(hello).is_none() && hello.life.former != voter.incarnation {
+            return None;
+        }
+        self.outdated.insert(voter.incarnation);
+        let current = voters.iter().filter(|voter| !self.outdated.contains(&voter.incarnation)).count();
+        let remedy = match self.enrolled {
+            Some(_) => "start the one with the best log, which `raftkv status` names, once with --force-new-cluster",
+            None => "use `raftkv recover`",
+        };
+        (2 * current <= voters.len()).then(|| {
+            format!("{NO_CURRENT_MAJORITY}. Unless their latest data directories can be put back, stop all members, and {remedy}")
+        })
     }
 
     /// The records to store, if they have changed.

@@ -1,7 +1,7 @@
 use protocol::format::Life;
 
 use super::*;
-use crate::replica::Settings;
+use crate::replica::{Enrolment, Intent, Settings, Token};
 
 const NOW: Time = Time(0);
 
@@ -367,6 +367,70 @@ fn a_connected_disk_that_is_no_member_any_more_waits_to_be_one_c33() {
     assert_eq!(one.set_configuration(&changed, &changed), []);
     let waiting: Vec<_> = one.waits_now(NOW + Span::secs(60)).map(|waiting| waiting.member.incarnation).collect();
     assert_eq!(waiting, [Incarnation(12)]);
+}
+
+/// Node `id` of three under etcd's flags, in the cluster with this id.
+fn enrolled(id: u32, cluster: u64, record: Enrolment) -> Formation {
+    let identity = ClusterIdentity { cluster: ClusterId(cluster), ..format_of_three() };
+    let settings = Settings {
+        id: NodeId(id),
+        incarnation: Incarnation(10 + u64::from(id)),
+        initial_members: vec![Member { client_address: String::new(), ..members(3).remove(id as usize) }],
+        enrolment: Some(record),
+        ..Settings::for_tests()
+    };
+    Formation::new(NOW, &settings, Some(identity))
+}
+
+#[test]
+fn a_call_is_decoded_as_it_was_sent_c138() {
+    let token = Some(Token(u32::MAX));
+    let one = enrolled(1, 7, Enrolment { token, ..Enrolment::default() });
+    for leader in [None, Some(0), Some(1), Some(2)] {
+        let mut hello = one.hello();
+        one.address(&mut hello, NodeId(2), leader.map(NodeId));
+        let caller = Caller::of(&hello).expect("it lists itself");
+        assert_eq!(Vec::from_iter(caller.others.iter().map(|member| member.id.0)), [2, 0]);
+        assert_eq!((caller.is_leader, caller.token, caller.keeps_address), (leader == Some(1), token, false));
+        let earlier = Caller::of(&Hello { feature_level: 7, ..hello }).expect("it lists itself");
+        assert_eq!(earlier.token, None, "an earlier version has the mark of its backup there");
+    }
+}
+
+#[test]
+fn a_member_with_unchanged_flags_does_not_undo_an_update_of_its_address_c134() {
+    let mut updated = Membership::of(&format_of_three());
+    updated.voters[1].peer_address = "updated:1".to_owned();
+    let updated = Arc::new(updated);
+    let own = members(3).remove(1).peer_address;
+    for (flag, moves) in [(own.as_str(), false), ("former:1", true)] {
+        let place = Some((ClusterId(7), NodeId(1)));
+        let members = vec![(NodeId(1), own.clone())];
+        let mut one =
+            enrolled(1, 7, Enrolment { place, members, advertised: Some(flag.to_owned()), ..Enrolment::default() });
+        one.enrolled.as_mut().expect("it is enrolled").flags.advertised = Some(own.clone());
+        let mut zero = enrolled(0, 7, Enrolment::default());
+        zero.set_configuration(&updated, &updated);
+        zero.reached(&one.hello());
+        assert_eq!(zero.moved().is_some(), moves, "{flag}");
+    }
+}
+
+#[test]
+fn a_mismatch_of_cluster_ids_is_logged_only_if_most_members_are_in_one_other_cluster_c139() {
+    let is_logged = |record: Enrolment, clusters: &[u64]| {
+        let mut zero = enrolled(0, 7, record);
+        for (id, cluster) in (1..).zip(clusters) {
+            let refusal =
+                enrolled(id, *cluster, Enrolment::default()).admit(&zero.hello()).expect_err("another cluster");
+            zero.turned_away(Some(NodeId(id)), refusal.to_string());
+        }
+        zero.replaced_cluster().is_some_and(|line| line.starts_with("ignored streaming request; ID mismatch"))
+    };
+    assert!(is_logged(Enrolment::default(), &[8, 8]));
+    assert!(!is_logged(Enrolment::default(), &[8]));
+    assert!(!is_logged(Enrolment::default(), &[8, 9]));
+    assert!(!is_logged(Enrolment { intent: Intent::Restored, ..Enrolment::default() }, &[8, 8]));
 }
 
 fn notes(formation: &Formation) -> Vec<String> {

@@ -335,6 +335,7 @@ fn a_new_cluster_gives_way_in_its_first_minute_and_reports_a_later_claim_c40() {
         assert_eq!(rig.take_done() != [write(1, refused, true)], serves, "{age_s} s, {has_leader}");
         let published = rig.replicas[0].published();
         assert_eq!(published.ready().is_ok(), serves);
+        assert_eq!(rig.replicas[0].raft().is_some_and(Raft::is_leader), serves, "C-135: a stopped node does not lead");
         let is_reported = |at| published.notes(at).iter().any(|note| note.contains("a second cluster"));
         assert!(is_reported(rig.now));
         assert_eq!(is_reported(rig.now + Span::secs(10)), !serves, "the old member has stopped calling");
@@ -584,8 +585,7 @@ fn a_node_that_another_cluster_expects_serves_no_clients_c40() {
     let mut hello = cluster.replicas[1].hello();
     hello.cluster = ClusterId(8);
     hello.initial_members.push(member(0, 555));
-    let refusal = alone.replicas[0].admit(&hello).expect_err("another cluster");
-    alone.replicas[0].step(alone.now, Input::Refused { hello, text: refusal.to_string() });
+    alone.replicas[0].called(alone.now, &hello);
     alone.write(0, 1, TIMEOUT);
     alone.settle();
     let refused = WriteResult::NotExecuted { reason: Reason::Forming, leader: None };

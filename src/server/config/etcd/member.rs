@@ -5,6 +5,7 @@ use std::path::{Component, Path, PathBuf};
 use client::Address;
 use engine::limits::{DESCRIPTION_BYTES_MAX, MEMBERS_MAX};
 use engine::node::enrolment;
+use engine::replica::{Enrolment, Token};
 use notation::Peers;
 use protocol::roster;
 
@@ -19,7 +20,6 @@ use raftkv::runtime::{EtcdMember, InitialMember, Url};
 
 pub(super) const CLIENT_URL: &str = "http://localhost:2379";
 pub(super) const PEER_URL: &str = "http://localhost:2380";
-const TOKEN: &str = "etcd-cluster";
 
 pub(super) fn name(given: &Given) -> &str {
     given.get("name").map_or("default", |name| &name.text)
@@ -47,13 +47,15 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
         advertised: given.get("initial-advertise-peer-urls").map(|_| Url::first(&peer_urls).address.clone()),
         peer_urls,
         initial_cluster,
-        token: given.get("initial-cluster-token").map_or(TOKEN, |token| &token.text).to_owned(),
+        token: given.get("initial-cluster-token").map_or(Token::DEFAULT, |token| &token.text).to_owned(),
         is_existing: is_existing == Some(true),
         forces_new_cluster: given.is_on("force-new-cluster")?,
         learners_max: usize::try_from(learners_max).unwrap_or(usize::MAX),
     };
-    if let Some(listed) = listed_urls(&member, name)? {
-        member.peer_urls = listed;
+    let record = layout::node_dir(&member.data_dir, Layout::Member).map(|dir| enrol::peek(&dir)).unwrap_or_default();
+    match record.own_address().filter(|_| record.outranks(member.advertised.as_deref())) {
+        Some(address) => use_recorded_address(given, &mut member, address)?,
+        None => member.peer_urls = listed_urls(&member, name, &record)?.unwrap_or(member.peer_urls),
     }
     if let Some(wal) = given.get("wal-dir").filter(|wal| !is_inside(Path::new(&wal.text), &member.data_dir)) {
         let remedy = "the log is kept in the data directory; put that on the fast disk";
@@ -65,9 +67,26 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
     Ok(member)
 }
 
+/// Replaces what unchanged or absent `--initial-*` flags say about a member that has a cluster (C-134). The scheme is
+/// that of the peer listeners.
+fn use_recorded_address(given: &Given, member: &mut EtcdMember, address: &str) -> Result<(), ConfigError> {
+    let is_https = Url::first(&urls(given, "listen-peer-urls", PEER_URL)?).is_https;
+    let has_scheme = |urls: &[Url]| urls.iter().all(|url| url.is_https == is_https);
+    if Url::first(&member.peer_urls).address != address || !has_scheme(&member.peer_urls) {
+        let text = format!("{}://{address}", if is_https { "https" } else { "http" });
+        member.peer_urls = vec![Url { text, is_https, address: address.to_owned() }];
+    }
+    member.initial_cluster.retain(|listed| has_scheme(&listed.peer_urls));
+    if member.initial_cluster.is_empty() || given.get("initial-cluster").is_none() {
+        member.initial_cluster =
+            vec![InitialMember { name: name(given).to_owned(), peer_urls: member.peer_urls.clone() }];
+    }
+    Ok(())
+}
+
 /// Returns the member's URLs in `--initial-cluster`, if these are its own under another host name. As in etcd, the two
 /// are compared after resolving them. The cluster then knows the member by the listed ones.
-fn listed_urls(member: &EtcdMember, name: &str) -> Result<Option<Vec<Url>>, ConfigError> {
+fn listed_urls(member: &EtcdMember, name: &str, record: &Enrolment) -> Result<Option<Vec<Url>>, ConfigError> {
     let flags = member.formation();
     let Some(entry) = member.initial_cluster.iter().find(|entry| entry.name == name) else { return Ok(None) };
     let listed = &Url::first(&entry.peer_urls).address;
@@ -75,7 +94,6 @@ fn listed_urls(member: &EtcdMember, name: &str) -> Result<Option<Vec<Url>>, Conf
     if flags.initial_cluster.contains(&flags.own) || port(listed) != port(&flags.own) {
         return Ok(None);
     }
-    let record = layout::node_dir(&member.data_dir, Layout::Member).map(|dir| enrol::peek(&dir)).unwrap_or_default();
     let is_recorded = |address: &String| record.members.iter().any(|(_, recorded)| recorded == address);
     let is_founding = !member.is_existing && record.place.is_none();
     if !is_founding && !is_recorded(listed) {

@@ -49,6 +49,31 @@ fn without_warnings(config: Config) -> String {
 }
 
 #[test]
+fn a_member_needs_no_initial_flags_and_unchanged_ones_may_have_another_scheme_c134() {
+    let data = tempfile::tempdir().expect("a directory");
+    let dir = data.path().join("member/raftkv");
+    std::fs::create_dir_all(&dir).expect("a directory");
+    let record = engine::replica::Enrolment {
+        place: Some((protocol::ClusterId(7), protocol::NodeId(1))),
+        members: vec![(protocol::NodeId(1), "updated:2380".to_owned())],
+        advertised: Some("given:2380".to_owned()),
+        ..Default::default()
+    };
+    engine::node::enrolment::write(&engine::disk::Disk::real(), &dir, &record).expect("stored");
+    let url_with = |flags: &str| {
+        let words = format!("--data-dir={} --listen-peer-urls=https://localhost:2380 {flags}", data.path().display());
+        let args = EtcdArgs::without_variables(words.split_whitespace().map(Into::into).collect());
+        let member = member::read(&Given::read(&args).expect("valid")).expect("valid");
+        assert_eq!(member.initial_cluster[0].peer_urls, member.peer_urls);
+        member.peer_urls[0].text.clone()
+    };
+    assert_eq!(url_with(""), "https://updated:2380");
+    let unchanged = "--initial-advertise-peer-urls=http://given:2380 --initial-cluster=default=http://given:2380";
+    assert_eq!(url_with(unchanged), "https://updated:2380");
+    assert_eq!(url_with("--initial-advertise-peer-urls=https://moved:2380"), "https://moved:2380");
+}
+
+#[test]
 fn without_flags_the_node_is_etcds_default_member() {
     let config = loaded("");
     assert_eq!((config.name.as_str(), config.data.as_path()), ("default", Path::new("default.etcd/member/raftkv")));

@@ -45,8 +45,6 @@ pub struct DiskHistory {
     pub(super) is_claim_unstored: bool,
     /// The id of a disk that was rolled back, until a process starts with another one.
     pub(super) rolled_back: Option<Incarnation>,
-    /// A leader has found the disk stale at a moment when it had no majority without it (C-136).
-    pub(super) is_refused_without_majority: bool,
     /// The program has exited because it was removed.
     pub(super) has_left: bool,
 }
@@ -79,7 +77,6 @@ impl World {
         node.history.is_claim_unstored = false;
         if node.history.rolled_back.take_if(|stale| *stale != incarnation).is_some() {
             engine::mark!("deployment: a stale directory was set aside");
-            node.history.is_refused_without_majority = false;
         }
     }
 
@@ -103,19 +100,6 @@ impl World {
             // The worker's next iteration is the node's chance to store the claim, whether or not it takes it.
             self.wake_bulk(host, self.queue.now());
         }
-    }
-
-    /// Notes whether the leader that refuses a host's stale disk is in a position to have it replaced (C-136).
-    pub fn note_stale_refusal(&mut self, leader: u32, host: u32) {
-        let Some(raft) = self.nodes[leader as usize].raft() else { return };
-        // The leader's clock may be fast by a tenth.
-        let since = Time(self.queue.now().0 - self.profile.election_timeout().0 / 100 * 85);
-        let follows = |voter: &Member| raft.acknowledged_by(voter.id).0 > 0 && self.has_heard(leader, voter.id, since);
-        let voters = &raft.configuration().voters;
-        let followers = voters.iter().filter(|voter| host_at(&voter.peer_address) != host && follows(voter)).count();
-        let has_majority = 1 + followers > voters.len() / 2;
-        let history = &mut self.nodes[host as usize].history;
-        history.is_refused_without_majority |= history.rolled_back.is_some() && !has_majority;
     }
 
     /// Checks the state of a host's process after each batch of inputs.

@@ -264,7 +264,7 @@ impl World {
             self.nodes[member as usize].files().list(&dir().join(ASIDE)).is_ok_and(|names| !names.is_empty());
         let can_lose_data = (is_learner || membership.voters.len() >= 3) && !has_aside;
         let is_pair = membership.voters.len() == 2 && members.len() == 2;
-        let choice = self.random.below(if self.profile.seed < 1_000_000 { 15 } else { 19 });
+        let choice = self.random.below(19);
         self.log(|| format!("considering step {choice} with member h{member} and h{other}"));
         Some(match choice {
             0..=4 if free.len() > 1 => self.add(other, &membership),
@@ -305,9 +305,6 @@ impl World {
     fn end_step(&mut self) {
         match self.deployer.step.take() {
             Some(Step::Remove(host)) => self.clear_host(host),
-            Some(Step::Force { host, .. }) if self.profile.seed < 1_000_000 => {
-                (0..self.profile.nodes).filter(|old| *old != host).for_each(|old| self.clear_host(old))
-            }
             Some(Step::RollBack(host, copy)) => {
                 self.restart(host);
                 self.nodes[host as usize].disk = copy;
@@ -481,7 +478,7 @@ impl World {
     }
 
     /// Starts a member with its present flags on an empty disk.
-    pub(super) fn replace_directory(&mut self, host: u32) {
+    fn replace_directory(&mut self, host: u32) {
         let flags = self.nodes[host as usize].flags.clone().expect("a member has flags");
         self.clear_host(host);
         self.install(host, flags);

@@ -66,6 +66,7 @@ impl Node {
                 client_urls: vec!["https://127.0.0.1:2379".to_owned()],
             },
             enrolment: Some(place.record.clone()),
+            initial_flags: place.flags.clone(),
             ..settings
         }
     }
@@ -112,11 +113,6 @@ impl World {
                 self.nodes[host as usize].flags = None;
                 self.nodes[host as usize].history.has_left = true;
                 Ok(())
-            }
-            // The operator does what the message says.
-            Some(Mark::Stale | Mark::ShortLog) if node.history.is_refused_without_majority => {
-                engine::mark!("deployment: a stale directory needed an operator");
-                return self.replace_directory(host);
             }
             _ => violated("C-136: a node repairs itself, and does not give up", host, &stop.text),
         };

@@ -1,0 +1,170 @@
+//! Remembers the calls from other clusters, carries out what [`claims::decide`] makes of them, and words that for the
+//! operator.
+
+use protocol::format::{Hello, Member};
+use protocol::{ClusterId, NodeId};
+
+use super::claims::{self, Decision, Own, Stage, Why};
+use super::hello::{mark, Caller};
+use super::{names, Formation, NEW};
+use crate::limits;
+use crate::replica::{Effects, Intent, Mark, Stop};
+use crate::time::{Span, Time};
+
+/// How long a call counts. A refused node calls about once a second.
+const CALL_KEPT: Span = Span::millis(limits::WAITING_KEPT_MS);
+
+#[derive(Debug, Default)]
+pub(super) struct Callers {
+    /// The latest claim of each node that has a cluster, the most recent last.
+    recent: Vec<(Time, Caller)>,
+    /// When this process received its cluster identity.
+    pub(super) founded: Option<Time>,
+    /// The time until which no cluster is formed, and the reason.
+    pub(super) blocked: Option<(Time, String)>,
+    /// The time and the text of the latest call that `status` shows.
+    pub(super) reported: Option<(Time, String)>,
+    /// The reason why this node serves no clients.
+    pub(super) stopped: Option<String>,
+}
+
+impl Formation {
+    /// Acts on the HELLO of a node that has dialled this one. Returns whether the published state has changed.
+    pub(in crate::replica) fn called(&mut self, now: Time, hello: &Hello, effects: &mut Effects) -> bool {
+        let is_other_cluster = hello.cluster == ClusterId(0) || hello.cluster != self.cluster();
+        let Some(caller) = Caller::of(hello).filter(|_| is_other_cluster) else { return false };
+        // A member that lists this disk is about to send the cluster identity.
+        let is_expected = self.has_id() && caller.lists_disk(self.id, self.incarnation);
+        if is_expected || self.situation(now).is_none_or(|own| own.entry_in(&caller).is_none()) {
+            return false;
+        }
+        self.callers.remember(now, &caller);
+        let recent = Vec::from_iter(self.callers.recent.iter().map(|(_, caller)| caller));
+        let decision = self.situation(now).map_or(Decision::Ignore, |own| claims::decide(&own, &caller, &recent));
+
+        let address = caller.address.escape_debug();
+        let claim = format!("node {} of cluster {:016x}, at {address}, lists this node", caller.node, caller.cluster.0);
+        let text = match decision {
+            Decision::Ignore => return false,
+            Decision::Log if caller.cluster == ClusterId(0) => return false,
+            Decision::Log => format!("{claim}, whose cluster replaces that one: stop that node, and remove its data"),
+            Decision::Report(why) => self.callers.reported.insert((now, explain(why, &claim, &caller))).1.clone(),
+            Decision::Block(why) => {
+                let text = format!("no new cluster is formed: {}", explain(why, &claim, &caller));
+                self.callers.blocked.insert((now + CALL_KEPT, text)).1.clone()
+            }
+            Decision::Stop => self.stop_serving(&claim, caller.node),
+            Decision::Join(id) => {
+                if self.take_place(&caller, id) {
+                    let next = id.map_or("this node forms no cluster".to_owned(), |id| format!("joining as node {id}"));
+                    let text = format!("{claim}: {next}");
+                    effects.stop = Some(Stop { exit_code: crate::exit::TRY_AGAIN, text, mark: Some(Mark::Enrolled) });
+                }
+                return false;
+            }
+        };
+        effects.warnings.push(text);
+        true
+    }
+
+    /// Describes this node for the decision. With raftkv's own settings, a node that joins cannot be claimed.
+    fn situation(&self, now: Time) -> Option<Own<'_>> {
+        let own = self.own().filter(|_| self.enrolled.is_some() || !self.joins)?;
+        let founders = self.identity().map_or(&self.initial_members, |identity| &identity.members);
+        let record = self.enrolled.as_ref().map(|enrolled| &enrolled.record);
+        let has_restored_founders = mark(&self.initial_members) != NEW && founders.len() > 1;
+        let is_restored = record.map_or(has_restored_founders, |record| record.intent == Intent::Restored);
+        let is_damaged = self.start_records.own.former != NEW;
+        let stage = match self.identity() {
+            _ if is_restored && !is_damaged && sabotage!(ForcedClusterYields, true, self.identity().is_none()) => {
+                Stage::Restored
+            }
+            Some(identity) => {
+                let has_joined = record.is_some_and(|record| record.intent == Intent::Joins);
+                let is_founder = !has_joined && names(identity, self.id, self.incarnation);
+                let has_grown =
+                    self.configuration.voters.len() > founders.len() || !self.configuration.removed.is_empty();
+                let grace = Span::millis(limits::NEW_CLUSTER_GRACE_MS);
+                let is_young = founders.len() == 1 || self.callers.founded.is_some_and(|at| now.since(at) < grace);
+                Stage::Member {
+                    may_be_mistake: is_founder && is_young && sabotage!(GrownClusterYields, !has_grown, true),
+                }
+            }
+            None if is_damaged => Stage::Joiner { place: Some(self.cluster_if_formed), is_damaged },
+            None if self.joins => Stage::Joiner { place: record?.place.map(|(cluster, _)| cluster), is_damaged },
+            None => Stage::Founder,
+        };
+        Some(Own {
+            member: Member { incarnation: self.incarnation, ..own.clone() },
+            stage,
+            founders,
+            flags: self.enrolled.as_ref().map(|enrolled| &enrolled.flags),
+            token: self.distinctive_token(),
+            has_listened: self.enrolled.as_ref().is_some_and(|enrolled| now >= enrolled.listening_ends),
+        })
+    }
+
+    /// Returns the reason. It outlasts the process only on a sole member under etcd's flags, for which
+    /// `--force-new-cluster` is a way out. That flag would split a cluster of several.
+    fn stop_serving(&mut self, claim: &str, caller: NodeId) -> String {
+        let is_alone = self.members.len() == 1;
+        let remedy = match (&self.enrolled, is_alone) {
+            (Some(_), true) => "To rejoin that cluster, stop this node, move its data directory away, and start it again. If \
+                                that cluster is retired, start this node once with --force-new-cluster"
+                .to_owned(),
+            (None, true) => format!(
+                "That cluster lists it as a member with another data directory, which was lost. Stop this node, remove its data \
+                 directory, start it with --join and the address of node {caller}, and admit it with `raftkv member replace {}`",
+                self.id
+            ),
+            (_, false) => "Stop the nodes of this cluster, and mount their volumes. If those are lost, move the new data \
+                           directories away and join that cluster, or use `raftkv recover` if it has no majority left. If it is \
+                           retired, stop its nodes, and restart this one"
+                .to_owned(),
+        };
+        let reason = || format!("this node has formed a second cluster, and serves no clients: {claim}. {remedy}");
+        let reason = self.callers.stopped.get_or_insert_with(reason).clone();
+        if let Some(enrolled) = self.enrolled.as_mut().filter(|_| sabotage!(FindingForgotten, is_alone, false)) {
+            enrolled.change(|record| record.second_cluster = Some(reason.clone()));
+        }
+        reason
+    }
+}
+
+impl Callers {
+    fn remember(&mut self, now: Time, caller: &Caller) {
+        let is_replaced = |known: &Caller| (known.cluster, known.node) == (caller.cluster, caller.node);
+        self.recent.retain(|(at, known)| now.since(*at) < CALL_KEPT && !is_replaced(known));
+        self.recent.extend((caller.cluster != ClusterId(0)).then(|| (now, caller.clone())));
+        self.recent.drain(..self.recent.len().saturating_sub(limits::CALLERS_KEPT));
+    }
+}
+
+/// The cause and the way out.
+fn explain(why: Why, claim: &str, caller: &Caller) -> String {
+    match why {
+        Why::NotRestored => format!(
+            "the node at {} was restored from a backup, for a cluster that includes this node. Stop this node, move its data \
+             directory away, and restore this host too; or stop that node",
+            caller.address.escape_debug()
+        ),
+        Why::OlderCluster => format!(
+            "{claim} with another data directory, so this may be a second cluster. If volumes were lost, stop the nodes and \
+             mount them, or use `raftkv recover` on that cluster's nodes. If that cluster is retired, stop its node"
+        ),
+        Why::OtherData => format!(
+            "{claim}, whose damaged data belongs to another cluster. To join the caller's, remove this node's data directory"
+        ),
+        Why::OtherToken => format!(
+            "{claim}, but has another --initial-cluster-token. To join that cluster, use --initial-cluster-state=existing"
+        ),
+        Why::NotNamed => format!(
+            "{claim}, but no member in --initial-cluster is known to belong to that cluster. To join it, add that node's \
+             peer URL to --initial-cluster"
+        ),
+        Why::WorseMatch => format!(
+            "{claim}, but another cluster that calls matches --initial-cluster better. Correct that flag, or stop the \
+             retired cluster"
+        ),
+    }
+}

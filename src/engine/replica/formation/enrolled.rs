@@ -1,0 +1,216 @@
+//! Formation under etcd's flags, where a node is known by its peer address and not by an id (C-130, C-134).
+
+use protocol::format::{Hello, Member};
+use protocol::{ClusterId, NodeId};
+
+use super::hello::{advertised, is_known_by_url, mark, Caller};
+use super::{Formation, NEW};
+use crate::limits;
+use crate::replica::{Enrolment, InitialFlags, Intent, Refusal, Token};
+use crate::time::{Span, Time};
+
+/// etcd's message for a member whose peers have another cluster id. Bitnami's scripts delete the data when they see it.
+const MISMATCH_FOR_DEPLOYERS: &str = "ignored streaming request; ID mismatch";
+
+/// The state of a node under etcd's flags.
+#[derive(Debug)]
+pub(super) struct Enrolled {
+    pub(super) record: Enrolment,
+    pub(super) flags: InitialFlags,
+    has_changed: bool,
+    /// The node's id is a rank or was given to it. Otherwise the id is a placeholder, and the node admits nobody.
+    has_id: bool,
+    /// Every cluster that lists this node, and can reach it, has called by this time.
+    pub(super) listening_ends: Time,
+    /// The node is a sole founder, and forms no cluster before that time.
+    pub(super) is_listening: bool,
+    /// When the server log next says what the node is waiting for.
+    report_due: Time,
+}
+
+impl Enrolled {
+    pub(super) fn new(now: Time, record: Enrolment, flags: InitialFlags, joins: bool, founders: usize) -> Self {
+        let is_sole_founder = !joins && founders == 1 && record.intent == Intent::Founds;
+        Self {
+            has_changed: false,
+            has_id: !joins || record.place.is_some(),
+            listening_ends: now + Span::millis(limits::SOLE_FOUNDER_LISTENS_MS),
+            is_listening: sabotage!(SoleFounderFormsAtOnce, is_sole_founder, false),
+            // Founders that are started together need no report.
+            report_due: if is_sole_founder || joins { now } else { now + Span::secs(1) },
+            record,
+            flags,
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Time {
+        self.report_due.min(if self.is_listening { self.listening_ends } else { Time::NEVER })
+    }
+
+    pub(super) fn change(&mut self, change: impl FnOnce(&mut Enrolment)) {
+        let before = self.record.clone();
+        change(&mut self.record);
+        self.has_changed |= self.record != before;
+    }
+}
+
+impl Formation {
+    /// The node's record, if it has changed.
+    pub(in crate::replica) fn take_enrolment(&mut self) -> Option<Enrolment> {
+        let enrolled = self.enrolled.as_mut()?;
+        std::mem::take(&mut enrolled.has_changed).then(|| enrolled.record.clone())
+    }
+
+    pub(super) fn has_id(&self) -> bool {
+        self.enrolled.as_ref().is_none_or(|enrolled| enrolled.has_id)
+    }
+
+    /// Whether the address that the cluster has recorded outranks the one in this node's flags.
+    pub(super) fn keeps_address(&self) -> bool {
+        self.enrolled.as_ref().is_some_and(|it| it.record.outranks(it.flags.advertised.as_deref()))
+    }
+
+    /// The token of this node's cluster, or of the one that it asks for. A sole founder's default token does not count:
+    /// the node may be a member that has lost its data after the `--initial-*` flags were removed.
+    pub(super) fn distinctive_token(&self) -> Option<Token> {
+        let Enrolled { record, flags, .. } = self.enrolled.as_ref()?;
+        let (token, is_sole) = match self.identity() {
+            Some(identity) => (record.token, identity.members.len() == 1),
+            None => (flags.token, flags.others.is_empty()),
+        };
+        token.filter(|token| sabotage!(TokenIgnored, !is_sole || *token != Token::of(Token::DEFAULT), false))
+    }
+
+    /// Records that this node joins the caller's cluster. Returns whether it must restart for that, because its id is
+    /// fixed for the life of a process.
+    pub(super) fn take_place(&mut self, caller: &Caller, id: Option<NodeId>) -> bool {
+        let place = id.map(|id| (caller.cluster, id));
+        let is_new = |enrolled: &&mut Enrolled| place.is_none() || place != enrolled.record.place;
+        let Some(enrolled) = self.enrolled.as_mut().filter(is_new) else { return false };
+        enrolled.change(|record| {
+            *record = Enrolment { intent: Intent::Joins, place, token: caller.token, ..record.clone() }
+        });
+        // Nothing may be formed or admitted under the old id until the process has restarted.
+        enrolled.has_id = false;
+        self.joins = true;
+        true
+    }
+
+    /// Runs the timers of a node without a cluster. Returns a line for the server log that says what the node waits
+    /// for.
+    pub(in crate::replica) fn report_if_due(&mut self, now: Time) -> Option<String> {
+        let enrolled = self.enrolled.as_mut()?;
+        enrolled.is_listening &= now < enrolled.listening_ends;
+        if now < enrolled.report_due {
+            return None;
+        }
+        enrolled.report_due = now + Span::millis(limits::FORMATION_REPORT_MS);
+        self.blocker().cloned().or_else(|| self.wait_by_url().map(|why| format!("no cluster yet: {why}")))
+    }
+
+    /// Describes the wait of a node under etcd's flags that has no cluster.
+    pub(super) fn wait_by_url(&self) -> Option<String> {
+        let enrolled = self.enrolled.as_ref().filter(|_| self.identity().is_none())?;
+        let own = &self.own()?.peer_address;
+        let is_missing = |member: &&Member| member.id != self.id && !self.links.contains_key(&member.id);
+        let missing: Vec<&str> = self.members.iter().filter(is_missing).map(|member| &*member.peer_address).collect();
+        Some(if !enrolled.has_id {
+            format!(
+                "waiting for the call of a leader that has a member at {own}; `etcdctl member add` adds one. To form a new \
+                 cluster instead, remove this node's data directory, and use --initial-cluster-state=new"
+            )
+        } else if self.joins {
+            format!(
+                "waiting for the leader to admit this node as node {}, which takes a majority of the members",
+                self.id
+            )
+        } else if enrolled.is_listening {
+            format!(
+                "listening for {} s, in case a cluster has a member at {own}",
+                limits::SOLE_FOUNDER_LISTENS_MS / 1000
+            )
+        } else if missing.is_empty() {
+            "all founders are connected".to_owned()
+        } else {
+            format!("all {} founders are needed; waiting for {}", self.members.len(), missing.join(", "))
+        })
+    }
+
+    /// Keeps the committed members in the record. The members of older entries are skipped, such as those that a node
+    /// passes while it catches up, or knows before it has replayed its log.
+    pub(super) fn note_members(&mut self) {
+        let is_newest = self.is_settled() && self.configuration.names(self.id, self.incarnation);
+        let place = Some((self.cluster(), self.id));
+        let is_at_recorded_address = self.own().is_some_and(|own| self.has_place(own));
+        let Some(enrolled) = self.enrolled.as_mut().filter(|_| sabotage!(MemberListNotKept, is_newest, false)) else {
+            return;
+        };
+        let members = self.members.iter().map(|member| (member.id, member.peer_address.clone())).collect();
+        // A changed flag counts as changed until the cluster has recorded its address.
+        let advertised = enrolled.flags.advertised.clone().filter(|_| is_at_recorded_address);
+        let advertised = advertised.or_else(|| enrolled.record.advertised.clone());
+        enrolled.change(|record| *record = Enrolment { place, members, advertised, ..record.clone() });
+    }
+
+    /// The refusals that must precede all comparisons of ids, because one of the two nodes may have only a rank.
+    pub(super) fn admit_by_url(&self, hello: &Hello) -> Result<(), Refusal> {
+        let node = hello.node;
+        let (Some(own), Some(said)) = (self.own(), advertised(hello)) else { return Ok(()) };
+        if !self.has_id() {
+            return Err(Refusal::NoId { node, address: own.peer_address.clone() });
+        }
+        if self.is_drawn_away_by(hello) {
+            return Err(Refusal::NotNamed { node, address: own.peer_address.clone() });
+        }
+        if !is_known_by_url(hello) {
+            return Ok(());
+        }
+        let is_known =
+            self.configuration.names(node, hello.incarnation) || self.committed.has_removed(node, hello.incarnation);
+        let addresses = |first: &Member, all: &[Member]| {
+            let others = all.iter().filter(|member| member.id != first.id);
+            Vec::from_iter([first].into_iter().chain(others).map(|member| member.peer_address.clone()))
+        };
+        match (self.cluster(), hello.cluster) {
+            (ClusterId(0), ClusterId(0)) => {
+                let theirs = hello.initial_members.iter().map(|member| &member.peer_address);
+                let is_same = theirs.eq(self.initial_members.iter().map(|member| &member.peer_address));
+                if self.joins || self.enrolled.is_none() || is_same {
+                    return Ok(());
+                }
+                let (theirs, ours) = (addresses(said, &hello.initial_members), addresses(own, &self.initial_members));
+                Err(Refusal::OtherFounders { node, theirs, ours })
+            }
+            (_, ClusterId(0)) if !is_known && !self.has_place(said) => {
+                Err(Refusal::NoPlace { node, address: said.peer_address.clone() })
+            }
+            (ClusterId(0), _) | (_, ClusterId(0)) => Ok(()),
+            (ours, theirs) if ours != theirs => Err(Refusal::OtherCluster { node, theirs, own: self.id, ours }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether a member of a cluster in which this node has no place is trying to draw it in (C-138).
+    fn is_drawn_away_by(&self, hello: &Hello) -> bool {
+        let is_new = self.identity().is_none() && mark(&self.initial_members) == NEW;
+        let Some(enrolled) = self.enrolled.as_ref().filter(|_| is_new) else { return false };
+        let has_place = enrolled.record.place.is_some_and(|(cluster, _)| cluster == hello.cluster);
+        let claims = |caller: Caller| !caller.others.is_empty() && !caller.lists_disk(self.id, self.incarnation);
+        hello.cluster != ClusterId(0) && !has_place && Caller::of(hello).is_some_and(claims)
+    }
+
+    /// The line for the server log if most members have refused this node as members of one other cluster (C-139).
+    pub(in crate::replica) fn replaced_cluster(&self) -> Option<String> {
+        let record = &self.enrolled.as_ref()?.record;
+        let answers = self.members.iter().filter_map(|member| self.turned_away.get(&Some(member.id)));
+        let clusters = Vec::from_iter(answers.filter_map(|text| Refusal::cluster_of_sender(text)));
+        let has_most = |one: &&ClusterId| 2 * clusters.iter().filter(|it| it == one).count() > self.members.len();
+        let is_deliberate = record.intent == Intent::Restored || record.is_forced;
+        let other = clusters.iter().find(has_most).filter(|_| !is_deliberate)?;
+        Some(format!(
+            "{MISMATCH_FOR_DEPLOYERS}: most members now belong to cluster {:016x}. To join it, stop this node, and move its \
+             data directory away",
+            other.0
+        ))
+    }
+}

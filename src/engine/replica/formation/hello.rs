@@ -1,0 +1,97 @@
+//! The member list in a peer's HELLO. Released versions fix its layout, which has meaning by position:
+//!
+//! | the sender | lists |
+//! |---|---|
+//! | has no cluster | its founders, or only itself if it joins. Each `incarnation` is the [`mark`] of its backup |
+//! | is a member that answers | itself |
+//! | is a member that dials | itself, the node that it dials, the other members and reservations, and its leader again |
+//!
+//! Earlier versions ignore the `incarnation` of a member's first entry, so it carries a [`Token`] and two flags.
+
+use protocol::format::{Hello, Member};
+use protocol::{ClusterId, Incarnation, NodeId};
+
+use super::NEW;
+use crate::replica::Token;
+
+/// The feature level from which the flags are sent. Before it, a restored member has its mark in their place.
+const FLAGS_LEVEL: u32 = 8;
+const HAS_TOKEN: u64 = 1 << 32;
+const KEEPS_ADDRESS: u64 = 1 << 33;
+
+/// The sender of a HELLO, with its list decoded.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Caller {
+    /// The sender's cluster, or 0 if it is still a founder.
+    pub(super) cluster: ClusterId,
+    pub(super) node: NodeId,
+    pub(super) address: String,
+    /// The other members and reservations, or the other founders. A member has the node that it dials first.
+    pub(super) others: Vec<Member>,
+    pub(super) is_leader: bool,
+    /// The sender is a founder that was restored from a backup.
+    pub(super) is_restored: bool,
+    pub(super) token: Option<Token>,
+    /// The sender's flags have not changed, so it does not ask for its address to be recorded (C-134).
+    pub(super) keeps_address: bool,
+}
+
+impl Caller {
+    pub(super) fn of(hello: &Hello) -> Option<Caller> {
+        let own = advertised(hello)?;
+        let is_member = hello.cluster != ClusterId(0);
+        let flags = if is_member && hello.feature_level >= FLAGS_LEVEL { own.incarnation.0 } else { 0 };
+        let (last, earlier) = hello.initial_members.split_last()?;
+        let names_leader = is_member && earlier.iter().any(|member| member.id == last.id);
+        let listed = if names_leader { earlier } else { &hello.initial_members };
+        Some(Caller {
+            cluster: hello.cluster,
+            node: hello.node,
+            address: own.peer_address.clone(),
+            others: listed.iter().filter(|member| member.id != hello.node).cloned().collect(),
+            is_leader: names_leader && last.id == hello.node,
+            is_restored: !is_member && mark(listed) != NEW,
+            token: (flags & HAS_TOKEN != 0).then_some(Token(flags as u32)),
+            keeps_address: flags & KEEPS_ADDRESS != 0,
+        })
+    }
+
+    /// The peer addresses of all nodes in the list.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = &String> {
+        self.others.iter().map(|member| &member.peer_address).chain([&self.address])
+    }
+
+    pub(super) fn lists_disk(&self, node: NodeId, incarnation: Incarnation) -> bool {
+        self.others.iter().any(|member| (member.id, member.incarnation) == (node, incarnation))
+    }
+}
+
+/// A member's first entry.
+pub(super) fn own_entry(own: &Member, token: Option<Token>, keeps_address: bool) -> Member {
+    let token = token.map_or(0, |Token(token)| HAS_TOKEN | u64::from(token));
+    Member { incarnation: Incarnation(token | if keeps_address { KEEPS_ADDRESS } else { 0 }), ..own.clone() }
+}
+
+/// The entries that follow the first when the member `own` dials `to`.
+pub(super) fn further_entries(places: &[Member], own: NodeId, to: NodeId, leader: Option<NodeId>) -> Vec<Member> {
+    let place = |id| places.iter().find(move |member| member.id == id);
+    let Some(dialled) = place(to) else { return Vec::new() };
+    let others = places.iter().filter(|member| ![own, to].contains(&member.id));
+    [dialled].into_iter().chain(others).chain(leader.and_then(place)).cloned().collect()
+}
+
+/// The entry of a HELLO's sender in its own member list.
+pub(crate) fn advertised(hello: &Hello) -> Option<&Member> {
+    hello.initial_members.iter().find(|member| member.id == hello.node)
+}
+
+/// Whether the sender runs under etcd's flags. Such a node advertises no client address in HELLO, because it publishes its
+/// client URLs through the log.
+pub(crate) fn is_known_by_url(hello: &Hello) -> bool {
+    advertised(hello).is_some_and(|said| said.client_address.is_empty())
+}
+
+/// The mark that identifies the backup from which these founders were restored, or [`NEW`].
+pub(super) fn mark(founders: &[Member]) -> Incarnation {
+    founders.first().map_or(NEW, |member| member.incarnation)
+}

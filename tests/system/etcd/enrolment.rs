@@ -1,0 +1,72 @@
+//! What a member's data directory and its `--initial-*` flags decide at a restart.
+
+use std::process::Command;
+
+use serde_json::json;
+
+use super::deployed::Deployed;
+use super::{b64, pairs, Gateway, LONG};
+use crate::harness::wait_until;
+
+fn stop(deployed: &mut Deployed, node: usize) {
+    deployed.cluster.signal(node, libc::SIGTERM);
+    assert_eq!(deployed.cluster.wait_exit(node, LONG), Some(0));
+}
+
+#[test]
+fn an_updated_peer_url_outranks_unchanged_and_absent_flags_but_not_changed_ones_c134() {
+    let mut deployed = Deployed::prepare("enrolment-update", 3);
+    deployed.start_plain("");
+    let mut gateway = Gateway::connect(&deployed.cluster, 0);
+    let listed = |gateway: &mut Gateway| {
+        let members = gateway.call("cluster/member/list", json!({}))["members"].as_array().cloned().unwrap_or_default();
+        members.into_iter().find(|member| member["name"] == "m1").expect("it is listed")
+    };
+    let given = format!("http://{}", deployed.cluster.ports.peer(1));
+    let updated = given.replace("127.0.0.1", "localhost");
+    let id = listed(&mut gateway)["ID"].clone();
+    gateway.call("cluster/member/update", json!({ "ID": id, "peerURLs": [updated] }));
+
+    let unchanged = deployed.flags(1, ["http"; 2]);
+    let absent = Vec::from_iter(unchanged.split_whitespace().filter(|flag| !flag.starts_with("--initial-"))).join(" ");
+    let agreeing =
+        unchanged.replace(&format!("advertise-peer-urls={given}"), &format!("advertise-peer-urls={updated}"));
+    for (flags, url) in [(&unchanged, &updated), (&absent, &updated), (&agreeing, &updated), (&unchanged, &given)] {
+        stop(&mut deployed, 1);
+        deployed.start(1, flags);
+        deployed.wait_until_ready(1);
+        wait_until(LONG, flags, || listed(&mut gateway)["peerURLs"] == json!([url]));
+        let has_moved = (0..3).any(|node| deployed.log(node).contains("has moved to"));
+        assert_eq!(has_moved, *url == given, "{flags}");
+    }
+}
+
+#[test]
+fn after_a_rollback_of_one_of_two_status_names_the_member_to_force_c136() {
+    let mut deployed = Deployed::prepare("enrolment-rollback", 2);
+    deployed.start_plain("");
+    let flags = [0, 1].map(|node| deployed.flags(node, ["http"; 2]));
+    stop(&mut deployed, 1);
+    let (data, copy) = (deployed.path("node-1"), deployed.path("copy"));
+    assert!(Command::new("cp").arg("-r").args([&data, &copy]).status().expect("cp runs").success());
+    deployed.start(1, &flags[1]);
+    (0..2).for_each(|node| deployed.wait_until_ready(node));
+    Gateway::connect(&deployed.cluster, 0).put("k", "v");
+    stop(&mut deployed, 1);
+    std::fs::remove_dir_all(&data).and_then(|()| std::fs::rename(&copy, &data)).expect("the copy is put back");
+    deployed.start(1, &flags[1]);
+
+    deployed.wait_for_line(0, "--force-new-cluster");
+    // The founders are ranked by their addresses.
+    let best = usize::from(deployed.cluster.ports.peer(0) > deployed.cluster.ports.peer(1));
+    wait_until(LONG, "status names the best log", || {
+        let status = deployed.cluster.cli_at(&deployed.cluster.ports.etcd(0), &["status"]);
+        let text = [status.stdout, status.stderr].concat();
+        String::from_utf8_lossy(&text).contains(&format!("node {best} has the best log"))
+    });
+    (0..2).for_each(|node| stop(&mut deployed, node));
+    deployed.start(0, &format!("{} --force-new-cluster", flags[0]));
+    deployed.wait_until_ready(0);
+    let read = Gateway::connect(&deployed.cluster, 0).call("kv/range", json!({ "key": b64("k") }));
+    assert_eq!(pairs(&read["kvs"]), "k=v");
+}
